@@ -142,7 +142,7 @@ pub async fn run(config: Config, log: Logger, logs: LogControl) -> Result<(), No
     join_all(of_clients.into_iter().map(close)).await;
     node.lifecycle.do_send(lifecycle::Drain);
     watcher.do_send(watcher::CloseEvents);
-    node.shared.end_watches();
+    node.shared.end_watches().await;
     handle.stop(end.is_ok()).await;
     if let Ok(Err(failed)) = serving.await {
         error!(log, "a listener failed"; "error.message" => %failed);

@@ -5,6 +5,7 @@ import re
 import subprocess
 import sys
 
+import pytest
 import redis
 
 from servers import HERE, HOST
@@ -25,7 +26,7 @@ def test_celery(server: str, ports: list[int]) -> None:
     else:
         assert " ready.\n" not in log, log
         assert worker.returncode == 1, log
-        # redis-py removes the prefix ERR.
+        # redis-py removes the prefix ERR, which a missing read has.
         assert re.search("ResponseError: .*(unknown command|this script declares several keys)", log), log
 
 
@@ -36,7 +37,25 @@ def test_bullmq(server: str, ports: list[int]) -> None:
         assert (result.returncode, result.stdout) == (0, "welcome\n"), result.stderr
     else:
         assert (result.returncode, result.stdout) == (1, ""), result.stderr
-        assert re.search("ERR (unknown command|this script declares several keys)", result.stderr), result.stderr
+        assert re.search("UNSUPPORTED (unknown command|this script declares several keys)", result.stderr), result.stderr
+
+
+@pytest.mark.parametrize(
+    "call",
+    [
+        "$redis->rPush('queue', 'job')",
+        """$redis->eval("return redis.call('rpush', KEYS[1], 'job')", ['queue'], 1)""",
+        """$redis->eval("return redis.call('incr', KEYS[2])", ['queue', 'queue:notify'], 2)""",
+        "$redis->multi()->incr('n')->rPush('queue', 'job')->exec()",
+        "$redis->set('page', str_repeat('x', 2000000))",
+    ],
+)
+def test_phpredis_raises_for_a_write_that_is_not_stored(server: str, ports: list[int], call: str) -> None:
+    """For an error that begins with ERR it would return false, which frameworks do not check."""
+    code = f"$redis = new Redis(); $redis->connect('{HOST}', {ports[0]}); try {{ echo {call} ? 'done' : 'false'; }}"
+    code += " catch (RedisException $error) { echo $error->getMessage(); }"
+    result = subprocess.run(["php", "-r", code], capture_output=True, text=True, check=True, timeout=60)
+    assert result.stdout.split()[0] == ("done" if server == "redis" else "UNSUPPORTED"), result.stdout
 
 
 def test_sidekiq(server: str, ports: list[int]) -> None:
@@ -52,8 +71,11 @@ def test_sidekiq(server: str, ports: list[int]) -> None:
         expected = ["welcome now", "welcome later"]
     else:
         assert now.returncode == 1, now.stderr
-        assert re.search("ERR unknown command 'lpush', Quorate has .* no lists, streams or queues", now.stderr)
-        expected = ["Error fetching job: ERR unknown command 'brpop', Quorate", "ERROR: ERR unknown command 'lpush'"]
+        assert re.search("UNSUPPORTED unknown command 'lpush', Quorate has .* no lists, streams or queues", now.stderr)
+        expected = [
+            "Error fetching job: UNSUPPORTED unknown command 'brpop', Quorate",
+            "ERROR: UNSUPPORTED unknown command 'lpush'",
+        ]
 
     command, log = ["timeout", "60", "sidekiq", "--require", jobs, "--concurrency", "1"], ""
     with subprocess.Popen(command, env=env, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True) as worker:

@@ -62,6 +62,7 @@ pub(super) fn check(settings: Settings) -> Result<Config, ConfigError> {
             peer: peer.advertise.to_string(),
         },
         advertise_redis: redis.map(|redis| redis.advertise.to_string()),
+        redis_strict_order: settings.redis_strict_order.unwrap_or(false),
         advertise_site: site.map(|site| site.advertise.to_string()),
         data_dir: settings.data_dir.unwrap_or_else(|| DATA_DIR.into()),
         seeds,

@@ -51,6 +51,8 @@ pub struct Config {
     pub advertise: Addresses,
     /// Where Redis clients reach it, if it serves them.
     pub advertise_redis: Option<String>,
+    /// Whether each command of a Redis connection waits for all earlier ones.
+    pub redis_strict_order: bool,
     /// Where other sites reach it, if it listens for them.
     pub advertise_site: Option<String>,
     /// Its own directory.

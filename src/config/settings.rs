@@ -37,6 +37,10 @@ pub struct Settings {
     /// port can then read and write the Redis keys
     #[arg(long, env = "QUORATE_REDIS_WITHOUT_TOKENS", value_name = "BOOL", num_args = 0..=1, default_missing_value = "true")]
     pub redis_without_tokens: Option<bool>,
+    /// Run the commands of a Redis connection one key after the other, as Redis does; pipelines on many
+    /// keys become much slower
+    #[arg(long, env = "QUORATE_REDIS_STRICT_ORDER", value_name = "BOOL", num_args = 0..=1, default_missing_value = "true")]
+    pub redis_strict_order: Option<bool>,
     /// Listen address for other sites, usually on port 8084 [default: disabled]
     #[arg(long, env = "QUORATE_SITE_LISTEN", value_name = "IP:PORT")]
     pub site_listen: Option<String>,
@@ -232,6 +236,7 @@ impl Settings {
             peer: self.peer.or(below.peer),
             redis: self.redis.or(below.redis),
             redis_without_tokens: self.redis_without_tokens.or(below.redis_without_tokens),
+            redis_strict_order: self.redis_strict_order.or(below.redis_strict_order),
             site_listen: self.site_listen.or(below.site_listen),
             advertise_site: self.advertise_site.or(below.advertise_site),
             site_secret_file: self.site_secret_file.or(below.site_secret_file),

@@ -4,6 +4,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use socket2::{SockRef, TcpKeepalive};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
@@ -11,6 +12,12 @@ use super::limit::ConnectionPermit;
 use super::timed_stream::TimedStream;
 use crate::security::entrance::Entrance;
 use crate::security::stream::Stream;
+
+/// Closes a connection 90 s after its machine has vanished. A quiet one answers the probes, and stays.
+const KEEPALIVE: TcpKeepalive = TcpKeepalive::new()
+    .with_time(Duration::from_mins(1))
+    .with_interval(Duration::from_secs(10))
+    .with_retries(3);
 
 /// Prepares a new connection for its first request, if it has a permit.
 pub async fn accept(
@@ -33,6 +40,7 @@ pub async fn handshake(
     time: Duration,
 ) -> io::Result<Stream> {
     stream.set_nodelay(true)?;
+    SockRef::from(&stream).set_tcp_keepalive(&KEEPALIVE)?;
     tokio::select! {
         admitted = timeout(time, entrance.admit(stream)) => admitted?,
         () = permit.evicted() => Err(io::ErrorKind::ConnectionAborted.into()),

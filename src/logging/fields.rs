@@ -113,7 +113,7 @@ fields! {
     "quorate.site" Keyword "the name of a site",
     "quorate.site_stage" Keyword "what this site does with shared keys",
     "quorate.readiness" Keyword "whether the node accepts requests, and why not",
-    "quorate.redis.command" Keyword "a command that a Redis client has sent and Quorate lacks",
+    "quorate.redis.command" Keyword "a command of a Redis client that Quorate lacks, or has refused as unsupported",
     "quorate.result" Keyword "`ok`, or the code of the answer's error",
     "quorate.ring.epoch" Long "the ring's epoch",
     "quorate.ring.hash" Keyword "the ring's hash",

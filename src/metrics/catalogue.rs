@@ -69,7 +69,9 @@ catalogue! {
         "Closed Redis client connections by reason: client, stopping, no_quorum, evicted (idle at \
          the limit), refused (all busy), handshake, protocol, http, unfinished (incomplete \
          command), unread (unread replies or messages), missed (a subscriber may have missed a message), \
-         killed (CLIENT KILL)";
+         killed (CLIENT KILL), revoked (a subscriber's token)";
+    REDIS_UNSUPPORTED Counter "quorate_redis_unsupported_writes" []
+        "Redis writes that were refused with UNSUPPORTED; redis.unsupported in the status names them";
     REDIS_SCRIPTS_APART Counter "quorate_redis_scripts_not_atomic" []
         "Scripts that ran command by command, since they declared no key or touched another one";
     OPERATIONS Counter "quorate_coordinator_operations" ["operation", "outcome"]

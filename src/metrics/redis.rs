@@ -1,8 +1,8 @@
 //! Counts the commands and connections of Redis clients.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError};
 
 use super::counter::{Counters, Label, labels};
 
@@ -33,11 +33,16 @@ labels! {
         Missed "missed",
         /// CLIENT KILL has named it.
         Killed "killed",
+        /// The token of a subscriber was revoked, or no longer grants its channels.
+        Revoked "revoked",
     }
 }
 
 /// The label of all commands that are not in the table. A client's own text is never a label.
 const UNKNOWN: &str = "unknown";
+
+/// A command, and the name of the token that has sent it.
+type MissedBy = (&'static str, Option<Arc<str>>);
 
 /// The counts of a node, over all its workers.
 #[derive(Debug)]
@@ -48,7 +53,8 @@ pub struct RedisCounts {
     opened: AtomicU64,
     closed: Counters,
     scripts_apart: AtomicU64,
-    missed: Mutex<BTreeMap<&'static str, u64>>,
+    refused_writes: AtomicU64,
+    missed: Mutex<(BTreeMap<&'static str, u64>, BTreeSet<MissedBy>)>,
 }
 
 impl RedisCounts {
@@ -60,6 +66,7 @@ impl RedisCounts {
             names,
             opened: AtomicU64::new(0),
             scripts_apart: AtomicU64::new(0),
+            refused_writes: AtomicU64::new(0),
             missed: Mutex::default(),
             closed: Counters::new(CloseReason::ALL.len()),
         }
@@ -73,6 +80,11 @@ impl RedisCounts {
             .iter()
             .position(is_it)
             .unwrap_or(self.names.len())
+    }
+
+    /// The name of the commands that are counted at a place.
+    pub fn name(&self, place: usize) -> &'static str {
+        self.names.get(place).unwrap_or(&UNKNOWN)
     }
 
     /// Counts an answer.
@@ -90,10 +102,18 @@ impl RedisCounts {
         self.scripts_apart.load(Relaxed)
     }
 
-    /// Counts a command that Quorate lacks, and returns how often it has come.
-    pub fn missed(&self, name: &'static str) -> u64 {
-        let mut all = self.missed.lock().unwrap_or_else(PoisonError::into_inner);
-        *all.entry(name).and_modify(|count| *count += 1).or_insert(1)
+    /// Counts a command that Quorate lacks or does not support in its form. Returns whether it is this
+    /// caller's first of that name.
+    pub fn missed(&self, by: MissedBy, is_write: bool) -> bool {
+        self.refused_writes.fetch_add(is_write.into(), Relaxed);
+        let (counts, callers) = &mut *self.missed.lock().unwrap_or_else(PoisonError::into_inner);
+        *counts.entry(by.0).or_default() += 1;
+        callers.insert(by)
+    }
+
+    /// The writes among those.
+    pub fn refused_writes(&self) -> u64 {
+        self.refused_writes.load(Relaxed)
     }
 
     /// How often each such command has come.
@@ -101,6 +121,7 @@ impl RedisCounts {
         self.missed
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
+            .0
             .clone()
     }
 

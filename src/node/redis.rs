@@ -34,8 +34,9 @@ pub(super) fn listen(
         handshake_timeout: admin.limits.head_timeout,
         tokens: config.trust.clients.clone(),
         connections: admin.connections.clone(),
-        counts: admin.redis.clone(),
+        counts: admin.node.redis.clone(),
         readiness: worker.shared.is_ready.clone(),
+        view: worker.shared.view.clone(),
         started: admin.node.started,
         channels: worker.shared.channels.clone(),
         long_scripts: Arc::new(Semaphore::new(config.memory.long_scripts())),
@@ -44,6 +45,7 @@ pub(super) fn listen(
         clients: ClientList::default(),
         slowlog: SlowLog::default(),
         key_counts: KeyCounts::default(),
+        has_strict_order: config.redis_strict_order,
         appendfsync: match config.durability {
             Durability::Always => "always",
             Durability::Interval => "everysec",

@@ -71,9 +71,6 @@ impl Node {
             access: admin_access(config),
             requests,
             redis_address: config.advertise_redis.clone(),
-            redis: Arc::new(RedisCounts::new(
-                COMMANDS.iter().map(|command| command.name),
-            )),
             connections: clients.clone(),
             watches: self.shared.watches.clone(),
             credentials: config.trust.files(),
@@ -205,6 +202,9 @@ impl Node {
             reads: shared.reads.clone(),
             in_flight,
             keys: shared.keys,
+            redis: Arc::new(RedisCounts::new(
+                COMMANDS.iter().map(|command| command.name),
+            )),
             background: shared.background.clone(),
             store: shared.store.clone(),
             records: shared.records.clone(),
@@ -299,7 +299,8 @@ fn server(config: &Config, limits: &Limits, log: &Logger) -> ServerBuilder {
     ServerBuilder::new()
         .workers(workers)
         .max_concurrent_connections(all / workers + SPARE_CONNECTIONS)
-        .worker_max_blocking_threads(1)
+        // Each long script has a thread, and none may wait for another of its worker.
+        .worker_max_blocking_threads(1 + config.memory.long_scripts())
         .shutdown_timeout(DRAIN_SECONDS)
         .disable_signals()
 }

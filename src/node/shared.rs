@@ -176,10 +176,10 @@ impl Shared {
     }
 
     /// Ends the requests of clients and other nodes that wait for changes.
-    pub(super) fn end_watches(&self) {
+    pub(super) async fn end_watches(&self) {
         self.watches.close();
-        self.channels.close();
         self.records.commits().close();
+        self.channels.close().await;
     }
 
     pub(super) fn start_watcher(&self, node: AdminHandle) -> Addr<Watcher> {

@@ -28,7 +28,7 @@ pub(super) const NO_MEMORY: RespReply =
     fixed("TRYAGAIN this node has no memory for a reply of this size now");
 
 pub(super) const SEVERAL_KEYS: RespReply = fixed(
-    "ERR this script declares several keys, and Quorate changes only one key atomically; hash tags have no effect",
+    "UNSUPPORTED this script declares several keys, and Quorate changes only one key atomically; hash tags have no effect",
 );
 
 /// The number of databases.
@@ -185,23 +185,23 @@ impl From<CommandError> for RespReply {
             CommandError::NoNumber => NO_INTEGER,
             CommandError::Overflow => fixed("ERR increment or decrement would overflow"),
             CommandError::TooLarge => fixed(
-                "ERR value too large: a string has at most 1 MiB, a hash, a set or a sorted set 100000 entries and 8 MiB as JSON",
+                "UNSUPPORTED value too large: a string has at most 1 MiB, a hash, a set or a sorted set 100000 entries and 8 MiB as JSON",
             ),
             CommandError::TooMuchReturned => fixed(
-                "ERR not applied: earlier commands on this key have returned over 16 MiB in total",
+                "UNSUPPORTED not applied: earlier commands on this key have returned over 16 MiB in total",
             ),
             CommandError::Changed => Self::NullArray,
             CommandError::ScriptLimit(ScriptLimit::Time) => fixed(
-                "ERR the script was stopped: it may compute for 1 s, and send commands for 30 s",
+                "UNSUPPORTED the script was stopped: it may compute for 1 s, and send commands for 30 s",
             ),
             CommandError::ScriptLimit(ScriptLimit::Memory) => fixed(
-                "ERR the script was stopped: its values, its writes and its reply may each take 16 MiB",
+                "UNSUPPORTED the script was stopped: its values, its writes and its reply may each take 16 MiB",
             ),
             CommandError::ScriptLimit(ScriptLimit::Depth) => fixed(
-                "ERR the script was stopped: its reply contains itself, or a reply or a pattern is nested too deeply",
+                "UNSUPPORTED the script was stopped: its reply contains itself, or a reply, a pattern or a callback is nested too deeply",
             ),
             CommandError::OtherKeys => {
-                fixed("ERR after WATCH, a script may touch only the watched key")
+                fixed("UNSUPPORTED after WATCH, a script may touch only the watched key")
             }
         }
     }

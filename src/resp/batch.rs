@@ -9,6 +9,7 @@ use super::arguments::is;
 use super::client::RespClient;
 use super::collection::ReplyCollection;
 use super::encoder::RespVersion;
+use super::order::OrderKinds;
 use super::table::RespCommand;
 use crate::limits::{ENTRIES_BYTES, MAX_REPLY_BYTES, VALUE_BYTES};
 use crate::security::tokens::{Caller, Grant};
@@ -22,6 +23,7 @@ pub(super) struct CommandBatch {
     /// The key that they need in this version. That condition gets the first result.
     pub(super) watched: Option<(Bytes, i64)>,
     pub(super) commands: Vec<Vec<Bytes>>,
+    pub(super) kinds: OrderKinds,
     /// The memory of their answers, if they are on several keys.
     pub(super) collection: Option<Rc<ReplyCollection>>,
     /// The memory that their arguments take.
@@ -35,7 +37,7 @@ impl CommandBatch {
     pub(super) fn new(
         (database, version): (u8, RespVersion),
         (caller, client): (Option<Arc<Caller>>, Arc<RespClient>),
-        command: &RespCommand,
+        (command, kinds): (&RespCommand, OrderKinds),
         args: Vec<Bytes>,
     ) -> Self {
         let returned = match command.name {
@@ -56,6 +58,7 @@ impl CommandBatch {
             bytes: args.iter().map(|arg| size_of::<Bytes>() + arg.len()).sum(),
             returned,
             commands: vec![args],
+            kinds,
             collection: None,
         }
     }
@@ -82,6 +85,7 @@ impl CommandBatch {
 
     pub(super) fn join(&mut self, next: Self) {
         self.commands.extend(next.commands);
+        self.kinds = self.kinds.with(next.kinds);
         self.bytes += next.bytes;
         self.returned += next.returned;
     }

@@ -24,10 +24,20 @@ pub(super) fn check_channel(
     grant: Grant,
     channel: &[u8],
 ) -> Parsed<()> {
-    check_length("channel", channel, KEY_BYTES)?;
+    let length = check_length("channel", channel, KEY_BYTES);
+    length.map_err(|why| why.unsupported_if(grant == Grant::Write))?;
     caller.map_or(Ok(()), |caller| {
         authorize(caller, grant, &record_of(0, channel))
     })
+}
+
+/// Checks a subscription. A pattern must begin with a granted prefix.
+pub(super) fn check_topic(caller: Option<&Arc<Caller>>, topic: &ChannelTopic) -> Parsed<()> {
+    if !topic.is_pattern {
+        return check_channel(caller, Grant::Read, &topic.name);
+    }
+    check_length("pattern", &topic.name, CHANNEL_PATTERNS.0)?;
+    check_channel(caller, Grant::Read, &glob::literal_prefix(&topic.name))
 }
 
 fn check_length(what: &str, text: &[u8], limit: usize) -> Parsed<()> {
@@ -59,8 +69,11 @@ pub(super) async fn publish(db: Database, args: Vec<Bytes>) -> Parsed<RespReply>
         return Err(SYNTAX);
     };
     check_channel(db.caller.as_ref(), Grant::Write, channel)?;
-    check_length("message", payload, MESSAGE_BYTES)?;
-    Ok(count(db.server.channels.publish(channel, payload).await))
+    check_length("message", payload, MESSAGE_BYTES).map_err(|why| why.unsupported_if(true))?;
+    let reached = db.server.channels.publish(channel, payload).await;
+    reached.map(count).ok_or(fixed(
+        "TRYAGAIN this node is stopping; connect to another node",
+    ))
 }
 
 /// The name of a command in lower case, whether it is about patterns, and its topics.
@@ -97,17 +110,9 @@ async fn confirm(
 
 /// `SUBSCRIBE` and `PSUBSCRIBE`.
 pub(super) async fn subscribe(db: Database, args: Vec<Bytes>) -> Parsed<RespReply> {
-    let (kind, is_pattern, topics) = topics(&args);
-    for ChannelTopic { name, .. } in &topics {
-        if is_pattern {
-            check_length("pattern", name, CHANNEL_PATTERNS.0)?;
-        }
-        let known = if is_pattern {
-            glob::literal_prefix(name).into()
-        } else {
-            name.clone()
-        };
-        check_channel(db.caller.as_ref(), Grant::Read, &known)?;
+    let (kind, _, topics) = topics(&args);
+    for topic in &topics {
+        check_topic(db.caller.as_ref(), topic)?;
     }
     db.client.has_subscribed.store(true, Relaxed);
     let counts = db

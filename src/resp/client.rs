@@ -1,5 +1,6 @@
 //! What a connection shares with its running commands, and with the commands that list clients.
 
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -13,9 +14,11 @@ use super::encoder::RespVersion;
 use super::reply::RespReply;
 use crate::actors::channels::mailbox::Mailbox;
 use crate::clock::monotonic;
+use crate::dynamo::key::Key;
+use crate::dynamo::sites::SiteName;
 
 pub(super) const ONE_KEY: RespReply =
-    fixed("ERR Quorate can WATCH only one key, and the transaction may touch no other");
+    fixed("UNSUPPORTED Quorate can WATCH only one key, and the transaction may touch no other");
 
 /// See the module.
 #[derive(Debug)]
@@ -42,6 +45,8 @@ pub(super) struct ClientState {
     pub(super) watched: Option<WatchedKey>,
     /// Fails the transaction that was sent before the client could read this refusal.
     pub(super) refused_watch: Option<RespReply>,
+    /// A key for each other site that has decided writes of it, until all sites are known to have those.
+    pub(super) homes: BTreeMap<SiteName, Key>,
 }
 
 impl ClientState {

@@ -17,6 +17,7 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
+use futures_util::future::LocalBoxFuture;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadBuf};
 use tokio::task::yield_now;
 use tokio::time::{Sleep, sleep, timeout};
@@ -24,7 +25,7 @@ use tokio::time::{Sleep, sleep, timeout};
 use super::channels::message_reply;
 use super::metering::ConnectionMeter;
 use super::output::RespOutput;
-use super::parser::{CommandParser, READ_BYTES};
+use super::parser::{CommandParser, ProtocolError, READ_BYTES};
 use super::pipeline::{CommandPipeline, CommandWork, PlannedReply};
 use super::reply::RespReply;
 use super::session::RespSession;
@@ -78,6 +79,8 @@ pub(super) struct RespConnection<S> {
     closing: Option<CloseReason>,
     /// Runs while only the client can make progress.
     alarm: Option<Pin<Box<Sleep>>>,
+    /// The next change of the tokens, once it has subscribed.
+    reload: Option<LocalBoxFuture<'static, ()>>,
 }
 
 impl<S: AsyncRead + AsyncWrite + Unpin> RespConnection<S> {
@@ -103,6 +106,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> RespConnection<S> {
             is_busy: false,
             closing: None,
             alarm: None,
+            reload: None,
         }
     }
 
@@ -145,6 +149,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> RespConnection<S> {
                 self.pipeline.encode(&mut self.output),
                 self.write(cx),
             ];
+            self.check_subscriptions(cx);
             self.meter.update(&self.pipeline);
             self.count_buffers();
             let is_answered = self.pipeline.is_empty() && self.writing != Writing::Unflushed;
@@ -209,7 +214,12 @@ impl<S: AsyncRead + AsyncWrite + Unpin> RespConnection<S> {
                 Ok(None) if self.input.is_empty() => self.discard_input(),
                 Ok(None) => self.needs_input = true,
                 Err(error) => {
-                    let reply = RespReply::error(format!("ERR Protocol error: {error}"));
+                    let is_own_limit = [ProtocolError::ManyArguments, ProtocolError::ManyBytes];
+                    let reply = RespReply::error(format!("ERR Protocol error: {error}"))
+                        .unsupported_if(is_own_limit.contains(&error));
+                    if reply.is_unsupported() {
+                        self.session.count(&[], &reply);
+                    }
                     self.push(CommandWork::Nothing, PlannedReply::Known(reply));
                     self.close(CloseReason::Protocol);
                 }
@@ -219,6 +229,19 @@ impl<S: AsyncRead + AsyncWrite + Unpin> RespConnection<S> {
             self.session.show();
         }
         has_accepted
+    }
+
+    /// Closes a subscriber whose token has lost a grant, even if no message comes.
+    fn check_subscriptions(&mut self, cx: &mut Context<'_>) {
+        while self.session.client.has_subscribed.load(Relaxed)
+            && let Some(tokens) = &self.session.server().tokens
+            && (self.reload.as_mut()).is_none_or(|reload| reload.as_mut().poll(cx).is_ready())
+        {
+            self.reload = Some(Box::pin(tokens.next_reload()));
+            if !self.session.may_stay_subscribed() {
+                self.close(CloseReason::Revoked);
+            }
+        }
     }
 
     /// Takes messages while few bytes are unsent. The others wait where their memory is shared.

@@ -2,6 +2,7 @@
 
 use std::rc::Rc;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -17,7 +18,7 @@ use super::server::RespServer;
 use crate::actors::requests::handle::NodeHandle;
 use crate::actors::requests::request::{Applied, Failure, Options, Protocol, Read, Write};
 use crate::dynamo::key::{Key, MAX_KEY_BYTES};
-use crate::dynamo::sites::SiteRefusal;
+use crate::dynamo::sites::{KeyUse, SiteName, SiteRefusal};
 use crate::dynamo::version::{KeyCommand, Returned};
 use crate::limits::{MemoryPressure, PRESSURE_BYTES, REDIS_BUFFER_BYTES, UNCOUNTED_BYTES};
 use crate::script::{read, wanted, write_of};
@@ -34,6 +35,9 @@ pub(super) const KEYS_AT_ONCE: usize = 32;
 const PATIENCE: Duration = Duration::from_secs(10);
 /// The pause before it asks again.
 const PAUSE: Duration = Duration::from_millis(10);
+
+const REVOKED: RespReply =
+    fixed("NOPERM the command was stopped: its token was revoked, or has lost a grant");
 
 /// One client's access to one database.
 #[derive(Clone)]
@@ -79,6 +83,7 @@ impl Database {
         }
         let mut until = Instant::now() + PATIENCE;
         loop {
+            self.check_token()?;
             let outcome = if only_reads {
                 self.read(key.clone(), commands, until).await
             } else {
@@ -131,13 +136,27 @@ impl Database {
     }
 
     async fn write(&self, key: Key, commands: &[KeyCommand]) -> Result<Vec<Returned>, Failure> {
+        let home = self.home_of(&key).map(|home| (home, key.detached()));
         let (operation, options) = (write_of(key, commands), self.options());
         let is_plain = operation.op.commands().is_empty();
-        match self.node.write(Write { operation, options }).await {
+        let outcome = self.node.write(Write { operation, options }).await;
+        if let Some((home, key)) = home.filter(|_| outcome.is_ok()) {
+            self.client.state().homes.insert(home, key);
+        }
+        match outcome {
             Ok(_) if is_plain => Ok(vec![Returned::Number(1)]),
             Err(Failure::NotFound(..)) => Ok(vec![Returned::Number(0)]),
             outcome => outcome.map(|answer| answer.returned),
         }
+    }
+
+    /// The other site that decides the writes of a record.
+    pub(super) fn home_of(&self, key: &Key) -> Option<SiteName> {
+        let view = self.server.view.load();
+        view.linking()?
+            .route(key.as_bytes(), KeyUse::Write)
+            .ok()?
+            .cloned()
     }
 
     /// Checks the size of an answer that is being collected, with the earlier ones of its transaction.
@@ -164,6 +183,7 @@ impl Database {
                 "ERR the key has {} bytes; the limit is {KEY_BYTES}",
                 key.len()
             ))
+            .unsupported_if(grant == Grant::Write)
         };
         let record = (key.len() <= KEY_BYTES).then(|| record_of(self.number, key));
         let record = record
@@ -181,6 +201,22 @@ impl Database {
             self.key(key, grant)?;
         }
         Ok(())
+    }
+
+    /// Refuses to go on once the token that the commands were accepted with grants less.
+    pub(super) fn check_token(&self) -> Parsed<()> {
+        match (&self.server.tokens, &self.caller) {
+            (Some(tokens), Some(caller)) if !tokens.now().upholds(caller) => Err(REVOKED),
+            _ => Ok(()),
+        }
+    }
+
+    /// The same for a command without a natural end, which CLIENT KILL stops too.
+    pub(super) fn check_client(&self) -> Parsed<()> {
+        if self.client.is_killed.load(Relaxed) {
+            return Err(fixed("ERR the command was stopped by CLIENT KILL"));
+        }
+        self.check_token()
     }
 
     /// Whether the client has this grant for all records with a prefix.

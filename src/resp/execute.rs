@@ -2,7 +2,6 @@
 //! the same key.
 
 use std::cell::Cell;
-use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use futures_util::stream::{self, StreamExt};
@@ -11,6 +10,7 @@ use tokio::task::yield_now;
 use super::arguments::{KeyArguments, Parsed, TIME_UNKNOWN, Translated, fixed};
 use super::database::{Database, KEYS_AT_ONCE, UNKNOWN};
 use super::encoder::encoded_bytes;
+use super::order::{KeyStages, OrderKinds};
 use super::reply::RespReply;
 use super::table::{CommandRun, RespCommand, find};
 use crate::dynamo::version::{BRIEF_REQUEST_STEPS, KeyCommand, Returned};
@@ -18,7 +18,7 @@ use crate::limits::{REDIS_BUFFER_BYTES, UNCOUNTED_BYTES, VALUE_BYTES};
 use crate::security::tokens::Grant;
 
 /// The commands that wait for each key, with their places among the answers.
-type KeyQueues = BTreeMap<Bytes, Vec<(usize, Translated)>>;
+type KeyQueues = KeyStages<(usize, Translated)>;
 
 /// Lets the worker's other connections run now and then, in a loop over the commands of a transaction.
 pub(super) async fn give_way(commands_done: usize) {
@@ -29,7 +29,7 @@ pub(super) async fn give_way(commands_done: usize) {
 
 impl Database {
     /// Runs commands that are not about the connection, in order, and checks their grants. Those on one
-    /// key commit together, unless a command on several keys stands between them. The version of a
+    /// key commit together, unless a command on several keys or their order separates them. The version of a
     /// `watched` key is a condition for those on it, and gets the first answer.
     pub async fn execute(
         &self,
@@ -41,32 +41,35 @@ impl Database {
         let own = Cell::new(0);
         let answered = self.collection.as_ref().map_or(&own, |all| &all.answered);
         if let Some((key, version)) = watched {
-            queues.insert(
-                key,
-                vec![(0, Translated::ok(KeyCommand::IfVersion(version)))],
-            );
+            let condition = Translated::ok(KeyCommand::IfVersion(version));
+            queues.push(key, OrderKinds::PLAIN, (0, condition));
             replies.push(RespReply::Null);
         }
         for args in commands {
             let place = replies.len();
             give_way(place).await;
-            let mut queue = |(key, translated)| {
-                queues.entry(key).or_default().push((place, translated));
+            let mut queue = |command, (key, translated)| {
+                // Without a collection all commands are on one key.
+                let kind = (self.collection.as_ref()).map(|_| self.server.order_of(command, args));
+                queues.push(key, kind.unwrap_or(OrderKinds::PLAIN), (place, translated));
                 RespReply::Null
             };
             let reply = match find(args).map(|command| (command, command.run_for(args))) {
                 Err(error) => Err(error),
                 Ok((command, CommandRun::Key(translate))) => {
-                    self.translate(command, translate, args).await.map(queue)
+                    let translated = self.translate(command, translate, args).await;
+                    translated.map(|it| queue(command, it))
                 }
                 Ok((command, CommandRun::Script)) if command.only_key(args).is_some() => {
                     let key = command.only_key(args).cloned().unwrap_or_default();
                     let call = Box::pin(self.script_call(command, args)).await;
-                    call.map(|call| queue((key, Translated::plain(KeyCommand::Lua(call)))))
+                    call.map(|call| queue(command, (key, Translated::plain(KeyCommand::Lua(call)))))
                 }
                 Ok((command, run @ (CommandRun::Keys(_) | CommandRun::Script))) => {
                     Box::pin(self.drain(&mut queues, &mut replies, answered)).await;
-                    let mut reply = if let CommandRun::Keys(run) = run {
+                    let mut reply = if let Err(revoked) = self.check_token() {
+                        revoked
+                    } else if let CommandRun::Keys(run) = run {
                         run(self.clone(), args.clone()).await
                     } else {
                         Box::pin(self.run_keyless(command, args))
@@ -136,16 +139,17 @@ impl Database {
             };
             (outcome, queue)
         };
-        // Nearly every call has one key, and then needs no set of futures.
-        if queues.len() > 1 {
-            let running = stream::iter(std::mem::take(queues)).map(run);
-            let mut running = running.buffer_unordered(KEYS_AT_ONCE);
-            while let Some(done) = running.next().await {
+        for mut stage in queues.take() {
+            // Nearly every call has one key, and then needs no set of futures.
+            if stage.len() > 1 {
+                let mut running = stream::iter(stage).map(&run).buffer_unordered(KEYS_AT_ONCE);
+                while let Some(done) = running.next().await {
+                    self.fill(done, replies, answered).await;
+                }
+            } else if let Some(only) = stage.pop() {
+                let done = run(only).await;
                 self.fill(done, replies, answered).await;
             }
-        } else if let Some(only) = queues.pop_first() {
-            let done = run(only).await;
-            self.fill(done, replies, answered).await;
         }
     }
 

@@ -253,6 +253,7 @@ pub(super) async fn page_of(db: &Database, list: &List) -> Parsed<ListAnswer> {
     if list.within.is_empty() {
         return Ok(ListAnswer::default());
     }
+    db.check_token()?;
     let page = db.node.list(list.clone()).await;
     page.map_err(|failure| failure_reply(&failure))
 }

@@ -96,17 +96,16 @@ fn runner(node: Rc<NodeHandle>, server: Arc<RespServer>) -> RunBatch {
         Box::pin(async move {
             let (began, server) = (monotonic(), &database.server);
             let replies = database.execute(&batch.commands, batch.watched).await;
+            let sender = (database.caller.as_ref(), &*database.client);
             let answered = batch.commands.iter().rev().zip(replies.iter().rev());
             for (done, (words, reply)) in answered.enumerate() {
                 give_way(done).await;
-                server
-                    .counts
-                    .answered(server.counts.place(words), reply.is_error());
+                server.note_answer(words, reply, sender);
             }
             if let Some(first) = batch.commands.first() {
                 server
                     .slowlog
-                    .note(first, monotonic().duration_since(began), &database.client);
+                    .note(first, monotonic().duration_since(began), sender);
             }
             replies
         })

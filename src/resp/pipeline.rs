@@ -1,14 +1,16 @@
 //! The commands of one connection, from their arrival to their answers.
 //!
-//! Commands on different keys run at the same time. Those on one key run in order, and those that
-//! have waited for the same key run as one batch. Any other command runs alone. Answers leave in the
-//! order of their commands.
+//! Commands on different keys run at the same time, as far as [`super::order`] allows. Those on one key
+//! run in order, and those that have waited for the same key run as one batch. Any other command runs
+//! alone. Answers leave in the order of their commands.
 
 #[cfg(test)]
 mod tests;
 
 use std::collections::VecDeque;
 use std::collections::hash_map::Entry;
+use std::mem::take;
+use std::ops::Range;
 use std::rc::Rc;
 use std::task::{Context, Poll};
 
@@ -20,6 +22,7 @@ use futures_util::stream::FuturesUnordered;
 
 use super::batch::CommandBatch;
 use super::encoder::{RespVersion, encoded_bytes};
+use super::order::OrderKinds;
 use super::output::RespOutput;
 use super::reply::RespReply;
 use crate::limits::{REDIS_BUFFER_BYTES, REDIS_KEYS_AT_ONCE, REDIS_PIPELINE};
@@ -57,6 +60,8 @@ struct Unanswered {
     version: RespVersion,
     /// The size of its arguments, and later of its answer.
     bytes: usize,
+    /// The kinds of its work on one key, until that has ended.
+    kinds: OrderKinds,
 }
 
 /// A database and a key.
@@ -86,8 +91,10 @@ pub(super) struct CommandPipeline {
     /// The keys that are in use, with the commands that wait for each. They are too few for a client
     /// to gain anything by collisions.
     keys: FnvHashMap<DatabaseKey, VecDeque<(usize, CommandBatch)>>,
-    /// Those among them whose commands wait until answers have left.
+    /// Those among them whose commands wait for other keys, or until answers have left.
     paused: Vec<DatabaseKey>,
+    /// The kinds of all commands since no key was in use. While all are plain, none waits for another key.
+    kinds: OrderKinds,
     exclusive: Option<Exclusive>,
     running: FuturesUnordered<LocalBoxFuture<'static, FinishedWork>>,
 }
@@ -101,6 +108,7 @@ impl CommandPipeline {
             bytes: 0,
             keys: FnvHashMap::default(),
             paused: Vec::new(),
+            kinds: OrderKinds::NONE,
             exclusive: None,
             running: FuturesUnordered::new(),
         }
@@ -134,21 +142,32 @@ impl CommandPipeline {
     /// Accepts the next command, and starts its work unless that has to wait.
     pub(super) fn push(&mut self, work: CommandWork, reply: PlannedReply, version: RespVersion) {
         let number = self.first + self.unanswered.len();
-        let bytes = match &work {
-            CommandWork::Nothing => 0,
-            CommandWork::OnKey(_, batch) => batch.bytes(),
-            CommandWork::Alone(batches) => batches.iter().map(CommandBatch::bytes).sum(),
+        let (bytes, kinds) = match &work {
+            CommandWork::Nothing => (0, OrderKinds::NONE),
+            CommandWork::OnKey(_, batch) => (batch.bytes(), batch.kinds),
+            CommandWork::Alone(all) => {
+                (all.iter().map(CommandBatch::bytes).sum(), OrderKinds::NONE)
+            }
         };
-        self.bytes += bytes;
+        if self.keys.is_empty() {
+            self.kinds = OrderKinds::NONE;
+        }
+        let must_wait = self.must_wait(kinds, 0..number);
+        (self.bytes, self.kinds) = (self.bytes + bytes, self.kinds.with(kinds));
         self.unanswered.push_back(Unanswered {
             reply,
             version,
             bytes,
+            kinds,
         });
         match work {
             CommandWork::Nothing => self.answer(number, &mut std::iter::empty()),
             CommandWork::OnKey(key, batch) => match self.keys.entry((batch.database, key)) {
                 Entry::Occupied(mut waiting) => waiting.get_mut().push_back((number, batch)),
+                Entry::Vacant(free) if must_wait => {
+                    let waiting = free.insert_entry([(number, batch)].into());
+                    self.paused.push(waiting.key().clone());
+                }
                 Entry::Vacant(free) => {
                     let key = free.insert_entry(VecDeque::new()).key().clone();
                     self.start(Some(key), vec![number], vec![batch]);
@@ -163,7 +182,7 @@ impl CommandPipeline {
 
     /// Drives the running work. Returns whether any has ended.
     pub(super) fn poll_work(&mut self, cx: &mut Context<'_>) -> bool {
-        for key in std::mem::take(&mut self.paused) {
+        for key in take(&mut self.paused) {
             self.start_waiting(key);
         }
         let mut has_ended = false;
@@ -217,25 +236,45 @@ impl CommandPipeline {
         }));
     }
 
+    /// The kinds of the commands with these numbers that have not ended.
+    fn unfinished(&self, numbers: Range<usize>) -> impl Iterator<Item = OrderKinds> {
+        let [from, to] = [numbers.start, numbers.end].map(|it| it.saturating_sub(self.first));
+        self.unanswered.range(from..to).map(|command| command.kinds)
+    }
+
+    fn must_wait(&self, kinds: OrderKinds, earlier: Range<usize>) -> bool {
+        kinds.must_follow(self.kinds) && self.unfinished(earlier).any(|it| kinds.must_follow(it))
+    }
+
     /// Starts the commands that wait for a key as one batch, or releases the key.
     fn start_waiting(&mut self, key: DatabaseKey) {
-        let Some(waiting) = self.keys.get_mut(&key) else {
-            return;
-        };
-        // When it is full, only the command whose answer leaves next may add to it.
-        let is_later = |(number, _): &(usize, _)| *number != self.first;
-        if self.bytes >= REDIS_BUFFER_BYTES && waiting.front().is_some_and(is_later) {
-            return self.paused.push(key);
-        }
-        let Some((number, mut batch)) = waiting.pop_front() else {
+        let Some((first, next)) = self.keys.get(&key).and_then(VecDeque::front) else {
             self.keys.remove(&key);
             return;
         };
-        let mut numbers = vec![number];
-        while let Some((number, next)) = waiting.pop_front_if(|(_, next)| batch.can_join(next)) {
+        // When it is full, only the command whose answer leaves next may add to it.
+        let is_full = self.bytes >= REDIS_BUFFER_BYTES && *first != self.first;
+        if is_full || self.must_wait(next.kinds, 0..*first) {
+            return self.paused.push(key);
+        }
+        let mut waiting = self.keys.get_mut(&key).map(take).unwrap_or_default();
+        let Some((first, mut batch)) = waiting.pop_front() else {
+            return;
+        };
+        // The kinds of the unfinished commands on other keys, up to this number.
+        let (mut numbers, mut others, mut seen) = (vec![first], OrderKinds::NONE, 0);
+        while let Some((number, next)) = waiting.pop_front_if(|(number, next)| {
+            if next.kinds.must_follow(self.kinds) {
+                let kinds = self.unfinished(seen..*number).zip(seen.max(self.first)..);
+                let kinds = kinds.filter(|(_, at)| numbers.binary_search(at).is_err());
+                (others, seen) = (kinds.fold(others, |all, (one, _)| all.with(one)), *number);
+            }
+            !next.kinds.must_follow(others) && batch.can_join(next)
+        }) {
             numbers.push(number);
             batch.join(next);
         }
+        self.keys.insert(key.clone(), waiting);
         self.start(Some(key), numbers, vec![batch]);
     }
 
@@ -270,6 +309,7 @@ impl CommandPipeline {
         }
         self.bytes = self.bytes - command.bytes + bytes;
         (command.reply, command.bytes) = (PlannedReply::Known(reply), bytes);
+        command.kinds = OrderKinds::NONE;
     }
 }
 

@@ -10,6 +10,10 @@ use crate::limits::REDIS_BUFFER_BYTES;
 /// The version whose answers are matched. Clients choose their commands by it.
 pub(super) const REDIS_VERSION: &str = "7.0.15";
 
+/// Begins the error for a write that Redis 7.0 would apply and Quorate never will. Some clients raise
+/// no exception for `ERR`, so their programs would take such a write for done.
+pub(super) const UNSUPPORTED: &str = "UNSUPPORTED ";
+
 /// An answer, in the types of RESP3. RESP2 has arrays in the place of sets and maps.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum RespReply {
@@ -87,8 +91,32 @@ impl RespReply {
     }
 
     pub(super) fn is_error(&self) -> bool {
-        matches!(self, Self::Error(_))
-            || matches!(self, Self::Encoded(bytes) if bytes.starts_with(b"-"))
+        self.error_text().is_some()
+    }
+
+    /// The text of an error, which may be encoded already.
+    pub(super) fn error_text(&self) -> Option<&[u8]> {
+        if let Self::Error(text) = self {
+            Some(text.as_bytes())
+        } else if let Self::Encoded(bytes) = self {
+            bytes.strip_prefix(b"-").map(<[u8]>::trim_ascii_end)
+        } else {
+            None
+        }
+    }
+
+    pub(super) fn is_unsupported(&self) -> bool {
+        (self.error_text()).is_some_and(|text| text.starts_with(UNSUPPORTED.as_bytes()))
+    }
+
+    /// Replaces the code `ERR` by [`UNSUPPORTED`], if that applies.
+    pub(super) fn unsupported_if(self, applies: bool) -> Self {
+        if let Self::Error(text) = &self
+            && let Some(why) = text.strip_prefix("ERR ").filter(|_| applies)
+        {
+            return Self::error(format!("{UNSUPPORTED}{why}"));
+        }
+        self
     }
 
     /// An error. The text begins with its code, such as `ERR`.

@@ -65,7 +65,8 @@ fn admit(call: &LuaCall, now: u64, args: &[Bytes]) -> Result<&'static RespComman
         return Err(if is_known {
             fixed("ERR Wrong number of args calling Redis command from script")
         } else {
-            missing_in_script(args).unwrap_or(fixed("ERR Unknown Redis command called from script"))
+            missing_in_script(args, call.is_read_only)
+                .unwrap_or(fixed("ERR Unknown Redis command called from script"))
         });
     };
     let is_for_clients = matches!(command.run, CommandRun::Connection | CommandRun::Script)

@@ -64,8 +64,8 @@ impl Database {
         let [read, write] = [Grant::Read, Grant::Write]
             .map(|grant| keys.first().map_or(Ok(()), |key| self.check(key, grant)));
         let (may_read, may_write) = (read.is_ok(), write.is_ok());
-        if is_read_only || !may_write {
-            read?;
+        if !may_read {
+            if is_read_only { read } else { write }?;
         }
         Ok(Box::new(LuaCall {
             source,
@@ -97,11 +97,6 @@ impl Database {
         commands: &[KeyCommand],
     ) -> Parsed<Vec<Returned>> {
         let results = self.run_atomically(key, commands).await?;
-        for result in &results {
-            if let Returned::Encoded(reply) = result {
-                self.server.note_script_reply(reply);
-            }
-        }
         match (declined(&results), commands) {
             (Some(CommandError::OtherKeys), [KeyCommand::Lua(call)]) => {
                 Ok(vec![Returned::Encoded(
@@ -190,13 +185,13 @@ impl Database {
         while let Some((args, reply)) = commands.recv().await
             && Instant::now() < until
         {
+            // Without its channel the script stops, whatever errors it catches.
+            self.check_client()?;
             let mut replies = Box::pin(database.execute(&[args], None)).await;
             drop(reply.send(replies.pop().unwrap_or(UNKNOWN)));
         }
         drop(commands);
-        let reply = running.await.or(Err(UNKNOWN))??;
-        self.server.note_script_reply(&reply);
-        Ok(reply)
+        Ok(running.await.or(Err(UNKNOWN))??)
     }
 }
 

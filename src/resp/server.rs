@@ -23,6 +23,7 @@ use super::arguments::{DATABASES, is};
 use super::reply::RespReply;
 use crate::actors::channels::hub::ChannelHub;
 use crate::actors::requests::handle::Readiness;
+use crate::actors::view::ring_view::RingView;
 use crate::connections::Connections;
 use crate::limits::REDIS_COMMAND_BYTES;
 use crate::metrics::redis::RedisCounts;
@@ -50,15 +51,19 @@ pub struct RespServer {
     pub counts: Arc<RedisCounts>,
     /// Whether the node serves.
     pub readiness: watch::Receiver<Readiness>,
+    /// Tells the homes of keys.
+    pub view: RingView,
     /// When the node has started.
     pub started: Instant,
     /// The node's durability, as a value of Redis's `appendfsync`.
     pub appendfsync: &'static str,
+    /// Whether each command of a connection waits for all earlier ones.
+    pub has_strict_order: bool,
     /// The subscribers.
     pub channels: ChannelHub,
     /// The turns of scripts that run on threads of their own.
     pub long_scripts: Arc<Semaphore>,
-    /// For the commands that Quorate lacks.
+    /// For the commands that Quorate lacks or refuses.
     pub log: Logger,
     pub scripts: KnownScripts,
     pub clients: ClientList,
@@ -70,6 +75,9 @@ impl RespServer {
     /// A listener without tokens whose node is not asked.
     #[cfg(test)]
     pub(super) fn for_tests(connections: Arc<Connections>) -> Self {
+        use crate::actors::view::ring_view::{RingPublisher, View};
+        use crate::dynamo::fixture::id;
+
         Self {
             address: ([127, 0, 0, 1], 6379).into(),
             entrance: Entrance::Plain,
@@ -78,8 +86,10 @@ impl RespServer {
             connections,
             counts: Arc::new(RedisCounts::new([])),
             readiness: watch::channel(Readiness::Ready).1,
+            view: RingPublisher::new(View::without_ring(id("a"))).view(),
             started: crate::clock::monotonic(),
             appendfsync: "always",
+            has_strict_order: false,
             channels: ChannelHub::new(0),
             long_scripts: Arc::new(Semaphore::new(1)),
             log: Logger::root(slog::Discard, slog::o!()),

@@ -14,18 +14,19 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use self::login::RespLogin;
-use self::transaction::{ABORTED, Transaction};
+use self::transaction::Transaction;
 use super::arguments::{Parsed, fixed, is};
 use super::batch::CommandBatch;
-use super::channels::check_channel;
+use super::channels::{check_channel, check_topic};
 use super::client::{ClientState, RespClient};
 use super::collection::ReplyCollection;
 use super::encoder::RespVersion;
 use super::pipeline::{CommandWork, PlannedReply};
-use super::reply::RespReply;
+use super::reply::{RespReply, UNSUPPORTED};
 use super::server::RespServer;
 use super::subcommands::check_subcommand;
 use super::table::{CommandRun, RespCommand, find};
+use super::unsupported::{is_missing_write, works_in_redis};
 use crate::clock::monotonic;
 use crate::security::tokens::Grant;
 
@@ -87,6 +88,13 @@ impl RespSession {
         self.authenticate_again() && check_channel(self.caller(), Grant::Read, channel).is_ok()
     }
 
+    /// Whether the token still grants all of its subscriptions.
+    pub(super) fn may_stay_subscribed(&mut self) -> bool {
+        let is_authenticated = self.authenticate_again();
+        let is_granted = |topic| is_authenticated && check_topic(self.caller(), topic).is_ok();
+        self.client.mailbox.topics().iter().all(is_granted)
+    }
+
     /// Shows other connections what this one does.
     pub(super) fn show(&self) {
         let mut state = self.client.state();
@@ -123,11 +131,8 @@ impl RespSession {
             Err(refusal) => return known(self.refuse(&args, refusal)),
         };
         self.latest = Some(command.name);
-        match (command.name, args.get(1)) {
-            ("client", _) => self.show(),
-            // An EVALSHA on another key may run before it. Its own run reports any error.
-            ("eval" | "eval_ro", Some(source)) => drop(self.server.scripts.remember(source)),
-            _ => {}
+        if command.name == "client" {
+            self.show();
         }
         match &mut self.transaction {
             Some(_) if command.name == "watch" => {
@@ -157,7 +162,8 @@ impl RespSession {
     fn admit(&self, args: &[Bytes]) -> Parsed<&'static RespCommand> {
         let command =
             find(args).and_then(|command| check_subcommand(command, args).map(|()| command));
-        let command = command.inspect_err(|_| self.server.note_unsupported(args))?;
+        let command = command
+            .map_err(|why| why.unsupported_if(self.is_authenticated() && is_missing_write(args)))?;
         if !self.is_authenticated() && !BEFORE_AUTH.contains(&command.name) {
             return Err(fixed("NOAUTH Authentication required."));
         }
@@ -186,29 +192,33 @@ impl RespSession {
         if let (Some(name), RespReply::Error(why)) = (args.first(), &refusal)
             && is(name, "exec")
         {
-            let why = why.strip_prefix("ERR ").unwrap_or(why);
-            refusal =
-                RespReply::error(format!("EXECABORT Transaction discarded because of: {why}"));
+            let (code, why) = match why.strip_prefix(UNSUPPORTED) {
+                Some(why) => (UNSUPPORTED, why),
+                None => ("", why.strip_prefix("ERR ").unwrap_or(why)),
+            };
+            refusal = RespReply::error(format!(
+                "{code}EXECABORT Transaction discarded because of: {why}"
+            ));
             self.transaction = None;
             self.client.state().unwatch();
         }
         if let Some(transaction) = &mut self.transaction {
-            *transaction = Transaction::Failed(ABORTED);
+            transaction.fail(refusal.is_unsupported() || works_in_redis(args));
         }
-        self.count(args, true);
+        self.count(args, &refusal);
         refusal
     }
 
     /// Answers a command that needs no key.
     fn answer(&mut self, command: &RespCommand, args: &[Bytes]) -> RespReply {
         let reply = self.run(command.name, args.get(1..).unwrap_or_default());
-        self.count(args, reply.is_err());
-        reply.unwrap_or_else(|error| error)
+        let reply = reply.unwrap_or_else(|error| error);
+        self.count(args, &reply);
+        reply
     }
 
-    fn count(&self, args: &[Bytes], is_error: bool) {
-        let counts = &self.server.counts;
-        counts.answered(counts.place(args), is_error);
+    pub(super) fn count(&self, args: &[Bytes], reply: &RespReply) {
+        (self.server).note_answer(args, reply, (self.caller(), &self.client));
     }
 
     /// The work of a command or a transaction on several keys.
@@ -223,6 +233,7 @@ impl RespSession {
 
     fn batch(&self, command: &RespCommand, args: Vec<Bytes>) -> CommandBatch {
         let sender = (self.caller().cloned(), self.client.clone());
+        let command = (command, self.server.order_of(command, &args));
         CommandBatch::new((self.database, self.version), sender, command, args)
     }
 }

@@ -63,6 +63,7 @@ pub(super) fn in_part(error: &RespReply) -> RespReply {
     RespReply::error(format!(
         "ERR the command may have been applied in part; one key failed with: {why}"
     ))
+    .unsupported_if(error.is_unsupported())
 }
 
 /// Any of these commands, if it names one key.

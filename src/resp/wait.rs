@@ -1,17 +1,27 @@
 //! WAIT. Other sites take the place of Redis's replicas, since a write is on W nodes when it is answered.
 
+use std::pin::pin;
 use std::time::Duration;
 
 use bytes::Bytes;
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::arguments::{Parsed, count, fixed, integer};
 use super::database::Database;
 use super::reply::RespReply;
-use crate::actors::requests::request::AwaitSites;
+use crate::actors::requests::request::{AwaitSites, Options, Write};
+use crate::dynamo::key::Key;
+use crate::dynamo::version::KeyCommand;
+use crate::script::write_of;
 
 /// Stands for a timeout of 0, which never ends.
 const LONGEST: Duration = Duration::from_hours(24 * 365);
+
+/// The interval of the check whether the client may still wait.
+const CHECK_EVERY: Duration = Duration::from_millis(500);
+
+/// The pause before a home that has refused is asked again.
+const PAUSE: Duration = Duration::from_millis(100);
 
 /// `WAIT numreplicas timeout`
 pub(super) async fn wait(db: Database, args: Vec<Bytes>) -> Parsed<RespReply> {
@@ -24,7 +34,49 @@ pub(super) async fn wait(db: Database, args: Vec<Bytes>) -> Parsed<RespReply> {
         millis => Duration::from_millis(millis).min(LONGEST),
     };
     let deadline = Instant::now() + time;
-    Ok(count(
-        db.node.await_sites(AwaitSites { sites, deadline }).await,
-    ))
+    let mut waiting = pin!(reached(&db, AwaitSites { sites, deadline }));
+    loop {
+        match timeout(CHECK_EVERY, &mut waiting).await {
+            Ok(reached) => return Ok(count(reached)),
+            Err(_elapsed) => db.check_client()?,
+        }
+    }
+}
+
+/// The number of sites beyond the deciding one that have all writes of the connection.
+async fn reached(db: &Database, AwaitSites { sites, deadline }: AwaitSites) -> usize {
+    let mut reached = db.node.await_sites(AwaitSites { sites, deadline }).await;
+    let view = db.server.view.load();
+    let others = view.linking().map_or(0, |it| it.others().count());
+    let homes = db.client.state().homes.clone();
+    for (home, key) in homes {
+        // Nothing is known of the writes of a home that was forgotten or replaced.
+        let (is_home, mut confirmed) = (db.home_of(&key).as_ref() == Some(&home), 0);
+        while is_home
+            && confirmed < reached.min(sites)
+            && (timeout_at(deadline, spread(db, &key, confirmed + 2)).await).is_ok()
+        {
+            confirmed += 1;
+        }
+        reached = confirmed;
+        if !is_home || confirmed == others {
+            db.client.state().homes.remove(&home);
+        }
+    }
+    reached
+}
+
+/// Returns when so many sites have all earlier writes of the key's home. The home answers a write only
+/// then, and this one changes nothing.
+async fn spread(db: &Database, key: &Key, sites: usize) {
+    let write = || Write {
+        operation: write_of(key.clone(), &[KeyCommand::Version]),
+        options: Options {
+            sites,
+            ..db.options()
+        },
+    };
+    while db.node.write(write()).await.is_err() {
+        sleep(PAUSE).await;
+    }
 }

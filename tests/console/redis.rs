@@ -161,3 +161,26 @@ fn hot_keys_and_slow_requests_are_shown_as_text_and_open_their_keys() {
     cluster.nodes[2].kill();
     shows(&browser, "#top-note", "No answer from n3");
 }
+
+#[test]
+#[ignore = "make test-full, busy"]
+fn the_unsupported_commands_of_all_nodes_are_shown() {
+    let (cluster, redis) = start_cluster(3, &[]);
+    let browser = page_of(&cluster);
+    assert_eq!(
+        browser.eval("document.getElementById('unsupported').hidden"),
+        true
+    );
+    for address in &redis {
+        assert!(
+            RedisConnection::to(address)
+                .ask(&["RPUSH", "q", "1"])
+                .is_error()
+        );
+    }
+    shows(
+        &browser,
+        "#unsupported",
+        "refused as unsupported: rpush (3)",
+    );
+}

@@ -25,10 +25,10 @@ const REFUSED_MOST: usize = 30;
 const LOAD_TIME: Duration = Duration::from_mins(4);
 
 /// A small disk, removed when dropped.
-struct Disk(TempDir);
+pub(super) struct Disk(TempDir);
 
 impl Disk {
-    fn new(size: &str) -> Self {
+    pub(super) fn new(size: &str) -> Self {
         let disk = Self(TempDir::new().unwrap());
         disk.mount(&format!("size={size}"));
         disk
@@ -69,7 +69,7 @@ impl Disk {
         Filling(stop, filler)
     }
 
-    fn data(&self) -> PathBuf {
+    pub(super) fn data(&self) -> PathBuf {
         self.0.path().join("data")
     }
 
@@ -177,7 +177,7 @@ fn p6_a_full_disk_refuses_writes_honestly_and_is_well_again_with_space() {
 }
 
 /// This many bytes of incompressible data.
-fn noise(seed: usize, bytes: usize) -> String {
+pub(super) fn noise(seed: usize, bytes: usize) -> String {
     let mut state = seed as u64 + 1;
     let letter = |_: usize| {
         state ^= state << 13;

@@ -4,6 +4,7 @@
 mod clocks;
 mod credentials;
 mod discovery;
+mod disk_freed;
 mod disk_full;
 mod levels;
 mod monitoring;

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use sha2::{Digest, Sha256};
 
-use super::node::{RedisNode, SOON, talk};
+use super::node::{RedisNode, SOON, talk, until_closed};
 use crate::support::eventually;
 
 const NO_AUTH: &str = "-NOAUTH Authentication required.\r\n";
@@ -129,4 +129,36 @@ fn changed_grants_and_a_revocation_apply_to_open_connections() {
     );
     client.ask(&["AUTH", "new"]);
     assert_eq!(client.ask(&["EXISTS", "queued"]).integer(), Some(0));
+}
+
+#[test]
+#[ignore = "make test"]
+fn a_revocation_and_client_kill_end_what_a_connection_has_started() {
+    const ENDLESS: &str = "while true do redis.pcall('incr', ARGV[1]) end";
+    let ops = || caller("ops", "o", "read,write *");
+    let (node, file) = with_tokens(&[ops(), caller("app", "t", "read,write *")]);
+    let start = |token, command: &[&str]| {
+        let mut connection = node.connect();
+        connection.ask(&["HELLO", "2", "AUTH", "default", token]);
+        let id = connection.ask(&["CLIENT", "ID"]).integer().unwrap();
+        connection.send(command);
+        (connection, id)
+    };
+    let (mut revoked, _) = start("t", &["EVAL", ENDLESS, "0", "a"]);
+    let (mut killed, id) = start("o", &["EVAL", ENDLESS, "0", "b"]);
+    let [mut quiet, mut kept] = ["t", "o"].map(|token| start(token, &["PSUBSCRIBE", "c*"]).0);
+    let as_ops = |lines: &str| talk(&node.address, &format!("auth o|{lines}"));
+    eventually(SOON, "all have begun", || as_ops("exists a b") == "+OK|:2|");
+    assert!(!quiet.receive().is_error() && !kept.receive().is_error());
+
+    assert_eq!(as_ops(&format!("client kill id {id}")), "+OK|:1|");
+    assert!(until_closed(&mut killed).contains("stopped by CLIENT KILL"));
+    write_tokens(&file, &[ops()]);
+    assert!(revoked.receive().text().contains("its token was revoked"));
+    assert_eq!(until_closed(&mut quiet), "");
+    node.has_closed_one("revoked");
+    let counts = as_ops("mget a b");
+    assert_eq!(as_ops("publish c 1"), "+OK|:1|");
+    assert_eq!(kept.receive().items[3].string(), Some(&b"1"[..]));
+    assert_eq!(as_ops("mget a b"), counts);
 }

@@ -65,7 +65,7 @@ fn a_million_arguments_are_refused() {
     beside_another_client(|node| {
         let answer = refusal(node, &encode(&vec!["DEL"; 1_000_000]));
         let limit = "invalid multibulk length: a command has at most 100000 arguments";
-        assert_eq!(answer, format!("-ERR Protocol error: {limit}|"));
+        assert_eq!(answer, format!("-UNSUPPORTED Protocol error: {limit}|"));
     });
 }
 
@@ -172,7 +172,12 @@ fn a_transaction_that_never_ends_is_refused_at_its_limit_and_applies_nothing() {
                 "{refused}"
             );
             client.receive();
-            assert!(client.ask(&["EXEC"]).text().starts_with("-EXECABORT"));
+            assert!(
+                client
+                    .ask(&["EXEC"])
+                    .text()
+                    .starts_with("-UNSUPPORTED EXECABORT")
+            );
             assert_eq!(client.ask(&["EXISTS", "k"]).integer(), Some(0));
         }
     });

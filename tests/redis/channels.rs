@@ -87,6 +87,24 @@ fn the_loss_of_a_node_closes_the_subscribers_that_may_have_missed_its_messages()
 
 #[test]
 #[ignore = "make test"]
+fn subscribers_stay_when_another_node_stops_in_good_order_and_returns() {
+    let (mut cluster, addresses) = start_cluster(3, &[]);
+    let mut stays = subscriber(&addresses[0], &["SUBSCRIBE", "news"]);
+    assert_eq!(talk(&addresses[2], "publish news before"), ":1|");
+    assert_eq!(cluster.nodes[2].stop().code(), Some(0));
+    cluster.spawn_dead();
+    cluster.wait_ready();
+    eventually(SOON, "the node knows the subscriber again", || {
+        talk(&addresses[2], "pubsub numsub news").ends_with(":1|")
+    });
+    assert_eq!(talk(&addresses[2], "publish news after"), ":1|");
+    for expected in ["before", "after"] {
+        assert_eq!(stays.receive().items[2].string(), Some(expected.as_bytes()));
+    }
+}
+
+#[test]
+#[ignore = "make test"]
 fn a_subscriber_that_never_reads_or_wants_too_much_harms_no_other() {
     let node = RedisNode::start(&["--memory", "256MiB"]);
     let [_stuck, mut reader] = [(); 2].map(|()| subscriber(&node.address, &["SUBSCRIBE", "c"]));

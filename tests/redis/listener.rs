@@ -4,7 +4,8 @@ use std::process::Command;
 
 use serde_json::json;
 
-use super::node::{RedisNode, talk};
+use super::node::{RedisNode, SOON, talk};
+use crate::support::eventually;
 
 #[test]
 fn the_handshakes_of_clients_get_what_they_look_for() {
@@ -94,4 +95,27 @@ fn operators_see_commands_and_connections() {
         said.contains(&format!("--redis {} is free", node.address)),
         "{said}"
     );
+}
+
+/// Linux shows the timer of a socket in `/proc`, and 2 is that of the keepalive.
+#[test]
+fn a_quiet_connection_is_probed_within_a_minute() {
+    let node = RedisNode::start(&[]);
+    let mut client = node.connect();
+    client.ask(&["PING"]);
+    let stream = client.0.get_ref();
+    let ports = [stream.peer_addr(), stream.local_addr()].map(|it| it.unwrap().port());
+    let [own, other] = ports.map(|port| format!(":{port:04X}"));
+    eventually(SOON, "the timer runs", || {
+        let sockets = std::fs::read_to_string("/proc/net/tcp").unwrap();
+        sockets.lines().any(|line| {
+            let fields: Vec<_> = line.split_whitespace().collect();
+            let centiseconds = fields[5]
+                .strip_prefix("02:")
+                .map(|it| u64::from_str_radix(it, 16));
+            fields[1].ends_with(&own)
+                && fields[2].ends_with(&other)
+                && matches!(centiseconds, Some(Ok(..=6000)))
+        })
+    });
 }

@@ -9,6 +9,7 @@ mod lifetimes;
 mod listener;
 pub(crate) mod node;
 mod operator;
+mod order;
 mod pipelines;
 mod scripts;
 mod sorted_sets;

@@ -62,6 +62,69 @@ fn the_status_and_the_log_name_what_clients_have_missed() {
 
 #[test]
 #[ignore = "make test"]
+fn a_write_that_only_redis_would_apply_is_refused_loudly_and_other_errors_stay() {
+    let node = RedisNode::start(&[]);
+    let long = "k".repeat(1025);
+    let last_code = |lines: &str| {
+        let answers = talk(&node.address, lines);
+        let last = answers.split_terminator('|').next_back().unwrap();
+        last.split(' ').next().unwrap().to_owned()
+    };
+    let refused = [
+        "rpush q 1",
+        "zpopmin z",
+        "function load x",
+        "eval 'return 1' 2 a b",
+        "eval \"redis.call('rpush', KEYS[1], 1)\" 1 q",
+        "eval \"redis.call('llen', 'q')\" 0",
+        "eval 'return cmsgpack.pack(1)' 1 q",
+        "multi|set a 1|rpush q 1|exec",
+        "multi|set a 1|llen q|exec",
+        "watch a b",
+        "watch a|multi|set b 1|exec",
+        "setrange a 2000000 x",
+        "eval \"redis.call('setrange', KEYS[1], 2000000, 'x')\" 1 a",
+        &format!("mset a 1 {long} 1"),
+        &format!("eval 'return 1' 1 {long}"),
+        &format!("publish {long} 1"),
+    ];
+    let series = "quorate_redis_unsupported_writes_total";
+    for lines in refused {
+        let before = node.metric(series);
+        assert_eq!(last_code(lines), "-UNSUPPORTED", "{lines}");
+        assert!(node.metric(series) > before, "{lines}");
+    }
+    let before = node.metric(series);
+    let probes =
+        "llen q|hexpire h 1 fields 1 f|client tracking on|config set a b|sentinel masters|nonsense";
+    for line in probes.split('|').chain([&*format!("get {long}")]) {
+        assert_eq!(last_code(line), "-ERR", "{line}");
+    }
+    assert_eq!(last_code("multi|set a|llen q|exec"), "-EXECABORT");
+    assert!(node.metric(series) <= before);
+    assert_eq!(talk(&node.address, "dbsize"), ":0|");
+
+    let process = &node.cluster.nodes[0];
+    let (_, status, _) = process.command_line(&["status"]);
+    assert!(
+        status.contains("as unsupported: ") && status.contains("rpush (3)"),
+        "{status}"
+    );
+    eventually(SOON, "the log line", || {
+        process.log_text().contains("sentinel")
+    });
+    let log = process.log_text();
+    let lines: Vec<_> = (log
+        .lines()
+        .filter(|line| line.contains(r#"command":"eval""#)))
+    .collect();
+    let is_complete =
+        |line: &str| line.contains("several keys") && line.contains(r#""client.ip":"127."#);
+    assert!(matches!(lines[..], [line] if is_complete(line)), "{log}");
+}
+
+#[test]
+#[ignore = "make test"]
 fn a_token_reaches_the_clients_commands_channels_and_keys_of_its_grants() {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("tokens");
@@ -75,6 +138,7 @@ fn a_token_reaches_the_clients_commands_channels_and_keys_of_its_grants() {
     idle.ask(&["HELLO", "2", "AUTH", "ops", "a", "SETNAME", "idle-one"]);
     ops(&format!("set hidden 1|{SLOW} of-ops"));
     app(&format!("{SLOW} of-app"));
+    ops("eval 'for _ = 1, 3e6 do end' 1 hidden of-ops|auth app pw");
     let (own, all) = (
         app("slowlog get 99|client list"),
         ops("slowlog get 99|client list"),
@@ -123,6 +187,8 @@ fn a_key_has_up_to_1024_bytes_in_every_database() {
     );
     assert_eq!(
         answers,
-        format!("+OK|+OK|$1|1|*1|$1024|{key}|:1|-ERR the key has 1025 bytes; the limit is 1024|")
+        format!(
+            "+OK|+OK|$1|1|*1|$1024|{key}|:1|-UNSUPPORTED the key has 1025 bytes; the limit is 1024|"
+        )
     );
 }

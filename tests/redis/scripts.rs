@@ -164,3 +164,31 @@ fn a_script_changes_single_entries_of_a_large_hash() {
         assert_eq!(answer, format!("*3|$2|f{steps}|:{turn}|:2001|"));
     }
 }
+
+/// Each of these recurses through functions in C, on the store's thread or on one of its own.
+#[test]
+#[ignore = "make test"]
+fn the_deepest_recursion_fits_the_stack_of_every_thread_that_runs_scripts() {
+    let node = RedisNode::start(&[]);
+    let nested = format!("return {}1{}", "(".repeat(5000), ")".repeat(5000));
+    let scripts = [
+        "local function f() return (string.gsub('a', 'a', f)) end f()",
+        "local function f() table.sort({1, 2}, f) end f()",
+        "local function f() assert(pcall(f)) end f()",
+        "local t = setmetatable({}, {__index = function(t, k) return t[k + 1] + 1 end}) return t[1]",
+        "local t = setmetatable({}, {__tostring = function(t) return tostring(t) .. '' end}) tostring(t)",
+        "local function f() cjson.decode(string.rep('[', 99) .. string.rep(']', 99)) string.gsub('a', 'a', f) end f()",
+        &nested,
+    ];
+    let mut client = node.connect();
+    for (script, keys) in scripts.iter().flat_map(|it| [(it, "0"), (it, "1")]) {
+        assert!(
+            client.ask(&["EVAL", script, keys, "k"]).is_error(),
+            "{script}"
+        );
+        assert_eq!(
+            client.ask(&["EVAL", "return 1", keys, "k"]).integer(),
+            Some(1)
+        );
+    }
+}

@@ -64,7 +64,7 @@ fn the_order_of_a_large_set_follows_changes_from_all_nodes() {
     }
     // A declined write has changed the order, and must leave no trace in it.
     let declined = "eval \"redis.call('zadd', KEYS[1], -1, 'x') redis.call('zrank', KEYS[1], 'x') local t = {} t[1] = t return t\" 1 z";
-    assert!(talk(&addresses[0], declined).starts_with("-ERR"));
+    assert!(talk(&addresses[0], declined).starts_with("-UNSUPPORTED"));
     for address in &addresses {
         assert_eq!(talk(address, read), order);
     }

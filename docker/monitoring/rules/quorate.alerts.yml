@@ -162,6 +162,14 @@ groups:
           summary: "The site {{ $labels.site }} is not linked, and blocks clean-up"
           description: "Tombstones and expired values stay on disk until it is linked again. quorate site status gives the reason; if it is lost, run quorate site forget {{ $labels.site }}."
 
+      - alert: QuorateRedisUnsupported
+        expr: increase(quorate_redis_unsupported_writes_total[15m]) > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} refuses writes of a Redis client as unsupported"
+          description: "They are not applied, and never will be. quorate status names the commands, and the log their callers."
+
       - alert: QuorateReloadFails
         expr: quorate_credentials_reload_failed == 1
         for: 1m

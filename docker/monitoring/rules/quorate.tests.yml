@@ -384,6 +384,26 @@ tests:
               summary: "The site us is not linked, and blocks clean-up"
               description: "Tombstones and expired values stay on disk until it is linked again. quorate site status gives the reason; if it is lost, run quorate site forget us."
 
+  - name: one unsupported write
+    interval: 15s
+    input_series:
+      - series: 'quorate_redis_unsupported_writes_total{instance="a:1"}'
+        values: '0x20 1x100'
+    alert_rule_test:
+      - eval_time: 4m
+        alertname: QuorateRedisUnsupported
+      - eval_time: 7m
+        alertname: QuorateRedisUnsupported
+        exp_alerts:
+          - exp_labels:
+              severity: warning
+              instance: a:1
+            exp_annotations:
+              summary: "a:1 refuses writes of a Redis client as unsupported"
+              description: "They are not applied, and never will be. quorate status names the commands, and the log their callers."
+      - eval_time: 25m
+        alertname: QuorateRedisUnsupported
+
   - name: a slow percentile
     interval: 15s
     input_series:

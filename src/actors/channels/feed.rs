@@ -49,6 +49,9 @@ pub struct FeedReply {
     pub(super) messages: Vec<(Bytes, Bytes)>,
     /// How long ago anything was published at this node.
     pub(super) published_ago: Option<Duration>,
+    /// The node stops, and all of its messages are confirmed.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) is_last: bool,
 }
 
 #[derive(Debug)]
@@ -61,6 +64,8 @@ pub(super) struct ChannelFeed {
     confirmed: usize,
     pub(super) arrived: Arc<Notify>,
     called: Instant,
+    /// Whether the last reply was given.
+    pub(super) has_ended: bool,
 }
 
 impl ChannelFeed {
@@ -73,6 +78,7 @@ impl ChannelFeed {
             confirmed: 0,
             arrived: Arc::default(),
             called: Instant::now(),
+            has_ended: false,
         }
     }
 
@@ -167,6 +173,7 @@ mod tests {
         let reply = FeedReply {
             messages: vec![("a".into(), "b".into())],
             published_ago: Some(Duration::new(1, 2)),
+            is_last: false,
         };
         is_frozen(
             &Some(reply),

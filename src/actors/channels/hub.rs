@@ -21,6 +21,9 @@ const PATIENCE: Duration = Duration::from_millis(250);
 /// Another node gets this many times as long, since it may be waiting for a subscriber of its own.
 const TURNS_OF_A_NODE: usize = 4;
 
+/// How long a stop waits for other nodes to fetch the last messages.
+const CLOSING_TIME: Duration = Duration::from_millis(500);
+
 /// About the memory of a message beside its bytes.
 const MESSAGE_OVERHEAD: usize = 128;
 
@@ -214,15 +217,19 @@ impl ChannelHub {
         .await;
     }
 
-    /// Passes a client's message on. Returns the number of subscriptions that get it, on all nodes.
-    pub async fn publish(&self, channel: &[u8], payload: &[u8]) -> usize {
+    /// Passes a client's message on. Returns the number of subscriptions that get it, on all nodes;
+    /// `None` if this node is stopping, and nobody gets it.
+    pub async fn publish(&self, channel: &[u8], payload: &[u8]) -> Option<usize> {
         self.pass(channel, payload, true).await
     }
 
     /// Passes a message to the subscribers of this node, and one from a client to other nodes too.
-    pub(super) async fn pass(&self, channel: &[u8], payload: &[u8], is_own: bool) -> usize {
+    pub(super) async fn pass(&self, channel: &[u8], payload: &[u8], is_own: bool) -> Option<usize> {
         let mut charge = self.make_room().await;
         let state = &mut *self.lock();
+        if is_own && state.is_closed {
+            return None;
+        }
         let subscribers = state.own.matching(channel);
         let own: Vec<_> = subscribers
             .flat_map(|(by, all)| all.values().map(move |one| (by, one)))
@@ -258,7 +265,7 @@ impl ChannelHub {
                 feed.put(message.clone());
             }
         }
-        own.len() + counts.iter().sum::<usize>()
+        Some(own.len() + counts.iter().sum::<usize>())
     }
 
     /// A burst waits for subscribers that read. Those that do not are dismissed.
@@ -319,20 +326,25 @@ impl ChannelHub {
 }
 
 impl ChannelHub {
-    /// Ends all links of other nodes, so that no poll delays this node's stop.
-    pub fn close(&self) {
-        let mut state = self.lock();
-        state.is_closed = true;
-        state
-            .feeds
-            .drain()
-            .for_each(|(_, feed)| feed.arrived.notify_waiters());
+    /// Takes no more messages, and ends the links of other nodes. A node that fetches the last ones in
+    /// time knows that its subscribers have missed none.
+    pub async fn close(&self) {
+        self.change(|state| {
+            state.is_closed = true;
+            (state.feeds.values()).for_each(|feed| feed.arrived.notify_waiters());
+        });
+        let is_done = |feed: &ChannelFeed| feed.has_ended || feed.topics.all().next().is_none();
+        let fetched = self.until(|state| state.feeds.values().all(is_done));
+        let _fetched_or_late = timeout(CLOSING_TIME, fetched).await;
     }
 
     /// Answers another node. `None` tells it that its link has ended.
     pub async fn answer(&self, call: &FeedCall) -> Option<FeedReply> {
         let (reply, arrived) = self.answer_now(call)?;
-        if matches!(call.action, FeedAction::Count(..)) || !reply.messages.is_empty() {
+        if matches!(call.action, FeedAction::Count(..))
+            || !reply.messages.is_empty()
+            || reply.is_last
+        {
             return Some(reply);
         }
         let _message_or_none = timeout(WAIT_TIME, arrived).await;
@@ -354,11 +366,16 @@ impl ChannelHub {
             published_ago: state.published.map(|at| at.elapsed()),
             ..FeedReply::default()
         };
+        let is_closing = state.is_closed && matches!(call.action, FeedAction::Poll(_));
         let feed = state
             .feeds
             .get_mut(&call.from)
-            .filter(|feed| feed.link == link)?;
+            .filter(|feed| feed.link == link && !(is_closing && feed.has_ended))?;
         reply.messages = feed.answer(&call.action);
+        if is_closing && reply.messages.is_empty() {
+            (reply.is_last, feed.has_ended) = (true, true);
+            self.0.changed.send_replace(());
+        }
         Some((reply, feed.arrived.clone().notified_owned()))
     }
 }

@@ -116,7 +116,7 @@ impl<F: AsyncFn(&FeedCall) -> Option<Option<FeedReply>>> ChannelLink<F> {
             let has_ended_well = match opened {
                 Some(counts) => tokio::select! {
                     ended = self.keep_telling(link, counts) => ended.is_some(),
-                    _broken = self.poll(link) => false,
+                    ended = self.poll(link) => ended.is_some(),
                 },
                 None => false,
             };
@@ -205,13 +205,17 @@ impl<F: AsyncFn(&FeedCall) -> Option<Option<FeedReply>>> ChannelLink<F> {
         )
     }
 
-    /// Passes the member's messages on until the link breaks.
+    /// Passes the member's messages on until it stops. `None` if the link breaks.
     async fn poll(&self, link: u64) -> Option<()> {
         let mut confirmed = 0;
         loop {
             let (from, action) = (self.me.clone(), FeedAction::Poll(confirmed));
             let call = FeedCall { from, link, action };
-            for (channel, payload) in self.call(&call, WAIT_TIME + CALL_TIME).await?.messages {
+            let reply = self.call(&call, WAIT_TIME + CALL_TIME).await?;
+            if reply.is_last {
+                return Some(());
+            }
+            for (channel, payload) in reply.messages {
                 self.hub.pass(&channel, &payload, false).await;
                 confirmed += 1;
             }

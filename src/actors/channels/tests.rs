@@ -92,7 +92,7 @@ async fn each_message_arrives_once_and_in_order_although_replies_are_lost() {
     for n in 0..20_u8 {
         hubs.fault
             .set([LinkFault::None, LinkFault::LosesReplies][usize::from(n % 3 == 0)]);
-        assert_eq!(hubs.there.publish(b"news", &[n]).await, 2);
+        assert_eq!(hubs.there.publish(b"news", &[n]).await, Some(2));
         sleep(Duration::from_millis(70)).await;
     }
     for mailbox in [channel, pattern] {
@@ -108,12 +108,12 @@ async fn without_subscribers_no_node_is_called() {
     let hubs = LinkedHubs::start().await;
     let mailbox = hubs.subscribe(1, "news").await;
     let before = hubs.calls.get();
-    assert_eq!(hubs.there.publish(b"other", b"1").await, 0);
+    assert_eq!(hubs.there.publish(b"other", b"1").await, Some(0));
     sleep(Duration::from_secs(1)).await;
     assert!(hubs.calls.get() <= before + 1);
     hubs.here.unsubscribe((1, &mailbox), &[topic("news")]);
     hubs.here.confirm(&mailbox).await;
-    assert_eq!(hubs.there.publish(b"news", b"1").await, 0);
+    assert_eq!(hubs.there.publish(b"news", b"1").await, Some(0));
     sleep(Duration::from_secs(5)).await;
     let before = hubs.calls.get();
     sleep(Duration::from_mins(1)).await;
@@ -140,6 +140,27 @@ async fn a_subscriber_that_may_have_missed_a_message_is_dismissed() {
         let late = hubs.subscribe(3, "other").await;
         hubs.there.publish(b"other", b"1").await;
         assert_eq!(next(&late).await, Some(Ok("1".into())));
+        tokio::time::resume();
+    }
+}
+
+#[actix::test]
+async fn a_stop_dismisses_subscribers_only_if_its_last_messages_may_be_lost() {
+    for fault in [LinkFault::None, LinkFault::LosesReplies] {
+        let hubs = LinkedHubs::start().await;
+        let mailbox = hubs.subscribe(1, "news").await;
+        hubs.fault.set(fault);
+        hubs.there.publish(b"news", b"last").await;
+        hubs.there.close().await;
+        assert_eq!(hubs.there.publish(b"news", b"late").await, None);
+        sleep(Duration::from_millis(1)).await;
+        hubs.fault.set(LinkFault::Cut);
+        if fault == LinkFault::None {
+            assert_eq!(next(&mailbox).await, Some(Ok("last".into())));
+            assert_eq!(next(&mailbox).await, None);
+        } else {
+            assert_eq!(next(&mailbox).await, Some(Err(Dismissal::Missed)));
+        }
         tokio::time::resume();
     }
 }

@@ -33,6 +33,7 @@ use crate::dynamo::quorum::Fault;
 use crate::dynamo::ring::{Change, Ring};
 use crate::dynamo::version::State;
 use crate::logging::{LogControl, LogLevel};
+use crate::metrics::redis::RedisCounts;
 use crate::wire::state::decode_state;
 
 /// The actors and snapshots that the admin API uses. Cheap to clone, and `Send`.
@@ -52,6 +53,8 @@ pub struct AdminHandle {
     pub in_flight: InFlight,
     /// How the sample of these requests names keys.
     pub keys: KeyNames,
+    /// The commands and connections of Redis clients.
+    pub redis: std::sync::Arc<RedisCounts>,
     /// Paces background work.
     pub background: Background,
     /// The store keeper.

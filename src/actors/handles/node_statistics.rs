@@ -44,6 +44,7 @@ impl AdminHandle {
         });
         let done = background.into_iter();
         let done = done.map(|(kind, status)| (kind.to_owned(), status.done_bytes));
+        let unsupported = self.redis.unsupported().into_iter();
         let pairs = || entropy.pairs.iter();
         Ok(Figures {
             version: env!("CARGO_PKG_VERSION").to_owned(),
@@ -68,6 +69,9 @@ impl AdminHandle {
             background: done.collect(),
             cpu_ms: millis(Duration::try_from_secs_f64(process.cpu_seconds).unwrap_or_default()),
             resident_bytes: process.resident_bytes,
+            unsupported: unsupported
+                .map(|(name, count)| (name.to_owned(), count))
+                .collect(),
         })
     }
 

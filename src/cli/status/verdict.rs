@@ -3,7 +3,7 @@
 use serde_json::Value;
 
 use crate::cli::site::SiteSummary;
-use crate::terminal::{cell, flag, list, number};
+use crate::terminal::{cell, flag, list, number, printable};
 
 /// The verdict, followed by one line for each problem or change in progress.
 pub(super) fn with_sites(status: &Value, sites: SiteSummary) -> Vec<String> {
@@ -38,6 +38,7 @@ pub(super) fn with_sites(status: &Value, sites: SiteSummary) -> Vec<String> {
     let changing = others.filter(|m| is_well(m) && !is_ready(m));
     let changing = changing.map(|m| format!("{} is {}", cell(m.get("name")), state(m)));
     let more = wrong.into_iter().chain(changing).chain(in_progress(status));
+    let more = more.chain(unsupported(status, &node));
     let more = more.chain(sites.overview).map(|text| format!("- {text}"));
     std::iter::once(verdict).chain(more).collect()
 }
@@ -108,11 +109,11 @@ fn own_problems(status: &Value, node: &str) -> Vec<String> {
         );
     }
     let takes = match at(status, "/disk/space").as_str() {
-        Some("full") => Some("full: writes are refused until space is freed"),
+        Some("full") => Some("full: writes are refused until space is freed; deletes free some"),
         Some("low") => Some("nearly full: free some space, or enlarge the disk"),
         Some(_) | None => None,
     };
-    wrong.extend(takes.map(|why| format!("the disk of {node} is {why}")));
+    wrong.extend(takes.map(|why| format!("the disk of {node} is {why}{}", disk_usage(status))));
     if let Some(pressure @ ("high" | "critical")) = at(status, "/memory_pressure").as_str() {
         wrong.push(format!(
             "the memory pressure of {node} is {pressure}, so large requests wait or are refused: \
@@ -131,6 +132,31 @@ fn own_problems(status: &Value, node: &str) -> Vec<String> {
     let problems = files.flat_map(|(_, file)| list(file, "problems"));
     wrong.extend(problems.map(|problem| format!("on {node}, {}", cell(Some(problem)))));
     wrong
+}
+
+/// The Redis commands that were refused. That is no problem of the cluster, but may be one of a program.
+fn unsupported(status: &Value, node: &str) -> Option<String> {
+    let counts = at(status, "/redis/unsupported").as_object()?;
+    let shown = |(name, count)| format!("{} ({count})", printable(String::as_str(name)));
+    let names = counts.iter().map(shown).collect::<Vec<_>>().join(", ");
+    (!counts.is_empty()).then(|| {
+        format!(
+            "{node} has refused Redis commands as unsupported: {names}; its log names the callers"
+        )
+    })
+}
+
+/// What takes the space of the disk, if the node reports it.
+fn disk_usage(status: &Value) -> String {
+    let (usage, disk) = (at(status, "/disk_usage"), at(status, "/disk"));
+    if usage.is_null() {
+        return String::new();
+    }
+    let parts = ["records", "garbage", "hints", "journal", "other"];
+    let parts = parts.map(|part| format!("{part} {}", number(usage, part) >> 20));
+    let [free, reserve] = ["free", "reserve"].map(|part| number(disk, part) >> 20);
+    let parts = parts.join(", ");
+    format!(". In MiB: {parts}; free {free}, and the reserve is {reserve}")
 }
 
 /// The changes that an operator has requested and that are not finished.

@@ -18,7 +18,6 @@ use crate::http::access::Access;
 use crate::http::api_error::ApiError;
 use crate::http::body;
 use crate::limits::Limits;
-use crate::metrics::redis::RedisCounts;
 use crate::metrics::requests::RequestCounts;
 use crate::security::watched::Look;
 
@@ -42,8 +41,6 @@ pub struct AdminApi {
     pub requests: Arc<RequestCounts>,
     /// The advertised address of the listener for Redis clients, if there is one.
     pub redis_address: Option<String>,
-    /// The counts of that listener.
-    pub redis: Arc<RedisCounts>,
     /// The connections of the client listener and of the listener for Redis clients.
     pub connections: Arc<Connections>,
     /// The watchers of all listeners.

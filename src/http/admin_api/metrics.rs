@@ -31,7 +31,7 @@ pub(super) async fn metrics(api: Api) -> Result<HttpResponse, ApiError> {
     let mut page = MetricsPage::default();
     let counts = &api.requests;
     counts.each(|labels, count| page.count(is::HTTP_REQUESTS, &labels, count));
-    redis(&mut page, &api.redis);
+    redis(&mut page, &api.node.redis);
     operations(&mut page, node.in_flight.counts());
     watches(&mut page, &api.watches);
     work(&mut page, &api, &store);
@@ -83,6 +83,7 @@ fn redis(page: &mut MetricsPage, counts: &RedisCounts) {
         page.count(is::REDIS_COMMANDS, &labels, count);
     }
     page.count(is::REDIS_SCRIPTS_APART, &[], counts.scripts_apart());
+    page.count(is::REDIS_UNSUPPORTED, &[], counts.refused_writes());
     page.count(is::REDIS_CONNECTIONS, &[], counts.open());
     for reason in CloseReason::ALL {
         page.count(

@@ -28,7 +28,7 @@ pub(super) async fn status(api: Api) -> Result<HttpResponse, ApiError> {
         });
         extend(shown, of_ring);
     }
-    let redis = |address| json!({"address": address, "connections": api.redis.open(), "unsupported": api.redis.unsupported()});
+    let redis = |address| json!({"address": address, "connections": node.redis.open(), "unsupported": node.redis.unsupported()});
     let more = json!({
         "incarnation": store.incarnation,
         "boot": store.boot,
@@ -50,6 +50,7 @@ pub(super) async fn status(api: Api) -> Result<HttpResponse, ApiError> {
         "hints": store.hints,
         "bytes": store.bytes,
         "disk": store.disk,
+        "disk_usage": store.disk_usage,
         "memory": traffic.memory,
         "memory_pressure": traffic.pressure().as_str(),
         "store": {

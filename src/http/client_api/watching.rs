@@ -31,7 +31,7 @@ use crate::http::{condition, listing};
 use crate::limits::LONGEST_WAIT;
 use crate::wire::clock::ClockCodec;
 
-/// The interval of a stream's comments, and of the check whether a token was revoked.
+/// The interval of a stream's comments.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(8);
 /// Heartbeats fall on multiples of this time, so that one wake-up of a thread serves many streams.
 const HEARTBEAT_STEP_MS: u32 = 250;
@@ -72,14 +72,15 @@ impl ClientApi {
         let mut cut_off = pin!(self.cut_off(read.options.quorum));
         let mut waiting = pin!(watches.wait(read, time, is_awaited));
         loop {
-            let ended = tokio::select! {
-                ended = timeout(HEARTBEAT_INTERVAL, &mut waiting) => ended,
+            let reload = next_reload(request);
+            check_token(request)?;
+            let found = tokio::select! {
+                found = &mut waiting => found,
+                () = reload => continue,
                 error = &mut cut_off => return Err(error),
             };
             check_token(request)?;
-            if let Ok(found) = ended {
-                return found.map_err(|end| self.end_of_watch(end));
-            }
+            return found.map_err(|end| self.end_of_watch(end));
         }
     }
 
@@ -162,11 +163,14 @@ impl EventWriter {
     async fn heartbeats(&self) -> ApiError {
         let mut beats = heartbeat_timer();
         loop {
-            beats.tick().await;
+            let reload = next_reload(&self.request);
             if let Err(refusal) = self.check_grants() {
                 return refusal;
             }
-            let _sent_or_busy = self.body.try_send(HEARTBEAT);
+            tokio::select! {
+                _ = beats.tick() => drop(self.body.try_send(HEARTBEAT)),
+                () = reload => {}
+            }
         }
     }
 
@@ -249,6 +253,20 @@ fn watches(request: &HttpRequest) -> Result<&WatchHandle, ApiError> {
 fn check_token(request: &HttpRequest) -> Result<(), ApiError> {
     let access = request.app_data::<Data<Access>>();
     access.map_or(Ok(()), |access| access.check(request))
+}
+
+/// Ends after the next change of the tokens.
+fn next_reload(request: &HttpRequest) -> impl Future<Output = ()> + use<> {
+    let tokens = request
+        .app_data::<Data<Access>>()
+        .and_then(|it| it.tokens.as_ref());
+    let reload = tokens.map(|tokens| tokens.next_reload());
+    async {
+        match reload {
+            Some(reload) => reload.await,
+            None => pending().await,
+        }
+    }
 }
 
 /// A line break would end the data. In JSON it can only stand between tokens, like a space.

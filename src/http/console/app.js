@@ -71,6 +71,7 @@ function show(cluster) {
   const owners = shown.table?.partitions ?? [];
   const under = owners.filter((row) => row.some((owner) => away.has(owner))).length;
   facts(cluster);
+  unsupported(cluster);
   strip(cluster, under);
   ring.state({
     members: cluster.members,
@@ -99,6 +100,16 @@ function facts(cluster) {
     ["version", cluster.version],
   ];
   replace(byId("facts"), rows.map(([name, value]) => make("div", {}, make("dt", {}, name), make("dd", {}, value))));
+}
+
+function unsupported(cluster) {
+  const all = new Map();
+  for (const [name, times] of cluster.members.flatMap((m) => Object.entries(m.figures?.unsupported ?? {}))) {
+    all.set(name, (all.get(name) ?? 0) + times);
+  }
+  const names = [...all].map(([name, times]) => `${name} (${count(times)})`).join(", ");
+  byId("unsupported").hidden = all.size === 0;
+  say(byId("unsupported"), `Redis commands that were refused as unsupported: ${names}. The log names the callers.`);
 }
 
 function strip(cluster, under) {

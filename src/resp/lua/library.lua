@@ -117,8 +117,10 @@ function globals.unpack(list, first, last)
 end
 function globals.collectgarbage(what) return what == "count" and collectgarbage("count") or 0 end
 globals._G = freeze(globals)
+local only_in_redis = {cmsgpack = true, struct = true, coroutine = true, load = true, loadstring = true, gcinfo = true}
 setmetatable(globals, {__index = function(_, name)
-  error("Script attempted to access nonexistent global variable '" .. tostring(name) .. "'", 2)
+  local why = "Script attempted to access nonexistent global variable '" .. tostring(name) .. "'"
+  error(only_in_redis[name] and {err = "UNSUPPORTED " .. why} or why, 2)
 end})
 
 return globals, function(script) return xpcall(script, host.located) end

@@ -298,9 +298,21 @@ fn host(lua: &Lua, meter: &Rc<ScriptMeter>) -> mlua::Result<Table> {
 
 fn redis_library(lua: &Lua, meter: &Rc<ScriptMeter>) -> mlua::Result<Table> {
     let (redis, own) = (lua.create_table()?, (lua, meter));
-    add(own, (&redis, "sha1hex"), |_, meter, text: LuaString| {
-        meter.check().map(|()| sha1_hex(&text.as_bytes()))
-    })?;
+    add(
+        own,
+        (&redis, "sha1hex"),
+        |lua, meter, args: Variadic<Value>| {
+            meter.check()?;
+            let [value] = &args[..] else {
+                return Err(Error::external(CommandFailed(
+                    "ERR wrong number of arguments".to_owned(),
+                )));
+            };
+            // Any value but a string or a number counts as empty.
+            let text = lua.coerce_string(value.clone())?;
+            Ok(text.map_or_else(|| sha1_hex(b""), |text| sha1_hex(&text.as_bytes())))
+        },
+    )?;
     add(own, (&redis, "setresp"), |_, meter, version: f64| {
         if ![2.0, 3.0].contains(&version) {
             return Err(Error::external(CommandFailed(

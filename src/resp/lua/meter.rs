@@ -7,6 +7,10 @@ use std::time::{Duration, Instant};
 use crate::clock::{monotonic, thread_time};
 use crate::dynamo::version::{CommandError, ScriptLimit};
 
+/// The stack that a script may take, of the 2 MiB of a thread. Lua allows 200 calls through C, and those
+/// of `gsub` would take more than all of it.
+const STACK_BYTES: usize = 512 * 1024;
+
 /// See the module.
 #[derive(Debug, Default)]
 pub(super) struct ScriptMeter {
@@ -15,6 +19,8 @@ pub(super) struct ScriptMeter {
     ends: Cell<Duration>,
     /// That cannot be before this moment, which is cheaper to check.
     not_before: Cell<Option<Instant>>,
+    /// The address of the stack when the script began.
+    stack: Cell<usize>,
     pub(super) memory: Cell<usize>,
     /// Whether commands answer the script in RESP3.
     pub(super) is_resp3: Cell<bool>,
@@ -26,6 +32,7 @@ impl ScriptMeter {
         self.stopped.take();
         self.ends.set(thread_time() + time);
         self.not_before.set(Some(monotonic() + time));
+        self.stack.set(stack_address());
         self.memory.set(memory);
         self.is_resp3.set(false);
         self.random.replace(fastrand::Rng::new());
@@ -52,6 +59,8 @@ impl ScriptMeter {
     pub(super) fn check(&self) -> mlua::Result<()> {
         if let Some(why) = self.stopped() {
             return Err(self.stop(why));
+        } else if self.stack.get().saturating_sub(stack_address()) > STACK_BYTES {
+            return Err(self.exceed(ScriptLimit::Depth));
         }
         let now = monotonic();
         if self.not_before.get().is_some_and(|moment| now >= moment) {
@@ -71,4 +80,10 @@ impl ScriptMeter {
         }
         Ok(())
     }
+}
+
+/// The stack grows towards lower addresses.
+fn stack_address() -> usize {
+    let local = 0_u8;
+    std::ptr::from_ref(std::hint::black_box(&local)).addr()
 }

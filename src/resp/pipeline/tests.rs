@@ -7,6 +7,7 @@ use tokio::sync::oneshot;
 
 use super::*;
 use crate::limits::VALUE_BYTES;
+use crate::resp::order::tests::kind_of;
 use crate::resp::table::COMMANDS;
 
 type StartedBatches = Rc<RefCell<Vec<(String, oneshot::Sender<()>)>>>;
@@ -18,7 +19,7 @@ struct PipelineRig {
 }
 
 impl PipelineRig {
-    /// Pushes commands. The first letter of a word is its key, and `*` runs alone.
+    /// Pushes commands. The first letter of a word is its key, and `*` runs alone. See also [`kind_of`].
     fn with(words: &str) -> Self {
         let started = StartedBatches::default();
         let noted = started.clone();
@@ -40,13 +41,13 @@ impl PipelineRig {
 
     fn push(&mut self, database: u8, text: &str) {
         assert!(self.pipeline.has_room());
-        let text = Bytes::from(text.to_owned());
+        let (kinds, text) = (kind_of(text), Bytes::from(text.to_owned()));
         let incr = COMMANDS.iter().find(|command| command.name == "incr");
         let key = text.slice(..1);
         let batch = CommandBatch::new(
             (database, RespVersion::Two),
             (None, std::sync::Arc::default()),
-            incr.unwrap(),
+            (incr.unwrap(), kinds),
             vec![text],
         );
         let work = if key == "*" {
@@ -59,8 +60,7 @@ impl PipelineRig {
     }
 
     fn running(&mut self) -> Vec<String> {
-        self.pipeline
-            .poll_work(&mut Context::from_waker(&noop_waker()));
+        while (self.pipeline).poll_work(&mut Context::from_waker(&noop_waker())) {}
         self.started
             .borrow()
             .iter()
@@ -110,6 +110,41 @@ fn a_command_on_several_keys_runs_alone() {
     assert!(!rig.pipeline.has_room());
     assert_eq!(rig.end("*"), "*");
     assert!(rig.pipeline.has_room());
+}
+
+#[test]
+fn a_delete_waits_for_earlier_commands_of_other_kinds_and_joins_no_batch_before_that() {
+    let mut rig = PipelineRig::with("l1 l2 n1 l- m- k1");
+    assert_eq!(rig.running(), ["l1", "n1", "k1"]);
+    rig.end("l1");
+    assert_eq!(rig.running(), ["n1", "k1", "l2"]);
+    rig.end("l2");
+    assert_eq!(rig.running(), ["n1", "k1"]);
+    rig.end("n1");
+    assert_eq!(rig.running(), ["k1", "m-", "l-"]);
+}
+
+#[test]
+fn deletes_alone_and_scripts_alone_run_at_once_and_share_batches() {
+    assert_eq!(PipelineRig::with("a- b- c$").running(), ["a-", "b-"]);
+    let mut rig = PipelineRig::with("a$ b$ a$ a$ a1 a$ b$");
+    rig.end("a$");
+    assert_eq!(rig.running(), ["b$", "a$a$a1a$"]);
+    rig.end("b$");
+    assert_eq!(rig.running(), ["a$a$a1a$"]);
+}
+
+#[test]
+fn nothing_on_another_key_runs_beside_a_barrier() {
+    let mut rig = PipelineRig::with("a1 a! a2 b1 c! c!");
+    for batch in ["a1", "a!a2"] {
+        assert_eq!(rig.running(), [batch]);
+        rig.end(batch);
+    }
+    assert_eq!(rig.running(), ["b1"]);
+    rig.end("b1");
+    assert_eq!(rig.end("c!c!"), "c!c!");
+    assert!(rig.pipeline.is_empty() && rig.pipeline.keys.is_empty());
 }
 
 #[test]

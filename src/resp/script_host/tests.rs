@@ -142,6 +142,22 @@ fn a_script_reaches_nothing_outside_and_leaves_nothing_behind() {
 }
 
 #[test]
+fn a_value_without_text_has_the_hash_of_the_empty_string() {
+    for value in ["''", "false", "nil", "{}"] {
+        let reply = run(&call(&format!("return redis.sha1hex({value})"), &[]));
+        assert_eq!(
+            reply.unwrap(),
+            "$40\r\nda39a3ee5e6b4b0d3255bfef95601890afd80709\r\n"
+        );
+    }
+    let reply = run(&call("return redis.sha1hex()", &[])).unwrap();
+    assert!(
+        reply.starts_with("-ERR wrong number of arguments"),
+        "{reply}"
+    );
+}
+
+#[test]
 fn a_script_keeps_to_its_key_and_its_grants() {
     for source in [
         "redis.call('get', 'other')",

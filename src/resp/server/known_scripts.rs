@@ -13,17 +13,27 @@ use crate::resp::reply::RespReply;
 /// At this size a node forgets the scripts that it has seen. Clients of EVAL then send theirs again.
 const KEPT_BYTES: usize = 2 * 1024 * 1024;
 
+/// Each source by its hash, with the result of [`KnownScripts::passes`].
+type Sources = HashMap<Bytes, (Bytes, Option<bool>)>;
+
 /// The scripts that this node has seen, and their size.
 #[derive(Debug, Default)]
-pub struct KnownScripts(Mutex<(HashMap<Bytes, Bytes>, usize)>);
+pub struct KnownScripts(Mutex<(Sources, usize)>);
 
 impl KnownScripts {
-    fn lock(&self) -> MutexGuard<'_, (HashMap<Bytes, Bytes>, usize)> {
+    fn lock(&self) -> MutexGuard<'_, (Sources, usize)> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub(in crate::resp) fn source(&self, hash: &[u8]) -> Option<Bytes> {
-        self.lock().0.get(hash).cloned()
+        self.lock().0.get(hash).map(|(source, _)| source.clone())
+    }
+
+    /// Whether a script is known and passes a check of its source, which must always be the same one.
+    pub(in crate::resp) fn passes(&self, hash: &[u8], check: fn(&[u8]) -> bool) -> bool {
+        let sources = &mut self.lock().0;
+        let script = sources.get_mut(hash);
+        script.is_some_and(|(source, result)| *result.get_or_insert_with(|| check(source)))
     }
 
     pub(in crate::resp) fn forget_all(&self) {
@@ -35,7 +45,7 @@ impl KnownScripts {
         if source.len() > SCRIPT_BYTES {
             let bytes = source.len();
             return Err(RespReply::error(format!(
-                "ERR the script has {bytes} bytes; the limit is {SCRIPT_BYTES}"
+                "UNSUPPORTED the script has {bytes} bytes; the limit is {SCRIPT_BYTES}"
             )));
         }
         let hash = Bytes::from(lua::sha1_hex(source));
@@ -46,7 +56,9 @@ impl KnownScripts {
                 *known = Default::default();
             }
             known.1 += 160 + source.len();
-            known.0.insert(hash.clone(), Bytes::copy_from_slice(source));
+            known
+                .0
+                .insert(hash.clone(), (Bytes::copy_from_slice(source), None));
         }
         Ok(hash)
     }

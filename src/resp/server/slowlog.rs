@@ -71,12 +71,17 @@ impl SlowLog {
     }
 
     /// Keeps a command if it was slow. Under overload all are, so this formats as little as it can.
-    pub(in crate::resp) fn note(&self, args: &[Bytes], took: Duration, client: &RespClient) {
+    pub(in crate::resp) fn note(
+        &self,
+        args: &[Bytes],
+        took: Duration,
+        (caller, client): (Option<&Arc<Caller>>, &RespClient),
+    ) {
         if took < SLOWER_THAN {
             return;
         }
         let name = client.state().name.clone();
-        let user = client.state().user.clone();
+        let user = caller.map(|caller| caller.name.clone());
         let (at, args) = (stamp(), shortened(args));
         let (entries, id) = &mut *self.lock();
         entries.truncate(ENTRIES - 1);

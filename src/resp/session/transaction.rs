@@ -16,8 +16,10 @@ use crate::resp::reply::RespReply;
 use crate::resp::table::{CommandRun, RespCommand};
 use crate::security::tokens::Caller;
 
-pub(super) const ABORTED: RespReply =
-    fixed("EXECABORT Transaction discarded because of previous errors.");
+const ABORTED: RespReply = fixed("EXECABORT Transaction discarded because of previous errors.");
+
+const NEVER_APPLIES: RespReply =
+    fixed("UNSUPPORTED EXECABORT Transaction discarded because of previous errors.");
 
 const TOO_SLOW: RespReply = fixed(
     "EXECABORT Transaction discarded because it stayed open while other transactions waited for \
@@ -64,7 +66,7 @@ impl Transaction {
             || queued.bytes + bytes(args) > REDIS_COMMAND_BYTES
         {
             return Err(RespReply::error(format!(
-                "ERR a transaction has at most {REDIS_ARGUMENTS} arguments and \
+                "UNSUPPORTED a transaction has at most {REDIS_ARGUMENTS} arguments and \
                  {REDIS_COMMAND_BYTES} bytes: split it, or send a pipeline without MULTI"
             )));
         }
@@ -78,6 +80,17 @@ impl Transaction {
         let prefix = prefix_of(queued.selected.unwrap_or(database));
         let mut keys = command.keys_of(args);
         keys.try_for_each(|key| authorize(caller, grant, &[&prefix[..], key].concat()))
+    }
+
+    /// Drops the commands after a refusal, which Redis may not have made.
+    pub(super) fn fail(&mut self, is_unsupported: bool) {
+        let fails_in_redis =
+            !is_unsupported || matches!(self, Self::Failed(why) if *why == ABORTED);
+        *self = Self::Failed(if fails_in_redis {
+            ABORTED
+        } else {
+            NEVER_APPLIES
+        });
     }
 
     pub(super) fn push(&mut self, command: &'static RespCommand, args: Vec<Bytes>) {
@@ -142,7 +155,7 @@ impl RespSession {
         let queued = match self.transaction.take() {
             Some(Transaction::Queuing(queued)) => queued,
             Some(Transaction::Failed(error)) => {
-                self.count(args, true);
+                self.count(args, &error);
                 return (CommandWork::Nothing, PlannedReply::Known(error));
             }
             None => return (CommandWork::Nothing, PlannedReply::Known(ABORTED)),
@@ -159,7 +172,7 @@ impl RespSession {
                 );
             }
         };
-        self.count(args, false);
+        self.count(args, &RespReply::OK);
         let (mut replies, mut keys, mut answered) = (Vec::new(), Vec::new(), 0);
         let mut batches: Vec<CommandBatch> = Vec::new();
         for (command, args) in queued.commands {

@@ -53,6 +53,9 @@ pub struct Figures {
     pub cpu_ms: u64,
     /// Its memory.
     pub resident_bytes: u64,
+    /// The commands of Redis clients that it lacks, or has refused as unsupported.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub unsupported: BTreeMap<String, u64>,
 }
 
 /// One operation.

@@ -149,6 +149,16 @@ impl Tokens {
         self.find(token)
             .filter(|caller| caller.name.as_bytes() == name)
     }
+
+    /// Whether the token of an earlier caller still grants all that it did.
+    #[must_use]
+    pub fn upholds(&self, earlier: &Arc<Caller>) -> bool {
+        let covers = |now: &Caller| {
+            let has = |grant: &Grant| earlier.prefixes.iter().all(|it| now.may(*grant, it));
+            now.digest == earlier.digest && earlier.grants.iter().all(has)
+        };
+        (self.0.iter()).any(|now| Arc::ptr_eq(now, earlier) || covers(now))
+    }
 }
 
 impl Credential for Tokens {

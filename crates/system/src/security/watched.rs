@@ -7,6 +7,7 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use arc_swap::ArcSwap;
+use tokio::sync::Notify;
 
 use super::report::{Credential, FileReport};
 
@@ -18,6 +19,7 @@ pub struct Watched<T> {
     read: Box<Read<T>>,
     now: ArcSwap<T>,
     reloads: Mutex<Reloads>,
+    reloaded: Arc<Notify>,
 }
 
 type Read<T> = dyn Fn() -> Result<T, String> + Send + Sync;
@@ -67,6 +69,7 @@ impl<T> Watched<T> {
             files: files.to_vec(),
             read: Box::new(move || read(&files)),
             now: ArcSwap::from_pointee(first),
+            reloaded: Arc::default(),
             reloads: Mutex::new(Reloads {
                 read: stamps.clone(),
                 seen: stamps,
@@ -82,6 +85,7 @@ impl<T> Watched<T> {
             files: Vec::new(),
             read: Box::new(|| Err("this setting has no file to reload".to_owned())),
             now: ArcSwap::from_pointee(value),
+            reloaded: Arc::default(),
             reloads: Mutex::default(),
         })
     }
@@ -89,6 +93,11 @@ impl<T> Watched<T> {
     /// The current value.
     pub fn now(&self) -> Arc<T> {
         self.now.load_full()
+    }
+
+    /// Ends after the first reload since this call.
+    pub fn next_reload(&self) -> impl Future<Output = ()> + use<T> {
+        self.reloaded.clone().notified_owned()
     }
 
     fn name(&self) -> Option<String> {
@@ -114,6 +123,9 @@ impl<T: Credential + Send + Sync> Look for Watched<T> {
         // Reports must not wait for a slow file system.
         drop(reloads);
         let outcome = (self.read)().map(|new| self.now.store(Arc::new(new)));
+        if outcome.is_ok() {
+            self.reloaded.notify_waiters();
+        }
         let error = outcome.clone().err();
         let before = std::mem::replace(&mut self.reloads().error, error.clone());
         let is_news = is_changed || before != error;

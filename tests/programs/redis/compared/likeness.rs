@@ -67,7 +67,8 @@ fn is_same_error(redis: &Frame, node: &Frame) -> bool {
         .or(redis.find(". Try "));
     redis == node
         || own_words.is_some_and(|at| node.starts_with(&redis[..at]))
-        || redis.starts_with("-ERR string exceeds") && node.starts_with("-ERR value too large")
+        || redis.starts_with("-ERR string exceeds")
+            && node.starts_with("-UNSUPPORTED value too large")
 }
 
 /// Whether two decimal sums differ only after the 15 digits that a node keeps.

@@ -1,0 +1,114 @@
+//! A cluster whose clients have filled its disks gets well by their deletes, or by expiry.
+
+use std::time::Duration;
+
+use super::disk_full::{Disk, noise};
+use crate::support::redis::RedisConnection;
+use crate::support::{Cluster, Node, eventually, free_address};
+
+const VALUE_BYTES: usize = 200_000;
+const FILLING_TIME: Duration = Duration::from_mins(4);
+/// For expiry, compaction and the checks of the disks.
+const RECOVERY_TIME: Duration = Duration::from_mins(2);
+
+struct Filled {
+    cluster: Cluster,
+    client: RedisConnection,
+    /// Acknowledged keys, which are numbered from 0.
+    keys: usize,
+    _disks: [Disk; 3],
+}
+
+impl Filled {
+    /// Writes values with these options until a write is refused.
+    fn with(options: &[&str]) -> Self {
+        let (disks, address) = ([(); 3].map(|()| Disk::new("160m")), free_address());
+        let mut cluster = Cluster::prepare(3, &["--memory", "2GiB"]);
+        (cluster.nodes[0].extra).extend(["--redis".to_owned(), address.clone()]);
+        for (node, disk) in cluster.nodes.iter_mut().zip(&disks) {
+            node.data = disk.data();
+            node.spawn();
+        }
+        cluster.wait_ready();
+        let (mut client, mut keys) = (RedisConnection::to(&address), 0);
+        eventually(FILLING_TIME, "two disks are full for good", || {
+            let numbers = keys..keys + 20;
+            keys += numbers
+                .take_while(|n| set(&mut client, *n, options))
+                .count();
+            let full = cluster.nodes.iter().filter(|node| is_full_for_good(node));
+            full.count() >= 2
+        });
+        Self {
+            cluster,
+            client,
+            keys,
+            _disks: disks,
+        }
+    }
+
+    /// Waits until the disks take half as much again.
+    fn await_space(&mut self) {
+        let mut written = 0;
+        eventually(RECOVERY_TIME, "writes resume", || {
+            let numbers = 1_000_000 + written..1_000_000 + self.keys / 2;
+            written += numbers
+                .take_while(|n| set(&mut self.client, *n, &[]))
+                .count();
+            written == self.keys / 2
+        });
+        assert!(self.cluster.nodes.iter_mut().all(Node::is_running));
+    }
+}
+
+/// Whether no flush would return space. One would begin a new journal from 61 MiB.
+fn is_full_for_good(node: &Node) -> bool {
+    let status = node.status();
+    let used = |part: &str| status["disk_usage"][part].as_u64().unwrap();
+    let unflushed = status["bytes"]
+        .as_u64()
+        .unwrap()
+        .saturating_sub(used("records"));
+    status["disk"]["space"] == "full"
+        && unflushed < VALUE_BYTES as u64 / 2
+        && used("journal") < 61 << 20
+}
+
+fn set(client: &mut RedisConnection, n: usize, options: &[&str]) -> bool {
+    let (key, value) = (n.to_string(), noise(n, VALUE_BYTES));
+    !client
+        .ask(&[&["SET", &key, &value], options].concat())
+        .is_error()
+}
+
+#[test]
+#[ignore = "make test, busy"]
+fn p13_deletes_work_on_full_disks_and_writes_then_resume() {
+    let mut filled = Filled::with(&[]);
+    let (_, status, _) = filled.cluster.nodes[0].command_line(&["status"]);
+    assert!(status.contains("In MiB: records "), "{status}");
+    // Each delete shares its commit with writes that are refused, until there is space.
+    for n in 0..20 {
+        filled
+            .client
+            .send(&["SET", &format!("more{n}"), &noise(n, VALUE_BYTES)]);
+        filled.client.send(&["DEL", &n.to_string()]);
+    }
+    let mut refused = 0;
+    for _ in 0..20 {
+        refused += usize::from(filled.client.receive().text().starts_with("-OOM"));
+        assert_eq!(filled.client.receive().text(), ":1\r\n");
+    }
+    assert!(refused > 0);
+    let kept = filled.client.ask(&["GET", "20"]);
+    assert!(kept.string() == Some(noise(20, VALUE_BYTES).as_bytes()));
+    assert_eq!(filled.client.ask(&["FLUSHALL"]).text(), "+OK\r\n");
+    assert_eq!(filled.client.ask(&["DBSIZE"]).integer(), Some(0));
+    filled.await_space();
+}
+
+#[test]
+#[ignore = "make test-full, busy"]
+fn p13_a_cache_that_has_filled_its_disks_takes_writes_again_when_its_values_expire() {
+    Filled::with(&["EX", "60"]).await_space();
+}
