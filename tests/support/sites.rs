@@ -1,9 +1,9 @@
 //! Clusters that are linked as sites. Each site listener stands behind a relay that can be cut.
 
-use std::io::copy;
+use std::io::{self, Read, Write};
 use std::net::{Shutdown, TcpListener, TcpStream};
 use std::sync::{Arc, Mutex};
-use std::thread::spawn;
+use std::thread::{sleep, spawn};
 use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
@@ -18,6 +18,9 @@ pub const SITE_SECRET: &str = "the-secret-that-the-sites-of-a-test-share";
 /// The open connections of a site's relays; `None` while they are cut.
 type Gate = Arc<Mutex<Option<Vec<TcpStream>>>>;
 
+/// The time that each byte of the calls to a site takes, and until when its link is busy.
+type Bottleneck = Arc<Mutex<Option<(Duration, Instant)>>>;
+
 /// A cluster with site listeners.
 pub struct TestSite {
     pub name: String,
@@ -26,6 +29,7 @@ pub struct TestSite {
     pub addresses: Vec<String>,
     redis: Vec<String>,
     gate: Gate,
+    bottleneck: Bottleneck,
 }
 
 impl TestSite {
@@ -49,6 +53,7 @@ impl TestSite {
             addresses: Vec::new(),
             redis: Vec::new(),
             gate: Arc::new(Mutex::new(Some(Vec::new()))),
+            bottleneck: Arc::default(),
         };
         std::fs::write(site.cluster.dir.path().join("site-secret"), secret).expect("a file");
         (0..nodes).for_each(|node| site.equip(node));
@@ -60,7 +65,7 @@ impl TestSite {
         let (listen, redis) = (free_address(), free_address());
         let secret = self.cluster.dir.path().join("site-secret");
         let (relay, secret) = (
-            relay(listen.clone(), self.gate.clone()),
+            relay(listen.clone(), self.gate.clone(), self.bottleneck.clone()),
             secret.to_str().expect("a path"),
         );
         let flags = [
@@ -192,6 +197,12 @@ impl TestSite {
         }
     }
 
+    /// Makes the calls of all other sites share a link of this speed.
+    pub fn slow_down(&self, bytes_per_second: u32) {
+        let each = Duration::from_secs(1) / bytes_per_second;
+        *self.bottleneck.lock().expect("a lock") = Some((each, Instant::now()));
+    }
+
     pub fn heal(&self) {
         self.gate.lock().expect("a lock").get_or_insert_default();
     }
@@ -206,7 +217,7 @@ pub fn two_sites(nodes: usize, extra: &[&str], share: &[&str]) -> [TestSite; 2] 
 }
 
 /// Returns an address that leads to `target` while the gate is open.
-fn relay(target: String, gate: Gate) -> String {
+fn relay(target: String, gate: Gate, bottleneck: Bottleneck) -> String {
     let address = free_address();
     let listener = TcpListener::bind(&address).expect("a socket");
     spawn(move || {
@@ -215,11 +226,15 @@ fn relay(target: String, gate: Gate) -> String {
             let (Some(open), Ok(callee)) = (gate.as_mut(), TcpStream::connect(&target)) else {
                 continue;
             };
-            for (from, to) in [(&caller, &callee), (&callee, &caller)] {
+            let ways = [
+                (&caller, &callee, bottleneck.clone()),
+                (&callee, &caller, Arc::default()),
+            ];
+            for (from, to, bottleneck) in ways {
                 let [mut from, mut to] = [from, to].map(|it| it.try_clone().expect("a socket"));
                 drop(to.set_nodelay(true));
                 spawn(move || {
-                    drop(copy(&mut from, &mut to));
+                    drop(carry(&mut from, &mut to, &bottleneck));
                     drop(to.shutdown(Shutdown::Both));
                 });
             }
@@ -227,4 +242,17 @@ fn relay(target: String, gate: Gate) -> String {
         }
     });
     address
+}
+
+fn carry(from: &mut TcpStream, to: &mut TcpStream, bottleneck: &Bottleneck) -> io::Result<()> {
+    let mut buffer = [0; 16_384];
+    while let bytes @ 1.. = from.read(&mut buffer)? {
+        let arrives = (bottleneck.lock().expect("a lock").as_mut()).map(|(each, busy)| {
+            *busy = Instant::now().max(*busy) + *each * u32::try_from(bytes).expect("few bytes");
+            *busy
+        });
+        arrives.inspect(|at| sleep(at.saturating_duration_since(Instant::now())));
+        to.write_all(&buffer[..bytes])?;
+    }
+    Ok(())
 }

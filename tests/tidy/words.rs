@@ -5,7 +5,11 @@ use super::source::Source;
 
 /// Files that may sleep while they wait for an external process, up to a deadline, or to simulate the
 /// delay of a network.
-const MAY_SLEEP: [&str; 2] = ["tests/support/process.rs", "tests/support/distance.rs"];
+const MAY_SLEEP: [&str; 3] = [
+    "tests/support/process.rs",
+    "tests/support/distance.rs",
+    "tests/support/sites.rs",
+];
 
 /// Words forbidden in every file of the project, comments included.
 const LATER: [&str; 2] = ["TODO", "FIXME"];

@@ -58,6 +58,12 @@ impl SiteAdmin {
         .await
     }
 
+    /// See [`SiteLink::is_only_added`].
+    pub async fn is_only_added(&self, site: SiteName) -> Result<bool, GoingDown> {
+        self.with_link(async move |link| link.is_only_added(&site).await)
+            .await
+    }
+
     /// Whether a member that answers has a value under these prefixes.
     pub async fn holds_any(&self, prefixes: &SharedPrefixes) -> Result<bool, GoingDown> {
         let (owner, call) = (

@@ -62,7 +62,9 @@ impl SiteHandle {
         knowledge.stored.fence.follow(linking);
         knowledge.basis.ok_or(LinkRefusal::Unavailable)?;
         addresses.insert(linking.name.clone(), knowledge.addresses.clone());
+        let answering = knowledge.links.iter().filter(|(_, link)| link.is_up());
         Ok(Some(Invitation {
+            answering: answering.map(|(site, _)| site.clone()).collect(),
             from: linking.name.clone(),
             stage: linking.stage,
             list: linking.list.clone(),

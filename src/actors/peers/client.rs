@@ -241,11 +241,11 @@ impl PeerClient {
         &self,
         address: &str,
         path: &str,
-        body: Vec<u8>,
+        body: impl Into<Bytes>,
         to: To<'_>,
         time: Duration,
     ) -> Result<Bytes, PeerClientError> {
-        let (body, pool) = (Bytes::from(body), self.pool());
+        let (body, pool) = (body.into(), self.pool());
         let attempts = async {
             match self.send(address, path, body.clone(), to).await {
                 Err(PeerClientError::Broken) => self.send(address, path, body, to).await,

@@ -54,7 +54,8 @@ impl SiteSender {
                 } else {
                     INTERVAL
                 };
-            if !is_due
+            // It would send the waiting changes a second time.
+            if (!is_due || self.is_crowded())
                 && board.link(&self.site, |it| {
                     it.compared == Some(wanted) && !it.outbox.has_gap()
                 })

@@ -7,6 +7,7 @@ use futures_util::future::{join_all, try_join_all};
 use slog::{info, warn};
 use tokio::time::Instant;
 
+use super::members::survey;
 use crate::actors::peers::client::{PeerClient, PeerClientError, To};
 use crate::actors::ring::node_context::NodeContext;
 use crate::actors::view::site_board::{LinkTrouble, SiteBoard};
@@ -19,6 +20,8 @@ use crate::wire::site::{
 const CALL_TIME: Duration = Duration::from_secs(6);
 /// A large one gets more time, by this least rate in bytes per second.
 const LEAST_RATE: u64 = 128 << 10;
+/// For this long a call goes on to other nodes of the site, while they cannot take it.
+const DETOUR_TIME: Duration = Duration::from_secs(1);
 /// Each new connection delays some writes by its round trips, so a busy one is kept long.
 const CONNECTION_LIFETIME: Duration = Duration::from_hours(1);
 
@@ -96,12 +99,8 @@ impl SiteLink {
     ) -> Result<SiteAnswer, LinkTrouble> {
         let (site, began) = (&call.0.to, Instant::now());
         let body = rmp_serde::to_vec_named(&call).map_err(|_unreadable| garbled())?;
-        let (turn, bytes) = (self.board().link(site, |link| link.turn), body.len() as u64);
-        let reply = self
-            .post((&self.address(site, turn), SITE_PATH), body, deadline)
-            .await;
-        let reply =
-            reply.and_then(|reply| rmp_serde::from_slice(&reply).map_err(|_unreadable| garbled()));
+        let bytes = body.len() as u64;
+        let (turn, reply) = self.deliver(site, body.into(), deadline).await;
         let (answer, tries_next) = match reply {
             Ok(SiteReply(envelope, mut answer)) => {
                 if let Some((linking, envelope)) = self.node.view.load().linking().zip(envelope) {
@@ -147,6 +146,62 @@ impl SiteLink {
         }
     }
 
+    /// Gives a call to the first node that takes it, so that one which stops does not take the link down.
+    /// Returns the last turn too.
+    async fn deliver(
+        &self,
+        site: &SiteName,
+        body: Bytes,
+        deadline: Option<Instant>,
+    ) -> (usize, Result<SiteReply, LinkTrouble>) {
+        let (began, first) = (Instant::now(), self.board().link(site, |link| link.turn));
+        let mut turn = first;
+        loop {
+            let address = self.address(site, turn);
+            let reply = self
+                .post((&address, SITE_PATH), body.clone(), deadline)
+                .await;
+            let reply =
+                reply.and_then(|it| rmp_serde::from_slice(&it).map_err(|_unreadable| garbled()));
+            let is_untouched = matches!(
+                reply,
+                Err(LinkTrouble::Unreachable(_))
+                    | Ok(SiteReply(None, Err(LinkRefusal::Unavailable)))
+            );
+            if !is_untouched
+                || began.elapsed() > DETOUR_TIME
+                || turn + 1 >= first + self.addresses(site).len()
+            {
+                return (turn, reply);
+            }
+            turn += 1;
+        }
+    }
+
+    /// Whether this site alone lists a name, and has never reached a cluster under it. All others must
+    /// answer, and must have forgotten it as often.
+    pub async fn is_only_added(&self, site: &SiteName) -> bool {
+        let view = self.node.view.load();
+        let Some(linking) = view.linking().filter(|it| it.others().count() > 1) else {
+            return false;
+        };
+        let members = survey(&self.node, None).await;
+        if !members.silent.is_empty()
+            || members.links(site).any(|(_, link)| link.compared.is_some())
+            || self.board().lock().stored.addresses.contains_key(site)
+        {
+            return false;
+        }
+        let agrees = async |other: &SiteName| {
+            let answer = self.first_invitation(&self.addresses(other), false).await;
+            answer.ok().flatten().is_some_and(|it| {
+                !it.list.sites.contains(site) && it.list.forgotten == linking.list.forgotten
+            })
+        };
+        let others = linking.others().filter(|other| *other != site);
+        !join_all(others.map(agrees)).await.contains(&false)
+    }
+
     /// The invitation of the first of these addresses that answers, with the floors of all listed sites
     /// but `own`. The site at these addresses may be outdated, and only the others would know.
     pub async fn invitation(
@@ -167,7 +222,9 @@ impl SiteLink {
             others = self.ask_listed(own, &invitation).await;
         }
         for other in others {
-            invitation.fence.join(&other?.fence);
+            let other = other?;
+            invitation.fence.join(&other.fence);
+            invitation.answering.extend(other.answering);
         }
         let now = self.node.health.time().estimate();
         invitation.fence = invitation.fence.anew(own, now);
@@ -202,7 +259,7 @@ impl SiteLink {
         );
         for address in addresses {
             let reply = self
-                .post((address, INVITATION_PATH), Vec::new(), None)
+                .post((address, INVITATION_PATH), Bytes::new(), None)
                 .await;
             let reply = reply.and_then(|it| {
                 rmp_serde::from_slice::<Option<Invitation>>(&it).map_err(|_unreadable| garbled())
@@ -256,18 +313,14 @@ impl SiteLink {
     async fn post(
         &self,
         (address, path): (&str, &str),
-        body: Vec<u8>,
+        body: Bytes,
         deadline: Option<Instant>,
     ) -> Result<Bytes, LinkTrouble> {
         let no_secret = || LinkTrouble::Unreachable("this node has no --site-listen".to_owned());
         let (client, to) = (self.client.as_ref().ok_or_else(no_secret)?, To::default());
         let time = CALL_TIME + Duration::from_secs(body.len() as u64 / LEAST_RATE);
         let reply = match deadline {
-            Some(deadline) => {
-                client
-                    .post_once(address, path, body.into(), to, deadline)
-                    .await
-            }
+            Some(deadline) => client.post_once(address, path, body, to, deadline).await,
             None => client.post(address, path, body, to, time).await,
         };
         reply.map_err(|error| match error {

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{StreamExt, stream};
-use tokio::sync::Semaphore;
+use tokio::sync::{Mutex, Notify, Semaphore};
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::link::{SiteLink, garbled};
@@ -21,7 +21,7 @@ use crate::actors::view::replica::{ReplicaContext, ReplicaRead};
 use crate::actors::view::site_board::LinkTrouble;
 use crate::dynamo::key::Key;
 use crate::dynamo::quorum::Fault;
-use crate::dynamo::sites::{Noted, SiteName};
+use crate::dynamo::sites::{Noted, SendWindow, SiteName};
 use crate::dynamo::version::{Context, State, Wanted, sync};
 use crate::wire::entropy::{SyncCall, SyncReply};
 use crate::wire::site::{SiteAnswer, SiteCall, SiteQuestion};
@@ -57,6 +57,16 @@ pub(super) struct SiteSender {
     /// What the site has acknowledged of large records.
     bases: Rc<RefCell<HashMap<Key, Context>>>,
     memory: Rc<Semaphore>,
+    way: Rc<SharedWay>,
+}
+
+/// What the outbox and the comparisons have in flight.
+#[derive(Debug, Default)]
+struct SharedWay {
+    window: RefCell<SendWindow>,
+    /// Held by the call that waits for room, so that small calls do not starve a large one.
+    turn: Mutex<()>,
+    ended: Notify,
 }
 
 /// What has become of some keys, by their places.
@@ -83,7 +93,36 @@ impl SiteSender {
             site,
             bases: Rc::default(),
             memory: Rc::new(Semaphore::new(LARGE_MEMORY as usize)),
+            way: Rc::default(),
         }
+    }
+
+    /// Whether states wait for the link.
+    pub(super) fn is_crowded(&self) -> bool {
+        self.way.turn.try_lock().is_err()
+    }
+
+    /// Makes a call with so many bytes of states, once the link has room for it.
+    async fn call(&self, call: SiteCall, bytes: usize) -> Option<SiteAnswer> {
+        let SharedWay {
+            window,
+            turn,
+            ended,
+        } = &*self.way;
+        let turn = turn.lock().await;
+        while !window.borrow_mut().begin(bytes) {
+            ended.notified().await;
+        }
+        drop(turn);
+        let began = Instant::now();
+        let answer = if self.is_open() {
+            self.link.call(call, None).await.ok()
+        } else {
+            None
+        };
+        (window.borrow_mut()).end(bytes, began.elapsed(), answer.is_some());
+        ended.notify_one();
+        answer
     }
 
     /// Whether the site answers, and this one may send.
@@ -196,14 +235,10 @@ impl SiteSender {
             .iter()
             .map(|(_, key, state)| (key.as_bytes().clone(), state.clone()));
         let answer = match envelope {
-            Ok(envelope) if !read.is_empty() => self
-                .link
-                .call(
-                    SiteCall(envelope, SiteQuestion::Merge(states.collect())),
-                    None,
-                )
-                .await
-                .ok(),
+            Ok(envelope) if !read.is_empty() => {
+                let call = SiteCall(envelope, SiteQuestion::Merge(states.collect()));
+                self.call(call, outcome.bytes).await
+            }
             Ok(_) | Err(_) => None,
         };
         for (number, (place, key, state)) in read.into_iter().enumerate() {

@@ -110,7 +110,16 @@ struct ForgetSiteRequest {
 }
 
 async fn forget(api: Api, Json(wanted): Json<ForgetSiteRequest>) -> Answer {
-    apply(api, SiteChange::Forget(wanted.name), false).await
+    let is_listed = |it: &Linking| it.list.sites.contains(&wanted.name);
+    // The list would remember a mistyped name, and so differ from that of the others for good.
+    let change = if api.node.view().linking().is_some_and(is_listed)
+        && api.node.sites.is_only_added(wanted.name.clone()).await?
+    {
+        SiteChange::Withdraw(wanted.name)
+    } else {
+        SiteChange::Forget(wanted.name)
+    };
+    apply(api, change, false).await
 }
 
 #[derive(Debug, Deserialize)]

@@ -72,6 +72,27 @@ fn a_wrong_secret_another_list_and_a_filled_site_are_refused_and_named() {
 
 #[test]
 #[ignore = "make test"]
+fn a_name_that_is_in_use_is_refused_and_one_command_undoes_a_mistyped_one() {
+    let [eu, us] = two_sites(1, &[], &["key"]);
+    let ap = TestSite::start("ap", 1, &[]);
+    eventually(LINK_TIME, "a second us is refused", || {
+        let answer = ap.try_change("join", &json!({"name": "us", "addresses": eu.addresses}));
+        assert_ne!(answer.status, 200);
+        answer.body.contains("another cluster is site us")
+    });
+
+    us.add(&ap);
+    eu.change("add", &json!({"name": "pa", "addresses": ap.addresses}));
+    names_problem(&eu, &us, "another list");
+    eu.change("forget", &json!({"name": "pa"}));
+    put(&us, "key1", "copied");
+    ap.join(&[&eu, &us]);
+    us.wait_for(&eu);
+    assert_eq!(values(&ap, "key1"), ["copied"]);
+}
+
+#[test]
+#[ignore = "make test"]
 fn sites_stay_linked_while_each_has_the_first_secret_of_the_other() {
     const NEW: &str = "the-next-secret-of-the-sites-of-this-test";
     let [eu, us] = two_sites(1, &[], &["key"]);

@@ -279,6 +279,7 @@ impl SiteWorld {
             fence.join(&self.sites[other].fence);
         }
         let invitation = Invitation {
+            answering: std::collections::BTreeSet::new(),
             from: name,
             stage,
             list,

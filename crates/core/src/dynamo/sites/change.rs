@@ -21,6 +21,9 @@ pub struct Invitation {
     /// The fence of that site. The cluster that joins adds those of the other listed sites, since any one
     /// may be outdated, and [takes its own mark](Fence::anew).
     pub fence: Fence,
+    /// The sites that answer its calls. No other cluster may join under their names.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub answering: BTreeSet<SiteName>,
 }
 
 /// A change that an operator asks for, or that follows from one.
@@ -35,6 +38,8 @@ pub enum SiteChange {
     /// The same for a cluster that is a site already, and discards its shared keys first.
     Rejoin(Invitation),
     Forget(SiteName),
+    /// Undoes an [`Self::Add`] of a name that no cluster has joined under, and that no other site lists.
+    Withdraw(SiteName),
     /// Sets or removes the home of a prefix.
     Home(String, Option<SiteName>),
     /// Ends the writes of shared keys, before a rejoin.
@@ -69,6 +74,10 @@ pub enum SiteChangeError {
         "this site was neither restored nor forgotten by {0}, so its writes still count. To discard them, forget this site there, and add it again"
     )]
     NeedsNoRejoin(SiteName),
+    #[error(
+        "another cluster is site {0}, and answers the listed sites; choose another name. To replace that cluster, stop it, and run `quorate site forget {0}` and `quorate site add` in each listed site"
+    )]
+    NameTaken(SiteName),
     #[error("no site is named {0}; `quorate site status` shows the names")]
     Unknown(SiteName),
     #[error("a list holds at most {MAX_SITES} sites")]
@@ -114,6 +123,9 @@ impl SiteChange {
                 Err(SiteChangeError::IsSite(it.name.clone()))
             }
             (Self::Create(name, shared), None) => create(before, name, shared),
+            (Self::Join(name, to), None) if to.answering.contains(&name) => {
+                Err(SiteChangeError::NameTaken(name))
+            }
             (Self::Join(name, to), None) => enter(name, SiteStage::Copying, to),
             (change, _) => change.on(before.ok_or(SiteChangeError::NoSite)?.clone()),
         }
@@ -121,7 +133,7 @@ impl SiteChange {
 
     fn on(self, mut next: Linking) -> Result<Linking, SiteChangeError> {
         match self {
-            Self::Add(site, _) | Self::Forget(site) if site == next.name => {
+            Self::Add(site, _) | Self::Forget(site) | Self::Withdraw(site) if site == next.name => {
                 return Err(SiteChangeError::Itself(site));
             }
             Self::Add(site, seeds) => {
@@ -134,6 +146,10 @@ impl SiteChange {
                 next.seeds.insert(site, seeds);
             }
             Self::Forget(site) => forget(&mut next, site)?,
+            Self::Withdraw(site) => {
+                next.list.sites.remove(&site);
+                next.seeds.remove(&site);
+            }
             Self::Rejoin(to) if to.list.shared != next.list.shared => {
                 return Err(SiteChangeError::OtherPrefixes);
             }

@@ -9,6 +9,7 @@ mod lag;
 mod outbox;
 #[cfg(test)]
 mod tests;
+mod window;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::Hasher;
@@ -23,6 +24,7 @@ pub use change::{Invitation, MAX_PREFIXES, MAX_SITES, SiteChange, SiteChangeErro
 pub use fence::{Envelope, Fence, LinkRefusal};
 pub use lag::{Compared, LinkReport, MemberReport, SiteSurvey};
 pub use outbox::{Noted, Outbox};
+pub use window::SendWindow;
 
 /// A site's name follows the rules for that of a node.
 pub type SiteName = NodeId;

@@ -25,6 +25,7 @@ fn home(prefix: &str, site: &str) -> SiteChange {
 
 fn invitation(from: &Linking) -> Invitation {
     Invitation {
+        answering: BTreeSet::new(),
         from: from.name.clone(),
         stage: from.stage,
         list: from.list.clone(),

@@ -156,6 +156,7 @@ fn links(frozen: &mut Frozen) {
         SiteStage::Suspended,
     ];
     let invitations = stages.map(|stage| Invitation {
+        answering: std::collections::BTreeSet::new(),
         from: id("east"),
         stage,
         list: linking().list,

@@ -1,0 +1,83 @@
+//! What a wait for sites may claim, a slow link, and a node that stops.
+
+use std::thread;
+
+use serde_json::json;
+
+use super::redis;
+use crate::support::eventually;
+use crate::support::process::pace;
+use crate::support::sites::{LINK_TIME, TestSite, two_sites};
+
+/// Two sites in which eu is the home of `lock:`.
+fn with_home(nodes_of_eu: usize, extra: &[&str]) -> [TestSite; 2] {
+    let [eu, us] =
+        [("eu", nodes_of_eu), ("us", 1)].map(|(name, nodes)| TestSite::start(name, nodes, extra));
+    eu.create(&["redis/0/"]);
+    us.join(&[&eu]);
+    for site in [&eu, &us] {
+        site.change("home", &json!({"prefix": "redis/0/lock:", "site": "eu"}));
+    }
+    eventually(LINK_TIME, "the home opens", || {
+        redis(&us, "INCRBY lock:id 0") == ":0"
+    });
+    [eu, us]
+}
+
+#[test]
+#[ignore = "make test"]
+fn p17_a_wait_counts_a_write_that_its_home_has_decided_only_when_two_sites_hold_it() {
+    let [eu, us] = with_home(1, &[]);
+    us.wait_for(&eu);
+    // Calls of us still reach eu.
+    us.cut();
+    let (mut client, mut other) = (us.redis(0), us.redis(0));
+    assert_eq!(client.ask(&["INCR", "lock:id"]).integer(), Some(1));
+    assert_eq!(client.ask(&["WAIT", "1", "2000"]).integer(), Some(0));
+    other.ask(&["SET", "own", "1"]);
+    assert_eq!(other.ask(&["WAIT", "1", "0"]).integer(), Some(1));
+    us.heal();
+    assert_eq!(client.ask(&["WAIT", "1", "0"]).integer(), Some(1));
+    drop(eu);
+    us.change("forget", &json!({"name": "eu"}));
+    us.change("home", &json!({"prefix": "redis/0/lock:", "site": null}));
+    assert_eq!(redis(&us, "INCR lock:id"), ":2");
+}
+
+#[test]
+#[ignore = "make test"]
+fn p17_a_node_of_a_home_stops_in_good_order_and_no_write_of_another_site_fails() {
+    let [mut eu, us] = with_home(3, &["--drain-delay", "2"]);
+    let (mut client, mut locks) = (us.redis(0), 0..);
+    // The node that us calls is one of the first two.
+    for node in [0, 1] {
+        thread::scope(|scope| {
+            let stopping = scope.spawn(|| eu.cluster.nodes[node].stop());
+            while !stopping.is_finished() {
+                let key = format!("lock:{}", locks.next().unwrap());
+                assert_eq!(client.ask(&["SET", &key, "1", "NX"]).text(), "+OK\r\n");
+                pace();
+            }
+        });
+        eu.cluster.spawn_dead();
+        eu.cluster.wait_ready();
+        eu.cluster.wait_in_contact();
+    }
+}
+
+#[test]
+#[ignore = "make test-full"]
+fn p17_large_values_cross_a_slow_link_about_once() {
+    const VALUES: u64 = 60;
+    const BYTES: u64 = 500_000;
+    let [eu, us] = two_sites(3, &[], &["redis/0/"]);
+    us.slow_down(1_250_000);
+    let (mut client, value) = (eu.redis(0), "x".repeat(BYTES.try_into().unwrap()));
+    for n in 0..VALUES {
+        assert!(!client.ask(&["SET", &n.to_string(), &value]).is_error());
+    }
+    eu.wait_for(&us);
+    assert_eq!(redis(&us, "DBSIZE"), format!(":{VALUES}"));
+    let sent = eu.link_to(&us)["sent_bytes"].as_u64().unwrap();
+    assert!(sent < VALUES * BYTES * 3 / 2, "{sent}");
+}
