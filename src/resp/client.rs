@@ -45,8 +45,9 @@ pub(super) struct ClientState {
     pub(super) watched: Option<WatchedKey>,
     /// Fails the transaction that was sent before the client could read this refusal.
     pub(super) refused_watch: Option<RespReply>,
-    /// A key for each other site that has decided writes of it, until all sites are known to have those.
-    pub(super) homes: BTreeMap<SiteName, Key>,
+    /// A key for each other site that has decided writes of it, and how many further sites are known to
+    /// have those.
+    pub(super) homes: BTreeMap<SiteName, (Key, usize)>,
 }
 
 impl ClientState {

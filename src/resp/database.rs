@@ -141,7 +141,7 @@ impl Database {
         let is_plain = operation.op.commands().is_empty();
         let outcome = self.node.write(Write { operation, options }).await;
         if let Some((home, key)) = home.filter(|_| outcome.is_ok()) {
-            self.client.state().homes.insert(home, key);
+            self.client.state().homes.insert(home, (key, 0));
         }
         match outcome {
             Ok(_) if is_plain => Ok(vec![Returned::Number(1)]),

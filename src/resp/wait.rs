@@ -46,22 +46,20 @@ pub(super) async fn wait(db: Database, args: Vec<Bytes>) -> Parsed<RespReply> {
 /// The number of sites beyond the deciding one that have all writes of the connection.
 async fn reached(db: &Database, AwaitSites { sites, deadline }: AwaitSites) -> usize {
     let mut reached = db.node.await_sites(AwaitSites { sites, deadline }).await;
-    let view = db.server.view.load();
-    let others = view.linking().map_or(0, |it| it.others().count());
     let homes = db.client.state().homes.clone();
-    for (home, key) in homes {
-        // Nothing is known of the writes of a home that was forgotten or replaced.
-        let (is_home, mut confirmed) = (db.home_of(&key).as_ref() == Some(&home), 0);
+    for (home, (key, mut confirmed)) in homes {
+        // Nothing more can be learned from a home that was forgotten or replaced.
+        let is_home = db.home_of(&key).as_ref() == Some(&home);
         while is_home
             && confirmed < reached.min(sites)
             && (timeout_at(deadline, spread(db, &key, confirmed + 2)).await).is_ok()
         {
             confirmed += 1;
         }
-        reached = confirmed;
-        if !is_home || confirmed == others {
-            db.client.state().homes.remove(&home);
-        }
+        reached = reached.min(confirmed);
+        let homes = &mut db.client.state().homes;
+        homes.remove(&home);
+        homes.extend(is_home.then_some((home, (key, confirmed))));
     }
     reached
 }
