@@ -64,7 +64,7 @@ fn the_status_and_the_log_name_what_clients_have_missed() {
 #[ignore = "make test"]
 fn a_write_that_only_redis_would_apply_is_refused_loudly_and_other_errors_stay() {
     let node = RedisNode::start(&[]);
-    let long = "k".repeat(1025);
+    let oversized = "k".repeat(1025);
     let last_code = |lines: &str| {
         let answers = talk(&node.address, lines);
         let last = answers.split_terminator('|').next_back().unwrap();
@@ -84,9 +84,9 @@ fn a_write_that_only_redis_would_apply_is_refused_loudly_and_other_errors_stay()
         "watch a|multi|set b 1|exec",
         "setrange a 2000000 x",
         "eval \"redis.call('setrange', KEYS[1], 2000000, 'x')\" 1 a",
-        &format!("mset a 1 {long} 1"),
-        &format!("eval 'return 1' 1 {long}"),
-        &format!("publish {long} 1"),
+        &format!("mset a 1 {oversized} 1"),
+        &format!("eval 'return 1' 1 {oversized}"),
+        &format!("publish {oversized} 1"),
     ];
     let series = "quorate_redis_unsupported_writes_total";
     for lines in refused {
@@ -97,7 +97,7 @@ fn a_write_that_only_redis_would_apply_is_refused_loudly_and_other_errors_stay()
     let before = node.metric(series);
     let probes =
         "llen q|hexpire h 1 fields 1 f|client tracking on|config set a b|sentinel masters|nonsense";
-    for line in probes.split('|').chain([&*format!("get {long}")]) {
+    for line in probes.split('|').chain([&*format!("get {oversized}")]) {
         assert_eq!(last_code(line), "-ERR", "{line}");
     }
     assert_eq!(last_code("multi|set a|llen q|exec"), "-EXECABORT");
