@@ -128,13 +128,13 @@ fn a_short_transaction_cannot_ask_for_gigabytes() {
         let members: Vec<String> = (0..5000).map(|member| member.to_string()).collect();
         node.connect()
             .ask(&[&["SADD".to_owned(), "s".to_owned()], &*members].concat());
-        for command in ["command|", "smembers s|"] {
+        for (command, code) in [("command|", "-ERR"), ("smembers s|", "-UNSUPPORTED")] {
             let answers = talk(
                 &node.address,
                 &format!("multi|{}exec", command.repeat(20_000)),
             );
             let last = answers.rsplit('|').nth(1).unwrap();
-            assert!(last.starts_with("-ERR"), "{last}");
+            assert!(last.starts_with(code), "{last}");
         }
         let status =
             std::fs::read_to_string(format!("/proc/{}/status", node.cluster.nodes[0].pid()));
