@@ -26,7 +26,6 @@ def test_celery(server: str, ports: list[int]) -> None:
     else:
         assert " ready.\n" not in log, log
         assert worker.returncode == 1, log
-        # redis-py removes the prefix ERR, which a missing read has.
         assert re.search("ResponseError: .*(unknown command|this script declares several keys)", log), log
 
 
@@ -37,7 +36,8 @@ def test_bullmq(server: str, ports: list[int]) -> None:
         assert (result.returncode, result.stdout) == (0, "welcome\n"), result.stderr
     else:
         assert (result.returncode, result.stdout) == (1, ""), result.stderr
-        assert re.search("UNSUPPORTED (unknown command|this script declares several keys)", result.stderr), result.stderr
+        refusal = "UNSUPPORTED (unknown command|this script declares several keys)"
+        assert re.search(refusal, result.stderr), result.stderr
 
 
 @pytest.mark.parametrize(

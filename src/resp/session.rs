@@ -14,7 +14,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use self::login::RespLogin;
-use self::transaction::Transaction;
+use self::transaction::{Transaction, discarded};
 use super::arguments::{Parsed, fixed, is};
 use super::batch::CommandBatch;
 use super::channels::{check_channel, check_topic};
@@ -22,7 +22,7 @@ use super::client::{ClientState, RespClient};
 use super::collection::ReplyCollection;
 use super::encoder::RespVersion;
 use super::pipeline::{CommandWork, PlannedReply};
-use super::reply::{RespReply, UNSUPPORTED};
+use super::reply::RespReply;
 use super::server::RespServer;
 use super::subcommands::check_subcommand;
 use super::table::{CommandRun, RespCommand, find};
@@ -189,21 +189,13 @@ impl RespSession {
 
     /// A refused command fails the open transaction, and a refused EXEC ends it.
     fn refuse(&mut self, args: &[Bytes], mut refusal: RespReply) -> RespReply {
-        if let (Some(name), RespReply::Error(why)) = (args.first(), &refusal)
-            && is(name, "exec")
-        {
-            let (code, why) = match why.strip_prefix(UNSUPPORTED) {
-                Some(why) => (UNSUPPORTED, why),
-                None => ("", why.strip_prefix("ERR ").unwrap_or(why)),
-            };
-            refusal = RespReply::error(format!(
-                "{code}EXECABORT Transaction discarded because of: {why}"
-            ));
+        if args.first().is_some_and(|name| is(name, "exec")) {
+            refusal = discarded(&refusal);
             self.transaction = None;
             self.client.state().unwatch();
         }
         if let Some(transaction) = &mut self.transaction {
-            transaction.fail(refusal.is_unsupported() || works_in_redis(args));
+            transaction.fail(&refusal, refusal.is_unsupported() || works_in_redis(args));
         }
         self.count(args, &refusal);
         refusal

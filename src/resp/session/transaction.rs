@@ -12,14 +12,11 @@ use crate::resp::client::{ONE_KEY, WatchedKey};
 use crate::resp::database::{authorize, prefix_of};
 use crate::resp::encoder::encoded_bytes;
 use crate::resp::pipeline::{CommandWork, PlannedReply};
-use crate::resp::reply::RespReply;
+use crate::resp::reply::{RespReply, UNSUPPORTED};
 use crate::resp::table::{CommandRun, RespCommand};
 use crate::security::tokens::Caller;
 
 const ABORTED: RespReply = fixed("EXECABORT Transaction discarded because of previous errors.");
-
-const NEVER_APPLIES: RespReply =
-    fixed("UNSUPPORTED EXECABORT Transaction discarded because of previous errors.");
 
 const TOO_SLOW: RespReply = fixed(
     "EXECABORT Transaction discarded because it stayed open while other transactions waited for \
@@ -82,15 +79,14 @@ impl Transaction {
         keys.try_for_each(|key| authorize(caller, grant, &[&prefix[..], key].concat()))
     }
 
-    /// Drops the commands after a refusal, which Redis may not have made.
-    pub(super) fn fail(&mut self, is_unsupported: bool) {
-        let fails_in_redis =
-            !is_unsupported || matches!(self, Self::Failed(why) if *why == ABORTED);
-        *self = Self::Failed(if fails_in_redis {
-            ABORTED
-        } else {
-            NEVER_APPLIES
-        });
+    /// Drops the commands after a refusal. If Redis would have made none, EXEC repeats the first cause,
+    /// since clients look up the earlier errors only after a plain `EXECABORT`.
+    pub(super) fn fail(&mut self, refusal: &RespReply, is_unsupported: bool) {
+        if !is_unsupported {
+            *self = Self::Failed(ABORTED);
+        } else if matches!(self, Self::Queuing(_)) {
+            *self = Self::Failed(discarded(&refusal.clone().unsupported_if(true)));
+        }
     }
 
     pub(super) fn push(&mut self, command: &'static RespCommand, args: Vec<Bytes>) {
@@ -118,6 +114,18 @@ impl QueuedCommands {
             .then_some((watched.key, watched.version))
             .ok_or(ONE_KEY)
     }
+}
+
+/// The error of an EXEC that has this cause.
+pub(super) fn discarded(cause: &RespReply) -> RespReply {
+    let why = String::from_utf8_lossy(cause.error_text().unwrap_or_default());
+    let (code, why) = match why.strip_prefix(UNSUPPORTED) {
+        Some(why) => (UNSUPPORTED, why),
+        None => ("", why.strip_prefix("ERR ").unwrap_or(&why)),
+    };
+    RespReply::error(format!(
+        "{code}EXECABORT Transaction discarded because of: {why}"
+    ))
 }
 
 fn bytes(args: &[Bytes]) -> usize {
