@@ -6,6 +6,8 @@ use super::disk_full::{Disk, noise};
 use crate::support::redis::RedisConnection;
 use crate::support::{Cluster, Node, eventually, free_address};
 
+/// It is full when the second journal is about two thirds full, far from the start of another.
+const DISK_SIZE: &str = "184m";
 const VALUE_BYTES: usize = 200_000;
 const FILLING_TIME: Duration = Duration::from_mins(4);
 /// For expiry, compaction and the checks of the disks.
@@ -22,7 +24,7 @@ struct Filled {
 impl Filled {
     /// Writes values with these options until a write is refused.
     fn with(options: &[&str]) -> Self {
-        let (disks, address) = ([(); 3].map(|()| Disk::new("160m")), free_address());
+        let (disks, address) = ([(); 3].map(|()| Disk::new(DISK_SIZE)), free_address());
         let mut cluster = Cluster::prepare(3, &["--memory", "2GiB"]);
         (cluster.nodes[0].extra).extend(["--redis".to_owned(), address.clone()]);
         for (node, disk) in cluster.nodes.iter_mut().zip(&disks) {
@@ -65,12 +67,14 @@ impl Filled {
 fn is_full_for_good(node: &Node) -> bool {
     let status = node.status();
     let used = |part: &str| status["disk_usage"][part].as_u64().unwrap();
-    let unflushed = status["bytes"]
-        .as_u64()
-        .unwrap()
-        .saturating_sub(used("records"));
+    // A node keeps hints for a full one, and the repeats of a refused write leave garbage.
+    let flushed = used("records") + used("garbage") + used("hints");
+    let unflushed = status["bytes"].as_u64().unwrap().saturating_sub(flushed);
+    // The reserve follows a flush only at the next check of the disk.
+    let reserve = status["disk"]["reserve"].as_u64().unwrap();
     status["disk"]["space"] == "full"
         && unflushed < VALUE_BYTES as u64 / 2
+        && reserve < (34 << 20) + used("hints")
         && used("journal") < 61 << 20
 }
 
