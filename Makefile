@@ -116,7 +116,7 @@ RING = ring_core_$(subst .,_,$(lastword $(subst @, ,$(shell cargo pkgid ring))))
 check-macos:
 	rustup target add $(MACOS)
 	cargo check --locked --target $(MACOS) \
-		--config 'target.$(MACOS).lua.rustc-cfg=[]' \
+		--config 'target.$(MACOS).quorate-lua.rustc-cfg=[]' \
 		--config 'target.$(MACOS).mimalloc.rustc-cfg=[]' \
 		--config 'target.$(MACOS).$(RING).rustc-cfg=[]'
 

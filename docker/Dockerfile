@@ -16,6 +16,7 @@ COPY patches patches/
 COPY crates/check/Cargo.toml crates/check/
 COPY crates/core/Cargo.toml crates/core/
 COPY crates/lab/Cargo.toml crates/lab/
+COPY crates/lua/Cargo.toml crates/lua/build.rs crates/lua/
 COPY crates/storage/Cargo.toml crates/storage/
 COPY crates/system/Cargo.toml crates/system/
 # Docker caches this layer until the dependencies change.

@@ -14,7 +14,7 @@ cargo_build() {
     cargo "$@"
 }
 
-# One crate builds C code.
+# Some crates build C code.
 compiler() {
     if ! command -v cc >/dev/null; then
         apt-get update

@@ -16,6 +16,7 @@ mod values;
 use std::cell::RefCell;
 use std::fmt::Write;
 
+use quorate_lua as _;
 use sha1::{Digest, Sha1};
 
 pub(super) use self::machine::{CommandSender, LuaMachine};

@@ -192,3 +192,14 @@ fn the_deepest_recursion_fits_the_stack_of_every_thread_that_runs_scripts() {
         );
     }
 }
+
+/// Lua would hash none of the bytes in which these differ, and compare each with all others.
+#[test]
+fn many_long_strings_that_differ_in_few_bytes_stay_within_the_time_limit() {
+    let node = RedisNode::start(&[]);
+    let strings = (0..20_000).map(|n| format!("{0}{n:05}{1}", "x".repeat(10), "x".repeat(285)));
+    let strings: Vec<_> = strings.collect();
+    let mut command = vec!["EVAL", "return #ARGV", "0"];
+    command.extend(strings.iter().map(String::as_str));
+    assert_eq!(node.connect().ask(&command).text(), ":20000\r\n");
+}

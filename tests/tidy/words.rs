@@ -37,10 +37,12 @@ pub(crate) fn code(source: &Source) -> Vec<String> {
     ban(drops_a_result(all), "`.ok();` hides a failure");
     ban(all.contains("let _ ="), "`let _ =` hides a failure");
     let prints = shipped.contains("println!") || shipped.contains("print!");
-    let may_print = source.room() == Some("cli") || source.path.starts_with("benches/");
+    let may_print = source.room() == Some("cli")
+        || source.path.starts_with("benches/")
+        || source.path.ends_with("/build.rs");
     ban(
         prints && !may_print,
-        "only the command line and benchmarks print",
+        "only the command line, benchmarks and build scripts print",
     );
     let may_sleep = MAY_SLEEP.contains(&source.path.as_str());
     let sleeps = tests.contains("sleep(") && !is_paused(tests) || tests.contains("thread::sleep");

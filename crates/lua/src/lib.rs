@@ -1,0 +1,1 @@
+//! Links the Lua interpreter that `build.rs` corrects and compiles. Its interface is the crate `mlua`.
