@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # Two sites of three local nodes, 40 and 150 ms apart: the cost of a write, the lag, an idle link, and catching up after a cut in
-# which a tenth of the records changed. Needs ss. Fails if a target is missed. IDLE_SECONDS shortens the idle minute.
+# which a tenth of the records changed, and a wait for both sites after a restart.
+# Needs ss. Fails if a target is missed. IDLE_SECONDS shortens the idle minute.
 #
 #   benches/sites.sh PROGRAM [RECORDS [PORT]]
 . "$(dirname "$0")/clusters.sh"
@@ -101,6 +102,27 @@ def arrived() -> bool:
     return False
 
 
+def restart() -> bool:
+    """The pause lets all nodes notice the new process."""
+    began, node = time.monotonic(), connect(eu)
+    while time.monotonic() - began < 600:
+        try:
+            is_ready = ask(connect(eu + 10), "GET", "/readyz")[0] == 200
+        except OSError:
+            is_ready = False
+        if is_ready:
+            break
+        time.sleep(0.1)
+    time.sleep(1)
+    began = time.monotonic()
+    while time.monotonic() - began < 600:
+        if ask(node, "PUT", "/kv/shared/restart?sites=2", b"v")[0] == 200:
+            break
+    waited = time.monotonic() - began
+    print(f"  a write that waits for two sites, a second after a killed node is ready again: {waited:.1f} s, target 5")
+    return waited < 5
+
+
 sys.exit(0 if globals()[what]() else "  missed")
 END
 run() { python3 "$work/measure.py" "$1" "$delay" "$unlinked" "$eu" "$us"; }
@@ -135,6 +157,8 @@ for delay in 40 150; do
 	awk "BEGIN { printf \"  equal %.1f s after a cut with $((records / 10)) changed records\n\", $EPOCHREALTIME - $began }"
 	here=$(digest "$eu") there=$(digest "$us")
 	[ "$here" = "$there" ] || { echo "the exports of the sites differ" >&2 && exit 1; }
+	for step in kill start; do "$quorate" dev "$step" eu2 --dir "$work/sites" >/dev/null; done
+	run restart || missed=1
 	kill "$sites"
 	wait "$sites"
 	rm "$work/welcome"

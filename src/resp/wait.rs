@@ -57,9 +57,7 @@ async fn reached(db: &Database, AwaitSites { sites, deadline }: AwaitSites) -> u
             confirmed += 1;
         }
         reached = reached.min(confirmed);
-        let homes = &mut db.client.state().homes;
-        homes.remove(&home);
-        homes.extend(is_home.then_some((home, (key, confirmed))));
+        db.client.state().homes.insert(home, (key, confirmed));
     }
     reached
 }

@@ -133,6 +133,7 @@ impl SiteHandle {
             }
             SiteQuestion::Merge(states) => {
                 let (all, failed) = (states.len(), self.merge_all(ring, states).await);
+                self.link.board().lock().has_changes = true;
                 // Another node of this site may reach more of its owners.
                 if failed.len() == all {
                     SiteAnswer::Later

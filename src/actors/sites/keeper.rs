@@ -56,6 +56,8 @@ pub struct SiteKeeper {
     survey: SiteSurvey,
     /// Each site has all writes that were acknowledged before this moment.
     arrived: BTreeMap<SiteName, Instant>,
+    /// The same by [`SiteSurvey::quorum_lag`], for requests that wait.
+    held: BTreeMap<SiteName, Instant>,
     /// The progress of this site's copy.
     copy: Option<(usize, usize)>,
     waiting: Vec<SiteWaiter>,
@@ -80,6 +82,7 @@ impl SiteKeeper {
             list: None,
             survey: SiteSurvey::default(),
             arrived: BTreeMap::new(),
+            held: BTreeMap::new(),
             copy: None,
             waiting: Vec::new(),
             is_polling: false,
@@ -102,7 +105,9 @@ impl SiteKeeper {
             .links
             .retain(|site, _| others.contains(&site));
         self.link.board().lock().floor = 0;
-        self.arrived.retain(|site, _| others.contains(&site));
+        for known in [&mut self.arrived, &mut self.held] {
+            known.retain(|site, _| others.contains(&site));
+        }
         for site in others {
             self.running.entry(site.clone()).or_insert_with(|| {
                 let it = SiteSender::new(self.link.clone(), site.clone());
@@ -126,17 +131,13 @@ impl SiteKeeper {
         let asked = async move { survey(&node, None).await };
         asked.into_actor(self).map(move |survey, act, _| {
             for (site, (stage, token)) in tokens {
-                let lag = survey.lag(&site, token).filter(|_| stage.exchanges());
-                match lag.and_then(|lag| began.checked_sub(lag)) {
-                    // The site has discarded what had arrived.
-                    _ if stage.is_incomplete() => drop(act.arrived.remove(&site)),
-                    Some(at) => drop(
-                        act.arrived
-                            .entry(site)
-                            .and_modify(|known| *known = at.max(*known))
-                            .or_insert(at),
-                    ),
-                    None => {}
+                let lags = [survey.lag(&site, token), survey.quorum_lag(&site, token)];
+                for (known, lag) in [&mut act.arrived, &mut act.held].into_iter().zip(lags) {
+                    let at = lag.and_then(|lag| began.checked_sub(lag));
+                    let latest = known.remove(&site).max(at.filter(|_| stage.exchanges()));
+                    // An incomplete site has discarded what had arrived.
+                    let latest = latest.filter(|_| !stage.is_incomplete());
+                    known.extend(latest.map(|at| (site.clone(), at)));
                 }
             }
             act.survey = survey;
@@ -152,10 +153,7 @@ impl SiteKeeper {
 
     /// The number of other sites that have all writes before this moment.
     fn reached(&self, since: Instant) -> usize {
-        self.arrived
-            .values()
-            .filter(|arrived| **arrived >= since)
-            .count()
+        self.held.values().filter(|held| **held >= since).count()
     }
 
     /// Surveys the members, takes the site's next step, and schedules the next round.
@@ -169,10 +167,13 @@ impl SiteKeeper {
             return;
         }
         // Read first: the mark that another site has stored was on all members before.
-        let floor = self.link.board().lock().floor;
+        let told = {
+            let knowledge = self.link.board().lock();
+            (knowledge.floor, knowledge.echo)
+        };
         let stepped = self.ask_members().then(move |(), act, _| {
             let survey = act.survey.clone();
-            async move { (stages.step(&survey, floor).await, stages) }.into_actor(act)
+            async move { (stages.step(&survey, told).await, stages) }.into_actor(act)
         });
         ctx.spawn(stepped.map(move |(copy, stages), act, ctx| {
             act.copy = copy;

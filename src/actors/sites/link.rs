@@ -11,7 +11,9 @@ use super::members::survey;
 use crate::actors::peers::client::{PeerClient, PeerClientError, To};
 use crate::actors::ring::node_context::NodeContext;
 use crate::actors::view::site_board::{LinkTrouble, SiteBoard};
-use crate::dynamo::sites::{Envelope, Invitation, LinkRefusal, Linking, SiteName, SiteStage};
+use crate::dynamo::sites::{
+    Envelope, Invitation, LinkRefusal, Linking, SiteName, SiteRevision, SiteStage,
+};
 use crate::wire::site::{
     INVITATION_PATH, SITE_PATH, SiteAnswer, SiteCall, SiteQuestion, SiteReply,
 };
@@ -60,7 +62,13 @@ impl SiteLink {
         };
         let linking = linking.ok_or_else(starting)?;
         knowledge.stored.fence.follow(linking);
-        Ok(knowledge.stored.fence.envelope(linking, site))
+        let token = linking.token;
+        let first = SiteRevision { token, number: 0 };
+        Ok(Envelope {
+            settled: SiteRevision::latest([knowledge.settled, Some(first)], token),
+            echo: knowledge.links.get(site).and_then(|link| link.settled),
+            ..knowledge.stored.fence.envelope(linking, site)
+        })
     }
 
     /// Asks a question that carries no values.

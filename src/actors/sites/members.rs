@@ -124,3 +124,21 @@ pub async fn raise_mark(node: &NodeContext) -> Result<u64, Fault> {
     let mark = fence.mark;
     store_everywhere(node, fence).await.map(|()| mark)
 }
+
+/// Has every member store a revision above those in a survey of all, and returns it.
+pub async fn raise_revision(
+    node: &NodeContext,
+    linking: &Linking,
+    all: &SiteSurvey,
+) -> Option<u64> {
+    let mut fence = linking.start.clone();
+    all.reports.values().for_each(|it| fence.join(&it.fence));
+    let revision = Some(fence.revision.unwrap_or(0).saturating_add(1));
+    let after = survey(node, Some(Fence { revision, ..fence })).await;
+    // A member of release 0.4.0 stores none.
+    let is_stored = after
+        .reports
+        .values()
+        .all(|it| it.fence.revision >= revision);
+    revision.filter(|_| is_stored && after.silent.is_empty() && after.epoch == all.epoch)
+}

@@ -326,10 +326,12 @@ impl SiteSender {
 
     /// Checks the link while nothing else does, for ever. It learns the site's addresses and its distance.
     pub(super) async fn greet(self) {
-        let mut greeted: Option<Instant> = None;
+        let (mut greeted, mut told): (Option<Instant>, _) = (None, None);
         loop {
             let is_up = self.link.board().link(&self.site, |link| link.is_up());
-            if !is_up || greeted.is_none_or(|at| at.elapsed() >= HELLO_TIME) {
+            let settled = self.link.board().lock().settled;
+            if !is_up || settled != told || greeted.is_none_or(|at| at.elapsed() >= HELLO_TIME) {
+                told = settled;
                 // The first call may have to connect, which takes several round trips.
                 greeted = self
                     .hello()

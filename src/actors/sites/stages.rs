@@ -8,17 +8,20 @@ use slog::{info, warn};
 use tokio::time::Instant;
 
 use super::link::SiteLink;
-use super::members::store_links;
+use super::members::{raise_revision, store_links};
 use crate::actors::ring::lifecycle::ProposeChange;
 use crate::actors::ring::ring_keeper::Forgetting;
 use crate::actors::store::store_keeper::{DiscardShared, GetStoreStatus};
 use crate::dynamo::key::{Partition, fmix64};
 use crate::dynamo::ring::Change;
-use crate::dynamo::sites::{Linking, SiteChange, SiteStage, SiteSurvey};
+use crate::dynamo::sites::{Fence, Linking, SiteChange, SiteRevision, SiteStage, SiteSurvey};
 use crate::wire::site::{SiteAnswer, SiteQuestion};
 
 /// After this time, no request from before a clearing still carries a shared value.
 const SETTLE_TIME: Duration = Duration::from_secs(5);
+
+/// While shared keys change, the site's revision rises about this often. A node waits this long for each member.
+const RAISE_TIME: Duration = Duration::from_secs(1);
 
 /// See the module.
 #[derive(Debug)]
@@ -27,6 +30,8 @@ pub(super) struct SiteStages {
     proposer: Recipient<ProposeChange>,
     /// The token of the clearing for which this node has discarded its records, and since when.
     discarded: Option<(u64, Instant)>,
+    /// When this node may raise the revision again.
+    next_raise: Instant,
 }
 
 impl SiteStages {
@@ -35,12 +40,17 @@ impl SiteStages {
             link,
             proposer,
             discarded: None,
+            next_raise: Instant::now(),
         }
     }
 
-    /// Takes the next step. `floor` is what other sites required before the survey began. Returns the
-    /// progress of a copy.
-    pub(super) async fn step(&mut self, survey: &SiteSurvey, floor: u64) -> Option<(usize, usize)> {
+    /// Takes the next step. The floor and the echo are what other sites had told before the survey began.
+    /// Returns the progress of a copy.
+    pub(super) async fn step(
+        &mut self,
+        survey: &SiteSurvey,
+        (floor, echo): (u64, Option<SiteRevision>),
+    ) -> Option<(usize, usize)> {
         let (node, view) = (self.link.node.clone(), self.link.node.view.load());
         let linking = view
             .linking()
@@ -52,8 +62,10 @@ impl SiteStages {
             return None;
         }
         let is_exposed = linking.stage.exchanges() && linking.others().count() > 0;
-        let mark = self.adopt(survey, linking).await?;
-        if is_exposed && (survey.is_restored() || mark < floor) {
+        let Fence { mark, revision, .. } = self.adopt(survey, linking).await?;
+        let is_older =
+            echo.is_some_and(|it| it.token == linking.token && revision.unwrap_or(0) < it.number);
+        if is_exposed && (survey.is_restored() || mark < floor || is_older) {
             warn!(
                 node.log,
                 "this site was restored or is outdated; its link is suspended until `quorate site rejoin`"
@@ -85,6 +97,11 @@ impl SiteStages {
                 knowledge.addresses.dedup();
             }
         }
+        // An older copy must not count on before it has heard the others.
+        let has_heard = |site| self.link.board().link(site, |link| link.is_up());
+        if is_exposed && survey.silent.is_empty() && linking.others().all(has_heard) {
+            self.settle(survey, linking).await;
+        }
         match linking.stage {
             SiteStage::Clearing => self.clear(survey, linking).await.and(None),
             SiteStage::Copying => self.copy(survey, linking).await,
@@ -95,8 +112,30 @@ impl SiteStages {
         }
     }
 
-    /// Stores the highest numbers of all members, and returns the mark.
-    async fn adopt(&self, survey: &SiteSurvey, linking: &Linking) -> Option<u64> {
+    /// Raises the revision after a change of shared keys, so that a copy of the site without it is noticed.
+    async fn settle(&mut self, survey: &SiteSurvey, linking: &Linking) {
+        let (board, now) = (self.link.board(), Instant::now());
+        if now < self.next_raise || !std::mem::take(&mut board.lock().has_changes) {
+            return;
+        }
+        self.next_raise = now
+            + survey
+                .reports
+                .values()
+                .map(|_| RAISE_TIME)
+                .sum::<Duration>();
+        let (raised, token) = (
+            raise_revision(&self.link.node, linking, survey).await,
+            linking.token,
+        );
+        match raised {
+            Some(number) => board.lock().settled = Some(SiteRevision { token, number }),
+            None => board.lock().has_changes = true,
+        }
+    }
+
+    /// Stores the highest numbers of all members, and returns them.
+    async fn adopt(&self, survey: &SiteSurvey, linking: &Linking) -> Option<Fence> {
         let own = self.link.board().lock().stored.fence.clone();
         let mut fence = own.clone();
         fence.follow(linking);
@@ -116,7 +155,7 @@ impl SiteStages {
             .await
             .ok()?;
         }
-        Some(fence.mark)
+        Some(fence)
     }
 
     async fn clear(&mut self, survey: &SiteSurvey, linking: &Linking) -> Option<()> {

@@ -9,7 +9,9 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use crate::dynamo::key::Key;
-use crate::dynamo::sites::{Compared, Envelope, LinkReport, Linking, Outbox, SiteName, SiteStage};
+use crate::dynamo::sites::{
+    Compared, Envelope, LinkReport, Linking, Outbox, SiteName, SiteRevision, SiteStage,
+};
 use crate::security::peers::PeerIdentity;
 use crate::wire::site::StoredLinks;
 
@@ -43,6 +45,12 @@ pub struct SiteKnowledge {
     pub addresses: Vec<String>,
     /// The highest floor that another site has for this one.
     pub floor: u64,
+    /// Whether this node has changed a shared key since it last raised the site's revision.
+    pub has_changes: bool,
+    /// The one that all members have stored then.
+    pub settled: Option<SiteRevision>,
+    /// The latest revision of this site that another site has repeated.
+    pub echo: Option<SiteRevision>,
     /// The token of the clearing that this node has finished.
     pub cleared: Option<u64>,
     /// The number of its tombstones.
@@ -58,6 +66,8 @@ pub struct SiteLinkState {
     pub wake: Arc<Notify>,
     /// The site's stage and token, as it has last told them.
     pub remote: Option<(SiteStage, u64)>,
+    /// The latest revision that the site has told.
+    pub settled: Option<SiteRevision>,
     /// The end and the outcome of the last call.
     pub last_call: Option<(Instant, Result<(), LinkTrouble>)>,
     /// Chooses the address for the next call.
@@ -116,11 +126,12 @@ impl SiteBoard {
     /// Notes a key that this node is about to change, if it is shared.
     pub fn note(&self, linking: &Linking, key: &Key) {
         if linking.shares(key.as_bytes()) {
+            let mut knowledge = self.lock();
+            knowledge.has_changes = true;
             for site in linking.others() {
-                self.link(site, |link| {
-                    link.outbox.note(key, self.now());
-                    link.wake.notify_one();
-                });
+                let link = knowledge.links.entry(site.clone()).or_default();
+                link.outbox.note(key, self.now());
+                link.wake.notify_one();
             }
         }
     }
@@ -135,7 +146,11 @@ impl SiteBoard {
         knowledge.floor = knowledge
             .floor
             .max(if is_same_list { envelope.floor } else { 0 });
+        knowledge.echo = SiteRevision::latest([knowledge.echo, envelope.echo], linking.token);
         let link = knowledge.links.entry(envelope.from.clone()).or_default();
+        // A site that has gone back to release 0.4.0 drops its revision.
+        let known = envelope.settled.and(link.settled);
+        link.settled = SiteRevision::latest([known, envelope.settled], envelope.token);
         link.remote = is_same_list.then_some((envelope.stage, envelope.token));
     }
 

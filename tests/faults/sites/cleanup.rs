@@ -5,6 +5,7 @@ use std::process::Command;
 
 use serde_json::json;
 
+use super::refusals::echoed_revision;
 use super::{cut, heal, put, redis, values};
 use crate::support::sites::{LINK_TIME, TestSite, two_sites};
 use crate::support::tools::this_build;
@@ -178,6 +179,43 @@ fn p17_a_site_that_was_copied_restored_or_forgotten_brings_no_deleted_value_back
     eu.change("rejoin", &json!({}));
     us.wait_for(&eu);
     assert_eq!(values(&eu, "key3"), ["deleted"]);
+}
+
+#[test]
+#[ignore = "make test"]
+fn p17_older_copies_of_a_site_are_suspended_although_no_tombstone_was_removed() {
+    let [eu, mut us] = two_sites(3, &[], &["key"]);
+    put(&us, "private", "kept");
+    put(&us, "key0", "kept");
+    put(&us, "key1", "deleted");
+    us.wait_for(&eu);
+    us.cluster.kill_all();
+    let directories = us.cluster.nodes.iter().map(|node| node.data.clone());
+    let copies: Vec<_> = directories
+        .map(|it| (it.with_extension("copy"), it))
+        .collect();
+    for (copy, data) in &copies {
+        copy_tree(data, copy);
+    }
+    us.cluster.spawn_all();
+    us.cluster.wait_ready();
+    let before = echoed_revision(&eu, &us);
+    delete(&eu, "key1");
+    eu.wait_for(&us);
+    eventually(LINK_TIME, "eu hears of a higher revision", || {
+        echoed_revision(&eu, &us) > before
+    });
+    assert_eq!(us.status()["stage"], "linked");
+
+    us.cluster.kill_all();
+    for (copy, data) in copies {
+        std::fs::remove_dir_all(&data).unwrap();
+        std::fs::rename(copy, data).unwrap();
+    }
+    us.cluster.spawn_all();
+    us.cluster.wait_ready();
+    us.wait_stage("suspended");
+    rejoin(&eu, &us, "key1");
 }
 
 #[test]

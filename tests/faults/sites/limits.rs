@@ -46,6 +46,21 @@ fn p17_a_wait_counts_a_write_that_its_home_has_decided_only_when_two_sites_hold_
 
 #[test]
 #[ignore = "make test"]
+fn p17_no_later_wait_counts_a_write_that_only_its_former_home_holds() {
+    let [eu, us] = with_home(1, &[]);
+    us.cut();
+    let mut client = us.redis(0);
+    assert_eq!(client.ask(&["INCR", "lock:id"]).integer(), Some(1));
+    us.change("home", &json!({"prefix": "redis/0/lock:", "site": null}));
+    eu.change("home", &json!({"prefix": "redis/0/lock:", "site": null}));
+    us.wait_for(&eu);
+    for _ in 0..2 {
+        assert_eq!(client.ask(&["WAIT", "1", "1000"]).integer(), Some(0));
+    }
+}
+
+#[test]
+#[ignore = "make test"]
 fn p17_a_node_of_a_home_stops_in_good_order_and_no_write_of_another_site_fails() {
     let [mut eu, us] = with_home(3, &["--drain-delay", "2"]);
     let (mut client, mut locks) = (us.redis(0), 0..);

@@ -1,6 +1,7 @@
 //! What a site refuses, and how the status names it.
 
-use quorate::actors::peers::client::{PeerClient, To};
+use bytes::Bytes;
+use quorate::actors::peers::client::{PeerClient, PeerClientError, To};
 use quorate::dynamo::key::Key;
 use quorate::dynamo::node_id::NodeId;
 use quorate::dynamo::sites::{Envelope, LinkRefusal, SiteStage};
@@ -120,25 +121,8 @@ fn sites_stay_linked_while_each_has_the_first_secret_of_the_other() {
 fn the_link_reaches_only_shared_keys() {
     let [eu, us] = two_sites(1, &[], &["key"]);
     put(&eu, "private", "stays");
-    let name = |site: &TestSite| NodeId::new(&site.name).unwrap();
-    let envelope = Envelope {
-        from: name(&us),
-        to: name(&eu),
-        list: u64::from_str_radix(eu.status()["list"].as_str().unwrap(), 16).unwrap(),
-        stage: SiteStage::Linked,
-        token: 0,
-        mark: u64::MAX,
-        floor: 0,
-    };
-    let post = |path: &str, body: Vec<u8>| {
-        actix::System::new().block_on(async {
-            let keys = ClusterKeys::new(vec![SITE_SECRET.as_bytes().into()]).unwrap();
-            let client = PeerClient::new(PeerIdentity::new(Watched::fixed(keys)));
-            client
-                .post(&eu.addresses[0], path, body, To::default(), LINK_TIME)
-                .await
-        })
-    };
+    let envelope = envelope(&us, &eu);
+    let post = |path, body| post(&eu.addresses[0], path, body);
     let private = || vec![("private".into(), "state".into())];
     let about = |question| SiteQuestion::Owner(0, question);
     for question in [
@@ -164,4 +148,39 @@ fn the_link_reaches_only_shared_keys() {
 fn home_read(key: &'static str) -> HomeCall {
     let read = HomeRequest::Read(Key::new(key.into()).unwrap(), Wanted::Whole);
     HomeCall::new(read, TraceId::new(b"trace").unwrap())
+}
+
+fn envelope(from: &TestSite, to: &TestSite) -> Envelope {
+    Envelope {
+        from: NodeId::new(&from.name).unwrap(),
+        to: NodeId::new(&to.name).unwrap(),
+        list: u64::from_str_radix(to.status()["list"].as_str().unwrap(), 16).unwrap(),
+        stage: SiteStage::Linked,
+        token: 0,
+        mark: u64::MAX,
+        floor: 0,
+        settled: None,
+        echo: None,
+    }
+}
+
+fn post(address: &str, path: &str, body: Vec<u8>) -> Result<Bytes, PeerClientError> {
+    actix::System::new().block_on(async {
+        let keys = ClusterKeys::new(vec![SITE_SECRET.as_bytes().into()]).unwrap();
+        let client = PeerClient::new(PeerIdentity::new(Watched::fixed(keys)));
+        (client.post(address, path, body, To::default(), LINK_TIME)).await
+    })
+}
+
+/// The highest revision of a site that the nodes of another repeat. The call has the wrong addressee, so
+/// that they learn nothing from it.
+pub(super) fn echoed_revision(at: &TestSite, of: &TestSite) -> Option<u64> {
+    let call = SiteCall(envelope(of, of), SiteQuestion::Hello);
+    let call = rmp_serde::to_vec_named(&call).unwrap();
+    let echo = |address: &String| {
+        let reply = post(address, SITE_PATH, call.clone()).unwrap();
+        let SiteReply(envelope, _) = rmp_serde::from_slice(&reply).unwrap();
+        Some(envelope?.echo?.number)
+    };
+    at.addresses.iter().filter_map(echo).max()
 }

@@ -28,6 +28,9 @@ pub struct Fence {
     pub mark: u64,
     /// The lowest acceptable mark of each site.
     pub floors: BTreeMap<SiteName, u64>,
+    /// See [`SiteRevision`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub revision: Option<u64>,
 }
 
 /// The sender and the addressee of a call or a reply between sites.
@@ -43,6 +46,29 @@ pub struct Envelope {
     pub mark: u64,
     /// The sender's floor for the addressee.
     pub floor: u64,
+    /// The sender's latest revision. Release 0.4.0 has none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub settled: Option<SiteRevision>,
+    /// The latest one that it has heard from the addressee.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub echo: Option<SiteRevision>,
+}
+
+/// A number that rises while a site's shared keys change, and that all its members have stored. A site that
+/// has a lower one is an older copy. The mark cannot serve for this: such a copy would rise above its floor.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SiteRevision {
+    /// The site's [token](Linking::token). Under another one it may count anew.
+    pub token: u64,
+    pub number: u64,
+}
+
+impl SiteRevision {
+    /// What to keep of a known and a heard one, for a site that now has this token.
+    pub fn latest(both: [Option<Self>; 2], token: u64) -> Option<Self> {
+        let current = both.into_iter().flatten().filter(|it| it.token == token);
+        current.max_by_key(|it| it.number)
+    }
 }
 
 /// Why a site refuses a call. The text is for the caller's operator.
@@ -109,6 +135,7 @@ impl Fence {
         if self.origin == other.origin {
             self.mark = self.mark.max(other.mark);
             self.raise_floors(&other.floors);
+            self.revision = self.revision.max(other.revision);
         }
     }
 
@@ -139,6 +166,7 @@ impl Fence {
     /// The fence with which a site joins, from the joined fences of the others.
     #[must_use]
     pub fn anew(mut self, name: &SiteName, now: u64) -> Self {
+        self.revision = None;
         let floor = self.floors.get(name).copied().unwrap_or(0);
         self.mark = floor.saturating_add(MARKS_AHEAD);
         self.raised(now)
@@ -154,6 +182,8 @@ impl Fence {
             token: linking.token,
             mark: self.mark,
             floor: self.floors.get(to).copied().unwrap_or(0),
+            settled: None,
+            echo: None,
         }
     }
 

@@ -114,4 +114,16 @@ impl SiteSurvey {
             .max()
             .filter(|_| self.silent.len() < self.write_quorum)
     }
+
+    /// The same for writes that W members have acknowledged. One of those has compared, if fewer are silent
+    /// or still compare. So this does not wait for a member that has restarted, and must read all its keys.
+    pub fn quorum_lag(&self, site: &SiteName, token: u64) -> Option<Duration> {
+        let basis = self.basis();
+        let wanted = Some(Compared { basis, token });
+        let links = || self.links(site).map(|(_, link)| link);
+        let compared = links().filter(|link| link.compared == wanted).count();
+        let unknown = self.silent.len() + self.reports.len() - compared;
+        let lag = links().map(|link| link.lag).max();
+        lag.filter(|_| compared > 0 && unknown < self.write_quorum)
+    }
 }

@@ -21,7 +21,7 @@ use super::key::fmix64;
 use super::node_id::NodeId;
 
 pub use change::{Invitation, MAX_PREFIXES, MAX_SITES, SiteChange, SiteChangeError};
-pub use fence::{Envelope, Fence, LinkRefusal};
+pub use fence::{Envelope, Fence, LinkRefusal, SiteRevision};
 pub use lag::{Compared, LinkReport, MemberReport, SiteSurvey};
 pub use outbox::{Noted, Outbox};
 pub use window::SendWindow;

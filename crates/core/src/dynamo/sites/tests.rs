@@ -327,3 +327,55 @@ fn p17_the_lag_is_unknown_until_all_have_compared_since_the_last_change_of_the_m
     fail(&mut survey);
     assert_eq!(compare(&mut survey), None);
 }
+
+#[test]
+fn p17_a_wait_for_a_write_leaves_out_fewer_members_than_have_acknowledged_it() {
+    // Each member has compared (c), still compares (n) or is silent (s). Its lag is its place.
+    let rows = [
+        ("ccc", 2, Some(2)),
+        ("ccn", 2, Some(2)),
+        ("ccs", 2, Some(1)),
+        ("cnn", 2, None),
+        ("cns", 2, None),
+        ("ccn", 1, None),
+        ("n", 2, None),
+    ];
+    for (members, write_quorum, expected) in rows {
+        let mut survey = SiteSurvey {
+            write_quorum,
+            ..SiteSurvey::default()
+        };
+        let members = (0..).zip(members.chars());
+        let members = members.map(|(place, kind)| (place, id(&format!("n{place}")), kind));
+        for (_, node, kind) in members.clone() {
+            if kind == 's' {
+                survey.silent.push(node);
+            } else {
+                survey.reports.insert(node, MemberReport::default());
+            }
+        }
+        let basis = survey.basis();
+        for (report, (place, _, kind)) in survey.reports.values_mut().zip(members) {
+            let link = report.links.entry(id("us")).or_default();
+            link.compared = (kind == 'c').then_some(Compared { basis, token: 7 });
+            link.lag = at(place);
+        }
+        let lag = survey.quorum_lag(&id("us"), 7);
+        assert_eq!(lag, expected.map(at), "{survey:?}");
+        assert_eq!(survey.quorum_lag(&id("us"), 8), None);
+    }
+}
+
+#[test]
+fn a_revision_counts_only_under_its_token() {
+    let settled = |token, number| Some(SiteRevision { token, number });
+    let rows = [
+        ([settled(1, 5), settled(1, 4)], settled(1, 5)),
+        ([settled(1, 5), None], settled(1, 5)),
+        ([settled(2, 5), settled(1, 4)], settled(1, 4)),
+        ([settled(2, 5), None], None),
+    ];
+    for (heard, expected) in rows {
+        assert_eq!(SiteRevision::latest(heard, 1), expected, "{heard:?}");
+    }
+}

@@ -47,6 +47,7 @@ pub(super) fn rule() -> ExpiryRule {
 
 fn fence() -> Fence {
     Fence {
+        revision: None,
         origin: 1,
         mark: 2,
         floors: [(id("west"), 3)].into(),
