@@ -6,10 +6,12 @@
 //! web pages in a local browser. So unknown host names are refused (DNS rebinding), and so are
 //! cross-origin changes on the admin listener.
 
+use std::future::pending;
 use std::sync::Arc;
 
 use actix_web::http::Method;
 use actix_web::http::header::{self, HeaderName};
+use actix_web::web::Data;
 use actix_web::{HttpMessage, HttpRequest};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -245,6 +247,20 @@ fn without_port(host: &str) -> String {
     let port = host.rsplit_once(':');
     let port = port.filter(|(_, port)| port.bytes().all(|b| b.is_ascii_digit()));
     port.map_or(host, |(name, _)| name).to_ascii_lowercase()
+}
+
+/// Ends after the next change of the tokens.
+pub(super) fn next_reload(request: &HttpRequest) -> impl Future<Output = ()> + use<> {
+    let tokens = request
+        .app_data::<Data<Access>>()
+        .and_then(|it| it.tokens.as_ref());
+    let reload = tokens.map(|tokens| tokens.next_reload());
+    async {
+        match reload {
+            Some(reload) => reload.await,
+            None => pending().await,
+        }
+    }
 }
 
 #[cfg(test)]

@@ -23,7 +23,7 @@ use crate::actors::watch::watch_handle::{WatchEnd, WatchHandle};
 use crate::connections::Activity;
 use crate::dynamo::version::State;
 use crate::dynamo::watch::ResetReason;
-use crate::http::access::{Access, caller_of};
+use crate::http::access::{Access, caller_of, next_reload};
 use crate::http::answer::Object;
 use crate::http::api_error::{ApiError, Code};
 use crate::http::exchange::activity_of;
@@ -253,20 +253,6 @@ fn watches(request: &HttpRequest) -> Result<&WatchHandle, ApiError> {
 fn check_token(request: &HttpRequest) -> Result<(), ApiError> {
     let access = request.app_data::<Data<Access>>();
     access.map_or(Ok(()), |access| access.check(request))
-}
-
-/// Ends after the next change of the tokens.
-fn next_reload(request: &HttpRequest) -> impl Future<Output = ()> + use<> {
-    let tokens = request
-        .app_data::<Data<Access>>()
-        .and_then(|it| it.tokens.as_ref());
-    let reload = tokens.map(|tokens| tokens.next_reload());
-    async {
-        match reload {
-            Some(reload) => reload.await,
-            None => pending().await,
-        }
-    }
 }
 
 /// A line break would end the data. In JSON it can only stand between tokens, like a space.

@@ -1,6 +1,5 @@
 //! `/events`: this node's events, as server-sent events.
 
-use std::future::ready;
 use std::time::Duration;
 
 use actix::Addr;
@@ -12,7 +11,7 @@ use tokio::sync::broadcast::error::RecvError;
 use tokio::time::timeout;
 
 use crate::actors::handles::watcher::{ConsoleEvent, SubscribeToEvents, Subscription, Watcher};
-use crate::http::access::Access;
+use crate::http::access::{Access, next_reload};
 use crate::http::api_error::{ApiError, Code};
 use crate::http::request_parts::parameter;
 
@@ -39,11 +38,18 @@ pub(super) async fn events(
         return Err(Code::Overloaded.into());
     };
     let first = KEEP_ALIVE.to_owned() + &recent.iter().map(block).collect::<String>();
-    let later = unfold(coming, async |mut coming| {
-        Some((next(&mut coming).await?, coming))
-    });
+    let stream = (coming, request, access);
     // The stream ends once its token is revoked.
-    let later = later.take_while(move |_| ready(access.check(&request).is_ok()));
+    let later = unfold(stream, async |(mut coming, request, access)| {
+        let reload = next_reload(&request);
+        access.check(&request).ok()?;
+        let block = tokio::select! {
+            block = next(&mut coming) => block?,
+            () = reload => KEEP_ALIVE.to_owned(),
+        };
+        access.check(&request).ok()?;
+        Some((block, (coming, request, access)))
+    });
     let blocks = iter([first]).chain(later);
     let body = blocks.map(|block| Ok::<_, std::io::Error>(Bytes::from(block)));
     Ok(HttpResponse::Ok()

@@ -3,6 +3,7 @@
 use std::fs::write;
 use std::io::{Read, Write};
 use std::net::TcpStream;
+use std::time::Duration;
 
 use serde_json::json;
 
@@ -47,7 +48,7 @@ fn the_last_token_of_a_file_can_be_revoked() {
 
 #[test]
 #[ignore = "make test"]
-fn the_event_stream_of_a_revoked_token_ends_before_the_next_event() {
+fn the_event_stream_of_a_revoked_token_ends_at_once() {
     let (mut cluster, file, token) = with_token("--admin-token-file", &["--status"]);
     let node = &mut cluster.nodes[0];
     let mut events = TcpStream::connect(&node.admin).unwrap();
@@ -61,9 +62,19 @@ fn the_event_stream_of_a_revoked_token_ends_before_the_next_event() {
     eventually(SOON, "the file is read", || {
         logged(node, "\"reloaded\"") > 0
     });
+    // A keep-alive would come after 10 s.
+    events
+        .set_read_timeout(Some(Duration::from_secs(5)))
+        .unwrap();
+    let mut seen = Vec::new();
+    while !seen.ends_with(b"\r\n0\r\n\r\n") {
+        let mut byte = [0];
+        events.read_exact(&mut byte).unwrap();
+        seen.extend(byte);
+    }
     // The shutdown is an event.
     assert!(node.stop().success());
-    let mut seen = String::new();
+    let mut seen = String::from_utf8(seen).unwrap();
     events.read_to_string(&mut seen).unwrap();
     assert!(seen.contains("started"), "{seen}");
     assert!(!seen.contains("draining"), "{seen}");
