@@ -47,6 +47,8 @@ def test_bullmq(server: str, ports: list[int]) -> None:
         """$redis->eval("return redis.call('rpush', KEYS[1], 'job')", ['queue'], 1)""",
         """$redis->eval("return redis.call('incr', KEYS[2])", ['queue', 'queue:notify'], 2)""",
         "$redis->multi()->incr('n')->rPush('queue', 'job')->exec()",
+        "$redis->multi()->incr('n')->lLen('queue')->exec()",
+        "$redis->watch('w') && $redis->multi()->incr('n')->exec()",
         "$redis->set('page', str_repeat('x', 2000000))",
     ],
 )

@@ -74,16 +74,24 @@ impl RespServer {
 }
 
 fn deletes(name: &str, args: &[Bytes], now: impl Fn() -> u64) -> bool {
-    let is_at_most = |most: u64| {
-        let time = args.get(2).and_then(|time| whole_number(time));
+    let is_at_most = |place: usize, most: u64| {
+        let time = args.get(place).and_then(|time| whole_number(time));
         time.is_some_and(|time| time <= most.cast_signed())
+    };
+    let has_past_option = |first: usize| {
+        (args.iter().enumerate().skip(first)).any(|(at, word)| {
+            word.eq_ignore_ascii_case(b"exat") && is_at_most(at + 1, now() / 1000)
+                || word.eq_ignore_ascii_case(b"pxat") && is_at_most(at + 1, now())
+        })
     };
     match name {
         "del" | "unlink" | "getdel" | "hdel" | "srem" | "spop" | "zrem" | "zremrangebyrank"
         | "zremrangebyscore" | "zremrangebylex" => true,
-        "expire" | "pexpire" => is_at_most(0),
-        "expireat" => is_at_most(now() / 1000),
-        "pexpireat" => is_at_most(now()),
+        "expire" | "pexpire" => is_at_most(2, 0),
+        "expireat" => is_at_most(2, now() / 1000),
+        "pexpireat" => is_at_most(2, now()),
+        "getex" => has_past_option(2),
+        "set" => has_past_option(3),
         _ => false,
     }
 }
@@ -237,6 +245,11 @@ pub(super) mod tests {
             ("expireat k 6", false),
             ("pexpireat k 5000", true),
             ("pexpireat k x", false),
+            ("getex k EXAT 5", true),
+            ("getex k ex 5", false),
+            ("set k v xx pxat 5000", true),
+            ("set k v pxat 5001", false),
+            ("set k exat 5", false),
         ];
         for (line, expected) in rows {
             let args: Vec<_> = line.split(' ').map(Bytes::from).collect();

@@ -52,7 +52,7 @@ impl Database {
             .await?;
         if returned == Returned::Refused(CommandError::TooLarge) {
             return Err(fixed(
-                "ERR the loaded scripts take 8 MiB; send SCRIPT FLUSH, or use EVAL",
+                "UNSUPPORTED the loaded scripts take 8 MiB; send SCRIPT FLUSH, or use EVAL",
             ));
         }
         plain(returned).map(|_| RespReply::Bulk(hash))

@@ -14,11 +14,11 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use self::login::RespLogin;
-use self::transaction::{Transaction, discarded};
+use self::transaction::{Transaction, discarded, keeps_to};
 use super::arguments::{Parsed, fixed, is};
 use super::batch::CommandBatch;
 use super::channels::{check_channel, check_topic};
-use super::client::{ClientState, RespClient};
+use super::client::{ClientState, ONE_KEY, RespClient, WatchedKey};
 use super::collection::ReplyCollection;
 use super::encoder::RespVersion;
 use super::pipeline::{CommandWork, PlannedReply};
@@ -162,8 +162,11 @@ impl RespSession {
     fn admit(&self, args: &[Bytes]) -> Parsed<&'static RespCommand> {
         let command =
             find(args).and_then(|command| check_subcommand(command, args).map(|()| command));
-        let command = command
-            .map_err(|why| why.unsupported_if(self.is_authenticated() && is_missing_write(args)))?;
+        // phpredis raises an error for a command of a transaction, but none for its EXEC.
+        let is_queuing = matches!(self.transaction, Some(Transaction::Queuing(_)));
+        let is_lost = || is_missing_write(args) || is_queuing && works_in_redis(args);
+        let command =
+            command.map_err(|why| why.unsupported_if(self.is_authenticated() && is_lost()))?;
         if !self.is_authenticated() && !BEFORE_AUTH.contains(&command.name) {
             return Err(fixed("NOAUTH Authentication required."));
         }
@@ -183,6 +186,11 @@ impl RespSession {
             && !NOT_QUEUED.contains(&command.name)
         {
             transaction.check(command, args, self.database, self.caller())?;
+            let fits =
+                |it: &WatchedKey| it.database == self.database && keeps_to(it, command, args);
+            if command.name != "watch" && !self.client.state().watched.iter().all(fits) {
+                return Err(ONE_KEY);
+            }
         }
         Ok(command)
     }

@@ -18,7 +18,7 @@ use super::{NO_MEMORY, Ran, bit, json, patterns, sha1_hex};
 use crate::dynamo::version::{LuaCall, ScriptLimit};
 use crate::resp::arguments::Parsed;
 use crate::resp::encoder::RespVersion;
-use crate::resp::reply::{REDIS_VERSION, RespReply};
+use crate::resp::reply::{REDIS_VERSION, RespReply, UNSUPPORTED};
 
 /// The time is checked after so many instructions.
 const STEPS: u32 = 32;
@@ -255,10 +255,16 @@ fn located(lua: &Lua, meter: &ScriptMeter, why: Value) -> mlua::Result<Table> {
     };
     let text = text.map(|text| {
         let bytes = text.as_bytes();
-        format!(
-            "{start}{}",
-            String::from_utf8_lossy(bytes.get(..ERROR_BYTES).unwrap_or(&bytes))
-        )
+        let text = String::from_utf8_lossy(bytes.get(..ERROR_BYTES).unwrap_or(&bytes));
+        // A refusal stays loud if the script catches it and raises it again.
+        match text.split_once(UNSUPPORTED) {
+            Some((place, why))
+                if place.is_empty() || place.starts_with(CHUNK.trim_start_matches('@')) =>
+            {
+                format!("{UNSUPPORTED}{why}")
+            }
+            Some(_) | None => format!("{start}{text}"),
+        }
     });
     let located = lua.create_sequence_from([text.as_deref().unwrap_or("ERR unknown error")])?;
     located.raw_push(line(lua)).map(|()| located)

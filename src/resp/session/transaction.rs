@@ -103,16 +103,21 @@ impl Transaction {
 impl QueuedCommands {
     /// Checks that the commands touch only the watched key, in one commit.
     fn check_only(&self, watched: WatchedKey, database: u8) -> Parsed<(Bytes, i64)> {
-        let fits = |(command, args): &(&RespCommand, Vec<Bytes>)| match command.run {
-            CommandRun::Connection => !matches!(command.name, "select" | "auth" | "hello"),
-            CommandRun::Key(_) | CommandRun::Keys(_) | CommandRun::Script => {
-                command.only_key(args) == Some(&watched.key)
-            }
-        };
+        let fits = |(command, args): &(&RespCommand, Vec<_>)| keeps_to(&watched, command, args);
         let is_one_key = watched.database == database && self.commands.iter().all(fits);
         is_one_key
             .then_some((watched.key, watched.version))
             .ok_or(ONE_KEY)
+    }
+}
+
+/// Whether a command can be part of one commit of the watched key.
+pub(super) fn keeps_to(watched: &WatchedKey, command: &RespCommand, args: &[Bytes]) -> bool {
+    match command.run {
+        CommandRun::Connection => !matches!(command.name, "select" | "auth" | "hello"),
+        CommandRun::Key(_) | CommandRun::Keys(_) | CommandRun::Script => {
+            command.only_key(args) == Some(&watched.key)
+        }
     }
 }
 
