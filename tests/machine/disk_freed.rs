@@ -85,8 +85,9 @@ fn set(client: &mut RedisConnection, n: usize, options: &[&str]) -> bool {
         .is_error()
 }
 
+/// FLUSHALL reads the values that it lists, and must do so within the deadline of a request.
 #[test]
-#[ignore = "make test, busy"]
+#[ignore = "make test, alone"]
 fn p13_deletes_work_on_full_disks_and_writes_then_resume() {
     let mut filled = Filled::with(&[]);
     let (_, status, _) = filled.cluster.nodes[0].command_line(&["status"]);
