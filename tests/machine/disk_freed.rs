@@ -8,6 +8,8 @@ use crate::support::{Cluster, Node, eventually, free_address};
 
 /// It is full when the second journal is about two thirds full, far from the start of another.
 const DISK_SIZE: &str = "184m";
+/// More than garbage gives back, and less than deletes may take of the reserve.
+const SHORTFALL: u64 = 12 << 20;
 const VALUE_BYTES: usize = 200_000;
 const FILLING_TIME: Duration = Duration::from_mins(4);
 /// For expiry, compaction and the checks of the disks.
@@ -18,7 +20,7 @@ struct Filled {
     client: RedisConnection,
     /// Acknowledged keys, which are numbered from 0.
     keys: usize,
-    _disks: [Disk; 3],
+    disks: [Disk; 3],
 }
 
 impl Filled {
@@ -45,8 +47,23 @@ impl Filled {
             cluster,
             client,
             keys,
-            _disks: disks,
+            disks,
         }
+    }
+
+    /// Takes each disk well below its reserve. The clients leave it at the edge, where a node takes
+    /// writes again as soon as it has removed a little garbage.
+    fn take_more_space(&self) {
+        eventually(RECOVERY_TIME, "all disks are short of space", || {
+            let nodes = self.cluster.nodes.iter().zip(&self.disks);
+            let short = nodes.filter(|(node, disk)| {
+                let told = &node.status()["disk"];
+                let [free, reserve] = ["free", "reserve"].map(|it| told[it].as_u64().unwrap());
+                disk.leave(reserve - SHORTFALL);
+                free + SHORTFALL <= reserve && is_full_for_good(node)
+            });
+            short.count() == self.disks.len()
+        });
     }
 
     /// Waits until the disks take half as much again.
@@ -90,6 +107,7 @@ fn set(client: &mut RedisConnection, n: usize, options: &[&str]) -> bool {
 #[ignore = "make test, alone"]
 fn p13_deletes_work_on_full_disks_and_writes_then_resume() {
     let mut filled = Filled::with(&[]);
+    filled.take_more_space();
     let (_, status, _) = filled.cluster.nodes[0].command_line(&["status"]);
     assert!(status.contains("In MiB: records "), "{status}");
     // Each delete shares its commit with writes that are refused, until there is space.
@@ -108,7 +126,11 @@ fn p13_deletes_work_on_full_disks_and_writes_then_resume() {
     let kept = filled.client.ask(&["GET", "20"]);
     assert!(kept.string() == Some(noise(20, VALUE_BYTES).as_bytes()));
     assert_eq!(filled.client.ask(&["FLUSHALL"]).text(), "+OK\r\n");
-    assert_eq!(filled.client.ask(&["DBSIZE"]).integer(), Some(0));
+    // A node with space may have stored the last value alone. Its outcome is unknown (P6).
+    let (left, last) = (filled.client.ask(&["KEYS", "*"]).text(), filled.keys);
+    let only_last = format!("*1\r\n${}\r\n{last}\r\n", last.to_string().len());
+    assert!(left == "*0\r\n" || left == only_last, "{left}");
+    filled.disks.iter().for_each(Disk::free);
     filled.await_space();
 }
 

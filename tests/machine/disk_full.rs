@@ -81,7 +81,18 @@ impl Disk {
         std::fs::write(self.ballast(), vec![1; BALLAST_BYTES]).unwrap();
     }
 
-    fn free(&self) {
+    /// Takes free space until at most so much is left.
+    pub(super) fn leave(&self, bytes: u64) {
+        let mut options = File::options();
+        let file = options.create(true).append(true).open(self.ballast());
+        let (file, free) = (file.unwrap(), free_bytes(self.0.path()));
+        if free > bytes {
+            let end = file.metadata().unwrap().len();
+            fallocate(&file, FallocateFlags::empty(), end, free - bytes).unwrap();
+        }
+    }
+
+    pub(super) fn free(&self) {
         std::fs::remove_file(self.ballast()).unwrap();
     }
 }
