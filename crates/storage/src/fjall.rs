@@ -53,6 +53,7 @@ pub struct FjallEngine {
     /// See [`Disk::reserve`].
     reserve: AtomicU64,
     sizes: space::RecentSizes,
+    overdraft: space::Overdraft,
     /// Locked for writing only while the database reopens; `None` until that succeeds.
     opened: RwLock<Option<Opened>>,
     compaction: Mutex<Compaction>,
@@ -81,6 +82,7 @@ impl FjallEngine {
             memory,
             reserve: AtomicU64::new(space::RESERVE),
             sizes: space::RecentSizes::default(),
+            overdraft: space::Overdraft::default(),
             opened: RwLock::new(Some(open(path, is_full, &memory, None)?)),
             compaction: Mutex::default(),
             moved_aside,
@@ -115,8 +117,8 @@ impl FjallEngine {
             self.reserve
                 .fetch_max(opened.space_needed(), Ordering::Relaxed);
         }
-        // The data is written twice: to the journal, and later to a table.
-        if opened.no_workers || free < space::floor(self.reserve()).saturating_add(2 * bytes) {
+        let reserve = self.reserve();
+        if opened.no_workers || !self.overdraft.admits(bytes, Room { free, reserve }) {
             return Err(EngineError::Full);
         }
         Ok(())

@@ -2,6 +2,7 @@
 
 use std::io;
 use std::path::Path;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -16,6 +17,9 @@ pub(super) const RESERVE: u64 = 32 * MIB;
 
 /// The part of it that even deletes and compactions leave free.
 const FLOOR: u64 = 8 * MIB;
+
+/// The last part that deletes may use. It is counted by their bytes, and not by the free space.
+const CREDIT: u64 = 8 * MIB;
 
 /// This much free space suffices for any next step of the engine.
 pub(super) const PLENTY: u64 = 4096 * MIB;
@@ -64,6 +68,29 @@ impl Room {
     }
 }
 
+/// How much of [`CREDIT`] is used. A merge takes the space that is reserved for it, so free space alone
+/// would refuse deletes exactly while earlier ones are being turned into space.
+#[derive(Default)]
+pub(super) struct Overdraft(AtomicU64);
+
+impl Overdraft {
+    /// Whether a commit of so many bytes may be written. Only the thread that commits asks.
+    pub(super) fn admits(&self, bytes: u64, Room { free, reserve }: Room) -> bool {
+        // The data is written twice: to the journal, and later to a table.
+        let used = if free >= floor(reserve).saturating_add(CREDIT + 2 * bytes) {
+            0
+        } else {
+            // A tombstone takes about as much again for the engine's own fields.
+            self.0.load(Ordering::Relaxed) + 4 * bytes
+        };
+        let fits = used <= CREDIT && free >= FLOOR / 2 + 2 * bytes;
+        if fits {
+            self.0.store(used, Ordering::Relaxed);
+        }
+        fits
+    }
+}
+
 /// The last measurement, which saves most commits their system calls while the disk is far from full.
 #[derive(Default)]
 pub(super) struct RecentSizes(Mutex<Option<(Instant, Sizes)>>);
@@ -92,7 +119,7 @@ pub(super) fn needed(unwritten: u64, tables: u64, largest_merge: u64) -> u64 {
     RESERVE + unwritten + (tables + unwritten).min(largest_merge)
 }
 
-/// Below this even deletes are refused. It still has the space for the engine's next flush and merge.
+/// What deletes leave free: the space for the engine's next flush and merge.
 pub(super) fn floor(reserve: u64) -> u64 {
     reserve.saturating_sub(RESERVE - FLOOR)
 }
@@ -176,6 +203,25 @@ mod tests {
         for (free, spare) in [(500, 400), (200, 100), (199, 191), (50, 42), (5, 0)] {
             let free = free * MIB;
             assert_eq!(Room { free, reserve }.spare(), spare * MIB);
+        }
+    }
+
+    #[test]
+    fn p13_deletes_go_on_while_a_merge_uses_its_reserve_but_leave_the_next_one_its_space() {
+        let (overdraft, reserve) = (Overdraft::default(), 100 * MIB);
+        let rows = [
+            (reserve, 3 * MIB, true),
+            (FLOOR, MIB, true),
+            (FLOOR, 2 * MIB, false),
+            (floor(reserve), MIB, true),
+            (floor(reserve) + CREDIT, 1, false),
+            (floor(reserve) + CREDIT + 2, 1, true),
+            (FLOOR / 2, 1, false),
+            (FLOOR, 2 * MIB, true),
+        ];
+        for (row, (free, bytes, expected)) in rows.into_iter().enumerate() {
+            let is_admitted = overdraft.admits(bytes, Room { free, reserve });
+            assert_eq!(is_admitted, expected, "row {row}");
         }
     }
 
