@@ -176,6 +176,7 @@ impl StoreKeeper {
                 scripts: scripts::ScriptTime::new(parts.run_script),
                 log: parts.log,
                 commits: 0,
+                data_commits: 0,
                 syncs: 0,
                 times: Times::default(),
                 slow_sync: SLOW_SYNC,

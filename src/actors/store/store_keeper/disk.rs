@@ -71,9 +71,7 @@ impl StoreKeeper {
     /// Reclaims the space of removed records.
     fn compact(&mut self) -> Result<(), EngineError> {
         let is_running = self.store.engine.compact()?;
-        let Store {
-            counts, commits, ..
-        } = self.store;
+        let (counts, commits) = (self.store.counts, self.store.data_commits);
         let space = self.store.disk.map_or(Space::Ample, |disk| disk.space);
         if !is_running && self.shrinkage.observe(counts, space, commits) {
             self.store.engine.want_compaction();

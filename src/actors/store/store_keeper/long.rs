@@ -154,6 +154,7 @@ impl Store {
             has_written: false,
             random: Box::new(|| 0),
             commits: 0,
+            data_commits: 0,
             syncs: 0,
             times: Times::default(),
             unsynced: false,

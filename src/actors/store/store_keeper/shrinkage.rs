@@ -26,7 +26,7 @@ pub(super) struct Shrinkage {
 
 impl Shrinkage {
     /// Called once a second while no compaction runs. Says whether one is to begin. On a full disk that is
-    /// so after any commit, since the counts show neither replaced values nor their sizes.
+    /// so after any commit of data, since the counts show neither replaced values nor their sizes.
     pub(super) fn observe(&mut self, counts: Counts, space: Space, commits: u64) -> bool {
         let size = 2 * counts.live + counts.deleted;
         self.peak = self.peak.max(size);

@@ -40,6 +40,8 @@ pub(super) struct Store {
     pub(super) scripts: ScriptTime,
     pub(super) log: Logger,
     pub(super) commits: u64,
+    /// Those that changed more than metadata.
+    pub(super) data_commits: u64,
     pub(super) syncs: u64,
     pub(super) times: Times,
     /// After a sync this long, other nodes get replies before the next one.
@@ -112,10 +114,12 @@ impl Store {
         if self.outdated {
             return Err(EngineError::Full);
         }
-        let began = monotonic();
+        let (began, is_meta) = (monotonic(), |it: &_| matches!(it, Mutation::Meta(..)));
+        let has_data = !changes.iter().all(is_meta);
         match self.engine.commit(changes, sync) {
             Ok(()) => {
                 self.commits += 1;
+                self.data_commits += u64::from(has_data);
                 let took = began.elapsed();
                 self.times.commits.took(took);
                 if sync == Sync::Disk {
