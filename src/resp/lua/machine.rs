@@ -195,6 +195,7 @@ impl LuaMachine {
                 Ok(args) => send.borrow_mut()(args).map_err(|why| meter.stop(why))?,
                 Err(reply) => reply,
             };
+            (meter.was_refused).update(|was| was || reply.is_unsupported());
             match reply {
                 RespReply::Error(text) if raises => {
                     Err(Error::external(CommandFailed(text.into())))
@@ -257,7 +258,7 @@ fn located(lua: &Lua, meter: &ScriptMeter, why: Value) -> mlua::Result<Table> {
         let bytes = text.as_bytes();
         let text = String::from_utf8_lossy(bytes.get(..ERROR_BYTES).unwrap_or(&bytes));
         // A refusal stays loud if the script catches it and raises it again.
-        match text.split_once(UNSUPPORTED) {
+        match (text.split_once(UNSUPPORTED)).filter(|_| meter.was_refused.get()) {
             Some((place, why))
                 if place.is_empty() || place.starts_with(CHUNK.trim_start_matches('@')) =>
             {

@@ -24,6 +24,8 @@ pub(super) struct ScriptMeter {
     pub(super) memory: Cell<usize>,
     /// Whether commands answer the script in RESP3.
     pub(super) is_resp3: Cell<bool>,
+    /// Whether a command has answered it with `UNSUPPORTED`.
+    pub(super) was_refused: Cell<bool>,
     pub(super) random: RefCell<fastrand::Rng>,
 }
 
@@ -35,6 +37,7 @@ impl ScriptMeter {
         self.stack.set(stack_address());
         self.memory.set(memory);
         self.is_resp3.set(false);
+        self.was_refused.set(false);
         self.random.replace(fastrand::Rng::new());
     }
 

@@ -30,6 +30,18 @@ fn run_for(call: &LuaCall, mut left: Duration) -> Ran<String> {
 }
 
 #[test]
+fn only_a_refusal_that_is_raised_again_gets_its_prefix() {
+    let rows = [
+        ("error(redis.pcall('lpush', 'k', 1).err)", "-UNSUPPORTED "),
+        ("error('UNSUPPORTED currency')", "-ERR user_script:1: "),
+    ];
+    for (source, start) in rows {
+        let reply = run(&call(source, &[])).unwrap();
+        assert!(reply.starts_with(start), "{reply}");
+    }
+}
+
+#[test]
 fn no_script_outlasts_or_catches_its_limits() {
     use ScriptLimit::{Depth, Memory, Time};
     let rows = [
