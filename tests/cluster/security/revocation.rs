@@ -47,7 +47,7 @@ fn the_last_token_of_a_file_can_be_revoked() {
 }
 
 #[test]
-#[ignore = "make test"]
+#[ignore = "make test, alone"]
 fn the_event_stream_of_a_revoked_token_ends_at_once() {
     let (mut cluster, file, token) = with_token("--admin-token-file", &["--status"]);
     let node = &mut cluster.nodes[0];
