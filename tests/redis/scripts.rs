@@ -47,6 +47,27 @@ fn short_and_long_scripts_on_one_key_take_effect_one_after_the_other() {
 
 #[test]
 #[ignore = "make test"]
+fn adds_of_a_present_member_through_any_node_fail_no_watched_transaction() {
+    let (_cluster, addresses) = start_cluster(3, &[]);
+    talk(&addresses[0], "sadd s present");
+    let committed = in_parallel(&addresses, |client, mut connection| {
+        let attempt = |n: usize| {
+            if client > 0 {
+                return connection.ask(&["SADD", "s", "present"]).integer().unwrap();
+            }
+            connection.ask(&["WATCH", "s"]);
+            connection.ask(&["SADD", "s", "present"]);
+            connection.ask(&["MULTI"]);
+            connection.ask(&["SADD", "s", &n.to_string()]);
+            i64::from(connection.ask(&["EXEC"]).text() == "*1\r\n:1\r\n")
+        };
+        (0..30).map(attempt).sum()
+    });
+    assert_eq!(committed, 30);
+}
+
+#[test]
+#[ignore = "make test"]
 fn a_watched_transaction_loses_no_update() {
     let (_cluster, addresses) = start_cluster(3, &[]);
     talk(&addresses[0], "set n 0");

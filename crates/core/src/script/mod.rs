@@ -6,6 +6,7 @@ pub mod glob;
 #[cfg(test)]
 mod laws;
 mod reads;
+mod restating;
 mod scores;
 mod sequence;
 #[cfg(test)]
@@ -123,17 +124,12 @@ impl Script<'_> {
             KeyCommand::Pop(most, seed) => return self.pop(*most, *seed),
             KeyCommand::Bits(fields) => return self.bits(fields),
             KeyCommand::Score(change) => return self.score(change),
-            KeyCommand::Version => version(&self.state.at(self.bounds.now)),
-            KeyCommand::IfVersion(wanted)
-                if *wanted == version(&self.state.at(self.bounds.now)) =>
-            {
-                1
-            }
-            KeyCommand::IfVersion(_) => return Err(CommandError::Changed),
+            KeyCommand::Version => self.version(),
             // A sequence runs these, and no command holds them.
-            KeyCommand::Rank(_) | KeyCommand::RemoveSpan(_) | KeyCommand::Lua(_) => {
-                return Err(CommandError::WrongType);
-            }
+            KeyCommand::Rank(_)
+            | KeyCommand::RemoveSpan(_)
+            | KeyCommand::IfVersion(_)
+            | KeyCommand::Lua(_) => return Err(CommandError::WrongType),
         }))
     }
 

@@ -34,7 +34,7 @@ pub fn ranked(ranking: &Ranking, queries: &[RankQuery]) -> Vec<Ranked> {
     answers.collect()
 }
 
-fn score_of(state: &State, name: &Bytes) -> Option<Score> {
+pub(super) fn score_of(state: &State, name: &Bytes) -> Option<Score> {
     let (of, name) = (ValueType::SortedSet, name.clone());
     let items = state.entries.in_slot(&ItemSlot { of, name });
     (!items.is_empty()).then(|| state.entries.score_in(items))

@@ -32,6 +32,10 @@ pub struct CommandSurroundings<'a> {
     pub shortage: Shortage,
     /// If present, it collects the commands that may have written, with those of scripts.
     pub effects: Option<Vec<KeyCommand>>,
+    /// Gives the earliest known version of the key that shows the same as this one.
+    pub first_version: Option<&'a dyn Fn(i64) -> i64>,
+    /// The versions before and after, if the commands have only restated what the key held.
+    pub restated: Option<[i64; 2]>,
 }
 
 /// What an excerpt lacks for commands that find their entries as they run.
@@ -55,6 +59,10 @@ struct Sequence<'a, 'b, 's> {
     /// The number of commands that are known to run.
     length: usize,
     effect_bytes: usize,
+    /// The version before the first command that has only restated what the key held.
+    restated_from: Option<i64>,
+    /// Whether any other command has written.
+    has_changed: bool,
 }
 
 impl Script<'_> {
@@ -82,10 +90,15 @@ impl Script<'_> {
             ranking: None,
             length: commands.len(),
             effect_bytes: 0,
+            restated_from: None,
+            has_changed: false,
         };
         let results = sequence.all(commands);
         sequence.aside.restore(&mut sequence.script.state);
+        let has_changed = sequence.has_changed || results.is_err();
+        let restated_from = sequence.restated_from.filter(|_| !has_changed);
         self.bounds = bounds;
+        around.restated = restated_from.map(|before| [before, self.version()]);
         results.unwrap_or_else(|why| {
             if let Some(before) = before {
                 (self.state, self.own_actor) = before;
@@ -147,7 +160,7 @@ impl Sequence<'_, '_, '_> {
             None => self.aside.restore(state),
         }
         self.script.bounds = self.aside.narrow(self.bounds);
-        let mut returned = self.script.one(command)?;
+        let mut returned = self.apply(command)?;
         if let Returned::Content(Some(content)) = &mut returned {
             content.omitted = content.omitted.map(|omitted| omitted + self.aside.count());
         }
@@ -155,6 +168,23 @@ impl Sequence<'_, '_, '_> {
             self.written(command, names)?;
         }
         Ok(returned)
+    }
+
+    /// Runs a command on the entries that are at hand, and follows what it does to the key's version.
+    fn apply(&mut self, command: &KeyCommand) -> Outcome<Returned> {
+        if let KeyCommand::IfVersion(wanted) = command {
+            let first = self.around.first_version.unwrap_or(&|version| version);
+            let is_same = first(*wanted) == first(self.script.version());
+            return (is_same.then_some(Returned::Number(1))).ok_or(CommandError::Changed);
+        }
+        if !self.has_changed && self.script.restates(command) {
+            (self.restated_from).get_or_insert_with(|| self.script.version());
+            return self.script.one(command);
+        }
+        let request = self.script.request.id;
+        let returned = self.script.one(command);
+        self.has_changed |= self.script.request.id != request;
+        returned
     }
 
     fn written(&mut self, command: &KeyCommand, names: Option<Vec<&Bytes>>) -> Outcome<()> {

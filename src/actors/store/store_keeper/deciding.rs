@@ -23,6 +23,7 @@ struct NewState {
     answer: Clock,
     returned: Vec<Returned>,
     shortage: Shortage,
+    restated: Option<[i64; 2]>,
 }
 
 /// How often commands run again on a larger excerpt, before they get the whole record.
@@ -63,6 +64,7 @@ impl GroupCommit<'_> {
         let record = (&entry.state, entry.own_actor, None);
         Ok(match self.run(key, record, write, (bounds, is_remote))? {
             Ok(new) => {
+                self.note_restated(key, &new);
                 entry.set_state(new.state, new.own_actor);
                 DecideReply::Applied(AppliedWrite {
                     state: entry.encode().1.clone(),
@@ -120,6 +122,7 @@ impl GroupCommit<'_> {
             Err(refused) if totals.is_uniform(&before) => return Ok(Some((&refused).into())),
             Ok(_) | Err(_) => return Ok(None),
         };
+        self.note_restated(key, &new);
         self.replace((key, entry), &before, &new.state);
         entry.own_actor = new.own_actor;
         Ok(Some(DecideReply::Applied(AppliedWrite {
@@ -130,6 +133,13 @@ impl GroupCommit<'_> {
             wraps: false,
             returned: new.returned,
         })))
+    }
+
+    /// Only for a run that counts: a void one may get the same version by other commands.
+    fn note_restated(&mut self, key: &Key, new: &NewState) {
+        if let Some(versions) = new.restated {
+            self.store.requests.note_restated(key.hash(), versions);
+        }
     }
 
     /// Runs a write on an excerpt of a sorted set, with the order of all of it.
@@ -187,6 +197,7 @@ impl GroupCommit<'_> {
                 own_actor: decided.own_actor,
                 answer: decided.answer,
                 shortage: Shortage::default(),
+                restated: None,
             }));
         };
         let ring = self.view.ring.as_ref();
@@ -206,13 +217,16 @@ impl GroupCommit<'_> {
         let mut around = CommandSurroundings {
             interpreter: Some(&mut |call, now, host| run(call, (now, &mut left), host)),
             ranking: ranking.map(|ranking| &mut *ranking),
+            first_version: Some(&|version| requests.first_version(key.hash(), version)),
             ..CommandSurroundings::default()
         };
-        let (returned, shortage) = (script.run_in(commands, &mut around), around.shortage);
+        let returned = script.run_in(commands, &mut around);
+        let (shortage, restated) = (around.shortage, around.restated);
         self.store.scripts.note(left);
         Ok(Ok(NewState {
             returned,
             shortage,
+            restated,
             state: script.state,
             own_actor: script.own_actor,
             answer: Clock::default(),

@@ -11,6 +11,7 @@ mod long;
 mod order;
 mod retries;
 mod unconfirmed;
+mod watched;
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

@@ -30,6 +30,8 @@ const _: () =
 const MAX_REQUESTS: usize = 1 << 16;
 /// The size of the table for batches that are sent twice, which happens within a second.
 const MAX_RESENT: usize = 1 << 13;
+/// The size of the table of versions, which must last from a WATCH to its EXEC.
+const MAX_VERSIONS: usize = 1 << 13;
 
 /// The circumstances of one decision.
 #[derive(Debug, Clone, Copy)]
@@ -65,6 +67,10 @@ pub struct RequestMemory {
     resendable: RequestTable<Remembered, MAX_RESENT>,
     /// The entries for those two tables that wait for their commit.
     uncommitted: Vec<(u128, Remembered)>,
+    /// For a version of a key whose write has only restated it: the earliest one that shows the same.
+    first_versions: RequestTable<i64, MAX_VERSIONS>,
+    /// The entries of that table that wait for their commit.
+    uncommitted_versions: Vec<u128>,
 }
 
 impl RequestMemory {
@@ -129,20 +135,37 @@ impl RequestMemory {
         Ok(decided)
     }
 
+    /// Notes that a write has given a key a new version, and has changed nothing that readers see.
+    pub fn note_restated(&mut self, key: KeyHash, [before, after]: [i64; 2]) {
+        let (place, first) = (place_of(key, after), self.first_version(key, before));
+        self.first_versions.add(place, first);
+        self.uncommitted_versions.push(place);
+    }
+
+    /// The earliest known version of a key that shows the same as this one.
+    pub fn first_version(&self, key: KeyHash, version: i64) -> i64 {
+        (self.first_versions.of(place_of(key, version))).unwrap_or(version)
+    }
+
     /// Marks the writes that are decided so far, for [`Self::undo`].
     pub fn mark(&self) -> usize {
         self.uncommitted.len()
     }
 
     /// Forgets the writes that were decided since a mark, and will not be stored. Another write gets
-    /// their dots, which would make a retry look applied.
+    /// their dots, which would make a retry look applied, and a change look like none.
     pub fn undo(&mut self, mark: usize) {
+        self.first_versions.forget(&self.uncommitted_versions);
         self.uncommitted.truncate(mark);
     }
 
     /// Ends a commit of the writes that were decided since the last one.
     pub fn commit(&mut self, is_stored: bool) {
-        for (place, write) in self.uncommitted.drain(..).filter(|_| is_stored) {
+        if !is_stored {
+            self.undo(0);
+        }
+        self.uncommitted_versions.clear();
+        for (place, write) in self.uncommitted.drain(..) {
             if write.reason == Reason::Keyed {
                 self.repeatable.add(place, write);
             } else {
@@ -177,4 +200,8 @@ impl RequestMemory {
             Some(before) => (before <= NOTICED_AFTER).then_some(Moment::JustBefore),
         }
     }
+}
+
+fn place_of(key: KeyHash, version: i64) -> u128 {
+    u128::from(key.as_u64()) << 64 | u128::from(version.cast_unsigned())
 }
