@@ -68,8 +68,8 @@ impl Room {
     }
 }
 
-/// How much of [`CREDIT`] is used. A merge takes the space that is reserved for it, so free space alone
-/// would refuse deletes exactly while earlier ones are being turned into space.
+/// What is left of [`CREDIT`] since a commit last found it free. A merge takes the space that is reserved
+/// for it, so free space alone would refuse deletes exactly while earlier ones are being turned into space.
 #[derive(Default)]
 pub(super) struct Overdraft(AtomicU64);
 
@@ -77,17 +77,15 @@ impl Overdraft {
     /// Whether a commit of so many bytes may be written. Only the thread that commits asks.
     pub(super) fn admits(&self, bytes: u64, Room { free, reserve }: Room) -> bool {
         // The data is written twice: to the journal, and later to a table.
-        let used = if free >= floor(reserve).saturating_add(CREDIT + 2 * bytes) {
-            0
+        let left = if free >= floor(reserve).saturating_add(CREDIT + 2 * bytes) {
+            Some(CREDIT)
         } else {
             // A tombstone takes about as much again for the engine's own fields.
-            self.0.load(Ordering::Relaxed) + 4 * bytes
+            let left = self.0.load(Ordering::Relaxed).checked_sub(4 * bytes);
+            left.filter(|_| free >= FLOOR / 2 + 2 * bytes)
         };
-        let fits = used <= CREDIT && free >= FLOOR / 2 + 2 * bytes;
-        if fits {
-            self.0.store(used, Ordering::Relaxed);
-        }
-        fits
+        left.inspect(|left| self.0.store(*left, Ordering::Relaxed))
+            .is_some()
     }
 }
 
@@ -210,6 +208,7 @@ mod tests {
     fn p13_deletes_go_on_while_a_merge_uses_its_reserve_but_leave_the_next_one_its_space() {
         let (overdraft, reserve) = (Overdraft::default(), 100 * MIB);
         let rows = [
+            (FLOOR, 1, false),
             (reserve, 3 * MIB, true),
             (FLOOR, MIB, true),
             (FLOOR, 2 * MIB, false),
