@@ -156,10 +156,13 @@ impl ReadMachine {
         self.placement().is_some_and(|row| row.incoming.is_none()) && !self.quorum.differs()
     }
 
-    /// Whether the read needs an owner's reply, and only fallbacks have answered.
+    /// Whether the read needs an owner's reply, and only fallbacks have answered. They would call a key
+    /// absent, which a client must not be told while an owner is merely busy.
     fn lacks_owner(&self) -> bool {
-        let needs_owner =
-            matches!(self.settings.purpose, ReadPurpose::Write { needs_owner, .. } if needs_owner);
+        let needs_owner = match self.settings.purpose {
+            ReadPurpose::Write { needs_owner, .. } => needs_owner,
+            ReadPurpose::Client | ReadPurpose::Monotonic => self.quorum.has_busy_owner(),
+        };
         needs_owner && !self.quorum.has_owner()
     }
 

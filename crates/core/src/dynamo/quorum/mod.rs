@@ -65,6 +65,11 @@ impl Fault {
         matches!(self, Self::Unreachable | Self::Broken | Self::TimedOut)
     }
 
+    /// Whether the replica is there, and may serve the same request a moment later.
+    pub fn is_busy(self) -> bool {
+        matches!(self, Self::Overloaded | Self::Postponed | Self::NoRoom(_))
+    }
+
     /// Whether a newer ring, or the other owner set, may answer what this one could not.
     #[must_use]
     pub fn is_about_the_ring(self) -> bool {

@@ -30,6 +30,7 @@ pub struct ReadQuorum {
     /// Replies of fallbacks.
     hinted: usize,
     faults: Vec<Fault>,
+    has_busy_owner: bool,
     merged: Option<State>,
     /// Whether an excerpt and another reply each have writes that the other lacks.
     is_torn: bool,
@@ -187,7 +188,10 @@ impl ReadQuorum {
                 }
             }
             Err(_) if confirms => {}
-            Err(fault) => self.faults.push(fault),
+            Err(fault) => {
+                self.has_busy_owner |= is_read && fault.is_busy();
+                self.faults.push(fault);
+            }
         }
         self.decide()
     }
@@ -307,6 +311,11 @@ impl ReadQuorum {
     #[must_use]
     pub fn has_owner(&self) -> bool {
         !self.replies.is_empty()
+    }
+
+    /// Whether one of them was too busy to reply.
+    pub fn has_busy_owner(&self) -> bool {
+        self.has_busy_owner
     }
 
     /// The faults so far.

@@ -143,3 +143,19 @@ async fn p5_the_read_before_a_delete_waits_for_an_owner_and_fails_without_one() 
         tokio::time::resume();
     }
 }
+
+#[actix::test]
+async fn p6_fallbacks_do_not_call_a_key_absent_while_an_owner_is_merely_busy() {
+    for fault in [Fault::Overloaded, Fault::Unreachable] {
+        pause();
+        let mut stage = stage(&["a", "b", "c"], &["d", "e"]);
+        stage.lose(&["b", "c"]);
+        let (_coordinator, outcome) = start(&stage);
+        read_at(&mut stage, "a", HOME, Err(fault)).await;
+        read_at(&mut stage, "d", standing_for(1), Ok(&[])).await;
+        read_at(&mut stage, "e", standing_for(2), Ok(&[])).await;
+        let is_answered = outcome.await.unwrap().is_ok();
+        assert_eq!(is_answered, fault == Fault::Unreachable);
+        tokio::time::resume();
+    }
+}

@@ -8,7 +8,7 @@ use crate::actors::view::replica::{DecideReply, ReplicaWrite};
 use crate::dynamo::fixture::id;
 use crate::dynamo::quorum::Fault;
 use crate::dynamo::ring::{MemberNumber, OwnerSet};
-use crate::dynamo::version::State;
+use crate::dynamo::version::{KeyCommand, State, WriteOp};
 use crate::testing::fake::{Answer, Stage, applied, at_rest, has_stopped, settle};
 
 fn strict() -> Write {
@@ -124,6 +124,32 @@ async fn with_no_owner_reachable_fallbacks_decide_and_count() {
     from_d.send(Err(Fault::Unreachable)).unwrap();
     assert!(has_stopped(&coordinator).await);
     write_at(&mut stage, "a", standing_for(3)).await;
+}
+
+#[actix::test]
+async fn p14_a_fallback_that_has_not_read_the_value_adds_to_it_only_if_no_owner_is_there() {
+    let rows = [
+        (Fault::Overloaded, Err(Fault::Overloaded), false),
+        (Fault::Overloaded, Ok(None), true),
+        (Fault::Unreachable, Err(Fault::Unreachable), true),
+    ];
+    for (fault, read, falls_back) in rows {
+        pause();
+        let mut stage = Stage::sloppy(&["a", "b", "c"], &["d", "e"]);
+        stage.lose(&["b", "c"]);
+        let (mut add, fallbacks) = (put(), if read.is_ok() { 1 } else { 2 });
+        add.operation.op = WriteOp::Commands(vec![KeyCommand::Add(None, 5)]);
+        add.operation.clock = None;
+        let _running = start(&stage, add);
+        stage.read().await.2.send(read).unwrap();
+        for _ in 0..fallbacks {
+            stage.read().await.2.send(Ok(None)).unwrap();
+        }
+        fail_decision(&mut stage, "a", HOME, fault).await;
+        let (_, next, _answer) = stage.decide_write().await;
+        assert_eq!(next.context.set != HOME, falls_back, "{fault:?}");
+        tokio::time::resume();
+    }
 }
 
 /// P6: fallbacks are asked after reachable owners and before unreachable ones. A possibly applied

@@ -35,15 +35,19 @@ pub(super) struct Deciders {
     untried: Vec<NodeId>,
     /// Owners that seem unreachable. They are tried when no fallback is left.
     last_resort: Vec<NodeId>,
+    /// Whether an owner was too busy to decide.
+    has_busy_owner: bool,
 }
 
 impl Deciders {
-    /// Picks a reachable owner, then a fallback, then an owner that seems unreachable.
-    fn next(&mut self, node: &impl Knowledge) -> Option<ReplicaTarget> {
+    /// Picks a reachable owner, then a fallback, then an owner that seems unreachable. A fallback that
+    /// `lacks_value` would decide as if the key were absent, so it does not replace an owner that is merely busy.
+    fn next(&mut self, node: &impl Knowledge, lacks_value: bool) -> Option<ReplicaTarget> {
         if let Some(owner) = self.untried.pop() {
             return Some(ReplicaTarget::home(owner));
         }
         let vacant = self.slots.quorum.vacancy().cloned();
+        let vacant = vacant.filter(|_| !(lacks_value && self.has_busy_owner));
         let fallback = vacant.and_then(|owner| self.slots.fallback_for(&owner, node));
         fallback.or_else(|| self.last_resort.pop().map(ReplicaTarget::home))
     }
@@ -84,11 +88,14 @@ impl<K: Knowledge> WriteStep<'_, K> {
             slots,
             untried,
             last_resort,
+            has_busy_owner: false,
         })
     }
 
     pub(super) fn ask_next(&mut self, mut candidates: Deciders) -> WritePhase {
-        let (node, decider) = (self.node, candidates.next(self.node));
+        let lacks_value = self.write.operation.depends_on_value()
+            && self.write.read.iter().all(|found| found.acks.home == 0);
+        let (node, decider) = (self.node, candidates.next(self.node, lacks_value));
         let mut write = self.decide_request();
         if let Some(refused) = self.refusal_by_read(&write) {
             let failure = self.refusal(refused);
@@ -275,6 +282,8 @@ impl<K: Knowledge> WriteStep<'_, K> {
             return self.plan();
         }
         let mut candidates = deciding.candidates;
+        let is_owner = *deciding.decider.owner() == deciding.decider.node;
+        candidates.has_busy_owner |= is_owner && fault.is_busy();
         candidates.slots.find_fallbacks(self.node);
         candidates.slots.record(&deciding.decider, Err(fault));
         if self.write.comparison.is_some() {

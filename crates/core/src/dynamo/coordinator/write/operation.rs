@@ -157,6 +157,11 @@ impl WriteOperation {
         self.condition != Condition::Any || self.op.kind() == WriteKind::Create
     }
 
+    /// Whether its answer would be wrong if it took its key for absent.
+    pub(super) fn depends_on_value(&self) -> bool {
+        self.op.kind() == WriteKind::Change || self.is_conditional()
+    }
+
     fn depends_on_record(&self) -> bool {
         self.clock.is_none() || self.is_conditional()
     }
