@@ -34,6 +34,7 @@ impl<'a> MapWriter<'a> {
     #[inline]
     fn field(&mut self, name: &'static str) -> &mut Vec<u8> {
         if let Some(marker) = self.out.get_mut(self.marker) {
+            assert!(*marker < Marker::FixMap(15).to_u8(), "too many fields");
             *marker += 1;
         }
         in_memory(write_str(self.out, name));
