@@ -1,13 +1,12 @@
 //! What the translations of commands share: their arguments, and the answers to results. Errors have
 //! the words of Redis 7.0.
 
-use std::hash::{BuildHasher, RandomState};
-
 use bytes::Bytes;
 
 use super::reply::RespReply;
 use crate::dynamo::version::{
-    CommandError, ExpiryCondition, KeyCommand, KeyContent, NewExpiry, Returned, ScriptLimit,
+    CommandError, EntrySample, ExpiryCondition, KeyCommand, KeyContent, NewExpiry, Returned,
+    ScriptLimit,
 };
 use crate::limits::LONGEST_TTL;
 use crate::script::glob;
@@ -124,6 +123,19 @@ impl Translated {
         let command = KeyCommand::ReadEntries(names);
         Self {
             command,
+            ..Self::read(answer)
+        }
+    }
+
+    /// A read of enough members or fields for so many [`draws`].
+    pub(super) fn read_to_draw(
+        draws: i64,
+        answer: impl FnOnce(Option<KeyContent>) -> Parsed<RespReply> + 'static,
+    ) -> Self {
+        let count = usize::try_from(draws.unsigned_abs()).unwrap_or(usize::MAX);
+        let seed = fastrand::u64(..);
+        Self {
+            command: KeyCommand::ReadSample(EntrySample::Draw { count, seed }),
             ..Self::read(answer)
         }
     }
@@ -281,21 +293,15 @@ pub(super) fn draws(text: &[u8]) -> Parsed<i64> {
 
 /// Draws at random: different ones for a positive count, any for a negative one.
 pub(super) fn drawn<T: Clone>(mut all: Vec<T>, count: i64) -> Vec<T> {
-    let (dice, wanted) = (
-        RandomState::new(),
-        usize::try_from(count.unsigned_abs()).unwrap_or(usize::MAX),
-    );
-    let roll = |turn: usize, below: usize| {
-        usize::try_from(dice.hash_one(turn) % below.max(1) as u64).unwrap_or(0)
-    };
+    let wanted = usize::try_from(count.unsigned_abs()).unwrap_or(usize::MAX);
     if count < 0 {
         return (0..wanted)
-            .filter_map(|turn| all.get(roll(turn, all.len())).cloned())
+            .map_while(|_| fastrand::choice(&all).cloned())
             .collect();
     }
     let turns = 0..wanted.min(all.len());
     turns
-        .map(|turn| all.swap_remove(roll(turn, all.len())))
+        .map(|_| all.swap_remove(fastrand::usize(..all.len())))
         .collect()
 }
 
@@ -310,41 +316,53 @@ pub(super) fn cursor(text: &[u8]) -> Parsed<u64> {
     cursor.ok_or(fixed("ERR invalid cursor"))
 }
 
-/// `HSCAN`, `SSCAN` and `ZSCAN`. One answer holds all entries that match, since a key has a bounded number.
+/// `HSCAN`, `SSCAN` and `ZSCAN`.
 pub(super) fn scan(
     asked: KeyArguments<'_>,
     entries: fn(KeyContent) -> Parsed<Vec<Vec<Bytes>>>,
 ) -> Parsed<Translated> {
-    cursor(&asked.get(0))?;
-    let options = asked.from(1).to_vec();
-    Ok(Translated::read(move |content| {
-        let mut found = Vec::new();
-        // Redis looks at the options only if the key is there.
-        if let Some(all) = content.map(entries).transpose()? {
-            let pattern = scan_pattern(&options)?;
-            let matches = |name: &Bytes| pattern.is_none_or(|pattern| glob::matches(pattern, name));
-            let all = all
-                .into_iter()
-                .filter(|entry| entry.first().is_some_and(matches));
-            found = all.flatten().map(RespReply::Bulk).collect();
-        }
-        Ok(RespReply::Array(vec![
-            RespReply::Bulk("0".into()),
-            RespReply::Array(found),
-        ]))
-    }))
+    let (cursor, options) = (cursor(&asked.get(0))?, scan_options(asked.from(1)));
+    let count = options.as_ref().map_or(0, |(_, count)| *count);
+    let page = EntrySample::Page { cursor, count };
+    Ok(Translated::new(
+        KeyCommand::ReadSample(page),
+        move |returned| {
+            let (mut found, mut next) = (Vec::new(), 0);
+            // Redis looks at the options only if the key is there.
+            if let Some(content) = content(returned)? {
+                let (content, cursor) = content.page(page);
+                let (mut all, (pattern, _)) = (entries(content)?, options?);
+                if let Some(pattern) = pattern {
+                    all.retain(|entry| {
+                        entry
+                            .first()
+                            .is_some_and(|name| glob::matches(&pattern, name))
+                    });
+                }
+                found.extend(all.into_iter().flatten().map(RespReply::Bulk));
+                next = cursor;
+            }
+            Ok(RespReply::Array(vec![
+                RespReply::Bulk(next.to_string().into()),
+                RespReply::Array(found),
+            ]))
+        },
+    ))
 }
 
-fn scan_pattern(options: &[Bytes]) -> Parsed<Option<&Bytes>> {
-    let mut pattern = None;
+/// The pattern and the count.
+fn scan_options(options: &[Bytes]) -> Parsed<(Option<Bytes>, usize)> {
+    let (mut pattern, mut count) = (None, 0);
     for option in options.chunks(2) {
         match option {
-            [name, count] if is(name, "count") && integer(count)? > 0 => {}
+            [name, number] if is(name, "count") && integer(number)? > 0 => {
+                count = usize::try_from(integer(number)?).unwrap_or(usize::MAX);
+            }
             [name, text] if is(name, "match") => pattern = Some(text).filter(|text| *text != "*"),
             _ => return Err(SYNTAX),
         }
     }
-    Ok(pattern)
+    Ok((pattern.cloned(), count))
 }
 
 /// The argument of SELECT.

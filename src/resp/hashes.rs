@@ -168,8 +168,9 @@ pub(super) fn draw_pairs(
     if with_values && wanted > Some(i64::MAX / 2) {
         return Err(OUT_OF_RANGE);
     }
-    Ok(Translated::read(move |content| {
-        let drawn = drawn(pairs(content)?, wanted.unwrap_or(1));
+    let count = wanted.unwrap_or(1);
+    Ok(Translated::read_to_draw(count, move |content| {
+        let drawn = drawn(pairs(content)?, count);
         if with_values {
             return Ok(RespReply::Pairs(drawn));
         }

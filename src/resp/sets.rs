@@ -68,8 +68,9 @@ pub(super) fn srandmember(asked: KeyArguments<'_>) -> Parsed<Translated> {
         [count] => Some(draws(count)?),
         _ => return Err(SYNTAX),
     };
-    Ok(Translated::read(move |content| {
-        let mut members = drawn(members(content)?.into_iter().collect(), wanted.unwrap_or(1));
+    let count = wanted.unwrap_or(1);
+    Ok(Translated::read_to_draw(count, move |content| {
+        let mut members = drawn(members(content)?.into_iter().collect(), count);
         Ok(match wanted {
             None => bulk_or_null(members.pop()),
             Some(_) => RespReply::Array(members.into_iter().map(RespReply::Bulk).collect()),

@@ -1,5 +1,6 @@
 //! Large hashes on real nodes, of which only the changes travel and are stored.
 
+use std::collections::BTreeSet;
 use std::thread;
 
 use serde_json::{Value, json};
@@ -7,7 +8,7 @@ use serde_json::{Value, json};
 use super::node::{SOON, talk};
 use crate::support::connection::Connection;
 use crate::support::eventually;
-use crate::support::redis::start_cluster;
+use crate::support::redis::{RedisConnection, start_cluster};
 
 /// Fills the hash `h` with the fields `f0`, `f1` and so on.
 fn fill(address: &str, fields: usize) {
@@ -133,4 +134,124 @@ fn rest_reads_and_changes_single_entries_of_a_small_and_of_a_large_hash() {
         assert_eq!(talk(&addresses[2], "del h\r\n"), ":1|");
         assert_eq!(call("GET /v1/redis%2F0%2Fh?entry=f1", "", "").0, 404);
     }
+}
+
+/// The strings in a reply, none of which has a line break.
+fn strings(connection: &mut RedisConnection, command: &[&str]) -> Vec<String> {
+    let reply = connection.ask(command).text();
+    assert!(!reply.starts_with('-'), "{command:?}: {reply}");
+    let lines = reply.lines().filter(|line| !line.starts_with(['*', '$']));
+    lines.map(str::to_owned).collect()
+}
+
+/// Gives the set `s`, the hash `h` and the sorted set `z` the names 0, 1 and so on.
+fn fill_all(connection: &mut RedisConnection, size: usize) -> BTreeSet<String> {
+    let names: BTreeSet<_> = (0..size).map(|n| n.to_string()).collect();
+    for (command, key, times) in [("SADD", "s", 1), ("HSET", "h", 2), ("ZADD", "z", 2)] {
+        let words = names.iter().flat_map(|name| vec![name.as_str(); times]);
+        let command: Vec<_> = [command, key].into_iter().chain(words).collect();
+        assert_eq!(strings(connection, &command), [format!(":{size}")]);
+    }
+    names
+}
+
+#[test]
+#[ignore = "make test"]
+fn a_scan_through_all_nodes_meets_every_entry_while_its_pages_are_removed() {
+    let (_cluster, addresses) = start_cluster(3, &[]);
+    let mut nodes: Vec<_> = addresses.iter().map(|at| RedisConnection::to(at)).collect();
+    let names = fill_all(&mut nodes[0], 9000);
+    let rows = [
+        ("SSCAN", "SREM", "s", 1),
+        ("HSCAN", "HDEL", "h", 2),
+        ("ZSCAN", "ZREM", "z", 2),
+    ];
+    for (scan, remove, key, step) in rows {
+        let (mut cursor, mut met) = ("0".to_owned(), BTreeSet::new());
+        for page in 0.. {
+            let node = &mut nodes[page % 3];
+            let mut found = strings(node, &[scan, key, &cursor, "COUNT", "1000"]);
+            cursor = found.remove(0);
+            let found: Vec<_> = found.iter().step_by(step).map(String::as_str).collect();
+            assert!(found.len() <= 1000 && page < 20, "{scan}: {}", found.len());
+            if !found.is_empty() {
+                strings(node, &[&[remove, key], &found[..]].concat());
+            }
+            met.extend(found.into_iter().map(str::to_owned));
+            if cursor == "0" {
+                break;
+            }
+        }
+        assert!(met == names, "{scan} has met {}", met.len());
+    }
+}
+
+/// As Symfony's cache empties the set of a tag. Lua unpacks fewer than 8000 values.
+#[test]
+#[ignore = "make test"]
+fn a_script_unpacks_the_pages_of_a_large_set() {
+    const EMPTY: &str = "local cursor, removed = 0, 0 repeat \
+        local page = redis.call('SSCAN', KEYS[1], cursor, 'COUNT', 1000) cursor = tonumber(page[1]) \
+        if #page[2] > 0 then removed = removed + redis.call('SREM', KEYS[1], unpack(page[2])) end \
+        until cursor == 0 return removed";
+    let (_cluster, addresses) = start_cluster(3, &[]);
+    let mut connection = RedisConnection::to(&addresses[0]);
+    fill_all(&mut connection, 9000);
+    assert_eq!(
+        strings(&mut connection, &["EVAL", EMPTY, "1", "s"]),
+        [":9000"]
+    );
+    assert_eq!(talk(&addresses[1], "exists s"), ":0|");
+}
+
+#[test]
+#[ignore = "make test"]
+fn p14_draws_from_a_large_key_are_its_entries_and_each_member_is_popped_once() {
+    const POP: &str = "return redis.call('SPOP', KEYS[1], 9)";
+    let (cluster, addresses) = start_cluster(3, &[]);
+    let mut connection = RedisConnection::to(&addresses[0]);
+    let names = fill_all(&mut connection, 1500);
+    for (draw, key) in [
+        ("SRANDMEMBER", "s"),
+        ("HRANDFIELD", "h"),
+        ("ZRANDMEMBER", "z"),
+    ] {
+        for (count, expected) in [("0", 0), ("1", 1), ("20", 20), ("900", 900), ("2000", 1500)] {
+            let drawn = BTreeSet::from_iter(strings(&mut connection, &[draw, key, count]));
+            assert!(
+                drawn.len() == expected && drawn.is_subset(&names),
+                "{draw} {count}"
+            );
+        }
+        assert_eq!(strings(&mut connection, &[draw, key, "-30"]).len(), 30);
+    }
+    let mut rest = Connection::to(&cluster.nodes[1].client);
+    let listed = rest.call("GET /v1/?prefix=redis", "", "").unwrap().body;
+    let listed: Value = serde_json::from_str(&listed).unwrap();
+    let set = serde_json::to_string(&names).unwrap();
+    assert_eq!(listed["keys"][1]["bytes"], set.len(), "{listed}");
+    let commands: [&[&str]; 3] = [
+        &["SPOP", "s"],
+        &["SPOP", "s", "7"],
+        &["EVAL", POP, "1", "s"],
+    ];
+    let mut popped: Vec<String> = thread::scope(|scope| {
+        let clients = [0, 1, 2].map(|client| {
+            let (mut connection, command) =
+                (RedisConnection::to(&addresses[client]), commands[client]);
+            let pages = std::iter::repeat_with(move || strings(&mut connection, command));
+            scope.spawn(|| {
+                pages
+                    .take_while(|it| !it.is_empty())
+                    .flatten()
+                    .collect::<Vec<_>>()
+            })
+        });
+        clients
+            .into_iter()
+            .flat_map(|one| one.join().unwrap())
+            .collect()
+    });
+    popped.sort();
+    assert!(popped.iter().eq(&names), "{} were popped", popped.len());
 }

@@ -25,6 +25,7 @@ use crate::dynamo::listing::{Candidate, KeyCall, KeyFound, KeyRange, KeyReply, S
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::quorum::Fault;
 use crate::dynamo::ring::{Level, Ring};
+use crate::dynamo::version::Wanted;
 
 /// The remaining nodes are asked this long after the first reply, or after twice this time without
 /// a reply. Hedging cannot help a page that is slow on every node.
@@ -291,13 +292,20 @@ impl ListCoordinator {
                 state: None,
             }));
         }
-        let state = self.value(&key).await?.state;
-        Ok(Listed::of(key, state, with_values))
+        let state = self.value(&key, with_values).await?.state;
+        let estimate = state.is_excerpt().then_some(candidate.bytes);
+        Ok(Listed::of(key, state, with_values).map(|listed| Listed {
+            bytes: estimate.unwrap_or(listed.bytes),
+            ..listed
+        }))
     }
 
-    async fn value(&self, key: &Key) -> Result<ReadAnswer, Failure> {
+    async fn value(&self, key: &Key, with_entries: bool) -> Result<ReadAnswer, Failure> {
         let (reply, answer) = oneshot::channel();
-        let read = Read::whole(key.clone(), self.list.options.clone());
+        let mut read = Read::whole(key.clone(), self.list.options.clone());
+        if !with_entries {
+            read.wanted = Wanted::Entries(Vec::new());
+        }
         let read = ReadCoordinator::new(self.router.clone(), read, self.deadline, reply);
         read.at(self.list.without_time.then_some(0)).start();
         answer

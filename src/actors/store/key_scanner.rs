@@ -23,6 +23,7 @@ use crate::dynamo::key::{Key, PARTITIONS, Partition};
 use crate::dynamo::listing::{KeyFound, KeyRange, KeyReply, last_of};
 use crate::dynamo::quorum::{Fault, SERVES, SERVES_NEXT};
 use crate::storage::KeySource;
+use crate::wire::split::{SplitState, is_head};
 use crate::wire::state::{decode_state, is_deleted};
 use crate::wire::value::length;
 
@@ -189,21 +190,22 @@ impl Scan<'_> {
         cursor.reads += 1;
         let (after, mut records, mut bytes) = (cursor.after.take(), 0, 0);
         let range = (&self.range.prefix[..], after.as_ref());
-        self.records.visit(&cursor.source, range, |key, state| {
-            let found = summary(state, self.now);
-            (records, bytes) = (records + 1, bytes + state.map_or(0, <[u8]>::len));
-            let live = cursor.ahead.len() + usize::from(found.siblings > 0);
-            let is_last = live >= wanted || records >= READ_AHEAD || bytes >= READ_AHEAD_BYTES;
-            // Of the keys without a value only the last is kept, to show how far the scan has come.
-            if found.siblings > 0 || is_last {
-                let key = Bytes::copy_from_slice(key);
-                if is_last {
-                    cursor.after = Key::new(key.clone()).ok();
+        self.records
+            .visit_heads(&cursor.source, range, |key, state| {
+                let found = summary(state, self.now);
+                (records, bytes) = (records + 1, bytes + state.map_or(0, <[u8]>::len));
+                let live = cursor.ahead.len() + usize::from(found.siblings > 0);
+                let is_last = live >= wanted || records >= READ_AHEAD || bytes >= READ_AHEAD_BYTES;
+                // Of the keys without a value only the last is kept, to show how far the scan has come.
+                if found.siblings > 0 || is_last {
+                    let key = Bytes::copy_from_slice(key);
+                    if is_last {
+                        cursor.after = Key::new(key.clone()).ok();
+                    }
+                    cursor.ahead.push_back(KeyFound { key, ..found });
                 }
-                cursor.ahead.push_back(KeyFound { key, ..found });
-            }
-            !is_last
-        })?;
+                !is_last
+            })?;
         cursor.is_read = cursor.after.is_none();
         Ok(())
     }
@@ -218,11 +220,14 @@ impl Scan<'_> {
             .filter(|source| matches!(source, KeySource::Records(_)))
         {
             let mut found = 0;
-            self.records
-                .visit(source, (&self.range.prefix, start.as_ref()), |_, state| {
+            self.records.visit_heads(
+                source,
+                (&self.range.prefix, start.as_ref()),
+                |_, state| {
                     found += u64::from(summary(state, self.now).siblings > 0);
                     Instant::now() < end
-                })?;
+                },
+            )?;
             if Instant::now() >= end {
                 break;
             }
@@ -235,14 +240,29 @@ impl Scan<'_> {
     }
 }
 
-/// The summary of a record. A damaged one may be live, so other nodes are asked.
+/// The summary of a record, or of the head of a large one. The key is read if it is damaged, or if its
+/// entries differ in type or expiry.
 fn summary(encoded: Option<&[u8]>, now: u64) -> KeyFound {
     let none = KeyFound::default();
-    if encoded.is_some_and(is_deleted) {
+    if encoded.is_some_and(|it| !is_head(it) && is_deleted(it)) {
         return none;
     }
     let encoded = Bytes::copy_from_slice(encoded.unwrap_or_default());
-    let Ok(state) = decode_state(&encoded) else {
+    // Nodes need not agree on the digest's function: a key whose digests differ is read.
+    let found = if is_head(&encoded) {
+        let split = SplitState::decode(&encoded).ok();
+        let split = split.filter(|it| it.totals.is_uniform(&it.head));
+        split.map(|it| {
+            (
+                it.excerpt(Vec::new()),
+                it.digest(&[]),
+                Some(it.totals.json_bytes()),
+            )
+        })
+    } else {
+        (decode_state(&encoded).ok()).map(|state| (state, xxh3_64(&encoded), None))
+    };
+    let Some((state, digest, bytes)) = found else {
         return KeyFound {
             siblings: 1,
             ..none
@@ -251,12 +271,14 @@ fn summary(encoded: Option<&[u8]>, now: u64) -> KeyFound {
     let state = state.at(now);
     let values = state.values();
     KeyFound {
-        // Nodes need not agree on the function: a key whose digests differ is read.
-        digest: xxh3_64(&encoded),
+        digest,
         expiries: state.expiries(),
         siblings: values.len(),
         types: state.types(),
-        bytes: values.iter().map(|one| length(one.shape)).sum(),
+        bytes: match bytes {
+            Some(bytes) => bytes as u64,
+            None => values.iter().map(|one| length(one.shape)).sum(),
+        },
         ..none
     }
 }

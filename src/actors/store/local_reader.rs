@@ -271,10 +271,30 @@ impl LocalRecords {
     pub(crate) fn visit(
         &self,
         source: &KeySource,
-        (prefix, after): (&[u8], Option<&Key>),
-        mut visit: impl FnMut(&[u8], Option<&[u8]>) -> bool,
+        range: (&[u8], Option<&Key>),
+        visit: impl FnMut(&[u8], Option<&[u8]>) -> bool,
     ) -> Result<(), Fault> {
-        let checked = &mut |key: &[u8], record: &[u8]| match (record_parts(record), source) {
+        let checked = &mut self.checked(source, visit);
+        self.or_fault(self.engine.scan_whole(source, range, checked))
+    }
+
+    /// Like [`Self::visit`], with only the heads of large records.
+    pub(crate) fn visit_heads(
+        &self,
+        source: &KeySource,
+        (prefix, after): (&[u8], Option<&Key>),
+        visit: impl FnMut(&[u8], Option<&[u8]>) -> bool,
+    ) -> Result<(), Fault> {
+        let checked = &mut self.checked(source, visit);
+        self.or_fault(self.engine.scan(source, prefix, after, checked))
+    }
+
+    fn checked(
+        &self,
+        source: &KeySource,
+        mut visit: impl FnMut(&[u8], Option<&[u8]>) -> bool,
+    ) -> impl FnMut(&[u8], &[u8]) -> bool {
+        move |key: &[u8], record: &[u8]| match (record_parts(record), source) {
             (Ok((_, state)), _) => visit(key, Some(state)),
             (Err(_), KeySource::Hints(..)) => true,
             (Err(why), KeySource::Records(_)) => {
@@ -283,8 +303,7 @@ impl LocalRecords {
                 }
                 visit(key, None)
             }
-        };
-        self.or_fault(self.engine.scan_whole(source, (prefix, after), checked))
+        }
     }
 
     /// The merged hints of a key for all target nodes, encoded.

@@ -104,6 +104,8 @@ pub struct Candidate {
     pub prefix: Option<Bytes>,
     /// What all replies agree on; `None` if it has to be read.
     pub agreed: Option<KeyFound>,
+    /// The largest size that a reply gives it.
+    pub bytes: u64,
 }
 
 impl KeyRange {
@@ -201,6 +203,7 @@ impl<'a> Survey<'a> {
             if prefix.is_none() || prefix != last {
                 candidates.push(Candidate {
                     agreed: self.agreed(same),
+                    bytes: same.iter().map(|(it, _)| it.bytes).max().unwrap_or(0),
                     prefix: prefix.map(|prefix| key.as_bytes().slice_ref(prefix)),
                     key,
                 });

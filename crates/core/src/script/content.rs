@@ -4,7 +4,8 @@ use bytes::Bytes;
 
 use super::text::string_of;
 use crate::dynamo::version::{
-    CommandError, FieldValue, HeldValue, KeyContent, Shape, ShownValue, State, ValueType,
+    CommandError, EntrySample, FieldValue, HeldValue, KeyContent, Shape, ShownValue, State,
+    ValueType,
 };
 use crate::wire::value::json;
 
@@ -60,6 +61,15 @@ pub fn content(state: &State) -> Option<KeyContent> {
         read_at: None,
         omitted: state.entries.excerpt.as_ref().map(|it| it.omitted),
     })
+}
+
+/// A sample of the content of a state. It is all of it unless that is an excerpt, which may hold other
+/// entries too, and has a stand-in.
+pub(super) fn sampled(state: &State, content: KeyContent, sample: EntrySample) -> KeyContent {
+    match &state.entries.excerpt {
+        Some(excerpt) => (content.only(&excerpt.names)).within(&sample.spans(content.count())),
+        None => content,
+    }
 }
 
 pub(super) fn field_json(value: FieldValue<'_>) -> Bytes {

@@ -1,11 +1,11 @@
-//! A list of commands has exactly the effect of its commands one by one, although it sets entries aside.
+//! A list of commands has exactly the effect of its commands one by one, although each sees only an excerpt.
 
 use fastrand::Rng;
 
 use super::*;
 use crate::dynamo::fixture::seeds;
 use crate::dynamo::node_id::Incarnation;
-use crate::dynamo::version::{EntriesAside, sync};
+use crate::dynamo::version::sync;
 
 /// A node that decides commands.
 #[derive(Clone, Default)]
@@ -48,7 +48,12 @@ fn one_by_one(script: &mut Script<'_>, commands: &[KeyCommand]) -> Vec<Returned>
 }
 
 fn name(random: &mut Rng, names: u8) -> Bytes {
-    format!("f{}", random.u8(..names)).into()
+    long(random.u8(..names))
+}
+
+/// A dozen such names make a record large.
+fn long(name: impl std::fmt::Display) -> Bytes {
+    format!("{name:-<330}").into()
 }
 
 /// Mostly a command on the entries of a value of this type.
@@ -100,7 +105,7 @@ fn bounds(random: &mut Rng, time: u64) -> Bounds {
         now,
         written: if now == 0 { time } else { now },
         entries: random.usize(3..80),
-        entry_bytes: random.usize(40..1200),
+        entry_bytes: random.usize(1400..40_000),
         ..Bounds::NONE
     }
 }
@@ -143,12 +148,12 @@ const NOW: Bounds = Bounds {
 };
 
 #[test]
-fn a_reset_holds_while_its_field_is_aside_and_many_other_counters_are_removed() {
+fn a_reset_holds_while_no_command_names_its_field_and_many_other_counters_are_removed() {
     let add = |name: &Bytes, amount| KeyCommand::Add(Some(name.clone()), amount);
     let edit = |name: &Bytes, step| {
         KeyCommand::Edit(Edit::of(ValueType::Map, vec![(name.clone(), step)]).unwrap())
     };
-    let (first, reset, mut here) = ("a".into(), "z".into(), Replica::default());
+    let (first, reset, mut here) = (vec![b'a'; 5000].into(), "z".into(), Replica::default());
     here.decide(1, NOW, |it| it.run(&[add(&first, 1), add(&reset, 1000)]));
     let mut there = Replica {
         state: here.state.clone(),
@@ -164,24 +169,4 @@ fn a_reset_holds_while_its_field_is_aside_and_many_other_counters_are_removed() 
     let commands: Vec<KeyCommand> = others.chain([add(&reset, 0)]).collect();
     let returned = here.decide(4, NOW, |it| it.run(&commands));
     assert_eq!(returned.last(), Some(&Returned::Number(1)));
-}
-
-#[test]
-fn a_command_on_a_large_map_sees_only_its_field_and_one_other() {
-    let (mut replica, mut aside) = (Replica::default(), EntriesAside::default());
-    let names: Vec<Bytes> = (0..1000).map(|n| format!("f{n}").into()).collect();
-    let adds = names
-        .iter()
-        .cloned()
-        .map(|name| KeyCommand::Add(Some(name), 1));
-    let expire = KeyCommand::ExpireIn(500, ExpiryCondition::default());
-    let commands: Vec<KeyCommand> = adds.chain([expire]).collect();
-    replica.decide(1, NOW, |script| script.run(&commands));
-    let whole = replica.state.clone();
-    for name in &names {
-        aside.keep_only(&mut replica.state, &[name], NOW);
-        assert_eq!((replica.state.entries.items.len(), aside.count()), (2, 998));
-    }
-    aside.restore(&mut replica.state);
-    assert_eq!(replica.state, whole);
 }

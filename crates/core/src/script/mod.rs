@@ -12,15 +12,17 @@ mod sequence;
 #[cfg(test)]
 mod tests;
 pub mod text;
+mod working_set;
 
 pub use content::{content, string};
 pub use reads::{read, version, wanted};
 pub use scores::{RankingCache, ranked, ranking_of};
-pub use sequence::{CommandHost, CommandSurroundings, Interpreter, Shortage};
+pub use sequence::{CommandHost, CommandSurroundings, Interpreter};
+pub use working_set::RecordRows;
 
 use bytes::Bytes;
 
-use self::content::{field_json, holds, latest};
+use self::content::{field_json, holds, latest, sampled};
 use self::text::{decimal, decimal_sum, stored_field, stored_string, string_of, whole_number};
 use crate::dynamo::coordinator::WriteOperation;
 use crate::dynamo::key::{Key, fmix64};
@@ -38,6 +40,14 @@ type Outcome<T> = Result<T, CommandError>;
 #[must_use]
 pub fn write_of(key: Key, commands: &[KeyCommand]) -> WriteOperation {
     let put = |value: &Bytes, expires| WriteOp::Put(stored_string(value.clone()).until(expires));
+    let sent = |command: &KeyCommand| {
+        let is_sample = matches!(command, KeyCommand::ReadSample(_));
+        if is_sample {
+            KeyCommand::Read
+        } else {
+            command.clone()
+        }
+    };
     let (op, ttl_ms) = match commands {
         [KeyCommand::Delete] => (WriteOp::Delete, None),
         [
@@ -52,7 +62,7 @@ pub fn write_of(key: Key, commands: &[KeyCommand]) -> WriteOperation {
             NewExpiry::In(millis) => (put(value, None), Some(millis)),
             NewExpiry::Keep => (WriteOp::Commands(commands.to_vec()), None),
         },
-        _ => (WriteOp::Commands(commands.to_vec()), None),
+        _ => (WriteOp::Commands(commands.iter().map(sent).collect()), None),
     };
     WriteOperation {
         ttl_ms,
@@ -82,6 +92,10 @@ impl Script<'_> {
             KeyCommand::Read => return Ok(Returned::Content(self.content())),
             KeyCommand::ReadEntries(names) => {
                 return Ok(Returned::Content(self.content().map(|all| all.only(names))));
+            }
+            KeyCommand::ReadSample(sample) => {
+                let content = self.content().map(|all| sampled(&self.state, all, *sample));
+                return Ok(Returned::Content(content));
             }
             KeyCommand::Exchange(command) => {
                 self.check_type(None)?;
@@ -275,18 +289,8 @@ impl Script<'_> {
     }
 
     fn pop(&mut self, most: usize, seed: u64) -> Outcome<Returned> {
-        self.check_type(Some(ValueType::Set))?;
-        let mut content = self.content();
-        if let Some(HeldValue::Set(members)) = content.as_mut().map(|it| &mut it.value) {
-            let mut drawn: Vec<_> = (0..)
-                .map(|n| fmix64(seed ^ n))
-                .zip(members.drain(..))
-                .collect();
-            drawn.sort_unstable();
-            members.extend(drawn.into_iter().take(most).map(|(_, name)| name));
-            members.sort_unstable();
-            self.edit(&removal(ValueType::Set, members.iter().cloned()), false)?;
-        }
+        let (content, removal) = popped(self.content(), most, seed)?;
+        self.edit(&removal, false)?;
         Ok(Returned::Content(content))
     }
 
@@ -414,6 +418,26 @@ impl Script<'_> {
         }
         Ok(())
     }
+}
+
+/// Up to so many of the members of a set, chosen by the seed, and the edit that removes them.
+fn popped(
+    mut content: Option<KeyContent>,
+    most: usize,
+    seed: u64,
+) -> Outcome<(Option<KeyContent>, Edit)> {
+    let members = match content.as_mut().map(|it| &mut it.value) {
+        None => &mut Vec::new(),
+        Some(HeldValue::Set(members)) => members,
+        Some(_) => return Err(CommandError::WrongType),
+    };
+    let rolls = (0..).map(|n| fmix64(seed ^ n));
+    let mut drawn: Vec<_> = rolls.zip(members.drain(..)).collect();
+    drawn.sort_unstable();
+    members.extend(drawn.into_iter().take(most).map(|(_, name)| name));
+    members.sort_unstable();
+    let removal = removal(ValueType::Set, members.iter().cloned());
+    Ok((content, removal))
 }
 
 /// The edit that removes the entries of these stored names.

@@ -2,7 +2,7 @@
 
 use std::cell::LazyCell;
 
-use super::content::holds;
+use super::content::{holds, sampled};
 use super::{content, ranking_of};
 use crate::dynamo::merkle::record_digest;
 use crate::dynamo::version::{
@@ -14,7 +14,7 @@ use crate::wire::state::encode_context;
 /// What these reads need of a large record.
 #[must_use]
 pub fn wanted(reads: &[KeyCommand]) -> Wanted {
-    let (mut names, mut queries) = (Vec::new(), Vec::new());
+    let (mut names, mut queries, mut samples) = (Vec::new(), Vec::new(), Vec::new());
     for read in reads {
         let Some(own) = read.entries(0) else {
             return Wanted::Whole;
@@ -22,12 +22,15 @@ pub fn wanted(reads: &[KeyCommand]) -> Wanted {
         names.extend(own.into_iter().cloned());
         if let KeyCommand::Rank(query) = read {
             queries.push(query.clone());
+        } else if let KeyCommand::ReadSample(sample) = read {
+            samples.push(*sample);
         }
     }
-    if queries.is_empty() {
-        Wanted::Entries(names)
-    } else {
-        Wanted::Ranks(names, queries)
+    match (queries.is_empty(), samples.is_empty()) {
+        (true, true) => Wanted::Entries(names),
+        (false, true) => Wanted::Ranks(names, queries),
+        (true, false) => Wanted::Samples(names, samples),
+        (false, false) => Wanted::Whole,
     }
 }
 
@@ -58,6 +61,8 @@ pub fn read(state: &State, reads: &[KeyCommand]) -> Vec<Returned> {
             let shown = shown.get_or_insert_with(|| content(state));
             Returned::Content(if let KeyCommand::ReadEntries(names) = read {
                 shown.as_ref().map(|all| all.only(names))
+            } else if let KeyCommand::ReadSample(sample) = read {
+                shown.clone().map(|all| sampled(state, all, *sample))
             } else if at + 1 == reads.len() {
                 shown.take()
             } else {

@@ -154,6 +154,11 @@ impl RankingCache {
         Some(&mut kept.ranking)
     }
 
+    /// The order that [`Self::at`] has given last.
+    pub fn latest(&mut self) -> Option<&mut Ranking> {
+        self.kept.last_mut().map(|kept| &mut kept.ranking)
+    }
+
     /// Notes that a write may have changed these members of the order, and may yet be discarded.
     pub fn doubt(&mut self, key: &Key, names: &[Bytes]) {
         if let Some(kept) = self.kept.iter_mut().rfind(|kept| kept.key == *key) {

@@ -5,15 +5,20 @@ use bytes::Bytes;
 use super::content::holds;
 use super::scores::follow;
 use super::text::stored_name;
-use super::{Outcome, Script, ranking_of, removal};
+use super::working_set::{RecordRows, WorkingSet};
+use super::{Outcome, Script, popped, ranking_of, removal};
 use crate::dynamo::version::{
-    Bounds, CommandError, EntriesAside, KeyCommand, LuaCall, RankQuery, Ranked, Ranking, Returned,
+    Bounds, CommandError, EntrySample, KeyCommand, LuaCall, RankQuery, Ranked, Ranking, Returned,
     ScriptLimit, ValueType,
 };
 use crate::limits::MAX_REPLY_BYTES;
+use crate::wire::split::SplitState;
 
-/// For fewer commands, setting entries aside costs more than it saves.
+/// For fewer commands, splitting a whole record costs more than it saves.
 const MANY_COMMANDS: usize = 3;
+
+/// Stops the commands of a void run. No client sees it.
+const VOID: CommandError = CommandError::ScriptLimit(ScriptLimit::Memory);
 
 /// Runs a command of a script on its key.
 pub type CommandHost<'a> = dyn FnMut(&KeyCommand) -> Returned + 'a;
@@ -26,10 +31,6 @@ pub type Interpreter<'a> = dyn FnMut(&LuaCall, u64, &mut CommandHost<'_>) -> Out
 pub struct CommandSurroundings<'a> {
     /// Without one, a script has no time to run.
     pub interpreter: Option<&'a mut Interpreter<'a>>,
-    /// The order of the whole sorted set, if the record is an excerpt.
-    pub ranking: Option<&'a mut Ranking>,
-    /// What an excerpt has lacked. Unless that is nothing, the results and the new state are void.
-    pub shortage: Shortage,
     /// If present, it collects the commands that may have written, with those of scripts.
     pub effects: Option<Vec<KeyCommand>>,
     /// Gives the earliest known version of the key that shows the same as this one.
@@ -38,23 +39,18 @@ pub struct CommandSurroundings<'a> {
     pub restated: Option<[i64; 2]>,
 }
 
-/// What an excerpt lacks for commands that find their entries as they run.
-#[derive(Debug, Default, PartialEq, Eq)]
-pub struct Shortage {
-    /// The entries of these names.
-    pub names: Vec<Bytes>,
-    /// The order.
-    pub ranking: bool,
-    /// All entries.
-    pub whole: bool,
-}
-
 struct Sequence<'a, 'b, 's> {
     script: &'s mut Script<'a>,
     around: &'s mut CommandSurroundings<'b>,
     bounds: Bounds,
-    aside: EntriesAside,
-    /// The order of a whole record, once a command has needed it.
+    /// While it is present, the script's state is only the excerpt of the latest command.
+    working: Option<WorkingSet<'s>>,
+    /// Whether a command has needed all of a record whose rows are stored.
+    is_void: bool,
+    /// Whether a draw must take the members that it has taken on a copy. A node of 0.4.0 sends the draws of a
+    /// long script with their seeds, behind a condition.
+    repeats_draws: bool,
+    /// The order of a record that came whole, once a command has needed it.
     ranking: Option<Ranking>,
     /// The number of commands that are known to run.
     length: usize,
@@ -78,15 +74,39 @@ impl Script<'_> {
         commands: &[KeyCommand],
         around: &mut CommandSurroundings<'_>,
     ) -> Vec<Returned> {
+        self.run_with(commands, around, None).unwrap_or_default()
+    }
+
+    /// The same on a record that is stored in rows, of which `record` has read none. The state becomes an
+    /// excerpt of what has changed. `None` if the commands must run anew, on the whole record.
+    pub fn run_on_rows(
+        &mut self,
+        commands: &[KeyCommand],
+        around: &mut CommandSurroundings<'_>,
+        record: SplitState,
+        rows: &mut dyn RecordRows,
+    ) -> Option<Vec<Returned>> {
+        let mut working = WorkingSet::new(record, Some(rows));
+        self.state = working.excerpt([])?;
+        self.run_with(commands, around, Some(working))
+    }
+
+    fn run_with<'s>(
+        &'s mut self,
+        commands: &[KeyCommand],
+        around: &'s mut CommandSurroundings<'_>,
+        working: Option<WorkingSet<'s>>,
+    ) -> Option<Vec<Returned>> {
         let may_decline = |one: &_| matches!(one, KeyCommand::Lua(_) | KeyCommand::IfVersion(_));
         let before =
             (commands.iter().any(may_decline)).then(|| (self.state.clone(), self.own_actor));
-        let bounds = self.bounds.after(&self.state);
         let mut sequence = Sequence {
+            bounds: self.bounds.after(&self.state),
             script: self,
             around,
-            bounds,
-            aside: EntriesAside::default(),
+            working,
+            is_void: false,
+            repeats_draws: matches!(commands, [KeyCommand::IfVersion(_), ..]),
             ranking: None,
             length: commands.len(),
             effect_bytes: 0,
@@ -94,17 +114,27 @@ impl Script<'_> {
             has_changed: false,
         };
         let results = sequence.all(commands);
-        sequence.aside.restore(&mut sequence.script.state);
-        let has_changed = sequence.has_changed || results.is_err();
-        let restated_from = sequence.restated_from.filter(|_| !has_changed);
-        self.bounds = bounds;
-        around.restated = restated_from.map(|before| [before, self.version()]);
-        results.unwrap_or_else(|why| {
-            if let Some(before) = before {
-                (self.state, self.own_actor) = before;
+        let script = sequence.script;
+        script.bounds = sequence.bounds;
+        match (results, sequence.working) {
+            _ if sequence.is_void => None,
+            (Err(why), _) => {
+                if let Some(before) = before {
+                    (script.state, script.own_actor) = before;
+                }
+                Some(vec![Returned::Refused(why); commands.len()])
             }
-            vec![Returned::Refused(why); commands.len()]
-        })
+            (Ok(results), working) => {
+                match working {
+                    Some(working) if working.is_stored() => script.state = working.into_change()?,
+                    Some(working) => script.state = working.into_whole()?,
+                    None => {}
+                }
+                let restated_from = sequence.restated_from.filter(|_| !sequence.has_changed);
+                sequence.around.restated = restated_from.map(|before| [before, script.version()]);
+                Some(results)
+            }
+        }
     }
 }
 
@@ -148,26 +178,65 @@ impl Sequence<'_, '_, '_> {
             let names = members.iter().map(|(name, _)| stored_name(name));
             return self.step(&KeyCommand::Edit(removal(ValueType::SortedSet, names)));
         }
-        let (names, state) = (command.entries(self.bounds.now), &mut self.script.state);
-        if let Some(excerpt) = &state.entries.excerpt {
-            let lacking = names.iter().flatten().filter(|name| !excerpt.shows(name));
-            let shortage = &mut self.around.shortage;
-            shortage.names.extend(lacking.map(|name| (*name).clone()));
-            shortage.whole |= names.is_none();
+        let mut names = command.entries(self.bounds.now);
+        if let KeyCommand::Pop(count, seed) = *command {
+            if !self.repeats_draws {
+                return self.pop(count, seed);
+            }
+            names = None;
         }
-        match names.as_ref().filter(|_| self.length >= MANY_COMMANDS) {
-            Some(names) => self.aside.keep_only(state, names, self.bounds),
-            None => self.aside.restore(state),
+        if self.working.is_none() && names.is_some() && self.length >= MANY_COMMANDS {
+            self.working = WorkingSet::of(&self.script.state, self.bounds);
         }
-        self.script.bounds = self.aside.narrow(self.bounds);
-        let mut returned = self.apply(command)?;
-        if let Returned::Content(Some(content)) = &mut returned {
-            content.omitted = content.omitted.map(|omitted| omitted + self.aside.count());
-        }
+        let on_excerpt = (names.as_deref()).and_then(|names| self.on_excerpt(command, names));
+        let returned = on_excerpt.unwrap_or_else(|| {
+            self.join()?;
+            self.apply(command)
+        })?;
         if command.writes() {
             self.written(command, names)?;
         }
         Ok(returned)
+    }
+
+    /// Draws members and removes them by their names, which is the effect that is collected.
+    fn pop(&mut self, count: usize, seed: u64) -> Outcome<Returned> {
+        let sample = KeyCommand::ReadSample(EntrySample::Draw { count, seed });
+        let Returned::Content(content) = self.step(&sample)? else {
+            return Err(CommandError::WrongType);
+        };
+        let (content, removal) = popped(content, count, seed)?;
+        self.step(&KeyCommand::Edit(removal))?;
+        Ok(Returned::Content(content))
+    }
+
+    /// Runs a command on the entries that it needs. `None` if that is all of them; it has then had no effect.
+    fn on_excerpt(&mut self, command: &KeyCommand, names: &[&Bytes]) -> Option<Outcome<Returned>> {
+        let working = self.working.as_mut()?;
+        let before = if let KeyCommand::ReadSample(sample) = command {
+            working.sample(*sample)?
+        } else {
+            working.excerpt(names.iter().copied())?
+        };
+        let script = &mut *self.script;
+        (script.bounds, script.state) = (working.narrow(self.bounds, &before), before.clone());
+        let (writer, returned) = ((script.own_actor, script.request), self.apply(command));
+        let is_exact = self.working.as_mut()?.replace(&before, &self.script.state);
+        if is_exact.is_none() {
+            (self.script.own_actor, self.script.request) = writer;
+        }
+        is_exact.map(|()| returned)
+    }
+
+    /// Makes the script's state the whole record.
+    fn join(&mut self) -> Outcome<()> {
+        self.script.bounds = self.bounds;
+        if let Some(working) = self.working.take() {
+            let whole = working.into_whole();
+            self.is_void = whole.is_none();
+            self.script.state = whole.unwrap_or_default();
+        }
+        if self.is_void { Err(VOID) } else { Ok(()) }
     }
 
     /// Runs a command on the entries that are at hand, and follows what it does to the key's version.
@@ -188,12 +257,9 @@ impl Sequence<'_, '_, '_> {
     }
 
     fn written(&mut self, command: &KeyCommand, names: Option<Vec<&Bytes>>) -> Outcome<()> {
-        let state = &self.script.state;
-        let ranking = self.around.ranking.as_deref_mut().or(self.ranking.as_mut());
-        match (ranking, names) {
-            // The order of an excerpt is shared, and must not follow a void run.
-            (Some(ranking), Some(names)) if self.around.shortage.names.is_empty() => {
-                follow(ranking, &state.at(self.bounds.now), names);
+        match (&mut self.ranking, names) {
+            (Some(ranking), Some(names)) => {
+                follow(ranking, &self.script.state.at(self.bounds.now), names);
             }
             _ => self.ranking = None,
         }
@@ -208,20 +274,19 @@ impl Sequence<'_, '_, '_> {
     }
 
     fn rank(&mut self, query: &RankQuery) -> Outcome<Ranked> {
-        let (state, now) = (&mut self.script.state, self.bounds.now);
-        if !holds(&state.at(now), Some(ValueType::SortedSet))? {
+        let now = self.bounds.now;
+        if !holds(&self.script.state.at(now), Some(ValueType::SortedSet))? {
             self.ranking = None;
             return Ok(Ranked::default());
         }
-        if state.is_excerpt() {
-            let ranking = self.around.ranking.as_ref();
-            self.around.shortage.ranking |= ranking.is_none();
-            return Ok(ranking.map(|it| it.answer(query)).unwrap_or_default());
+        if let Some(ranking) = &self.ranking {
+            return Ok(ranking.answer(query));
         }
-        let ranking = self.ranking.get_or_insert_with(|| {
-            self.aside.restore(state);
-            ranking_of(&state.at(now))
-        });
-        Ok(ranking.answer(query))
+        if let Some(ranking) = self.working.as_mut().and_then(|it| it.ranking(now)) {
+            return Ok(ranking.answer(query));
+        }
+        self.join()?;
+        let ranking = ranking_of(&self.script.state.at(now));
+        Ok(self.ranking.insert(ranking).answer(query))
     }
 }

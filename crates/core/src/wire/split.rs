@@ -7,7 +7,7 @@
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 
@@ -18,7 +18,7 @@ use super::state::{
 };
 use crate::dynamo::key::KeyHash;
 use crate::dynamo::merkle::record_digest;
-use crate::dynamo::version::{EntryTotals, Item, State};
+use crate::dynamo::version::{EntrySample, EntryTotals, Item, State};
 
 /// The serial number, the number of rows, the totals in three numbers and two triples, and the state.
 const HEAD_PARTS: u8 = 8;
@@ -101,10 +101,11 @@ fn rows_needed(totals: &EntryTotals) -> u16 {
 }
 
 fn row_of(name: &[u8], rows: u16) -> u16 {
-    let ([.., high, low], all) = (
-        KeyHash::of(name).as_u64().to_be_bytes(),
-        rows.next_power_of_two(),
-    );
+    row_of_hash(KeyHash::of(name).as_u64(), rows)
+}
+
+fn row_of_hash(hash: u64, rows: u16) -> u16 {
+    let ([.., high, low], all) = (hash.to_be_bytes(), rows.next_power_of_two());
     let row = u16::from_be_bytes([high, low]) % all;
     if row < rows { row } else { row - all / 2 }
 }
@@ -226,7 +227,29 @@ impl SplitState {
         self.unread(names.iter().map(|name| row_of(name, self.row_count)))
     }
 
-    /// The same for [`Self::whole`].
+    /// The same for [`Self::sampled`].
+    pub fn rows_for_sample(&self, sample: EntrySample) -> Vec<u16> {
+        self.unread(self.rows_of(sample).into_iter())
+    }
+
+    /// The names in a sample whose rows have been read; `None` if they are too few.
+    pub fn sampled(&self, sample: EntrySample) -> Option<Vec<Bytes>> {
+        let (total, rows) = (self.totals.count(), self.rows_of(sample));
+        let rows = rows.iter().filter_map(|row| self.rows.get(row));
+        let names = rows.flat_map(|row| &row.items).map(|item| &item.slot.name);
+        let spans = sample.spans(total);
+        let mut names: Vec<Bytes> = names.filter(|name| spans.contain(name)).cloned().collect();
+        names.dedup();
+        (names.len() >= sample.least(total)).then_some(names)
+    }
+
+    fn rows_of(&self, sample: EntrySample) -> BTreeSet<u16> {
+        let (spans, rows) = (sample.spans(self.totals.count()), self.row_count);
+        let hashes = spans.low_bits(rows.next_power_of_two().ilog2());
+        hashes.map(|hash| row_of_hash(hash, rows)).collect()
+    }
+
+    /// The rows that must still be read for [`Self::whole`].
     #[must_use]
     pub fn rows_for_whole(&self) -> Vec<u16> {
         self.unread(0..self.row_count)
@@ -239,7 +262,8 @@ impl SplitState {
         self.unread(halved.filter(|row| *row < self.row_count))
     }
 
-    fn unread(&self, rows: impl Iterator<Item = u16>) -> Vec<u16> {
+    /// Those of these rows that have not been read, sorted.
+    pub fn unread(&self, rows: impl Iterator<Item = u16>) -> Vec<u16> {
         let mut rows: Vec<u16> = rows.filter(|row| !self.rows.contains_key(row)).collect();
         rows.sort_unstable();
         rows.dedup();
@@ -263,6 +287,24 @@ impl SplitState {
             self.rows.insert(*number, ItemRow { items, is_changed });
         }
         Ok(())
+    }
+
+    /// A copy that has read no row.
+    #[must_use]
+    pub fn without_rows(&self) -> Self {
+        Self {
+            head: self.head.clone(),
+            rows: BTreeMap::new(),
+            ..*self
+        }
+    }
+
+    /// Takes rows from the record that it is a copy of; `None` if that has not read them.
+    pub fn copy_rows(&mut self, from: &Self, numbers: &[u16]) -> Option<()> {
+        for number in numbers {
+            self.rows.insert(*number, from.rows.get(number)?.clone());
+        }
+        Some(())
     }
 
     /// The excerpt for names whose rows have been read.

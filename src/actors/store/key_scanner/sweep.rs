@@ -36,10 +36,11 @@ impl Scan<'_> {
             }
             for source in of_it {
                 for prefix in &call.within {
-                    self.records.visit(source, (prefix, None), |key, state| {
-                        self.offer(key, state, sweep.from, &mut lowest);
-                        Instant::now() < deadline
-                    })?;
+                    self.records
+                        .visit_heads(source, (prefix, None), |key, state| {
+                            self.offer(key, state, sweep.from, &mut lowest);
+                            Instant::now() < deadline
+                        })?;
                 }
             }
             if Instant::now() >= deadline {

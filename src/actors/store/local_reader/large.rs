@@ -9,7 +9,7 @@ use super::LocalRecords;
 use crate::actors::view::replica::ReadReply;
 use crate::dynamo::key::Key;
 use crate::dynamo::quorum::Fault;
-use crate::dynamo::version::{Context, RankQuery, RecentChanges, State, Wanted};
+use crate::dynamo::version::{Context, EntrySample, RankQuery, RecentChanges, State, Wanted};
 use crate::script::{RankingCache, ranked, ranking_of};
 use crate::storage::{EngineError, FoundRecord};
 use crate::wire::record::decode_record;
@@ -73,7 +73,11 @@ impl LocalRecords {
         let excerpt = match wanted {
             Wanted::Context | Wanted::Base => return Ok(Some(encode_context(&split.head.context))),
             Wanted::Whole => None,
-            Wanted::Entries(_) | Wanted::Ranks(..) if !split.totals.is_uniform(&split.head) => None,
+            Wanted::Entries(_) | Wanted::Ranks(..) | Wanted::Samples(..)
+                if !split.totals.is_uniform(&split.head) =>
+            {
+                None
+            }
             Wanted::Ranks(names, queries) if scores > 0 => {
                 let mut ranked = self.ranked(key, names, queries)?;
                 if ranked.is_none() {
@@ -89,6 +93,9 @@ impl LocalRecords {
                 let is_uniform = split.totals.is_uniform(&split.head);
                 is_uniform.then(|| (split.head.context.clone(), names.clone()))
             })?,
+            // An excerpt holds each name twice.
+            Wanted::Samples(..) if wanted.many_names() > Some(split.totals.count() / 2) => None,
+            Wanted::Samples(names, samples) => self.sampled(key, names, samples)?,
             Wanted::Since(known) => self.excerpt(key, |SplitState { head, .. }| {
                 let (base, names) = self.recent_changes().since(key, known, &head.context)?;
                 Some((base, head.names_to_write(&names)))
@@ -119,6 +126,29 @@ impl LocalRecords {
             state.entries.excerpt.as_mut()?.ranked = ranked(rankings.at(key, &state)?, queries);
             Some(state)
         }))
+    }
+
+    /// The excerpt with these names and samples, unless a sample has too few entries.
+    fn sampled(
+        &self,
+        key: &Key,
+        names: &[Bytes],
+        samples: &[EntrySample],
+    ) -> Result<Option<State>, Fault> {
+        let rows = |split: &SplitState| {
+            let rows = samples.iter().flat_map(|it| split.rows_for_sample(*it));
+            split.unread(rows.chain(split.rows_for(names)))
+        };
+        let cut = |found| {
+            let FoundRecord::Split(split, _) = found else {
+                return Ok(None);
+            };
+            let chosen: Option<Vec<_>> = samples.iter().map(|it| split.sampled(*it)).collect();
+            let chosen = chosen.filter(|_| split.totals.is_uniform(&split.head));
+            Ok(chosen.map(|all| split.excerpt([&all.concat(), names].concat())))
+        };
+        let place = (key.hash().partition(), key);
+        self.rows_or_fault(key, self.engine.with_rows(place, rows, cut))
     }
 
     fn join(&self, key: &Key, split: &SplitState, room: Option<usize>) -> Result<ReadReply, Fault> {

@@ -1,6 +1,7 @@
 //! Applies a client's write to its record.
 
 use super::batch::{GroupCommit, Stop};
+use super::large::StagedRows;
 use super::staged::StagedRecord;
 use crate::actors::store::local_reader::check_room;
 use crate::actors::view::replica::{AppliedWrite, DecideReply};
@@ -8,12 +9,13 @@ use crate::dynamo::key::Key;
 use crate::dynamo::quorum::Fault;
 use crate::dynamo::ring::{Level, OwnerSet};
 use crate::dynamo::version::{
-    Actor, Body, Bounds, Circumstances, Clock, Condition, DecideRequest, KeyCommand, Ranking,
-    Reason, Refused, Returned, State, ValueChange, WriteKind, WriteOp, known,
+    Actor, Body, Bounds, Circumstances, Clock, Condition, DecideRequest, KeyCommand, Reason,
+    Refused, Returned, State, ValueChange, WriteKind, WriteOp, known,
 };
 use crate::limits::{EARLIER_ENTRIES, ENTRIES_BYTES, ENTRIES_MAX, SIBLINGS_BYTES, SIBLINGS_MAX};
-use crate::script::{CommandSurroundings, Script, Shortage};
+use crate::script::{CommandSurroundings, Script};
 use crate::wire::peer::Done;
+use crate::wire::split::SplitState;
 use crate::wire::state::encode_state;
 
 /// What a write has made of a record, or of an excerpt.
@@ -22,12 +24,7 @@ struct NewState {
     own_actor: Option<Actor>,
     answer: Clock,
     returned: Vec<Returned>,
-    shortage: Shortage,
-    restated: Option<[i64; 2]>,
 }
-
-/// How often commands run again on a larger excerpt, before they get the whole record.
-const ATTEMPTS: usize = 4;
 
 impl GroupCommit<'_> {
     /// `is_remote` says whether the coordinator is on another node, and `room` how large a record it can take.
@@ -61,10 +58,15 @@ impl GroupCommit<'_> {
         self.store.join_rows(key, entry)?;
         entry.check_undamaged()?;
         let wraps = wraps(write.op.body(), &entry.state);
-        let record = (&entry.state, entry.own_actor, None);
-        Ok(match self.run(key, record, write, (bounds, is_remote))? {
+        let outcome = if let WriteOp::Commands(_) = write.op {
+            let new = self.run_commands((key, entry), write, bounds)?;
+            Ok(new.ok_or(Fault::Damaged)?)
+        } else {
+            let record = (&entry.state, entry.own_actor);
+            self.run(key, record, write, (bounds, is_remote))?
+        };
+        Ok(match outcome {
             Ok(new) => {
-                self.note_restated(key, &new);
                 entry.set_state(new.state, new.own_actor);
                 DecideReply::Applied(AppliedWrite {
                     state: entry.encode().1.clone(),
@@ -89,40 +91,26 @@ impl GroupCommit<'_> {
         let Some(names) = write.names() else {
             return Ok(None);
         };
-        let mut needed = Shortage {
-            names: names.into_iter().cloned().collect(),
-            ..Shortage::default()
+        // This also reads at once the rows that commands are known to need.
+        let excerpt = self.excerpt((key, entry), names)?;
+        let Some((excerpt, totals)) = excerpt.zip(entry.split().map(|split| split.totals)) else {
+            return Ok(None);
         };
-        let (mut attempts, caller) = (1..=ATTEMPTS, (bounds, is_remote));
-        let (before, totals, outcome) = loop {
-            let before = self.excerpt((key, entry), &needed.names)?;
-            let Some((before, totals)) = before.zip(entry.split().map(|split| split.totals)) else {
+        let (before, new) = if let WriteOp::Commands(_) = write.op {
+            let Some(new) = self.run_commands((key, entry), write, bounds)? else {
                 return Ok(None);
             };
-            let caller = (totals.narrow(caller.0, &before), caller.1);
-            let outcome = if needed.ranking {
-                self.run_ranked((key, entry), &before, write, caller)?
-            } else {
-                Some(self.run(key, (&before, entry.own_actor, None), write, caller)?)
-            };
-            match outcome {
-                Some(Ok(NewState { shortage, .. })) if shortage != Shortage::default() => {
-                    if shortage.whole || attempts.next().is_none() {
-                        return Ok(None);
-                    }
-                    needed.names.extend(shortage.names);
-                    needed.ranking |= shortage.ranking;
-                }
-                Some(outcome) => break (before, totals, outcome),
-                None => return Ok(None),
+            let changed = new.state.entries.excerpt.iter().flat_map(|it| &*it.names);
+            let before = self.excerpt((key, entry), changed)?;
+            (before.ok_or(Fault::Damaged)?, new)
+        } else {
+            let caller = (totals.narrow(bounds, &excerpt), is_remote);
+            match self.run(key, (&excerpt, entry.own_actor), write, caller)? {
+                Ok(new) if totals.is_exact(&excerpt, &new.state) => (excerpt, new),
+                Err(refused) if totals.is_uniform(&excerpt) => return Ok(Some((&refused).into())),
+                Ok(_) | Err(_) => return Ok(None),
             }
         };
-        let new = match outcome {
-            Ok(new) if totals.is_exact(&before, &new.state) => new,
-            Err(refused) if totals.is_uniform(&before) => return Ok(Some((&refused).into())),
-            Ok(_) | Err(_) => return Ok(None),
-        };
-        self.note_restated(key, &new);
         self.replace((key, entry), &before, &new.state);
         entry.own_actor = new.own_actor;
         Ok(Some(DecideReply::Applied(AppliedWrite {
@@ -135,37 +123,17 @@ impl GroupCommit<'_> {
         })))
     }
 
-    /// Only for a run that counts: a void one may get the same version by other commands.
-    fn note_restated(&mut self, key: &Key, new: &NewState) {
-        if let Some(versions) = new.restated {
-            self.store.requests.note_restated(key.hash(), versions);
-        }
+    /// The actor with which this node would begin to write a record.
+    fn next_actor(&mut self) -> Result<Actor, Stop> {
+        let (incarnation, epoch) = (self.store.identity.incarnation, self.store.lease_epoch()?);
+        Ok(Actor { incarnation, epoch })
     }
 
-    /// Runs a write on an excerpt of a sorted set, with the order of all of it.
-    fn run_ranked(
-        &mut self,
-        (key, entry): (&Key, &mut StagedRecord),
-        before: &State,
-        write: &DecideRequest,
-        caller: (Bounds, bool),
-    ) -> Result<Option<Result<NewState, Refused>>, Stop> {
-        let records = self.store.records.clone();
-        let Some((mut rankings, changed)) = self.for_ranking((key, entry), &records)? else {
-            return Ok(None);
-        };
-        let record = (before, entry.own_actor, rankings.at(key, &changed));
-        let outcome = self.run(key, record, write, caller);
-        if let Some(excerpt) = &before.entries.excerpt {
-            rankings.doubt(key, &excerpt.names);
-        }
-        outcome.map(Some)
-    }
-
+    /// Decides a write that is no list of commands, on a whole record or on an excerpt.
     fn run(
         &mut self,
         key: &Key,
-        (record, own_actor, ranking): (&State, Option<Actor>, Option<&mut Ranking>),
+        (record, own_actor): (&State, Option<Actor>),
         write: &DecideRequest,
         (bounds, is_remote): (Bounds, bool),
     ) -> Result<Result<NewState, Refused>, Stop> {
@@ -179,32 +147,38 @@ impl GroupCommit<'_> {
             is_remote,
             lost_since: losses.max().map(|lost| self.store.age(lost)),
         };
-        let (incarnation, epoch) = (self.store.identity.incarnation, self.store.lease_epoch()?);
-        let own_actor = own_actor.filter(|actor| actor.incarnation == incarnation);
+        let next = self.next_actor()?;
+        let own_actor = own_actor.filter(|actor| actor.incarnation == next.incarnation);
         let (lease, requests) = (&mut self.store.lease, &mut self.store.requests);
-        let mut opened = None;
-        let mut open_epoch = || {
-            *opened.get_or_insert_with(|| {
-                lease.take();
-                Actor { incarnation, epoch }
-            })
+        let open_epoch = || {
+            lease.take();
+            next
         };
-        let WriteOp::Commands(commands) = &write.op else {
-            let decided = requests.decide((record, own_actor), write, circumstances, open_epoch);
-            return Ok(decided.map(|decided| NewState {
-                returned: decided.returned(),
-                state: decided.state,
-                own_actor: decided.own_actor,
-                answer: decided.answer,
-                shortage: Shortage::default(),
-                restated: None,
-            }));
-        };
-        let ring = self.view.ring.as_ref();
+        let decided = requests.decide((record, own_actor), write, circumstances, open_epoch);
+        Ok(decided.map(|decided| NewState {
+            returned: decided.returned(),
+            state: decided.state,
+            own_actor: decided.own_actor,
+            answer: decided.answer,
+        }))
+    }
+
+    /// Runs commands on a whole record, or on the rows of a split one. `None` if they need that one whole.
+    fn run_commands(
+        &mut self,
+        (key, entry): (&Key, &mut StagedRecord),
+        write: &DecideRequest,
+        bounds: Bounds,
+    ) -> Result<Option<NewState>, Stop> {
+        let (next, mut is_opened) = (self.next_actor()?, false);
+        let (ring, store) = (self.view.ring.as_ref(), &*self.store);
         let mut script = Script {
-            state: known(record, write),
-            own_actor,
-            open_epoch: &mut open_epoch,
+            state: known(entry.head(), write),
+            own_actor: (entry.own_actor).filter(|actor| actor.incarnation == next.incarnation),
+            open_epoch: &mut || {
+                is_opened = true;
+                next
+            },
             bounds,
             rule: &|wanted| {
                 ring.map_or(wanted, |it| {
@@ -213,23 +187,33 @@ impl GroupCommit<'_> {
             },
             request: write.request,
         };
-        let (run, mut left) = (self.store.scripts.run, self.store.scripts.allowed(self.now));
+        let (run, mut left) = (store.scripts.run, store.scripts.allowed(self.now));
         let mut around = CommandSurroundings {
             interpreter: Some(&mut |call, now, host| run(call, (now, &mut left), host)),
-            ranking: ranking.map(|ranking| &mut *ranking),
-            first_version: Some(&|version| requests.first_version(key.hash(), version)),
+            first_version: Some(&|version| store.requests.first_version(key.hash(), version)),
             ..CommandSurroundings::default()
         };
-        let returned = script.run_in(commands, &mut around);
-        let (shortage, restated) = (around.shortage, around.restated);
+        let commands = write.op.commands();
+        let returned = match entry.split().map(SplitState::without_rows) {
+            Some(record) => {
+                let mut rows = StagedRows::new(self, key, entry);
+                script.run_on_rows(commands, &mut around, record, &mut rows)
+            }
+            None => Some(script.run_in(commands, &mut around)),
+        };
+        let (state, own_actor, restated) = (script.state, script.own_actor, around.restated);
         self.store.scripts.note(left);
-        Ok(Ok(NewState {
-            returned,
-            shortage,
-            restated,
-            state: script.state,
-            own_actor: script.own_actor,
+        if is_opened {
+            self.store.lease.take();
+        }
+        if let Some(versions) = restated {
+            self.store.requests.note_restated(key.hash(), versions);
+        }
+        Ok(returned.map(|returned| NewState {
+            state,
+            own_actor,
             answer: Clock::default(),
+            returned,
         }))
     }
 

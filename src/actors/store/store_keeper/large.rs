@@ -9,10 +9,66 @@ use super::staged::StagedRecord;
 use crate::actors::store::local_reader::LocalRecords;
 use crate::dynamo::key::Key;
 use crate::dynamo::quorum::Fault;
-use crate::dynamo::version::{State, merge};
-use crate::script::RankingCache;
+use crate::dynamo::version::{Ranking, State, merge};
+use crate::script::{RankingCache, RecordRows};
 use crate::storage::EngineError;
 use crate::wire::split::SplitState;
+
+/// The rows and the order of a split record, while commands run on it.
+pub(super) struct StagedRows<'a> {
+    batch: &'a GroupCommit<'a>,
+    key: &'a Key,
+    entry: &'a mut StagedRecord,
+    /// Locked from the first query on, since the order then shows changes that are not committed.
+    rankings: Option<MutexGuard<'a, RankingCache>>,
+    /// The members that such changes have moved.
+    moved: Vec<Bytes>,
+}
+
+impl<'a> StagedRows<'a> {
+    pub(super) fn new(
+        batch: &'a GroupCommit<'a>,
+        key: &'a Key,
+        entry: &'a mut StagedRecord,
+    ) -> Self {
+        Self {
+            batch,
+            key,
+            entry,
+            rankings: None,
+            moved: Vec::new(),
+        }
+    }
+}
+
+/// It drops errors, since the run on the whole record meets them again.
+impl RecordRows for StagedRows<'_> {
+    fn copy_rows(&mut self, numbers: &[u16], to: &mut SplitState) -> Option<()> {
+        let unread = |split: &SplitState| split.unread(numbers.iter().copied());
+        (self.batch.store.read_rows((self.key, self.entry), unread)).ok()?;
+        to.copy_rows(self.entry.split()?, numbers)
+    }
+
+    fn ranking(&mut self, moved: &[Bytes]) -> Option<&mut Ranking> {
+        if self.rankings.is_none() {
+            let (batch, record) = (self.batch, (self.key, &mut *self.entry));
+            let (mut rankings, changed) =
+                batch.for_ranking(record, &batch.store.records).ok()??;
+            rankings.at(self.key, &changed)?;
+            self.rankings = Some(rankings);
+        }
+        self.moved.extend_from_slice(moved);
+        self.rankings.as_mut()?.latest()
+    }
+}
+
+impl Drop for StagedRows<'_> {
+    fn drop(&mut self) {
+        if let Some(rankings) = &mut self.rankings {
+            rankings.doubt(self.key, &self.moved);
+        }
+    }
+}
 
 impl GroupCommit<'_> {
     /// The excerpt for a write or a merge of these names, if the record is large.
@@ -35,7 +91,7 @@ impl GroupCommit<'_> {
 
     /// An excerpt that brings the kept order of a large sorted set up to date. Another reader may move
     /// that order before the caller locks it, so the lock is returned too.
-    pub(super) fn for_ranking<'r>(
+    fn for_ranking<'r>(
         &self,
         (key, entry): (&Key, &mut StagedRecord),
         records: &'r LocalRecords,

@@ -26,8 +26,8 @@ use crate::dynamo::version::RequestMemory;
 use crate::storage::{EngineError, HintTally};
 use crate::wire::peer::Done;
 
-/// One write may run several times, on growing excerpts, and open an epoch each time.
-const EPOCHS: u64 = 8;
+/// One write may run on an excerpt and again on the whole record, and open an epoch each time.
+const EPOCHS: u64 = 2;
 
 /// The write that is being worked out.
 pub(super) struct LongWrite {

@@ -4,7 +4,9 @@
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::{BitField, Edit, KeyContent, RankQuery, RankSpan, Ranked, Score, Unfit, ValueType};
+use super::{
+    BitField, Edit, EntrySample, KeyContent, RankQuery, RankSpan, Ranked, Score, Unfit, ValueType,
+};
 
 /// One command. Strings are a client's own bytes; names and values of an [`Edit`] are in stored form.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -14,6 +16,9 @@ pub enum KeyCommand {
     Read,
     /// The same, but of a set or a map it needs only the entries with these names.
     ReadEntries(Vec<Bytes>),
+    /// The same for a sample; the result may have more entries. No message holds it, since 0.4.0 lacks it.
+    #[serde(skip)]
+    ReadSample(EntrySample),
     /// Returns the string that the key holds, and runs the command unless it holds another type.
     Exchange(Box<KeyCommand>),
     /// Replaces every value by a string. Returns 1 if it did.
@@ -188,7 +193,7 @@ impl KeyCommand {
     pub fn is_read(&self) -> bool {
         matches!(
             self,
-            Self::Read | Self::ReadEntries(_) | Self::Rank(_) | Self::Version
+            Self::Read | Self::ReadEntries(_) | Self::ReadSample(_) | Self::Rank(_) | Self::Version
         )
     }
 
@@ -208,6 +213,7 @@ impl KeyCommand {
         match self {
             Self::Read
             | Self::ReadEntries(_)
+            | Self::ReadSample(_)
             | Self::Exchange(_)
             | Self::Set { .. }
             | Self::Delete
@@ -231,16 +237,12 @@ impl KeyCommand {
         }
     }
 
-    /// The members or fields that it needs of a set or a map at `now`; `None` if it needs all. A script
-    /// and the removal of a span find theirs as they run.
+    /// The members or fields that it needs of a set or a map at `now`; `None` if it needs all. Scripts,
+    /// samples, draws and the removal of a span find theirs as they run.
     #[must_use]
     pub fn entries(&self, now: u64) -> Option<Vec<&Bytes>> {
         Some(match self {
-            Self::Read
-            | Self::Restore(_)
-            | Self::RestoreIfAbsent(_)
-            | Self::Delete
-            | Self::Pop(..) => return None,
+            Self::Read | Self::Restore(_) | Self::RestoreIfAbsent(_) | Self::Delete => return None,
             Self::Score(change) => change.members.iter().map(|(name, _)| name).collect(),
             Self::Set { exists, .. } if *exists != Some(false) => return None,
             Self::Expire(..) | Self::ExpireIn(..) if self.deletes(now) => return None,
@@ -255,6 +257,8 @@ impl KeyCommand {
             | Self::ExpireIn(..)
             | Self::Splice(..)
             | Self::Bits(_)
+            | Self::ReadSample(_)
+            | Self::Pop(..)
             | Self::Rank(_)
             | Self::RemoveSpan(_)
             | Self::Version
@@ -324,6 +328,7 @@ impl KeyCommand {
     pub fn size(&self) -> usize {
         64 + match self {
             Self::Read
+            | Self::ReadSample(_)
             | Self::Delete
             | Self::Expire(..)
             | Self::ExpireIn(..)

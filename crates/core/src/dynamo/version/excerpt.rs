@@ -12,8 +12,8 @@ use fnv::FnvHasher;
 
 use super::change::slot_bytes;
 use super::{
-    BEFORE_INTERVALS, BRIEF_REQUEST_STEPS, Bounds, Content, Context, Dot, Entries, Item, ItemSlot,
-    RankQuery, Ranked, State, UNSTAMPED, ValueType,
+    BEFORE_INTERVALS, BRIEF_REQUEST_STEPS, Bounds, Content, Context, Dot, Entries, EntrySample,
+    Item, ItemSlot, RankQuery, Ranked, State, UNSTAMPED, ValueType,
 };
 use crate::dynamo::key::fmix64;
 
@@ -49,6 +49,8 @@ pub enum Wanted {
     Entries(Vec<Bytes>),
     /// The same, and the answers to these queries of a sorted set.
     Ranks(Vec<Bytes>, Vec<RankQuery>),
+    /// The entries of these names, and those of these samples.
+    Samples(Vec<Bytes>, Vec<EntrySample>),
     /// What a replica with this context lacks.
     Since(Context),
     /// Only the context, from an owner that may answer reads.
@@ -120,6 +122,12 @@ impl EntryTotals {
         self.bytes + ENTRY_BYTES * self.count()
     }
 
+    /// The size of its one value as JSON. It is less if there are sums, conflicts or control characters.
+    pub fn json_bytes(&self) -> usize {
+        let [_, members, ..] = self.slots;
+        self.bytes.saturating_sub(members) + 1
+    }
+
     /// Whether the record is stored in rows, and has a digest that follows its changes. All nodes must
     /// agree on that, so a record that release 0.3 could hold is never large.
     #[must_use]
@@ -143,9 +151,12 @@ impl EntryTotals {
             && (lifetimes.is_empty() || is_one_life())
     }
 
-    /// The limits for a write on an excerpt of this record.
+    /// The limits for a write on an excerpt of this record. Entries that have expired leave room.
     #[must_use]
     pub fn narrow(&self, bounds: Bounds, excerpt: &State) -> Bounds {
+        if !excerpt.at(bounds.after(excerpt).now).is_live() {
+            return bounds;
+        }
         let shown = Self::of(&excerpt.entries.items);
         let less = |limit: usize, shown, all| limit.saturating_add(shown).saturating_sub(all);
         Bounds {
@@ -188,10 +199,15 @@ impl Wanted {
     /// The number of its names, if they are so many that other keys should not wait for the read.
     #[must_use]
     pub fn many_names(&self) -> Option<usize> {
-        let (Self::Entries(names) | Self::Ranks(names, _)) = self else {
-            return None;
+        let count = match self {
+            Self::Entries(names) | Self::Ranks(names, _) => names.len(),
+            Self::Samples(names, samples) => {
+                let sizes = samples.iter().map(|sample| sample.expected());
+                sizes.fold(names.len(), usize::saturating_add)
+            }
+            Self::Whole | Self::Since(_) | Self::Context | Self::Base => 0,
         };
-        Some(names.len()).filter(|count| *count > BRIEF_REQUEST_STEPS)
+        Some(count).filter(|count| *count > BRIEF_REQUEST_STEPS)
     }
 }
 

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::Score;
+use super::{EntrySample, PositionSpans, Score};
 
 /// The one value that a key shows to a caller that can take just one, in stored form.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -58,6 +58,33 @@ impl KeyContent {
         };
         let omitted = Some(self.count() - part.count());
         Self { omitted, ..part }
+    }
+
+    /// The same with only the members or fields within these spans.
+    #[must_use]
+    pub fn within(mut self, spans: &PositionSpans) -> Self {
+        let all = self.count();
+        match &mut self.value {
+            HeldValue::Plain(..) => return self,
+            HeldValue::Set(members) => members.retain(|name| spans.contain(name)),
+            HeldValue::Map(fields) => fields.retain(|(name, _)| spans.contain(name)),
+            HeldValue::SortedSet(members) => members.retain(|(name, _)| spans.contain(name)),
+        }
+        self.omitted = None;
+        self.omitted = Some(all - self.count());
+        self
+    }
+
+    /// The members or fields of a page, and the cursor of the next one.
+    pub fn page(self, page: EntrySample) -> (Self, u64) {
+        let (mut spans, most) = (page.spans(self.count()), page.expected());
+        match &self.value {
+            HeldValue::Plain(..) => {}
+            HeldValue::Set(members) => spans.shorten(members.iter().map(|it| &it[..]), most),
+            HeldValue::Map(fields) => spans.shorten(fields.iter().map(|it| &it.0[..]), most),
+            HeldValue::SortedSet(all) => spans.shorten(all.iter().map(|it| &it.0[..]), most),
+        }
+        (self.within(&spans), spans.next_cursor())
     }
 
     /// The number of members or fields, with the omitted ones.

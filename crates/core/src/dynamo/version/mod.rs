@@ -6,7 +6,6 @@
 
 #[cfg(test)]
 mod algebra;
-mod aside;
 mod bits;
 mod bounds;
 mod change;
@@ -27,6 +26,7 @@ mod ranks;
 mod request;
 mod request_table;
 mod retries;
+mod sample;
 mod score;
 mod shown;
 mod state;
@@ -36,7 +36,6 @@ pub(crate) mod tests;
 mod unsynced;
 mod update;
 
-pub use aside::EntriesAside;
 pub use bits::{BitAction, BitField, BitOverflow};
 pub use bounds::Bounds;
 pub use change::{Edit, OtherValues, SlotEdit, Unfit, ValueChange};
@@ -57,6 +56,7 @@ pub use memory::{Circumstances, RequestMemory};
 pub use ranks::{RankQuery, RankSpan, Ranked, Ranking};
 pub use request::{BRIEF_REQUEST_STEPS, DecideRequest, PriorRead, Terms, WriteKind, WriteOp};
 pub use retries::Moment;
+pub use sample::{EntrySample, PositionSpans};
 pub use score::Score;
 pub use shown::{FieldValue, Shape, ShownValue, tag_of};
 pub use state::{Body, Reason, Remembered, RequestId, Sibling, State};

@@ -160,6 +160,8 @@ impl WriteOp {
                 edit.steps.len()
             } else if let KeyCommand::Score(change) = command {
                 change.members.len()
+            } else if let KeyCommand::Pop(most, _) = command {
+                (*most).clamp(1, BRIEF_REQUEST_STEPS + 1)
             } else {
                 1
             }

@@ -115,6 +115,8 @@ fn write_op(out: &mut Vec<u8>, op: &Op) {
         Action::Read(Wanted::Whole) => {}
         Action::Read(Wanted::Entries(names)) => map.value("names", names),
         Action::Read(Wanted::Ranks(names, queries)) => map.value("ranks", (names, queries)),
+        // 0.4.0 skips this field, and so answers with the whole record.
+        Action::Read(Wanted::Samples(names, samples)) => map.value("samples", (names, samples)),
         Action::Read(Wanted::Since(known)) => map.bytes("since", Some(encode_context(known))),
         Action::Read(Wanted::Context) => map.flag("context", true),
         Action::Read(Wanted::Base) => map.flag("base", true),
@@ -141,6 +143,10 @@ fn read_op(input: &mut Unpacker<'_>, message: &Bytes) -> Decoded<Op> {
             b"ranks" => {
                 let (names, queries) = input.value()?;
                 action = Action::Read(Wanted::Ranks(names, queries));
+            }
+            b"samples" => {
+                let (names, samples) = input.value()?;
+                action = Action::Read(Wanted::Samples(names, samples));
             }
             b"since" => action = Action::Read(Wanted::Since(decode_context(input.bytes()?)?)),
             b"context" => action = input.flag().map(|_| Action::Read(Wanted::Context))?,

@@ -30,6 +30,9 @@ impl Action {
             Self::Read(Wanted::Entries(names)) => {
                 names.iter().fold(64, |sum, it| sum + 5 + it.len())
             }
+            Self::Read(Wanted::Samples(names, samples)) => {
+                (names.iter()).fold(64 + 48 * samples.len(), |sum, it| sum + 5 + it.len())
+            }
             Self::Read(Wanted::Ranks(names, queries)) => {
                 let names = names.iter().map(|name| 8 + name.len());
                 64 + names

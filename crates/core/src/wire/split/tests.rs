@@ -4,10 +4,10 @@ use super::*;
 use crate::dynamo::key::{Key, fmix64};
 use crate::dynamo::node_id::Incarnation;
 use crate::dynamo::version::{
-    Actor, Bounds, Edit, ExpiryCondition, KeyCommand, RecentChanges, RequestId, Returned, SlotEdit,
-    ValueType, WriteOp, merge, sync,
+    Actor, Bounds, Edit, ExpiryCondition, HeldValue, KeyCommand, Ranking, RecentChanges, RequestId,
+    Returned, SlotEdit, ValueType, merge, sync,
 };
-use crate::script::Script;
+use crate::script::{CommandSurroundings, RecordRows, Script};
 use crate::wire::state::decode_state_or_excerpt;
 
 /// A record as an engine holds it.
@@ -15,6 +15,19 @@ use crate::wire::state::decode_state_or_excerpt;
 struct StoredRows {
     head: Bytes,
     rows: BTreeMap<u16, Bytes>,
+    /// How many rows commands have loaded.
+    loaded: usize,
+}
+
+impl RecordRows for StoredRows {
+    fn copy_rows(&mut self, numbers: &[u16], to: &mut SplitState) -> Option<()> {
+        self.loaded += numbers.len();
+        self.read(to, numbers).ok()
+    }
+
+    fn ranking(&mut self, _: &[Bytes]) -> Option<&mut Ranking> {
+        None
+    }
 }
 
 impl StoredRows {
@@ -56,6 +69,23 @@ impl StoredRows {
         stored
     }
 
+    /// Runs commands as the deciding owner, and stores their change. `None` if they need the whole record.
+    fn decide(
+        &mut self,
+        bounds: Bounds,
+        commands: &[KeyCommand],
+    ) -> Option<(State, Vec<Returned>)> {
+        let record = SplitState::decode(&self.head).unwrap();
+        let (after, returned) = with_script(&State::default(), 1, bounds, |script| {
+            script.run_on_rows(commands, &mut CommandSurroundings::default(), record, self)
+        });
+        let returned = returned?;
+        let (mut split, before) = self.excerpt(&after.entries.excerpt.as_ref().unwrap().names);
+        split.replace(&before, &after);
+        self.store(split);
+        Some((after, returned))
+    }
+
     /// Returns whether it had the base.
     fn take(&mut self, delta: &State) -> bool {
         let delta = decode_state_or_excerpt(&encode_state(delta)).unwrap();
@@ -75,6 +105,18 @@ fn run(
     bounds: Bounds,
     commands: &[KeyCommand],
 ) -> (State, Vec<Returned>) {
+    with_script(state, node, bounds, |script| {
+        let alone = commands.chunks(1).flat_map(|one| script.run(one));
+        alone.collect()
+    })
+}
+
+fn with_script<T>(
+    state: &State,
+    node: u64,
+    bounds: Bounds,
+    run: impl FnOnce(&mut Script<'_>) -> T,
+) -> (State, T) {
     let (incarnation, epoch) = (Incarnation(node), 1);
     let mut script = Script {
         state: state.clone(),
@@ -87,7 +129,7 @@ fn run(
             fingerprint: node,
         },
     };
-    let returned = script.run(commands);
+    let returned = run(&mut script);
     (script.state, returned)
 }
 
@@ -137,24 +179,17 @@ fn a_change_of_an_excerpt_equals_that_of_the_whole_here_and_on_every_replica() {
         for step in 0..40 {
             let (dice, bounds) = (fmix64(seed * 100 + step + 1), at(110 + 10 * step));
             let commands: Vec<_> = (0..=dice % 4).map(|n| command(fmix64(dice + n))).collect();
-            let op = WriteOp::Commands(commands.clone());
-            let names = op.names().unwrap();
-            let names: Vec<_> = names.into_iter().cloned().collect();
-            let (mut split, before) = owner.excerpt(&names);
-            let (after, returned) =
-                run(&before, 1, split.totals.narrow(bounds, &before), &commands);
-            if !split.totals.is_exact(&before, &after) {
+            let Some((after, returned)) = owner.decide(bounds, &commands) else {
                 break;
-            }
+            };
             let other = run(&whole, 2, bounds, &[command(fmix64(!dice))]).0;
             let (expected, wanted) = run(&whole, 1, bounds, &commands);
-            split.replace(&before, &after);
+            let split = SplitState::decode(&owner.head).unwrap();
             assert_eq!(split.digest(b"k"), state_digest(b"k", &expected, &[]));
-            owner.store(split);
             assert_eq!((owner.whole(), returned), (Ok(expected.clone()), wanted));
             assert_eq!(merge(&other, &after), Some(sync(&other, &expected)));
-            let names = &before.entries.excerpt.as_ref().unwrap().names;
-            recent.note(&key, (&before.context, &after.context), names);
+            let names = &after.entries.excerpt.as_ref().unwrap().names;
+            recent.note(&key, (&whole.context, &after.context), names);
             (whole, exact) = (expected, exact + 1);
             if dice / 4 % 3 == 0 {
                 continue;
@@ -197,6 +232,43 @@ fn a_change_writes_and_sends_as_much_at_any_size() {
 }
 
 #[test]
+fn draws_and_pages_load_as_many_rows_at_any_size_and_draws_empty_a_set() {
+    let members = |returned: &Returned| {
+        if let Returned::Content(Some(content)) = returned
+            && let HeldValue::Set(members) = &content.value
+        {
+            return members.clone();
+        }
+        panic!("{returned:?}")
+    };
+    for size in [400, 9000] {
+        let names = (0..size).map(|n| Bytes::from(format!("m{n}")));
+        let steps = names.map(|name| (name, SlotEdit::Put(Bytes::new())));
+        let add = KeyCommand::Edit(Edit::of(ValueType::Set, steps.collect()).unwrap());
+        let bounds = Bounds {
+            entries: size,
+            ..at(100)
+        };
+        let mut stored = StoredRows::of(&run(&State::default(), 1, bounds, &[add]).0);
+        let (cursor, count) = (1 << 50, 128);
+        let page = KeyCommand::ReadSample(EntrySample::Page { cursor, count });
+        let (_, returned) = stored.decide(bounds, &[page]).unwrap();
+        assert!((90..170).contains(&members(&returned[0]).len()));
+        assert!(std::mem::take(&mut stored.loaded) < 20);
+        let mut popped = BTreeSet::new();
+        for seed in 0..130 {
+            let (change, returned) = stored.decide(bounds, &[KeyCommand::Pop(3, seed)]).unwrap();
+            assert_eq!(change.entries.excerpt.unwrap().names.len(), 3);
+            popped.extend(members(&returned[0]));
+        }
+        assert!(stored.loaded < 130 * 30, "{}", stored.loaded);
+        let left = stored.whole().unwrap();
+        assert!(left.entries.members().all(|name| !popped.contains(name)));
+        assert_eq!((popped.len(), left.entries.items.len()), (390, size - 390));
+    }
+}
+
+#[test]
 fn a_row_that_is_missing_older_or_newer_than_its_head_is_noticed() {
     let old = StoredRows::of(&map_of(200));
     let (mut new, (mut split, before)) = (old.clone(), old.excerpt(&["f1".into()]));
@@ -205,7 +277,7 @@ fn a_row_that_is_missing_older_or_newer_than_its_head_is_noticed() {
     new.store(split);
     let mixed = |head: &StoredRows, rows: &StoredRows| StoredRows {
         head: head.head.clone(),
-        rows: rows.rows.clone(),
+        ..rows.clone()
     };
     assert!(
         mixed(&old, &new)
