@@ -30,7 +30,9 @@ use crate::actors::requests::request::{Failure, List, Read, ReadAnswer, Write};
 use crate::dynamo::key::Key;
 use crate::dynamo::quorum::{Acks, Shortfall};
 use crate::dynamo::sites::SiteRefusal;
-use crate::dynamo::version::{Clock, Condition, State, Wanted, WriteKind};
+use crate::dynamo::version::{
+    Clock, Condition, RefusalKind, State, Wanted, WriteKind, WriteRefusal,
+};
 use crate::limits::Limits;
 use crate::metrics::requests::RequestCounts;
 use crate::security::tokens::Grant;
@@ -190,7 +192,8 @@ impl ClientApi {
             return Err(not_found(clock, answer.acks));
         }
         if !wanted.holds(&answer.state) {
-            let failure = Failure::ConditionFailed(answer.state, answer.acks);
+            let failure =
+                Failure::Refused(RefusalKind::ConditionFailed.of(answer.state), answer.acks);
             return Err(self.refusal(failure, true, |_| clock.clone()));
         }
         let tag = answer.state.tag();
@@ -280,16 +283,14 @@ impl ClientApi {
             error.with("clock", clock).with_acks(acks)
         };
         match failure {
-            Failure::AlreadyExists(state, acks) => with_values(Code::AlreadyExists, &state, acks),
-            Failure::ConditionFailed(state, acks) => {
-                with_values(Code::ConditionFailed, &state, acks)
-            }
-            Failure::TooManySiblings(state, acks) => {
-                with_values(Code::TooManySiblings, &state, acks)
-            }
-            Failure::NotFound(seen, acks) => not_found(encode(&seen), acks),
-            Failure::Unfit(why, acks) => ApiError::from(why).with_acks(acks),
-            Failure::RequestReused => Code::IdempotencyKeyReused.into(),
+            Failure::Refused(WriteRefusal { kind, state }, acks) => match kind {
+                RefusalKind::AlreadyExists => with_values(Code::AlreadyExists, &state, acks),
+                RefusalKind::ConditionFailed => with_values(Code::ConditionFailed, &state, acks),
+                RefusalKind::TooManySiblings => with_values(Code::TooManySiblings, &state, acks),
+                RefusalKind::NotFound(seen) => not_found(encode(&seen), acks),
+                RefusalKind::Unfit(why) => ApiError::from(why).with_acks(acks),
+                RefusalKind::RequestReused => Code::IdempotencyKeyReused.into(),
+            },
             Failure::QuorumNotMet(Shortfall { needed, got }, applied) => {
                 let message = format!("Too few replicas responded: {got} of {needed}");
                 let error = ApiError::new(Code::QuorumNotMet, message, applied);

@@ -23,7 +23,7 @@ use crate::actors::requests::handle::NodeHandle;
 use crate::actors::requests::request::{Failure, Options, Read, Write, WriteOperation};
 use crate::dynamo::key::Key;
 use crate::dynamo::version::{
-    Clock, Condition, OtherValues, State, ValueChange, WriteKind, WriteOp,
+    Clock, Condition, OtherValues, RefusalKind, State, ValueChange, WriteKind, WriteOp,
 };
 use crate::limits::{IMPORT_AT_ONCE, IMPORT_BYTES, IMPORT_LINES, Limits};
 use crate::security::tokens::{Caller, Grant};
@@ -156,7 +156,7 @@ impl Import {
             }
             let written = timeout_at(deadline, self.write(node, (key, turn), &values)).await;
             written.or(Err(Code::DeadlineExceeded))?.map_err(|failure| {
-                if matches!(failure, Failure::AlreadyExists(..)) {
+                if failure.code() == RefusalKind::AlreadyExists.code() {
                     return Code::AlreadyExists.saying(NO_MERGE.to_owned());
                 }
                 refusal(failure)
@@ -208,7 +208,10 @@ impl Import {
         let beside = || steps().skip(1).map(|step| (step, Clock::default()));
         let (imported, puts) = match self.create(node, key, (turn << 32, first)).await {
             Ok(()) => (Imported::Created, beside().collect()),
-            Err(Failure::ConditionFailed(stored, acks)) => {
+            Err(Failure::Refused(refusal, acks))
+                if refusal.kind == RefusalKind::ConditionFailed =>
+            {
+                let stored = *refusal.state;
                 // The outcome must not reveal whether a guessed value is the stored one.
                 let hidden = State::default();
                 let shown = if self.may(Grant::Read, key) {
@@ -220,7 +223,10 @@ impl Import {
                     _ if has_exactly(shown, values) => (Imported::Unchanged, Vec::new()),
                     Existing::Keep => (Imported::Kept, Vec::new()),
                     Existing::Merge if !may_merge(&stored, values) => {
-                        return Err(Failure::AlreadyExists(hidden, acks));
+                        return Err(Failure::Refused(
+                            RefusalKind::AlreadyExists.of(hidden),
+                            acks,
+                        ));
                     }
                     Existing::Merge => match missing(shown, steps().collect()) {
                         puts if puts.is_empty() => (Imported::Unchanged, puts),
@@ -250,7 +256,10 @@ impl Import {
         let (key, options) = (key.clone(), self.options.clone());
         let found = node.read(Read::whole(key, options)).await?;
         if found.state.is_live() {
-            return Err(Failure::ConditionFailed(found.state, found.acks));
+            return Err(Failure::Refused(
+                RefusalKind::ConditionFailed.of(found.state),
+                found.acks,
+            ));
         }
         Ok(())
     }

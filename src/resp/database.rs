@@ -19,7 +19,7 @@ use crate::actors::requests::handle::NodeHandle;
 use crate::actors::requests::request::{Applied, Failure, Options, Protocol, Read, Write};
 use crate::dynamo::key::{Key, MAX_KEY_BYTES};
 use crate::dynamo::sites::{KeyUse, SiteName, SiteRefusal};
-use crate::dynamo::version::{KeyCommand, Returned};
+use crate::dynamo::version::{KeyCommand, RefusalKind, Returned};
 use crate::limits::{MemoryPressure, PRESSURE_BYTES, REDIS_BUFFER_BYTES, UNCOUNTED_BYTES};
 use crate::script::{read, wanted, write_of};
 use crate::security::tokens::{Caller, Grant};
@@ -145,7 +145,11 @@ impl Database {
         }
         match outcome {
             Ok(_) if is_plain => Ok(vec![Returned::Number(1)]),
-            Err(Failure::NotFound(..)) => Ok(vec![Returned::Number(0)]),
+            Err(Failure::Refused(refusal, _))
+                if matches!(refusal.kind, RefusalKind::NotFound(_)) =>
+            {
+                Ok(vec![Returned::Number(0)])
+            }
             outcome => outcome.map(|answer| answer.returned),
         }
     }
@@ -284,12 +288,7 @@ pub(super) fn failure_reply(failure: &Failure) -> RespReply {
                 "ERR this command requires all members to run a newer version; upgrade {member}"
             )
         }
-        Failure::AlreadyExists(..)
-        | Failure::ConditionFailed(..)
-        | Failure::NotFound(..)
-        | Failure::TooManySiblings(..)
-        | Failure::Unfit(..)
-        | Failure::RequestReused => format!("ERR the command was refused ({code})"),
+        Failure::Refused(..) => format!("ERR the command was refused ({code})"),
     })
 }
 

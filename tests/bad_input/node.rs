@@ -21,7 +21,7 @@ use quorate::dynamo::node_id::{Incarnation, NodeId};
 use quorate::dynamo::quorum::{Acks, Shortfall};
 use quorate::dynamo::ring::ClusterId;
 use quorate::dynamo::version::{
-    self, Bounds, Clock, DecideRequest, Reason, Refused, RequestId, State, decide,
+    self, Bounds, Clock, DecideRequest, Reason, RefusalKind, RequestId, State, decide,
 };
 use quorate::http::access::{Access, Audience};
 use quorate::http::client_api::{self, ClientApi};
@@ -192,7 +192,10 @@ impl Handler<Write> for OneReplica {
             .and_then(|r| record.written_by(r.id))
             .is_some();
         if !is_retry && !write.condition.holds(record) {
-            return Err(Failure::ConditionFailed(record.clone(), ACKS));
+            return Err(Failure::Refused(
+                RefusalKind::ConditionFailed.of(record.clone()),
+                ACKS,
+            ));
         }
         let now = || Clock::of(record);
         let (seen, request) = (write.clock.clone(), write.request);
@@ -221,11 +224,11 @@ impl Handler<Write> for OneReplica {
                     returned: Vec::new(),
                 })
             }
-            Err(Refused::AlreadyExists(state)) => Err(Failure::AlreadyExists(state, ACKS)),
-            Err(Refused::NothingToDelete(state)) => Err(Failure::NotFound(Clock::of(&state), ACKS)),
-            Err(Refused::TooManySiblings(state)) => Err(Failure::TooManySiblings(state, ACKS)),
-            Err(Refused::Unfit(why, _)) => Err(Failure::Unfit(why, ACKS)),
-            Err(Refused::RequestReused) => Err(Failure::RequestReused),
+            Err(refusal) if refusal.kind == RefusalKind::ConditionFailed => Err(Failure::Refused(
+                RefusalKind::AlreadyExists.of(*refusal.state),
+                ACKS,
+            )),
+            Err(refusal) => Err(Failure::Refused(refusal, ACKS)),
         }
     }
 }

@@ -11,7 +11,7 @@ pub use crate::dynamo::coordinator::{Applied, Failure, ReadAnswer, WriteAnswer, 
 use crate::dynamo::key::Key;
 use crate::dynamo::listing::{KeyRange, Page};
 use crate::dynamo::sites::SiteName;
-use crate::dynamo::version::{State, Unfit, ValueType, Wanted};
+use crate::dynamo::version::{RefusalKind, State, Unfit, ValueType, Wanted};
 use crate::metrics::counter::labels;
 use crate::metrics::operations::Outcome;
 use crate::wire::home::{HomeAnswer, HomeCall};
@@ -186,26 +186,31 @@ pub fn page_bytes(page: &ListAnswer) -> usize {
 
 /// The size of the record that a refusal has judged.
 pub fn refused_bytes(failure: &Failure) -> Option<usize> {
-    if let Failure::AlreadyExists(state, _)
-    | Failure::ConditionFailed(state, _)
-    | Failure::TooManySiblings(state, _) = failure
-    {
-        return Some(size_hint(state));
+    let Failure::Refused(refusal, _) = failure else {
+        return None;
+    };
+    match refusal.kind {
+        RefusalKind::AlreadyExists
+        | RefusalKind::ConditionFailed
+        | RefusalKind::TooManySiblings => Some(size_hint(&refusal.state)),
+        RefusalKind::NotFound(_) => Some(0),
+        RefusalKind::Unfit(_) | RefusalKind::RequestReused => None,
     }
-    matches!(failure, Failure::NotFound(..)).then_some(0)
 }
 
 impl From<&Failure> for Outcome {
     fn from(failure: &Failure) -> Self {
         match failure {
-            Failure::AlreadyExists(..) => Self::AlreadyExists,
-            Failure::ConditionFailed(..) => Self::ConditionFailed,
-            Failure::NotFound(..) => Self::NotFound,
-            Failure::TooManySiblings(..) => Self::TooManySiblings,
-            Failure::Unfit(Unfit::WrongType { .. } | Unfit::NoNumber(_), _) => Self::WrongType,
-            Failure::Unfit(Unfit::Overflow, _) => Self::Overflow,
-            Failure::Unfit(Unfit::TooManyEntries, _) => Self::TooManyEntries,
-            Failure::RequestReused => Self::RequestReused,
+            Failure::Refused(refusal, _) => match refusal.kind {
+                RefusalKind::AlreadyExists => Self::AlreadyExists,
+                RefusalKind::ConditionFailed => Self::ConditionFailed,
+                RefusalKind::NotFound(_) => Self::NotFound,
+                RefusalKind::TooManySiblings => Self::TooManySiblings,
+                RefusalKind::Unfit(Unfit::WrongType { .. } | Unfit::NoNumber(_)) => Self::WrongType,
+                RefusalKind::Unfit(Unfit::Overflow) => Self::Overflow,
+                RefusalKind::Unfit(Unfit::TooManyEntries) => Self::TooManyEntries,
+                RefusalKind::RequestReused => Self::RequestReused,
+            },
             Failure::QuorumNotMet(..) => Self::QuorumNotMet,
             Failure::DeadlineExceeded(_) | Failure::SitesLate => Self::DeadlineExceeded,
             Failure::Overloaded => Self::Overloaded,

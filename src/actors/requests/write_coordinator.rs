@@ -266,13 +266,7 @@ impl WriteCoordinator {
         let sent = async move { sent.0.decide_within(&sent.1, asked, &sent.2).await };
         let sent = timely(context.deadline, sent).into_actor(self);
         ctx.spawn(sent.map(move |outcome, act, ctx| {
-            let outcome = outcome.unwrap_or(Err(Fault::TimedOut)).and_then(|reply| {
-                reply.decoded().map_err(|error| {
-                    warn!(act.log.open(), "invalid record state from the writing owner";
-                        "error.message" => %error);
-                    Fault::Damaged
-                })
-            });
+            let outcome = outcome.unwrap_or(Err(Fault::TimedOut));
             if let Err(fault) = &outcome {
                 debug!(act.log.open(), "creating a new version failed";
                     "quorate.peer" => %decider.node,

@@ -13,8 +13,8 @@ use crate::actors::requests::request::Applied;
 use crate::dynamo::fixture::id;
 use crate::dynamo::quorum::Shortfall;
 use crate::dynamo::ring::ClusterId;
-use crate::dynamo::version::Unfit;
 use crate::dynamo::version::{Clock, State};
+use crate::dynamo::version::{RefusalKind, Unfit};
 use crate::http::access::Audience;
 use crate::testing::fake::{Stage, key, quiet};
 
@@ -44,19 +44,25 @@ async fn every_failure_has_one_name_for_clients_and_logs() {
     let (state, acks) = (State::default(), Acks::default());
     let short = Shortfall { needed: 2, got: 1 };
     let all = [
-        Failure::AlreadyExists(state.clone(), acks),
-        Failure::NotFound(Clock::of(&state), acks),
-        Failure::TooManySiblings(state, acks),
-        Failure::RequestReused,
+        Failure::Refused(RefusalKind::AlreadyExists.of(state.clone()), acks),
+        Failure::Refused(RefusalKind::NotFound(Clock::of(&state).into()).into(), acks),
+        Failure::Refused(RefusalKind::TooManySiblings.of(state), acks),
+        Failure::Refused(RefusalKind::RequestReused.into(), Acks::default()),
         Failure::QuorumNotMet(short, Applied::No),
         Failure::QuorumNotMet(short, Applied::Unknown),
         Failure::DeadlineExceeded(Applied::Unknown),
         Failure::Overloaded,
         Failure::NotServing,
         Failure::TimeUnknown,
-        Failure::Unfit(Unfit::NoNumber("name".to_owned()), Acks::default()),
-        Failure::Unfit(Unfit::Overflow, Acks::default()),
-        Failure::Unfit(Unfit::TooManyEntries, Acks::default()),
+        Failure::Refused(
+            RefusalKind::Unfit(Unfit::NoNumber("name".to_owned())).into(),
+            Acks::default(),
+        ),
+        Failure::Refused(RefusalKind::Unfit(Unfit::Overflow).into(), Acks::default()),
+        Failure::Refused(
+            RefusalKind::Unfit(Unfit::TooManyEntries).into(),
+            Acks::default(),
+        ),
         Failure::StorageFull(Applied::Unknown),
         Failure::MemberTooOld(id("b")),
     ];

@@ -4,7 +4,7 @@
 use bytes::Bytes;
 use quorate_core::dynamo::node_id::Incarnation;
 use quorate_core::dynamo::version::{
-    Actor, Body, Bounds, Clock, DecideRequest, PriorRead, Refused, RequestId, State, WriteKind,
+    Actor, Body, Bounds, Clock, DecideRequest, PriorRead, RefusalKind, RequestId, State, WriteKind,
     WriteOp, decide, sync,
 };
 
@@ -254,9 +254,13 @@ impl Model {
                 replica.own_actor = decided.own_actor;
                 Ok(decided.answer)
             }
-            Err(Refused::AlreadyExists(state) | Refused::NothingToDelete(state)) => Err(state),
-            Err(Refused::TooManySiblings(_) | Refused::RequestReused | Refused::Unfit(..)) => {
-                panic!("no bound and no name is used twice")
+            Err(refusal) => {
+                let is_expected = matches!(
+                    refusal.kind,
+                    RefusalKind::ConditionFailed | RefusalKind::NotFound(_)
+                );
+                assert!(is_expected, "no bound and no name is used twice");
+                Err(*refusal.state)
             }
         }
     }

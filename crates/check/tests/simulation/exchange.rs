@@ -8,7 +8,7 @@ use quorate_core::dynamo::coordinator::{
     Applied, Failure, ReadAnswer, ReadPurpose, WriteAnswer, WriteOperation,
 };
 use quorate_core::dynamo::quorum::Acks;
-use quorate_core::dynamo::version::{Clock, RequestId, State};
+use quorate_core::dynamo::version::{Clock, RefusalKind, RequestId, State};
 use quorate_core::wire::state::decode_state;
 use quorate_core::wire::value::{conflicts, json};
 
@@ -209,17 +209,23 @@ impl Simulation {
                 (ClientOutcome::Ok, "200".to_owned())
             }
             Some(Err(failure)) => {
-                let status = if let Failure::AlreadyExists(state, acks) = &failure {
-                    seen = Some(show(&mut operation, state, *acks));
-                    409
-                } else if let Failure::ConditionFailed(state, acks) = &failure {
-                    seen = Some(show(&mut operation, state, *acks));
-                    412
-                } else if let Failure::NotFound(..) = &failure {
-                    operation.values = Some(Vec::new());
-                    404
-                } else if let Failure::Unfit(..) = &failure {
-                    409
+                let status = if let Failure::Refused(refusal, acks) = &failure {
+                    match refusal.kind {
+                        RefusalKind::AlreadyExists | RefusalKind::ConditionFailed => {
+                            seen = Some(show(&mut operation, &refusal.state, *acks));
+                            if refusal.kind == RefusalKind::AlreadyExists {
+                                409
+                            } else {
+                                412
+                            }
+                        }
+                        RefusalKind::NotFound(_) => {
+                            operation.values = Some(Vec::new());
+                            404
+                        }
+                        RefusalKind::Unfit(_) => 409,
+                        RefusalKind::TooManySiblings | RefusalKind::RequestReused => 503,
+                    }
                 } else {
                     503
                 };

@@ -6,9 +6,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_core::dynamo::coordinator::{
-    DecideOutcome, Failure, Knowledge, MissedOwner, ReadAnswer, ReadCommand, ReadEvent,
-    ReadMachine, ReadPurpose, ReadSettings, ReplicaCall, ReplicaTarget, WriteAnswer, WriteCommand,
-    WriteEvent, WriteMachine, WriteOperation, WriteSettings,
+    DecideReply, Failure, Knowledge, MissedOwner, ReadAnswer, ReadCommand, ReadEvent, ReadMachine,
+    ReadPurpose, ReadSettings, ReplicaCall, ReplicaTarget, WriteAnswer, WriteCommand, WriteEvent,
+    WriteMachine, WriteOperation, WriteSettings,
 };
 use quorate_core::dynamo::key::Partition;
 use quorate_core::dynamo::node_id::NodeId;
@@ -409,7 +409,7 @@ impl Simulation {
         until: Duration,
     ) {
         let (is_local, id) = (to == origin.node, write.request.id);
-        let work = move |it: &mut Self, reply: Outcome<DecideOutcome>| {
+        let work = move |it: &mut Self, reply: Outcome<DecideReply>| {
             let early = match is_early {
                 false => EarlyReport::Nowhere,
                 true if is_local => EarlyReport::Message(Box::new(move |it, applied| {
@@ -444,8 +444,7 @@ impl Simulation {
         is_repeated.set(
             self.call((origin.node, to), until, work, move |it, mut outcome| {
                 // As between peers, the refusal of one copy says nothing about the other.
-                if was_repeated.get() && matches!(outcome, Err(_) | Ok(DecideOutcome::Refused(..)))
-                {
+                if was_repeated.get() && matches!(outcome, Err(_) | Ok(DecideReply::Refused(..))) {
                     outcome = Err(Fault::Broken);
                 }
                 if outcome.is_ok() {

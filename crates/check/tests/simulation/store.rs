@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
-use quorate_core::dynamo::coordinator::DecideOutcome;
+use quorate_core::dynamo::coordinator::DecideReply;
 use quorate_core::dynamo::fixture::{id, member, ring};
 use quorate_core::dynamo::key::Partition;
 use quorate_core::dynamo::node_id::{Incarnation, NodeId};
@@ -15,7 +15,6 @@ use quorate_core::dynamo::version::{
     Actor, AppliedWrite, Bounds, Circumstances, DecideRequest, Decided, Reason, RecentChanges,
     RequestMemory, State, decide, merge, sync,
 };
-use quorate_core::wire::peer::DecideReply;
 use quorate_core::wire::state::encode_state;
 
 use super::network::Outcome;
@@ -267,7 +266,7 @@ impl Simulation {
         &mut self,
         node: usize,
         call: DecideCall,
-        reply: Outcome<DecideOutcome>,
+        reply: Outcome<DecideReply>,
     ) {
         self.store(node, move |simulation| {
             let (it, address) = (&simulation.nodes[node], call.address);
@@ -349,7 +348,7 @@ impl Simulation {
         &mut self,
         node: usize,
         mut call: DecideCall,
-        reply: Outcome<DecideOutcome>,
+        reply: Outcome<DecideReply>,
     ) -> Then<()> {
         let circumstances = self.circumstances(node, &call);
         let (place, incarnation) = (
@@ -371,7 +370,7 @@ impl Simulation {
         let mut decided = match decided {
             Ok(decided) => decided,
             Err(refused) => {
-                let outcome = DecideReply::from(&refused).decoded().unwrap();
+                let outcome = DecideReply::from(refused);
                 return Box::new(|simulation, ()| reply(simulation, Ok(outcome)));
             }
         };
@@ -390,7 +389,7 @@ impl Simulation {
             _ if !decided.state.may_send_before_sync() => {}
             EarlyReport::Message(coordinator) => coordinator(self, report.clone()),
             EarlyReport::Reply if self.random.below(2) == 0 => {
-                reply.take().unwrap()(self, Ok(DecideOutcome::Unsynced(report.clone())));
+                reply.take().unwrap()(self, Ok(DecideReply::Unsynced(report.clone())));
             }
             EarlyReport::Reply | EarlyReport::Nowhere => {}
         }
@@ -405,7 +404,7 @@ impl Simulation {
             it.records.insert(place, (decided.state, decided.own_actor));
             it.requests.commit(true);
             if let Some(reply) = reply {
-                reply(simulation, Ok(DecideOutcome::Synced(report)));
+                reply(simulation, Ok(DecideReply::Applied(report)));
             }
         })
     }

@@ -28,7 +28,7 @@ use crate::dynamo::coordinator::WriteOperation;
 use crate::dynamo::key::{Key, fmix64};
 use crate::dynamo::version::{
     Actor, BitField, Body, Bounds, CommandError, DecideRequest, Edit, ExpiryCondition, HeldValue,
-    ItemSlot, KeyCommand, KeyContent, NewExpiry, OtherValues, Refused, RequestId, Returned,
+    ItemSlot, KeyCommand, KeyContent, NewExpiry, OtherValues, RefusalKind, RequestId, Returned,
     SlotEdit, State, ValueChange, ValueType, WriteOp, decide,
 };
 use crate::limits::VALUE_BYTES;
@@ -409,10 +409,12 @@ impl Script<'_> {
             &write,
             self.bounds,
             &mut self.open_epoch,
-        ) {
+        )
+        .map_err(|refusal| refusal.kind)
+        {
             Ok(decided) => (self.state, self.own_actor) = (decided.state, decided.own_actor),
-            Err(Refused::Unfit(why, _)) => return Err(why.into()),
-            Err(Refused::NothingToDelete(_)) => {}
+            Err(RefusalKind::Unfit(why)) => return Err(why.into()),
+            Err(RefusalKind::NotFound(_)) => {}
             // The others need a condition, values that stay, or a repetition.
             Err(_) => return Err(CommandError::TooLarge),
         }

@@ -15,7 +15,9 @@ use crate::dynamo::node_id::NodeId;
 use crate::dynamo::quorum::{Acks, Shortfall};
 use crate::dynamo::ring::OwnerSet;
 use crate::dynamo::sites::SiteRefusal;
-use crate::dynamo::version::{Clock, DecideRequest, Reason, Returned, Unfit, Wanted};
+use crate::dynamo::version::{
+    Clock, DecideRequest, Reason, RefusalKind, Returned, Unfit, Wanted, WriteRefusal,
+};
 
 /// The answer of the home could not be read.
 const GARBLED: Failure = Failure::DeadlineExceeded(Applied::Unknown);
@@ -157,18 +159,16 @@ impl From<WriteAnswer> for HomeAnswer {
 impl From<Failure> for HomeAnswer {
     fn from(failure: Failure) -> Self {
         match failure {
-            Failure::AlreadyExists(state, acks) => Self::AlreadyExists(encode_state(&state), acks),
-            Failure::ConditionFailed(state, acks) => {
-                Self::ConditionFailed(encode_state(&state), acks)
-            }
-            Failure::NotFound(clock, acks) => {
-                Self::NotFound((encode_clock(&clock), clock.tag), acks)
-            }
-            Failure::TooManySiblings(state, acks) => {
-                Self::TooManySiblings(encode_state(&state), acks)
-            }
-            Failure::Unfit(why, acks) => Self::Unfit(why, acks),
-            Failure::RequestReused => Self::RequestReused,
+            Failure::Refused(WriteRefusal { kind, state }, acks) => match kind {
+                RefusalKind::AlreadyExists => Self::AlreadyExists(encode_state(&state), acks),
+                RefusalKind::ConditionFailed => Self::ConditionFailed(encode_state(&state), acks),
+                RefusalKind::NotFound(clock) => {
+                    Self::NotFound((encode_clock(&clock), clock.tag), acks)
+                }
+                RefusalKind::TooManySiblings => Self::TooManySiblings(encode_state(&state), acks),
+                RefusalKind::Unfit(why) => Self::Unfit(why, acks),
+                RefusalKind::RequestReused => Self::RequestReused,
+            },
             Failure::QuorumNotMet(shortfall, applied) => Self::QuorumNotMet(shortfall, applied),
             Failure::DeadlineExceeded(applied) => Self::DeadlineExceeded(applied),
             Failure::Overloaded => Self::Overloaded,
@@ -224,15 +224,21 @@ impl HomeAnswer {
     }
 
     fn failure(self) -> Option<Failure> {
-        let state = |bytes| decode_state_or_excerpt(&bytes).ok();
+        let bare = |kind: RefusalKind, acks| Failure::Refused(kind.into(), acks);
+        let judged = |kind: RefusalKind, bytes, acks| {
+            let state = decode_state_or_excerpt(&bytes).ok()?;
+            Some(Failure::Refused(kind.of(state), acks))
+        };
         Some(match self {
             Self::Read(..) | Self::Written { .. } => return None,
-            Self::AlreadyExists(it, acks) => Failure::AlreadyExists(state(it)?, acks),
-            Self::ConditionFailed(it, acks) => Failure::ConditionFailed(state(it)?, acks),
-            Self::NotFound(clock, acks) => Failure::NotFound(tagged_clock(&clock)?, acks),
-            Self::TooManySiblings(it, acks) => Failure::TooManySiblings(state(it)?, acks),
-            Self::Unfit(why, acks) => Failure::Unfit(why, acks),
-            Self::RequestReused => Failure::RequestReused,
+            Self::AlreadyExists(it, acks) => judged(RefusalKind::AlreadyExists, it, acks)?,
+            Self::ConditionFailed(it, acks) => judged(RefusalKind::ConditionFailed, it, acks)?,
+            Self::NotFound(clock, acks) => {
+                bare(RefusalKind::NotFound(tagged_clock(&clock)?.into()), acks)
+            }
+            Self::TooManySiblings(it, acks) => judged(RefusalKind::TooManySiblings, it, acks)?,
+            Self::Unfit(why, acks) => bare(RefusalKind::Unfit(why), acks),
+            Self::RequestReused => bare(RefusalKind::RequestReused, Acks::default()),
             Self::QuorumNotMet(shortfall, applied) => Failure::QuorumNotMet(shortfall, applied),
             Self::DeadlineExceeded(applied) => Failure::DeadlineExceeded(applied),
             Self::Overloaded => Failure::Overloaded,

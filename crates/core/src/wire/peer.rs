@@ -13,14 +13,14 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::pack::Malformed;
-use super::state::{StateError, decode_state_or_excerpt, encode_state};
+use super::state::{StateError, encode_state};
 use super::trace::TraceId;
-use crate::dynamo::coordinator::DecideOutcome;
+pub use crate::dynamo::coordinator::DecideReply;
 use crate::dynamo::key::Key;
 use crate::dynamo::quorum::Fault;
 use crate::dynamo::ring::OwnerSet;
 pub use crate::dynamo::version::AppliedWrite;
-use crate::dynamo::version::{DecideRequest, Refused, Unfit, Wanted};
+use crate::dynamo::version::{DecideRequest, RefusalKind, Wanted, WriteRefusal};
 
 /// The header that names the calling node. Any holder of the secret may claim any name.
 pub const FROM_HEADER: &str = "x-quorate-from";
@@ -89,61 +89,11 @@ pub enum Done {
     Decide(DecideReply),
 }
 
-/// The outcome of a write at its deciding owner.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum DecideReply {
-    /// It is durable there.
-    Applied(AppliedWrite),
-    /// It is decided, and may be sent to other replicas. The deciding owner does not count for the quorum until
-    /// it has acknowledged the state as they do.
-    Unsynced(AppliedWrite),
-    /// A create found a live value, or the write's condition failed; the encoded state.
-    AlreadyExists(Bytes),
-    /// A delete found nothing; the encoded state.
-    NothingToDelete(Bytes),
-    /// The siblings would be too many, or too long together; the encoded state.
-    TooManySiblings(Bytes),
-    /// A change does not fit the key; the encoded state.
-    Unfit(Unfit, Bytes),
-    /// The request's id was used for something else.
-    RequestReused,
-}
-
-impl From<&Refused> for DecideReply {
-    fn from(refused: &Refused) -> Self {
-        match refused {
-            Refused::AlreadyExists(state) => Self::AlreadyExists(encode_state(state)),
-            Refused::NothingToDelete(state) => Self::NothingToDelete(encode_state(state)),
-            Refused::TooManySiblings(state) => Self::TooManySiblings(encode_state(state)),
-            Refused::Unfit(why, state) => Self::Unfit(why.clone(), encode_state(state)),
-            Refused::RequestReused => Self::RequestReused,
-        }
-    }
-}
-
-impl DecideReply {
-    /// The reply as its coordinator needs it, with the state of a refusal decoded.
-    pub fn decoded(self) -> Result<DecideOutcome, StateError> {
-        let (refusal, encoded): (fn(_) -> _, _) = match self {
-            Self::Applied(applied) => return Ok(DecideOutcome::Synced(applied)),
-            Self::Unsynced(applied) => return Ok(DecideOutcome::Unsynced(applied)),
-            Self::RequestReused => {
-                return Ok(DecideOutcome::Refused(Refused::RequestReused, Bytes::new()));
-            }
-            Self::Unfit(why, state) => {
-                return Ok(DecideOutcome::Refused(
-                    Refused::Unfit(why, decode_state_or_excerpt(&state)?),
-                    state,
-                ));
-            }
-            Self::AlreadyExists(state) => (Refused::AlreadyExists, state),
-            Self::NothingToDelete(state) => (Refused::NothingToDelete, state),
-            Self::TooManySiblings(state) => (Refused::TooManySiblings, state),
-        };
-        Ok(DecideOutcome::Refused(
-            refusal(decode_state_or_excerpt(&encoded)?),
-            encoded,
-        ))
+impl From<WriteRefusal> for DecideReply {
+    fn from(refusal: WriteRefusal) -> Self {
+        let has_state = refusal.kind != RefusalKind::RequestReused;
+        let encoded = has_state.then(|| encode_state(&refusal.state));
+        Self::Refused(refusal, encoded.unwrap_or_default())
     }
 }
 

@@ -15,7 +15,9 @@ use crate::actors::view::health::HealthBoard;
 use crate::actors::view::replica::ReplicaContext;
 use crate::dynamo::fixture::id;
 use crate::dynamo::ring::{OwnerSet, Ring};
-use crate::dynamo::version::{Body, Clock, DecideRequest, RequestId, State, WriteOp};
+use crate::dynamo::version::{
+    Body, Clock, DecideRequest, RefusalKind, RequestId, State, WriteOp, WriteRefusal,
+};
 use crate::limits::{MAX_BATCH_OPS, MAX_PEER_FLIGHTS, MAX_PEER_QUEUE};
 use crate::testing::fake::{applied, key, state};
 use crate::testing::fake_node::{Call, FakeNode, PATIENCE, Wire, proof, ring_of};
@@ -226,9 +228,17 @@ async fn the_next_batch_tells_which_decisions_were_confirmed() {
     crate::testing::fake::settle().await;
     one.answer(
         200,
-        results(5, vec![Ok(Done::Decide(DecideReply::RequestReused))]),
+        results(
+            5,
+            vec![Ok(Done::Decide(
+                WriteRefusal::from(RefusalKind::RequestReused).into(),
+            ))],
+        ),
     );
-    assert_eq!(outcome(to_decide).await, Ok(DecideReply::RequestReused));
+    assert_eq!(
+        outcome(to_decide).await,
+        Ok(WriteRefusal::from(RefusalKind::RequestReused).into())
+    );
     let (second, two) = bench.batch().await;
     assert_eq!((second.ops.len(), second.confirmed), (1, vec![1]));
     // Neither a fault nor a reply without a waiting coordinator is confirmed.
@@ -247,7 +257,9 @@ async fn the_next_batch_tells_which_decisions_were_confirmed() {
             5,
             vec![
                 Err(Fault::TimedOut),
-                Ok(Done::Decide(DecideReply::RequestReused)),
+                Ok(Done::Decide(
+                    WriteRefusal::from(RefusalKind::RequestReused).into(),
+                )),
             ],
         ),
     );
@@ -265,9 +277,17 @@ async fn a_confirmation_travels_alone_when_nothing_follows() {
     let (_, call) = bench.batch().await;
     call.answer(
         200,
-        results(5, vec![Ok(Done::Decide(DecideReply::RequestReused))]),
+        results(
+            5,
+            vec![Ok(Done::Decide(
+                WriteRefusal::from(RefusalKind::RequestReused).into(),
+            ))],
+        ),
     );
-    assert_eq!(outcome(to_decide).await, Ok(DecideReply::RequestReused));
+    assert_eq!(
+        outcome(to_decide).await,
+        Ok(WriteRefusal::from(RefusalKind::RequestReused).into())
+    );
     let (batch, call) = bench.batch().await;
     assert_eq!((batch.ops.len(), batch.confirmed), (0, vec![1]));
     call.answer(200, results(5, Vec::new()));
@@ -370,13 +390,18 @@ async fn an_acknowledgement_outlives_a_ring_that_could_not_be_fetched() {
         let (_, call) = bench.batch().await;
         let done = vec![
             Ok(Done::Written),
-            Ok(Done::Decide(DecideReply::RequestReused)),
+            Ok(Done::Decide(
+                WriteRefusal::from(RefusalKind::RequestReused).into(),
+            )),
         ];
         call.answer(200, results(6, done));
         let call = bench.wire.call("/peer/v1/ring/get").await;
         call.answer(status, Vec::new());
         assert_eq!(outcome(write).await, Ok(()), "{status}");
-        assert_eq!(outcome(to_decide).await, Ok(DecideReply::RequestReused));
+        assert_eq!(
+            outcome(to_decide).await,
+            Ok(WriteRefusal::from(RefusalKind::RequestReused).into())
+        );
     }
 }
 

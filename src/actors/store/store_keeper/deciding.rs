@@ -10,7 +10,7 @@ use crate::dynamo::quorum::Fault;
 use crate::dynamo::ring::{Level, OwnerSet};
 use crate::dynamo::version::{
     Actor, Body, Bounds, Circumstances, Clock, Condition, DecideRequest, KeyCommand, Reason,
-    Refused, Returned, State, ValueChange, WriteKind, WriteOp, known,
+    Returned, State, ValueChange, WriteKind, WriteOp, WriteRefusal, known,
 };
 use crate::limits::{EARLIER_ENTRIES, ENTRIES_BYTES, ENTRIES_MAX, SIBLINGS_BYTES, SIBLINGS_MAX};
 use crate::script::{CommandSurroundings, Script};
@@ -77,7 +77,7 @@ impl GroupCommit<'_> {
                     returned: new.returned,
                 })
             }
-            Err(refused) => DecideReply::from(&refused),
+            Err(refused) => refused.into(),
         })
     }
 
@@ -107,7 +107,7 @@ impl GroupCommit<'_> {
             let caller = (totals.narrow(bounds, &excerpt), is_remote);
             match self.run(key, (&excerpt, entry.own_actor), write, caller)? {
                 Ok(new) if totals.is_exact(&excerpt, &new.state) => (excerpt, new),
-                Err(refused) if totals.is_uniform(&excerpt) => return Ok(Some((&refused).into())),
+                Err(refused) if totals.is_uniform(&excerpt) => return Ok(Some(refused.into())),
                 Ok(_) | Err(_) => return Ok(None),
             }
         };
@@ -136,7 +136,7 @@ impl GroupCommit<'_> {
         (record, own_actor): (&State, Option<Actor>),
         write: &DecideRequest,
         (bounds, is_remote): (Bounds, bool),
-    ) -> Result<Result<NewState, Refused>, Stop> {
+    ) -> Result<Result<NewState, WriteRefusal>, Stop> {
         let members = self.view.ring.iter().flat_map(|ring| &ring.members);
         let members = members.filter(|_| write.remember == Some(Reason::Keyed));
         let losses = members.filter_map(|member| self.store.health.of(&member.id).lost_since());

@@ -25,7 +25,9 @@ use crate::actors::view::ring_view::View;
 use crate::dynamo::fixture::{id, owned_by};
 use crate::dynamo::key::Key;
 use crate::dynamo::ring::ClusterId;
-use crate::dynamo::version::{Body, Clock, Reason, Remembered, State, WriteOp};
+use crate::dynamo::version::{
+    Body, Clock, Reason, RefusalKind, Remembered, State, WriteOp, WriteRefusal,
+};
 use crate::limits::{SIBLINGS_BYTES, SIBLINGS_MAX};
 use crate::storage::{Mutation, Sync};
 use crate::testing::fake_engine::FakeEngine;
@@ -135,16 +137,29 @@ async fn what_was_not_decided_is_told_with_the_state() {
     let mut create = put("k", "2", Clock::default());
     create.edit().op = WriteOp::Create(Body::Value("2".into()));
     let reply = run.decide_write(create.clone()).await;
-    assert_eq!(reply, Ok(DecideReply::AlreadyExists(first.state.clone())));
+    assert_eq!(
+        reply,
+        Ok(RefusalKind::ConditionFailed
+            .of(decode_state(&first.state).unwrap())
+            .into())
+    );
     let reply = run.decide_write(delete("absent", Clock::default())).await;
     let nothing = encode_state(&State::default());
-    assert_eq!(reply, Ok(DecideReply::NothingToDelete(nothing)));
+    assert_eq!(
+        reply,
+        Ok(WriteRefusal::not_found(decode_state(&nothing).unwrap()).into())
+    );
     for _ in 1..SIBLINGS_MAX {
         run.put("k", Clock::default()).await;
     }
     let reply = run.decide_write(put("k", "101", Clock::default())).await;
     let full = encode_state(&run.state("k").unwrap());
-    assert_eq!(reply, Ok(DecideReply::TooManySiblings(full)));
+    assert_eq!(
+        reply,
+        Ok(RefusalKind::TooManySiblings
+            .of(decode_state(&full).unwrap())
+            .into())
+    );
     let mut long = put("long", "", Clock::default());
     long.edit().op = WriteOp::Put(Body::Value(vec![b'1'; SIBLINGS_BYTES / 8].into()));
     for n in 0..8 {
@@ -153,7 +168,10 @@ async fn what_was_not_decided_is_told_with_the_state() {
     }
     let reply = run.decide_write(put("long", "1", Clock::default())).await;
     let full = run.state("long").unwrap();
-    assert_eq!(reply, Ok(DecideReply::TooManySiblings(encode_state(&full))));
+    assert_eq!(
+        reply,
+        Ok(RefusalKind::TooManySiblings.of(full.clone()).into())
+    );
     long.edit().request.id = u128::MAX - 8;
     long.edit().seen = Clock::of(&full);
     assert_eq!(applied(run.decide_write(long).await.unwrap()).siblings, 1);
@@ -162,7 +180,10 @@ async fn what_was_not_decided_is_told_with_the_state() {
     let first = run.decide_write(kept.clone()).await.unwrap();
     assert_eq!(run.decide_write(kept.clone()).await, Ok(first));
     kept.edit().request.fingerprint += 1;
-    assert_eq!(run.decide_write(kept).await, Ok(DecideReply::RequestReused));
+    assert_eq!(
+        run.decide_write(kept).await,
+        Ok(WriteRefusal::from(RefusalKind::RequestReused).into())
+    );
 }
 
 type Spoil = fn(&mut ReplicaContext);

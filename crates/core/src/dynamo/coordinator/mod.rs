@@ -13,7 +13,7 @@ pub use read::{
     ReplicaCall,
 };
 pub use write::{
-    DecideOutcome, FOREVER, MAX_RING_CHANGES, MissedOwner, ReplicaTarget, WriteCommand, WriteEvent,
+    DecideReply, FOREVER, MAX_RING_CHANGES, MissedOwner, ReplicaTarget, WriteCommand, WriteEvent,
     WriteMachine, WriteOperation, WriteSettings,
 };
 

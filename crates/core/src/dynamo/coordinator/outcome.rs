@@ -7,7 +7,7 @@ use bytes::Bytes;
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::quorum::{Acks, Shortfall};
 use crate::dynamo::sites::SiteRefusal;
-use crate::dynamo::version::{Clock, Returned, State, Unfit};
+use crate::dynamo::version::{Clock, Returned, State, WriteRefusal};
 
 /// A read that met its quorum. A state without live values is a 404, with its clock.
 #[derive(Debug, Clone)]
@@ -72,18 +72,8 @@ pub enum Applied {
 /// Why a request failed.
 #[derive(Debug, Clone)]
 pub enum Failure {
-    /// A create found a live value: the state a read would show.
-    AlreadyExists(State, Acks),
-    /// The precondition does not hold; the state a read would show.
-    ConditionFailed(State, Acks),
-    /// A delete or a renewal found no value; the record's clock.
-    NotFound(Clock, Acks),
-    /// The siblings would be too many, or too long together: the state to merge.
-    TooManySiblings(State, Acks),
-    /// A change does not fit the key.
-    Unfit(Unfit, Acks),
-    /// The `Idempotency-Key` was used for a different request.
-    RequestReused,
+    /// The key does not allow the write. The refusal has the state that a read would show.
+    Refused(WriteRefusal, Acks),
     /// Too few replicas responded.
     QuorumNotMet(Shortfall, Applied),
     /// The deadline passed.
@@ -109,14 +99,7 @@ impl Failure {
     #[must_use]
     pub fn code(&self) -> &'static str {
         match self {
-            Self::AlreadyExists(..) => "already_exists",
-            Self::ConditionFailed(..) => "condition_failed",
-            Self::NotFound(..) => "not_found",
-            Self::TooManySiblings(..) => "too_many_siblings",
-            Self::Unfit(Unfit::WrongType { .. } | Unfit::NoNumber(_), _) => "wrong_type",
-            Self::Unfit(Unfit::Overflow, _) => "overflow",
-            Self::Unfit(Unfit::TooManyEntries, _) => "too_many_entries",
-            Self::RequestReused => "idempotency_key_reused",
+            Self::Refused(refusal, _) => refusal.kind.code(),
             Self::QuorumNotMet(..) => "quorum_not_met",
             Self::DeadlineExceeded(_) | Self::SitesLate => "deadline_exceeded",
             Self::Overloaded => "overloaded",
@@ -135,12 +118,7 @@ impl Failure {
             | Self::DeadlineExceeded(applied)
             | Self::StorageFull(applied) => *applied,
             Self::SitesLate => Applied::Unknown,
-            Self::AlreadyExists(..)
-            | Self::ConditionFailed(..)
-            | Self::NotFound(..)
-            | Self::TooManySiblings(..)
-            | Self::Unfit(..)
-            | Self::RequestReused
+            Self::Refused(..)
             | Self::Overloaded
             | Self::NotServing
             | Self::TimeUnknown

@@ -19,7 +19,7 @@ mod operation;
 mod replicating;
 mod slots;
 
-pub use messages::{DecideOutcome, MissedOwner, WriteCommand, WriteEvent};
+pub use messages::{DecideReply, MissedOwner, WriteCommand, WriteEvent};
 pub use operation::{FOREVER, WriteOperation};
 pub use slots::ReplicaTarget;
 

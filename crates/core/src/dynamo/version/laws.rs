@@ -7,8 +7,8 @@
 use crate::dynamo::fixture::seeds;
 
 use super::{
-    Actor, Body, Bounds, Clock, DecideRequest, PriorRead, Reason, Refused, RequestId, State,
-    WriteKind, WriteOp, decide, sync,
+    Actor, Body, Bounds, Clock, DecideRequest, PriorRead, Reason, RefusalKind, RequestId, State,
+    WriteKind, WriteOp, WriteRefusal, decide, sync,
 };
 use crate::dynamo::key::fmix64;
 use crate::dynamo::node_id::Incarnation;
@@ -191,7 +191,13 @@ impl World {
         };
         let decided = match (decided, refuse) {
             (Ok(decided), false) => decided,
-            (Err(Refused::AlreadyExists(_) | Refused::NothingToDelete(_)), true) => {
+            (
+                Err(WriteRefusal {
+                    kind: RefusalKind::ConditionFailed | RefusalKind::NotFound(_),
+                    ..
+                }),
+                true,
+            ) => {
                 return Ok(None);
             }
             (Ok(_), true) | (Err(_), _) => return Err(Difference),

@@ -8,8 +8,8 @@ use std::time::Duration;
 use super::request_table::RequestTable;
 use super::update::{known, replay};
 use super::{
-    Actor, Bounds, DecideRequest, Decided, Moment, Reason, Refused, Remembered, State, Terms,
-    WriteOp, decide,
+    Actor, Bounds, DecideRequest, Decided, Moment, Reason, Remembered, State, Terms, WriteOp,
+    WriteRefusal, decide,
 };
 use crate::dynamo::key::KeyHash;
 
@@ -76,20 +76,13 @@ pub struct RequestMemory {
 impl RequestMemory {
     /// Like [`decide`], but also recognises retries that the record has forgotten, and makes the
     /// record remember the requests that may come again.
-    ///
-    /// # Errors
-    /// [`Refused`], and then nothing has changed.
-    #[expect(
-        clippy::result_large_err,
-        reason = "a refusal is moved once, like a result"
-    )]
     pub fn decide(
         &mut self,
         (record, own_actor): (&State, Option<Actor>),
         write: &DecideRequest,
         at: Circumstances,
         open_epoch: impl FnOnce() -> Actor,
-    ) -> Result<Decided, Refused> {
+    ) -> Result<Decided, WriteRefusal> {
         // Requests for different keys may share an id.
         let (id, place) = (
             write.request.id,

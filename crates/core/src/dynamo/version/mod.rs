@@ -23,6 +23,7 @@ mod laws;
 mod lifetime;
 mod memory;
 mod ranks;
+mod refusal;
 mod request;
 mod request_table;
 mod retries;
@@ -54,6 +55,7 @@ pub use held::{HeldValue, KeyContent};
 pub use lifetime::{BEFORE_INTERVALS, Lifetime, UNSTAMPED};
 pub use memory::{Circumstances, RequestMemory};
 pub use ranks::{RankQuery, RankSpan, Ranked, Ranking};
+pub use refusal::{RefusalKind, WriteRefusal};
 pub use request::{BRIEF_REQUEST_STEPS, DecideRequest, PriorRead, Terms, WriteKind, WriteOp};
 pub use retries::Moment;
 pub use sample::{EntrySample, PositionSpans};
@@ -62,7 +64,7 @@ pub use shown::{FieldValue, Shape, ShownValue, tag_of};
 pub use state::{Body, Reason, Remembered, RequestId, Sibling, State};
 pub use sync::sync;
 pub use unsynced::MAX_ACTORS_UNSYNCED;
-pub use update::{AppliedWrite, Decided, Refused, decide, is_amnesia, judge, known};
+pub use update::{AppliedWrite, Decided, decide, is_amnesia, judge, known};
 
 use super::node_id::Incarnation;
 

@@ -13,7 +13,7 @@ use bytes::Bytes;
 
 use super::{
     Actor, Body, Bounds, Clock, Context, DecideRequest, Decided, Dot, Moment, PriorRead, Reason,
-    Refused, RequestId, State, WriteOp, decide, is_amnesia, sync, tag_of,
+    RefusalKind, RequestId, State, WriteOp, WriteRefusal, decide, is_amnesia, sync, tag_of,
 };
 use crate::dynamo::node_id::Incarnation;
 
@@ -88,11 +88,15 @@ fn doubtful(write: DecideRequest) -> DecideRequest {
 }
 
 impl Node {
-    fn write(&mut self, write: &DecideRequest) -> Result<Decided, Refused> {
+    fn write(&mut self, write: &DecideRequest) -> Result<Decided, WriteRefusal> {
         self.write_beside(write, BOUNDS)
     }
 
-    fn write_beside(&mut self, write: &DecideRequest, most: Bounds) -> Result<Decided, Refused> {
+    fn write_beside(
+        &mut self,
+        write: &DecideRequest,
+        most: Bounds,
+    ) -> Result<Decided, WriteRefusal> {
         let open = || {
             self.epochs += 1;
             actor(self.name, self.epochs)
@@ -139,7 +143,7 @@ fn an_exact_write_replaces_what_its_client_has_seen_or_nothing() {
     let first = a.write(&exact(put("1", &nothing))).unwrap().answer;
     for write in [put("2", &nothing), delete("3", &nothing)] {
         let refused = a.write(&exact(write)).unwrap_err();
-        assert_eq!(refused, Refused::AlreadyExists(a.state.clone()));
+        assert_eq!(refused, RefusalKind::ConditionFailed.of(a.state.clone()));
     }
     let second = a.write(&exact(put("4", &first))).unwrap().answer;
     // A retry has seen less than its first attempt has left.
@@ -254,7 +258,10 @@ fn a_create_is_refused_by_what_any_of_the_quorum_holds() {
     let (mut a, mut b) = (node(1), node(2));
     a.put("live", &NOTHING());
     let refused = b.write(&create("new", &a.state));
-    assert_eq!(refused, Err(Refused::AlreadyExists(a.state.clone())));
+    assert_eq!(
+        refused,
+        Err(RefusalKind::ConditionFailed.of(a.state.clone()))
+    );
     assert_eq!(b.state, State::default(), "and nothing has changed");
 }
 
@@ -273,7 +280,7 @@ fn a_create_after_a_delete_passes_at_an_owner_that_missed_the_delete() {
 fn a_delete_of_nothing_writes_nothing_unless_its_clock_knows_more() {
     let (mut a, mut b) = (node(1), node(2));
     let refused = a.write(&delete("gone", &NOTHING()));
-    assert_eq!(refused, Err(Refused::NothingToDelete(State::default())));
+    assert_eq!(refused, Err(WriteRefusal::not_found(State::default())));
     let seen = b.put("elsewhere", &NOTHING());
     a.write(&delete("gone", &seen)).unwrap();
     a.receive(&b);
@@ -283,7 +290,10 @@ fn a_delete_of_nothing_writes_nothing_unless_its_clock_knows_more() {
     );
     assert!(matches!(
         a.write(&delete("again", &seen)),
-        Err(Refused::NothingToDelete(_))
+        Err(WriteRefusal {
+            kind: RefusalKind::NotFound(_),
+            ..
+        })
     ));
 }
 
@@ -304,7 +314,10 @@ fn one_sibling_too_many_is_refused_and_a_merge_or_a_delete_is_not() {
     }
     let before = a.state.clone();
     let refused = a.write(&put("4", &NOTHING()));
-    assert_eq!(refused, Err(Refused::TooManySiblings(before.clone())));
+    assert_eq!(
+        refused,
+        Err(RefusalKind::TooManySiblings.of(before.clone()))
+    );
     assert_eq!(a.state, before);
     a.clone()
         .write(&delete("gone", &knows(a.own_actor.unwrap(), 1).into()))
@@ -333,7 +346,7 @@ fn values_that_are_too_long_together_are_refused_and_a_merge_is_not() {
     let own = a.put(&long("a", 40), &NOTHING());
     a.put(&long("b", 40), &NOTHING());
     let before = a.state.clone();
-    let too_many = || Err(Refused::TooManySiblings(before.clone()));
+    let too_many = || Err(RefusalKind::TooManySiblings.of(before.clone()));
     assert_eq!(a.write(&put(&long("c", 21), &NOTHING())), too_many());
     let instead = put(&long("d", 61), &own);
     assert_eq!(a.write(&instead), too_many(), "nor may one grow there");
@@ -392,7 +405,10 @@ fn a_request_id_used_for_something_else_is_refused() {
     a.write(&request).unwrap();
     let mut other = request;
     other.request.fingerprint += 1;
-    assert_eq!(a.write(&other), Err(Refused::RequestReused));
+    assert_eq!(
+        a.write(&other),
+        Err(WriteRefusal::from(RefusalKind::RequestReused))
+    );
 }
 
 #[test]

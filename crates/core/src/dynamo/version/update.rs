@@ -1,15 +1,10 @@
 //! What one replica, the deciding owner, does with a client's write to one key.
 
-#![expect(
-    clippy::result_large_err,
-    reason = "a refusal is moved once, like a result"
-)]
-
 use bytes::Bytes;
 
 use super::{
     Actor, Body, Bounds, Clock, Context, DecideRequest, Dot, Item, OtherValues, PriorRead, Reason,
-    Remembered, Returned, Sibling, State, Unfit, WriteKind, WriteOp, sync,
+    RefusalKind, Remembered, Returned, Sibling, State, WriteKind, WriteOp, WriteRefusal, sync,
 };
 use crate::dynamo::node_id::Incarnation;
 
@@ -53,35 +48,17 @@ pub struct AppliedWrite {
     pub returned: Vec<Returned>,
 }
 
-/// Why nothing was written.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Refused {
-    /// A create found a live value, or the write's condition does not hold.
-    AlreadyExists(State),
-    /// A renewal found no live value, or a delete found none and nothing new in its clock.
-    NothingToDelete(State),
-    /// The values would be too many, or too long together.
-    TooManySiblings(State),
-    /// A change does not fit the key.
-    Unfit(Unfit, State),
-    /// The request's id was used for something else.
-    RequestReused,
-}
-
 /// Applies a write to the deciding owner's record. `own_actor` is this node's actor for the record, if it has
 /// one. Otherwise `open_epoch` is called, at most once, for a new one. A new actor is also needed
 /// when `write.seen` knows writes of the old one that the record lacks, since they would cover this
 /// write. A write that grows a record beyond the bounds is refused; a merge is not.
-///
-/// # Errors
-/// [`Refused`], and then nothing has changed.
 pub fn decide(
     record: &State,
     own_actor: Option<Actor>,
     write: &DecideRequest,
     bounds: Bounds,
     open_epoch: impl FnOnce() -> Actor,
-) -> Result<Decided, Refused> {
+) -> Result<Decided, WriteRefusal> {
     let mut state = known(record, write);
     if let Some(earlier) = state.written_by(write.request.id) {
         return replay(state, own_actor, write, earlier);
@@ -102,7 +79,7 @@ pub fn decide(
     let expired_stamp = remove(&mut state, (write, seen), dot, bounds);
     if let WriteOp::Change(change) = &write.op {
         let applied = change.apply(&mut state, dot, (&write.terms, bounds));
-        applied.map_err(|why| Refused::Unfit(why, known(record, write)))?;
+        applied.map_err(|why| RefusalKind::Unfit(why).of(known(record, write)))?;
         state.remember_all(own_in_doubt(write, dot).into_iter().collect());
     } else {
         let mut request = write.request;
@@ -175,13 +152,13 @@ fn make_room(
     (body, read): (&Body, &PriorRead),
     bounds: Bounds,
     replaced: &mut Clock,
-) -> Result<(), Refused> {
+) -> Result<(), WriteRefusal> {
     let is_full = |replaced: &Clock| exceeds(bounds, state, |s| !replaced.seen.covers(s.dot), body);
     if *read != PriorRead::Skipped && is_full(replaced) {
         replaced.seen.join(&state.expired(bounds.now));
     }
     if is_full(replaced) {
-        return Err(Refused::TooManySiblings(state.clone()));
+        return Err(RefusalKind::TooManySiblings.of(state.clone()));
     }
     Ok(())
 }
@@ -197,10 +174,7 @@ pub fn known(record: &State, write: &DecideRequest) -> State {
 
 /// Judges a write against a state, and returns the clock of what it replaces. This is the only
 /// place where conditions, creates and deletes are judged.
-///
-/// # Errors
-/// [`Refused`], with the state.
-pub fn judge(state: &State, write: &DecideRequest, bounds: Bounds) -> Result<Clock, Refused> {
+pub fn judge(state: &State, write: &DecideRequest, bounds: Bounds) -> Result<Clock, WriteRefusal> {
     let (now, change) = (bounds.now, write.op.change());
     let replaces_all = write.terms.replaces_all(now)
         || write.replaces_unread()
@@ -223,7 +197,7 @@ pub fn judge(state: &State, write: &DecideRequest, bounds: Bounds) -> Result<Clo
         || write.exact && has_others()
         || write.op.kind() == WriteKind::Create && shown.is_live();
     if fails {
-        return Err(Refused::AlreadyExists(state.clone()));
+        return Err(RefusalKind::ConditionFailed.of(state.clone()));
     }
     // What seems expired may have been renewed elsewhere, which must not undo a delete.
     let removes_expired = || {
@@ -238,7 +212,7 @@ pub fn judge(state: &State, write: &DecideRequest, bounds: Bounds) -> Result<Clo
         WriteKind::Create | WriteKind::Put => false,
     };
     if needs_value && finds_nothing(state, write, now) {
-        return Err(Refused::NothingToDelete(state.clone()));
+        return Err(WriteRefusal::not_found(state.clone()));
     }
     Ok(replaced)
 }
@@ -287,9 +261,9 @@ pub(super) fn replay(
     own_actor: Option<Actor>,
     write: &DecideRequest,
     earlier: Remembered,
-) -> Result<Decided, Refused> {
+) -> Result<Decided, WriteRefusal> {
     if earlier.request.fingerprint != write.request.fingerprint {
-        return Err(Refused::RequestReused);
+        return Err(WriteRefusal::from(RefusalKind::RequestReused));
     }
     if let Some(reason) = write.remember {
         state.remember(write.request.id, reason);

@@ -13,8 +13,8 @@ use crate::dynamo::key::Key;
 use crate::dynamo::quorum::Fault;
 use crate::dynamo::ring::{MemberNumber, OwnerSet};
 use crate::dynamo::version::{
-    Body, Clock, Condition, DecideRequest, PriorRead, Reason, RequestId, State, Terms, Wanted,
-    WriteKind, WriteOp,
+    Body, Clock, Condition, DecideRequest, PriorRead, Reason, RefusalKind, RequestId, State, Terms,
+    Wanted, WriteKind, WriteOp, WriteRefusal,
 };
 use crate::wire::pack::{Malformed, MapWriter, Unpacker};
 use crate::wire::state::{
@@ -274,14 +274,18 @@ fn write_result(out: &mut Vec<u8>, result: &Result<Done, Fault>) {
         Ok(Done::Written) => ("written", None),
         Ok(Done::Decide(DecideReply::Applied(applied))) => ("minted", Some(&applied.state)),
         Ok(Done::Decide(DecideReply::Unsynced(applied))) => ("unsynced", Some(&applied.state)),
-        Ok(Done::Decide(DecideReply::AlreadyExists(state))) => ("already_exists", Some(state)),
-        Ok(Done::Decide(DecideReply::NothingToDelete(state))) => ("nothing_to_delete", Some(state)),
-        Ok(Done::Decide(DecideReply::TooManySiblings(state))) => ("too_many_siblings", Some(state)),
-        Ok(Done::Decide(DecideReply::Unfit(why, state))) => {
-            map.value("why", why);
-            ("unfit", Some(state))
-        }
-        Ok(Done::Decide(DecideReply::RequestReused)) => ("request_reused", None),
+        Ok(Done::Decide(DecideReply::Refused(refusal, state))) => match &refusal.kind {
+            RefusalKind::ConditionFailed | RefusalKind::AlreadyExists => {
+                ("already_exists", Some(state))
+            }
+            RefusalKind::NotFound(_) => ("nothing_to_delete", Some(state)),
+            RefusalKind::TooManySiblings => ("too_many_siblings", Some(state)),
+            RefusalKind::Unfit(why) => {
+                map.value("why", why);
+                ("unfit", Some(state))
+            }
+            RefusalKind::RequestReused => ("request_reused", None),
+        },
     };
     map.value("verdict", verdict);
     map.bytes("state", state);
@@ -316,7 +320,6 @@ fn read_result(input: &mut Unpacker<'_>, message: &Bytes) -> Decoded<Result<Done
         }
         Decoded::Ok(())
     })?;
-    let or_empty = |state: Option<Bytes>| state.unwrap_or_else(|| encode_state(&State::default()));
     let applied = |state: Option<Bytes>| AppliedWrite {
         is_excerpt: state.as_deref().is_some_and(is_excerpt),
         state: or_empty(state),
@@ -330,17 +333,33 @@ fn read_result(input: &mut Unpacker<'_>, message: &Bytes) -> Decoded<Result<Done
         b"written" => Done::Written,
         b"minted" => Done::Decide(DecideReply::Applied(applied(state))),
         b"unsynced" => Done::Decide(DecideReply::Unsynced(applied(state))),
-        b"already_exists" => Done::Decide(DecideReply::AlreadyExists(or_empty(state))),
-        b"nothing_to_delete" => Done::Decide(DecideReply::NothingToDelete(or_empty(state))),
-        b"too_many_siblings" => Done::Decide(DecideReply::TooManySiblings(or_empty(state))),
-        b"unfit" => Done::Decide(DecideReply::Unfit(why.ok_or(Malformed)?, or_empty(state))),
-        b"request_reused" => Done::Decide(DecideReply::RequestReused),
+        b"already_exists" => return Ok(refused(|it| RefusalKind::ConditionFailed.of(it), state)),
+        b"nothing_to_delete" => return Ok(refused(WriteRefusal::not_found, state)),
+        b"too_many_siblings" => {
+            return Ok(refused(|it| RefusalKind::TooManySiblings.of(it), state));
+        }
+        b"unfit" => {
+            let kind = RefusalKind::Unfit(why.ok_or(Malformed)?);
+            return Ok(refused(|it| kind.of(it), state));
+        }
+        b"request_reused" => Done::Decide(WriteRefusal::from(RefusalKind::RequestReused).into()),
         b"no_room" => return Ok(Err(Fault::NoRoom(bytes))),
         fault => {
             let name = StrDeserializer::<NameError>::new(str::from_utf8(fault).unwrap_or(""));
             return Ok(Err(Fault::deserialize(name).or(Err(Malformed))?));
         }
     }))
+}
+
+fn or_empty(state: Option<Bytes>) -> Bytes {
+    state.unwrap_or_else(|| encode_state(&State::default()))
+}
+
+/// A state that cannot be read fails only its own operation.
+fn refused(make: impl FnOnce(State) -> WriteRefusal, state: Option<Bytes>) -> Result<Done, Fault> {
+    let encoded = or_empty(state);
+    let judged = decode_state_or_excerpt(&encoded).or(Err(Fault::Damaged))?;
+    Ok(Done::Decide(DecideReply::Refused(make(judged), encoded)))
 }
 
 /// A slice keeps the whole message in memory, for as long as a slow client takes to read its value.

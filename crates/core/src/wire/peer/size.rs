@@ -52,17 +52,12 @@ impl Done {
     pub fn size(&self) -> usize {
         match self {
             Self::Read(state) => 64 + state.as_ref().map_or(0, Bytes::len),
-            Self::Written | Self::Decide(DecideReply::RequestReused) => 64,
+            Self::Written => 64,
             Self::Decide(DecideReply::Applied(applied) | DecideReply::Unsynced(applied)) => {
                 256 + applied.state.len()
                     + applied.returned.iter().map(Returned::size).sum::<usize>()
             }
-            Self::Decide(
-                DecideReply::AlreadyExists(state)
-                | DecideReply::NothingToDelete(state)
-                | DecideReply::Unfit(_, state)
-                | DecideReply::TooManySiblings(state),
-            ) => 256 + state.len(),
+            Self::Decide(DecideReply::Refused(_, state)) => 256 + state.len(),
         }
     }
 }

@@ -150,10 +150,18 @@ fn replies_arrive_as_they_were_sent() {
             is_excerpt: false,
             returned: Vec::new(),
         }))),
-        Ok(Done::Decide(DecideReply::AlreadyExists(state.clone()))),
-        Ok(Done::Decide(DecideReply::NothingToDelete(state.clone()))),
-        Ok(Done::Decide(DecideReply::TooManySiblings(state))),
-        Ok(Done::Decide(DecideReply::RequestReused)),
+        Ok(Done::Decide(
+            RefusalKind::ConditionFailed.of(State::default()).into(),
+        )),
+        Ok(Done::Decide(
+            WriteRefusal::not_found(State::default()).into(),
+        )),
+        Ok(Done::Decide(
+            RefusalKind::TooManySiblings.of(State::default()).into(),
+        )),
+        Ok(Done::Decide(
+            WriteRefusal::from(RefusalKind::RequestReused).into(),
+        )),
         Err(Fault::StaleRing),
         Err(Fault::RingBehind),
         Err(Fault::NotOwner),
@@ -265,10 +273,18 @@ fn the_format_of_replies_is_frozen_and_unknown_fields_are_skipped() {
             is_excerpt: false,
             returned: Vec::new(),
         }))),
-        Ok(Done::Decide(DecideReply::AlreadyExists(state.clone()))),
-        Ok(Done::Decide(DecideReply::NothingToDelete(state.clone()))),
-        Ok(Done::Decide(DecideReply::TooManySiblings(state))),
-        Ok(Done::Decide(DecideReply::RequestReused)),
+        Ok(Done::Decide(
+            RefusalKind::ConditionFailed.of(State::default()).into(),
+        )),
+        Ok(Done::Decide(
+            WriteRefusal::not_found(State::default()).into(),
+        )),
+        Ok(Done::Decide(
+            RefusalKind::TooManySiblings.of(State::default()).into(),
+        )),
+        Ok(Done::Decide(
+            WriteRefusal::from(RefusalKind::RequestReused).into(),
+        )),
         Err(Fault::StaleRing),
     ];
     let fields: &[u8] = b"\xa5epoch\x0d\xa7results\x98\
@@ -276,15 +292,26 @@ fn the_format_of_replies_is_frozen_and_unknown_fields_are_skipped() {
         \x81\xa7verdict\xa7written\
         \x85\xa7verdict\xa6minted\xa5state\xc4\x01s\
             \xa5clock\xc4\x13\x82\xa6vector\x90\xa8siblings\x90\xa8siblings\x02\xa5wraps\xc3\
-        \x82\xa7verdict\xaealready_exists\xa5state\xc4\x01s\
-        \x82\xa7verdict\xb1nothing_to_delete\xa5state\xc4\x01s\
-        \x82\xa7verdict\xb1too_many_siblings\xa5state\xc4\x01s\
+        \x82\xa7verdict\xaealready_exists\xa5state\xc4\x13\x82\xa6vector\x90\xa8siblings\x90\
+        \x82\xa7verdict\xb1nothing_to_delete\xa5state\xc4\x13\x82\xa6vector\x90\xa8siblings\x90\
+        \x82\xa7verdict\xb1too_many_siblings\xa5state\xc4\x13\x82\xa6vector\x90\xa8siblings\x90\
         \x81\xa7verdict\xaerequest_reused\
         \x81\xa7verdict\xaastale_ring";
     let reply = BatchReply { epoch: 13, results };
     assert_eq!(reply.encode(), [b"\x82", fields].concat());
     let newer = [b"\x83\xa3new\x81\xa1a\x92\xc0\xa1b", fields].concat();
     assert_eq!(BatchReply::decode(&newer.into()).unwrap(), reply);
+}
+
+#[test]
+fn a_refusal_with_an_unreadable_state_fails_only_its_own_operation() {
+    let garbled = DecideReply::Refused(RefusalKind::ConditionFailed.into(), "s".into());
+    let results = vec![Ok(Done::Decide(garbled)), Ok(Done::Written)];
+    let read = BatchReply::decode(&BatchReply { epoch: 1, results }.encode().into());
+    assert_eq!(
+        read.unwrap().results,
+        [Err(Fault::Damaged), Ok(Done::Written)]
+    );
 }
 
 fn batch_of(ops: Vec<Op>) -> Batch {

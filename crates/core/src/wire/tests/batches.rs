@@ -11,8 +11,8 @@ use crate::dynamo::key::Key;
 use crate::dynamo::quorum::Fault;
 use crate::dynamo::ring::{MemberNumber, OwnerSet};
 use crate::dynamo::version::{
-    AppliedWrite, Clock, Condition, DecideRequest, OtherValues, PriorRead, Reason, Refused,
-    Returned, State, Unfit, ValueChange, ValueType, Wanted, WriteOp,
+    AppliedWrite, Clock, Condition, DecideRequest, OtherValues, PriorRead, Reason, RefusalKind,
+    Returned, State, Unfit, ValueChange, ValueType, Wanted, WriteOp, WriteRefusal,
 };
 use crate::wire::peer::{Action, Batch, BatchReply, DecideReply, Done, Op};
 use crate::wire::state::encode_state;
@@ -195,18 +195,18 @@ fn results(frozen: &mut Frozen) {
             DecideReply::Unsynced(write),
         ],
     );
-    let (unfit, wanted) = (|why| Refused::Unfit(why, empty()), ValueType::Map);
+    let (unfit, wanted) = (|why| RefusalKind::Unfit(why).of(empty()), ValueType::Map);
     let wrong_type = |has| unfit(Unfit::WrongType { has, wanted });
     let refusals = [
-        Refused::AlreadyExists(empty()),
-        Refused::NothingToDelete(empty()),
-        Refused::TooManySiblings(empty()),
-        Refused::RequestReused,
+        RefusalKind::ConditionFailed.of(empty()),
+        WriteRefusal::not_found(empty()),
+        RefusalKind::TooManySiblings.of(empty()),
+        WriteRefusal::from(RefusalKind::RequestReused),
         wrong_type(None),
         wrong_type(Some(ValueType::Set)),
         unfit(Unfit::NoNumber("a".into())),
         unfit(Unfit::Overflow),
         unfit(Unfit::TooManyEntries),
     ];
-    frozen.decisions("refused", refusals.iter().map(DecideReply::from));
+    frozen.decisions("refused", refusals.map(DecideReply::from));
 }

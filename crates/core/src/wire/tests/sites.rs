@@ -15,7 +15,7 @@ use crate::dynamo::sites::{
     Compared, Envelope, Fence, Invitation, LinkRefusal, LinkReport, Linking, MemberReport,
     SharedPrefixes, SiteList, SiteRefusal, SiteStage,
 };
-use crate::dynamo::version::{Condition, Returned, Unfit, Wanted, WriteOp};
+use crate::dynamo::version::{Condition, RefusalKind, Returned, Unfit, Wanted, WriteOp};
 use crate::wire::home::{HomeAnswer, HomeCall, HomeRequest};
 use crate::wire::site::{
     Confirmation, MemberCall, OwnerCall, OwnerQuestion, SiteAnswer, SiteCall, SiteQuestion,
@@ -237,12 +237,12 @@ fn home_answers(frozen: &mut Frozen) {
         answer(bytes).of_write().unwrap()
     });
     let failures = [
-        Failure::AlreadyExists(empty(), ACKS),
-        Failure::ConditionFailed(empty(), ACKS),
-        Failure::NotFound(clock(Some(4)), ACKS),
-        Failure::TooManySiblings(empty(), ACKS),
-        Failure::Unfit(Unfit::Overflow, ACKS),
-        Failure::RequestReused,
+        Failure::Refused(RefusalKind::AlreadyExists.of(empty()), ACKS),
+        Failure::Refused(RefusalKind::ConditionFailed.of(empty()), ACKS),
+        Failure::Refused(RefusalKind::NotFound(clock(Some(4)).into()).into(), ACKS),
+        Failure::Refused(RefusalKind::TooManySiblings.of(empty()), ACKS),
+        Failure::Refused(RefusalKind::Unfit(Unfit::Overflow).into(), ACKS),
+        Failure::Refused(RefusalKind::RequestReused.into(), Acks::default()),
         Failure::QuorumNotMet(Shortfall { needed: 2, got: 1 }, Applied::Unknown),
         Failure::DeadlineExceeded(Applied::No),
         Failure::Overloaded,

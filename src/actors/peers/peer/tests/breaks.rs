@@ -4,6 +4,7 @@ use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{TcpListener, TcpStream};
 
 use super::*;
+use crate::dynamo::version::RefusalKind;
 use crate::testing::fake_node::CONTINUE;
 
 impl Bench {
@@ -58,7 +59,9 @@ async fn p6_the_refusal_of_a_second_delivery_says_nothing_about_the_first() {
     let refused = results(5, vec![Err(Fault::Overloaded)]);
     let judged = results(
         5,
-        vec![Ok(Done::Decide(DecideReply::AlreadyExists(Bytes::new())))],
+        vec![Ok(Done::Decide(
+            RefusalKind::ConditionFailed.of(State::default()).into(),
+        ))],
     );
     for (status, body) in [(409, Vec::new()), (200, refused), (200, judged)] {
         let mut bench = Bench::new().await;

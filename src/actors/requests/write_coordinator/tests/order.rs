@@ -4,9 +4,9 @@ use super::read_first::{read_first, reading};
 use super::*;
 use crate::clock::stamp;
 use crate::dynamo::ring::Level;
-use crate::dynamo::version::{Body, Condition};
+use crate::dynamo::version::{Body, Condition, RefusalKind};
 use crate::testing::fake::state;
-use crate::wire::state::encode_state;
+use crate::wire::state::{decode_state, encode_state};
 
 /// Three owners, of which `b` is the first.
 fn led_by_b() -> Stage {
@@ -47,7 +47,9 @@ async fn p14_a_refusal_waits_until_a_quorum_holds_the_state_that_it_judged() {
         let (mut stage, judged) = (led_by_b(), encode_state(&state(&[8])));
         let (_, mut outcome) = start(&stage, a_write(WriteKind::Create));
         read_first(&mut stage, &[], &[]).await;
-        let refusal = DecideReply::AlreadyExists(judged.clone());
+        let refusal = RefusalKind::ConditionFailed
+            .of(decode_state(&judged).unwrap())
+            .into();
         stage.decide_write().await.2.send(Ok(refusal)).unwrap();
         for reply in [Ok(()), Err(Fault::Overloaded), second] {
             settle().await;
@@ -142,7 +144,7 @@ async fn a_put_without_a_clock_that_came_too_late_for_its_siblings_goes_to_the_n
     let mut stage = led_by_b();
     let _started = start(&stage, without_clock(WriteKind::Put, Condition::Any));
     read_first(&mut stage, &[], &[]).await;
-    let refusal = DecideReply::TooManySiblings(encode_state(&state(&[7, 8])));
+    let refusal = RefusalKind::TooManySiblings.of(state(&[7, 8])).into();
     stage.decide_write().await.2.send(Ok(refusal)).unwrap();
     settle().await;
     assert_eq!(stage.deciders(), ["a"]);

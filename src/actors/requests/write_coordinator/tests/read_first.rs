@@ -4,11 +4,12 @@ use tokio::time::pause;
 
 use super::{Outcome, failure, not_met, put, start};
 use crate::actors::requests::request::{Applied, Failure};
-use crate::actors::view::replica::DecideReply;
 use crate::dynamo::fixture::{id, owned_by};
 use crate::dynamo::quorum::Fault;
 use crate::dynamo::ring::Level;
-use crate::dynamo::version::{Clock, Reason, RequestId, Sibling, State, WriteKind, sync};
+use crate::dynamo::version::{
+    Clock, Reason, RefusalKind, RequestId, Sibling, State, WriteKind, WriteRefusal, sync,
+};
 use crate::testing::fake::{Stage, a_write, applied, has_stopped, held, state};
 use crate::wire::state::{decode_state, encode_state};
 
@@ -49,10 +50,17 @@ async fn a_create_on_a_value_that_a_quorum_holds_is_refused_without_a_decision()
     let mut stage = reading(&["a", "b", "c"]);
     let (coordinator, outcome) = start(&stage, a_write(WriteKind::Create));
     read_first(&mut stage, &[7], &[7]).await;
-    let Failure::AlreadyExists(seen, acks) = failure(outcome.await.unwrap()) else {
+    let Failure::Refused(
+        WriteRefusal {
+            kind: RefusalKind::AlreadyExists,
+            state: seen,
+        },
+        acks,
+    ) = failure(outcome.await.unwrap())
+    else {
         panic!("not refused for the value")
     };
-    assert_eq!((seen, acks.home), (state(&[7]), 2));
+    assert_eq!((*seen, acks.home), (state(&[7]), 2));
     assert!(has_stopped(&coordinator).await);
     stage.assert_quiet();
 }
@@ -66,14 +74,18 @@ async fn a_create_takes_what_the_quorum_saw_to_its_decider_which_may_know_more()
     let (_, asked, answer) = stage.decide_write().await;
     assert_eq!(asked.write.read.state(), Some(&State::default()));
     let other = encode_state(&state(&[8]));
-    answer.send(Ok(DecideReply::AlreadyExists(other))).unwrap();
+    answer
+        .send(Ok(RefusalKind::ConditionFailed
+            .of(decode_state(&other).unwrap())
+            .into()))
+        .unwrap();
     for _ in 0..2 {
         stage.write().await.2.send(Ok(())).unwrap();
     }
     let refused = failure(outcome.await.unwrap());
     assert!(
-        matches!(&refused, Failure::AlreadyExists(seen, acks)
-            if *seen == state(&[8]) && acks.home == 2),
+        matches!(&refused, Failure::Refused(refusal, acks)
+            if *refusal == RefusalKind::AlreadyExists.of(state(&[8])) && acks.home == 2),
         "{refused:?}"
     );
 }
@@ -114,7 +126,7 @@ async fn a_delete_with_nothing_to_delete_is_not_found_and_writes_nothing() {
     read_first(&mut stage, &[], &[]).await;
     let failed = failure(outcome.await.unwrap());
     assert!(
-        matches!(&failed, Failure::NotFound(seen, acks) if *seen == Clock::default() && acks.home == 2),
+        matches!(&failed, Failure::Refused(refusal, acks) if refusal.kind == RefusalKind::NotFound(Box::default()) && acks.home == 2),
         "{failed:?}"
     );
     assert!(has_stopped(&coordinator).await);
@@ -273,9 +285,14 @@ async fn an_idempotency_key_of_another_request_is_refused() {
     }
     let (_, asked, answer) = stage.decide_write().await;
     assert_eq!(asked.write.seen, Clock::default());
-    answer.send(Ok(DecideReply::RequestReused)).unwrap();
+    answer
+        .send(Ok(WriteRefusal::from(RefusalKind::RequestReused).into()))
+        .unwrap();
     let failed = failure(outcome.await.unwrap());
-    assert!(matches!(failed, Failure::RequestReused), "{failed:?}");
+    assert!(
+        failed.code() == RefusalKind::RequestReused.code(),
+        "{failed:?}"
+    );
     assert!(has_stopped(&coordinator).await);
 }
 
@@ -289,13 +306,19 @@ async fn one_sibling_too_many_is_told_with_what_a_quorum_has_to_merge() {
         let (coordinator, mut outcome) = start(&stage, put());
         let (_, _, answer) = stage.decide_write().await;
         let full = encode_state(&state(&[1, 2]));
-        answer.send(Ok(DecideReply::TooManySiblings(full))).unwrap();
+        answer
+            .send(Ok(RefusalKind::TooManySiblings
+                .of(decode_state(&full).unwrap())
+                .into()))
+            .unwrap();
         read_first(&mut stage, &[1, 2, 3], &[1, 2, 3]).await;
         let (_, asked, answer) = stage.decide_write().await;
         assert_eq!(asked.write.read.state(), Some(&state(&[1, 2, 3])));
         assert!(outcome.try_recv().is_err(), "no quorum has answered");
         answer
-            .send(Ok(DecideReply::TooManySiblings(again)))
+            .send(Ok(RefusalKind::TooManySiblings
+                .of(decode_state(&again).unwrap())
+                .into()))
             .unwrap();
         if !readable {
             stage
@@ -309,7 +332,7 @@ async fn one_sibling_too_many_is_told_with_what_a_quorum_has_to_merge() {
         if readable {
             let failed = failure(outcome);
             assert!(
-                matches!(&failed, Failure::TooManySiblings(seen, acks)
+                matches!(&failed, Failure::Refused(WriteRefusal { kind: RefusalKind::TooManySiblings, state: seen }, acks)
                     if seen.live().len() == 3 && acks.home == 2),
                 "{failed:?}"
             );
@@ -325,12 +348,21 @@ async fn one_sibling_too_many_is_told_with_what_a_quorum_has_to_merge() {
 /// another value; its own came to light later all the same.
 #[actix::test]
 async fn p6_a_refusal_after_a_decision_that_may_have_happened_leaves_the_outcome_unknown() {
-    let held = || encode_state(&state(&[8]));
-    let rows = [
-        (WriteKind::Create, DecideReply::AlreadyExists(held())),
-        (WriteKind::Delete, DecideReply::NothingToDelete(held())),
-        (WriteKind::Create, DecideReply::TooManySiblings(held())),
-        (WriteKind::Create, DecideReply::RequestReused),
+    let held = || state(&[8]);
+    let rows: [(_, DecideReply); 4] = [
+        (
+            WriteKind::Create,
+            RefusalKind::ConditionFailed.of(held()).into(),
+        ),
+        (WriteKind::Delete, WriteRefusal::not_found(held()).into()),
+        (
+            WriteKind::Create,
+            RefusalKind::TooManySiblings.of(held()).into(),
+        ),
+        (
+            WriteKind::Create,
+            WriteRefusal::from(RefusalKind::RequestReused).into(),
+        ),
     ];
     for (kind, refusal) in rows {
         for (fault, expected) in [(Fault::TimedOut, true), (Fault::Unreachable, false)] {

@@ -6,7 +6,9 @@ use crate::actors::store::store_keeper::StoreOp;
 use crate::actors::view::replica::{DecideReply, ReplicaDecide};
 use crate::clock::stamp;
 use crate::dynamo::quorum::Fault;
-use crate::dynamo::version::{Body, Clock, Condition, PriorRead, Reason, WriteOp};
+use crate::dynamo::version::{
+    Body, Clock, Condition, PriorRead, Reason, RefusalKind, WriteOp, WriteRefusal,
+};
 use crate::dynamo::version::{Edit, ValueChange};
 use crate::limits::SIBLINGS_MAX;
 use crate::testing::fake::state;
@@ -44,7 +46,16 @@ async fn p14_of_a_delete_and_a_put_with_one_condition_the_second_is_refused() {
         applied(run.decide_write(first).await.unwrap());
         let refused = run.decide_write(second).await.unwrap();
         assert!(
-            matches!(refused, DecideReply::AlreadyExists(_)),
+            matches!(
+                refused,
+                DecideReply::Refused(
+                    WriteRefusal {
+                        kind: RefusalKind::ConditionFailed,
+                        ..
+                    },
+                    _
+                )
+            ),
             "{refused:?}"
         );
         assert_eq!(values(&run).is_empty(), is_delete_first);
@@ -92,7 +103,16 @@ async fn expired_values_do_not_count_towards_the_limit_of_siblings() {
     // This replica alone may have missed a renewal. Its refusal makes the coordinator read first.
     let mut asked = put("k", "2", Clock::default());
     let refused = run.decide_write(asked.clone()).await.unwrap();
-    assert!(matches!(refused, DecideReply::TooManySiblings(_)));
+    assert!(matches!(
+        refused,
+        DecideReply::Refused(
+            WriteRefusal {
+                kind: RefusalKind::TooManySiblings,
+                ..
+            },
+            _
+        )
+    ));
     asked.edit().read = PriorRead::Merged(Box::default());
     assert_eq!(applied(run.decide_write(asked).await.unwrap()).siblings, 1);
 }

@@ -8,12 +8,14 @@ use bytes::Bytes;
 
 use super::replicating::{Replication, Ruling};
 use super::slots::{OwnerSlots, ReplicaTarget};
-use super::{DecideOutcome, WriteCommand, WriteEvent, WritePhase, WriteStep};
+use super::{DecideReply, WriteCommand, WriteEvent, WritePhase, WriteStep};
 use crate::dynamo::coordinator::{Applied, Failure, Knowledge};
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::quorum::{Acks, Decision, Fault};
 use crate::dynamo::ring::Level;
-use crate::dynamo::version::{Bounds, DecideRequest, PriorRead, Reason, Refused, State, judge};
+use crate::dynamo::version::{
+    Bounds, DecideRequest, PriorRead, Reason, RefusalKind, State, WriteRefusal, judge,
+};
 
 /// How far two nodes' ideas of the cluster's time may differ.
 const TIME_MARGIN: Duration = Duration::from_millis(100);
@@ -168,7 +170,7 @@ impl<K: Knowledge> WriteStep<'_, K> {
 
     /// Judges the write against its read, where that may stand for the deciding owner's verdict. A state
     /// that a quorum holds is the key's state for a moment, as in a strict read.
-    fn refusal_by_read(&self, write: &DecideRequest) -> Option<Refused> {
+    fn refusal_by_read(&self, write: &DecideRequest) -> Option<WriteRefusal> {
         let (found, operation) = (self.write.read.as_ref()?, &self.write.operation);
         // The deciding owner remembers more repetitions than the record does.
         let is_final = found.is_settled && !operation.is_remembered() || !operation.is_ordered();
@@ -185,7 +187,7 @@ impl<K: Knowledge> WriteStep<'_, K> {
         judge(&found.state, write, bounds.after(&found.state)).err()
     }
 
-    fn refusal(&self, refused: Refused) -> Failure {
+    fn refusal(&self, refused: WriteRefusal) -> Failure {
         let compared = self.write.comparison.as_ref().map(|it| Acks {
             home: it.owners,
             ..Acks::default()
@@ -202,13 +204,13 @@ impl<K: Knowledge> WriteStep<'_, K> {
     ) -> WritePhase {
         let is_own = deciding.decider.node == self.write.view.me;
         match event {
-            WriteEvent::Decided(Ok(DecideOutcome::Synced(applied))) => {
+            WriteEvent::Decided(Ok(DecideReply::Applied(applied))) => {
                 let mut slots = deciding.candidates.slots;
                 slots.record(&deciding.decider, Ok(()));
                 self.replicate(Replication::new(slots, Ruling::Applied(applied)))
             }
             // Until it has synced, the deciding owner does not count for the quorum.
-            WriteEvent::Decided(Ok(DecideOutcome::Unsynced(applied))) => {
+            WriteEvent::Decided(Ok(DecideReply::Unsynced(applied))) => {
                 let slots = deciding.candidates.slots;
                 self.replicate(Replication::new(slots, Ruling::Applied(applied)))
             }
@@ -218,12 +220,13 @@ impl<K: Knowledge> WriteStep<'_, K> {
                 self.replicate(replication.during_own_sync())
             }
             // It came too late to replace them all, which its client cannot mend by a merge.
-            WriteEvent::Decided(Ok(DecideOutcome::Refused(Refused::TooManySiblings(_), _)))
-                if self.write.operation.replaces_all() =>
+            WriteEvent::Decided(Ok(DecideReply::Refused(refused, _)))
+                if refused.kind == RefusalKind::TooManySiblings
+                    && self.write.operation.replaces_all() =>
             {
                 self.decider_failed(*deciding, Fault::Overloaded)
             }
-            WriteEvent::Decided(Ok(DecideOutcome::Refused(refused, state))) => {
+            WriteEvent::Decided(Ok(DecideReply::Refused(refused, state))) => {
                 self.refused(deciding.candidates.slots, refused, state)
             }
             // The deciding owner is stale, and gets the whole state of a quorum.
@@ -245,20 +248,16 @@ impl<K: Knowledge> WriteStep<'_, K> {
 
     /// A refusal waits until a quorum holds the state that it judged, so that no client is refused
     /// for a value that later reads do not show.
-    fn refused(&mut self, slots: OwnerSlots, refused: Refused, state: Bytes) -> WritePhase {
-        let mut is_excerpt = false;
-        let waits = match &refused {
-            // The refusal shows the values to merge, which takes a quorum read.
-            Refused::TooManySiblings(_) if self.write.read.is_none() => return self.read(None),
-            Refused::AlreadyExists(judged)
-            | Refused::NothingToDelete(judged)
-            | Refused::Unfit(_, judged) => {
-                is_excerpt = judged.is_excerpt();
-                let mut read = self.write.read.iter();
-                !judged.is_empty() && !read.any(|found| found.is_settled && found.state == *judged)
-            }
-            Refused::TooManySiblings(_) | Refused::RequestReused => false,
-        };
+    fn refused(&mut self, slots: OwnerSlots, refused: WriteRefusal, state: Bytes) -> WritePhase {
+        let is_crowded = refused.kind == RefusalKind::TooManySiblings;
+        // That refusal shows the values to merge, which takes a quorum read.
+        if is_crowded && self.write.read.is_none() {
+            return self.read(None);
+        }
+        let (judged, mut read) = (&*refused.state, self.write.read.iter());
+        let is_settled = read.any(|found| found.is_settled && found.state == *judged);
+        let waits = !is_crowded && !judged.is_empty() && !is_settled;
+        let is_excerpt = judged.is_excerpt();
         let failure = self.refusal(refused);
         if waits && self.write.doubt.is_none() {
             self.replicate(Replication::new(

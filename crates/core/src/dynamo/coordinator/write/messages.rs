@@ -9,7 +9,7 @@ use super::ReplicaTarget;
 use crate::dynamo::coordinator::{Failure, ReadAnswer, WriteAnswer};
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::quorum::Fault;
-use crate::dynamo::version::{AppliedWrite, Context, DecideRequest, Refused};
+use crate::dynamo::version::{AppliedWrite, Context, DecideRequest, WriteRefusal};
 
 /// What happens to a write.
 #[derive(Debug)]
@@ -23,7 +23,7 @@ pub enum WriteEvent {
     /// This node's own store has applied the write and still syncs it. Its reply follows.
     Syncing(AppliedWrite),
     /// The result of [`WriteCommand::Decide`].
-    Decided(Result<DecideOutcome, Fault>),
+    Decided(Result<DecideReply, Fault>),
     /// The result of [`WriteCommand::Replicate`].
     Replicated {
         /// The replica.
@@ -40,14 +40,14 @@ pub enum WriteEvent {
 }
 
 /// A deciding owner's reply.
-#[derive(Debug)]
-pub enum DecideOutcome {
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum DecideReply {
     /// The write is applied and durable there.
-    Synced(AppliedWrite),
+    Applied(AppliedWrite),
     /// It is applied. The deciding owner counts only once it has acknowledged the state like any replica.
     Unsynced(AppliedWrite),
     /// It is refused. The bytes are the judged state, encoded.
-    Refused(Refused, Bytes),
+    Refused(WriteRefusal, Bytes),
 }
 
 /// What a write needs done. Every call must end in its event by its deadline.

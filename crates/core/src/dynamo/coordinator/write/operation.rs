@@ -6,8 +6,8 @@ use crate::dynamo::key::Key;
 use crate::dynamo::quorum::Acks;
 use crate::dynamo::ring::{Level, Ring};
 use crate::dynamo::version::{
-    Clock, Condition, DecideRequest, KeyCommand, PriorRead, Reason, Refused, RequestId, State,
-    ValueType, WriteKind, WriteOp,
+    Clock, Condition, DecideRequest, KeyCommand, PriorRead, Reason, RefusalKind, RequestId,
+    ValueType, WriteKind, WriteOp, WriteRefusal,
 };
 
 /// The lifetime of a change that makes its key permanent.
@@ -211,17 +211,10 @@ impl WriteOperation {
     }
 
     /// The answer to a refusal. It shows the judged state as a reader sees it at `now`.
-    pub(super) fn refusal(&self, refused: Refused, acks: Acks, now: u64) -> Failure {
-        let shown = |state: State| state.at(now).into_owned();
-        match refused {
-            Refused::AlreadyExists(state) if self.condition == Condition::Any => {
-                Failure::AlreadyExists(shown(state), acks)
-            }
-            Refused::AlreadyExists(state) => Failure::ConditionFailed(shown(state), acks),
-            Refused::NothingToDelete(state) => Failure::NotFound(Clock::of(&shown(state)), acks),
-            Refused::Unfit(why, _) => Failure::Unfit(why, acks),
-            Refused::TooManySiblings(state) => Failure::TooManySiblings(shown(state), acks),
-            Refused::RequestReused => Failure::RequestReused,
+    pub(super) fn refusal(&self, mut refusal: WriteRefusal, acks: Acks, now: u64) -> Failure {
+        if refusal.kind == RefusalKind::ConditionFailed && self.condition == Condition::Any {
+            refusal.kind = RefusalKind::AlreadyExists;
         }
+        Failure::Refused(refusal.shown_at(now), acks)
     }
 }

@@ -5,11 +5,11 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::slots::{OwnerSlots, ReplicaTarget};
-use super::{DecideOutcome, MissedOwner, WriteCommand, WriteEvent, WritePhase, WriteStep};
+use super::{DecideReply, MissedOwner, WriteCommand, WriteEvent, WritePhase, WriteStep};
 use crate::dynamo::coordinator::{Applied, Failure, Knowledge, WriteAnswer};
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::quorum::{Decision, Fault};
-use crate::dynamo::version::{AppliedWrite, Body, WriteOp, tag_of};
+use crate::dynamo::version::{AppliedWrite, Body, RefusalKind, WriteOp, tag_of};
 
 /// How long reachable owners are awaited although hints would meet the quorum. An owner that returns
 /// may be read before it has its hints, and the other owners must then have the write.
@@ -121,7 +121,7 @@ impl<K: Knowledge> WriteStep<'_, K> {
     fn own_sync_ended(
         &mut self,
         mut replication: Box<Replication>,
-        outcome: Option<DecideOutcome>,
+        outcome: Option<DecideReply>,
         mut is_answered: bool,
     ) -> WritePhase {
         let (me, epoch) = (
@@ -130,7 +130,7 @@ impl<K: Knowledge> WriteStep<'_, K> {
         );
         let held = replication.held.take().unwrap_or_default();
         match (outcome, &replication.ruling) {
-            (Some(DecideOutcome::Synced(synced)), Ruling::Applied(sent)) if synced == *sent => {
+            (Some(DecideReply::Applied(synced)), Ruling::Applied(sent)) if synced == *sent => {
                 replication.slots.record(&me, Ok(()));
             }
             _ => self.send(&mut replication, me),
@@ -269,8 +269,8 @@ impl<K: Knowledge> WriteStep<'_, K> {
             && !applied.returned.is_empty()
         {
             // Like any refusal, this is unknown if an earlier attempt may have deleted something.
-            let failure = Failure::NotFound(applied.answer.clone(), quorum.acks());
-            self.fail(failure);
+            let kind = RefusalKind::NotFound(applied.answer.clone().into());
+            self.fail(Failure::Refused(kind.into(), quorum.acks()));
             return true;
         }
         self.out

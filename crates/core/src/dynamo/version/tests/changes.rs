@@ -2,7 +2,9 @@
 
 use super::*;
 use crate::dynamo::fixture::seeds;
-use crate::dynamo::version::{Condition, Edit, Score, SlotEdit, Unfit, ValueChange, ValueType};
+use crate::dynamo::version::{
+    Condition, Edit, RefusalKind, Score, SlotEdit, Unfit, ValueChange, ValueType, WriteRefusal,
+};
 use crate::wire::value::{conflicts, json};
 
 pub(super) fn change(number: usize, change: ValueChange) -> DecideRequest {
@@ -64,7 +66,10 @@ impl Node {
     pub(super) fn change(&mut self, now: u64, asked: ValueChange) -> Result<(), Unfit> {
         match self.write_beside(&change(0, asked), at(now)) {
             Ok(_) => Ok(()),
-            Err(Refused::Unfit(why, _)) => Err(why),
+            Err(WriteRefusal {
+                kind: RefusalKind::Unfit(why),
+                ..
+            }) => Err(why),
             Err(other) => panic!("{other:?}"),
         }
     }
@@ -248,7 +253,13 @@ fn a_renewal_keeps_the_tag_and_brings_nothing_back() {
         .unwrap();
     assert_eq!(merged(&a, &writing, 99), ["2"]);
     let late = a.write_beside(&change(0, until(30, ValueChange::default())), at(20));
-    assert!(matches!(late.unwrap_err(), Refused::NothingToDelete(_)));
+    assert!(matches!(
+        late.unwrap_err(),
+        WriteRefusal {
+            kind: RefusalKind::NotFound(_),
+            ..
+        }
+    ));
 }
 
 #[test]

@@ -6,7 +6,9 @@ use super::changes::{add, at, change, edit_of, expiring, merged, set, shown, unt
 use super::*;
 use crate::dynamo::fixture::Dice;
 use crate::dynamo::fixture::seeds;
-use crate::dynamo::version::{MAX_OFFSETS, SlotEdit, ValueChange, ValueType};
+use crate::dynamo::version::{
+    MAX_OFFSETS, RefusalKind, SlotEdit, ValueChange, ValueType, WriteRefusal,
+};
 use crate::wire::state::{decode_state, encode_state};
 
 const NOTHING: [&str; 0] = [];
@@ -39,7 +41,7 @@ impl Node {
         self.write_beside(&removal, at(now)).unwrap();
     }
 
-    fn delete_at(&mut self, now: u64) -> Result<Decided, Refused> {
+    fn delete_at(&mut self, now: u64) -> Result<Decided, WriteRefusal> {
         self.write_beside(&delete("all", &self.state.context.clone().into()), at(now))
     }
 }
@@ -254,7 +256,10 @@ fn a_renewal_that_a_delete_has_missed_does_not_undo_it() {
         assert_eq!(merged(&owner, &other, 20), NOTHING);
         assert!(matches!(
             owner.delete_at(21),
-            Err(Refused::NothingToDelete(_))
+            Err(WriteRefusal {
+                kind: RefusalKind::NotFound(_),
+                ..
+            })
         ));
     }
 }
@@ -361,7 +366,14 @@ fn step(dice: &mut Dice, now: u64, replica: &mut Node, server: &mut Server) {
         ..Bounds::NONE
     };
     let outcome = replica.write_beside(&asked, bounds);
-    assert!(matches!(outcome, Ok(_) | Err(Refused::NothingToDelete(_))));
+    assert!(matches!(
+        outcome,
+        Ok(_)
+            | Err(WriteRefusal {
+                kind: RefusalKind::NotFound(_),
+                ..
+            })
+    ));
 }
 
 #[test]
