@@ -32,6 +32,16 @@ const ROOMS: &[Room] = &[
         never: &[],
     },
     Room {
+        name: "script",
+        may: &["dynamo", "wire", "limits"],
+        never: &[],
+    },
+    Room {
+        name: "decision",
+        may: &["dynamo", "wire", "script", "limits"],
+        never: &[],
+    },
+    Room {
         name: "connections",
         may: &["security", "limits"],
         never: &ASYNC,
@@ -46,6 +56,7 @@ const ROOMS: &[Room] = &[
     Room {
         name: "actors",
         may: &[
+            "decision",
             "dynamo",
             "storage",
             "wire",
@@ -178,9 +189,9 @@ pub(crate) fn imports(source: &Source, dependencies: &[String]) -> Vec<String> {
             out.push(format!("{}: {} may not use {name}", source.path, room.name));
         }
     }
-    if room.name == "dynamo" {
+    if ["dynamo", "script", "decision"].contains(&room.name) {
         let impure = IMPURE.iter().filter(|what| uses(code, what));
-        out.extend(impure.map(|what| format!("{}: dynamo may not use {what}", source.path)));
+        out.extend(impure.map(|what| format!("{}: {} may not use {what}", source.path, room.name)));
     }
     out
 }

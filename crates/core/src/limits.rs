@@ -14,3 +14,21 @@ pub const MAX_PEER_MESSAGE_BYTES: usize = 128 * 1024 * 1024;
 
 /// The reply to a batch is full at this size. The remaining reads are sent again.
 pub const MAX_REPLY_BYTES: usize = 16 * 1024 * 1024;
+
+/// A write that adds a live sibling beyond this number is refused. Repair and transfers are exempt.
+pub const SIBLINGS_MAX: usize = 100;
+
+/// The limit on the total size of a key's live values, for a write that adds to them. Repair and
+/// transfers are exempt. Each write sends and stores all values of its key, and writes of other
+/// keys wait meanwhile. At this limit they wait about four times as long as for one value of the
+/// largest size.
+pub const SIBLINGS_BYTES: usize = 4 * VALUE_BYTES;
+
+/// The most members of a set, or fields of a map, after a change that adds some. Merges are exempt.
+pub const ENTRIES_MAX: usize = 100_000;
+
+/// The limit on their size as JSON.
+pub const ENTRIES_BYTES: usize = 8 * VALUE_BYTES;
+
+/// Both limits while a member of an earlier release handles the whole record for each change.
+pub const EARLIER_ENTRIES: (usize, usize) = (10_000, VALUE_BYTES);

@@ -4,6 +4,7 @@ use bytes::Bytes;
 use quorate_core::dynamo::key::{Key, Partition};
 use quorate_core::dynamo::node_id::NodeId;
 use quorate_core::wire::backup::StoredItem;
+use quorate_core::wire::split::is_head_record;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -77,6 +78,11 @@ pub trait Engine: Send + std::marker::Sync + 'static {
     /// Whether [`Engine::get`] is expected to answer from memory. This call never waits for the disk.
     fn is_cached(&self, _partition: Partition, _key: &Key) -> bool {
         true
+    }
+
+    /// Whether a record is stored as a head and rows. For one that is cached, this reads no large value.
+    fn is_split(&self, partition: Partition, key: &Key) -> bool {
+        matches!(self.get(partition, key), Ok(Some(record)) if is_head_record(&record))
     }
 
     /// Visits the records with this prefix in key order, after the given key, without copying them.

@@ -36,6 +36,7 @@ use open_journals::await_closed;
 use opened::{NICE, Opened};
 use quorate_core::dynamo::key::{Key, Partition};
 use quorate_core::dynamo::node_id::NodeId;
+use quorate_core::wire::split::is_head_record;
 use quorate_system::limits::{MemoryBudget, lower_thread_priority};
 use space::Room;
 pub use space::free_space;
@@ -220,6 +221,12 @@ impl Engine for FjallEngine {
         let has = self.with(|opened| Ok(opened.is_in_memory(partition, key)));
         // A closed engine fails at once.
         has.unwrap_or(true)
+    }
+
+    fn is_split(&self, partition: Partition, key: &Key) -> bool {
+        let cached = self.with(|opened| Ok(opened.rows.is_head(partition, key)));
+        let read = || matches!(self.get(partition, key), Ok(Some(it)) if is_head_record(&it));
+        cached.is_ok_and(|cached| cached.unwrap_or_else(read))
     }
 
     fn scan(

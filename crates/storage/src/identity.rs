@@ -239,14 +239,6 @@ impl EpochLease {
         self.next == self.end
     }
 
-    /// Takes up to `count` epochs, as a lease of their own.
-    #[must_use]
-    pub fn split_off(&mut self, count: u64) -> Self {
-        let end = self.end.min(self.next + count);
-        let next = std::mem::replace(&mut self.next, end);
-        Self { next, end, ..*self }
-    }
-
     /// Returns the lease extended by one block, and the change that must be synced before it is
     /// used.
     pub fn renewed(self) -> (Self, Mutation) {

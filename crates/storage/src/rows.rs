@@ -1,7 +1,7 @@
 //! Large records, which are stored as a head and rows. Scans and snapshots give them whole.
 
 use std::iter::Peekable;
-use std::sync::Mutex;
+use std::sync::{Condvar, Mutex, PoisonError};
 
 use bytes::Bytes;
 use quorate_core::dynamo::key::{Key, KeyHash, Partition};
@@ -13,8 +13,31 @@ use quorate_core::wire::split::{RowError, SplitState, is_head_record};
 use super::engine::not_a_key;
 use super::{Engine, EngineError, KeySource, Visitor, keys};
 
-/// Records with more rows are made whole one at a time, since that takes several times their size.
-const MANY_ROWS: u16 = 512;
+/// Records are made whole side by side until they have this size together, since that takes several times as
+/// much memory. Those below a sixteenth of it do not count.
+const JOINING_BYTES: usize = 16 << 20;
+
+/// The size of the records that are being made whole, and its fall.
+static JOINING: (Mutex<usize>, Condvar) = (Mutex::new(0), Condvar::new());
+
+/// One record's part of that.
+struct JoiningCharge(usize);
+
+impl JoiningCharge {
+    fn await_room(bytes: usize) -> Self {
+        let taken = JOINING.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let taken = JOINING.1.wait_while(taken, |taken| *taken >= JOINING_BYTES);
+        *taken.unwrap_or_else(PoisonError::into_inner) += bytes;
+        Self(bytes)
+    }
+}
+
+impl Drop for JoiningCharge {
+    fn drop(&mut self) {
+        *JOINING.0.lock().unwrap_or_else(PoisonError::into_inner) -= self.0;
+        JOINING.1.notify_all();
+    }
+}
 
 /// A record as of one moment.
 #[derive(Debug)]
@@ -81,13 +104,22 @@ impl dyn Engine + '_ {
 
     /// A record as it would be stored in one piece.
     pub fn whole(&self, partition: Partition, key: &Key) -> Result<Option<Bytes>, EngineError> {
-        static TURN: Mutex<()> = Mutex::new(());
-        let _turn = (self.row_count(partition, key)? > MANY_ROWS).then(|| TURN.lock());
-        self.with_rows(
-            (partition, key),
-            SplitState::rows_for_whole,
-            FoundRecord::into_whole,
-        )
+        self.with_all_rows(partition, key, FoundRecord::into_whole)
+    }
+
+    /// Like [`Self::with_rows`] for all of them, once there is memory for that.
+    pub fn with_all_rows<T>(
+        &self,
+        partition: Partition,
+        key: &Key,
+        make: impl Fn(FoundRecord) -> Result<T, RowError>,
+    ) -> Result<T, EngineError> {
+        let bytes = match found(self.get(partition, key)?) {
+            FoundRecord::Plain(_) => 0,
+            FoundRecord::Split(split, _) => split.whole_bytes(),
+        };
+        let _charge = (bytes > JOINING_BYTES / 16).then(|| JoiningCharge::await_room(bytes));
+        self.with_rows((partition, key), SplitState::rows_for_whole, make)
     }
 
     /// The number of a record's rows.

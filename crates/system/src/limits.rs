@@ -14,7 +14,8 @@ pub use memory::{MIN_MEMORY, MemoryBudget, MemoryLimits, MemoryPressure};
 pub use pool::{BytePool, PoolCharge, PoolOverdraft, UNCOUNTED_BYTES};
 use quorate_core::dynamo::key::MAX_KEY_BYTES;
 pub use quorate_core::limits::{
-    MAX_PEER_MESSAGE_BYTES, MAX_REPLY_BYTES, MAX_TOKEN_BYTES, MEDIA_BYTES, VALUE_BYTES,
+    ENTRIES_BYTES, ENTRIES_MAX, MAX_PEER_MESSAGE_BYTES, MAX_REPLY_BYTES, MAX_TOKEN_BYTES,
+    MEDIA_BYTES, SIBLINGS_BYTES, SIBLINGS_MAX, VALUE_BYTES,
 };
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use serde::{Serialize, Serializer};
@@ -27,24 +28,6 @@ const BODY_SLACK_BYTES: usize = 4 * 1024;
 
 /// A write that leaves this many live siblings logs a warning.
 pub const SIBLINGS_WARN: usize = 25;
-
-/// A write that adds a live sibling beyond this number is refused. Repair and transfers are exempt.
-pub const SIBLINGS_MAX: usize = 100;
-
-/// The limit on the total size of a key's live values, for a write that adds to them. Repair and
-/// transfers are exempt. Each write sends and stores all values of its key, and writes of other
-/// keys wait meanwhile. At this limit they wait about four times as long as for one value of the
-/// largest size.
-pub const SIBLINGS_BYTES: usize = 4 * VALUE_BYTES;
-
-/// The most members of a set, or fields of a map, after a change that adds some. Merges are exempt.
-pub const ENTRIES_MAX: usize = 100_000;
-
-/// The limit on their size as JSON.
-pub const ENTRIES_BYTES: usize = 8 * VALUE_BYTES;
-
-/// Both limits while a member of an earlier release handles the whole record for each change.
-pub const EARLIER_ENTRIES: (usize, usize) = (10_000, VALUE_BYTES);
 
 /// The longest body of an import. It holds the line of the largest set or map.
 pub const IMPORT_BYTES: usize = ENTRIES_BYTES + VALUE_BYTES;

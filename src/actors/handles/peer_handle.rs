@@ -160,11 +160,11 @@ impl PeerHandle {
                         wanted,
                         context,
                     };
-                    if self.records.is_slow(&read) {
+                    if let Some(reply) = self.records.read_at_once(&view, &read) {
+                        Some(reply_size.add(reply.map(Done::Read)))
+                    } else {
                         cold.push((results.len(), read));
                         Some(Err(Fault::Postponed))
-                    } else {
-                        Some(reply_size.add(self.records.read(&view, &read).map(Done::Read)))
                     }
                 }
                 Action::Write(state) => {

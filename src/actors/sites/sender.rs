@@ -290,6 +290,9 @@ impl SiteSender {
                 ..as_owner(view.epoch(), READ_TIME)
             },
         };
+        if room > BATCH_BYTES {
+            return node.records.read_cold(&node.view, read).await;
+        }
         node.records.read(&view, &read)
     }
 

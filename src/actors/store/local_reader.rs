@@ -3,16 +3,17 @@
 //! read pool.
 
 mod backup;
+mod hints;
 mod large;
 mod shared;
 #[cfg(test)]
 mod tests;
 
 pub use backup::SnapshotRefusal;
-pub(crate) use large::check_room;
+pub use hints::HintPage;
 
 use std::future::ready;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use actix::{Actor, Context, Handler, Response};
 use arc_swap::ArcSwap;
@@ -28,17 +29,17 @@ use crate::actors::view::next_expiry::NextExpiry;
 use crate::actors::view::replica::{ReadReply, ReplicaRead, UNBOUNDED};
 use crate::actors::view::ring_view::{RingView, View};
 use crate::actors::view::site_board::SiteBoard;
+use crate::decision::{LargeRecordCache, check_room};
 use crate::dynamo::key::{Key, Partition};
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::quorum::Fault;
 use crate::dynamo::ring::OwnerSet;
-use crate::dynamo::version::{RecentChanges, State, Wanted, sync};
+use crate::dynamo::version::Wanted;
 use crate::limits::UNCOUNTED_BYTES;
-use crate::script::RankingCache;
-use crate::storage::{Engine, EngineError, HintTally, KeySource};
-use crate::wire::record::{Record, RecordError, decode_record, record_parts};
-use crate::wire::split::is_head;
-use crate::wire::state::{decode_context, decode_state, encode_context, encode_state};
+use crate::storage::{Engine, EngineError, KeySource};
+use crate::wire::record::{Record, decode_record, record_parts};
+use crate::wire::split::{SplitState, is_head};
+use crate::wire::state::{decode_context, encode_context};
 
 /// Read access to this node's records. Cheap to clone; the clones share what is known of damage and
 /// hints.
@@ -50,14 +51,14 @@ pub struct LocalRecords {
     next_expiry: NextExpiry,
     commits: CommitFeed,
     sites: SiteBoard,
-    recent: Arc<Mutex<RecentChanges>>,
-    rankings: Arc<Mutex<RankingCache>>,
-    ranking_bytes: usize,
+    large: Arc<LargeRecordCache>,
     /// The nodes that hints are kept for. Finding them in the engine would scan all recently
     /// delivered hints.
     hinted: Arc<ArcSwap<Vec<NodeId>>>,
     /// `None` if the engine has no disk.
     pool: Option<Arc<ReadPool>>,
+    /// For reads of all of a large record, which must not use up the threads of the others.
+    long_pool: Option<Arc<ReadPool>>,
     log: Logger,
 }
 
@@ -82,15 +83,6 @@ pub struct RecordPage {
     pub next_after: Option<Key>,
 }
 
-/// Some of the hints for a node.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct HintPage {
-    /// Keys and encoded states, by partition and key. The state of a damaged hint is empty bytes.
-    pub entries: Vec<(Key, Bytes)>,
-    /// Where the next page begins: after this key. `None` when this was the last page.
-    pub next_after: Option<Key>,
-}
-
 impl std::fmt::Debug for LocalRecords {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str("LocalRecords")
@@ -103,15 +95,14 @@ impl LocalRecords {
     pub fn new(engine: Arc<dyn Engine>, log: Logger) -> Self {
         Self {
             pool: engine.disk().and_then(|_| ReadPool::start()).map(Arc::new),
+            long_pool: engine.disk().and_then(|_| ReadPool::start()).map(Arc::new),
             engine,
             backups: backup::Backups::default(),
             damage: DamageBoard::default(),
             next_expiry: NextExpiry::default(),
             commits: CommitFeed::default(),
             sites: SiteBoard::default(),
-            recent: Arc::default(),
-            rankings: Arc::default(),
-            ranking_bytes: 0,
+            large: Arc::default(),
             hinted: Arc::default(),
             log,
         }
@@ -124,6 +115,27 @@ impl LocalRecords {
     /// What [`View::admit_read`] refuses; [`Fault::Overloaded`] when the deadline has passed;
     /// [`Fault::Damaged`]; [`Fault::Broken`] when the engine fails.
     pub fn read(&self, view: &View, read: &ReplicaRead) -> Result<ReadReply, Fault> {
+        self.answer(view, read, true)
+    }
+
+    /// The same, unless that may wait for the disk or take long. [`Self::read_cold`] then answers.
+    pub fn read_at_once(
+        &self,
+        view: &View,
+        read: &ReplicaRead,
+    ) -> Option<Result<ReadReply, Fault>> {
+        if is_long(read) || self.is_cold(&read.key, read.context.set) {
+            return None;
+        }
+        Some(self.answer(view, read, self.pool.is_none())).filter(|it| *it != Err(Fault::Postponed))
+    }
+
+    fn answer(
+        &self,
+        view: &View,
+        read: &ReplicaRead,
+        may_read_rows: bool,
+    ) -> Result<ReadReply, Fault> {
         if read.context.deadline <= Instant::now() {
             return Err(Fault::Overloaded);
         }
@@ -134,7 +146,9 @@ impl LocalRecords {
         }
         let (key, room) = (&read.key, read.context.room);
         let state = match self.held(key, read.context.set)? {
-            Some(head) if is_head(&head) => self.read_large((key, &head), &read.wanted, room)?,
+            Some(head) if is_head(&head) => {
+                self.read_large(key, &head, &read.wanted, room, may_read_rows)?
+            }
             Some(state) if matches!(read.wanted, Wanted::Context | Wanted::Base) => Some(
                 encode_context(&decode_context(&state).or(Err(Fault::Damaged))?),
             ),
@@ -142,12 +156,6 @@ impl LocalRecords {
         };
         check_room(state.as_ref().map_or(0, Bytes::len), room)?;
         Ok(state)
-    }
-
-    /// Whether a read may wait for the disk, or has room for a large record that takes long to join.
-    #[must_use]
-    pub fn is_slow(&self, read: &ReplicaRead) -> bool {
-        read.context.room > Some(8 * UNCOUNTED_BYTES) || self.is_cold(&read.key, read.context.set)
     }
 
     /// Whether reading the key, as a member of this set, may wait for the disk.
@@ -166,16 +174,29 @@ impl LocalRecords {
         read: ReplicaRead,
     ) -> impl Future<Output = Result<ReadReply, Fault>> + use<> {
         let view = view.clone();
-        self.in_pool(move |records| records.read(&view.load(), &read))
+        let pool = self
+            .long_pool
+            .as_ref()
+            .filter(|_| is_long(&read))
+            .or(self.pool.as_ref());
+        self.run_in(pool, move |records| records.read(&view.load(), &read))
     }
 
-    /// Brings a key into the caches. Its next reader meets any error again.
-    pub(crate) fn prefetch(
+    /// Brings a key and the chosen ones of its rows into the caches. Its next reader meets any error again.
+    pub(crate) fn prefetch<F: FnOnce(&SplitState) -> Vec<u16> + Send + 'static>(
         &self,
         key: Key,
         set: OwnerSet,
-    ) -> impl Future<Output = Result<(), Fault>> + use<> {
-        self.in_pool(move |records| records.held(&key, set).map(drop))
+        choose: F,
+    ) -> impl Future<Output = Result<(), Fault>> + use<F> {
+        self.in_pool(move |records| {
+            let head = records.held(&key, set)?.filter(|it| is_head(it));
+            if let Some(Ok(split)) = head.map(|it| SplitState::decode(&it)) {
+                let (rows, partition) = (choose(&split), key.hash().partition());
+                drop((records.engine).rows(partition, &key, false, &mut |_| rows.clone()));
+            }
+            Ok(())
+        })
     }
 
     /// Starts a job that may wait for the disk.
@@ -184,7 +205,19 @@ impl LocalRecords {
         T: Send + 'static,
         F: FnOnce(&Self) -> Result<T, Fault> + Send + 'static,
     {
-        let Some(pool) = &self.pool else {
+        self.run_in(self.pool.as_ref(), job)
+    }
+
+    fn run_in<T, F>(
+        &self,
+        pool: Option<&Arc<ReadPool>>,
+        job: F,
+    ) -> impl Future<Output = Result<T, Fault>> + use<T, F>
+    where
+        T: Send + 'static,
+        F: FnOnce(&Self) -> Result<T, Fault> + Send + 'static,
+    {
+        let Some(pool) = pool else {
             return Either::Left(ready(job(self)));
         };
         let records = self.clone();
@@ -217,7 +250,7 @@ impl LocalRecords {
     /// [`Fault::Damaged`]; [`Fault::Broken`] when the engine fails.
     pub fn peek(&self, key: &Key) -> Result<ReadReply, Fault> {
         match self.stored(key)? {
-            Some(head) if is_head(&head) => self.read_large((key, &head), &Wanted::Whole, None),
+            Some(head) if is_head(&head) => self.read_large(key, &head, &Wanted::Whole, None, true),
             state => Ok(state),
         }
     }
@@ -229,12 +262,6 @@ impl LocalRecords {
             Stored::Whole(record) => Ok(Some(record.state)),
             Stored::Damaged => Err(Fault::Damaged),
         }
-    }
-
-    /// Whether anything is kept here for another node.
-    #[must_use]
-    pub fn holds_hints(&self) -> bool {
-        !self.hint_targets().is_empty()
     }
 
     /// At most `limit` records of a partition, in key order, after the given key.
@@ -306,72 +333,6 @@ impl LocalRecords {
         }
     }
 
-    /// The merged hints of a key for all target nodes, encoded.
-    ///
-    /// # Errors
-    /// [`Fault::Broken`] when the engine fails.
-    pub fn hinted(&self, key: &Key) -> Result<ReadReply, Fault> {
-        let mut merged: Option<State> = None;
-        for target in self.hint_targets().iter() {
-            let hint = self.or_fault(self.engine.hint(target, key))?;
-            let hint = hint.and_then(|record| self.readable_hint(key, record));
-            let state = hint.and_then(|hint| decode_state(&hint.state).ok());
-            merged = match (merged, state) {
-                (Some(one), Some(other)) => Some(sync(&one, &other)),
-                (one, other) => one.or(other),
-            };
-        }
-        Ok(merged.as_ref().map(encode_state))
-    }
-
-    /// The nodes that this node holds hints for. The target of every acknowledged hint is included.
-    #[must_use]
-    pub fn hint_targets(&self) -> Arc<Vec<NodeId>> {
-        self.hinted.load_full()
-    }
-
-    /// Publishes the targets of hints. Must be called before any of these hints is acknowledged.
-    pub(crate) fn publish_hint_targets(&self, hints: &HintTally) {
-        let targets = || hints.iter().map(|(target, _)| target);
-        if !targets().eq(self.hinted.load().iter()) {
-            self.hinted.store(Arc::new(targets().cloned().collect()));
-        }
-    }
-
-    /// At most `limit` hints for a node, after the given key.
-    ///
-    /// # Errors
-    /// [`Fault::Broken`] when the engine fails.
-    pub fn hints(
-        &self,
-        target: &NodeId,
-        after: Option<&Key>,
-        limit: usize,
-    ) -> Result<HintPage, Fault> {
-        let found = self.or_fault(self.engine.bounded_hints(target, after, limit))?;
-        let (next_after, found) = (found.next_after(), found.entries);
-        let readable = found.into_iter().map(|(key, record)| {
-            let record = self.readable_hint(&key, record);
-            (key, record.map(|r| r.state).unwrap_or_default())
-        });
-        Ok(HintPage {
-            entries: readable.collect(),
-            next_after,
-        })
-    }
-
-    /// Decodes a hint. A damaged one counts as missing and is not repaired, since each owner has
-    /// its own record or another hint.
-    pub(crate) fn readable_hint(&self, key: &Key, record: Bytes) -> Option<Record> {
-        let told = |why: &RecordError| {
-            warn!(self.log, "damaged hint treated as missing";
-                "quorate.partition" => key.hash().partition().number(),
-                "quorate.key.hash" => format!("{:016x}", key.hash().as_u64()),
-                "error.message" => why.to_string());
-        };
-        decode_record(record).inspect_err(told).ok()
-    }
-
     /// The record of a key.
     ///
     /// # Errors
@@ -414,6 +375,10 @@ impl LocalRecords {
         }
     }
 
+    pub(in crate::actors::store) fn engine(&self) -> &dyn Engine {
+        &*self.engine
+    }
+
     /// The damaged records found so far.
     #[must_use]
     pub fn damage(&self) -> &DamageBoard {
@@ -435,6 +400,11 @@ impl LocalRecords {
             }
         })
     }
+}
+
+/// Whether a read has room for a large record, which takes long to join.
+fn is_long(read: &ReplicaRead) -> bool {
+    read.context.room > Some(8 * UNCOUNTED_BYTES)
 }
 
 /// The local replica's reads as an actor: one for each HTTP worker, started on its thread.
@@ -463,9 +433,9 @@ impl Handler<ReplicaRead> for LocalReader {
     type Result = Response<Result<ReadReply, Fault>>;
 
     fn handle(&mut self, read: ReplicaRead, _: &mut Context<Self>) -> Self::Result {
-        if self.records.is_slow(&read) {
-            return Response::fut(self.records.read_cold(&self.view, read));
+        match self.records.read_at_once(&self.view.load(), &read) {
+            Some(reply) => Response::reply(reply),
+            None => Response::fut(self.records.read_cold(&self.view, read)),
         }
-        Response::reply(self.records.read(&self.view.load(), &read))
     }
 }

@@ -61,7 +61,10 @@ pub(crate) async fn merge(
     }
     merged.missing = ops.len();
     while !ops.is_empty() {
-        let rest = ops.split_off(ops.len().min(AT_ONCE));
+        // The store works out only the first long write of a batch beside its thread.
+        let is_long = |op: &StoreOp| matches!(op, StoreOp::Write(it) if it.has_many_entries());
+        let up_to_long = ops.iter().position(is_long).map_or(ops.len(), |at| at + 1);
+        let rest = ops.split_off(up_to_long.min(AT_ONCE));
         let apply = Apply {
             ops: std::mem::replace(&mut ops, rest),
             ..Apply::default()

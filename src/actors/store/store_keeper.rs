@@ -7,9 +7,9 @@ mod digests;
 mod discard;
 mod disk;
 mod expiry;
-mod large;
 mod long;
 mod messages;
+mod outcome;
 mod prefetch;
 mod prepared;
 mod reap;
@@ -23,6 +23,7 @@ mod store;
 #[cfg(test)]
 mod tests;
 mod work;
+mod writing;
 
 pub(crate) use digests::record_mark;
 pub use digests::{GetCounts, GetDigest, GetLeaves, GetRoots, RebuildDigests};
@@ -109,7 +110,7 @@ pub struct StoreKeeper {
     view: RingView,
     pending: VecDeque<Work>,
     /// Work whose records are being read from the disk.
-    prefetching: BTreeMap<u64, Work>,
+    prefetching: BTreeMap<u64, prefetch::WaitingWork>,
     long: Option<long::LongWrite>,
     /// The result of a long write, which stands first in `pending`.
     prepared: Option<prepared::PreparedRecord>,

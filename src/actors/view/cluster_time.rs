@@ -9,6 +9,7 @@ use arc_swap::ArcSwapOption;
 use tokio::time::{Instant, sleep};
 
 use crate::clock::{Reading, reading, stamp};
+use crate::decision::DecisionClock;
 
 /// How long a request waits for the time to become known.
 const WAIT_TIME: Duration = Duration::from_secs(1);
@@ -39,6 +40,16 @@ impl Default for ClusterTime {
         let time = Self::unknown();
         time.correct(Some(0), reading());
         time
+    }
+}
+
+impl DecisionClock for ClusterTime {
+    fn now(&self) -> Option<u64> {
+        self.now()
+    }
+
+    fn estimate(&self) -> u64 {
+        self.estimate()
     }
 }
 

@@ -51,6 +51,7 @@ pub(super) async fn status(api: Api) -> Result<HttpResponse, ApiError> {
         "bytes": store.bytes,
         "disk": store.disk,
         "disk_usage": store.disk_usage,
+        "orders": store.orders,
         "memory": traffic.memory,
         "memory_pressure": traffic.pressure().as_str(),
         "store": {

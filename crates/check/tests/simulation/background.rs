@@ -115,7 +115,10 @@ impl Simulation {
         if !self.nodes[node].under_way.insert(place.clone()) {
             return;
         }
-        let (view, (state, _)) = (self.nodes[node].view.clone(), self.nodes[node].load(&place));
+        let (view, state) = (
+            self.nodes[node].view.clone(),
+            self.nodes[node].load(&place).state,
+        );
         let (key, target) = (place.0, place.1.as_ref().unwrap());
         let row = view.ring.as_ref().unwrap().placement(partition(key));
         let receivers = if row.involves(target) {
@@ -136,7 +139,7 @@ impl Simulation {
         self.call_all((node, &receivers), work, move |it, outcomes| {
             it.after_commits(node, move |it| {
                 let keeper = &mut it.nodes[node];
-                if outcomes.iter().all(Result::is_ok) && keeper.load(&place).0 == state {
+                if outcomes.iter().all(Result::is_ok) && keeper.load(&place).state == state {
                     keeper.records.remove(&place);
                 }
                 keeper.under_way.remove(&place);
@@ -178,7 +181,7 @@ impl Simulation {
         let work = move |it: &mut Self, to: usize, reply: super::network::Outcome<State>| {
             let admitted = it.nodes[to].view.check_epoch(RINGS[1].epoch);
             it.after_commits(to, move |it| {
-                let state = admitted.map(|()| it.nodes[to].load(&(key, None)).0);
+                let state = admitted.map(|()| it.nodes[to].load(&(key, None)).state);
                 reply(it, state);
             });
         };
@@ -230,7 +233,7 @@ impl Simulation {
             let owners = numbers(&ring.placement(partition(key)).owners);
             let states = owners
                 .iter()
-                .map(|node| self.nodes[*node].load(&(key, None)).0);
+                .map(|node| self.nodes[*node].load(&(key, None)).state);
             let merged = states.fold(State::default(), |all, state| sync(&all, &state));
             for node in owners {
                 self.nodes[node].merge((key, None), &merged);

@@ -1,7 +1,7 @@
 //! The clients of a run, and what they ask.
 
 use quorate_core::dynamo::coordinator::WriteOperation;
-use quorate_core::dynamo::version::{Body, Condition, ValueChange, WriteKind, WriteOp};
+use quorate_core::dynamo::version::{Body, Condition, ValueChange, ValueType, WriteKind, WriteOp};
 
 use super::exchange::{LastAnswer, request_of};
 use super::{FOUNDERS, KEYS, NAMES, RINGS, Simulation};
@@ -21,13 +21,15 @@ pub(super) enum Scenario {
     Changes(Workload),
     /// The same on seven members, with cuts that outlast the lifetimes of the keys.
     Lifetimes(Workload),
+    /// Five clients send Redis commands on values of this type.
+    Commands(ValueType),
 }
 
 impl Scenario {
     /// How many nodes are members at first.
     pub(super) fn members(self) -> usize {
         match self {
-            Self::Plain | Self::Repeated | Self::Changes(_) => FOUNDERS,
+            Self::Plain | Self::Repeated | Self::Changes(_) | Self::Commands(_) => FOUNDERS,
             Self::Lifetimes(_) => NAMES.len(),
         }
     }
@@ -88,9 +90,10 @@ impl Simulation {
             return self.within(self.pace, move |it| it.take_turn(client, uses));
         }
         let (key, pause) = match self.scenario {
-            Scenario::Plain | Scenario::Changes(_) | Scenario::Lifetimes(_) => {
-                (self.random.below(KEYS.len()), self.pace)
-            }
+            Scenario::Plain
+            | Scenario::Changes(_)
+            | Scenario::Lifetimes(_)
+            | Scenario::Commands(_) => (self.random.below(KEYS.len()), self.pace),
             Scenario::Repeated => (client.session as usize, 10),
         };
         let (renews, key) = (client.opened.is_some(), client.opened.unwrap_or(key));
@@ -111,6 +114,8 @@ impl Simulation {
                 let write = self.choose_change(&mut operation, (key, workload, turn), seen);
                 operation.redis = workload == Workload::W8 && write.is_none() && !operation.strict;
                 write
+            } else if let Scenario::Commands(of) = self.scenario {
+                self.choose_commands(&mut operation, key, of, seen)
             } else {
                 operation.strict |= uses[key] == KeyUse::Ordered;
                 self.choose(&mut operation, (key, uses[key]), seen)

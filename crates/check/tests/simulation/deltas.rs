@@ -1,12 +1,12 @@
-//! Changes of large sets and maps, which travel alone. Here any set or map of two entries is large.
+//! Changes of large sets and maps, which travel alone.
 
 use std::time::Duration;
 
 use bytes::Bytes;
+use quorate_core::decision::fixture::MemoryRecord;
 use quorate_core::dynamo::quorum::Fault;
 use quorate_core::dynamo::ring::OwnerSet;
-use quorate_core::dynamo::version::{Context, DecideRequest, Decided, EntryTotals, State, merge};
-use quorate_core::wire::state::encode_state;
+use quorate_core::dynamo::version::{Context, State};
 
 use super::network::Outcome;
 use super::store::Address;
@@ -22,40 +22,13 @@ pub(super) struct SimulatedDelivery {
     pub(super) until: Duration,
 }
 
-/// The excerpt of a record for these names, if it is large and one entry can stand for the others.
-pub(super) fn excerpt<'a>(
-    record: &State,
-    names: impl IntoIterator<Item = &'a Bytes>,
-) -> Option<State> {
-    let totals = EntryTotals::of(&record.entries.items);
-    let names = record.names_to_write(names);
-    let is_large = totals.count() > 1 && totals.is_uniform(record);
-    is_large.then(|| record.excerpt(&totals, names, record.entries.items.iter()))
+/// The excerpt of a record for these names, if it is split and one entry can stand for the others.
+pub(super) fn excerpt(record: &MemoryRecord, names: &[Bytes]) -> Option<State> {
+    let split = record.split().filter(|it| it.totals.is_uniform(&it.head))?;
+    Some(split.excerpt(split.head.names_to_write(names)))
 }
 
 impl Simulation {
-    /// Decides a write once more, on the entries that it names. Returns the change for other replicas,
-    /// if that has the result of `whole`.
-    pub(super) fn delta(
-        &mut self,
-        (node, key): (usize, usize),
-        (record, whole): (&State, &Decided),
-        write: &DecideRequest,
-        decide: impl FnOnce(&State) -> Option<State>,
-    ) -> Option<State> {
-        let before = excerpt(record, write.names()?)?;
-        let totals = EntryTotals::of(&record.entries.items);
-        let after = decide(&before).filter(|after| totals.is_exact(&before, after))?;
-        let merged = merge(record, &after).map(|state| state.entries);
-        if merged.as_ref() != Some(&whole.state.entries) {
-            let text = format!("P14: operation {} differs on an excerpt", write.request.id);
-            self.observer.violations.push(text);
-        }
-        (self.observer.deltas).insert(encode_state(&after), whole.state.clone());
-        self.nodes[node].note_change(key, record, &after);
-        Some(after)
-    }
-
     /// Has a replica merge a state. One that lacks the base of an excerpt is caught up first.
     pub(super) fn deliver(&mut self, way: SimulatedDelivery, state: State, then: Outcome<()>) {
         let ((to, address), sent) = (way.to, state.clone());
@@ -80,7 +53,7 @@ impl Simulation {
             return then(self, Err(Fault::Behind));
         };
         let base = move |it: &mut Self, reply: Outcome<Context>| {
-            let own = it.nodes[to].load(&(address.key, None)).0.context;
+            let own = it.nodes[to].load(&(address.key, None)).state.context;
             let is_fallback = matches!(address.set, OwnerSet::Fallback(_));
             reply(it, Ok(if is_fallback { Context::empty() } else { own }));
         };
@@ -109,9 +82,12 @@ impl Simulation {
     /// What a replica with this context lacks of a node's record.
     fn since(&self, (node, address): (usize, Address), known: &Context) -> State {
         let it = &self.nodes[node];
-        let (record, _) = it.load(&it.place(address));
-        let changes = it.recent.since(&KEYS[address.key], known, &record.context);
+        let record = it.load(&it.place(address));
+        let changes = it
+            .cache
+            .changes()
+            .since(&KEYS[address.key], known, &record.state.context);
         let part = changes.and_then(|(base, names)| Some(excerpt(&record, &names)?.based_on(base)));
-        part.unwrap_or(record)
+        part.unwrap_or(record.state)
     }
 }

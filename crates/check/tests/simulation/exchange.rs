@@ -8,7 +8,7 @@ use quorate_core::dynamo::coordinator::{
     Applied, Failure, ReadAnswer, ReadPurpose, WriteAnswer, WriteOperation,
 };
 use quorate_core::dynamo::quorum::Acks;
-use quorate_core::dynamo::version::{Clock, RefusalKind, RequestId, State};
+use quorate_core::dynamo::version::{Clock, RefusalKind, RequestId, Returned, State};
 use quorate_core::wire::state::decode_state;
 use quorate_core::wire::value::{conflicts, json};
 
@@ -195,6 +195,13 @@ impl Simulation {
                 let began = now - (micros(self.now) - operation.invoked) / 1000;
                 seen = Some(show(&mut operation, &state.at(began), written.acks));
                 (ClientOutcome::Ok, "200".to_owned())
+            }
+            // The DEL of a transaction has found nothing.
+            Some(Ok(Shown::Written(written)))
+                if written.returned.last() == Some(&Returned::Number(0)) =>
+            {
+                operation.values = Some(Vec::new());
+                (ClientOutcome::Fail, "404 not_found".to_owned())
             }
             Some(Ok(Shown::Written(written))) => {
                 let tag = written

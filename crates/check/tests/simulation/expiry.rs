@@ -27,7 +27,7 @@ impl Simulation {
     pub(super) fn remove_expired(&mut self, node: usize, key: usize) {
         let (view, now) = (self.nodes[node].view.clone(), self.cluster_time(node));
         let record = self.nodes[node].records.get(&(key, None));
-        if record.is_none_or(|(state, _)| state.expiry_times().all(|end| end > now)) {
+        if record.is_none_or(|it| it.state.expiry_times().all(|end| end > now)) {
             return;
         }
         let owners = numbers(&view.ring.as_ref().unwrap().placement(partition(key)).owners);
@@ -55,7 +55,7 @@ impl Simulation {
             }
             let write = it.nodes[node]
                 .load(&place)
-                .0
+                .state
                 .removal_of_expired(now, request);
             let admitted =
                 it.nodes[node]
@@ -80,7 +80,7 @@ impl Simulation {
     }
 
     fn send_to_owners(&mut self, node: usize, address: Address) {
-        let (state, _) = self.nodes[node].load(&(address.key, None));
+        let state = self.nodes[node].load(&(address.key, None)).state;
         let ring = self.nodes[node].view.ring.clone().unwrap();
         let owners = numbers(ring.placement(address.partition()).writers());
         let work =

@@ -14,6 +14,7 @@
 
 mod background;
 mod clients;
+mod commands;
 mod deltas;
 mod exchange;
 mod expiry;
@@ -31,6 +32,7 @@ use std::time::Duration;
 use quorate_core::dynamo::fixture::{id, member, ring};
 use quorate_core::dynamo::key::Key;
 use quorate_core::dynamo::ring::{Change, MemberChange, Ring, plan};
+use quorate_core::dynamo::version::ValueType;
 
 use self::clients::Scenario;
 use self::observer::Observer;
@@ -159,12 +161,18 @@ impl Simulation {
 /// Runs a seed. A quarter of them each has nothing, a change of members, faults, or both.
 fn simulate(scenario: Scenario, seed: u64) -> Simulation {
     let (changes, has_faults) = (seed & CHANGE != 0, seed & FAULTS != 0);
+    let has_deltas =
+        seed & 0x80 != 0 || matches!(scenario, Scenario::Commands(_)) && seed & 0x40 != 0;
     // Faults take seconds, and so do the lives of sessions.
     let pace = match scenario {
         Scenario::Lifetimes(_) => 2400,
         Scenario::Changes(Workload::W11) if seed & 0x60 == 0 => 1200,
-        Scenario::Plain | Scenario::Repeated | Scenario::Changes(_) if has_faults => 400,
-        Scenario::Plain | Scenario::Repeated | Scenario::Changes(_) => 8,
+        Scenario::Plain | Scenario::Repeated | Scenario::Changes(_) | Scenario::Commands(_)
+            if has_faults =>
+        {
+            400
+        }
+        Scenario::Plain | Scenario::Repeated | Scenario::Changes(_) | Scenario::Commands(_) => 8,
     };
     let mut simulation = Simulation {
         now: Duration::ZERO,
@@ -172,10 +180,10 @@ fn simulate(scenario: Scenario, seed: u64) -> Simulation {
         events: BTreeMap::new(),
         planned: 0,
         nodes: (0..NAMES.len())
-            .map(|node| SimulatedNode::new(node, scenario.members()))
+            .map(|node| SimulatedNode::new(node, scenario.members(), has_deltas))
             .collect(),
         has_faults,
-        has_deltas: seed & 0x80 != 0,
+        has_deltas,
         last_ring: if seed & 4 == 0 { 3 } else { 2 },
         awaits_change: changes && seed & 16 == 0,
         cuts: Vec::new(),
@@ -210,11 +218,13 @@ fn simulate(scenario: Scenario, seed: u64) -> Simulation {
         simulation.history.faults.push(change);
     }
     match scenario {
-        Scenario::Plain | Scenario::Changes(_) => simulation.run_clients(5, 10),
+        Scenario::Plain | Scenario::Changes(_) | Scenario::Commands(_) => {
+            simulation.run_clients(5, 10)
+        }
         Scenario::Repeated => simulation.run_clients(2, 60),
         Scenario::Lifetimes(_) => simulation.run_clients(5, if seed & 8 == 0 { 5 } else { 10 }),
     }
-    if matches!(scenario, Scenario::Changes(_)) && has_faults {
+    if matches!(scenario, Scenario::Changes(_) | Scenario::Commands(_)) && has_faults {
         simulation.change_during_last_cut();
     }
     if let Scenario::Changes(_) | Scenario::Lifetimes(_) = scenario {
@@ -260,7 +270,8 @@ fn check_seeds(scenario: Scenario, kinds: &[u64], count: usize) -> usize {
         ordered += report.counts.ordered_keys;
     }
     assert!(ok > 20 * seeds.len(), "only {ok} operations succeeded");
-    let has_entries = matches!(scenario, Scenario::Changes(Workload::W9 | Workload::W10));
+    let has_entries = matches!(scenario, Scenario::Changes(Workload::W9 | Workload::W10))
+        || matches!(scenario, Scenario::Commands(of) if of != ValueType::Counter);
     assert!(
         !has_entries || deltas > seeds.len() / 2 || chosen.is_some(),
         "only {deltas} deltas"
@@ -318,6 +329,31 @@ fn p14_changes_of_different_fields_all_stay() {
 #[test]
 fn p14_a_renewal_brings_nothing_back_and_nothing_expires_early() {
     check_changes(Workload::W11);
+}
+
+fn check_commands(of: ValueType) {
+    check_seeds(Scenario::Commands(of), &[FAULTS, FAULTS | CHANGE], 200);
+    check_seeds(Scenario::Commands(of), &[CALM, CHANGE], 100);
+}
+
+#[test]
+fn p14_an_incr_counts_once() {
+    check_commands(ValueType::Counter);
+}
+
+#[test]
+fn p14_the_commands_of_a_set_hold_also_on_rows() {
+    check_commands(ValueType::Set);
+}
+
+#[test]
+fn p14_the_commands_of_a_hash_hold_also_on_rows() {
+    check_commands(ValueType::Map);
+}
+
+#[test]
+fn p14_the_commands_of_a_sorted_set_hold_also_on_rows() {
+    check_commands(ValueType::SortedSet);
 }
 
 #[test]

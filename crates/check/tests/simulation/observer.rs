@@ -4,8 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use bytes::Bytes;
+use quorate_core::decision::fixture::MemoryRecord;
 use quorate_core::dynamo::quorum::Acks;
-use quorate_core::dynamo::version::{Decided, Dot, State};
+use quorate_core::dynamo::version::{AppliedWrite, Dot, State};
 
 use super::requests::QUORUM;
 use super::store::DecideCall;
@@ -57,8 +58,8 @@ impl Observer {
     }
 
     fn knows(&self, state: &State, request: u128) -> bool {
-        let mut dots = self.dots[&request].iter();
-        dots.any(|dot| state.context.covers(*dot))
+        let dots = &self.dots[&request];
+        dots.is_empty() || dots.iter().any(|dot| state.context.covers(*dot))
     }
 
     /// P2: an attempt replaces no value that was written after its coordinator had given up on it.
@@ -67,20 +68,52 @@ impl Observer {
         &mut self,
         call: &DecideCall,
         before: &State,
-        decided: &Decided,
+        after: &MemoryRecord,
         now: Duration,
     ) {
         let request = call.write.request.id;
-        self.dots.entry(request).or_default().push(decided.dot);
+        let known = |actor| {
+            call.write
+                .read
+                .state()
+                .into_iter()
+                .chain([before])
+                .map(|it| it.context.highest(actor))
+                .max()
+        };
+        let dot = after.own_actor.map(|actor| Dot {
+            actor,
+            n: after.state.context.highest(actor),
+        });
+        // A repetition has no new dot, nor have commands that find nothing to change.
+        let dots = self.dots.entry(request).or_default();
+        dots.extend(dot.filter(|dot| Some(dot.n) > known(dot.actor)));
         self.last_decided.insert(request, now);
         for (replaced, _) in before.live() {
             let id = replaced.request.id;
             let is_newer = self.invoked.get(&id).is_some_and(|at| *at > call.until);
-            if is_newer && !decided.state.holds(replaced.dot) {
+            if is_newer && !after.state.holds(replaced.dot) {
                 self.violations.push(format!(
                     "P2: a late attempt of operation {request} replaced the value of operation {id}"
                 ));
             }
+        }
+    }
+
+    /// P14: a write on some rows leaves the entries that it would leave of the `whole` record.
+    pub(super) fn decided_on_rows(
+        &mut self,
+        call: &DecideCall,
+        report: &AppliedWrite,
+        after: &State,
+        whole: Option<State>,
+    ) {
+        if whole.is_some_and(|whole| whole.entries != after.entries) {
+            let text = format!("P14: operation {} differs on rows", call.write.request.id);
+            self.violations.push(text);
+        }
+        if report.is_excerpt {
+            self.deltas.insert(report.state.clone(), after.clone());
         }
     }
 }
@@ -102,7 +135,7 @@ impl Simulation {
             .firm
             .extend((acks.hinted == 0).then_some((key, request)));
         let holders = self.holders(key, |state| self.observer.knows(state, request));
-        if holders < QUORUM {
+        if holders < QUORUM && !self.observer.dots[&request].is_empty() {
             self.observer.violations.push(format!(
                 "P1: operation {request} was acknowledged while it was on {holders} disks"
             ));
@@ -124,7 +157,7 @@ impl Simulation {
     fn holders(&self, key: usize, fits: impl Fn(&State) -> bool) -> usize {
         let has_it = |node: &usize| {
             let mut records = self.nodes[*node].records.iter();
-            records.any(|(place, (state, _))| place.0 == key && fits(state))
+            records.any(|(place, record)| place.0 == key && fits(&record.state))
         };
         (0..NAMES.len()).filter(has_it).count()
     }

@@ -5,6 +5,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorate_core::decision::fixture::MemoryRecord;
 use quorate_core::dynamo::coordinator::{
     DecideReply, Failure, Knowledge, MissedOwner, ReadAnswer, ReadCommand, ReadEvent, ReadMachine,
     ReadPurpose, ReadSettings, ReplicaCall, ReplicaTarget, WriteAnswer, WriteCommand, WriteEvent,
@@ -210,12 +211,10 @@ impl Simulation {
         match command {
             ReadCommand::Ask(call, takes_excerpt) => {
                 let (to, address) = address(&call);
-                let work = move |it: &mut Self, reply| it.read_replica(to, address, reply);
-                let cut = move |state: State| {
-                    takes_excerpt
-                        .then(|| excerpt(&state, []))
-                        .flatten()
-                        .unwrap_or(state)
+                let work = move |it: &mut Self, reply| it.read_record(to, address, reply);
+                let cut = move |record: MemoryRecord| {
+                    let part = takes_excerpt.then(|| excerpt(&record, &[]));
+                    part.flatten().unwrap_or(record.state)
                 };
                 self.call(
                     (origin.node, to),

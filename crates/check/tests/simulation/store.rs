@@ -4,6 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
+use quorate_core::decision::fixture::MemoryRecord;
+use quorate_core::decision::{Decider, LargeRecordCache};
 use quorate_core::dynamo::coordinator::DecideReply;
 use quorate_core::dynamo::fixture::{id, member, ring};
 use quorate_core::dynamo::key::Partition;
@@ -12,10 +14,9 @@ use quorate_core::dynamo::quorum::Fault;
 use quorate_core::dynamo::replica_state::View;
 use quorate_core::dynamo::ring::{OwnerSet, Ring};
 use quorate_core::dynamo::version::{
-    Actor, AppliedWrite, Bounds, Circumstances, DecideRequest, Decided, Reason, RecentChanges,
-    RequestMemory, State, decide, merge, sync,
+    Actor, AppliedWrite, CommandError, DecideRequest, Reason, RequestMemory, State,
 };
-use quorate_core::wire::state::encode_state;
+use quorate_core::wire::split::RowSizes;
 
 use super::network::Outcome;
 use super::requests::number_of;
@@ -78,16 +79,21 @@ impl DecideCall {
     }
 }
 
-/// A record, and the node's actor for it.
-type Stored = (State, Option<Actor>);
+/// In half of the runs, any set or map of two entries is stored in rows.
+const SMALL_ROWS: RowSizes = RowSizes { large: 0, row: 48 };
+const NO_ROWS: RowSizes = RowSizes {
+    large: usize::MAX,
+    row: 1,
+};
 
 /// One node.
 pub(super) struct SimulatedNode {
     // On its disk.
     pub(super) view: Arc<View>,
-    pub(super) records: BTreeMap<Place, Stored>,
+    pub(super) records: BTreeMap<Place, MemoryRecord>,
     /// Each record as it was before the node's last write to it.
-    previous: BTreeMap<Place, Stored>,
+    previous: BTreeMap<Place, MemoryRecord>,
+    sizes: RowSizes,
     next_epoch: u64,
     since_crash: u64,
     // In its memory.
@@ -97,7 +103,7 @@ pub(super) struct SimulatedNode {
     /// For each node, since when it seems unreachable.
     pub(super) silent_since: [Option<Duration>; NAMES.len()],
     pub(super) requests: RequestMemory,
-    pub(super) recent: RecentChanges,
+    pub(super) cache: LargeRecordCache,
     /// The keys that it is pulling, and the hints that it is delivering.
     pub(super) under_way: BTreeSet<Place>,
     busy_until: Duration,
@@ -111,7 +117,7 @@ static WIDE_VIEWS: LazyLock<[Arc<View>; NAMES.len()]> = LazyLock::new(|| {
 });
 
 impl SimulatedNode {
-    pub(super) fn new(node: usize, members: usize) -> Self {
+    pub(super) fn new(node: usize, members: usize, has_rows: bool) -> Self {
         let views = if members == FOUNDERS {
             &FIRST_VIEWS[..]
         } else {
@@ -121,13 +127,14 @@ impl SimulatedNode {
             view: views[node].clone(),
             records: BTreeMap::new(),
             previous: BTreeMap::new(),
+            sizes: if has_rows { SMALL_ROWS } else { NO_ROWS },
             next_epoch: 1,
             since_crash: 0,
             is_up: true,
             life: 0,
             silent_since: Default::default(),
             requests: RequestMemory::default(),
-            recent: RecentChanges::default(),
+            cache: LargeRecordCache::default(),
             under_way: BTreeSet::new(),
             busy_until: Duration::ZERO,
         }
@@ -138,7 +145,7 @@ impl SimulatedNode {
         (
             self.silent_since,
             self.requests,
-            self.recent,
+            self.cache,
             self.under_way,
             self.busy_until,
         ) = Default::default();
@@ -160,28 +167,34 @@ impl SimulatedNode {
         (address.key, self.view.stands_for(address.set).cloned())
     }
 
-    pub(super) fn load(&self, place: &Place) -> Stored {
-        let (state, mut own_actor) = self.records.get(place).cloned().unwrap_or_default();
+    pub(super) fn load(&self, place: &Place) -> MemoryRecord {
+        let mut record = self.records.get(place).cloned().unwrap_or_default();
         if place.1.is_none() {
-            own_actor = state.actor_after_crash(own_actor, self.since_crash);
+            record.own_actor = (record.state).actor_after_crash(record.own_actor, self.since_crash);
         }
-        (state, own_actor)
+        record
     }
 
-    pub(super) fn merge(&mut self, place: Place, incoming: &State) {
-        let (state, own_actor) = self.load(&place);
-        self.records
-            .insert(place, (sync(&state, incoming), own_actor));
+    /// Hints are stored whole.
+    fn sizes(&self, place: &Place) -> RowSizes {
+        if place.1.is_none() {
+            self.sizes
+        } else {
+            NO_ROWS
+        }
     }
 
-    /// Notes that a record has taken this excerpt.
-    pub(super) fn note_change(&mut self, key: usize, record: &State, change: &State) {
-        let mut after = record.context.clone();
-        after.join(&change.context);
-        if let Some(excerpt) = &change.entries.excerpt {
-            self.recent
-                .note(&KEYS[key], (&record.context, &after), &excerpt.names);
-        }
+    fn try_merge(&mut self, place: Place, incoming: &State) -> Result<(), Fault> {
+        let (mut record, key) = (self.load(&place), &KEYS[place.0]);
+        record.edit(key, self.sizes(&place), &self.cache, |it| {
+            it.merge(incoming, false)
+        })?;
+        self.records.insert(place, record);
+        Ok(())
+    }
+
+    pub(super) fn merge(&mut self, place: Place, whole: &State) {
+        self.try_merge(place, whole).unwrap();
     }
 }
 
@@ -224,12 +237,25 @@ impl Simulation {
     }
 
     pub(super) fn read_replica(&mut self, node: usize, address: Address, reply: Outcome<State>) {
+        self.read_record(
+            node,
+            address,
+            Box::new(|it, found| reply(it, found.map(|it| it.state))),
+        );
+    }
+
+    pub(super) fn read_record(
+        &mut self,
+        node: usize,
+        address: Address,
+        reply: Outcome<MemoryRecord>,
+    ) {
         let it = &self.nodes[node];
         let admitted = it
             .view
             .admit_read(address.partition(), address.epoch, address.set);
-        let state = admitted.map(|()| it.load(&it.place(address)).0);
-        reply(self, state);
+        let record = admitted.map(|()| it.load(&it.place(address)));
+        reply(self, record);
     }
 
     pub(super) fn write_replica(
@@ -248,14 +274,10 @@ impl Simulation {
             let place = it.place(address);
             Box::new(move |simulation, ()| {
                 let (now, it) = (simulation.now, &mut simulation.nodes[node]);
-                let (record, own_actor) = it.load(&place);
-                let merged = admitted.and_then(|()| merge(&record, &state).ok_or(Fault::Behind));
-                let outcome = merged.map(|merged| {
-                    it.requests.note_received(&record, &state, now);
-                    if place.1.is_none() {
-                        it.note_change(place.0, &record, &state);
-                    }
-                    it.records.insert(place, (merged, own_actor));
+                let outcome = admitted.and_then(|()| {
+                    it.requests
+                        .note_received(&it.load(&place).state, &state, now);
+                    it.try_merge(place, &state)
                 });
                 reply(simulation, outcome);
             })
@@ -276,72 +298,52 @@ impl Simulation {
                 .and(simulation.has_room(node))
             {
                 _ if call.is_abandoned(simulation.now) => Box::new(|_, ()| {}),
-                Ok(()) if call.write.terms.is_too_late(simulation.cluster_time(node)) => {
-                    Box::new(move |simulation, ()| reply(simulation, Err(Fault::Overloaded)))
-                }
-                Ok(()) if simulation.is_behind(node, &call) => {
-                    Box::new(move |simulation, ()| reply(simulation, Err(Fault::Behind)))
-                }
                 Ok(()) => simulation.decide(node, call, reply),
                 Err(fault) => Box::new(move |simulation, ()| reply(simulation, Err(fault))),
             }
         });
     }
 
-    fn is_behind(&self, node: usize, call: &DecideCall) -> bool {
-        let (it, address) = (&self.nodes[node], call.address);
-        let (known, now) = (
-            it.load(&it.place(address)).0.context,
-            self.cluster_time(node),
-        );
-        let admitted = (it.view).admit_read(address.partition(), address.epoch, address.set);
-        call.write.needs_whole_read(&known, now)
-            || call.write.read.counts_decider() && admitted.is_err()
-    }
-
-    /// The report of a decision, with only the change if that will do.
-    fn report(
+    /// Has the product decide a write on a record. The node's memory of requests stays as it is if `is_trial`.
+    fn run_decider(
         &mut self,
         node: usize,
         call: &DecideCall,
-        record: &State,
-        decided: &Decided,
-    ) -> AppliedWrite {
-        let (bounds, actor) = (self.circumstances(node, call).bounds, decided.dot.actor);
-        let is_new = !record.context.covers(decided.dot) && call.address.set == OwnerSet::Current;
-        let on_part = |part: &State| {
-            Some(
-                decide(part, Some(actor), &call.write, bounds, || actor)
-                    .ok()?
-                    .state,
-            )
+        record: &mut MemoryRecord,
+        is_trial: bool,
+    ) -> Result<DecideReply, Fault> {
+        let (time, key, it) = (
+            self.cluster_time(node),
+            &KEYS[call.address.key],
+            &mut self.nodes[node],
+        );
+        let sizes = if is_trial {
+            NO_ROWS
+        } else {
+            it.sizes(&it.place(call.address))
         };
-        let at = (node, call.address.key);
-        let delta = is_new
-            .then(|| self.delta(at, (record, decided), &call.write, on_part))
-            .flatten();
-        AppliedWrite {
-            state: encode_state(delta.as_ref().unwrap_or(&decided.state)),
-            is_excerpt: delta.is_some(),
-            answer: decided.answer.clone(),
-            siblings: decided.state.live().len(),
-            wraps: false,
-            returned: decided.returned(),
-        }
-    }
-
-    fn circumstances(&self, node: usize, call: &DecideCall) -> Circumstances {
-        Circumstances {
-            key: KEYS[call.address.key].hash(),
-            bounds: Bounds {
-                now: self.cluster_time(node),
-                written: self.cluster_time(node),
-                ..Bounds::NONE
-            },
-            now: self.now,
+        let mut part =
+            is_trial.then(|| it.requests.part_for(key.hash(), &record.state, &call.write));
+        let next_actor = Actor {
+            incarnation: Incarnation(node as u64),
+            epoch: it.next_epoch,
+        };
+        let mut decider = Decider {
+            view: &it.view,
+            clock: &time,
+            requests: part.as_mut().unwrap_or(&mut it.requests),
+            interpreter: &mut |_, _, _| Err(CommandError::OtherKeys),
+            next_actor,
+            age: self.now,
+            lost_since: it.silent_since.into_iter().max().flatten(),
             is_remote: !call.is_local,
-            lost_since: self.nodes[node].silent_since.into_iter().max().flatten(),
-        }
+            room: None,
+        };
+        let reply = record.edit(key, sizes, &it.cache, |editor| {
+            decider.decide(editor, &call.write)
+        });
+        it.next_epoch += u64::from(!is_trial && record.own_actor == Some(next_actor));
+        reply
     }
 
     pub(super) fn decide(
@@ -350,43 +352,29 @@ impl Simulation {
         mut call: DecideCall,
         reply: Outcome<DecideReply>,
     ) -> Then<()> {
-        let circumstances = self.circumstances(node, &call);
-        let (place, incarnation) = (
-            self.nodes[node].place(call.address),
-            Incarnation(node as u64),
-        );
+        let place = self.nodes[node].place(call.address);
         let stale = self.stale_record(node, &place, &call.write);
-        let it = &mut self.nodes[node];
-        let (record, own_actor) = stale.unwrap_or_else(|| it.load(&place));
-        let open_epoch = || {
-            it.next_epoch += 1;
-            Actor {
-                incarnation,
-                epoch: it.next_epoch - 1,
-            }
+        let before = stale.unwrap_or_else(|| self.nodes[node].load(&place));
+        let whole = before.is_split().then(|| {
+            let mut whole = before.joined();
+            drop(self.run_decider(node, &call, &mut whole, true));
+            whole.state
+        });
+        let mut after = before.clone();
+        let report = match self.run_decider(node, &call, &mut after, false) {
+            Ok(DecideReply::Applied(report)) => report,
+            other => return Box::new(|simulation, ()| reply(simulation, other)),
         };
-        let decided =
-            (it.requests).decide((&record, own_actor), &call.write, circumstances, open_epoch);
-        let mut decided = match decided {
-            Ok(decided) => decided,
-            Err(refused) => {
-                let outcome = DecideReply::from(refused);
-                return Box::new(|simulation, ()| reply(simulation, Ok(outcome)));
-            }
-        };
-        self.observer.decided(
-            &call,
-            &record.at(circumstances.bounds.now),
-            &decided,
-            self.now,
-        );
-        let report = self.report(node, &call, &record, &decided);
+        let shown = before.state.at(self.cluster_time(node));
+        self.observer.decided(&call, &shown, &after, self.now);
+        self.observer
+            .decided_on_rows(&call, &report, &after.state, whole);
         if !matches!(call.early, EarlyReport::Nowhere) && self.strikes(4) {
             self.within(1, move |simulation| simulation.crash(node));
         }
         let mut reply = Some(reply);
         match std::mem::replace(&mut call.early, EarlyReport::Nowhere) {
-            _ if !decided.state.may_send_before_sync() => {}
+            _ if !after.state.may_send_before_sync() => {}
             EarlyReport::Message(coordinator) => coordinator(self, report.clone()),
             EarlyReport::Reply if self.random.below(2) == 0 => {
                 reply.take().unwrap()(self, Ok(DecideReply::Unsynced(report.clone())));
@@ -394,14 +382,16 @@ impl Simulation {
             EarlyReport::Reply | EarlyReport::Nowhere => {}
         }
         Box::new(move |simulation, ()| {
-            if call.is_abandoned(simulation.now) {
-                decided
-                    .state
-                    .remember(call.write.request.id, Reason::Doubtful);
-            }
+            let doubtful = call
+                .is_abandoned(simulation.now)
+                .then(|| after.state.clone());
             let it = &mut simulation.nodes[node];
-            it.previous.insert(place.clone(), (record, own_actor));
-            it.records.insert(place, (decided.state, decided.own_actor));
+            it.previous.insert(place.clone(), before);
+            it.records.insert(place.clone(), after);
+            if let Some(mut state) = doubtful {
+                state.remember(call.write.request.id, Reason::Doubtful);
+                it.merge(place, &state);
+            }
             it.requests.commit(true);
             if let Some(reply) = reply {
                 reply(simulation, Ok(DecideReply::Applied(report)));
@@ -417,23 +407,29 @@ impl Simulation {
         node: usize,
         place: &Place,
         write: &DecideRequest,
-    ) -> Option<Stored> {
+    ) -> Option<MemoryRecord> {
         let it = &self.nodes[node];
-        let ((record, own_actor), (before, actor_before)) =
-            (it.load(place), it.previous.get(place)?);
-        let actor = own_actor.filter(|_| own_actor == *actor_before && place.1.is_none())?;
+        let (
+            MemoryRecord {
+                state: record,
+                own_actor,
+                ..
+            },
+            before,
+        ) = (it.load(place), it.previous.get(place)?);
+        let actor = own_actor.filter(|_| own_actor == before.own_actor && place.1.is_none())?;
         let last = record.context.highest(actor);
         let is_revealed =
-            last > before.context.highest(actor) && write.seen.seen.highest(actor) == last;
+            last > before.state.context.highest(actor) && write.seen.seen.highest(actor) == last;
         let row = it
             .view
             .ring
             .as_ref()?
             .placement(KEYS[place.0].hash().partition());
-        let has_it = |id| self.nodes[number_of(id)].load(place).0 == record;
+        let has_it = |id| self.nodes[number_of(id)].load(place).state == record;
         let is_harmless =
             is_revealed && write.read.context().is_none() && row.writers().all(has_it);
-        let stale = is_harmless.then(|| (before.clone(), own_actor));
+        let stale = is_harmless.then(|| before.clone());
         stale.filter(|_| self.strikes(90))
     }
 

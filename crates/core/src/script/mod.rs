@@ -16,7 +16,8 @@ mod working_set;
 
 pub use content::{content, string};
 pub use reads::{read, version, wanted};
-pub use scores::{RankingCache, ranked, ranking_of};
+pub(crate) use scores::follow;
+pub use scores::{ranked, ranking_of};
 pub use sequence::{CommandHost, CommandSurroundings, Interpreter};
 pub use working_set::RecordRows;
 

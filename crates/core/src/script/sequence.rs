@@ -78,7 +78,7 @@ impl Script<'_> {
     }
 
     /// The same on a record that is stored in rows, of which `record` has read none. The state becomes an
-    /// excerpt of what has changed. `None` if the commands must run anew, on the whole record.
+    /// excerpt of what has changed, or whole if no old entry stays. `None` if they must run anew, on the whole.
     pub fn run_on_rows(
         &mut self,
         commands: &[KeyCommand],
@@ -189,6 +189,7 @@ impl Sequence<'_, '_, '_> {
             self.working = WorkingSet::of(&self.script.state, self.bounds);
         }
         let on_excerpt = (names.as_deref()).and_then(|names| self.on_excerpt(command, names));
+        let on_excerpt = on_excerpt.or_else(|| self.emptying(command, names.as_deref()));
         let returned = on_excerpt.unwrap_or_else(|| {
             self.join()?;
             self.apply(command)
@@ -226,6 +227,36 @@ impl Sequence<'_, '_, '_> {
             (self.script.own_actor, self.script.request) = writer;
         }
         is_exact.map(|()| returned)
+    }
+
+    /// The same for a command that replaces the value, or finds it expired. The record is whole afterwards.
+    fn emptying(
+        &mut self,
+        command: &KeyCommand,
+        names: Option<&[&Bytes]>,
+    ) -> Option<Outcome<Returned>> {
+        if command.is_read() || matches!(command, KeyCommand::Pop(..)) {
+            return None;
+        }
+        let before = self
+            .working
+            .as_mut()?
+            .excerpt_to_empty(names.unwrap_or_default())?;
+        let (script, known) = (&mut *self.script, before.context.clone());
+        (script.bounds, script.state) = (self.bounds, before);
+        let (writer, returned) = ((script.own_actor, script.request), self.apply(command));
+        if self.script.state.context == known {
+            return Some(returned);
+        } else if self
+            .working
+            .as_ref()?
+            .complete_if_emptied(&mut self.script.state)
+        {
+            self.working = None;
+            return Some(returned);
+        }
+        (self.script.own_actor, self.script.request) = writer;
+        None
     }
 
     /// Makes the script's state the whole record.

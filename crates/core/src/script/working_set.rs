@@ -81,6 +81,22 @@ impl<'a> WorkingSet<'a> {
         self.excerpt(&names)
     }
 
+    /// The excerpt of a stored record for a command on these names that may remove all other entries.
+    pub(super) fn excerpt_to_empty(&mut self, names: &[&Bytes]) -> Option<State> {
+        self.load(
+            &self
+                .is_stored()
+                .then(|| self.record.rows_for_emptying())??,
+        )?;
+        let shares = self.record.names_for_emptying();
+        self.excerpt(names.iter().copied().chain(&shares))
+    }
+
+    /// Makes what a command has left of such an excerpt the whole record, if it has removed them.
+    pub(super) fn complete_if_emptied(&self, after: &mut State) -> bool {
+        self.record.complete_if_emptied(after)
+    }
+
     /// The limits for a command on an excerpt.
     pub(super) fn narrow(&self, bounds: Bounds, excerpt: &State) -> Bounds {
         self.record.totals.narrow(bounds, excerpt)

@@ -4,6 +4,7 @@
 //! A name's row follows from its hash. The rows grow in number one at a time, each new one taking half
 //! of an old one (linear hashing: Litwin, 1980), so no change rewrites them all.
 
+mod shares;
 #[cfg(test)]
 mod tests;
 
@@ -11,6 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 
+use self::shares::LatestShares;
 use super::pack::{Malformed, RowWriter, Unpacker, is_row, write_list};
 use super::record::{decode_record, encode_record, unchecked_state};
 use super::state::{
@@ -18,7 +20,7 @@ use super::state::{
 };
 use crate::dynamo::key::KeyHash;
 use crate::dynamo::merkle::record_digest;
-use crate::dynamo::version::{EntrySample, EntryTotals, Item, State};
+use crate::dynamo::version::{EntrySample, EntryTotals, Item, LARGE_BYTES, State};
 
 /// The serial number, the number of rows, the totals in three numbers and two triples, and the state.
 const HEAD_PARTS: u8 = 8;
@@ -31,12 +33,29 @@ const ROW_BYTES: usize = 512;
 const SPARSE: u16 = 16;
 const MAX_ROWS: u16 = 1 << 15;
 
+/// When a record is split, and into how large rows. Only tests depart from the default.
+#[derive(Debug, Clone, Copy)]
+pub struct RowSizes {
+    pub large: usize,
+    pub row: usize,
+}
+
+impl Default for RowSizes {
+    fn default() -> Self {
+        let (large, row) = (LARGE_BYTES, ROW_BYTES);
+        Self { large, row }
+    }
+}
+
 /// A large record, with those of its rows that have been read.
 #[derive(Debug, Clone)]
 pub struct SplitState {
     /// All but the items.
     pub head: State,
     pub totals: EntryTotals,
+    pub sizes: RowSizes,
+    /// `None` if release 0.4.0 has written the head. It skips this field, and so drops it.
+    shares: Option<LatestShares>,
     /// Counts the commits.
     serial: u64,
     row_count: u16,
@@ -70,7 +89,7 @@ pub fn is_head_record(record: &[u8]) -> bool {
 /// A record's number in the digests, from its whole state and that state's bytes.
 #[must_use]
 pub fn state_digest(key: &[u8], state: &State, encoded: &[u8]) -> u64 {
-    match large_totals(state) {
+    match large_totals(state, LARGE_BYTES) {
         Some(totals) => digest(key, &state.without_items(), &totals),
         None => record_digest(key, encoded),
     }
@@ -80,7 +99,7 @@ pub fn state_digest(key: &[u8], state: &State, encoded: &[u8]) -> u64 {
 /// which the replica is then sent only what it lacks.
 #[must_use]
 pub fn encode_briefly(state: &State) -> Bytes {
-    match large_totals(state).filter(|_| !state.is_excerpt()) {
+    match large_totals(state, LARGE_BYTES).filter(|_| !state.is_excerpt()) {
         Some(totals) => encode_state(&state.excerpt(&totals, Vec::new(), [].iter())),
         None => encode_state(state),
     }
@@ -90,23 +109,28 @@ fn digest(key: &[u8], head: &State, totals: &EntryTotals) -> u64 {
     record_digest(key, &encode_state(head)) ^ totals.digest
 }
 
-fn large_totals(state: &State) -> Option<EntryTotals> {
+fn large_totals(state: &State, from: usize) -> Option<EntryTotals> {
     let items = Some(&state.entries.items).filter(|items| items.len() > 1)?;
-    Some(EntryTotals::of(items)).filter(EntryTotals::is_large)
+    Some(EntryTotals::of(items)).filter(|totals| totals.is_large(from))
 }
 
-fn rows_needed(totals: &EntryTotals) -> u16 {
-    let rows = (totals.encoded_bytes() / ROW_BYTES).min(totals.count());
+fn rows_needed(totals: &EntryTotals, sizes: RowSizes) -> u16 {
+    let rows = (totals.encoded_bytes() / sizes.row).min(totals.count());
     u16::try_from(rows).unwrap_or(MAX_ROWS).clamp(1, MAX_ROWS)
 }
 
 fn row_of(name: &[u8], rows: u16) -> u16 {
-    row_of_hash(KeyHash::of(name).as_u64(), rows)
+    row_of_hash(short_hash(name), rows)
 }
 
-fn row_of_hash(hash: u64, rows: u16) -> u16 {
-    let ([.., high, low], all) = (hash.to_be_bytes(), rows.next_power_of_two());
-    let row = u16::from_be_bytes([high, low]) % all;
+fn short_hash(name: &[u8]) -> u16 {
+    let [.., high, low] = KeyHash::of(name).as_u64().to_be_bytes();
+    u16::from_be_bytes([high, low])
+}
+
+fn row_of_hash(hash: u16, rows: u16) -> u16 {
+    let all = rows.next_power_of_two();
+    let row = hash % all;
     if row < rows { row } else { row - all / 2 }
 }
 
@@ -114,13 +138,18 @@ impl SplitState {
     /// Splits a whole state, if it is large. Only the rows that differ from those of `before` count as changed.
     #[must_use]
     pub fn of(state: &State, before: Option<Self>) -> Option<Self> {
-        let totals = large_totals(state)?;
+        Self::sized(state, before, RowSizes::default())
+    }
+
+    pub(crate) fn sized(state: &State, before: Option<Self>, sizes: RowSizes) -> Option<Self> {
+        let (totals, mut shares) = (large_totals(state, sizes.large)?, LatestShares::default());
         let (serial, mut old) = before.map(|it| (it.serial, it.rows)).unwrap_or_default();
-        let row_count = rows_needed(&totals);
+        let row_count = rows_needed(&totals, sizes);
         let mut rows = vec![ItemRow::default(); row_count.into()];
         for item in &state.entries.items {
             let row = rows.get_mut(usize::from(row_of(&item.slot.name, row_count)))?;
             row.items.push(item.clone());
+            shares.note(item);
         }
         for (number, row) in (0..).zip(&mut rows) {
             let old = old.remove(&number);
@@ -129,6 +158,8 @@ impl SplitState {
         Some(Self {
             head: state.without_items(),
             totals,
+            sizes,
+            shares: Some(shares),
             serial,
             row_count,
             rows: (0..).zip(rows).collect(),
@@ -144,7 +175,14 @@ impl SplitState {
         let ([counters, members, fields], scores) = (input.triple()?, input.number()?);
         let (size_in_bytes, recent) = (input.number()?, input.number()?);
         let [digest, oldest, latest] = input.triple()?;
+        let mut shares = None;
+        Unpacker(input.0).map(|input, name| match name {
+            b"shares" => input.value().map(|it| shares = Some(it)),
+            _ => input.skip(),
+        })?;
         Ok(Self {
+            sizes: RowSizes::default(),
+            shares,
             head: decode_state(&bytes.slice_ref(input.0))?,
             totals: EntryTotals {
                 slots: [counters, members, fields, scores].map(size),
@@ -175,7 +213,10 @@ impl SplitState {
             .number(totals.bytes as u64)
             .number(totals.recent as u64)
             .triple([totals.digest, totals.oldest, totals.latest]);
-        append_state(&mut out, &self.head);
+        let mut fields = append_state(&mut out, &self.head);
+        if let Some(shares) = &self.shares {
+            fields.value("shares", shares);
+        }
         out
     }
 
@@ -218,7 +259,8 @@ impl SplitState {
     /// Whether it has shrunk so far that it is to be laid out anew from its whole state.
     #[must_use]
     pub fn has_shrunk(&self) -> bool {
-        !self.totals.is_large() || rows_needed(&self.totals) < self.row_count / SPARSE
+        !self.totals.is_large(self.sizes.large)
+            || rows_needed(&self.totals, self.sizes) < self.row_count / SPARSE
     }
 
     /// The rows that must still be read for these names, sorted.
@@ -246,7 +288,10 @@ impl SplitState {
     fn rows_of(&self, sample: EntrySample) -> BTreeSet<u16> {
         let (spans, rows) = (sample.spans(self.totals.count()), self.row_count);
         let hashes = spans.low_bits(rows.next_power_of_two().ilog2());
-        hashes.map(|hash| row_of_hash(hash, rows)).collect()
+        hashes
+            .flat_map(u16::try_from)
+            .map(|hash| row_of_hash(hash, rows))
+            .collect()
     }
 
     /// The rows that must still be read for [`Self::whole`].
@@ -258,7 +303,7 @@ impl SplitState {
     /// The same for [`Self::grow`].
     #[must_use]
     pub fn rows_for_growth(&self) -> Vec<u16> {
-        let halved = (self.row_count..rows_needed(&self.totals)).map(halved_for);
+        let halved = (self.row_count..rows_needed(&self.totals, self.sizes)).map(halved_for);
         self.unread(halved.filter(|row| *row < self.row_count))
     }
 
@@ -294,6 +339,7 @@ impl SplitState {
     pub fn without_rows(&self) -> Self {
         Self {
             head: self.head.clone(),
+            shares: self.shares.clone(),
             rows: BTreeMap::new(),
             ..*self
         }
@@ -324,6 +370,9 @@ impl SplitState {
         self.head = after.without_items();
         let lacks = |all: &[Item], item| all.binary_search_by(|it| it.order(item)).is_err();
         let gone = old.iter().filter(|item| lacks(new, item));
+        if let Some(shares) = &mut self.shares {
+            new.iter().for_each(|item| shares.note(item));
+        }
         for item in gone.chain(new.iter().filter(|item| lacks(old, item))) {
             let row = row_of(&item.slot.name, self.row_count);
             let row = self.rows.entry(row).or_default();
@@ -335,9 +384,56 @@ impl SplitState {
         }
     }
 
+    /// The rows that must still be read for [`Self::names_for_emptying`]; `None` if only the whole record will do.
+    pub fn rows_for_emptying(&self) -> Option<Vec<u16>> {
+        let ([_, members, ..], none) = (self.totals.slots, LatestShares::default());
+        let shares = self.shares.as_ref().or((members > 0).then_some(&none))?;
+        let rows = shares
+            .hashes()
+            .map(|hash| row_of_hash(hash, self.row_count));
+        (self.totals.is_uniform(&self.head)).then(|| self.unread(rows))
+    }
+
+    /// The names that an excerpt needs for a write that removes all entries.
+    pub fn names_for_emptying(&self) -> Vec<Bytes> {
+        let hashes = self.shares.iter().flat_map(LatestShares::hashes);
+        let names = hashes.flat_map(|hash| {
+            let row = self.rows.get(&row_of_hash(hash, self.row_count));
+            let names = row
+                .into_iter()
+                .flat_map(|row| &row.items)
+                .map(|it| &it.slot.name);
+            names.filter(move |name| short_hash(name) == hash)
+        });
+        names.cloned().collect()
+    }
+
+    /// Makes the result of a write on such an excerpt the whole state, if the stand-in is gone.
+    pub fn complete_if_emptied(&self, after: &mut State) -> bool {
+        if after.entries.named().1.is_some() {
+            return false;
+        }
+        after.entries.excerpt = None;
+        // The tombstone of expired entries has the time of the latest one, and the stand-in that of the oldest.
+        let tombstones = after
+            .siblings
+            .iter_mut()
+            .filter(|it| it.body.value().is_none());
+        for tombstone in tombstones.filter(|it| it.written > 0) {
+            tombstone.written = tombstone.written.max(self.totals.latest);
+        }
+        true
+    }
+
+    /// Whether a whole state knows all writes of this record, and has none of its entries.
+    pub fn is_emptied_by(&self, other: &State) -> bool {
+        let (known, mut items) = (&self.head.context, other.entries.items.iter());
+        other.context.covers_all(known) && !items.any(|item| known.covers(item.dot))
+    }
+
     /// Adds as many rows as its size calls for.
     pub fn grow(&mut self) {
-        for new in self.row_count..rows_needed(&self.totals) {
+        for new in self.row_count..rows_needed(&self.totals, self.sizes) {
             self.row_count = new + 1;
             let halved = self.rows.entry(halved_for(new)).or_default();
             let moves = |item: &mut Item| row_of(&item.slot.name, new + 1) == new;

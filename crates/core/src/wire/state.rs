@@ -92,8 +92,8 @@ impl From<Malformed> for ContextEnd {
     }
 }
 
-/// Appends what [`encode_state`] gives for a whole state.
-pub(super) fn append_state(out: &mut Vec<u8>, state: &State) {
+/// Appends what [`encode_state`] gives for a whole state. More fields may follow.
+pub(super) fn append_state<'a>(out: &'a mut Vec<u8>, state: &State) -> MapWriter<'a> {
     let (vector, cloud) = (state.context.vector(), state.context.cloud());
     let mut map = MapWriter::new(out);
     map.list("vector", vector, |out, &(actor, n)| {
@@ -109,6 +109,7 @@ pub(super) fn append_state(out: &mut Vec<u8>, state: &State) {
     if !state.entries.is_empty() {
         entries::write(map.map("entries"), &state.entries);
     }
+    map
 }
 
 /// An estimate of the encoded size that errs on the high side.

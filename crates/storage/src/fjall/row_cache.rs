@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use quorate_core::dynamo::key::{Key, KeyHash, Partition};
+use quorate_core::wire::split::is_head_record;
 use quorate_system::clock::monotonic;
 
 use crate::Mutation;
@@ -26,8 +27,8 @@ const STILL_IN_MEMORY: Duration = Duration::from_secs(2);
 enum Cached {
     /// `None` if the key has no record.
     Record(Option<Bytes>),
-    /// The last use of a record that is too large for a row.
-    Large(Instant),
+    /// The last use of a record that is too large for a row, and whether it is a head.
+    Large(Instant, bool),
 }
 
 struct CachedRow {
@@ -52,7 +53,7 @@ impl Cached {
     fn of(key: &Key, record: Option<Bytes>) -> Self {
         match record {
             Some(record) if key.as_bytes().len() + record.len() > LARGEST => {
-                Self::Large(monotonic())
+                Self::Large(monotonic(), is_head_record(&record))
             }
             record => Self::Record(record),
         }
@@ -100,9 +101,17 @@ impl RowCache {
     pub(super) fn has(&self, partition: Partition, key: &Key) -> bool {
         match self.set(key.hash()).find(partition, key) {
             Some(Cached::Record(_)) => true,
-            Some(Cached::Large(used)) => used.elapsed() < STILL_IN_MEMORY,
+            Some(Cached::Large(used, _)) => used.elapsed() < STILL_IN_MEMORY,
             None => false,
         }
+    }
+
+    /// Whether the key's record is the head of a large one, if that is known.
+    pub(super) fn is_head(&self, partition: Partition, key: &Key) -> Option<bool> {
+        Some(match self.set(key.hash()).find(partition, key)? {
+            Cached::Record(record) => record.as_deref().is_some_and(is_head_record),
+            Cached::Large(_, is_head) => *is_head,
+        })
     }
 
     pub(super) fn get_or_read<E>(
@@ -123,7 +132,7 @@ impl RowCache {
         let is_current = set.advance() == version;
         match set.find(partition, key) {
             Some(Cached::Record(record)) => return Ok(record.clone()),
-            Some(Cached::Large(used)) => *used = monotonic(),
+            Some(Cached::Large(used, _)) => *used = monotonic(),
             None if is_current => set.insert(CachedRow {
                 hash: key.hash(),
                 partition,

@@ -83,6 +83,11 @@ pub(super) enum ReplyTo {
     },
 }
 
+/// Whether an operation follows the long ones of its key. A short read need not.
+fn is_ordered(op: &Op) -> bool {
+    op.is_long() || !matches!(op.action, Action::Read(_))
+}
+
 impl Lane {
     /// Queues an operation, or refuses it if the queue would exceed `limit` bytes.
     pub(super) fn push(&mut self, queued: Queued, limit: usize) {
@@ -120,7 +125,7 @@ impl Lane {
             return None;
         }
         let (mut load, mut waiting) = (BatchLoad::default(), Vec::<AwaitedReply>::new());
-        let mut long = None;
+        let (mut long, mut held) = (None, Vec::<Queued>::new());
         while waiting.len() < MAX_BATCH_OPS
             && long.is_none()
             && let Some(Queued {
@@ -142,10 +147,11 @@ impl Lane {
                 room: context.room,
                 action,
             };
-            let holds_key = |it: &Flight| it.long.as_ref() == Some(&op.key) && !it.is_stalled(now);
-            let is_long = op.action.is_long();
+            let is_long = op.is_long();
+            let is_held = self.must_wait(&op, now)
+                || is_ordered(&op) && held.iter().any(|it| it.key == op.key);
             let joins = |first: &AwaitedReply| first.context.epoch == context.epoch && !is_long;
-            let fits = waiting.first().is_none_or(joins) && !self.flights.iter().any(holds_key);
+            let fits = !is_held && waiting.first().is_none_or(joins);
             long = (fits && is_long).then(|| op.key.clone());
             match if fits { load.take(op) } else { Err(op) } {
                 Ok(place) => waiting.push(AwaitedReply {
@@ -154,21 +160,33 @@ impl Lane {
                     reply: Some(reply),
                 }),
                 Err(Op { key, action, .. }) => {
-                    self.put_back(Queued {
+                    held.push(Queued {
                         key,
                         action,
                         context,
                         reply,
                     });
-                    break;
+                    if !is_held || held.len() >= MAX_BATCH_OPS {
+                        break;
+                    }
                 }
             }
         }
+        held.into_iter().rev().for_each(|it| self.put_back(it));
         let epoch = waiting.first()?.context.epoch;
         let deadline = waiting.iter().map(|one| one.context.deadline).max()?;
         let outgoing = self.start_batch(epoch, (load.into_ops(), waiting), now, deadline);
         self.flights.last_mut()?.long = long;
         Some(outgoing)
+    }
+
+    /// Whether an operation stays in the queue while those of other keys pass it. Long ones leave a flight
+    /// for the rest.
+    fn must_wait(&self, op: &Op, now: Instant) -> bool {
+        let long = || self.flights.iter().filter(|it| it.long.is_some());
+        let holds_key = |it: &Flight| it.long.as_ref() == Some(&op.key) && !it.is_stalled(now);
+        op.is_long() && long().count() + 1 >= MAX_PEER_FLIGHTS
+            || is_ordered(op) && long().any(holds_key)
     }
 
     /// Whether replies to decisions are to be confirmed, and no batch is about to leave.

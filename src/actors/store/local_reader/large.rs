@@ -1,67 +1,53 @@
 //! Reads of large records: the entries that a client names, or those that another replica lacks.
 
 use std::cell::RefCell;
-use std::sync::{MutexGuard, PoisonError};
 
 use bytes::Bytes;
 
 use super::LocalRecords;
 use crate::actors::view::replica::ReadReply;
+use crate::decision::{LargeRecordCache, OrderSlot, check_room};
 use crate::dynamo::key::Key;
 use crate::dynamo::quorum::Fault;
-use crate::dynamo::version::{Context, EntrySample, RankQuery, RecentChanges, State, Wanted};
-use crate::script::{RankingCache, ranked, ranking_of};
+use crate::dynamo::version::{Context, EntrySample, RankQuery, State, Wanted};
+use crate::script::ranked;
 use crate::storage::{EngineError, FoundRecord};
 use crate::wire::record::decode_record;
 use crate::wire::split::SplitState;
-use crate::wire::state::{decode_state, encode_context, encode_state};
-
-/// The refusal of a record of this size, unless it fits.
-pub(crate) fn check_room(bytes: usize, room: Option<usize>) -> Result<(), Fault> {
-    if room.is_some_and(|room| bytes > room) {
-        return Err(Fault::NoRoom(bytes.try_into().unwrap_or(u32::MAX)));
-    }
-    Ok(())
-}
+use crate::wire::state::{encode_context, encode_state};
 
 impl LocalRecords {
-    /// The latest changes of large records, which the store keeper notes before their commit.
-    pub(crate) fn recent_changes(&self) -> MutexGuard<'_, RecentChanges> {
-        self.recent.lock().unwrap_or_else(PoisonError::into_inner)
+    /// The latest changes of large records, and the orders of sorted sets.
+    pub(crate) fn large(&self) -> &LargeRecordCache {
+        &self.large
     }
 
-    /// Sets the memory for the orders of sorted sets. The latest one is kept whatever its size.
+    /// Sets the memory for those orders.
     #[must_use]
-    pub fn with_ranking_bytes(self, ranking_bytes: usize) -> Self {
-        Self {
-            ranking_bytes,
-            ..self
-        }
+    pub fn with_ranking_bytes(self, bytes: usize) -> Self {
+        let large = LargeRecordCache::new(bytes).into();
+        Self { large, ..self }
     }
 
-    /// The orders of large sorted sets. Lock them before [`Self::recent_changes`].
-    pub(crate) fn rankings(&self) -> MutexGuard<'_, RankingCache> {
-        self.rankings.lock().unwrap_or_else(PoisonError::into_inner)
+    /// The head of a record, if it is split.
+    pub(crate) fn head(&self, key: &Key) -> Option<SplitState> {
+        let is_split = self.engine.is_split(key.hash().partition(), key);
+        SplitState::decode(&is_split.then(|| self.stored(key))?.ok()??).ok()
     }
 
-    /// Sorts a whole sorted set, and keeps its order.
-    pub(crate) fn keep_ranking(&self, key: &Key, whole: State) {
-        let ranking = ranking_of(&whole);
-        (self.rankings()).keep(key, (whole.context, ranking), self.ranking_bytes);
+    /// Whether a record is split, so that a write of it may wait for the disk.
+    pub(crate) fn has_rows_on_disk(&self, key: &Key) -> bool {
+        self.pool.is_some() && self.engine.is_split(key.hash().partition(), key)
     }
 
-    /// Forgets what follows from a failed commit, since other writes may get its dots.
-    pub(crate) fn forget_changes(&self) {
-        let mut rankings = self.rankings();
-        (*rankings, *self.recent_changes()) = Default::default();
-    }
-
-    /// Answers a read of a record that had this head just now.
+    /// Answers a read of a record that had this head just now. One that needs rows and may not read them is postponed.
     pub(super) fn read_large(
         &self,
-        (key, head): (&Key, &Bytes),
+        key: &Key,
+        head: &Bytes,
         wanted: &Wanted,
         room: Option<usize>,
+        may_read_rows: bool,
     ) -> Result<ReadReply, Fault> {
         let split = SplitState::decode(head).map_err(|why| self.damaged(key, &why))?;
         // With that much room, the read comes again in the read pool.
@@ -69,26 +55,28 @@ impl LocalRecords {
             let (bytes, count) = (split.whole_bytes(), split.totals.count().max(1));
             check_room(bytes / count * names.min(count), room)?;
         }
-        let [.., scores] = split.totals.slots;
+        let is_uniform = split.totals.is_uniform(&split.head);
         let excerpt = match wanted {
             Wanted::Context | Wanted::Base => return Ok(Some(encode_context(&split.head.context))),
             Wanted::Whole => None,
-            Wanted::Entries(_) | Wanted::Ranks(..) | Wanted::Samples(..)
-                if !split.totals.is_uniform(&split.head) =>
-            {
-                None
-            }
-            Wanted::Ranks(names, queries) if scores > 0 => {
-                let mut ranked = self.ranked(key, names, queries)?;
-                if ranked.is_none() {
-                    let whole = self.join(key, &split, room)?.map(|it| decode_state(&it));
-                    let whole = whole.transpose().map_err(|why| self.damaged(key, &why))?;
-                    self.keep_ranking(key, whole.unwrap_or_default());
-                    ranked = self.ranked(key, names, queries)?;
-                }
-                ranked
-            }
+            Wanted::Entries(_) | Wanted::Ranks(..) | Wanted::Samples(..) if !is_uniform => None,
             Wanted::Entries(names) if names.is_empty() => Some(split.excerpt(Vec::new())),
+            _ if !may_read_rows => return Err(Fault::Postponed),
+            Wanted::Ranks(names, queries) if split.totals.has_scores() => {
+                let slot = self.large.slot(key);
+                let ranked = || self.ranked(key, &slot, names, queries);
+                let mut found = ranked()?;
+                if found.is_none() {
+                    check_room(split.whole_bytes(), room)?;
+                    let _turn = slot.turn_to_sort();
+                    found = ranked()?;
+                    if found.is_none() {
+                        self.sort(key, &slot)?;
+                        found = ranked()?;
+                    }
+                }
+                found
+            }
             Wanted::Entries(names) | Wanted::Ranks(names, _) => self.excerpt(key, |split| {
                 let is_uniform = split.totals.is_uniform(&split.head);
                 is_uniform.then(|| (split.head.context.clone(), names.clone()))
@@ -97,13 +85,17 @@ impl LocalRecords {
             Wanted::Samples(..) if wanted.many_names() > Some(split.totals.count() / 2) => None,
             Wanted::Samples(names, samples) => self.sampled(key, names, samples)?,
             Wanted::Since(known) => self.excerpt(key, |SplitState { head, .. }| {
-                let (base, names) = self.recent_changes().since(key, known, &head.context)?;
+                let (base, names) = self.large.changes().since(key, known, &head.context)?;
                 Some((base, head.names_to_write(&names)))
             })?,
         };
         match excerpt {
             Some(excerpt) => Ok(Some(encode_state(&excerpt))),
-            None => self.join(key, &split, room),
+            None => {
+                check_room(split.whole_bytes(), room)?;
+                may_read_rows.then_some(()).ok_or(Fault::Postponed)?;
+                self.join(key)
+            }
         }
     }
 
@@ -111,19 +103,23 @@ impl LocalRecords {
     fn ranked(
         &self,
         key: &Key,
+        slot: &OrderSlot,
         names: &[Bytes],
         queries: &[RankQuery],
     ) -> Result<Option<State>, Fault> {
-        let mut rankings = self.rankings();
+        let mut order = slot.lock();
+        let Some(order) = &mut *order else {
+            return Ok(None);
+        };
         let excerpt = self.excerpt(key, |SplitState { head, totals, .. }| {
-            let mut lacking = rankings.lacks(key, &head.context, &self.recent_changes())?;
+            let mut lacking = order.lacks(key, &head.context, &self.large)?;
             lacking.extend_from_slice(names);
             totals
                 .is_uniform(head)
                 .then(|| (head.context.clone(), lacking))
         })?;
         Ok(excerpt.and_then(|mut state| {
-            state.entries.excerpt.as_mut()?.ranked = ranked(rankings.at(key, &state)?, queries);
+            state.entries.excerpt.as_mut()?.ranked = ranked(order.follow(&state), queries);
             Some(state)
         }))
     }
@@ -151,8 +147,19 @@ impl LocalRecords {
         self.rows_or_fault(key, self.engine.with_rows(place, rows, cut))
     }
 
-    fn join(&self, key: &Key, split: &SplitState, room: Option<usize>) -> Result<ReadReply, Fault> {
-        check_room(split.whole_bytes(), room)?;
+    fn sort(&self, key: &Key, slot: &OrderSlot) -> Result<(), Fault> {
+        let sorted = self
+            .engine
+            .with_all_rows(key.hash().partition(), key, |found| {
+                if let FoundRecord::Split(split, _) = found {
+                    self.large.sort(slot, &split.into_whole()?);
+                }
+                Ok(())
+            });
+        self.rows_or_fault(key, sorted)
+    }
+
+    fn join(&self, key: &Key) -> Result<ReadReply, Fault> {
         let record = self.engine.whole(key.hash().partition(), key);
         let record = self
             .rows_or_fault(key, record)?

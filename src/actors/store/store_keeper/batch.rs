@@ -9,6 +9,7 @@ use fnv::{FnvBuildHasher, FnvHashMap};
 use tokio::time::Instant;
 
 use super::digests::DigestUpdate;
+use super::outcome::{Committed, PendingReply, Stop};
 use super::prepared::PreparedRecord;
 use super::staged::StagedRecord;
 use super::store::{Destination, Store};
@@ -26,23 +27,6 @@ use crate::dynamo::version::{Reason, State, sync};
 use crate::storage::{Counts, EngineError, HintTally, Mutation, Space, hint_bytes};
 use crate::wire::state::encode_state;
 
-/// An operation's reply, held until its batch is committed.
-pub(super) struct PendingReply<T> {
-    result: Result<T, Fault>,
-    /// Whether the result depends on a change that only this batch makes durable.
-    depends: bool,
-}
-
-/// What became of a batch.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Committed {
-    All,
-    /// There was no space for the records, so they are unchanged.
-    OnlyMeta,
-    /// There was no space for the metadata either.
-    Nothing,
-}
-
 /// The record changes of a batch.
 struct RecordChanges {
     changes: Vec<Mutation>,
@@ -50,14 +34,6 @@ struct RecordChanges {
     counts: Counts,
     /// When their values expire.
     ends: Vec<(Partition, u64)>,
-}
-
-/// Why an operation has no reply.
-pub(super) enum Stop {
-    /// It is refused.
-    Refuse(Fault),
-    /// The engine failed, and with it the whole batch.
-    Engine(EngineError),
 }
 
 /// A batch that is being built.
@@ -74,42 +50,6 @@ pub(super) struct GroupCommit<'a> {
     ahead: Vec<Box<dyn FnOnce()>>,
     /// The state of the disk when the batch began.
     space: Space,
-}
-
-impl<T> PendingReply<T> {
-    pub(super) fn map<U>(self, change: impl FnOnce(T) -> U) -> PendingReply<U> {
-        PendingReply {
-            result: self.result.map(change),
-            depends: self.depends,
-        }
-    }
-
-    pub(super) fn result(&self) -> &Result<T, Fault> {
-        &self.result
-    }
-
-    pub(super) fn after(self, committed: Committed) -> Result<T, Fault> {
-        match committed {
-            Committed::OnlyMeta | Committed::Nothing if self.depends => Err(Fault::StorageFull),
-            Committed::All | Committed::OnlyMeta | Committed::Nothing => self.result,
-        }
-    }
-}
-
-impl From<Fault> for Stop {
-    fn from(fault: Fault) -> Self {
-        Self::Refuse(fault)
-    }
-}
-
-impl From<EngineError> for Stop {
-    fn from(error: EngineError) -> Self {
-        if matches!(error, EngineError::Full) {
-            Self::Refuse(Fault::StorageFull)
-        } else {
-            Self::Engine(error)
-        }
-    }
 }
 
 impl<'a> GroupCommit<'a> {
@@ -152,6 +92,17 @@ impl<'a> GroupCommit<'a> {
             }
             admitted => admitted,
         };
+        if let Ok(place) = &admitted
+            && let Some(mut entry) = self.take_prepared_merge(place, given)?
+        {
+            let depends = entry.record.changed;
+            if depends && let Err(full) = self.check_space((place, &write.key), &mut entry) {
+                return Ok(PendingReply::refused(full));
+            }
+            self.put_back(place.clone(), &write.key, entry);
+            let result = Ok(());
+            return Ok(PendingReply { result, depends });
+        }
         self.on_staged(&write.key, admitted, |batch, entry| {
             CrashPoint::Received.pass();
             batch.merge_received(entry, given)
@@ -167,12 +118,12 @@ impl<'a> GroupCommit<'a> {
         self.on_entry(&recover.key, admitted, |batch, entry| {
             if batch.discards(&recover.key) {
                 entry.recover(State::default());
-            } else if entry.damaged {
+            } else if entry.record.damaged {
                 entry.recover(recover.state);
             } else {
                 // Repaired already, or read from the cache: it is written once more.
-                entry.set_state(sync(&entry.state, &recover.state), entry.own_actor);
-                (entry.changed, entry.rows) = (true, None);
+                let merged = sync(entry.record.head(), &recover.state);
+                entry.record.overwrite(merged, entry.record.own_actor);
             }
             Ok(())
         })
@@ -192,11 +143,11 @@ impl<'a> GroupCommit<'a> {
         let admitted = admitted.and_then(|place| self.admit_in_site(&asked.key).map(|()| place));
         let is_record = matches!(admitted, Ok(Destination::Record));
         self.on_staged(&asked.key, admitted, |batch, entry| {
-            let caller = (remote, asked.context.room);
-            let reply = batch.decide_on((&asked.key, entry), &asked.write, caller)?;
+            let reply =
+                batch.decide_on(&asked.key, entry, &asked.write, remote, asked.context.room)?;
             batch.note_for_sites(&asked.key, &reply);
             CrashPoint::Decided.pass();
-            let may_send_before_sync = is_record && entry.head().may_send_before_sync();
+            let may_send_before_sync = is_record && entry.record.head().may_send_before_sync();
             Ok(
                 if may_send_before_sync && let DecideReply::Applied(applied) = reply {
                     batch.report_before_sync(&asked.ahead, applied)
@@ -239,11 +190,11 @@ impl<'a> GroupCommit<'a> {
         asked: &ReplicaDecide,
         place: Destination,
     ) -> Result<PendingReply<()>, EngineError> {
-        self.on_entry(&asked.key, Ok(place), |_, entry| {
-            entry.check_undamaged()?;
-            let mut state = entry.state.clone();
+        self.on_entry(&asked.key, Ok(place), |_, StagedRecord { record, .. }| {
+            record.check_undamaged()?;
+            let mut state = record.head().clone();
             state.remember(asked.write.request.id, Reason::Doubtful);
-            entry.set_state(state, entry.own_actor);
+            record.set_state(state, record.own_actor);
             Ok(())
         })
     }
@@ -259,9 +210,10 @@ impl<'a> GroupCommit<'a> {
         acknowledged: &Bytes,
     ) -> Result<PendingReply<()>, EngineError> {
         self.on_entry(key, Ok(Destination::Hint(target.clone())), |_, entry| {
-            let is_the_same = encode_state(&entry.state) == *acknowledged;
-            if entry.state.is_empty() || is_the_same {
-                entry.remove();
+            let hint = entry.record.head();
+            let is_the_same = encode_state(hint) == *acknowledged;
+            if hint.is_empty() || is_the_same {
+                entry.record.overwrite(State::default(), None);
             }
             Ok(())
         })
@@ -296,7 +248,7 @@ impl<'a> GroupCommit<'a> {
         if committed.is_ok() {
             self.store.note_hints(tally, now);
         } else {
-            self.store.records.forget_changes();
+            self.store.records.large().forget_all();
         }
         self.store.records.commits().publish(watched);
         match committed {
@@ -333,10 +285,10 @@ impl<'a> GroupCommit<'a> {
             ends: Vec::new(),
         };
         let entries = std::mem::take(&mut self.entries).into_iter();
-        for (key, mut entry) in entries.filter(|(_, entry)| entry.changed) {
+        for (key, mut entry) in entries.filter(|(_, entry)| entry.record.changed) {
             let partition = key.hash().partition();
-            (out.ends).extend(entry.expiry_times().map(|end| (partition, end)));
-            self.lay_out(&key, &mut entry)?;
+            (out.ends).extend(entry.record.expiry_times().map(|end| (partition, end)));
+            entry.despite_damage(&self.store.records, &key, |it| it.lay_out())?;
             let (is, new) = entry.store(&key, &mut out.changes);
             out.counts.shift(entry.was, is);
             out.digests.push(DigestUpdate::of(&key, &entry, new));
@@ -349,11 +301,11 @@ impl<'a> GroupCommit<'a> {
 
     /// The changed hints, and their sums.
     fn hints(&mut self) -> Vec<Mutation> {
-        let dirty = self.hints.drain().filter(|(_, entry)| entry.changed);
+        let dirty = self.hints.drain().filter(|(_, entry)| entry.record.changed);
         let mut changes: Vec<Mutation> = dirty
             .map(|((target, key), mut entry)| match entry.hint_size {
                 None => Mutation::RemoveHint(target, key),
-                Some(_) => Mutation::PutHint(target, key, entry.encode().0.clone()),
+                Some(_) => Mutation::PutHint(target, key, entry.record.encode().0),
             })
             .collect();
         if self.tally != self.store.hints {
@@ -396,6 +348,15 @@ impl<'a> GroupCommit<'a> {
         known.map_or_else(|| self.store.load(place, key), Ok)
     }
 
+    /// Whether an earlier operation of this batch has changed the entry.
+    pub(super) fn has_changed(&self, place: &Destination, key: &Key) -> bool {
+        let known = match place {
+            Destination::Record => self.entries.get(key),
+            Destination::Hint(target) => self.hints.get(&(target.clone(), key.clone())),
+        };
+        known.is_some_and(|entry| entry.record.changed)
+    }
+
     fn put_back(&mut self, place: Destination, key: &Key, entry: StagedRecord) {
         match place {
             Destination::Record => self.entries.insert(key.clone(), entry),
@@ -409,9 +370,11 @@ impl<'a> GroupCommit<'a> {
         (place, key): (&Destination, &Key),
         entry: &mut StagedRecord,
     ) -> Result<(), Fault> {
-        if self.space == Space::Full && !entry.frees_space() {
+        if self.space == Space::Full && !entry.record.frees_space() {
             self.store.refused += 1;
-            self.store.records.forget_changes();
+            if entry.record.has_rows() {
+                self.store.records.large().forget(key);
+            }
             return Err(Fault::StorageFull);
         }
         match place {
@@ -428,7 +391,8 @@ impl<'a> GroupCommit<'a> {
         entry: &mut StagedRecord,
     ) -> Result<(), Fault> {
         let was = entry.hint_size;
-        let is = (!entry.state.is_empty()).then(|| hint_bytes(key, &entry.encode().0));
+        let is =
+            (!entry.record.head().is_empty()).then(|| hint_bytes(key, &entry.record.encode().0));
         let others = self.tally.bytes().saturating_sub(was.unwrap_or(0));
         if is > was && others + is.unwrap_or(0) > self.store.hint_limit {
             return Err(Fault::HintsFull);
@@ -439,20 +403,20 @@ impl<'a> GroupCommit<'a> {
     }
 
     /// Runs an operation on the key's whole entry in the overlay.
-    pub(super) fn on_entry<T>(
+    fn on_entry<T>(
         &mut self,
         key: &Key,
         admitted: Result<Destination, Fault>,
         operation: impl FnOnce(&mut Self, &mut StagedRecord) -> Result<T, Stop>,
     ) -> Result<PendingReply<T>, EngineError> {
         self.on_staged(key, admitted, |batch, entry| {
-            batch.store.join_rows(key, entry)?;
+            entry.despite_damage(&batch.store.records, key, |it| it.join())?;
             operation(batch, entry)
         })
     }
 
     /// The same for an operation that can do with a split one.
-    fn on_staged<T>(
+    pub(super) fn on_staged<T>(
         &mut self,
         key: &Key,
         admitted: Result<Destination, Fault>,
@@ -460,12 +424,7 @@ impl<'a> GroupCommit<'a> {
     ) -> Result<PendingReply<T>, EngineError> {
         let place = match admitted {
             Ok(place) => place,
-            Err(fault) => {
-                return Ok(PendingReply {
-                    result: Err(fault),
-                    depends: false,
-                });
-            }
+            Err(fault) => return Ok(PendingReply::refused(fault)),
         };
         let mut entry = self.take(&place, key)?;
         // Each operation is refused alone, so that a delete does not fail with the writes beside it.
@@ -473,7 +432,7 @@ impl<'a> GroupCommit<'a> {
         let before = is_limited.then(|| (entry.clone(), self.store.requests.mark()));
         let mut done = operation(self, &mut entry);
         if let Some((before, mark)) = before
-            && entry.changed
+            && entry.record.changed
             && !matches!(done, Err(Stop::Engine(_)))
             && let Err(full) = self.check_space((&place, key), &mut entry)
         {
@@ -481,17 +440,14 @@ impl<'a> GroupCommit<'a> {
             self.store.requests.undo(mark);
             done = Err(Stop::Refuse(full));
         }
-        let depends = entry.changed;
+        let depends = entry.record.changed;
         self.put_back(place, key, entry);
         match done {
             Ok(reply) => Ok(PendingReply {
                 result: Ok(reply),
                 depends,
             }),
-            Err(Stop::Refuse(fault)) => Ok(PendingReply {
-                result: Err(fault),
-                depends: false,
-            }),
+            Err(Stop::Refuse(fault)) => Ok(PendingReply::refused(fault)),
             Err(Stop::Engine(error)) => Err(error),
         }
     }

@@ -10,10 +10,11 @@ use actix::{ActorFutureExt, AsyncContext, Context, Handler, Message, MessageResu
 use bytes::Bytes;
 
 use super::StoreKeeper;
-use super::staged::{StagedRecord, mark};
+use super::staged::StagedRecord;
 use super::store::Store;
 use crate::actors::store::local_reader::LocalRecords;
 use crate::clock::monotonic;
+use crate::decision::mark;
 use crate::dynamo::key::{Key, Partition};
 use crate::dynamo::merkle::{Digest, LeafDigests, Mark, PartitionDigests, Tree};
 use crate::dynamo::quorum::Fault;

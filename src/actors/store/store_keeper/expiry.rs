@@ -8,7 +8,8 @@ use bytes::Bytes;
 use tokio::time::Instant;
 
 use super::StoreKeeper;
-use super::batch::{GroupCommit, PendingReply};
+use super::batch::GroupCommit;
+use super::outcome::PendingReply;
 use crate::actors::view::replica::{DecideReply, ReplicaContext};
 use crate::actors::view::ring_view::View;
 use crate::dynamo::key::Key;
@@ -36,8 +37,8 @@ impl GroupCommit<'_> {
         context: &ReplicaContext,
     ) -> Result<PendingReply<Option<Bytes>>, EngineError> {
         let admitted = self.admit(key, context, View::admit_decision);
-        self.on_entry(key, admitted, |batch, entry| {
-            entry.check_undamaged()?;
+        self.on_staged(key, admitted, |batch, entry| {
+            entry.record.check_undamaged()?;
             let is_shared = batch
                 .view
                 .linking()
@@ -46,10 +47,13 @@ impl GroupCommit<'_> {
                 return Ok(None);
             }
             let id = (batch.store.random)().into();
-            let Some(write) = entry.state.removal_of_expired(expires, id) else {
+            let Some(write) = entry.edit(&batch.store.records, key, |it| {
+                it.removal_of_expired(expires, id)
+            })?
+            else {
                 return Ok(None);
             };
-            let reply = batch.decide_on((key, entry), &write, (false, None))?;
+            let reply = batch.decide_on(key, entry, &write.into(), false, None)?;
             batch.note_for_sites(key, &reply);
             Ok(if let DecideReply::Applied(applied) = reply {
                 Some(applied.state)

@@ -22,11 +22,41 @@ pub enum StoreOp {
     Decide(ReplicaDecide),
 }
 
+/// A borrowed [`StoreOp`].
+#[derive(Clone, Copy)]
+pub(super) enum StoreOpRef<'a> {
+    Write(&'a ReceivedWrite),
+    Decide(&'a ReplicaDecide),
+}
+
 impl StoreOp {
-    pub(super) fn key(&self) -> &Key {
+    pub(super) fn as_ref(&self) -> StoreOpRef<'_> {
+        match self {
+            Self::Write(given) => StoreOpRef::Write(given),
+            Self::Decide(asked) => StoreOpRef::Decide(asked),
+        }
+    }
+}
+
+impl<'a> StoreOpRef<'a> {
+    pub(super) fn key(self) -> &'a Key {
         match self {
             Self::Write(given) => &given.write.key,
             Self::Decide(asked) => &asked.key,
+        }
+    }
+
+    pub(super) fn context(self) -> &'a ReplicaContext {
+        match self {
+            Self::Write(given) => &given.write.context,
+            Self::Decide(asked) => &asked.context,
+        }
+    }
+
+    pub(super) fn cloned(self) -> StoreOp {
+        match self {
+            Self::Write(given) => StoreOp::Write(given.clone()),
+            Self::Decide(asked) => StoreOp::Decide(asked.clone()),
         }
     }
 }

@@ -4,25 +4,34 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::StoreOp;
+use super::received::ReceivedWrite;
 use super::staged::StagedRecord;
-use super::store::Store;
+use super::store::{Destination, Store};
+use crate::actors::view::replica::DecideReply;
 use crate::actors::view::ring_view::View;
 use crate::dynamo::key::Key;
 use crate::dynamo::node_id::Incarnation;
-use crate::wire::peer::Done;
+use crate::dynamo::version::{Actor, Context, DecideRequest, RequestMemory};
 
 /// What a long write makes of its record.
 pub(super) struct PreparedRecord {
-    pub(super) op: StoreOp,
+    pub(super) key: Key,
     pub(super) basis: WriteBasis,
     pub(super) entry: StagedRecord,
-    pub(super) done: Done,
+    pub(super) outcome: PreparedOutcome,
+}
+
+/// A long write, and what it leaves beside its record.
+pub(super) enum PreparedOutcome {
+    /// With the writes that the record knew before, and this node's actor.
+    Merged(ReceivedWrite, Context, Option<Actor>),
+    Decided(Arc<DecideRequest>, Box<DecideReply>, Box<RequestMemory>),
 }
 
 /// What the result of a write depends on.
 pub(super) struct WriteBasis {
     pub(super) view: Arc<View>,
+    pub(super) place: Destination,
     record: Option<Bytes>,
     /// These decide which actors may still write.
     actors: (Incarnation, u64),
@@ -31,16 +40,27 @@ pub(super) struct WriteBasis {
 impl PartialEq for WriteBasis {
     fn eq(&self, other: &Self) -> bool {
         Arc::ptr_eq(&self.view, &other.view)
+            && self.place == other.place
             && self.record == other.record
             && self.actors == other.actors
     }
 }
 
 impl Store {
-    pub(super) fn basis(&self, key: &Key, view: Arc<View>) -> Option<WriteBasis> {
+    pub(super) fn basis(
+        &self,
+        place: Destination,
+        key: &Key,
+        view: Arc<View>,
+    ) -> Option<WriteBasis> {
+        let record = match &place {
+            Destination::Record => self.engine.get(key.hash().partition(), key),
+            Destination::Hint(target) => self.engine.hint(target, key),
+        };
         Some(WriteBasis {
             view,
-            record: self.engine.get(key.hash().partition(), key).ok()?,
+            place,
+            record: record.ok()?,
             actors: (self.identity.incarnation, self.lease.since_crash()),
         })
     }

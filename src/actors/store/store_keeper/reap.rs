@@ -24,8 +24,8 @@ impl Store {
         let (mut changes, mut digests) = (Vec::new(), Vec::new());
         for (key, state) in records {
             let held = self.load(&Destination::Record, &key)?;
-            let absent = held.was == Presence::Absent && !held.damaged;
-            let exact = held.was == Presence::Deleted && encode_state(&held.state) == state;
+            let absent = held.was == Presence::Absent && !held.record.damaged;
+            let exact = held.was == Presence::Deleted && encode_state(held.record.head()) == state;
             gone += u64::from(absent || exact);
             if exact {
                 counts.shift(Presence::Deleted, Presence::Absent);

@@ -4,13 +4,11 @@ use actix::{Context, Handler, Message, MessageResult};
 
 use super::StoreKeeper;
 use super::batch::GroupCommit;
-use super::staged::StagedRecord;
 use crate::actors::view::replica::DecideReply;
 use crate::dynamo::key::{Key, Partition};
 use crate::dynamo::merkle::LeafDigests;
 use crate::dynamo::quorum::Fault;
 use crate::dynamo::sites::KeyUse;
-use crate::dynamo::version::{State, changed_names};
 
 /// Asks for the digests of a partition's shared keys; `None` if they are not built yet.
 #[derive(Debug, Clone, Copy, Message)]
@@ -41,23 +39,6 @@ impl GroupCommit<'_> {
     pub(super) fn note_for_sites(&self, key: &Key, reply: &DecideReply) {
         if let (Some(linking), DecideReply::Applied(_)) = (self.view.linking(), reply) {
             self.store.records.sites().note(linking, key);
-        }
-    }
-
-    /// Notes what a whole state has changed in a large record. Otherwise two sites that both write it
-    /// would answer each whole state with another.
-    pub(super) fn note_merge(&self, (key, entry): (&Key, &StagedRecord), merged: &State) {
-        let is_shared = self
-            .view
-            .linking()
-            .is_some_and(|it| it.shares(key.as_bytes()));
-        if is_shared && entry.rows.is_some() && entry.state.context != merged.context {
-            let names = changed_names(&entry.state, merged);
-            let contexts = (&entry.state.context, &merged.context);
-            self.store
-                .records
-                .recent_changes()
-                .note(key, contexts, &names);
         }
     }
 }

@@ -7,6 +7,7 @@ use serde::Serialize;
 
 use super::work::Work;
 use super::{COMMIT_OPERATIONS, HintStatus, StoreKeeper};
+use crate::decision::OrderStatus;
 use crate::dynamo::key::Partition;
 use crate::metrics::histogram::Shown;
 use crate::storage::{Disk, DiskUsage, Durability};
@@ -51,6 +52,8 @@ pub struct StoreStatus {
     pub disk: Option<Disk>,
     /// What takes the space of that disk.
     pub disk_usage: Option<DiskUsage>,
+    /// The orders of large sorted sets.
+    pub orders: OrderStatus,
     /// How many damaged records were found since the start.
     pub damaged: u64,
     /// How many of them were repaired.
@@ -68,7 +71,10 @@ impl Handler<GetStoreStatus> for StoreKeeper {
 
     fn handle(&mut self, _: GetStoreStatus, _: &mut Context<Self>) -> Self::Result {
         let store = &self.store;
-        let waiting = self.pending.iter().chain(self.prefetching.values());
+        let waiting = self
+            .pending
+            .iter()
+            .chain(self.prefetching.values().map(|it| &it.work));
         let waiting = waiting.chain(self.long.iter().flat_map(|long| &long.waiting));
         let unknown = Partition::all().filter(|it| store.tree.of(*it).is_none());
         MessageResult(StoreStatus {
@@ -87,6 +93,7 @@ impl Handler<GetStoreStatus> for StoreKeeper {
             bytes: store.engine.bytes(),
             disk: store.disk,
             disk_usage: store.engine.usage(),
+            orders: store.records.large().status(),
             damaged: store.records.damage().found(),
             mended: store.records.damage().mended(),
             incarnation: store.identity.incarnation.to_string(),

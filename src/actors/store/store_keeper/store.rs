@@ -78,6 +78,7 @@ impl Default for Times {
 }
 
 /// Where a state is kept.
+#[derive(Clone, PartialEq, Eq)]
 pub(super) enum Destination {
     /// With this node's own records.
     Record,

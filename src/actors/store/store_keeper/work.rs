@@ -2,7 +2,9 @@
 
 use bytes::Bytes;
 
-use super::batch::{Committed, GroupCommit, PendingReply};
+use super::batch::GroupCommit;
+use super::messages::StoreOpRef;
+use super::outcome::{Committed, PendingReply};
 use super::store::Destination;
 use super::{DropHints, ReceivedWrite, Recover, SaveMeta, StoreOp};
 use crate::actors::view::deferred::Reply;
@@ -10,11 +12,10 @@ use crate::actors::view::replica::{DecideReply, ReplicaDecide};
 use crate::crash_point::CrashPoint;
 use crate::dynamo::key::Key;
 use crate::dynamo::quorum::Fault;
-use crate::dynamo::ring::OwnerSet;
 use crate::dynamo::version::Reason;
 use crate::storage::EngineError;
 use crate::wire::peer::{Done, request_size};
-use crate::wire::state::{has_many_entries, size_hint};
+use crate::wire::state::size_hint;
 
 type Replies = Vec<Result<Done, Fault>>;
 
@@ -62,36 +63,17 @@ impl Work {
         }
     }
 
-    /// Visits the keys of writes. Other work has just read its keys.
-    pub(super) fn visit_keys(&self, mut visit: impl FnMut(&Key, OwnerSet)) {
-        match self {
-            Self::Write(given, _) => visit(&given.write.key, given.write.context.set),
-            Self::Decide(write, _) => visit(&write.key, write.context.set),
-            Self::Batch(ops, _) => ops.iter().for_each(|op| match op {
-                StoreOp::Write(given) => visit(&given.write.key, given.write.context.set),
-                StoreOp::Decide(write) => visit(&write.key, write.context.set),
-            }),
-            Self::Meta(..) | Self::DropHints(..) | Self::Recover(..) | Self::Remember(..) => {}
-        }
-    }
-
-    /// Its first operation that would hold the store's thread for long.
-    pub(super) fn long_op(&self) -> Option<StoreOp> {
-        let write = |given: &ReceivedWrite| {
-            has_many_entries(&given.write.state).then(|| StoreOp::Write(given.clone()))
+    /// Its writes. Other work has just read its keys.
+    pub(super) fn writes(&self) -> impl Iterator<Item = StoreOpRef<'_>> {
+        let (alone, batch): (_, &[StoreOp]) = match self {
+            Self::Write(given, _) => (Some(StoreOpRef::Write(given)), &[]),
+            Self::Decide(asked, _) => (Some(StoreOpRef::Decide(asked)), &[]),
+            Self::Batch(ops, _) => (None, ops),
+            Self::Meta(..) | Self::DropHints(..) | Self::Recover(..) | Self::Remember(..) => {
+                (None, &[])
+            }
         };
-        let decide = |asked: &ReplicaDecide| {
-            (asked.write.op.is_long()).then(|| StoreOp::Decide(asked.clone()))
-        };
-        match self {
-            Self::Write(given, _) => write(given),
-            Self::Decide(asked, _) => decide(asked),
-            Self::Batch(ops, _) => ops.iter().find_map(|op| match op {
-                StoreOp::Write(given) => write(given),
-                StoreOp::Decide(asked) => decide(asked),
-            }),
-            Self::Meta(..) | Self::DropHints(..) | Self::Recover(..) | Self::Remember(..) => None,
-        }
+        alone.into_iter().chain(batch.iter().map(StoreOp::as_ref))
     }
 
     /// Its approximate size in the engine's batch.
@@ -219,7 +201,7 @@ fn decide_batch(
 ) -> Result<DecidedWork, EngineError> {
     let answers = ops.iter().map(|op| decide_op(op, batch));
     let answers = answers.collect::<Result<Vec<_>, _>>()?;
-    let results = answers.iter().map(PendingReply::result);
+    let results = answers.iter().map(|answer| &answer.result);
     let is_unsynced =
         |result: &Result<_, _>| matches!(result, Ok(Done::Decide(DecideReply::Unsynced(_))));
     if ops.is_empty() || !results.clone().all(is_unsynced) {

@@ -85,6 +85,8 @@ struct WriteProgress {
     read: Option<ReadAnswer>,
     /// Or that of the comparison.
     comparison: Option<ComparedOwners>,
+    /// Whether the deciding owner has lacked writes, which an excerpt would only name.
+    needs_whole: bool,
     /// Set once an attempt may have been applied unseen: until when it could replace newer values.
     doubt: Option<Duration>,
     /// The cluster's time from which a relative lifetime was counted.
@@ -113,6 +115,7 @@ impl WriteMachine {
             ring_changes: 0,
             read: None,
             comparison: None,
+            needs_whole: false,
             doubt: None,
             counted_from: None,
         });
@@ -196,7 +199,10 @@ impl<K: Knowledge> WriteStep<'_, K> {
         let has_time = operation.op.commands().iter().any(KeyCommand::has_time);
         let now = has_time.then(|| self.node.cluster_time()).flatten();
         let needs_owner = operation.deletes_all(now.unwrap_or(0));
-        let takes_excerpt = operation.takes_excerpt() && operation.op.names().is_some();
+        let takes_excerpt = operation.takes_excerpt() && operation.op.names().is_some()
+            || operation.replaces_all()
+                && operation.condition == Condition::Any
+                && !self.write.needs_whole;
         self.out.push(WriteCommand::Read {
             needs_owner,
             takes_excerpt,

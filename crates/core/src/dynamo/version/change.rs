@@ -229,6 +229,12 @@ impl Edit {
 }
 
 impl ValueChange {
+    /// The members or fields that it edits.
+    pub fn names(&self) -> impl Iterator<Item = &Bytes> {
+        let steps = self.edit.iter().flat_map(|edit| &edit.steps);
+        steps.map(|(name, _)| name)
+    }
+
     /// Applies the change as the write `dot` to a state that holds nothing expired.
     ///
     /// # Errors

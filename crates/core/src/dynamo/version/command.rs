@@ -69,6 +69,22 @@ pub enum KeyCommand {
     Lua(Box<LuaCall>),
 }
 
+/// See the methods of [`KeyCommand`] that have these names.
+struct CommandProperties {
+    effect: CommandEffect,
+    reveals: bool,
+    has_time: bool,
+    suits_earlier_releases: bool,
+}
+
+#[derive(PartialEq, Eq)]
+enum CommandEffect {
+    Reads,
+    /// It changes nothing, but the deciding owner must run it.
+    Checks,
+    Writes,
+}
+
 /// A change of scores. It returns how many members came, or after an addition the new score.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ScoreChange {
@@ -188,53 +204,63 @@ impl CommandError {
 }
 
 impl KeyCommand {
-    /// Whether it changes nothing, whatever its key holds.
-    #[must_use]
-    pub fn is_read(&self) -> bool {
-        matches!(
-            self,
-            Self::Read | Self::ReadEntries(_) | Self::ReadSample(_) | Self::Rank(_) | Self::Version
-        )
+    /// Each command states all of these, so a new one gets no access by default.
+    fn properties(&self) -> CommandProperties {
+        use CommandEffect::{Checks, Reads, Writes};
+        let (effect, reveals, has_time, suits_earlier_releases) = match self {
+            Self::Read | Self::ReadEntries(_) | Self::ReadSample(_) => (Reads, true, false, true),
+            Self::Rank(_) | Self::Version => (Reads, true, false, false),
+            Self::IfVersion(_) => (Checks, false, false, false),
+            // Each command of a script is checked by itself.
+            Self::Lua(call) if call.may_write && !call.is_read_only => (Writes, false, true, false),
+            Self::Lua(_) => (Checks, false, true, false),
+            Self::Exchange(command) => (Writes, true, command.has_time(), true),
+            Self::Set { expiry, .. } => {
+                let has_time = matches!(expiry, NewExpiry::At(_) | NewExpiry::In(_));
+                (Writes, false, has_time, true)
+            }
+            Self::Expire(expiry, _) => (Writes, false, expiry.is_some(), true),
+            Self::ExpireIn(..) => (Writes, false, true, true),
+            Self::Delete | Self::Splice(..) | Self::Restore(_) | Self::EditIfNew(_) => {
+                (Writes, false, false, true)
+            }
+            Self::Edit(edit) => (Writes, false, false, edit.of != ValueType::SortedSet),
+            Self::Add(..) | Self::AddDecimal(..) => (Writes, true, false, true),
+            Self::Pop(..) | Self::Bits(_) => (Writes, true, false, false),
+            Self::Score(change) => (Writes, change.adds, false, false),
+            Self::RestoreIfAbsent(_) | Self::RemoveSpan(_) => (Writes, false, false, false),
+        };
+        CommandProperties {
+            effect,
+            reveals,
+            has_time,
+            suits_earlier_releases,
+        }
     }
 
-    /// Whether it may change its key. A condition or a script without that right is no read, since
-    /// the deciding owner runs it.
-    #[must_use]
+    /// Whether it changes nothing, whatever its key holds.
+    pub fn is_read(&self) -> bool {
+        self.properties().effect == CommandEffect::Reads
+    }
+
+    /// Whether it may change its key.
     pub fn writes(&self) -> bool {
-        if let Self::Lua(call) = self {
-            return call.may_write && !call.is_read_only;
-        }
-        !self.is_read() && !matches!(self, Self::IfVersion(_))
+        self.properties().effect == CommandEffect::Writes
+    }
+
+    /// Whether its result tells the key's value.
+    pub fn reveals(&self) -> bool {
+        self.properties().reveals
+    }
+
+    /// Whether it names a moment, or may.
+    pub fn has_time(&self) -> bool {
+        self.properties().has_time
     }
 
     /// Whether release 0.3 can run it, or a read of the whole value in its place.
-    #[must_use]
     pub fn suits_earlier_releases(&self) -> bool {
-        match self {
-            Self::Read
-            | Self::ReadEntries(_)
-            | Self::ReadSample(_)
-            | Self::Exchange(_)
-            | Self::Set { .. }
-            | Self::Delete
-            | Self::Expire(..)
-            | Self::ExpireIn(..)
-            | Self::Splice(..)
-            | Self::Add(..)
-            | Self::AddDecimal(..)
-            | Self::Restore(_)
-            | Self::EditIfNew(_) => true,
-            Self::Edit(edit) => edit.of != ValueType::SortedSet,
-            Self::RestoreIfAbsent(_)
-            | Self::Pop(..)
-            | Self::Bits(_)
-            | Self::Score(_)
-            | Self::Rank(_)
-            | Self::RemoveSpan(_)
-            | Self::Version
-            | Self::IfVersion(_)
-            | Self::Lua(_) => false,
-        }
+        self.properties().suits_earlier_releases
     }
 
     /// The members or fields that it needs of a set or a map at `now`; `None` if it needs all. Scripts,
@@ -267,37 +293,9 @@ impl KeyCommand {
         })
     }
 
-    /// Whether its result tells the key's value.
-    #[must_use]
-    pub fn reveals(&self) -> bool {
-        self.is_read()
-            || matches!(
-                self,
-                Self::Exchange(_)
-                    | Self::Add(..)
-                    | Self::AddDecimal(..)
-                    | Self::Pop(..)
-                    | Self::Bits(_)
-                    | Self::Score(ScoreChange { adds: true, .. })
-            )
-    }
-
-    /// Whether it names a moment, or may.
-    #[must_use]
-    pub fn has_time(&self) -> bool {
-        if let Self::Exchange(command) = self {
-            return command.has_time();
-        }
-        matches!(
-            self,
-            Self::Expire(Some(_), _)
-                | Self::ExpireIn(..)
-                | Self::Lua(_)
-                | Self::Set {
-                    expiry: NewExpiry::At(_) | NewExpiry::In(_),
-                    ..
-                }
-        )
+    /// Whether it may need the order of a sorted set.
+    pub fn may_rank(&self) -> bool {
+        matches!(self, Self::Rank(_) | Self::RemoveSpan(_) | Self::Lua(_))
     }
 
     /// Whether it deletes its key at `now`.

@@ -99,6 +99,12 @@ impl RecentChanges {
         }
     }
 
+    /// Forgets the changes of one key.
+    pub fn forget(&mut self, key: &Key) {
+        self.changes.retain(|change| change.key != *key);
+        self.bytes = self.changes.iter().map(RecentChange::bytes).sum();
+    }
+
     /// The base and the names of an excerpt that takes a replica from the context `known` to `now`.
     /// `None` if a step between them is forgotten, or has touched the whole record.
     #[must_use]

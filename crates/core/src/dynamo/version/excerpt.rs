@@ -24,7 +24,7 @@ const STAND_IN: Bytes = Bytes::from_static(b"\xff");
 const ENTRY_BYTES: usize = 32;
 
 /// Entries of this encoded size are large. It is part of the format: see [`EntryTotals::is_large`].
-const LARGE_BYTES: usize = 4096;
+pub const LARGE_BYTES: usize = 4096;
 
 /// What makes a state an excerpt of its record.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
@@ -116,6 +116,11 @@ impl EntryTotals {
         self.slots.iter().sum()
     }
 
+    /// Whether some are those of a sorted set.
+    pub fn has_scores(&self) -> bool {
+        self.slots.last() > Some(&0)
+    }
+
     /// About the encoded size of the entries.
     #[must_use]
     pub fn encoded_bytes(&self) -> usize {
@@ -131,8 +136,8 @@ impl EntryTotals {
     /// Whether the record is stored in rows, and has a digest that follows its changes. All nodes must
     /// agree on that, so a record that release 0.3 could hold is never large.
     #[must_use]
-    pub fn is_large(&self) -> bool {
-        self.recent > 0 && self.count() > 1 && self.encoded_bytes() >= LARGE_BYTES
+    pub fn is_large(&self, from_bytes: usize) -> bool {
+        self.recent > 0 && self.count() > 1 && self.encoded_bytes() >= from_bytes
     }
 
     /// Whether one item can stand for any others of this record: it is one set or map, all of one life.

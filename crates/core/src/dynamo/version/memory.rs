@@ -83,11 +83,7 @@ impl RequestMemory {
         at: Circumstances,
         open_epoch: impl FnOnce() -> Actor,
     ) -> Result<Decided, WriteRefusal> {
-        // Requests for different keys may share an id.
-        let (id, place) = (
-            write.request.id,
-            write.request.id ^ u128::from(at.key.as_u64()),
-        );
+        let (id, place) = (write.request.id, place_of_write(at.key, write));
         let earlier = self.repeatable.of(place).or(self.resendable.of(place));
         let mut decided = match earlier.filter(|earlier| record.context.covers(earlier.dot)) {
             Some(earlier) => replay(known(record, write), own_actor, write, earlier),
@@ -126,6 +122,31 @@ impl RequestMemory {
             state.remember_remote(id, |id| self.unconfirmed.of(id).is_some());
         }
         Ok(decided)
+    }
+
+    /// A copy of what the decision of one write on this record can need, for another thread.
+    #[must_use]
+    pub fn part_for(&self, key: KeyHash, record: &State, write: &DecideRequest) -> Self {
+        let (mut part, place) = (Self::default(), place_of_write(key, write));
+        part.repeatable.copy(&self.repeatable, place);
+        part.resendable.copy(&self.resendable, place);
+        let states = [record].into_iter().chain(write.read.state());
+        let known = states
+            .flat_map(|it| &it.remembered)
+            .chain(&write.seen.remembered);
+        for id in known.map(|it| it.request.id).chain([write.request.id]) {
+            part.unconfirmed.copy(&self.unconfirmed, id);
+            part.keyed.copy(&self.keyed, id);
+            part.received.copy(&self.received, id);
+        }
+        part
+    }
+
+    /// Learns what such a part has noted of its write, which joins the current commit.
+    pub fn take_part(&mut self, part: Self, write: &DecideRequest) {
+        self.unconfirmed.copy(&part.unconfirmed, write.request.id);
+        self.keyed.copy(&part.keyed, write.request.id);
+        self.uncommitted.extend(part.uncommitted);
     }
 
     /// Notes that a write has given a key a new version, and has changed nothing that readers see.
@@ -193,6 +214,11 @@ impl RequestMemory {
             Some(before) => (before <= NOTICED_AFTER).then_some(Moment::JustBefore),
         }
     }
+}
+
+/// Requests for different keys may share an id.
+fn place_of_write(key: KeyHash, write: &DecideRequest) -> u128 {
+    write.request.id ^ u128::from(key.as_u64())
 }
 
 fn place_of(key: KeyHash, version: i64) -> u128 {

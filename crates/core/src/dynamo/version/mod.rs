@@ -49,7 +49,7 @@ pub use condition::Condition;
 pub use context::Context;
 pub use delta::{RecentChanges, changed_names, merge};
 pub use entries::{Content, CounterShare, Entries, Item, ItemSlot, MAX_OFFSETS, Offset, ValueType};
-pub use excerpt::{EntryTotals, Excerpt, Wanted};
+pub use excerpt::{EntryTotals, Excerpt, LARGE_BYTES, Wanted};
 pub use expiry::{ONLY_EXPIRED, majority_expired};
 pub use held::{HeldValue, KeyContent};
 pub use lifetime::{BEFORE_INTERVALS, Lifetime, UNSTAMPED};

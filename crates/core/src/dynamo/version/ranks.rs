@@ -1,6 +1,7 @@
 //! The order of a sorted set, and the queries that it answers.
 
-use std::collections::HashMap;
+use std::cmp::Ordering;
+use std::collections::BTreeMap;
 use std::ops::{Bound, Range};
 
 use bytes::Bytes;
@@ -12,7 +13,7 @@ use super::Score;
 const FEW_CHANGES: usize = 32;
 
 /// About the memory of a member beside its name.
-const MEMBER_BYTES: usize = 160;
+const MEMBER_BYTES: usize = 64;
 
 /// Some adjacent members. Names are a client's own bytes, since those decide among equal scores.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -53,8 +54,11 @@ pub struct Ranked {
 /// The members of a sorted set in their order.
 #[derive(Debug, Default)]
 pub struct Ranking {
-    order: Vec<(Score, Bytes)>,
-    scores: HashMap<Bytes, Score>,
+    /// In no order. The other lists hold places in this one, so a change moves few bytes.
+    members: Vec<(Score, Box<[u8]>)>,
+    vacant: Vec<u32>,
+    by_score: Vec<u32>,
+    by_name: Vec<u32>,
     name_bytes: usize,
 }
 
@@ -98,54 +102,98 @@ impl Ranking {
     /// About the memory that it takes.
     #[must_use]
     pub fn bytes(&self) -> usize {
-        MEMBER_BYTES * self.order.len() + self.name_bytes
+        MEMBER_BYTES * self.members.len() + self.name_bytes
     }
 
     /// Gives each of these members its score, or removes it.
     pub fn update(&mut self, changes: impl IntoIterator<Item = (Bytes, Option<Score>)>) {
-        let changes: HashMap<Bytes, Option<Score>> = changes.into_iter().collect();
-        let are_few = changes.len() <= FEW_CHANGES;
-        if !are_few {
-            self.order.retain(|(_, name)| !changes.contains_key(name));
+        let changes: BTreeMap<Bytes, Option<Score>> = changes.into_iter().collect();
+        if changes.len() <= FEW_CHANGES {
+            return changes
+                .iter()
+                .for_each(|(name, score)| self.set(name, *score));
         }
-        for (name, score) in changes {
-            if let Some(old) = self.scores.remove(&name) {
-                self.name_bytes -= name.len();
-                if are_few {
-                    self.order.remove(self.place(old, &name));
-                }
-            }
-            let Some(score) = score else { continue };
-            // A slice would keep its whole record alive.
-            let name = Bytes::copy_from_slice(&name);
-            let end = self.order.len();
-            let at = if are_few {
-                self.place(score, &name)
-            } else {
-                end
-            };
-            self.order.insert(at, (score, name.clone()));
-            self.name_bytes += name.len();
-            self.scores.insert(name, score);
+        let old = self.by_name.iter().map(|at| self.member(*at));
+        let old = old.filter(|(_, name)| !changes.contains_key(*name));
+        let new = changes
+            .iter()
+            .filter_map(|(name, score)| Some(((*score)?, &name[..])));
+        let mut members: Vec<(_, Box<[u8]>)> = old
+            .chain(new)
+            .map(|(score, name)| (score, name.into()))
+            .collect();
+        members.sort_by(|a, b| a.1.cmp(&b.1));
+        members.shrink_to_fit();
+        let mut scored: Vec<(Score, u32)> =
+            members.iter().map(|(score, _)| *score).zip(0..).collect();
+        scored.sort_unstable();
+        *self = Self {
+            vacant: Vec::new(),
+            by_score: scored.iter().map(|(_, at)| *at).collect(),
+            by_name: (0..).take(members.len()).collect(),
+            name_bytes: members.iter().map(|(_, name)| name.len()).sum(),
+            members,
+        };
+    }
+
+    fn set(&mut self, name: &[u8], score: Option<Score>) {
+        let named = self.find(name);
+        if let Ok(place) = named {
+            let at = self.by_name.remove(place);
+            self.by_score.remove(self.rank(self.member(at)));
+            self.put(at, Default::default());
+            self.vacant.push(at);
         }
-        if !are_few {
-            self.order.sort();
+        let (Some(score), Ok(place) | Err(place)) = (score, named) else {
+            return;
+        };
+        let end = u32::try_from(self.members.len()).unwrap_or(u32::MAX);
+        let at = self.vacant.pop().unwrap_or(end);
+        self.put(at, (score, name.into()));
+        self.by_name.insert(place, at);
+        self.by_score.insert(self.rank((score, name)), at);
+    }
+
+    fn put(&mut self, at: u32, member: (Score, Box<[u8]>)) {
+        self.name_bytes += member.1.len();
+        match self.members.get_mut(at as usize) {
+            Some(old) => self.name_bytes -= std::mem::replace(old, member).1.len(),
+            None => self.members.push(member),
         }
     }
 
-    fn place(&self, score: Score, name: &Bytes) -> usize {
-        (self.order).partition_point(|other| (other.0, &other.1) < (score, name))
+    fn member(&self, at: u32) -> (Score, &[u8]) {
+        let member = self.members.get(at as usize);
+        member
+            .map(|(score, name)| (*score, &**name))
+            .unwrap_or_default()
+    }
+
+    /// The place of a name in `by_name`, or that which it would have.
+    fn find(&self, name: &[u8]) -> Result<usize, usize> {
+        (self.by_name).binary_search_by(|at| self.member(*at).1.cmp(name))
+    }
+
+    fn rank(&self, member: (Score, &[u8])) -> usize {
+        self.by_score
+            .partition_point(|at| self.member(*at) < member)
     }
 
     /// Answers a query in a time that depends on the members that it returns.
     #[must_use]
     pub fn answer(&self, query: &RankQuery) -> Ranked {
         let places = self.places(query);
-        let span = self.order.get(places.clone()).unwrap_or_default();
-        let pair = |(score, name): &(Score, Bytes)| (name.clone(), *score);
+        let span = self.by_score.get(places.clone()).unwrap_or_default();
+        let pair = |at: &u32| {
+            let (score, name) = self.member(*at);
+            (Bytes::copy_from_slice(name), score)
+        };
         let (first, members) = if query.is_reversed {
             let members = span.iter().rev().skip(query.skip).take(query.take);
-            (self.order.len() - places.end, members.map(pair).collect())
+            (
+                self.by_score.len() - places.end,
+                members.map(pair).collect(),
+            )
         } else {
             let members = span.iter().skip(query.skip).take(query.take);
             (places.start, members.map(pair).collect())
@@ -158,7 +206,7 @@ impl Ranking {
     }
 
     fn places(&self, query: &RankQuery) -> Range<usize> {
-        let length = self.order.len();
+        let length = self.by_score.len();
         match &query.span {
             RankSpan::Ranks(start, stop) => {
                 let place = |rank: i64, beyond: i64| {
@@ -173,22 +221,33 @@ impl Ranking {
                     start..end
                 }
             }
-            RankSpan::Scores(low, high) => self.between((low, high), |(score, _)| score),
-            RankSpan::Names(low, high) => self.between((low, high), |(_, name)| name),
-            RankSpan::Member(name) => self.scores.get(name).map_or(0..0, |score| {
-                let at = self.place(*score, name);
-                at..at + 1
-            }),
+            RankSpan::Scores(low, high) => {
+                self.between((low, high), |(score, _), bound| score.cmp(bound))
+            }
+            RankSpan::Names(low, high) => {
+                self.between((low, high), |(_, name), bound| name.cmp(bound))
+            }
+            RankSpan::Member(name) => {
+                let found = self.find(name).ok().and_then(|at| self.by_name.get(at));
+                let rank = found.map(|at| self.rank(self.member(*at)));
+                rank.map_or(0..0, |rank| rank..rank + 1)
+            }
         }
     }
 
-    fn between<T: Ord>(
+    fn between<T>(
         &self,
         (low, high): (&Bound<T>, &Bound<T>),
-        part: fn(&(Score, Bytes)) -> &T,
+        compare: fn((Score, &[u8]), &T) -> Ordering,
     ) -> Range<usize> {
-        let below = |bound: &T| self.order.partition_point(|one| part(one) < bound);
-        let up_to = |bound: &T| self.order.partition_point(|one| part(one) <= bound);
+        let below = |bound: &T| {
+            self.by_score
+                .partition_point(|at| compare(self.member(*at), bound).is_lt())
+        };
+        let up_to = |bound: &T| {
+            self.by_score
+                .partition_point(|at| compare(self.member(*at), bound).is_le())
+        };
         let start = match low {
             Bound::Included(bound) => below(bound),
             Bound::Excluded(bound) => up_to(bound),
@@ -197,15 +256,13 @@ impl Ranking {
         start..match high {
             Bound::Included(bound) => up_to(bound),
             Bound::Excluded(bound) => below(bound),
-            Bound::Unbounded => self.order.len(),
+            Bound::Unbounded => self.by_score.len(),
         }
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeMap;
-
     use proptest::collection::vec;
     use proptest::prelude::{any, proptest};
 

@@ -136,23 +136,26 @@ impl WriteOp {
         &[]
     }
 
-    /// The members or fields that it names; `None` if it surely touches all.
+    /// The members or fields that it names; `None` if it surely reads or replaces all.
     #[must_use]
     pub fn names(&self) -> Option<Vec<&Bytes>> {
         match self {
             Self::Change(change) if change.others != OtherValues::Go => {
-                let steps = change.edit.iter().flat_map(|edit| &edit.steps);
-                Some(steps.map(|(name, _)| name).collect())
+                Some(change.names().collect())
             }
-            Self::Commands(commands) => commands.iter().try_fold(Vec::new(), |mut all, one| {
-                all.extend(one.entries(0)?);
-                Some(all)
-            }),
+            Self::Commands(commands) if commands.contains(&KeyCommand::Read) => None,
+            Self::Commands(commands) => Some(
+                commands
+                    .iter()
+                    .filter_map(|one| one.entries(0))
+                    .flatten()
+                    .collect(),
+            ),
             Self::Create(_) | Self::Put(_) | Self::Delete | Self::Change(_) => None,
         }
     }
 
-    /// Whether its commands are so many, or name so many entries, that other keys should not wait for them.
+    /// Whether it has so many commands or entries that other keys should not wait for them.
     #[must_use]
     pub fn is_long(&self) -> bool {
         let steps = |command: &KeyCommand| {
@@ -160,13 +163,18 @@ impl WriteOp {
                 edit.steps.len()
             } else if let KeyCommand::Score(change) = command {
                 change.members.len()
+            } else if let KeyCommand::Restore(content) | KeyCommand::RestoreIfAbsent(content) =
+                command
+            {
+                content.count().max(1)
             } else if let KeyCommand::Pop(most, _) = command {
                 (*most).clamp(1, BRIEF_REQUEST_STEPS + 1)
             } else {
                 1
             }
         };
-        self.commands().iter().map(steps).sum::<usize>() > BRIEF_REQUEST_STEPS
+        let edited = self.change().map_or(0, |change| change.names().count());
+        edited + self.commands().iter().map(steps).sum::<usize>() > BRIEF_REQUEST_STEPS
     }
 
     /// About how many bytes it takes.
@@ -228,11 +236,26 @@ impl DecideRequest {
         }
     }
 
+    /// Whether it is [long](WriteOp::is_long), or brings a state with as many entries.
+    pub fn is_long(&self) -> bool {
+        let mut states = self.read.state().into_iter();
+        self.op.is_long() || states.any(|it| it.entries.items.len() > BRIEF_REQUEST_STEPS)
+    }
+
     /// The names to decide it on, if it needs no more of a large record.
     #[must_use]
     pub fn names(&self) -> Option<Vec<&Bytes>> {
         let needs_no_merge = self.takes_excerpt && self.read.is_summary();
         needs_no_merge.then(|| self.op.names())?
+    }
+
+    /// Whether it removes all entries that it does not name or none of them, and needs no state merged.
+    pub fn treats_entries_alike(&self, record: &State, now: u64) -> bool {
+        let seen = &self.seen.seen;
+        let replaces_all = self.replaces_unread() || self.terms.replaces_all(now);
+        self.terms.condition == Condition::Any
+            && self.read.state().is_none_or(State::is_excerpt)
+            && (replaces_all || seen.is_empty() || seen.covers_all(&record.context))
     }
 
     /// Whether an owner with this context must refuse it at `now`, until a quorum read brings the

@@ -32,6 +32,13 @@ impl<T: Copy, const MOST: usize> RequestTable<T, MOST> {
         }
     }
 
+    /// Takes what another table has for an id.
+    pub(super) fn copy(&mut self, from: &Self, id: u128) {
+        if let Some(fact) = from.of(id) {
+            self.add(id, fact);
+        }
+    }
+
     pub(super) fn forget(&mut self, ids: &[u128]) {
         for id in ids {
             self.ids.remove(id);

@@ -2,9 +2,14 @@
 
 use bytes::Bytes;
 
-use super::{Action, DecideReply, Done};
+use super::{Action, DecideReply, Done, Op};
 use crate::dynamo::version::{DecideRequest, RankQuery, Returned, Wanted};
+use crate::limits::VALUE_BYTES;
 use crate::wire::state::{has_many_entries, size_hint};
+
+/// An operation makes room for more than this only after a replica has found that it needs all of a record
+/// with thousands of entries, or with several of the longest values.
+const LONG_RECORD_BYTES: usize = VALUE_BYTES + VALUE_BYTES / 4;
 
 /// About how many bytes the values of a write to decide take.
 #[must_use]
@@ -12,17 +17,19 @@ pub fn request_size(write: &DecideRequest) -> usize {
     write.op.size() + write.read.state().map_or(0, size_hint)
 }
 
-impl Action {
+impl Op {
     /// Whether a replica works it out on another thread, and answers later operations first.
-    #[must_use]
     pub fn is_long(&self) -> bool {
-        match self {
-            Self::Read(wanted) => wanted.many_names().is_some(),
-            Self::Write(state) => has_many_entries(state),
-            Self::Decide(write) => write.op.is_long(),
+        let has_room_for_long = self.room > Some(LONG_RECORD_BYTES);
+        match &self.action {
+            Action::Read(wanted) => has_room_for_long || wanted.many_names().is_some(),
+            Action::Write(state) => has_many_entries(state),
+            Action::Decide(write) => has_room_for_long || write.is_long(),
         }
     }
+}
 
+impl Action {
     /// About how many bytes it takes in a message.
     #[must_use]
     pub fn size(&self) -> usize {

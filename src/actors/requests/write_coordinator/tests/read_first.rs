@@ -4,6 +4,7 @@ use tokio::time::pause;
 
 use super::{Outcome, failure, not_met, put, start};
 use crate::actors::requests::request::{Applied, Failure};
+use crate::actors::view::replica::DecideReply;
 use crate::dynamo::fixture::{id, owned_by};
 use crate::dynamo::quorum::Fault;
 use crate::dynamo::ring::Level;

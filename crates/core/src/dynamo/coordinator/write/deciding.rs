@@ -231,7 +231,7 @@ impl<K: Knowledge> WriteStep<'_, K> {
             }
             // The deciding owner is stale, and gets the whole state of a quorum.
             WriteEvent::Decided(Err(Fault::Behind)) => {
-                self.write.operation.is_brief = false;
+                (self.write.operation.is_brief, self.write.needs_whole) = (false, true);
                 self.read(None)
             }
             WriteEvent::Decided(Err(fault)) => self.decider_failed(*deciding, fault),

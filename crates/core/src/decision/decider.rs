@@ -1,0 +1,473 @@
+//! Decides a client's write. On a large record it tries the entries that the write names, then whether the
+//! write removes all others, and only then the whole.
+
+use std::time::Duration;
+
+use super::editor::{CommandRows, RecordEditor};
+use super::open_record::OpenRecord;
+use crate::dynamo::coordinator::DecideReply;
+use crate::dynamo::key::Key;
+use crate::dynamo::quorum::Fault;
+use crate::dynamo::replica_state::View;
+use crate::dynamo::ring::{Level, OwnerSet};
+use crate::dynamo::version::{
+    Actor, AppliedWrite, BRIEF_REQUEST_STEPS, Body, Bounds, Circumstances, Clock, Condition,
+    DecideRequest, EntrySample, KeyCommand, RequestMemory, Returned, State, ValueChange, WriteKind,
+    WriteOp, WriteRefusal, known,
+};
+use crate::limits::{EARLIER_ENTRIES, ENTRIES_BYTES, ENTRIES_MAX, SIBLINGS_BYTES, SIBLINGS_MAX};
+use crate::script::text::stored_name;
+use crate::script::{CommandSurroundings, Interpreter, Script};
+use crate::wire::split::SplitState;
+use crate::wire::state::encode_state;
+
+/// A script names its entries only as it runs, but mostly among so many of its first arguments.
+const LIKELY_NAMES: usize = 16;
+
+/// The cluster's time in milliseconds since 1970, as one node knows it.
+pub trait DecisionClock {
+    /// `None` if the node cannot know it.
+    fn now(&self) -> Option<u64>;
+
+    /// A guess, by which nothing may expire.
+    fn estimate(&self) -> u64;
+}
+
+impl DecisionClock for u64 {
+    fn now(&self) -> Option<u64> {
+        Some(*self)
+    }
+
+    fn estimate(&self) -> u64 {
+        *self
+    }
+}
+
+/// The deciding owner, for one write.
+pub struct Decider<'a> {
+    pub view: &'a View,
+    pub clock: &'a dyn DecisionClock,
+    pub requests: &'a mut RequestMemory,
+    pub interpreter: &'a mut Interpreter<'a>,
+    /// The actor for a record that needs a new one. It is used up if the record has it afterwards.
+    pub next_actor: Actor,
+    /// The node's own time.
+    pub age: Duration,
+    /// When the latest of the unreachable members was lost, if there is one.
+    pub lost_since: Option<Duration>,
+    /// Whether the coordinator is on another node.
+    pub is_remote: bool,
+    /// How large a record the coordinator can take. A write that needs more is refused with that size. It
+    /// then comes again, and may take long.
+    pub room: Option<usize>,
+}
+
+/// What a write has made of a record, or of an excerpt.
+struct NewState {
+    state: State,
+    own_actor: Option<Actor>,
+    answer: Clock,
+    returned: Vec<Returned>,
+}
+
+/// The refusal of a record of this size, unless it fits.
+pub fn check_room(bytes: usize, room: Option<usize>) -> Result<(), Fault> {
+    if room.is_some_and(|room| bytes > room) {
+        return Err(Fault::NoRoom(bytes.try_into().unwrap_or(u32::MAX)));
+    }
+    Ok(())
+}
+
+/// The rows that a write is likely to read, so that they can be fetched from the disk before.
+pub fn rows_for_write(split: &SplitState, write: &DecideRequest) -> Vec<u16> {
+    let names = write.op.names().unwrap_or_default();
+    let (mut names, mut rows) = (split.head.names_to_write(names), Vec::new());
+    let mut may_empty = write.op.kind() != WriteKind::Change;
+    for command in write.op.commands() {
+        may_empty |= command.entries(0).is_none();
+        if let KeyCommand::Lua(call) = command {
+            names.extend(
+                call.args
+                    .iter()
+                    .take(LIKELY_NAMES)
+                    .map(|it| stored_name(it)),
+            );
+        } else if let KeyCommand::Pop(count @ ..=BRIEF_REQUEST_STEPS, seed) = *command {
+            rows.extend(split.rows_for_sample(EntrySample::Draw { count, seed }));
+        }
+    }
+    rows.extend(
+        may_empty
+            .then(|| split.rows_for_emptying())
+            .flatten()
+            .into_iter()
+            .flatten(),
+    );
+    split.unread(rows.into_iter().chain(split.rows_for(&names)))
+}
+
+impl Decider<'_> {
+    /// Applies a write to its record, or refuses it. After a refusal or a fault the record has not changed.
+    pub fn decide(
+        &mut self,
+        editor: &mut RecordEditor<'_>,
+        write: &DecideRequest,
+    ) -> Result<DecideReply, Fault> {
+        let bounds = self.admit(editor.key, editor.record, write)?;
+        if editor.record.has_rows() {
+            let reply = if let WriteOp::Commands(_) = write.op {
+                self.run_on_rows(editor, write, bounds)?
+            } else {
+                self.write_on_rows(editor, write, bounds)?
+            };
+            if let Some(reply) = reply {
+                return Ok(reply);
+            }
+        }
+        editor.record.check_undamaged()?;
+        if !write.replaces_unread() || editor.record.split().is_some() {
+            check_room(editor.record.bytes, self.room)?;
+        }
+        editor.join()?;
+        let (state, own_actor) = (editor.record.head(), editor.record.own_actor);
+        let wraps = wraps(write.op.body(), state);
+        let outcome = if let WriteOp::Commands(_) = write.op {
+            Ok(self.run(editor, write, bounds)?.ok_or(Fault::Damaged)?)
+        } else {
+            self.write(editor.key, (state, own_actor), write, bounds)
+        };
+        Ok(match outcome {
+            Ok(new) => DecideReply::Applied(AppliedWrite {
+                wraps,
+                ..new.replace(editor.record, bounds)
+            }),
+            Err(refusal) => refusal.into(),
+        })
+    }
+
+    /// Checks that this node may decide the write now, and returns the limits and the time for that.
+    pub fn admit(
+        &self,
+        key: &Key,
+        record: &OpenRecord,
+        write: &DecideRequest,
+    ) -> Result<Bounds, Fault> {
+        record.check_undamaged()?;
+        let (bounds, view) = (self.bounds(key, record, write)?, self.view);
+        let may_vouch =
+            || (view.admit_read(key.hash().partition(), view.epoch(), OwnerSet::Current)).is_ok();
+        if write.needs_whole_read(&record.head().context, bounds.now)
+            || write.read.counts_decider() && !may_vouch()
+        {
+            return Err(Fault::Behind);
+        }
+        Ok(bounds)
+    }
+
+    /// Decides a write that is no list of commands on some rows. `None` if it needs all.
+    fn write_on_rows(
+        &mut self,
+        editor: &mut RecordEditor<'_>,
+        write: &DecideRequest,
+        bounds: Bounds,
+    ) -> Result<Option<DecideReply>, Fault> {
+        let (key, own_actor, mark) = (editor.key, editor.record.own_actor, self.requests.mark());
+        if let Some(names) = write.names()
+            && let Some(before) = editor.excerpt(names)?
+            && let Some(totals) = editor.record.split().map(|split| split.totals)
+        {
+            match self.write(
+                key,
+                (&before, own_actor),
+                write,
+                totals.narrow(bounds, &before),
+            ) {
+                Ok(new) if totals.is_exact(&before, &new.state) => {
+                    return Ok(Some(DecideReply::Applied(
+                        new.change(editor, &before, bounds),
+                    )));
+                }
+                Err(refusal) if totals.is_uniform(&before) => return Ok(Some(refusal.into())),
+                // Another write may get its dot before this one comes again.
+                Ok(_) | Err(_) => self.requests.undo(mark),
+            }
+        }
+        let rows = editor
+            .record
+            .split()
+            .and_then(SplitState::rows_for_emptying);
+        let Some(rows) =
+            rows.filter(|_| write.treats_entries_alike(editor.record.head(), bounds.now))
+        else {
+            return Ok(None);
+        };
+        editor.read_rows(|_| rows)?;
+        let shares = editor
+            .record
+            .split()
+            .map(SplitState::names_for_emptying)
+            .unwrap_or_default();
+        let names = write.op.change().into_iter().flat_map(ValueChange::names);
+        let before = editor
+            .excerpt(names.chain(&shares))?
+            .ok_or(Fault::Damaged)?;
+        if let Ok(mut new) = self.write(key, (&before, own_actor), write, bounds)
+            && editor
+                .record
+                .split()
+                .is_some_and(|split| split.complete_if_emptied(&mut new.state))
+        {
+            return Ok(Some(DecideReply::Applied(
+                new.replace(editor.record, bounds),
+            )));
+        }
+        self.requests.undo(mark);
+        Ok(None)
+    }
+
+    /// Runs commands on the rows that they need. `None` if that is all of them.
+    fn run_on_rows(
+        &mut self,
+        editor: &mut RecordEditor<'_>,
+        write: &DecideRequest,
+        bounds: Bounds,
+    ) -> Result<Option<DecideReply>, Fault> {
+        let Some(names) = write.names() else {
+            return Ok(None);
+        };
+        editor.record.split_if_large();
+        let names = editor.record.head().names_to_write(names);
+        editor.read_rows(|split| split.rows_for(&names))?;
+        if editor.record.split().is_none() {
+            return Ok(None);
+        }
+        let Some(new) = self.run(editor, write, bounds)? else {
+            return Ok(None);
+        };
+        let Some(changed) = &new.state.entries.excerpt else {
+            return Ok(Some(DecideReply::Applied(
+                new.replace(editor.record, bounds),
+            )));
+        };
+        let before = editor.excerpt(&*changed.names)?.ok_or(Fault::Damaged)?;
+        Ok(Some(DecideReply::Applied(
+            new.change(editor, &before, bounds),
+        )))
+    }
+
+    fn usable(&self, own_actor: Option<Actor>) -> Option<Actor> {
+        own_actor.filter(|actor| actor.incarnation == self.next_actor.incarnation)
+    }
+
+    /// Decides a write that is no list of commands, on a whole record or on an excerpt.
+    fn write(
+        &mut self,
+        key: &Key,
+        (state, own_actor): (&State, Option<Actor>),
+        write: &DecideRequest,
+        bounds: Bounds,
+    ) -> Result<NewState, WriteRefusal> {
+        let circumstances = Circumstances {
+            key: key.hash(),
+            bounds,
+            now: self.age,
+            is_remote: self.is_remote,
+            lost_since: self.lost_since,
+        };
+        let (record, next) = ((state, self.usable(own_actor)), self.next_actor);
+        let decided = self
+            .requests
+            .decide(record, write, circumstances, || next)?;
+        Ok(NewState {
+            returned: decided.returned(),
+            state: decided.state,
+            own_actor: decided.own_actor,
+            answer: decided.answer,
+        })
+    }
+
+    /// Runs commands on a whole record, or on the rows of a split one. `None` if they need that one whole.
+    fn run(
+        &mut self,
+        editor: &mut RecordEditor<'_>,
+        write: &DecideRequest,
+        bounds: Bounds,
+    ) -> Result<Option<NewState>, Fault> {
+        let (key, commands, next) = (editor.key, write.op.commands(), self.next_actor);
+        let split = editor.record.split().map(SplitState::without_rows);
+        let may_rank = split.iter().any(|it| it.totals.has_scores())
+            && commands.iter().any(KeyCommand::may_rank);
+        let slot = may_rank.then(|| editor.cache.slot(key));
+        if let (Some(slot), Ok(())) = (&slot, check_room(editor.record.bytes, self.room)) {
+            editor.keep_order(slot)?;
+        }
+        let (ring, own_actor) = (
+            self.view.ring.as_ref(),
+            self.usable(editor.record.own_actor),
+        );
+        let mut script = Script {
+            state: known(editor.record.head(), write),
+            own_actor,
+            open_epoch: &mut || next,
+            bounds,
+            rule: &|wanted| {
+                ring.map_or(wanted, |it| {
+                    it.expiry_of(key.as_bytes(), bounds.now, wanted)
+                })
+            },
+            request: write.request,
+        };
+        let (interpreter, requests) = (&mut *self.interpreter, &*self.requests);
+        let mut around = CommandSurroundings {
+            interpreter: Some(&mut |call, now, host| interpreter(call, now, host)),
+            first_version: Some(&|version| requests.first_version(key.hash(), version)),
+            ..CommandSurroundings::default()
+        };
+        let returned = match split {
+            Some(split) => {
+                let mut rows = CommandRows::new(editor, slot.as_deref());
+                script.run_on_rows(commands, &mut around, split, &mut rows)
+            }
+            None => Some(script.run_in(commands, &mut around)),
+        };
+        if let Some(versions) = around.restated {
+            self.requests.note_restated(key.hash(), versions);
+        }
+        Ok(returned.map(|returned| NewState {
+            state: script.state,
+            own_actor: script.own_actor,
+            answer: Clock::default(),
+            returned,
+        }))
+    }
+
+    /// The limits of a record, and the cluster's time. A node that does not know the time leaves a
+    /// write to the next owner if an expiry could decide it. A late change is refused.
+    fn bounds(
+        &self,
+        key: &Key,
+        record: &OpenRecord,
+        write: &DecideRequest,
+    ) -> Result<Bounds, Fault> {
+        let has_expiry = record.expiry_times().next().is_some()
+            || write.read.state().is_some_and(State::has_expiry);
+        let (commands, mut rings) = (write.op.commands(), self.view.ring.iter());
+        let has_expiry = has_expiry
+            || commands.iter().any(KeyCommand::has_time)
+            || write.op.change().is_some_and(names_expiry)
+            || !commands.is_empty()
+                && rings.any(|ring| ring.expiry_of(key.as_bytes(), 0, None).is_some());
+        let needs_time = has_expiry
+            || write.op.kind() == WriteKind::Change
+            || write.terms.replaces_until.is_some()
+            || !record.head().entries.lifetimes.is_empty();
+        let now = needs_time.then(|| self.clock.now()).flatten();
+        if write.terms.is_too_late(now.unwrap_or(0)) {
+            return Err(Fault::Overloaded);
+        }
+        let is_judged = write.op.kind() != WriteKind::Put
+            || write.exact
+            || write.terms.condition != Condition::Any;
+        if has_expiry && is_judged && now.is_none() {
+            return Err(Fault::NotReady);
+        }
+        let level = self.view.level();
+        let (entries, entry_bytes) = if level >= Level::Lifetimes {
+            (ENTRIES_MAX, ENTRIES_BYTES)
+        } else {
+            EARLIER_ENTRIES
+        };
+        Ok(Bounds {
+            entries,
+            entry_bytes,
+            written: if level >= Level::Operations {
+                now.unwrap_or_else(|| self.clock.estimate())
+            } else {
+                0
+            },
+            values: SIBLINGS_MAX,
+            bytes: SIBLINGS_BYTES,
+            now: now.unwrap_or(0),
+            has_intervals: level >= Level::Lifetimes,
+        })
+    }
+}
+
+impl NewState {
+    /// Stores a whole state.
+    fn replace(self, record: &mut OpenRecord, bounds: Bounds) -> AppliedWrite {
+        let siblings = self.state.at(bounds.now).values().len();
+        record.set_state(self.state, self.own_actor);
+        AppliedWrite {
+            state: record.encode().1,
+            is_excerpt: false,
+            answer: self.answer,
+            siblings,
+            wraps: false,
+            returned: self.returned,
+        }
+    }
+
+    /// Stores what has become of an excerpt.
+    fn change(self, editor: &mut RecordEditor<'_>, before: &State, bounds: Bounds) -> AppliedWrite {
+        editor.replace(before, &self.state);
+        editor.record.own_actor = self.own_actor;
+        AppliedWrite {
+            state: encode_state(&self.state),
+            is_excerpt: true,
+            answer: self.answer,
+            siblings: self.state.at(bounds.now).values().len(),
+            wraps: false,
+            returned: self.returned,
+        }
+    }
+}
+
+fn names_expiry(change: &ValueChange) -> bool {
+    change.expires.or(change.latest).is_some()
+}
+
+/// Whether a value is the list of the current values, as a read shows it, apart from white space.
+/// Its writer has then sent a whole answer back.
+fn wraps(body: &Body, state: &State) -> bool {
+    let json = body.value().filter(|_| body.media().is_none());
+    let list = json.and_then(|value| value.strip_prefix(b"["));
+    let Some(list) = list.and_then(|list| list.trim_ascii_end().strip_suffix(b"]")) else {
+        return false;
+    };
+    let (live, is_visible) = (state.live(), |byte: &&u8| !byte.is_ascii_whitespace());
+    let shown = live.iter().flat_map(|(_, value)| b",".iter().chain(*value));
+    !live.is_empty()
+        && shown
+            .skip(1)
+            .filter(is_visible)
+            .eq(list.iter().filter(is_visible))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::dynamo::fixture::sibling;
+
+    #[test]
+    fn a_whole_answer_that_is_sent_back_is_noticed() {
+        let rows: [(&[&str], &str, bool); 8] = [
+            (&[r#""milk""#], r#"["milk"]"#, true),
+            (&[r#"{"a":1,"b":2}"#], r#"[ {"a": 1, "b": 2} ]"#, true),
+            (&["1", "2"], "[1,2]", true),
+            (&["1", "2"], "[1]", false),
+            (&[r#""milk""#], r#"["milk","tea"]"#, false),
+            (&[r#"["milk"]"#], r#"["milk"]"#, false),
+            (&["1"], "1", false),
+            (&[], "[]", false),
+        ];
+        for (before, new, expected) in rows {
+            let body = Body::Value(new.as_bytes().to_vec().into());
+            let mut there = State::default();
+            for (n, value) in (1..).zip(before) {
+                (there.siblings).push(sibling(n, Body::Value(value.as_bytes().to_vec().into())));
+            }
+            assert_eq!(wraps(&body, &there), expected, "{before:?} {new}");
+        }
+    }
+}

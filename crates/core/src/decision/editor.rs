@@ -1,0 +1,232 @@
+//! Changes an open record, and reads only those of its rows that the change needs.
+
+use std::sync::MutexGuard;
+
+use bytes::Bytes;
+
+use super::cache::{KeptOrder, LargeRecordCache, OrderSlot};
+use super::open_record::OpenRecord;
+use crate::dynamo::key::Key;
+use crate::dynamo::quorum::Fault;
+use crate::dynamo::version::{DecideRequest, Ranking, State, changed_names, merge, sync};
+use crate::script::RecordRows;
+use crate::wire::split::{RowError, SplitState};
+
+/// Where the rows of one record are stored.
+pub trait RowStore {
+    /// The rows of these sorted numbers. Missing ones are left out.
+    fn read(&mut self, numbers: &[u16]) -> Result<Vec<Bytes>, Fault>;
+
+    /// Learns that rows do not match their head.
+    fn note_damage(&mut self, _: RowError) {}
+}
+
+/// A record with all that belongs to it. A row that is damaged makes the record so, and fails the call.
+pub struct RecordEditor<'a> {
+    pub key: &'a Key,
+    pub record: &'a mut OpenRecord,
+    pub rows: &'a mut dyn RowStore,
+    pub cache: &'a LargeRecordCache,
+}
+
+impl RecordEditor<'_> {
+    /// Merges another replica's state or excerpt. With `notes_names`, what a whole state changes in a large
+    /// record can be passed on as an excerpt.
+    pub fn merge(&mut self, incoming: &State, notes_names: bool) -> Result<(), Fault> {
+        self.record.check_undamaged()?;
+        if incoming.is_excerpt() {
+            return self.merge_excerpt(incoming);
+        }
+        if !self
+            .record
+            .split()
+            .is_some_and(|it| it.is_emptied_by(incoming))
+        {
+            self.join()?;
+        }
+        let own = self.record.head();
+        if incoming != own {
+            let merged = sync(own, incoming);
+            if notes_names && self.record.has_rows() && self.record.split().is_none() {
+                let (contexts, names) =
+                    ((&own.context, &merged.context), changed_names(own, &merged));
+                self.cache.changes().note(self.key, contexts, &names);
+            }
+            self.record.set_state(merged, self.record.own_actor);
+        }
+        Ok(())
+    }
+
+    fn merge_excerpt(&mut self, incoming: &State) -> Result<(), Fault> {
+        let (known, excerpt) = (&self.record.head().context, incoming.entries.excerpt.iter());
+        // These two need no row.
+        if excerpt.clone().any(|it| !known.covers_all(&it.base)) {
+            return Err(Fault::Behind);
+        } else if known.covers_all(&incoming.context) {
+            return Ok(());
+        }
+        if let Some(own) = self.excerpt(excerpt.flat_map(|it| it.names.iter()))? {
+            self.replace(&own, &merge(&own, incoming).ok_or(Fault::Behind)?);
+        } else {
+            let merged = merge(self.record.head(), incoming).ok_or(Fault::Behind)?;
+            self.record.set_state(merged, self.record.own_actor);
+        }
+        Ok(())
+    }
+
+    /// Makes a split record whole, for an operation that may touch any entry.
+    pub fn join(&mut self) -> Result<(), Fault> {
+        if let Some(whole) = self.joined()? {
+            self.record.make_whole(whole);
+        }
+        Ok(())
+    }
+
+    /// See [`State::removal_of_expired`].
+    pub fn removal_of_expired(
+        &mut self,
+        now: u64,
+        id: u128,
+    ) -> Result<Option<DecideRequest>, Fault> {
+        if let Some(split) = self
+            .record
+            .split()
+            .filter(|it| it.totals.is_uniform(&it.head))
+        {
+            return Ok(split.excerpt(Vec::new()).removal_of_expired(now, id));
+        }
+        self.join()?;
+        Ok(self.record.head().removal_of_expired(now, id))
+    }
+
+    /// Gives a changed record the form and the number of rows that its size calls for.
+    pub fn lay_out(&mut self) -> Result<(), Fault> {
+        if self.record.split().is_some_and(SplitState::has_shrunk) {
+            self.join()?;
+        }
+        self.record.split_if_large();
+        self.read_rows(SplitState::rows_for_growth)?;
+        self.record.check_undamaged()?;
+        self.record.split_mut().map(SplitState::grow);
+        Ok(())
+    }
+
+    /// The excerpt for a write or a merge of these names, if the record is large.
+    pub(super) fn excerpt<'n>(
+        &mut self,
+        names: impl IntoIterator<Item = &'n Bytes>,
+    ) -> Result<Option<State>, Fault> {
+        // Hints are stored whole.
+        if !self.record.has_rows() {
+            return Ok(None);
+        }
+        self.record.split_if_large();
+        let names = self.record.head().names_to_write(names);
+        self.read_rows(|split| split.rows_for(&names))?;
+        Ok(self.record.split().map(|split| split.excerpt(names)))
+    }
+
+    /// Stores what has become of such an excerpt.
+    pub(super) fn replace(&mut self, before: &State, after: &State) {
+        let (Some(split), Some(excerpt), true) = (
+            self.record.split_mut(),
+            &before.entries.excerpt,
+            before != after,
+        ) else {
+            return;
+        };
+        split.replace(before, after);
+        self.record.changed = true;
+        let contexts = (&before.context, &after.context);
+        (self.cache.changes()).note(self.key, contexts, &excerpt.names);
+    }
+
+    /// Sorts a split sorted set, unless its order can follow it.
+    pub(super) fn keep_order(&mut self, slot: &OrderSlot) -> Result<(), Fault> {
+        let (now, order) = (&self.record.head().context, slot.lock());
+        let is_kept = order
+            .iter()
+            .any(|it| it.lacks(self.key, now, self.cache).is_some());
+        drop(order);
+        if !is_kept && let Some(whole) = self.joined()? {
+            self.cache.sort(slot, &whole);
+        }
+        Ok(())
+    }
+
+    pub(super) fn read_rows(
+        &mut self,
+        choose: impl FnOnce(&SplitState) -> Vec<u16>,
+    ) -> Result<(), Fault> {
+        let Some(split) = self.record.split_mut() else {
+            return Ok(());
+        };
+        let numbers = choose(split);
+        if numbers.is_empty() {
+            return Ok(());
+        }
+        match self.rows.read(&numbers) {
+            Ok(rows) => split
+                .add_rows(&numbers, rows)
+                .map_err(|why| self.damaged(why)),
+            Err(fault) => {
+                self.record.damaged |= fault == Fault::Damaged;
+                Err(fault)
+            }
+        }
+    }
+
+    /// The whole state, if the record is split.
+    fn joined(&mut self) -> Result<Option<State>, Fault> {
+        self.read_rows(SplitState::rows_for_whole)?;
+        let whole = self.record.split().map(SplitState::whole).transpose();
+        whole.map_err(|why| self.damaged(why))
+    }
+
+    fn damaged(&mut self, why: RowError) -> Fault {
+        self.rows.note_damage(why);
+        self.record.damaged = true;
+        Fault::Damaged
+    }
+}
+
+/// The rows and the order of a split record, while commands run on it.
+pub(super) struct CommandRows<'e, 'a> {
+    editor: &'e mut RecordEditor<'a>,
+    slot: Option<&'e OrderSlot>,
+    /// Locked from the first query on, since the order then shows changes that are not committed.
+    order: Option<MutexGuard<'e, Option<KeptOrder>>>,
+}
+
+impl<'e, 'a> CommandRows<'e, 'a> {
+    pub(super) fn new(editor: &'e mut RecordEditor<'a>, slot: Option<&'e OrderSlot>) -> Self {
+        let order = None;
+        Self {
+            editor,
+            slot,
+            order,
+        }
+    }
+}
+
+/// It drops faults, since the run on the whole record meets them again.
+impl RecordRows for CommandRows<'_, '_> {
+    fn copy_rows(&mut self, numbers: &[u16], to: &mut SplitState) -> Option<()> {
+        let unread = |split: &SplitState| split.unread(numbers.iter().copied());
+        self.editor.read_rows(unread).ok()?;
+        to.copy_rows(self.editor.record.split()?, numbers)
+    }
+
+    fn ranking(&mut self, moved: &[Bytes]) -> Option<&mut Ranking> {
+        if self.order.is_none() {
+            let (editor, mut guard) = (&mut *self.editor, self.slot?.lock());
+            let order = guard.as_mut()?;
+            let lacking = order.lacks(editor.key, &editor.record.head().context, editor.cache)?;
+            order.follow(&editor.excerpt(&lacking).ok()??);
+            self.order = Some(guard);
+        }
+        let order = self.order.as_mut()?.as_mut()?;
+        (order.doubtful).extend(moved.iter().map(|name| Bytes::copy_from_slice(name)));
+        Some(&mut order.ranking)
+    }
+}

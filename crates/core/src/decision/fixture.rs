@@ -1,0 +1,113 @@
+//! A record that is stored in memory as it would be on a disk, for tests and the simulation.
+
+#![allow(
+    clippy::missing_panics_doc,
+    clippy::unwrap_used,
+    reason = "a failure here fails the test"
+)]
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+
+use super::{LargeRecordCache, OpenRecord, RecordEditor, RowStore};
+use crate::dynamo::key::Key;
+use crate::dynamo::quorum::Fault;
+use crate::dynamo::version::{Actor, State};
+use crate::wire::record::decode_record;
+use crate::wire::split::{RowSizes, SplitState};
+
+/// See the module.
+#[derive(Debug, Clone, Default)]
+pub struct MemoryRecord {
+    /// What is stored, made whole.
+    pub state: State,
+    pub own_actor: Option<Actor>,
+    /// How many rows its edits have read.
+    pub rows_read: usize,
+    /// If it is split.
+    head: Option<Bytes>,
+    rows: BTreeMap<u16, Bytes>,
+}
+
+impl RowStore for MemoryRecord {
+    fn read(&mut self, numbers: &[u16]) -> Result<Vec<Bytes>, Fault> {
+        self.rows_read += numbers.len();
+        Ok(numbers
+            .iter()
+            .filter_map(|row| self.rows.get(row))
+            .cloned()
+            .collect())
+    }
+}
+
+impl MemoryRecord {
+    /// Loads the record, runs a job on it, and stores the result in rows of these sizes.
+    pub fn edit<T>(
+        &mut self,
+        key: &Key,
+        sizes: RowSizes,
+        cache: &LargeRecordCache,
+        job: impl FnOnce(&mut RecordEditor<'_>) -> T,
+    ) -> T {
+        let record = &mut self.open(key, sizes);
+        let mut editor = RecordEditor {
+            key,
+            record,
+            rows: self,
+            cache,
+        };
+        let result = job(&mut editor);
+        if editor.record.changed {
+            editor.lay_out().unwrap();
+            self.own_actor = record.own_actor;
+            let (stored, _) = record.store(key, |number, row| match row {
+                Some(row) => drop(self.rows.insert(number, row)),
+                None => drop(self.rows.remove(&number)),
+            });
+            self.head = record
+                .split()
+                .and(stored)
+                .map(|it| decode_record(it).unwrap().state);
+            self.state = self
+                .split()
+                .map_or_else(|| record.head().clone(), |it| it.whole().unwrap());
+        }
+        result
+    }
+
+    pub fn is_split(&self) -> bool {
+        self.head.is_some()
+    }
+
+    /// The record with all its rows, if it is split.
+    pub fn split(&self) -> Option<SplitState> {
+        let mut split = SplitState::decode(self.head.as_ref()?).unwrap();
+        let (numbers, rows) = (split.rows_for_whole(), self.rows.values().cloned());
+        split.add_rows(&numbers, rows.collect()).unwrap();
+        Some(split)
+    }
+
+    /// The same record in one piece.
+    #[must_use]
+    pub fn joined(&self) -> Self {
+        Self {
+            state: self.state.clone(),
+            own_actor: self.own_actor,
+            ..Self::default()
+        }
+    }
+
+    fn open(&self, key: &Key, sizes: RowSizes) -> OpenRecord {
+        let mut record = OpenRecord::default();
+        match &self.head {
+            Some(head) => record = OpenRecord::decode(key, head).unwrap().0,
+            None => record.make_whole(self.state.clone()),
+        }
+        (record.own_actor, record.sizes) = (self.own_actor, sizes);
+        if let Some(split) = record.split_mut() {
+            split.sizes = sizes;
+        }
+        record
+    }
+}

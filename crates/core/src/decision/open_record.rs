@@ -1,0 +1,211 @@
+//! A record or a hint from the moment that a replica loads it until it stores it again.
+
+use bytes::Bytes;
+
+use crate::dynamo::key::Key;
+use crate::dynamo::merkle::Mark;
+use crate::dynamo::quorum::Fault;
+use crate::dynamo::version::{Actor, State};
+use crate::wire::record::{encode_record, encode_state_record};
+use crate::wire::split::{RowSizes, SplitState, is_head, state_digest};
+use crate::wire::state::{StateError, decode_state};
+
+/// See the module. The default is that of an absent key.
+#[derive(Debug, Clone, Default)]
+pub struct OpenRecord {
+    form: RecordForm,
+    pub own_actor: Option<Actor>,
+    /// The size of its encoded state as it was loaded.
+    pub bytes: usize,
+    pub changed: bool,
+    /// Whether some of it is unreadable. It can then only be replaced, but its earlier changes are still stored.
+    pub damaged: bool,
+    pub(super) sizes: RowSizes,
+    /// The number of its rows as it was loaded.
+    stored_rows: u16,
+    /// The encoded record and the encoded state in it, if an answer already needed them.
+    encoded: Option<(Bytes, Bytes)>,
+    /// The encoded state and its entry in the digests, while it is exactly what a replica has sent.
+    received: Option<(Bytes, Mark)>,
+}
+
+#[derive(Debug, Clone)]
+enum RecordForm {
+    /// With the rows that it had, if any. They only tell which ones need no rewrite.
+    Whole(State, Option<Box<SplitState>>),
+    Split(Box<SplitState>),
+}
+
+impl Default for RecordForm {
+    fn default() -> Self {
+        Self::Whole(State::default(), None)
+    }
+}
+
+impl OpenRecord {
+    /// Opens a stored state or head, and returns its entry in the digests too.
+    pub fn decode(key: &Key, stored: &Bytes) -> Result<(Self, Mark), StateError> {
+        let (form, bytes, stored_rows, mark) = if is_head(stored) {
+            let split = Box::new(SplitState::decode(stored)?);
+            let (bytes, rows) = (split.whole_bytes(), split.row_count());
+            let mark = mark_of_split(key, &split);
+            (RecordForm::Split(split), bytes, rows, mark)
+        } else {
+            let state = decode_state(stored)?;
+            let mark = mark(key, &state, stored);
+            (RecordForm::Whole(state, None), stored.len(), 0, mark)
+        };
+        let record = Self {
+            form,
+            bytes,
+            stored_rows,
+            ..Self::default()
+        };
+        Ok((record, mark))
+    }
+
+    /// The state, of a split record without its items.
+    pub fn head(&self) -> &State {
+        match &self.form {
+            RecordForm::Whole(state, _) => state,
+            RecordForm::Split(split) => &split.head,
+        }
+    }
+
+    /// The record, if it is large and has not been made whole.
+    pub fn split(&self) -> Option<&SplitState> {
+        match &self.form {
+            RecordForm::Whole(..) => None,
+            RecordForm::Split(split) => Some(split),
+        }
+    }
+
+    pub(super) fn split_mut(&mut self) -> Option<&mut SplitState> {
+        match &mut self.form {
+            RecordForm::Whole(..) => None,
+            RecordForm::Split(split) => Some(split),
+        }
+    }
+
+    /// Whether it is split, or was before it was made whole.
+    pub fn has_rows(&self) -> bool {
+        !matches!(self.form, RecordForm::Whole(_, None))
+    }
+
+    /// Whether it has a value, expired or not.
+    pub fn is_live(&self) -> bool {
+        self.split().is_some() || self.head().is_live()
+    }
+
+    /// The times at which some of it may expire.
+    pub fn expiry_times(&self) -> impl Iterator<Item = u64> {
+        let of_rows = self.split().into_iter().flat_map(SplitState::expiry_times);
+        let of_whole = self.split().is_none().then(|| self.head().expiry_times());
+        of_rows.chain(of_whole.into_iter().flatten())
+    }
+
+    /// A damaged record is neither merged nor written to: its values and its context are unknown.
+    pub fn check_undamaged(&self) -> Result<(), Fault> {
+        if self.damaged {
+            return Err(Fault::Damaged);
+        }
+        Ok(())
+    }
+
+    /// Splits a whole record, if it is large.
+    pub(super) fn split_if_large(&mut self) {
+        if let RecordForm::Whole(state, before) = &mut self.form
+            && let Some(split) = SplitState::sized(state, before.take().map(|it| *it), self.sizes)
+        {
+            self.form = RecordForm::Split(Box::new(split));
+            (self.encoded, self.received) = (None, None);
+        }
+    }
+
+    pub(super) fn make_whole(&mut self, state: State) {
+        let rows = match std::mem::take(&mut self.form) {
+            RecordForm::Whole(_, rows) => rows,
+            RecordForm::Split(split) => Some(split),
+        };
+        self.form = RecordForm::Whole(state, rows);
+        (self.encoded, self.received) = (None, None);
+    }
+
+    /// Gives it a whole state.
+    pub fn set_state(&mut self, state: State, own_actor: Option<Actor>) {
+        if self.split().is_some() || state != *self.head() || own_actor != self.own_actor {
+            self.make_whole(state);
+            (self.own_actor, self.changed) = (own_actor, true);
+        }
+    }
+
+    /// Replaces it, even if it is damaged, and has all of it written anew.
+    pub fn overwrite(&mut self, state: State, own_actor: Option<Actor>) {
+        (self.form, self.own_actor) = (RecordForm::Whole(state, None), own_actor);
+        (self.changed, self.damaged) = (true, false);
+        (self.encoded, self.received) = (None, None);
+    }
+
+    /// Keeps the bytes and the digest of a received state if that has replaced the record, as it usually does.
+    pub fn reuse_bytes(&mut self, incoming: &State, encoded: &Bytes, mark: Mark) {
+        if self.changed && self.split().is_none() && self.head() == incoming {
+            self.received = Some((encoded.clone(), mark));
+        }
+    }
+
+    /// Whether it has no value, or is smaller than the stored one. A tombstone may be larger than the
+    /// value, but it is reaped.
+    pub fn frees_space(&mut self) -> bool {
+        match self.split() {
+            Some(split) => split.whole_bytes() < self.bytes,
+            None => !self.head().is_live() || self.encode().1.len() < self.bytes,
+        }
+    }
+
+    /// A whole record as it is stored, and the encoded state in it.
+    pub fn encode(&mut self) -> (Bytes, Bytes) {
+        let encoded = self.encoded.take().unwrap_or_else(|| match &self.received {
+            Some((state, _)) => (encode_record(state, self.own_actor), state.clone()),
+            None => encode_state_record(self.head(), self.own_actor),
+        });
+        self.encoded.insert(encoded).clone()
+    }
+
+    /// Gives `row` each row to write or to remove. Returns the record or head to write, if one stays, and its
+    /// entry in the digests.
+    pub fn store(
+        &mut self,
+        key: &Key,
+        mut row: impl FnMut(u16, Option<Bytes>),
+    ) -> (Option<Bytes>, Mark) {
+        let kept = self.split().map_or(0, SplitState::row_count);
+        (kept..self.stored_rows).for_each(|number| row(number, None));
+        if let Some(split) = self.split() {
+            (split.changed_rows()).for_each(|(number, it)| row(number, Some(it)));
+            let head = encode_record(&split.encode(), self.own_actor);
+            return (Some(head), mark_of_split(key, split));
+        }
+        let ((record, encoded), state) = (self.encode(), self.head());
+        let known = self.received.as_ref().map(|(_, mark)| *mark);
+        let mark = known.unwrap_or_else(|| mark(key, state, &encoded));
+        ((!state.is_empty()).then_some(record), mark)
+    }
+}
+
+/// A record's entry in the digests.
+pub fn mark(key: &Key, state: &State, encoded: &Bytes) -> Mark {
+    if state.is_empty() {
+        return Mark::NOTHING;
+    }
+    Mark {
+        digest: state_digest(key.as_bytes(), state, encoded),
+        has_value: state.is_live(),
+    }
+}
+
+fn mark_of_split(key: &Key, split: &SplitState) -> Mark {
+    Mark {
+        digest: split.digest(key.as_bytes()),
+        has_value: true,
+    }
+}

@@ -1,0 +1,44 @@
+//! Where the latest additions to a large record are. Its removal leaves offsets for just those, so with this
+//! note in the head it reads only their rows.
+
+use serde::{Deserialize, Serialize};
+
+use super::short_hash;
+use crate::dynamo::version::{Content, Item, MAX_OFFSETS};
+
+/// An actor's incarnation and epoch, and for each of its latest shares the write and the hash of the name.
+/// A share that is removed stays here, since its offset takes its place among the latest.
+type ActorShares = (u64, u64, Vec<(u64, u16)>);
+
+/// See the module.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub(super) struct LatestShares(Vec<ActorShares>);
+
+impl LatestShares {
+    /// Notes an item that has come into the record.
+    pub(super) fn note(&mut self, item: &Item) {
+        let (Content::Share(_), actor) = (&item.content, item.dot.actor) else {
+            return;
+        };
+        let (id, hash) = (
+            (actor.incarnation.0, actor.epoch),
+            short_hash(&item.slot.name),
+        );
+        let Some((.., latest)) = self.0.iter_mut().find(|it| (it.0, it.1) == id) else {
+            return self.0.push((id.0, id.1, vec![(item.dot.n, hash)]));
+        };
+        match latest.iter_mut().find(|(_, own)| *own == hash) {
+            Some((n, _)) => *n = item.dot.n.max(*n),
+            None => latest.push((item.dot.n, hash)),
+        }
+        if latest.len() > MAX_OFFSETS {
+            latest.sort_by_key(|(n, _)| *n);
+            latest.remove(0);
+        }
+    }
+
+    pub(super) fn hashes(&self) -> impl Iterator<Item = u16> {
+        let all = self.0.iter().flat_map(|(.., latest)| latest);
+        all.map(|(_, hash)| *hash)
+    }
+}
