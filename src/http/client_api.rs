@@ -27,6 +27,7 @@ use super::plain;
 use super::request::{self, KeyRequest};
 use crate::actors::requests::handle::{NodeHandle, Readiness};
 use crate::actors::requests::request::{Failure, List, Read, ReadAnswer, Write};
+use crate::actors::view::off_worker::look_at;
 use crate::dynamo::key::Key;
 use crate::dynamo::quorum::{Acks, Shortfall};
 use crate::dynamo::sites::SiteRefusal;
@@ -123,7 +124,7 @@ impl ClientApi {
             KeyRequest::Wait(read, wanted, time) => {
                 let (key, is_refused) = (read.key.clone(), |state: &State| !wanted.holds(state));
                 let found = Box::pin(self.wait(read, time, is_refused, request)).await?;
-                self.answer_read(&key, found, &wanted, request, &clocks)
+                Box::pin(self.answer_read(&key, found, &wanted, request, &clocks)).await
             }
             KeyRequest::List(list) => self.list(list, &clocks).await,
             KeyRequest::Import(import) => {
@@ -177,9 +178,10 @@ impl ClientApi {
             return Ok(quorum_answer(StatusCode::OK, answer.acks, None).body(body.finish()));
         }
         self.answer_read(&key, answer, wanted, request, clocks)
+            .await
     }
 
-    fn answer_read(
+    async fn answer_read(
         &self,
         key: &Key,
         answer: ReadAnswer,
@@ -187,24 +189,24 @@ impl ClientApi {
         request: &HttpRequest,
         clocks: &ClockCodec,
     ) -> Result<HttpResponse, ApiError> {
-        let clock = clocks.encode(key, &Clock::of(&answer.state));
-        if !answer.state.is_live() {
-            return Err(not_found(clock, answer.acks));
+        let ((seen, tag), state) = look_at(answer.state, clock_and_tag).await;
+        let (clock, acks) = (clocks.encode(key, &seen), answer.acks);
+        if !state.is_live() {
+            return Err(not_found(clock, acks));
         }
-        if !wanted.holds(&answer.state) {
-            let failure =
-                Failure::Refused(RefusalKind::ConditionFailed.of(answer.state), answer.acks);
+        if !wanted.holds(&state) {
+            let failure = Failure::Refused(RefusalKind::ConditionFailed.of(state), acks);
             return Err(self.refusal(failure, true, |_| clock.clone()));
         }
-        let tag = answer.state.tag();
         if condition::is_known(request.headers(), tag) {
-            return Ok(quorum_answer(StatusCode::NOT_MODIFIED, answer.acks, Some(tag)).finish());
+            return Ok(quorum_answer(StatusCode::NOT_MODIFIED, acks, Some(tag)).finish());
         }
-        let mut found = quorum_answer(StatusCode::OK, answer.acks, Some(tag));
+        let mut found = quorum_answer(StatusCode::OK, acks, Some(tag));
         if request.path().starts_with(plain::PATH) {
-            return Ok(plain::answer(found, &answer.state, &clock));
+            let (value, state) = look_at(state, plain::only_value).await;
+            return Ok(plain::answer(found, &state, value, &clock));
         }
-        let body = Object::default().with_values(&answer.state);
+        let (body, _) = look_at(state, |state| Object::default().with_values(state)).await;
         Ok(found.body(body.with_clock(&clock).finish()))
     }
 
@@ -240,13 +242,14 @@ impl ClientApi {
                     answer.insert_header(("preference-applied", "return=minimal"));
                     return Ok(answer.body(body.finish()));
                 }
-                let body = if may_read {
-                    Object::default().with_values(&state)
-                } else {
-                    Object::default().with("message", "Changed")
+                let show = move |state: &State| {
+                    let values = may_read.then(|| Object::default().with_values(state));
+                    (values, clock_and_tag(state))
                 };
-                let body = body.with_clock(&clocks.encode(&key, &Clock::of(&state)));
-                let tag = (may_read && state.is_live()).then(|| state.tag());
+                let ((values, (seen, tag)), state) = look_at(state, show).await;
+                let body = values.unwrap_or_else(|| Object::default().with("message", "Changed"));
+                let body = body.with_clock(&clocks.encode(&key, &seen));
+                let tag = (may_read && state.is_live()).then_some(tag);
                 return Ok(quorum_answer(StatusCode::OK, acks, tag).body(body.finish()));
             }
         };
@@ -315,6 +318,12 @@ impl ClientApi {
                 .with("member", member.as_str()),
         }
     }
+}
+
+fn clock_and_tag(state: &State) -> (Clock, u64) {
+    let clock = Clock::of(state);
+    let tag = clock.tag.unwrap_or_else(|| state.tag());
+    (clock, tag)
 }
 
 fn not_found(clock: String, acks: Acks) -> ApiError {

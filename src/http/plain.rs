@@ -73,9 +73,14 @@ fn declared(headers: &HeaderMap) -> Result<&str, ApiError> {
 }
 
 /// Answers with the only value, or with all of them and the clock that covers them.
-pub(super) fn answer(mut found: HttpResponseBuilder, state: &State, clock: &str) -> HttpResponse {
+pub(super) fn answer(
+    mut found: HttpResponseBuilder,
+    state: &State,
+    only: Option<(HeaderValue, Bytes)>,
+    clock: &str,
+) -> HttpResponse {
     found.insert_header((CLOCK, clock));
-    let [value] = state.values()[..] else {
+    let ([value], Some((media, bytes))) = (&state.values()[..], only) else {
         let body = Object::default().with_values(state).with_clock(clock);
         return found
             .status(StatusCode::MULTIPLE_CHOICES)
@@ -87,12 +92,19 @@ pub(super) fn answer(mut found: HttpResponseBuilder, state: &State, clock: &str)
     if let Some(of) = value.shape.value_type() {
         found.insert_header((TYPE, of.as_str()));
     }
-    let (media, value) = shown(value.shape);
     found.insert_header((CONTENT_TYPE, media));
     // A stored HTML page must not run scripts with its reader's rights.
     found.insert_header((CONTENT_SECURITY_POLICY, "sandbox"));
     found.insert_header((X_CONTENT_TYPE_OPTIONS, "nosniff"));
-    found.body(value)
+    found.body(bytes)
+}
+
+/// The media type and the bytes of a state's value, if it has just one.
+pub(super) fn only_value(state: &State) -> Option<(HeaderValue, Bytes)> {
+    let [value] = state.values()[..] else {
+        return None;
+    };
+    Some(shown(value.shape))
 }
 
 /// A value as it was written, and its media type.

@@ -4,6 +4,7 @@
 use bytes::Bytes;
 
 use super::reply::RespReply;
+use crate::clock::stamp;
 use crate::dynamo::version::{
     CommandError, EntrySample, ExpiryCondition, KeyCommand, KeyContent, NewExpiry, Returned,
     ScriptLimit,
@@ -30,6 +31,9 @@ pub(super) const SEVERAL_KEYS: RespReply = fixed(
     "UNSUPPORTED this script declares several keys, and Quorate changes only one key atomically; hash tags have no effect",
 );
 
+/// Reads a string, or only the type and the expiry of a value with entries.
+pub(super) const NO_ENTRIES: KeyCommand = KeyCommand::ReadEntries(Vec::new());
+
 /// The number of databases.
 pub const DATABASES: u8 = 16;
 
@@ -50,7 +54,7 @@ pub(super) struct KeyArguments<'a> {
 /// What the store is asked, and how its result becomes the answer.
 pub(super) struct Translated {
     pub(super) command: KeyCommand,
-    pub(super) answer: Box<dyn FnOnce(Returned) -> Parsed<RespReply>>,
+    pub(super) answer: Box<dyn FnOnce(Returned) -> Parsed<RespReply> + Send>,
 }
 
 /// How a command states a moment.
@@ -92,7 +96,7 @@ pub(super) const fn fixed(text: &'static str) -> RespReply {
 impl Translated {
     pub(super) fn new(
         command: KeyCommand,
-        answer: impl FnOnce(Returned) -> Parsed<RespReply> + 'static,
+        answer: impl FnOnce(Returned) -> Parsed<RespReply> + Send + 'static,
     ) -> Self {
         let answer = Box::new(answer);
         Self { command, answer }
@@ -109,7 +113,7 @@ impl Translated {
     }
 
     pub(super) fn read(
-        answer: impl FnOnce(Option<KeyContent>) -> Parsed<RespReply> + 'static,
+        answer: impl FnOnce(Option<KeyContent>) -> Parsed<RespReply> + Send + 'static,
     ) -> Self {
         Self::new(KeyCommand::Read, |returned| answer(content(returned)?))
     }
@@ -117,7 +121,7 @@ impl Translated {
     /// A read that needs no other members or fields than those that a client has named.
     pub(super) fn read_entries(
         names: &[Bytes],
-        answer: impl FnOnce(Option<KeyContent>) -> Parsed<RespReply> + 'static,
+        answer: impl FnOnce(Option<KeyContent>) -> Parsed<RespReply> + Send + 'static,
     ) -> Self {
         let names = names.iter().map(|name| stored_name(name)).collect();
         let command = KeyCommand::ReadEntries(names);
@@ -130,7 +134,7 @@ impl Translated {
     /// A read of enough members or fields for so many [`draws`].
     pub(super) fn read_to_draw(
         draws: i64,
-        answer: impl FnOnce(Option<KeyContent>) -> Parsed<RespReply> + 'static,
+        answer: impl FnOnce(Option<KeyContent>) -> Parsed<RespReply> + Send + 'static,
     ) -> Self {
         let count = usize::try_from(draws.unsigned_abs()).unwrap_or(usize::MAX);
         let seed = fastrand::u64(..);
@@ -237,6 +241,12 @@ pub(super) fn integer(text: &[u8]) -> Parsed<i64> {
 
 pub(super) fn is(argument: &[u8], word: &str) -> bool {
     argument.eq_ignore_ascii_case(word.as_bytes())
+}
+
+/// Whether the word at a place is a moment that has passed, in units of so many milliseconds.
+pub(super) fn is_past(args: &[Bytes], place: usize, unit: u64) -> bool {
+    let time = args.get(place).and_then(|time| whole_number(time));
+    time.is_some_and(|time| time <= (stamp().0 / unit).cast_signed())
 }
 
 pub(super) fn count(number: usize) -> RespReply {

@@ -5,14 +5,13 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::arguments::is;
 use super::client::RespClient;
 use super::collection::ReplyCollection;
 use super::encoder::RespVersion;
 use super::order::OrderKinds;
-use super::table::RespCommand;
-use crate::limits::{ENTRIES_BYTES, MAX_REPLY_BYTES, VALUE_BYTES};
-use crate::security::tokens::{Caller, Grant};
+use super::row::RespCommand;
+use crate::limits::{MAX_REPLY_BYTES, VALUE_BYTES};
+use crate::security::tokens::Caller;
 
 /// Commands that run in order, in one database and for one caller.
 pub(super) struct CommandBatch {
@@ -40,15 +39,6 @@ impl CommandBatch {
         (command, kinds): (&RespCommand, OrderKinds),
         args: Vec<Bytes>,
     ) -> Self {
-        let returned = match command.name {
-            "hgetall" | "hkeys" | "hvals" | "hscan" | "hrandfield" | "smembers" | "sscan"
-            | "srandmember" | "spop" | "zscan" | "zrandmember" => ENTRIES_BYTES,
-            name if name.starts_with("zrange") || name.starts_with("zrevrange") => ENTRIES_BYTES,
-            name if name.starts_with("eval") => VALUE_BYTES,
-            "set" if args.iter().skip(3).any(|option| is(option, "get")) => VALUE_BYTES,
-            name if command.grant == Some(Grant::Read) || name.starts_with("get") => VALUE_BYTES,
-            _ => 0,
-        };
         Self {
             database,
             caller,
@@ -56,7 +46,7 @@ impl CommandBatch {
             client,
             watched: None,
             bytes: args.iter().map(|arg| size_of::<Bytes>() + arg.len()).sum(),
-            returned,
+            returned: command.returned_bytes(&args),
             commands: vec![args],
             kinds,
             collection: None,

@@ -4,15 +4,28 @@ use bytes::Bytes;
 use futures_util::TryStreamExt;
 
 use super::arguments::{
-    KeyArguments, Parsed, SYNTAX, Translated, count, fixed, integer, is, plain,
+    KeyArguments, NO_ENTRIES, Parsed, SYNTAX, Translated, count, fixed, integer, is, plain,
 };
 use super::database::Database;
 use super::reply::RespReply;
+use super::row::ReplySizeClass::{Little, Value};
+use super::row::{ON_DATA, RespCommand, on_key, on_keys};
 use super::several::{read, set};
 use crate::dynamo::version::{BitAction, BitField, BitOverflow, KeyCommand, Returned};
 use crate::script::string;
 use crate::script::text::whole_number;
 use crate::security::tokens::Grant;
+
+#[rustfmt::skip]
+pub(super) const ROWS: &[RespCommand] = &[
+    on_key("getbit", 3, Grant::Read, Value, bit),
+    on_key("setbit", 4, Grant::Write, Little, bit),
+    on_key("bitcount", -2, Grant::Read, Value, bitcount),
+    on_key("bitpos", -3, Grant::Read, Value, bitpos),
+    on_key("bitfield", -2, Grant::Write, Little, bitfield),
+    on_key("bitfield_ro", -2, Grant::Read, Value, bitfield),
+    on_keys!("bitop", -4, Some(Grant::Write), (2, -1, 1), ON_DATA, bitop),
+];
 
 /// Redis refuses offsets from here on. A write is limited by the size of a string long before.
 const OFFSETS: usize = 1 << 32;
@@ -26,12 +39,14 @@ fn offset(text: &[u8], width: Option<u8>) -> Parsed<usize> {
     offset.ok_or(fixed("ERR bit offset is not an integer or out of range"))
 }
 
-fn read_text(answer: impl FnOnce(Option<Bytes>) -> Parsed<RespReply> + 'static) -> Translated {
+fn read_text(
+    answer: impl FnOnce(Option<Bytes>) -> Parsed<RespReply> + Send + 'static,
+) -> Translated {
     Translated::read_entries(&[], |content| answer(string(content.as_ref())?))
 }
 
 /// `GETBIT` and `SETBIT`.
-pub(super) fn bit(asked: KeyArguments<'_>) -> Parsed<Translated> {
+fn bit(asked: KeyArguments<'_>) -> Parsed<Translated> {
     let mut field = BitField {
         offset: offset(&asked.get(0), None)?,
         width: 1,
@@ -57,7 +72,7 @@ pub(super) fn bit(asked: KeyArguments<'_>) -> Parsed<Translated> {
 }
 
 /// `BITFIELD` and `BITFIELD_RO`.
-pub(super) fn bitfield(asked: KeyArguments<'_>) -> Parsed<Translated> {
+fn bitfield(asked: KeyArguments<'_>) -> Parsed<Translated> {
     let (mut fields, mut overflow, mut words) = (Vec::new(), BitOverflow::Wrap, asked.rest);
     while let [word, rest @ ..] = words {
         let word = word.to_ascii_lowercase();
@@ -164,7 +179,7 @@ fn masked<'a>(
     clippy::unnecessary_wraps,
     reason = "the signature of all translations"
 )]
-pub(super) fn bitcount(asked: KeyArguments<'_>) -> Parsed<Translated> {
+fn bitcount(asked: KeyArguments<'_>) -> Parsed<Translated> {
     let range = asked.rest.to_vec();
     Ok(read_text(move |text| {
         // Redis looks at the range only if the key is there.
@@ -186,7 +201,7 @@ pub(super) fn bitcount(asked: KeyArguments<'_>) -> Parsed<Translated> {
     }))
 }
 
-pub(super) fn bitpos(asked: KeyArguments<'_>) -> Parsed<Translated> {
+fn bitpos(asked: KeyArguments<'_>) -> Parsed<Translated> {
     let (bit, range) = (asked.integer(0)?, asked.from(1).to_vec());
     if !matches!(bit, 0 | 1) {
         return Err(fixed("ERR The bit argument must be 1 or 0."));
@@ -207,7 +222,7 @@ pub(super) fn bitpos(asked: KeyArguments<'_>) -> Parsed<Translated> {
     }))
 }
 
-pub(super) async fn bitop(db: Database, args: Vec<Bytes>) -> Parsed<RespReply> {
+async fn bitop(db: Database, args: Vec<Bytes>) -> Parsed<RespReply> {
     let [_, name, to, keys @ ..] = &args[..] else {
         return Err(SYNTAX);
     };
@@ -224,7 +239,7 @@ pub(super) async fn bitop(db: Database, args: Vec<Bytes>) -> Parsed<RespReply> {
         _ => return Err(SYNTAX),
     };
     db.key(to, Grant::Write)?;
-    let mut found = std::pin::pin!(read(&db, keys));
+    let mut found = std::pin::pin!(read(&db, keys, NO_ENTRIES));
     let mut all = string(found.try_next().await?.flatten().as_ref())?
         .unwrap_or_default()
         .to_vec();

@@ -8,12 +8,24 @@ use bytes::Bytes;
 use super::arguments::{Parsed, SYNTAX, count, fixed, is};
 use super::database::{Database, KEY_BYTES, authorize, record_of};
 use super::reply::RespReply;
+use super::row::CommandFlag::{Queued, WhileSubscribed};
+use super::row::{NO_PLACES, ON_DATA, RespCommand, on_keys};
 use super::several::after_name;
 use crate::actors::channels::ChannelTopic;
 use crate::actors::channels::mailbox::ReceivedMessage;
 use crate::limits::{CHANNEL_PATTERNS, MESSAGE_BYTES};
 use crate::script::glob;
 use crate::security::tokens::{Caller, Grant};
+
+#[rustfmt::skip]
+pub(super) const ROWS: &[RespCommand] = &[
+    on_keys!("publish", 3, Some(Grant::Write), NO_PLACES, ON_DATA, publish),
+    on_keys!("pubsub", -2, Some(Grant::Read), NO_PLACES, &[Queued], pubsub),
+    on_keys!("subscribe", -2, Some(Grant::Read), NO_PLACES, &[WhileSubscribed], subscribe),
+    on_keys!("psubscribe", -2, Some(Grant::Read), NO_PLACES, &[WhileSubscribed], subscribe),
+    on_keys!("unsubscribe", -1, None, NO_PLACES, &[WhileSubscribed], unsubscribe),
+    on_keys!("punsubscribe", -1, None, NO_PLACES, &[WhileSubscribed], unsubscribe),
+];
 
 const TOO_MANY: RespReply = fixed(
     "ERR too many subscriptions or patterns for one connection or this node; none of these was added",
@@ -64,7 +76,7 @@ pub(super) fn message_reply((pattern, message): ReceivedMessage) -> RespReply {
     RespReply::Push(parts.into_iter().flatten().map(RespReply::Bulk).collect())
 }
 
-pub(super) async fn publish(db: Database, args: Vec<Bytes>) -> Parsed<RespReply> {
+async fn publish(db: Database, args: Vec<Bytes>) -> Parsed<RespReply> {
     let [channel, payload] = after_name(&args) else {
         return Err(SYNTAX);
     };
@@ -109,7 +121,7 @@ async fn confirm(
 }
 
 /// `SUBSCRIBE` and `PSUBSCRIBE`.
-pub(super) async fn subscribe(db: Database, args: Vec<Bytes>) -> Parsed<RespReply> {
+async fn subscribe(db: Database, args: Vec<Bytes>) -> Parsed<RespReply> {
     let (kind, _, topics) = topics(&args);
     for topic in &topics {
         check_topic(db.caller.as_ref(), topic)?;
@@ -123,7 +135,7 @@ pub(super) async fn subscribe(db: Database, args: Vec<Bytes>) -> Parsed<RespRepl
 }
 
 /// `UNSUBSCRIBE` and `PUNSUBSCRIBE`.
-pub(super) async fn unsubscribe(db: Database, args: Vec<Bytes>) -> Parsed<RespReply> {
+async fn unsubscribe(db: Database, args: Vec<Bytes>) -> Parsed<RespReply> {
     let ((kind, is_pattern, mut topics), mailbox) = (topics(&args), &db.client.mailbox);
     if topics.is_empty() {
         let others;
@@ -145,7 +157,7 @@ pub(super) async fn unsubscribe(db: Database, args: Vec<Bytes>) -> Parsed<RespRe
 }
 
 /// PUBSUB, whose subcommand has been checked. It tells of the whole cluster.
-pub(super) async fn pubsub(db: Database, args: Vec<Bytes>) -> Parsed<RespReply> {
+async fn pubsub(db: Database, args: Vec<Bytes>) -> Parsed<RespReply> {
     let [_, name, rest @ ..] = &args[..] else {
         return Err(SYNTAX);
     };

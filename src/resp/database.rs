@@ -17,6 +17,7 @@ use super::reply::RespReply;
 use super::server::RespServer;
 use crate::actors::requests::handle::NodeHandle;
 use crate::actors::requests::request::{Applied, Failure, Options, Protocol, Read, Write};
+use crate::actors::view::off_worker::{are_many, off_worker};
 use crate::dynamo::key::{Key, MAX_KEY_BYTES};
 use crate::dynamo::sites::{KeyUse, SiteName, SiteRefusal};
 use crate::dynamo::version::{KeyCommand, RefusalKind, Returned};
@@ -132,7 +133,11 @@ impl Database {
                 options,
             })
             .await?;
-        Ok(read(&found.state, reads))
+        if !are_many(found.state.entries.items.len()) {
+            return Ok(read(&found.state, reads));
+        }
+        let reads = reads.to_vec();
+        Ok(off_worker(true, move || read(&found.state, &reads)).await)
     }
 
     async fn write(&self, key: Key, commands: &[KeyCommand]) -> Result<Vec<Returned>, Failure> {

@@ -4,7 +4,8 @@ use bytes::Bytes;
 
 use super::arguments::{Parsed, SYNTAX, fixed, is};
 use super::reply::RespReply;
-use super::table::{COMMANDS, CommandRun, RespCommand, find};
+use super::row::{CommandRun, RespCommand};
+use super::table::{COMMANDS, find};
 use crate::security::tokens::Grant;
 
 /// Answers COMMAND, whose subcommand has been checked.

@@ -12,7 +12,9 @@ use super::database::{Database, KEYS_AT_ONCE, UNKNOWN};
 use super::encoder::encoded_bytes;
 use super::order::{KeyStages, OrderKinds};
 use super::reply::RespReply;
-use super::table::{CommandRun, RespCommand, find};
+use super::row::{CommandRun, RespCommand};
+use super::table::find;
+use crate::actors::view::off_worker::{are_many, off_worker};
 use crate::dynamo::version::{BRIEF_REQUEST_STEPS, KeyCommand, Returned};
 use crate::limits::{REDIS_BUFFER_BYTES, UNCOUNTED_BYTES, VALUE_BYTES};
 use crate::security::tokens::Grant;
@@ -167,15 +169,15 @@ impl Database {
                 Err(error) => Err(error.clone()),
             };
             if let Some(reply) = replies.get_mut(place) {
-                let answer = |returned| self.bounded_answer(translated, returned, answered);
-                *reply = returned.and_then(answer).unwrap_or_else(|error| error);
+                let answer = async { self.bounded_answer(translated, returned?, answered).await };
+                *reply = answer.await.unwrap_or_else(|error| error);
             }
         }
     }
 
     /// Makes the answer to a result, and adds its size to `answered`. Once that has passed the limit of one
     /// answer, values are left out.
-    fn bounded_answer(
+    async fn bounded_answer(
         &self,
         translated: Translated,
         returned: Returned,
@@ -195,7 +197,8 @@ impl Database {
         } else {
             returned.size()
         };
-        let mut reply = (translated.answer)(returned)?;
+        let is_long = are_many(returned.entries());
+        let mut reply = off_worker(is_long, || (translated.answer)(returned)).await?;
         let bytes = encoded_bytes(&reply);
         if record >= UNCOUNTED_BYTES && bytes < record / 2 {
             reply.detach();

@@ -9,11 +9,37 @@ use super::arguments::{
     fixed, is, plain, scan, wrong_arity,
 };
 use super::reply::RespReply;
+use super::row::ReplySizeClass::{Entries, Little, Value};
+use super::row::{ALWAYS, RespCommand, on_key};
 use super::strings::{NO_FLOAT, add_decimal};
 use crate::dynamo::version::{
     CommandError, Edit, HeldValue, KeyCommand, KeyContent, Returned, SlotEdit, ValueType,
 };
 use crate::script::text::{decimal, name_of, stored_field, stored_name, string_of};
+use crate::security::tokens::Grant::{Read, Write};
+
+#[rustfmt::skip]
+pub(super) const ROWS: &[RespCommand] = &[
+    on_key("hget", 3, Read, Value, get),
+    on_key("hmget", -3, Read, Value, get),
+    on_key("hexists", 3, Read, Value, get),
+    on_key("hstrlen", 3, Read, Value, get),
+    on_key("hlen", 2, Read, Value, get),
+    on_key("hkeys", 2, Read, Entries, get),
+    on_key("hvals", 2, Read, Entries, get),
+    on_key("hgetall", 2, Read, Entries, get),
+    on_key("hset", -4, Write, Little, set),
+    on_key("hmset", -4, Write, Little, set),
+    on_key("hsetnx", 4, Write, Little, set),
+    on_key("hdel", -3, Write, Little, each_name).removing(ALWAYS),
+    on_key("sadd", -3, Write, Little, each_name),
+    on_key("srem", -3, Write, Little, each_name).removing(ALWAYS),
+    on_key("hincrby", 4, Write, Little, hincrby),
+    on_key("hincrbyfloat", 4, Write, Little, hincrbyfloat),
+    on_key("hscan", -3, Read, Entries, hscan),
+    on_key("hrandfield", -2, Read, Entries, hrandfield),
+    on_key("zrem", -3, Write, Little, each_name).removing(ALWAYS),
+];
 
 /// Names and JSON in stored form, sorted.
 type StoredFields = Vec<(Bytes, Bytes)>;
@@ -57,7 +83,7 @@ pub(super) fn edit<'a>(of: ValueType, steps: impl Iterator<Item = (&'a Bytes, Sl
     clippy::unnecessary_wraps,
     reason = "the signature of all translations"
 )]
-pub(super) fn get(asked: KeyArguments<'_>) -> Parsed<Translated> {
+fn get(asked: KeyArguments<'_>) -> Parsed<Translated> {
     let (command, names) = (asked.name, asked.rest.to_vec());
     let answer = move |content: Option<KeyContent>| {
         let length = content.as_ref().map_or(0, KeyContent::count);
@@ -87,7 +113,7 @@ pub(super) fn get(asked: KeyArguments<'_>) -> Parsed<Translated> {
 }
 
 /// `HSET`, `HMSET` and `HSETNX`.
-pub(super) fn set(asked: KeyArguments<'_>) -> Parsed<Translated> {
+fn set(asked: KeyArguments<'_>) -> Parsed<Translated> {
     let (pairs, []) = asked.rest.as_chunks() else {
         return Err(wrong_arity(asked.name));
     };
@@ -105,7 +131,7 @@ pub(super) fn set(asked: KeyArguments<'_>) -> Parsed<Translated> {
     clippy::unnecessary_wraps,
     reason = "the signature of all translations"
 )]
-pub(super) fn each_name(asked: KeyArguments<'_>) -> Parsed<Translated> {
+fn each_name(asked: KeyArguments<'_>) -> Parsed<Translated> {
     let (of, step) = match asked.name {
         "sadd" => (ValueType::Set, SlotEdit::Put(Bytes::new())),
         "srem" => (ValueType::Set, SlotEdit::Remove),
@@ -116,7 +142,7 @@ pub(super) fn each_name(asked: KeyArguments<'_>) -> Parsed<Translated> {
     Ok(Translated::plain(KeyCommand::Edit(edit(of, steps))))
 }
 
-pub(super) fn hincrby(asked: KeyArguments<'_>) -> Parsed<Translated> {
+fn hincrby(asked: KeyArguments<'_>) -> Parsed<Translated> {
     let command = KeyCommand::Add(Some(stored_name(&asked.get(0))), asked.integer(1)?);
     Ok(Translated::new(command, |returned| {
         if returned == Returned::Refused(CommandError::NoNumber) {
@@ -126,7 +152,7 @@ pub(super) fn hincrby(asked: KeyArguments<'_>) -> Parsed<Translated> {
     }))
 }
 
-pub(super) fn hincrbyfloat(asked: KeyArguments<'_>) -> Parsed<Translated> {
+fn hincrbyfloat(asked: KeyArguments<'_>) -> Parsed<Translated> {
     if decimal(&asked.get(1)).ok_or(NO_FLOAT)?.is_infinite() {
         return Err(fixed("ERR value is NaN or Infinity"));
     }
@@ -138,7 +164,7 @@ pub(super) fn hincrbyfloat(asked: KeyArguments<'_>) -> Parsed<Translated> {
     ))
 }
 
-pub(super) fn hscan(asked: KeyArguments<'_>) -> Parsed<Translated> {
+fn hscan(asked: KeyArguments<'_>) -> Parsed<Translated> {
     scan(asked, |content| {
         let fields = stored(Some(content))?.into_iter();
         Ok(fields
@@ -147,7 +173,7 @@ pub(super) fn hscan(asked: KeyArguments<'_>) -> Parsed<Translated> {
     })
 }
 
-pub(super) fn hrandfield(asked: KeyArguments<'_>) -> Parsed<Translated> {
+fn hrandfield(asked: KeyArguments<'_>) -> Parsed<Translated> {
     draw_pairs(asked, "withvalues", |content| {
         Ok(stored(content)?.iter().map(pair).collect())
     })

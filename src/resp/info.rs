@@ -10,6 +10,8 @@ use super::arguments::{Parsed, is};
 use super::database::{DATABASES, Database, prefix_of};
 use super::keyspace::{list_of, page_of};
 use super::reply::{REDIS_VERSION, RespReply};
+use super::row::CommandFlag::{InScripts, Queued};
+use super::row::{NO_PLACES, RespCommand, on_keys};
 use super::server::{DatabaseLines, RespServer};
 use super::several::after_name;
 use crate::actors::requests::handle::Readiness;
@@ -17,13 +19,18 @@ use crate::clock::monotonic;
 use crate::metrics::process::Process;
 use crate::security::tokens::Grant;
 
+#[rustfmt::skip]
+pub(super) const ROWS: &[RespCommand] = &[
+    on_keys!("info", -1, None, NO_PLACES, &[InScripts, Queued], info),
+];
+
 /// A client waits at most this long for a count, and otherwise gets the last one.
 const COUNT_TIME: Duration = Duration::from_millis(500);
 
 /// Up to so many keys of a database are counted exactly. They are the sample of the lifetimes too.
 const SAMPLE: usize = 200;
 
-pub(super) async fn info(db: Database, args: Vec<Bytes>) -> Parsed<RespReply> {
+async fn info(db: Database, args: Vec<Bytes>) -> Parsed<RespReply> {
     let is_asked = |name: &str| after_name(&args).iter().any(|word| is(word, name));
     let is_complete = is_asked("all") || is_asked("everything");
     let is_usual = args.len() == 1 || is_complete || is_asked("default");

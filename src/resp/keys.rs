@@ -1,16 +1,43 @@
 //! The commands on one key of any type.
 
+use bytes::Bytes;
+
 use super::arguments::{
     KeyArguments, Parsed, SYNTAX, TIME_UNKNOWN, TimeUnit, Translated, count, fixed, integer, is,
-    shown,
+    is_past, shown,
 };
 use super::reply::RespReply;
-use crate::dynamo::version::{ExpiryCondition, HeldValue, KeyCommand, KeyContent};
+use super::row::ReplySizeClass::{Little, Value};
+use super::row::{RespCommand, on_key};
+use crate::dynamo::version::{EntrySample, ExpiryCondition, HeldValue, KeyCommand, KeyContent};
+use crate::script::text::whole_number;
+use crate::security::tokens::Grant::{Read, Write};
+
+#[rustfmt::skip]
+pub(super) const ROWS: &[RespCommand] = &[
+    on_key("expire", -3, Write, Little, expire).removing(ends_at_once),
+    on_key("pexpire", -3, Write, Little, expire).removing(ends_at_once),
+    on_key("expireat", -3, Write, Little, expire).removing(|args| is_past(args, 2, 1000)),
+    on_key("pexpireat", -3, Write, Little, expire).removing(|args| is_past(args, 2, 1)),
+    on_key("persist", 2, Write, Little, expire),
+    on_key("ttl", 2, Read, Value, ttl),
+    on_key("pttl", 2, Read, Value, ttl),
+    on_key("expiretime", 2, Read, Value, ttl),
+    on_key("pexpiretime", 2, Read, Value, ttl),
+    on_key("type", 2, Read, Value, type_of),
+    on_key("memory", -2, Read, Value, memory_usage).after_subcommand(),
+];
 
 const OPTIONS: [&str; 4] = ["nx", "xx", "gt", "lt"];
 
+fn ends_at_once(args: &[Bytes]) -> bool {
+    args.get(2)
+        .and_then(|time| whole_number(time))
+        .is_some_and(|time| time <= 0)
+}
+
 /// `EXPIRE`, `PEXPIRE`, `EXPIREAT`, `PEXPIREAT` and `PERSIST`.
-pub(super) fn expire(asked: KeyArguments<'_>) -> Parsed<Translated> {
+fn expire(asked: KeyArguments<'_>) -> Parsed<Translated> {
     if asked.name == "persist" {
         let condition = ExpiryCondition {
             expires: Some(true),
@@ -52,7 +79,7 @@ pub(super) fn expire(asked: KeyArguments<'_>) -> Parsed<Translated> {
 }
 
 /// `TTL`, `PTTL`, `EXPIRETIME` and `PEXPIRETIME`.
-pub(super) fn ttl(asked: KeyArguments<'_>) -> Parsed<Translated> {
+fn ttl(asked: KeyArguments<'_>) -> Parsed<Translated> {
     let (now, unit) = (asked.now.ok_or(TIME_UNKNOWN)?, millis(asked.name));
     let is_relative = asked.name.ends_with("ttl");
     Ok(Translated::read_entries(&[], move |content| {
@@ -77,7 +104,7 @@ fn millis(name: &str) -> i64 {
     clippy::unnecessary_wraps,
     reason = "the signature of all translations"
 )]
-pub(super) fn type_of(_: KeyArguments<'_>) -> Parsed<Translated> {
+fn type_of(_: KeyArguments<'_>) -> Parsed<Translated> {
     Ok(Translated::read_entries(&[], |content| {
         Ok(RespReply::Simple(type_name(content)))
     }))
@@ -94,15 +121,24 @@ pub(super) fn type_name(content: Option<KeyContent>) -> &'static str {
     }
 }
 
-/// `MEMORY USAGE`: about the bytes of the value.
-pub(super) fn memory_usage(asked: KeyArguments<'_>) -> Parsed<Translated> {
+/// `MEMORY USAGE`: about the bytes of the value. As in Redis, a large one is judged by a sample.
+fn memory_usage(asked: KeyArguments<'_>) -> Parsed<Translated> {
     for option in asked.rest.chunks(2) {
         match option {
             [name, samples] if is(name, "samples") && integer(samples)? >= 0 => {}
             _ => return Err(SYNTAX),
         }
     }
-    Ok(Translated::read(|content| {
-        Ok(content.map_or(RespReply::Null, |content| count(content.size())))
-    }))
+    let size = |part: KeyContent| {
+        let shown = part.count() - part.omitted.unwrap_or(0);
+        count(part.size() * part.count().max(1) / shown.max(1))
+    };
+    let (sample, answer) = (
+        EntrySample::Draw { count: 8, seed: 0 },
+        Translated::read(move |content| Ok(content.map_or(RespReply::Null, size))),
+    );
+    Ok(Translated {
+        command: KeyCommand::ReadSample(sample),
+        ..answer
+    })
 }

@@ -4,10 +4,13 @@ use bytes::Bytes;
 use futures_util::stream::{self, StreamExt};
 use tokio::task::yield_now;
 
-use super::arguments::{Parsed, SYNTAX, content, count, cursor, fixed, integer, is, plain};
+use super::arguments::{
+    NO_ENTRIES, Parsed, SYNTAX, content, count, cursor, fixed, integer, is, plain,
+};
 use super::database::{DATABASES, Database, KEY_BYTES, failure_reply};
 use super::keys::type_name;
 use super::reply::RespReply;
+use super::row::{NO_PLACES, ON_DATA, RespCommand, on_keys};
 use super::several::in_part;
 use crate::actors::requests::request::{List, ListAnswer, Listed};
 use crate::dynamo::key::longest_key;
@@ -16,6 +19,16 @@ use crate::dynamo::listing::sweep::{MAX_SWEPT, RingPosition, RingSweep};
 use crate::dynamo::version::{KeyCommand, ValueType};
 use crate::script::glob;
 use crate::security::tokens::Grant;
+
+#[rustfmt::skip]
+pub(super) const ROWS: &[RespCommand] = &[
+    on_keys!("randomkey", 1, Some(Grant::Read), NO_PLACES, ON_DATA, randomkey),
+    on_keys!("scan", -2, Some(Grant::Read), NO_PLACES, ON_DATA, scan),
+    on_keys!("keys", 2, Some(Grant::Read), NO_PLACES, ON_DATA, keys),
+    on_keys!("dbsize", 1, Some(Grant::Read), NO_PLACES, ON_DATA, dbsize),
+    on_keys!("flushdb", -1, Some(Grant::Write), NO_PLACES, ON_DATA, flushdb),
+    on_keys!("flushall", -1, Some(Grant::Write), NO_PLACES, ON_DATA, flushall),
+];
 
 /// A page of `SCAN` aims at this many keys at least, whatever `COUNT` says. A smaller one would
 /// cost nearly as much.
@@ -44,7 +57,7 @@ struct KeyPages<'a> {
     next: Option<List>,
 }
 
-pub(super) async fn scan(db: Database, args: Vec<Bytes>) -> Parsed<RespReply> {
+async fn scan(db: Database, args: Vec<Bytes>) -> Parsed<RespReply> {
     let [_, from, options @ ..] = &args[..] else {
         return Err(SYNTAX);
     };
@@ -69,7 +82,7 @@ pub(super) async fn scan(db: Database, args: Vec<Bytes>) -> Parsed<RespReply> {
     ]))
 }
 
-pub(super) async fn keys(db: Database, args: Vec<Bytes>) -> Parsed<RespReply> {
+async fn keys(db: Database, args: Vec<Bytes>) -> Parsed<RespReply> {
     let pattern = args.get(1).ok_or(SYNTAX)?;
     let mut pages = KeyPages::new(&db, Grant::Read, pattern)?;
     let (mut names, mut bytes) = (Vec::new(), 0);
@@ -90,7 +103,7 @@ pub(super) async fn keys(db: Database, args: Vec<Bytes>) -> Parsed<RespReply> {
 }
 
 /// Draws from the keys that follow a random place on the ring.
-pub(super) async fn randomkey(db: Database, _: Vec<Bytes>) -> Parsed<RespReply> {
+async fn randomkey(db: Database, _: Vec<Bytes>) -> Parsed<RespReply> {
     let mut list = list_of(&db, Grant::Read, b"*")?;
     let (mut from, mut has_wrapped) = (Some(RingPosition(fastrand::u64(..))), false);
     while let Some(start) = from {
@@ -116,7 +129,7 @@ pub(super) async fn randomkey(db: Database, _: Vec<Bytes>) -> Parsed<RespReply> 
     Ok(RespReply::Null)
 }
 
-pub(super) async fn dbsize(db: Database, _: Vec<Bytes>) -> Parsed<RespReply> {
+async fn dbsize(db: Database, _: Vec<Bytes>) -> Parsed<RespReply> {
     let (mut pages, mut keys) = (KeyPages::new(&db, Grant::Read, b"*")?, 0);
     while let Some(page) = pages.next().await? {
         keys += page
@@ -127,11 +140,11 @@ pub(super) async fn dbsize(db: Database, _: Vec<Bytes>) -> Parsed<RespReply> {
     Ok(count(keys))
 }
 
-pub(super) async fn flushdb(db: Database, args: Vec<Bytes>) -> Parsed<RespReply> {
+async fn flushdb(db: Database, args: Vec<Bytes>) -> Parsed<RespReply> {
     flush(&[db], &args).await
 }
 
-pub(super) async fn flushall(db: Database, args: Vec<Bytes>) -> Parsed<RespReply> {
+async fn flushall(db: Database, args: Vec<Bytes>) -> Parsed<RespReply> {
     let all = (0..DATABASES).map(|number| Database {
         number,
         ..db.clone()
@@ -287,6 +300,6 @@ async fn type_of(db: &Database, name: &[u8], listed: &Listed) -> Parsed<&'static
         [Some(ValueType::Set)] => "set",
         [Some(ValueType::Map)] => "hash",
         [Some(ValueType::SortedSet)] => "zset",
-        _ => type_name(content(db.one(name, KeyCommand::Read).await?)?),
+        _ => type_name(content(db.one(name, NO_ENTRIES).await?)?),
     })
 }

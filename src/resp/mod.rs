@@ -26,6 +26,7 @@ mod parser;
 mod pipeline;
 mod ranges;
 pub mod reply;
+pub mod row;
 pub mod script_host;
 mod script_keys;
 mod script_store;

@@ -7,14 +7,27 @@ use super::arguments::{Parsed, SYNTAX, content, count, database_number, fixed, i
 use super::database::Database;
 use super::hashes::edit;
 use super::reply::RespReply;
+use super::row::{ALL, ON_DATA, RespCommand, on_keys};
 use super::sets::members;
 use super::several::{after_name, combined, in_part};
+use crate::actors::view::off_worker::{are_many, off_worker};
 use crate::dynamo::version::{HeldValue, KeyCommand, KeyContent, SlotEdit, ValueType};
 use crate::script::text::stored_name;
 use crate::security::tokens::Grant;
 
+#[rustfmt::skip]
+pub(super) const ROWS: &[RespCommand] = &[
+    on_keys!("rename", 3, Some(Grant::Write), (1, 2, 1), ON_DATA, rename),
+    on_keys!("renamenx", 3, Some(Grant::Write), (1, 2, 1), ON_DATA, rename),
+    on_keys!("copy", -3, Some(Grant::Write), (1, 2, 1), ON_DATA, copy),
+    on_keys!("smove", 4, Some(Grant::Write), (1, 2, 1), ON_DATA, smove),
+    on_keys!("sinterstore", -3, Some(Grant::Write), ALL, ON_DATA, store),
+    on_keys!("sunionstore", -3, Some(Grant::Write), ALL, ON_DATA, store),
+    on_keys!("sdiffstore", -3, Some(Grant::Write), ALL, ON_DATA, store),
+];
+
 /// `RENAME` and `RENAMENX`.
-pub(super) async fn rename(db: Database, args: Vec<Bytes>) -> Parsed<RespReply> {
+async fn rename(db: Database, args: Vec<Bytes>) -> Parsed<RespReply> {
     let [name, from, to] = &args[..] else {
         return Err(SYNTAX);
     };
@@ -34,7 +47,7 @@ pub(super) async fn rename(db: Database, args: Vec<Bytes>) -> Parsed<RespReply> 
     })
 }
 
-pub(super) async fn copy(db: Database, args: Vec<Bytes>) -> Parsed<RespReply> {
+async fn copy(db: Database, args: Vec<Bytes>) -> Parsed<RespReply> {
     let [_, from, to, options @ ..] = &args[..] else {
         return Err(SYNTAX);
     };
@@ -69,7 +82,7 @@ async fn restore(db: &Database, key: &[u8], value: KeyContent, replaces: bool) -
     Ok(plain(db.one(key, command(value)).await?)? == count(1))
 }
 
-pub(super) async fn smove(db: Database, args: Vec<Bytes>) -> Parsed<RespReply> {
+async fn smove(db: Database, args: Vec<Bytes>) -> Parsed<RespReply> {
     let [from, to, member] = after_name(&args) else {
         return Err(SYNTAX);
     };
@@ -94,15 +107,20 @@ pub(super) async fn smove(db: Database, args: Vec<Bytes>) -> Parsed<RespReply> {
 }
 
 /// `SINTERSTORE`, `SUNIONSTORE` and `SDIFFSTORE`.
-pub(super) async fn store(db: Database, args: Vec<Bytes>) -> Parsed<RespReply> {
+async fn store(db: Database, args: Vec<Bytes>) -> Parsed<RespReply> {
     let [name, to, keys @ ..] = &args[..] else {
         return Err(SYNTAX);
     };
     db.key(to, Grant::Write)?;
     let name = name.get(..name.len() - "store".len()).unwrap_or_default();
     let all = combined(&db, keys, name).await?;
-    let mut names: Vec<_> = all.iter().map(|member| stored_name(member)).collect();
-    names.sort_unstable();
+    let size = all.len();
+    let names = off_worker(are_many(size), move || {
+        let mut names: Vec<_> = all.iter().map(|member| stored_name(member)).collect();
+        names.sort_unstable();
+        names
+    })
+    .await;
     let command = if names.is_empty() {
         KeyCommand::Delete
     } else {
@@ -113,5 +131,5 @@ pub(super) async fn store(db: Database, args: Vec<Bytes>) -> Parsed<RespReply> {
             omitted: None,
         })
     };
-    plain(db.one(to, command).await?).map(|_| count(all.len()))
+    plain(db.one(to, command).await?).map(|_| count(size))
 }

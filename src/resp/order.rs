@@ -8,11 +8,9 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
+use super::row::{CommandFlag, CommandRun, RespCommand};
 use super::script_keys::keeps_to_its_key;
 use super::server::RespServer;
-use super::table::{CommandRun, RespCommand};
-use crate::clock::stamp;
-use crate::script::text::whole_number;
 
 /// The kinds of some commands, as a set.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -51,7 +49,7 @@ impl RespServer {
         let kind = match (command.run, args.get(1)) {
             (CommandRun::Script, Some(named)) => {
                 // The command's own run reports any error.
-                let hash = if command.name.starts_with("evalsha") {
+                let hash = if command.has(CommandFlag::ByHash) {
                     named.to_ascii_lowercase().into()
                 } else {
                     self.scripts.remember(named).unwrap_or_default()
@@ -62,7 +60,7 @@ impl RespServer {
                     OrderKinds::BARRIER
                 }
             }
-            _ if deletes(command.name, args, || stamp().0) => OrderKinds::DELETE,
+            _ if (command.removes)(args) => OrderKinds::DELETE,
             _ => OrderKinds::PLAIN,
         };
         if self.has_strict_order {
@@ -70,29 +68,6 @@ impl RespServer {
         } else {
             kind
         }
-    }
-}
-
-fn deletes(name: &str, args: &[Bytes], now: impl Fn() -> u64) -> bool {
-    let is_at_most = |place: usize, most: u64| {
-        let time = args.get(place).and_then(|time| whole_number(time));
-        time.is_some_and(|time| time <= most.cast_signed())
-    };
-    let has_past_option = |first: usize| {
-        (args.iter().enumerate().skip(first)).any(|(at, word)| {
-            word.eq_ignore_ascii_case(b"exat") && is_at_most(at + 1, now() / 1000)
-                || word.eq_ignore_ascii_case(b"pxat") && is_at_most(at + 1, now())
-        })
-    };
-    match name {
-        "del" | "unlink" | "getdel" | "hdel" | "srem" | "spop" | "zrem" | "zremrangebyrank"
-        | "zremrangebyscore" | "zremrangebylex" => true,
-        "expire" | "pexpire" => is_at_most(2, 0),
-        "expireat" => is_at_most(2, now() / 1000),
-        "pexpireat" => is_at_most(2, now()),
-        "getex" => has_past_option(2),
-        "set" => has_past_option(3),
-        _ => false,
     }
 }
 
@@ -242,19 +217,19 @@ pub(super) mod tests {
             ("pexpire k -1", true),
             ("expire k 1", false),
             ("expireat k 5", true),
-            ("expireat k 6", false),
-            ("pexpireat k 5000", true),
+            ("expireat k 99000000000", false),
+            ("pexpireat k 99000000000", true),
             ("pexpireat k x", false),
             ("getex k EXAT 5", true),
             ("getex k ex 5", false),
             ("set k v xx pxat 5000", true),
-            ("set k v pxat 5001", false),
+            ("set k v pxat 99000000000000", false),
             ("set k exat 5", false),
         ];
         for (line, expected) in rows {
             let args: Vec<_> = line.split(' ').map(Bytes::from).collect();
-            let name = line.split(' ').next().unwrap();
-            assert_eq!(deletes(name, &args, || 5000), expected, "{line}");
+            let row = crate::resp::table::find(&args).unwrap();
+            assert_eq!((row.removes)(&args), expected, "{line}");
         }
     }
 }

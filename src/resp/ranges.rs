@@ -6,8 +6,28 @@ use bytes::Bytes;
 
 use super::arguments::{KeyArguments, Parsed, SYNTAX, Translated, count, fixed, integer, plain};
 use super::reply::RespReply;
+use super::row::ReplySizeClass::{Entries, Little, Value};
+use super::row::{ALWAYS, RespCommand, on_key};
 use crate::dynamo::version::{KeyCommand, RankQuery, RankSpan, Ranked, Returned, Score};
 use crate::script::text::decimal;
+use crate::security::tokens::Grant::{Read, Write};
+
+#[rustfmt::skip]
+pub(super) const ROWS: &[RespCommand] = &[
+    on_key("zcount", 4, Read, Value, count_span),
+    on_key("zlexcount", 4, Read, Value, count_span),
+    on_key("zrank", 3, Read, Value, rank),
+    on_key("zrevrank", 3, Read, Value, rank),
+    on_key("zrange", -4, Read, Entries, range),
+    on_key("zrevrange", -4, Read, Entries, range),
+    on_key("zrangebyscore", -4, Read, Entries, range),
+    on_key("zrevrangebyscore", -4, Read, Entries, range),
+    on_key("zrangebylex", -4, Read, Entries, range),
+    on_key("zrevrangebylex", -4, Read, Entries, range),
+    on_key("zremrangebyrank", 4, Write, Little, remove).removing(ALWAYS),
+    on_key("zremrangebyscore", 4, Write, Little, remove).removing(ALWAYS),
+    on_key("zremrangebylex", 4, Write, Little, remove).removing(ALWAYS),
+];
 
 /// What the two ends of a range are.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -74,7 +94,10 @@ fn name_bound(text: &Bytes) -> Option<Bound<Bytes>> {
     }
 }
 
-fn asking(query: RankQuery, answer: impl FnOnce(Ranked) -> RespReply + 'static) -> Translated {
+fn asking(
+    query: RankQuery,
+    answer: impl FnOnce(Ranked) -> RespReply + Send + 'static,
+) -> Translated {
     Translated::new(KeyCommand::Rank(query), |returned| {
         if let Returned::Ranked(ranked) = returned {
             return Ok(answer(ranked));
@@ -95,7 +118,7 @@ pub(super) fn members_reply(members: Vec<(Bytes, Score)>, with_scores: bool) -> 
 }
 
 /// `ZRANGE` and its older forms.
-pub(super) fn range(asked: KeyArguments<'_>) -> Parsed<Translated> {
+fn range(asked: KeyArguments<'_>) -> Parsed<Translated> {
     let (mut kind, mut is_reversed) = (RangeKind::of(asked.name), asked.name.starts_with("zrev"));
     let (mut words, mut with_scores, mut limit) = (asked.from(2), false, (0, -1));
     while let Some(word) = words.split_off_first() {
@@ -142,7 +165,7 @@ pub(super) fn range(asked: KeyArguments<'_>) -> Parsed<Translated> {
 }
 
 /// `ZCOUNT` and `ZLEXCOUNT`.
-pub(super) fn count_span(asked: KeyArguments<'_>) -> Parsed<Translated> {
+fn count_span(asked: KeyArguments<'_>) -> Parsed<Translated> {
     let mut query = RankQuery::all(RangeKind::of(asked.name).span(&asked.get(0), &asked.get(1))?);
     query.take = 0;
     Ok(Translated::plain(KeyCommand::Rank(query)))
@@ -153,7 +176,7 @@ pub(super) fn count_span(asked: KeyArguments<'_>) -> Parsed<Translated> {
     clippy::unnecessary_wraps,
     reason = "the signature of all translations"
 )]
-pub(super) fn rank(asked: KeyArguments<'_>) -> Parsed<Translated> {
+fn rank(asked: KeyArguments<'_>) -> Parsed<Translated> {
     let mut query = RankQuery::all(RankSpan::Member(asked.get(0)));
     (query.is_reversed, query.take) = (asked.name == "zrevrank", 0);
     Ok(asking(query, |ranked| match ranked.count {
@@ -163,7 +186,7 @@ pub(super) fn rank(asked: KeyArguments<'_>) -> Parsed<Translated> {
 }
 
 /// `ZREMRANGEBYRANK`, `ZREMRANGEBYSCORE` and `ZREMRANGEBYLEX`.
-pub(super) fn remove(asked: KeyArguments<'_>) -> Parsed<Translated> {
+fn remove(asked: KeyArguments<'_>) -> Parsed<Translated> {
     let span = RangeKind::of(asked.name).span(&asked.get(0), &asked.get(1))?;
     Ok(Translated::plain(KeyCommand::RemoveSpan(span)))
 }

@@ -10,8 +10,9 @@ use bytes::Bytes;
 use super::arguments::{KeyArguments, fixed, is};
 use super::lua::{CommandSender, LuaMachine, Ran, with_kept};
 use super::reply::RespReply;
+use super::row::{CommandFlag, CommandRun, RespCommand};
 use super::session::time;
-use super::table::{COMMANDS, CommandRun, RespCommand, find};
+use super::table::{COMMANDS, find};
 use super::unsupported::missing_in_script;
 use crate::dynamo::version::{CommandError, LuaCall, Returned};
 use crate::limits::{BRIEF_SCRIPT_ALLOWANCE, SCRIPT_ALLOWANCE};
@@ -69,14 +70,13 @@ fn admit(call: &LuaCall, now: u64, args: &[Bytes]) -> Result<&'static RespComman
                 .unwrap_or(fixed("ERR Unknown Redis command called from script"))
         });
     };
-    let is_for_clients = matches!(command.run, CommandRun::Connection | CommandRun::Script)
-        || matches!(command.name, "script" | "wait" | "watch" | "pubsub")
-        || command.name.ends_with("subscribe");
     Err(match (command.name, args) {
         ("time", _) => time(now),
         ("ping", [_]) => RespReply::Simple("PONG"),
         ("ping" | "echo", [_, text]) => RespReply::Bulk(text.clone()),
-        _ if is_for_clients => fixed("ERR This Redis command is not allowed from script"),
+        _ if !command.has(CommandFlag::InScripts) => {
+            fixed("ERR This Redis command is not allowed from script")
+        }
         _ if call.is_read_only && command.grant == Some(Grant::Write) => {
             fixed("ERR Write commands are not allowed from read-only scripts.")
         }

@@ -7,10 +7,17 @@ use super::arguments::{Parsed, SYNTAX, content, count, fixed, is, plain};
 use super::database::{Database, UNKNOWN, authorize};
 use super::hashes::edit;
 use super::reply::RespReply;
+use super::row::CommandFlag::Queued;
+use super::row::{NO_PLACES, RespCommand, on_keys};
 use crate::dynamo::key::Key;
 use crate::dynamo::version::{CommandError, HeldValue, KeyCommand, Returned, SlotEdit, ValueType};
 use crate::script::text::{stored_field, string_of};
 use crate::security::tokens::Grant;
+
+#[rustfmt::skip]
+pub(super) const ROWS: &[RespCommand] = &[
+    on_keys!("script", -2, None, NO_PLACES, &[Queued], script),
+];
 
 const RECORD: &[u8] = b"redis/scripts";
 
@@ -60,7 +67,7 @@ impl Database {
 }
 
 /// SCRIPT, whose subcommand has been checked.
-pub(super) async fn script(db: Database, args: Vec<Bytes>) -> Parsed<RespReply> {
+async fn script(db: Database, args: Vec<Bytes>) -> Parsed<RespReply> {
     match &args[..] {
         [_, name, source] if is(name, "load") => db.load_script(source).await,
         [_, name, hashes @ ..] if is(name, "exists") => {

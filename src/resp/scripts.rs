@@ -17,8 +17,8 @@ use super::arguments::{Parsed, SEVERAL_KEYS, SYNTAX, TIME_UNKNOWN, fixed, script
 use super::database::{Database, UNKNOWN, failure_reply};
 use super::encoder::RespVersion;
 use super::reply::RespReply;
+use super::row::{CommandFlag, RespCommand};
 use super::script_host;
-use super::table::RespCommand;
 use crate::actors::requests::request::Read;
 use crate::dynamo::node_id::Incarnation;
 use crate::dynamo::version::{
@@ -53,7 +53,7 @@ impl Database {
         words: &[Bytes],
     ) -> Parsed<Box<LuaCall>> {
         let ((keys, args), named) = (script_parts(words)?, words.get(1).ok_or(SYNTAX)?);
-        let source = if command.name.starts_with("evalsha") {
+        let source = if command.has(CommandFlag::ByHash) {
             self.find_script(named)
                 .await?
                 .ok_or(fixed("NOSCRIPT No matching script. Please use EVAL."))?

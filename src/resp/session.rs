@@ -23,18 +23,13 @@ use super::collection::ReplyCollection;
 use super::encoder::RespVersion;
 use super::pipeline::{CommandWork, PlannedReply};
 use super::reply::RespReply;
+use super::row::{CommandFlag, CommandRun, RespCommand};
 use super::server::RespServer;
 use super::subcommands::check_subcommand;
-use super::table::{CommandRun, RespCommand, find};
+use super::table::find;
 use super::unsupported::{is_missing_write, works_in_redis};
 use crate::clock::monotonic;
 use crate::security::tokens::Grant;
-
-/// The commands that need no token.
-const BEFORE_AUTH: [&str; 4] = ["auth", "hello", "quit", "reset"];
-
-/// The commands that a transaction does not queue.
-const NOT_QUEUED: [&str; 6] = ["exec", "discard", "multi", "watch", "quit", "reset"];
 
 /// See the module.
 pub(super) struct RespSession {
@@ -138,7 +133,7 @@ impl RespSession {
             Some(_) if command.name == "watch" => {
                 known(fixed("ERR WATCH inside MULTI is not allowed"))
             }
-            Some(transaction) if !NOT_QUEUED.contains(&command.name) => {
+            Some(transaction) if command.has(CommandFlag::Queued) => {
                 transaction.push(command, args);
                 known(RespReply::Simple("QUEUED"))
             }
@@ -167,28 +162,25 @@ impl RespSession {
         let is_lost = || is_missing_write(args) || is_queuing && works_in_redis(args);
         let command =
             command.map_err(|why| why.unsupported_if(self.is_authenticated() && is_lost()))?;
-        if !self.is_authenticated() && !BEFORE_AUTH.contains(&command.name) {
+        if !self.is_authenticated() && !command.has(CommandFlag::BeforeAuth) {
             return Err(fixed("NOAUTH Authentication required."));
         }
-        let subscribes = command.name.ends_with("subscribe");
-        if self.is_only_subscriber()
-            && !subscribes
-            && !matches!(command.name, "ping" | "quit" | "reset")
-        {
+        if self.is_only_subscriber() && !command.has(CommandFlag::WhileSubscribed) {
             return Err(RespReply::error(format!(
                 "ERR Can't execute '{}': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET are allowed in this context",
                 command.name
             )));
-        } else if (subscribes || command.name == "wait") && self.transaction.is_some() {
-            return Err(fixed("ERR Command not allowed inside a transaction"));
         }
         if let Some(transaction) = &self.transaction
-            && !NOT_QUEUED.contains(&command.name)
+            && !command.has(CommandFlag::Immediate)
         {
+            if !command.has(CommandFlag::Queued) {
+                return Err(fixed("ERR Command not allowed inside a transaction"));
+            }
             transaction.check(command, args, self.database, self.caller())?;
             let fits =
                 |it: &WatchedKey| it.database == self.database && keeps_to(it, command, args);
-            if command.name != "watch" && !self.client.state().watched.iter().all(fits) {
+            if !self.client.state().watched.iter().all(fits) {
                 return Err(ONE_KEY);
             }
         }

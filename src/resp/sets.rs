@@ -9,8 +9,22 @@ use super::arguments::{
     scan,
 };
 use super::reply::RespReply;
+use super::row::ReplySizeClass::{Entries, Value};
+use super::row::{ALWAYS, RespCommand, on_key};
 use crate::dynamo::version::{CommandError, HeldValue, KeyCommand, KeyContent};
 use crate::script::text::{name_of, whole_number};
+use crate::security::tokens::Grant::{Read, Write};
+
+#[rustfmt::skip]
+pub(super) const ROWS: &[RespCommand] = &[
+    on_key("sismember", 3, Read, Value, get),
+    on_key("smismember", -3, Read, Value, get),
+    on_key("scard", 2, Read, Value, get),
+    on_key("smembers", 2, Read, Entries, get),
+    on_key("sscan", -3, Read, Entries, sscan),
+    on_key("srandmember", -2, Read, Entries, srandmember),
+    on_key("spop", -2, Write, Entries, spop).removing(ALWAYS),
+];
 
 /// The members of what a key holds.
 pub(super) fn members(content: Option<KeyContent>) -> Parsed<BTreeSet<Bytes>> {
@@ -32,7 +46,7 @@ pub(super) fn set_reply(members: BTreeSet<Bytes>) -> RespReply {
     clippy::unnecessary_wraps,
     reason = "the signature of all translations"
 )]
-pub(super) fn get(asked: KeyArguments<'_>) -> Parsed<Translated> {
+fn get(asked: KeyArguments<'_>) -> Parsed<Translated> {
     let (command, names) = (asked.name, asked.rest.to_vec());
     let answer = move |content: Option<KeyContent>| {
         let length = content.as_ref().map_or(0, KeyContent::count);
@@ -53,7 +67,7 @@ pub(super) fn get(asked: KeyArguments<'_>) -> Parsed<Translated> {
     })
 }
 
-pub(super) fn sscan(asked: KeyArguments<'_>) -> Parsed<Translated> {
+fn sscan(asked: KeyArguments<'_>) -> Parsed<Translated> {
     scan(asked, |content| {
         Ok(members(Some(content))?
             .into_iter()
@@ -62,7 +76,7 @@ pub(super) fn sscan(asked: KeyArguments<'_>) -> Parsed<Translated> {
     })
 }
 
-pub(super) fn srandmember(asked: KeyArguments<'_>) -> Parsed<Translated> {
+fn srandmember(asked: KeyArguments<'_>) -> Parsed<Translated> {
     let wanted = match asked.rest {
         [] => None,
         [count] => Some(draws(count)?),
@@ -78,7 +92,7 @@ pub(super) fn srandmember(asked: KeyArguments<'_>) -> Parsed<Translated> {
     }))
 }
 
-pub(super) fn spop(asked: KeyArguments<'_>) -> Parsed<Translated> {
+fn spop(asked: KeyArguments<'_>) -> Parsed<Translated> {
     let size = |text| usize::try_from(whole_number(text)?).ok();
     let wanted = match asked.rest {
         [] => None,

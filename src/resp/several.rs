@@ -6,17 +6,35 @@ use bytes::Bytes;
 use futures_util::stream::{self, Stream, StreamExt, TryStreamExt};
 
 use super::arguments::{
-    KeyArguments, Parsed, SYNTAX, Translated, bulk_or_null, content, count, fixed, is, plain,
-    wrong_arity,
+    KeyArguments, NO_ENTRIES, Parsed, SYNTAX, Translated, bulk_or_null, content, count, fixed, is,
+    plain, wrong_arity,
 };
 use super::database::{Database, KEYS_AT_ONCE};
 use super::reply::RespReply;
+use super::row::ReplySizeClass::{Entries, Little, Value};
+use super::row::{ALL, ALWAYS, NO_PLACES, ON_DATA, PAIRS, RespCommand, on_keys};
 use super::sets::{members, set_reply};
+use crate::actors::view::off_worker::{are_many, off_worker};
 use crate::dynamo::version::{CommandError, KeyCommand, KeyContent, NewExpiry};
 use crate::limits::VALUE_BYTES;
 use crate::script::string;
 use crate::script::text::whole_number;
 use crate::security::tokens::Grant;
+
+#[rustfmt::skip]
+pub(super) const ROWS: &[RespCommand] = &[
+    on_keys!("mget", -2, Some(Grant::Read), ALL, ON_DATA, mget).with_one_key(Value, on_one_key),
+    on_keys!("exists", -2, Some(Grant::Read), ALL, ON_DATA, exists).with_one_key(Value, on_one_key),
+    on_keys!("touch", -2, Some(Grant::Read), ALL, ON_DATA, exists).with_one_key(Value, on_one_key),
+    on_keys!("mset", -3, Some(Grant::Write), PAIRS, ON_DATA, mset).with_one_key(Little, on_one_key),
+    on_keys!("del", -2, Some(Grant::Write), ALL, ON_DATA, del).with_one_key(Little, on_one_key).removing(ALWAYS),
+    on_keys!("unlink", -2, Some(Grant::Write), ALL, ON_DATA, del).with_one_key(Little, on_one_key).removing(ALWAYS),
+    on_keys!("msetnx", -3, Some(Grant::Write), PAIRS, ON_DATA, mset).with_one_key(Little, on_one_key),
+    on_keys!("sinter", -2, Some(Grant::Read), ALL, ON_DATA, combine).with_one_key(Entries, on_one_key),
+    on_keys!("sunion", -2, Some(Grant::Read), ALL, ON_DATA, combine).with_one_key(Entries, on_one_key),
+    on_keys!("sdiff", -2, Some(Grant::Read), ALL, ON_DATA, combine).with_one_key(Entries, on_one_key),
+    on_keys!("sintercard", -3, Some(Grant::Read), NO_PLACES, ON_DATA, sintercard),
+];
 
 pub(super) const TOO_MUCH: RespReply =
     fixed("ERR these keys hold over 64 MiB in total; request fewer at once");
@@ -25,11 +43,16 @@ pub(super) fn after_name(args: &[Bytes]) -> &[Bytes] {
     args.get(1..).unwrap_or_default()
 }
 
+/// Runs a read on each key, and gives what they hold in their order.
 pub(super) fn read<'a>(
     db: &'a Database,
     keys: &'a [Bytes],
+    command: KeyCommand,
 ) -> impl Stream<Item = Parsed<Option<KeyContent>>> + 'a {
-    let found = stream::iter(keys).map(async |key| content(db.one(key, KeyCommand::Read).await?));
+    let found = stream::iter(keys).map(move |key| {
+        let command = command.clone();
+        async move { content(db.one(key, command).await?) }
+    });
     found.buffered(KEYS_AT_ONCE)
 }
 
@@ -71,7 +94,7 @@ pub(super) fn in_part(error: &RespReply) -> RespReply {
     clippy::unnecessary_wraps,
     reason = "the signature of all translations"
 )]
-pub(super) fn on_one_key(asked: KeyArguments<'_>) -> Parsed<Translated> {
+fn on_one_key(asked: KeyArguments<'_>) -> Parsed<Translated> {
     Ok(match asked.name {
         "del" | "unlink" => Translated::plain(KeyCommand::Delete),
         "mset" => Translated::ok(set(&asked.get(0), false)),
@@ -79,7 +102,7 @@ pub(super) fn on_one_key(asked: KeyArguments<'_>) -> Parsed<Translated> {
         "exists" | "touch" => {
             Translated::read_entries(&[], |content| Ok(count(content.iter().len())))
         }
-        "mget" => Translated::read(|content| {
+        "mget" => Translated::read_entries(&[], |content| {
             let text = string(content.as_ref()).ok().flatten();
             Ok(RespReply::Array(vec![bulk_or_null(text)]))
         }),
@@ -95,9 +118,12 @@ pub(super) fn set(value: &Bytes, only_new: bool) -> KeyCommand {
     }
 }
 
-pub(super) async fn mget(db: Database, args: Vec<Bytes>) -> Parsed<RespReply> {
-    let (mut found, mut values, mut bytes) =
-        (std::pin::pin!(read(&db, after_name(&args))), Vec::new(), 0);
+async fn mget(db: Database, args: Vec<Bytes>) -> Parsed<RespReply> {
+    let (mut found, mut values, mut bytes) = (
+        std::pin::pin!(read(&db, after_name(&args), NO_ENTRIES)),
+        Vec::new(),
+        0,
+    );
     while let Some(content) = found.try_next().await? {
         let text = string(content.as_ref()).ok().flatten();
         bytes += text.as_ref().map_or(0, Bytes::len);
@@ -108,12 +134,12 @@ pub(super) async fn mget(db: Database, args: Vec<Bytes>) -> Parsed<RespReply> {
 }
 
 /// `EXISTS` and `TOUCH`. A key counts as often as it is named.
-pub(super) async fn exists(db: Database, args: Vec<Bytes>) -> Parsed<RespReply> {
+async fn exists(db: Database, args: Vec<Bytes>) -> Parsed<RespReply> {
     existing(&db, after_name(&args).iter()).await.map(count)
 }
 
 async fn existing(db: &Database, keys: impl Iterator<Item = &Bytes>) -> Parsed<usize> {
-    let head = async |key: &Bytes| content(db.one(key, KeyCommand::ReadEntries(Vec::new())).await?);
+    let head = async |key: &Bytes| content(db.one(key, NO_ENTRIES).await?);
     let found = stream::iter(keys).map(head).buffered(KEYS_AT_ONCE);
     (found.try_fold(0, async |sum, content| {
         Ok(sum + usize::from(content.is_some()))
@@ -122,7 +148,7 @@ async fn existing(db: &Database, keys: impl Iterator<Item = &Bytes>) -> Parsed<u
 }
 
 /// `MSET` and `MSETNX`. That checks all keys first, and replaces none that appears meanwhile.
-pub(super) async fn mset(db: Database, args: Vec<Bytes>) -> Parsed<RespReply> {
+async fn mset(db: Database, args: Vec<Bytes>) -> Parsed<RespReply> {
     let only_new = args.first().is_some_and(|name| is(name, "msetnx"));
     let (pairs, []) = after_name(&args).as_chunks() else {
         return Err(wrong_arity(if only_new { "msetnx" } else { "mset" }));
@@ -149,7 +175,7 @@ pub(super) async fn mset(db: Database, args: Vec<Bytes>) -> Parsed<RespReply> {
 }
 
 /// `DEL` and `UNLINK`.
-pub(super) async fn del(db: Database, args: Vec<Bytes>) -> Parsed<RespReply> {
+async fn del(db: Database, args: Vec<Bytes>) -> Parsed<RespReply> {
     let keys: BTreeSet<&Bytes> = after_name(&args).iter().collect();
     let deletes = keys.into_iter().map(|key| (key, KeyCommand::Delete));
     write(&db, deletes.collect()).await.map(RespReply::Integer)
@@ -161,30 +187,52 @@ pub(super) async fn combined(
     keys: &[Bytes],
     name: &[u8],
 ) -> Parsed<BTreeSet<Bytes>> {
-    let (mut found, mut bytes) = (std::pin::pin!(read(db, keys)), 0);
-    let mut all = members(found.try_next().await?.flatten())?;
-    while let Some(content) = found.try_next().await? {
-        let other = members(content)?;
-        if is(name, "sunion") {
+    let (is_union, is_difference) = (is(name, "sunion"), is(name, "sdiff"));
+    fold(db, keys, move |all: &mut BTreeSet<Bytes>, at, content| {
+        let (other, mut bytes) = (members(content)?, 0);
+        if at == 0 {
+            *all = other;
+        } else if is_union {
             let added = other
                 .into_iter()
                 .filter(|member| all.insert(Bytes::copy_from_slice(member)));
-            bytes += added.map(|member| 32 + member.len()).sum::<usize>();
+            bytes = added.map(|member| 32 + member.len()).sum();
         } else {
-            all.retain(|member| other.contains(member) != is(name, "sdiff"));
+            all.retain(|member| other.contains(member) != is_difference);
         }
+        Ok(bytes)
+    })
+    .await
+}
+
+/// Reads whole keys, and has `step` take each into one result. That gets the key's place and its content, and
+/// returns by how many bytes the result has grown.
+pub(super) async fn fold<T: Default + Send + 'static>(
+    db: &Database,
+    keys: &[Bytes],
+    step: impl Fn(&mut T, usize, Option<KeyContent>) -> Parsed<usize> + Clone + Send + 'static,
+) -> Parsed<T> {
+    let mut found = std::pin::pin!(read(db, keys, KeyCommand::Read).enumerate());
+    let (mut all, mut entries, mut bytes) = (T::default(), 0, 0);
+    while let Some((at, content)) = found.next().await {
+        let (content, step) = (content?, step.clone());
+        entries += content.as_ref().map_or(0, KeyContent::count);
+        let job = move || step(&mut all, at, content).map(|grown| (all, grown));
+        let (next, grown) = off_worker(are_many(entries), job).await?;
+        (all, bytes) = (next, bytes + grown);
         db.check_answer(bytes, TOO_MUCH)?;
     }
     Ok(all)
 }
 
 /// `SINTER`, `SUNION` and `SDIFF`.
-pub(super) async fn combine(db: Database, args: Vec<Bytes>) -> Parsed<RespReply> {
+async fn combine(db: Database, args: Vec<Bytes>) -> Parsed<RespReply> {
     let name = args.first().cloned().unwrap_or_default();
-    combined(&db, after_name(&args), &name).await.map(set_reply)
+    let all = combined(&db, after_name(&args), &name).await?;
+    Ok(off_worker(are_many(all.len()), || set_reply(all)).await)
 }
 
-pub(super) async fn sintercard(db: Database, args: Vec<Bytes>) -> Parsed<RespReply> {
+async fn sintercard(db: Database, args: Vec<Bytes>) -> Parsed<RespReply> {
     let size = |text: &Bytes| whole_number(text).and_then(|number| usize::try_from(number).ok());
     let number = args.get(1).and_then(size).filter(|number| *number > 0);
     let number = number.ok_or(fixed("ERR numkeys should be greater than 0"))?;

@@ -1,9 +1,9 @@
 //! The commands on the members and scores of sorted sets. Those on their order are in `ranges`.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use bytes::Bytes;
-use futures_util::TryStreamExt;
 
 use super::arguments::{
     KeyArguments, Parsed, SYNTAX, Translated, count, fixed, integer, is, plain, scan,
@@ -13,12 +13,30 @@ use super::encoder::digits;
 use super::hashes::draw_pairs;
 use super::ranges::members_reply;
 use super::reply::RespReply;
-use super::several::{TOO_MUCH, read};
+use super::row::ReplySizeClass::{Entries, Little, Value};
+use super::row::{NO_PLACES, ON_DATA, RespCommand, on_key, on_keys};
+use super::several::fold;
 use super::strings::NO_FLOAT;
+use crate::actors::view::off_worker::{are_many, off_worker};
 use crate::dynamo::version::{
     CommandError, HeldValue, KeyCommand, KeyContent, Returned, Score, ScoreChange,
 };
 use crate::script::text::{decimal, name_of, stored_name};
+use crate::security::tokens::Grant::{Read, Write};
+
+#[rustfmt::skip]
+pub(super) const ROWS: &[RespCommand] = &[
+    on_key("zadd", -4, Write, Little, add),
+    on_key("zincrby", 4, Write, Little, add),
+    on_key("zscore", 3, Read, Value, get),
+    on_key("zmscore", -3, Read, Value, get),
+    on_key("zcard", 2, Read, Value, get),
+    on_key("zscan", -3, Read, Entries, zscan),
+    on_key("zrandmember", -2, Read, Entries, zrandmember),
+    on_keys!("zunion", -3, Some(Read), NO_PLACES, ON_DATA, combine),
+    on_keys!("zinter", -3, Some(Read), NO_PLACES, ON_DATA, combine),
+    on_keys!("zdiff", -3, Some(Read), NO_PLACES, ON_DATA, combine),
+];
 
 const OPTIONS: [&str; 6] = ["nx", "xx", "gt", "lt", "ch", "incr"];
 
@@ -37,7 +55,7 @@ fn scores(content: Option<KeyContent>) -> Parsed<BTreeMap<Bytes, Score>> {
 }
 
 /// `ZADD` and `ZINCRBY`.
-pub(super) fn add(asked: KeyArguments<'_>) -> Parsed<Translated> {
+fn add(asked: KeyArguments<'_>) -> Parsed<Translated> {
     let is_option = |word: &&Bytes| OPTIONS.iter().any(|option| is(word, option));
     let (words, rest) = asked
         .rest
@@ -87,7 +105,7 @@ pub(super) fn add(asked: KeyArguments<'_>) -> Parsed<Translated> {
     clippy::unnecessary_wraps,
     reason = "the signature of all translations"
 )]
-pub(super) fn get(asked: KeyArguments<'_>) -> Parsed<Translated> {
+fn get(asked: KeyArguments<'_>) -> Parsed<Translated> {
     let (command, names) = (asked.name, asked.rest.to_vec());
     Ok(Translated::read_entries(asked.rest, move |content| {
         let length = content.as_ref().map_or(0, KeyContent::count);
@@ -102,7 +120,7 @@ pub(super) fn get(asked: KeyArguments<'_>) -> Parsed<Translated> {
     }))
 }
 
-pub(super) fn zscan(asked: KeyArguments<'_>) -> Parsed<Translated> {
+fn zscan(asked: KeyArguments<'_>) -> Parsed<Translated> {
     scan(asked, |content| {
         let members = ordered(scores(Some(content))?).into_iter();
         Ok(members
@@ -111,7 +129,7 @@ pub(super) fn zscan(asked: KeyArguments<'_>) -> Parsed<Translated> {
     })
 }
 
-pub(super) fn zrandmember(asked: KeyArguments<'_>) -> Parsed<Translated> {
+fn zrandmember(asked: KeyArguments<'_>) -> Parsed<Translated> {
     draw_pairs(asked, "withscores", |content| {
         let members = scores(content)?.into_iter();
         Ok(members
@@ -168,8 +186,8 @@ impl Aggregation {
     }
 }
 
-/// `ZUNION`, `ZINTER` and `ZDIFF`. The members of a set have the score 1, and NaN counts as 0.
-pub(super) async fn combine(db: Database, args: Vec<Bytes>) -> Parsed<RespReply> {
+/// `ZUNION`, `ZINTER` and `ZDIFF`. NaN counts as 0.
+async fn combine(db: Database, args: Vec<Bytes>) -> Parsed<RespReply> {
     let [name, number, rest @ ..] = &args[..] else {
         return Err(SYNTAX);
     };
@@ -188,23 +206,13 @@ pub(super) async fn combine(db: Database, args: Vec<Bytes>) -> Parsed<RespReply>
         Ok(options) => (options, None),
         Err(refusal) => (Aggregation::parse(&[], number, false)?, Some(refusal)),
     };
-    let (mut found, mut all, mut bytes) = (
-        std::pin::pin!(read(&db, keys)),
-        BTreeMap::<Bytes, Score>::new(),
-        0,
-    );
-    let or_zero = |number| Score::new(number).unwrap_or_default();
-    for (at, weight) in options.weights.into_iter().enumerate() {
-        let other = match found.try_next().await?.flatten() {
-            Some(KeyContent {
-                value: HeldValue::Set(names),
-                ..
-            }) => names
-                .iter()
-                .map(|name| (name_of(name), or_zero(1.0)))
-                .collect(),
-            content => scores(content)?,
-        };
+    let (with_scores, options) = (options.with_scores, Arc::new((name, options)));
+    let step = move |all: &mut BTreeMap<Bytes, Score>, at, content| {
+        let ((name, options), mut bytes) = (&*options, 0);
+        let (other, weight) = (
+            scores_or_members(content)?,
+            options.weights.get(at).unwrap_or(&1.0),
+        );
         if name != "zunion" {
             all.retain(|member, _| other.contains_key(member) == (name == "zinter"));
         }
@@ -217,7 +225,27 @@ pub(super) async fn combine(db: Database, args: Vec<Bytes>) -> Parsed<RespReply>
                 all.insert(Bytes::copy_from_slice(&member), score);
             }
         }
-        db.check_answer(bytes, TOO_MUCH)?;
-    }
-    refusal.map_or_else(|| Ok(members_reply(ordered(all), options.with_scores)), Err)
+        Ok(bytes)
+    };
+    let all = fold(&db, keys, step).await?;
+    refusal.map_or(Ok(()), Err)?;
+    Ok(off_worker(are_many(all.len()), move || {
+        members_reply(ordered(all), with_scores)
+    })
+    .await)
+}
+
+fn or_zero(number: f64) -> Score {
+    Score::new(number).unwrap_or_default()
+}
+
+/// Like [`scores`], but it also takes a set, whose members have the score 1.
+fn scores_or_members(content: Option<KeyContent>) -> Parsed<BTreeMap<Bytes, Score>> {
+    let Some(HeldValue::Set(names)) = content.as_ref().map(|it| &it.value) else {
+        return scores(content);
+    };
+    Ok(names
+        .iter()
+        .map(|name| (name_of(name), or_zero(1.0)))
+        .collect())
 }

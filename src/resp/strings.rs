@@ -2,11 +2,39 @@
 
 use bytes::Bytes;
 
-use super::arguments::{KeyArguments, Parsed, SYNTAX, TimeUnit, Translated, count, fixed, plain};
+use super::arguments::{
+    KeyArguments, NO_ENTRIES, Parsed, SYNTAX, TimeUnit, Translated, count, fixed, is, is_past,
+    plain,
+};
 use super::reply::RespReply;
+use super::row::ReplySizeClass::{Little, Value, ValueIf};
+use super::row::{ALWAYS, RespCommand, on_key};
 use crate::dynamo::version::{CommandError, ExpiryCondition, KeyCommand, NewExpiry, Returned};
 use crate::script::string;
 use crate::script::text::decimal;
+use crate::security::tokens::Grant::{Read, Write};
+
+#[rustfmt::skip]
+pub(super) const ROWS: &[RespCommand] = &[
+    on_key("get", 2, Read, Value, get),
+    on_key("strlen", 2, Read, Value, get),
+    on_key("getdel", 2, Write, Value, get).removing(ALWAYS),
+    on_key("set", -3, Write, ValueIf(has_get_option), set).removing(|args| has_past_option(args, 3)),
+    on_key("setex", 4, Write, Little, set),
+    on_key("psetex", 4, Write, Little, set),
+    on_key("setnx", 3, Write, Little, set),
+    on_key("getset", 3, Write, Value, set),
+    on_key("getex", -2, Write, Value, getex).removing(|args| has_past_option(args, 2)),
+    on_key("getrange", 4, Read, Value, getrange),
+    on_key("substr", 4, Read, Value, getrange),
+    on_key("append", 3, Write, Little, splice),
+    on_key("setrange", 4, Write, Little, splice),
+    on_key("incr", 2, Write, Little, add),
+    on_key("decr", 2, Write, Little, add),
+    on_key("incrby", 3, Write, Little, add),
+    on_key("decrby", 3, Write, Little, add),
+    on_key("incrbyfloat", 3, Write, Little, incrbyfloat),
+];
 
 /// The options of `SET` and `GETEX`.
 #[derive(Default)]
@@ -59,12 +87,26 @@ impl<'a> SetOptions<'a> {
     }
 }
 
+fn has_get_option(args: &[Bytes]) -> bool {
+    args.iter().skip(3).any(|option| is(option, "get"))
+}
+
+/// Whether an option from this place on names a moment that has passed.
+fn has_past_option(args: &[Bytes], first: usize) -> bool {
+    (args.iter().enumerate().skip(first)).any(|(at, word)| {
+        is(word, "exat") && is_past(args, at + 1, 1000)
+            || is(word, "pxat") && is_past(args, at + 1, 1)
+    })
+}
+
 fn exchange(command: KeyCommand) -> Translated {
     Translated::plain(KeyCommand::Exchange(Box::new(command)))
 }
 
-fn read_string(answer: impl FnOnce(Bytes) -> RespReply + 'static) -> Translated {
-    Translated::read(|content| Ok(answer(string(content.as_ref())?.unwrap_or_default())))
+fn read_string(answer: impl FnOnce(Bytes) -> RespReply + Send + 'static) -> Translated {
+    Translated::read_entries(&[], |content| {
+        Ok(answer(string(content.as_ref())?.unwrap_or_default()))
+    })
 }
 
 /// `GET`, `STRLEN` and `GETDEL`, which have no argument but the key.
@@ -72,16 +114,16 @@ fn read_string(answer: impl FnOnce(Bytes) -> RespReply + 'static) -> Translated 
     clippy::unnecessary_wraps,
     reason = "the signature of all translations"
 )]
-pub(super) fn get(asked: KeyArguments<'_>) -> Parsed<Translated> {
+fn get(asked: KeyArguments<'_>) -> Parsed<Translated> {
     Ok(match asked.name {
         "strlen" => read_string(|text| count(text.len())),
         "getdel" => exchange(KeyCommand::Delete),
-        _ => Translated::plain(KeyCommand::Read),
+        _ => Translated::plain(NO_ENTRIES),
     })
 }
 
 /// `SET`, and its older forms.
-pub(super) fn set(asked: KeyArguments<'_>) -> Parsed<Translated> {
+fn set(asked: KeyArguments<'_>) -> Parsed<Translated> {
     let timed = |millis| {
         let expiry = asked.positive_moment(
             &asked.get(0),
@@ -123,13 +165,13 @@ pub(super) fn set(asked: KeyArguments<'_>) -> Parsed<Translated> {
     }))
 }
 
-pub(super) fn getex(asked: KeyArguments<'_>) -> Parsed<Translated> {
+fn getex(asked: KeyArguments<'_>) -> Parsed<Translated> {
     let persists = ExpiryCondition {
         expires: Some(true),
         later: None,
     };
     Ok(match SetOptions::parse(asked.rest, false)?.expiry(asked) {
-        Ok(NewExpiry::Default) => Translated::plain(KeyCommand::Read),
+        Ok(NewExpiry::Default) => Translated::plain(NO_ENTRIES),
         Ok(NewExpiry::Keep) => exchange(KeyCommand::Expire(None, persists)),
         Ok(NewExpiry::At(expiry)) => {
             exchange(KeyCommand::Expire(Some(expiry), ExpiryCondition::default()))
@@ -139,13 +181,13 @@ pub(super) fn getex(asked: KeyArguments<'_>) -> Parsed<Translated> {
         }
         Err(error) if asked.now.is_none() => return Err(error),
         // Redis looks at the number only if the key holds a string.
-        Err(error) => Translated::read(|content| {
+        Err(error) => Translated::read_entries(&[], |content| {
             string(content.as_ref())?.map_or(Ok(RespReply::Null), |_| Err(error))
         }),
     })
 }
 
-pub(super) fn getrange(asked: KeyArguments<'_>) -> Parsed<Translated> {
+fn getrange(asked: KeyArguments<'_>) -> Parsed<Translated> {
     let (first, last) = (asked.integer(0)?, asked.integer(1)?);
     Ok(read_string(move |text| {
         let place = |at: i64| {
@@ -167,7 +209,7 @@ pub(super) fn getrange(asked: KeyArguments<'_>) -> Parsed<Translated> {
 }
 
 /// `APPEND` and `SETRANGE`.
-pub(super) fn splice(asked: KeyArguments<'_>) -> Parsed<Translated> {
+fn splice(asked: KeyArguments<'_>) -> Parsed<Translated> {
     if asked.name == "append" {
         return Ok(Translated::plain(KeyCommand::Splice(None, asked.get(0))));
     }
@@ -179,7 +221,7 @@ pub(super) fn splice(asked: KeyArguments<'_>) -> Parsed<Translated> {
 }
 
 /// `INCR`, `DECR`, `INCRBY` and `DECRBY`.
-pub(super) fn add(asked: KeyArguments<'_>) -> Parsed<Translated> {
+fn add(asked: KeyArguments<'_>) -> Parsed<Translated> {
     let mut amount = if asked.rest.is_empty() {
         1
     } else {
@@ -199,7 +241,7 @@ pub(super) const NO_FLOAT: RespReply = fixed("ERR value is not a valid float");
     clippy::unnecessary_wraps,
     reason = "the signature of all translations"
 )]
-pub(super) fn incrbyfloat(asked: KeyArguments<'_>) -> Parsed<Translated> {
+fn incrbyfloat(asked: KeyArguments<'_>) -> Parsed<Translated> {
     if decimal(&asked.get(0)).is_none() {
         // Redis looks at the key's type first.
         return Ok(read_string(|_| NO_FLOAT));

@@ -4,7 +4,8 @@ use bytes::Bytes;
 
 use super::arguments::{Parsed, is, shown, wrong_arity};
 use super::reply::RespReply;
-use super::table::{COMMANDS, RespCommand};
+use super::row::RespCommand;
+use super::table::COMMANDS;
 
 /// Each subcommand with its command, and the least and the most arguments after its name.
 const SUBCOMMANDS: [(&str, &str, usize, usize); 23] = [

@@ -9,10 +9,16 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 use super::arguments::{Parsed, count, fixed, integer};
 use super::database::Database;
 use super::reply::RespReply;
+use super::row::{NO_PLACES, RespCommand, on_keys};
 use crate::actors::requests::request::{AwaitSites, Options, Write};
 use crate::dynamo::key::Key;
 use crate::dynamo::version::KeyCommand;
 use crate::script::write_of;
+
+#[rustfmt::skip]
+pub(super) const ROWS: &[RespCommand] = &[
+    on_keys!("wait", 3, None, NO_PLACES, &[], wait),
+];
 
 /// Stands for a timeout of 0, which never ends.
 const LONGEST: Duration = Duration::from_hours(24 * 365);
@@ -24,7 +30,7 @@ const CHECK_EVERY: Duration = Duration::from_millis(500);
 const PAUSE: Duration = Duration::from_millis(100);
 
 /// `WAIT numreplicas timeout`
-pub(super) async fn wait(db: Database, args: Vec<Bytes>) -> Parsed<RespReply> {
+async fn wait(db: Database, args: Vec<Bytes>) -> Parsed<RespReply> {
     let word = |place: usize| args.get(place).map_or(&[][..], |word| word);
     let sites = usize::try_from(integer(word(1))?).unwrap_or(0);
     let millis =

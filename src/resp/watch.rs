@@ -6,11 +6,19 @@ use super::arguments::{Parsed, plain};
 use super::client::{ONE_KEY, WatchedKey};
 use super::database::{Database, UNKNOWN};
 use super::reply::RespReply;
+use super::row::CommandFlag::Immediate;
+use super::row::{ALL, RespCommand, on_keys};
 use super::several::after_name;
 use crate::dynamo::version::KeyCommand;
+use crate::security::tokens::Grant::Read;
+
+#[rustfmt::skip]
+pub(super) const ROWS: &[RespCommand] = &[
+    on_keys!("watch", -2, Some(Read), ALL, &[Immediate], watch),
+];
 
 /// Notes the version of a key. EXEC makes it the condition of its write.
-pub(super) async fn watch(db: Database, args: Vec<Bytes>) -> Parsed<RespReply> {
+async fn watch(db: Database, args: Vec<Bytes>) -> Parsed<RespReply> {
     let noted = note(&db, after_name(&args)).await;
     let refuse = |why: &RespReply| db.client.state().refused_watch = Some(why.clone());
     noted.inspect_err(refuse).map(|()| RespReply::OK)

@@ -15,9 +15,10 @@ use crate::actors::requests::request::{
 };
 use crate::actors::view::cluster_time::ClusterTime;
 use crate::actors::view::life_view::{LifePublisher, LifeView};
+use crate::actors::view::off_worker::off_worker;
 use crate::limits::Traffic;
 use crate::wire::clock::ClockCodec;
-use crate::wire::state::{decode_state_or_excerpt, size_hint};
+use crate::wire::state::{decode_state_or_excerpt, has_many_entries, size_hint};
 
 /// Other nodes refuse a restarted node until it has greeted them. Requests wait for that up to this
 /// time after the start, which is within the margin of P6.
@@ -219,9 +220,12 @@ impl NodeHandle {
     pub async fn change(&self, write: Write) -> Result<ReadAnswer, Failure> {
         let began = self.time.estimate();
         let written = self.write(write).await?;
-        let state = decode_state_or_excerpt(&written.state).or(Err(ABANDONED))?;
-        // A repetition may find values that have expired.
-        Ok(ReadAnswer::of(state, written.acks).without_expired(began))
+        off_worker(has_many_entries(&written.state), move || {
+            let state = decode_state_or_excerpt(&written.state).or(Err(ABANDONED))?;
+            // A repetition may find values that have expired.
+            Ok(ReadAnswer::of(state, written.acks).without_expired(began))
+        })
+        .await
     }
 
     /// Writes a key. A refusal shows the key's values, so a large one is held back as a read is.

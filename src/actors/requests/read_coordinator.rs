@@ -18,6 +18,7 @@ use crate::actors::requests::read_counts::Counted;
 use crate::actors::requests::replica_router::{ReplicaRouter, RequestLog};
 use crate::actors::requests::request::{AnswerTo, Failure, Read, ReadAnswer};
 use crate::actors::view::background::WorkKind;
+use crate::actors::view::off_worker::off_worker;
 use crate::actors::view::replica::{ReadReply, ReplicaContext, ReplicaRead};
 use crate::dynamo::coordinator::{
     ReadCommand, ReadEvent, ReadMachine, ReadPurpose, ReadResult, ReadSettings, ReplicaCall,
@@ -28,7 +29,7 @@ use crate::dynamo::quorum::Fault;
 use crate::dynamo::ring::Level;
 use crate::dynamo::version::{State, Wanted};
 use crate::wire::split::encode_briefly;
-use crate::wire::state::{decode_state_or_excerpt, encode_state};
+use crate::wire::state::{StateError, decode_state_or_excerpt, encode_state, has_many_entries};
 
 /// How long the repair of a stale replica may take.
 const REPAIR_TIME: Duration = Duration::from_secs(4);
@@ -252,23 +253,35 @@ impl ReadCoordinator {
         outcome: Result<ReadReply, Fault>,
         ctx: &mut Context<Self>,
     ) {
-        let outcome = outcome.and_then(|reply| self.decoded(&call, reply));
+        let decode = |reply: ReadReply| {
+            reply.map_or_else(|| Ok(State::default()), |it| decode_state_or_excerpt(&it))
+        };
+        if matches!(&outcome, Ok(Some(state)) if has_many_entries(state)) {
+            let decoded = off_worker(true, move || outcome.map(decode)).into_actor(self);
+            ctx.spawn(decoded.map(|outcome, act, ctx| act.decoded(call, outcome, ctx)));
+        } else {
+            self.decoded(call, outcome.map(decode), ctx);
+        }
+    }
+
+    fn decoded(
+        &mut self,
+        call: ReplicaCall,
+        outcome: Result<Result<State, StateError>, Fault>,
+        ctx: &mut Context<Self>,
+    ) {
+        let outcome = outcome.and_then(|state| {
+            state.map_err(|error| {
+                warn!(self.log.open(), "invalid record state from a replica";
+                    "quorate.peer" => %call.node, "error.message" => %error);
+                Fault::Broken
+            })
+        });
         if let Err(fault) = &outcome {
             debug!(self.log.open(), "replica did not answer";
                 "quorate.peer" => %call.node, "quorate.fault" => ?fault);
         }
         self.on(ReadEvent::Replied(call, outcome), ctx);
-    }
-
-    fn decoded(&self, call: &ReplicaCall, reply: ReadReply) -> Result<State, Fault> {
-        let Some(bytes) = reply else {
-            return Ok(State::default());
-        };
-        decode_state_or_excerpt(&bytes).map_err(|error| {
-            warn!(self.log.open(), "invalid record state from a replica";
-                "quorate.peer" => %call.node, "error.message" => %error);
-            Fault::Broken
-        })
     }
 
     fn write_back(

@@ -11,6 +11,7 @@ pub mod deferred;
 pub mod health;
 pub mod life_view;
 pub mod next_expiry;
+pub mod off_worker;
 pub mod replica;
 pub mod ring_view;
 pub mod site_board;

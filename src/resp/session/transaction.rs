@@ -13,7 +13,7 @@ use crate::resp::database::{authorize, prefix_of};
 use crate::resp::encoder::encoded_bytes;
 use crate::resp::pipeline::{CommandWork, PlannedReply};
 use crate::resp::reply::{RespReply, UNSUPPORTED};
-use crate::resp::table::{CommandRun, RespCommand};
+use crate::resp::row::{CommandFlag, CommandRun, RespCommand};
 use crate::security::tokens::Caller;
 
 const ABORTED: RespReply = fixed("EXECABORT Transaction discarded because of previous errors.");
@@ -25,9 +25,6 @@ const TOO_SLOW: RespReply = fixed(
 
 /// The memory that a queued argument takes beside its bytes, with its share of the lists.
 const ARGUMENT_BYTES: usize = 80;
-
-/// The commands that change nothing, and whose answers are much longer than they are.
-const DESCRIBING: [&str; 4] = ["command", "config", "client", "slowlog"];
 
 /// An open transaction.
 pub(super) enum Transaction {
@@ -114,7 +111,7 @@ impl QueuedCommands {
 /// Whether a command can be part of one commit of the watched key.
 pub(super) fn keeps_to(watched: &WatchedKey, command: &RespCommand, args: &[Bytes]) -> bool {
     match command.run {
-        CommandRun::Connection => !matches!(command.name, "select" | "auth" | "hello"),
+        CommandRun::Connection => command.has(CommandFlag::BesideWatch),
         CommandRun::Key(_) | CommandRun::Keys(_) | CommandRun::Script => {
             command.only_key(args) == Some(&watched.key)
         }
@@ -149,7 +146,7 @@ impl RespSession {
     }
 
     fn batch_of_nothing(&self) -> CommandBatch {
-        let mut batch = self.batch(&crate::resp::table::NOTHING, Vec::new());
+        let mut batch = self.batch(&crate::resp::table::EXEC, Vec::new());
         batch.commands.clear();
         batch
     }
@@ -192,7 +189,7 @@ impl RespSession {
             if matches!(command.run, CommandRun::Connection) {
                 // The answer will be refused for its size, so descriptions are no longer made.
                 let is_skipped =
-                    answered > REDIS_BUFFER_BYTES && DESCRIBING.contains(&command.name);
+                    answered > REDIS_BUFFER_BYTES && command.has(CommandFlag::Describes);
                 let reply = if is_skipped {
                     RespReply::Null
                 } else {

@@ -21,6 +21,7 @@ use crate::logging::LogControl;
 use crate::storage::{Entry, KeySource, MemoryEngine, Mutation, Sync, Visitor};
 use crate::testing::fake::{Stage, key, state};
 use crate::testing::fake_node::{FakeNode, ring_of};
+use crate::wire::state::encode_state;
 
 /// Counts what is read of an engine.
 #[derive(Default)]

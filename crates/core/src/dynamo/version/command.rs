@@ -352,6 +352,17 @@ impl KeyCommand {
 }
 
 impl Returned {
+    /// How many members or fields it holds.
+    pub fn entries(&self) -> usize {
+        if let Self::Content(Some(content)) = self {
+            content.count() - content.omitted.unwrap_or(0)
+        } else if let Self::Ranked(ranked) = self {
+            ranked.members.len()
+        } else {
+            0
+        }
+    }
+
     /// About how many bytes it takes.
     #[must_use]
     pub fn size(&self) -> usize {
