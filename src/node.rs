@@ -49,8 +49,8 @@ use crate::actors::store::store_keeper::{self, StoreKeeper, StoreParts};
 use crate::actors::view::background::Background;
 use crate::actors::view::cluster_time::ClusterTime;
 use crate::actors::view::health::HealthBoard;
-use crate::actors::view::life_view::LifePublisher;
 use crate::actors::view::ring_view::{RingPublisher, RingView, View};
+use crate::actors::view::standing::StandingPublisher;
 use crate::actors::watch::hub::WatchHub;
 use crate::config::{Config, FoundingRule, Listen, Storage};
 use crate::discovery::{Depart, DiscoveryHandle, Retire};
@@ -244,12 +244,12 @@ impl Node {
         let (control, background) = (Arbiter::new(), low_priority_thread());
         let stored = (&*engine, directory.as_ref());
         let ring_keeper = start_ring_keeper(&control, stored, &identity, publisher, &store, log)?;
-        let (life, (exit, refused)) = (LifePublisher::default(), mpsc::channel(1));
+        let (standing, (exit, refused)) = (StandingPublisher::default(), mpsc::channel(1));
         let (ready, is_ready) = watch::channel(Readiness::New);
         let shared = Shared {
             scanner: start_scanner(&records, &view, &health),
             view,
-            life: life.view(),
+            standing: standing.view(),
             health,
             reads: ReadCounts::default(),
             background: Background::start(&control.handle()),
@@ -268,7 +268,7 @@ impl Node {
             keys: KeyNames::shown_if(config.log_keys),
             control: control.handle(),
         };
-        let lifecycle = shared.start_lifecycle(&control, config, me, past, life, exit);
+        let lifecycle = shared.start_lifecycle(&control, config, me, past, standing, exit);
         let readiness = shared.start_readiness(&control, ready);
         shared.start_periodic(&control, &background);
         let to = lifecycle.clone().recipient();
@@ -311,7 +311,7 @@ fn local_records(
     log: &Logger,
 ) -> Result<LocalRecords, EngineError> {
     let records = LocalRecords::new(engine.clone(), named(log, "local_reader"));
-    sites::restore(&records, &**engine, config, start.life)?;
+    sites::restore(&records, &**engine, config, start.process_id)?;
     Ok(records.with_ranking_bytes(config.memory.rankings()))
 }
 
@@ -384,7 +384,7 @@ fn start_store(
         identity,
         hint_bytes: config.hint_bytes,
         random: Box::new(random_u64),
-        run_script: crate::resp::script_host::run_briefly,
+        run_script: crate::resp::script_host::run_in_store,
         on_fatal: Box::new(move |reason| {
             crit!(fatal, "the node is exiting"; "error.message" => reason);
             std::process::exit(EXIT_FATAL);
@@ -447,13 +447,13 @@ fn peer_identity(config: &Config, start: Boot, log: &Logger) -> PeerIdentity {
     if identity.server().is_some() {
         info!(log, "peer calls without TLS are refused"; "event.action" => "sealed");
     }
-    identity.shown_by(config.name.clone(), start.life)
+    identity.shown_by(config.name.clone(), start.process_id)
 }
 
 fn this_start(identity: &Identity) -> Boot {
     Boot {
         number: identity.boot,
-        life: random_u64(),
+        process_id: random_u64(),
     }
 }
 

@@ -12,7 +12,7 @@ use serde_json::Value;
 
 use crate::clock::Stamp;
 use crate::dynamo::quorum::Acks;
-use crate::dynamo::version::{Entries, Shape, State, ValueType};
+use crate::dynamo::record::{Entries, Shape, State, ValueType};
 use crate::wire::value::{conflicts, json, write_all};
 
 /// The header that tells how many replicas have acknowledged an answer.
@@ -199,7 +199,8 @@ pub(super) fn etag(tag: u64) -> (HeaderName, String) {
 mod tests {
     use super::*;
     use crate::dynamo::fixture::sibling;
-    use crate::dynamo::version::{Body, Context, Sibling};
+    use crate::dynamo::record::{Body, Sibling};
+    use crate::dynamo::version::Context;
 
     #[test]
     fn values_are_shown_as_they_were_written_and_tombstones_not_at_all() {

@@ -12,9 +12,9 @@ use serde_json::Value;
 use super::answer::{ACKS, Object, acks_text, etag};
 use crate::actors::requests::handle::Readiness;
 use crate::actors::requests::request::Applied;
-use crate::actors::view::life_view::GoingDown;
+use crate::actors::view::standing::GoingDown;
 use crate::dynamo::quorum::Acks;
-use crate::dynamo::version::{State, Unfit, ValueType};
+use crate::dynamo::record::{State, Unfit, ValueType};
 use crate::wire::value::TooLong;
 
 /// The most bytes of a client's input that an error repeats.

@@ -6,7 +6,7 @@ use serde_json::value::RawValue;
 
 use super::api_error::{ApiError, Code, excerpt};
 use super::body;
-use crate::dynamo::version::{Edit, Score, SlotEdit, ValueChange, ValueType};
+use crate::dynamo::record::{Edit, Score, SlotEdit, ValueChange, ValueType};
 use crate::limits::Limits;
 
 /// The fields that the body of a change may have.

@@ -30,10 +30,10 @@ use crate::actors::requests::request::{Failure, List, Read, ReadAnswer, Write};
 use crate::actors::view::off_worker::look_at;
 use crate::dynamo::key::Key;
 use crate::dynamo::quorum::{Acks, Shortfall};
+use crate::dynamo::record::{Condition, State, Wanted};
 use crate::dynamo::sites::SiteRefusal;
-use crate::dynamo::version::{
-    Clock, Condition, RefusalKind, State, Wanted, WriteKind, WriteRefusal,
-};
+use crate::dynamo::update::{RefusalKind, WriteKind, WriteRefusal};
+use crate::dynamo::version::Clock;
 use crate::limits::Limits;
 use crate::metrics::requests::RequestCounts;
 use crate::security::tokens::Grant;
@@ -228,7 +228,7 @@ impl ClientApi {
                     .operation
                     .op
                     .names()
-                    .filter(|_| write.operation.is_brief);
+                    .filter(|_| write.operation.accepts_excerpt);
                 let named: Option<Vec<_>> = named.map(|names| names.into_iter().cloned().collect());
                 let ReadAnswer { state, acks, .. } =
                     self.node.change(write).await.map_err(refusal)?;

@@ -3,7 +3,7 @@
 use actix_web::http::header::{HeaderMap, HeaderName, HeaderValue, IF_MATCH, IF_NONE_MATCH};
 
 use super::api_error::{ApiError, Code, excerpt};
-use crate::dynamo::version::Condition;
+use crate::dynamo::record::Condition;
 
 /// The value of `If-Match` or `If-None-Match`.
 enum TagList {

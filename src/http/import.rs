@@ -22,9 +22,9 @@ use super::{body, listing};
 use crate::actors::requests::handle::NodeHandle;
 use crate::actors::requests::request::{Failure, Options, Read, Write, WriteOperation};
 use crate::dynamo::key::Key;
-use crate::dynamo::version::{
-    Clock, Condition, OtherValues, RefusalKind, State, ValueChange, WriteKind, WriteOp,
-};
+use crate::dynamo::record::{Condition, OtherValues, State, ValueChange};
+use crate::dynamo::update::{RefusalKind, WriteKind, WriteOp};
+use crate::dynamo::version::Clock;
 use crate::limits::{IMPORT_AT_ONCE, IMPORT_BYTES, IMPORT_LINES, Limits};
 use crate::security::tokens::{Caller, Grant};
 use crate::text::without_mark;

@@ -26,9 +26,9 @@ use crate::actors::handles::admin_handle::AdminHandle;
 use crate::actors::handles::cluster_query::{ClusterQuery, RunQuery};
 use crate::actors::handles::node_statistics;
 use crate::actors::handles::peer_handle::PeerHandle;
-use crate::actors::peers::call::LIFE_PATH;
+use crate::actors::peers::call::PROCESS_PATH;
 use crate::actors::peers::client::{
-    CLUSTER_HEADER, LEVEL_HEADER, LIFE_HEADER, NO_SECRET, PROOF_HEADER, RING_LEVEL_HEADER,
+    CLUSTER_HEADER, LEVEL_HEADER, NO_SECRET, PROCESS_HEADER, PROOF_HEADER, RING_LEVEL_HEADER,
     TO_HEADER,
 };
 use crate::actors::peers::prober::{PING_PATH, pong};
@@ -38,9 +38,9 @@ use crate::actors::replication::transfer_source::GivePage;
 use crate::actors::ring::lifecycle::{FoundCluster, Greet};
 use crate::actors::ring::ring_keeper::{Accept, Predict};
 use crate::actors::store::commit_feed::NOTICES_PATH;
-use crate::actors::view::life_view::GoingDown;
 use crate::actors::view::replica::ReplicaKeys;
 use crate::actors::view::ring_view::InstallRing;
+use crate::actors::view::standing::GoingDown;
 use crate::dynamo::quorum::Fault;
 use crate::dynamo::ring::Level;
 use crate::limits::MAX_PEER_MESSAGE_BYTES;
@@ -100,9 +100,9 @@ async fn dispatch(node: &PeerHandle, request: &HttpRequest, body: Bytes) -> Answ
         }
         PING_PATH => Ok(HttpResponse::Ok().body(pong(&body, node.view.load().has_losses()))),
         // Identifies this process.
-        LIFE_PATH => {
-            let life = node.proof.life().map(format_process_id);
-            Ok(HttpResponse::Ok().body(life.unwrap_or_default()))
+        PROCESS_PATH => {
+            let process_id = node.proof.process_id().map(format_process_id);
+            Ok(HttpResponse::Ok().body(process_id.unwrap_or_default()))
         }
         "/peer/v1/hello" => reply(node.lifecycle.send(Greet(decoded(&body)?)).await?),
         KEYS_PATH => reply(node.scanner.send(ReplicaKeys::now(decoded(&body)?)).await?),
@@ -249,7 +249,7 @@ fn check(
 ) -> Result<(), CallRefusal> {
     const OPEN: [&str; 5] = [
         "/peer/v1/hello",
-        LIFE_PATH,
+        PROCESS_PATH,
         "/peer/v1/found",
         "/peer/v1/ping",
         "/peer/v1/ring/get",
@@ -274,9 +274,10 @@ fn check(
         return misdirected(format!("this node belongs to cluster {ours}"));
     }
     check_level(request, view.level())?;
-    let life = header(LIFE_HEADER).and_then(|life| u64::from_str_radix(life, 16).ok());
+    let process_id =
+        header(PROCESS_HEADER).and_then(|process_id| u64::from_str_radix(process_id, 16).ok());
     match header(FROM_HEADER).filter(|_| !OPEN.contains(&request.uri.path())) {
-        Some(from) if !node.recognises(from, life) => Err(conflict(
+        Some(from) if !node.recognises(from, process_id) => Err(conflict(
             "a different process is registered under the caller's node name",
         )),
         Some(_) | None => Ok(()),

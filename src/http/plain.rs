@@ -12,7 +12,7 @@ use super::answer::Object;
 use super::api_error::{ApiError, Code, excerpt};
 use super::body;
 use crate::clock::Stamp;
-use crate::dynamo::version::{Body, Shape, State};
+use crate::dynamo::record::{Body, Shape, State};
 use crate::limits::{Limits, MEDIA_BYTES};
 use crate::wire::value::{self, is_media};
 

@@ -24,7 +24,9 @@ use super::request_parts::{
 use crate::actors::requests::request::{List, Options, Read, Write, WriteOperation};
 use crate::dynamo::coordinator::FOREVER;
 use crate::dynamo::key::Key;
-use crate::dynamo::version::{Body, Clock, Condition, Shape, Wanted, WriteKind, WriteOp};
+use crate::dynamo::record::{Body, Condition, Shape, Wanted};
+use crate::dynamo::update::{WriteKind, WriteOp};
+use crate::dynamo::version::Clock;
 use crate::limits::{LONGEST_TTL, LONGEST_WAIT, Limits};
 use crate::wire::request_id::AskedWrite;
 use crate::wire::value;
@@ -156,7 +158,7 @@ impl WriteParts {
         }
         let mut operation = WriteOperation::new(key, op);
         operation.condition = condition;
-        operation.is_brief = kind == WriteKind::Change && prefers_minimal(headers);
+        operation.accepts_excerpt = kind == WriteKind::Change && prefers_minimal(headers);
         operation.ttl_ms = query.ttl.map(|seconds| seconds.saturating_mul(1000));
         let says_what_it_replaces =
             !matches!(operation.condition, Condition::Any | Condition::Except(_));

@@ -57,7 +57,7 @@ impl ClientWorker {
         NodeHandle::new(read, write, admission.recipient(), clocks, is_ready)
             .with_traffic(self.in_flight.traffic().clone())
             .with_sites(self.sites.keeper.clone().recipient())
-            .with_life(shared.life.clone())
+            .with_standing(shared.standing.clone())
             .with_time(shared.health.time().clone())
     }
 }

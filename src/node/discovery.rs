@@ -16,11 +16,11 @@ pub(super) fn start(
     shared: &Shared,
     lifecycle: &Addr<Lifecycle>,
 ) -> DiscoveryHandle {
-    let life = shared.life.clone();
+    let standing = shared.standing.clone();
     let surroundings = Surroundings {
         peers: lifecycle.clone().recipient(),
         permitted: lifecycle.clone().recipient(),
-        state: std::sync::Arc::new(move || life.load().state),
+        state: std::sync::Arc::new(move || standing.load().state),
         dice: random_u64,
         log: named(&shared.log, "discovery"),
     };

@@ -196,7 +196,7 @@ impl Node {
         let shared = &self.shared;
         AdminHandle {
             view: shared.view.clone(),
-            life: shared.life.clone(),
+            standing: shared.standing.clone(),
             health: shared.health.clone(),
             started: monotonic(),
             reads: shared.reads.clone(),
@@ -225,7 +225,7 @@ impl Node {
             proof: shared.proof.clone(),
             traffic: shared.traffic.clone(),
             view: shared.view.clone(),
-            life: shared.life.clone(),
+            standing: shared.standing.clone(),
             records: shared.records.clone(),
             channels: shared.channels.clone(),
             scanner: shared.scanner.clone(),

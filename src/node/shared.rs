@@ -32,9 +32,9 @@ use crate::actors::store::local_reader::{LocalReader, LocalRecords};
 use crate::actors::store::store_keeper::StoreKeeper;
 use crate::actors::view::background::Background;
 use crate::actors::view::health::HealthBoard;
-use crate::actors::view::life_view::{LifePublisher, LifeView};
 use crate::actors::view::replica::Replica;
 use crate::actors::view::ring_view::RingView;
+use crate::actors::view::standing::{StandingPublisher, StandingView};
 use crate::actors::watch::hub::WatchHub;
 use crate::actors::watch::subscriber::Subscriber;
 use crate::config::Config;
@@ -51,7 +51,7 @@ use crate::wire::clock::ClockCodec;
 #[derive(Clone)]
 pub(super) struct Shared {
     pub(super) view: RingView,
-    pub(super) life: LifeView,
+    pub(super) standing: StandingView,
     pub(super) health: HealthBoard,
     pub(super) reads: ReadCounts,
     pub(super) background: Background,
@@ -96,7 +96,7 @@ impl Shared {
         NodeContext {
             peers: self.peers(),
             view: self.view,
-            life: self.life,
+            standing: self.standing,
             health: self.health,
             records: self.records,
             store: self.store,
@@ -113,7 +113,7 @@ impl Shared {
         config: &Config,
         me: Me,
         past: StoredLifecycle,
-        publisher: LifePublisher,
+        publisher: StandingPublisher,
         exit: mpsc::Sender<Refusal>,
     ) -> Addr<Lifecycle> {
         let parts = LifecycleParts {
@@ -228,7 +228,7 @@ impl Shared {
         let view = self.view.clone();
         let shared = RouterShared {
             health: self.health.clone(),
-            life: self.life.clone(),
+            standing: self.standing.clone(),
             counts: self.reads.clone(),
             background: self.background.clone(),
             operations: self.traffic.operations.clone(),

@@ -33,7 +33,7 @@ pub(super) fn restore(
     records: &LocalRecords,
     engine: &dyn Engine,
     config: &Config,
-    life: u64,
+    process_id: u64,
 ) -> Result<(), EngineError> {
     let mut knowledge = records.sites().lock();
     let listener = config
@@ -45,7 +45,8 @@ pub(super) fn restore(
         identity: PeerIdentity::new(keys),
         address,
     });
-    (knowledge.life, knowledge.stored) = (life, engine.note(META_LINKS)?.unwrap_or_default());
+    (knowledge.process_id, knowledge.stored) =
+        (process_id, engine.note(META_LINKS)?.unwrap_or_default());
     Ok(())
 }
 

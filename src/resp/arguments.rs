@@ -5,14 +5,14 @@ use bytes::Bytes;
 
 use super::reply::RespReply;
 use crate::clock::stamp;
-use crate::dynamo::version::{
-    CommandError, EntrySample, ExpiryCondition, KeyCommand, KeyContent, NewExpiry, Returned,
-    ScriptLimit,
+use crate::dynamo::command::{
+    CommandError, ExpiryCondition, KeyCommand, KeyContent, NewExpiry, Returned, ScriptLimit,
 };
+use crate::dynamo::record::EntrySample;
+use crate::executor::glob;
+use crate::executor::string;
+use crate::executor::text::{stored_name, whole_number};
 use crate::limits::LONGEST_TTL;
-use crate::script::glob;
-use crate::script::string;
-use crate::script::text::{stored_name, whole_number};
 
 /// A result, or the error to answer.
 pub(super) type Parsed<T> = Result<T, RespReply>;

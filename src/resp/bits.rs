@@ -11,9 +11,9 @@ use super::reply::RespReply;
 use super::row::ReplySizeClass::{Little, Value};
 use super::row::{ON_DATA, RespCommand, on_key, on_keys};
 use super::several::{read, set};
-use crate::dynamo::version::{BitAction, BitField, BitOverflow, KeyCommand, Returned};
-use crate::script::string;
-use crate::script::text::whole_number;
+use crate::dynamo::command::{BitAction, BitField, BitOverflow, KeyCommand, Returned};
+use crate::executor::string;
+use crate::executor::text::whole_number;
 use crate::security::tokens::Grant;
 
 #[rustfmt::skip]

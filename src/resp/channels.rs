@@ -13,8 +13,8 @@ use super::row::{NO_PLACES, ON_DATA, RespCommand, on_keys};
 use super::several::after_name;
 use crate::actors::channels::ChannelTopic;
 use crate::actors::channels::mailbox::ReceivedMessage;
+use crate::executor::glob;
 use crate::limits::{CHANNEL_PATTERNS, MESSAGE_BYTES};
-use crate::script::glob;
 use crate::security::tokens::{Caller, Grant};
 
 #[rustfmt::skip]

@@ -18,11 +18,12 @@ use super::server::RespServer;
 use crate::actors::requests::handle::NodeHandle;
 use crate::actors::requests::request::{Applied, Failure, Options, Protocol, Read, Write};
 use crate::actors::view::off_worker::{are_many, off_worker};
+use crate::dynamo::command::{KeyCommand, Returned};
 use crate::dynamo::key::{Key, MAX_KEY_BYTES};
 use crate::dynamo::sites::{KeyUse, SiteName, SiteRefusal};
-use crate::dynamo::version::{KeyCommand, RefusalKind, Returned};
+use crate::dynamo::update::RefusalKind;
+use crate::executor::{read, wanted, write_of};
 use crate::limits::{MemoryPressure, PRESSURE_BYTES, REDIS_BUFFER_BYTES, UNCOUNTED_BYTES};
-use crate::script::{read, wanted, write_of};
 use crate::security::tokens::{Caller, Grant};
 use crate::wire::trace::TraceId;
 

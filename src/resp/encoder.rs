@@ -3,8 +3,8 @@
 use bytes::{Bytes, BytesMut};
 
 use super::reply::RespReply;
-use crate::dynamo::version::Score;
-use crate::script::text::general;
+use crate::dynamo::record::Score;
+use crate::executor::text::general;
 
 /// The most bytes that the type, the length and the line ends of one element take.
 const FRAME_BYTES: usize = 24;

@@ -15,7 +15,8 @@ use super::reply::RespReply;
 use super::row::{CommandRun, RespCommand};
 use super::table::find;
 use crate::actors::view::off_worker::{are_many, off_worker};
-use crate::dynamo::version::{BRIEF_REQUEST_STEPS, KeyCommand, Returned};
+use crate::dynamo::command::{KeyCommand, Returned};
+use crate::dynamo::record::LONG_REQUEST_STEPS;
 use crate::limits::{REDIS_BUFFER_BYTES, UNCOUNTED_BYTES, VALUE_BYTES};
 use crate::security::tokens::Grant;
 
@@ -24,7 +25,7 @@ type KeyQueues = KeyStages<(usize, Translated)>;
 
 /// Lets the worker's other connections run now and then, in a loop over the commands of a transaction.
 pub(super) async fn give_way(commands_done: usize) {
-    if commands_done > 0 && commands_done.is_multiple_of(BRIEF_REQUEST_STEPS) {
+    if commands_done > 0 && commands_done.is_multiple_of(LONG_REQUEST_STEPS) {
         yield_now().await;
     }
 }

@@ -12,10 +12,9 @@ use super::reply::RespReply;
 use super::row::ReplySizeClass::{Entries, Little, Value};
 use super::row::{ALWAYS, RespCommand, on_key};
 use super::strings::{NO_FLOAT, add_decimal};
-use crate::dynamo::version::{
-    CommandError, Edit, HeldValue, KeyCommand, KeyContent, Returned, SlotEdit, ValueType,
-};
-use crate::script::text::{decimal, name_of, stored_field, stored_name, string_of};
+use crate::dynamo::command::{CommandError, HeldValue, KeyCommand, KeyContent, Returned};
+use crate::dynamo::record::{Edit, SlotEdit, ValueType};
+use crate::executor::text::{decimal, name_of, stored_field, stored_name, string_of};
 use crate::security::tokens::Grant::{Read, Write};
 
 #[rustfmt::skip]

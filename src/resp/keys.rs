@@ -9,8 +9,9 @@ use super::arguments::{
 use super::reply::RespReply;
 use super::row::ReplySizeClass::{Little, Value};
 use super::row::{RespCommand, on_key};
-use crate::dynamo::version::{EntrySample, ExpiryCondition, HeldValue, KeyCommand, KeyContent};
-use crate::script::text::whole_number;
+use crate::dynamo::command::{ExpiryCondition, HeldValue, KeyCommand, KeyContent};
+use crate::dynamo::record::EntrySample;
+use crate::executor::text::whole_number;
 use crate::security::tokens::Grant::{Read, Write};
 
 #[rustfmt::skip]

@@ -13,11 +13,12 @@ use super::reply::RespReply;
 use super::row::{NO_PLACES, ON_DATA, RespCommand, on_keys};
 use super::several::in_part;
 use crate::actors::requests::request::{List, ListAnswer, Listed};
+use crate::dynamo::command::KeyCommand;
 use crate::dynamo::key::longest_key;
 use crate::dynamo::listing::KeyRange;
 use crate::dynamo::listing::sweep::{MAX_SWEPT, RingPosition, RingSweep};
-use crate::dynamo::version::{KeyCommand, ValueType};
-use crate::script::glob;
+use crate::dynamo::record::ValueType;
+use crate::executor::glob;
 use crate::security::tokens::Grant;
 
 #[rustfmt::skip]

@@ -21,7 +21,7 @@ use sha1::{Digest, Sha1};
 
 pub(super) use self::machine::{CommandSender, LuaMachine};
 use super::arguments::Parsed;
-use crate::dynamo::version::{CommandError, ScriptLimit};
+use crate::dynamo::command::{CommandError, ScriptLimit};
 
 pub(super) type Ran<T> = Result<T, CommandError>;
 

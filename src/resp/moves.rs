@@ -11,8 +11,9 @@ use super::row::{ALL, ON_DATA, RespCommand, on_keys};
 use super::sets::members;
 use super::several::{after_name, combined, in_part};
 use crate::actors::view::off_worker::{are_many, off_worker};
-use crate::dynamo::version::{HeldValue, KeyCommand, KeyContent, SlotEdit, ValueType};
-use crate::script::text::stored_name;
+use crate::dynamo::command::{HeldValue, KeyCommand, KeyContent};
+use crate::dynamo::record::{SlotEdit, ValueType};
+use crate::executor::text::stored_name;
 use crate::security::tokens::Grant;
 
 #[rustfmt::skip]

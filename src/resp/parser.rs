@@ -11,8 +11,8 @@ mod tests;
 use bytes::{Buf, Bytes, BytesMut};
 use memchr::memchr;
 
+use crate::executor::text::whole_number;
 use crate::limits::{REDIS_ARGUMENTS, REDIS_COMMAND_BYTES, REDIS_LINE_BYTES};
-use crate::script::text::whole_number;
 
 /// The most bytes of one read.
 pub(super) const READ_BYTES: usize = 16 * 1024;

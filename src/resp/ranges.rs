@@ -8,8 +8,9 @@ use super::arguments::{KeyArguments, Parsed, SYNTAX, Translated, count, fixed, i
 use super::reply::RespReply;
 use super::row::ReplySizeClass::{Entries, Little, Value};
 use super::row::{ALWAYS, RespCommand, on_key};
-use crate::dynamo::version::{KeyCommand, RankQuery, RankSpan, Ranked, Returned, Score};
-use crate::script::text::decimal;
+use crate::dynamo::command::{KeyCommand, Returned};
+use crate::dynamo::record::{RankQuery, RankSpan, Ranked, Score};
+use crate::executor::text::decimal;
 use crate::security::tokens::Grant::{Read, Write};
 
 #[rustfmt::skip]

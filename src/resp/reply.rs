@@ -4,7 +4,7 @@ use std::borrow::Cow;
 
 use bytes::Bytes;
 
-use crate::dynamo::version::Score;
+use crate::dynamo::record::Score;
 use crate::limits::REDIS_BUFFER_BYTES;
 
 /// The version whose answers are matched. Clients choose their commands by it.

@@ -14,21 +14,21 @@ use super::row::{CommandFlag, CommandRun, RespCommand};
 use super::session::time;
 use super::table::{COMMANDS, find};
 use super::unsupported::missing_in_script;
-use crate::dynamo::version::{CommandError, LuaCall, Returned};
-use crate::limits::{BRIEF_SCRIPT_ALLOWANCE, SCRIPT_ALLOWANCE};
-use crate::script::CommandHost;
+use crate::dynamo::command::{CommandError, LuaCall, Returned};
+use crate::executor::CommandHost;
+use crate::limits::{SCRIPT_ALLOWANCE, STORE_SCRIPT_ALLOWANCE};
 use crate::security::tokens::Grant;
 
 /// Runs a script on its key with little memory, and subtracts what it has computed from the time left.
 ///
 /// # Errors
 /// A limit, or a command on another key.
-pub fn run_briefly(
+pub fn run_in_store(
     call: &LuaCall,
     (now, left): (u64, &mut Duration),
     host: &mut CommandHost<'_>,
 ) -> Ran<Bytes> {
-    let allowance = (left, BRIEF_SCRIPT_ALLOWANCE.1);
+    let allowance = (left, STORE_SCRIPT_ALLOWANCE.1);
     with_kept(|machine| machine.run(call, allowance, &mut |args| on_key(call, now, &args, host)))
 }
 

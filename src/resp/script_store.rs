@@ -9,9 +9,10 @@ use super::hashes::edit;
 use super::reply::RespReply;
 use super::row::CommandFlag::Queued;
 use super::row::{NO_PLACES, RespCommand, on_keys};
+use crate::dynamo::command::{CommandError, HeldValue, KeyCommand, Returned};
 use crate::dynamo::key::Key;
-use crate::dynamo::version::{CommandError, HeldValue, KeyCommand, Returned, SlotEdit, ValueType};
-use crate::script::text::{stored_field, string_of};
+use crate::dynamo::record::{SlotEdit, ValueType};
+use crate::executor::text::{stored_field, string_of};
 use crate::security::tokens::Grant;
 
 #[rustfmt::skip]

@@ -20,12 +20,12 @@ use super::reply::RespReply;
 use super::row::{CommandFlag, RespCommand};
 use super::script_host;
 use crate::actors::requests::request::Read;
+use crate::dynamo::command::{CommandError, KeyCommand, LuaCall, Returned, ScriptLimit};
 use crate::dynamo::node_id::Incarnation;
-use crate::dynamo::version::{
-    Actor, Bounds, CommandError, KeyCommand, LuaCall, RequestId, Returned, ScriptLimit, State,
-};
+use crate::dynamo::record::{State, TimeAndLimits};
+use crate::dynamo::version::{RequestId, WriterId};
+use crate::executor::{CommandExecutor, ExecutorHooks, version};
 use crate::limits::{ENTRIES_BYTES, ENTRIES_MAX, SCRIPT_ALLOWANCE, SCRIPT_TIMEOUT};
-use crate::script::{CommandSurroundings, Script, version};
 use crate::security::tokens::Grant;
 
 /// How long a script waits for a thread, and for a moment in which its key does not change.
@@ -197,33 +197,33 @@ impl Database {
 
 fn rehearse(state: State, now: u64, commands: &[KeyCommand]) -> (Vec<Returned>, Vec<KeyCommand>) {
     let (condition, mut left) = (KeyCommand::IfVersion(version(&state)), SCRIPT_ALLOWANCE.0);
-    let mut around = CommandSurroundings {
+    let mut around = ExecutorHooks {
         interpreter: Some(&mut |call, now, host| {
             script_host::run_at_length(call, (now, &mut left), host)
         }),
         effects: Some(vec![condition]),
-        ..CommandSurroundings::default()
+        ..ExecutorHooks::default()
     };
-    let mut script = Script {
+    let mut executor = CommandExecutor {
         state,
-        own_actor: None,
+        own_writer: None,
         // No node has this one, and the state is discarded.
-        open_epoch: &mut || Actor {
+        new_writer: &mut || WriterId {
             incarnation: Incarnation(0),
-            epoch: u64::MAX,
+            ordinal: u64::MAX,
         },
-        bounds: Bounds {
+        bounds: TimeAndLimits {
             now,
             written: now,
             entries: ENTRIES_MAX,
             entry_bytes: ENTRIES_BYTES,
-            ..Bounds::NONE
+            ..TimeAndLimits::NONE
         },
         rule: &|wanted| wanted,
         request: RequestId::default(),
     };
     (
-        script.run_in(commands, &mut around),
+        executor.run_in(commands, &mut around),
         around.effects.unwrap_or_default(),
     )
 }

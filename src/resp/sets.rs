@@ -11,8 +11,8 @@ use super::arguments::{
 use super::reply::RespReply;
 use super::row::ReplySizeClass::{Entries, Value};
 use super::row::{ALWAYS, RespCommand, on_key};
-use crate::dynamo::version::{CommandError, HeldValue, KeyCommand, KeyContent};
-use crate::script::text::{name_of, whole_number};
+use crate::dynamo::command::{CommandError, HeldValue, KeyCommand, KeyContent};
+use crate::executor::text::{name_of, whole_number};
 use crate::security::tokens::Grant::{Read, Write};
 
 #[rustfmt::skip]

@@ -15,10 +15,10 @@ use super::row::ReplySizeClass::{Entries, Little, Value};
 use super::row::{ALL, ALWAYS, NO_PLACES, ON_DATA, PAIRS, RespCommand, on_keys};
 use super::sets::{members, set_reply};
 use crate::actors::view::off_worker::{are_many, off_worker};
-use crate::dynamo::version::{CommandError, KeyCommand, KeyContent, NewExpiry};
+use crate::dynamo::command::{CommandError, KeyCommand, KeyContent, NewExpiry};
+use crate::executor::string;
+use crate::executor::text::whole_number;
 use crate::limits::VALUE_BYTES;
-use crate::script::string;
-use crate::script::text::whole_number;
 use crate::security::tokens::Grant;
 
 #[rustfmt::skip]

@@ -18,10 +18,11 @@ use super::row::{NO_PLACES, ON_DATA, RespCommand, on_key, on_keys};
 use super::several::fold;
 use super::strings::NO_FLOAT;
 use crate::actors::view::off_worker::{are_many, off_worker};
-use crate::dynamo::version::{
-    CommandError, HeldValue, KeyCommand, KeyContent, Returned, Score, ScoreChange,
+use crate::dynamo::command::{
+    CommandError, HeldValue, KeyCommand, KeyContent, Returned, ScoreChange,
 };
-use crate::script::text::{decimal, name_of, stored_name};
+use crate::dynamo::record::Score;
+use crate::executor::text::{decimal, name_of, stored_name};
 use crate::security::tokens::Grant::{Read, Write};
 
 #[rustfmt::skip]

@@ -9,9 +9,9 @@ use super::arguments::{
 use super::reply::RespReply;
 use super::row::ReplySizeClass::{Little, Value, ValueIf};
 use super::row::{ALWAYS, RespCommand, on_key};
-use crate::dynamo::version::{CommandError, ExpiryCondition, KeyCommand, NewExpiry, Returned};
-use crate::script::string;
-use crate::script::text::decimal;
+use crate::dynamo::command::{CommandError, ExpiryCondition, KeyCommand, NewExpiry, Returned};
+use crate::executor::string;
+use crate::executor::text::decimal;
 use crate::security::tokens::Grant::{Read, Write};
 
 #[rustfmt::skip]

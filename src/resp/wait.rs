@@ -11,9 +11,9 @@ use super::database::Database;
 use super::reply::RespReply;
 use super::row::{NO_PLACES, RespCommand, on_keys};
 use crate::actors::requests::request::{AwaitSites, Options, Write};
+use crate::dynamo::command::KeyCommand;
 use crate::dynamo::key::Key;
-use crate::dynamo::version::KeyCommand;
-use crate::script::write_of;
+use crate::executor::write_of;
 
 #[rustfmt::skip]
 pub(super) const ROWS: &[RespCommand] = &[

@@ -9,7 +9,7 @@ use super::reply::RespReply;
 use super::row::CommandFlag::Immediate;
 use super::row::{ALL, RespCommand, on_keys};
 use super::several::after_name;
-use crate::dynamo::version::KeyCommand;
+use crate::dynamo::command::KeyCommand;
 use crate::security::tokens::Grant::Read;
 
 #[rustfmt::skip]

@@ -14,24 +14,23 @@ use crate::actors::requests::replica_router::{Quorums, ReplicaRouter, RouterShar
 use crate::actors::requests::request::{Options, Protocol, Read, Write};
 use crate::actors::view::background::tests::background;
 use crate::actors::view::health::HealthBoard;
-use crate::actors::view::life_view::LifePublisher;
 use crate::actors::view::replica::{
     AppliedWrite, DecideReply, ReadReply, Replica, ReplicaDecide, ReplicaKeys, ReplicaRead,
     ReplicaWrite,
 };
 use crate::actors::view::ring_view::{RingPublisher, View};
+use crate::actors::view::standing::StandingPublisher;
 use crate::dynamo::coordinator::WriteOperation;
 use crate::dynamo::fixture::{id, owned_by};
 use crate::dynamo::key::{Key, Partition};
 use crate::dynamo::listing::KeyReply;
 use crate::dynamo::node_id::{Incarnation, NodeId};
 use crate::dynamo::quorum::{Acks, Fault};
+use crate::dynamo::record::{Body, Edit, Sibling, State, TimeAndLimits, ValueChange};
 use crate::dynamo::replica_state::ReplicaEvent;
 use crate::dynamo::ring::{Addresses, Member, Ring};
-use crate::dynamo::version::{
-    Actor as Writer, Body, Bounds, Clock, Context as Seen, Decided, Dot, Edit, RequestId, Sibling,
-    State, ValueChange, WriteKind, WriteOp, decide,
-};
+use crate::dynamo::update::{Decided, WriteKind, WriteOp, decide};
+use crate::dynamo::version::{Clock, Context as Seen, Dot, RequestId, WriterId};
 use crate::wire::state::encode_state;
 use crate::wire::trace::TraceId;
 
@@ -136,7 +135,7 @@ impl Stage {
             quorums,
             RouterShared {
                 health: board,
-                life: LifePublisher::default().view(),
+                standing: StandingPublisher::default().view(),
                 counts: ReadCounts::default(),
                 background: background(),
                 operations: crate::limits::BytePool::new(1 << 24),
@@ -293,9 +292,9 @@ pub(crate) async fn settle() {
 }
 
 /// Whether the actor has stopped once everything has run.
-pub(crate) async fn has_stopped<A: Actor>(actor: &Addr<A>) -> bool {
+pub(crate) async fn has_stopped<A: Actor>(writer: &Addr<A>) -> bool {
     settle().await;
-    !actor.connected()
+    !writer.connected()
 }
 
 pub(crate) fn key(text: &str) -> Key {
@@ -351,45 +350,48 @@ pub(crate) fn at_rest(home: usize, hinted: usize) -> Acks {
 }
 
 /// A state with the first write of each incarnation. Each value names its incarnation.
-pub(crate) fn state(lives: &[u64]) -> State {
-    let dot = |life: u64| Dot {
-        actor: Writer {
-            incarnation: Incarnation(life),
-            epoch: 1,
+pub(crate) fn state(incarnations: &[u64]) -> State {
+    let dot = |incarnation: u64| Dot {
+        writer: WriterId {
+            incarnation: Incarnation(incarnation),
+            ordinal: 1,
         },
         n: 1,
     };
-    let sibling = |life: &u64| Sibling {
-        dot: dot(*life),
-        body: Body::Value(format!("\"{life}\"").into()),
+    let sibling = |incarnation: &u64| Sibling {
+        dot: dot(*incarnation),
+        body: Body::Value(format!("\"{incarnation}\"").into()),
         request: RequestId {
-            id: u128::from(*life) << 32,
+            id: u128::from(*incarnation) << 32,
             fingerprint: 0,
         },
         written: 0,
     };
-    let vector = lives.iter().map(|life| (dot(*life).actor, 1)).collect();
+    let vector = incarnations
+        .iter()
+        .map(|incarnation| (dot(*incarnation).writer, 1))
+        .collect();
     State {
         context: Seen::from_parts(vector, Vec::new()),
-        siblings: lives.iter().map(sibling).collect(),
+        siblings: incarnations.iter().map(sibling).collect(),
         remembered: Vec::new(),
         ..State::default()
     }
 }
 
 /// A reply to a read.
-pub(crate) fn held(lives: &[u64]) -> ReadReply {
-    (!lives.is_empty()).then(|| encode_state(&state(lives)))
+pub(crate) fn held(incarnations: &[u64]) -> ReadReply {
+    (!incarnations.is_empty()).then(|| encode_state(&state(incarnations)))
 }
 
 /// The answer to a decision by a replica with this record and incarnation 9.
 pub(crate) fn applied(record: &State, asked: &ReplicaDecide) -> DecideReply {
-    let open = || Writer {
+    let open = || WriterId {
         incarnation: Incarnation(9),
-        epoch: 1,
+        ordinal: 1,
     };
     let Decided { state, answer, .. } =
-        decide(record, None, &asked.write, Bounds::NONE, open).unwrap();
+        decide(record, None, &asked.write, TimeAndLimits::NONE, open).unwrap();
     DecideReply::Applied(AppliedWrite {
         siblings: state.live().len(),
         state: encode_state(&state),

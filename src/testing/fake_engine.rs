@@ -32,6 +32,8 @@ pub(crate) struct FakeEngine {
     pub(crate) disk: Option<tokio::sync::RwLock<()>>,
     /// How often an actor has read rows.
     pub(crate) rows_read_by_actors: AtomicUsize,
+    /// The same for the read pool.
+    pub(crate) rows_read_in_pool: AtomicUsize,
     /// A long write that has read rows waits while this is locked for writing, and tells of it.
     pub(crate) after_rows: (tokio::sync::RwLock<()>, tokio::sync::Notify),
 }
@@ -57,7 +59,9 @@ impl Engine for FakeEngine {
         );
         if actix::Arbiter::try_current().is_some() {
             self.rows_read_by_actors.fetch_add(1, Ordering::SeqCst);
-        } else if std::thread::current().name() != Some("disk-read") && lock.try_read().is_err() {
+        } else if std::thread::current().name() == Some("disk-read") {
+            self.rows_read_in_pool.fetch_add(1, Ordering::SeqCst);
+        } else if lock.try_read().is_err() {
             held.notify_one();
             drop(lock.blocking_read());
         }

@@ -29,14 +29,14 @@ use crate::actors::store::store_keeper::{StoreKeeper, StoreParts};
 use crate::actors::view::background::tests::background;
 use crate::actors::view::cluster_time::ClusterTime;
 use crate::actors::view::health::HealthBoard;
-use crate::actors::view::life_view::LifePublisher;
 use crate::actors::view::replica::{ReplicaContext, ReplicaWrite};
 use crate::actors::view::ring_view::{InstallRing, RingPublisher, RingView, View};
+use crate::actors::view::standing::StandingPublisher;
 use crate::dynamo::fixture::{id, owned_by};
 use crate::dynamo::key::Key;
 use crate::dynamo::membership::lifecycle::{Expect, Me, Permission, Refusal};
+use crate::dynamo::record::State;
 use crate::dynamo::ring::{ClusterId, MemberNumber, OwnerSet, Ring};
-use crate::dynamo::version::State;
 use crate::http::peer_api;
 use crate::security::peers::{ClusterKeys, PeerIdentity};
 use crate::security::secret::Secret;
@@ -150,18 +150,18 @@ impl FakeNode {
         };
         let own = Boot {
             number: identity.boot,
-            life: 1,
+            process_id: 1,
         };
         let past = StoredLifecycle::restore(&*over, own, quiet()).unwrap();
         let context = context((&view, &records), &store, &ring_keeper);
-        let life = Lifecycle::new(context, me, None, past, LifePublisher::default(), parts);
+        let standing = Lifecycle::new(context, me, None, past, StandingPublisher::default(), parts);
         Self {
             engine,
             records,
             view,
             store,
             ring_keeper,
-            lifecycle: life.start(),
+            lifecycle: standing.start(),
             exit: refusals,
         }
     }
@@ -270,7 +270,7 @@ impl FakeNode {
             entropy: self.entropy(PATIENCE * 100).start(),
             proof: proof(),
             view: self.view.clone(),
-            life: LifePublisher::default().view(),
+            standing: StandingPublisher::default().view(),
             records: self.records.clone(),
             scanner: KeyScanner::new(
                 self.records.clone(),
@@ -333,7 +333,7 @@ fn context(
 ) -> NodeContext {
     NodeContext {
         view: view.clone(),
-        life: LifePublisher::default().view(),
+        standing: StandingPublisher::default().view(),
         peers: PeerClient::new(proof()),
         health: HealthBoard::default(),
         records: records.clone(),

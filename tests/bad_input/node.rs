@@ -19,10 +19,10 @@ use quorate::connections::Connections;
 use quorate::dynamo::key::Key;
 use quorate::dynamo::node_id::{Incarnation, NodeId};
 use quorate::dynamo::quorum::{Acks, Shortfall};
+use quorate::dynamo::record::{State, TimeAndLimits};
 use quorate::dynamo::ring::ClusterId;
-use quorate::dynamo::version::{
-    self, Bounds, Clock, DecideRequest, Reason, RefusalKind, RequestId, State, decide,
-};
+use quorate::dynamo::update::{DecideRequest, RefusalKind, decide};
+use quorate::dynamo::version::{Clock, Reason, RequestId, WriterId};
 use quorate::http::access::{Access, Audience};
 use quorate::http::client_api::{self, ClientApi};
 use quorate::http::listener::{HttpListener, listen};
@@ -38,10 +38,10 @@ const ACKS: Acks = Acks {
     incoming: None,
     hinted: 0,
 };
-const BOUNDS: Bounds = Bounds {
+const BOUNDS: TimeAndLimits = TimeAndLimits {
     values: 5,
     entries: 5,
-    ..Bounds::NONE
+    ..TimeAndLimits::NONE
 };
 
 /// A node that listens until it is dropped.
@@ -155,8 +155,8 @@ async fn serve(
 
 #[derive(Default)]
 struct OneReplica {
-    records: HashMap<Key, (State, Option<version::Actor>)>,
-    epochs: u64,
+    records: HashMap<Key, (State, Option<WriterId>)>,
+    ordinals: u64,
     requests: u128,
 }
 
@@ -181,7 +181,7 @@ impl Handler<Write> for OneReplica {
     fn handle(&mut self, write: Write, _: &mut Self::Context) -> Self::Result {
         let write = write.operation;
         fail_if_told_to(&write.key)?;
-        let (record, own_actor) = self.records.entry(write.key.clone()).or_default();
+        let (record, own_writer) = self.records.entry(write.key.clone()).or_default();
         self.requests += 1;
         let anonymous = RequestId {
             id: self.requests,
@@ -202,18 +202,18 @@ impl Handler<Write> for OneReplica {
         let (op, seen) = (write.op.clone(), seen.unwrap_or_else(now));
         let mut to_decide = DecideRequest::new(op, seen, request.unwrap_or(anonymous));
         to_decide.remember = request.filter(|_| write.remember).map(|_| Reason::Keyed);
-        let epochs = &mut self.epochs;
+        let ordinals = &mut self.ordinals;
         let open = || {
-            *epochs += 1;
-            version::Actor {
+            *ordinals += 1;
+            WriterId {
                 incarnation: Incarnation(0xa),
-                epoch: *epochs,
+                ordinal: *ordinals,
             }
         };
-        match decide(record, *own_actor, &to_decide, BOUNDS, open) {
+        match decide(record, *own_writer, &to_decide, BOUNDS, open) {
             Ok(decided) => {
                 *record = decided.state;
-                *own_actor = decided.own_actor;
+                *own_writer = decided.own_writer;
                 Ok(WriteAnswer {
                     clock: decided.answer,
                     siblings: record.values().len(),
@@ -267,10 +267,6 @@ impl Handler<List> for OneReplica {
 }
 
 /// Keys that begin with `fail:` simulate cluster failures.
-#[expect(
-    clippy::result_large_err,
-    reason = "a refusal is moved once, to whoever waits for it"
-)]
 fn fail_if_told_to(key: &Key) -> Result<(), Failure> {
     let shortfall = Shortfall { needed: 2, got: 1 };
     match key.as_bytes().as_ref() {

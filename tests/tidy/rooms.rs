@@ -32,13 +32,13 @@ const ROOMS: &[Room] = &[
         never: &[],
     },
     Room {
-        name: "script",
+        name: "executor",
         may: &["dynamo", "wire", "limits"],
         never: &[],
     },
     Room {
         name: "decision",
-        may: &["dynamo", "wire", "script", "limits"],
+        may: &["dynamo", "wire", "executor", "limits"],
         never: &[],
     },
     Room {
@@ -67,7 +67,7 @@ const ROOMS: &[Room] = &[
             "metrics",
             "names",
             "security",
-            "script",
+            "executor",
             "crash_point",
             "text",
         ],
@@ -94,7 +94,7 @@ const ROOMS: &[Room] = &[
         may: &[
             "dynamo",
             "wire",
-            "script",
+            "executor",
             "actors",
             "limits",
             "clock",
@@ -189,7 +189,7 @@ pub(crate) fn imports(source: &Source, dependencies: &[String]) -> Vec<String> {
             out.push(format!("{}: {} may not use {name}", source.path, room.name));
         }
     }
-    if ["dynamo", "script", "decision"].contains(&room.name) {
+    if ["dynamo", "executor", "decision"].contains(&room.name) {
         let impure = IMPURE.iter().filter(|what| uses(code, what));
         out.extend(impure.map(|what| format!("{}: {} may not use {what}", source.path, room.name)));
     }

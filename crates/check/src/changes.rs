@@ -12,7 +12,7 @@
 //! Each amount of a key is another power of −3. So the digits of a sum to the base −3 say whether an
 //! addition is missing, or counts once or twice.
 
-use quorate_core::dynamo::version::{Edit, Score, SlotEdit, ValueType};
+use quorate_core::dynamo::record::{Edit, Score, SlotEdit, ValueType};
 use serde_json::{Map, Value, json};
 
 use crate::history::Operation;

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use clap::ValueEnum;
-use quorate_core::dynamo::version::{Edit, ValueType};
+use quorate_core::dynamo::record::{Edit, ValueType};
 use serde::Deserialize;
 use serde_json::{Value, json};
 

@@ -3,7 +3,7 @@
 
 pub mod decision;
 pub mod dynamo;
+pub mod executor;
 pub mod limits;
-pub mod script;
 pub mod text;
 pub mod wire;

@@ -122,9 +122,15 @@ mod tests {
         let (engine, place) = (MemoryEngine::default(), Place::numbered(1));
         let begun = Identity::begin(&engine, Durability::Always, place, || data_id);
         let (identity, _) = begun.unwrap();
-        let seen = seen
-            .iter()
-            .map(|&(of, number)| (of, Boot { number, life: 1 }));
+        let seen = seen.iter().map(|&(of, number)| {
+            (
+                of,
+                Boot {
+                    number,
+                    process_id: 1,
+                },
+            )
+        });
         let seen = rmp_serde::to_vec_named(&seen.collect::<Vec<_>>()).unwrap();
         let ring = encode_ring(&ring(&["n1", "n2"])).unwrap();
         let changes = vec![
@@ -139,8 +145,8 @@ mod tests {
 
     fn verdict(by: &dyn Engine, on: Identity) -> BootOrder {
         let known: Vec<(u64, Boot)> = by.note(META_BOOTS).unwrap().unwrap();
-        let (number, life) = (on.boot, 2);
-        KnownBoots::from_parts(known).order(on.data_id, Boot { number, life })
+        let (number, process_id) = (on.boot, 2);
+        KnownBoots::from_parts(known).order(on.data_id, Boot { number, process_id })
     }
 
     /// The second node has heard of a boot number that the first one reached after its snapshot.

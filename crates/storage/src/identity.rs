@@ -1,5 +1,5 @@
 //! The node's durable identity: its data directory, its incarnation, how the last run ended, and
-//! its lease of epochs.
+//! its lease of ordinals.
 //!
 //! Each is one small value of the engine's metadata: a version byte, numbers, a CRC-32C.
 
@@ -11,8 +11,8 @@ use quorate_core::dynamo::ring::ClusterId;
 use super::engine::ADVICE;
 use super::{Engine, EngineError, Mutation, Place};
 
-/// The number of epochs that one lease adds.
-pub const EPOCH_BLOCK: u64 = 65_536;
+/// The number of ordinals that one lease adds.
+pub const ORDINAL_BLOCK: u64 = 65_536;
 
 /// Name of the metadata that says how the directory was copied. The lifecycle updates it.
 pub const META_COPIED: &str = "copied";
@@ -31,7 +31,7 @@ pub enum Durability {
 }
 
 const IDENTITY: &str = "identity";
-const EPOCH_LEASE: &str = "epoch_lease";
+const ORDINAL_LEASE: &str = "epoch_lease";
 /// Where the lease ended at the last crash.
 const SINCE_CRASH: &str = "epoch_since_crash";
 pub(super) const VERSION: u8 = 1;
@@ -116,7 +116,7 @@ impl Identity {
         identity.durability = durability;
         let copied = Mutation::Meta(META_COPIED, copied_bytes(copied));
         let mut changes = vec![identity.change(), place.change(), copied];
-        if !was_stopped && let Some(end) = engine.meta(EPOCH_LEASE)? {
+        if !was_stopped && let Some(end) = engine.meta(ORDINAL_LEASE)? {
             changes.push(Mutation::Meta(SINCE_CRASH, end));
         }
         let save = || engine.commit(changes.clone(), super::Sync::Disk);
@@ -192,23 +192,23 @@ pub fn copied_bytes(copied: Option<Copied>) -> Bytes {
     rmp_serde::to_vec_named(&copied).unwrap_or_default().into()
 }
 
-/// The epochs that this node may open: `next..end`. All epochs below a stored end may have been
+/// The ordinals that this node may open: `next..end`. All ordinals below a stored end may have been
 /// used, so a restart continues from there.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct EpochLease {
+pub struct OrdinalLease {
     next: u64,
     end: u64,
     since_crash: u64,
 }
 
-impl EpochLease {
+impl OrdinalLease {
     /// The lease of a new run, after [`Identity::begin`]: empty, at the end of the last one's.
     pub fn resume(engine: &dyn Engine) -> Result<Self, IdentityError> {
-        let epoch = |name| match engine.meta(name)? {
+        let ordinal = |name| match engine.meta(name)? {
             Some(stored) => fixed_fields(name, &stored, 8).map(|mut fields| fields.get_u64()),
             None => Ok(1),
         };
-        let (end, since_crash) = (epoch(EPOCH_LEASE)?, epoch(SINCE_CRASH)?);
+        let (end, since_crash) = (ordinal(ORDINAL_LEASE)?, ordinal(SINCE_CRASH)?);
         Ok(Self {
             next: end.max(1),
             end,
@@ -216,25 +216,25 @@ impl EpochLease {
         })
     }
 
-    /// The first epoch after the last run that did not end cleanly.
+    /// The first ordinal after the last run that did not end cleanly.
     pub fn since_crash(&self) -> u64 {
         self.since_crash
     }
 
-    /// The first epoch that was never opened.
-    pub fn next_epoch(&self) -> u64 {
+    /// The first ordinal that was never opened.
+    pub fn next_ordinal(&self) -> u64 {
         self.next
     }
 
-    /// Takes an epoch, if one is left.
+    /// Takes an ordinal, if one is left.
     pub fn take(&mut self) -> Option<u64> {
-        let epoch = self.next;
-        let left = epoch < self.end;
+        let ordinal = self.next;
+        let left = ordinal < self.end;
         self.next += u64::from(left);
-        left.then_some(epoch)
+        left.then_some(ordinal)
     }
 
-    /// Whether the next [`EpochLease::take`] finds nothing.
+    /// Whether the next [`OrdinalLease::take`] finds nothing.
     pub fn is_used_up(&self) -> bool {
         self.next == self.end
     }
@@ -242,12 +242,12 @@ impl EpochLease {
     /// Returns the lease extended by one block, and the change that must be synced before it is
     /// used.
     pub fn renewed(self) -> (Self, Mutation) {
-        let end = self.end + EPOCH_BLOCK;
+        let end = self.end + ORDINAL_BLOCK;
         let mut out = vec![VERSION];
         out.put_u64(end);
         (
             Self { end, ..self },
-            Mutation::Meta(EPOCH_LEASE, with_checksum(out)),
+            Mutation::Meta(ORDINAL_LEASE, with_checksum(out)),
         )
     }
 }
@@ -362,16 +362,19 @@ mod tests {
     #[test]
     fn epochs_are_leased_before_use_and_never_given_twice() {
         let engine = MemoryEngine::default();
-        let lease = EpochLease::resume(&engine).unwrap();
+        let lease = OrdinalLease::resume(&engine).unwrap();
         assert!(lease.is_used_up());
         let (mut lease, change) = lease.renewed();
         engine.commit(vec![change], Sync::Disk).unwrap();
         assert_eq!((lease.take(), lease.take()), (Some(1), Some(2)));
-        assert_eq!(lease.next_epoch(), 3);
-        let mut after = EpochLease::resume(&engine).unwrap();
-        assert_eq!((after.next_epoch(), after.take()), (1 + EPOCH_BLOCK, None));
+        assert_eq!(lease.next_ordinal(), 3);
+        let mut after = OrdinalLease::resume(&engine).unwrap();
+        assert_eq!(
+            (after.next_ordinal(), after.take()),
+            (1 + ORDINAL_BLOCK, None)
+        );
         let rest = std::iter::from_fn(|| lease.take()).count();
-        assert_eq!((rest as u64, lease.is_used_up()), (EPOCH_BLOCK - 2, true));
+        assert_eq!((rest as u64, lease.is_used_up()), (ORDINAL_BLOCK - 2, true));
     }
 
     #[test]

@@ -33,7 +33,7 @@ pub use engine::{
 };
 pub use fjall::{FjallEngine, free_space};
 pub use hints::{HintSum, HintTally, hint_bytes};
-pub use identity::{Durability, EpochLease, Identity, IdentityError, StartState};
+pub use identity::{Durability, Identity, IdentityError, OrdinalLease, StartState};
 pub use memory::MemoryEngine;
 pub use pages::BoundedPage;
 pub use place::Place;

@@ -5,7 +5,7 @@ use std::sync::{Condvar, Mutex, PoisonError};
 
 use bytes::Bytes;
 use quorate_core::dynamo::key::{Key, KeyHash, Partition};
-use quorate_core::dynamo::version::Actor;
+use quorate_core::dynamo::version::WriterId;
 use quorate_core::wire::backup::StoredItem;
 use quorate_core::wire::record::{decode_record, encode_state_record};
 use quorate_core::wire::split::{RowError, SplitState, is_head_record};
@@ -44,15 +44,15 @@ impl Drop for JoiningCharge {
 pub enum FoundRecord {
     /// It is stored in one piece, or absent.
     Plain(Option<Bytes>),
-    /// With the chosen rows, and this node's actor for it.
-    Split(Box<SplitState>, Option<Actor>),
+    /// With the chosen rows, and this node's writer for it.
+    Split(Box<SplitState>, Option<WriterId>),
 }
 
 fn found(record: Option<Bytes>) -> FoundRecord {
     let head = record.clone().filter(|record| is_head_record(record));
     let head = head.and_then(|head| decode_record(head).ok());
-    match head.and_then(|head| Some((SplitState::decode(&head.state).ok()?, head.own_actor))) {
-        Some((split, own_actor)) => FoundRecord::Split(Box::new(split), own_actor),
+    match head.and_then(|head| Some((SplitState::decode(&head.state).ok()?, head.own_writer))) {
+        Some((split, own_writer)) => FoundRecord::Split(Box::new(split), own_writer),
         None => FoundRecord::Plain(record),
     }
 }
@@ -61,8 +61,8 @@ impl FoundRecord {
     fn into_whole(self) -> Result<Option<Bytes>, RowError> {
         match self {
             Self::Plain(record) => Ok(record),
-            Self::Split(split, actor) => {
-                Ok(Some(encode_state_record(&split.into_whole()?, actor).0))
+            Self::Split(split, writer) => {
+                Ok(Some(encode_state_record(&split.into_whole()?, writer).0))
             }
         }
     }
@@ -162,7 +162,7 @@ pub(super) fn whole_item<K: AsRef<[u8]>>(
     let StoredItem::Record(key, record) = &item else {
         return Ok(item);
     };
-    let FoundRecord::Split(mut split, own_actor) = found(Some(record.clone())) else {
+    let FoundRecord::Split(mut split, own_writer) = found(Some(record.clone())) else {
         return Ok(item);
     };
     let at = |row| keys::of_row(KeyHash::of(key).partition(), key, row);
@@ -173,7 +173,7 @@ pub(super) fn whole_item<K: AsRef<[u8]>>(
         own.extend((at.as_ref() >= &first[..]).then_some(row));
     }
     let added = split.add_rows(&split.rows_for_whole(), own);
-    let whole = added.and_then(|()| FoundRecord::Split(split, own_actor).into_whole());
+    let whole = added.and_then(|()| FoundRecord::Split(split, own_writer).into_whole());
     Ok(StoredItem::Record(
         key.clone(),
         whole.ok().flatten().unwrap_or_default(),
@@ -183,7 +183,7 @@ pub(super) fn whole_item<K: AsRef<[u8]>>(
 #[cfg(test)]
 mod tests {
     use quorate_core::dynamo::fixture::sibling;
-    use quorate_core::dynamo::version::{Body, Content, Item, ItemSlot, State, ValueType};
+    use quorate_core::dynamo::record::{Body, Content, Item, ItemSlot, State, ValueType};
     use quorate_core::wire::record::encode_record;
 
     use super::*;

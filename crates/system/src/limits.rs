@@ -95,7 +95,7 @@ pub const SCRIPT_BYTES: usize = 64 * 1024;
 pub const SCRIPT_ALLOWANCE: (Duration, usize) = (Duration::from_secs(1), 16 * 1024 * 1024);
 
 /// The same for the scripts of one write on the store's thread. Longer ones run again beside it.
-pub const BRIEF_SCRIPT_ALLOWANCE: (Duration, usize) = (Duration::from_millis(8), 1024 * 1024);
+pub const STORE_SCRIPT_ALLOWANCE: (Duration, usize) = (Duration::from_millis(8), 1024 * 1024);
 
 /// How long a script that is not atomic may go on sending commands.
 pub const SCRIPT_TIMEOUT: Duration = Duration::from_secs(30);

@@ -22,16 +22,16 @@ use crate::actors::store::store_keeper::{
 };
 use crate::actors::view::background::Background;
 use crate::actors::view::health::{Health, HealthBoard};
-use crate::actors::view::life_view::{GoingDown, Life, LifeView};
 use crate::actors::view::ring_view::{RingView, View};
+use crate::actors::view::standing::{GoingDown, Standing, StandingView};
 use crate::dynamo::key::{Key, Partition};
 use crate::dynamo::membership::lifecycle::NodeState;
 use crate::dynamo::membership::promise::Loss;
 use crate::dynamo::merkle::{Digest, LeafDigests};
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::quorum::Fault;
+use crate::dynamo::record::State;
 use crate::dynamo::ring::{Change, Ring};
-use crate::dynamo::version::State;
 use crate::logging::{LogControl, LogLevel};
 use crate::metrics::redis::RedisCounts;
 use crate::wire::state::decode_state;
@@ -42,7 +42,7 @@ pub struct AdminHandle {
     /// The current ring.
     pub view: RingView,
     /// The node's lifecycle state.
-    pub life: LifeView,
+    pub standing: StandingView,
     /// The health of the other nodes.
     pub health: HealthBoard,
     /// When the node started.
@@ -88,8 +88,8 @@ impl AdminHandle {
 
     /// The node's lifecycle state.
     #[must_use]
-    pub fn life(&self) -> std::sync::Arc<Life> {
-        self.life.load()
+    pub fn standing(&self) -> std::sync::Arc<Standing> {
+        self.standing.load()
     }
 
     /// The number of client requests in flight, and their limit.
@@ -191,7 +191,7 @@ impl AdminHandle {
         let owns = || ring.placements.iter().any(|row| row.owners.contains(id));
         match ring.gains(id).next() {
             _ if ring.is_leaving(id) => NodeState::Leaving,
-            _ if *id == self.view.load().me => self.life.load().state,
+            _ if *id == self.view.load().me => self.standing.load().state,
             Some(_) if !owns() => NodeState::Pending,
             Some(_) | None => NodeState::Ready,
         }

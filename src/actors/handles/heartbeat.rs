@@ -80,12 +80,12 @@ impl Heartbeat {
     }
 
     fn log_state(&self, store: &StoreStatus) {
-        let (view, life) = (self.node.view.load(), self.node.life.load());
+        let (view, standing) = (self.node.view.load(), self.node.standing.load());
         let members = view.ring.iter().flat_map(|ring| &ring.members);
         let reachable = members.clone().filter(|m| self.node.reaches(&m.id));
         let hints: u64 = store.hints.values().map(|hints| hints.count).sum();
         info!(self.node.log, "heartbeat"; "event.action" => "heartbeat",
-            "service.state" => view.state(life.state).to_string(),
+            "service.state" => view.state(standing.state).to_string(),
             "quorate.ring.epoch" => view.epoch(),
             "quorate.ring.members" => members.count(),
             "quorate.ring.reachable" => reachable.count(),

@@ -10,7 +10,7 @@ use crate::actors::handles::admin_handle::AdminHandle;
 use crate::actors::handles::cluster_query::Answers;
 use crate::actors::peers::call::ask;
 use crate::actors::peers::client::PeerClient;
-use crate::actors::view::life_view::GoingDown;
+use crate::actors::view::standing::GoingDown;
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::ring::Ring;
 use crate::metrics::counter::Label;
@@ -31,7 +31,7 @@ impl AdminHandle {
     pub async fn figures(&self) -> Result<Figures, GoingDown> {
         let (store, entropy) = (self.store().await?, self.entropy().await?);
         let background = self.background.status().await?;
-        let (life, view) = (self.life(), self.view());
+        let (standing, view) = (self.standing(), self.view());
         let (depth, capacity) = self.in_flight();
         let process = Process::look();
         let hints = store.hints.into_iter().map(|(target, hints)| {
@@ -48,8 +48,8 @@ impl AdminHandle {
         let pairs = || entropy.pairs.iter();
         Ok(Figures {
             version: env!("CARGO_PKG_VERSION").to_owned(),
-            state: view.state(life.state).to_string(),
-            waiting_for: life.waiting.clone(),
+            state: view.state(standing.state).to_string(),
+            waiting_for: standing.waiting.clone(),
             epoch: view.epoch(),
             uptime_ms: millis(self.started.elapsed()),
             operations: self.operations(),

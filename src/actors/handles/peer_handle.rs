@@ -19,11 +19,11 @@ use crate::actors::store::key_scanner::KeyScanner;
 use crate::actors::store::local_reader::LocalRecords;
 use crate::actors::store::read_pool::PARALLEL_READS;
 use crate::actors::store::store_keeper::{Apply, Settle, StoreKeeper, StoreOp};
-use crate::actors::view::life_view::{GoingDown, LifeView};
 use crate::actors::view::replica::{
     Ahead, ReplicaContext, ReplicaDecide, ReplicaRead, ReplicaWrite,
 };
 use crate::actors::view::ring_view::{KeeperError, RingView};
+use crate::actors::view::standing::{GoingDown, StandingView};
 use crate::dynamo::key::Partition;
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::quorum::Fault;
@@ -44,7 +44,7 @@ pub struct PeerHandle {
     /// The ring in force.
     pub view: RingView,
     /// The known process of each member.
-    pub life: LifeView,
+    pub standing: StandingView,
     /// For reads, which do not queue behind writes.
     pub records: LocalRecords,
     /// For the subscribers of other nodes.
@@ -120,13 +120,13 @@ impl PeerHandle {
     /// Whether the caller is the process that this node knows under that name. If not, a greeting
     /// is still due, or the caller runs on a copied data directory and must be refused.
     #[must_use]
-    pub fn recognises(&self, name: &str, life: Option<u64>) -> bool {
-        let known = self.life.load();
+    pub fn recognises(&self, name: &str, process_id: Option<u64>) -> bool {
+        let known = self.standing.load();
         let by_name = |id: &&NodeId| id.as_str() == name;
         let Some(member) = known.processes.keys().find(by_name) else {
             return true;
         };
-        let is_known = known.processes.get(member) == life.as_ref();
+        let is_known = known.processes.get(member) == process_id.as_ref();
         if !is_known {
             self.lifecycle.do_send(Unrecognised);
         }
@@ -306,10 +306,10 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
-    use crate::actors::view::life_view::{Life, LifePublisher};
+    use crate::actors::view::standing::{Standing, StandingPublisher};
     use crate::dynamo::fixture::id;
+    use crate::dynamo::record::{Body, State, Wanted};
     use crate::dynamo::ring::OwnerSet;
-    use crate::dynamo::version::{Body, State, Wanted};
     use crate::testing::fake::{key, state};
     use crate::testing::fake_node::{FakeNode, ring_of};
 
@@ -360,20 +360,24 @@ mod tests {
         let node = FakeNode::new("a");
         let members = [("a", "127.0.0.1:1"), ("b", "127.0.0.1:2")];
         node.install(ring_of(&members, &["a", "b"], None)).await;
-        let (mut handle, life) = (node.peer_handle(), LifePublisher::default());
-        handle.life = life.view();
+        let (mut handle, standing) = (node.peer_handle(), StandingPublisher::default());
+        handle.standing = standing.view();
         assert!(handle.recognises("b", Some(7)), "b was not heard yet");
-        let mut confirmed = Life::clone(&handle.life.load());
+        let mut confirmed = Standing::clone(&handle.standing.load());
         confirmed.processes.insert(id("b"), 7);
-        life.publish(confirmed);
+        standing.publish(confirmed);
         let rows = [
             ("b", Some(7), true),
             ("b", Some(8), false),
             ("b", None, false),
             ("new", Some(8), true),
         ];
-        for (name, life, expected) in rows {
-            assert_eq!(handle.recognises(name, life), expected, "{name}, {life:?}");
+        for (name, process_id, expected) in rows {
+            assert_eq!(
+                handle.recognises(name, process_id),
+                expected,
+                "{name}, {process_id:?}"
+            );
         }
     }
 }

@@ -8,7 +8,7 @@ use crate::actors::sites::keeper::{GetSites, SiteKeeper, WithLink};
 use crate::actors::sites::link::SiteLink;
 use crate::actors::sites::members::{answer_member, survey};
 use crate::actors::sites::status::SitesStatus;
-use crate::actors::view::life_view::GoingDown;
+use crate::actors::view::standing::GoingDown;
 use crate::dynamo::quorum::Fault;
 use crate::dynamo::sites::{Invitation, MemberReport, SharedPrefixes, SiteName, SiteSurvey};
 use crate::wire::site::{MemberCall, OwnerCall, SiteAnswer};

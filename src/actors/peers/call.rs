@@ -12,9 +12,9 @@ use crate::dynamo::ring::{ClusterId, Member, Ring};
 use crate::security::peers::format_process_id;
 
 /// The path that returns a node's process number.
-pub const LIFE_PATH: &str = "/peer/v1/life";
+pub const PROCESS_PATH: &str = "/peer/v1/life";
 /// The timeout of that call. It must fit within the timeout of a greeting.
-const LIFE_TIME: Duration = Duration::from_millis(500);
+const PROCESS_TIME: Duration = Duration::from_millis(500);
 
 /// Why a call failed.
 #[derive(Debug, thiserror::Error)]
@@ -51,12 +51,14 @@ pub(crate) async fn who_answers(
     client: &PeerClient,
     cluster: ClusterId,
     member: &Member,
-    life: u64,
+    process_id: u64,
 ) -> Answerer {
     let (at, to) = (&member.addresses.peer, To::node(Some(cluster), &member.id));
-    let told = client.post(at, LIFE_PATH, Vec::new(), to, LIFE_TIME).await;
+    let told = client
+        .post(at, PROCESS_PATH, Vec::new(), to, PROCESS_TIME)
+        .await;
     match told {
-        Ok(told) if told == format_process_id(life).as_bytes() => Answerer::Itself,
+        Ok(told) if told == format_process_id(process_id).as_bytes() => Answerer::Itself,
         Ok(_) => Answerer::Another,
         Err(_) => Answerer::Nobody,
     }

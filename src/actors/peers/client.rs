@@ -55,7 +55,7 @@ pub const RING_LEVEL_HEADER: &str = "x-quorate-protocol";
 /// The number of the highest feature level that the caller reads.
 pub const LEVEL_HEADER: &str = "x-quorate-level";
 /// Identifies the calling process, to distinguish two processes with the same node name.
-pub const LIFE_HEADER: &str = "x-quorate-life";
+pub const PROCESS_HEADER: &str = "x-quorate-life";
 /// Stands in for TLS in a cluster without a secret.
 pub const PROOF_HEADER: &str = "x-quorate-proof";
 
@@ -358,7 +358,10 @@ impl PeerClient {
                 self.proof.proof().map(|proof| proof.to_string()),
             ),
             (FROM_HEADER, self.proof.caller().map(NodeId::to_string)),
-            (LIFE_HEADER, self.proof.life().map(format_process_id)),
+            (
+                PROCESS_HEADER,
+                self.proof.process_id().map(format_process_id),
+            ),
             (
                 CLUSTER_HEADER,
                 to.cluster.map(|cluster| cluster.to_string()),

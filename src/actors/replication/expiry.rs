@@ -27,8 +27,8 @@ use crate::clock::stamp;
 use crate::dynamo::key::{Key, Partition};
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::quorum::Fault;
+use crate::dynamo::record::majority_expired;
 use crate::dynamo::ring::Ring;
-use crate::dynamo::version::majority_expired;
 use crate::wire::state::decode_state;
 
 /// The pause between two sweeps.

@@ -18,8 +18,8 @@ use crate::actors::view::background::WorkKind;
 use crate::dynamo::key::Key;
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::quorum::Fault;
+use crate::dynamo::record::{State, sync};
 use crate::dynamo::ring::Ring;
-use crate::dynamo::version::{State, sync};
 use crate::wire::entropy::SyncReply;
 use crate::wire::state::decode_state;
 

@@ -7,7 +7,7 @@ use actix::prelude::{Actor, Context, Handler, Message, ResponseFuture};
 use tokio::time::timeout;
 
 use crate::actors::ring::node_context::NodeContext;
-use crate::actors::store::store_keeper::{GetDigest, Settle, record_mark};
+use crate::actors::store::store_keeper::{GetDigest, Settle, record_digest_entry};
 use crate::actors::view::background::WorkKind;
 use crate::dynamo::key::{Key, Partition};
 use crate::dynamo::merkle::Digest;
@@ -77,8 +77,8 @@ impl TransferSource {
 
     /// Whether another owner has yet to check this node's start for a rollback.
     fn is_unsure(&self, partition: Partition) -> bool {
-        let (view, life) = (self.0.view.load(), self.0.life.load());
-        let (Some(ring), Some(vouched_by)) = (&view.ring, &life.vouched_by) else {
+        let (view, standing) = (self.0.view.load(), self.0.standing.load());
+        let (Some(ring), Some(vouched_by)) = (&view.ring, &standing.vouched_by) else {
             return false;
         };
         let owners = &ring.placement(partition).owners;
@@ -136,7 +136,7 @@ pub(crate) async fn digest(
     loop {
         let page = node.records.scan(partition, after.as_ref(), DIGEST_PAGE)?;
         for (key, state) in &page.entries {
-            digest.toggle(record_mark(key, state).digest);
+            digest.toggle(record_digest_entry(key, state).digest);
             count += 1;
             bytes += (key.as_bytes().len() + state.len()) as u64;
         }

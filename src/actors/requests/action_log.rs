@@ -11,7 +11,7 @@ use crate::actors::requests::request::{
 };
 use crate::dynamo::key::Key;
 use crate::dynamo::quorum::Acks;
-use crate::dynamo::version::WriteKind;
+use crate::dynamo::update::WriteKind;
 use crate::logging::FREQUENT;
 use crate::text::hex_digits;
 use crate::wire::trace::TraceId;

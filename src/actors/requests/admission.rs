@@ -21,7 +21,8 @@ use crate::actors::view::background::Background;
 use crate::actors::view::deferred::Deferred;
 use crate::actors::view::replica::UNBOUNDED;
 use crate::dynamo::sites::{KeyUse, SiteRefusal};
-use crate::dynamo::version::{RequestId, WriteKind};
+use crate::dynamo::update::WriteKind;
+use crate::dynamo::version::RequestId;
 use crate::limits::Traffic;
 use crate::metrics::operations::{Operation, OperationCounts, Outcome};
 use crate::wire::home::{HomeAnswer, HomeRequest};
@@ -238,10 +239,6 @@ impl Admission {
         Self { sites, ..self }
     }
 
-    #[expect(
-        clippy::result_large_err,
-        reason = "a refusal is moved once, to whoever waits for it"
-    )]
     fn take_permit(&mut self, request: &SampledRequest) -> Result<RequestPermit, Failure> {
         self.arrivals = self.arrivals.wrapping_add(1);
         self.in_flight.sample().arrived(request, self.arrivals);

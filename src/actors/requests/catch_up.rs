@@ -13,8 +13,8 @@ use crate::actors::view::replica::{ReadReply, ReplicaContext, ReplicaRead, Repli
 use crate::dynamo::key::Key;
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::quorum::Fault;
+use crate::dynamo::record::Wanted;
 use crate::dynamo::ring::OwnerSet;
-use crate::dynamo::version::Wanted;
 use crate::wire::state::decode_context;
 
 /// How long one catch-up may take. It outlasts its request, since it may need the whole record.

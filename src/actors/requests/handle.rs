@@ -14,8 +14,8 @@ use crate::actors::requests::request::{
     refused_bytes,
 };
 use crate::actors::view::cluster_time::ClusterTime;
-use crate::actors::view::life_view::{LifePublisher, LifeView};
 use crate::actors::view::off_worker::off_worker;
+use crate::actors::view::standing::{StandingPublisher, StandingView};
 use crate::limits::Traffic;
 use crate::wire::clock::ClockCodec;
 use crate::wire::state::{decode_state_or_excerpt, has_many_entries, size_hint};
@@ -42,7 +42,7 @@ pub struct NodeHandle {
     list: Recipient<List>,
     clocks: Arc<ArcSwapOption<ClockCodec>>,
     readiness: watch::Receiver<Readiness>,
-    life: LifeView,
+    standing: StandingView,
     time: ClusterTime,
     started: Instant,
     turns: Option<Arc<Semaphore>>,
@@ -111,7 +111,7 @@ impl NodeHandle {
             list,
             clocks,
             readiness,
-            life: LifePublisher::default().view(),
+            standing: StandingPublisher::default().view(),
             time: ClusterTime::default(),
             started: Instant::now(),
             turns: None,
@@ -122,8 +122,8 @@ impl NodeHandle {
 
     /// Adds the source of [`Self::waiting_for`].
     #[must_use]
-    pub fn with_life(self, life: LifeView) -> Self {
-        Self { life, ..self }
+    pub fn with_standing(self, standing: StandingView) -> Self {
+        Self { standing, ..self }
     }
 
     /// Replaces this node's own clock by the cluster's time.
@@ -283,6 +283,6 @@ impl NodeHandle {
     /// Why the node does not serve yet.
     #[must_use]
     pub fn waiting_for(&self) -> Option<String> {
-        self.life.load().waiting.clone()
+        self.standing.load().waiting.clone()
     }
 }

@@ -24,8 +24,8 @@ use crate::dynamo::key::Key;
 use crate::dynamo::listing::{Candidate, KeyCall, KeyFound, KeyRange, KeyReply, Survey, last_of};
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::quorum::Fault;
+use crate::dynamo::record::Wanted;
 use crate::dynamo::ring::{Level, Ring};
-use crate::dynamo::version::Wanted;
 
 /// The remaining nodes are asked this long after the first reply, or after twice this time without
 /// a reply. Hedging cannot help a page that is slow on every node.

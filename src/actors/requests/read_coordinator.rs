@@ -26,8 +26,8 @@ use crate::dynamo::coordinator::{
 use crate::dynamo::key::Key;
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::quorum::Fault;
+use crate::dynamo::record::{State, Wanted};
 use crate::dynamo::ring::Level;
-use crate::dynamo::version::{State, Wanted};
 use crate::wire::split::encode_briefly;
 use crate::wire::state::{StateError, decode_state_or_excerpt, encode_state, has_many_entries};
 

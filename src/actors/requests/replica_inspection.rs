@@ -11,9 +11,9 @@ use crate::actors::view::replica::{ReplicaContext, ReplicaRead};
 use crate::dynamo::key::Key;
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::quorum::Fault;
+use crate::dynamo::record::State;
+use crate::dynamo::record::Wanted;
 use crate::dynamo::ring::{OwnerSet, Ring};
-use crate::dynamo::version::State;
-use crate::dynamo::version::Wanted;
 use crate::wire::state::decode_state;
 
 /// The timeout for each replica.

@@ -18,9 +18,9 @@ use crate::actors::requests::request::Options;
 use crate::actors::view::background::Background;
 use crate::actors::view::cluster_time::ClusterTime;
 use crate::actors::view::health::HealthBoard;
-use crate::actors::view::life_view::LifeView;
 use crate::actors::view::replica::{DecideReply, ReadReply, Replica, ReplicaDecide, ReplicaRead};
 use crate::actors::view::ring_view::{RingView, View};
+use crate::actors::view::standing::StandingView;
 use crate::dynamo::health::{Hedge, Reachability};
 use crate::dynamo::key::{Key, Partition};
 use crate::dynamo::node_id::NodeId;
@@ -50,7 +50,7 @@ pub struct RouterShared {
     /// The health of the other nodes.
     pub health: HealthBoard,
     /// Tells which nodes hold the feature level back.
-    pub life: LifeView,
+    pub standing: StandingView,
     /// The counters of hedges, write-backs and repairs.
     pub counts: ReadCounts,
     /// Paces work that no client waits for.
@@ -247,8 +247,8 @@ impl ReplicaRouter {
     /// A node that keeps the ring below its newest level; this one while the rise is being voted on.
     #[must_use]
     pub fn holding_level_back(&self) -> NodeId {
-        let life = self.0.shared.life.load();
-        let first = life.holding_level_back.first().cloned();
+        let standing = self.0.shared.standing.load();
+        let first = standing.holding_level_back.first().cloned();
         first.unwrap_or_else(|| self.view().me.clone())
     }
 

@@ -33,8 +33,10 @@ use crate::dynamo::coordinator::{
 };
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::quorum::Fault;
+use crate::dynamo::record::Wanted;
 use crate::dynamo::ring::{Level, OwnerSet};
-use crate::dynamo::version::{DecideRequest, RequestId, Wanted, WriteOp};
+use crate::dynamo::update::{DecideRequest, WriteOp};
+use crate::dynamo::version::RequestId;
 use crate::limits::SIBLINGS_WARN;
 use crate::wire::state::{decode_context, is_excerpt};
 use crate::wire::value::for_earlier_releases;

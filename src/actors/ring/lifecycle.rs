@@ -30,7 +30,7 @@ use crate::actors::ring::proposal::{Ballots, propose};
 use crate::actors::ring::ring_keeper::{RingChanged, Vouched};
 use crate::actors::ring::rollback_detection::RollbackDetector;
 use crate::actors::store::store_keeper::{SaveMeta, Settle};
-use crate::actors::view::life_view::LifePublisher;
+use crate::actors::view::standing::StandingPublisher;
 use crate::discovery::{PeersFound, Permitted};
 use crate::dynamo::membership::lifecycle::{
     Copied, Effect, FoundRefusal, Founding, LifecycleEvent, LifecycleMachine, Me, Permission,
@@ -64,10 +64,10 @@ pub struct LifecycleParts {
 /// Drives the [`LifecycleMachine`].
 #[derive(Debug)]
 pub struct Lifecycle {
-    life: LifecycleMachine,
+    machine: LifecycleMachine,
     node: NodeContext,
     parts: LifecycleParts,
-    publisher: LifePublisher,
+    publisher: StandingPublisher,
     wait_log: WaitLog,
     handoff: Option<Recipient<StartTransfers>>,
     /// The last request for transfers. It is repeated when the handoff actor registers.
@@ -165,26 +165,26 @@ impl Lifecycle {
         me: Me,
         ring: Option<Arc<Ring>>,
         past: StoredLifecycle,
-        publisher: LifePublisher,
+        publisher: StandingPublisher,
         parts: LifecycleParts,
     ) -> Self {
         let member = me.member.clone();
         let members = ring.iter().flat_map(|ring| &ring.members);
         let processes = members.filter_map(|member| {
             let last = past.rollback.last_of(member.data_id)?;
-            Some((member.id.clone(), last.life))
+            Some((member.id.clone(), last.process_id))
         });
         let processes = processes.collect();
         let known = ring.as_ref().and_then(|ring| ring.member(&member.id));
         if let Some(why) = known.and_then(|known| ignored_setting(&member, known)) {
             warn!(node.log, "setting ignored"; "error.message" => why);
         }
-        let (mut life, mut first) = LifecycleMachine::start(me, ring.clone(), past.founding);
-        first.extend(life.handle(LifecycleEvent::Permitted(parts.permitted)));
+        let (mut machine, mut first) = LifecycleMachine::start(me, ring.clone(), past.founding);
+        first.extend(machine.handle(LifecycleEvent::Permitted(parts.permitted)));
         let seeds = PeersFound::at(&parts.seeds).0;
-        first.extend(life.handle(LifecycleEvent::SeedsFound(seeds)));
+        first.extend(machine.handle(LifecycleEvent::SeedsFound(seeds)));
         Self {
-            life,
+            machine,
             node,
             parts,
             publisher,
@@ -204,7 +204,7 @@ impl Lifecycle {
     }
 
     fn handle_event(&mut self, event: LifecycleEvent, ctx: &mut Context<Self>) {
-        let effects = self.life.handle(event);
+        let effects = self.machine.handle(event);
         self.perform(effects, ctx);
         self.publish_state();
     }
@@ -359,7 +359,7 @@ impl Lifecycle {
             act.handle_event(LifecycleEvent::Tick { now, dice }, ctx);
             act.finish_rollback_check();
             if act.rollback.is_doubtful() {
-                act.life.greet_soon();
+                act.machine.greet_soon();
             }
         });
     }

@@ -19,9 +19,9 @@ use crate::actors::store::merging::{MergeError, Merged, merge};
 use crate::actors::store::store_keeper::StoreKeeper;
 use crate::actors::view::background::Background;
 use crate::actors::view::health::HealthBoard;
-use crate::actors::view::life_view::LifeView;
 use crate::actors::view::replica::ReplicaContext;
 use crate::actors::view::ring_view::{KeeperError, RingView};
+use crate::actors::view::standing::StandingView;
 use crate::dynamo::key::{Key, Partition};
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::replica_state::ReplicaEvent;
@@ -36,7 +36,7 @@ pub struct NodeContext {
     /// Calls other nodes.
     pub peers: PeerClient,
     /// This node's lifecycle state.
-    pub life: LifeView,
+    pub standing: StandingView,
     /// The health of the other nodes.
     pub health: HealthBoard,
     /// Reads this node's records.

@@ -95,7 +95,7 @@ impl ReadinessKeeper {
     }
 
     fn readiness(&self) -> Readiness {
-        match self.node.life.load().state {
+        match self.node.standing.load().state {
             _ if self.draining => Readiness::Draining,
             NodeState::New => Readiness::New,
             // A restarted node is refused until the other nodes have checked its start.
@@ -171,7 +171,7 @@ mod tests {
     use super::*;
     use crate::actors::view::cluster_time::ClusterTime;
     use crate::actors::view::health::HealthBoard;
-    use crate::actors::view::life_view::{Life, LifePublisher};
+    use crate::actors::view::standing::{Standing, StandingPublisher};
     use crate::clock::reading;
     use crate::dynamo::fixture::id;
     use crate::security::secret::Secret;
@@ -183,15 +183,15 @@ mod tests {
         let node = FakeNode::new("a");
         node.install(ring_of(&[("a", "127.0.0.1:1")], &["a"], None))
             .await;
-        let life = LifePublisher::default();
-        life.publish(Life {
+        let standing = StandingPublisher::default();
+        standing.publish(Standing {
             state: NodeState::Ready,
-            ..Life::clone(&life.view().load())
+            ..Standing::clone(&standing.view().load())
         });
         for (learns_time, pending) in [(true, 1), (false, 9)] {
             let time = ClusterTime::unknown();
             let context = NodeContext {
-                life: life.view(),
+                standing: standing.view(),
                 health: HealthBoard::new(time.clone()),
                 ..node.context()
             };
@@ -221,9 +221,9 @@ mod tests {
         let mut ring = ring_of(&members, &["a", "b", "c"], None);
         ring.placements[0].owners = ["b", "c", "d"].map(id).into();
         node.install(ring.clone()).await;
-        let (life, health) = (LifePublisher::default(), HealthBoard::default());
+        let (standing, health) = (StandingPublisher::default(), HealthBoard::default());
         let context = NodeContext {
-            life: life.view(),
+            standing: standing.view(),
             health: health.clone(),
             ..node.context()
         };
@@ -233,7 +233,7 @@ mod tests {
         let identity = PeerIdentity::new(keys);
         let keeper = ReadinessKeeper::new(context, identity, clocks.clone(), tell).start();
         let enter = |state| {
-            life.publish(Life {
+            standing.publish(Standing {
                 state,
                 waiting: None,
                 problems: std::collections::BTreeMap::new(),

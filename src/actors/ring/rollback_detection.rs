@@ -215,7 +215,15 @@ mod tests {
 
     fn rollback(number: u64) -> RollbackDetector {
         let log = Logger::root(Discard, o!());
-        RollbackDetector::restore(&MemoryEngine::default(), Boot { number, life: 7 }, log).unwrap()
+        RollbackDetector::restore(
+            &MemoryEngine::default(),
+            Boot {
+                number,
+                process_id: 7,
+            },
+            log,
+        )
+        .unwrap()
     }
 
     #[test]
@@ -226,7 +234,13 @@ mod tests {
 
     #[test]
     fn a_restored_backup_of_a_first_start_is_doubted() {
-        let (engine, own) = (MemoryEngine::default(), Boot { number: 1, life: 7 });
+        let (engine, own) = (
+            MemoryEngine::default(),
+            Boot {
+                number: 1,
+                process_id: 7,
+            },
+        );
         let copied = Mutation::Meta(META_COPIED, identity::copied_bytes(Some(Copied::InUse)));
         engine.commit(vec![copied], Sync::Os).unwrap();
         let node = RollbackDetector::restore(&engine, own, Logger::root(Discard, o!()));

@@ -73,7 +73,7 @@ impl SiteSender {
         }
     }
 
-    /// What a comparison that begins now stands for, if one can begin.
+    /// The ring, the processes and the token under which a comparison would begin now. `None` while the link is down.
     fn circumstances(&self) -> Option<Compared> {
         let (basis, board) = (self.link.board().lock().basis?, self.link.board());
         let (_, token) = board.link(&self.site, |link| link.remote)?;

@@ -44,7 +44,7 @@ pub async fn answer_member(node: &NodeContext, call: MemberCall) -> Result<Membe
     let (knowledge, now) = (board.lock(), board.now());
     let links = knowledge.links.iter();
     Ok(MemberReport {
-        life: knowledge.life,
+        process_id: knowledge.process_id,
         address: knowledge.entrance.as_ref().map(|it| it.address.clone()),
         fence: knowledge.stored.fence.clone(),
         is_restored: knowledge.stored.is_restored,

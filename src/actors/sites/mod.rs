@@ -10,3 +10,5 @@ pub mod members;
 mod sender;
 mod stages;
 pub mod status;
+#[cfg(test)]
+mod tests;

@@ -21,8 +21,9 @@ use crate::actors::view::replica::{ReplicaContext, ReplicaRead};
 use crate::actors::view::site_board::LinkTrouble;
 use crate::dynamo::key::Key;
 use crate::dynamo::quorum::Fault;
+use crate::dynamo::record::{State, Wanted, sync};
 use crate::dynamo::sites::{Noted, SendWindow, SiteName};
-use crate::dynamo::version::{Context, State, Wanted, sync};
+use crate::dynamo::version::Context;
 use crate::wire::entropy::{SyncCall, SyncReply};
 use crate::wire::site::{SiteAnswer, SiteCall, SiteQuestion};
 use crate::wire::state::{

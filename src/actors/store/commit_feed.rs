@@ -11,7 +11,7 @@ use bytes::Bytes;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
 
-use crate::actors::view::life_view::GoingDown;
+use crate::actors::view::standing::GoingDown;
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::watch::{CommitLog, NoticeCall, Notices};
 use crate::storage::Mutation;

@@ -9,7 +9,7 @@ use crate::actors::store::store_keeper::{Apply, StoreKeeper, StoreOp};
 use crate::actors::view::replica::{ReplicaContext, ReplicaWrite};
 use crate::dynamo::key::Key;
 use crate::dynamo::quorum::Fault;
-use crate::dynamo::version::sync;
+use crate::dynamo::record::sync;
 use crate::wire::state::{StateError, decode_state, encode_state};
 
 /// Records per batch. This bounds the delay for client writes.

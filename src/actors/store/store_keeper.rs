@@ -25,7 +25,7 @@ mod tests;
 mod work;
 mod writing;
 
-pub(crate) use digests::record_mark;
+pub(crate) use digests::record_digest_entry;
 pub use digests::{GetCounts, GetDigest, GetLeaves, GetRoots, RebuildDigests};
 pub use discard::{Clear, Discard, DiscardHints, DiscardShared, Removed};
 pub use expiry::RemoveExpired;
@@ -50,10 +50,10 @@ use crate::actors::view::replica::{DecideReply, ReplicaDecide, ReplicaWrite, UNB
 use crate::actors::view::ring_view::RingView;
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::quorum::Fault;
-use crate::dynamo::version::RequestMemory;
+use crate::dynamo::update::RequestMemory;
 use crate::storage::{
-    Counts, Durability, Engine, EngineError, EpochLease, HintSum, HintTally, Identity,
-    IdentityError, stored_digests,
+    Counts, Durability, Engine, EngineError, HintSum, HintTally, Identity, IdentityError,
+    OrdinalLease, stored_digests,
 };
 use crate::wire::peer::Done;
 use batch::GroupCommit;
@@ -139,7 +139,7 @@ impl StoreKeeper {
     /// # Errors
     /// [`IdentityError`] when the engine's metadata cannot be read.
     pub fn start(parts: StoreParts) -> Result<Addr<Self>, IdentityError> {
-        let lease = EpochLease::resume(&*parts.engine)?;
+        let lease = OrdinalLease::resume(&*parts.engine)?;
         let counts = Counts::read(&*parts.engine)?;
         let hints = HintTally::read(&*parts.engine)?;
         parts.records.publish_hint_targets(&hints);
@@ -153,7 +153,7 @@ impl StoreKeeper {
         Ok(Self::start_in_arbiter(&thread.handle(), make))
     }
 
-    fn new(parts: StoreParts, lease: EpochLease, counts: Counts, hints: HintTally) -> Self {
+    fn new(parts: StoreParts, lease: OrdinalLease, counts: Counts, hints: HintTally) -> Self {
         let mut tree = stored_digests(&*parts.engine, &parts.identity).unwrap_or_default();
         if let Some(linking) = parts.view.load().linking() {
             tree.share(&linking.list.shared);

@@ -14,7 +14,7 @@ use serde::Serialize;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-use crate::actors::view::life_view::GoingDown;
+use crate::actors::view::standing::GoingDown;
 pub use crate::dynamo::pacing::WorkKind;
 use crate::dynamo::pacing::{Foreground, Pacing, SAMPLE_EVERY, Tail};
 use crate::metrics::histogram::{Histogram, MICROS};

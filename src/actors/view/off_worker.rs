@@ -7,7 +7,7 @@ use std::sync::Arc;
 use tokio::sync::Semaphore;
 use tokio::task::spawn_blocking;
 
-use crate::dynamo::version::{BRIEF_REQUEST_STEPS, State};
+use crate::dynamo::record::{LONG_REQUEST_STEPS, State};
 
 thread_local! {
     /// A worker has one such job at a time, which bounds their memory.
@@ -16,7 +16,7 @@ thread_local! {
 
 /// Whether work on so many entries takes long.
 pub fn are_many(entries: usize) -> bool {
-    entries > BRIEF_REQUEST_STEPS
+    entries > LONG_REQUEST_STEPS
 }
 
 /// Runs a job on another thread if it is long, and otherwise at once.

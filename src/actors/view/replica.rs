@@ -11,8 +11,9 @@ use tokio::time::Instant;
 use crate::dynamo::key::Key;
 use crate::dynamo::listing::{KeyCall, KeyReply};
 use crate::dynamo::quorum::Fault;
+use crate::dynamo::record::Wanted;
 use crate::dynamo::ring::OwnerSet;
-use crate::dynamo::version::{DecideRequest, Wanted};
+use crate::dynamo::update::DecideRequest;
 pub use crate::wire::peer::{AppliedWrite, DecideReply};
 use crate::wire::trace::TraceId;
 

@@ -36,7 +36,7 @@ pub struct SiteEntrance {
 pub struct SiteKnowledge {
     pub entrance: Option<SiteEntrance>,
     /// Identifies this process.
-    pub life: u64,
+    pub process_id: u64,
     pub stored: StoredLinks,
     /// The basis of the last survey. Until most members have answered one, this node may have an old
     /// fence, and neither makes nor takes calls.

@@ -11,7 +11,7 @@ use super::hub::{Coverage, Topic, WatchHub, WatchRegistration};
 use super::prefix_watch::PrefixWatch;
 use super::reader::WatchReader;
 use crate::actors::requests::request::{Failure, List, Read, ReadAnswer};
-use crate::dynamo::version::State;
+use crate::dynamo::record::State;
 use crate::wire::state::size_hint;
 
 /// How long a new stream waits for the first replies of the members. A later one causes a reset.

@@ -6,9 +6,9 @@ use bytes::Bytes;
 use serde_json::json;
 
 use crate::clock::Stamp;
-use crate::dynamo::version::{Score, ValueType};
+use crate::dynamo::record::{Score, ValueType};
+use crate::executor::text::{decimal, stored_field, stored_name};
 use crate::limits::{ENTRIES_BYTES, ENTRIES_MAX, VALUE_BYTES};
-use crate::script::text::{decimal, stored_field, stored_name};
 use crate::wire::export::KeyName;
 use crate::wire::value::write_all;
 

@@ -19,7 +19,7 @@ use super::redis_key::CopiedValue;
 use super::redis_url::RedisUrl;
 use crate::client::redis::{RedisClient, RedisValue};
 use crate::clock::stamp;
-use crate::dynamo::version::ValueType;
+use crate::dynamo::record::ValueType;
 use crate::limits::{ENTRIES_MAX, LONGEST_TTL, VALUE_BYTES};
 use crate::resp::database::{DATABASES, KEY_BYTES, prefix_of};
 use crate::terminal::printable;

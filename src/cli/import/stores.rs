@@ -8,7 +8,7 @@ use serde::de::IgnoredAny;
 
 use super::converted::{Converted, Unreadable, quoted};
 use super::json::syntax;
-use crate::script::text::stored_field;
+use crate::executor::text::stored_field;
 
 /// An entry of `consul kv export`. Consul's HTTP API has the same fields with capitals.
 #[derive(Deserialize)]

@@ -194,8 +194,8 @@ fn repair(page: &mut MetricsPage, entropy: &EntropyStatus, reaping: &ReapingStat
 }
 
 fn ring(page: &mut MetricsPage, api: &Api) {
-    let (view, life) = (api.node.view(), api.node.life());
-    let now = view.state(life.state);
+    let (view, standing) = (api.node.view(), api.node.standing());
+    let now = view.state(standing.state);
     for state in STATES {
         page.flag(is::NODE_STATE, &[&state.to_string()], state == now);
     }
@@ -203,7 +203,7 @@ fn ring(page: &mut MetricsPage, api: &Api) {
     let Some(ring) = &view.ring else { return };
     page.count(is::LEVEL, &[], ring.level().number().into());
     for member in &ring.members {
-        let holds = life.holding_level_back.contains(&member.id);
+        let holds = standing.holding_level_back.contains(&member.id);
         page.flag(is::LEVEL_HELD_BACK, &[member.id.as_str()], holds);
     }
     let (mut owner, mut incoming, mut outgoing, mut recovering) = (0, 0, 0, 0);

@@ -6,10 +6,11 @@ use serde_json::value::RawValue;
 use serde_json::{Map, Value, json};
 
 use super::api::{Api, names};
-use crate::actors::view::life_view::GoingDown;
+use crate::actors::view::standing::GoingDown;
 use crate::clock::Stamp;
 use crate::dynamo::key::Partition;
-use crate::dynamo::version::{Actor, Body, Dot, Shape, ShownValue, ValueType};
+use crate::dynamo::record::{Body, Shape, ShownValue, ValueType};
+use crate::dynamo::version::{Dot, WriterId};
 use crate::http::answer::line;
 use crate::http::api_error::{ApiError, Code};
 use crate::http::request_parts::key_below;
@@ -80,7 +81,7 @@ pub(super) async fn replica(request: HttpRequest, api: Api) -> Result<HttpRespon
     let held = api.node.replica(&key).or(Err(GoingDown))?;
     let state = held.unwrap_or_default();
     let vector = state.context.vector().iter();
-    let vector = vector.map(|(of, n)| (actor(of), json!(n)));
+    let vector = vector.map(|(of, n)| (writer(of), json!(n)));
     let cloud: Vec<String> = state.context.cloud().iter().map(dot).collect();
     Ok(line(&ReplicaAnswer {
         siblings: state.copies().iter().map(sibling).collect(),
@@ -101,11 +102,11 @@ fn sibling(copy: &ShownValue<'_>) -> SiblingAnswer {
 
 /// Formats a dot, which identifies a write.
 pub(in crate::http) fn dot(dot: &Dot) -> String {
-    format!("{}.{}", actor(&dot.actor), dot.n)
+    format!("{}.{}", writer(&dot.writer), dot.n)
 }
 
-fn actor(actor: &Actor) -> String {
-    format!("{}.{}", actor.incarnation, actor.epoch)
+fn writer(writer: &WriterId) -> String {
+    format!("{}.{}", writer.incarnation, writer.ordinal)
 }
 
 #[derive(Deserialize)]

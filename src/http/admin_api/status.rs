@@ -35,7 +35,7 @@ pub(super) async fn status(api: Api) -> Result<HttpResponse, ApiError> {
         "members": members(&api, ring),
         "level": {
             "name": ring.map(Ring::level),
-            "held_back_by": names(&node.life().holding_level_back),
+            "held_back_by": names(&node.standing().holding_level_back),
         },
         "clock_correction_ms": node.health.time().correction(),
         "queues": {
@@ -93,7 +93,7 @@ fn credentials(api: &AdminApi) -> Map<String, Value> {
 
 /// The node's identity, state and ring.
 pub(in crate::http) fn node_and_ring(api: &AdminApi, ring: Option<&Ring>) -> Value {
-    let (view, life) = (api.node.view(), api.node.life());
+    let (view, standing) = (api.node.view(), api.node.standing());
     let of_ring = |ring: &Ring| {
         json!({
             "epoch": ring.epoch,
@@ -105,8 +105,8 @@ pub(in crate::http) fn node_and_ring(api: &AdminApi, ring: Option<&Ring>) -> Val
     json!({
         "node": view.me.as_str(),
         "version": env!("CARGO_PKG_VERSION"),
-        "state": view.state(life.state).to_string(),
-        "waiting_for": life.waiting,
+        "state": view.state(standing.state).to_string(),
+        "waiting_for": standing.waiting,
         "cluster": ring.map(|ring| ring.cluster.to_string()),
         "site": view.linking().map(|linking| linking.name.as_str()),
         "ring": ring.map(of_ring),
@@ -145,8 +145,8 @@ pub(in crate::http) fn members(api: &AdminApi, ring: Option<&Ring>) -> Vec<Value
 
 fn member_json(api: &AdminApi, ring: &Ring, member: &Member) -> Value {
     let health = api.node.health_of(&member.id);
-    let life = api.node.life();
-    let version = match life.versions.get(&member.id) {
+    let standing = api.node.standing();
+    let version = match standing.versions.get(&member.id) {
         Some(version) => Some(version.as_str()),
         None => health.is_none().then_some(env!("CARGO_PKG_VERSION")),
     };
@@ -165,7 +165,7 @@ fn member_json(api: &AdminApi, ring: &Ring, member: &Member) -> Value {
         "clock_lead_ms": health.as_ref().and_then(|health| health.clock_lead()),
         "queued": health.as_ref().map_or(0, |health| health.queued()),
     });
-    if let Some(problem) = life.problems.get(&member.id) {
+    if let Some(problem) = standing.problems.get(&member.id) {
         extend(&mut shown, json!({"problem": problem}));
     }
     shown

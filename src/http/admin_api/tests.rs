@@ -20,10 +20,10 @@ use crate::actors::requests::read_counts::ReadCounts;
 use crate::actors::sites::keeper::SiteKeeper;
 use crate::actors::view::background::tests::background;
 use crate::actors::view::health::HealthBoard;
-use crate::actors::view::life_view::LifePublisher;
+use crate::actors::view::standing::StandingPublisher;
 use crate::connections::Connections;
 use crate::dynamo::fixture::id;
-use crate::dynamo::version::Body;
+use crate::dynamo::record::Body;
 use crate::http::access::{Access, Audience};
 use crate::limits::Limits;
 use crate::logging::LogControl;
@@ -48,7 +48,7 @@ pub(super) async fn api(token: Option<&[u8]>) -> (FakeNode, AdminApi) {
 pub(super) fn api_of(node: &FakeNode, token: Option<&[u8]>) -> AdminApi {
     let handle = AdminHandle {
         view: node.view.clone(),
-        life: LifePublisher::default().view(),
+        standing: StandingPublisher::default().view(),
         health: HealthBoard::default(),
         started: crate::clock::monotonic(),
         reads: ReadCounts::default(),

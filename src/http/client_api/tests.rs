@@ -12,9 +12,11 @@ use crate::actors::requests::admission::tests::node_handle;
 use crate::actors::requests::request::Applied;
 use crate::dynamo::fixture::id;
 use crate::dynamo::quorum::Shortfall;
+use crate::dynamo::record::State;
+use crate::dynamo::record::Unfit;
 use crate::dynamo::ring::ClusterId;
-use crate::dynamo::version::{Clock, State};
-use crate::dynamo::version::{RefusalKind, Unfit};
+use crate::dynamo::update::RefusalKind;
+use crate::dynamo::version::Clock;
 use crate::http::access::Audience;
 use crate::testing::fake::{Stage, key, quiet};
 

@@ -21,7 +21,7 @@ use crate::actors::requests::request::{List, Read, ReadAnswer};
 use crate::actors::watch::prefix_watch::{PrefixWatch, WatchUpdate};
 use crate::actors::watch::watch_handle::{WatchEnd, WatchHandle};
 use crate::connections::Activity;
-use crate::dynamo::version::State;
+use crate::dynamo::record::State;
 use crate::dynamo::watch::ResetReason;
 use crate::http::access::{Access, caller_of, next_reload};
 use crate::http::answer::Object;

@@ -7,9 +7,8 @@ use bytes::Bytes;
 
 use crate::clock::Stamp;
 use crate::dynamo::key::Key;
-use crate::dynamo::version::{
-    Body, Clock, Context, Edit, Shape, ShownValue, SlotEdit, State, ValueType,
-};
+use crate::dynamo::record::{Body, Edit, Shape, ShownValue, SlotEdit, State, ValueType};
+use crate::dynamo::version::{Clock, Context};
 use crate::http::api_error::{ApiError, Code, excerpt};
 use crate::http::request_parts::key_of;
 use crate::http::{body, change};

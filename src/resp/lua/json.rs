@@ -7,7 +7,7 @@ use mlua::{Lua, LuaString, Table, Value};
 use super::functions::{add, raised};
 use super::meter::ScriptMeter;
 use super::values::{MAX_DEPTH, number};
-use crate::script::text::general;
+use crate::executor::text::general;
 
 pub(super) fn library(lua: &Lua, meter: &Rc<ScriptMeter>) -> mlua::Result<Table> {
     let (cjson, own) = (lua.create_table()?, (lua, meter));

@@ -15,7 +15,7 @@ use super::functions::{CHUNK, add, line, raised};
 use super::meter::ScriptMeter;
 use super::values::{ReplyEncoder, arguments, to_lua};
 use super::{NO_MEMORY, Ran, bit, json, patterns, sha1_hex};
-use crate::dynamo::version::{LuaCall, ScriptLimit};
+use crate::dynamo::command::{LuaCall, ScriptLimit};
 use crate::resp::arguments::Parsed;
 use crate::resp::encoder::RespVersion;
 use crate::resp::reply::{REDIS_VERSION, RespReply, UNSUPPORTED};

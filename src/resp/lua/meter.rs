@@ -5,7 +5,7 @@ use std::cell::{Cell, RefCell};
 use std::time::{Duration, Instant};
 
 use crate::clock::{monotonic, thread_time};
-use crate::dynamo::version::{CommandError, ScriptLimit};
+use crate::dynamo::command::{CommandError, ScriptLimit};
 
 /// The stack that a script may take, of the 2 MiB of a thread. Lua allows 200 calls through C, and those
 /// of `gsub` would take more than all of it.

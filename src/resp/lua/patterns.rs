@@ -5,7 +5,7 @@
 use mlua::{Lua, LuaString, Value};
 
 use super::meter::ScriptMeter;
-use crate::dynamo::version::ScriptLimit;
+use crate::dynamo::command::ScriptLimit;
 
 /// The deepest recursion, as in later versions of Lua.
 const MAX_DEPTH: usize = 200;

@@ -4,11 +4,12 @@ use bytes::{Bytes, BytesMut};
 use mlua::{IntoLua, Lua, Table, Value, Variadic};
 
 use super::meter::ScriptMeter;
-use crate::dynamo::version::{Score, ScriptLimit};
+use crate::dynamo::command::ScriptLimit;
+use crate::dynamo::record::Score;
+use crate::executor::text::general;
 use crate::resp::arguments::{Parsed, fixed};
 use crate::resp::encoder::{RespVersion, digits, head};
 use crate::resp::reply::RespReply;
-use crate::script::text::general;
 
 /// The deepest nesting of a reply, or of JSON. A table that contains itself has more.
 pub(super) const MAX_DEPTH: usize = 100;

@@ -1,7 +1,7 @@
 //! The limits of scripts, and what they cannot reach. `tests/programs/redis` compares their replies with Redis.
 
 use super::*;
-use crate::dynamo::version::ScriptLimit;
+use crate::dynamo::command::ScriptLimit;
 
 fn call(source: &str, args: &[&[u8]]) -> LuaCall {
     LuaCall {
@@ -25,7 +25,7 @@ fn run(call: &LuaCall) -> Ran<String> {
 }
 
 fn run_for(call: &LuaCall, mut left: Duration) -> Ran<String> {
-    let reply = run_briefly(call, (1, &mut left), &mut |_| Returned::Number(7))?;
+    let reply = run_in_store(call, (1, &mut left), &mut |_| Returned::Number(7))?;
     Ok(String::from_utf8_lossy(&reply).into_owned())
 }
 

@@ -8,11 +8,11 @@ use bytes::Bytes;
 
 use super::RespServer;
 use crate::clock::monotonic;
+use crate::executor::text::whole_number;
 use crate::resp::arguments::{Parsed, SYNTAX, count, fixed, is, shown};
 use crate::resp::client::RespClient;
 use crate::resp::encoder::RespVersion;
 use crate::resp::reply::RespReply;
-use crate::script::text::whole_number;
 use crate::security::tokens::{Caller, Grant};
 
 /// The open connections.

@@ -3,10 +3,11 @@
 
 use bytes::Bytes;
 use quorate_core::dynamo::node_id::Incarnation;
-use quorate_core::dynamo::version::{
-    Actor, Body, Bounds, Clock, DecideRequest, PriorRead, RefusalKind, RequestId, State, WriteKind,
-    WriteOp, decide, sync,
+use quorate_core::dynamo::record::{Body, State, TimeAndLimits, sync};
+use quorate_core::dynamo::update::{
+    DecideRequest, PriorRead, RefusalKind, WriteKind, WriteOp, decide,
 };
+use quorate_core::dynamo::version::{Clock, RequestId, WriterId};
 
 use crate::history::{ClientAction, ClientOutcome, History, Operation, RunPhase};
 
@@ -88,7 +89,7 @@ impl Script {
 struct Replica {
     incarnation: u64,
     epochs: u64,
-    own_actor: Option<Actor>,
+    own_writer: Option<WriterId>,
     state: State,
 }
 
@@ -237,21 +238,21 @@ impl Model {
         let epochs = &mut replica.epochs;
         let decided = decide(
             &replica.state,
-            replica.own_actor,
+            replica.own_writer,
             &write,
-            Bounds::NONE,
+            TimeAndLimits::NONE,
             || {
                 *epochs += 1;
-                Actor {
+                WriterId {
                     incarnation,
-                    epoch: *epochs,
+                    ordinal: *epochs,
                 }
             },
         );
         match decided {
             Ok(decided) => {
                 replica.state = decided.state;
-                replica.own_actor = decided.own_actor;
+                replica.own_writer = decided.own_writer;
                 Ok(decided.answer)
             }
             Err(refusal) => {

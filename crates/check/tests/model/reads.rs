@@ -3,9 +3,9 @@
 
 use quorate_core::dynamo::key::Partition;
 use quorate_core::dynamo::quorum::{Decision, Fault, ReadQuorum};
+use quorate_core::dynamo::record::State;
 use quorate_core::dynamo::replica_state::{ReplicaEvent, View};
 use quorate_core::dynamo::ring::OwnerSet;
-use quorate_core::dynamo::version::State;
 
 use super::Fault as Planted;
 use super::tables::{Bits, READ, Tables, each, id};

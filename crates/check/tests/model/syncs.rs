@@ -1,18 +1,17 @@
 //! The order of syncs in a write, with a crash between any two steps. The model drives the product's
-//! `decide`, `sync`, `may_send_before_sync` and `actor_after_crash`.
+//! `decide`, `sync`, `may_send_before_sync` and `writer_after_crash`.
 //!
 //! Two owners decide three writes of one key, each with or without the clock of a read. A sent state
 //! arrives at any time, repeatedly, or never, and a third owner may keep it permanently. So every
 //! state that has left the node that decided it counts as acknowledged. There are two crashes. The
-//! record starts near the limit on actors.
+//! record starts near the limit on writers.
 
 use std::collections::BTreeSet;
 
 use quorate_core::dynamo::node_id::Incarnation;
-use quorate_core::dynamo::version::{
-    Actor, Body, Bounds, Clock, DecideRequest, Dot, MAX_ACTORS_UNSYNCED, RequestId, State, WriteOp,
-    decide, sync,
-};
+use quorate_core::dynamo::record::{Body, MAX_WRITERS_UNSYNCED, State, TimeAndLimits, sync};
+use quorate_core::dynamo::update::{DecideRequest, WriteOp, decide};
+use quorate_core::dynamo::version::{Clock, Dot, RequestId, WriterId};
 use stateright::{Checker, Model, Property};
 
 const NO_LOSS: &str = "a write that was sent stays unless its successor has seen it";
@@ -22,7 +21,7 @@ const CRASHES: u8 = 2;
 #[derive(Clone, Copy, PartialEq)]
 enum Rule {
     Product,
-    /// Faulty rule: a node keeps its actor after a crash.
+    /// Faulty rule: a node keeps its writer after a crash.
     KeepsActor,
     /// Faulty rule: a node sends every state before it is synced.
     AlwaysAhead,
@@ -30,8 +29,8 @@ enum Rule {
 
 struct Syncs(Rule);
 
-/// A state, and the node's own actor for it.
-type Record = (State, Option<Actor>);
+/// A state, and the node's own writer for it.
+type Record = (State, Option<WriterId>);
 
 #[derive(Debug, Clone, Default, PartialEq, Hash)]
 struct Owner {
@@ -96,14 +95,14 @@ impl Syncs {
     /// Loads the record as the store does.
     fn load(&self, owner: &Owner) -> Record {
         owner.batch.clone().unwrap_or_else(|| {
-            let (state, own_actor) = owner.disk.clone();
+            let (state, own_writer) = owner.disk.clone();
             let since_crash = if self.0 == Rule::KeepsActor {
                 0
             } else {
                 owner.since_crash
             };
-            let own_actor = state.actor_after_crash(own_actor, since_crash);
-            (state, own_actor)
+            let own_writer = state.writer_after_crash(own_writer, since_crash);
+            (state, own_writer)
         })
     }
 
@@ -123,22 +122,26 @@ impl Syncs {
         let op = WriteOp::Put(Body::Value("1".into()));
         let to_decide = DecideRequest::new(op, seen, RequestId { id, fingerprint: 0 });
         let owner = &mut world.owners[node];
-        let (state, own_actor) = self.load(owner);
+        let (state, own_writer) = self.load(owner);
         let open = || {
             owner.next_epoch += 1;
-            actor(node, owner.next_epoch - 1)
+            writer(node, owner.next_epoch - 1)
         };
-        let decided = decide(&state, own_actor, &to_decide, Bounds::NONE, open).expect("a put");
+        let decided =
+            decide(&state, own_writer, &to_decide, TimeAndLimits::NONE, open).expect("a put");
         if decided.state.may_send_before_sync() || self.0 == Rule::AlwaysAhead {
             world.sent.push(decided.state.clone());
         }
-        owner.batch = Some((decided.state, decided.own_actor));
+        owner.batch = Some((decided.state, decided.own_writer));
     }
 }
 
-fn actor(node: usize, epoch: u64) -> Actor {
+fn writer(node: usize, ordinal: u64) -> WriterId {
     let incarnation = Incarnation(node as u64);
-    Actor { incarnation, epoch }
+    WriterId {
+        incarnation,
+        ordinal,
+    }
 }
 
 impl Model for Syncs {
@@ -147,18 +150,18 @@ impl Model for Syncs {
 
     /// The first owner and some former nodes have already written the key.
     fn init_states(&self) -> Vec<Replicas> {
-        let with = |actors| {
+        let with = |writers| {
             let mut owners = <[Owner; 2]>::default();
-            for node in (0..=actors).filter(|node| *node != 1) {
+            for node in (0..=writers).filter(|node| *node != 1) {
                 let dot = Dot {
-                    actor: actor(node, 0),
+                    writer: writer(node, 0),
                     n: 1,
                 };
                 for owner in &mut owners {
                     owner.disk.0.context.add(dot);
                 }
             }
-            (owners[0].disk.1, owners[0].next_epoch) = (Some(actor(0, 0)), 1);
+            (owners[0].disk.1, owners[0].next_epoch) = (Some(writer(0, 0)), 1);
             Replicas {
                 owners,
                 sent: Vec::new(),
@@ -166,7 +169,7 @@ impl Model for Syncs {
                 crashes: 0,
             }
         };
-        (MAX_ACTORS_UNSYNCED - 2..=MAX_ACTORS_UNSYNCED)
+        (MAX_WRITERS_UNSYNCED - 2..=MAX_WRITERS_UNSYNCED)
             .map(with)
             .collect()
     }
@@ -187,9 +190,9 @@ impl Model for Syncs {
         match step {
             Step::Decide { has_read } => self.decide_write(&mut world, node, has_read),
             Step::Merge(which) => {
-                let (state, own_actor) = self.load(owner);
+                let (state, own_writer) = self.load(owner);
                 let merged = Some(sync(&state, before.visible().nth(which)?));
-                owner.batch = Some((merged.filter(|merged| *merged != state)?, own_actor));
+                owner.batch = Some((merged.filter(|merged| *merged != state)?, own_writer));
             }
             Step::Sync => owner.disk = owner.batch.take()?,
             Step::Crash => {

@@ -4,9 +4,9 @@ use std::sync::Arc;
 
 use quorate_core::dynamo::key::Partition;
 use quorate_core::dynamo::node_id::NodeId;
+use quorate_core::dynamo::record::{State, sync};
 use quorate_core::dynamo::replica_state::ReplicaEvent;
 use quorate_core::dynamo::ring::{OwnerSet, Pulls};
-use quorate_core::dynamo::version::{State, sync};
 
 use super::requests::{QUORUM, number_of};
 use super::store::{Address, Place};

@@ -1,7 +1,8 @@
 //! The clients of a run, and what they ask.
 
 use quorate_core::dynamo::coordinator::WriteOperation;
-use quorate_core::dynamo::version::{Body, Condition, ValueChange, ValueType, WriteKind, WriteOp};
+use quorate_core::dynamo::record::{Body, Condition, ValueChange, ValueType};
+use quorate_core::dynamo::update::{WriteKind, WriteOp};
 
 use super::exchange::{LastAnswer, request_of};
 use super::{FOUNDERS, KEYS, NAMES, RINGS, Simulation};
@@ -226,7 +227,7 @@ impl Simulation {
                 edit,
                 ..ValueChange::default()
             }));
-            write.is_brief = self.has_deltas && self.random.below(4) != 0;
+            write.accepts_excerpt = self.has_deltas && self.random.below(4) != 0;
             operation.op = ClientAction::Patch;
         }
         if let (NextOperation::DeleteSeen | NextOperation::Write, Some(seen)) = (turn, seen) {

@@ -4,11 +4,10 @@ use bytes::Bytes;
 use quorate_check::changes::{self, AMOUNTS, WriteMark};
 use quorate_check::history::{ClientAction, Operation};
 use quorate_check::workload::{NextOperation, Workload};
+use quorate_core::dynamo::command::{KeyCommand, ScoreChange};
 use quorate_core::dynamo::coordinator::WriteOperation;
-use quorate_core::dynamo::version::{
-    Edit, KeyCommand, RankQuery, RankSpan, Score, ScoreChange, SlotEdit, ValueType,
-};
-use quorate_core::script::write_of;
+use quorate_core::dynamo::record::{Edit, RankQuery, RankSpan, Score, SlotEdit, ValueType};
+use quorate_core::executor::write_of;
 
 use super::exchange::LastAnswer;
 use super::{KEYS, Simulation};

@@ -5,8 +5,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use quorate_core::decision::fixture::MemoryRecord;
 use quorate_core::dynamo::quorum::Fault;
+use quorate_core::dynamo::record::State;
 use quorate_core::dynamo::ring::OwnerSet;
-use quorate_core::dynamo::version::{Context, State};
+use quorate_core::dynamo::version::Context;
 
 use super::network::Outcome;
 use super::store::Address;

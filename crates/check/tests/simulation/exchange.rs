@@ -4,11 +4,14 @@ use std::cell::Cell;
 use std::rc::Rc;
 use std::time::Duration;
 
+use quorate_core::dynamo::command::Returned;
 use quorate_core::dynamo::coordinator::{
     Applied, Failure, ReadAnswer, ReadPurpose, WriteAnswer, WriteOperation,
 };
 use quorate_core::dynamo::quorum::Acks;
-use quorate_core::dynamo::version::{Clock, RefusalKind, RequestId, Returned, State};
+use quorate_core::dynamo::record::State;
+use quorate_core::dynamo::update::RefusalKind;
+use quorate_core::dynamo::version::{Clock, RequestId};
 use quorate_core::wire::state::decode_state;
 use quorate_core::wire::value::{conflicts, json};
 

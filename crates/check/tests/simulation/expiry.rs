@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
+use quorate_core::dynamo::record::State;
 use quorate_core::dynamo::ring::OwnerSet;
-use quorate_core::dynamo::version::State;
 
 use super::background::{numbers, partition};
 use super::network::Outcome;

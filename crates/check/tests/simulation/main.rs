@@ -31,8 +31,8 @@ use std::time::Duration;
 
 use quorate_core::dynamo::fixture::{id, member, ring};
 use quorate_core::dynamo::key::Key;
+use quorate_core::dynamo::record::ValueType;
 use quorate_core::dynamo::ring::{Change, MemberChange, Ring, plan};
-use quorate_core::dynamo::version::ValueType;
 
 use self::clients::Scenario;
 use self::observer::Observer;
@@ -158,22 +158,26 @@ impl Simulation {
     }
 }
 
+/// The longest pause of a client, in ms. Faults take seconds, and so do the lives of sessions.
+fn pace_of(scenario: Scenario, seed: u64) -> usize {
+    match scenario {
+        Scenario::Lifetimes(_) => 2400,
+        Scenario::Changes(Workload::W11) if seed & 0x60 == 0 => 1200,
+        Scenario::Plain | Scenario::Repeated | Scenario::Changes(_) | Scenario::Commands(_) => {
+            if seed & FAULTS == 0 {
+                8
+            } else {
+                400
+            }
+        }
+    }
+}
+
 /// Runs a seed. A quarter of them each has nothing, a change of members, faults, or both.
 fn simulate(scenario: Scenario, seed: u64) -> Simulation {
     let (changes, has_faults) = (seed & CHANGE != 0, seed & FAULTS != 0);
     let has_deltas =
         seed & 0x80 != 0 || matches!(scenario, Scenario::Commands(_)) && seed & 0x40 != 0;
-    // Faults take seconds, and so do the lives of sessions.
-    let pace = match scenario {
-        Scenario::Lifetimes(_) => 2400,
-        Scenario::Changes(Workload::W11) if seed & 0x60 == 0 => 1200,
-        Scenario::Plain | Scenario::Repeated | Scenario::Changes(_) | Scenario::Commands(_)
-            if has_faults =>
-        {
-            400
-        }
-        Scenario::Plain | Scenario::Repeated | Scenario::Changes(_) | Scenario::Commands(_) => 8,
-    };
     let mut simulation = Simulation {
         now: Duration::ZERO,
         random: Random::new(seed),
@@ -193,7 +197,7 @@ fn simulate(scenario: Scenario, seed: u64) -> Simulation {
         deciders: BTreeMap::new(),
         clients: 0,
         scenario,
-        pace,
+        pace: pace_of(scenario, seed),
         writes: [0; 2],
         history: History::default(),
         observer: Observer::default(),
@@ -219,7 +223,7 @@ fn simulate(scenario: Scenario, seed: u64) -> Simulation {
     }
     match scenario {
         Scenario::Plain | Scenario::Changes(_) | Scenario::Commands(_) => {
-            simulation.run_clients(5, 10)
+            simulation.run_clients(5, 10);
         }
         Scenario::Repeated => simulation.run_clients(2, 60),
         Scenario::Lifetimes(_) => simulation.run_clients(5, if seed & 8 == 0 { 5 } else { 10 }),

@@ -6,7 +6,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use quorate_core::decision::fixture::MemoryRecord;
 use quorate_core::dynamo::quorum::Acks;
-use quorate_core::dynamo::version::{AppliedWrite, Dot, State};
+use quorate_core::dynamo::record::State;
+use quorate_core::dynamo::update::AppliedWrite;
+use quorate_core::dynamo::version::Dot;
 
 use super::requests::QUORUM;
 use super::store::DecideCall;
@@ -72,22 +74,22 @@ impl Observer {
         now: Duration,
     ) {
         let request = call.write.request.id;
-        let known = |actor| {
+        let known = |writer| {
             call.write
                 .read
                 .state()
                 .into_iter()
                 .chain([before])
-                .map(|it| it.context.highest(actor))
+                .map(|it| it.context.highest(writer))
                 .max()
         };
-        let dot = after.own_actor.map(|actor| Dot {
-            actor,
-            n: after.state.context.highest(actor),
+        let dot = after.own_writer.map(|writer| Dot {
+            writer,
+            n: after.state.context.highest(writer),
         });
         // A repetition has no new dot, nor have commands that find nothing to change.
         let dots = self.dots.entry(request).or_default();
-        dots.extend(dot.filter(|dot| Some(dot.n) > known(dot.actor)));
+        dots.extend(dot.filter(|dot| Some(dot.n) > known(dot.writer)));
         self.last_decided.insert(request, now);
         for (replaced, _) in before.live() {
             let id = replaced.request.id;

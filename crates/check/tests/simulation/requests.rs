@@ -14,9 +14,11 @@ use quorate_core::dynamo::coordinator::{
 use quorate_core::dynamo::key::Partition;
 use quorate_core::dynamo::node_id::NodeId;
 use quorate_core::dynamo::quorum::Fault;
+use quorate_core::dynamo::record::State;
 use quorate_core::dynamo::replica_state::View;
 use quorate_core::dynamo::ring::OwnerSet;
-use quorate_core::dynamo::version::{DecideRequest, RequestId, State, WriteOp};
+use quorate_core::dynamo::update::{DecideRequest, WriteOp};
+use quorate_core::dynamo::version::RequestId;
 use quorate_core::wire::state::{decode_state, decode_state_or_excerpt, is_excerpt};
 
 use super::deltas::{SimulatedDelivery, excerpt};

@@ -12,13 +12,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_core::dynamo::fixture::{Dice, id, seeds};
 use quorate_core::dynamo::node_id::Incarnation;
+use quorate_core::dynamo::record::{
+    Body, Edit, Shape, SlotEdit, State, TimeAndLimits, ValueChange, ValueType, sync,
+};
 use quorate_core::dynamo::sites::{
     Envelope, Fence, Invitation, Linking, SharedPrefixes, SiteChange, SiteStage,
 };
-use quorate_core::dynamo::version::{
-    Actor, Body, Bounds, Clock, DecideRequest, Edit, PriorRead, RequestId, Shape, SlotEdit, State,
-    ValueChange, ValueType, WriteOp, decide, sync,
-};
+use quorate_core::dynamo::update::{DecideRequest, PriorRead, WriteOp, decide};
+use quorate_core::dynamo::version::{Clock, RequestId, WriterId};
 
 use removal::RemovalRound;
 
@@ -47,7 +48,7 @@ struct SimulatedSite {
     linking: Linking,
     fence: Fence,
     heard: Heard,
-    actor: Option<Actor>,
+    writer: Option<WriterId>,
     lead: u64,
 }
 
@@ -81,7 +82,7 @@ impl SiteWorld {
                 linking,
                 fence: Fence::default(),
                 heard: Heard::default(),
-                actor: None,
+                writer: None,
                 lead,
             }
         });
@@ -143,20 +144,20 @@ impl SiteWorld {
 
     /// Returns whether the write was applied.
     fn decide(&mut self, at: usize, write: &DecideRequest) -> bool {
-        let (actor, site) = (self.number(), &mut self.sites[at]);
+        let (writer, site) = (self.number(), &mut self.sites[at]);
         let now = self.now + site.lead;
-        let bounds = Bounds {
+        let bounds = TimeAndLimits {
             now,
             written: now,
-            ..Bounds::NONE
+            ..TimeAndLimits::NONE
         };
-        let open = || Actor {
-            incarnation: Incarnation(actor),
-            epoch: 1,
+        let open = || WriterId {
+            incarnation: Incarnation(writer),
+            ordinal: 1,
         };
-        let decided = decide(&site.heard.state, site.actor, write, bounds, open);
+        let decided = decide(&site.heard.state, site.writer, write, bounds, open);
         decided
-            .map(|it| (site.heard.state, site.actor) = (it.state, it.own_actor))
+            .map(|it| (site.heard.state, site.writer) = (it.state, it.own_writer))
             .is_ok()
     }
 
@@ -294,7 +295,7 @@ impl SiteWorld {
                 stage: SiteStage::Linked,
                 ..linking
             };
-            (site.heard, site.actor) = Default::default();
+            (site.heard, site.writer) = Default::default();
         }
     }
 
@@ -345,7 +346,7 @@ impl SiteWorld {
                 // A restart ends the round: the site is no longer steady, and its store takes a new writer.
                 (self.sites[at], self.round) = (
                     SimulatedSite {
-                        actor: None,
+                        writer: None,
                         ..backup
                     },
                     None,

@@ -6,16 +6,17 @@ use std::time::Duration;
 
 use quorate_core::decision::fixture::MemoryRecord;
 use quorate_core::decision::{Decider, LargeRecordCache};
+use quorate_core::dynamo::command::CommandError;
 use quorate_core::dynamo::coordinator::DecideReply;
 use quorate_core::dynamo::fixture::{id, member, ring};
 use quorate_core::dynamo::key::Partition;
 use quorate_core::dynamo::node_id::{Incarnation, NodeId};
 use quorate_core::dynamo::quorum::Fault;
+use quorate_core::dynamo::record::State;
 use quorate_core::dynamo::replica_state::View;
 use quorate_core::dynamo::ring::{OwnerSet, Ring};
-use quorate_core::dynamo::version::{
-    Actor, AppliedWrite, CommandError, DecideRequest, Reason, RequestMemory, State,
-};
+use quorate_core::dynamo::update::{AppliedWrite, DecideRequest, RequestMemory};
+use quorate_core::dynamo::version::{Reason, WriterId};
 use quorate_core::wire::split::RowSizes;
 
 use super::network::Outcome;
@@ -94,7 +95,7 @@ pub(super) struct SimulatedNode {
     /// Each record as it was before the node's last write to it.
     previous: BTreeMap<Place, MemoryRecord>,
     sizes: RowSizes,
-    next_epoch: u64,
+    next_ordinal: u64,
     since_crash: u64,
     // In its memory.
     pub(super) is_up: bool,
@@ -128,7 +129,7 @@ impl SimulatedNode {
             records: BTreeMap::new(),
             previous: BTreeMap::new(),
             sizes: if has_rows { SMALL_ROWS } else { NO_ROWS },
-            next_epoch: 1,
+            next_ordinal: 1,
             since_crash: 0,
             is_up: true,
             life: 0,
@@ -141,7 +142,7 @@ impl SimulatedNode {
     }
 
     pub(super) fn crash(&mut self) {
-        (self.is_up, self.life, self.since_crash) = (false, self.life + 1, self.next_epoch);
+        (self.is_up, self.life, self.since_crash) = (false, self.life + 1, self.next_ordinal);
         (
             self.silent_since,
             self.requests,
@@ -170,7 +171,8 @@ impl SimulatedNode {
     pub(super) fn load(&self, place: &Place) -> MemoryRecord {
         let mut record = self.records.get(place).cloned().unwrap_or_default();
         if place.1.is_none() {
-            record.own_actor = (record.state).actor_after_crash(record.own_actor, self.since_crash);
+            record.own_writer =
+                (record.state).writer_after_crash(record.own_writer, self.since_crash);
         }
         record
     }
@@ -324,16 +326,16 @@ impl Simulation {
         };
         let mut part =
             is_trial.then(|| it.requests.part_for(key.hash(), &record.state, &call.write));
-        let next_actor = Actor {
+        let next_writer = WriterId {
             incarnation: Incarnation(node as u64),
-            epoch: it.next_epoch,
+            ordinal: it.next_ordinal,
         };
         let mut decider = Decider {
             view: &it.view,
             clock: &time,
             requests: part.as_mut().unwrap_or(&mut it.requests),
             interpreter: &mut |_, _, _| Err(CommandError::OtherKeys),
-            next_actor,
+            next_writer,
             age: self.now,
             lost_since: it.silent_since.into_iter().max().flatten(),
             is_remote: !call.is_local,
@@ -342,7 +344,7 @@ impl Simulation {
         let reply = record.edit(key, sizes, &it.cache, |editor| {
             decider.decide(editor, &call.write)
         });
-        it.next_epoch += u64::from(!is_trial && record.own_actor == Some(next_actor));
+        it.next_ordinal += u64::from(!is_trial && record.own_writer == Some(next_writer));
         reply
     }
 
@@ -412,15 +414,15 @@ impl Simulation {
         let (
             MemoryRecord {
                 state: record,
-                own_actor,
+                own_writer,
                 ..
             },
             before,
         ) = (it.load(place), it.previous.get(place)?);
-        let actor = own_actor.filter(|_| own_actor == before.own_actor && place.1.is_none())?;
-        let last = record.context.highest(actor);
+        let writer = own_writer.filter(|_| own_writer == before.own_writer && place.1.is_none())?;
+        let last = record.context.highest(writer);
         let is_revealed =
-            last > before.state.context.highest(actor) && write.seen.seen.highest(actor) == last;
+            last > before.state.context.highest(writer) && write.seen.seen.highest(writer) == last;
         let row = it
             .view
             .ring

@@ -12,8 +12,9 @@ use bytes::Bytes;
 use serde::Serialize;
 
 use crate::dynamo::key::Key;
-use crate::dynamo::version::{Context, Ranking, RecentChanges, State};
-use crate::script::{follow, ranking_of};
+use crate::dynamo::record::{Ranking, RecentChanges, State};
+use crate::dynamo::version::Context;
+use crate::executor::{follow, ranking_of};
 
 /// More orders are not kept, since each query searches them.
 const MOST_ORDERS: usize = 256;

@@ -5,19 +5,23 @@ use std::time::Duration;
 
 use super::editor::{CommandRows, RecordEditor};
 use super::open_record::OpenRecord;
+use crate::dynamo::command::{KeyCommand, Returned};
 use crate::dynamo::coordinator::DecideReply;
 use crate::dynamo::key::Key;
 use crate::dynamo::quorum::Fault;
+use crate::dynamo::record::{
+    Body, Condition, EntrySample, LONG_REQUEST_STEPS, State, TimeAndLimits, ValueChange,
+};
 use crate::dynamo::replica_state::View;
 use crate::dynamo::ring::{Level, OwnerSet};
-use crate::dynamo::version::{
-    Actor, AppliedWrite, BRIEF_REQUEST_STEPS, Body, Bounds, Circumstances, Clock, Condition,
-    DecideRequest, EntrySample, KeyCommand, RequestMemory, Returned, State, ValueChange, WriteKind,
-    WriteOp, WriteRefusal, known,
+use crate::dynamo::update::{
+    AppliedWrite, DecideRequest, RequestMemory, WriteArrival, WriteKind, WriteOp, WriteRefusal,
+    known,
 };
+use crate::dynamo::version::{Clock, WriterId};
+use crate::executor::text::stored_name;
+use crate::executor::{CommandExecutor, ExecutorHooks, Interpreter};
 use crate::limits::{EARLIER_ENTRIES, ENTRIES_BYTES, ENTRIES_MAX, SIBLINGS_BYTES, SIBLINGS_MAX};
-use crate::script::text::stored_name;
-use crate::script::{CommandSurroundings, Interpreter, Script};
 use crate::wire::split::SplitState;
 use crate::wire::state::encode_state;
 
@@ -49,8 +53,8 @@ pub struct Decider<'a> {
     pub clock: &'a dyn DecisionClock,
     pub requests: &'a mut RequestMemory,
     pub interpreter: &'a mut Interpreter<'a>,
-    /// The actor for a record that needs a new one. It is used up if the record has it afterwards.
-    pub next_actor: Actor,
+    /// The writer for a record that needs a new one. It is used up if the record has it afterwards.
+    pub next_writer: WriterId,
     /// The node's own time.
     pub age: Duration,
     /// When the latest of the unreachable members was lost, if there is one.
@@ -65,7 +69,7 @@ pub struct Decider<'a> {
 /// What a write has made of a record, or of an excerpt.
 struct NewState {
     state: State,
-    own_actor: Option<Actor>,
+    own_writer: Option<WriterId>,
     answer: Clock,
     returned: Vec<Returned>,
 }
@@ -92,7 +96,7 @@ pub fn rows_for_write(split: &SplitState, write: &DecideRequest) -> Vec<u16> {
                     .take(LIKELY_NAMES)
                     .map(|it| stored_name(it)),
             );
-        } else if let KeyCommand::Pop(count @ ..=BRIEF_REQUEST_STEPS, seed) = *command {
+        } else if let KeyCommand::Pop(count @ ..=LONG_REQUEST_STEPS, seed) = *command {
             rows.extend(split.rows_for_sample(EntrySample::Draw { count, seed }));
         }
     }
@@ -129,12 +133,12 @@ impl Decider<'_> {
             check_room(editor.record.bytes, self.room)?;
         }
         editor.join()?;
-        let (state, own_actor) = (editor.record.head(), editor.record.own_actor);
+        let (state, own_writer) = (editor.record.head(), editor.record.own_writer);
         let wraps = wraps(write.op.body(), state);
         let outcome = if let WriteOp::Commands(_) = write.op {
             Ok(self.run(editor, write, bounds)?.ok_or(Fault::Damaged)?)
         } else {
-            self.write(editor.key, (state, own_actor), write, bounds)
+            self.write(editor.key, (state, own_writer), write, bounds)
         };
         Ok(match outcome {
             Ok(new) => DecideReply::Applied(AppliedWrite {
@@ -151,7 +155,7 @@ impl Decider<'_> {
         key: &Key,
         record: &OpenRecord,
         write: &DecideRequest,
-    ) -> Result<Bounds, Fault> {
+    ) -> Result<TimeAndLimits, Fault> {
         record.check_undamaged()?;
         let (bounds, view) = (self.bounds(key, record, write)?, self.view);
         let may_vouch =
@@ -169,16 +173,20 @@ impl Decider<'_> {
         &mut self,
         editor: &mut RecordEditor<'_>,
         write: &DecideRequest,
-        bounds: Bounds,
+        bounds: TimeAndLimits,
     ) -> Result<Option<DecideReply>, Fault> {
-        let (key, own_actor, mark) = (editor.key, editor.record.own_actor, self.requests.mark());
+        let (key, own_writer, checkpoint) = (
+            editor.key,
+            editor.record.own_writer,
+            self.requests.checkpoint(),
+        );
         if let Some(names) = write.names()
             && let Some(before) = editor.excerpt(names)?
             && let Some(totals) = editor.record.split().map(|split| split.totals)
         {
             match self.write(
                 key,
-                (&before, own_actor),
+                (&before, own_writer),
                 write,
                 totals.narrow(bounds, &before),
             ) {
@@ -189,7 +197,7 @@ impl Decider<'_> {
                 }
                 Err(refusal) if totals.is_uniform(&before) => return Ok(Some(refusal.into())),
                 // Another write may get its dot before this one comes again.
-                Ok(_) | Err(_) => self.requests.undo(mark),
+                Ok(_) | Err(_) => self.requests.undo(checkpoint),
             }
         }
         let rows = editor
@@ -211,7 +219,7 @@ impl Decider<'_> {
         let before = editor
             .excerpt(names.chain(&shares))?
             .ok_or(Fault::Damaged)?;
-        if let Ok(mut new) = self.write(key, (&before, own_actor), write, bounds)
+        if let Ok(mut new) = self.write(key, (&before, own_writer), write, bounds)
             && editor
                 .record
                 .split()
@@ -221,7 +229,7 @@ impl Decider<'_> {
                 new.replace(editor.record, bounds),
             )));
         }
-        self.requests.undo(mark);
+        self.requests.undo(checkpoint);
         Ok(None)
     }
 
@@ -230,7 +238,7 @@ impl Decider<'_> {
         &mut self,
         editor: &mut RecordEditor<'_>,
         write: &DecideRequest,
-        bounds: Bounds,
+        bounds: TimeAndLimits,
     ) -> Result<Option<DecideReply>, Fault> {
         let Some(names) = write.names() else {
             return Ok(None);
@@ -255,33 +263,33 @@ impl Decider<'_> {
         )))
     }
 
-    fn usable(&self, own_actor: Option<Actor>) -> Option<Actor> {
-        own_actor.filter(|actor| actor.incarnation == self.next_actor.incarnation)
+    fn usable(&self, own_writer: Option<WriterId>) -> Option<WriterId> {
+        own_writer.filter(|writer| writer.incarnation == self.next_writer.incarnation)
     }
 
     /// Decides a write that is no list of commands, on a whole record or on an excerpt.
     fn write(
         &mut self,
         key: &Key,
-        (state, own_actor): (&State, Option<Actor>),
+        (state, own_writer): (&State, Option<WriterId>),
         write: &DecideRequest,
-        bounds: Bounds,
+        bounds: TimeAndLimits,
     ) -> Result<NewState, WriteRefusal> {
-        let circumstances = Circumstances {
+        let circumstances = WriteArrival {
             key: key.hash(),
             bounds,
             now: self.age,
             is_remote: self.is_remote,
             lost_since: self.lost_since,
         };
-        let (record, next) = ((state, self.usable(own_actor)), self.next_actor);
+        let (record, next) = ((state, self.usable(own_writer)), self.next_writer);
         let decided = self
             .requests
             .decide(record, write, circumstances, || next)?;
         Ok(NewState {
             returned: decided.returned(),
             state: decided.state,
-            own_actor: decided.own_actor,
+            own_writer: decided.own_writer,
             answer: decided.answer,
         })
     }
@@ -291,9 +299,9 @@ impl Decider<'_> {
         &mut self,
         editor: &mut RecordEditor<'_>,
         write: &DecideRequest,
-        bounds: Bounds,
+        bounds: TimeAndLimits,
     ) -> Result<Option<NewState>, Fault> {
-        let (key, commands, next) = (editor.key, write.op.commands(), self.next_actor);
+        let (key, commands, next) = (editor.key, write.op.commands(), self.next_writer);
         let split = editor.record.split().map(SplitState::without_rows);
         let may_rank = split.iter().any(|it| it.totals.has_scores())
             && commands.iter().any(KeyCommand::may_rank);
@@ -301,14 +309,14 @@ impl Decider<'_> {
         if let (Some(slot), Ok(())) = (&slot, check_room(editor.record.bytes, self.room)) {
             editor.keep_order(slot)?;
         }
-        let (ring, own_actor) = (
+        let (ring, own_writer) = (
             self.view.ring.as_ref(),
-            self.usable(editor.record.own_actor),
+            self.usable(editor.record.own_writer),
         );
-        let mut script = Script {
+        let mut executor = CommandExecutor {
             state: known(editor.record.head(), write),
-            own_actor,
-            open_epoch: &mut || next,
+            own_writer,
+            new_writer: &mut || next,
             bounds,
             rule: &|wanted| {
                 ring.map_or(wanted, |it| {
@@ -318,24 +326,24 @@ impl Decider<'_> {
             request: write.request,
         };
         let (interpreter, requests) = (&mut *self.interpreter, &*self.requests);
-        let mut around = CommandSurroundings {
+        let mut around = ExecutorHooks {
             interpreter: Some(&mut |call, now, host| interpreter(call, now, host)),
             first_version: Some(&|version| requests.first_version(key.hash(), version)),
-            ..CommandSurroundings::default()
+            ..ExecutorHooks::default()
         };
         let returned = match split {
             Some(split) => {
                 let mut rows = CommandRows::new(editor, slot.as_deref());
-                script.run_on_rows(commands, &mut around, split, &mut rows)
+                executor.run_on_rows(commands, &mut around, split, &mut rows)
             }
-            None => Some(script.run_in(commands, &mut around)),
+            None => Some(executor.run_in(commands, &mut around)),
         };
         if let Some(versions) = around.restated {
             self.requests.note_restated(key.hash(), versions);
         }
         Ok(returned.map(|returned| NewState {
-            state: script.state,
-            own_actor: script.own_actor,
+            state: executor.state,
+            own_writer: executor.own_writer,
             answer: Clock::default(),
             returned,
         }))
@@ -348,7 +356,7 @@ impl Decider<'_> {
         key: &Key,
         record: &OpenRecord,
         write: &DecideRequest,
-    ) -> Result<Bounds, Fault> {
+    ) -> Result<TimeAndLimits, Fault> {
         let has_expiry = record.expiry_times().next().is_some()
             || write.read.state().is_some_and(State::has_expiry);
         let (commands, mut rings) = (write.op.commands(), self.view.ring.iter());
@@ -377,7 +385,7 @@ impl Decider<'_> {
         } else {
             EARLIER_ENTRIES
         };
-        Ok(Bounds {
+        Ok(TimeAndLimits {
             entries,
             entry_bytes,
             written: if level >= Level::Operations {
@@ -395,9 +403,9 @@ impl Decider<'_> {
 
 impl NewState {
     /// Stores a whole state.
-    fn replace(self, record: &mut OpenRecord, bounds: Bounds) -> AppliedWrite {
+    fn replace(self, record: &mut OpenRecord, bounds: TimeAndLimits) -> AppliedWrite {
         let siblings = self.state.at(bounds.now).values().len();
-        record.set_state(self.state, self.own_actor);
+        record.set_state(self.state, self.own_writer);
         AppliedWrite {
             state: record.encode().1,
             is_excerpt: false,
@@ -409,9 +417,14 @@ impl NewState {
     }
 
     /// Stores what has become of an excerpt.
-    fn change(self, editor: &mut RecordEditor<'_>, before: &State, bounds: Bounds) -> AppliedWrite {
+    fn change(
+        self,
+        editor: &mut RecordEditor<'_>,
+        before: &State,
+        bounds: TimeAndLimits,
+    ) -> AppliedWrite {
         editor.replace(before, &self.state);
-        editor.record.own_actor = self.own_actor;
+        editor.record.own_writer = self.own_writer;
         AppliedWrite {
             state: encode_state(&self.state),
             is_excerpt: true,

@@ -8,8 +8,9 @@ use super::cache::{KeptOrder, LargeRecordCache, OrderSlot};
 use super::open_record::OpenRecord;
 use crate::dynamo::key::Key;
 use crate::dynamo::quorum::Fault;
-use crate::dynamo::version::{DecideRequest, Ranking, State, changed_names, merge, sync};
-use crate::script::RecordRows;
+use crate::dynamo::record::{Ranking, State, changed_names, merge, sync};
+use crate::dynamo::update::DecideRequest;
+use crate::executor::RecordRows;
 use crate::wire::split::{RowError, SplitState};
 
 /// Where the rows of one record are stored.
@@ -52,7 +53,7 @@ impl RecordEditor<'_> {
                     ((&own.context, &merged.context), changed_names(own, &merged));
                 self.cache.changes().note(self.key, contexts, &names);
             }
-            self.record.set_state(merged, self.record.own_actor);
+            self.record.set_state(merged, self.record.own_writer);
         }
         Ok(())
     }
@@ -69,7 +70,7 @@ impl RecordEditor<'_> {
             self.replace(&own, &merge(&own, incoming).ok_or(Fault::Behind)?);
         } else {
             let merged = merge(self.record.head(), incoming).ok_or(Fault::Behind)?;
-            self.record.set_state(merged, self.record.own_actor);
+            self.record.set_state(merged, self.record.own_writer);
         }
         Ok(())
     }

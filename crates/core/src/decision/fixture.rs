@@ -13,7 +13,8 @@ use bytes::Bytes;
 use super::{LargeRecordCache, OpenRecord, RecordEditor, RowStore};
 use crate::dynamo::key::Key;
 use crate::dynamo::quorum::Fault;
-use crate::dynamo::version::{Actor, State};
+use crate::dynamo::record::State;
+use crate::dynamo::version::WriterId;
 use crate::wire::record::decode_record;
 use crate::wire::split::{RowSizes, SplitState};
 
@@ -22,7 +23,7 @@ use crate::wire::split::{RowSizes, SplitState};
 pub struct MemoryRecord {
     /// What is stored, made whole.
     pub state: State,
-    pub own_actor: Option<Actor>,
+    pub own_writer: Option<WriterId>,
     /// How many rows its edits have read.
     pub rows_read: usize,
     /// If it is split.
@@ -60,7 +61,7 @@ impl MemoryRecord {
         let result = job(&mut editor);
         if editor.record.changed {
             editor.lay_out().unwrap();
-            self.own_actor = record.own_actor;
+            self.own_writer = record.own_writer;
             let (stored, _) = record.store(key, |number, row| match row {
                 Some(row) => drop(self.rows.insert(number, row)),
                 None => drop(self.rows.remove(&number)),
@@ -93,7 +94,7 @@ impl MemoryRecord {
     pub fn joined(&self) -> Self {
         Self {
             state: self.state.clone(),
-            own_actor: self.own_actor,
+            own_writer: self.own_writer,
             ..Self::default()
         }
     }
@@ -104,7 +105,7 @@ impl MemoryRecord {
             Some(head) => record = OpenRecord::decode(key, head).unwrap().0,
             None => record.make_whole(self.state.clone()),
         }
-        (record.own_actor, record.sizes) = (self.own_actor, sizes);
+        (record.own_writer, record.sizes) = (self.own_writer, sizes);
         if let Some(split) = record.split_mut() {
             split.sizes = sizes;
         }

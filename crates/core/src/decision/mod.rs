@@ -15,4 +15,4 @@ mod tests;
 pub use cache::{KeptOrder, LargeRecordCache, OrderSlot, OrderStatus};
 pub use decider::{Decider, DecisionClock, check_room, rows_for_write};
 pub use editor::{RecordEditor, RowStore};
-pub use open_record::{OpenRecord, mark};
+pub use open_record::{OpenRecord, digest_entry};

@@ -3,9 +3,10 @@
 use bytes::Bytes;
 
 use crate::dynamo::key::Key;
-use crate::dynamo::merkle::Mark;
+use crate::dynamo::merkle::DigestEntry;
 use crate::dynamo::quorum::Fault;
-use crate::dynamo::version::{Actor, State};
+use crate::dynamo::record::State;
+use crate::dynamo::version::WriterId;
 use crate::wire::record::{encode_record, encode_state_record};
 use crate::wire::split::{RowSizes, SplitState, is_head, state_digest};
 use crate::wire::state::{StateError, decode_state};
@@ -14,7 +15,7 @@ use crate::wire::state::{StateError, decode_state};
 #[derive(Debug, Clone, Default)]
 pub struct OpenRecord {
     form: RecordForm,
-    pub own_actor: Option<Actor>,
+    pub own_writer: Option<WriterId>,
     /// The size of its encoded state as it was loaded.
     pub bytes: usize,
     pub changed: bool,
@@ -26,7 +27,7 @@ pub struct OpenRecord {
     /// The encoded record and the encoded state in it, if an answer already needed them.
     encoded: Option<(Bytes, Bytes)>,
     /// The encoded state and its entry in the digests, while it is exactly what a replica has sent.
-    received: Option<(Bytes, Mark)>,
+    received: Option<(Bytes, DigestEntry)>,
 }
 
 #[derive(Debug, Clone)]
@@ -44,16 +45,16 @@ impl Default for RecordForm {
 
 impl OpenRecord {
     /// Opens a stored state or head, and returns its entry in the digests too.
-    pub fn decode(key: &Key, stored: &Bytes) -> Result<(Self, Mark), StateError> {
-        let (form, bytes, stored_rows, mark) = if is_head(stored) {
+    pub fn decode(key: &Key, stored: &Bytes) -> Result<(Self, DigestEntry), StateError> {
+        let (form, bytes, stored_rows, digested) = if is_head(stored) {
             let split = Box::new(SplitState::decode(stored)?);
             let (bytes, rows) = (split.whole_bytes(), split.row_count());
-            let mark = mark_of_split(key, &split);
-            (RecordForm::Split(split), bytes, rows, mark)
+            let digested = digest_entry_of_split(key, &split);
+            (RecordForm::Split(split), bytes, rows, digested)
         } else {
             let state = decode_state(stored)?;
-            let mark = mark(key, &state, stored);
-            (RecordForm::Whole(state, None), stored.len(), 0, mark)
+            let digested = digest_entry(key, &state, stored);
+            (RecordForm::Whole(state, None), stored.len(), 0, digested)
         };
         let record = Self {
             form,
@@ -61,7 +62,7 @@ impl OpenRecord {
             stored_rows,
             ..Self::default()
         };
-        Ok((record, mark))
+        Ok((record, digested))
     }
 
     /// The state, of a split record without its items.
@@ -132,24 +133,24 @@ impl OpenRecord {
     }
 
     /// Gives it a whole state.
-    pub fn set_state(&mut self, state: State, own_actor: Option<Actor>) {
-        if self.split().is_some() || state != *self.head() || own_actor != self.own_actor {
+    pub fn set_state(&mut self, state: State, own_writer: Option<WriterId>) {
+        if self.split().is_some() || state != *self.head() || own_writer != self.own_writer {
             self.make_whole(state);
-            (self.own_actor, self.changed) = (own_actor, true);
+            (self.own_writer, self.changed) = (own_writer, true);
         }
     }
 
     /// Replaces it, even if it is damaged, and has all of it written anew.
-    pub fn overwrite(&mut self, state: State, own_actor: Option<Actor>) {
-        (self.form, self.own_actor) = (RecordForm::Whole(state, None), own_actor);
+    pub fn overwrite(&mut self, state: State, own_writer: Option<WriterId>) {
+        (self.form, self.own_writer) = (RecordForm::Whole(state, None), own_writer);
         (self.changed, self.damaged) = (true, false);
         (self.encoded, self.received) = (None, None);
     }
 
     /// Keeps the bytes and the digest of a received state if that has replaced the record, as it usually does.
-    pub fn reuse_bytes(&mut self, incoming: &State, encoded: &Bytes, mark: Mark) {
+    pub fn reuse_bytes(&mut self, incoming: &State, encoded: &Bytes, digested: DigestEntry) {
         if self.changed && self.split().is_none() && self.head() == incoming {
-            self.received = Some((encoded.clone(), mark));
+            self.received = Some((encoded.clone(), digested));
         }
     }
 
@@ -165,8 +166,8 @@ impl OpenRecord {
     /// A whole record as it is stored, and the encoded state in it.
     pub fn encode(&mut self) -> (Bytes, Bytes) {
         let encoded = self.encoded.take().unwrap_or_else(|| match &self.received {
-            Some((state, _)) => (encode_record(state, self.own_actor), state.clone()),
-            None => encode_state_record(self.head(), self.own_actor),
+            Some((state, _)) => (encode_record(state, self.own_writer), state.clone()),
+            None => encode_state_record(self.head(), self.own_writer),
         });
         self.encoded.insert(encoded).clone()
     }
@@ -177,34 +178,34 @@ impl OpenRecord {
         &mut self,
         key: &Key,
         mut row: impl FnMut(u16, Option<Bytes>),
-    ) -> (Option<Bytes>, Mark) {
+    ) -> (Option<Bytes>, DigestEntry) {
         let kept = self.split().map_or(0, SplitState::row_count);
         (kept..self.stored_rows).for_each(|number| row(number, None));
         if let Some(split) = self.split() {
             (split.changed_rows()).for_each(|(number, it)| row(number, Some(it)));
-            let head = encode_record(&split.encode(), self.own_actor);
-            return (Some(head), mark_of_split(key, split));
+            let head = encode_record(&split.encode(), self.own_writer);
+            return (Some(head), digest_entry_of_split(key, split));
         }
         let ((record, encoded), state) = (self.encode(), self.head());
-        let known = self.received.as_ref().map(|(_, mark)| *mark);
-        let mark = known.unwrap_or_else(|| mark(key, state, &encoded));
-        ((!state.is_empty()).then_some(record), mark)
+        let known = self.received.as_ref().map(|(_, digested)| *digested);
+        let digested = known.unwrap_or_else(|| digest_entry(key, state, &encoded));
+        ((!state.is_empty()).then_some(record), digested)
     }
 }
 
 /// A record's entry in the digests.
-pub fn mark(key: &Key, state: &State, encoded: &Bytes) -> Mark {
+pub fn digest_entry(key: &Key, state: &State, encoded: &Bytes) -> DigestEntry {
     if state.is_empty() {
-        return Mark::NOTHING;
+        return DigestEntry::NOTHING;
     }
-    Mark {
+    DigestEntry {
         digest: state_digest(key.as_bytes(), state, encoded),
         has_value: state.is_live(),
     }
 }
 
-fn mark_of_split(key: &Key, split: &SplitState) -> Mark {
-    Mark {
+fn digest_entry_of_split(key: &Key, split: &SplitState) -> DigestEntry {
+    DigestEntry {
         digest: split.digest(key.as_bytes()),
         has_value: true,
     }

@@ -7,17 +7,18 @@ use fastrand::Rng;
 
 use super::fixture::MemoryRecord;
 use super::*;
+use crate::dynamo::command::{ExpiryCondition, KeyCommand, NewExpiry, Returned, ScoreChange};
 use crate::dynamo::coordinator::DecideReply;
 use crate::dynamo::fixture::{id, owned_by, seeds};
 use crate::dynamo::key::Key;
 use crate::dynamo::node_id::Incarnation;
 use crate::dynamo::quorum::Fault;
-use crate::dynamo::replica_state::View;
-use crate::dynamo::version::{
-    Actor, AppliedWrite, Body, Clock, Context, DecideRequest, Edit, ExpiryCondition, KeyCommand,
-    NewExpiry, PriorRead, RankQuery, RankSpan, RequestId, RequestMemory, Returned, Score,
-    ScoreChange, SlotEdit, State, ValueChange, ValueType, WriteOp,
+use crate::dynamo::record::{
+    Body, Edit, RankQuery, RankSpan, Score, SlotEdit, State, ValueChange, ValueType,
 };
+use crate::dynamo::replica_state::View;
+use crate::dynamo::update::{AppliedWrite, DecideRequest, PriorRead, RequestMemory, WriteOp};
+use crate::dynamo::version::{Clock, Context, RequestId, WriterId};
 use crate::wire::split::RowSizes;
 use crate::wire::state::decode_state_or_excerpt;
 
@@ -69,9 +70,9 @@ impl DecidingNode {
             clock: &now,
             requests: &mut self.requests,
             interpreter: &mut |_, _, _| Ok(Bytes::new()),
-            next_actor: Actor {
+            next_writer: WriterId {
                 incarnation: Incarnation(self.number),
-                epoch: 1,
+                ordinal: 1,
             },
             age: Duration::ZERO,
             lost_since: None,

@@ -10,11 +10,12 @@ use std::ops::Range;
 
 use super::key::{PARTITIONS, Partition, fnv1a64};
 use super::node_id::{Incarnation, NodeId};
+use super::record::{Body, Sibling};
 use super::replica_state::View;
 use super::ring::{
     Addresses, Change, ClusterId, Level, Member, MembershipState, Placement, Ring, plan,
 };
-use super::version::{Actor, Body, Dot, RequestId, Sibling};
+use super::version::{Dot, RequestId, WriterId};
 
 /// The seeds that a test runs: an eighth of them, or all if the variable `ALL_SEEDS` is set.
 pub fn seeds(all: u64) -> Range<u64> {
@@ -84,12 +85,12 @@ pub fn all(view: &View, is_so: fn(&View, Partition) -> bool) -> Vec<Partition> {
 
 /// The first write of the incarnation `n`.
 pub fn sibling(n: u64, body: Body) -> Sibling {
-    let actor = Actor {
+    let writer = WriterId {
         incarnation: Incarnation(n),
-        epoch: 1,
+        ordinal: 1,
     };
     Sibling {
-        dot: Dot { actor, n: 1 },
+        dot: Dot { writer, n: 1 },
         body,
         request: RequestId {
             id: n.into(),

@@ -16,8 +16,8 @@ use self::sweep::{LowestKeys, RingPosition, RingSweep};
 use super::key::{Key, KeyHash, MAX_KEY_BYTES, longest_key};
 use super::node_id::NodeId;
 use super::quorum::{ListQuorum, SERVES, has_role};
+use super::record::ValueType;
 use super::ring::Ring;
-use super::version::ValueType;
 
 /// Which keys a list is about.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

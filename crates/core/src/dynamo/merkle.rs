@@ -7,7 +7,7 @@
 
 mod tree;
 
-pub use tree::{Mark, PartitionDigests, Tree};
+pub use tree::{DigestEntry, PartitionDigests, Tree};
 
 use std::hash::Hasher;
 

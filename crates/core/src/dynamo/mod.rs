@@ -3,6 +3,7 @@
 //! Laws and tables test each module, so its inside can change freely. Hashes, digests and
 //! serialized fields are stored and sent, and must stay as they are.
 
+pub mod command;
 pub mod coordinator;
 pub mod entropy;
 #[cfg(any(test, feature = "fixtures"))]
@@ -17,9 +18,11 @@ pub mod pacing;
 pub mod quarantine;
 pub mod quorum;
 pub mod reaping;
+pub mod record;
 pub mod replica_state;
 pub mod ring;
 pub mod sites;
 pub mod time;
+pub mod update;
 pub mod version;
 pub mod watch;

@@ -184,10 +184,9 @@ mod tests {
 
     use super::*;
     use crate::dynamo::node_id::Incarnation;
-    use crate::dynamo::version::{
-        Actor, Body, Bounds, Clock, DecideRequest, RequestId, State, WriteKind, WriteOp, decide,
-        sync,
-    };
+    use crate::dynamo::record::{Body, State, TimeAndLimits, sync};
+    use crate::dynamo::update::{DecideRequest, WriteKind, WriteOp, decide};
+    use crate::dynamo::version::{Clock, RequestId, WriterId};
 
     const SECOND: Duration = Duration::from_secs(1);
     const CALM: SteadinessCheck = SteadinessCheck {
@@ -272,9 +271,9 @@ mod tests {
     /// Some owners have forgotten, one has not: what is created at either is not swallowed.
     #[test]
     fn p7_a_value_created_anew_survives_a_tombstone_that_is_left_somewhere() {
-        let writer = |life: u64, epoch| Actor {
-            incarnation: Incarnation(life),
-            epoch,
+        let writer = |incarnation: u64, ordinal| WriterId {
+            incarnation: Incarnation(incarnation),
+            ordinal,
         };
         let write_of = |kind, body, seen: &Clock| {
             let (id, fingerprint) = (1, u64::from(kind == WriteKind::Delete));
@@ -290,14 +289,22 @@ mod tests {
             write.request.id = request;
             write
         };
-        let old = decide(&State::default(), None, &create(2), Bounds::NONE, || {
-            writer(1, 1)
-        })
+        let old = decide(
+            &State::default(),
+            None,
+            &create(2),
+            TimeAndLimits::NONE,
+            || writer(1, 1),
+        )
         .unwrap();
         let delete = write_of(WriteKind::Delete, Body::Tombstone, &Clock::of(&old.state));
-        let left = decide(&old.state, old.own_actor, &delete, Bounds::NONE, || {
-            writer(1, 2)
-        })
+        let left = decide(
+            &old.state,
+            old.own_writer,
+            &delete,
+            TimeAndLimits::NONE,
+            || writer(1, 2),
+        )
         .unwrap();
         assert!(!left.state.is_live());
         // The same node, which has forgotten the record, another one, and one that has not.
@@ -305,10 +312,13 @@ mod tests {
         let rows = [
             (&none, None, writer(1, 3)),
             (&none, None, writer(2, 1)),
-            (&left.state, left.own_actor, writer(1, 4)),
+            (&left.state, left.own_writer, writer(1, 4)),
         ];
-        for (record, own_actor, fresh) in rows {
-            let new = decide(record, own_actor, &create(3), Bounds::NONE, || fresh).unwrap();
+        for (record, own_writer, fresh) in rows {
+            let new = decide(record, own_writer, &create(3), TimeAndLimits::NONE, || {
+                fresh
+            })
+            .unwrap();
             let met = sync(&new.state, &left.state);
             assert_eq!(met.live().len(), 1, "{fresh:?}");
             let met_old = sync(&met, &old.state);

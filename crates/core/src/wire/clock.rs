@@ -19,7 +19,7 @@ use super::state::request_out;
 use crate::dynamo::key::Key;
 use crate::dynamo::node_id::Incarnation;
 use crate::dynamo::ring::ClusterId;
-use crate::dynamo::version::{Actor, Clock, Context, Dot, Reason, Remembered, RequestId};
+use crate::dynamo::version::{Clock, Context, Dot, Reason, Remembered, RequestId, WriterId};
 use crate::limits::MAX_TOKEN_BYTES;
 use crate::text::hex_digits;
 
@@ -67,10 +67,10 @@ pub struct ClockClaims {
     /// The format's version.
     #[serde(rename = "v")]
     pub version: u8,
-    /// All of an actor's writes up to a number.
-    pub vector: BTreeMap<ActorName, u64>,
-    /// An actor's single writes beyond that.
-    pub cloud: BTreeMap<ActorName, Vec<u64>>,
+    /// All of a writer's writes up to a number.
+    pub vector: BTreeMap<WriterName, u64>,
+    /// A writer's single writes beyond that.
+    pub cloud: BTreeMap<WriterName, Vec<u64>>,
     /// The requests of those writes of which there may be another attempt.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub requests: Vec<RequestClaim>,
@@ -84,14 +84,14 @@ pub struct ClockClaims {
     mac: String,
 }
 
-/// A write's actor and number, why its request is remembered, and the request: its id and its
+/// A write's writer and number, why its request is remembered, and the request: its id and its
 /// fingerprint, 48 hex digits.
-pub type RequestClaim = (ActorName, u64, Reason, String);
+pub type RequestClaim = (WriterName, u64, Reason, String);
 
-/// An [`Actor`] as text: `<incarnation, 16 hex digits>.<epoch>`.
+/// An [`WriterId`] as text: `<incarnation, 16 hex digits>.<ordinal>`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(try_from = "&str", into = "String")]
-pub struct ActorName(pub Actor);
+pub struct WriterName(pub WriterId);
 
 /// A number as text: 16 lower-case hex digits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -180,14 +180,15 @@ fn claims_text(clock: &Clock, key: &Key, cluster: ClusterId) -> Vec<u8> {
     let mut text = ClaimsText(Vec::with_capacity(384));
     text.raw("{\"v\":").number(VERSION.into());
     let vector = clock.seen.vector();
-    text.raw(",\"vector\":{").each(vector, |text, &(actor, n)| {
-        text.actor(actor).raw(":").number(n);
-    });
-    let cloud = clock.seen.cloud().chunk_by(|a, b| a.actor == b.actor);
-    let cloud = cloud.filter_map(|dots| Some((dots.first()?.actor, dots)));
+    text.raw(",\"vector\":{")
+        .each(vector, |text, &(writer, n)| {
+            text.writer(writer).raw(":").number(n);
+        });
+    let cloud = clock.seen.cloud().chunk_by(|a, b| a.writer == b.writer);
+    let cloud = cloud.filter_map(|dots| Some((dots.first()?.writer, dots)));
     text.raw("},\"cloud\":{")
-        .each(cloud, |text, (actor, dots)| {
-            let text = text.actor(actor).raw(":[");
+        .each(cloud, |text, (writer, dots)| {
+            let text = text.writer(writer).raw(":[");
             text.each(dots, |text, dot| text.number(dot.n)).raw("]");
         });
     text.raw("}");
@@ -217,15 +218,15 @@ impl ClaimsText {
         self.raw(itoa::Buffer::new().format(number));
     }
 
-    fn actor(&mut self, actor: Actor) -> &mut Self {
-        self.raw("\"").raw(hex_digits(actor.incarnation.0));
-        self.raw(".").number(actor.epoch);
+    fn writer(&mut self, writer: WriterId) -> &mut Self {
+        self.raw("\"").raw(hex_digits(writer.incarnation.0));
+        self.raw(".").number(writer.ordinal);
         self.raw("\"")
     }
 
     fn request(&mut self, named: &Remembered) {
-        let Dot { actor, n } = named.dot;
-        self.raw("[").actor(actor).raw(",").number(n);
+        let Dot { writer, n } = named.dot;
+        self.raw("[").writer(writer).raw(",").number(n);
         let reason = serde_json::to_vec(&named.reason).unwrap_or_default();
         self.raw(",").raw(reason).raw(",\"");
         self.raw(request_out(named.request).map(hex_digits).as_flattened());
@@ -248,18 +249,21 @@ impl ClaimsText {
 impl ClockClaims {
     /// The clock that they describe; `None` if a request is malformed.
     fn clock(self) -> Option<Clock> {
-        let cloud = self.cloud.into_iter().flat_map(|(ActorName(actor), all)| {
-            let dot = move |n| Dot { actor, n };
-            all.into_iter().map(dot)
-        });
+        let cloud = self
+            .cloud
+            .into_iter()
+            .flat_map(|(WriterName(writer), all)| {
+                let dot = move |n| Dot { writer, n };
+                all.into_iter().map(dot)
+            });
         let vector = self.vector.into_iter().map(|(name, n)| (name.0, n));
-        let request = |(ActorName(actor), n, reason, text): RequestClaim| {
+        let request = |(WriterName(writer), n, reason, text): RequestClaim| {
             let (id, fingerprint) = text.split_at_checked(32)?;
             let request = RequestId {
                 id: u128::from_str_radix(id, 16).ok()?,
                 fingerprint: u64::from_str_radix(fingerprint, 16).ok()?,
             };
-            let dot = Dot { actor, n };
+            let dot = Dot { writer, n };
             Some(Remembered {
                 dot,
                 reason,
@@ -327,9 +331,9 @@ fn parse(text: &[u8]) -> Result<ClockClaims, ClockError> {
     }
 }
 
-impl fmt::Display for ActorName {
+impl fmt::Display for WriterName {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}.{}", self.0.incarnation, self.0.epoch)
+        write!(f, "{}.{}", self.0.incarnation, self.0.ordinal)
     }
 }
 
@@ -339,8 +343,8 @@ impl fmt::Display for Hex64 {
     }
 }
 
-impl From<ActorName> for String {
-    fn from(name: ActorName) -> Self {
+impl From<WriterName> for String {
+    fn from(name: WriterName) -> Self {
         name.to_string()
     }
 }
@@ -351,17 +355,17 @@ impl From<Hex64> for String {
     }
 }
 
-impl TryFrom<&str> for ActorName {
+impl TryFrom<&str> for WriterName {
     type Error = ClockError;
 
     fn try_from(text: &str) -> Result<Self, ClockError> {
-        let (incarnation, epoch) = text.split_once('.').ok_or(ClockError::NotAClock)?;
+        let (incarnation, ordinal) = text.split_once('.').ok_or(ClockError::NotAClock)?;
         let Hex64(incarnation) = incarnation.try_into()?;
-        let plain = epoch.bytes().all(|b| b.is_ascii_digit());
-        let epoch = epoch.parse().ok().filter(|_| plain);
-        Ok(Self(Actor {
+        let plain = ordinal.bytes().all(|b| b.is_ascii_digit());
+        let ordinal = ordinal.parse().ok().filter(|_| plain);
+        Ok(Self(WriterId {
             incarnation: Incarnation(incarnation),
-            epoch: epoch.ok_or(ClockError::NotAClock)?,
+            ordinal: ordinal.ok_or(ClockError::NotAClock)?,
         }))
     }
 }

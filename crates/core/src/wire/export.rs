@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
-use crate::dynamo::version::ValueType;
+use crate::dynamo::record::ValueType;
 use crate::text::{percent_decoded, percent_encoded};
 
 /// The fields of a line, and those that an entry of a list has besides.

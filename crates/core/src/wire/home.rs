@@ -9,15 +9,16 @@ use serde::{Deserialize, Serialize};
 use super::peer::{Action, Batch, Op, decode_clock, encode_clock};
 use super::state::{decode_state_or_excerpt, encode_state};
 use super::trace::TraceId;
+use crate::dynamo::command::Returned;
 use crate::dynamo::coordinator::{Applied, Failure, ReadAnswer, WriteAnswer, WriteOperation};
 use crate::dynamo::key::Key;
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::quorum::{Acks, Shortfall};
+use crate::dynamo::record::{Unfit, Wanted};
 use crate::dynamo::ring::OwnerSet;
 use crate::dynamo::sites::SiteRefusal;
-use crate::dynamo::version::{
-    Clock, DecideRequest, Reason, RefusalKind, Returned, Unfit, Wanted, WriteRefusal,
-};
+use crate::dynamo::update::{DecideRequest, RefusalKind, WriteRefusal};
+use crate::dynamo::version::{Clock, Reason};
 
 /// The answer of the home could not be read.
 const GARBLED: Failure = Failure::DeadlineExceeded(Applied::Unknown);
@@ -85,7 +86,7 @@ impl HomeCall {
                 let clock = it.clock.unwrap_or_default();
                 (call.tag, call.ttl_ms) = (clock.tag, it.ttl_ms);
                 let mut write = DecideRequest::new(it.op, clock, it.request.unwrap_or_default());
-                (write.terms.condition, write.takes_excerpt) = (it.condition, it.is_brief);
+                (write.terms.condition, write.takes_excerpt) = (it.condition, it.accepts_excerpt);
                 write.remember = it.remember.then_some(Reason::Keyed);
                 (it.key, Action::Decide(write.into()))
             }
@@ -130,7 +131,7 @@ impl HomeCall {
             ttl_ms: self.ttl_ms,
             request: self.has_id.then_some(write.request),
             remember: write.remember.is_some(),
-            is_brief: write.takes_excerpt,
+            accepts_excerpt: write.takes_excerpt,
         };
         Some((HomeRequest::Write(operation.into()), trace?))
     }
@@ -181,10 +182,6 @@ impl From<Failure> for HomeAnswer {
     }
 }
 
-#[expect(
-    clippy::result_large_err,
-    reason = "a refusal is moved once, like a result"
-)]
 impl HomeAnswer {
     /// The outcome of a read.
     pub fn of_read(self) -> Result<ReadAnswer, Failure> {

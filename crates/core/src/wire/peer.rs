@@ -18,9 +18,10 @@ use super::trace::TraceId;
 pub use crate::dynamo::coordinator::DecideReply;
 use crate::dynamo::key::Key;
 use crate::dynamo::quorum::Fault;
+use crate::dynamo::record::Wanted;
 use crate::dynamo::ring::OwnerSet;
-pub use crate::dynamo::version::AppliedWrite;
-use crate::dynamo::version::{DecideRequest, RefusalKind, Wanted, WriteRefusal};
+pub use crate::dynamo::update::AppliedWrite;
+use crate::dynamo::update::{DecideRequest, RefusalKind, WriteRefusal};
 
 /// The header that names the calling node. Any holder of the secret may claim any name.
 pub const FROM_HEADER: &str = "x-quorate-from";

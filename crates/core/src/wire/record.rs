@@ -1,14 +1,15 @@
 //! A record as the engine keeps it: a version byte, a CRC-32C of all that follows it, the local
-//! actor, and the encoded state.
+//! writer, and the encoded state.
 //!
 //! ```text
-//! 1 byte version | 4 bytes CRC-32C, big-endian | 1 byte 0, or 1 and 16 bytes actor | state
+//! 1 byte version | 4 bytes CRC-32C, big-endian | 1 byte 0, or 1 and 16 bytes writer | state
 //! ```
 
 use bytes::{Buf, BufMut, Bytes};
 
 use crate::dynamo::node_id::Incarnation;
-use crate::dynamo::version::{Actor, State};
+use crate::dynamo::record::State;
+use crate::dynamo::version::WriterId;
 use crate::wire::state::{append_state, size_hint};
 
 /// The format written here.
@@ -22,8 +23,8 @@ const LONGEST_HEADER: usize = CHECKED_FROM + 1 + 16;
 /// A stored record.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Record {
-    /// This node's own actor for the record, if it has decided a write to it. Local: never sent.
-    pub own_actor: Option<Actor>,
+    /// This node's own writer for the record, if it has decided a write to it. Local: never sent.
+    pub own_writer: Option<WriterId>,
     /// The encoded state, a slice of the record.
     pub state: Bytes,
 }
@@ -47,9 +48,9 @@ pub enum RecordError {
 
 /// The record of an encoded state.
 #[must_use]
-pub fn encode_record(state: &[u8], own_actor: Option<Actor>) -> Bytes {
+pub fn encode_record(state: &[u8], own_writer: Option<WriterId>) -> Bytes {
     let mut out = Vec::with_capacity(LONGEST_HEADER + state.len());
-    put_header(&mut out, own_actor);
+    put_header(&mut out, own_writer);
     out.extend_from_slice(state);
     seal(out)
 }
@@ -57,9 +58,9 @@ pub fn encode_record(state: &[u8], own_actor: Option<Actor>) -> Bytes {
 /// The record of a state, without a copy between the two encodings. The encoded state is the
 /// second result, a slice of the first.
 #[must_use]
-pub fn encode_state_record(state: &State, own_actor: Option<Actor>) -> (Bytes, Bytes) {
+pub fn encode_state_record(state: &State, own_writer: Option<WriterId>) -> (Bytes, Bytes) {
     let mut out = Vec::with_capacity(LONGEST_HEADER + size_hint(state));
-    put_header(&mut out, own_actor);
+    put_header(&mut out, own_writer);
     let header = out.len();
     append_state(&mut out, state);
     let record = seal(out);
@@ -72,16 +73,16 @@ pub fn encode_state_record(state: &State, own_actor: Option<Actor>) -> (Bytes, B
 /// # Errors
 /// [`RecordError`]; never panics, whatever the bytes.
 pub fn decode_record(mut record: Bytes) -> Result<Record, RecordError> {
-    let (own_actor, state) = record_parts(&record)?;
+    let (own_writer, state) = record_parts(&record)?;
     record.advance(record.len() - state.len());
     Ok(Record {
-        own_actor,
+        own_writer,
         state: record,
     })
 }
 
-/// The actor and the encoded state of a borrowed record.
-pub fn record_parts(record: &[u8]) -> Result<(Option<Actor>, &[u8]), RecordError> {
+/// The writer and the encoded state of a borrowed record.
+pub fn record_parts(record: &[u8]) -> Result<(Option<WriterId>, &[u8]), RecordError> {
     let (&version, rest) = record.split_first().ok_or(RecordError::Truncated)?;
     if version != RECORD_VERSION {
         return Err(RecordError::UnknownVersion(version));
@@ -91,18 +92,18 @@ pub fn record_parts(record: &[u8]) -> Result<(Option<Actor>, &[u8]), RecordError
         return Err(RecordError::Checksum);
     }
     let (&flag, rest) = checked.split_first().ok_or(RecordError::Truncated)?;
-    let (own_actor, length) = match flag {
+    let (own_writer, length) = match flag {
         WITHOUT_ACTOR => (None, 0),
-        WITH_ACTOR => (Some(actor_in(rest).ok_or(RecordError::Truncated)?), 16),
+        WITH_ACTOR => (Some(writer_in(rest).ok_or(RecordError::Truncated)?), 16),
         _ => return Err(RecordError::Header),
     };
-    Ok((own_actor, rest.split_at(length).1))
+    Ok((own_writer, rest.split_at(length).1))
 }
 
 /// The encoded state of a record that may be damaged.
 pub(super) fn unchecked_state(record: &[u8]) -> &[u8] {
-    let has_actor = record.get(CHECKED_FROM) == Some(&WITH_ACTOR);
-    let header = if has_actor {
+    let has_writer = record.get(CHECKED_FROM) == Some(&WITH_ACTOR);
+    let header = if has_writer {
         LONGEST_HEADER
     } else {
         CHECKED_FROM + 1
@@ -110,13 +111,13 @@ pub(super) fn unchecked_state(record: &[u8]) -> &[u8] {
     record.get(header..).unwrap_or_default()
 }
 
-fn put_header(out: &mut Vec<u8>, own_actor: Option<Actor>) {
+fn put_header(out: &mut Vec<u8>, own_writer: Option<WriterId>) {
     out.put_u8(RECORD_VERSION);
     out.put_u32(0);
-    if let Some(actor) = own_actor {
+    if let Some(writer) = own_writer {
         out.put_u8(WITH_ACTOR);
-        out.put_u64(actor.incarnation.0);
-        out.put_u64(actor.epoch);
+        out.put_u64(writer.incarnation.0);
+        out.put_u64(writer.ordinal);
     } else {
         out.put_u8(WITHOUT_ACTOR);
     }
@@ -130,12 +131,12 @@ fn seal(mut out: Vec<u8>) -> Bytes {
     out.into()
 }
 
-fn actor_in(bytes: &[u8]) -> Option<Actor> {
+fn writer_in(bytes: &[u8]) -> Option<WriterId> {
     let (incarnation, rest) = bytes.split_first_chunk()?;
-    let epoch = rest.first_chunk()?;
-    Some(Actor {
+    let ordinal = rest.first_chunk()?;
+    Some(WriterId {
         incarnation: Incarnation(u64::from_be_bytes(*incarnation)),
-        epoch: u64::from_be_bytes(*epoch),
+        ordinal: u64::from_be_bytes(*ordinal),
     })
 }
 
@@ -147,30 +148,30 @@ mod tests {
     use crate::wire::state::encode_state;
     use crate::wire::state::tests::{golden, golden_state};
 
-    const ACTOR: Actor = Actor {
+    const ACTOR: WriterId = WriterId {
         incarnation: Incarnation(0x1122_3344_5566_7788),
-        epoch: 65_537,
+        ordinal: 65_537,
     };
 
-    fn own_actor() -> impl Strategy<Value = Option<Actor>> {
+    fn own_writer() -> impl Strategy<Value = Option<WriterId>> {
         prop_oneof![Just(None), Just(Some(ACTOR))]
     }
 
     proptest! {
         #[test]
-        fn a_record_reads_back(state: Vec<u8>, own_actor in own_actor()) {
-            let record = decode_record(encode_record(&state, own_actor)).unwrap();
-            assert_eq!((record.own_actor, record.state.as_ref()), (own_actor, state.as_slice()));
+        fn a_record_reads_back(state: Vec<u8>, own_writer in own_writer()) {
+            let record = decode_record(encode_record(&state, own_writer)).unwrap();
+            assert_eq!((record.own_writer, record.state.as_ref()), (own_writer, state.as_slice()));
         }
 
         #[test]
         fn a_flipped_bit_or_a_cut_is_noticed(
             state: Vec<u8>,
-            own_actor in own_actor(),
+            own_writer in own_writer(),
             at: proptest::sample::Index,
             bit in 0..8_u8,
         ) {
-            let whole = encode_record(&state, own_actor);
+            let whole = encode_record(&state, own_writer);
             let at = at.index(whole.len());
             let mut flipped = whole.to_vec();
             flipped[at] ^= 1 << bit;
@@ -234,7 +235,7 @@ mod tests {
         assert_eq!(encode_record(&state, Some(ACTOR)), golden);
         let (record, slice) = encode_state_record(&golden_state(), Some(ACTOR));
         assert_eq!((record, slice), (golden.clone(), state.clone()));
-        let own_actor = Some(ACTOR);
-        assert_eq!(decode_record(golden), Ok(Record { own_actor, state }));
+        let own_writer = Some(ACTOR);
+        assert_eq!(decode_record(golden), Ok(Record { own_writer, state }));
     }
 }

@@ -3,7 +3,8 @@
 
 use sha2::{Digest, Sha256};
 
-use crate::dynamo::version::{RequestId, WriteKind};
+use crate::dynamo::update::WriteKind;
+use crate::dynamo::version::RequestId;
 
 /// What a write asks for. A reused `Idempotency-Key` is told from a retry by it.
 #[derive(Debug, Clone, Copy)]

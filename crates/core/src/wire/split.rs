@@ -20,7 +20,7 @@ use super::state::{
 };
 use crate::dynamo::key::KeyHash;
 use crate::dynamo::merkle::record_digest;
-use crate::dynamo::version::{EntrySample, EntryTotals, Item, LARGE_BYTES, State};
+use crate::dynamo::record::{EntrySample, EntryTotals, Item, LARGE_BYTES, State};
 
 /// The serial number, the number of rows, the totals in three numbers and two triples, and the state.
 const HEAD_PARTS: u8 = 8;
@@ -371,7 +371,9 @@ impl SplitState {
         let lacks = |all: &[Item], item| all.binary_search_by(|it| it.order(item)).is_err();
         let gone = old.iter().filter(|item| lacks(new, item));
         if let Some(shares) = &mut self.shares {
-            new.iter().for_each(|item| shares.note(item));
+            for item in new {
+                shares.note(item);
+            }
         }
         for item in gone.chain(new.iter().filter(|item| lacks(old, item))) {
             let row = row_of(&item.slot.name, self.row_count);

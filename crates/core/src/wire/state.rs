@@ -16,11 +16,10 @@ use memchr::memmem::Finder;
 
 use super::pack::{Malformed, MapWriter, Unpacker, write_triple};
 use crate::dynamo::node_id::Incarnation;
-use crate::dynamo::version::{
-    Actor, Body, Context, Dot, Entries, Reason, Remembered, RequestId, Sibling, State,
-};
+use crate::dynamo::record::{Body, Entries, Sibling, State};
+use crate::dynamo::version::{Context, Dot, Reason, Remembered, RequestId, WriterId};
 
-/// No actor writes a record this often; beyond it the sums of the core could overflow.
+/// No writer writes a record this often; beyond it the sums of the core could overflow.
 const MAX_COUNT: u64 = 1 << 62;
 
 /// Why bytes are not a state.
@@ -35,7 +34,7 @@ pub enum StateError {
     /// A list is unsorted, repeats itself, or has an entry that belongs elsewhere.
     #[error("the {0} are not in canonical order")]
     NotCanonical(&'static str),
-    /// A count is zero or larger than any actor reaches.
+    /// A count is zero or larger than any writer reaches.
     #[error("a write is numbered {0}")]
     ImpossibleCount(u64),
     /// A sibling, an entry or a remembered request whose write the context does not know.
@@ -68,7 +67,7 @@ pub fn decode_context(bytes: &[u8]) -> Result<Context, StateError> {
     let (mut vector, mut cloud) = (None, Vec::new());
     let read = Unpacker(bytes).map(|input, name| {
         match name {
-            b"vector" => vector = Some(input.list(|i| read_dot(i).map(|d| (d.actor, d.n)))?),
+            b"vector" => vector = Some(input.list(|i| read_dot(i).map(|d| (d.writer, d.n)))?),
             b"cloud" => cloud = input.list(read_dot)?,
             // The context stands before them.
             b"siblings" => return Err(ContextEnd::Reached),
@@ -96,8 +95,8 @@ impl From<Malformed> for ContextEnd {
 pub(super) fn append_state<'a>(out: &'a mut Vec<u8>, state: &State) -> MapWriter<'a> {
     let (vector, cloud) = (state.context.vector(), state.context.cloud());
     let mut map = MapWriter::new(out);
-    map.list("vector", vector, |out, &(actor, n)| {
-        write_triple(out, dot_out(Dot { actor, n }));
+    map.list("vector", vector, |out, &(writer, n)| {
+        write_triple(out, dot_out(Dot { writer, n }));
     });
     if !cloud.is_empty() {
         map.list("cloud", cloud, |out, dot| write_triple(out, dot_out(*dot)));
@@ -164,7 +163,7 @@ pub fn decode_state(bytes: &Bytes) -> Result<State, StateError> {
     let (mut cloud, mut remembered, mut entries) = (Vec::new(), Vec::new(), Entries::default());
     input.map(|input, name| {
         match name {
-            b"vector" => vector = Some(input.list(|i| read_dot(i).map(|d| (d.actor, d.n)))?),
+            b"vector" => vector = Some(input.list(|i| read_dot(i).map(|d| (d.writer, d.n)))?),
             b"cloud" => cloud = input.list(read_dot)?,
             b"siblings" => siblings = Some(input.list(|input| read_sibling(input, bytes))?),
             b"remembered" => remembered = input.list(read_remembered)?,
@@ -191,8 +190,8 @@ fn check(state: &State) -> Result<(), StateError> {
         return Err(StateError::NotCanonical("siblings"));
     }
     let remembered = &state.remembered;
-    let mut of_actors = remembered.chunk_by(|a, b| a.dot.actor == b.dot.actor);
-    let crowded = of_actors.any(|own| {
+    let mut of_writers = remembered.chunk_by(|a, b| a.dot.writer == b.dot.writer);
+    let crowded = of_writers.any(|own| {
         let count = |reason| own.iter().filter(|r| r.reason == reason).count();
         Reason::ALL.into_iter().any(|r| count(r) > r.most())
     });
@@ -212,7 +211,7 @@ fn check(state: &State) -> Result<(), StateError> {
     Ok(())
 }
 
-fn context_in(vector: Vec<(Actor, u64)>, cloud: Vec<Dot>) -> Result<Context, StateError> {
+fn context_in(vector: Vec<(WriterId, u64)>, cloud: Vec<Dot>) -> Result<Context, StateError> {
     let mut counts = (vector.iter().map(|entry| entry.1)).chain(cloud.iter().map(|dot| dot.n));
     if let Some(n) = counts.find(|n| !(1..=MAX_COUNT).contains(n)) {
         return Err(StateError::ImpossibleCount(n));
@@ -228,14 +227,17 @@ fn context_in(vector: Vec<(Actor, u64)>, cloud: Vec<Dot>) -> Result<Context, Sta
 }
 
 fn dot_out(dot: Dot) -> [u64; 3] {
-    [dot.actor.incarnation.0, dot.actor.epoch, dot.n]
+    [dot.writer.incarnation.0, dot.writer.ordinal, dot.n]
 }
 
 fn read_dot(input: &mut Unpacker<'_>) -> Result<Dot, Malformed> {
-    let [incarnation, epoch, n] = input.triple()?;
+    let [incarnation, ordinal, n] = input.triple()?;
     let incarnation = Incarnation(incarnation);
-    let actor = Actor { incarnation, epoch };
-    Ok(Dot { actor, n })
+    let writer = WriterId {
+        incarnation,
+        ordinal,
+    };
+    Ok(Dot { writer, n })
 }
 
 /// The two halves of the id, and the fingerprint.

@@ -13,7 +13,7 @@ use bytes::Bytes;
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
-use crate::dynamo::version::{Body, Entries, FieldValue, Shape};
+use crate::dynamo::record::{Body, Entries, FieldValue, Shape};
 use crate::limits::{MEDIA_BYTES, VALUE_BYTES};
 
 /// A value is longer than [`VALUE_BYTES`].

@@ -10,7 +10,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use quorate_check::check::Verdict;
 use quorate_check::history::ClientOutcome;
-use quorate_core::dynamo::version::ValueType;
+use quorate_core::dynamo::record::ValueType;
 use serde::Serialize;
 use tokio::time::sleep;
 

@@ -11,7 +11,7 @@ use std::io;
 
 use quorate_check::changes::PADDING;
 use quorate_check::history::{ClientAction, ClientOutcome, Operation};
-use quorate_core::dynamo::version::{Edit, SlotEdit, ValueType};
+use quorate_core::dynamo::record::{Edit, SlotEdit, ValueType};
 use serde_json::value::{RawValue, to_raw_value};
 use serde_json::{Map, Value};
 use tokio::time::timeout;
@@ -133,13 +133,13 @@ impl RedisCaller {
         (operation.redis, operation.strict) = (true, false);
         let removes = operation.op == ClientAction::Delete || !operation.removes.is_empty();
         let mut commands = commands(&operation, of, edit, removes);
-        let is_brief = is_large(&operation.key) && edit.is_some() && !removes;
-        commands.truncate(commands.len() - usize::from(is_brief));
+        let accepts_excerpt = is_large(&operation.key) && edit.is_some() && !removes;
+        commands.truncate(commands.len() - usize::from(accepts_excerpt));
         recorder.borrow_mut().begins(&mut operation);
         let results = self.ask(&operation.endpoint, commands).await;
         let mut recorder = recorder.borrow_mut();
         let answer = match results {
-            Ok(_) if is_brief => ObservedAnswer {
+            Ok(_) if accepts_excerpt => ObservedAnswer {
                 values: None,
                 ..observed(of, None)
             },

@@ -10,7 +10,7 @@ use quorate_check::changes::{self, WriteMark};
 use quorate_check::history::{ClientAction, ClientOutcome, Expected, Operation, micros};
 use quorate_check::random::Random;
 use quorate_check::workload::{Keys, NextOperation, Workload};
-use quorate_core::dynamo::version::{Edit, ValueType};
+use quorate_core::dynamo::record::{Edit, ValueType};
 use serde_json::Value;
 use tokio::time::{Instant, sleep};
 

@@ -5,11 +5,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use quorate_core::dynamo::fixture::Dice;
-use quorate_core::dynamo::version::{
-    Actor, Body, Bounds, Clock, DecideRequest, RequestId, State, WriteOp, decide, sync,
-};
+use quorate_core::dynamo::record::{Body, State, TimeAndLimits, sync};
+use quorate_core::dynamo::update::{DecideRequest, WriteOp, decide};
+use quorate_core::dynamo::version::{Clock, RequestId, WriterId};
 
-use super::{EpochLease, Identity};
+use super::{Identity, OrdinalLease};
 use crate::{Durability, Engine, MemoryEngine, Place, Sync};
 
 const NODES: usize = 3;
@@ -28,7 +28,7 @@ struct Exact {
 #[derive(Clone, Default)]
 struct Record {
     state: State,
-    own_actor: Option<Actor>,
+    own_writer: Option<WriterId>,
     exact: Exact,
 }
 
@@ -44,7 +44,7 @@ struct Node {
     records: [Record; 2],
     place: u64,
     identity: Identity,
-    lease: EpochLease,
+    lease: OrdinalLease,
 }
 
 impl Node {
@@ -58,7 +58,7 @@ impl Node {
         let begun = Identity::begin(&engine, Durability::Always, at, random);
         Self {
             identity: begun.unwrap().0,
-            lease: EpochLease::resume(&engine).unwrap(),
+            lease: OrdinalLease::resume(&engine).unwrap(),
             records: disk.records,
             engine,
             place,
@@ -83,16 +83,23 @@ impl Node {
         let op = WriteOp::Put(Body::Value(number.to_be_bytes().to_vec().into()));
         let (id, fingerprint) = (number.into(), 0);
         let to_decide = DecideRequest::new(op, clock.clone(), RequestId { id, fingerprint });
-        let own_actor = record
-            .own_actor
-            .filter(|actor| actor.incarnation == incarnation);
+        let own_writer = record
+            .own_writer
+            .filter(|writer| writer.incarnation == incarnation);
         let lease = &mut self.lease;
-        let open = || Actor {
+        let open = || WriterId {
             incarnation,
-            epoch: lease.take().unwrap(),
+            ordinal: lease.take().unwrap(),
         };
-        let done = decide(&record.state, own_actor, &to_decide, Bounds::NONE, open).unwrap();
-        (record.state, record.own_actor) = (done.state, done.own_actor);
+        let done = decide(
+            &record.state,
+            own_writer,
+            &to_decide,
+            TimeAndLimits::NONE,
+            open,
+        )
+        .unwrap();
+        (record.state, record.own_writer) = (done.state, done.own_writer);
         record.exact.live.retain(|write| !known.contains(write));
         record.exact.live.insert(number);
         let known: BTreeSet<u32> = known.iter().copied().chain([number]).collect();

@@ -64,13 +64,13 @@ pub struct PeerKey(pub(super) CertificateDer<'static>);
 pub struct PeerIdentity {
     keys: Arc<Watched<ClusterKeys>>,
     caller: Option<NodeId>,
-    life: Option<u64>,
+    process_id: Option<u64>,
 }
 
 /// A process number as it appears in a header.
 #[must_use]
-pub fn format_process_id(life: u64) -> String {
-    format!("{life:016x}")
+pub fn format_process_id(process_id: u64) -> String {
+    format!("{process_id:016x}")
 }
 
 impl ClusterKeys {
@@ -112,17 +112,17 @@ impl PeerIdentity {
         Self {
             keys,
             caller: None,
-            life: None,
+            process_id: None,
         }
     }
 
     /// Adds the calling node and process. They identify the caller and do not authenticate it.
     #[must_use]
-    pub fn shown_by(self, caller: NodeId, life: u64) -> Self {
-        let (caller, life) = (Some(caller), Some(life));
+    pub fn shown_by(self, caller: NodeId, process_id: u64) -> Self {
+        let (caller, process_id) = (Some(caller), Some(process_id));
         Self {
             caller,
-            life,
+            process_id,
             ..self
         }
     }
@@ -141,8 +141,8 @@ impl PeerIdentity {
 
     /// The number of the calling process.
     #[must_use]
-    pub fn life(&self) -> Option<u64> {
-        self.life
+    pub fn process_id(&self) -> Option<u64> {
+        self.process_id
     }
 
     /// The proof for a call without TLS; `None` with TLS.

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde_json::{Value, json};
 
 use crate::actors::handles::admin_handle::AdminHandle;
-use crate::actors::view::life_view::GoingDown;
+use crate::actors::view::standing::GoingDown;
 use crate::dynamo::health::Reachability;
 use crate::dynamo::membership::lifecycle::NodeState;
 use crate::dynamo::node_id::NodeId;
@@ -50,7 +50,7 @@ impl Snapshot {
         let repaired: u64 = entropy.pairs.iter().map(|pair| pair.keys_repaired).sum();
         let hints = store.hints.iter();
         Ok(Self {
-            state: Some(view.state(node.life().state)),
+            state: Some(view.state(node.standing().state)),
             epoch: view.epoch(),
             moving: ring.map_or(0, Ring::moving),
             conditions: members.keys().filter_map(condition).collect(),

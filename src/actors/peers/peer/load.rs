@@ -1,7 +1,7 @@
 //! The operations of one batch. States of one key that wait together travel as one, so a busy key
 //! costs its other owners one merge for each batch, however many clients write it.
 
-use crate::dynamo::version::{State, sync};
+use crate::dynamo::record::{State, sync};
 use crate::limits::MAX_BATCH_BYTES;
 use crate::wire::peer::{Action, Op};
 use crate::wire::state::{decode_state, encode_state, size_hint};

@@ -14,10 +14,10 @@ use super::*;
 use crate::actors::view::health::HealthBoard;
 use crate::actors::view::replica::ReplicaContext;
 use crate::dynamo::fixture::id;
+use crate::dynamo::record::{Body, State};
 use crate::dynamo::ring::{OwnerSet, Ring};
-use crate::dynamo::version::{
-    Body, Clock, DecideRequest, RefusalKind, RequestId, State, WriteOp, WriteRefusal,
-};
+use crate::dynamo::update::{DecideRequest, RefusalKind, WriteOp, WriteRefusal};
+use crate::dynamo::version::{Clock, RequestId};
 use crate::limits::{MAX_BATCH_OPS, MAX_PEER_FLIGHTS, MAX_PEER_QUEUE};
 use crate::testing::fake::{applied, key, state};
 use crate::testing::fake_node::{Call, FakeNode, PATIENCE, Wire, proof, ring_of};
@@ -154,7 +154,7 @@ async fn a_read_does_not_wait_for_the_writes_before_it() {
     let (batch, writes) = bench.batch().await;
     let context = context(PATIENCE);
     let read = actix::spawn(bench.peer.send(ReplicaRead {
-        wanted: crate::dynamo::version::Wanted::Whole,
+        wanted: crate::dynamo::record::Wanted::Whole,
         key: key("k"),
         context,
     }));

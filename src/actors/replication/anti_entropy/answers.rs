@@ -9,10 +9,10 @@ use super::AntiEntropy;
 use crate::actors::ring::node_context::NodeContext;
 use crate::actors::store::local_reader::LocalRecords;
 use crate::actors::store::merging::MergeError;
-use crate::actors::store::store_keeper::{GetLeaves, GetRoots, record_mark};
+use crate::actors::store::store_keeper::{GetLeaves, GetRoots, record_digest_entry};
 use crate::actors::view::ring_view::View;
 use crate::dynamo::key::{Key, Partition};
-use crate::dynamo::merkle::{Leaf, Mark};
+use crate::dynamo::merkle::{DigestEntry, Leaf};
 use crate::dynamo::quorum::Fault;
 use crate::wire::entropy::{
     KeysCall, KeysReply, LeavesCall, LeavesReply, RootsCall, RootsReply, SyncCall, SyncReply,
@@ -61,8 +61,8 @@ pub(super) fn keys_of(
         let page = records.scan(partition, after.as_ref(), PAGE)?;
         for (key, state) in page.entries {
             if leaves.contains(&Leaf::of(key.hash())) {
-                let mark = record_mark(&key, &state);
-                keys.extend((mark != Mark::NOTHING).then_some((key, mark.digest)));
+                let mark = record_digest_entry(&key, &state);
+                keys.extend((mark != DigestEntry::NOTHING).then_some((key, mark.digest)));
             }
         }
         after = page.next_after;

@@ -7,7 +7,7 @@ use super::*;
 use crate::actors::store::store_keeper::GetRoots;
 use crate::dynamo::entropy::HOT_ROUNDS;
 use crate::dynamo::key::Key;
-use crate::dynamo::version::{Body, State};
+use crate::dynamo::record::{Body, State};
 use crate::storage::{Engine, Mutation, Sync};
 use crate::testing::fake::{key, state};
 use crate::testing::fake_node::{FakeNode, Wire, ring_of, socket};
@@ -43,11 +43,11 @@ fn rounds(node: &FakeNode) -> Rounds {
 }
 
 /// The state after everything in it was deleted by a later life.
-fn deleted(lives: &[u64], by: u64) -> State {
-    let mut all = lives.to_vec();
+fn deleted(incarnations: &[u64], by: u64) -> State {
+    let mut all = incarnations.to_vec();
     all.push(by);
     let mut state = state(&all);
-    state.siblings.retain(|s| s.dot.actor.incarnation.0 == by);
+    state.siblings.retain(|s| s.dot.writer.incarnation.0 == by);
     state.siblings[0].body = Body::Tombstone;
     state
 }

@@ -9,16 +9,16 @@ use super::*;
 use crate::actors::store::store_keeper::GetRoots;
 use crate::actors::view::ring_view::View;
 use crate::dynamo::fixture::id;
+use crate::dynamo::record::{Body, Lifetime, State};
 use crate::dynamo::sites::{SharedPrefixes, SiteChange};
-use crate::dynamo::version::{Body, Lifetime, State};
 use crate::testing::fake::{key, state};
 use crate::testing::fake_node::{FakeNode, ring_of, socket};
 
 const DAY: i64 = 86_400_000;
 
 /// Writes of these lives, the first of which has a value that has been due for so long.
-fn expired(lives: &[u64], ago_ms: u64) -> State {
-    let mut state = state(lives);
+fn expired(incarnations: &[u64], ago_ms: u64) -> State {
+    let mut state = state(incarnations);
     let first = &mut state.siblings[0].body;
     *first = Body::of(first.value().cloned(), Some(stamp().0 - SETTLE_MS - ago_ms));
     state

@@ -293,7 +293,8 @@ async fn a_pull_that_was_cut_short_goes_on_behind_the_last_page_that_came() {
     let _done = bring(&d);
     let mut some: Vec<Key> = keys(moving(), true).take(3).collect();
     some.sort();
-    let record = |key: &Key, life| (key.as_bytes().clone(), encode_state(&state(&[life])));
+    let record =
+        |key: &Key, incarnation| (key.as_bytes().clone(), encode_state(&state(&[incarnation])));
     let after = |call: &Call| -> Option<Bytes> {
         let asked: PullCall = rmp_serde::from_slice(&call.body).unwrap();
         asked.after
@@ -316,8 +317,8 @@ async fn a_pull_that_was_cut_short_goes_on_behind_the_last_page_that_came() {
     // that begins at the beginning.
     let third = wire.call("/peer/v1/pull").await;
     assert_eq!(after(&third), None);
-    for (key, life) in some.iter().zip(1..) {
-        assert_eq!(d.state(key), Some(state(&[life])), "{key:?}");
+    for (key, incarnation) in some.iter().zip(1..) {
+        assert_eq!(d.state(key), Some(state(&[incarnation])), "{key:?}");
     }
     assert!(!d.view.load().is_complete(moving()));
 }

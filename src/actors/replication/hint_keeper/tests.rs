@@ -7,8 +7,8 @@ use tokio::time::timeout;
 
 use super::*;
 use crate::dynamo::fixture::id;
+use crate::dynamo::record::{State, sync};
 use crate::dynamo::ring::{OwnerSet, Ring};
-use crate::dynamo::version::{State, sync};
 use crate::storage::{Engine, Mutation, Sync};
 use crate::testing::fake::{Stage, key, member, state};
 use crate::testing::fake_engine::FakeEngine;

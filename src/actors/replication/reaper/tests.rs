@@ -4,7 +4,7 @@ use tokio::task::yield_now;
 
 use super::*;
 use crate::actors::store::store_keeper::GetRoots;
-use crate::dynamo::version::{Body, ONLY_EXPIRED, State};
+use crate::dynamo::record::{Body, ONLY_EXPIRED, State};
 use crate::storage::{Engine, Mutation, Sync};
 use crate::testing::fake::{key, state};
 use crate::testing::fake_node::{FakeNode, PATIENCE, ring_of, socket};

@@ -56,7 +56,7 @@ fn reads(records: &LocalRecords, node: &FakeNode, name: &str) -> Result<bool, Fa
         &node.view.load(),
         &ReplicaRead {
             key,
-            wanted: crate::dynamo::version::Wanted::Whole,
+            wanted: crate::dynamo::record::Wanted::Whole,
             context,
         },
     );

@@ -6,7 +6,8 @@ use super::*;
 use crate::actors::requests::handle::{NodeHandle, Readiness};
 use crate::actors::view::background::tests::background;
 use crate::dynamo::quorum::Fault;
-use crate::dynamo::version::{Body, State, WriteKind};
+use crate::dynamo::record::{Body, State};
+use crate::dynamo::update::WriteKind;
 use crate::testing::fake::{Stage, a_read, a_write, applied, held, settle, state};
 use crate::wire::state::encode_state;
 

@@ -130,7 +130,7 @@ async fn only_what_the_client_may_read_is_asked_for() {
 #[actix::test]
 async fn what_a_read_shows_decides_where_replicas_differ() {
     pause();
-    for (lives, want) in [(&[7][..], vec![&b"k1"[..], b"k2"]), (&[], vec![b"k2"])] {
+    for (incarnations, want) in [(&[7][..], vec![&b"k1"[..], b"k2"]), (&[], vec![b"k2"])] {
         let mut stage = three();
         let page = start(&stage, all());
         let (_, from_a) = asked(&mut stage, "a").await;
@@ -140,7 +140,7 @@ async fn what_a_read_shows_decides_where_replicas_differ() {
         for _ in 0..2 {
             let (_, read, answer) = stage.read().await;
             assert_eq!(&read.key.as_bytes()[..], b"k1");
-            answer.send(Ok(held(lives))).unwrap();
+            answer.send(Ok(held(incarnations))).unwrap();
         }
         assert_eq!(names(&page.await.unwrap().unwrap()), want);
         stage.assert_quiet();

@@ -14,8 +14,8 @@ use crate::actors::requests::request::Applied;
 use crate::dynamo::coordinator::MAX_RESTARTS;
 use crate::dynamo::fixture::{id, owned_by};
 use crate::dynamo::quorum::Shortfall;
+use crate::dynamo::record::sync;
 use crate::dynamo::ring::OwnerSet;
-use crate::dynamo::version::sync;
 use crate::testing::fake::{Answer, Stage, a_read, has_stopped, held, in_time, settle, state};
 use crate::wire::state::decode_state;
 
@@ -379,9 +379,9 @@ async fn a_client_that_goes_away_leaves_the_repair_to_be_done() {
     let mut stage = Stage::new(&["a", "b", "c"], None);
     let (_coordinator, outcome) = start(&stage);
     drop(outcome);
-    for lives in [[7].as_slice(), &[7], &[]] {
+    for incarnations in [[7].as_slice(), &[7], &[]] {
         let (_, _, answer) = stage.read().await;
-        answer.send(Ok(held(lives))).unwrap();
+        answer.send(Ok(held(incarnations))).unwrap();
     }
     assert_eq!(stage.write().await.0, "c");
 }

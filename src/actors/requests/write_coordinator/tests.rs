@@ -15,7 +15,9 @@ use crate::actors::view::replica::DecideReply;
 use crate::dynamo::coordinator::MAX_RING_CHANGES;
 use crate::dynamo::fixture::owned_by;
 use crate::dynamo::quorum::Shortfall;
-use crate::dynamo::version::{Reason, State, WriteKind};
+use crate::dynamo::record::State;
+use crate::dynamo::update::WriteKind;
+use crate::dynamo::version::Reason;
 use crate::testing::fake::{Answer, Stage, a_write, applied, has_stopped, in_time, settle};
 
 type Outcome = oneshot::Receiver<Result<WriteAnswer, Failure>>;

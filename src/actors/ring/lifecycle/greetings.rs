@@ -49,9 +49,9 @@ impl Lifecycle {
             return self.begin(ctx);
         };
         let (peers, cluster) = (self.node.peers.clone(), ring.cluster);
-        let life = self.rollback.own().life;
+        let process_id = self.rollback.own().process_id;
         let looking = async move {
-            let found = who_answers(&peers, cluster, &known, life).await == Answerer::Another;
+            let found = who_answers(&peers, cluster, &known, process_id).await == Answerer::Another;
             (found, known)
         };
         ctx.wait(looking.into_actor(self).map(|(found, known), act, ctx| {
@@ -72,7 +72,7 @@ impl Lifecycle {
             .hello
             .ring
             .is_none_or(|theirs| theirs.cluster == ring.cluster);
-        let is_last = self.is_known_as(&from.id, call.boot.life);
+        let is_last = self.is_known_as(&from.id, call.boot.process_id);
         let is_as_known = is_last && known.addresses.peer == from.addresses.peer;
         let is_doubted = known.data_id == from.data_id
             && is_of_ring
@@ -84,7 +84,7 @@ impl Lifecycle {
     fn greeted(&mut self, call: HelloCall, ctx: &mut Context<Self>) -> HelloReply {
         let (hello, boot) = (call.hello, call.boot);
         let (data_id, store) = (hello.from.data_id, &self.node.store);
-        if let Err(mut refusal) = self.life.admit(&hello) {
+        if let Err(mut refusal) = self.machine.admit(&hello) {
             if let Refusal::Departed {
                 epoch, outdated, ..
             } = &mut refusal
@@ -97,22 +97,25 @@ impl Lifecycle {
         let rolled_back = self.rollback.note(data_id, boot, store);
         self.versions
             .insert(hello.from.id.clone(), call.program.version);
-        self.processes.insert(hello.from.id.clone(), boot.life);
+        self.processes
+            .insert(hello.from.id.clone(), boot.process_id);
         self.announce(&hello.from);
         self.handle_event(LifecycleEvent::HelloReceived(Box::new(hello)), ctx);
         HelloReply::Hello {
-            hello: Box::new(self.life.hello()),
+            hello: Box::new(self.machine.hello()),
             rolled_back,
             program: Program::own(),
             boot: self.rollback.own(),
             forgetful: self.node.view.load().forgetful,
-            addresses: self.life.recent_addresses(),
+            addresses: self.machine.recent_addresses(),
         }
     }
 
     /// Whether this is the last known process of the node, or none is known.
-    fn is_known_as(&self, name: &NodeId, life: u64) -> bool {
-        self.processes.get(name).is_none_or(|known| *known == life)
+    fn is_known_as(&self, name: &NodeId, process_id: u64) -> bool {
+        self.processes
+            .get(name)
+            .is_none_or(|known| *known == process_id)
     }
 
     pub(super) fn announce(&self, member: &Member) {
@@ -132,9 +135,9 @@ impl Lifecycle {
         if known.addresses.are_unknown() {
             self.announce(from);
         } else if known.addresses.peer != address {
-            return self.is_known_as(&from.id, boot.life);
+            return self.is_known_as(&from.id, boot.process_id);
         }
-        self.processes.insert(from.id.clone(), boot.life);
+        self.processes.insert(from.id.clone(), boot.process_id);
         // A rolled-back node learns of its rollback when it sends a greeting.
         self.rollback.note(from.data_id, boot, &self.node.store);
         true
@@ -182,7 +185,7 @@ impl Lifecycle {
             why if why.is_of_copy() && !self.is_member_address(address) => {
                 warn!(self.node.log, "a non-member reports this node as a copy";
                     "quorate.address.peer" => address, "error.message" => %why);
-                return self.life.note_refusal_as_copy(why.clone());
+                return self.machine.note_refusal_as_copy(why.clone());
             }
             Refusal::Copied { .. }
             | Refusal::Outdated { .. }
@@ -220,22 +223,25 @@ impl Handler<Greet> for Lifecycle {
         let Some((cluster, known)) = self.claimed_member(&call) else {
             return Box::pin(fut::ready(self.greeted(call, ctx)));
         };
-        let (peers, life) = (self.node.peers.clone(), call.boot.life);
+        let (peers, process_id) = (self.node.peers.clone(), call.boot.process_id);
         let looking = async move {
-            let answerer = who_answers(&peers, cluster, &known, life).await;
+            let answerer = who_answers(&peers, cluster, &known, process_id).await;
             (answerer, known)
         };
         let looking = looking.into_actor(self);
         Box::pin(looking.map(move |(answerer, known), act, ctx| {
             let at = call.hello.from.addresses.peer.as_str();
             let claimant = Claimant {
-                process: life,
+                process: process_id,
                 at,
                 copied: call.copied,
                 is_older: act.rollback.is_older(known.data_id, call.boot),
             };
             let is_copy = act.rollback.copied().is_some();
-            if let Err(refusal) = act.life.judge_process(&known, claimant, answerer, is_copy) {
+            if let Err(refusal) = act
+                .machine
+                .judge_process(&known, claimant, answerer, is_copy)
+            {
                 warn!(act.node.log, "unknown process uses a member's name";
                     "quorate.peer" => %known.id, "quorate.address.peer" => at,
                     "error.message" => %refusal);
@@ -286,6 +292,6 @@ impl Handler<Unrecognised> for Lifecycle {
     type Result = ();
 
     fn handle(&mut self, _: Unrecognised, _ctx: &mut Context<Self>) {
-        self.life.greet_soon();
+        self.machine.greet_soon();
     }
 }

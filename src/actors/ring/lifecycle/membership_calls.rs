@@ -37,7 +37,7 @@ impl Lifecycle {
         addresses.sort_unstable();
         addresses.dedup();
         addresses.retain(|address| **address != self.me.addresses.peer);
-        let (hello, boot) = (self.life.hello(), self.rollback.own());
+        let (hello, boot) = (self.machine.hello(), self.rollback.own());
         let Ok(body) = rmp_serde::to_vec_named(&HelloCall {
             hello,
             boot,

@@ -8,7 +8,7 @@ use slog::{debug, info, warn};
 
 use super::Lifecycle;
 use crate::actors::peers::client::{NO_SECRET, NO_TLS, PeerClientError};
-use crate::actors::view::life_view::Life;
+use crate::actors::view::standing::Standing;
 use crate::dynamo::membership::lifecycle::{LifecycleEvent, NO_ZONE, NodeState, SeedOutcome};
 use crate::dynamo::ring::Member;
 use crate::security::entrance::TLS_ONLY;
@@ -67,11 +67,11 @@ pub(super) struct WaitLog {
 
 impl WaitLog {
     /// Returns each lasting reason for waiting once.
-    fn reason_to_log(&mut self, life: &Life, now: Duration) -> Option<&str> {
-        let waiting = life
+    fn reason_to_log(&mut self, standing: &Standing, now: Duration) -> Option<&str> {
+        let waiting = standing
             .waiting
             .as_ref()
-            .filter(|_| life.state == NodeState::New);
+            .filter(|_| standing.state == NodeState::New);
         if waiting != self.waiting.as_ref() {
             (self.waiting, self.since) = (waiting.cloned(), now);
         }
@@ -87,20 +87,23 @@ impl WaitLog {
 impl Lifecycle {
     /// Publishes the current state.
     pub(super) fn publish_state(&mut self) {
-        let life = Life {
-            state: self.life.state(),
-            waiting: self.life.waiting_for(),
-            problems: self.life.problems(),
+        let standing = Standing {
+            state: self.machine.state(),
+            waiting: self.machine.waiting_for(),
+            problems: self.machine.problems(),
             versions: self.versions.clone(),
-            holding_level_back: self.life.holding_level_back(),
+            holding_level_back: self.machine.holding_level_back(),
             vouched_by: self.rollback.vouched_by(),
             processes: self.processes.clone(),
         };
-        if let Some(waiting) = self.wait_log.reason_to_log(&life, self.started.elapsed()) {
+        if let Some(waiting) = self
+            .wait_log
+            .reason_to_log(&standing, self.started.elapsed())
+        {
             info!(self.node.log, "waiting to found or join a cluster";
                 "event.action" => "waiting", "quorate.waiting_for" => waiting);
         }
-        self.publisher.publish(life);
+        self.publisher.publish(standing);
     }
 
     /// Logs the outcome of a greeting, and reports it to the state machine.
@@ -112,7 +115,7 @@ impl Lifecycle {
     ) {
         let (outcome, error) = (outcome(answer, &self.me), answer.as_ref().err());
         // A repeated error is not logged again.
-        match error.filter(|_| self.life.outcome_at(address) != Some(outcome)) {
+        match error.filter(|_| self.machine.outcome_at(address) != Some(outcome)) {
             Some(PeerClientError::Refused { message, .. }) => {
                 warn!(self.node.log, "greeting refused by another node";
                     "quorate.address.peer" => address, "error.message" => message);
@@ -173,7 +176,7 @@ mod tests {
             (29_000, NodeState::Pending, "7 partitions", None),
         ];
         for (at, state, waiting, reason_to_log) in rows {
-            let life = Life {
+            let standing = Standing {
                 state,
                 waiting: Some(waiting.to_owned()),
                 problems: BTreeMap::new(),
@@ -182,7 +185,7 @@ mod tests {
                 vouched_by: None,
                 processes: BTreeMap::new(),
             };
-            let logged = log.reason_to_log(&life, Duration::from_millis(at));
+            let logged = log.reason_to_log(&standing, Duration::from_millis(at));
             assert_eq!(logged, reason_to_log, "after {at} ms");
         }
     }

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use super::*;
 use crate::dynamo::listing::KeyCall;
 use crate::dynamo::listing::sweep::{RingPosition, RingSweep};
-use crate::dynamo::version::{Body, State};
+use crate::dynamo::record::{Body, State};
 use crate::testing::fake::{key, state};
 use crate::testing::fake_node::{FakeNode, PATIENCE, ring_of};
 

@@ -10,7 +10,7 @@ use crate::actors::view::replica::ReadReply;
 use crate::dynamo::key::Key;
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::quorum::Fault;
-use crate::dynamo::version::{State, sync};
+use crate::dynamo::record::{State, sync};
 use crate::storage::HintTally;
 use crate::wire::record::{Record, RecordError, decode_record};
 use crate::wire::state::{decode_state, encode_state};

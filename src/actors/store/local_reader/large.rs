@@ -9,8 +9,9 @@ use crate::actors::view::replica::ReadReply;
 use crate::decision::{LargeRecordCache, OrderSlot, check_room};
 use crate::dynamo::key::Key;
 use crate::dynamo::quorum::Fault;
-use crate::dynamo::version::{Context, EntrySample, RankQuery, State, Wanted};
-use crate::script::ranked;
+use crate::dynamo::record::{EntrySample, RankQuery, State, Wanted};
+use crate::dynamo::version::Context;
+use crate::executor::ranked;
 use crate::storage::{EngineError, FoundRecord};
 use crate::wire::record::decode_record;
 use crate::wire::split::SplitState;
@@ -89,14 +90,12 @@ impl LocalRecords {
                 Some((base, head.names_to_write(&names)))
             })?,
         };
-        match excerpt {
-            Some(excerpt) => Ok(Some(encode_state(&excerpt))),
-            None => {
-                check_room(split.whole_bytes(), room)?;
-                may_read_rows.then_some(()).ok_or(Fault::Postponed)?;
-                self.join(key)
-            }
+        if let Some(excerpt) = excerpt {
+            return Ok(Some(encode_state(&excerpt)));
         }
+        check_room(split.whole_bytes(), room)?;
+        may_read_rows.then_some(()).ok_or(Fault::Postponed)?;
+        self.join(key)
     }
 
     /// The excerpt with the answers to these queries, if the order is kept.

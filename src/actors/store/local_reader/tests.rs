@@ -16,7 +16,7 @@ use crate::actors::replication::retired_partitions::{QuarantineHistory, RetiredP
 use crate::actors::requests::action_log::KeyNames;
 use crate::actors::store::store_keeper::{DropHints, GetRoots};
 use crate::dynamo::fixture::id;
-use crate::dynamo::version::Body;
+use crate::dynamo::record::Body;
 use crate::logging::LogControl;
 use crate::storage::{Entry, KeySource, MemoryEngine, Mutation, Sync, Visitor};
 use crate::testing::fake::{Stage, key, state};

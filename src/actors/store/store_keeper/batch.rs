@@ -22,8 +22,9 @@ use crate::crash_point::CrashPoint;
 use crate::dynamo::key::{Key, Partition};
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::quorum::Fault;
+use crate::dynamo::record::{State, sync};
 use crate::dynamo::ring::OwnerSet;
-use crate::dynamo::version::{Reason, State, sync};
+use crate::dynamo::version::Reason;
 use crate::storage::{Counts, EngineError, HintTally, Mutation, Space, hint_bytes};
 use crate::wire::state::encode_state;
 
@@ -123,7 +124,7 @@ impl<'a> GroupCommit<'a> {
             } else {
                 // Repaired already, or read from the cache: it is written once more.
                 let merged = sync(entry.record.head(), &recover.state);
-                entry.record.overwrite(merged, entry.record.own_actor);
+                entry.record.overwrite(merged, entry.record.own_writer);
             }
             Ok(())
         })
@@ -194,7 +195,7 @@ impl<'a> GroupCommit<'a> {
             record.check_undamaged()?;
             let mut state = record.head().clone();
             state.remember(asked.write.request.id, Reason::Doubtful);
-            record.set_state(state, record.own_actor);
+            record.set_state(state, record.own_writer);
             Ok(())
         })
     }
@@ -288,6 +289,7 @@ impl<'a> GroupCommit<'a> {
         for (key, mut entry) in entries.filter(|(_, entry)| entry.record.changed) {
             let partition = key.hash().partition();
             (out.ends).extend(entry.record.expiry_times().map(|end| (partition, end)));
+            #[expect(clippy::redundant_closure_for_method_calls, reason = "its lifetime")]
             entry.despite_damage(&self.store.records, &key, |it| it.lay_out())?;
             let (is, new) = entry.store(&key, &mut out.changes);
             out.counts.shift(entry.was, is);
@@ -410,6 +412,7 @@ impl<'a> GroupCommit<'a> {
         operation: impl FnOnce(&mut Self, &mut StagedRecord) -> Result<T, Stop>,
     ) -> Result<PendingReply<T>, EngineError> {
         self.on_staged(key, admitted, |batch, entry| {
+            #[expect(clippy::redundant_closure_for_method_calls, reason = "its lifetime")]
             entry.despite_damage(&batch.store.records, key, |it| it.join())?;
             operation(batch, entry)
         })
@@ -429,15 +432,15 @@ impl<'a> GroupCommit<'a> {
         let mut entry = self.take(&place, key)?;
         // Each operation is refused alone, so that a delete does not fail with the writes beside it.
         let is_limited = self.space == Space::Full || matches!(place, Destination::Hint(_));
-        let before = is_limited.then(|| (entry.clone(), self.store.requests.mark()));
+        let before = is_limited.then(|| (entry.clone(), self.store.requests.checkpoint()));
         let mut done = operation(self, &mut entry);
-        if let Some((before, mark)) = before
+        if let Some((before, checkpoint)) = before
             && entry.record.changed
             && !matches!(done, Err(Stop::Engine(_)))
             && let Err(full) = self.check_space((&place, key), &mut entry)
         {
             entry = before;
-            self.store.requests.undo(mark);
+            self.store.requests.undo(checkpoint);
             done = Err(Stop::Refuse(full));
         }
         let depends = entry.record.changed;

@@ -10,7 +10,8 @@ use super::store::Store;
 use crate::actors::view::cluster_time::ClusterTime;
 use crate::actors::view::ring_view::View;
 use crate::decision::Decider;
-use crate::dynamo::version::{Actor, DecideRequest, Reason, RequestMemory};
+use crate::dynamo::update::{DecideRequest, RequestMemory};
+use crate::dynamo::version::{Reason, WriterId};
 use crate::storage::EngineError;
 
 /// What one decision takes from the store. It may go to another thread.
@@ -20,7 +21,7 @@ pub(super) struct DeciderParts {
     run_script: RunScript,
     /// What is left of it.
     pub(super) script_time: Duration,
-    pub(super) next_actor: Actor,
+    pub(super) next_writer: WriterId,
     age: Duration,
     lost_since: Option<Duration>,
     is_remote: bool,
@@ -35,7 +36,7 @@ impl Store {
         write: &DecideRequest,
         is_remote: bool,
     ) -> Result<DeciderParts, EngineError> {
-        let (incarnation, epoch) = (self.identity.incarnation, self.lease_epoch()?);
+        let (incarnation, ordinal) = (self.identity.incarnation, self.lease_ordinal()?);
         let members = view.ring.iter().flat_map(|ring| &ring.members);
         let members = members.filter(|_| write.remember == Some(Reason::Keyed));
         let losses = members.filter_map(|member| self.health.of(&member.id).lost_since());
@@ -44,7 +45,10 @@ impl Store {
             time: self.health.time().clone(),
             run_script: self.scripts.run,
             script_time: self.scripts.allowed(now),
-            next_actor: Actor { incarnation, epoch },
+            next_writer: WriterId {
+                incarnation,
+                ordinal,
+            },
             age: self.age(now),
             lost_since: losses.max().map(|lost| self.age(lost)),
             is_remote,
@@ -65,7 +69,7 @@ impl DeciderParts {
             clock: &self.time,
             requests,
             interpreter: &mut |call, now, host| run(call, (now, left), host),
-            next_actor: self.next_actor,
+            next_writer: self.next_writer,
             age: self.age,
             lost_since: self.lost_since,
             is_remote: self.is_remote,

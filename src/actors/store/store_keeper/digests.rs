@@ -14,9 +14,9 @@ use super::staged::StagedRecord;
 use super::store::Store;
 use crate::actors::store::local_reader::LocalRecords;
 use crate::clock::monotonic;
-use crate::decision::mark;
+use crate::decision::digest_entry;
 use crate::dynamo::key::{Key, Partition};
-use crate::dynamo::merkle::{Digest, LeafDigests, Mark, PartitionDigests, Tree};
+use crate::dynamo::merkle::{Digest, DigestEntry, LeafDigests, PartitionDigests, Tree};
 use crate::dynamo::quorum::Fault;
 use crate::storage::{Counts, EngineError, KeySource, Space, digests_change};
 use crate::wire::state::decode_state;
@@ -67,26 +67,30 @@ struct NextPage {
 
 #[derive(Default)]
 struct ScannedPage {
-    marks: BTreeMap<Key, Mark>,
+    marks: BTreeMap<Key, DigestEntry>,
     has_more: bool,
     has_damage: bool,
 }
 
 /// The update of the digests for one changed record.
 pub(super) enum DigestUpdate {
-    Replace { key: Key, old: Mark, new: Mark },
+    Replace {
+        key: Key,
+        old: DigestEntry,
+        new: DigestEntry,
+    },
     Forget(Partition),
 }
 
 impl DigestUpdate {
     /// A damaged record's digest is unknown, so its partition is rebuilt.
-    pub(super) fn of(key: &Key, before: &StagedRecord, new: Mark) -> Self {
+    pub(super) fn of(key: &Key, before: &StagedRecord, new: DigestEntry) -> Self {
         if before.was_damaged {
             return Self::Forget(key.hash().partition());
         }
         Self::Replace {
             key: key.clone(),
-            old: before.mark,
+            old: before.digested,
             new,
         }
     }
@@ -125,11 +129,11 @@ fn read_page(
         page.has_damage |= state.is_none();
         bytes += encoded.len();
         if let Ok(key) = Key::new(Bytes::copy_from_slice(key)) {
-            let mark = decode_state(&encoded).map_or(Mark::NOTHING, |state| {
+            let digested = decode_state(&encoded).map_or(DigestEntry::NOTHING, |state| {
                 records.next_expiry().note(partition, state.expiry_times());
-                mark(&key, &state, &encoded)
+                digest_entry(&key, &state, &encoded)
             });
-            page.marks.insert(key, mark);
+            page.marks.insert(key, digested);
         }
         page.has_more = page.marks.len() >= PAGE_RECORDS || bytes >= PAGE_BYTES;
         !page.has_more
@@ -142,11 +146,11 @@ fn read_page(
     Ok(page)
 }
 
-/// The digest entry of a key with this encoded state; [`Mark::NOTHING`] if it is unreadable.
-pub(crate) fn record_mark(key: &Key, state: &Bytes) -> Mark {
+/// The digest entry of a key with this encoded state; [`DigestEntry::NOTHING`] if it is unreadable.
+pub(crate) fn record_digest_entry(key: &Key, state: &Bytes) -> DigestEntry {
     match decode_state(state) {
-        Ok(decoded) => mark(key, &decoded, state),
-        Err(_unreadable) => Mark::NOTHING,
+        Ok(decoded) => digest_entry(key, &decoded, state),
+        Err(_unreadable) => DigestEntry::NOTHING,
     }
 }
 

@@ -9,7 +9,7 @@ use super::store::Store;
 use crate::dynamo::merkle::Tree;
 use crate::dynamo::quorum::Fault;
 use crate::storage::{
-    Counts, Disk, EngineError, EpochLease, HintTally, Identity, IdentityError, Place, Space,
+    Counts, Disk, EngineError, HintTally, Identity, IdentityError, OrdinalLease, Place, Space,
 };
 
 impl Store {
@@ -26,7 +26,7 @@ impl Store {
         let (identity, found) =
             Identity::begin(&*self.engine, durability, place, &mut self.random)?;
         self.identity = identity;
-        self.lease = EpochLease::resume(&*self.engine)?;
+        self.lease = OrdinalLease::resume(&*self.engine)?;
         self.counts = Counts::read(&*self.engine)?;
         let hints = HintTally::read(&*self.engine)?;
         self.note_hints(hints, Instant::now());

@@ -43,7 +43,7 @@ impl GroupCommit<'_> {
                 .view
                 .linking()
                 .is_some_and(|it| it.shares(key.as_bytes()));
-            if is_shared && confirmed != Some(entry.mark.digest) {
+            if is_shared && confirmed != Some(entry.digested.digest) {
                 return Ok(None);
             }
             let id = (batch.store.random)().into();

@@ -22,8 +22,9 @@ use crate::actors::view::replica::ReplicaDecide;
 use crate::decision::{RecordEditor, check_room};
 use crate::dynamo::key::Key;
 use crate::dynamo::quorum::Fault;
+use crate::dynamo::record::{LONG_REQUEST_STEPS, State};
 use crate::dynamo::ring::OwnerSet;
-use crate::dynamo::version::{BRIEF_REQUEST_STEPS, RequestMemory, State};
+use crate::dynamo::update::RequestMemory;
 use crate::limits::UNCOUNTED_BYTES;
 
 /// The write that is being worked out.
@@ -83,7 +84,7 @@ impl StoreKeeper {
             let head = is_owner
                 .then(|| self.store.records.head(op.key()))
                 .flatten();
-            head.filter(|it| it.totals.count() > BRIEF_REQUEST_STEPS)
+            head.filter(|it| it.totals.count() > LONG_REQUEST_STEPS)
         };
         match op {
             StoreOpRef::Write(given) => {
@@ -173,12 +174,12 @@ impl LongTask {
     ) -> Result<PreparedOutcome, Fault> {
         Ok(match self {
             Self::Merge(given) => {
-                let (known, own_actor) = (
+                let (known, own_writer) = (
                     editor.record.head().context.clone(),
-                    editor.record.own_actor,
+                    editor.record.own_writer,
                 );
                 given.merge_into(editor, &basis.view)?;
-                PreparedOutcome::Merged(given, known, own_actor)
+                PreparedOutcome::Merged(Box::new(given), known, own_writer)
             }
             Self::Decide(asked, mut requests) => {
                 let (ReplicaDecide { write, context, .. }, mut parts) = *asked;

@@ -9,8 +9,8 @@ use crate::actors::view::replica::{ReplicaContext, ReplicaDecide};
 use crate::dynamo::key::Key;
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::quorum::Fault;
+use crate::dynamo::record::State;
 use crate::dynamo::ring::ClusterId;
-use crate::dynamo::version::State;
 use crate::wire::peer::Done;
 
 /// One operation of a peer's batch.

@@ -11,7 +11,8 @@ use crate::actors::view::replica::DecideReply;
 use crate::actors::view::ring_view::View;
 use crate::dynamo::key::Key;
 use crate::dynamo::node_id::Incarnation;
-use crate::dynamo::version::{Actor, Context, DecideRequest, RequestMemory};
+use crate::dynamo::update::{DecideRequest, RequestMemory};
+use crate::dynamo::version::{Context, WriterId};
 
 /// What a long write makes of its record.
 pub(super) struct PreparedRecord {
@@ -23,8 +24,8 @@ pub(super) struct PreparedRecord {
 
 /// A long write, and what it leaves beside its record.
 pub(super) enum PreparedOutcome {
-    /// With the writes that the record knew before, and this node's actor.
-    Merged(ReceivedWrite, Context, Option<Actor>),
+    /// With the writes that the record knew before, and this node's writer.
+    Merged(Box<ReceivedWrite>, Context, Option<WriterId>),
     Decided(Arc<DecideRequest>, Box<DecideReply>, Box<RequestMemory>),
 }
 
@@ -33,8 +34,8 @@ pub(super) struct WriteBasis {
     pub(super) view: Arc<View>,
     pub(super) place: Destination,
     record: Option<Bytes>,
-    /// These decide which actors may still write.
-    actors: (Incarnation, u64),
+    /// These decide which writers may still write.
+    writers: (Incarnation, u64),
 }
 
 impl PartialEq for WriteBasis {
@@ -42,7 +43,7 @@ impl PartialEq for WriteBasis {
         Arc::ptr_eq(&self.view, &other.view)
             && self.place == other.place
             && self.record == other.record
-            && self.actors == other.actors
+            && self.writers == other.writers
     }
 }
 
@@ -61,7 +62,7 @@ impl Store {
             view,
             place,
             record: record.ok()?,
-            actors: (self.identity.incarnation, self.lease.since_crash()),
+            writers: (self.identity.incarnation, self.lease.since_crash()),
         })
     }
 }

@@ -7,7 +7,7 @@ use super::StoreKeeper;
 use super::digests::DigestUpdate;
 use super::store::{Destination, Store};
 use crate::dynamo::key::Key;
-use crate::dynamo::merkle::Mark;
+use crate::dynamo::merkle::DigestEntry;
 use crate::dynamo::quorum::Fault;
 use crate::storage::{EngineError, Mutation, Presence};
 use crate::wire::state::encode_state;
@@ -29,7 +29,7 @@ impl Store {
             gone += u64::from(absent || exact);
             if exact {
                 counts.shift(Presence::Deleted, Presence::Absent);
-                digests.push(DigestUpdate::of(&key, &held, Mark::NOTHING));
+                digests.push(DigestUpdate::of(&key, &held, DigestEntry::NOTHING));
                 changes.push(Mutation::Remove(key.hash().partition(), key));
             }
         }

@@ -7,15 +7,15 @@ use std::sync::{Arc, OnceLock};
 
 use crate::actors::view::replica::ReplicaWrite;
 use crate::actors::view::ring_view::View;
-use crate::decision::{RecordEditor, mark};
-use crate::dynamo::merkle::Mark;
+use crate::decision::{RecordEditor, digest_entry};
+use crate::dynamo::merkle::DigestEntry;
 use crate::dynamo::quorum::Fault;
-use crate::dynamo::version::State;
+use crate::dynamo::record::State;
 use crate::wire::state::{StateError, decode_state_or_excerpt, encode_state, has_many_entries};
 
 /// A state, and its entry in the digests if this node would encode it to the same bytes. A newer node may
 /// have added fields.
-type DecodedState = Result<(State, Option<Mark>), StateError>;
+type DecodedState = Result<(State, Option<DigestEntry>), StateError>;
 
 /// A write of a replica's state, ready for a commit.
 #[derive(Debug, Clone)]
@@ -44,8 +44,8 @@ impl ReceivedWrite {
             } = &self.write;
             let state = decode_state_or_excerpt(sent)?;
             let is_reusable = !state.is_excerpt() && encode_state(&state) == *sent;
-            let mark = is_reusable.then(|| mark(key, &state, sent));
-            Ok((state, mark))
+            let digested = is_reusable.then(|| digest_entry(key, &state, sent));
+            Ok((state, digested))
         })
     }
 
@@ -68,14 +68,16 @@ impl ReceivedWrite {
         editor: &mut RecordEditor<'_>,
         view: &View,
     ) -> Result<(), Fault> {
-        let (state, mark) = self.decoded().as_ref().or(Err(Fault::Unreachable))?;
+        let (state, digested) = self.decoded().as_ref().or(Err(Fault::Unreachable))?;
         // Otherwise two sites that both write a large record would answer each whole state with another.
         let is_shared = view
             .linking()
             .is_some_and(|it| it.shares(editor.key.as_bytes()));
         editor.merge(state, is_shared)?;
-        if let Some(mark) = mark {
-            editor.record.reuse_bytes(state, &self.write.state, *mark);
+        if let Some(digested) = digested {
+            editor
+                .record
+                .reuse_bytes(state, &self.write.state, *digested);
         }
         Ok(())
     }

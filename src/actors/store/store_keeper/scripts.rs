@@ -6,14 +6,14 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::time::Instant;
 
-use crate::dynamo::version::{CommandError, LuaCall};
-use crate::limits::BRIEF_SCRIPT_ALLOWANCE;
-use crate::script::CommandHost;
+use crate::dynamo::command::{CommandError, LuaCall};
+use crate::executor::CommandHost;
+use crate::limits::STORE_SCRIPT_ALLOWANCE;
 
 /// For this long after a script has run out, each write gets only a part of the time. A flood of
 /// endless scripts then delays other writes less.
-const WARY_TIME: Duration = Duration::from_millis(100);
-const WARY_PART: u32 = 4;
+const TIME_AFTER_OVERRUN: Duration = Duration::from_millis(100);
+const DIVISOR_AFTER_OVERRUN: u32 = 4;
 
 /// Runs a script at a time of the cluster, and subtracts what it has computed from the time left.
 pub type RunScript =
@@ -31,8 +31,8 @@ impl ScriptTime {
 
     /// The time for the scripts of one write.
     pub(super) fn allowed(&self, now: Instant) -> Duration {
-        let is_wary = self.ran_out.is_some_and(|at| now < at + WARY_TIME);
-        BRIEF_SCRIPT_ALLOWANCE.0 / if is_wary { WARY_PART } else { 1 }
+        let is_wary = self.ran_out.is_some_and(|at| now < at + TIME_AFTER_OVERRUN);
+        STORE_SCRIPT_ALLOWANCE.0 / if is_wary { DIVISOR_AFTER_OVERRUN } else { 1 }
     }
 
     /// Notes what a write has left of it.

@@ -7,9 +7,10 @@ use super::store::{Destination, Store};
 use crate::actors::store::local_reader::{LocalRecords, Stored};
 use crate::decision::{OpenRecord, RecordEditor, RowStore};
 use crate::dynamo::key::Key;
-use crate::dynamo::merkle::Mark;
+use crate::dynamo::merkle::DigestEntry;
 use crate::dynamo::quorum::Fault;
-use crate::dynamo::version::{Actor, Context, State};
+use crate::dynamo::record::State;
+use crate::dynamo::version::{Context, WriterId};
 use crate::storage::{EngineError, Mutation, Presence, hint_bytes};
 use crate::wire::split::RowError;
 
@@ -20,7 +21,7 @@ pub(super) struct StagedRecord {
     /// Its presence before the batch.
     pub(super) was: Presence,
     /// Its entry in the digests before the batch.
-    pub(super) mark: Mark,
+    pub(super) digested: DigestEntry,
     /// Whether it could not be read, so that this entry is not known.
     pub(super) was_damaged: bool,
     /// Its size as a hint; `None` for a record or a missing hint.
@@ -88,22 +89,22 @@ impl StagedRecord {
                 opened
                     .inspect_err(|why| records.note_damage(key, why))
                     .ok()
-                    .zip(Some(stored.own_actor))
+                    .zip(Some(stored.own_writer))
             }
             Stored::Damaged => None,
         };
-        let Some(((record, mark), own_actor)) = opened else {
+        let Some(((record, digested), own_writer)) = opened else {
             (entry.record.damaged, entry.was_damaged) = (true, true);
             return Ok(entry);
         };
-        (entry.record, entry.mark) = (record, mark);
+        (entry.record, entry.digested) = (record, digested);
         entry.was = entry.presence();
-        entry.record.own_actor = match place {
+        entry.record.own_writer = match place {
             Destination::Record => entry
                 .record
                 .head()
-                .actor_after_crash(own_actor, since_crash),
-            Destination::Hint(_) => own_actor,
+                .writer_after_crash(own_writer, since_crash),
+            Destination::Hint(_) => own_writer,
         };
         Ok(entry)
     }
@@ -147,9 +148,9 @@ impl StagedRecord {
         }
     }
 
-    /// The writes that it knows, and this node's actor.
-    pub(super) fn history(&self) -> (&Context, Option<Actor>) {
-        (&self.record.head().context, self.record.own_actor)
+    /// The writes that it knows, and this node's writer.
+    pub(super) fn history(&self) -> (&Context, Option<WriterId>) {
+        (&self.record.head().context, self.record.own_writer)
     }
 
     fn presence(&self) -> Presence {
@@ -160,22 +161,26 @@ impl StagedRecord {
     }
 
     /// Adds the changes that store the record, and returns its presence and its entry in the digests.
-    pub(super) fn store(&mut self, key: &Key, changes: &mut Vec<Mutation>) -> (Presence, Mark) {
+    pub(super) fn store(
+        &mut self,
+        key: &Key,
+        changes: &mut Vec<Mutation>,
+    ) -> (Presence, DigestEntry) {
         let partition = key.hash().partition();
         let row = |number, row| changes.push(Mutation::Row(partition, key.clone(), number, row));
-        let (record, mark) = self.record.store(key, row);
+        let (record, digested) = self.record.store(key, row);
         changes.push(match record {
             None => Mutation::Remove(partition, key.clone()),
             Some(record) => Mutation::Put(partition, key.clone(), record),
         });
-        (self.presence(), mark)
+        (self.presence(), digested)
     }
 
     /// Replaces a damaged record by the state of the other owners.
     pub(super) fn recover(&mut self, state: State) {
         // The counts include the damaged record, most likely with the same presence.
         self.was = presence(&state);
-        // The state may lack writes of this node's actor.
+        // The state may lack writes of this node's writer.
         self.record.overwrite(state, None);
     }
 }

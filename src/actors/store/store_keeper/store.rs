@@ -13,17 +13,19 @@ use crate::actors::view::health::HealthBoard;
 use crate::clock::monotonic;
 use crate::dynamo::merkle::Tree;
 use crate::dynamo::node_id::{Incarnation, NodeId};
-use crate::dynamo::version::{Actor, Context, RequestMemory, is_amnesia};
+use crate::dynamo::update::{RequestMemory, is_amnesia};
+use crate::dynamo::version::{Context, WriterId};
 use crate::metrics::histogram::Histogram;
 use crate::storage::{
-    Counts, Disk, Durability, Engine, EngineError, EpochLease, HintTally, Identity, Mutation, Sync,
+    Counts, Disk, Durability, Engine, EngineError, HintTally, Identity, Mutation, OrdinalLease,
+    Sync,
 };
 
 pub(super) struct Store {
     pub(super) engine: Arc<dyn Engine>,
     pub(super) records: LocalRecords,
     pub(super) identity: Identity,
-    pub(super) lease: EpochLease,
+    pub(super) lease: OrdinalLease,
     pub(super) counts: Counts,
     pub(super) tree: Tree,
     pub(super) hints: HintTally,
@@ -163,11 +165,11 @@ impl Store {
     /// Begins a new incarnation if a context knows writes of this node that the node does not.
     pub(super) fn renew_after_rollback(
         &mut self,
-        (known, own_actor): (&Context, Option<Actor>),
+        (known, own_writer): (&Context, Option<WriterId>),
         incoming: &Context,
     ) -> Result<(), EngineError> {
         let me = self.identity.incarnation;
-        if !is_amnesia(me, self.lease.next_epoch(), own_actor, known, incoming) {
+        if !is_amnesia(me, self.lease.next_ordinal(), own_writer, known, incoming) {
             return Ok(());
         }
         self.renew(self.identity.boot)
@@ -187,13 +189,13 @@ impl Store {
     }
 
     /// The next unused epoch, covered by a durable lease.
-    pub(super) fn lease_epoch(&mut self) -> Result<u64, EngineError> {
+    pub(super) fn lease_ordinal(&mut self) -> Result<u64, EngineError> {
         if self.lease.is_used_up() {
             let (longer, change) = self.lease.renewed();
             self.commit_synced(vec![change])?;
             self.lease = longer;
         }
-        Ok(self.lease.next_epoch())
+        Ok(self.lease.next_ordinal())
     }
 
     /// Adopts and publishes the hint totals after a batch.

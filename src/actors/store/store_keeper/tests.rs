@@ -24,10 +24,10 @@ use crate::actors::view::replica::ReplicaContext;
 use crate::actors::view::ring_view::View;
 use crate::dynamo::fixture::{id, owned_by};
 use crate::dynamo::key::Key;
+use crate::dynamo::record::{Body, State};
 use crate::dynamo::ring::ClusterId;
-use crate::dynamo::version::{
-    Body, Clock, Reason, RefusalKind, Remembered, State, WriteOp, WriteRefusal,
-};
+use crate::dynamo::update::{RefusalKind, WriteOp, WriteRefusal};
+use crate::dynamo::version::{Clock, Reason, Remembered};
 use crate::limits::{SIBLINGS_BYTES, SIBLINGS_MAX};
 use crate::storage::{Mutation, Sync};
 use crate::testing::fake_engine::FakeEngine;
@@ -264,7 +264,7 @@ async fn p11_a_damaged_record_takes_nothing_until_it_is_recovered_and_then_a_new
         run.records.damage().done(&key("k"), true);
         assert_eq!(run.state("k"), Some(known.clone()), "{n}");
         let (applied, after) = run.put("k", Clock::default()).await;
-        assert_ne!(before.actor, after.actor, "{n}");
+        assert_ne!(before.writer, after.writer, "{n}");
         assert_eq!(applied.siblings, 2, "{n}");
         let status = run.keeper.send(GetStoreStatus).await.unwrap();
         assert_eq!((status.damaged, status.mended, status.keys), (1, 1, 1));
@@ -276,17 +276,17 @@ async fn a_state_with_unknown_writes_of_this_node_begins_a_new_incarnation() {
     let (engine, run) = always();
     let me = run.identity.incarnation;
     let (_, own) = run.put("k", Clock::default()).await;
-    let later = written(me.0, own.actor.epoch, own.n + 1);
+    let later = written(me.0, own.writer.ordinal, own.n + 1);
     assert_eq!(run.keeper.send(write("k", &later)).await.unwrap(), Ok(()));
     let (_, next) = run.put("k", Clock::default()).await;
-    assert_ne!(next.actor.incarnation, me);
+    assert_ne!(next.writer.incarnation, me);
     let status = run.keeper.send(GetStoreStatus).await.unwrap();
-    assert_eq!(status.incarnation, next.actor.incarnation.to_string());
+    assert_eq!(status.incarnation, next.writer.incarnation.to_string());
     let again = fixture::run(engine, Durability::Always);
-    assert_eq!(again.identity.incarnation, next.actor.incarnation);
-    let future = written(next.actor.incarnation.0, 1 << 40, 1);
+    assert_eq!(again.identity.incarnation, next.writer.incarnation);
+    let future = written(next.writer.incarnation.0, 1 << 40, 1);
     let (_, last) = again.put("other", future.context.into()).await;
-    assert_ne!(last.actor.incarnation, next.actor.incarnation);
+    assert_ne!(last.writer.incarnation, next.writer.incarnation);
 }
 
 #[actix::test]

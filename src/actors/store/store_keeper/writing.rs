@@ -13,7 +13,7 @@ use super::store::Destination;
 use crate::actors::view::replica::DecideReply;
 use crate::dynamo::key::Key;
 use crate::dynamo::quorum::Fault;
-use crate::dynamo::version::DecideRequest;
+use crate::dynamo::update::DecideRequest;
 use crate::storage::EngineError;
 
 impl GroupCommit<'_> {
@@ -54,7 +54,7 @@ impl GroupCommit<'_> {
             parts.with_decider(&mut store.requests, room, |it| it.decide(editor, write))
         });
         store.scripts.note(parts.script_time);
-        if entry.record.own_actor == Some(parts.next_actor) {
+        if entry.record.own_writer == Some(parts.next_writer) {
             store.lease.take();
         }
         reply
@@ -93,14 +93,14 @@ impl GroupCommit<'_> {
             &given.write.key,
             self.prepared.as_ref().map(|it| &it.outcome),
         );
-        let Some(PreparedOutcome::Merged(own, known, own_actor)) = outcome else {
+        let Some(PreparedOutcome::Merged(own, known, own_writer)) = outcome else {
             return Ok(None);
         };
         if !own.is(given) || self.discards(key) || self.has_changed(place, key) {
             return Ok(None);
         }
         if let Ok(incoming) = given.state() {
-            (self.store).renew_after_rollback((known, *own_actor), &incoming.context)?;
+            (self.store).renew_after_rollback((known, *own_writer), &incoming.context)?;
         }
         Ok(self.take_prepared(place).map(|it| it.entry))
     }

@@ -11,7 +11,7 @@ use tokio::time::Instant;
 use super::{RedisSource, RedisTally, SourceKey, string};
 use crate::cli::import::redis_url::RedisUrl;
 use crate::client::redis::RedisValue;
-use crate::dynamo::version::ValueType;
+use crate::dynamo::record::ValueType;
 use crate::limits::ENTRIES_MAX;
 
 /// All databases share these keys and this time equally.

@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_core::dynamo::fixture::id;
+use quorate_core::dynamo::record::{State, sync};
 use quorate_core::dynamo::sites::SiteName;
-use quorate_core::dynamo::version::{State, sync};
 
 use super::{Heard, NAMES, SimulatedSite, SiteWorld};
 
@@ -81,7 +81,7 @@ impl SiteWorld {
             self.sites[at].fence.raise_floors(&round.marks);
             round.fenced.insert(at);
         } else if self.sites[at].heard.state == round.heard.state {
-            (self.sites[at].heard.state, self.sites[at].actor) = Default::default();
+            (self.sites[at].heard.state, self.sites[at].writer) = Default::default();
             self.cleaned[0] += 1;
             // The leader may fail half-way.
             return self.dice.hits(75);

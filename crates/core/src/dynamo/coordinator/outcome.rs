@@ -4,10 +4,13 @@ use std::borrow::Cow;
 
 use bytes::Bytes;
 
+use crate::dynamo::command::Returned;
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::quorum::{Acks, Shortfall};
+use crate::dynamo::record::State;
 use crate::dynamo::sites::SiteRefusal;
-use crate::dynamo::version::{Clock, Returned, State, WriteRefusal};
+use crate::dynamo::update::WriteRefusal;
+use crate::dynamo::version::Clock;
 
 /// A read that met its quorum. A state without live values is a 404, with its clock.
 #[derive(Debug, Clone)]

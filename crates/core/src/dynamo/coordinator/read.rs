@@ -20,9 +20,9 @@ use self::fallbacks::Fallbacks;
 use super::{Applied, Failure, Knowledge, ReadAnswer};
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::quorum::{Acks, Decision, Fault, ReadQuorum, Shortfall, WriteBack};
+use crate::dynamo::record::State;
 use crate::dynamo::replica_state::View;
 use crate::dynamo::ring::{OwnerSet, Placement};
-use crate::dynamo::version::State;
 
 /// The most restarts of one read after a change of the ring or a flip of its partition.
 pub const MAX_RESTARTS: u32 = 8;

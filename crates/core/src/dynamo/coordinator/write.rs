@@ -30,10 +30,13 @@ use self::comparing::ComparedOwners;
 use self::deciding::{Deciders, Deciding};
 use self::replicating::Replication;
 use super::{Applied, Failure, Knowledge, ReadAnswer};
+use crate::dynamo::command::KeyCommand;
 use crate::dynamo::quorum::Shortfall;
+use crate::dynamo::record::Condition;
 use crate::dynamo::replica_state::View;
 use crate::dynamo::ring::Level;
-use crate::dynamo::version::{Condition, KeyCommand, RequestId, WriteKind};
+use crate::dynamo::update::WriteKind;
+use crate::dynamo::version::RequestId;
 
 /// The most changes of the ring that one write follows.
 pub const MAX_RING_CHANGES: u32 = 8;

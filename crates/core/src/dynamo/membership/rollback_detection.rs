@@ -14,7 +14,8 @@ pub struct Boot {
     /// Rises with each start of a data directory, and periodically while the node writes.
     pub number: u64,
     /// A random number that distinguishes two starts with the same boot number.
-    pub life: u64,
+    #[serde(rename = "life")]
+    pub process_id: u64,
 }
 
 /// The last start seen of each data directory.
@@ -55,7 +56,7 @@ impl KnownBoots {
     pub fn order(&self, data_id: u64, boot: Boot) -> BootOrder {
         match self.0.get(&data_id) {
             // A delayed message of the same process may carry a lower number.
-            Some(known) if known.life == boot.life && known.number >= boot.number => {
+            Some(known) if known.process_id == boot.process_id && known.number >= boot.number => {
                 BootOrder::Before
             }
             Some(known) if known.number >= boot.number => BootOrder::RolledBack(known.number),
@@ -79,7 +80,7 @@ mod tests {
 
     #[test]
     fn a_start_seen_before_tells_a_rollback() {
-        let boot = |number, life| Boot { number, life };
+        let boot = |number, process_id| Boot { number, process_id };
         let mut boots = KnownBoots::default();
         let rows = [
             ("first", 1, boot(1, 11), BootOrder::Later),

@@ -14,14 +14,14 @@ use crate::dynamo::sites::SharedPrefixes;
 /// converge on them. All owners reap a tombstone in one sweep, before anti-entropy could compare it
 /// twice.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct Mark {
+pub struct DigestEntry {
     /// See [`record_digest`](super::record_digest); 0 for no record.
     pub digest: u64,
     /// Whether the record has a live value.
     pub has_value: bool,
 }
 
-impl Mark {
+impl DigestEntry {
     /// The mark of a key without a record.
     pub const NOTHING: Self = Self {
         digest: 0,
@@ -62,7 +62,7 @@ struct PartitionScan {
     up_to: Option<Key>,
     digests: PartitionDigests,
     /// The later keys that were written since the current page was asked for.
-    written: BTreeMap<Key, Mark>,
+    written: BTreeMap<Key, DigestEntry>,
 }
 
 impl Default for Tree {
@@ -84,7 +84,7 @@ impl Tree {
     }
 
     /// Replaces the key's old mark by its new one.
-    pub fn replace(&mut self, key: &Key, old: Mark, new: Mark) {
+    pub fn replace(&mut self, key: &Key, old: DigestEntry, new: DigestEntry) {
         let partition = key.hash().partition();
         if let Some(Some(known)) = self.known.get_mut(partition.index()) {
             known.replace(key, (old, new), &self.shared);
@@ -123,7 +123,7 @@ impl Tree {
     }
 
     /// Takes in the page that was asked for, in key order. `last` says that no more follow.
-    pub fn build(&mut self, mut page: BTreeMap<Key, Mark>, last: bool) {
+    pub fn build(&mut self, mut page: BTreeMap<Key, DigestEntry>, last: bool) {
         // Otherwise the partition was forgotten while its page was read.
         let Some(mut scan) = self.scan.take() else {
             return;
@@ -131,9 +131,9 @@ impl Tree {
         let end = page.last_key_value().map(|(key, _)| key.detached());
         let written = std::mem::take(&mut scan.written).into_iter();
         page.extend(written.filter(|(key, _)| last || Some(key) <= end.as_ref()));
-        for (key, mark) in page {
+        for (key, digested) in page {
             scan.digests
-                .replace(&key, (Mark::NOTHING, mark), &self.shared);
+                .replace(&key, (DigestEntry::NOTHING, digested), &self.shared);
         }
         if !last {
             scan.up_to = end.or(scan.up_to);
@@ -200,7 +200,12 @@ impl PartitionDigests {
         self.leaves.clone().unwrap_or_default()
     }
 
-    fn replace(&mut self, key: &Key, (old, new): (Mark, Mark), shared: &SharedPrefixes) {
+    fn replace(
+        &mut self,
+        key: &Key,
+        (old, new): (DigestEntry, DigestEntry),
+        shared: &SharedPrefixes,
+    ) {
         let change = old.digest ^ new.digest;
         if change != 0 {
             self.root.toggle(change);
@@ -227,7 +232,7 @@ mod tests {
     use super::*;
     use crate::dynamo::merkle::record_digest;
 
-    type Store = BTreeMap<Key, Mark>;
+    type Store = BTreeMap<Key, DigestEntry>;
 
     /// Twelve keys in each of the first two partitions.
     fn keys() -> &'static [Key] {
@@ -265,14 +270,16 @@ mod tests {
 
     fn write(store: &mut Store, tree: &mut Tree, key: &Key, value: u8) {
         let new = match value {
-            0 => Mark::NOTHING,
-            value => Mark {
+            0 => DigestEntry::NOTHING,
+            value => DigestEntry {
                 digest: record_digest(key.as_bytes(), &[value]),
                 has_value: value > 1,
             },
         };
-        let old = store.insert(key.clone(), new).unwrap_or(Mark::NOTHING);
-        store.retain(|_, mark| *mark != Mark::NOTHING);
+        let old = store
+            .insert(key.clone(), new)
+            .unwrap_or(DigestEntry::NOTHING);
+        store.retain(|_, digested| *digested != DigestEntry::NOTHING);
         tree.replace(key, old, new);
     }
 
@@ -307,12 +314,12 @@ mod tests {
     fn check(store: &Store, tree: &Tree) {
         for partition in Partition::all().take(2) {
             let (mut leaves, mut counts) = (LeafDigests::default(), (0, 0));
-            for (key, mark) in store
+            for (key, digested) in store
                 .iter()
                 .filter(|(k, _)| k.hash().partition() == partition)
             {
-                leaves.toggle(key.hash(), mark.digest);
-                counts = (counts.0 + 1, counts.1 + u64::from(mark.has_value));
+                leaves.toggle(key.hash(), digested.digest);
+                counts = (counts.0 + 1, counts.1 + u64::from(digested.has_value));
             }
             if let Some(known) = tree.of(partition) {
                 assert_eq!((known.records, known.values), counts);

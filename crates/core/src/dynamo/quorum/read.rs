@@ -13,8 +13,8 @@ use std::borrow::Cow;
 
 use super::{Acks, Decision, Fault, Shortfall, WriteQuorum, needed_of};
 use crate::dynamo::node_id::NodeId;
+use crate::dynamo::record::{State, sync};
 use crate::dynamo::ring::{OwnerSet, Placement};
-use crate::dynamo::version::{State, sync};
 
 /// The quorum of one read.
 #[derive(Debug, Default)]

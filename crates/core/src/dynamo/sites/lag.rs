@@ -41,7 +41,8 @@ pub struct LinkReport {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MemberReport {
     /// Identifies its process.
-    pub life: u64,
+    #[serde(rename = "life")]
+    pub process_id: u64,
     /// Where other sites reach it.
     pub address: Option<String>,
     pub fence: Fence,
@@ -67,8 +68,10 @@ pub struct SiteSurvey {
 impl SiteSurvey {
     /// Stands for the ring and the processes that have answered.
     pub fn basis(&self) -> u64 {
-        let lives = self.reports.values().map(|report| report.life);
-        lives.fold(fmix64(self.epoch), |sum, life| fmix64(sum ^ life))
+        let process_ids = self.reports.values().map(|report| report.process_id);
+        process_ids.fold(fmix64(self.epoch), |sum, process_id| {
+            fmix64(sum ^ process_id)
+        })
     }
 
     /// Whether most members have answered. One of them then has the latest [`Fence`].

@@ -279,11 +279,12 @@ fn a_full_outbox_leaves_a_gap_that_only_a_later_comparison_closes() {
 
 #[test]
 fn p17_the_lag_is_unknown_until_all_have_compared_since_the_last_change_of_the_members() {
-    let report = |life| MemberReport {
-        life,
+    let report = |process_id| MemberReport {
+        process_id,
         ..MemberReport::default()
     };
-    let reports = [("a", 1), ("b", 2), ("c", 3)].map(|(name, life)| (id(name), report(life)));
+    let reports =
+        [("a", 1), ("b", 2), ("c", 3)].map(|(name, process_id)| (id(name), report(process_id)));
     let mut survey = SiteSurvey {
         epoch: 4,
         reports: reports.into(),
@@ -300,7 +301,7 @@ fn p17_the_lag_is_unknown_until_all_have_compared_since_the_last_change_of_the_m
                 id("us"),
                 LinkReport {
                     compared,
-                    lag: at(report.life),
+                    lag: at(report.process_id),
                     ..LinkReport::default()
                 },
             );
@@ -316,7 +317,8 @@ fn p17_the_lag_is_unknown_until_all_have_compared_since_the_last_change_of_the_m
         (compare(&mut survey), survey.lag(&id("us"), 8)),
         (Some(at(3)), None)
     );
-    let restart = |survey: &mut SiteSurvey| survey.reports.get_mut(&id("b")).unwrap().life = 9;
+    let restart =
+        |survey: &mut SiteSurvey| survey.reports.get_mut(&id("b")).unwrap().process_id = 9;
     let changes: [&dyn Fn(&mut SiteSurvey); 3] = [&|survey| survey.epoch += 1, &restart, &fail];
     for change in changes {
         change(&mut survey);

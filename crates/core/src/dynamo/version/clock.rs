@@ -1,17 +1,10 @@
 //! A client's causal context for a key, and the writes in it that may have been tried twice.
 
-use super::state::trim;
-use super::{Context, Dot, Reason, Remembered, RequestId, State};
+use super::remembered::trim;
+use super::{Context, Dot, Reason, Remembered, RequestId};
 
 /// The most requests that a clock names, so that it stays short enough for a client to send.
 const MAX_REQUESTS: usize = 16;
-
-/// The most entries of a clock, unless its key has more concurrent values.
-///
-/// A record's context has no such limit: it gains an actor with a lost disk, a new owner, a write
-/// that a fallback applies, or a crash that may have lost writes. A clock then leaves out writes
-/// that were replaced already. The record still covers them, so a merge removes any stale copy.
-const MAX_ENTRIES: usize = 256;
 
 /// A client's causal context for one key.
 ///
@@ -24,40 +17,12 @@ pub struct Clock {
     pub seen: Context,
     /// The requests of some of them, sorted by dot.
     pub remembered: Vec<Remembered>,
-    /// The [`State::tag`], if the clock was read from a counter, a set or a map. It is then a
+    /// The tag of the values, if the clock was read from a counter, a set or a map. It is then a
     /// condition: only a write that knows the entries can remove them exactly.
     pub tag: Option<u64>,
 }
 
 impl Clock {
-    /// The clock for a reader of this state. It names the requests of shown values that may have
-    /// been tried elsewhere, and all that certainly were.
-    #[must_use]
-    pub fn of(state: &State) -> Self {
-        let held = |r: &Remembered| {
-            let mut siblings = state.siblings.iter();
-            siblings.any(|s| s.dot == r.dot && s.body.value().is_some())
-        };
-        let named = state.remembered.iter();
-        let mut clock = Self::from(state.context.clone());
-        clock.tag = (!state.entries.items.is_empty()).then(|| state.tag());
-        clock.name(named.filter(|r| match r.reason {
-            Reason::Keyed | Reason::Late | Reason::Remote => held(r),
-            // Only owners need this entry, and they learn it from each other.
-            Reason::Retried => false,
-            Reason::Doubtful => true,
-        }));
-        clock.limit(state);
-        clock
-    }
-
-    /// Limits its entries, and keeps those that cover the values of the state.
-    pub(super) fn limit(&mut self, state: &State) {
-        if self.seen.entries() > MAX_ENTRIES {
-            self.shorten(MAX_ENTRIES, &state.dots().collect::<Vec<_>>());
-        }
-    }
-
     /// Leaves out entries beyond `most`, except those that cover the `needed` writes. A clock that
     /// covers less replaces less, so no write is lost by that.
     pub fn shorten(&mut self, most: usize, needed: &[Dot]) {
@@ -66,7 +31,7 @@ impl Clock {
     }
 
     /// Names the requests of more of its writes.
-    pub(super) fn name<'a>(&mut self, more: impl IntoIterator<Item = &'a Remembered>) {
+    pub(in crate::dynamo) fn name<'a>(&mut self, more: impl IntoIterator<Item = &'a Remembered>) {
         let named = &mut self.remembered;
         named.extend(more);
         // For each write, keep the reason that sorts last: it is the strongest.
@@ -79,14 +44,14 @@ impl Clock {
         }
     }
 
-    /// Keeps only each actor's latest requests. Otherwise the clock of a client that never reads
+    /// Keeps only each writer's latest requests. Otherwise the clock of a client that never reads
     /// would grow with every write.
-    pub(super) fn keep_latest_requests(&mut self) {
+    pub(in crate::dynamo) fn keep_latest_requests(&mut self) {
         trim(&mut self.remembered, Reason::max_in_answer, |_| {});
     }
 
     /// Whether it has seen an attempt of this request.
-    pub(super) fn knows(&self, request: RequestId) -> bool {
+    pub(in crate::dynamo) fn knows(&self, request: RequestId) -> bool {
         self.remembered.iter().any(|r| r.request == request)
     }
 }

@@ -2,7 +2,7 @@
 
 use std::cmp::Reverse;
 
-use super::{Actor, Dot};
+use super::{Dot, WriterId};
 
 /// A set of writes: for each vector entry all of `1..=n`, and beside them the dots of the cloud.
 ///
@@ -10,7 +10,7 @@ use super::{Actor, Dot};
 /// it, so two equal sets are equal values.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
 pub struct Context {
-    vector: Vec<(Actor, u64)>,
+    vector: Vec<(WriterId, u64)>,
     cloud: Vec<Dot>,
 }
 
@@ -23,9 +23,9 @@ impl Context {
 
     /// Builds the set from any lists: sorts, drops zeros and duplicates, folds.
     #[must_use]
-    pub fn from_parts(mut vector: Vec<(Actor, u64)>, cloud: Vec<Dot>) -> Self {
-        // Each actor's highest entry comes first, and stays.
-        vector.sort_unstable_by_key(|&(actor, n)| (actor, Reverse(n)));
+    pub fn from_parts(mut vector: Vec<(WriterId, u64)>, cloud: Vec<Dot>) -> Self {
+        // Each writer's highest entry comes first, and stays.
+        vector.sort_unstable_by_key(|&(writer, n)| (writer, Reverse(n)));
         vector.dedup_by_key(|entry| entry.0);
         vector.retain(|entry| entry.1 > 0);
         let mut out = Self { vector, cloud };
@@ -33,9 +33,9 @@ impl Context {
         out
     }
 
-    /// The vector's entries, sorted by actor.
+    /// The vector's entries, sorted by writer.
     #[must_use]
-    pub fn vector(&self) -> &[(Actor, u64)] {
+    pub fn vector(&self) -> &[(WriterId, u64)] {
         &self.vector
     }
 
@@ -54,42 +54,42 @@ impl Context {
     /// Whether the write is in the set.
     #[must_use]
     pub fn covers(&self, dot: Dot) -> bool {
-        self.vector_of(dot.actor) >= dot.n || self.cloud.binary_search(&dot).is_ok()
+        self.vector_of(dot.writer) >= dot.n || self.cloud.binary_search(&dot).is_ok()
     }
 
     /// Whether every write of the other set is in this one.
     #[must_use]
     pub fn covers_all(&self, other: &Self) -> bool {
         // A canonical set has no cloud dot that touches its vector entry, so the entry of one
-        // actor in `other` is covered only by the vector of `self`.
+        // writer in `other` is covered only by the vector of `self`.
         other
             .vector
             .iter()
-            .all(|&(actor, n)| self.vector_of(actor) >= n)
+            .all(|&(writer, n)| self.vector_of(writer) >= n)
             && other.cloud.iter().all(|&dot| self.covers(dot))
     }
 
-    /// The highest write of this actor in the set, 0 if there is none.
+    /// The highest write of this writer in the set, 0 if there is none.
     #[must_use]
-    pub fn highest(&self, actor: Actor) -> u64 {
-        let after = self.cloud.partition_point(|d| d.actor <= actor);
+    pub fn highest(&self, writer: WriterId) -> u64 {
+        let after = self.cloud.partition_point(|d| d.writer <= writer);
         let single = after.checked_sub(1).and_then(|i| self.cloud.get(i));
-        let single = single.filter(|d| d.actor == actor).map_or(0, |d| d.n);
-        self.vector_of(actor).max(single)
+        let single = single.filter(|d| d.writer == writer).map_or(0, |d| d.n);
+        self.vector_of(writer).max(single)
     }
 
-    /// Every actor that has a write in the set, vector first.
-    pub fn actors(&self) -> impl Iterator<Item = Actor> + '_ {
+    /// Every writer that has a write in the set, vector first.
+    pub fn writers(&self) -> impl Iterator<Item = WriterId> + '_ {
         self.vector
             .iter()
             .map(|e| e.0)
-            .chain(self.cloud.iter().map(|d| d.actor))
+            .chain(self.cloud.iter().map(|d| d.writer))
     }
 
     /// Adds all writes of the other set.
     pub fn join(&mut self, other: &Self) {
-        for &(actor, n) in &other.vector {
-            self.raise(actor, n);
+        for &(writer, n) in &other.vector {
+            self.raise(writer, n);
         }
         self.cloud.extend_from_slice(&other.cloud);
         self.fold();
@@ -103,14 +103,15 @@ impl Context {
         }
     }
 
-    /// The subset that holds, for each actor, only the writes before its first dot in `dots`.
-    pub(super) fn before(&self, dots: &[Dot]) -> Self {
-        let first = |actor: Actor| {
-            let own = dots.iter().filter(|d| d.actor == actor);
+    /// The subset that holds, for each writer, only the writes before its first dot in `dots`.
+    pub(in crate::dynamo) fn before(&self, dots: &[Dot]) -> Self {
+        let first = |writer: WriterId| {
+            let own = dots.iter().filter(|d| d.writer == writer);
             own.map(|d| d.n).min().unwrap_or(u64::MAX)
         };
-        let entry = |&(actor, n): &(Actor, u64)| (actor, n.min(first(actor).saturating_sub(1)));
-        let cloud = self.cloud.iter().filter(|d| d.n < first(d.actor));
+        let entry =
+            |&(writer, n): &(WriterId, u64)| (writer, n.min(first(writer).saturating_sub(1)));
+        let cloud = self.cloud.iter().filter(|d| d.n < first(d.writer));
         Self::from_parts(
             self.vector.iter().map(entry).collect(),
             cloud.copied().collect(),
@@ -125,21 +126,21 @@ impl Context {
 
     /// A subset with `most` entries, or with more if it takes more to cover the `needed` dots. It
     /// prefers the vector, and the entries that are probably the latest.
-    pub(super) fn shortened(&self, most: usize, needed: &[Dot]) -> Self {
-        let vector = self.vector.iter().map(|&(actor, n)| {
-            let is_needed = needed.iter().any(|dot| dot.actor == actor && dot.n <= n);
-            (is_needed, true, Dot { actor, n })
+    pub(in crate::dynamo) fn shortened(&self, most: usize, needed: &[Dot]) -> Self {
+        let vector = self.vector.iter().map(|&(writer, n)| {
+            let is_needed = needed.iter().any(|dot| dot.writer == writer && dot.n <= n);
+            (is_needed, true, Dot { writer, n })
         });
         let cloud = (self.cloud.iter()).map(|dot| (needed.contains(dot), false, *dot));
         let mut entries: Vec<(bool, bool, Dot)> = vector.chain(cloud).collect();
         entries.sort_by_key(|&(is_needed, is_vector, dot)| {
-            Reverse((is_needed, is_vector, dot.actor.epoch, dot.n))
+            Reverse((is_needed, is_vector, dot.writer.ordinal, dot.n))
         });
         let needed = entries.partition_point(|&(is_needed, ..)| is_needed);
         let (mut vector, mut cloud) = (Vec::new(), Vec::new());
         for (_, is_vector, dot) in entries.into_iter().take(most.max(needed)) {
             if is_vector {
-                vector.push((dot.actor, dot.n));
+                vector.push((dot.writer, dot.n));
             } else {
                 cloud.push(dot);
             }
@@ -147,21 +148,21 @@ impl Context {
         Self::from_parts(vector, cloud)
     }
 
-    fn vector_of(&self, actor: Actor) -> u64 {
-        match self.vector.binary_search_by_key(&actor, |e| e.0) {
+    fn vector_of(&self, writer: WriterId) -> u64 {
+        match self.vector.binary_search_by_key(&writer, |e| e.0) {
             Ok(i) => self.vector.get(i).map_or(0, |e| e.1),
             Err(_absent) => 0,
         }
     }
 
-    fn raise(&mut self, actor: Actor, n: u64) {
-        match self.vector.binary_search_by_key(&actor, |e| e.0) {
+    fn raise(&mut self, writer: WriterId, n: u64) {
+        match self.vector.binary_search_by_key(&writer, |e| e.0) {
             Ok(i) => {
                 if let Some(entry) = self.vector.get_mut(i) {
                     entry.1 = entry.1.max(n);
                 }
             }
-            Err(i) if n > 0 => self.vector.insert(i, (actor, n)),
+            Err(i) if n > 0 => self.vector.insert(i, (writer, n)),
             Err(_zero) => {}
         }
     }
@@ -175,10 +176,10 @@ impl Context {
         cloud.sort_unstable();
         cloud.dedup();
         cloud.retain(|dot| {
-            let known = self.vector_of(dot.actor);
+            let known = self.vector_of(dot.writer);
             let before = dot.n.saturating_sub(1);
             if before == known {
-                self.raise(dot.actor, dot.n);
+                self.raise(dot.writer, dot.n);
             }
             before > known
         });

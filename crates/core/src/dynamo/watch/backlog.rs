@@ -6,7 +6,7 @@ use std::hash::{Hash, Hasher};
 use fnv::FnvHasher;
 
 use crate::dynamo::key::Key;
-use crate::dynamo::version::State;
+use crate::dynamo::record::State;
 
 /// The most keys in a backlog. A watcher that is further behind starts again.
 pub const BACKLOG_KEYS: usize = 10_000;

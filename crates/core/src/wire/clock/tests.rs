@@ -17,22 +17,22 @@ fn key(text: &'static str) -> Key {
     Key::new(Bytes::from_static(text.as_bytes())).unwrap()
 }
 
-fn actor(incarnation: u64, epoch: u64) -> Actor {
-    Actor {
+fn writer(incarnation: u64, ordinal: u64) -> WriterId {
+    WriterId {
         incarnation: Incarnation(incarnation),
-        epoch,
+        ordinal,
     }
 }
 
-fn dot(incarnation: u64, epoch: u64, n: u64) -> Dot {
+fn dot(incarnation: u64, ordinal: u64, n: u64) -> Dot {
     Dot {
-        actor: actor(incarnation, epoch),
+        writer: writer(incarnation, ordinal),
         n,
     }
 }
 
 fn seen() -> Clock {
-    let vector = vec![(actor(0xaa, 3), 7), (actor(0xbb, 1), 1 << 59)];
+    let vector = vec![(writer(0xaa, 3), 7), (writer(0xbb, 1), 1 << 59)];
     let cloud = vec![dot(0xaa, 3, 9), dot(0xaa, 3, 11), dot(0xcc, 2, 4)];
     Context::from_parts(vector, cloud).into()
 }
@@ -208,7 +208,7 @@ fn clocks() -> impl Strategy<Value = Clock> {
                     fingerprint: request.1,
                 },
             });
-        let vector = vector.into_iter().map(|(i, e, n)| (actor(i, e), n >> 1));
+        let vector = vector.into_iter().map(|(i, e, n)| (writer(i, e), n >> 1));
         let cloud = cloud.into_iter().map(|(i, e, n)| dot(i, e, n >> 1));
         Clock {
             seen: Context::from_parts(vector.collect(), cloud.collect()),

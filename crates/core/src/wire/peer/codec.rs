@@ -11,11 +11,12 @@ use serde::de::value::{Error as NameError, StrDeserializer};
 use super::{Action, AppliedWrite, Batch, BatchReply, DecideReply, Done, Op, PeerMessageError};
 use crate::dynamo::key::Key;
 use crate::dynamo::quorum::Fault;
+use crate::dynamo::record::{Body, Condition, State, Wanted};
 use crate::dynamo::ring::{MemberNumber, OwnerSet};
-use crate::dynamo::version::{
-    Body, Clock, Condition, DecideRequest, PriorRead, Reason, RefusalKind, RequestId, State, Terms,
-    Wanted, WriteKind, WriteOp, WriteRefusal,
+use crate::dynamo::update::{
+    DecideRequest, PriorRead, RefusalKind, WriteConditions, WriteKind, WriteOp, WriteRefusal,
 };
+use crate::dynamo::version::{Clock, Reason, RequestId};
 use crate::wire::pack::{Malformed, MapWriter, Unpacker};
 use crate::wire::state::{
     decode_context, decode_state, decode_state_or_excerpt, encode_context, encode_state, is_excerpt,
@@ -208,7 +209,8 @@ fn read_request_to_decide(input: &mut Unpacker<'_>, message: &Bytes) -> Decoded<
     let (mut kind, mut seen, mut id, mut fingerprint) = (None, None, None, None);
     let (mut value, mut expires, mut change, mut media) = (None, None, None, None);
     let (mut exact, mut remember, mut doubtful) = (false, false, false);
-    let (mut terms, mut read, mut takes_excerpt) = (Terms::default(), PriorRead::Skipped, false);
+    let (mut terms, mut read, mut takes_excerpt) =
+        (WriteConditions::default(), PriorRead::Skipped, false);
     input.map(|input, name| {
         match name {
             b"kind" => kind = Some(input.value()?),

@@ -3,7 +3,9 @@
 use bytes::Bytes;
 
 use super::{Action, DecideReply, Done, Op};
-use crate::dynamo::version::{DecideRequest, RankQuery, Returned, Wanted};
+use crate::dynamo::command::Returned;
+use crate::dynamo::record::{RankQuery, Wanted};
+use crate::dynamo::update::DecideRequest;
 use crate::limits::VALUE_BYTES;
 use crate::wire::state::{has_many_entries, size_hint};
 

@@ -4,19 +4,20 @@ use proptest::prelude::{any, proptest};
 
 use super::*;
 use crate::dynamo::node_id::Incarnation;
+use crate::dynamo::record::Condition;
+use crate::dynamo::record::{Body, State, Wanted};
 use crate::dynamo::ring::MemberNumber;
-use crate::dynamo::version::{
-    Actor, Body, Context, Dot, PriorRead, Reason, Remembered, RequestId, State, Wanted, WriteKind,
-    WriteOp,
-};
-use crate::dynamo::version::{Clock, Condition, Terms};
+use crate::dynamo::update::WriteConditions;
+use crate::dynamo::update::{PriorRead, WriteKind, WriteOp};
+use crate::dynamo::version::Clock;
+use crate::dynamo::version::{Context, Dot, Reason, Remembered, RequestId, WriterId};
 
 fn context() -> Context {
-    let actor = Actor {
+    let writer = WriterId {
         incarnation: Incarnation(7),
-        epoch: 3,
+        ordinal: 3,
     };
-    Context::from_parts(vec![(actor, 2)], vec![Dot { actor, n: 9 }])
+    Context::from_parts(vec![(writer, 2)], vec![Dot { writer, n: 9 }])
 }
 
 /// That names the request of its single write.
@@ -100,11 +101,11 @@ fn batches_arrive_as_they_were_sent() {
                 seen: clock(),
                 read: PriorRead::Compared(context()),
                 takes_excerpt: true,
-                terms: Terms {
+                terms: WriteConditions {
                     condition: Condition::Exactly(vec![7, u64::MAX]),
                     replaces_until: Some(1 << 41),
                     counted_from: Some(1 << 40),
-                    ..Terms::default()
+                    ..WriteConditions::default()
                 },
                 ..decide_request(WriteKind::Delete, Body::Tombstone, None)
             })),
@@ -143,7 +144,7 @@ fn replies_arrive_as_they_were_sent() {
             returned: Vec::new(),
         }))),
         Ok(Done::Decide(DecideReply::Unsynced(AppliedWrite {
-            state: state.clone(),
+            state,
             answer: clock(),
             siblings: 2,
             wraps: false,
@@ -266,7 +267,7 @@ fn the_format_of_replies_is_frozen_and_unknown_fields_are_skipped() {
         Ok(Done::Read(None)),
         Ok(Done::Written),
         Ok(Done::Decide(DecideReply::Applied(AppliedWrite {
-            state: state.clone(),
+            state,
             answer: Clock::default(),
             siblings: 2,
             wraps: true,

@@ -4,24 +4,24 @@
 use serde::{Deserialize, Serialize};
 
 use super::short_hash;
-use crate::dynamo::version::{Content, Item, MAX_OFFSETS};
+use crate::dynamo::record::{Content, Item, MAX_OFFSETS};
 
-/// An actor's incarnation and epoch, and for each of its latest shares the write and the hash of the name.
+/// A writer's incarnation and ordinal, and for each of its latest shares the write and the hash of the name.
 /// A share that is removed stays here, since its offset takes its place among the latest.
-type ActorShares = (u64, u64, Vec<(u64, u16)>);
+type WriterShares = (u64, u64, Vec<(u64, u16)>);
 
 /// See the module.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
-pub(super) struct LatestShares(Vec<ActorShares>);
+pub(super) struct LatestShares(Vec<WriterShares>);
 
 impl LatestShares {
     /// Notes an item that has come into the record.
     pub(super) fn note(&mut self, item: &Item) {
-        let (Content::Share(_), actor) = (&item.content, item.dot.actor) else {
+        let (Content::Share(_), writer) = (&item.content, item.dot.writer) else {
             return;
         };
         let (id, hash) = (
-            (actor.incarnation.0, actor.epoch),
+            (writer.incarnation.0, writer.ordinal),
             short_hash(&item.slot.name),
         );
         let Some((.., latest)) = self.0.iter_mut().find(|it| (it.0, it.1) == id) else {

@@ -1,13 +1,14 @@
 //! Rows and excerpts against the whole record, over seeded changes on three replicas.
 
 use super::*;
+use crate::dynamo::command::{ExpiryCondition, HeldValue, KeyCommand, Returned};
 use crate::dynamo::key::{Key, fmix64};
 use crate::dynamo::node_id::Incarnation;
-use crate::dynamo::version::{
-    Actor, Bounds, Edit, ExpiryCondition, HeldValue, KeyCommand, Ranking, RecentChanges, RequestId,
-    Returned, SlotEdit, ValueType, merge, sync,
+use crate::dynamo::record::{
+    Edit, Ranking, RecentChanges, SlotEdit, TimeAndLimits, ValueType, merge, sync,
 };
-use crate::script::{CommandSurroundings, RecordRows, Script};
+use crate::dynamo::version::{RequestId, WriterId};
+use crate::executor::{CommandExecutor, ExecutorHooks, RecordRows};
 use crate::wire::state::decode_state_or_excerpt;
 
 /// A record as an engine holds it.
@@ -72,12 +73,12 @@ impl StoredRows {
     /// Runs commands as the deciding owner, and stores their change. `None` if they need the whole record.
     fn decide(
         &mut self,
-        bounds: Bounds,
+        bounds: TimeAndLimits,
         commands: &[KeyCommand],
     ) -> Option<(State, Vec<Returned>)> {
         let record = SplitState::decode(&self.head).unwrap();
-        let (after, returned) = with_script(&State::default(), 1, bounds, |script| {
-            script.run_on_rows(commands, &mut CommandSurroundings::default(), record, self)
+        let (after, returned) = with_executor(&State::default(), 1, bounds, |executor| {
+            executor.run_on_rows(commands, &mut ExecutorHooks::default(), record, self)
         });
         let returned = returned?;
         let (mut split, before) = self.excerpt(&after.entries.excerpt.as_ref().unwrap().names);
@@ -102,26 +103,29 @@ impl StoredRows {
 fn run(
     state: &State,
     node: u64,
-    bounds: Bounds,
+    bounds: TimeAndLimits,
     commands: &[KeyCommand],
 ) -> (State, Vec<Returned>) {
-    with_script(state, node, bounds, |script| {
-        let alone = commands.chunks(1).flat_map(|one| script.run(one));
+    with_executor(state, node, bounds, |executor| {
+        let alone = commands.chunks(1).flat_map(|one| executor.run(one));
         alone.collect()
     })
 }
 
-fn with_script<T>(
+fn with_executor<T>(
     state: &State,
     node: u64,
-    bounds: Bounds,
-    run: impl FnOnce(&mut Script<'_>) -> T,
+    bounds: TimeAndLimits,
+    run: impl FnOnce(&mut CommandExecutor<'_>) -> T,
 ) -> (State, T) {
-    let (incarnation, epoch) = (Incarnation(node), 1);
-    let mut script = Script {
+    let (incarnation, ordinal) = (Incarnation(node), 1);
+    let mut executor = CommandExecutor {
         state: state.clone(),
-        own_actor: None,
-        open_epoch: &mut || Actor { incarnation, epoch },
+        own_writer: None,
+        new_writer: &mut || WriterId {
+            incarnation,
+            ordinal,
+        },
         bounds,
         rule: &|wanted| wanted,
         request: RequestId {
@@ -129,16 +133,16 @@ fn with_script<T>(
             fingerprint: node,
         },
     };
-    let returned = run(&mut script);
-    (script.state, returned)
+    let returned = run(&mut executor);
+    (executor.state, returned)
 }
 
-fn at(now: u64) -> Bounds {
-    Bounds {
+fn at(now: u64) -> TimeAndLimits {
+    TimeAndLimits {
         now,
         written: now,
         entries: 170,
-        ..Bounds::NONE
+        ..TimeAndLimits::NONE
     }
 }
 
@@ -149,7 +153,7 @@ fn edit(numbers: std::ops::Range<u64>, step: &SlotEdit) -> KeyCommand {
 
 /// A map whose fields all have one dot.
 fn map_of(fields: u64) -> State {
-    let bounds = Bounds {
+    let bounds = TimeAndLimits {
         entries: usize::MAX,
         ..at(100)
     };
@@ -245,7 +249,7 @@ fn draws_and_pages_load_as_many_rows_at_any_size_and_draws_empty_a_set() {
         let names = (0..size).map(|n| Bytes::from(format!("m{n}")));
         let steps = names.map(|name| (name, SlotEdit::Put(Bytes::new())));
         let add = KeyCommand::Edit(Edit::of(ValueType::Set, steps.collect()).unwrap());
-        let bounds = Bounds {
+        let bounds = TimeAndLimits {
             entries: size,
             ..at(100)
         };

@@ -3,10 +3,10 @@
 use bytes::Bytes;
 
 use super::{StateError, dot_out, read_dot};
-use crate::dynamo::version::{
-    BEFORE_INTERVALS, Content, Context, CounterShare, Dot, Entries, Item, ItemSlot, Lifetime,
-    Offset, ValueType,
+use crate::dynamo::record::{
+    BEFORE_INTERVALS, Content, CounterShare, Entries, Item, ItemSlot, Lifetime, Offset, ValueType,
 };
+use crate::dynamo::version::{Context, Dot};
 use crate::wire::pack::{Malformed, MapWriter, RowWriter, Unpacker, write_triple};
 
 /// The parts of an item that holds a value: type, name, dot, time and value.
@@ -35,8 +35,8 @@ pub(super) fn write(mut map: MapWriter<'_>, entries: &Entries) {
             map.list(
                 "includes",
                 lifetime.includes.vector(),
-                |out, &(actor, n)| {
-                    write_triple(out, dot_out(Dot { actor, n }));
+                |out, &(writer, n)| {
+                    write_triple(out, dot_out(Dot { writer, n }));
                 },
             );
         }
@@ -194,7 +194,7 @@ fn read_lifetime(input: &mut Unpacker<'_>) -> Result<Lifetime, Malformed> {
             b"expires" => expires = Some(input.number()?),
             b"since" => since = input.number()?,
             b"restated" => is_restated = input.flag()?,
-            b"includes" => includes = input.list(|i| read_dot(i).map(|d| (d.actor, d.n)))?,
+            b"includes" => includes = input.list(|i| read_dot(i).map(|d| (d.writer, d.n)))?,
             b"renewed" => renewed = input.bytes()?,
             _ => input.skip()?,
         }

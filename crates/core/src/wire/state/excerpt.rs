@@ -4,7 +4,7 @@
 use bytes::Bytes;
 
 use super::{StateError, append_state, decode_context, decode_state, encode_context, size_hint};
-use crate::dynamo::version::{BRIEF_REQUEST_STEPS, Excerpt, State};
+use crate::dynamo::record::{Excerpt, LONG_REQUEST_STEPS, State};
 use crate::wire::pack::{Malformed, RowWriter, Unpacker, is_row};
 
 /// The base, the number of omitted entries, the names, the answers to queries, and the state.
@@ -30,8 +30,8 @@ pub fn is_excerpt(bytes: &[u8]) -> bool {
 /// Whether the merge of an encoded state or excerpt is a long write. It reads only the first bytes.
 #[must_use]
 pub fn has_many_entries(bytes: &[u8]) -> bool {
-    let is_many = |count| count as usize > BRIEF_REQUEST_STEPS;
-    bytes.len() > BRIEF_REQUEST_STEPS && count_entries(bytes).is_ok_and(is_many)
+    let is_many = |count| count as usize > LONG_REQUEST_STEPS;
+    bytes.len() > LONG_REQUEST_STEPS && count_entries(bytes).is_ok_and(is_many)
 }
 
 /// The number of an excerpt's names, or of the items of a state that has no plain values.

@@ -6,16 +6,19 @@ use serde::Serialize;
 
 use super::*;
 
-fn actor_in(incarnation: u64, epoch: u64) -> Actor {
+fn writer_in(incarnation: u64, ordinal: u64) -> WriterId {
     let incarnation = Incarnation(incarnation);
-    Actor { incarnation, epoch }
+    WriterId {
+        incarnation,
+        ordinal,
+    }
 }
 
 /// A state with everything a state can have.
 pub(crate) fn golden_state() -> State {
-    let a = actor_in(0x0102_0304_0506_0708, 1);
-    let b = actor_in(u64::MAX, 65_536);
-    let dot = |actor, n| Dot { actor, n };
+    let a = writer_in(0x0102_0304_0506_0708, 1);
+    let b = writer_in(u64::MAX, 65_536);
+    let dot = |writer, n| Dot { writer, n };
     let request = |id, fingerprint| RequestId { id, fingerprint };
     let first = Sibling {
         dot: dot(a, 2),
@@ -74,7 +77,7 @@ fn the_size_hint_is_enough() {
     }
 }
 
-/// One actor's writes: those of the vector, single ones beyond, and what each left.
+/// One writer's writes: those of the vector, single ones beyond, and what each left.
 type Writes = (u64, Vec<SingleWrite>);
 
 #[derive(Debug)]
@@ -90,17 +93,17 @@ fn writes() -> impl Strategy<Value = Vec<Writes>> {
     vec((0..6_u64, vec(write, 0..5)), 0..4)
 }
 
-fn state_of(actors: Vec<Writes>) -> State {
+fn state_of(writers: Vec<Writes>) -> State {
     let mut state = State::default();
-    for (epoch, (n, rest)) in (1..).zip(actors) {
-        let actor = actor_in(epoch * 0x0fff_ffff, epoch);
-        let single: Vec<Dot> = rest.iter().map(|w| Dot { actor, n: w.n }).collect();
+    for (ordinal, (n, rest)) in (1..).zip(writers) {
+        let writer = writer_in(ordinal * 0x0fff_ffff, ordinal);
+        let single: Vec<Dot> = rest.iter().map(|w| Dot { writer, n: w.n }).collect();
         state
             .context
-            .join(&Context::from_parts(vec![(actor, n)], single));
+            .join(&Context::from_parts(vec![(writer, n)], single));
         for SingleWrite { n, value, remember } in rest {
-            let dot = Dot { actor, n };
-            let id = u128::from(n) << 64 | u128::from(epoch);
+            let dot = Dot { writer, n };
+            let id = u128::from(n) << 64 | u128::from(ordinal);
             let request = RequestId { id, fingerprint: n };
             let body = value.map_or(Body::Tombstone, |v| Body::Value(v.into()));
             state.siblings.push(Sibling {
@@ -129,8 +132,8 @@ fn state_of(actors: Vec<Writes>) -> State {
 
 proptest! {
     #[test]
-    fn a_state_reads_back_and_is_written_the_same_again(actors in writes()) {
-        let state = state_of(actors);
+    fn a_state_reads_back_and_is_written_the_same_again(writers in writes()) {
+        let state = state_of(writers);
         let bytes = encode_state(&state);
         let back = decode_state(&bytes).unwrap();
         assert_eq!(back, state);
@@ -138,8 +141,8 @@ proptest! {
     }
 
     #[test]
-    fn deleted_records_are_told_without_reading_them(actors in writes()) {
-        let state = state_of(actors);
+    fn deleted_records_are_told_without_reading_them(writers in writes()) {
+        let state = state_of(writers);
         let is_gone = !state.siblings.is_empty() && state.siblings.len() < 16 && !state.is_live();
         let values = state.siblings.iter().any(|sibling| sibling.body.value().is_some());
         assert_eq!(is_deleted(&encode_state(&state)), is_gone && !values);
@@ -154,11 +157,11 @@ proptest! {
 
     #[test]
     fn a_damaged_state_is_read_or_refused(
-        actors in writes(),
+        writers in writes(),
         at: proptest::sample::Index,
         byte: u8,
     ) {
-        let mut bytes = encode_state(&state_of(actors)).to_vec();
+        let mut bytes = encode_state(&state_of(writers)).to_vec();
         let at = at.index(bytes.len());
         bytes[at] = byte;
         if let Ok(state) = decode_state(&bytes.into()) {
@@ -167,8 +170,8 @@ proptest! {
     }
 
     #[test]
-    fn a_cut_state_is_refused(actors in writes(), at: proptest::sample::Index) {
-        let bytes = encode_state(&state_of(actors));
+    fn a_cut_state_is_refused(writers in writes(), at: proptest::sample::Index) {
+        let bytes = encode_state(&state_of(writers));
         assert!(decode_state(&bytes.slice(..at.index(bytes.len()))).is_err());
     }
 }

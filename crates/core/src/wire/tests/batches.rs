@@ -7,13 +7,15 @@ use bytes::Bytes;
 use super::commands::{edits, queries};
 use super::frozen::Frozen;
 use super::records::{NOW, REQUEST, bodies, clock, context, empty, excerpt};
+use crate::dynamo::command::Returned;
 use crate::dynamo::key::Key;
 use crate::dynamo::quorum::Fault;
+use crate::dynamo::record::{Condition, OtherValues, State, Unfit, ValueChange, ValueType, Wanted};
 use crate::dynamo::ring::{MemberNumber, OwnerSet};
-use crate::dynamo::version::{
-    AppliedWrite, Clock, Condition, DecideRequest, OtherValues, PriorRead, Reason, RefusalKind,
-    Returned, State, Unfit, ValueChange, ValueType, Wanted, WriteOp, WriteRefusal,
+use crate::dynamo::update::{
+    AppliedWrite, DecideRequest, PriorRead, RefusalKind, WriteOp, WriteRefusal,
 };
+use crate::dynamo::version::{Clock, Reason};
 use crate::wire::peer::{Action, Batch, BatchReply, DecideReply, Done, Op};
 use crate::wire::state::encode_state;
 use crate::wire::trace::TraceId;

@@ -5,11 +5,12 @@ use std::ops::Bound::{Excluded, Included, Unbounded};
 use super::batches::{applied, decide};
 use super::frozen::Frozen;
 use super::records::NOW;
-use crate::dynamo::version::{
-    BitAction, BitField, BitOverflow, CommandError, Edit, ExpiryCondition, HeldValue, KeyCommand,
-    KeyContent, LuaCall, NewExpiry, RankQuery, RankSpan, Ranked, Returned, Score, ScoreChange,
-    ScriptLimit, SlotEdit, State, ValueType, WriteOp,
+use crate::dynamo::command::{
+    BitAction, BitField, BitOverflow, CommandError, ExpiryCondition, HeldValue, KeyCommand,
+    KeyContent, LuaCall, NewExpiry, Returned, ScoreChange, ScriptLimit,
 };
+use crate::dynamo::record::{Edit, RankQuery, RankSpan, Ranked, Score, SlotEdit, State, ValueType};
+use crate::dynamo::update::WriteOp;
 use crate::wire::peer::DecideReply;
 
 pub(super) fn check(frozen: &mut Frozen) {

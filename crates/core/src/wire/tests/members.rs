@@ -13,10 +13,10 @@ use crate::dynamo::membership::lifecycle::{Copied, Founding, Hello, LevelReport,
 use crate::dynamo::membership::promise::{PredictReply, Proposal};
 use crate::dynamo::membership::rollback_detection::Boot;
 use crate::dynamo::quorum::{FLIPPED, Fault, SERVES, SERVES_NEXT};
+use crate::dynamo::record::ValueType;
 use crate::dynamo::ring::{
     Change, Departed, Departure, ExpiryRule, Level, MembershipState, PlanError, Ring, UnderWay,
 };
-use crate::dynamo::version::ValueType;
 use crate::dynamo::watch::{CommitLog, Interest, NoticeCall};
 use crate::wire::hello::{HelloCall, HelloReply, Program};
 use crate::wire::ring::{decode_ring, encode_ring};
@@ -52,7 +52,10 @@ fn greetings(frozen: &mut Frozen) {
             marked: 1,
         },
     };
-    let boot = Boot { number: 5, life: 6 };
+    let boot = Boot {
+        number: 5,
+        process_id: 6,
+    };
     let copied = [
         None,
         Some(Copied::AtRest),

@@ -7,11 +7,12 @@ use super::frozen::Frozen;
 use crate::dynamo::key::{KeyHash, fnv1a64};
 use crate::dynamo::merkle::{Leaf, LeafDigests};
 use crate::dynamo::node_id::Incarnation;
-use crate::dynamo::version::{
-    Actor, BEFORE_INTERVALS, Body, Clock, Content, Context, CounterShare, Dot, Item, ItemSlot,
-    Lifetime, ONLY_EXPIRED, Offset, Reason, Remembered, RequestId, Sibling, State, UNSTAMPED,
-    ValueType, WriteKind, tag_of,
+use crate::dynamo::record::{
+    BEFORE_INTERVALS, Body, Content, CounterShare, Item, ItemSlot, Lifetime, ONLY_EXPIRED, Offset,
+    Sibling, State, UNSTAMPED, ValueType, tag_of,
 };
+use crate::dynamo::update::WriteKind;
+use crate::dynamo::version::{Clock, Context, Dot, Reason, Remembered, RequestId, WriterId};
 use crate::wire::entropy::{decode_leaves, encode_leaves};
 use crate::wire::request_id::{AskedWrite, id_of};
 use crate::wire::split::{SplitState, encode_briefly, state_digest};
@@ -30,15 +31,18 @@ pub(super) fn check(frozen: &mut Frozen) {
 }
 
 fn dot(n: u64) -> Dot {
-    let (incarnation, epoch) = (Incarnation(7), 3);
+    let (incarnation, ordinal) = (Incarnation(7), 3);
     Dot {
-        actor: Actor { incarnation, epoch },
+        writer: WriterId {
+            incarnation,
+            ordinal,
+        },
         n,
     }
 }
 
 pub(super) fn context(n: u64) -> Context {
-    Context::from_parts(vec![(dot(n).actor, n)], vec![dot(300)])
+    Context::from_parts(vec![(dot(n).writer, n)], vec![dot(300)])
 }
 
 fn remembered((n, reason): (u64, Reason)) -> Remembered {
@@ -140,7 +144,7 @@ fn typed(field_bytes: usize) -> State {
     let restated = Lifetime {
         is_restated: true,
         renewed: vec![1, REQUEST.id],
-        includes: Context::from_parts(vec![(dot(2).actor, 2)], Vec::new()),
+        includes: Context::from_parts(vec![(dot(2).writer, 2)], Vec::new()),
         ..Lifetime::new(dot(7), NOW, Some(NOW + 50))
     };
     state.entries.lifetimes = vec![Lifetime::new(dot(6), 0, None), restated];

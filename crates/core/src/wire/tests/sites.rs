@@ -7,15 +7,17 @@ use bytes::Bytes;
 use super::batches::key;
 use super::frozen::{Frozen, pack, unpack};
 use super::records::{NOW, REQUEST, clock, empty, excerpt};
+use crate::dynamo::command::Returned;
 use crate::dynamo::coordinator::{Applied, Failure, ReadAnswer, WriteAnswer, WriteOperation};
 use crate::dynamo::fixture::id;
 use crate::dynamo::quorum::{Acks, Shortfall};
+use crate::dynamo::record::{Condition, Unfit, Wanted};
 use crate::dynamo::ring::ExpiryRule;
 use crate::dynamo::sites::{
     Compared, Envelope, Fence, Invitation, LinkRefusal, LinkReport, Linking, MemberReport,
     SharedPrefixes, SiteList, SiteRefusal, SiteStage,
 };
-use crate::dynamo::version::{Condition, RefusalKind, Returned, Unfit, Wanted, WriteOp};
+use crate::dynamo::update::{RefusalKind, WriteOp};
 use crate::wire::home::{HomeAnswer, HomeCall, HomeRequest};
 use crate::wire::site::{
     Confirmation, MemberCall, OwnerCall, OwnerQuestion, SiteAnswer, SiteCall, SiteQuestion,
@@ -176,7 +178,7 @@ fn links(frozen: &mut Frozen) {
         problem: Some("down".into()),
     };
     let report = MemberReport {
-        life: 8,
+        process_id: 8,
         address: Some("e:8083".into()),
         fence: fence(),
         is_restored: true,
@@ -196,7 +198,7 @@ fn home_calls(frozen: &mut Frozen) {
         ttl_ms: has_options.then_some(60),
         request: has_options.then_some(REQUEST),
         remember: has_options,
-        is_brief: has_options,
+        accepts_excerpt: has_options,
     };
     let requests = [
         HomeRequest::Read(key(), Wanted::Entries(vec!["a".into()])),

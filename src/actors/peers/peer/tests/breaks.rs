@@ -4,7 +4,7 @@ use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{TcpListener, TcpStream};
 
 use super::*;
-use crate::dynamo::version::RefusalKind;
+use crate::dynamo::update::RefusalKind;
 use crate::testing::fake_node::CONTINUE;
 
 impl Bench {

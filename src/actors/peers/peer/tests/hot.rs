@@ -1,22 +1,24 @@
 //! Many writes of one key, or one long write.
 
 use super::*;
-use crate::dynamo::version::KeyCommand;
+use crate::dynamo::command::KeyCommand;
 
 #[actix::test]
 async fn states_of_one_key_that_wait_together_travel_as_one_and_share_its_result() {
     for result in [Ok(()), Err(Fault::StorageFull)] {
         let mut bench = Bench::new().await;
-        let writes = [("hot", 1), ("other", 2), ("hot", 3), ("hot", 4)].map(|(name, life)| {
-            actix::spawn(bench.peer.send(ReplicaWrite {
-                key: key(name),
-                state: encode_state(&state(&[life])),
-                context: context(PATIENCE),
-            }))
-        });
+        let writes =
+            [("hot", 1), ("other", 2), ("hot", 3), ("hot", 4)].map(|(name, incarnation)| {
+                actix::spawn(bench.peer.send(ReplicaWrite {
+                    key: key(name),
+                    state: encode_state(&state(&[incarnation])),
+                    context: context(PATIENCE),
+                }))
+            });
         let (batch, call) = bench.batch().await;
         let sent: Vec<Action> = batch.ops.into_iter().map(|op| op.action).collect();
-        let merged = [&[1, 3, 4][..], &[2]].map(|lives| Action::Write(encode_state(&state(lives))));
+        let merged = [&[1, 3, 4][..], &[2]]
+            .map(|incarnations| Action::Write(encode_state(&state(incarnations))));
         assert_eq!(sent, merged);
         call.answer(
             200,
@@ -34,7 +36,7 @@ async fn a_long_write_travels_alone_and_only_its_own_key_waits_for_it() {
     let commands = WriteOp::Commands(vec![KeyCommand::Add(None, 1); 2000]);
     let long = DecideRequest::new(commands, Clock::default(), RequestId::default());
     let (long, brief) = (Action::Decide(long.into()), Action::Write(Bytes::new()));
-    for (name, action) in [("a", &brief), ("k", &long), ("b", &brief), ("k", &brief)] {
+    for (name, action) in [("a", &brief), ("k", &long), ("k", &brief), ("b", &brief)] {
         let queued = Queued {
             key: key(name),
             action: action.clone(),

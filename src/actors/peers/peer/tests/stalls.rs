@@ -11,7 +11,7 @@ impl Bench {
         let (key, context) = (key(name), context(time));
         actix::spawn(self.peer.send(ReplicaRead {
             key,
-            wanted: crate::dynamo::version::Wanted::Whole,
+            wanted: crate::dynamo::record::Wanted::Whole,
             context,
         }))
     }

@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
 use super::*;
 use crate::actors::handles::peer_handle::PeerHandle;
 use crate::actors::peers::client::{LEVEL_HEADER, PeerClientError};
-use crate::actors::view::life_view::{Life, LifePublisher};
+use crate::actors::view::standing::{Standing, StandingPublisher};
 use crate::connections::Connections;
 use crate::http::listener::{HttpListener, listen};
 use crate::http::peer_api;
@@ -20,7 +20,7 @@ use crate::wire::peer::Op;
 /// Node `b`, and the client of `a` with an open stream to it.
 struct Linked {
     node: FakeNode,
-    life: LifePublisher,
+    standing: StandingPublisher,
     address: String,
     server: ServerHandle,
     client: PeerClient,
@@ -35,8 +35,8 @@ impl Linked {
     async fn with(change: fn(&mut PeerHandle)) -> Self {
         let (node, (socket, address)) = (FakeNode::new("b"), socket());
         node.install(ring_with(&address)).await;
-        let (mut handle, life) = (node.peer_handle(), LifePublisher::default());
-        handle.life = life.view();
+        let (mut handle, standing) = (node.peer_handle(), StandingPublisher::default());
+        handle.standing = standing.view();
         change(&mut handle);
         let posts = Arc::new(AtomicUsize::new(0));
         let (streams, counted) = (Some(handle.clone()), posts.clone());
@@ -68,7 +68,7 @@ impl Linked {
         let client = PeerClient::new(proof().shown_by(id("a"), 1));
         let linked = Self {
             node,
-            life,
+            standing,
             address,
             server,
             client,
@@ -138,9 +138,9 @@ async fn a_large_batch_that_gets_no_memory_is_refused_and_small_ones_pass() {
 #[actix::test]
 async fn a_process_that_is_replaced_can_do_nothing_on_its_open_stream() {
     let linked = Linked::new().await;
-    linked.life.publish(Life {
+    linked.standing.publish(Standing {
         processes: [(id("a"), 2)].into(),
-        ..Life::clone(&linked.life.view().load())
+        ..Standing::clone(&linked.standing.view().load())
     });
     let (outcome, _) = linked.write("k", &state(&[1])).await;
     assert!(

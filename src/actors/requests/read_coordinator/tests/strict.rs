@@ -162,9 +162,9 @@ async fn repairs_are_dropped_and_counted_while_too_many_wait_for_their_turn() {
     }
     settle().await;
     let (coordinator, outcome) = start(&stage);
-    for lives in [[7].as_slice(), &[]] {
+    for incarnations in [[7].as_slice(), &[]] {
         let (_, _, answer) = stage.read().await;
-        answer.send(Ok(held(lives))).unwrap();
+        answer.send(Ok(held(incarnations))).unwrap();
     }
     assert_eq!(outcome.await.unwrap().unwrap().state, state(&[7]));
     assert!(has_stopped(&coordinator).await);

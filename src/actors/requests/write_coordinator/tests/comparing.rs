@@ -3,7 +3,7 @@
 use super::read_first::read_first;
 use super::*;
 use crate::dynamo::fixture::id;
-use crate::dynamo::version::PriorRead;
+use crate::dynamo::update::PriorRead;
 use crate::testing::fake::{held, state};
 
 /// Starts an addition, and answers its comparison. Returns the node that was asked.

@@ -3,8 +3,9 @@
 use super::read_first::{read_first, reading};
 use super::*;
 use crate::clock::stamp;
+use crate::dynamo::record::{Body, Condition};
 use crate::dynamo::ring::Level;
-use crate::dynamo::version::{Body, Condition, RefusalKind};
+use crate::dynamo::update::RefusalKind;
 use crate::testing::fake::state;
 use crate::wire::state::{decode_state, encode_state};
 

@@ -7,10 +7,10 @@ use crate::actors::requests::request::{Applied, Failure};
 use crate::actors::view::replica::DecideReply;
 use crate::dynamo::fixture::{id, owned_by};
 use crate::dynamo::quorum::Fault;
+use crate::dynamo::record::{Sibling, State, sync};
 use crate::dynamo::ring::Level;
-use crate::dynamo::version::{
-    Clock, Reason, RefusalKind, RequestId, Sibling, State, WriteKind, WriteRefusal, sync,
-};
+use crate::dynamo::update::{RefusalKind, WriteKind, WriteRefusal};
+use crate::dynamo::version::{Clock, Reason, RequestId};
 use crate::testing::fake::{Stage, a_write, applied, has_stopped, held, state};
 use crate::wire::state::{decode_state, encode_state};
 
@@ -24,9 +24,9 @@ pub(super) fn reading(owners: &[&str]) -> Stage {
 
 /// Answers the first read of a write: the two owners asked first hold these.
 pub(super) async fn read_first(stage: &mut Stage, a: &[u64], b: &[u64]) {
-    for lives in [a, b] {
+    for incarnations in [a, b] {
         let (_, _, answer) = stage.read().await;
-        answer.send(Ok(held(lives))).unwrap();
+        answer.send(Ok(held(incarnations))).unwrap();
     }
 }
 
@@ -370,8 +370,8 @@ async fn p6_a_refusal_after_a_decision_that_may_have_happened_leaves_the_outcome
             pause();
             let mut stage = reading(&["a", "b", "c"]);
             let (_coordinator, outcome) = start(&stage, a_write(kind));
-            let lives: &[u64] = if kind == WriteKind::Delete { &[7] } else { &[] };
-            read_first(&mut stage, lives, lives).await;
+            let incarnations: &[u64] = if kind == WriteKind::Delete { &[7] } else { &[] };
+            read_first(&mut stage, incarnations, incarnations).await;
             let (_, _, answer) = stage.decide_write().await;
             answer.send(Err(fault)).unwrap();
             let (_, _, answer) = stage.decide_write().await;

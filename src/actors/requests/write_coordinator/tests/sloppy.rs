@@ -5,10 +5,12 @@ use tokio::time::pause;
 use super::{failure, not_met, put, start};
 use crate::actors::requests::request::{Applied, Failure, Write};
 use crate::actors::view::replica::{DecideReply, ReplicaWrite};
+use crate::dynamo::command::KeyCommand;
 use crate::dynamo::fixture::id;
 use crate::dynamo::quorum::Fault;
+use crate::dynamo::record::State;
 use crate::dynamo::ring::{MemberNumber, OwnerSet};
-use crate::dynamo::version::{KeyCommand, State, WriteOp};
+use crate::dynamo::update::WriteOp;
 use crate::testing::fake::{Answer, Stage, applied, at_rest, has_stopped, settle};
 
 fn strict() -> Write {

@@ -11,7 +11,8 @@ use super::fixture::{Run, apply, put, run, run_with, write, written};
 use crate::actors::store::store_keeper::{CloseStore, StoreOp};
 use crate::actors::view::replica::{Ahead, AppliedUnsynced, DecideReply};
 use crate::dynamo::quorum::Fault;
-use crate::dynamo::version::{Clock, MAX_ACTORS_UNSYNCED, State};
+use crate::dynamo::record::{MAX_WRITERS_UNSYNCED, State};
+use crate::dynamo::version::Clock;
 use crate::storage::Durability;
 use crate::testing::fake_engine::FakeEngine;
 use crate::wire::peer::Done;
@@ -113,7 +114,7 @@ async fn the_decider_acknowledges_its_own_state_without_another_sync() {
 #[actix::test]
 async fn a_dot_that_went_ahead_and_was_lost_is_not_used_again() {
     // A full disk or a broken one, and how many other actors arrive before the next write.
-    for (failure, actors) in [(1, 0), (2, 0), (2, MAX_ACTORS_UNSYNCED as u64)] {
+    for (failure, writers) in [(1, 0), (2, 0), (2, MAX_WRITERS_UNSYNCED as u64)] {
         let engine = Arc::new(FakeEngine::default());
         let mut node = run(engine.clone(), Durability::Always);
         node.put("k", Clock::default()).await;
@@ -123,7 +124,7 @@ async fn a_dot_that_went_ahead_and_was_lost_is_not_used_again() {
         engine.failure.store(0, Ordering::SeqCst);
         if failure == 2 {
             node = run(engine.clone(), Durability::Always);
-            for epoch in 1..=actors {
+            for epoch in 1..=writers {
                 let merged = node.keeper.send(write("k", &written(7, epoch, 1))).await;
                 assert_eq!(merged, Ok(Ok(())));
             }
@@ -132,28 +133,28 @@ async fn a_dot_that_went_ahead_and_was_lost_is_not_used_again() {
             node = run(engine, Durability::Always);
         }
         let (lost, (_, dot)) = (lost.unwrap(), node.put("k", Clock::default()).await);
-        assert!(!lost.context.covers(dot), "{failure} {actors}: {dot:?}");
+        assert!(!lost.context.covers(dot), "{failure} {writers}: {dot:?}");
         // When it comes back, that is no sign of a restored backup.
         assert_eq!(node.keeper.send(write("k", &lost)).await, Ok(Ok(())));
         assert!(node.state("k").unwrap().holds(lost.siblings[0].dot));
         let (_, next) = node.put("k", Clock::default()).await;
-        assert_eq!(next.actor, dot.actor);
+        assert_eq!(next.writer, dot.writer);
     }
 }
 
 #[actix::test]
 async fn clean_restarts_add_no_actor_to_a_clock_and_crashes_only_a_few() {
-    for (is_clean, actors) in [(true, 1), (false, MAX_ACTORS_UNSYNCED + 1)] {
+    for (is_clean, writers) in [(true, 1), (false, MAX_WRITERS_UNSYNCED + 1)] {
         let (engine, mut last) = (Arc::new(FakeEngine::default()), 0);
-        for _ in 0..2 * MAX_ACTORS_UNSYNCED {
+        for _ in 0..2 * MAX_WRITERS_UNSYNCED {
             let node = run(engine.clone(), Durability::Always);
             let (ahead, _) = put_ahead(&node).await;
             last = node.state("k").unwrap().context.vector().len();
-            assert_eq!(ahead.is_some(), last <= MAX_ACTORS_UNSYNCED);
+            assert_eq!(ahead.is_some(), last <= MAX_WRITERS_UNSYNCED);
             if is_clean {
                 assert_eq!(node.keeper.send(CloseStore).await, Ok(Ok(())));
             }
         }
-        assert_eq!(last, actors);
+        assert_eq!(last, writers);
     }
 }

@@ -14,7 +14,7 @@ async fn cached_keys_are_read_and_written_while_others_wait_for_the_disk() {
         let (key, context) = (key(name), context());
         reader.send(ReplicaRead {
             key,
-            wanted: crate::dynamo::version::Wanted::Whole,
+            wanted: crate::dynamo::record::Wanted::Whole,
             context,
         })
     };

@@ -4,7 +4,7 @@ use tokio::task::yield_now;
 
 use super::*;
 use crate::actors::store::store_keeper::{
-    GetCounts, GetLeaves, GetRoots, Reap, RebuildDigests, Recover, record_mark,
+    GetCounts, GetLeaves, GetRoots, Reap, RebuildDigests, Recover, record_digest_entry,
 };
 use crate::dynamo::key::Partition;
 use crate::dynamo::merkle::{Digest, LeafDigests};
@@ -27,7 +27,7 @@ fn from_scratch(run: &fixture::Run) -> Vec<Digest> {
         let page = run.records.scan(partition, None, 1000).unwrap();
         let mut root = Digest::default();
         for (key, state) in page.entries {
-            root.toggle(record_mark(&key, &state).digest);
+            root.toggle(record_digest_entry(&key, &state).digest);
         }
         root
     };

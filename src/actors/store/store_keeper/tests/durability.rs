@@ -166,7 +166,7 @@ async fn p13_a_disk_that_fills_up_during_a_write_ends_nothing_and_the_store_know
         let (_, dot) = run.put("d", Clock::default()).await;
         let status = run.keeper.send(GetStoreStatus).await.unwrap();
         assert_eq!((status.keys, status.boot), (4, 2), "{durability:?}");
-        let is_new = dot.actor.incarnation != run.identity.incarnation;
+        let is_new = dot.writer.incarnation != run.identity.incarnation;
         assert_eq!(is_new, durability == Durability::Interval);
         assert_eq!(*run.fatal.lock().unwrap(), Vec::<String>::new());
     }
@@ -268,7 +268,7 @@ async fn the_local_reader_sees_what_was_acknowledged_and_refuses_as_the_ring_say
     let run = run(Arc::new(MemoryEngine::default()), Durability::Always);
     let reader = LocalReader::new(run.records.clone(), run.publisher.view()).start();
     let read = |name| ReplicaRead {
-        wanted: crate::dynamo::version::Wanted::Whole,
+        wanted: crate::dynamo::record::Wanted::Whole,
         key: key(name),
         context: context(),
     };

@@ -20,12 +20,12 @@ use crate::dynamo::fixture::{id, owned_by};
 use crate::dynamo::key::Key;
 use crate::dynamo::node_id::Incarnation;
 use crate::dynamo::quorum::Fault;
+use crate::dynamo::record::{Body, Sibling, State};
 use crate::dynamo::ring::OwnerSet;
-use crate::dynamo::version::{
-    Actor as Writer, Body, Clock, Context, DecideRequest, Dot, RequestId, Sibling, State, WriteOp,
-};
+use crate::dynamo::update::{DecideRequest, WriteOp};
+use crate::dynamo::version::{Clock, Context, Dot, RequestId, WriterId};
 use crate::storage::{
-    Counts, Durability, Engine, EpochLease, HintTally, Identity, Place, StartState,
+    Counts, Durability, Engine, HintTally, Identity, OrdinalLease, Place, StartState,
 };
 use crate::wire::state::{decode_state, encode_state};
 
@@ -101,7 +101,7 @@ pub(super) fn run_with(
 ) -> Run {
     let (parts, around) = parts(engine, durability);
     let engine = Arc::clone(&parts.engine);
-    let lease = EpochLease::resume(&*engine).unwrap();
+    let lease = OrdinalLease::resume(&*engine).unwrap();
     let counts = Counts::read(&*engine).unwrap();
     let hints = HintTally::read(&*engine).unwrap();
     let (records, publisher, identity, found, fatal, health) = around;
@@ -173,21 +173,24 @@ pub(super) fn write(text: &str, state: &State) -> ReplicaWrite {
     }
 }
 
-/// The state after the n-th write of an actor, which saw those before it.
-pub(super) fn written(incarnation: u64, epoch: u64, n: u64) -> State {
+/// The state after the n-th write of a writer, which saw those before it.
+pub(super) fn written(incarnation: u64, ordinal: u64, n: u64) -> State {
     let incarnation = Incarnation(incarnation);
-    let actor = Writer { incarnation, epoch };
+    let writer = WriterId {
+        incarnation,
+        ordinal,
+    };
     let sibling = Sibling {
-        dot: Dot { actor, n },
+        dot: Dot { writer, n },
         body: Body::Value(Bytes::from_static(b"1")),
         request: RequestId {
-            id: u128::from(epoch) << 64,
+            id: u128::from(ordinal) << 64,
             fingerprint: n,
         },
         written: 0,
     };
     State {
-        context: Context::from_parts(vec![(actor, n)], Vec::new()),
+        context: Context::from_parts(vec![(writer, n)], Vec::new()),
         siblings: vec![sibling],
         remembered: Vec::new(),
         ..State::default()

@@ -6,7 +6,8 @@ use std::sync::atomic::Ordering;
 use super::fixture::{applied, apply, delete, put, run, write, written};
 use crate::actors::store::store_keeper::StoreOp;
 use crate::dynamo::quorum::Fault;
-use crate::dynamo::version::{Clock, Condition};
+use crate::dynamo::record::Condition;
+use crate::dynamo::version::Clock;
 use crate::storage::Durability;
 use crate::testing::fake_engine::FakeEngine;
 

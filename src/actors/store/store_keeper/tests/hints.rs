@@ -11,8 +11,10 @@ use crate::actors::store::store_keeper::{DropHints, GetStoreStatus, HintStatus};
 use crate::actors::view::ring_view::View;
 use crate::dynamo::fixture::id;
 use crate::dynamo::quorum::Fault;
+use crate::dynamo::record::{Body, State, sync};
 use crate::dynamo::ring::{MemberNumber, OwnerSet};
-use crate::dynamo::version::{Body, Clock, Dot, State, WriteOp, sync};
+use crate::dynamo::update::WriteOp;
+use crate::dynamo::version::{Clock, Dot};
 use crate::storage::{Durability, Engine, Mutation, Sync};
 use crate::testing::fake::member;
 use crate::testing::fake_engine::FakeEngine;
@@ -55,10 +57,10 @@ impl Run {
         let dots: Vec<Dot> = done
             .answer
             .seen
-            .actors()
-            .map(|actor| Dot {
-                actor,
-                n: done.answer.seen.highest(actor),
+            .writers()
+            .map(|writer| Dot {
+                writer,
+                n: done.answer.seen.highest(writer),
             })
             .collect();
         assert_eq!(dots.len(), 1, "it saw nothing but itself");
@@ -115,7 +117,7 @@ async fn hints_are_merged_by_target_and_never_mixed_with_records() {
 }
 
 /// A dot names one write for ever: not two hints, nor a hint and a record, nor a hint and the one
-/// that comes after it, may share an actor.
+/// that comes after it, may share a writer.
 #[actix::test]
 async fn p2_no_two_writes_of_a_node_share_a_dot_in_hints_and_records() {
     let (_, run) = owned_by(&["n2", "n3", "n4"]);
@@ -123,7 +125,10 @@ async fn p2_no_two_writes_of_a_node_share_a_dot_in_hints_and_records() {
     for number in [2, 2, 3] {
         dots.push(run.decide_hint("k", number).await);
     }
-    assert_eq!((dots[0].actor, dots[0].n, dots[1].n), (dots[1].actor, 1, 2));
+    assert_eq!(
+        (dots[0].writer, dots[0].n, dots[1].n),
+        (dots[1].writer, 1, 2)
+    );
     let state = run
         .records
         .hints(&id("n2"), None, 1)
@@ -141,8 +146,8 @@ async fn p2_no_two_writes_of_a_node_share_a_dot_in_hints_and_records() {
     }
     let distinct: BTreeSet<Dot> = dots.iter().copied().collect();
     assert_eq!(distinct.len(), dots.len(), "{dots:?}");
-    let actors: BTreeSet<_> = dots.iter().map(|dot| dot.actor).collect();
-    assert_eq!(actors.len(), 5, "{dots:?}");
+    let writers: BTreeSet<_> = dots.iter().map(|dot| dot.writer).collect();
+    assert_eq!(writers.len(), 5, "{dots:?}");
 }
 
 #[actix::test]
@@ -214,8 +219,8 @@ async fn hints_and_their_sums_survive_a_restart_and_a_full_disk() {
     assert_eq!((&sums[..1], sums.len()), (&before[..], 2));
     let next = again.decide_hint("c", 3).await;
     assert_eq!(
-        (next.actor, next.n),
-        (first_actor.actor, 2),
+        (next.writer, next.n),
+        (first_actor.writer, 2),
         "it knows its own hint"
     );
     engine.failure.store(1, Ordering::SeqCst);

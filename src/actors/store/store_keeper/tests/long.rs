@@ -4,7 +4,12 @@ use tokio::time::timeout;
 
 use super::fixture::Run;
 use super::*;
-use crate::dynamo::version::{KeyCommand, PriorRead, Returned};
+use crate::actors::store::local_reader::LocalReader;
+use crate::actors::view::replica::ReplicaRead;
+use crate::dynamo::command::{KeyCommand, Returned};
+use crate::dynamo::record::{Edit, SlotEdit, ValueChange, ValueType, Wanted};
+use crate::dynamo::update::PriorRead;
+use crate::limits::UNCOUNTED_BYTES;
 use crate::testing::fake_node::PATIENCE;
 
 const FIELDS: usize = 1100;
@@ -113,7 +118,7 @@ async fn p2_a_transaction_takes_no_dot_of_an_incarnation_that_has_ended_meanwhil
     assert_eq!(renewed.unwrap(), Ok(()));
     drop(hold);
     assert_sums(long.await.unwrap(), FIELDS, 2);
-    assert_eq!(run.state("hash").unwrap().context.actors().count(), 2);
+    assert_eq!(run.state("hash").unwrap().context.writers().count(), 2);
 }
 
 #[actix::test]
@@ -121,5 +126,104 @@ async fn p2_long_and_brief_writes_open_different_epochs() {
     let (_, run) = with_hash().await;
     let (_, dot) = run.put("other", Clock::default()).await;
     let context = run.state("hash").unwrap().context;
-    assert!(context.actors().all(|actor| actor.epoch < dot.actor.epoch));
+    assert!(
+        context
+            .writers()
+            .all(|writer| writer.ordinal < dot.writer.ordinal)
+    );
+}
+
+/// A short write with the room that a coordinator has at first.
+fn short(commands: Vec<KeyCommand>) -> ReplicaDecide {
+    let mut asked = add_to(0);
+    asked.edit().op = WriteOp::Commands(commands);
+    asked.context.room = Some(UNCOUNTED_BYTES);
+    asked
+}
+
+#[actix::test]
+async fn other_keys_are_written_while_one_command_reads_all_of_a_large_hash() {
+    let (engine, run) = with_hash().await;
+    engine.rows_read_by_actors.store(0, Ordering::SeqCst);
+    let mut asked = short(vec![KeyCommand::Read]);
+    let Err(Fault::NoRoom(bytes)) = run.decide_write(asked.clone()).await else {
+        panic!("it has room")
+    };
+    asked.context.room = Some(bytes as usize);
+    let hold = engine.after_rows.0.write().await;
+    let long = run.keeper.send(asked);
+    until_held(&engine).await;
+    run.put("other", Clock::default()).await;
+    drop(hold);
+    assert_eq!(
+        applied(long.await.unwrap().unwrap()).returned[0].entries(),
+        FIELDS
+    );
+    assert_eq!(engine.rows_read_by_actors.load(Ordering::SeqCst), 0);
+}
+
+#[actix::test]
+async fn other_keys_are_written_while_a_short_state_is_merged_into_all_of_a_large_hash() {
+    let (engine, run) = with_hash().await;
+    let mut concurrent = write("hash", &written(7, 1, 1));
+    concurrent.context.deadline += EXTRA_TIME;
+    let hold = engine.after_rows.0.write().await;
+    let merged = run.keeper.send(concurrent);
+    until_held(&engine).await;
+    run.put("other", Clock::default()).await;
+    drop(hold);
+    assert_eq!(merged.await.unwrap(), Ok(()));
+    assert_eq!(run.state("hash").unwrap().values().len(), 2);
+}
+
+#[actix::test]
+async fn p1_a_long_change_that_is_sent_again_counts_once() {
+    let (_, run) = with_hash().await;
+    let mut asked = add_to(0);
+    let edit = Edit::of(ValueType::Map, vec![("field 0".into(), SlotEdit::Add(10))]).ok();
+    asked.edit().op = WriteOp::Change(
+        ValueChange {
+            edit,
+            ..ValueChange::default()
+        }
+        .into(),
+    );
+    for _ in 0..2 {
+        let replies = run
+            .keeper
+            .send(apply(vec![StoreOp::Decide(asked.clone())]))
+            .await;
+        assert!(replies.unwrap()[0].is_ok());
+    }
+    assert_sums(run.decide_write(add_to(1)).await, 1, 12);
+}
+
+#[actix::test]
+async fn rows_are_fetched_in_the_read_pool_and_the_changes_of_a_hash_keep_their_order() {
+    let (engine, run) = with_hash().await;
+    let counts = || {
+        [&engine.rows_read_by_actors, &engine.rows_read_in_pool]
+            .map(|it| it.swap(0, Ordering::SeqCst))
+    };
+    let reader = LocalReader::new(run.records.clone(), run.publisher.view()).start();
+    let (key, wanted) = (key("hash"), Wanted::Entries(vec!["field 1".into()]));
+    counts();
+    let read = reader.send(ReplicaRead {
+        key,
+        wanted,
+        context: context(),
+    });
+    assert!(
+        read.await
+            .unwrap()
+            .unwrap()
+            .is_some_and(|state| state.len() < 300)
+    );
+    assert!(matches!(counts(), [0, 1..=usize::MAX]));
+    let add = || short(vec![KeyCommand::Add(Some("field 0".into()), 1)]);
+    let sent: Vec<_> = (0..200).map(|_| run.keeper.send(add())).collect();
+    for (sum, reply) in (2..).zip(sent) {
+        assert_sums(reply.await.unwrap(), 1, sum);
+    }
+    assert!(counts()[1] >= 200);
 }

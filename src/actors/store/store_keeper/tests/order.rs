@@ -6,10 +6,10 @@ use crate::actors::store::store_keeper::StoreOp;
 use crate::actors::view::replica::{DecideReply, ReplicaDecide};
 use crate::clock::stamp;
 use crate::dynamo::quorum::Fault;
-use crate::dynamo::version::{
-    Body, Clock, Condition, PriorRead, Reason, RefusalKind, WriteOp, WriteRefusal,
-};
-use crate::dynamo::version::{Edit, ValueChange};
+use crate::dynamo::record::{Body, Condition};
+use crate::dynamo::record::{Edit, ValueChange};
+use crate::dynamo::update::{PriorRead, RefusalKind, WriteOp, WriteRefusal};
+use crate::dynamo::version::{Clock, Reason};
 use crate::limits::SIBLINGS_MAX;
 use crate::testing::fake::state;
 

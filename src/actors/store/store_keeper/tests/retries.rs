@@ -9,7 +9,9 @@ use super::hints::owned_by;
 use crate::actors::view::replica::ReplicaDecide;
 use crate::dynamo::fixture::id;
 use crate::dynamo::node_id::Incarnation;
-use crate::dynamo::version::{Actor, Bounds, Clock, Reason, decide};
+use crate::dynamo::record::TimeAndLimits;
+use crate::dynamo::update::decide;
+use crate::dynamo::version::{Clock, Reason, WriterId};
 
 fn keyed(seen: Clock) -> ReplicaDecide {
     let mut asked = put("k", "1", seen);
@@ -59,9 +61,9 @@ async fn p3_a_write_that_comes_late_is_remembered_however_many_follow_at_once() 
     let mut silent = written(7, 1, 1);
     silent.siblings[0].request = again.write.request;
     let mut seen = applied(run.decide_write(again).await.unwrap()).answer;
-    let other = Actor {
+    let other = WriterId {
         incarnation: Incarnation(8),
-        epoch: 1,
+        ordinal: 1,
     };
     for i in 0..200 {
         advance(Duration::from_millis(200)).await;
@@ -70,8 +72,14 @@ async fn p3_a_write_that_comes_late_is_remembered_however_many_follow_at_once() 
             applied(run.decide_write(next).await.unwrap()).answer
         } else {
             let state = run.state("k").unwrap();
-            let elsewhere =
-                decide(&state, Some(other), &next.write, Bounds::NONE, || other).unwrap();
+            let elsewhere = decide(
+                &state,
+                Some(other),
+                &next.write,
+                TimeAndLimits::NONE,
+                || other,
+            )
+            .unwrap();
             let copy = run.keeper.send(write("k", &elsewhere.state)).await.unwrap();
             assert_eq!(copy, Ok(()));
             elsewhere.answer

@@ -8,7 +8,8 @@ use tokio::sync::mpsc::UnboundedReceiver;
 
 use super::fixture::{self, Around, applied, apply, key, put, write, written};
 use crate::actors::store::store_keeper::{COMMIT_OPERATIONS, GetStoreStatus, StoreKeeper, StoreOp};
-use crate::dynamo::version::{Clock, State};
+use crate::dynamo::record::State;
+use crate::dynamo::version::Clock;
 use crate::storage::Durability;
 use crate::testing::fake_engine::FakeEngine;
 use crate::wire::state::decode_state;

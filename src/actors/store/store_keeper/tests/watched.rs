@@ -4,9 +4,9 @@ use std::sync::atomic::Ordering;
 
 use super::fixture::Run;
 use super::*;
-use crate::dynamo::version::{
-    CommandError, Edit, KeyCommand, PriorRead, Returned, SlotEdit, ValueType,
-};
+use crate::dynamo::command::{CommandError, KeyCommand, Returned};
+use crate::dynamo::record::{Edit, SlotEdit, ValueType};
+use crate::dynamo::update::PriorRead;
 
 fn edit(members: std::ops::Range<usize>, step: &SlotEdit) -> KeyCommand {
     let steps = members.map(|n| (format!("\"{n:05}\"").into(), step.clone()));

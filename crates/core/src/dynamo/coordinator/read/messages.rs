@@ -6,8 +6,8 @@ use crate::dynamo::coordinator::{Failure, ReadAnswer};
 use crate::dynamo::key::Partition;
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::quorum::Fault;
+use crate::dynamo::record::State;
 use crate::dynamo::ring::OwnerSet;
-use crate::dynamo::version::State;
 
 /// What a read is to do.
 #[derive(Debug, Clone, Copy)]

@@ -12,10 +12,10 @@ use super::{DecideReply, WriteCommand, WriteEvent, WritePhase, WriteStep};
 use crate::dynamo::coordinator::{Applied, Failure, Knowledge};
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::quorum::{Acks, Decision, Fault};
+use crate::dynamo::record::{State, TimeAndLimits};
 use crate::dynamo::ring::Level;
-use crate::dynamo::version::{
-    Bounds, DecideRequest, PriorRead, Reason, RefusalKind, State, WriteRefusal, judge,
-};
+use crate::dynamo::update::{DecideRequest, PriorRead, RefusalKind, WriteRefusal, judge};
+use crate::dynamo::version::Reason;
 
 /// How far two nodes' ideas of the cluster's time may differ.
 const TIME_MARGIN: Duration = Duration::from_millis(100);
@@ -179,10 +179,10 @@ impl<K: Knowledge> WriteStep<'_, K> {
             return None;
         }
         let now = found.state.has_expiry().then(|| self.node.cluster_time());
-        let bounds = Bounds {
+        let bounds = TimeAndLimits {
             now: now.flatten().unwrap_or(0),
             has_intervals: self.write.view.level() >= Level::Lifetimes,
-            ..Bounds::NONE
+            ..TimeAndLimits::NONE
         };
         judge(&found.state, write, bounds.after(&found.state)).err()
     }
@@ -231,7 +231,7 @@ impl<K: Knowledge> WriteStep<'_, K> {
             }
             // The deciding owner is stale, and gets the whole state of a quorum.
             WriteEvent::Decided(Err(Fault::Behind)) => {
-                (self.write.operation.is_brief, self.write.needs_whole) = (false, true);
+                (self.write.operation.accepts_excerpt, self.write.needs_whole) = (false, true);
                 self.read(None)
             }
             WriteEvent::Decided(Err(fault)) => self.decider_failed(*deciding, fault),

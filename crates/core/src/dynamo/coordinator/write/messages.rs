@@ -9,7 +9,8 @@ use super::ReplicaTarget;
 use crate::dynamo::coordinator::{Failure, ReadAnswer, WriteAnswer};
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::quorum::Fault;
-use crate::dynamo::version::{AppliedWrite, Context, DecideRequest, WriteRefusal};
+use crate::dynamo::update::{AppliedWrite, DecideRequest, WriteRefusal};
+use crate::dynamo::version::Context;
 
 /// What happens to a write.
 #[derive(Debug)]

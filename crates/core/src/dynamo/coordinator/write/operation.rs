@@ -1,14 +1,16 @@
 //! A client's write, and what follows from it alone: whether it reads first, which owner decides it,
 //! and what that owner is asked.
 
+use crate::dynamo::command::KeyCommand;
 use crate::dynamo::coordinator::Failure;
 use crate::dynamo::key::Key;
 use crate::dynamo::quorum::Acks;
+use crate::dynamo::record::{Condition, ValueType};
 use crate::dynamo::ring::{Level, Ring};
-use crate::dynamo::version::{
-    Clock, Condition, DecideRequest, KeyCommand, PriorRead, Reason, RefusalKind, RequestId,
-    ValueType, WriteKind, WriteOp, WriteRefusal,
+use crate::dynamo::update::{
+    DecideRequest, PriorRead, RefusalKind, WriteKind, WriteOp, WriteRefusal,
 };
+use crate::dynamo::version::{Clock, Reason, RequestId};
 
 /// The lifetime of a change that makes its key permanent.
 pub const FOREVER: u64 = u64::MAX;
@@ -29,7 +31,7 @@ pub struct WriteOperation {
     /// Whether such a repetition is recognised even after the value has been replaced.
     pub remember: bool,
     /// Whether the answer may hold only an excerpt of the record.
-    pub is_brief: bool,
+    pub accepts_excerpt: bool,
 }
 
 impl WriteOperation {
@@ -37,7 +39,7 @@ impl WriteOperation {
     #[must_use]
     pub fn new(key: Key, op: WriteOp) -> Self {
         Self {
-            is_brief: matches!(op, WriteOp::Commands(_)),
+            accepts_excerpt: matches!(op, WriteOp::Commands(_)),
             key,
             op,
             clock: None,
@@ -115,7 +117,7 @@ impl WriteOperation {
 
     /// Whether it can be decided on an excerpt of a large record. A tag stands for all entries.
     pub(super) fn takes_excerpt(&self) -> bool {
-        self.is_brief && self.condition == Condition::Any
+        self.accepts_excerpt && self.condition == Condition::Any
     }
 
     /// The least feature level at which members can take part in it.

@@ -9,7 +9,8 @@ use super::{DecideReply, MissedOwner, WriteCommand, WriteEvent, WritePhase, Writ
 use crate::dynamo::coordinator::{Applied, Failure, Knowledge, WriteAnswer};
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::quorum::{Decision, Fault};
-use crate::dynamo::version::{AppliedWrite, Body, RefusalKind, WriteOp, tag_of};
+use crate::dynamo::record::{Body, tag_of};
+use crate::dynamo::update::{AppliedWrite, RefusalKind, WriteOp};
 
 /// How long reachable owners are awaited although hints would meet the quorum. An owner that returns
 /// may be read before it has its hints, and the other owners must then have the write.

@@ -218,17 +218,17 @@ mod tests {
             (6, 2, new, Nobody, "contested"),
             (9, 2, new, Nobody, "taken"),
         ];
-        let (mut life, n2) = (n1(), member("n2"));
+        let (mut machine, n2) = (n1(), member("n2"));
         for (at, process, from, answerer, expected) in rows {
             let (now, dice) = (Duration::from_secs(at), 0);
-            life.handle(LifecycleEvent::Tick { now, dice });
+            machine.handle(LifecycleEvent::Tick { now, dice });
             let claimant = Claimant {
                 process,
                 at: from,
                 copied: Some(Copied::AtRest),
                 is_older: false,
             };
-            let judged = match life.judge_process(&n2, claimant, answerer, false) {
+            let judged = match machine.judge_process(&n2, claimant, answerer, false) {
                 Ok(()) => "taken",
                 Err(Refusal::Copied { original, .. }) if original == old => "copy",
                 Err(Refusal::NameContested { .. }) => "contested",
@@ -259,17 +259,17 @@ mod tests {
         ];
         let n2 = member("n2");
         for (copied, is_older, among_copies, expected) in rows {
-            let mut life = n1();
+            let mut machine = n1();
             let mut judged = |now| {
                 let (now, dice) = (Duration::from_secs(now), 0);
-                life.handle(LifecycleEvent::Tick { now, dice });
+                machine.handle(LifecycleEvent::Tick { now, dice });
                 let claimant = Claimant {
                     process: 1,
                     at: "elsewhere:8082",
                     copied,
                     is_older,
                 };
-                life.judge_process(&n2, claimant, Answerer::Nobody, among_copies)
+                machine.judge_process(&n2, claimant, Answerer::Nobody, among_copies)
             };
             let refused = matches!(judged(0), Err(Refusal::Outdated { .. }));
             let row = (copied, is_older, among_copies);

@@ -181,7 +181,7 @@ mod tests {
         Arc::new(changes.iter().fold(ring(&OLD), next))
     }
 
-    fn life(name: &str, ring: Arc<Ring>) -> LifecycleMachine {
+    fn machine(name: &str, ring: Arc<Ring>) -> LifecycleMachine {
         let me = Me {
             member: member(name),
             seeds: 1,
@@ -198,14 +198,14 @@ mod tests {
         MemberChange::Leave(id("n4"))
     }
 
-    fn tick(life: &mut LifecycleMachine, seconds: u64) -> Vec<Effect> {
+    fn tick(machine: &mut LifecycleMachine, seconds: u64) -> Vec<Effect> {
         let (now, dice) = (Duration::from_secs(seconds), 0);
-        life.handle(LifecycleEvent::Tick { now, dice })
+        machine.handle(LifecycleEvent::Tick { now, dice })
     }
 
     #[track_caller]
-    fn waits(life: &LifecycleMachine, expected: &str) {
-        let waiting = life.waiting_for().unwrap();
+    fn waits(machine: &LifecycleMachine, expected: &str) {
+        let waiting = machine.waiting_for().unwrap();
         assert!(waiting.contains(expected), "{waiting}");
     }
 
@@ -214,9 +214,9 @@ mod tests {
         let join = Change::Join(member("n5"));
         let moving = after(std::slice::from_ref(&join));
         let gains = moving.gains(&id("n5")).count();
-        let mut joiner = life("n5", moving.clone());
+        let mut joiner = machine("n5", moving.clone());
         waits(&joiner, &format!("fetching {gains} partitions"));
-        waits(&life("n6", moving.clone()), "waiting for n5 to fetch");
+        waits(&machine("n6", moving.clone()), "waiting for n5 to fetch");
         joiner.handle(LifecycleEvent::TransfersDone {
             epoch: moving.move_epoch(),
         });
@@ -229,7 +229,7 @@ mod tests {
     #[test]
     fn a_node_that_is_staged_waits_for_an_operator_and_one_turned_away_for_a_new_start() {
         let stage = Change::Stage(MemberChange::Join(member("n5")));
-        let mut joiner = life("n5", after(&[]));
+        let mut joiner = machine("n5", after(&[]));
         waits(&joiner, "a majority of n1, n2, n3, n4; no answer from n1");
         let effects = (0..9).flat_map(|n| tick(&mut joiner, n));
         let proposed = Effect::Propose {
@@ -267,7 +267,7 @@ mod tests {
             for (member, zone) in old.members.iter_mut().zip(zones) {
                 member.zone = (*zone).to_owned();
             }
-            let mut joiner = life("n5", Arc::new(old.clone()));
+            let mut joiner = machine("n5", Arc::new(old.clone()));
             (joiner.me.auto_commit, joiner.me.member.zone) = (true, own.to_owned());
             let me = joiner.me.member.clone();
             let change = if is_staged {
@@ -292,7 +292,7 @@ mod tests {
     fn a_node_that_has_left_waits_until_its_hints_are_with_their_owners() {
         let commit = Change::Commit(vec![leave()]);
         let left = after(&[Change::Stage(leave()), commit, Change::Retire]);
-        let mut gone = life("n4", left);
+        let mut gone = machine("n4", left);
         waits(&gone, "its hints to their owners");
         gone.handle(LifecycleEvent::KeepsForOthers(false));
         let ends = tick(&mut gone, 1);

@@ -243,7 +243,7 @@ impl LifecycleMachine {
         ring: Option<Arc<Ring>>,
         founding: Option<Founding>,
     ) -> (Self, Vec<Effect>) {
-        let mut life = Self {
+        let mut machine = Self {
             me,
             ring: None,
             promise: FoundingPromise::from_disk(founding),
@@ -271,8 +271,9 @@ impl LifecycleMachine {
             retirable_since: None,
             raising: Raising::default(),
         };
-        let effects = ring.map_or_else(Vec::new, |r| life.handle(LifecycleEvent::RingChanged(r)));
-        (life, effects)
+        let effects =
+            ring.map_or_else(Vec::new, |r| machine.handle(LifecycleEvent::RingChanged(r)));
+        (machine, effects)
     }
 
     /// This node's lifecycle state.

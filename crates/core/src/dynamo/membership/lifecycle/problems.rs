@@ -104,14 +104,14 @@ mod tests {
         LifecycleMachine::start(me, Some(Arc::new(ring(&["n1", "n2", "n3"]))), None).0
     }
 
-    fn tick(life: &mut LifecycleMachine, seconds: u64) -> Vec<Effect> {
+    fn tick(machine: &mut LifecycleMachine, seconds: u64) -> Vec<Effect> {
         let (now, dice) = (Duration::from_secs(seconds), 0);
-        life.handle(LifecycleEvent::Tick { now, dice })
+        machine.handle(LifecycleEvent::Tick { now, dice })
     }
 
-    fn greet(life: &mut LifecycleMachine, name: &str) {
+    fn greet(machine: &mut LifecycleMachine, name: &str) {
         let hello = node(member(name), false).hello();
-        life.handle(LifecycleEvent::HelloReceived(Box::new(hello)));
+        machine.handle(LifecycleEvent::HelloReceived(Box::new(hello)));
     }
 
     #[test]

@@ -158,7 +158,7 @@ fn two_founders_at_once_never_found_two_clusters() {
 #[test]
 fn a_node_that_has_or_fetches_a_ring_promises_no_founding() {
     let mut sim = half_founded();
-    let founding = sim.life("n2").hello().founding.unwrap();
+    let founding = sim.machine("n2").hello().founding.unwrap();
     let mut ringed = running(1, &["n4"]);
     ringed.start("n4");
     ringed.run(Duration::from_millis(1500));
@@ -190,7 +190,7 @@ fn a_member_that_restarts_is_ready_at_once_and_learns_what_it_missed() {
     sim.start("n4");
     sim.settle(secs(20)).unwrap();
     sim.start("n2");
-    assert_eq!(sim.life("n2").state(), NodeState::Ready);
+    assert_eq!(sim.machine("n2").state(), NodeState::Ready);
     assert_eq!(sim.ring("n2").unwrap().epoch, 1);
     sim.settle(secs(5)).unwrap();
     assert_eq!(sim.ring("n2").unwrap().epoch, 3);
@@ -209,7 +209,7 @@ fn seed_defect_19_a_node_that_is_out_of_order_does_not_block_joins() {
         }
         sim.run(secs(15));
         assert_eq!(
-            sim.life("n4").state(),
+            sim.machine("n4").state(),
             NodeState::Ready,
             "crashed {crashed}"
         );
@@ -223,7 +223,7 @@ fn seed_defect_18_the_first_by_name_goes_first() {
     sim.start("n5");
     sim.start("n4");
     sim.run(secs(8));
-    let waiting = sim.life("n5").waiting_for();
+    let waiting = sim.machine("n5").waiting_for();
     assert!(waiting.unwrap().contains("added to the ring"));
     sim.stuck = None;
     sim.settle(secs(30)).unwrap();
@@ -294,7 +294,7 @@ fn too_few_nodes_wait_and_say_so() {
     sim.start("n2");
     sim.run(secs(60));
     for name in ["n1", "n2"] {
-        let waiting = sim.life(name).waiting_for().unwrap();
+        let waiting = sim.machine(name).waiting_for().unwrap();
         assert!(waiting.contains("1 more node to found a cluster, 2 of 3 nodes"));
     }
 }
@@ -304,26 +304,26 @@ fn half_founded() -> Sim {
     let names = &NAMES[..3];
     let mut sim = cluster(1, names, names, 3);
     sim.start_all(names);
-    while sim.life("n1").hello().founding.is_none() {
+    while sim.machine("n1").hello().founding.is_none() {
         sim.run(Duration::from_millis(100));
     }
     sim.cut = Some(("n1", "n3"));
     sim.run(secs(3));
-    assert!(sim.life("n2").hello().founding.is_some());
+    assert!(sim.machine("n2").hello().founding.is_some());
     sim
 }
 
 #[test]
 fn one_who_has_promised_waits_for_its_founder_and_says_so() {
     let mut sim = half_founded();
-    let waiting = sim.life("n1").waiting_for().unwrap();
+    let waiting = sim.machine("n1").waiting_for().unwrap();
     assert!(waiting.contains("waiting for n3 to agree"));
     sim.kill("n1");
     sim.cut = None;
     sim.run(secs(60));
-    let waiting = sim.life("n2").waiting_for().unwrap();
+    let waiting = sim.machine("n2").waiting_for().unwrap();
     assert!(waiting.contains("with n1: waiting for that node"));
-    let cluster = sim.life("n2").hello().founding.unwrap().cluster;
+    let cluster = sim.machine("n2").hello().founding.unwrap().cluster;
     sim.start("n1");
     sim.settle(secs(10)).unwrap();
     assert_eq!(sim.ring("n3").unwrap().cluster, cluster);
@@ -346,7 +346,7 @@ fn a_node_that_drains_is_leaving_and_begins_nothing() {
     sim.start("n4");
     sim.drain("n4");
     sim.run(secs(10));
-    assert_eq!(sim.life("n4").state(), NodeState::Leaving);
+    assert_eq!(sim.machine("n4").state(), NodeState::Leaving);
     assert_eq!(sim.ring("n1").unwrap().epoch, 1);
 }
 
@@ -362,7 +362,7 @@ fn a_member_that_lost_its_disk_takes_its_name_back_and_nothing_moves() {
         sim.loss = others;
         sim.start("n2");
         sim.run(secs(1));
-        let waiting = sim.life("n2").waiting_for();
+        let waiting = sim.machine("n2").waiting_for();
         assert_ne!(waiting, None, "seed {seed}: {waiting:?}");
         sim.run(secs(20));
         sim.loss = 0;
@@ -412,15 +412,15 @@ fn a_lost_disk_waits_for_a_majority_of_members_that_remember() {
 #[test]
 fn a_node_that_recovers_is_pending_until_it_is_done() {
     let mut sim = running(1, &[]);
-    let mut life = sim.take("n1");
-    life.handle(LifecycleEvent::Recovering(7));
-    assert_eq!(life.state(), NodeState::Pending);
-    let waiting = life.waiting_for().unwrap();
+    let mut machine = sim.take("n1");
+    machine.handle(LifecycleEvent::Recovering(7));
+    assert_eq!(machine.state(), NodeState::Pending);
+    let waiting = machine.waiting_for().unwrap();
     assert!(waiting.contains("recovering 7 partitions"));
-    life.handle(LifecycleEvent::Recovering(1));
-    assert!(life.waiting_for().unwrap().contains(" 1 partition "));
-    life.handle(LifecycleEvent::Recovering(0));
-    assert_eq!(life.state(), NodeState::Ready);
+    machine.handle(LifecycleEvent::Recovering(1));
+    assert!(machine.waiting_for().unwrap().contains(" 1 partition "));
+    machine.handle(LifecycleEvent::Recovering(0));
+    assert_eq!(machine.state(), NodeState::Ready);
 }
 
 #[test]
@@ -429,8 +429,8 @@ fn a_joiner_without_permission_waits_and_goes_once_it_has_it() {
     sim.start_all(&["n4"]);
     sim.permit("n4", Permission::NONE);
     sim.run(secs(30));
-    assert_eq!(sim.life("n4").state(), NodeState::New);
-    let waiting = sim.life("n4").waiting_for().unwrap();
+    assert_eq!(sim.machine("n4").state(), NodeState::New);
+    let waiting = sim.machine("n4").waiting_for().unwrap();
     assert!(waiting.contains("the join lock in Consul"));
     sim.permit("n4", Permission::ALL);
     sim.settle(secs(30)).unwrap();
@@ -447,7 +447,7 @@ fn the_first_by_name_founds_only_with_permission_and_the_others_need_none() {
     }
     sim.run(secs(20));
     assert_eq!(sim.ring("n1"), None);
-    let waiting = sim.life("n1").waiting_for().unwrap();
+    let waiting = sim.machine("n1").waiting_for().unwrap();
     assert!(waiting.contains("the list of nodes from discovery"));
     let found = Permission {
         found: true,

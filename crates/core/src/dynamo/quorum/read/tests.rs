@@ -4,7 +4,8 @@ use bytes::Bytes;
 
 use super::*;
 use crate::dynamo::node_id::Incarnation;
-use crate::dynamo::version::{Actor, Body, Context, Dot, RequestId, Sibling};
+use crate::dynamo::record::{Body, Sibling};
+use crate::dynamo::version::{Context, Dot, RequestId, WriterId};
 
 fn id(name: &str) -> NodeId {
     NodeId::new(name).unwrap()
@@ -37,9 +38,9 @@ fn acks(home: usize, incoming: Option<usize>, hinted: usize) -> Acks {
 
 fn written(by: u64) -> State {
     let dot = Dot {
-        actor: Actor {
+        writer: WriterId {
             incarnation: Incarnation(by),
-            epoch: 1,
+            ordinal: 1,
         },
         n: 1,
     };

@@ -1,12 +1,11 @@
 //! A node accepts every clock that it hands out, whatever the history of the key.
 
 use super::*;
-use crate::dynamo::version::WriteOp;
-use crate::dynamo::version::{
-    Body, Bounds, DecideRequest, Decided, State, WriteKind, decide, sync,
-};
+use crate::dynamo::record::{Body, State, TimeAndLimits, sync};
+use crate::dynamo::update::WriteOp;
+use crate::dynamo::update::{DecideRequest, Decided, WriteKind, decide};
 
-/// More actors than fit a token.
+/// More writers than fit a token.
 const MANY: u64 = 600;
 
 /// The clock after its way to a client and back.
@@ -16,33 +15,33 @@ fn returned(clock: &Clock) -> Clock {
     codec().decode(&key("k"), &token).unwrap()
 }
 
-/// A write by this actor. Each has a request of its own, which is remembered.
-fn write(state: &State, by: Actor, kind: WriteKind, seen: &Clock) -> Decided {
+/// A write by this writer. Each has a request of its own, which is remembered.
+fn write(state: &State, by: WriterId, kind: WriteKind, seen: &Clock) -> Decided {
     let n = state.context.highest(by);
     let id = u128::from(by.incarnation.0) << 64 | u128::from(n);
     let op = WriteOp::whole(kind, Body::Value("1".into()));
     let mut write = DecideRequest::new(op, returned(seen), RequestId { id, fingerprint: 0 });
     write.remember = Some(Reason::Keyed);
-    decide(state, Some(by), &write, Bounds::NONE, || by).unwrap()
+    decide(state, Some(by), &write, TimeAndLimits::NONE, || by).unwrap()
 }
 
 /// A state that is empty, but for the context of many replaced writes.
 fn with_long_history() -> State {
-    let vector = (1..=MANY).map(|n| (actor(n, n << 16), 1000));
+    let vector = (1..=MANY).map(|n| (writer(n, n << 16), 1000));
     State {
         context: Context::from_parts(vector.collect(), Vec::new()),
         ..State::default()
     }
 }
 
-/// A crash, a lost disk, a new owner and a fallback all continue a record under a new actor.
+/// A crash, a lost disk, a new owner and a fallback all continue a record under a new writer.
 #[test]
-fn a_key_can_be_read_and_replaced_however_many_actors_have_written_it() {
+fn a_key_can_be_read_and_replaced_however_many_writers_have_written_it() {
     let mut state = with_long_history();
     // Actors that rank below and above all others.
-    for (n, epoch) in (MANY + 1..).zip([1, u64::MAX, 2, 3]) {
+    for (n, ordinal) in (MANY + 1..).zip([1, u64::MAX, 2, 3]) {
         let read = Clock::of(&state);
-        let written = write(&state, actor(n, epoch), WriteKind::Put, &read);
+        let written = write(&state, writer(n, ordinal), WriteKind::Put, &read);
         assert_eq!(written.state.siblings.len(), 1);
         assert!(returned(&written.answer).seen.covers(written.dot));
         assert!(written.state.context.covers_all(&state.context));
@@ -52,7 +51,11 @@ fn a_key_can_be_read_and_replaced_however_many_actors_have_written_it() {
 
 #[test]
 fn p7_a_value_that_a_short_clock_leaves_out_does_not_come_back() {
-    let (first, second, third) = (actor(MANY + 1, 1), actor(MANY + 2, 1), actor(MANY + 3, 1));
+    let (first, second, third) = (
+        writer(MANY + 1, 1),
+        writer(MANY + 2, 1),
+        writer(MANY + 3, 1),
+    );
     let old = write(
         &with_long_history(),
         first,
@@ -73,7 +76,7 @@ fn the_clocks_of_two_writers_that_never_read_stop_growing() {
     let (mut state, mut clocks) = (State::default(), [Clock::default(), Clock::default()]);
     for _ in 0..300 {
         for clock in &mut clocks {
-            let written = write(&state, actor(1, 1), WriteKind::Put, clock);
+            let written = write(&state, writer(1, 1), WriteKind::Put, clock);
             (state, *clock) = (written.state, written.answer);
         }
         assert_eq!(state.siblings.len(), 2);
@@ -85,7 +88,7 @@ fn the_clocks_of_two_writers_that_never_read_stop_growing() {
 #[test]
 fn more_concurrent_values_than_a_token_can_name_are_merged_in_steps() {
     let blind = |n| {
-        let by = actor(n, n << 16);
+        let by = writer(n, n << 16);
         write(&State::default(), by, WriteKind::Put, &Clock::default()).state
     };
     let mut state = State::default();
@@ -95,7 +98,7 @@ fn more_concurrent_values_than_a_token_can_name_are_merged_in_steps() {
     }
     for _ in 0..2 {
         let read = Clock::of(&state);
-        state = write(&state, actor(MANY + 1, 1), WriteKind::Put, &read).state;
+        state = write(&state, writer(MANY + 1, 1), WriteKind::Put, &read).state;
     }
     assert!(state.siblings.len() <= 2, "{}", state.siblings.len());
 }

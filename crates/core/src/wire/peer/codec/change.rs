@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use crate::dynamo::version::{Edit, SlotEdit, ValueChange};
+use crate::dynamo::record::{Edit, SlotEdit, ValueChange};
 use crate::wire::pack::{Malformed, MapWriter, Unpacker};
 
 pub(super) fn write(mut map: MapWriter<'_>, change: &ValueChange) {

@@ -149,7 +149,7 @@ fn the_level_rises_despite_losses_and_kills_but_not_while_a_member_is_away() {
         }
         sim.start_all(&NAMES[..2]);
         sim.run(Duration::from_secs(10));
-        assert_eq!(sim.life("n1").hello().level, NEW, "seed {seed}");
+        assert_eq!(sim.machine("n1").hello().level, NEW, "seed {seed}");
         for _ in 0..4 {
             sim.start_all(&NAMES);
             let time = Duration::from_millis(sim.dice.below(2500) as u64);
@@ -162,7 +162,7 @@ fn the_level_rises_despite_losses_and_kills_but_not_while_a_member_is_away() {
         for name in NAMES {
             let ring = sim.ring(name).unwrap();
             assert_eq!(ring.level(), Level::NEWEST, "seed {seed}");
-            let (hello, cluster) = (sim.life(name).hello(), ring.cluster);
+            let (hello, cluster) = (sim.machine(name).hello(), ring.cluster);
             let stamp = Some(RingStamp { cluster, epoch: 2 });
             assert_eq!((hello.state, hello.ring), (NodeState::Ready, stamp));
         }

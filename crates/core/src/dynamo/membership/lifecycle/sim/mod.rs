@@ -35,7 +35,7 @@ pub(super) struct Host {
 }
 
 struct Process {
-    life: LifecycleMachine,
+    machine: LifecycleMachine,
     started: Duration,
     proposer: Option<(Proposer, Duration)>,
     outbid_by: Option<Ballot>,
@@ -130,9 +130,9 @@ impl Sim {
         let host = self.hosts.get_mut(&at).unwrap();
         host.me.cluster = ClusterId(self.dice.roll());
         let (ring, founding) = (host.ring.clone(), host.founding.clone());
-        let (life, effects) = LifecycleMachine::start(host.me.clone(), ring, founding);
+        let (machine, effects) = LifecycleMachine::start(host.me.clone(), ring, founding);
         host.process = Some(Process {
-            life,
+            machine,
             started: self.now,
             proposer: None,
             outbid_by: None,
@@ -170,8 +170,8 @@ impl Sim {
     }
 
     pub(super) fn ask_to_found(&mut self, name: &str, f: Founding) -> Result<(), FoundRefusal> {
-        let life = &mut self.host(name).process.as_mut().unwrap().life;
-        let effects = life.handle(LifecycleEvent::FoundAsked(f));
+        let machine = &mut self.host(name).process.as_mut().unwrap().machine;
+        let effects = machine.handle(LifecycleEvent::FoundAsked(f));
         let [Effect::AnswerFounder(answer)] = effects.as_slice() else {
             panic!("{effects:?}")
         };
@@ -198,13 +198,13 @@ impl Sim {
         self.host(name).me.fresh = true;
     }
 
-    pub(super) fn life(&mut self, name: &str) -> &LifecycleMachine {
-        &self.host(name).process.as_ref().unwrap().life
+    pub(super) fn machine(&mut self, name: &str) -> &LifecycleMachine {
+        &self.host(name).process.as_ref().unwrap().machine
     }
 
     /// A life of its own, out of the simulation.
     pub(super) fn take(&mut self, name: &str) -> LifecycleMachine {
-        self.host(name).process.take().unwrap().life
+        self.host(name).process.take().unwrap().machine
     }
 
     pub(super) fn exit_of(&mut self, name: &str) -> Option<Refusal> {
@@ -236,7 +236,7 @@ impl Sim {
         let running = self.hosts.values().filter_map(|h| {
             let p = h.process.as_ref().filter(|p| p.exit.is_none())?;
             Some((
-                p.life.state(),
+                p.machine.state(),
                 h.ring.as_ref().map(|r| (r.epoch, r.is_moving())),
             ))
         });
@@ -269,12 +269,12 @@ impl Sim {
 
     fn report(&self) -> String {
         let line = |(at, h): (&String, &Host)| {
-            let life = h
+            let machine = h
                 .process
                 .as_ref()
-                .map(|p| (p.life.state(), p.life.waiting_for()));
+                .map(|p| (p.machine.state(), p.machine.waiting_for()));
             let epoch = h.ring.as_ref().map(|r| r.epoch);
-            format!("{at}: {life:?}, epoch {epoch:?}")
+            format!("{at}: {machine:?}, epoch {epoch:?}")
         };
         let lines: Vec<String> = self.hosts.iter().map(line).collect();
         format!("not settled at {:?}: {lines:#?}", self.now)
@@ -311,7 +311,7 @@ impl Sim {
             },
         ];
         if let Some((epoch, _)) = p.transfer.take_if(|(_, done)| *done <= now) {
-            let id = p.life.hello().from.id;
+            let id = p.machine.hello().from.id;
             self.pulled.insert((id, epoch));
             events.push(LifecycleEvent::TransfersDone { epoch });
         }
@@ -328,7 +328,7 @@ impl Sim {
 
     fn tell(&mut self, at: &str, event: LifecycleEvent, asker: Option<(&str, u64)>) {
         let process = self.hosts.get_mut(at).and_then(|h| h.process.as_mut());
-        let effects = process.map_or_else(Vec::new, |p| p.life.handle(event));
+        let effects = process.map_or_else(Vec::new, |p| p.machine.handle(event));
         self.carry_out(at, effects, asker);
     }
 
@@ -345,7 +345,7 @@ impl Sim {
                     to.extend(known.into_iter().map(|m| m.addresses.peer));
                     to.sort();
                     to.dedup();
-                    let hello = p.life.hello();
+                    let hello = p.machine.hello();
                     for to in to {
                         self.send(at, &to, &Body::Hello(hello.clone()));
                     }

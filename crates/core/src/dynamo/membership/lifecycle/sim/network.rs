@@ -186,12 +186,12 @@ impl Sim {
 
     fn greeted(&mut self, from: &str, at: &str, hello: Hello) {
         let process = self.hosts.get_mut(at).unwrap().process.as_mut();
-        let admitted = process.unwrap().life.admit(&hello);
+        let admitted = process.unwrap().machine.admit(&hello);
         if admitted.is_ok() {
             self.tell(at, LifecycleEvent::HelloReceived(Box::new(hello)), None);
         }
-        let life = &self.hosts[at].process.as_ref().unwrap().life;
-        let answer = admitted.map(|()| life.hello());
+        let machine = &self.hosts[at].process.as_ref().unwrap().machine;
+        let answer = admitted.map(|()| machine.hello());
         self.send(at, from, &Body::HelloBack(answer));
     }
 }

@@ -1,0 +1,113 @@
+//! The requests behind writes, by which two attempts of one count as one write.
+
+use super::Dot;
+
+/// Names a client's request, so that its retries can be recognised. Two attempts of one request
+/// carry the same id; a request without an `Idempotency-Key` gets a random one.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash, PartialOrd, Ord)]
+pub struct RequestId {
+    /// Which request: from the client's `Idempotency-Key`, or random.
+    pub id: u128,
+    /// A hash of operation, value and clock. It distinguishes a retry from a reused key.
+    pub fingerprint: u64,
+}
+
+/// Why a write is remembered. Each reason has its own limit, so that frequent reasons do not evict
+/// rare ones. Without any one of them, the simulation shows a replaced value again.
+#[derive(
+    Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, serde::Serialize, serde::Deserialize,
+)]
+#[serde(rename_all = "snake_case")]
+pub enum Reason {
+    /// Its request has an `Idempotency-Key` and may come again.
+    Keyed,
+    /// Like [`Self::Keyed`], but its clock covers no recent write. It may be a retry after a
+    /// timeout on a node whose loss is not noticed yet. A busy client evicts a keyed entry long
+    /// before that.
+    Late,
+    /// It was decided for another coordinator, which has probably got the reply. If not, the value
+    /// may be replaced before the second attempt is made, and only this entry links the two.
+    #[serde(rename = "afar")]
+    Remote,
+    /// Like [`Self::Keyed`], and an unreachable node may have applied it too. The entry must last
+    /// until that node returns, however many keyed and late writes follow.
+    Retried,
+    /// Its coordinator got no reply to a first attempt, so another owner has decided it too or still
+    /// may. Every clock names it, so that an owner with the other attempt replaces that too.
+    Doubtful,
+}
+
+impl Reason {
+    /// Every one, in order.
+    pub const ALL: [Self; 5] = [
+        Self::Keyed,
+        Self::Late,
+        Self::Remote,
+        Self::Retried,
+        Self::Doubtful,
+    ];
+
+    /// How many of each writer's latest writes are remembered for this reason. A bound by count, not
+    /// by time, keeps `sync` commutative and associative. An attempt or retry that appears after
+    /// this many more such writes is not recognised, and becomes an extra sibling.
+    #[must_use]
+    pub const fn most(self) -> usize {
+        match self {
+            Self::Keyed | Self::Late | Self::Remote => 8,
+            // A lost node can turn all keyed and late entries into retried ones, and the next lost
+            // node eight more.
+            Self::Retried => 24,
+            // Only writes in flight during a fault are doubtful.
+            Self::Doubtful => 64,
+        }
+    }
+
+    /// The limit for requests that a write's answer copies from the client's clock.
+    #[must_use]
+    pub(in crate::dynamo) const fn max_in_answer(self) -> usize {
+        match self {
+            Self::Keyed | Self::Late | Self::Remote | Self::Retried => 1,
+            Self::Doubtful => 4,
+        }
+    }
+}
+
+/// A past write whose request may come again, or may have been tried elsewhere: remembered after
+/// its value is gone.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
+pub struct Remembered {
+    /// The write.
+    pub dot: Dot,
+    /// Why it is remembered.
+    pub reason: Reason,
+    /// The request that made it.
+    pub request: RequestId,
+}
+
+/// Sorts, and keeps each writer's latest entries up to the limit of their reason.
+pub(in crate::dynamo) fn trim(
+    remembered: &mut Vec<Remembered>,
+    most: fn(Reason) -> usize,
+    mut gone: impl FnMut(&Remembered),
+) {
+    remembered.sort_unstable();
+    remembered.dedup();
+    let (mut writer, mut left) = (None, Reason::ALL.map(|reason| (reason, 0)));
+    remembered.reverse();
+    remembered.retain(|r| {
+        if writer != Some(r.dot.writer) {
+            writer = Some(r.dot.writer);
+            left = Reason::ALL.map(|reason| (reason, most(reason)));
+        }
+        let room = left
+            .iter_mut()
+            .find(|(reason, room)| *reason == r.reason && *room > 0);
+        let Some((_, room)) = room else {
+            gone(r);
+            return false;
+        };
+        *room -= 1;
+        true
+    });
+    remembered.reverse();
+}

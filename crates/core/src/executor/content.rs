@@ -1,0 +1,90 @@
+//! The one value of a key that a Redis client sees.
+
+use bytes::Bytes;
+
+use super::text::string_of;
+use crate::dynamo::command::{CommandError, HeldValue, KeyContent};
+use crate::dynamo::record::{EntrySample, FieldValue, Shape, ShownValue, State, ValueType};
+use crate::wire::value::json;
+
+/// The latest of the values in a state as a reader sees it, unless a later one has expired. Every
+/// node picks the same.
+pub(super) fn latest(state: &State) -> Option<ShownValue<'_>> {
+    let values = state.values().into_iter();
+    let latest = values.max_by_key(|value| (value.written, value.dot))?;
+    // A counter has the time of its base, but a later addition shows that it is in use.
+    let is_counter = matches!(latest.shape, Shape::Counter(_));
+    let additions = state
+        .entries
+        .of(ValueType::Counter)
+        .iter()
+        .filter(|_| is_counter);
+    let used = additions
+        .map(|item| item.written)
+        .fold(latest.written, u64::max);
+    (used >= state.expired_stamp()).then_some(latest)
+}
+
+/// Whether a state as a reader sees it shows a value. That must have this type, or else be a string.
+pub(super) fn holds(state: &State, wanted: Option<ValueType>) -> Result<bool, CommandError> {
+    let is_typed = |of: &ValueType| *of != ValueType::Counter;
+    match latest(state).map(|value| value.shape.value_type().filter(is_typed)) {
+        Some(of) if of != wanted => Err(CommandError::WrongType),
+        of => Ok(of.is_some()),
+    }
+}
+
+/// What a state as a reader sees it shows.
+#[must_use]
+pub fn content(state: &State) -> Option<KeyContent> {
+    let ShownValue { shape, expires, .. } = latest(state)?;
+    let value = match shape {
+        Shape::Plain(body) => HeldValue::Plain(body.value()?.clone(), body.media().cloned()),
+        Shape::Counter(_) => HeldValue::Plain(json(shape), None),
+        Shape::Set(entries) => HeldValue::Set(entries.members().cloned().collect()),
+        Shape::SortedSet(entries) => {
+            let members = entries.scores().map(|(name, score)| (name.clone(), score));
+            HeldValue::SortedSet(members.collect())
+        }
+        Shape::Map(entries) => {
+            let fields = entries.fields();
+            let fields = fields
+                .filter_map(|(name, values)| Some((name.clone(), field_json(*values.last()?))));
+            HeldValue::Map(fields.collect())
+        }
+    };
+    Some(KeyContent {
+        value,
+        expires,
+        read_at: None,
+        omitted: state.entries.excerpt.as_ref().map(|it| it.omitted),
+    })
+}
+
+/// A sample of the content of a state. It is all of it unless that is an excerpt, which may hold other
+/// entries too, and has a stand-in.
+pub(super) fn sampled(state: &State, content: KeyContent, sample: EntrySample) -> KeyContent {
+    match &state.entries.excerpt {
+        Some(excerpt) => (content.only(&excerpt.names)).within(&sample.spans(content.count())),
+        None => content,
+    }
+}
+
+pub(super) fn field_json(value: FieldValue<'_>) -> Bytes {
+    match value {
+        FieldValue::Json(json) => json.clone(),
+        FieldValue::Sum(sum) => sum.to_string().into(),
+    }
+}
+
+/// The string that a key holds.
+pub fn string(content: Option<&KeyContent>) -> Result<Option<Bytes>, CommandError> {
+    match content.map(|content| &content.value) {
+        None => Ok(None),
+        Some(HeldValue::Plain(json, None)) => Ok(Some(string_of(json))),
+        Some(HeldValue::Plain(bytes, Some(_))) => Ok(Some(bytes.clone())),
+        Some(HeldValue::Set(_) | HeldValue::Map(_) | HeldValue::SortedSet(_)) => {
+            Err(CommandError::WrongType)
+        }
+    }
+}

@@ -1,0 +1,42 @@
+//! Writes that only restate what their key holds, such as an add of a present member. They are stored, so that
+//! they win against a concurrent removal. That gives the key a new version, which must not fail a WATCH.
+
+use super::content::holds;
+use super::scores::score_of;
+use super::{CommandExecutor, version};
+use crate::dynamo::command::KeyCommand;
+use crate::dynamo::record::{ItemSlot, SlotEdit, ValueType};
+
+impl CommandExecutor<'_> {
+    /// Whether a command would leave a set or a sorted set as readers see it now.
+    pub(super) fn restates(&self, command: &KeyCommand) -> bool {
+        let shown = |of| {
+            let shown = self.state.at(self.bounds.now);
+            (holds(&shown, Some(of)) == Ok(true)).then_some(shown)
+        };
+        if let KeyCommand::Edit(edit) = command
+            && edit.of == ValueType::Set
+            && let Some(shown) = shown(edit.of)
+        {
+            edit.steps.iter().all(|(name, step)| {
+                let (of, name) = (edit.of, name.clone());
+                let items = shown.entries.in_slot(&ItemSlot { of, name });
+                *step != SlotEdit::Remove && !items.is_empty()
+            })
+        } else if let KeyCommand::Score(change) = command
+            && let Some(shown) = shown(ValueType::SortedSet)
+        {
+            (change.members.iter()).all(|(name, given)| match score_of(&shown, name) {
+                Some(_) if change.adds => given.get() == 0.0,
+                Some(old) => old == *given,
+                None => change.exists == Some(true),
+            })
+        } else {
+            false
+        }
+    }
+
+    pub(super) fn version(&self) -> i64 {
+        version(&self.state.at(self.bounds.now))
+    }
+}
