@@ -7,11 +7,11 @@ trap 'kill $(jobs -p) 2>/dev/null; wait; rm -rf "$work"' EXIT
 
 endpoints() { echo "127.0.0.1:$1,127.0.0.1:$(($1 + 10)),127.0.0.1:$(($1 + 20))"; }
 
-# A new cluster at $port, which commands go to from now on.
+# A new cluster at $port, which commands go to from now on. The arguments are for `quorate dev`.
 start() {
 	QUORATE_ENDPOINTS=$(endpoints "$port")
 	export QUORATE_ENDPOINTS
-	"$quorate" dev --dir "$work/$port" --base-port "$port" >/dev/null 2>&1 &
+	"$quorate" dev --dir "$work/$port" --base-port "$port" "$@" >/dev/null 2>&1 &
 	dev=$!
 	for node in 0 10 20; do
 		curl -sf --retry 30 --retry-delay 1 --retry-all-errors -o /dev/null "127.0.0.1:$((port + node))/readyz"
