@@ -240,6 +240,18 @@ fn the_table_of_redis_commands_is_that_of_the_code() {
     assert_eq!(listed, known.collect());
 }
 
+#[test]
+fn the_benchmark_runs_every_redis_command() {
+    let text = std::fs::read_to_string(root().join("benches/commands.txt")).unwrap();
+    let first_words = text
+        .split(['\n', ';'])
+        .filter_map(|it| it.split_whitespace().next());
+    let run: Vec<_> = first_words.map(str::to_lowercase).collect();
+    for name in COMMANDS.iter().map(|command| command.name) {
+        assert!(run.iter().any(|it| it == name), "{name} needs a line");
+    }
+}
+
 /// The example with all commented-out TOML lines uncommented.
 fn everything(text: &str) -> String {
     let is_key = |line: &str| {

@@ -33,7 +33,7 @@ const ROOMS: &[Room] = &[
     },
     Room {
         name: "executor",
-        may: &["dynamo", "wire", "limits"],
+        may: &["dynamo", "wire", "limits", "text"],
         never: &[],
     },
     Room {

@@ -410,7 +410,12 @@ impl Simulation {
         until: Duration,
     ) {
         let (is_local, id) = (to == origin.node, write.request.id);
+        let has_arrived = Rc::new(Cell::new(false));
         let work = move |it: &mut Self, reply: Outcome<DecideReply>| {
+            // Peers never send a change twice. An owner would recognise a PATCH, but not commands.
+            if has_arrived.replace(true) && matches!(write.op, WriteOp::Commands(_)) {
+                return;
+            }
             let early = match is_early {
                 false => EarlyReport::Nowhere,
                 true if is_local => EarlyReport::Message(Box::new(move |it, applied| {

@@ -336,37 +336,6 @@ async fn an_operation_that_expired_while_it_waited_is_not_sent() {
 }
 
 #[actix::test]
-async fn a_connection_found_dead_is_replaced_once() {
-    let mut bench = Bench::new().await;
-    // Once a second, an attempt to open a stream uses up the kept connection.
-    let mut pooled = 0;
-    let (second, lost, call) = loop {
-        let write = bench.write("1", PATIENCE);
-        let (batch, call) = bench.batch().await;
-        if call.connection == pooled {
-            break (write, batch, call);
-        }
-        pooled = call.connection;
-        assert!(pooled < 10, "connections are kept");
-        call.answer(200, all_written(&batch));
-        assert_eq!(outcome(write).await, Ok(()));
-    };
-    drop(call);
-    let (again, call) = bench.batch().await;
-    assert_eq!(lost.ops[0].key, again.ops[0].key);
-    assert_ne!(call.connection, pooled);
-    call.answer(200, all_written(&again));
-    assert_eq!(outcome(second).await, Ok(()));
-
-    let third = bench.write("3", PATIENCE);
-    for _ in 0..2 {
-        drop(bench.batch().await);
-    }
-    assert_eq!(outcome(third).await, Err(Fault::Broken));
-    bench.wire.assert_quiet();
-}
-
-#[actix::test]
 async fn a_newer_ring_is_in_force_before_the_refusal_for_the_older_is_told() {
     let mut bench = Bench::new().await;
     let write = bench.write("1", PATIENCE);

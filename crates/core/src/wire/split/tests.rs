@@ -81,9 +81,11 @@ impl StoredRows {
             executor.run_on_rows(commands, &mut ExecutorHooks::default(), record, self)
         });
         let returned = returned?;
-        let (mut split, before) = self.excerpt(&after.entries.excerpt.as_ref().unwrap().names);
-        split.replace(&before, &after);
-        self.store(split);
+        if let Some(changed) = &after.entries.excerpt {
+            let (mut split, before) = self.excerpt(&changed.names);
+            split.replace(&before, &after);
+            self.store(split);
+        }
         Some((after, returned))
     }
 
@@ -188,6 +190,11 @@ fn a_change_of_an_excerpt_equals_that_of_the_whole_here_and_on_every_replica() {
             };
             let other = run(&whole, 2, bounds, &[command(fmix64(!dice))]).0;
             let (expected, wanted) = run(&whole, 1, bounds, &commands);
+            if !after.is_excerpt() {
+                // The key has expired, and so lost all its rows.
+                assert_eq!((after, returned), (expected, wanted));
+                break;
+            }
             let split = SplitState::decode(&owner.head).unwrap();
             assert_eq!(split.digest(b"k"), state_digest(b"k", &expected, &[]));
             assert_eq!((owner.whole(), returned), (Ok(expected.clone()), wanted));

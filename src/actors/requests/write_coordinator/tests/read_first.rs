@@ -301,26 +301,17 @@ async fn an_idempotency_key_of_another_request_is_refused() {
 #[actix::test]
 async fn one_sibling_too_many_is_told_with_what_a_quorum_has_to_merge() {
     pause();
-    let noise = bytes::Bytes::from_static(b"\xc1");
-    for (again, readable) in [(encode_state(&state(&[1, 2, 3])), true), (noise, false)] {
+    let full = |values| Ok(RefusalKind::TooManySiblings.of(state(values)).into());
+    for (again, readable) in [(full(&[1, 2, 3]), true), (Err(Fault::Damaged), false)] {
         let mut stage = reading(&["a", "b", "c"]);
         let (coordinator, mut outcome) = start(&stage, put());
         let (_, _, answer) = stage.decide_write().await;
-        let full = encode_state(&state(&[1, 2]));
-        answer
-            .send(Ok(RefusalKind::TooManySiblings
-                .of(decode_state(&full).unwrap())
-                .into()))
-            .unwrap();
+        answer.send(full(&[1, 2])).unwrap();
         read_first(&mut stage, &[1, 2, 3], &[1, 2, 3]).await;
         let (_, asked, answer) = stage.decide_write().await;
         assert_eq!(asked.write.read.state(), Some(&state(&[1, 2, 3])));
         assert!(outcome.try_recv().is_err(), "no quorum has answered");
-        answer
-            .send(Ok(RefusalKind::TooManySiblings
-                .of(decode_state(&again).unwrap())
-                .into()))
-            .unwrap();
+        answer.send(again).unwrap();
         if !readable {
             stage
                 .decide_write()
