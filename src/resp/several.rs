@@ -233,12 +233,22 @@ async fn combine(db: Database, args: Vec<Bytes>) -> Parsed<RespReply> {
 }
 
 async fn sintercard(db: Database, args: Vec<Bytes>) -> Parsed<RespReply> {
-    let size = |text: &Bytes| whole_number(text).and_then(|number| usize::try_from(number).ok());
     let number = args.get(1).and_then(size).filter(|number| *number > 0);
     let number = number.ok_or(fixed("ERR numkeys should be greater than 0"))?;
     let (keys, options) = (args.get(2..).and_then(|rest| rest.split_at_checked(number))).ok_or(
         fixed("ERR Number of keys can't be greater than number of args"),
     )?;
+    let limit = count_limit(options)?;
+    let found = combined(&db, keys, b"sinter").await?.len();
+    Ok(count(found.min(limit)))
+}
+
+fn size(text: &Bytes) -> Option<usize> {
+    usize::try_from(whole_number(text)?).ok()
+}
+
+/// The most that `SINTERCARD` or `ZINTERCARD` answers with these options. `LIMIT 0` sets no limit.
+pub(super) fn count_limit(options: &[Bytes]) -> Parsed<usize> {
     let mut limit = 0;
     for option in options.chunks(2) {
         limit = match option {
@@ -248,6 +258,5 @@ async fn sintercard(db: Database, args: Vec<Bytes>) -> Parsed<RespReply> {
             _ => return Err(SYNTAX),
         };
     }
-    let found = combined(&db, keys, b"sinter").await?.len();
-    Ok(count(if limit > 0 { found.min(limit) } else { found }))
+    Ok(if limit > 0 { limit } else { usize::MAX })
 }

@@ -15,7 +15,7 @@ use super::ranges::members_reply;
 use super::reply::RespReply;
 use super::row::ReplySizeClass::{Entries, Little, Value};
 use super::row::{NO_PLACES, ON_DATA, RespCommand, on_key, on_keys};
-use super::several::fold;
+use super::several::{count_limit, fold};
 use super::strings::NO_FLOAT;
 use crate::actors::view::off_worker::{are_many, off_worker};
 use crate::dynamo::command::{
@@ -36,6 +36,7 @@ pub(super) const ROWS: &[RespCommand] = &[
     on_key("zrandmember", -2, Read, Entries, zrandmember),
     on_keys!("zunion", -3, Some(Read), NO_PLACES, ON_DATA, combine),
     on_keys!("zinter", -3, Some(Read), NO_PLACES, ON_DATA, combine),
+    on_keys!("zintercard", -3, Some(Read), NO_PLACES, ON_DATA, zintercard),
     on_keys!("zdiff", -3, Some(Read), NO_PLACES, ON_DATA, combine),
 ];
 
@@ -187,9 +188,9 @@ impl Aggregation {
     }
 }
 
-/// `ZUNION`, `ZINTER` and `ZDIFF`. NaN counts as 0.
-async fn combine(db: Database, args: Vec<Bytes>) -> Parsed<RespReply> {
-    let [name, number, rest @ ..] = &args[..] else {
+/// The name in lower case, the keys and the options of a command that counts its keys.
+fn counted_keys(args: &[Bytes]) -> Parsed<(String, &[Bytes], &[Bytes])> {
+    let [name, number, rest @ ..] = args else {
         return Err(SYNTAX);
     };
     let name = String::from_utf8_lossy(name).to_lowercase();
@@ -202,10 +203,16 @@ async fn combine(db: Database, args: Vec<Bytes>) -> Parsed<RespReply> {
         ))
     })?;
     let (keys, words) = rest.split_at_checked(number).ok_or(SYNTAX)?;
+    Ok((name, keys, words))
+}
+
+/// `ZUNION`, `ZINTER` and `ZDIFF`. NaN counts as 0.
+async fn combine(db: Database, args: Vec<Bytes>) -> Parsed<RespReply> {
+    let (name, keys, words) = counted_keys(&args)?;
     // As in Redis, a key of the wrong type is reported before a wrong option.
-    let (options, refusal) = match Aggregation::parse(words, number, name != "zdiff") {
+    let (options, refusal) = match Aggregation::parse(words, keys.len(), name != "zdiff") {
         Ok(options) => (options, None),
-        Err(refusal) => (Aggregation::parse(&[], number, false)?, Some(refusal)),
+        Err(refusal) => (Aggregation::parse(&[], keys.len(), false)?, Some(refusal)),
     };
     let (with_scores, options) = (options.with_scores, Arc::new((name, options)));
     let step = move |all: &mut BTreeMap<Bytes, Score>, at, content| {
@@ -234,6 +241,24 @@ async fn combine(db: Database, args: Vec<Bytes>) -> Parsed<RespReply> {
         members_reply(ordered(all), with_scores)
     })
     .await)
+}
+
+async fn zintercard(db: Database, args: Vec<Bytes>) -> Parsed<RespReply> {
+    let (_, keys, words) = counted_keys(&args)?;
+    let step = |all: &mut BTreeMap<Bytes, Score>, at, content| {
+        let other = scores_or_members(content)?;
+        if at == 0 {
+            *all = other;
+        } else {
+            all.retain(|member, _| other.contains_key(member));
+        }
+        Ok(0)
+    };
+    let all = fold(&db, keys, step).await?;
+    // Freeing many members is long work too.
+    let found = off_worker(are_many(all.len()), move || all.len()).await;
+    // As in Redis, a key of the wrong type is reported before a wrong option.
+    Ok(count(found.min(count_limit(words)?)))
 }
 
 fn or_zero(number: f64) -> Score {

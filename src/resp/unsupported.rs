@@ -23,7 +23,7 @@ const MISSING: &str = "acl bgrewriteaof bgsave blmove blmpop blpop brpop brpoplp
     pubsub|shardnumsub readonly readwrite replconf replicaof restore role rpop rpoplpush rpush rpushx save \
     script|debug sentinel shutdown slaveof sort sort_ro spublish ssubscribe sunsubscribe swapdb sync waitaof \
     xack xadd xautoclaim xclaim xdel xgroup xinfo xlen xpending xrange xread xreadgroup xrevrange xsetid xtrim \
-    zdiffstore zintercard zinterstore zmpop zpopmax zpopmin zrangestore zunionstore bf.add bf.exists ft.create \
+    zdiffstore zinterstore zmpop zpopmax zpopmin zrangestore zunionstore bf.add bf.exists ft.create \
     ft.search json.del json.get json.set ts.add ts.range";
 
 /// Those among them with which Redis 7.0 can write.
@@ -35,7 +35,7 @@ const WRITES: &str = "blmove blmpop blpop brpop brpoplpush bzmpop bzpopmax bzpop
 
 /// Those with which it reads. Clients probe with the rest, or 7.0 lacks it too.
 const READS: &str = "dump fcall_ro geodist geohash geopos geosearch lcs lindex llen lpos lrange object pfcount \
-    sort_ro xinfo xlen xpending xrange xread xrevrange zintercard";
+    sort_ro xinfo xlen xpending xrange xread xrevrange";
 
 /// Follows the code in the error of a script that has called a missing command. Its name follows.
 const IN_SCRIPT: &str = "Unknown Redis command called from script: Quorate lacks ";

@@ -43,7 +43,8 @@ const SORTED: &str = "\
     ZADD NAMES 0 field 0 field 0 field|ZRANGE NAMES name-bound name-bound BYLEX range-option*|\
     ZRANGEBYLEX NAMES name-bound name-bound range-option*|ZREVRANGEBYLEX NAMES name-bound name-bound range-option*|\
     ZLEXCOUNT NAMES name-bound name-bound|ZREMRANGEBYLEX NAMES name-bound name-bound|\
-    ZUNION counted-zsets union-option*|ZINTER counted-zsets union-option*|ZDIFF counted-zsets WITHSCORES?";
+    ZUNION counted-zsets union-option*|ZINTER counted-zsets union-option*|ZDIFF counted-zsets WITHSCORES?|\
+    ZINTERCARD counted-zsets limit*|ZINTERCARD counted-zsets limit? union-option?";
 
 /// Commands whose check needs further commands, or that end the connection.
 const ALONE: &str = "\
