@@ -3,7 +3,7 @@
 import itertools
 import json
 import os
-import random
+import secrets
 import socket
 import statistics
 import subprocess
@@ -41,6 +41,7 @@ class Redis:
         self.ask("SELECT", database)
 
     def ask(self, *words: object) -> object:
+        """Raises an error that is not expected."""
         texts = [str(word) for word in words]
         request = "".join(f"${len(text)}\r\n{text}\r\n" for text in texts)
         self.stream.write(f"*{len(texts)}\r\n{request}".encode())
@@ -51,6 +52,7 @@ class Redis:
         return reply
 
     def reply(self) -> object:
+        """Reads one reply."""
         line = self.stream.readline()
         kind, rest = line[:1], line[1:-2]
         if kind == b"*":
@@ -77,6 +79,7 @@ class Redis:
 
 
 def took(job: Callable[[], object]) -> float:
+    """The time of a job in milliseconds."""
     began = time.monotonic()
     job()
     return 1000 * (time.monotonic() - began)
@@ -110,13 +113,15 @@ def repeating(*jobs: Callable[[], object]) -> Iterator[list[float]]:
             thread.join()
 
 
-def status(node: int = 0) -> dict[str, dict[str, int]]:
-    with urllib.request.urlopen(f"http://127.0.0.1:{PORT + 10 * node + 1}/status") as answer:
+def status() -> dict[str, dict[str, int]]:
+    """The first node's status."""
+    with urllib.request.urlopen(f"http://127.0.0.1:{PORT + 1}/status") as answer:
         return dict(json.load(answer))
 
 
 def quorate(*words: str) -> None:
-    subprocess.run([PROGRAM, *words], check=True, capture_output=True)
+    """Runs the program."""
+    subprocess.run([PROGRAM, *words], check=True, capture_output=True)  # noqa: S603 - the program under test
 
 
 def compare(what: str, run: Callable[[int], float], rounds: int) -> bool:
@@ -129,6 +134,7 @@ def compare(what: str, run: Callable[[int], float], rounds: int) -> bool:
 
 
 def run_line(group: str, line: str, in_script: bool, nodes: dict[int, Redis], size: int) -> float:
+    """Fills the keys of a line, and gives the time of its commands."""
     node = Redis() if group == "none" else nodes[size]
     keys = [key for key in ADD if key in line.replace(";", "").split()]
     for key in keys or ([] if group == "none" else ["hash"]):
@@ -136,7 +142,7 @@ def run_line(group: str, line: str, in_script: bool, nodes: dict[int, Redis], si
     if group == "all":
         node.ask("SADD", "few", *range(10))
         node.ask("ZADD", "top", *(n // 2 for n in range(20)))
-    commands = [part.split() for part in line.replace("@", str(random.randrange(size - 10))).split(";")]
+    commands = [part.split() for part in line.replace("@", str(secrets.randbelow(size - 10))).split(";")]
     if in_script:
         commands = [["EVAL", "return redis.pcall(unpack(ARGV))", "1", keys[0], *words] for words in commands]
     return took(lambda: [node.ask(*words) for words in commands])
@@ -171,6 +177,7 @@ def commands() -> bool:
 
 
 def leaderboards() -> bool:
+    """The orders of all four must stay in memory."""
     node = Redis(3)
     for size, board in itertools.product(SIZES, range(4)):
         node.fill(f"board-{size}-{board}", max(100, size * 6 // 10))
@@ -185,6 +192,7 @@ def leaderboards() -> bool:
 
 
 def listing() -> bool:
+    """Listing and deleting must not read the entries."""
     node = Redis(4)
     node.ask("FLUSHALL")
     for number in range(8):
@@ -214,7 +222,7 @@ def neighbours() -> bool:
     for what, busy, size in (("quiet", 0, 0), ("beside small keys", 3, SIZES[0]), ("beside large keys", 3, LARGE)):
         with (
             repeating(*(partial(load, client, size) for client in clients[:busy])),
-            repeating(lambda: clients[3].ask("INCR", random.randrange(100))) as times,
+            repeating(lambda: clients[3].ask("INCR", secrets.randbelow(100))) as times,
         ):
             time.sleep(5)
         rates.append(len(times) / 5)
@@ -223,12 +231,14 @@ def neighbours() -> bool:
 
 
 def set_node(action: str, node: int) -> None:
+    """Kills a node, or starts it and waits for it."""
     quorate("dev", action, "--dir", DIRECTORY, f"n{node + 1}")
     while action == "start" and not is_ready(node):
         time.sleep(0.05)
 
 
 def is_ready(node: int) -> bool:
+    """Whether a node serves."""
     try:
         urllib.request.urlopen(f"http://127.0.0.1:{PORT + 10 * node}/readyz").close()
     except OSError:
@@ -273,6 +283,7 @@ def absence() -> bool:
 
 
 def sites() -> bool:
+    """Only the changed field must travel."""
     node = Redis()
     for size in SIZES:
         node.fill(f"hash-{size}", size)
