@@ -1,5 +1,7 @@
 //! Large hashes on real nodes, of which only the changes travel and are stored.
 
+mod faults;
+
 use std::collections::BTreeSet;
 use std::thread;
 
