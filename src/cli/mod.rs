@@ -179,7 +179,6 @@ enum Verb {
 
 impl Cli {
     /// Parses the command line and the environment. Exits on a usage error, or after printing help.
-    #[must_use]
     pub fn read() -> Self {
         let words = with_verb(std::env::args_os().collect());
         let command = environment::without_empty(by_tasks(Self::command()));
@@ -219,7 +218,6 @@ fn with_verb(mut words: Vec<OsString>) -> Vec<OsString> {
 }
 
 /// Runs the command, and prints its error to standard error.
-#[must_use]
 pub fn run(cli: Cli) -> ExitCode {
     let (stdout, stderr) = (io::stdout(), io::stderr());
     let is_terminal = stdout.is_terminal();

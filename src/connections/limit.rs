@@ -44,20 +44,17 @@ pub struct ConnectionPermit {
 
 impl Connections {
     /// Allows `limit` connections.
-    #[must_use]
     pub fn at_most(limit: usize) -> Arc<Self> {
         Self::of_clients(limit, Arc::default())
     }
 
     /// Allows `limit` connections, whose bytes in flight count as this traffic.
-    #[must_use]
     pub fn sharing(limit: usize, traffic: Arc<Traffic>) -> Arc<Self> {
         Self::new(limit, traffic, false)
     }
 
     /// The same for clients. Their pipelines are read slowly, and their stalled connections may be
     /// closed for memory. That would harm backups and the streams of other nodes.
-    #[must_use]
     pub fn of_clients(limit: usize, traffic: Arc<Traffic>) -> Arc<Self> {
         Self::new(limit, traffic, true)
     }
@@ -74,19 +71,16 @@ impl Connections {
     }
 
     /// The bytes in flight on the node.
-    #[must_use]
     pub fn traffic(&self) -> &Arc<Traffic> {
         &self.traffic
     }
 
     /// The number of open connections, and the limit.
-    #[must_use]
     pub fn count(&self) -> (usize, usize) {
         (self.lock().len(), self.limit)
     }
 
     /// Admits a new connection. `None` if the limit is reached and all connections are busy.
-    #[must_use]
     pub fn admit(self: &Arc<Self>) -> Option<ConnectionPermit> {
         let unsent = self.traffic.answers.of_connection(&self.traffic.events);
         let activity = Arc::new(Activity::idle(self.start, unsent));
@@ -129,7 +123,6 @@ impl Connections {
 
     /// Whether a connection that has read this much of a request must let others go first. A closed
     /// connection frees its memory at its next turn, and thousands of others could grow before that.
-    #[must_use]
     pub fn must_yield(&self, received: usize) -> bool {
         received >= SMALL_BUFFERS && self.is_freeing.load(Relaxed)
     }

@@ -45,7 +45,6 @@ pub struct TimedStream<T> {
 
 impl<T> TimedStream<T> {
     /// Wraps a fresh connection.
-    #[must_use]
     pub fn new(inner: T, permit: ConnectionPermit, timeout: Duration) -> Self {
         Self {
             inner,

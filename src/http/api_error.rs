@@ -34,13 +34,11 @@ macro_rules! codes {
             pub const ALL: &[Self] = &[$(Self::$name),+];
 
             /// The code as an answer shows it.
-            #[must_use]
             pub fn as_str(self) -> &'static str {
                 match self { $(Self::$name => $text),+ }
             }
 
             /// The HTTP status of this code.
-            #[must_use]
             pub fn status(self) -> StatusCode {
                 match self { $(Self::$name => StatusCode::$status),+ }
             }
@@ -223,7 +221,6 @@ impl ApiError {
     }
 
     /// The error's stable name.
-    #[must_use]
     pub fn code(&self) -> Code {
         self.code
     }

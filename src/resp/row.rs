@@ -204,7 +204,6 @@ impl RespCommand {
     }
 
     /// The key of a command that is on exactly one.
-    #[must_use]
     pub fn only_key<'a>(&self, args: &'a [Bytes]) -> Option<&'a Bytes> {
         match self.run_for(args) {
             CommandRun::Key(_) => args.get(usize::try_from(self.keys.0).ok()?),

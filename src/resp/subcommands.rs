@@ -55,7 +55,6 @@ pub(super) fn check_subcommand(command: &RespCommand, args: &[Bytes]) -> Parsed<
 }
 
 /// Whether Quorate has a command, named as in the statistics of Redis: `get`, or `client|list`.
-#[must_use]
 pub fn has_command(name: &str) -> bool {
     match name.split_once('|') {
         None => COMMANDS.iter().any(|command| command.name == name),

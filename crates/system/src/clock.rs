@@ -23,7 +23,6 @@ pub fn monotonic() -> Instant {
 }
 
 /// How long the calling thread has computed. Unlike the other clocks, it costs a system call.
-#[must_use]
 pub fn thread_time() -> Duration {
     Duration::try_from(clock_gettime(ClockId::ThreadCPUTime)).unwrap_or_default()
 }
@@ -45,7 +44,6 @@ pub struct Reading {
 }
 
 /// Reads both clocks.
-#[must_use]
 pub fn reading() -> Reading {
     Reading {
         wall: stamp(),
@@ -55,7 +53,6 @@ pub fn reading() -> Reading {
 
 impl Reading {
     /// Whether the wall clock was set since an earlier reading, or the machine was suspended.
-    #[must_use]
     pub fn has_jumped_since(self, earlier: Self) -> bool {
         let passed = self.monotonic.saturating_duration_since(earlier.monotonic);
         let expected = u128::from(earlier.wall.0) + passed.as_millis();

@@ -47,7 +47,6 @@ impl CrashPoint {
     ];
 
     /// Its name in `--crash-at` and in the record of a run.
-    #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
             Self::Decided => "decided",

@@ -86,7 +86,6 @@ impl ChannelState {
 
 impl ChannelHub {
     /// A hub with this much memory for subscriptions, and as much for messages.
-    #[must_use]
     pub fn new(bytes: usize) -> Self {
         Self(Arc::new(SharedChannels {
             state: Mutex::default(),
@@ -295,7 +294,6 @@ impl ChannelHub {
     }
 
     /// The number of subscribers of each topic, on all nodes.
-    #[must_use]
     pub fn subscriptions(&self) -> BTreeMap<ChannelTopic, usize> {
         let (state, mut all) = (self.lock(), BTreeMap::new());
         let own = state.own.all().map(|(topic, all)| (topic, all.len()));
@@ -307,14 +305,12 @@ impl ChannelHub {
     }
 
     /// The numbers of channels and of patterns that have subscribers at this node.
-    #[must_use]
     pub fn own_topics(&self) -> (usize, usize) {
         let state = self.lock();
         (state.own.channels.len(), state.own.patterns.len())
     }
 
     /// The number of subscribers of one channel, on all nodes.
-    #[must_use]
     pub fn subscribers(&self, channel: &[u8]) -> usize {
         let state = self.lock();
         let others = state

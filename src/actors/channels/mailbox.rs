@@ -52,13 +52,11 @@ impl Mailbox {
     }
 
     /// Its channels, and then its patterns.
-    #[must_use]
     pub fn topics(&self) -> Vec<ChannelTopic> {
         self.lock().topics.iter().cloned().collect()
     }
 
     /// How many channels and patterns it has.
-    #[must_use]
     pub fn counts(&self) -> (usize, usize) {
         let state = self.lock();
         (state.topics.len() - state.taken.1, state.taken.1)

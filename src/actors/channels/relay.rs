@@ -40,7 +40,6 @@ pub(super) struct ChannelLink<F> {
 
 impl ChannelRelay {
     /// A relay for the subscribers of this hub.
-    #[must_use]
     pub fn new(node: NodeContext, hub: ChannelHub) -> Self {
         let links = BTreeMap::new();
         Self { node, hub, links }

@@ -81,19 +81,16 @@ pub struct AdminHandle {
 
 impl AdminHandle {
     /// The ring and this node's part in it.
-    #[must_use]
     pub fn view(&self) -> std::sync::Arc<View> {
         self.view.load()
     }
 
     /// The node's lifecycle state.
-    #[must_use]
     pub fn standing(&self) -> std::sync::Arc<Standing> {
         self.standing.load()
     }
 
     /// The number of client requests in flight, and their limit.
-    #[must_use]
     pub fn in_flight(&self) -> (usize, usize) {
         (self.in_flight.count(), self.in_flight.capacity())
     }
@@ -159,7 +156,6 @@ impl AdminHandle {
     }
 
     /// The totals of read repairs, hedged reads and write-backs.
-    #[must_use]
     pub fn reads(&self) -> ReadTotals {
         self.reads.totals()
     }
@@ -180,13 +176,11 @@ impl AdminHandle {
     }
 
     /// The health of another node; `None` for this node.
-    #[must_use]
     pub fn health_of(&self, id: &NodeId) -> Option<std::sync::Arc<Health>> {
         (*id != self.view.load().me).then(|| self.health.of(id))
     }
 
     /// A member's state, derived from the ring.
-    #[must_use]
     pub fn state_of(&self, ring: &Ring, id: &NodeId) -> NodeState {
         let owns = || ring.placements.iter().any(|row| row.owners.contains(id));
         match ring.gains(id).next() {

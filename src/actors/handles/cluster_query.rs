@@ -47,7 +47,6 @@ impl<F: FnOnce(ClusterQuery) -> R, R: Future<Output: 'static>> Message for RunQu
 }
 
 /// All transfers of the move, including those to nodes that did not answer.
-#[must_use]
 pub fn every_transfer(ring: &Ring, answers: &Answers<Vec<Transfer>>) -> Vec<Transfer> {
     let known = answers
         .iter()
@@ -71,7 +70,6 @@ pub fn every_transfer(ring: &Ring, answers: &Answers<Vec<Transfer>>) -> Vec<Tran
 
 impl ClusterQuery {
     /// Queries the members of the current ring, and this node's own actors.
-    #[must_use]
     pub fn new(
         node: NodeContext,
         (handoff, retired_partitions): (Addr<Handoff>, Addr<RetiredPartitions>),

@@ -47,7 +47,6 @@ struct KeySample {
 
 impl Heartbeat {
     /// The heartbeat of one node.
-    #[must_use]
     pub fn new(node: NodeContext, logs: LogControl, keys: KeyNames) -> Self {
         Self {
             node,

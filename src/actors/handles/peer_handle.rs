@@ -119,7 +119,6 @@ impl<'a> ReplySize<'a> {
 impl PeerHandle {
     /// Whether the caller is the process that this node knows under that name. If not, a greeting
     /// is still due, or the caller runs on a copied data directory and must be refused.
-    #[must_use]
     pub fn recognises(&self, name: &str, process_id: Option<u64>) -> bool {
         let known = self.standing.load();
         let by_name = |id: &&NodeId| id.as_str() == name;

@@ -69,7 +69,6 @@ pub struct Watcher {
 
 impl Watcher {
     /// The first snapshot is taken when the actor starts.
-    #[must_use]
     pub fn new(node: AdminHandle) -> Self {
         Self {
             node,

@@ -84,7 +84,6 @@ pub struct To<'a> {
 
 impl<'a> To<'a> {
     /// A current or joining member of the caller's cluster.
-    #[must_use]
     pub fn node(cluster: Option<ClusterId>, node: &'a NodeId) -> Self {
         Self {
             cluster,
@@ -194,13 +193,11 @@ impl PeerPool {
 
 impl PeerClient {
     /// Makes the client of this thread.
-    #[must_use]
     pub fn new(proof: PeerIdentity) -> Self {
         Self::keeping_connections(proof, CONNECTION_LIFETIME)
     }
 
     /// The same with another lifetime of busy connections.
-    #[must_use]
     pub fn keeping_connections(proof: PeerIdentity, lifetime: Duration) -> Self {
         let pool = Rc::new(RefCell::new(PeerPool::new(&proof, lifetime)));
         Self {
@@ -229,7 +226,6 @@ impl PeerClient {
     }
 
     /// The time that a call to this address gets beyond its limit, because of the node's distance.
-    #[must_use]
     pub fn allowance(&self, address: &str) -> Duration {
         self.pool().distances.allowance(address)
     }

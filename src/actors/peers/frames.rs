@@ -32,7 +32,6 @@ pub enum Arrival {
 
 impl BatchCodec {
     /// Wraps the codec of a client or of a server.
-    #[must_use]
     pub fn new(inner: Codec) -> Self {
         Self {
             inner: inner.max_size(MAX_PEER_MESSAGE_BYTES),
@@ -83,7 +82,6 @@ impl Encoder<Message> for BatchCodec {
 }
 
 /// The stream after it has sent a frame of this size completely.
-#[must_use]
 pub fn after_sending<T>(frames: Framed<T, BatchCodec>, bytes: usize) -> Framed<T, BatchCodec> {
     if bytes <= KEPT_BYTES {
         return frames;

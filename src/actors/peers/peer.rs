@@ -81,7 +81,6 @@ struct Flush;
 
 impl Peer {
     /// A replica on the node of this name.
-    #[must_use]
     pub fn new(id: NodeId, parts: PeerParts, health: Arc<Health>) -> Self {
         Self {
             id,

@@ -46,7 +46,6 @@ pub struct Prober {
 
 impl Prober {
     /// Probes the members of the current ring, and records their health on the board.
-    #[must_use]
     pub fn new(view: RingView, health: HealthBoard, client: PeerClient, log: Logger) -> Self {
         Self {
             epoch: view.load().epoch(),
@@ -140,7 +139,6 @@ impl Prober {
 }
 
 /// The answer to a probe.
-#[must_use]
 pub fn pong(asked: &[u8], has_losses: bool) -> String {
     let losses = if has_losses { HAS_LOSSES } else { "" };
     if asked == TIME {

@@ -61,7 +61,6 @@ pub struct AntiEntropy {
 
 impl AntiEntropy {
     /// The first round begins when the actor starts.
-    #[must_use]
     pub fn new(node: NodeContext) -> Self {
         Self {
             node,

@@ -56,7 +56,6 @@ pub struct Handoff {
 
 impl Handoff {
     /// A handoff that reports to `done`.
-    #[must_use]
     pub fn new(node: NodeContext, done: Recipient<TransfersDone>) -> Self {
         Self {
             node,

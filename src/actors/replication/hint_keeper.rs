@@ -58,7 +58,6 @@ type Hint = (Key, Bytes);
 
 impl HintKeeper {
     /// The hint keeper of this node.
-    #[must_use]
     pub fn new(node: NodeContext, router: ReplicaRouter) -> Self {
         Self {
             delivery: Delivery { node, router },

@@ -64,7 +64,6 @@ pub struct Reaper {
 
 impl Reaper {
     /// A reaper with this grace period.
-    #[must_use]
     pub fn new(node: NodeContext, grace: Duration) -> Self {
         Self {
             node,

@@ -72,7 +72,6 @@ pub struct Recovery {
 
 impl Recovery {
     /// The actor for this node.
-    #[must_use]
     pub fn new(node: NodeContext) -> Self {
         Self {
             node,

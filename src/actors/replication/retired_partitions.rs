@@ -103,7 +103,6 @@ impl QuarantineHistory {
 
 impl RetiredPartitions {
     /// Keeps retired partitions for `time`.
-    #[must_use]
     pub fn new(node: NodeContext, time: Duration, past: QuarantineHistory) -> Self {
         let status = QuarantineStatus {
             seconds: time.as_secs(),

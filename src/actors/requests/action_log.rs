@@ -20,7 +20,6 @@ use crate::wire::trace::TraceId;
 pub const ACTIONS: [&str; 5] = ["set", "update", "delete", "get", "list"];
 
 /// A duration in the unit of log lines.
-#[must_use]
 pub fn nanos(duration: Duration) -> u64 {
     u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX)
 }
@@ -36,13 +35,11 @@ pub enum KeyNames {
 
 impl KeyNames {
     /// `Shown` if the flag is set, otherwise `Hashed`.
-    #[must_use]
     pub fn shown_if(are_shown: bool) -> Self {
         if are_shown { Self::Shown } else { Self::Hashed }
     }
 
     /// The key or its hash, as text.
-    #[must_use]
     pub fn show(self, key: &Key) -> String {
         match self {
             Self::Shown => name(key),
@@ -88,7 +85,6 @@ struct End {
 
 impl ActionLog {
     /// Logs every operation.
-    #[must_use]
     pub fn new(log: Logger, keys: KeyNames) -> Self {
         Self {
             log: Some(log),
@@ -97,7 +93,6 @@ impl ActionLog {
     }
 
     /// Logs nothing.
-    #[must_use]
     pub fn off() -> Self {
         Self {
             log: None,
@@ -106,13 +101,11 @@ impl ActionLog {
     }
 
     /// Starts the log entry of a read.
-    #[must_use]
     pub fn read(&self, read: &Read) -> Option<LoggedOperation> {
         self.begin("get", &read.key, &read.options)
     }
 
     /// Starts the log entry of a write.
-    #[must_use]
     pub fn write(&self, write: &Write) -> Option<LoggedOperation> {
         let name = match write.operation.op.kind() {
             WriteKind::Create => "set",

@@ -58,13 +58,11 @@ struct RequestPermit(Arc<InFlightCounts>);
 
 impl InFlight {
     /// Allows `most` concurrent requests.
-    #[must_use]
     pub fn at_most(limit: usize) -> Self {
         Self::sharing(limit, Arc::default())
     }
 
     /// Allows `limit` concurrent requests, whose records count as this traffic.
-    #[must_use]
     pub fn sharing(limit: usize, traffic: Arc<Traffic>) -> Self {
         let shared = Arc::new(InFlightCounts {
             now: AtomicUsize::new(0),
@@ -76,31 +74,26 @@ impl InFlight {
     }
 
     /// The bytes in flight.
-    #[must_use]
     pub fn traffic(&self) -> &Arc<Traffic> {
         &self.shared.traffic
     }
 
     /// The number of requests in flight.
-    #[must_use]
     pub fn count(&self) -> usize {
         self.shared.now.load(Ordering::Relaxed)
     }
 
     /// The outcomes of all requests so far.
-    #[must_use]
     pub fn counts(&self) -> &OperationCounts {
         &self.shared.counts
     }
 
     /// The hottest keys and the slowest requests.
-    #[must_use]
     pub fn sample(&self) -> &RequestSample {
         &self.shared.sample
     }
 
     /// The limit of concurrent requests.
-    #[must_use]
     pub fn capacity(&self) -> usize {
         self.limit
     }
@@ -212,7 +205,6 @@ pub struct Admission {
 impl Admission {
     /// The admission of one worker. It reports latency to `background` and outcomes to `actions`.
     /// `salt` is random.
-    #[must_use]
     pub fn new(
         router: ReplicaRouter,
         in_flight: InFlight,

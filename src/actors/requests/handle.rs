@@ -69,7 +69,6 @@ pub enum Readiness {
 
 impl Readiness {
     /// The state as answers show it.
-    #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Ready => "ready",
@@ -97,7 +96,6 @@ pub async fn cut_off(mut readiness: watch::Receiver<Readiness>) {
 
 impl NodeHandle {
     /// The codec is absent until the node belongs to a ring, and so knows its cluster.
-    #[must_use]
     pub fn new(
         read: Recipient<Read>,
         write: Recipient<Write>,
@@ -160,7 +158,6 @@ impl NodeHandle {
     }
 
     /// The node's bytes in flight.
-    #[must_use]
     pub fn traffic(&self) -> &Traffic {
         &self.traffic
     }
@@ -188,7 +185,6 @@ impl NodeHandle {
     }
 
     /// The time by which values expire.
-    #[must_use]
     pub fn time(&self) -> &ClusterTime {
         &self.time
     }
@@ -264,13 +260,11 @@ impl NodeHandle {
     }
 
     /// Makes and checks clocks; `None` until the node belongs to a ring.
-    #[must_use]
     pub fn clocks(&self) -> Option<Arc<ClockCodec>> {
         self.clocks.load_full()
     }
 
     /// Whether the node should be sent requests.
-    #[must_use]
     pub fn readiness(&self) -> Readiness {
         *self.readiness.borrow()
     }
@@ -281,7 +275,6 @@ impl NodeHandle {
     }
 
     /// Why the node does not serve yet.
-    #[must_use]
     pub fn waiting_for(&self) -> Option<String> {
         self.standing.load().waiting.clone()
     }

@@ -53,7 +53,6 @@ type Asked = (NodeId, Result<KeyReply, Fault>);
 
 impl ListCoordinator {
     /// A coordinator for a client's list.
-    #[must_use]
     pub fn new(router: ReplicaRouter, list: List, deadline: Instant) -> Self {
         Self {
             router,

@@ -55,7 +55,6 @@ pub struct ReadCoordinator {
 
 impl ReadCoordinator {
     /// A coordinator for a client's read. Its answer hides expired values.
-    #[must_use]
     pub fn new(
         router: ReplicaRouter,
         read: Read,
@@ -73,7 +72,6 @@ impl ReadCoordinator {
 
     /// A coordinator for the read before a write. It asks R owners, and settles for the write's own
     /// quorum if fewer answer.
-    #[must_use]
     pub fn for_write(
         router: ReplicaRouter,
         (read, needs_owner): (Read, bool),

@@ -56,7 +56,6 @@ impl ReadCounts {
     }
 
     /// The counts now.
-    #[must_use]
     pub fn totals(&self) -> ReadTotals {
         let load = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
         ReadTotals {

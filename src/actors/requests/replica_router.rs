@@ -99,7 +99,6 @@ impl fmt::Debug for ReplicaRouter {
 
 impl ReplicaRouter {
     /// `connect` creates the replica of a node on first use, including that of this node.
-    #[must_use]
     pub fn new(
         view: RingView,
         quorums: Quorums,
@@ -122,13 +121,11 @@ impl ReplicaRouter {
     }
 
     /// The ring as it is now.
-    #[must_use]
     pub fn view(&self) -> Arc<View> {
         self.0.view.load()
     }
 
     /// The time by which values expire.
-    #[must_use]
     pub fn time(&self) -> &ClusterTime {
         self.0.shared.health.time()
     }
@@ -195,7 +192,6 @@ impl ReplicaRouter {
 
     /// Sorts nodes in the order to ask them: this node, healthy nodes by latency, slow nodes, and
     /// unreachable nodes.
-    #[must_use]
     pub fn by_preference(&self, nodes: &[NodeId]) -> Vec<NodeId> {
         let me = &self.view().me;
         ranked(nodes, |id| (id != me, self.fitness(id)))
@@ -203,7 +199,6 @@ impl ReplicaRouter {
 
     /// The same order for a read. Among equals, each node prefers those that follow it by name: its
     /// reads then share few batches, and all nodes still get the same load.
-    #[must_use]
     pub fn for_reading(&self, nodes: &[NodeId]) -> Vec<NodeId> {
         let me = &self.view().me;
         ranked(nodes, |id| (id != me, self.fitness(id), id < me, id))
@@ -216,13 +211,11 @@ impl ReplicaRouter {
     }
 
     /// Whether the node answers in normal time, as far as is known.
-    #[must_use]
     pub fn prefers(&self, node: &NodeId) -> bool {
         self.0.shared.health.of(node).is_preferred()
     }
 
     /// Whether the node is known to be recovering lost records.
-    #[must_use]
     pub fn has_losses(&self, node: &NodeId) -> bool {
         let view = self.view();
         if *node == view.me {
@@ -233,19 +226,16 @@ impl ReplicaRouter {
     }
 
     /// Whether an operator has marked the node down.
-    #[must_use]
     pub fn avoids(&self, node: &NodeId) -> bool {
         self.0.shared.health.of(node).is_avoided()
     }
 
     /// Whether the node is believed to be reachable. This node always is.
-    #[must_use]
     pub fn reaches(&self, node: &NodeId) -> bool {
         *node == self.view().me || self.0.shared.health.of(node).is_reachable()
     }
 
     /// A node that keeps the ring below its newest level; this one while the rise is being voted on.
-    #[must_use]
     pub fn holding_level_back(&self) -> NodeId {
         let standing = self.0.shared.standing.load();
         let first = standing.holding_level_back.first().cloned();
@@ -253,31 +243,26 @@ impl ReplicaRouter {
     }
 
     /// R of a request.
-    #[must_use]
     pub fn read_quorum(&self, asked: Option<usize>) -> usize {
         asked.unwrap_or(self.0.quorums.read)
     }
 
     /// W of a request.
-    #[must_use]
     pub fn write_quorum(&self, asked: Option<usize>) -> usize {
         asked.unwrap_or(self.0.quorums.write)
     }
 
     /// The counters of hedges, write-backs and repairs.
-    #[must_use]
     pub fn counts(&self) -> &ReadCounts {
         &self.0.shared.counts
     }
 
     /// How long a read waits for a replica before it may ask one more.
-    #[must_use]
     pub fn hedge_delay(&self) -> Duration {
         self.0.hedge.borrow().delay()
     }
 
     /// Whether a read may ask an extra replica. If so, the hedge budget is charged.
-    #[must_use]
     pub fn may_hedge(&self) -> bool {
         self.0.hedge.borrow_mut().spend()
     }
@@ -288,13 +273,11 @@ impl ReplicaRouter {
     }
 
     /// The rate limiter for background work.
-    #[must_use]
     pub fn background(&self) -> &Background {
         &self.0.shared.background
     }
 
     /// Whether this read is one of those that ask every owner.
-    #[must_use]
     pub fn asks_all(&self) -> bool {
         self.0.hedge.borrow_mut().earn();
         let ((mut reads, mut next_run), now) = (self.0.sampling.get(), Instant::now());
@@ -321,7 +304,6 @@ impl ReplicaRouter {
     }
 
     /// Whether the partition is read from its incoming owners, as far as is known here.
-    #[must_use]
     pub fn reads_incoming(&self, view: &View, partition: Partition) -> bool {
         let (known, flipped) = &*self.0.flipped.borrow();
         let is_known = |ring: &Arc<Ring>| ring.move_epoch() == *known && view.is_moving(partition);
@@ -330,7 +312,6 @@ impl ReplicaRouter {
     }
 
     /// The logger of one request.
-    #[must_use]
     pub fn request_log(&self, options: &Options) -> RequestLog {
         RequestLog {
             parent: self.0.log.clone(),
@@ -354,7 +335,6 @@ impl RequestLog {
     }
 
     /// The request's id.
-    #[must_use]
     pub fn trace(&self) -> TraceId {
         self.trace
     }

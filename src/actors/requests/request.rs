@@ -60,7 +60,6 @@ pub struct Read {
 
 impl Read {
     /// A read of the whole record.
-    #[must_use]
     pub fn whole(key: Key, options: Options) -> Self {
         let wanted = Wanted::Whole;
         Self {
@@ -140,7 +139,6 @@ pub struct Listed {
 
 impl Listed {
     /// The entry for the result of a read; `None` if it has no value.
-    #[must_use]
     pub fn of(key: Key, state: State, with_values: bool) -> Option<Self> {
         let values = state.values();
         let bytes = values.iter().map(|one| length(one.shape)).sum();

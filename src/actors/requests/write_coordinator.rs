@@ -59,7 +59,6 @@ pub struct WriteCoordinator {
 
 impl WriteCoordinator {
     /// A coordinator for one write; `anonymous` identifies it if its client did not.
-    #[must_use]
     pub fn new(
         router: ReplicaRouter,
         write: Write,

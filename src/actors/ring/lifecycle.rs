@@ -151,7 +151,6 @@ impl StoredLifecycle {
     }
 
     /// Whether the other nodes have yet to check this start for a rollback.
-    #[must_use]
     pub fn is_doubtful(&self) -> bool {
         self.rollback.is_doubtful()
     }
@@ -159,7 +158,6 @@ impl StoredLifecycle {
 
 impl Lifecycle {
     /// Resumes from the stored state.
-    #[must_use]
     pub fn new(
         node: NodeContext,
         me: Me,

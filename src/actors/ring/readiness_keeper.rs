@@ -39,7 +39,6 @@ pub struct ReadinessKeeper {
 
 impl ReadinessKeeper {
     /// A keeper that publishes to `clocks` and `readiness`.
-    #[must_use]
     pub fn new(
         node: NodeContext,
         identity: PeerIdentity,

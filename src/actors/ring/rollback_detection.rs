@@ -71,7 +71,6 @@ impl RollbackDetector {
     }
 
     /// Whether the other nodes have yet to check this start.
-    #[must_use]
     pub fn is_doubtful(&self) -> bool {
         !self.settled
     }

@@ -38,7 +38,7 @@ impl SiteSender {
         let (board, mut last) = (self.link.board(), Instant::now());
         loop {
             sleep(PAUSE).await;
-            let Some(wanted) = self.circumstances() else {
+            let Some(wanted) = self.conditions() else {
                 continue;
             };
             let has_detour = self
@@ -74,7 +74,7 @@ impl SiteSender {
     }
 
     /// The ring, the processes and the token under which a comparison would begin now. `None` while the link is down.
-    fn circumstances(&self) -> Option<Compared> {
+    fn conditions(&self) -> Option<Compared> {
         let (basis, board) = (self.link.board().lock().basis?, self.link.board());
         let (_, token) = board.link(&self.site, |link| link.remote)?;
         self.is_open().then_some(Compared { basis, token })
@@ -102,7 +102,7 @@ impl SiteSender {
         board.link(&self.site, |link| link.progress = (0, total));
         while by_rank.values().any(|left| !left.is_empty()) {
             for left in by_rank.values_mut().filter(|left| !left.is_empty()) {
-                if self.circumstances() != Some(wanted) {
+                if self.conditions() != Some(wanted) {
                     return false;
                 }
                 let (equal, differing) = self.compare_roots(left).await.unwrap_or_default();

@@ -70,7 +70,6 @@ struct KeyCursor {
 
 impl KeyScanner {
     /// Lists these records, under the ring in force.
-    #[must_use]
     pub fn new(records: LocalRecords, view: RingView, time: ClusterTime) -> Self {
         Self {
             records,

@@ -91,7 +91,6 @@ impl std::fmt::Debug for LocalRecords {
 
 impl LocalRecords {
     /// The records that the engine holds.
-    #[must_use]
     pub fn new(engine: Arc<dyn Engine>, log: Logger) -> Self {
         Self {
             pool: engine.disk().and_then(|_| ReadPool::start()).map(Arc::new),
@@ -159,7 +158,6 @@ impl LocalRecords {
     }
 
     /// Whether reading the key, as a member of this set, may wait for the disk.
-    #[must_use]
     pub fn is_cold(&self, key: &Key, set: OwnerSet) -> bool {
         if let OwnerSet::Fallback(_) = set {
             return self.pool.is_some() && self.holds_hints();
@@ -233,13 +231,11 @@ impl LocalRecords {
     }
 
     /// When the first value of each partition expires.
-    #[must_use]
     pub fn next_expiry(&self) -> &NextExpiry {
         &self.next_expiry
     }
 
     /// The keys of recent commits, for watching nodes.
-    #[must_use]
     pub fn commits(&self) -> &CommitFeed {
         &self.commits
     }
@@ -380,7 +376,6 @@ impl LocalRecords {
     }
 
     /// The damaged records found so far.
-    #[must_use]
     pub fn damage(&self) -> &DamageBoard {
         &self.damage
     }
@@ -415,7 +410,6 @@ pub struct LocalReader {
 
 impl LocalReader {
     /// A reader of these records, under the current ring.
-    #[must_use]
     pub fn new(records: LocalRecords, view: RingView) -> Self {
         Self { records, view }
     }

@@ -104,7 +104,6 @@ impl Drop for WaitGuard<'_> {
 
 impl Background {
     /// Starts the controller on a thread.
-    #[must_use]
     pub fn start(thread: &ArbiterHandle) -> Self {
         let [reads, writes] = [(); 2].map(|()| Histogram::of_durations());
         let latency = Arc::new(Latency { reads, writes });
@@ -147,7 +146,6 @@ impl Background {
     }
 
     /// Whether the queue of this kind is so long that optional work should be dropped.
-    #[must_use]
     pub fn is_crowded(&self, kind: WorkKind) -> bool {
         self.waiting_of(kind).load(Ordering::Relaxed) >= CROWD
     }

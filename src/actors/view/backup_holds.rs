@@ -24,7 +24,6 @@ pub struct BackupHolds(Arc<Mutex<BTreeMap<u64, Instant>>>);
 impl BackupHolds {
     /// Begins a hold and returns its id; `None` if there are too many. The id is random, so that a
     /// hold is unknown after a restart.
-    #[must_use]
     pub fn begin(&self) -> Option<u64> {
         let (mut holds, id) = (self.in_force(), fastrand::u64(..));
         (holds.len() < MAX_HOLDS).then(|| {
@@ -34,7 +33,6 @@ impl BackupHolds {
     }
 
     /// Ends a hold, and returns whether it was in force until now.
-    #[must_use]
     pub fn end(&self, id: u64) -> bool {
         self.in_force().remove(&id).is_some()
     }

@@ -55,7 +55,6 @@ impl DecisionClock for ClusterTime {
 
 impl ClusterTime {
     /// The time of a node that has not compared its clock yet.
-    #[must_use]
     pub fn unknown() -> Self {
         Self(Arc::new(TimeKnowledge {
             correction: ArcSwapOption::empty(),
@@ -64,7 +63,6 @@ impl ClusterTime {
     }
 
     /// The time by the last correction, or by this node's clock alone. Nothing may expire by it.
-    #[must_use]
     pub fn estimate(&self) -> u64 {
         let correction = self.0.correction.load();
         let millis = correction.as_ref().map_or(0, |c| c.millis);
@@ -72,7 +70,6 @@ impl ClusterTime {
     }
 
     /// Milliseconds since 1970; `None` if this node cannot know the time.
-    #[must_use]
     pub fn now(&self) -> Option<u64> {
         let (correction, own) = (self.0.correction.load(), reading());
         let valid = correction.as_ref().filter(|c| !own.has_jumped_since(c.at));
@@ -94,7 +91,6 @@ impl ClusterTime {
     }
 
     /// How far the cluster's time is ahead of this node's clock, in milliseconds, if known.
-    #[must_use]
     pub fn correction(&self) -> Option<i64> {
         self.0.correction.load().as_ref().map(|known| known.millis)
     }
@@ -106,7 +102,6 @@ impl ClusterTime {
     }
 
     /// Whether the time was needed and unknown since the last call.
-    #[must_use]
     pub fn take_missed(&self) -> bool {
         self.0.is_missed.swap(false, Ordering::Relaxed)
     }

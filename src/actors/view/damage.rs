@@ -72,13 +72,11 @@ impl DamageBoard {
     }
 
     /// How many damaged records were found since the start.
-    #[must_use]
     pub fn found(&self) -> u64 {
         self.0.found.load(Ordering::Relaxed)
     }
 
     /// How many of them were repaired.
-    #[must_use]
     pub fn mended(&self) -> u64 {
         self.0.mended.load(Ordering::Relaxed)
     }

@@ -23,7 +23,6 @@ enum ReplySlot<T> {
 
 impl<T> Deferred<T> {
     /// Creates both ends.
-    #[must_use]
     pub fn new() -> (Reply<T>, Self) {
         let slot = Rc::new(Cell::new(ReplySlot::Empty));
         (Reply(Rc::clone(&slot)), Self(slot))
@@ -51,7 +50,6 @@ impl<T> Reply<T> {
     }
 
     /// Whether the sender may still be waiting.
-    #[must_use]
     pub fn is_awaited(&self) -> bool {
         let slot = self.0.replace(ReplySlot::Empty);
         let gone = matches!(&slot, ReplySlot::Asked(sender) if sender.is_closed());

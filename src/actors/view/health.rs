@@ -72,7 +72,6 @@ impl Health {
     }
 
     /// Records the start of a call.
-    #[must_use]
     pub fn attempt(self: &Arc<Self>, call: Call) -> Attempt {
         let kind = match call {
             Call::Light => CallKind::Read,
@@ -82,7 +81,6 @@ impl Health {
     }
 
     /// Records the start of a probe.
-    #[must_use]
     pub fn probe(self: &Arc<Self>) -> Attempt {
         self.attempt_of(Call::Light, CallKind::Probe)
     }
@@ -100,7 +98,6 @@ impl Health {
     }
 
     /// The outcomes of all calls to the node.
-    #[must_use]
     pub fn calls(&self) -> &CallCounts {
         &self.calls
     }
@@ -116,7 +113,6 @@ impl Health {
     }
 
     /// The node's current rating.
-    #[must_use]
     pub fn condition(&self) -> Reachability {
         match self.condition.load(Ordering::Relaxed) {
             0 => Reachability::Preferred,
@@ -127,25 +123,21 @@ impl Health {
 
     /// Whether it is failing or silent. An operator's mark does not count: it only steers new
     /// requests, and must not leave the writes in flight without an outcome.
-    #[must_use]
     pub fn is_lost(&self) -> bool {
         self.condition() == Reachability::Unreachable
     }
 
     /// Whether it is neither lost nor marked down. A node that was never called counts as reachable.
-    #[must_use]
     pub fn is_reachable(&self) -> bool {
         !self.is_lost() && !self.is_avoided()
     }
 
     /// Whether the last call failed to connect, or its connection broke.
-    #[must_use]
     pub fn has_failed(&self) -> bool {
         self.detector().has_failed()
     }
 
     /// Since when it has been unreachable, if it is.
-    #[must_use]
     pub fn lost_since(&self) -> Option<Instant> {
         if !self.is_lost() {
             return None;
@@ -155,13 +147,11 @@ impl Health {
     }
 
     /// Whether it answers, and in normal time.
-    #[must_use]
     pub fn is_preferred(&self) -> bool {
         self.condition() == Reachability::Preferred && !self.is_avoided()
     }
 
     /// Whether an operator has marked it down.
-    #[must_use]
     pub fn is_avoided(&self) -> bool {
         self.avoided.load(Ordering::Relaxed)
     }
@@ -172,7 +162,6 @@ impl Health {
     }
 
     /// Whether the node last reported that it is recovering lost records.
-    #[must_use]
     pub fn has_losses(&self) -> bool {
         self.has_losses.load(Ordering::Relaxed)
     }
@@ -183,7 +172,6 @@ impl Health {
     }
 
     /// How far its clock is ahead of this node's, in milliseconds, if known.
-    #[must_use]
     pub fn clock_lead(&self) -> Option<i64> {
         Some(self.clock_lead_ms.load(Ordering::Relaxed)).filter(|lead| *lead != UNKNOWN)
     }
@@ -200,13 +188,11 @@ impl Health {
     }
 
     /// The smoothed time of recent answers; zero before the first.
-    #[must_use]
     pub fn latency(&self) -> Duration {
         Duration::from_micros(self.latency_us.load(Ordering::Relaxed))
     }
 
     /// Operations that wait for this node, or for its answer, on all workers.
-    #[must_use]
     pub fn queued(&self) -> usize {
         self.queued.load(Ordering::Relaxed)
     }
@@ -296,7 +282,6 @@ impl Default for HealthBoard {
 
 impl HealthBoard {
     /// An empty board. The members' clocks correct `time`.
-    #[must_use]
     pub fn new(time: ClusterTime) -> Self {
         let began = Instant::now();
         Self(Arc::new(HealthTable {
@@ -311,7 +296,6 @@ impl HealthBoard {
     }
 
     /// The cluster's time.
-    #[must_use]
     pub fn time(&self) -> &ClusterTime {
         &self.0.time
     }
@@ -328,7 +312,6 @@ impl HealthBoard {
     }
 
     /// The entry of a node, made when first asked for.
-    #[must_use]
     pub fn of(&self, node: &NodeId) -> Arc<Health> {
         if let Some(known) = self.0.nodes.load().get(node) {
             return known.clone();
@@ -345,7 +328,6 @@ impl HealthBoard {
 
     /// Rates all nodes by their silence and relative latency, and returns the changes. The prober
     /// calls it periodically.
-    #[must_use]
     pub fn review(&self) -> Vec<HealthChange> {
         let nodes = self.0.nodes.load();
         let mut last = self.0.last.lock().unwrap_or_else(PoisonError::into_inner);

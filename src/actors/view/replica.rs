@@ -101,7 +101,6 @@ pub struct ReplicaKeys {
 
 impl ReplicaKeys {
     /// A call whose remaining time starts now.
-    #[must_use]
     pub fn now(call: KeyCall) -> Self {
         let deadline = Instant::now() + Duration::from_millis(call.left_ms);
         Self { call, deadline }

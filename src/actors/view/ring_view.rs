@@ -18,7 +18,6 @@ pub struct RingPublisher(Arc<ArcSwap<View>>);
 
 impl RingView {
     /// The view as it is now; it does not change under its holder.
-    #[must_use]
     pub fn load(&self) -> Arc<View> {
         self.0.load_full()
     }
@@ -26,13 +25,11 @@ impl RingView {
 
 impl RingPublisher {
     /// A publisher and the first view.
-    #[must_use]
     pub fn new(view: View) -> Self {
         Self(Arc::new(ArcSwap::from_pointee(view)))
     }
 
     /// A reader of the published views.
-    #[must_use]
     pub fn view(&self) -> RingView {
         RingView(Arc::clone(&self.0))
     }

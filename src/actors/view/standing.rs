@@ -37,7 +37,6 @@ pub struct StandingPublisher(Arc<ArcSwap<Standing>>);
 
 impl StandingView {
     /// The current snapshot.
-    #[must_use]
     pub fn load(&self) -> Arc<Standing> {
         self.0.load_full()
     }
@@ -59,7 +58,6 @@ impl Default for StandingPublisher {
 
 impl StandingPublisher {
     /// A reader of the published snapshots.
-    #[must_use]
     pub fn view(&self) -> StandingView {
         StandingView(self.0.clone())
     }

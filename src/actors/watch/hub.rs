@@ -80,7 +80,6 @@ impl Default for HubState {
 
 impl WatchHub {
     /// The numbers of requests that wait for a key, and of streams.
-    #[must_use]
     pub fn watchers(&self) -> (usize, usize) {
         let watchers = locked(&self.0.watchers);
         let inboxes = || watchers.values().flat_map(BTreeMap::values);
@@ -89,7 +88,6 @@ impl WatchHub {
     }
 
     /// How many resets were sent for this reason.
-    #[must_use]
     pub fn resets(&self, reason: ResetReason) -> u64 {
         self.0.resets.at(reason as usize)
     }

@@ -73,7 +73,6 @@ impl<T> Question<T> {
 
 impl WatchReader {
     /// `deadline` is the time for each read and each page.
-    #[must_use]
     pub fn new(router: ReplicaRouter, deadline: Duration, traffic: Arc<Traffic>) -> Self {
         Self {
             router,

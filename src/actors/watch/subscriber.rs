@@ -57,7 +57,6 @@ impl Actor for Subscriber {
 
 impl Subscriber {
     /// A subscriber for the watchers of this hub.
-    #[must_use]
     pub fn new(node: NodeContext, hub: WatchHub, traffic: Arc<Traffic>) -> Self {
         let changed = Rc::default();
         Self {

@@ -60,7 +60,6 @@ impl From<Failure> for WatchEnd {
 
 impl WatchPlaces {
     /// Allows `limit` watchers.
-    #[must_use]
     pub fn at_most(limit: usize) -> Self {
         let free = Arc::new(Semaphore::new(limit));
         Self { free, limit }

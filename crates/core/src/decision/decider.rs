@@ -275,7 +275,7 @@ impl Decider<'_> {
         write: &DecideRequest,
         bounds: TimeAndLimits,
     ) -> Result<NewState, WriteRefusal> {
-        let circumstances = WriteArrival {
+        let arrival = WriteArrival {
             key: key.hash(),
             bounds,
             now: self.age,
@@ -283,9 +283,7 @@ impl Decider<'_> {
             lost_since: self.lost_since,
         };
         let (record, next) = ((state, self.usable(own_writer)), self.next_writer);
-        let decided = self
-            .requests
-            .decide(record, write, circumstances, || next)?;
+        let decided = self.requests.decide(record, write, arrival, || next)?;
         Ok(NewState {
             returned: decided.returned(),
             state: decided.state,

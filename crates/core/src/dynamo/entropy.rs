@@ -47,7 +47,6 @@ pub struct Lag {
 impl Pair {
     /// Starts a comparison. Both nodes of a pair compare. The one that `yields` waits one round
     /// longer, so that usually only the other one repairs.
-    #[must_use]
     pub fn new(yields: bool) -> Self {
         Self {
             extra_rounds: u32::from(yields),
@@ -107,7 +106,6 @@ impl Pair {
     }
 
     /// How far the two are apart.
-    #[must_use]
     pub fn lag(&self, now: Duration) -> Lag {
         Lag {
             partitions: self.differing.len(),

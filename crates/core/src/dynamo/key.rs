@@ -16,7 +16,6 @@ pub const MAX_KEY_BYTES: usize = 1024;
 const REDIS_PREFIX: &[u8] = b"redis/";
 
 /// The longest key with this beginning. Redis clients have [`MAX_KEY_BYTES`] behind their database.
-#[must_use]
 pub fn longest_key(start: &[u8]) -> usize {
     MAX_KEY_BYTES + usize::from(start.starts_with(REDIS_PREFIX)) * "redis/15/".len()
 }
@@ -59,13 +58,11 @@ impl Key {
     }
 
     /// Whether release 0.3 refuses it.
-    #[must_use]
     pub fn is_long(&self) -> bool {
         self.0.len() > MAX_KEY_BYTES
     }
 
     /// The key's bytes.
-    #[must_use]
     pub fn as_bytes(&self) -> &Bytes {
         &self.0
     }
@@ -77,7 +74,6 @@ impl Key {
     }
 
     /// Where the key lies on the circle.
-    #[must_use]
     pub fn hash(&self) -> KeyHash {
         KeyHash::of(&self.0)
     }
@@ -91,19 +87,16 @@ impl fmt::Debug for Key {
 
 impl KeyHash {
     /// The hash of raw key bytes.
-    #[must_use]
     pub fn of(bytes: &[u8]) -> Self {
         Self(fmix64(fnv1a64(bytes)))
     }
 
     /// The hash as a number.
-    #[must_use]
     pub fn as_u64(self) -> u64 {
         self.0
     }
 
     /// The partition that holds this position: the top bits.
-    #[must_use]
     pub fn partition(self) -> Partition {
         Partition(u16::from((self.0 >> 56) as u8))
     }
@@ -111,19 +104,16 @@ impl KeyHash {
 
 impl Partition {
     /// The partition with this number, if there is one.
-    #[must_use]
     pub fn new(number: u16) -> Option<Self> {
         (number < PARTITIONS).then_some(Self(number))
     }
 
     /// The partition's number, `0..PARTITIONS`.
-    #[must_use]
     pub fn number(self) -> u16 {
         self.0
     }
 
     /// The number as an index into a table of [`PARTITIONS`] rows.
-    #[must_use]
     pub fn index(self) -> usize {
         usize::from(self.0)
     }
@@ -135,7 +125,6 @@ impl Partition {
 }
 
 /// FNV-1a over the raw bytes.
-#[must_use]
 pub fn fnv1a64(bytes: &[u8]) -> u64 {
     let mut hasher = FnvHasher::default();
     hasher.write(bytes);
@@ -143,7 +132,6 @@ pub fn fnv1a64(bytes: &[u8]) -> u64 {
 }
 
 /// The 64-bit finaliser of `MurmurHash3`: every input bit reaches every output bit.
-#[must_use]
 pub fn fmix64(mut h: u64) -> u64 {
     h ^= h >> 33;
     h = h.wrapping_mul(0xff51_afd7_ed55_8ccd);

@@ -110,7 +110,6 @@ pub struct Candidate {
 
 impl KeyRange {
     /// The key after which the range begins; `None` if it begins with the first key.
-    #[must_use]
     pub fn start(&self) -> Option<Key> {
         let after = self.after.as_ref().and_then(|after| {
             let is_cut = after.len() == MAX_KEY_BYTES && after.ends_with(&[u8::MAX]);
@@ -132,7 +131,6 @@ impl KeyRange {
     }
 
     /// The prefix that the key is folded into, if any.
-    #[must_use]
     pub fn folded<'a>(&self, key: &'a [u8]) -> Option<&'a [u8]> {
         let (rest, delimiter) = (key.get(self.base..)?, &self.delimiter[..]);
         let is_it = |part: &[u8]| part == delimiter;
@@ -143,7 +141,6 @@ impl KeyRange {
 }
 
 /// The last possible key with this prefix.
-#[must_use]
 pub fn last_of(prefix: &[u8]) -> Option<Key> {
     let mut last = prefix.to_vec();
     last.resize(longest_key(prefix), u8::MAX);
@@ -169,7 +166,6 @@ pub struct Survey<'a> {
 
 impl<'a> Survey<'a> {
     /// Needs R owners of each partition.
-    #[must_use]
     pub fn new(ring: &'a Ring, needed: usize) -> Self {
         let (quorum, replies) = (ListQuorum::new(ring, needed), Vec::new());
         Self { quorum, replies }
@@ -183,7 +179,6 @@ impl<'a> Survey<'a> {
 
     /// The candidates up to the last key that every node has scanned, and that key; `None` at the
     /// end of the range.
-    #[must_use]
     pub fn merged(&self, range: &KeyRange) -> (Vec<Candidate>, Option<Bytes>) {
         let replies = || self.replies.iter();
         let until = replies().filter_map(|reply| reply.until.as_ref()).min();
@@ -213,7 +208,6 @@ impl<'a> Survey<'a> {
     }
 
     /// The first candidates of a sweep, in the part of the ring that every node has scanned.
-    #[must_use]
     pub fn swept(&self, limit: usize) -> LowestKeys<Candidate> {
         let end = self.replies.iter().filter_map(|reply| reply.swept_to).min();
         let mut lowest = LowestKeys::new(limit, end);
@@ -267,7 +261,6 @@ impl<T> Default for Page<T> {
 
 impl<T> Page<T> {
     /// How many keys and prefixes there are.
-    #[must_use]
     pub fn count(&self) -> usize {
         self.keys.len() + self.prefixes.len()
     }

@@ -19,7 +19,6 @@ use super::key::{KeyHash, PARTITIONS, fmix64};
 pub const LEAVES: usize = 1024;
 
 /// The number that stands for one record: its key and its encoded state.
-#[must_use]
 pub fn record_digest(key: &[u8], state: &[u8]) -> u64 {
     let mut hasher = FnvHasher::default();
     hasher.write(&(key.len() as u64).to_le_bytes());
@@ -51,13 +50,11 @@ pub struct Leaf(u16);
 
 impl Leaf {
     /// The leaf with this number, if there is one.
-    #[must_use]
     pub fn new(number: u16) -> Option<Self> {
         (usize::from(number) < LEAVES).then_some(Self(number))
     }
 
     /// Where in its partition a key lies: the bits of its hash below those of the partition.
-    #[must_use]
     pub fn of(hash: KeyHash) -> Self {
         let below = hash.as_u64() << PARTITIONS.trailing_zeros();
         let [_, _, _, _, _, _, high, low] =
@@ -66,7 +63,6 @@ impl Leaf {
     }
 
     /// The leaf's number, `0..LEAVES`.
-    #[must_use]
     pub fn number(self) -> u16 {
         self.0
     }
@@ -84,19 +80,16 @@ impl Default for LeafDigests {
 
 impl LeafDigests {
     /// Wraps digests from a peer; `None` unless there are [`LEAVES`] of them.
-    #[must_use]
     pub fn from_slice(leaves: &[u64]) -> Option<Self> {
         leaves.try_into().ok().map(|leaves| Self(Box::new(leaves)))
     }
 
     /// The digests in the order in which they are sent.
-    #[must_use]
     pub fn as_slice(&self) -> &[u64] {
         self.0.as_slice()
     }
 
     /// The digest of one leaf.
-    #[must_use]
     pub fn leaf(&self, leaf: Leaf) -> u64 {
         self.0.get(usize::from(leaf.0)).copied().unwrap_or_default()
     }
@@ -109,13 +102,11 @@ impl LeafDigests {
     }
 
     /// The digest of the whole partition: what [`Digest::toggle`] makes of the same records.
-    #[must_use]
     pub fn root(&self) -> Digest {
         Digest(self.0.iter().fold(0, |all, leaf| all ^ leaf))
     }
 
     /// The leaves in which the two differ, in order; none exactly when they are equal.
-    #[must_use]
     pub fn differing(&self, other: &Self) -> Vec<Leaf> {
         let pairs = (0..).map(Leaf).zip(self.0.iter().zip(other.0.iter()));
         let unequal = pairs.filter(|(_, (a, b))| a != b);

@@ -52,7 +52,6 @@ impl NodeId {
     }
 
     /// The name as text.
-    #[must_use]
     pub fn as_str(&self) -> &str {
         &self.0
     }

@@ -39,7 +39,6 @@ pub struct Observation {
 
 impl Quarantine {
     /// A quarantine of length `time`, with the copies that were kept so far.
-    #[must_use]
     pub fn new(time: Duration, kept: impl IntoIterator<Item = (Partition, Kept)>) -> Self {
         let kept = kept.into_iter().collect();
         Self { time, kept }
@@ -65,7 +64,6 @@ impl Quarantine {
     }
 
     /// The copies that may be removed now.
-    #[must_use]
     pub fn due(&self) -> Vec<Partition> {
         let due = |kept: &Kept| kept.acknowledged && kept.waited >= self.time;
         let due = self.kept.iter().filter(|(_, kept)| due(kept));
@@ -73,13 +71,11 @@ impl Quarantine {
     }
 
     /// Whether a copy still waits for a member's acknowledgement.
-    #[must_use]
     pub fn waits_for_members(&self) -> bool {
         self.kept.values().any(|kept| !kept.acknowledged)
     }
 
     /// The time until the last copy may be removed.
-    #[must_use]
     pub fn left(&self) -> Duration {
         let left = |kept: &Kept| self.time.saturating_sub(kept.waited);
         self.kept.values().map(left).max().unwrap_or_default()

@@ -55,7 +55,6 @@ impl Steadiness {
     }
 
     /// How long the node has been steady; zero if it is stalled now.
-    #[must_use]
     pub fn steady(&self, now: Duration) -> Duration {
         if now.saturating_sub(self.observed) > STALL {
             return Duration::ZERO;
@@ -149,7 +148,6 @@ impl Candidates {
     }
 
     /// Whether any waits for the floors of the sites.
-    #[must_use]
     pub fn await_floors(&self) -> bool {
         self.0
             .values()
@@ -166,13 +164,11 @@ impl Candidates {
     }
 
     /// The number of tracked tombstones.
-    #[must_use]
     pub fn len(&self) -> usize {
         self.0.values().map(Tracked::len).sum()
     }
 
     /// Whether no tombstone is tracked.
-    #[must_use]
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }

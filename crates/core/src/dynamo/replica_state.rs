@@ -116,7 +116,6 @@ pub enum StoreHistory {
 impl ReplicaState {
     /// The state after an event, given the partition's `row` in the current ring. `None` if the
     /// event is invalid in this state.
-    #[must_use]
     pub fn next(self, event: ReplicaEvent, row: &Placement, me: &NodeId) -> Option<Self> {
         use Records::{Complete, Filling, Outdated, Own};
         let (owns, moves) = (row.owners.contains(me), row.incoming.is_some());
@@ -228,7 +227,6 @@ pub struct View {
 
 impl View {
     /// The view of a node that has no ring yet.
-    #[must_use]
     pub fn without_ring(me: NodeId) -> Self {
         Self {
             me,
@@ -276,7 +274,6 @@ impl View {
     }
 
     /// The view after an event on a partition; `None` if the event is invalid.
-    #[must_use]
     pub fn after(&self, event: ReplicaEvent, partition: Partition) -> Option<Self> {
         let row = self.ring.as_ref()?.placement(partition);
         let state = self.replica(partition).next(event, row, &self.me)?;
@@ -286,7 +283,6 @@ impl View {
     }
 
     /// What this node holds of a partition.
-    #[must_use]
     pub fn replica(&self, partition: Partition) -> ReplicaState {
         self.replicas
             .get(partition.index())
@@ -302,19 +298,16 @@ impl View {
     }
 
     /// Whether this node has stopped serving reads of the partition as its previous owner.
-    #[must_use]
     pub fn is_flipped(&self, partition: Partition) -> bool {
         matches!(self.replica(partition), ReplicaState::Held(_, reads) if reads > Reads::Served)
     }
 
     /// Whether everything acknowledged before the move under way is here.
-    #[must_use]
     pub fn is_complete(&self, partition: Partition) -> bool {
         self.records(partition) == Some(Records::Complete)
     }
 
     /// Whether this node owns the partition and lacks records that it has acknowledged.
-    #[must_use]
     pub fn is_recovering(&self, partition: Partition) -> bool {
         let lacks_some = self
             .records(partition)
@@ -323,14 +316,12 @@ impl View {
     }
 
     /// Whether this node owns the partition, and its records come from an older store.
-    #[must_use]
     pub fn is_rolled_back(&self, partition: Partition) -> bool {
         self.has_old_copy(partition) && self.owns(partition)
     }
 
     /// Whether this node's records of an owned or incoming partition are outdated and must be
     /// discarded.
-    #[must_use]
     pub fn has_old_copy(&self, partition: Partition) -> bool {
         self.records(partition) == Some(Records::Outdated)
     }

@@ -6,7 +6,6 @@ const PAIR_TOLERANCE_MS: u64 = 5_000;
 /// How far the cluster's time is ahead of this node's clock, in milliseconds. `leads` holds the
 /// lead of each other member's clock, if it is known. `None` if one wrong clock could decide the
 /// result.
-#[must_use]
 pub fn correction(leads: &[Option<i64>]) -> Option<i64> {
     let mut clocks: Vec<i64> = leads.iter().flatten().copied().chain([0]).collect();
     clocks.sort_unstable();
@@ -21,7 +20,6 @@ pub fn correction(leads: &[Option<i64>]) -> Option<i64> {
 
 /// The lead of a clock that showed `theirs` during a call that lasted from `asked` to `answered`
 /// by this node's clock. A reading within that span shows no difference.
-#[must_use]
 pub fn lead(asked: u64, theirs: u64, answered: u64) -> i64 {
     if (asked..=answered).contains(&theirs) {
         0

@@ -35,7 +35,6 @@ pub(super) fn holds(state: &State, wanted: Option<ValueType>) -> Result<bool, Co
 }
 
 /// What a state as a reader sees it shows.
-#[must_use]
 pub fn content(state: &State) -> Option<KeyContent> {
     let ShownValue { shape, expires, .. } = latest(state)?;
     let value = match shape {

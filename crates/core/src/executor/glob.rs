@@ -3,7 +3,6 @@
 /// Whether `text` fits `pattern`, as Redis decides it. No pattern is invalid.
 ///
 /// The time is at most proportional to the product of the two lengths.
-#[must_use]
 pub fn matches(pattern: &[u8], text: &[u8]) -> bool {
     if text.is_empty() {
         // In Redis, `**` does not match the empty text.
@@ -29,7 +28,6 @@ pub fn matches(pattern: &[u8], text: &[u8]) -> bool {
 }
 
 /// The bytes with which every text that fits `pattern` begins.
-#[must_use]
 pub fn literal_prefix(mut pattern: &[u8]) -> Vec<u8> {
     let mut prefix = Vec::new();
     loop {

@@ -41,7 +41,6 @@ type Outcome<T> = Result<T, CommandError>;
 
 /// The write that runs these commands. A lone set or delete becomes a put or a delete, which another
 /// owner may try again. Its result is 1, or 0 if it finds nothing.
-#[must_use]
 pub fn write_of(key: Key, commands: &[KeyCommand]) -> WriteOperation {
     let put = |value: &Bytes, expires| WriteOp::Put(stored_string(value.clone()).until(expires));
     let sent = |command: &KeyCommand| {

@@ -11,7 +11,6 @@ use crate::limits::MAX_REPLY_BYTES;
 use crate::wire::state::encode_context;
 
 /// What these reads need of a large record.
-#[must_use]
 pub fn wanted(reads: &[KeyCommand]) -> Wanted {
     let (mut names, mut queries, mut samples) = (Vec::new(), Vec::new(), Vec::new());
     for read in reads {
@@ -34,7 +33,6 @@ pub fn wanted(reads: &[KeyCommand]) -> Wanted {
 }
 
 /// Answers reads from a state as a reader sees it, which has what they have [`wanted`].
-#[must_use]
 pub fn read(state: &State, reads: &[KeyCommand]) -> Vec<Returned> {
     let (mut shown, ranking) = (None, LazyCell::new(|| ranking_of(state)));
     let is_sorted_set = LazyCell::new(|| holds(state, Some(ValueType::SortedSet)));
@@ -75,7 +73,6 @@ pub fn read(state: &State, reads: &[KeyCommand]) -> Vec<Returned> {
 }
 
 /// The result of [`KeyCommand::Version`] for a state as a reader sees it.
-#[must_use]
 pub fn version(state: &State) -> i64 {
     record_digest(&[state.is_live().into()], &encode_context(&state.context)).cast_signed()
 }

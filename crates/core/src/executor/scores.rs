@@ -14,7 +14,6 @@ use crate::dynamo::record::{
 use crate::limits::MAX_REPLY_BYTES;
 
 /// The order of the sorted set in a whole state.
-#[must_use]
 pub fn ranking_of(state: &State) -> Ranking {
     let (mut ranking, scores) = (Ranking::default(), state.entries.scores());
     ranking.update(scores.map(|(name, score)| (name_of(name), Some(score))));
@@ -22,7 +21,6 @@ pub fn ranking_of(state: &State) -> Ranking {
 }
 
 /// The answers to queries, until they are too large together.
-#[must_use]
 pub fn ranked(ranking: &Ranking, queries: &[RankQuery]) -> Vec<Ranked> {
     let mut bytes = 0;
     let answers = queries.iter().map_while(|query| {

@@ -15,7 +15,6 @@ const BYTES: &[u8] = b"application/octet-stream";
 const MARK: &str = "\u{fffd}";
 
 /// The value to store for a string.
-#[must_use]
 pub fn stored_string(text: Bytes) -> Body {
     if whole_number(&text).is_some() {
         return Body::Value(text);
@@ -32,14 +31,12 @@ pub fn stored_string(text: Bytes) -> Body {
 }
 
 /// The JSON to store for the value of a field.
-#[must_use]
 pub fn stored_field(text: &[u8]) -> Bytes {
     json(Shape::Plain(&stored_string(Bytes::copy_from_slice(text))))
 }
 
 /// The string of stored JSON: the content of a string, the bytes of their longer form, or else the
 /// JSON itself.
-#[must_use]
 pub fn string_of(json: &Bytes) -> Bytes {
     let text = match json.trim_ascii() {
         [b'"', plain @ .., b'"'] if !plain.contains(&b'\\') => Some(json.slice_ref(plain)),
@@ -51,7 +48,6 @@ pub fn string_of(json: &Bytes) -> Bytes {
 }
 
 /// The name to store for a member or a field. JSON can show it, since it is UTF-8.
-#[must_use]
 pub fn stored_name(name: &[u8]) -> Bytes {
     if str::from_utf8(name).is_ok_and(|name| !name.starts_with(MARK)) {
         return Bytes::copy_from_slice(name);
@@ -64,7 +60,6 @@ pub fn stored_name(name: &[u8]) -> Bytes {
 }
 
 /// The member or field of a stored name.
-#[must_use]
 pub fn name_of(stored: &Bytes) -> Bytes {
     let byte = |digits: &[u8]| u8::from_str_radix(str::from_utf8(digits).ok()?, 16).ok();
     let hex = stored.strip_prefix(MARK.as_bytes());
@@ -74,7 +69,6 @@ pub fn name_of(stored: &Bytes) -> Bytes {
 }
 
 /// Parses a 64-bit number in its only form: no plus, no leading zero, no white space.
-#[must_use]
 pub fn whole_number(text: &[u8]) -> Option<i64> {
     let is_plain = matches!(text, [b'0'] | [b'1'..=b'9', ..] | [b'-', b'1'..=b'9', ..]);
     let text = Some(text).filter(|text| is_plain && text.len() <= 20)?;
@@ -83,7 +77,6 @@ pub fn whole_number(text: &[u8]) -> Option<i64> {
 
 /// Parses a decimal number or the word for infinity; `None` also for a number that is too large or
 /// too near to zero for 64 bits.
-#[must_use]
 pub fn decimal(text: &[u8]) -> Option<f64> {
     let text = str::from_utf8(text).ok()?;
     let number: f64 = text.parse().ok()?;
@@ -94,7 +87,6 @@ pub fn decimal(text: &[u8]) -> Option<f64> {
 }
 
 /// A number as C's `%g` prints it with so many significant digits.
-#[must_use]
 pub fn general(number: f64, digits: usize) -> String {
     let rounded = format!("{number:.*e}", digits - 1);
     let Some((mantissa, Ok(exponent))) =
@@ -132,7 +124,6 @@ fn exact_sum(a: &[u8], b: &[u8]) -> Option<String> {
 
 /// The sum of two decimal numbers, so that 0.1 and 0.2 give 0.3. Where it cannot be exact, it is
 /// rounded to 15 digits. `None` if it is not finite.
-#[must_use]
 pub fn decimal_sum(a: &[u8], b: &[u8]) -> Option<String> {
     if let Some(sum) = decimal(a).and(decimal(b)).and_then(|_| exact_sum(a, b)) {
         return Some(sum);

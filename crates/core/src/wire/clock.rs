@@ -100,7 +100,6 @@ pub struct Hex64(pub u64);
 
 impl ClockCodec {
     /// Derives a MAC key from each cluster secret, of any length. The first one signs.
-    #[must_use]
     pub fn new(secrets: &[impl AsRef<[u8]>], cluster: ClusterId) -> Self {
         let of = |secret: &[u8]| {
             let root = keyed(Sha256::digest(secret).into());
@@ -114,7 +113,6 @@ impl ClockCodec {
     }
 
     /// The cluster whose clocks it makes.
-    #[must_use]
     pub fn cluster(&self) -> ClusterId {
         self.cluster
     }
@@ -124,7 +122,6 @@ impl ClockCodec {
     ///
     /// # Panics
     /// If the codec was made without a secret.
-    #[must_use]
     #[expect(clippy::expect_used, reason = "a node always has a secret")]
     pub fn encode(&self, key: &Key, clock: &Clock) -> String {
         let mut text = claims_text(clock, key, self.cluster);

@@ -79,7 +79,6 @@ pub struct SyncReply {
 
 impl SyncCall {
     /// A call with its checksum.
-    #[must_use]
     pub fn new(epoch: u64, records: Vec<(Bytes, Option<Bytes>)>) -> Self {
         let checksum = checksum(parts(&records));
         Self {
@@ -90,7 +89,6 @@ impl SyncCall {
     }
 
     /// Whether it arrived as it was sent.
-    #[must_use]
     pub fn is_intact(&self) -> bool {
         checksum(parts(&self.records)) == self.checksum
     }
@@ -98,14 +96,12 @@ impl SyncCall {
 
 impl SyncReply {
     /// A reply with its checksum.
-    #[must_use]
     pub fn new(states: Vec<Option<Bytes>>) -> Self {
         let checksum = checksum(states.iter().flatten());
         Self { states, checksum }
     }
 
     /// Whether it arrived as it was sent.
-    #[must_use]
     pub fn is_intact(&self) -> bool {
         checksum(self.states.iter().flatten()) == self.checksum
     }
@@ -118,14 +114,12 @@ fn parts(records: &[(Bytes, Option<Bytes>)]) -> impl Iterator<Item = &Bytes> {
 }
 
 /// Encodes the digests of a partition's leaves.
-#[must_use]
 pub fn encode_leaves(leaves: &LeafDigests) -> Bytes {
     let digests = leaves.as_slice().iter().flat_map(|leaf| leaf.to_be_bytes());
     digests.collect::<Vec<u8>>().into()
 }
 
 /// Decodes the output of [`encode_leaves`]; `None` for other bytes.
-#[must_use]
 pub fn decode_leaves(bytes: &[u8]) -> Option<LeafDigests> {
     let (digests, rest) = bytes.as_chunks::<8>();
     let digests: Vec<u64> = digests.iter().map(|d| u64::from_be_bytes(*d)).collect();

@@ -20,7 +20,6 @@ pub struct Program {
 
 impl Program {
     /// The running program.
-    #[must_use]
     pub fn own() -> Self {
         Self {
             version: env!("CARGO_PKG_VERSION").to_owned(),

@@ -47,7 +47,6 @@ pub enum RecordError {
 }
 
 /// The record of an encoded state.
-#[must_use]
 pub fn encode_record(state: &[u8], own_writer: Option<WriterId>) -> Bytes {
     let mut out = Vec::with_capacity(LONGEST_HEADER + state.len());
     put_header(&mut out, own_writer);
@@ -57,7 +56,6 @@ pub fn encode_record(state: &[u8], own_writer: Option<WriterId>) -> Bytes {
 
 /// The record of a state, without a copy between the two encodings. The encoded state is the
 /// second result, a slice of the first.
-#[must_use]
 pub fn encode_state_record(state: &State, own_writer: Option<WriterId>) -> (Bytes, Bytes) {
     let mut out = Vec::with_capacity(LONGEST_HEADER + size_hint(state));
     put_header(&mut out, own_writer);

@@ -20,14 +20,12 @@ pub struct AskedWrite<'a> {
 }
 
 /// The id for the name that a client has given its request.
-#[must_use]
 pub fn id_of(name: &[u8]) -> u128 {
     u128::from_be_bytes(leading(&Sha256::digest(name)))
 }
 
 impl AskedWrite<'_> {
     /// Identifies the request with this id and this content.
-    #[must_use]
     pub fn identified(self, id: u128) -> RequestId {
         let kind = match self.kind {
             WriteKind::Create => "create ",

@@ -75,19 +75,16 @@ struct ItemRow {
 pub struct RowError;
 
 /// Whether the encoded state of a stored record is the head of a large one.
-#[must_use]
 pub fn is_head(state: &[u8]) -> bool {
     is_row(state, HEAD_PARTS)
 }
 
 /// The same for the record itself. Its checksum is not verified.
-#[must_use]
 pub fn is_head_record(record: &[u8]) -> bool {
     is_head(unchecked_state(record))
 }
 
 /// A record's number in the digests, from its whole state and that state's bytes.
-#[must_use]
 pub fn state_digest(key: &[u8], state: &State, encoded: &[u8]) -> u64 {
     match large_totals(state, LARGE_BYTES) {
         Some(totals) => digest(key, &state.without_items(), &totals),
@@ -97,7 +94,6 @@ pub fn state_digest(key: &[u8], state: &State, encoded: &[u8]) -> u64 {
 
 /// A state for a replica that lacks some of it. Of a large one that is an excerpt without entries, for
 /// which the replica is then sent only what it lacks.
-#[must_use]
 pub fn encode_briefly(state: &State) -> Bytes {
     match large_totals(state, LARGE_BYTES).filter(|_| !state.is_excerpt()) {
         Some(totals) => encode_state(&state.excerpt(&totals, Vec::new(), [].iter())),
@@ -136,7 +132,6 @@ fn row_of_hash(hash: u16, rows: u16) -> u16 {
 
 impl SplitState {
     /// Splits a whole state, if it is large. Only the rows that differ from those of `before` count as changed.
-    #[must_use]
     pub fn of(state: &State, before: Option<Self>) -> Option<Self> {
         Self::sized(state, before, RowSizes::default())
     }
@@ -201,7 +196,6 @@ impl SplitState {
     }
 
     /// The head for the next commit, to be stored in the place of an encoded state.
-    #[must_use]
     pub fn encode(&self) -> Vec<u8> {
         let (mut out, totals) = (Vec::with_capacity(96 + size_hint(&self.head)), &self.totals);
         let [counters, members, fields, scores] = totals.slots.map(|count| count as u64);
@@ -232,19 +226,16 @@ impl SplitState {
     }
 
     /// The number of its rows.
-    #[must_use]
     pub fn row_count(&self) -> u16 {
         self.row_count
     }
 
     /// The same as [`state_digest`] gives for the whole.
-    #[must_use]
     pub fn digest(&self, key: &[u8]) -> u64 {
         digest(key, &self.head, &self.totals)
     }
 
     /// About the memory that the whole takes, encoded and decoded.
-    #[must_use]
     pub fn whole_bytes(&self) -> usize {
         self.totals.encoded_bytes() + size_of::<Item>() * self.totals.count()
     }
@@ -257,14 +248,12 @@ impl SplitState {
     }
 
     /// Whether it has shrunk so far that it is to be laid out anew from its whole state.
-    #[must_use]
     pub fn has_shrunk(&self) -> bool {
         !self.totals.is_large(self.sizes.large)
             || rows_needed(&self.totals, self.sizes) < self.row_count / SPARSE
     }
 
     /// The rows that must still be read for these names, sorted.
-    #[must_use]
     pub fn rows_for(&self, names: &[Bytes]) -> Vec<u16> {
         self.unread(names.iter().map(|name| row_of(name, self.row_count)))
     }
@@ -295,13 +284,11 @@ impl SplitState {
     }
 
     /// The rows that must still be read for [`Self::whole`].
-    #[must_use]
     pub fn rows_for_whole(&self) -> Vec<u16> {
         self.unread(0..self.row_count)
     }
 
     /// The same for [`Self::grow`].
-    #[must_use]
     pub fn rows_for_growth(&self) -> Vec<u16> {
         let halved = (self.row_count..rows_needed(&self.totals, self.sizes)).map(halved_for);
         self.unread(halved.filter(|row| *row < self.row_count))
@@ -354,7 +341,6 @@ impl SplitState {
     }
 
     /// The excerpt for names whose rows have been read.
-    #[must_use]
     pub fn excerpt(&self, names: Vec<Bytes>) -> State {
         let mut rows: Vec<u16> = names.iter().map(|it| row_of(it, self.row_count)).collect();
         rows.sort_unstable();

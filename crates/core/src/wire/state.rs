@@ -43,7 +43,6 @@ pub enum StateError {
 }
 
 /// The state as bytes; equal states have equal bytes.
-#[must_use]
 pub fn encode_state(state: &State) -> Bytes {
     if let Some(excerpt) = &state.entries.excerpt {
         return excerpt::encode(state, excerpt);
@@ -54,7 +53,6 @@ pub fn encode_state(state: &State) -> Bytes {
 }
 
 /// A context, encoded as a state without values.
-#[must_use]
 pub fn encode_context(context: &Context) -> Bytes {
     encode_state(&State {
         context: context.clone(),
@@ -112,7 +110,6 @@ pub(super) fn append_state<'a>(out: &'a mut Vec<u8>, state: &State) -> MapWriter
 }
 
 /// An estimate of the encoded size that errs on the high side.
-#[must_use]
 pub fn size_hint(state: &State) -> usize {
     let context = &state.context;
     let expiry = |body: &Body| if body.expires().is_some() { 20 } else { 0 };
@@ -129,7 +126,6 @@ pub fn size_hint(state: &State) -> usize {
 
 /// Whether an encoded state holds only a few tombstones, judged by its field names. For a scan over
 /// many tombstones, this is much faster than decoding.
-#[must_use]
 pub fn is_deleted(bytes: &[u8]) -> bool {
     static SIBLINGS: LazyLock<Finder<'static>> = LazyLock::new(|| Finder::new(b"\xa8siblings"));
     static VALUE: LazyLock<Finder<'static>> = LazyLock::new(|| Finder::new(b"\xa5value"));

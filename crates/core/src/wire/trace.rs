@@ -16,7 +16,6 @@ pub struct TraceId {
 
 impl TraceId {
     /// Validates an id.
-    #[must_use]
     pub fn new(id: impl AsRef<[u8]>) -> Option<Self> {
         let is_plain = |b: &u8| b.is_ascii_alphanumeric() || matches!(b, b'.' | b'_' | b'-');
         let (id, mut text) = (id.as_ref(), [0; MAX_TRACE_BYTES]);
@@ -26,7 +25,6 @@ impl TraceId {
     }
 
     /// The id of a request: the client's own if that is valid, and otherwise a new one.
-    #[must_use]
     pub fn given_or_new(given: Option<&[u8]>) -> Self {
         // Unique enough for searching logs. It need not be secret.
         let new = || Self::from(RandomState::new().build_hasher().finish());
@@ -34,7 +32,6 @@ impl TraceId {
     }
 
     /// The id as text.
-    #[must_use]
     pub fn as_str(&self) -> &str {
         let text = self.text.get(..self.length.into()).unwrap_or_default();
         // Checked when it was made.

@@ -38,7 +38,6 @@ fn parts(records: &[(Bytes, Bytes)]) -> impl Iterator<Item = &Bytes> {
 
 impl PullReply {
     /// A page with its checksum.
-    #[must_use]
     pub fn new(records: Vec<(Bytes, Bytes)>, last: bool) -> Self {
         let checksum = checksum(parts(&records));
         Self {
@@ -50,14 +49,12 @@ impl PullReply {
     }
 
     /// The approximate size of the page.
-    #[must_use]
     pub fn bytes(&self) -> u64 {
         let weigh = |(key, state): &(Bytes, Bytes)| (key.len() + state.len()) as u64;
         self.records.iter().map(weigh).sum()
     }
 
     /// Whether the page arrived as it was sent.
-    #[must_use]
     pub fn is_intact(&self) -> bool {
         checksum(parts(&self.records)) == self.checksum
     }
@@ -101,7 +98,6 @@ pub struct DigestReply {
 
 impl DigestReply {
     /// Whether both have the same records.
-    #[must_use]
     pub fn agrees(&self, other: &Self) -> bool {
         (self.root, self.records) == (other.root, other.records)
     }

@@ -47,7 +47,6 @@ pub struct Transfer {
 
 impl Transfer {
     /// A transfer that has not begun.
-    #[must_use]
     pub fn of(partition: Partition, to: &NodeId) -> Self {
         Self {
             partition: partition.number(),
@@ -57,7 +56,6 @@ impl Transfer {
     }
 
     /// A transfer to an unreachable node.
-    #[must_use]
     pub fn unknown(partition: Partition, to: &NodeId) -> Self {
         Self {
             step: TransferStage::Unknown,

@@ -49,14 +49,12 @@ pub fn of_json(json: Bytes) -> Result<Body, TooLong> {
 }
 
 /// Bytes in the form that releases before 0.3.0 store, if that is short enough for them.
-#[must_use]
 pub fn for_earlier_releases(body: &Body) -> Option<Body> {
     let json = body.media().map(|_| json(Shape::Plain(body)))?;
     (json.len() <= VALUE_BYTES).then(|| Body::of(Some(json), body.expires()))
 }
 
 /// A value as JSON. A plain one keeps its text, and the white space around it.
-#[must_use]
 pub fn json(shape: Shape<'_>) -> Bytes {
     let mut out = Vec::new();
     match shape {
@@ -91,7 +89,6 @@ pub fn json(shape: Shape<'_>) -> Bytes {
 }
 
 /// The size of a value in a list: its bytes, or those of its JSON.
-#[must_use]
 pub fn length(shape: Shape<'_>) -> u64 {
     match shape {
         Shape::Plain(body) => body.length() as u64,
@@ -102,7 +99,6 @@ pub fn length(shape: Shape<'_>) -> u64 {
 }
 
 /// The fields of the map that have concurrent values, as an object of lists; `None` if none has.
-#[must_use]
 pub fn conflicts(entries: &Entries) -> Option<Vec<u8>> {
     let mut fields = entries
         .fields()
@@ -119,7 +115,6 @@ pub fn conflicts(entries: &Entries) -> Option<Vec<u8>> {
 }
 
 /// The media type and the bytes, if the JSON has their longer form.
-#[must_use]
 pub fn unwrapped(json: &[u8]) -> Option<(Bytes, Bytes)> {
     // Of a repeated field the last one counts, as in the parsers of the clients.
     let fields: BTreeMap<WrappedField, &RawValue> = serde_json::from_slice(json).ok()?;
@@ -130,7 +125,6 @@ pub fn unwrapped(json: &[u8]) -> Option<(Bytes, Bytes)> {
 }
 
 /// Whether the text has a slash, and passes through a header unchanged.
-#[must_use]
 pub fn is_media(text: &str) -> bool {
     let is_printable = |byte| matches!(byte, b'\t' | b' '..=b'~');
     let fits = text.len() <= MEDIA_BYTES && text.bytes().all(is_printable);

@@ -15,7 +15,6 @@ pub struct FormatMarker(Option<PathBuf>);
 
 impl DataDirectory {
     /// The means to raise this directory's format.
-    #[must_use]
     pub fn marker(&self) -> FormatMarker {
         FormatMarker(Some(self.path.clone()))
     }

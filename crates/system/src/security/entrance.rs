@@ -71,7 +71,6 @@ pub struct RefusalLog {
 
 impl RefusalLog {
     /// Writes to this logger. `secret` tells whose secret the listener needs.
-    #[must_use]
     pub fn new(log: Logger, secret: &'static str) -> Self {
         let logged = Arc::default();
         Self {

@@ -68,7 +68,6 @@ pub struct PeerIdentity {
 }
 
 /// A process number as it appears in a header.
-#[must_use]
 pub fn format_process_id(process_id: u64) -> String {
     format!("{process_id:016x}")
 }
@@ -87,7 +86,6 @@ impl ClusterKeys {
     }
 
     /// The keys of nodes without TLS.
-    #[must_use]
     pub fn plain(secrets: Vec<Secret>) -> Self {
         Self {
             proof: secrets.first().map(|secret| proof(secret.expose()).into()),
@@ -97,7 +95,6 @@ impl ClusterKeys {
     }
 
     /// The secrets. The first one is in use.
-    #[must_use]
     pub fn secrets(&self) -> &[Secret] {
         &self.secrets
     }
@@ -107,7 +104,6 @@ impl Credential for ClusterKeys {}
 
 impl PeerIdentity {
     /// The identity of nodes with these keys.
-    #[must_use]
     pub fn new(keys: Arc<Watched<ClusterKeys>>) -> Self {
         Self {
             keys,
@@ -128,37 +124,31 @@ impl PeerIdentity {
     }
 
     /// The current keys.
-    #[must_use]
     pub fn keys(&self) -> Arc<ClusterKeys> {
         self.keys.now()
     }
 
     /// The calling node.
-    #[must_use]
     pub fn caller(&self) -> Option<&NodeId> {
         self.caller.as_ref()
     }
 
     /// The number of the calling process.
-    #[must_use]
     pub fn process_id(&self) -> Option<u64> {
         self.process_id
     }
 
     /// The proof for a call without TLS; `None` with TLS.
-    #[must_use]
     pub fn proof(&self) -> Option<Arc<str>> {
         self.keys().proof.clone()
     }
 
     /// Checks the proof of a call without TLS.
-    #[must_use]
     pub fn accepts(&self, shown: &str) -> bool {
         self.keys().proof.as_deref() == Some(shown)
     }
 
     /// Whether the secret behind the key of an open connection is still accepted.
-    #[must_use]
     pub fn accepts_key(&self, PeerKey(key): &PeerKey) -> bool {
         let keys = self.keys.now();
         let tls = keys.tls.as_ref();
@@ -166,13 +156,11 @@ impl PeerIdentity {
     }
 
     /// The TLS configuration of the peer listener; `None` without TLS.
-    #[must_use]
     pub fn server(&self) -> Option<Arc<ServerConfig>> {
         Some(self.keys().tls.as_ref()?.server.clone())
     }
 
     /// The TLS configuration for calls to other nodes; `None` without TLS.
-    #[must_use]
     pub fn client(&self) -> Option<Arc<ClientConfig>> {
         Some(self.keys().tls.as_ref()?.client.clone())
     }

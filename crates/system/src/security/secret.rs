@@ -18,13 +18,11 @@ pub struct Secret(Box<[u8]>);
 
 impl Secret {
     /// The default secret for nodes on one machine. It protects nothing.
-    #[must_use]
     pub fn development() -> Self {
         Self::from(b"quorate development secret for loopback only".as_slice())
     }
 
     /// The bytes, to compare or derive from them.
-    #[must_use]
     pub fn expose(&self) -> &[u8] {
         &self.0
     }
@@ -90,7 +88,6 @@ pub fn read_lines(flag: &str, path: &Path) -> Result<Vec<Secret>, String> {
 }
 
 /// A notice if others on the machine can read a file.
-#[must_use]
 pub fn is_open(flag: &str, path: &Path) -> Option<String> {
     let mode = std::fs::metadata(path).map_or(0, |file| file.mode());
     let is_open = mode & 0o077 != 0 && !is_mounted_for_us(path);
@@ -99,7 +96,6 @@ pub fn is_open(flag: &str, path: &Path) -> Option<String> {
 }
 
 /// A notice if a secret can be guessed.
-#[must_use]
 pub fn is_short(flag: &str, path: &Path, secrets: &[Secret]) -> Option<String> {
     let is_short = |secret: &Secret| secret.expose().len() < GOOD_SECRET_BYTES;
     let path = path.display();

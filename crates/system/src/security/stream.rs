@@ -21,7 +21,6 @@ pub enum Stream {
 
 impl Stream {
     /// The key with which the other side has authenticated, if it has.
-    #[must_use]
     pub fn peer_key(&self) -> Option<PeerKey> {
         let Self::Tls(tls) = self else { return None };
         let shown = tls.get_ref().1.peer_certificates()?;

@@ -90,14 +90,12 @@ impl Tokens {
     }
 
     /// Whether the file holds a token itself, and not hashes. A comment is no token.
-    #[must_use]
     pub fn is_bare(path: &Path) -> bool {
         let text = text::read(path).unwrap_or_default();
         text.split_whitespace().count() == 1 && !text.trim_start().starts_with('#')
     }
 
     /// One token, which allows everything.
-    #[must_use]
     pub fn of_operator(token: &[u8]) -> Self {
         Self(vec![Arc::new(Caller {
             name: OPERATOR.into(),
@@ -131,7 +129,6 @@ impl Tokens {
     }
 
     /// Finds the owner of a token, in constant time.
-    #[must_use]
     pub fn find(&self, token: &[u8]) -> Option<&Arc<Caller>> {
         let shown: [u8; 32] = Sha256::digest(token).into();
         let mut found = None;
@@ -144,14 +141,12 @@ impl Tokens {
     }
 
     /// Finds the owner of a token, if it has this name.
-    #[must_use]
     pub fn find_named(&self, name: &[u8], token: &[u8]) -> Option<&Arc<Caller>> {
         self.find(token)
             .filter(|caller| caller.name.as_bytes() == name)
     }
 
     /// Whether the token of an earlier caller still grants all that it did.
-    #[must_use]
     pub fn upholds(&self, earlier: &Arc<Caller>) -> bool {
         let covers = |now: &Caller| {
             let has = |grant: &Grant| earlier.prefixes.iter().all(|it| now.may(*grant, it));
@@ -190,13 +185,11 @@ impl Caller {
     }
 
     /// Whether the caller has this grant, for any prefix.
-    #[must_use]
     pub fn has(&self, grant: Grant) -> bool {
         self.grants.iter().any(|has| has.includes(grant))
     }
 
     /// Whether the caller has this grant for the key.
-    #[must_use]
     pub fn may(&self, grant: Grant, key: &[u8]) -> bool {
         self.has(grant) && self.prefixes.iter().any(|prefix| key.starts_with(prefix))
     }
@@ -211,13 +204,11 @@ impl Caller {
     }
 
     /// The readable prefixes within `asked`: sorted, and not overlapping.
-    #[must_use]
     pub fn readable(&self, asked: &[u8]) -> Vec<Vec<u8>> {
         self.granted(Grant::Read, asked)
     }
 
     /// The same for any grant.
-    #[must_use]
     pub fn granted(&self, grant: Grant, asked: &[u8]) -> Vec<Vec<u8>> {
         if self.may(grant, asked) {
             return vec![asked.to_vec()];
@@ -316,7 +307,6 @@ impl Grant {
     }
 
     /// The grant's name in a token file.
-    #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Read => "read",

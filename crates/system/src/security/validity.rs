@@ -44,7 +44,6 @@ impl Validity {
 
     /// Whether the certificate expires soon, or has expired. A short-lived one is reported only in
     /// the last quarter of its life, so that automatic renewal comes first.
-    #[must_use]
     pub fn is_expiring(self, now: Stamp) -> bool {
         let life = self.end.0.saturating_sub(self.start.0);
         now.0 + NOTICE_MS.min(life / 4) > self.end.0

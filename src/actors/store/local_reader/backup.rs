@@ -74,7 +74,6 @@ pub enum SnapshotRefusal {
 
 impl LocalRecords {
     /// The holds of backups on this node.
-    #[must_use]
     pub fn backup_holds(&self) -> &BackupHolds {
         &self.backups.holds
     }

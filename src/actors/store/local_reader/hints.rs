@@ -26,7 +26,6 @@ pub struct HintPage {
 
 impl LocalRecords {
     /// Whether anything is kept here for another node.
-    #[must_use]
     pub fn holds_hints(&self) -> bool {
         !self.hint_targets().is_empty()
     }
@@ -50,7 +49,6 @@ impl LocalRecords {
     }
 
     /// The nodes that this node holds hints for. The target of every acknowledged hint is included.
-    #[must_use]
     pub fn hint_targets(&self) -> Arc<Vec<NodeId>> {
         self.hinted.load_full()
     }

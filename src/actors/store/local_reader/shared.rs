@@ -12,7 +12,6 @@ use crate::wire::state::decode_state;
 
 impl LocalRecords {
     /// The links to other sites.
-    #[must_use]
     pub fn sites(&self) -> &SiteBoard {
         &self.sites
     }

@@ -38,7 +38,6 @@ pub enum BitOverflow {
 
 impl BitField {
     /// The length of the string that it writes to; 0 if it only reads.
-    #[must_use]
     pub fn needs(&self) -> usize {
         let end = self.offset.saturating_add(self.width.into());
         if self.action == BitAction::Get {
@@ -78,7 +77,6 @@ impl BitField {
     }
 
     /// The number. Bits beyond the string are 0.
-    #[must_use]
     pub fn read(&self, text: &[u8]) -> i64 {
         let bit = |at: usize| text.get(at / 8).map_or(0, |byte| byte >> (7 - at % 8) & 1);
         let bits = self.bits().fold(0, |sum, at| 2 * sum + i128::from(bit(at)));

@@ -88,7 +88,6 @@ impl KeyContent {
     }
 
     /// The number of members or fields, with the omitted ones.
-    #[must_use]
     pub fn count(&self) -> usize {
         self.omitted.unwrap_or(0)
             + match &self.value {
@@ -100,7 +99,6 @@ impl KeyContent {
     }
 
     /// About how many bytes it takes.
-    #[must_use]
     pub fn size(&self) -> usize {
         match &self.value {
             HeldValue::Plain(value, _) => value.len(),

@@ -198,7 +198,6 @@ pub enum ScriptLimit {
 
 impl CommandError {
     /// Whether it undoes the earlier commands of its write, and stops the later ones.
-    #[must_use]
     pub fn declines_write(&self) -> bool {
         matches!(self, Self::Changed | Self::ScriptLimit(_) | Self::OtherKeys)
     }
@@ -266,7 +265,6 @@ impl KeyCommand {
 
     /// The members or fields that it needs of a set or a map at `now`; `None` if it needs all. Scripts,
     /// samples, draws and the removal of a span find theirs as they run.
-    #[must_use]
     pub fn entries(&self, now: u64) -> Option<Vec<&Bytes>> {
         Some(match self {
             Self::Read | Self::Restore(_) | Self::RestoreIfAbsent(_) | Self::Delete => return None,
@@ -300,7 +298,6 @@ impl KeyCommand {
     }
 
     /// Whether it deletes its key at `now`.
-    #[must_use]
     pub fn deletes(&self, now: u64) -> bool {
         if let Self::Exchange(command) = self {
             return command.deletes(now);
@@ -323,7 +320,6 @@ impl KeyCommand {
     }
 
     /// About how many bytes it takes.
-    #[must_use]
     pub fn size(&self) -> usize {
         64 + match self {
             Self::Read
@@ -365,7 +361,6 @@ impl Returned {
     }
 
     /// About how many bytes it takes.
-    #[must_use]
     pub fn size(&self) -> usize {
         match self {
             Self::Content(Some(content)) => 32 + content.size(),

@@ -25,7 +25,6 @@ pub struct ReadAnswer {
 
 impl ReadAnswer {
     /// The answer to a client's read.
-    #[must_use]
     pub fn of(state: State, acks: Acks) -> Self {
         Self {
             state,
@@ -99,7 +98,6 @@ pub enum Failure {
 
 impl Failure {
     /// The stable error code.
-    #[must_use]
     pub fn code(&self) -> &'static str {
         match self {
             Self::Refused(refusal, _) => refusal.kind.code(),
@@ -114,7 +112,6 @@ impl Failure {
     }
 
     /// Whether the request may still become visible.
-    #[must_use]
     pub fn applied(&self) -> Applied {
         match self {
             Self::QuorumNotMet(_, applied)

@@ -100,13 +100,11 @@ impl ReadMachine {
     }
 
     /// Whether the read has ended. Further events are ignored.
-    #[must_use]
     pub fn is_done(&self) -> bool {
         matches!(self.phase, ReadPhase::Done)
     }
 
     /// The ring that the read follows.
-    #[must_use]
     pub fn view(&self) -> &View {
         &self.view
     }

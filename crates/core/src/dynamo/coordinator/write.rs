@@ -128,7 +128,6 @@ impl WriteMachine {
     }
 
     /// Whether the write has ended. Further events are ignored.
-    #[must_use]
     pub fn is_done(&self) -> bool {
         matches!(self.phase, WritePhase::Done)
     }

@@ -109,25 +109,21 @@ impl Detector {
     }
 
     /// The node's current rating.
-    #[must_use]
     pub fn condition(&self) -> Reachability {
         self.condition
     }
 
     /// Whether the last outcome was a connection failure.
-    #[must_use]
     pub fn has_failed(&self) -> bool {
         self.failed
     }
 
     /// Since when the node has been unreachable, if it is.
-    #[must_use]
     pub fn lost_since(&self) -> Option<Duration> {
         self.lost
     }
 
     /// The smoothed time of recent answers; none before the first.
-    #[must_use]
     pub fn pace(&self, call: Call) -> Option<Duration> {
         match call {
             Call::Light => self.light.pace.recent(),

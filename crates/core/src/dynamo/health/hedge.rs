@@ -66,7 +66,6 @@ impl Hedge {
     }
 
     /// How long to wait for a reply before asking one replica more.
-    #[must_use]
     pub fn delay(&self) -> Duration {
         self.delay
     }

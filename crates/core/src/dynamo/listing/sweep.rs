@@ -39,13 +39,11 @@ impl RingPosition {
     const BITS: u32 = 53;
 
     /// The position of a key.
-    #[must_use]
     pub fn of(key: &[u8]) -> Self {
         Self(KeyHash::of(key).as_u64() >> (u64::BITS - Self::BITS))
     }
 
     /// The first position of a partition.
-    #[must_use]
     pub fn start_of(partition: Partition) -> Self {
         Self(u64::from(partition.number()) << (Self::BITS - u8::BITS))
     }
@@ -59,7 +57,6 @@ impl RingPosition {
 
 impl<T> LowestKeys<T> {
     /// Keeps at most `limit` keys, all of them before `end`.
-    #[must_use]
     pub fn new(limit: usize, end: Option<RingPosition>) -> Self {
         Self {
             groups: BTreeMap::new(),
@@ -70,13 +67,11 @@ impl<T> LowestKeys<T> {
     }
 
     /// How many keys are kept.
-    #[must_use]
     pub fn count(&self) -> usize {
         self.count
     }
 
     /// Whether a key at this position could be kept.
-    #[must_use]
     pub fn admits(&self, position: RingPosition) -> bool {
         self.end.is_none_or(|end| position < end)
     }
@@ -97,7 +92,6 @@ impl<T> LowestKeys<T> {
     }
 
     /// The first position whose keys are not kept; `None` if all are.
-    #[must_use]
     pub fn end(&self) -> Option<RingPosition> {
         self.end
     }

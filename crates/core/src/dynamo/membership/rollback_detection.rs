@@ -35,7 +35,6 @@ pub enum BootOrder {
 
 impl KnownBoots {
     /// Restores the stored starts.
-    #[must_use]
     pub fn from_parts(starts: impl IntoIterator<Item = (u64, Boot)>) -> Self {
         Self(starts.into_iter().collect())
     }
@@ -46,13 +45,11 @@ impl KnownBoots {
     }
 
     /// The last start seen of a data directory.
-    #[must_use]
     pub fn of(&self, data_id: u64) -> Option<Boot> {
         self.0.get(&data_id).copied()
     }
 
     /// Compares a start with the last known one.
-    #[must_use]
     pub fn order(&self, data_id: u64, boot: Boot) -> BootOrder {
         match self.0.get(&data_id) {
             // A delayed message of the same process may carry a lower number.

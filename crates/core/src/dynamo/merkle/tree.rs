@@ -100,7 +100,6 @@ impl Tree {
     }
 
     /// Whether every partition is scanned.
-    #[must_use]
     pub fn is_scanned(&self) -> bool {
         self.unscanned.is_empty()
     }
@@ -160,7 +159,6 @@ impl Tree {
     }
 
     /// The digests of the partition's shared keys; `None` until it is scanned.
-    #[must_use]
     pub fn shared(&self, partition: Partition) -> Option<LeafDigests> {
         let scanned = self
             .of(partition)
@@ -169,7 +167,6 @@ impl Tree {
     }
 
     /// The digests of the partition; `None` until they are known.
-    #[must_use]
     pub fn of(&self, partition: Partition) -> Option<&PartitionDigests> {
         self.known.get(partition.index())?.as_ref()
     }
@@ -177,7 +174,6 @@ impl Tree {
 
 impl PartitionDigests {
     /// Digests as they were stored.
-    #[must_use]
     pub fn new(leaves: LeafDigests, records: u64, values: u64) -> Self {
         Self {
             root: leaves.root(),
@@ -189,13 +185,11 @@ impl PartitionDigests {
     }
 
     /// The digest of the whole partition.
-    #[must_use]
     pub fn root(&self) -> Digest {
         self.root
     }
 
     /// The digests of its leaves.
-    #[must_use]
     pub fn leaves(&self) -> LeafDigests {
         self.leaves.clone().unwrap_or_default()
     }

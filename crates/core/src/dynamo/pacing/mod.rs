@@ -71,7 +71,6 @@ impl WorkKind {
     }
 
     /// The name in the admin API.
-    #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Hints => "hints",
@@ -83,7 +82,6 @@ impl WorkKind {
     }
 
     /// The kind of this name.
-    #[must_use]
     pub fn named(name: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|kind| kind.as_str() == name)
     }
@@ -301,7 +299,6 @@ impl<T> Pacing<T> {
     }
 
     /// The status of a kind.
-    #[must_use]
     pub fn status(&self, kind: WorkKind) -> KindStatus {
         let lane = self.lane(kind);
         let limit = lane.limit.map_or(u64::MAX, NonZeroU64::get);

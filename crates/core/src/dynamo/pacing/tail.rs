@@ -18,7 +18,6 @@ pub struct Tail {
 
 impl Tail {
     /// For a histogram with these buckets, and an overflow bucket.
-    #[must_use]
     pub fn new(bounds: &'static [u64]) -> Self {
         Self {
             bounds,

@@ -34,7 +34,6 @@ struct ListVote {
 }
 
 /// Whether a node's roles, one byte for each partition, include one of the wanted ones.
-#[must_use]
 pub fn has_role(roles: &[u8], wanted: u8, partition: Partition) -> bool {
     let role = roles.get(partition.index());
     role.is_some_and(|role| role & wanted != 0)
@@ -42,7 +41,6 @@ pub fn has_role(roles: &[u8], wanted: u8, partition: Partition) -> bool {
 
 impl<'a> ListQuorum<'a> {
     /// Needs R owners of each partition.
-    #[must_use]
     pub fn new(ring: &'a Ring, needed: usize) -> Self {
         let (replies, failed) = (Vec::new(), Vec::new());
         Self {
@@ -54,7 +52,6 @@ impl<'a> ListQuorum<'a> {
     }
 
     /// How many of these nodes have to be asked, in their order, if all of them answer.
-    #[must_use]
     pub fn enough(&self, order: &[NodeId]) -> usize {
         let suffices = |count: &usize| {
             let asked = order.get(..*count).unwrap_or_default();
@@ -83,7 +80,6 @@ impl<'a> ListQuorum<'a> {
     }
 
     /// Whether so many owners of a partition at rest are all that have replied, and a quorum.
-    #[must_use]
     pub fn is_unanimous(&self, partition: Partition, agreeing: usize) -> bool {
         let row = self.ring.placement(partition);
         agreeing == self.count(SERVES, partition)
@@ -92,7 +88,6 @@ impl<'a> ListQuorum<'a> {
     }
 
     /// Whether the node has replied.
-    #[must_use]
     pub fn has_replied(&self, node: &NodeId) -> bool {
         self.replies.iter().any(|reply| reply.node == *node)
     }
@@ -103,7 +98,6 @@ impl<'a> ListQuorum<'a> {
     }
 
     /// A partition that too few have answered for, if there is one.
-    #[must_use]
     pub fn shortfall(&self) -> Option<Shortfall> {
         Partition::all().find_map(|partition| self.lacks(partition))
     }

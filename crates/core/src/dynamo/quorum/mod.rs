@@ -54,13 +54,11 @@ pub enum Fault {
 
 impl Fault {
     /// Whether the replica may still have applied the request.
-    #[must_use]
     pub fn may_have_applied(self) -> bool {
         matches!(self, Self::Broken | Self::TimedOut)
     }
 
     /// Whether the replica did not respond at all.
-    #[must_use]
     pub fn is_silence(self) -> bool {
         matches!(self, Self::Unreachable | Self::Broken | Self::TimedOut)
     }
@@ -71,7 +69,6 @@ impl Fault {
     }
 
     /// Whether a newer ring, or the other owner set, may answer what this one could not.
-    #[must_use]
     pub fn is_about_the_ring(self) -> bool {
         matches!(
             self,

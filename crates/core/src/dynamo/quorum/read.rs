@@ -115,7 +115,6 @@ impl Count {
 
 impl ReadQuorum {
     /// Needs R owners of this set. For the incoming set, it also needs R previous owners.
-    #[must_use]
     pub fn new(placement: &Placement, set: OwnerSet, r: usize) -> Self {
         let needs_confirmation = set == OwnerSet::Incoming;
         Self {
@@ -126,7 +125,6 @@ impl ReadQuorum {
     }
 
     /// All owners that may be asked, each once.
-    #[must_use]
     pub fn owners(&self) -> Cow<'_, [NodeId]> {
         let read = &self.read;
         let Some(before) = &self.before else {
@@ -137,7 +135,6 @@ impl ReadQuorum {
     }
 
     /// Whether the owner is read, as opposed to only confirming the ring.
-    #[must_use]
     pub fn reads(&self, owner: &NodeId) -> bool {
         self.read.has(owner)
     }
@@ -151,14 +148,12 @@ impl ReadQuorum {
 
     /// Whether this owner, or its fallback, has to be asked: fewer were asked than are needed, with
     /// one more for each that failed.
-    #[must_use]
     pub fn wants(&self, owner: &NodeId) -> bool {
         self.counts()
             .any(|count| count.has(owner) && count.asked < count.wanted)
     }
 
     /// Whether a reply of this owner, or of its fallback, could still be of use.
-    #[must_use]
     pub fn could_use(&self, owner: &NodeId) -> bool {
         self.counts()
             .any(|count| count.has(owner) && !count.is_met())
@@ -258,7 +253,6 @@ impl ReadQuorum {
     }
 
     /// Whether the quorum is met, out of reach, or open.
-    #[must_use]
     pub fn decide(&self) -> Decision {
         let out_of_reach = |count: &&Count| count.got.len() + count.open < count.needed;
         if let Some(lost) = self.counts().find(out_of_reach) {
@@ -281,7 +275,6 @@ impl ReadQuorum {
     }
 
     /// The merged state of the replies so far.
-    #[must_use]
     pub fn merged(&self) -> State {
         self.merged.clone().unwrap_or_default()
     }
@@ -293,7 +286,6 @@ impl ReadQuorum {
 
     /// The replicas that have answered so far. When the incoming owners are read, a previous owner
     /// counts if it confirms the ring.
-    #[must_use]
     pub fn acks(&self) -> Acks {
         let (read, hinted) = (self.replies.len(), self.hinted);
         let (home, incoming) = match self.before {
@@ -308,7 +300,6 @@ impl ReadQuorum {
     }
 
     /// Whether one of the owners that are read has replied.
-    #[must_use]
     pub fn has_owner(&self) -> bool {
         !self.replies.is_empty()
     }
@@ -319,31 +310,26 @@ impl ReadQuorum {
     }
 
     /// The faults so far.
-    #[must_use]
     pub fn faults(&self) -> &[Fault] {
         &self.faults
     }
 
     /// Whether an owner has replied with less than the merged state.
-    #[must_use]
     pub fn differs(&self) -> bool {
         self.replies.iter().any(|(_, is_current)| !is_current)
     }
 
     /// Whether only whole states can give the result.
-    #[must_use]
     pub fn is_torn(&self) -> bool {
         self.is_torn
     }
 
     /// Whether the merged state is an excerpt.
-    #[must_use]
     pub fn has_only_excerpt(&self) -> bool {
         self.merged.as_ref().is_some_and(State::is_excerpt)
     }
 
     /// An owner that has replied with the merged state.
-    #[must_use]
     pub fn holder(&self) -> Option<&NodeId> {
         self.holders().next()
     }
@@ -356,7 +342,6 @@ impl ReadQuorum {
     /// Plans the write-back to W owners, and to enough owners that R later replies cannot miss them
     /// all. This is the second phase of an atomic register's read (Attiya, Bar-Noy and Dolev,
     /// 1995). During a move, it applies to the incoming owners as well.
-    #[must_use]
     pub fn write_back(&self, placement: &Placement, w: usize) -> WriteBack {
         let overlap = (placement.owners.len() + 1).saturating_sub(self.read.needed);
         let merged = self.merged();
@@ -378,7 +363,6 @@ impl ReadQuorum {
 
     /// The replicas to repair after the last outcome, and the merged state that they lack. `None` if
     /// every replica that answered has it.
-    #[must_use]
     pub fn finish(self) -> Option<(Vec<NodeId>, State)> {
         let merged = self.merged.unwrap_or_default();
         let behind = self

@@ -74,7 +74,6 @@ impl Slot {
 impl WriteQuorum {
     /// W of the owners and, while the partition moves, W of the incoming owners too; W is clamped
     /// to the size of each set.
-    #[must_use]
     pub fn new(placement: &Placement, w: usize) -> Self {
         let incoming = placement.incoming.as_ref();
         let sets = std::iter::once((false, &placement.owners)).chain(incoming.map(|o| (true, o)));
@@ -113,13 +112,11 @@ impl WriteQuorum {
     }
 
     /// How many fallbacks are left.
-    #[must_use]
     pub fn spare(&self) -> usize {
         self.spare.len()
     }
 
     /// The first owner whose slot is not filled and has no fallback.
-    #[must_use]
     pub fn vacancy(&self) -> Option<&NodeId> {
         let vacant = |slot: &&Slot| !slot.is_filled() && !slot.has_fallback();
         self.slots.iter().find(vacant).map(|slot| &slot.owner)
@@ -159,19 +156,16 @@ impl WriteQuorum {
     }
 
     /// Whether the owner or its fallback has acknowledged.
-    #[must_use]
     pub fn is_filled(&self, owner: &NodeId) -> bool {
         self.slot(owner).is_some_and(Slot::is_filled)
     }
 
     /// The outcome of the owner itself, if it has one yet.
-    #[must_use]
     pub fn outcome(&self, owner: &NodeId) -> Option<Result<(), Fault>> {
         self.slot(owner).and_then(|slot| slot.home)
     }
 
     /// Whether the quorum is met, out of reach, or open.
-    #[must_use]
     pub fn decide(&self) -> Decision {
         let mut decision = Decision::Done;
         for set in &self.sets {
@@ -193,7 +187,6 @@ impl WriteQuorum {
     /// Whether the quorum counts hints while reachable owners may yet acknowledge. Waiting for
     /// these is better: an owner that returns may be read before it has got its hints, and then the
     /// owners that are read with it must have the write.
-    #[must_use]
     pub fn may_do_without_hints(&self, is_reachable: impl Fn(&NodeId) -> bool) -> bool {
         let may_come = |slot: &Slot| {
             !slot.discounted
@@ -214,7 +207,6 @@ impl WriteQuorum {
     }
 
     /// Whether the reachable owners can meet the quorum.
-    #[must_use]
     pub fn foresee(&self, is_reachable: impl Fn(&NodeId) -> bool) -> Decision {
         for set in &self.sets {
             let counts = |slot: &Slot| !slot.discounted && is_reachable(&slot.owner);
@@ -228,7 +220,6 @@ impl WriteQuorum {
     }
 
     /// The replicas that have acknowledged so far.
-    #[must_use]
     pub fn acks(&self) -> Acks {
         let mut home = self.sets.iter().map(|set| self.count(set, Slot::is_home));
         let is_hinted = |slot: &&Slot| slot.is_filled() && !slot.is_home();
@@ -247,7 +238,6 @@ impl WriteQuorum {
     }
 
     /// The count of the owner set that lacks the most acknowledgements.
-    #[must_use]
     pub fn shortfall(&self) -> Shortfall {
         let of = |s: &OwnerCount| Shortfall {
             needed: s.needed,
@@ -262,7 +252,6 @@ impl WriteQuorum {
     }
 
     /// The owners that lack the write, and for which no node has a hint.
-    #[must_use]
     pub fn missing(&self) -> Vec<NodeId> {
         let missing = self.slots.iter().filter(|slot| !slot.is_filled());
         missing.map(|slot| slot.owner.clone()).collect()

@@ -93,7 +93,6 @@ impl SlotEdit {
 
 impl Edit {
     /// An addition to a counter.
-    #[must_use]
     pub fn add(amount: i64) -> Self {
         Self {
             of: ValueType::Counter,
@@ -116,7 +115,6 @@ impl Edit {
     }
 
     /// About how many bytes it takes.
-    #[must_use]
     pub fn size(&self) -> usize {
         let value = |step: &SlotEdit| match step {
             SlotEdit::Put(json) => json.len(),

@@ -13,7 +13,6 @@ const MAX_ENTRIES: usize = 256;
 impl Clock {
     /// The clock for a reader of this state. It names the requests of shown values that may have
     /// been tried elsewhere, and all that certainly were.
-    #[must_use]
     pub fn of(state: &State) -> Self {
         let held = |r: &Remembered| {
             let mut siblings = state.siblings.iter();

@@ -21,7 +21,6 @@ pub enum Condition {
 
 impl Condition {
     /// Whether the condition holds for a state as a reader sees it.
-    #[must_use]
     pub fn holds(&self, seen: &State) -> bool {
         if seen.is_live() {
             self.accepts(|| seen.tag())

@@ -13,7 +13,6 @@ const RECENT_BYTES: usize = 4 << 20;
 
 /// Merges a state, or an excerpt as the state that it was cut from. `record` may be an excerpt for
 /// [the names](State::names_to_write) of the incoming one. `None` if it lacks that excerpt's base.
-#[must_use]
 pub fn merge(record: &State, incoming: &State) -> Option<State> {
     let Some(excerpt) = &incoming.entries.excerpt else {
         return Some(sync(record, incoming));
@@ -32,7 +31,6 @@ pub fn merge(record: &State, incoming: &State) -> Option<State> {
 }
 
 /// The names whose items differ between two whole states.
-#[must_use]
 pub fn changed_names(before: &State, after: &State) -> Vec<Bytes> {
     let (mut old, mut new) = (&before.entries.items[..], &after.entries.items[..]);
     let mut names = Vec::new();
@@ -108,7 +106,6 @@ impl RecentChanges {
 
     /// The base and the names of an excerpt that takes a replica from the context `known` to `now`.
     /// `None` if a step between them is forgotten, or has touched the whole record.
-    #[must_use]
     pub fn since(
         &self,
         key: &Key,

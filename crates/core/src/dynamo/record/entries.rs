@@ -32,7 +32,6 @@ impl ValueType {
     pub const ALL: [Self; 4] = [Self::Counter, Self::Set, Self::Map, Self::SortedSet];
 
     /// The type as answers show it.
-    #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Counter => "counter",
@@ -110,13 +109,11 @@ pub struct Entries {
 
 impl Entries {
     /// Whether there is nothing.
-    #[must_use]
     pub fn is_empty(&self) -> bool {
         self.items.is_empty() && self.lifetimes.is_empty() && self.offsets.is_empty()
     }
 
     /// The items of one type.
-    #[must_use]
     pub fn of(&self, of: ValueType) -> &[Item] {
         let from = self.items.partition_point(|item| item.slot.of < of);
         let to = self.items.partition_point(|item| item.slot.of <= of);
@@ -124,7 +121,6 @@ impl Entries {
     }
 
     /// The items in one slot.
-    #[must_use]
     pub fn in_slot(&self, slot: &ItemSlot) -> &[Item] {
         let from = self.items.partition_point(|item| item.slot < *slot);
         let rest = self.items.get(from..).unwrap_or_default();
@@ -196,7 +192,6 @@ impl Entries {
     }
 
     /// Each writer's latest [`MAX_OFFSETS`] offsets, and the others.
-    #[must_use]
     pub fn offsets_by_age(&self) -> (Vec<&Offset>, Vec<&Offset>) {
         latest_and_older(&self.offsets)
     }
@@ -229,7 +224,6 @@ impl Entries {
 
 impl Item {
     /// The order of a record's items.
-    #[must_use]
     pub fn order(&self, other: &Self) -> Ordering {
         (&self.slot, self.dot).cmp(&(&other.slot, other.dot))
     }
@@ -249,7 +243,6 @@ impl Item {
 
 impl Offset {
     /// A record has one offset for each place, and sorts them by it.
-    #[must_use]
     pub fn place(&self) -> (WriterId, &ItemSlot) {
         (self.dot.writer, &self.slot)
     }

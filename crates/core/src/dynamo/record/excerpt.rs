@@ -82,7 +82,6 @@ pub struct EntryTotals {
 
 impl EntryTotals {
     /// The totals of sorted items.
-    #[must_use]
     pub fn of(items: &[Item]) -> Self {
         let mut totals = Self {
             oldest: u64::MAX,
@@ -115,7 +114,6 @@ impl EntryTotals {
     }
 
     /// The number of slots.
-    #[must_use]
     pub fn count(&self) -> usize {
         self.slots.iter().sum()
     }
@@ -126,7 +124,6 @@ impl EntryTotals {
     }
 
     /// About the encoded size of the entries.
-    #[must_use]
     pub fn encoded_bytes(&self) -> usize {
         self.bytes + ENTRY_BYTES * self.count()
     }
@@ -139,13 +136,11 @@ impl EntryTotals {
 
     /// Whether the record is stored in rows, and has a digest that follows its changes. All nodes must
     /// agree on that, so a record that release 0.3 could hold is never large.
-    #[must_use]
     pub fn is_large(&self, from_bytes: usize) -> bool {
         self.recent > 0 && self.count() > 1 && self.encoded_bytes() >= from_bytes
     }
 
     /// Whether one item can stand for any others of this record: it is one set or map, all of one life.
-    #[must_use]
     pub fn is_uniform(&self, record: &State) -> bool {
         let ([counters, others @ ..], lifetimes) = (self.slots, &record.entries.lifetimes);
         let is_one_life = || {
@@ -161,7 +156,6 @@ impl EntryTotals {
     }
 
     /// The limits for a write on an excerpt of this record. Entries that have expired leave room.
-    #[must_use]
     pub fn narrow(&self, bounds: TimeAndLimits, excerpt: &State) -> TimeAndLimits {
         if !excerpt.at(bounds.after(excerpt).now).is_live() {
             return bounds;
@@ -176,7 +170,6 @@ impl EntryTotals {
     }
 
     /// Whether a write on an excerpt has done what it would have done on the whole record.
-    #[must_use]
     pub fn is_exact(mut self, before: &State, after: &State) -> bool {
         let ((old, stood_in), (new, stands_in)) = (before.entries.named(), after.entries.named());
         let was_uniform = self.is_uniform(before);
@@ -206,7 +199,6 @@ fn digest_of(item: &Item) -> u64 {
 
 impl Wanted {
     /// The number of its names, if they are so many that other keys should not wait for the read.
-    #[must_use]
     pub fn many_names(&self) -> Option<usize> {
         let count = match self {
             Self::Entries(names) | Self::Ranks(names, _) => names.len(),
@@ -222,7 +214,6 @@ impl Wanted {
 
 impl Excerpt {
     /// Whether it shows the entry of this name.
-    #[must_use]
     pub fn shows(&self, name: &Bytes) -> bool {
         self.names.binary_search(name).is_ok()
     }
@@ -230,7 +221,6 @@ impl Excerpt {
 
 impl Entries {
     /// The items of an excerpt without its stand-in, and the stand-in.
-    #[must_use]
     pub fn named(&self) -> (&[Item], Option<&Item>) {
         match self.items.split_last() {
             Some((last, named)) if last.slot.name == STAND_IN => (named, Some(last)),
@@ -241,7 +231,6 @@ impl Entries {
 
 impl State {
     /// Whether some of its record's entries are left out.
-    #[must_use]
     pub fn is_excerpt(&self) -> bool {
         self.entries.excerpt.is_some()
     }
@@ -263,7 +252,6 @@ impl State {
 
     /// The sorted names that a write or a merge of these names needs. An old offset stays only beside
     /// its share, so the names of offsets are among them.
-    #[must_use]
     pub fn names_to_write<'a>(&self, names: impl IntoIterator<Item = &'a Bytes>) -> Vec<Bytes> {
         let offsets = self.entries.offsets.iter().map(|one| one.slot.name.clone());
         let mut names: Vec<Bytes> = names.into_iter().cloned().chain(offsets).collect();

@@ -12,7 +12,6 @@ pub const ONLY_EXPIRED: u64 = u64::from_be_bytes(*b"expired.");
 impl State {
     /// Whether every value that the key ever had was removed because it expired. One that comes back is not
     /// shown, so its tombstone protects nothing.
-    #[must_use]
     pub fn has_only_expired(&self) -> bool {
         let is_of_expiry =
             |s: &Sibling| s.body == Body::Tombstone && s.request.fingerprint == ONLY_EXPIRED;
@@ -22,7 +21,6 @@ impl State {
     }
 
     /// When a plain value expires: by its latest renewal, or else by its own expiry.
-    #[must_use]
     pub fn expiry_of(&self, sibling: &Sibling) -> Option<u64> {
         let renewals = self.entries.lifetimes.iter();
         let renewals = renewals.filter(|one| one.renewed.contains(&sibling.request.id));
@@ -42,7 +40,6 @@ impl State {
     ///
     /// If the time is unknown, `now` is 0. The latest birth of an item then stands for it, so that
     /// the items of an earlier life are never shown with the expiry of a later one.
-    #[must_use]
     pub fn at(&self, now: u64) -> Cow<'_, Self> {
         let births = self.entries.items.iter().map(|item| item.born);
         let now = if now > 0 {
@@ -83,7 +80,6 @@ impl State {
 
     /// When the latest value was written that is known to have expired; 0 if there is none. Its
     /// tombstone keeps that time, and hides older values from a caller that can take just one.
-    #[must_use]
     pub fn expired_stamp(&self) -> u64 {
         let tombstones = self.siblings.iter().filter(|s| s.body.value().is_none());
         tombstones.map(|s| s.written).max().unwrap_or(0)
@@ -105,7 +101,6 @@ impl State {
     }
 
     /// The writes whose plain values have expired.
-    #[must_use]
     pub fn expired(&self, now: u64) -> Context {
         let over = self.siblings.iter().filter(|s| self.has_expired(s, now));
         Context::from_parts(Vec::new(), over.map(|s| s.dot).collect())
@@ -123,13 +118,11 @@ impl State {
     }
 
     /// Whether any value expires.
-    #[must_use]
     pub fn has_expiry(&self) -> bool {
         self.expiry_times().next().is_some()
     }
 
     /// The expiry time of each of the [`values`](Self::values); empty if none expires.
-    #[must_use]
     pub fn expiries(&self) -> Vec<Option<u64>> {
         if !self.has_expiry() {
             return Vec::new();
@@ -152,7 +145,6 @@ pub(in crate::dynamo) fn latest(
 
 /// Whether a value has expired by the clocks of a majority of its owners. `leads` holds each
 /// owner's lead over this node's clock, in milliseconds, if known.
-#[must_use]
 pub fn majority_expired(expires: u64, now: u64, leads: &[Option<i64>]) -> bool {
     let has_expired = |lead: &&i64| now.saturating_add_signed(**lead) >= expires;
     let agreeing = leads.iter().flatten().filter(has_expired).count();

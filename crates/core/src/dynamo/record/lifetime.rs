@@ -59,7 +59,6 @@ pub(in crate::dynamo) struct Lives {
 
 impl Lifetime {
     /// A stated lifetime that renews no plain value.
-    #[must_use]
     pub fn new(dot: Dot, since: u64, expires: Option<u64>) -> Self {
         Self {
             dot,
@@ -72,7 +71,6 @@ impl Lifetime {
     }
 
     /// A record sorts its lifetimes by this. A write may keep an ended life and begin another.
-    #[must_use]
     pub fn place(&self) -> (Dot, u64) {
         (self.dot, self.since)
     }

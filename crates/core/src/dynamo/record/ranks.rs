@@ -64,7 +64,6 @@ pub struct Ranking {
 
 impl RankQuery {
     /// All members of a span, the lowest first.
-    #[must_use]
     pub fn all(span: RankSpan) -> Self {
         Self {
             span,
@@ -75,7 +74,6 @@ impl RankQuery {
     }
 
     /// About how many bytes it takes.
-    #[must_use]
     pub fn size(&self) -> usize {
         let length = |bound: &Bound<Bytes>| match bound {
             Bound::Included(name) | Bound::Excluded(name) => name.len(),
@@ -91,7 +89,6 @@ impl RankQuery {
 
 impl Ranked {
     /// About how many bytes it takes.
-    #[must_use]
     pub fn size(&self) -> usize {
         let members = self.members.iter().map(|(name, _)| 16 + name.len());
         32 + members.sum::<usize>()
@@ -100,7 +97,6 @@ impl Ranked {
 
 impl Ranking {
     /// About the memory that it takes.
-    #[must_use]
     pub fn bytes(&self) -> usize {
         MEMBER_BYTES * self.members.len() + self.name_bytes
     }
@@ -180,7 +176,6 @@ impl Ranking {
     }
 
     /// Answers a query in a time that depends on the members that it returns.
-    #[must_use]
     pub fn answer(&self, query: &RankQuery) -> Ranked {
         let places = self.places(query);
         let span = self.by_score.get(places.clone()).unwrap_or_default();

@@ -22,19 +22,16 @@ pub struct Score(f64);
 
 impl Score {
     /// `None` for NaN.
-    #[must_use]
     pub fn new(number: f64) -> Option<Self> {
         (!number.is_nan()).then_some(Self(number))
     }
 
     /// The number.
-    #[must_use]
     pub fn get(self) -> f64 {
         self.0
     }
 
     /// The score of a JSON number, or of the string `inf` or `-inf`.
-    #[must_use]
     pub fn of_json(json: &[u8]) -> Option<Self> {
         match json {
             br#""inf""# => Some(Self(f64::INFINITY)),
@@ -47,7 +44,6 @@ impl Score {
     }
 
     /// The shortest JSON that [`Self::of_json`] reads as this score.
-    #[must_use]
     pub fn json(self) -> Bytes {
         Bytes::from(match self.0 {
             number if number.is_infinite() => format!("\"{number}\""),
@@ -129,7 +125,6 @@ impl Entries {
     }
 
     /// The score of one member. If infinities of both signs meet, the latest write decides alone.
-    #[must_use]
     pub fn score_in(&self, items: &[Item]) -> Score {
         let latest = items.iter().max_by_key(|item| (item.written, item.dot));
         let alone = || self.sum_of_score(from_ref(latest?));

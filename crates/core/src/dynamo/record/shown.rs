@@ -50,7 +50,6 @@ pub enum FieldValue<'a> {
 
 impl Shape<'_> {
     /// Its type; `None` for a plain value.
-    #[must_use]
     pub fn value_type(self) -> Option<ValueType> {
         match self {
             Self::Plain(_) => None,
@@ -65,13 +64,11 @@ impl Shape<'_> {
 impl State {
     /// The values: the plain ones in the order of their dots, then one of each type that merges. Beside
     /// a counter, each plain whole number is a base to which the counter is added.
-    #[must_use]
     pub fn values(&self) -> Vec<ShownValue<'_>> {
         self.values_with(self.live_siblings())
     }
 
     /// The same for an operator, with the tombstones and with every attempt of a write.
-    #[must_use]
     pub fn copies(&self) -> Vec<ShownValue<'_>> {
         self.values_with(self.siblings.iter())
     }
@@ -130,7 +127,6 @@ impl State {
     }
 
     /// The type of each of the [`values`](Self::values); empty if all are plain.
-    #[must_use]
     pub fn types(&self) -> Vec<Option<ValueType>> {
         if self.entries.items.is_empty() {
             return Vec::new();
@@ -142,13 +138,11 @@ impl State {
     }
 
     /// Whether a reader would see a value.
-    #[must_use]
     pub fn is_live(&self) -> bool {
         !self.entries.items.is_empty() || self.live_siblings().next().is_some()
     }
 
     /// Identifies the values that a reader sees. Other values have another tag, and a renewal keeps it.
-    #[must_use]
     pub fn tag(&self) -> u64 {
         let plain = tag_of(self.live().iter().map(|(sibling, _)| sibling.request));
         let mut tag = FnvHasher::with_key(plain);
@@ -184,7 +178,6 @@ impl Entries {
     }
 
     /// The different values of one field, the latest last.
-    #[must_use]
     pub fn values_in<'a>(&self, items: &'a [Item]) -> Vec<FieldValue<'a>> {
         let added = self.sum(items);
         let is_base =
@@ -244,7 +237,6 @@ pub(in crate::dynamo) fn plus(value: &[u8], number: i128) -> Option<i128> {
 
 /// The tag of the plain values that these requests wrote. It does not depend on which of their
 /// attempts are known.
-#[must_use]
 pub fn tag_of(requests: impl IntoIterator<Item = RequestId>) -> u64 {
     let mut requests: Vec<RequestId> = requests.into_iter().collect();
     requests.sort_unstable();

@@ -27,7 +27,6 @@ pub enum Body {
 
 impl Body {
     /// The body for a value and its expiry time; a tombstone if there is no value.
-    #[must_use]
     pub fn of(value: Option<Bytes>, expires: Option<u64>) -> Self {
         match (value, expires) {
             (None, _) => Self::Tombstone,
@@ -56,7 +55,6 @@ impl Body {
     }
 
     /// The media type of a value that is not JSON.
-    #[must_use]
     pub fn media(&self) -> Option<&Bytes> {
         match self {
             Self::Raw { media, .. } => Some(media),
@@ -65,7 +63,6 @@ impl Body {
     }
 
     /// The value, whether it has expired or not.
-    #[must_use]
     pub fn value(&self) -> Option<&Bytes> {
         match self {
             Self::Value(value) | Self::Expiring(value, _) | Self::Raw { bytes: value, .. } => {
@@ -76,7 +73,6 @@ impl Body {
     }
 
     /// The expiry time with which the value was written. A renewal replaces it: see [`State::expiry_of`].
-    #[must_use]
     pub fn expires(&self) -> Option<u64> {
         match self {
             Self::Expiring(_, expires) => Some(*expires),
@@ -86,7 +82,6 @@ impl Body {
     }
 
     /// How many bytes the value has.
-    #[must_use]
     pub fn length(&self) -> usize {
         self.value().map_or(0, Bytes::len)
     }
@@ -123,14 +118,12 @@ pub struct State {
 
 impl State {
     /// Whether nothing was ever written.
-    #[must_use]
     pub fn is_empty(&self) -> bool {
         self.context.is_empty()
     }
 
     /// The plain values as a reader sees them, in the order of their dots. Tombstones are left out.
     /// The attempts of one request appear once, or not at all if one of them was superseded.
-    #[must_use]
     pub fn live(&self) -> Vec<(&Sibling, &Bytes)> {
         let live = self.live_siblings();
         live.filter_map(|s| Some((s, s.body.value()?))).collect()
@@ -158,7 +151,6 @@ impl State {
     }
 
     /// The write of a request that is still known, by its id.
-    #[must_use]
     pub fn written_by(&self, id: u128) -> Option<Remembered> {
         let living = self.siblings.iter().map(|s| Remembered {
             dot: s.dot,
@@ -232,7 +224,6 @@ impl State {
     }
 
     /// Whether this write is one of the siblings.
-    #[must_use]
     pub fn holds(&self, dot: Dot) -> bool {
         self.siblings.binary_search_by_key(&dot, |s| s.dot).is_ok()
     }

@@ -4,7 +4,6 @@ use super::{Entries, State};
 
 /// Merges two states of one key: a sibling stays if both have it, or if one has it and the other
 /// never saw its dot. Commutative, associative, idempotent.
-#[must_use]
 pub fn sync(a: &State, b: &State) -> State {
     let mut out = State {
         context: a.context.clone(),

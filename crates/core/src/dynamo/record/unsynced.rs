@@ -14,14 +14,12 @@ pub const MAX_WRITERS_UNSYNCED: usize = 16;
 impl State {
     /// Whether this state may leave its deciding owner before it is durable there. A record never loses a writer,
     /// so the same is true of all its earlier states.
-    #[must_use]
     pub fn may_send_before_sync(&self) -> bool {
         self.context.vector().len() <= MAX_WRITERS_UNSYNCED
     }
 
     /// The writer that this stored record keeps, if any. Ordinals below `since_crash` were opened
     /// before the node's last crash. Call it before the record changes in any way.
-    #[must_use]
     pub fn writer_after_crash(
         &self,
         own_writer: Option<WriterId>,

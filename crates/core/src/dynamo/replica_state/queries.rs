@@ -13,7 +13,6 @@ use crate::dynamo::sites::Linking;
 
 impl View {
     /// This node's state as operators see it. A leaving node is LEAVING although it still serves.
-    #[must_use]
     pub fn state(&self, own: NodeState) -> NodeState {
         match &self.ring {
             Some(ring) if ring.is_leaving(&self.me) => NodeState::Leaving,
@@ -23,7 +22,6 @@ impl View {
 
     /// The ring under which this node coordinates requests. `None` if it was forgotten, or removed
     /// while it was down. A node that left normally coordinates until it exits.
-    #[must_use]
     pub fn ring_to_serve(&self) -> Option<&Arc<Ring>> {
         let is_out = |ring: &Ring| {
             let departed = ring.membership.departed.iter().rev();
@@ -35,7 +33,6 @@ impl View {
     }
 
     /// Whether the node is a former member whose hints may predate reaped tombstones.
-    #[must_use]
     pub fn is_outdated(&self, name: &str) -> bool {
         let Some(ring) = &self.ring else { return false };
         if ring.members.iter().any(|member| member.id.as_str() == name) {
@@ -66,7 +63,6 @@ impl View {
 
     /// Whether both nodes currently own the partition, so that their replicas should be equal.
     /// Incoming owners are filled by the move. False while this node may have lost records of it.
-    #[must_use]
     pub fn shares(&self, partition: Partition, other: &NodeId) -> bool {
         self.ring.as_ref().is_some_and(|ring| {
             let owners = &ring.placement(partition).owners;
@@ -77,20 +73,17 @@ impl View {
     }
 
     /// Whether this node owns the partition, has all of it, and it is not moving.
-    #[must_use]
     pub fn holds_at_rest(&self, partition: Partition) -> bool {
         !self.is_moving(partition) && self.shares(partition, &self.me)
     }
 
     /// Whether this node has lost records, or may have.
-    #[must_use]
     pub fn has_losses(&self) -> bool {
         self.stranger || self.doubtful || self.recovering().next().is_some()
     }
 
     /// Whether the partition's records may be removed: this node does not own them, and no other
     /// node needs them.
-    #[must_use]
     pub fn may_clear(&self, partition: Partition) -> bool {
         let is_sent = self.replica(partition) == ReplicaState::Retired { unsent: false };
         is_sent || (self.has_old_copy(partition) && !self.owns(partition))
@@ -98,27 +91,23 @@ impl View {
 
     /// Whether this node gains the partition and has yet to discard an old copy of it. It then keeps
     /// writes as hints for itself, so that they need not wait.
-    #[must_use]
     pub fn holds_back_writes(&self, partition: Partition) -> bool {
         self.has_old_copy(partition) && !self.owns(partition) && self.trusts_its_hints()
     }
 
     /// Whether hints may be delivered and added. After a possible rollback they may hold values
     /// whose tombstones were reaped.
-    #[must_use]
     pub fn trusts_its_hints(&self) -> bool {
         !self.stranger && !self.doubtful && self.rolled_back().next().is_none()
     }
 
     /// Whether the partition is moving to other owners.
-    #[must_use]
     pub fn is_moving(&self, partition: Partition) -> bool {
         let is_moving = |ring: &Arc<Ring>| ring.placement(partition).incoming.is_some();
         self.ring.as_ref().is_some_and(is_moving)
     }
 
     /// The roles in which this node lists a partition's keys.
-    #[must_use]
     pub fn roles(&self, partition: Partition) -> u8 {
         let admitted = |set| self.admit_read(partition, self.epoch(), set);
         let now = match admitted(OwnerSet::Current) {
@@ -131,7 +120,6 @@ impl View {
     }
 
     /// The member that a request to a fallback is about; `None` for a request to an owner.
-    #[must_use]
     pub fn stands_for(&self, set: OwnerSet) -> Option<&NodeId> {
         match (set, &self.ring) {
             (OwnerSet::Fallback(number), Some(ring)) => ring.numbered(number).map(|m| &m.id),
@@ -140,19 +128,16 @@ impl View {
     }
 
     /// The ring's feature level; the first one before there is a ring.
-    #[must_use]
     pub fn level(&self) -> Level {
         self.ring.as_ref().map_or(Level::Plain, |ring| ring.level())
     }
 
     /// The cluster's part in a list of sites, if it is one.
-    #[must_use]
     pub fn linking(&self) -> Option<&Linking> {
         self.ring.as_ref()?.membership.linking.as_deref()
     }
 
     /// The ring's epoch; 0 before there is one.
-    #[must_use]
     pub fn epoch(&self) -> u64 {
         self.ring.as_ref().map_or(0, |ring| ring.epoch)
     }

@@ -88,7 +88,6 @@ pub enum MemberChange {
 
 impl MemberChange {
     /// The affected node; for a replacement, the new one.
-    #[must_use]
     pub fn node(&self) -> &NodeId {
         match self {
             Self::Join(member) | Self::Replace { new: member, .. } => &member.id,
@@ -101,13 +100,11 @@ impl MemberChange {
     }
 
     /// Whether it is about this node.
-    #[must_use]
     pub fn concerns(&self, node: &NodeId) -> bool {
         self.node() == node || matches!(self, Self::Replace { old, .. } if old == node)
     }
 
     /// Whether the change removes this node.
-    #[must_use]
     pub fn takes_out(&self, node: &NodeId) -> bool {
         match self {
             Self::Leave(goes) | Self::Forget(goes) | Self::Replace { old: goes, .. } => {
@@ -119,7 +116,6 @@ impl MemberChange {
 
     /// Whether it may be committed during a move. The move may be waiting for the member that it
     /// removes.
-    #[must_use]
     pub fn interrupts(&self) -> bool {
         matches!(self, Self::Forget(_) | Self::Replace { .. })
     }

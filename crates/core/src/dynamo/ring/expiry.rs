@@ -23,7 +23,6 @@ pub struct ExpiryRule {
 
 impl ExpiryRule {
     /// Whether it changes nothing.
-    #[must_use]
     pub fn is_empty(&self) -> bool {
         self.default.or(self.max).is_none()
     }
@@ -31,7 +30,6 @@ impl ExpiryRule {
 
 impl Ring {
     /// The rules that may apply to a key that other sites share.
-    #[must_use]
     pub fn shared_expiry_rules(&self) -> Vec<ExpiryRule> {
         let linking = self.membership.linking.as_ref();
         let applies = |rule: &&ExpiryRule| {
@@ -47,7 +45,6 @@ impl Ring {
 
     /// The expiry time of a value that is written now, in milliseconds since 1970. The rule with
     /// the longest matching prefix applies.
-    #[must_use]
     pub fn expiry_of(&self, key: &[u8], now: u64, wanted: Option<u64>) -> Option<u64> {
         let rules = self.membership.expiry.iter();
         let fits = |rule: &&ExpiryRule| key.starts_with(rule.prefix.as_bytes());

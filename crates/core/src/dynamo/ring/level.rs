@@ -32,13 +32,11 @@ impl Level {
         and start them with the new release";
 
     /// Its place among the levels, from 0.
-    #[must_use]
     pub const fn number(self) -> u8 {
         self as u8
     }
 
     /// The level with this number, or the newest one if the number is higher.
-    #[must_use]
     pub const fn up_to(number: u8) -> Self {
         match number {
             0 => Self::Plain,
@@ -48,7 +46,6 @@ impl Level {
     }
 
     /// Whether it is the first level, which stored forms and messages leave out.
-    #[must_use]
     pub fn is_plain(&self) -> bool {
         *self == Self::Plain
     }
@@ -66,7 +63,6 @@ impl std::fmt::Display for Level {
 
 impl Ring {
     /// The level that the members have agreed on.
-    #[must_use]
     pub fn level(&self) -> Level {
         self.membership.level
     }

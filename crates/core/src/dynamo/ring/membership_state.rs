@@ -77,14 +77,12 @@ pub struct Departed {
 
 impl Ring {
     /// The epoch in which the move under way began; that of the ring itself at rest.
-    #[must_use]
     pub fn move_epoch(&self) -> u64 {
         let under_way = self.membership.under_way.as_ref();
         under_way.map_or(self.epoch, |change| change.since)
     }
 
     /// Whether the member is leaving.
-    #[must_use]
     pub fn is_leaving(&self, id: &NodeId) -> bool {
         let under_way = self.membership.under_way.iter();
         under_way
@@ -94,7 +92,6 @@ impl Ring {
 
     /// Whether the member is departing in this way. If the name is neither a member nor staged,
     /// whether its last holder did.
-    #[must_use]
     pub fn is_gone(&self, id: &NodeId, how: Departure) -> bool {
         if self.member(id).is_some() {
             let mut under_way = self.membership.under_way.iter();
@@ -112,7 +109,6 @@ impl Ring {
 
     /// The members of an earlier ring that have since left or been replaced. They may still hold
     /// hints.
-    #[must_use]
     pub fn parted_since(&self, before: &Self) -> Vec<Member> {
         let parted = |member: &&Member| {
             let gone = self.departed(&member.id, member.data_id);
@@ -131,7 +127,6 @@ impl Ring {
     }
 
     /// The former member with this name and data directory.
-    #[must_use]
     pub fn departed(&self, id: &NodeId, data_id: u64) -> Option<&Departed> {
         let departed = self.membership.departed.iter();
         departed
@@ -141,7 +136,6 @@ impl Ring {
 
     /// The staged changes that can be committed now. During a move, only those that remove lost
     /// members.
-    #[must_use]
     pub fn committable(&self) -> Vec<MemberChange> {
         let staged = &self.membership.staged;
         let interrupts = staged.iter().filter(|change| change.interrupts());
@@ -168,14 +162,12 @@ impl Ring {
     }
 
     /// The members that have something to pull in the move under way.
-    #[must_use]
     pub fn gainers(&self) -> BTreeSet<&NodeId> {
         let names = self.members.iter().map(|member| &member.id);
         names.filter(|id| self.gains(id).next().is_some()).collect()
     }
 
     /// Whether an operator has marked the member as down.
-    #[must_use]
     pub fn is_down(&self, id: &NodeId) -> bool {
         self.membership.down.contains(id)
     }

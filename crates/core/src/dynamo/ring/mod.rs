@@ -61,7 +61,6 @@ pub struct Addresses {
 
 impl Addresses {
     /// The unreachable addresses of a member that has not announced its own yet.
-    #[must_use]
     pub fn unknown() -> Self {
         let nowhere = || "0.0.0.0:0".to_owned();
         Self {
@@ -72,7 +71,6 @@ impl Addresses {
     }
 
     /// Whether the member has yet to announce its addresses.
-    #[must_use]
     pub fn are_unknown(&self) -> bool {
         *self == Self::unknown()
     }
@@ -156,20 +154,17 @@ impl Ring {
     }
 
     /// The member of this name.
-    #[must_use]
     pub fn member(&self, id: &NodeId) -> Option<&Member> {
         self.members.iter().find(|m| m.id == *id)
     }
 
     /// The member's index; `None` if it is not a member.
-    #[must_use]
     pub fn number_of(&self, id: &NodeId) -> Option<MemberNumber> {
         let place = self.members.iter().position(|m| m.id == *id)?;
         u16::try_from(place).ok().map(MemberNumber)
     }
 
     /// The member at this index.
-    #[must_use]
     pub fn numbered(&self, number: MemberNumber) -> Option<&Member> {
         self.members.get(usize::from(number.0))
     }
@@ -188,7 +183,6 @@ impl Ring {
     /// successors that do not own the partition themselves, before or after its move. These are all
     /// other members, except those that join and own nothing yet, and those that leave, whose hints
     /// would leave with them.
-    #[must_use]
     pub fn fallbacks(&self, partition: Partition) -> Vec<NodeId> {
         let here = self.placement(partition);
         let mut out: Vec<NodeId> = Vec::new();
@@ -205,13 +199,11 @@ impl Ring {
     }
 
     /// Whether any partition is moving.
-    #[must_use]
     pub fn is_moving(&self) -> bool {
         self.placements.iter().any(|p| p.incoming.is_some())
     }
 
     /// How many partitions are moving.
-    #[must_use]
     pub fn moving(&self) -> usize {
         let moving = self.placements.iter().filter(|p| p.incoming.is_some());
         moving.count()
@@ -223,7 +215,6 @@ impl Ring {
     }
 
     /// The fingerprint that members compare before they promise or accept this ring.
-    #[must_use]
     pub fn hash(&self) -> RingHash {
         fingerprint::of(self)
     }
@@ -232,7 +223,6 @@ impl Ring {
 impl Placement {
     /// The owners in this set; `None` when nothing is incoming, and for a fallback, which owns
     /// nothing.
-    #[must_use]
     pub fn set(&self, set: OwnerSet) -> Option<&[NodeId]> {
         match set {
             OwnerSet::Current => Some(&self.owners),
@@ -242,13 +232,11 @@ impl Placement {
     }
 
     /// Whether the node owns the partition now or is about to.
-    #[must_use]
     pub fn involves(&self, id: &NodeId) -> bool {
         self.owners.contains(id) || self.incoming.as_ref().is_some_and(|to| to.contains(id))
     }
 
     /// Whether the node owns the partition, also after the move if there is one.
-    #[must_use]
     pub fn keeps(&self, id: &NodeId) -> bool {
         self.owners.contains(id) && self.incoming.as_ref().is_none_or(|to| to.contains(id))
     }
@@ -256,7 +244,6 @@ impl Placement {
     /// Whether the node is to own the partition and has to pull it first. That holds for new
     /// owners. Where the owners become fewer it holds for those that stay too: an acknowledged
     /// write may be on one of them alone.
-    #[must_use]
     pub fn is_gained_by(&self, id: &NodeId) -> bool {
         self.incoming.as_ref().is_some_and(|to| {
             to.contains(id) && (!self.owners.contains(id) || to.len() < self.owners.len())
@@ -265,7 +252,6 @@ impl Placement {
 
     /// The number of owners to pull from to get every write that `write` of `replicas` nodes
     /// acknowledged. Forgotten owners may have been among those nodes.
-    #[must_use]
     pub fn whole_from(&self, replicas: usize, write: usize) -> usize {
         let replicas = replicas.max(1);
         (replicas + 1 - write.clamp(1, replicas)).min(self.owners.len())

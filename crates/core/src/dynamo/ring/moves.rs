@@ -15,7 +15,6 @@ pub struct Pulls {
 impl Placement {
     /// Whether these pulls cover every write that `write` of `replicas` nodes acknowledged. Pulling
     /// from all owners is always enough, since no other node can have more.
-    #[must_use]
     pub fn is_whole_with(&self, replicas: usize, write: usize, pulls: Pulls) -> bool {
         pulls.whole >= self.whole_from(replicas, write) || pulls.from == self.owners.len()
     }
@@ -28,7 +27,6 @@ impl Placement {
     }
 
     /// Whether enough old owners refuse reads that the rest cannot form a quorum of `read`.
-    #[must_use]
     pub fn is_handed_over_with(&self, read: usize, flipped: usize) -> bool {
         let owners = self.owners.len();
         flipped + read.clamp(1, owners.max(1)) > owners
@@ -38,7 +36,6 @@ impl Placement {
 impl Ring {
     /// Whether this ring continues the same move as an earlier one, so that the nodes' progress
     /// stays valid.
-    #[must_use]
     pub fn goes_on_from(&self, before: &Ring) -> bool {
         self.move_epoch() == before.move_epoch()
     }

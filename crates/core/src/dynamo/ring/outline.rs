@@ -33,7 +33,6 @@ pub struct Load {
 
 impl Outline {
     /// Summarises the step from `before` to `next`, which may be moving.
-    #[must_use]
     pub fn of(before: &Ring, next: &Ring) -> Self {
         let members = before.members.iter().chain(&next.members);
         let names: BTreeSet<&NodeId> = members.map(|m| &m.id).collect();
@@ -85,7 +84,6 @@ impl Ring {
 
 /// Partitions left with fewer than `count` owners that hold data, and with fewer than before, until
 /// they have moved. Owners that are away, or have lost their records, do not count.
-#[must_use]
 pub fn left_below(
     before: &Ring,
     next: &Ring,

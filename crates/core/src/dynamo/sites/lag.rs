@@ -13,7 +13,7 @@ use super::{Fence, SiteName};
 use crate::dynamo::key::fmix64;
 use crate::dynamo::node_id::NodeId;
 
-/// The circumstances under which a comparison began.
+/// The conditions under which a comparison began.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Compared {
     /// See [`SiteSurvey::basis`].

@@ -25,7 +25,6 @@ pub struct Decided {
 
 impl Decided {
     /// The [`AppliedWrite::returned`] of this write.
-    #[must_use]
     pub fn returned(&self) -> Vec<Returned> {
         Vec::from_iter(self.found_nothing.then_some(Returned::Number(0)))
     }
@@ -166,7 +165,6 @@ fn make_room(
 }
 
 /// The record, together with what the read before the write has found.
-#[must_use]
 pub fn known(record: &State, write: &DecideRequest) -> State {
     match write.read.state() {
         Some(merged) if !merged.is_excerpt() => sync(record, merged),
@@ -248,7 +246,6 @@ fn exceeds(
 
 /// Whether an incoming context knows a write of this node that the node itself does not. The store
 /// was then rolled back, and its incarnation must not decide again.
-#[must_use]
 pub fn is_amnesia(
     me: Incarnation,
     next_ordinal: u64,

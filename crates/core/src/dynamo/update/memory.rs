@@ -32,7 +32,7 @@ const MAX_RESENT: usize = 1 << 13;
 /// The size of the table of versions, which must last from a WATCH to its EXEC.
 const MAX_VERSIONS: usize = 1 << 13;
 
-/// The circumstances of one decision.
+/// How and when a write has reached its deciding owner.
 #[derive(Debug, Clone, Copy)]
 pub struct WriteArrival {
     pub key: KeyHash,

@@ -83,7 +83,6 @@ pub struct WriteConditions {
 
 impl WriteOp {
     /// The create or the put of a value, or else a delete.
-    #[must_use]
     pub fn whole(kind: WriteKind, body: Body) -> Self {
         match kind {
             WriteKind::Create => Self::Create(body),
@@ -92,7 +91,6 @@ impl WriteOp {
         }
     }
 
-    #[must_use]
     pub fn kind(&self) -> WriteKind {
         match self {
             Self::Create(_) => WriteKind::Create,
@@ -104,13 +102,11 @@ impl WriteOp {
 
     /// Whether it may be sent to an owner, or to the next one, after an attempt that may have been
     /// applied. Two attempts of a change would both count.
-    #[must_use]
     pub fn may_be_repeated(&self) -> bool {
         self.kind() != WriteKind::Change
     }
 
     /// The whole value that it stores; a tombstone if there is none.
-    #[must_use]
     pub fn body(&self) -> &Body {
         match self {
             Self::Create(body) | Self::Put(body) => body,
@@ -118,7 +114,6 @@ impl WriteOp {
         }
     }
 
-    #[must_use]
     pub fn change(&self) -> Option<&ValueChange> {
         if let Self::Change(change) = self {
             return Some(change);
@@ -126,7 +121,6 @@ impl WriteOp {
         None
     }
 
-    #[must_use]
     pub fn commands(&self) -> &[KeyCommand] {
         if let Self::Commands(commands) = self {
             return commands;
@@ -135,7 +129,6 @@ impl WriteOp {
     }
 
     /// The members or fields that it names; `None` if it surely reads or replaces all.
-    #[must_use]
     pub fn names(&self) -> Option<Vec<&Bytes>> {
         match self {
             Self::Change(change) if change.others != OtherValues::Go => {
@@ -154,7 +147,6 @@ impl WriteOp {
     }
 
     /// Whether it has so many commands or entries that other keys should not wait for them.
-    #[must_use]
     pub fn is_long(&self) -> bool {
         let steps = |command: &KeyCommand| {
             if let KeyCommand::Edit(edit) | KeyCommand::EditIfNew(edit) = command {
@@ -176,7 +168,6 @@ impl WriteOp {
     }
 
     /// About how many bytes it takes.
-    #[must_use]
     pub fn size(&self) -> usize {
         match self {
             Self::Create(_) | Self::Put(_) | Self::Delete => self.body().length(),
@@ -188,7 +179,6 @@ impl WriteOp {
 
 impl PriorRead {
     /// The state that a quorum read has found.
-    #[must_use]
     pub fn state(&self) -> Option<&State> {
         if let Self::Merged(state) = self {
             return Some(state);
@@ -197,7 +187,6 @@ impl PriorRead {
     }
 
     /// The writes that it has found.
-    #[must_use]
     pub fn context(&self) -> Option<&Context> {
         match self {
             Self::Skipped => None,
@@ -207,7 +196,6 @@ impl PriorRead {
     }
 
     /// Whether the deciding owner is one of the read's quorum.
-    #[must_use]
     pub fn counts_decider(&self) -> bool {
         matches!(self, Self::Compared(_))
     }
@@ -220,7 +208,6 @@ impl PriorRead {
 
 impl DecideRequest {
     /// A write with no terms and no read before it.
-    #[must_use]
     pub fn new(op: WriteOp, seen: Clock, request: RequestId) -> Self {
         Self {
             op,
@@ -241,7 +228,6 @@ impl DecideRequest {
     }
 
     /// The names to decide it on, if it needs no more of a large record.
-    #[must_use]
     pub fn names(&self) -> Option<Vec<&Bytes>> {
         let needs_no_merge = self.takes_excerpt && self.read.is_summary();
         needs_no_merge.then(|| self.op.names())?
@@ -258,7 +244,6 @@ impl DecideRequest {
 
     /// Whether an owner with this context must refuse it at `now`, until a quorum read brings the
     /// record. The owner is stale, or it is too late to replace values that no read has seen.
-    #[must_use]
     pub fn needs_whole_read(&self, record: &Context, now: u64) -> bool {
         let is_stale = !self.read.context().is_none_or(|it| record.covers_all(it));
         let is_late = self.replaces_unread() && !self.terms.replaces_all(now);
@@ -266,7 +251,6 @@ impl DecideRequest {
     }
 
     /// Whether it replaces every value, although its coordinator has read none of them.
-    #[must_use]
     pub fn replaces_unread(&self) -> bool {
         self.read.counts_decider() && self.op.kind() != WriteKind::Change
     }
@@ -275,7 +259,6 @@ impl DecideRequest {
 impl WriteConditions {
     /// Whether a change must be refused at `now`, which is 0 if the time is unknown. Its client has
     /// had an answer, and may since have written what the change would remove.
-    #[must_use]
     pub fn is_too_late(&self, now: u64) -> bool {
         self.deadline.is_some_and(|deadline| now > deadline)
     }
@@ -300,7 +283,6 @@ impl WriteConditions {
 impl State {
     /// The write that removes exactly the values that have expired at `now`, if any have. It is a put
     /// of a tombstone, because a delete would answer that it has found nothing.
-    #[must_use]
     pub fn removal_of_expired(&self, now: u64, id: u128) -> Option<DecideRequest> {
         self.expiry_times().find(|expiry| *expiry <= now)?;
         let over = self.expired(now);

@@ -16,13 +16,11 @@ pub struct Context {
 
 impl Context {
     /// The empty set: the context of a key that was never written.
-    #[must_use]
     pub fn empty() -> Self {
         Self::default()
     }
 
     /// Builds the set from any lists: sorts, drops zeros and duplicates, folds.
-    #[must_use]
     pub fn from_parts(mut vector: Vec<(WriterId, u64)>, cloud: Vec<Dot>) -> Self {
         // Each writer's highest entry comes first, and stays.
         vector.sort_unstable_by_key(|&(writer, n)| (writer, Reverse(n)));
@@ -34,31 +32,26 @@ impl Context {
     }
 
     /// The vector's entries, sorted by writer.
-    #[must_use]
     pub fn vector(&self) -> &[(WriterId, u64)] {
         &self.vector
     }
 
     /// The single dots beyond the vector, sorted.
-    #[must_use]
     pub fn cloud(&self) -> &[Dot] {
         &self.cloud
     }
 
     /// Whether no write is in the set.
-    #[must_use]
     pub fn is_empty(&self) -> bool {
         self.vector.is_empty() && self.cloud.is_empty()
     }
 
     /// Whether the write is in the set.
-    #[must_use]
     pub fn covers(&self, dot: Dot) -> bool {
         self.vector_of(dot.writer) >= dot.n || self.cloud.binary_search(&dot).is_ok()
     }
 
     /// Whether every write of the other set is in this one.
-    #[must_use]
     pub fn covers_all(&self, other: &Self) -> bool {
         // A canonical set has no cloud dot that touches its vector entry, so the entry of one
         // writer in `other` is covered only by the vector of `self`.
@@ -70,7 +63,6 @@ impl Context {
     }
 
     /// The highest write of this writer in the set, 0 if there is none.
-    #[must_use]
     pub fn highest(&self, writer: WriterId) -> u64 {
         let after = self.cloud.partition_point(|d| d.writer <= writer);
         let single = after.checked_sub(1).and_then(|i| self.cloud.get(i));
@@ -119,7 +111,6 @@ impl Context {
     }
 
     /// The number of entries: those of the vector and the dots of the cloud.
-    #[must_use]
     pub fn entries(&self) -> usize {
         self.vector.len() + self.cloud.len()
     }

@@ -50,7 +50,6 @@ impl Reason {
     /// How many of each writer's latest writes are remembered for this reason. A bound by count, not
     /// by time, keeps `sync` commutative and associative. An attempt or retry that appears after
     /// this many more such writes is not recognised, and becomes an extra sibling.
-    #[must_use]
     pub const fn most(self) -> usize {
         match self {
             Self::Keyed | Self::Late | Self::Remote => 8,
@@ -63,7 +62,6 @@ impl Reason {
     }
 
     /// The limit for requests that a write's answer copies from the client's clock.
-    #[must_use]
     pub(in crate::dynamo) const fn max_in_answer(self) -> usize {
         match self {
             Self::Keyed | Self::Late | Self::Remote | Self::Retried => 1,

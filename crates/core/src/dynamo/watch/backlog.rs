@@ -49,7 +49,6 @@ impl ResetReason {
     pub const ALL: [Self; 2] = [Self::Slow, Self::Missed];
 
     /// The reason as events and metrics show it.
-    #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Slow => "slow",
@@ -120,7 +119,6 @@ impl SentStates {
     }
 
     /// About how much memory the states take.
-    #[must_use]
     pub fn bytes(&self) -> usize {
         self.bytes
     }
@@ -135,7 +133,6 @@ impl SentStates {
 }
 
 /// Identifies all that a read shows of a state: values, expiry times and clock.
-#[must_use]
 pub fn fingerprint(state: &State) -> u64 {
     let mut hasher = FnvHasher::with_key(state.tag());
     (state.expiries(), &state.context).hash(&mut hasher);

@@ -56,7 +56,6 @@ pub struct LogCursor(Option<LogPosition>);
 
 impl CommitLog {
     /// An empty log. The `id` differs from that of every other process.
-    #[must_use]
     pub fn new(id: u64) -> Self {
         Self {
             start: LogPosition { log: id, entry: 0 },
@@ -82,13 +81,11 @@ impl CommitLog {
     }
 
     /// The position after the last entry.
-    #[must_use]
     pub fn end(&self) -> LogPosition {
         self.position(self.keys.len())
     }
 
     /// The wanted keys among the next entries, each once.
-    #[must_use]
     pub fn read(&self, after: Option<LogPosition>, interest: &Interest) -> Notices {
         let after = after.filter(|after| after.log == self.start.log);
         let from = after.and_then(|after| after.entry.checked_sub(self.start.entry));
@@ -118,7 +115,6 @@ impl CommitLog {
 
 impl LogCursor {
     /// The position for the next call.
-    #[must_use]
     pub fn position(&self) -> Option<LogPosition> {
         self.0
     }

@@ -16,13 +16,11 @@ pub struct Interest(pub(super) Vec<Bytes>);
 
 impl Interest {
     /// Whether nothing is watched.
-    #[must_use]
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
     /// Whether the key begins with one of the prefixes.
-    #[must_use]
     pub fn covers(&self, key: &[u8]) -> bool {
         let before = self.0.partition_point(|prefix| &prefix[..] <= key);
         let nearest = before.checked_sub(1).and_then(|at| self.0.get(at));

@@ -30,7 +30,6 @@ pub struct Rereads<T> {
 
 /// Whether a read needed fallbacks for its quorum. It may then have missed an earlier commit, and no
 /// notice follows when the owners return.
-#[must_use]
 pub fn is_provisional(acks: Acks, needed: usize) -> bool {
     acks.hinted > 0 && acks.home.min(acks.incoming.unwrap_or(usize::MAX)) < needed
 }
@@ -67,7 +66,6 @@ impl<T: Ord + Copy> Rereads<T> {
     }
 
     /// About how much memory the entries take.
-    #[must_use]
     pub fn bytes(&self) -> usize {
         self.bytes
     }
@@ -90,13 +88,11 @@ impl<T: Ord + Copy> Rereads<T> {
     }
 
     /// The earliest time.
-    #[must_use]
     pub fn first(&self) -> Option<T> {
         self.by_time.first_key_value().map(|((at, _), _)| *at)
     }
 
     /// The keys that are due. Each stays so until it is [`set`](Self::set) again.
-    #[must_use]
     pub fn due(&self, now: T, most: usize) -> BTreeSet<Key> {
         let due = self.by_time.keys().take_while(|(at, _)| *at <= now);
         due.take(most).map(|(_, key)| key.clone()).collect()

@@ -30,7 +30,6 @@ type Decoded<T> = Result<T, PeerMessageError>;
 
 impl Batch {
     /// The message as bytes.
-    #[must_use]
     pub fn encode(&self) -> Vec<u8> {
         let mut out = Vec::with_capacity(self.ops.iter().map(|op| 32 + op.action.size()).sum());
         let mut map = MapWriter::new(&mut out);
@@ -71,7 +70,6 @@ impl Batch {
 
 impl BatchReply {
     /// The message as bytes.
-    #[must_use]
     pub fn encode(&self) -> Vec<u8> {
         let mut out = Vec::with_capacity(self.results.iter().flatten().map(Done::size).sum());
         let mut map = MapWriter::new(&mut out);

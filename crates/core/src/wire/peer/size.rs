@@ -14,7 +14,6 @@ use crate::wire::state::{has_many_entries, size_hint};
 const LONG_RECORD_BYTES: usize = VALUE_BYTES + VALUE_BYTES / 4;
 
 /// About how many bytes the values of a write to decide take.
-#[must_use]
 pub fn request_size(write: &DecideRequest) -> usize {
     write.op.size() + write.read.state().map_or(0, size_hint)
 }
@@ -33,7 +32,6 @@ impl Op {
 
 impl Action {
     /// About how many bytes it takes in a message.
-    #[must_use]
     pub fn size(&self) -> usize {
         match self {
             Self::Read(Wanted::Entries(names)) => {
@@ -57,7 +55,6 @@ impl Action {
 
 impl Done {
     /// About how many bytes it takes in a message.
-    #[must_use]
     pub fn size(&self) -> usize {
         match self {
             Self::Read(state) => 64 + state.as_ref().map_or(0, Bytes::len),

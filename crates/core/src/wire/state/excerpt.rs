@@ -22,13 +22,11 @@ pub(super) fn encode(state: &State, excerpt: &Excerpt) -> Bytes {
 }
 
 /// Whether an encoded state is an excerpt.
-#[must_use]
 pub fn is_excerpt(bytes: &[u8]) -> bool {
     is_row(bytes, PARTS)
 }
 
 /// Whether the merge of an encoded state or excerpt is a long write. It reads only the first bytes.
-#[must_use]
 pub fn has_many_entries(bytes: &[u8]) -> bool {
     let is_many = |count| count as usize > LONG_REQUEST_STEPS;
     bytes.len() > LONG_REQUEST_STEPS && count_entries(bytes).is_ok_and(is_many)

@@ -69,7 +69,6 @@ pub struct ReplicaCall {
 
 impl ReplicaCall {
     /// Whether the read has started over before it.
-    #[must_use]
     pub fn is_repeated(&self) -> bool {
         self.round > 0
     }

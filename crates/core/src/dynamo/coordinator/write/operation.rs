@@ -36,7 +36,6 @@ pub struct WriteOperation {
 
 impl WriteOperation {
     /// A write without clock, condition, lifetime or id. Commands return results, and so are brief.
-    #[must_use]
     pub fn new(key: Key, op: WriteOp) -> Self {
         Self {
             accepts_excerpt: matches!(op, WriteOp::Commands(_)),

@@ -19,7 +19,6 @@ pub struct ReplicaTarget {
 
 impl ReplicaTarget {
     /// An owner itself.
-    #[must_use]
     pub fn home(node: NodeId) -> Self {
         Self {
             node,
@@ -28,7 +27,6 @@ impl ReplicaTarget {
     }
 
     /// The role in which the node is addressed.
-    #[must_use]
     pub fn set(&self) -> OwnerSet {
         match self.stands_for {
             None => OwnerSet::Current,

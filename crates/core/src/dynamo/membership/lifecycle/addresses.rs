@@ -16,7 +16,6 @@ pub type PeerAddresses = BTreeMap<NodeId, String>;
 
 impl LifecycleMachine {
     /// The addresses of the members that this node has recently heard from.
-    #[must_use]
     pub fn recent_addresses(&self) -> PeerAddresses {
         let since = self.now.saturating_sub(ADDRESS_LIFETIME);
         let members = self.ring.iter().flat_map(|ring| &ring.members);

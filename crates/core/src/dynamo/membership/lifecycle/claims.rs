@@ -49,7 +49,6 @@ pub enum Copied {
 impl Copied {
     /// The status of a directory at a start; `is_elsewhere` if it was copied since the last one. A
     /// refused copy starts only after an operator has removed its marker.
-    #[must_use]
     pub fn at_start(before: Option<Self>, is_elsewhere: bool, was_stopped: bool) -> Option<Self> {
         match before {
             _ if is_elsewhere && was_stopped => Some(Self::AtRest),

@@ -7,7 +7,6 @@ use crate::dynamo::ring::{Departed, Member};
 
 impl LifecycleMachine {
     /// This node's greeting.
-    #[must_use]
     pub fn hello(&self) -> Hello {
         Hello {
             from: self.me.member.clone(),

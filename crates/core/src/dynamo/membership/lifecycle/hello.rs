@@ -76,7 +76,6 @@ pub struct LevelReport {
 
 impl LevelReport {
     /// Whether it is that of a release without levels.
-    #[must_use]
     pub fn is_absent(&self) -> bool {
         *self == Self::default()
     }
@@ -146,14 +145,12 @@ pub enum Refusal {
 
 impl Refusal {
     /// Whether the node has left or was replaced as planned, and exits normally.
-    #[must_use]
     pub fn is_farewell(&self) -> bool {
         let good = [Departure::Left, Departure::Replaced];
         matches!(self, Self::Departed { how, .. } if good.contains(how))
     }
 
     /// Whether the node's data directory is a copy of one that another process uses, or may use again.
-    #[must_use]
     pub fn is_of_copy(&self) -> bool {
         matches!(self, Self::Copied { .. } | Self::Outdated { .. })
     }
@@ -244,7 +241,6 @@ pub enum FoundRefusal {
 
 impl Founding {
     /// The change that makes the first ring.
-    #[must_use]
     pub fn change(&self) -> Change {
         Change::Found {
             cluster: self.cluster,

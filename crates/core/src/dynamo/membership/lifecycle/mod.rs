@@ -237,7 +237,6 @@ pub struct LifecycleMachine {
 
 impl LifecycleMachine {
     /// Starts from the node's settings and stored state, and returns the first effects.
-    #[must_use]
     pub fn start(
         me: Me,
         ring: Option<Arc<Ring>>,
@@ -277,7 +276,6 @@ impl LifecycleMachine {
     }
 
     /// This node's lifecycle state.
-    #[must_use]
     pub fn state(&self) -> NodeState {
         self.state
     }

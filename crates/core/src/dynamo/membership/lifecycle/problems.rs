@@ -18,7 +18,6 @@ impl LifecycleMachine {
     }
 
     /// The cause and the remedy for each other member that has a known problem.
-    #[must_use]
     pub fn problems(&self) -> BTreeMap<NodeId, String> {
         let isolation = self.isolation();
         let with_problem = |member: &Member| {

@@ -28,7 +28,6 @@ pub(super) struct Raising {
 
 impl LifecycleMachine {
     /// The nodes for which the next step towards the newest level waits.
-    #[must_use]
     pub fn holding_level_back(&self) -> Vec<NodeId> {
         let Some(ring) = self.ring.as_ref().filter(|r| r.level() < Level::NEWEST) else {
             return Vec::new();

@@ -163,7 +163,6 @@ impl fmt::Display for SeedOutcomes {
 
 impl LifecycleMachine {
     /// The outcome of the last greeting to an address.
-    #[must_use]
     pub fn outcome_at(&self, address: &str) -> Option<SeedOutcome> {
         self.seeds.outcomes.get(address).copied()
     }

@@ -7,7 +7,6 @@ use crate::dynamo::node_id::NodeId;
 
 impl LifecycleMachine {
     /// The reason for waiting; `None` when the node is leaving, or READY and not isolated.
-    #[must_use]
     pub fn waiting_for(&self) -> Option<String> {
         let waiting = match self.state() {
             NodeState::Leaving if self.departure().is_some() => {

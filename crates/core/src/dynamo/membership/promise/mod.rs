@@ -32,7 +32,6 @@ pub struct Ballot {
 
 impl Ballot {
     /// The lowest ballot of this proposer that outbids the one seen; its first if none was.
-    #[must_use]
     pub fn above(seen: Option<&Self>, proposer: NodeId) -> Self {
         Self {
             round: seen.map_or(1, |b| b.round.saturating_add(1)),

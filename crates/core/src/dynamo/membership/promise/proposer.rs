@@ -116,29 +116,24 @@ impl Proposer {
     }
 
     /// The epoch that is being decided.
-    #[must_use]
     pub fn epoch(&self) -> u64 {
         self.ring.epoch + 1
     }
 
-    #[must_use]
     pub fn ballot(&self) -> &Ballot {
         &self.ballot
     }
 
-    #[must_use]
     pub fn proposal(&self) -> &Proposal {
         &self.own
     }
 
     /// The acceptors: the members of the epoch before, except those that leave.
-    #[must_use]
     pub fn acceptors(&self) -> Vec<Member> {
         self.ring.voters().cloned().collect()
     }
 
     /// The acceptors that computed another ring. This is an error even if a majority agreed.
-    #[must_use]
     pub fn dissent(&self) -> &[(NodeId, RingHash)] {
         &self.dissent
     }

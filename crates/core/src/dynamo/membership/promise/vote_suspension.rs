@@ -25,7 +25,6 @@ pub struct VoteSuspension {
 
 impl VoteSuspension {
     /// Restores a stored suspension.
-    #[must_use]
     pub fn from_parts(
         reported: impl IntoIterator<Item = (NodeId, u64)>,
         through: Option<u64>,
@@ -43,7 +42,6 @@ impl VoteSuspension {
     }
 
     /// The last epoch for which a vote may be lost, once that is known.
-    #[must_use]
     pub fn through(&self) -> Option<u64> {
         self.through
     }
@@ -79,7 +77,6 @@ impl VoteSuspension {
     }
 
     /// Whether the lost promises no longer matter.
-    #[must_use]
     pub fn is_over(&self, ring: &Ring) -> bool {
         self.through.is_some_and(|through| ring.epoch >= through)
     }
@@ -87,7 +84,6 @@ impl VoteSuspension {
     /// Whether the member must not vote on the next ring. With two voters it may vote: every
     /// decision needs both, so the other one remembers each vote, and nothing could be decided
     /// otherwise.
-    #[must_use]
     pub fn binds(&self, ring: &Ring) -> bool {
         !self.is_over(ring) && ring.voters().count() > 2 && !self.is_shared_by_most(ring)
     }
