@@ -133,8 +133,8 @@ def compare(what: str, run: Callable[[int], float], rounds: int) -> bool:
     return not verdict
 
 
-def run_line(group: str, line: str, in_script: bool, nodes: dict[int, Redis], size: int) -> float:
-    """Fills the keys of a line, and gives the time of its commands."""
+def prepare_line(group: str, line: str, in_script: bool, nodes: dict[int, Redis], size: int) -> Callable[[], object]:
+    """Fills the keys of a line, and gives the job that runs its commands."""
     node = Redis() if group == "none" else nodes[size]
     keys = [key for key in ADD if key in line.replace(";", "").split()]
     for key in keys or ([] if group == "none" else ["hash"]):
@@ -145,7 +145,12 @@ def run_line(group: str, line: str, in_script: bool, nodes: dict[int, Redis], si
     commands = [part.split() for part in line.replace("@", str(secrets.randbelow(size - 10))).split(";")]
     if in_script:
         commands = [["EVAL", "return redis.pcall(unpack(ARGV))", "1", keys[0], *words] for words in commands]
-    return took(lambda: [node.ask(*words) for words in commands])
+    return lambda: [node.ask(*words) for words in commands]
+
+
+def time_line(prepare: Callable[[int], Callable[[], object]], size: int) -> float:
+    """The time of a line without that of filling its keys."""
+    return took(prepare(size))
 
 
 def commands() -> bool:
@@ -161,15 +166,17 @@ def commands() -> bool:
         is_allowed = not any(word.startswith(("EVAL", "WATCH", "MULTI", "WAIT", "SCAN")) for word in words)
         for in_script in [False, True] if stays and is_allowed else [False]:
             what = line[:46] + (", in a script" if in_script else "")
-            run = partial(run_line, group, line, in_script, nodes)
+            prepare = partial(prepare_line, group, line, in_script, nodes)
             try:
-                if group == "all":
-                    run(LARGE)
+                if group in {"remove", "all"}:
+                    job = prepare(LARGE)
                     with repeating(partial(other.ask, "INCR", "small")) as waits:
-                        whole = run(LARGE)
-                    print(f"{what:60} {whole:15.0f} ms, and another key waited {max(waits):.0f} ms", flush=True)
+                        whole = took(job)
+                    print(
+                        f"{what:60} {whole:15.0f} ms, and another key waited {max(waits, default=0):.0f} ms", flush=True
+                    )
                 else:
-                    met &= compare(what, run, 3 if group == "remove" else 25)
+                    met &= compare(what, partial(time_line, prepare), 25)
             except RedisError as error:
                 print(f"{what:60} {error}")
                 met = False

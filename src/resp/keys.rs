@@ -135,7 +135,7 @@ fn memory_usage(asked: KeyArguments<'_>) -> Parsed<Translated> {
         count(part.size() * part.count().max(1) / shown.max(1))
     };
     let (sample, answer) = (
-        EntrySample::Draw { count: 8, seed: 0 },
+        EntrySample::Draw { count: 2, seed: 0 },
         Translated::read(move |content| Ok(content.map_or(RespReply::Null, size))),
     );
     Ok(Translated {
