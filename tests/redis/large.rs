@@ -12,6 +12,9 @@ use crate::support::connection::Connection;
 use crate::support::eventually;
 use crate::support::redis::{RedisConnection, start_cluster};
 
+/// A write of so many entries is long.
+pub(crate) const MANY_ENTRIES: usize = 1200;
+
 /// Fills the hash `h` with the fields `f0`, `f1` and so on.
 fn fill(address: &str, fields: usize) {
     let pairs: Vec<_> = (0..fields).map(|n| format!("f{n} {n}")).collect();
@@ -139,7 +142,7 @@ fn rest_reads_and_changes_single_entries_of_a_small_and_of_a_large_hash() {
 }
 
 /// The strings in a reply, none of which has a line break.
-fn strings(connection: &mut RedisConnection, command: &[&str]) -> Vec<String> {
+pub(crate) fn strings(connection: &mut RedisConnection, command: &[&str]) -> Vec<String> {
     let reply = connection.ask(command).text();
     assert!(!reply.starts_with('-'), "{command:?}: {reply}");
     let lines = reply.lines().filter(|line| !line.starts_with(['*', '$']));
@@ -147,7 +150,7 @@ fn strings(connection: &mut RedisConnection, command: &[&str]) -> Vec<String> {
 }
 
 /// Gives the set `s`, the hash `h` and the sorted set `z` the names 0, 1 and so on.
-fn fill_all(connection: &mut RedisConnection, size: usize) -> BTreeSet<String> {
+pub(crate) fn fill_all(connection: &mut RedisConnection, size: usize) -> BTreeSet<String> {
     let names: BTreeSet<_> = (0..size).map(|n| n.to_string()).collect();
     for (command, key, times) in [("SADD", "s", 1), ("HSET", "h", 2), ("ZADD", "z", 2)] {
         let words = names.iter().flat_map(|name| vec![name.as_str(); times]);

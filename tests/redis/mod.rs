@@ -4,7 +4,7 @@ mod access;
 mod bad_input;
 mod channels;
 mod keyspace;
-mod large;
+pub(crate) mod large;
 mod lifetimes;
 mod listener;
 pub(crate) mod node;

@@ -5,3 +5,4 @@ mod compared;
 mod conversations;
 mod doctor;
 mod import;
+mod mixed;

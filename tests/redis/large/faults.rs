@@ -1,19 +1,15 @@
-//! Scans, draws, ranks and deletes of large keys while a node is silent, or runs an earlier release.
+//! Scans, draws, ranks and deletes of large keys while a node is silent.
 
-use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::thread;
 
 use rustix::process::Signal;
 
-use super::{fill_all, strings};
+use super::{MANY_ENTRIES, fill_all};
 use crate::redis::node::{SOON, talk};
+use crate::support::eventually;
+use crate::support::load::Stop;
 use crate::support::redis::{RedisConnection, start_cluster};
-use crate::support::tools::{release, this_build};
-use crate::support::{Cluster, eventually, free_address};
-
-/// More entries than a write has that is worked out on the store's thread.
-const SIZE: usize = 1200;
 
 /// No answer has one of the first entries, whose names are numbers, once its key has ended.
 #[test]
@@ -34,7 +30,7 @@ fn p7_p16_no_command_brings_back_entries_of_a_large_key_that_ends_while_a_node_i
     for (silent, end) in [(0, "del k"), (1, "pexpire k 300"), (2, "set k text px 300")] {
         let here = &addresses[(silent + 1) % 3];
         talk(here, "flushall");
-        fill_all(&mut RedisConnection::to(here), SIZE);
+        fill_all(&mut RedisConnection::to(here), MANY_ENTRIES);
         cluster.nodes[silent].signal(Signal::STOP);
         let has_ended = AtomicBool::new(false);
         let race = |address: &str, commands: &str| {
@@ -50,7 +46,7 @@ fn p7_p16_no_command_brings_back_entries_of_a_large_key_that_ends_while_a_node_i
             }
         };
         thread::scope(|scope| {
-            let _stop = crate::support::load::Stop(&has_ended);
+            let _stop = Stop(&has_ended);
             for (commands, node) in RACERS.into_iter().zip([1, 2, 2]) {
                 let address = &addresses[(silent + node) % 3];
                 scope.spawn(move || race(address, commands));
@@ -72,45 +68,4 @@ fn is_gone(address: &str) -> bool {
     let sizes = talk(address, "scard s|hlen h|zcard z");
     let mut sizes = sizes.split_terminator('|');
     sizes.all(|size| [":0", ":1"].contains(&size))
-}
-
-/// Each round finds the keys as the nodes of the round before have stored them.
-#[test]
-#[ignore = "make test, busy"]
-fn large_keys_work_in_every_mixture_with_nodes_of_0_4() {
-    let (old, new, mut cluster) = (release("0.4.0"), this_build(), Cluster::prepare(3, &[]));
-    let addresses = [(); 3].map(|()| free_address());
-    for (node, address) in cluster.nodes.iter_mut().zip(&addresses) {
-        node.extra.extend(["--redis".to_owned(), address.clone()]);
-        node.program.clone_from(&old);
-    }
-    cluster.spawn_all();
-    cluster.wait_ready();
-    let names = fill_all(&mut RedisConnection::to(&addresses[0]), SIZE);
-    for (number, program) in [(0, &new), (1, &new), (1, &old), (1, &new), (2, &new)] {
-        let node = &mut cluster.nodes[number];
-        node.stop();
-        node.program.clone_from(program);
-        node.spawn();
-        cluster.wait_ready();
-        cluster.wait_in_contact();
-        for (at, here) in addresses.iter().enumerate() {
-            let (mut connection, there) = (RedisConnection::to(here), &addresses[(at + 1) % 3]);
-            let mut met = BTreeSet::from_iter(strings(&mut connection, &["SPOP", "s", "5"]));
-            let mut cursor = "0".to_owned();
-            while met.len() == 5 || cursor != "0" {
-                let mut page = strings(&mut connection, &["SSCAN", "s", &cursor, "COUNT", "400"]);
-                cursor = page.remove(0);
-                assert!(!page.is_empty() || met.len() > 5);
-                assert!(page.into_iter().all(|name| met.insert(name)));
-            }
-            assert!(met == names, "{} members", met.len());
-            let asked = "hincrby h 7 1|zincrby z 5000 7|zrevrank z 7";
-            assert_eq!(talk(there, asked), ":8|$4|5007|:0|");
-            assert_eq!(talk(here, "del s h z"), ":3|");
-            let asked = "exists s h z|hincrby h 7 1|del h";
-            assert_eq!(talk(there, asked), ":0|:1|:1|");
-            fill_all(&mut connection, SIZE);
-        }
-    }
 }
