@@ -72,7 +72,7 @@ impl RedisCounts {
         }
     }
 
-    /// Where a command is counted. Its first word is its name.
+    /// Where a command without a row is counted. Its first word is its name.
     pub fn place(&self, command: &[impl AsRef<[u8]>]) -> usize {
         let name = command.first().map(AsRef::as_ref).unwrap_or_default();
         let is_it = |known: &&str| known.as_bytes().eq_ignore_ascii_case(name);

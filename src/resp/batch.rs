@@ -11,7 +11,10 @@ use super::encoder::RespVersion;
 use super::order::OrderKinds;
 use super::row::RespCommand;
 use crate::limits::{MAX_REPLY_BYTES, VALUE_BYTES};
-use crate::security::tokens::Caller;
+use crate::security::tokens::{Caller, Grant};
+
+/// A command's row, and all its words.
+pub(super) type SentCommand = (&'static RespCommand, Vec<Bytes>);
 
 /// Commands that run in order, in one database and for one caller.
 pub(super) struct CommandBatch {
@@ -21,7 +24,7 @@ pub(super) struct CommandBatch {
     pub(super) client: Arc<RespClient>,
     /// The key that they need in this version. That condition gets the first result.
     pub(super) watched: Option<(Bytes, i64)>,
-    pub(super) commands: Vec<Vec<Bytes>>,
+    pub(super) commands: Vec<SentCommand>,
     pub(super) kinds: OrderKinds,
     /// The memory of their answers, if they are on several keys.
     pub(super) collection: Option<Rc<ReplyCollection>>,
@@ -29,6 +32,8 @@ pub(super) struct CommandBatch {
     bytes: usize,
     /// The most bytes that the store may return to them.
     returned: usize,
+    takes_sample: bool,
+    may_write: bool,
 }
 
 impl CommandBatch {
@@ -36,7 +41,7 @@ impl CommandBatch {
     pub(super) fn new(
         (database, version): (u8, RespVersion),
         (caller, client): (Option<Arc<Caller>>, Arc<RespClient>),
-        (command, kinds): (&RespCommand, OrderKinds),
+        (command, kinds): (&'static RespCommand, OrderKinds),
         args: Vec<Bytes>,
     ) -> Self {
         Self {
@@ -47,7 +52,9 @@ impl CommandBatch {
             watched: None,
             bytes: args.iter().map(|arg| size_of::<Bytes>() + arg.len()).sum(),
             returned: command.returned_bytes(&args),
-            commands: vec![args],
+            takes_sample: command.takes_sample(),
+            may_write: command.grant == Some(Grant::Write),
+            commands: vec![(command, args)],
             kinds,
             collection: None,
         }
@@ -69,6 +76,7 @@ impl CommandBatch {
         self.is_like(next)
             && self.watched.is_none()
             && next.watched.is_none()
+            && !((self.takes_sample || next.takes_sample) && (self.may_write || next.may_write))
             && self.bytes + next.bytes <= VALUE_BYTES
             && self.returned + next.returned.max(VALUE_BYTES) <= MAX_REPLY_BYTES
     }
@@ -78,5 +86,7 @@ impl CommandBatch {
         self.kinds = self.kinds.with(next.kinds);
         self.bytes += next.bytes;
         self.returned += next.returned;
+        self.takes_sample |= next.takes_sample;
+        self.may_write |= next.may_write;
     }
 }

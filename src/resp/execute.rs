@@ -8,12 +8,12 @@ use futures_util::stream::{self, StreamExt};
 use tokio::task::yield_now;
 
 use super::arguments::{KeyArguments, Parsed, TIME_UNKNOWN, Translated, fixed};
+use super::batch::SentCommand;
 use super::database::{Database, KEYS_AT_ONCE, UNKNOWN};
 use super::encoder::encoded_bytes;
 use super::order::{KeyStages, OrderKinds};
 use super::reply::RespReply;
 use super::row::{CommandRun, RespCommand};
-use super::table::find;
 use crate::actors::view::off_worker::{are_many, off_worker};
 use crate::dynamo::command::{KeyCommand, Returned};
 use crate::dynamo::record::LONG_REQUEST_STEPS;
@@ -34,9 +34,9 @@ impl Database {
     /// Runs commands that are not about the connection, in order, and checks their grants. Those on one
     /// key commit together, unless a command on several keys or their order separates them. The version of a
     /// `watched` key is a condition for those on it, and gets the first answer.
-    pub async fn execute(
+    pub(super) async fn execute(
         &self,
-        commands: &[Vec<Bytes>],
+        commands: &[SentCommand],
         watched: Option<(Bytes, i64)>,
     ) -> Vec<RespReply> {
         self.node.await_start().await;
@@ -48,27 +48,26 @@ impl Database {
             queues.push(key, OrderKinds::PLAIN, (0, condition));
             replies.push(RespReply::Null);
         }
-        for args in commands {
+        for &(command, ref args) in commands {
             let place = replies.len();
             give_way(place).await;
-            let mut queue = |command, (key, translated)| {
+            let mut queue = |(key, translated)| {
                 // Without a collection all commands are on one key.
                 let kind = (self.collection.as_ref()).map(|_| self.server.order_of(command, args));
                 queues.push(key, kind.unwrap_or(OrderKinds::PLAIN), (place, translated));
                 RespReply::Null
             };
-            let reply = match find(args).map(|command| (command, command.run_for(args))) {
-                Err(error) => Err(error),
-                Ok((command, CommandRun::Key(translate))) => {
+            let reply = match command.run_for(args) {
+                CommandRun::Key(translate) => {
                     let translated = self.translate(command, translate, args).await;
-                    translated.map(|it| queue(command, it))
+                    translated.map(&mut queue)
                 }
-                Ok((command, CommandRun::Script)) if command.only_key(args).is_some() => {
+                CommandRun::Script if command.only_key(args).is_some() => {
                     let key = command.only_key(args).cloned().unwrap_or_default();
                     let call = Box::pin(self.script_call(command, args)).await;
-                    call.map(|call| queue(command, (key, Translated::plain(KeyCommand::Lua(call)))))
+                    call.map(|call| queue((key, Translated::plain(KeyCommand::Lua(call)))))
                 }
-                Ok((command, run @ (CommandRun::Keys(_) | CommandRun::Script))) => {
+                run @ (CommandRun::Keys(_) | CommandRun::Script) => {
                     Box::pin(self.drain(&mut queues, &mut replies, answered)).await;
                     let mut reply = if let Err(revoked) = self.check_token() {
                         revoked
@@ -85,7 +84,7 @@ impl Database {
                     answered.set(answered.get() + encoded_bytes(&reply));
                     Ok(reply)
                 }
-                Ok((_, CommandRun::Connection)) => {
+                CommandRun::Connection => {
                     Err(fixed("ERR this command applies only to a connection"))
                 }
             };

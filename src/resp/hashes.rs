@@ -9,7 +9,7 @@ use super::arguments::{
     fixed, is, plain, scan, wrong_arity,
 };
 use super::reply::RespReply;
-use super::row::ReplySizeClass::{Entries, Little, Value};
+use super::row::ReplySizeClass::{Entries, Little, Sample, Value};
 use super::row::{ALWAYS, RespCommand, on_key};
 use super::strings::{NO_FLOAT, add_decimal};
 use crate::dynamo::command::{CommandError, HeldValue, KeyCommand, KeyContent, Returned};
@@ -35,8 +35,8 @@ pub(super) const ROWS: &[RespCommand] = &[
     on_key("srem", -3, Write, Little, each_name).removing(ALWAYS),
     on_key("hincrby", 4, Write, Little, hincrby),
     on_key("hincrbyfloat", 4, Write, Little, hincrbyfloat),
-    on_key("hscan", -3, Read, Entries, hscan),
-    on_key("hrandfield", -2, Read, Entries, hrandfield),
+    on_key("hscan", -3, Read, Sample, hscan),
+    on_key("hrandfield", -2, Read, Sample, hrandfield),
     on_key("zrem", -3, Write, Little, each_name).removing(ALWAYS),
 ];
 

@@ -98,11 +98,11 @@ fn runner(node: Rc<NodeHandle>, server: Arc<RespServer>) -> RunBatch {
             let replies = database.execute(&batch.commands, batch.watched).await;
             let sender = (database.caller.as_ref(), &*database.client);
             let answered = batch.commands.iter().rev().zip(replies.iter().rev());
-            for (done, (words, reply)) in answered.enumerate() {
+            for (done, ((command, words), reply)) in answered.enumerate() {
                 give_way(done).await;
-                server.note_answer(words, reply, sender);
+                server.note_answer((Some(command), words), reply, sender);
             }
-            if let Some(first) = batch.commands.first() {
+            if let Some((_, first)) = batch.commands.first() {
                 server
                     .slowlog
                     .note(first, monotonic().duration_since(began), sender);

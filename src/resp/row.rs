@@ -26,6 +26,8 @@ pub struct RespCommand {
     /// What a token needs for its keys. A write whose answer tells the value needs `read` too.
     pub grant: Option<Grant>,
     pub keys: KeyPlaces,
+    /// Its place in the table of all commands.
+    pub(super) place: usize,
     pub(super) run: CommandRun,
     pub(super) removes: WordTest,
     on_one_key: Option<Translation>,
@@ -55,6 +57,8 @@ pub(super) enum ReplySizeClass {
     ValueIf(WordTest),
     /// Up to all entries of a key.
     Entries,
+    /// A page or a draw. Beside a write in one commit it takes all entries, since 0.4.0 lacks that command.
+    Sample,
 }
 
 /// A property of a command. Without its flag, a command is refused in that place.
@@ -108,6 +112,7 @@ pub(super) const fn row(
         arity,
         grant,
         keys,
+        place: 0,
         run,
         removes: |_| false,
         on_one_key: None,
@@ -176,10 +181,14 @@ impl RespCommand {
         self.flags.contains(&flag)
     }
 
+    pub(super) fn takes_sample(&self) -> bool {
+        matches!(self.returns, ReplySizeClass::Sample)
+    }
+
     /// The most bytes that the store may return to it.
     pub(super) fn returned_bytes(&self, args: &[Bytes]) -> usize {
         match self.returns {
-            ReplySizeClass::Entries => ENTRIES_BYTES,
+            ReplySizeClass::Entries | ReplySizeClass::Sample => ENTRIES_BYTES,
             ReplySizeClass::Value => VALUE_BYTES,
             ReplySizeClass::ValueIf(test) if test(args) => VALUE_BYTES,
             ReplySizeClass::ValueIf(_) | ReplySizeClass::Little => 0,

@@ -19,6 +19,7 @@ use super::encoder::RespVersion;
 use super::reply::RespReply;
 use super::row::{CommandFlag, RespCommand};
 use super::script_host;
+use super::table::find;
 use crate::actors::requests::request::Read;
 use crate::dynamo::command::{CommandError, KeyCommand, LuaCall, Returned, ScriptLimit};
 use crate::dynamo::node_id::Incarnation;
@@ -187,7 +188,10 @@ impl Database {
         {
             // Without its channel the script stops, whatever errors it catches.
             self.check_client()?;
-            let mut replies = Box::pin(database.execute(&[args], None)).await;
+            let mut replies = match find(&args) {
+                Ok(command) => Box::pin(database.execute(&[(command, args)], None)).await,
+                Err(refusal) => vec![refusal],
+            };
             drop(reply.send(replies.pop().unwrap_or(UNKNOWN)));
         }
         drop(commands);

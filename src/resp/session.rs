@@ -137,7 +137,7 @@ impl RespSession {
                 transaction.push(command, args);
                 known(RespReply::Simple("QUEUED"))
             }
-            Some(_) if command.name == "exec" => self.exec(&args),
+            Some(_) if command.name == "exec" => self.exec(command, &args),
             _ if matches!(command.run, CommandRun::Connection) => {
                 known(self.answer(command, &args))
             }
@@ -205,12 +205,15 @@ impl RespSession {
     fn answer(&mut self, command: &RespCommand, args: &[Bytes]) -> RespReply {
         let reply = self.run(command.name, args.get(1..).unwrap_or_default());
         let reply = reply.unwrap_or_else(|error| error);
-        self.count(args, &reply);
+        let sender = (self.caller(), &*self.client);
+        self.server
+            .note_answer((Some(command), args), &reply, sender);
         reply
     }
 
+    /// Counts the answer to a command that has not run.
     pub(super) fn count(&self, args: &[Bytes], reply: &RespReply) {
-        (self.server).note_answer(args, reply, (self.caller(), &self.client));
+        (self.server).note_answer((None, args), reply, (self.caller(), &self.client));
     }
 
     /// The work of a command or a transaction on several keys.
@@ -223,7 +226,7 @@ impl RespSession {
         CommandWork::Alone(batches)
     }
 
-    fn batch(&self, command: &RespCommand, args: Vec<Bytes>) -> CommandBatch {
+    fn batch(&self, command: &'static RespCommand, args: Vec<Bytes>) -> CommandBatch {
         let sender = (self.caller().cloned(), self.client.clone());
         let command = (command, self.server.order_of(command, &args));
         CommandBatch::new((self.database, self.version), sender, command, args)

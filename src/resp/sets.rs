@@ -9,7 +9,7 @@ use super::arguments::{
     scan,
 };
 use super::reply::RespReply;
-use super::row::ReplySizeClass::{Entries, Value};
+use super::row::ReplySizeClass::{Entries, Sample, Value};
 use super::row::{ALWAYS, RespCommand, on_key};
 use crate::dynamo::command::{CommandError, HeldValue, KeyCommand, KeyContent};
 use crate::executor::text::{name_of, whole_number};
@@ -21,8 +21,8 @@ pub(super) const ROWS: &[RespCommand] = &[
     on_key("smismember", -3, Read, Value, get),
     on_key("scard", 2, Read, Value, get),
     on_key("smembers", 2, Read, Entries, get),
-    on_key("sscan", -3, Read, Entries, sscan),
-    on_key("srandmember", -2, Read, Entries, srandmember),
+    on_key("sscan", -3, Read, Sample, sscan),
+    on_key("srandmember", -2, Read, Sample, srandmember),
     on_key("spop", -2, Write, Entries, spop).removing(ALWAYS),
 ];
 

@@ -13,7 +13,7 @@ use super::encoder::digits;
 use super::hashes::draw_pairs;
 use super::ranges::members_reply;
 use super::reply::RespReply;
-use super::row::ReplySizeClass::{Entries, Little, Value};
+use super::row::ReplySizeClass::{Little, Sample, Value};
 use super::row::{NO_PLACES, ON_DATA, RespCommand, on_key, on_keys};
 use super::several::{count_limit, fold};
 use super::strings::NO_FLOAT;
@@ -32,8 +32,8 @@ pub(super) const ROWS: &[RespCommand] = &[
     on_key("zscore", 3, Read, Value, get),
     on_key("zmscore", -3, Read, Value, get),
     on_key("zcard", 2, Read, Value, get),
-    on_key("zscan", -3, Read, Entries, zscan),
-    on_key("zrandmember", -2, Read, Entries, zrandmember),
+    on_key("zscan", -3, Read, Sample, zscan),
+    on_key("zrandmember", -2, Read, Sample, zrandmember),
     on_keys!("zunion", -3, Some(Read), NO_PLACES, ON_DATA, combine),
     on_keys!("zinter", -3, Some(Read), NO_PLACES, ON_DATA, combine),
     on_keys!("zintercard", -3, Some(Read), NO_PLACES, ON_DATA, zintercard),

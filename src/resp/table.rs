@@ -29,9 +29,6 @@ const fn script(name: &'static str, grant: Grant, flags: &'static [CommandFlag])
     row(name, -3, Some(grant), NO_PLACES, flags, CommandRun::Script)
 }
 
-/// Also stands for the commands of an empty transaction.
-pub(super) const EXEC: RespCommand = on_connection("exec", 1, &[Immediate]);
-
 const ROWS: &[RespCommand] = &[
     script("eval", Grant::Write, &[Queued]),
     script("evalsha", Grant::Write, &[Queued, ByHash]),
@@ -52,12 +49,12 @@ const ROWS: &[RespCommand] = &[
     on_connection("client", -2, &[Queued, BesideWatch, Describes]),
     on_connection("multi", 1, &[Immediate]),
     on_connection("discard", 1, &[Immediate]),
-    EXEC,
+    on_connection("exec", 1, &[Immediate]),
 ];
 
-/// Every command, the most frequent ones early.
+/// Every command, the most frequent ones early. A name is looked up once, and its row is carried along.
 pub static COMMANDS: LazyLock<Vec<RespCommand>> = LazyLock::new(|| {
-    [
+    let mut all = [
         strings::ROWS,
         keys::ROWS,
         hashes::ROWS,
@@ -75,7 +72,11 @@ pub static COMMANDS: LazyLock<Vec<RespCommand>> = LazyLock::new(|| {
         script_store::ROWS,
         info::ROWS,
     ]
-    .concat()
+    .concat();
+    for (place, command) in all.iter_mut().enumerate() {
+        command.place = place;
+    }
+    all
 });
 
 /// The command that these words ask for.

@@ -9,6 +9,7 @@ use slog::{o, warn};
 use super::arguments::is;
 use super::client::RespClient;
 use super::reply::RespReply;
+use super::row::RespCommand;
 use super::server::RespServer;
 use crate::security::tokens::Caller;
 
@@ -87,11 +88,11 @@ impl RespServer {
     /// command and caller.
     pub(super) fn note_answer(
         &self,
-        args: &[Bytes],
+        (command, args): (Option<&RespCommand>, &[Bytes]),
         reply: &RespReply,
         (caller, client): (Option<&Arc<Caller>>, &RespClient),
     ) {
-        let place = self.counts.place(args);
+        let place = command.map_or_else(|| self.counts.place(args), |it| it.place);
         self.counts.answered(place, reply.is_error());
         let Some(error) = reply.error_text() else {
             return;

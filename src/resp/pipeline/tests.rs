@@ -25,7 +25,7 @@ impl PipelineRig {
         let noted = started.clone();
         let pipeline = CommandPipeline::new(Rc::new(move |batch: CommandBatch| {
             let (end, ended) = oneshot::channel();
-            let words = batch.commands.concat();
+            let words: Vec<_> = batch.commands.into_iter().flat_map(|it| it.1).collect();
             noted
                 .borrow_mut()
                 .push((String::from_utf8(words.concat()).unwrap(), end));
@@ -194,4 +194,21 @@ fn a_full_pipeline_starts_only_the_command_whose_answer_leaves_next() {
     assert_eq!(rig.end("a2"), "a2b1");
     assert_eq!(rig.end("b2"), "b2");
     assert!(rig.running() == [large]);
+}
+
+#[test]
+fn a_scan_or_a_draw_shares_no_commit_with_a_write() {
+    let batch = |name: &str| {
+        let command = COMMANDS.iter().find(|it| it.name == name).unwrap();
+        let (sender, row) = (
+            (None, std::sync::Arc::default()),
+            (command, OrderKinds::PLAIN),
+        );
+        CommandBatch::new((0, RespVersion::Two), sender, row, Vec::new())
+    };
+    let joins = |name| batch("hset").can_join(&batch(name));
+    assert_eq!(
+        ["hgetall", "hscan", "hrandfield"].map(joins),
+        [true, false, false]
+    );
 }

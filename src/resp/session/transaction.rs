@@ -7,7 +7,7 @@ use bytes::Bytes;
 use super::RespSession;
 use crate::limits::{REDIS_ARGUMENTS, REDIS_BUFFER_BYTES, REDIS_COMMAND_BYTES};
 use crate::resp::arguments::{Parsed, database_number, fixed};
-use crate::resp::batch::CommandBatch;
+use crate::resp::batch::{CommandBatch, SentCommand};
 use crate::resp::client::{ONE_KEY, WatchedKey};
 use crate::resp::database::{authorize, prefix_of};
 use crate::resp::encoder::encoded_bytes;
@@ -36,7 +36,7 @@ pub(super) enum Transaction {
 /// The commands of a transaction. Together they have the limits of one command.
 #[derive(Default)]
 pub(super) struct QueuedCommands {
-    commands: Vec<(&'static RespCommand, Vec<Bytes>)>,
+    commands: Vec<SentCommand>,
     arguments: usize,
     bytes: usize,
     /// The database that a queued SELECT has named.
@@ -145,8 +145,8 @@ impl RespSession {
         }
     }
 
-    fn batch_of_nothing(&self) -> CommandBatch {
-        let mut batch = self.batch(&crate::resp::table::EXEC, Vec::new());
+    fn batch_of_nothing(&self, exec: &'static RespCommand) -> CommandBatch {
+        let mut batch = self.batch(exec, Vec::new());
         batch.commands.clear();
         batch
     }
@@ -160,7 +160,11 @@ impl RespSession {
 
     /// Answers the queued commands that need no key, and returns the others as work. A transaction on
     /// one key does not wait for commands on other keys.
-    pub(super) fn exec(&mut self, args: &[Bytes]) -> (CommandWork, PlannedReply) {
+    pub(super) fn exec(
+        &mut self,
+        exec: &'static RespCommand,
+        args: &[Bytes],
+    ) -> (CommandWork, PlannedReply) {
         let watched = self.client.state().unwatch();
         let queued = match self.transaction.take() {
             Some(Transaction::Queuing(queued)) => queued,
@@ -182,7 +186,7 @@ impl RespSession {
                 );
             }
         };
-        self.count(args, &RespReply::OK);
+        self.server.counts.answered(exec.place, false);
         let (mut replies, mut keys, mut answered) = (Vec::new(), Vec::new(), 0);
         let mut batches: Vec<CommandBatch> = Vec::new();
         for (command, args) in queued.commands {
@@ -208,7 +212,7 @@ impl RespSession {
             }
         }
         if let Some((key, version)) = watched {
-            let mut batch = batches.pop().unwrap_or_else(|| self.batch_of_nothing());
+            let mut batch = batches.pop().unwrap_or_else(|| self.batch_of_nothing(exec));
             batch.watched = Some((key.clone(), version));
             return (
                 CommandWork::OnKey(key, batch),
