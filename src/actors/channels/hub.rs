@@ -113,9 +113,6 @@ impl ChannelHub {
     }
 
     /// Adds all of these subscriptions or none. Returns how many the subscriber has after each.
-    ///
-    /// # Errors
-    /// [`TooManyTopics`]. One subscriber may take half of what the node allows.
     pub fn subscribe(
         &self,
         (id, mailbox): (u64, &Arc<Mailbox>),

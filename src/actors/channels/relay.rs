@@ -10,7 +10,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::feed::{FEED_PATH, FeedAction, FeedCall, FeedReply, WAIT_TIME};
 use super::hub::{ChannelHub, ChannelState, LinkState};
 use super::mailbox::Dismissal;
-use crate::actors::ring::node_context::NodeContext;
+use crate::actors::ring::node_context::{NodeContext, follow_members};
 use crate::dynamo::node_id::NodeId;
 
 /// The interval at which the ring is checked for new members, and a failed call is repeated.
@@ -49,40 +49,27 @@ impl ChannelRelay {
         self.hub.lock().feeds.retain(|_, feed| !feed.is_abandoned());
         let view = self.node.view.load();
         let Some(ring) = &view.ring else { return };
-        for (id, task) in self.links.extract_if(.., |id, _| ring.member(id).is_none()) {
+        let others = (ring.members.iter().map(|it| &it.id)).filter(|id| **id != view.me);
+        let gone = follow_members(&mut self.links, others, |id| {
+            let (node, member) = (self.node.clone(), id.clone());
+            let send = async move |call: &FeedCall| {
+                let ring = node.view.load().ring.clone();
+                let ring = ring.filter(|_| node.reaches(&member))?;
+                let reply = node.ask((&ring, &member), FEED_PATH, call, WAIT_TIME + CALL_TIME);
+                reply.await.ok()
+            };
+            let (hub, me, member) = (self.hub.clone(), view.me.clone(), id.clone());
+            let link = ChannelLink {
+                hub,
+                me,
+                member,
+                send,
+            };
+            ctx.spawn(wrap_future(link.run()))
+        });
+        for (id, task) in gone {
             ctx.cancel_future(task);
             self.hub.change(|state| state.links.remove(&id));
-        }
-        for id in ring
-            .members
-            .iter()
-            .map(|member| &member.id)
-            .filter(|id| **id != view.me)
-        {
-            self.links.entry(id.clone()).or_insert_with(|| {
-                let (node, member) = (self.node.clone(), id.clone());
-                let send = async move |call: &FeedCall| {
-                    let ring = node
-                        .view
-                        .load()
-                        .ring
-                        .clone()
-                        .filter(|_| node.reaches(&member))?;
-                    node.ask((&ring, &member), FEED_PATH, call, WAIT_TIME + CALL_TIME)
-                        .await
-                        .ok()
-                };
-                let (hub, me, member) = (self.hub.clone(), view.me.clone(), id.clone());
-                ctx.spawn(wrap_future(
-                    ChannelLink {
-                        hub,
-                        me,
-                        member,
-                        send,
-                    }
-                    .run(),
-                ))
-            });
         }
     }
 }

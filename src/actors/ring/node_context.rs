@@ -1,6 +1,7 @@
 //! The dependencies of background actors. It is defined here because the rooms above may not import
 //! the ring keeper.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use actix::Addr;
@@ -111,4 +112,18 @@ pub(crate) fn as_owner(epoch: u64, time: Duration) -> ReplicaContext {
         trace: None,
         room: None,
     }
+}
+
+/// Gives each of these members a task, and returns the tasks of all others.
+pub(crate) fn follow_members<'a, T>(
+    tasks: &mut BTreeMap<NodeId, T>,
+    members: impl Iterator<Item = &'a NodeId>,
+    mut start: impl FnMut(&NodeId) -> T,
+) -> BTreeMap<NodeId, T> {
+    let mut left = std::mem::take(tasks);
+    for id in members {
+        let task = left.remove_entry(id);
+        tasks.extend([task.unwrap_or_else(|| (id.clone(), start(id)))]);
+    }
+    left
 }

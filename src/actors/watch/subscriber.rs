@@ -13,7 +13,7 @@ use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 
 use super::hub::{Coverage, WatchHub};
-use crate::actors::ring::node_context::NodeContext;
+use crate::actors::ring::node_context::{NodeContext, follow_members};
 use crate::actors::store::commit_feed::{NOTICES_PATH, POLL_TIME};
 use crate::actors::store::store_keeper::Settle;
 use crate::dynamo::node_id::NodeId;
@@ -84,18 +84,14 @@ impl Subscriber {
         let Some(ring) = self.node.view.load().ring.clone() else {
             return;
         };
-        let before = subscriptions.len();
-        subscriptions.retain(|id, _| ring.member(id).is_some());
+        let gone = follow_members(subscriptions, ring.members.iter().map(|it| &it.id), |id| {
+            let was_called = Rc::new(Cell::new(false));
+            let task = actix::spawn(self.clone().poll(id.clone(), was_called.clone()));
+            MemberSubscription { task, was_called }
+        });
         // A member may have left with records that no other node has.
-        if subscriptions.len() < before {
+        if !gone.is_empty() {
             self.hub.reset_all();
-        }
-        for member in &ring.members {
-            subscriptions.entry(member.id.clone()).or_insert_with(|| {
-                let was_called = Rc::new(Cell::new(false));
-                let task = actix::spawn(self.clone().poll(member.id.clone(), was_called.clone()));
-                MemberSubscription { task, was_called }
-            });
         }
     }
 
