@@ -220,6 +220,25 @@ fn lifetimes_of_0_3_hold_during_its_upgrade_and_afterwards() {
     }
 }
 
+/// The level cannot rise while a member is dead, so the earlier forms of writes must stay.
+#[test]
+#[ignore = "make test-full, busy"]
+fn directories_of_0_3_take_writes_while_a_dead_member_holds_the_level_back() {
+    let old = release("0.3.3");
+    let mut cluster = started([&old, &old, &old]);
+    for node in &mut cluster.nodes {
+        assert!(node.stop().success());
+    }
+    for node in &mut cluster.nodes[..2] {
+        start_as(node, &this_build());
+    }
+    for node in &mut cluster.nodes[..2] {
+        node.wait_ready(TIME);
+    }
+    comes_to(&cluster.nodes[0], "operations", &["n3"]);
+    are_there(&cluster, &store(&cluster, 30));
+}
+
 /// Both sides name the ways up, and the second way works. With a secret, 0.1.0 lacks TLS too.
 #[test]
 #[ignore = "make test-full, busy"]
