@@ -26,8 +26,8 @@ use super::listing;
 use super::plain;
 use super::request::{self, KeyRequest};
 use crate::actors::requests::handle::{NodeHandle, Readiness};
-use crate::actors::requests::request::{Failure, List, Read, ReadAnswer, Write};
-use crate::actors::view::off_worker::look_at;
+use crate::actors::requests::request::{Failure, List, Listed, Read, ReadAnswer, Write};
+use crate::actors::view::off_worker::{are_many, look_at, off_worker};
 use crate::dynamo::key::Key;
 use crate::dynamo::quorum::{Acks, Shortfall};
 use crate::dynamo::record::{Condition, State, Wanted};
@@ -126,7 +126,7 @@ impl ClientApi {
                 let found = Box::pin(self.wait(read, time, is_refused, request)).await?;
                 Box::pin(self.answer_read(&key, found, &wanted, request, &clocks)).await
             }
-            KeyRequest::List(list) => self.list(list, &clocks).await,
+            KeyRequest::List(list) => self.list(list, clocks).await,
             KeyRequest::Import(import) => {
                 let refusal = |failure| self.refusal(failure, true, |_| String::new());
                 Ok(line(
@@ -148,13 +148,21 @@ impl ClientApi {
         }
     }
 
-    async fn list(&self, mut list: List, clocks: &ClockCodec) -> Result<HttpResponse, ApiError> {
+    async fn list(
+        &self,
+        mut list: List,
+        clocks: Arc<ClockCodec>,
+    ) -> Result<HttpResponse, ApiError> {
         list.without_time = list.without_time && self.node.time().now().is_none();
         let (with_prefixes, without_time) = (!list.range.delimiter.is_empty(), list.without_time);
         let page = self.node.list(list).await;
         // None of the failures of a list shows a clock.
         let page = page.map_err(|failure| self.refusal(failure, true, |_| String::new()))?;
-        let mut body = listing::shown(&page, with_prefixes, clocks);
+        let is_long = are_many(page.keys.iter().map(Listed::entries).sum());
+        let mut body = off_worker(is_long, move || {
+            listing::shown(&page, with_prefixes, &clocks)
+        })
+        .await;
         if without_time {
             body = body.with("time_unknown", true);
         }

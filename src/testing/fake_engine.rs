@@ -1,5 +1,6 @@
 //! An engine that can be held up, made to fail, and counted.
 
+use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicU8, AtomicUsize, Ordering};
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::sync::{Arc, Mutex, OnceLock};
@@ -34,6 +35,8 @@ pub(crate) struct FakeEngine {
     pub(crate) rows_read_by_actors: AtomicUsize,
     /// The same for the read pool.
     pub(crate) rows_read_in_pool: AtomicUsize,
+    /// The rows that other threads have read, and how often an actor has read another one.
+    pub(crate) fetched: (Mutex<BTreeSet<u16>>, AtomicUsize),
     /// A long write that has read rows waits while this is locked for writing, and tells of it.
     pub(crate) after_rows: (tokio::sync::RwLock<()>, tokio::sync::Notify),
 }
@@ -53,8 +56,18 @@ impl Engine for FakeEngine {
         waits: bool,
         choose: crate::storage::RowChoice<'_>,
     ) -> Result<Vec<Bytes>, EngineError> {
+        let mut noting = |head| {
+            let (rows, mut fetched) = (choose(head), self.fetched.0.lock().unwrap());
+            if actix::Arbiter::try_current().is_some() {
+                let cold = rows.iter().filter(|row| !fetched.contains(row)).count();
+                self.fetched.1.fetch_add(cold, Ordering::SeqCst);
+            } else {
+                fetched.extend(&rows);
+            }
+            rows
+        };
         let (rows, (lock, held)) = (
-            self.inner.rows(partition, key, waits, choose),
+            self.inner.rows(partition, key, waits, &mut noting),
             &self.after_rows,
         );
         if actix::Arbiter::try_current().is_some() {

@@ -5,7 +5,7 @@ use quorate_core::dynamo::key::{Key, Partition};
 use quorate_core::dynamo::node_id::NodeId;
 
 use super::engine::not_a_key;
-use super::{Engine, EngineError, Entry, KeySource};
+use super::{Engine, EngineError, Entry, KeySource, Visitor};
 
 /// A page ends once its records have this size.
 const PAGE_BYTES: usize = 2 * 1024 * 1024;
@@ -24,6 +24,24 @@ pub struct BoundedPage {
 }
 
 impl BoundedPage {
+    fn of(
+        limit: usize,
+        scan: impl FnOnce(Visitor<'_>) -> Result<(), EngineError>,
+    ) -> Result<Self, EngineError> {
+        let (mut page, mut is_valid) = (Self::default(), true);
+        if limit == 0 {
+            return Ok(page);
+        }
+        scan(&mut |key, record| {
+            match Key::new(Bytes::copy_from_slice(key)) {
+                Ok(key) => page.push((key, Bytes::copy_from_slice(record)), limit),
+                Err(_) => is_valid = false,
+            }
+            is_valid && !page.is_full
+        })?;
+        is_valid.then_some(page).ok_or_else(not_a_key)
+    }
+
     fn push(&mut self, entry: Entry, limit: usize) {
         self.bytes += entry.1.len();
         self.entries.push(entry);
@@ -46,19 +64,19 @@ impl dyn Engine + '_ {
         after: Option<&Key>,
         limit: usize,
     ) -> Result<BoundedPage, EngineError> {
-        let (mut page, mut is_valid) = (BoundedPage::default(), true);
         let source = KeySource::Records(partition);
-        if limit == 0 {
-            return Ok(page);
-        }
-        self.scan_whole(&source, (&[], after), &mut |key, record| {
-            match Key::new(Bytes::copy_from_slice(key)) {
-                Ok(key) => page.push((key, Bytes::copy_from_slice(record)), limit),
-                Err(_) => is_valid = false,
-            }
-            is_valid && !page.is_full
-        })?;
-        is_valid.then_some(page).ok_or_else(not_a_key)
+        BoundedPage::of(limit, |visit| self.scan_whole(&source, (&[], after), visit))
+    }
+
+    /// The same with only the heads of large records.
+    pub fn page_of_heads(
+        &self,
+        partition: Partition,
+        after: Option<&Key>,
+        limit: usize,
+    ) -> Result<BoundedPage, EngineError> {
+        let source = KeySource::Records(partition);
+        BoundedPage::of(limit, |visit| self.scan(&source, &[], after, visit))
     }
 
     /// Like [`Engine::hints`], but a page of large hints ends early.

@@ -115,19 +115,12 @@ impl dyn Engine + '_ {
         make: impl Fn(FoundRecord) -> Result<T, RowError>,
     ) -> Result<T, EngineError> {
         let bytes = match found(self.get(partition, key)?) {
-            FoundRecord::Plain(_) => 0,
             FoundRecord::Split(split, _) => split.whole_bytes(),
+            plain @ FoundRecord::Plain(_) => return Ok(make(plain)?),
         };
+        // It waits before it takes its snapshot, for which it reads the head again.
         let _charge = (bytes > JOINING_BYTES / 16).then(|| JoiningCharge::await_room(bytes));
         self.with_rows((partition, key), SplitState::rows_for_whole, make)
-    }
-
-    /// The number of a record's rows.
-    pub fn row_count(&self, partition: Partition, key: &Key) -> Result<u16, EngineError> {
-        Ok(match found(self.get(partition, key)?) {
-            FoundRecord::Plain(_) => 0,
-            FoundRecord::Split(split, _) => split.row_count(),
-        })
     }
 
     /// Like [`Engine::scan`], with whole records in the place of heads.

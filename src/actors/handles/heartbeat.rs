@@ -13,6 +13,7 @@ use crate::dynamo::key::{Key, Partition};
 use crate::dynamo::merkle::Digest;
 use crate::dynamo::quorum::Fault;
 use crate::logging::LogControl;
+use crate::wire::split::is_head;
 use crate::wire::state::decode_state;
 
 /// The interval between two heartbeats.
@@ -122,9 +123,9 @@ impl Heartbeat {
                 if sample.len() == SAMPLE || scanned > MOST_SCANNED {
                     return Ok(sample);
                 }
-                let page = self.node.records.scan(partition, after.as_ref(), 1)?;
+                let page = self.node.records.scan_heads(partition, after.as_ref(), 1)?;
                 for (key, state) in page.entries {
-                    if decode_state(&state).is_ok_and(|state| state.is_live()) {
+                    if is_head(&state) || decode_state(&state).is_ok_and(|state| state.is_live()) {
                         sample.push(key);
                     }
                 }

@@ -24,6 +24,7 @@ use crate::actors::store::merging::MergeError;
 use crate::actors::store::store_keeper::RemoveExpired;
 use crate::actors::view::background::WorkKind;
 use crate::clock::stamp;
+use crate::decision::OpenRecord;
 use crate::dynamo::key::{Key, Partition};
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::quorum::Fault;
@@ -92,10 +93,10 @@ impl Expiry {
         let (node, next, mut after) = (&self.0, self.0.records.next_expiry(), None);
         let mut due = Vec::new();
         loop {
-            let page = node.records.scan(partition, after.as_ref(), PAGE)?;
+            let page = node.records.scan_heads(partition, after.as_ref(), PAGE)?;
             let mut rest = Duration::ZERO;
             for (key, state) in page.entries {
-                let state = decode_state(&state).unwrap_or_default();
+                let state = OpenRecord::decode(&key, &state).unwrap_or_default().0;
                 let over = state
                     .expiry_times()
                     .filter(|end| self.is_due(ring, partition, *end))

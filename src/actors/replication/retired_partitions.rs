@@ -84,9 +84,6 @@ struct StoredQuarantine {
 
 impl QuarantineHistory {
     /// Loads the stored state.
-    ///
-    /// # Errors
-    /// [`EngineError`], also if the stored state cannot be decoded.
     pub fn restore(engine: &dyn Engine) -> Result<Self, EngineError> {
         let notes: Vec<StoredQuarantine> = engine.note(META_QUARANTINE)?.unwrap_or_default();
         let kept = notes.into_iter().filter_map(|note| {
@@ -307,7 +304,7 @@ async fn full(node: &NodeContext, view: &View) -> Vec<Partition> {
         let counted = counts.get(partition.index()).copied().flatten();
         // Damaged records are not counted, but must be removed too.
         let is_empty = || {
-            let page = node.records.scan(partition, None, 1);
+            let page = node.records.scan_heads(partition, None, 1);
             page.is_ok_and(|page| page == RecordPage::default())
         };
         if counted == Some(Counts::default()) && is_empty() {

@@ -138,6 +138,11 @@ pub struct Listed {
 }
 
 impl Listed {
+    /// The number of the entries that it holds.
+    pub fn entries(&self) -> usize {
+        self.state.as_ref().map_or(0, |it| it.entries.items.len())
+    }
+
     /// The entry for the result of a read; `None` if it has no value.
     pub fn of(key: Key, state: State, with_values: bool) -> Option<Self> {
         let values = state.values();

@@ -36,7 +36,7 @@ use crate::dynamo::quorum::Fault;
 use crate::dynamo::record::Wanted;
 use crate::dynamo::ring::OwnerSet;
 use crate::limits::UNCOUNTED_BYTES;
-use crate::storage::{Engine, EngineError, KeySource};
+use crate::storage::{BoundedPage, Engine, EngineError, KeySource};
 use crate::wire::record::{Record, decode_record, record_parts};
 use crate::wire::split::{SplitState, is_head};
 use crate::wire::state::{decode_context, encode_context};
@@ -109,10 +109,6 @@ impl LocalRecords {
 
     /// Answers a replica read: an owner with its record, a fallback with its merged hints. A
     /// damaged record is a fault, since it may have held an acknowledged write.
-    ///
-    /// # Errors
-    /// What [`View::admit_read`] refuses; [`Fault::Overloaded`] when the deadline has passed;
-    /// [`Fault::Damaged`]; [`Fault::Broken`] when the engine fails.
     pub fn read(&self, view: &View, read: &ReplicaRead) -> Result<ReadReply, Fault> {
         self.answer(view, read, true)
     }
@@ -181,19 +177,19 @@ impl LocalRecords {
     }
 
     /// Brings a key and the chosen ones of its rows into the caches. Its next reader meets any error again.
+    /// Returns whether it is split.
     pub(crate) fn prefetch<F: FnOnce(&SplitState) -> Vec<u16> + Send + 'static>(
         &self,
         key: Key,
         set: OwnerSet,
         choose: F,
-    ) -> impl Future<Output = Result<(), Fault>> + use<F> {
+    ) -> impl Future<Output = Result<bool, Fault>> + use<F> {
         self.in_pool(move |records| {
             let head = records.held(&key, set)?.filter(|it| is_head(it));
-            if let Some(Ok(split)) = head.map(|it| SplitState::decode(&it)) {
-                let (rows, partition) = (choose(&split), key.hash().partition());
-                drop((records.engine).rows(partition, &key, false, &mut |_| rows.clone()));
-            }
-            Ok(())
+            let split = head.and_then(|it| SplitState::decode(&it).ok());
+            Ok(split
+                .map(|it| records.fetch_rows(&key, &choose(&it)))
+                .is_some())
         })
     }
 
@@ -241,9 +237,6 @@ impl LocalRecords {
     }
 
     /// This node's encoded state of a key, regardless of the ring.
-    ///
-    /// # Errors
-    /// [`Fault::Damaged`]; [`Fault::Broken`] when the engine fails.
     pub fn peek(&self, key: &Key) -> Result<ReadReply, Fault> {
         match self.stored(key)? {
             Some(head) if is_head(&head) => self.read_large(key, &head, &Wanted::Whole, None, true),
@@ -261,16 +254,26 @@ impl LocalRecords {
     }
 
     /// At most `limit` records of a partition, in key order, after the given key.
-    ///
-    /// # Errors
-    /// [`Fault::Damaged`], [`Fault::Broken`] when the engine fails.
     pub fn scan(
         &self,
         partition: Partition,
         after: Option<&Key>,
         limit: usize,
     ) -> Result<RecordPage, Fault> {
-        let found = self.or_fault(self.engine.page(partition, after, limit))?;
+        Ok(self.decoded(self.or_fault(self.engine.page(partition, after, limit))?))
+    }
+
+    /// The same with only the heads of large records.
+    pub(crate) fn scan_heads(
+        &self,
+        partition: Partition,
+        after: Option<&Key>,
+        limit: usize,
+    ) -> Result<RecordPage, Fault> {
+        Ok(self.decoded(self.or_fault(self.engine.page_of_heads(partition, after, limit))?))
+    }
+
+    fn decoded(&self, found: BoundedPage) -> RecordPage {
         let (next_after, found) = (found.next_after(), found.entries);
         let (mut entries, mut damaged) = (Vec::with_capacity(found.len()), 0);
         for (key, record) in found {
@@ -282,11 +285,11 @@ impl LocalRecords {
                 }
             }
         }
-        Ok(RecordPage {
+        RecordPage {
             entries,
             damaged,
             next_after,
-        })
+        }
     }
 
     /// Visits keys and their encoded states as [`Engine::scan`] does. A damaged record is `None`;
@@ -330,9 +333,6 @@ impl LocalRecords {
     }
 
     /// The record of a key.
-    ///
-    /// # Errors
-    /// [`EngineError`] when the engine fails.
     pub(crate) fn record(&self, partition: Partition, key: &Key) -> Result<Stored, EngineError> {
         let record = match self.engine.get(partition, key) {
             Ok(None) => return Ok(Stored::Absent),

@@ -111,7 +111,7 @@ pub struct StoreKeeper {
     pending: VecDeque<Work>,
     /// Work whose records are being read from the disk.
     prefetching: BTreeMap<u64, prefetch::WaitingWork>,
-    long: Option<long::LongWrite>,
+    long: Vec<long::LongWrite>,
     /// The result of a long write, which stands first in `pending`.
     prepared: Option<prepared::PreparedRecord>,
     commit_due: bool,
@@ -135,9 +135,6 @@ struct Commit;
 
 impl StoreKeeper {
     /// Starts the keeper on a thread of its own, because it blocks while the disk works.
-    ///
-    /// # Errors
-    /// [`IdentityError`] when the engine's metadata cannot be read.
     pub fn start(parts: StoreParts) -> Result<Addr<Self>, IdentityError> {
         let lease = OrdinalLease::resume(&*parts.engine)?;
         let counts = Counts::read(&*parts.engine)?;
@@ -189,7 +186,7 @@ impl StoreKeeper {
             view: parts.view,
             pending: VecDeque::new(),
             prefetching: BTreeMap::new(),
-            long: None,
+            long: Vec::new(),
             prepared: None,
             commit_due: false,
             is_scanning: false,

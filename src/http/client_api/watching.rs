@@ -18,6 +18,7 @@ use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at, sleep, tim
 use super::ClientApi;
 use crate::actors::requests::handle::Readiness;
 use crate::actors::requests::request::{List, Read, ReadAnswer};
+use crate::actors::view::off_worker::{are_many, off_worker};
 use crate::actors::watch::prefix_watch::{PrefixWatch, WatchUpdate};
 use crate::actors::watch::watch_handle::{WatchEnd, WatchHandle};
 use crate::connections::Activity;
@@ -188,7 +189,18 @@ impl EventWriter {
             if let Err(refusal) = self.check_grants() {
                 return refusal;
             }
-            chunk = self.events(std::mem::take(&mut opening), updates);
+            let entries = updates.iter().map(|it| {
+                if let WatchUpdate::Put(it) = it {
+                    it.entries()
+                } else {
+                    0
+                }
+            });
+            let (clocks, out) = (self.clocks.clone(), std::mem::take(&mut opening));
+            chunk = off_worker(are_many(entries.sum()), move || {
+                events(&clocks, out, updates)
+            })
+            .await;
             connection.inspect(|one| one.unsent().add(chunk.len()));
         }
     }
@@ -200,27 +212,12 @@ impl EventWriter {
         let accepted = headers.get(ACCEPT).and_then(|types| types.to_str().ok());
         if headers.contains_key("last-event-id") {
             let reset = WatchUpdate::Reset(ResetReason::Missed);
-            self.events(EVENT_ID.into(), vec![reset]).into()
+            events(&self.clocks, EVENT_ID.into(), vec![reset]).into()
         } else if accepted.is_some_and(|types| types.contains("text/event-stream")) {
             EVENT_ID.into()
         } else {
             Vec::new()
         }
-    }
-
-    /// Appends the events to `out`.
-    fn events(&self, mut out: Vec<u8>, updates: Vec<WatchUpdate>) -> Bytes {
-        for update in updates {
-            let with = |name, value| Object::default().with(name, value).finish();
-            let (name, data) = match update {
-                WatchUpdate::Put(listed) => ("put", listing::entry(&listed, &self.clocks).finish()),
-                WatchUpdate::Delete(key) => ("delete", with("key", listing::name(key.as_bytes()))),
-                WatchUpdate::Ready => ("ready", Bytes::from_static(b"{}")),
-                WatchUpdate::Reset(reason) => ("reset", with("reason", reason.as_str().into())),
-            };
-            write_event(&mut out, name, &data);
-        }
-        out.into()
     }
 
     /// The token must still grant exactly the keys that are watched.
@@ -233,6 +230,21 @@ impl EventWriter {
         }
         Ok(())
     }
+}
+
+/// Appends the events to `out`.
+fn events(clocks: &ClockCodec, mut out: Vec<u8>, updates: Vec<WatchUpdate>) -> Bytes {
+    for update in updates {
+        let with = |name, value| Object::default().with(name, value).finish();
+        let (name, data) = match update {
+            WatchUpdate::Put(listed) => ("put", listing::entry(&listed, clocks).finish()),
+            WatchUpdate::Delete(key) => ("delete", with("key", listing::name(key.as_bytes()))),
+            WatchUpdate::Ready => ("ready", Bytes::from_static(b"{}")),
+            WatchUpdate::Reset(reason) => ("reset", with("reason", reason.as_str().into())),
+        };
+        write_event(&mut out, name, &data);
+    }
+    out.into()
 }
 
 fn heartbeat_timer() -> Interval {

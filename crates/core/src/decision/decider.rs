@@ -3,14 +3,15 @@
 
 use std::time::Duration;
 
-use super::editor::{CommandRows, RecordEditor};
+use super::editor::{CommandRows, RecordEditor, RunPurpose};
 use super::open_record::OpenRecord;
+use super::wrapped::wraps;
 use crate::dynamo::command::{KeyCommand, Returned};
 use crate::dynamo::coordinator::DecideReply;
 use crate::dynamo::key::Key;
 use crate::dynamo::quorum::Fault;
 use crate::dynamo::record::{
-    Body, Condition, EntrySample, LONG_REQUEST_STEPS, State, TimeAndLimits, ValueChange,
+    Condition, EntrySample, LONG_REQUEST_STEPS, State, TimeAndLimits, ValueChange,
 };
 use crate::dynamo::replica_state::View;
 use crate::dynamo::ring::{Level, OwnerSet};
@@ -19,14 +20,10 @@ use crate::dynamo::update::{
     known,
 };
 use crate::dynamo::version::{Clock, WriterId};
-use crate::executor::text::stored_name;
 use crate::executor::{CommandExecutor, ExecutorHooks, Interpreter};
 use crate::limits::{EARLIER_ENTRIES, ENTRIES_BYTES, ENTRIES_MAX, SIBLINGS_BYTES, SIBLINGS_MAX};
 use crate::wire::split::SplitState;
 use crate::wire::state::encode_state;
-
-/// A script names its entries only as it runs, but mostly among so many of its first arguments.
-const LIKELY_NAMES: usize = 16;
 
 /// The cluster's time in milliseconds since 1970, as one node knows it.
 pub trait DecisionClock {
@@ -82,21 +79,15 @@ pub fn check_room(bytes: usize, room: Option<usize>) -> Result<(), Fault> {
     Ok(())
 }
 
-/// The rows that a write is likely to read, so that they can be fetched from the disk before.
+/// The rows that a write names or draws, so that they can be fetched from the disk before. For others, see
+/// [`Decider::rehearse`].
 pub fn rows_for_write(split: &SplitState, write: &DecideRequest) -> Vec<u16> {
     let names = write.op.names().unwrap_or_default();
-    let (mut names, mut rows) = (split.head.names_to_write(names), Vec::new());
+    let (names, mut rows) = (split.head.names_to_write(names), Vec::new());
     let mut may_empty = write.op.kind() != WriteKind::Change;
     for command in write.op.commands() {
         may_empty |= command.entries(0).is_none();
-        if let KeyCommand::Lua(call) = command {
-            names.extend(
-                call.args
-                    .iter()
-                    .take(LIKELY_NAMES)
-                    .map(|it| stored_name(it)),
-            );
-        } else if let KeyCommand::Pop(count @ ..=LONG_REQUEST_STEPS, seed) = *command {
+        if let KeyCommand::Pop(count @ ..=LONG_REQUEST_STEPS, seed) = *command {
             rows.extend(split.rows_for_sample(EntrySample::Draw { count, seed }));
         }
     }
@@ -136,7 +127,9 @@ impl Decider<'_> {
         let (state, own_writer) = (editor.record.head(), editor.record.own_writer);
         let wraps = wraps(write.op.body(), state);
         let outcome = if let WriteOp::Commands(_) = write.op {
-            Ok(self.run(editor, write, bounds)?.ok_or(Fault::Damaged)?)
+            Ok(self
+                .run(editor, write, bounds, RunPurpose::Decision)?
+                .ok_or(Fault::Damaged)?)
         } else {
             self.write(editor.key, (state, own_writer), write, bounds)
         };
@@ -147,6 +140,15 @@ impl Decider<'_> {
             }),
             Err(refusal) => refusal.into(),
         })
+    }
+
+    /// Reads the rows that commands find only as they run, such as those of a script. It changes nothing.
+    pub fn rehearse(&mut self, editor: &mut RecordEditor<'_>, write: &DecideRequest) {
+        if let Ok(bounds) = self.admit(editor.key, editor.record, write)
+            && editor.record.split().is_some()
+        {
+            drop(self.run(editor, write, bounds, RunPurpose::Rehearsal));
+        }
     }
 
     /// Checks that this node may decide the write now, and returns the limits and the time for that.
@@ -249,7 +251,7 @@ impl Decider<'_> {
         if editor.record.split().is_none() {
             return Ok(None);
         }
-        let Some(new) = self.run(editor, write, bounds)? else {
+        let Some(new) = self.run(editor, write, bounds, RunPurpose::Decision)? else {
             return Ok(None);
         };
         let Some(changed) = &new.state.entries.excerpt else {
@@ -298,6 +300,7 @@ impl Decider<'_> {
         editor: &mut RecordEditor<'_>,
         write: &DecideRequest,
         bounds: TimeAndLimits,
+        purpose: RunPurpose,
     ) -> Result<Option<NewState>, Fault> {
         let (key, commands, next) = (editor.key, write.op.commands(), self.next_writer);
         let split = editor.record.split().map(SplitState::without_rows);
@@ -331,7 +334,7 @@ impl Decider<'_> {
         };
         let returned = match split {
             Some(split) => {
-                let mut rows = CommandRows::new(editor, slot.as_deref());
+                let mut rows = CommandRows::new(editor, slot.as_deref(), purpose);
                 executor.run_on_rows(commands, &mut around, split, &mut rows)
             }
             None => Some(executor.run_in(commands, &mut around)),
@@ -436,49 +439,4 @@ impl NewState {
 
 fn names_expiry(change: &ValueChange) -> bool {
     change.expires.or(change.latest).is_some()
-}
-
-/// Whether a value is the list of the current values, as a read shows it, apart from white space.
-/// Its writer has then sent a whole answer back.
-fn wraps(body: &Body, state: &State) -> bool {
-    let json = body.value().filter(|_| body.media().is_none());
-    let list = json.and_then(|value| value.strip_prefix(b"["));
-    let Some(list) = list.and_then(|list| list.trim_ascii_end().strip_suffix(b"]")) else {
-        return false;
-    };
-    let (live, is_visible) = (state.live(), |byte: &&u8| !byte.is_ascii_whitespace());
-    let shown = live.iter().flat_map(|(_, value)| b",".iter().chain(*value));
-    !live.is_empty()
-        && shown
-            .skip(1)
-            .filter(is_visible)
-            .eq(list.iter().filter(is_visible))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::dynamo::fixture::sibling;
-
-    #[test]
-    fn a_whole_answer_that_is_sent_back_is_noticed() {
-        let rows: [(&[&str], &str, bool); 8] = [
-            (&[r#""milk""#], r#"["milk"]"#, true),
-            (&[r#"{"a":1,"b":2}"#], r#"[ {"a": 1, "b": 2} ]"#, true),
-            (&["1", "2"], "[1,2]", true),
-            (&["1", "2"], "[1]", false),
-            (&[r#""milk""#], r#"["milk","tea"]"#, false),
-            (&[r#"["milk"]"#], r#"["milk"]"#, false),
-            (&["1"], "1", false),
-            (&[], "[]", false),
-        ];
-        for (before, new, expected) in rows {
-            let body = Body::Value(new.as_bytes().to_vec().into());
-            let mut there = State::default();
-            for (n, value) in (1..).zip(before) {
-                (there.siblings).push(sibling(n, Body::Value(value.as_bytes().to_vec().into())));
-            }
-            assert_eq!(wraps(&body, &there), expected, "{before:?} {new}");
-        }
-    }
 }

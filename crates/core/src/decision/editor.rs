@@ -191,20 +191,34 @@ impl RecordEditor<'_> {
     }
 }
 
+/// Why commands run.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum RunPurpose {
+    Decision,
+    /// Only to read their rows. It must not hold an order while it waits for the disk.
+    Rehearsal,
+}
+
 /// The rows and the order of a split record, while commands run on it.
 pub(super) struct CommandRows<'e, 'a> {
     editor: &'e mut RecordEditor<'a>,
     slot: Option<&'e OrderSlot>,
+    purpose: RunPurpose,
     /// Locked from the first query on, since the order then shows changes that are not committed.
     order: Option<MutexGuard<'e, Option<KeptOrder>>>,
 }
 
 impl<'e, 'a> CommandRows<'e, 'a> {
-    pub(super) fn new(editor: &'e mut RecordEditor<'a>, slot: Option<&'e OrderSlot>) -> Self {
+    pub(super) fn new(
+        editor: &'e mut RecordEditor<'a>,
+        slot: Option<&'e OrderSlot>,
+        purpose: RunPurpose,
+    ) -> Self {
         let order = None;
         Self {
             editor,
             slot,
+            purpose,
             order,
         }
     }
@@ -213,6 +227,8 @@ impl<'e, 'a> CommandRows<'e, 'a> {
 /// It drops faults, since the run on the whole record meets them again.
 impl RecordRows for CommandRows<'_, '_> {
     fn copy_rows(&mut self, numbers: &[u16], to: &mut SplitState) -> Option<()> {
+        self.order
+            .take_if(|_| self.purpose == RunPurpose::Rehearsal);
         let unread = |split: &SplitState| split.unread(numbers.iter().copied());
         self.editor.read_rows(unread).ok()?;
         to.copy_rows(self.editor.record.split()?, numbers)

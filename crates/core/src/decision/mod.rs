@@ -11,6 +11,7 @@ pub mod fixture;
 mod open_record;
 #[cfg(test)]
 mod tests;
+mod wrapped;
 
 pub use cache::{KeptOrder, LargeRecordCache, OrderSlot, OrderStatus};
 pub use decider::{Decider, DecisionClock, check_room, rows_for_write};

@@ -6,7 +6,7 @@ use crate::dynamo::key::Key;
 use crate::dynamo::merkle::DigestEntry;
 use crate::dynamo::quorum::Fault;
 use crate::dynamo::record::State;
-use crate::dynamo::version::WriterId;
+use crate::dynamo::version::{Context, WriterId};
 use crate::wire::record::{encode_record, encode_state_record};
 use crate::wire::split::{RowSizes, SplitState, is_head, state_digest};
 use crate::wire::state::{StateError, decode_state};
@@ -70,6 +70,25 @@ impl OpenRecord {
         match &self.form {
             RecordForm::Whole(state, _) => state,
             RecordForm::Split(split) => &split.head,
+        }
+    }
+
+    /// The writes that it knows, and this node's writer.
+    pub fn history(&self) -> (&Context, Option<WriterId>) {
+        (&self.head().context, self.own_writer)
+    }
+
+    /// A copy without items, for checks that need only the head.
+    #[must_use]
+    pub fn outline(&self) -> Self {
+        let form = match &self.form {
+            RecordForm::Whole(state, _) => RecordForm::Whole(state.without_items(), None),
+            RecordForm::Split(split) => RecordForm::Split(split.without_rows().into()),
+        };
+        Self {
+            form,
+            own_writer: self.own_writer,
+            ..Self::default()
         }
     }
 

@@ -62,10 +62,10 @@ pub fn content(state: &State) -> Option<KeyContent> {
 
 /// A sample of the content of a state. It is all of it unless that is an excerpt, which may hold other
 /// entries too, and has a stand-in.
-pub(super) fn sampled(state: &State, content: KeyContent, sample: EntrySample) -> KeyContent {
+pub(super) fn sampled(state: &State, content: &KeyContent, sample: EntrySample) -> KeyContent {
     match &state.entries.excerpt {
         Some(excerpt) => (content.only(&excerpt.names)).within(&sample.spans(content.count())),
-        None => content,
+        None => content.clone(),
     }
 }
 

@@ -97,7 +97,9 @@ impl CommandExecutor<'_> {
                 return Ok(Returned::Content(self.content().map(|all| all.only(names))));
             }
             KeyCommand::ReadSample(sample) => {
-                let content = self.content().map(|all| sampled(&self.state, all, *sample));
+                let content = self
+                    .content()
+                    .map(|all| sampled(&self.state, &all, *sample));
                 return Ok(Returned::Content(content));
             }
             KeyCommand::Exchange(command) => {

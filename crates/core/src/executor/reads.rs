@@ -59,7 +59,7 @@ pub fn read(state: &State, reads: &[KeyCommand]) -> Vec<Returned> {
             Returned::Content(if let KeyCommand::ReadEntries(names) = read {
                 shown.as_ref().map(|all| all.only(names))
             } else if let KeyCommand::ReadSample(sample) = read {
-                shown.clone().map(|all| sampled(state, all, *sample))
+                shown.as_ref().map(|all| sampled(state, all, *sample))
             } else if at + 1 == reads.len() {
                 shown.take()
             } else {

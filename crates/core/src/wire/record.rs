@@ -67,9 +67,6 @@ pub fn encode_state_record(state: &State, own_writer: Option<WriterId>) -> (Byte
 }
 
 /// The parts of a record; its state is not decoded.
-///
-/// # Errors
-/// [`RecordError`]; never panics, whatever the bytes.
 pub fn decode_record(mut record: Bytes) -> Result<Record, RecordError> {
     let (own_writer, state) = record_parts(&record)?;
     record.advance(record.len() - state.len());
@@ -99,7 +96,7 @@ pub fn record_parts(record: &[u8]) -> Result<(Option<WriterId>, &[u8]), RecordEr
 }
 
 /// The encoded state of a record that may be damaged.
-pub(super) fn unchecked_state(record: &[u8]) -> &[u8] {
+pub fn unchecked_state(record: &[u8]) -> &[u8] {
     let has_writer = record.get(CHECKED_FROM) == Some(&WITH_ACTOR);
     let header = if has_writer {
         LONGEST_HEADER

@@ -150,10 +150,22 @@ pub fn is_deleted(bytes: &[u8]) -> bool {
 
 /// Decodes the output of [`encode_state`]. Values are slices of the bytes. Unknown fields are
 /// skipped.
-///
-/// # Errors
-/// [`StateError`]; never panics, whatever the bytes.
 pub fn decode_state(bytes: &Bytes) -> Result<State, StateError> {
+    decode_with(bytes, |input| entries::read(input, bytes))
+}
+
+/// The same without reading the entries, which stand last.
+pub fn decode_without_entries(bytes: &Bytes) -> Result<State, StateError> {
+    decode_with(bytes, |input| {
+        input.0 = &[];
+        Ok(Entries::default())
+    })
+}
+
+fn decode_with(
+    bytes: &Bytes,
+    read_entries: impl Fn(&mut Unpacker<'_>) -> Result<Entries, Malformed>,
+) -> Result<State, StateError> {
     let mut input = Unpacker(bytes);
     let (mut vector, mut siblings) = (None, None);
     let (mut cloud, mut remembered, mut entries) = (Vec::new(), Vec::new(), Entries::default());
@@ -163,7 +175,7 @@ pub fn decode_state(bytes: &Bytes) -> Result<State, StateError> {
             b"cloud" => cloud = input.list(read_dot)?,
             b"siblings" => siblings = Some(input.list(|input| read_sibling(input, bytes))?),
             b"remembered" => remembered = input.list(read_remembered)?,
-            b"entries" => entries = entries::read(input, bytes)?,
+            b"entries" => entries = read_entries(input)?,
             _ => input.skip()?,
         }
         Ok::<_, Malformed>(())

@@ -24,6 +24,7 @@ use crate::dynamo::key::Partition;
 use crate::dynamo::merkle::record_digest;
 use crate::dynamo::reaping::{Blocked, Candidates, MOST_TRACKED, TombstoneWait, Tracked};
 use crate::dynamo::ring::Ring;
+use crate::wire::split::is_head;
 use crate::wire::state::decode_state;
 
 /// Records read at once.
@@ -197,9 +198,9 @@ impl TombstonePass<'_> {
         let (mut new, mut due) = (Records::new(), Records::new());
         let mut after = None;
         loop {
-            let page = node.records.scan(partition, after.as_ref(), PAGE)?;
+            let page = node.records.scan_heads(partition, after.as_ref(), PAGE)?;
             let bytes: usize = page.entries.iter().map(|(_, state)| state.len()).sum();
-            for (key, state) in page.entries {
+            for (key, state) in page.entries.into_iter().filter(|it| !is_head(&it.1)) {
                 let grace = grace_of(&state, sweeps.grace);
                 let Some(grace) =
                     grace.and_then(|own| self.shared.grace_of(&key, own, sweeps.grace))

@@ -203,7 +203,7 @@ pub fn stored_view(engine: &dyn Engine, me: NodeId, data_id: u64) -> Result<View
 }
 
 fn has_records(engine: &dyn Engine, partition: Partition) -> Result<bool, EngineError> {
-    match engine.page(partition, None, 1) {
+    match engine.page_of_heads(partition, None, 1) {
         Ok(page) => Ok(!page.entries.is_empty()),
         Err(EngineError::Damaged(_)) => Ok(true),
         Err(error) => Err(error),

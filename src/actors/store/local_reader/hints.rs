@@ -12,8 +12,8 @@ use crate::dynamo::node_id::NodeId;
 use crate::dynamo::quorum::Fault;
 use crate::dynamo::record::{State, sync};
 use crate::storage::HintTally;
-use crate::wire::record::{Record, RecordError, decode_record};
-use crate::wire::state::{decode_state, encode_state};
+use crate::wire::record::{Record, RecordError, decode_record, unchecked_state};
+use crate::wire::state::{decode_state, encode_state, has_many_entries};
 
 /// Some of the hints for a node.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -31,9 +31,6 @@ impl LocalRecords {
     }
 
     /// The merged hints of a key for all target nodes, encoded.
-    ///
-    /// # Errors
-    /// [`Fault::Broken`] when the engine fails.
     pub fn hinted(&self, key: &Key) -> Result<ReadReply, Fault> {
         let mut merged: Option<State> = None;
         for target in self.hint_targets().iter() {
@@ -46,6 +43,14 @@ impl LocalRecords {
             };
         }
         Ok(merged.as_ref().map(encode_state))
+    }
+
+    /// The encoded hint of a key for a node, if it has so many entries that decoding it takes long.
+    pub(crate) fn long_hint(&self, target: &NodeId, key: &Key) -> Option<Bytes> {
+        let is_held = self.hinted.load().contains(target);
+        let record = is_held.then(|| self.engine.hint(target, key))?.ok()??;
+        let state = record.slice_ref(unchecked_state(&record));
+        has_many_entries(&state).then_some(state)
     }
 
     /// The nodes that this node holds hints for. The target of every acknowledged hint is included.
@@ -62,9 +67,6 @@ impl LocalRecords {
     }
 
     /// At most `limit` hints for a node, after the given key.
-    ///
-    /// # Errors
-    /// [`Fault::Broken`] when the engine fails.
     pub fn hints(
         &self,
         target: &NodeId,

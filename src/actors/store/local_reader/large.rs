@@ -41,6 +41,13 @@ impl LocalRecords {
         self.pool.is_some() && self.engine.is_split(key.hash().partition(), key)
     }
 
+    /// Brings rows into the caches. Their next reader meets any error again.
+    pub(super) fn fetch_rows(&self, key: &Key, rows: &[u16]) {
+        if !rows.is_empty() {
+            drop((self.engine).rows(key.hash().partition(), key, false, &mut |_| rows.to_vec()));
+        }
+    }
+
     /// Answers a read of a record that had this head just now. One that needs rows and may not read them is postponed.
     pub(super) fn read_large(
         &self,
@@ -64,6 +71,8 @@ impl LocalRecords {
             Wanted::Entries(names) if names.is_empty() => Some(split.excerpt(Vec::new())),
             _ if !may_read_rows => return Err(Fault::Postponed),
             Wanted::Ranks(names, queries) if split.totals.has_scores() => {
+                // The store's thread may need the order, which is locked while they are read.
+                self.fetch_rows(key, &split.rows_for(names));
                 let slot = self.large.slot(key);
                 let ranked = || self.ranked(key, &slot, names, queries);
                 let mut found = ranked()?;

@@ -1,5 +1,7 @@
 //! One group commit. Operations are applied in order to an overlay of the engine, so that those on
 //! one key see each other. The changes are then written as one batch.
+//!
+//! After an [`EngineError`] from any operation, the batch must not be committed.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -9,8 +11,9 @@ use fnv::{FnvBuildHasher, FnvHashMap};
 use tokio::time::Instant;
 
 use super::digests::DigestUpdate;
+use super::messages::StoreOpRef;
 use super::outcome::{Committed, PendingReply, Stop};
-use super::prepared::PreparedRecord;
+use super::prepared::{PreparedOutcome, PreparedRecord};
 use super::staged::StagedRecord;
 use super::store::{Destination, Store};
 use crate::actors::store::store_keeper::{ReceivedWrite, Recover};
@@ -19,6 +22,7 @@ use crate::actors::view::replica::{
 };
 use crate::actors::view::ring_view::View;
 use crate::crash_point::CrashPoint;
+use crate::decision::check_room;
 use crate::dynamo::key::{Key, Partition};
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::quorum::Fault;
@@ -82,9 +86,6 @@ impl<'a> GroupCommit<'a> {
     }
 
     /// Merges a state into the record, or into a hint: as a fallback, or beside an old copy.
-    ///
-    /// # Errors
-    /// [`EngineError`] when the engine failed; then the batch must not be committed.
     pub(super) fn write(&mut self, given: &ReceivedWrite) -> Result<PendingReply<()>, EngineError> {
         let write = &given.write;
         let admitted = match self.admit(&write.key, &write.context, View::admit_write) {
@@ -93,16 +94,8 @@ impl<'a> GroupCommit<'a> {
             }
             admitted => admitted,
         };
-        if let Ok(place) = &admitted
-            && let Some(mut entry) = self.take_prepared_merge(place, given)?
-        {
-            let depends = entry.record.changed;
-            if depends && let Err(full) = self.check_space((place, &write.key), &mut entry) {
-                return Ok(PendingReply::refused(full));
-            }
-            self.put_back(place.clone(), &write.key, entry);
-            let result = Ok(());
-            return Ok(PendingReply { result, depends });
+        if let Some(prepared) = self.take_prepared(&admitted, StoreOpRef::Write(given))? {
+            return Ok(self.stage(prepared).map(drop));
         }
         self.on_staged(&write.key, admitted, |batch, entry| {
             CrashPoint::Received.pass();
@@ -111,9 +104,6 @@ impl<'a> GroupCommit<'a> {
     }
 
     /// Replaces a damaged record by the state of the other owners.
-    ///
-    /// # Errors
-    /// [`EngineError`] when the engine failed; then the batch must not be committed.
     pub(super) fn recover(&mut self, recover: Recover) -> Result<PendingReply<()>, EngineError> {
         let admitted = self.admit(&recover.key, &recover.context, View::admit_write);
         self.on_entry(&recover.key, admitted, |batch, entry| {
@@ -132,9 +122,6 @@ impl<'a> GroupCommit<'a> {
 
     /// Applies a client's write. If it is `remote`, the reply may be lost and the next owner be asked
     /// too, so the record remembers the request.
-    ///
-    /// # Errors
-    /// [`EngineError`] when the engine failed; then the batch must not be committed.
     pub(super) fn decide_write(
         &mut self,
         asked: &ReplicaDecide,
@@ -142,21 +129,67 @@ impl<'a> GroupCommit<'a> {
     ) -> Result<PendingReply<DecideReply>, EngineError> {
         let admitted = self.admit(&asked.key, &asked.context, View::admit_decision);
         let admitted = admitted.and_then(|place| self.admit_in_site(&asked.key).map(|()| place));
+        self.decide_admitted(asked, admitted, remote)
+    }
+
+    pub(super) fn decide_admitted(
+        &mut self,
+        asked: &ReplicaDecide,
+        mut admitted: Result<Destination, Fault>,
+        remote: bool,
+    ) -> Result<PendingReply<DecideReply>, EngineError> {
+        let (key, room) = (&asked.key, asked.context.room);
         let is_record = matches!(admitted, Ok(Destination::Record));
-        self.on_staged(&asked.key, admitted, |batch, entry| {
-            let reply =
-                batch.decide_on(&asked.key, entry, &asked.write, remote, asked.context.room)?;
-            batch.note_for_sites(&asked.key, &reply);
+        let decided =
+            if let Some(prepared) = self.take_prepared(&admitted, StoreOpRef::Decide(asked))? {
+                let staged = self.stage(prepared);
+                PendingReply {
+                    result: staged.result.and_then(|reply| reply.ok_or(Fault::Broken)),
+                    depends: staged.depends,
+                }
+            } else {
+                if let Some(hint) = (admitted.iter()).find_map(|it| self.store.long_hint(it, key)) {
+                    admitted = check_room(hint.len(), room).and(admitted);
+                }
+                self.on_staged(key, admitted, |batch, entry| {
+                    batch.decide_on(key, entry, &asked.write, remote, room)
+                })?
+            };
+        Ok(decided.map(|reply| {
+            self.note_for_sites(key, &reply);
             CrashPoint::Decided.pass();
-            let may_send_before_sync = is_record && entry.record.head().may_send_before_sync();
-            Ok(
-                if may_send_before_sync && let DecideReply::Applied(applied) = reply {
-                    batch.report_before_sync(&asked.ahead, applied)
-                } else {
-                    reply
-                },
-            )
-        })
+            let record = self.entries.get(key).filter(|_| is_record);
+            if record.is_some_and(|it| it.record.head().may_send_before_sync())
+                && let DecideReply::Applied(applied) = reply
+            {
+                return self.report_before_sync(&asked.ahead, applied);
+            }
+            reply
+        }))
+    }
+
+    /// Takes the result of a long write into the batch, and returns its reply if it is a decision.
+    fn stage(&mut self, prepared: PreparedRecord) -> PendingReply<Option<DecideReply>> {
+        let PreparedRecord {
+            key,
+            basis,
+            mut entry,
+            outcome,
+            ..
+        } = prepared;
+        let depends = entry.record.changed;
+        if depends && let Err(full) = self.check_space((&basis.place, &key), &mut entry) {
+            return PendingReply::refused(full);
+        }
+        self.put_back(basis.place, &key, entry);
+        let result = Ok(match outcome {
+            PreparedOutcome::Merged(_) => None,
+            PreparedOutcome::Decided(write, reply, requests) => {
+                self.store.requests.take_part(*requests, &write);
+                Some(*reply)
+            }
+        });
+        PendingReply { result, depends }
     }
 
     /// Lets a new state leave before the sync, if its coordinator wants that and the disk allows it.
@@ -183,9 +216,6 @@ impl<'a> GroupCommit<'a> {
 
     /// Remembers the request of a stored decision. No client sees that, so ring and deadline are not
     /// checked.
-    ///
-    /// # Errors
-    /// [`EngineError`] when the engine failed; then the batch must not be committed.
     pub(super) fn remember(
         &mut self,
         asked: &ReplicaDecide,
@@ -201,9 +231,6 @@ impl<'a> GroupCommit<'a> {
     }
 
     /// Removes a hint if it is still exactly what its target has acknowledged, or unreadable.
-    ///
-    /// # Errors
-    /// [`EngineError`] when the engine failed; then the batch must not be committed.
     pub(super) fn drop_hint(
         &mut self,
         target: &NodeId,
@@ -221,9 +248,6 @@ impl<'a> GroupCommit<'a> {
     }
 
     /// Writes everything as one batch.
-    ///
-    /// # Errors
-    /// [`EngineError`] when it is not known what was written.
     pub(super) fn commit(mut self) -> Result<Committed, EngineError> {
         let went_ahead = !self.ahead.is_empty();
         for send in self.ahead.drain(..) {

@@ -5,14 +5,15 @@ use bytes::Bytes;
 use tokio::time::Instant;
 
 use super::StoreKeeper;
-use super::staged::presence;
+use super::staged::presence_of_open;
 use super::store::Store;
+use crate::decision::OpenRecord;
 use crate::dynamo::key::{Key, Partition};
 use crate::dynamo::quorum::Fault;
 use crate::dynamo::sites::Linking;
 use crate::storage::{EngineError, Mutation, Presence, hint_bytes};
 use crate::wire::record::decode_record;
-use crate::wire::state::decode_state;
+use crate::wire::split::is_head_record;
 
 /// Records removed in one commit.
 const PAGE: usize = 256;
@@ -84,8 +85,12 @@ impl Store {
 
     /// Removes one page of a partition, in one commit.
     fn discard_some(&mut self, partition: Partition) -> Result<Removed, EngineError> {
-        let page = self.engine.page(partition, None, PAGE)?;
-        let is_empty = !page.is_full;
+        let mut page = self.engine.page_of_heads(partition, None, PAGE)?;
+        // A large record ends the page, since each of its rows is removed too.
+        let large = page.entries.iter().position(|(_, it)| is_head_record(it));
+        let length = large.map_or(page.entries.len(), |at| at + 1);
+        let is_empty = !page.is_full && length == page.entries.len();
+        page.entries.truncate(length);
         let removed = self.discard_page(partition, page.entries, is_empty)?;
         if is_empty {
             self.tree.forget(partition);
@@ -100,7 +105,7 @@ impl Store {
     ) -> Result<(), EngineError> {
         let mut after = None;
         loop {
-            let page = self.engine.page(partition, after.as_ref(), PAGE)?;
+            let page = self.engine.page_of_heads(partition, after.as_ref(), PAGE)?;
             after = page.next_after();
             let mut shared = page.entries;
             shared.retain(|(key, _)| linking.discards(key.as_bytes()));
@@ -134,14 +139,16 @@ impl Store {
         let mut changes = Vec::with_capacity(page.len() + 1);
         for (key, record) in page {
             removed.bytes += (key.as_bytes().len() + record.len()) as u64;
-            let state = decode_record(record).ok();
-            let state = state.and_then(|record| decode_state(&record.state).ok());
+            let stored = decode_record(record).ok();
+            let opened = stored.and_then(|it| OpenRecord::decode(&key, &it.state).ok());
             // An unreadable record does not change the counts.
-            let was = state.as_ref().map_or(Presence::Absent, presence);
-            counts.shift(was, Presence::Absent);
-            if state.is_none_or(|state| state.entries.items.len() > 1) {
-                let rows = 0..self.engine.row_count(partition, &key).unwrap_or(0);
-                changes.extend(rows.map(|row| Mutation::Row(partition, key.clone(), row, None)));
+            if let Some((record, _)) = opened {
+                counts.shift(presence_of_open(&record), Presence::Absent);
+                if let Some(split) = record.split() {
+                    removed.bytes += split.totals.encoded_bytes() as u64;
+                    let remove = |row| Mutation::Row(partition, key.clone(), row, None);
+                    changes.extend((0..split.row_count()).map(remove));
+                }
             }
             changes.push(Mutation::Remove(partition, key));
         }

@@ -3,17 +3,23 @@
 
 use std::collections::BTreeMap;
 
-use actix::{Context, Handler, Message};
+use actix::{AsyncContext, Context, Handler, Message, ResponseFuture};
 use bytes::Bytes;
+use tokio::task::spawn_blocking;
 use tokio::time::Instant;
 
 use super::StoreKeeper;
 use super::batch::GroupCommit;
 use super::outcome::PendingReply;
-use crate::actors::view::replica::{DecideReply, ReplicaContext};
+use super::staged::StagedRecord;
+use super::store::Destination;
+use super::work::Work;
+use crate::actors::view::deferred::Deferred;
+use crate::actors::view::replica::{Ahead, DecideReply, ReplicaContext, ReplicaDecide};
 use crate::actors::view::ring_view::View;
 use crate::dynamo::key::Key;
 use crate::dynamo::quorum::Fault;
+use crate::dynamo::record::LONG_REQUEST_STEPS;
 use crate::storage::EngineError;
 
 /// Removes the expired values of these records. Returns the changed records with their encoded
@@ -29,6 +35,16 @@ pub struct RemoveExpired {
     pub context: ReplicaContext,
 }
 
+/// The removal from a large record, which another thread has made from the record with this digest.
+#[derive(Message)]
+#[rtype(result = "Result<DecideReply, Fault>")]
+struct RemoveFromLarge(ReplicaDecide, u64);
+
+fn may_remove(view: &View, key: &Key, entry: &StagedRecord, confirmed: Option<u64>) -> bool {
+    let is_shared = view.linking().is_some_and(|it| it.shares(key.as_bytes()));
+    !is_shared || confirmed == Some(entry.digested.digest)
+}
+
 impl GroupCommit<'_> {
     fn remove_expired(
         &mut self,
@@ -39,11 +55,7 @@ impl GroupCommit<'_> {
         let admitted = self.admit(key, context, View::admit_decision);
         self.on_staged(key, admitted, |batch, entry| {
             entry.record.check_undamaged()?;
-            let is_shared = batch
-                .view
-                .linking()
-                .is_some_and(|it| it.shares(key.as_bytes()));
-            if is_shared && confirmed != Some(entry.digested.digest) {
+            if !may_remove(&batch.view, key, entry, confirmed) {
                 return Ok(None);
             }
             let id = (batch.store.random)().into();
@@ -53,7 +65,7 @@ impl GroupCommit<'_> {
             else {
                 return Ok(None);
             };
-            let reply = batch.decide_on(key, entry, &write.into(), false, None)?;
+            let reply = batch.decide_on(key, entry, &write, false, None)?;
             batch.note_for_sites(key, &reply);
             Ok(if let DecideReply::Applied(applied) = reply {
                 Some(applied.state)
@@ -90,12 +102,80 @@ impl StoreKeeper {
     }
 }
 
-impl Handler<RemoveExpired> for StoreKeeper {
-    type Result = Result<Vec<(Key, Bytes)>, Fault>;
+impl StoreKeeper {
+    /// Reads the record beside the store's thread, since that may take all of it. The removal is a long write.
+    fn remove_from_large(
+        &mut self,
+        (expires, key): (u64, Key),
+        asked: &RemoveExpired,
+        ctx: &Context<Self>,
+    ) -> impl Future<Output = Option<(Key, Bytes)>> + use<> {
+        let (records, view) = (
+            self.store.records.without_damage_reports(),
+            self.view.load(),
+        );
+        let (keeper, id) = (ctx.address(), (self.store.random)().into());
+        let (confirmed, context) = (asked.confirmed.get(&key).copied(), asked.context);
+        let prepare = move || {
+            let mut entry = StagedRecord::load(&records, &Destination::Record, &key, 0).ok()?;
+            may_remove(&view, &key, &entry, confirmed).then_some(())?;
+            let write = entry.edit(&records, &key, |it| it.removal_of_expired(expires, id));
+            let (write, ahead) = (write.ok()??.into(), Ahead::No);
+            Some(RemoveFromLarge(
+                ReplicaDecide {
+                    key,
+                    write,
+                    context,
+                    ahead,
+                },
+                entry.digested.digest,
+            ))
+        };
+        async move {
+            let removal = spawn_blocking(prepare).await.ok()??;
+            let key = removal.0.key.clone();
+            let DecideReply::Applied(applied) = keeper.send(removal).await.ok()?.ok()? else {
+                return None;
+            };
+            Some((key, applied.state))
+        }
+    }
+}
 
-    fn handle(&mut self, asked: RemoveExpired, _: &mut Context<Self>) -> Self::Result {
-        self.finish_pending()?;
-        let removed = self.remove_expired(asked);
-        removed.map_err(|error| self.failed(&error))
+impl Handler<RemoveExpired> for StoreKeeper {
+    type Result = ResponseFuture<Result<Vec<(Key, Bytes)>, Fault>>;
+
+    fn handle(&mut self, mut asked: RemoveExpired, ctx: &mut Context<Self>) -> Self::Result {
+        let finished = self.finish_pending();
+        let records = &self.store.records;
+        let is_large = |(_, key): &mut (u64, Key)| {
+            (records.head(key)).is_some_and(|it| it.totals.count() > LONG_REQUEST_STEPS)
+        };
+        let large: Vec<_> = asked.due.extract_if(.., is_large).collect();
+        let large = large.into_iter();
+        let large: Vec<_> = large
+            .map(|it| self.remove_from_large(it, &asked, ctx))
+            .collect();
+        let removed = finished
+            .and_then(|()| (self.remove_expired(asked)).map_err(|error| self.failed(&error)));
+        Box::pin(async move {
+            let mut removed = removed?;
+            for removal in large {
+                removed.extend(removal.await);
+            }
+            Ok(removed)
+        })
+    }
+}
+
+impl Handler<RemoveFromLarge> for StoreKeeper {
+    type Result = Deferred<Result<DecideReply, Fault>>;
+
+    fn handle(
+        &mut self,
+        RemoveFromLarge(asked, digest): RemoveFromLarge,
+        ctx: &mut Context<Self>,
+    ) -> Self::Result {
+        self.queue(|reply| Work::Expire(Box::new(asked), digest, reply), ctx)
     }
 }

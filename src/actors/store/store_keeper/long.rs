@@ -3,7 +3,8 @@
 //!
 //! That thread writes nothing. The write then joins a commit like any other, and takes the prepared
 //! record if the stored one is still the same. Otherwise it runs again in that commit. Other writes of
-//! its key wait meanwhile, so that this is rare. So do other long writes, which bounds their memory.
+//! its key wait meanwhile, so that this is rare. Long writes of different keys run side by side, within
+//! [`LONG_BYTES`].
 
 use actix::{ActorFutureExt, AsyncContext, Context, WrapFuture};
 use tokio::task::spawn_blocking;
@@ -26,10 +27,17 @@ use crate::dynamo::record::{LONG_REQUEST_STEPS, State};
 use crate::dynamo::ring::OwnerSet;
 use crate::dynamo::update::RequestMemory;
 use crate::limits::UNCOUNTED_BYTES;
+use crate::wire::split::SplitState;
+use crate::wire::state::decode_without_entries;
 
-/// The write that is being worked out.
+/// The size of the records that are worked on at once, unless one alone is larger. That takes several times as
+/// much memory. Each counts for at least an eighth, which bounds the threads.
+const LONG_BYTES: usize = 16 << 20;
+
+/// A write that is being worked out.
 pub(super) struct LongWrite {
     key: Key,
+    bytes: usize,
     /// Its own work, and then the work that waits for it.
     pub(super) waiting: Vec<Work>,
 }
@@ -51,54 +59,72 @@ enum LongTask {
 impl StoreKeeper {
     /// Queues work for the next commit, unless it is long or must wait for a long write.
     pub(super) fn enqueue(&mut self, work: Work, ctx: &mut Context<Self>) {
-        let op = work.writes().find(|op| self.is_long(*op));
-        if let Some(long) = &mut self.long
-            && (op.is_some() || work.writes().any(|op| *op.key() == long.key))
-        {
-            return long.waiting.push(work);
+        let long = (work.writes()).find_map(|op| Some((op, self.long_bytes(op)?)));
+        let bytes = long.map_or(0, |(_, bytes)| (bytes + work.bytes()).max(LONG_BYTES / 8));
+        let is_full = || bytes + self.long.iter().map(|it| it.bytes).sum::<usize>() > LONG_BYTES;
+        let of_key = (self.long.iter()).position(|it| work.writes().any(|op| *op.key() == it.key));
+        let awaited = of_key.or_else(|| (bytes > 0 && is_full()).then_some(0));
+        if let Some(awaited) = awaited.and_then(|at| self.long.get_mut(at)) {
+            return awaited.waiting.push(work);
         }
         let is_remote = matches!(work, Work::Batch(..));
-        let Some(job) = op.and_then(|op| self.begin_long(op, is_remote)) else {
+        let Some(job) = long.and_then(|(op, _)| self.begin_long(op, is_remote)) else {
             self.pending.push_back(work);
             return self.schedule_commit(ctx);
         };
         let (key, waiting) = (job.key.clone(), vec![work]);
-        self.long = Some(LongWrite { key, waiting });
+        self.long.push(LongWrite {
+            key: key.clone(),
+            bytes,
+            waiting,
+        });
         let running = spawn_blocking(move || job.prepare()).into_actor(self);
-        ctx.spawn(running.map(|prepared, keeper, ctx| {
-            keeper.prepared = prepared.ok().flatten();
-            let mut waiting = keeper.long.take().into_iter().flat_map(|long| long.waiting);
+        ctx.spawn(running.map(move |prepared, keeper, ctx| {
+            let ended = keeper.long.extract_if(.., |it| it.key == key);
+            let mut waiting = ended
+                .flat_map(|it| it.waiting)
+                .collect::<Vec<_>>()
+                .into_iter();
             if let Some(own) = waiting.next() {
                 keeper.pending.push_front(own);
             }
+            keeper.prepared = prepared.ok().flatten();
+            keeper.commit();
             waiting.for_each(|work| keeper.enqueue(work, ctx));
             keeper.schedule_commit(ctx);
         }));
     }
 
-    /// A decision that needs all of a large record is first refused for its size, and comes again with the
-    /// room for it.
-    fn is_long(&self, op: StoreOpRef<'_>) -> bool {
-        let is_owner = !matches!(op.context().set, OwnerSet::Fallback(_));
-        let large = || {
-            let head = is_owner
-                .then(|| self.store.records.head(op.key()))
-                .flatten();
-            head.filter(|it| it.totals.count() > LONG_REQUEST_STEPS)
+    /// The size of the stored record or hint, if the operation is long. A decision that needs all of a large
+    /// one is first refused for its size, and comes again with the room for it.
+    fn long_bytes(&self, op: StoreOpRef<'_>) -> Option<usize> {
+        let (records, context) = (&self.store.records, op.context());
+        let (head, stored) = if let OwnerSet::Fallback(_) = context.set {
+            let view = self.view.load();
+            let hint =
+                (view.stands_for(context.set)).and_then(|it| records.long_hint(it, op.key()));
+            (None, hint.map(|it| it.len()))
+        } else if matches!(op, StoreOpRef::Decide(it) if context.room == Some(UNCOUNTED_BYTES) && !it.write.is_long())
+            || matches!(op, StoreOpRef::Write(it) if !it.has_many_entries() && it.state().is_ok_and(State::is_excerpt))
+        {
+            return None;
+        } else {
+            let head = records.head(op.key());
+            let head = head.filter(|it| it.totals.count() > LONG_REQUEST_STEPS);
+            let bytes = head.as_ref().map(SplitState::whole_bytes);
+            (head, bytes)
         };
-        match op {
+        let is_long = match op {
             StoreOpRef::Write(given) => {
-                let needs_all = |state: &State| {
-                    !state.is_excerpt() && large().is_some_and(|it| !it.is_emptied_by(state))
-                };
-                given.has_many_entries() || given.state().is_ok_and(needs_all)
+                let empties = |it: SplitState| given.state().is_ok_and(|new| it.is_emptied_by(new));
+                given.has_many_entries() || stored.is_some() && !head.is_some_and(empties)
             }
-            StoreOpRef::Decide(ReplicaDecide { write, context, .. }) => {
-                let has_room =
-                    || large().is_some_and(|it| check_room(it.whole_bytes(), context.room).is_ok());
-                is_owner && write.is_long() || context.room != Some(UNCOUNTED_BYTES) && has_room()
+            StoreOpRef::Decide(asked) => {
+                asked.write.is_long()
+                    || stored.is_some_and(|it| check_room(it, context.room).is_ok())
             }
-        }
+        };
+        is_long.then(|| stored.unwrap_or(0))
     }
 
     /// Commits the earlier writes, since the other thread sees only what is stored.
@@ -106,6 +132,8 @@ impl StoreKeeper {
         self.finish_pending().ok()?;
         let (key, view, now) = (op.key().clone(), self.view.load(), Instant::now());
         (now < op.context().deadline).then_some(())?;
+        let target = view.stands_for(op.context().set).cloned();
+        let place = target.map_or(Destination::Record, Destination::Hint);
         let task = match op {
             StoreOpRef::Write(given) => LongTask::Merge(given.clone()),
             StoreOpRef::Decide(asked) => {
@@ -114,14 +142,20 @@ impl StoreKeeper {
                     .decider_parts(&view, now, &asked.write, is_remote);
                 let parts = parts.map_err(|error| self.failed(&error)).ok()?;
                 self.store.lease.take();
-                let stored = self.store.load(&Destination::Record, &key).ok()?;
-                let requests =
-                    (self.store.requests).part_for(key.hash(), stored.record.head(), &asked.write);
+                let head = match self.store.long_hint(&place, &key) {
+                    Some(hint) => decode_without_entries(&hint).ok()?,
+                    None => self
+                        .store
+                        .load(&place, &key)
+                        .ok()?
+                        .record
+                        .head()
+                        .without_items(),
+                };
+                let requests = (self.store.requests).part_for(key.hash(), &head, &asked.write);
                 LongTask::Decide((asked.clone(), parts).into(), requests.into())
             }
         };
-        let target = view.stands_for(op.context().set).cloned();
-        let place = target.map_or(Destination::Record, Destination::Hint);
         Some(LongJob {
             basis: self.store.basis(place, &key, view)?,
             // Rows that expiry or a repair changes meanwhile would look damaged.
@@ -144,6 +178,7 @@ impl LongJob {
             task,
         } = self;
         let mut entry = StagedRecord::load(&records, &basis.place, &key, since_crash).ok()?;
+        let before = entry.record.outline();
         let outcome = entry.edit(&records, &key, |editor| {
             let outcome = task.run(editor, &basis)?;
             match basis.place {
@@ -160,6 +195,7 @@ impl LongJob {
         Some(PreparedRecord {
             key,
             basis,
+            before,
             entry,
             outcome,
         })
@@ -174,12 +210,8 @@ impl LongTask {
     ) -> Result<PreparedOutcome, Fault> {
         Ok(match self {
             Self::Merge(given) => {
-                let (known, own_writer) = (
-                    editor.record.head().context.clone(),
-                    editor.record.own_writer,
-                );
                 given.merge_into(editor, &basis.view)?;
-                PreparedOutcome::Merged(Box::new(given), known, own_writer)
+                PreparedOutcome::Merged(Box::new(given))
             }
             Self::Decide(asked, mut requests) => {
                 let (ReplicaDecide { write, context, .. }, mut parts) = *asked;

@@ -6,14 +6,27 @@
 
 use actix::{AsyncContext, Context, Handler, Message};
 use futures_util::future::join_all;
+use tokio::sync::Semaphore;
+use tokio::task::spawn_blocking;
+use tokio::time::Instant;
 
+use super::deciding::DeciderParts;
 use super::messages::StoreOpRef;
+use super::staged::StagedRecord;
+use super::store::Destination;
 use super::work::Work;
 use super::{StoreKeeper, StoreOp};
-use crate::decision::rows_for_write;
+use crate::actors::store::local_reader::LocalRecords;
+use crate::actors::view::replica::ReplicaDecide;
+use crate::decision::{RecordEditor, rows_for_write};
+use crate::dynamo::command::KeyCommand;
 use crate::dynamo::key::Key;
 use crate::dynamo::ring::OwnerSet;
+use crate::dynamo::update::RequestMemory;
 use crate::wire::split::SplitState;
+
+/// Each rehearsal takes a thread and an interpreter.
+static REHEARSALS: Semaphore = Semaphore::const_new(4);
 
 /// Work that waits for the disk.
 pub(super) struct WaitingWork {
@@ -44,18 +57,70 @@ fn rows_for(op: &StoreOp, split: &SplitState) -> Vec<u16> {
     }
 }
 
+/// A run of commands that only finds their rows, beside the store's thread.
+struct RowRehearsal {
+    asked: ReplicaDecide,
+    parts: DeciderParts,
+    records: LocalRecords,
+}
+
+impl RowRehearsal {
+    async fn run(mut self: Box<Self>) {
+        let _turn = REHEARSALS.acquire().await;
+        let run = move || {
+            let (ReplicaDecide { key, write, .. }, parts) = (&self.asked, &mut self.parts);
+            // Rows that a commit changes meanwhile would look damaged.
+            let records = self.records.without_damage_reports();
+            let mut entry = StagedRecord::load(&records, &Destination::Record, key, 0).ok()?;
+            let rehearse = |editor: &mut RecordEditor<'_>| {
+                let (mut requests, no_room) = (RequestMemory::default(), Some(0));
+                parts.with_decider(&mut requests, no_room, |it| it.rehearse(editor, write));
+                Ok(())
+            };
+            entry.edit(&records, key, rehearse).ok()
+        };
+        drop(spawn_blocking(run).await);
+    }
+}
+
 impl StoreKeeper {
+    fn rehearsal(&mut self, op: StoreOpRef<'_>) -> Option<Box<RowRehearsal>> {
+        let StoreOpRef::Decide(asked) = op else {
+            return None;
+        };
+        let mut commands = asked.write.op.commands().iter();
+        if !commands.any(KeyCommand::finds_entries_as_it_runs)
+            || asked.write.is_long()
+            || self.ended.is_some()
+        {
+            return None;
+        }
+        let view = self.view.load();
+        let parts = (self.store).decider_parts(&view, Instant::now(), &asked.write, false);
+        Some(Box::new(RowRehearsal {
+            parts: parts.map_err(|error| self.failed(&error)).ok()?,
+            asked: asked.clone(),
+            records: self.store.records.clone(),
+        }))
+    }
+
     pub(super) fn queue_when_cached(&mut self, work: Work, ctx: &mut Context<Self>) {
-        let (records, mut reads, mut large_keys) = (&self.store.records, Vec::new(), Vec::new());
+        let (mut reads, mut large_keys) = (Vec::new(), Vec::new());
         for op in work.writes() {
-            let (key, set) = (op.key(), op.context().set);
+            let (key, set, records) = (op.key(), op.context().set, &self.store.records);
             let is_cold = records.is_cold(key, set);
             let is_large =
                 !is_cold && !matches!(set, OwnerSet::Fallback(_)) && records.has_rows_on_disk(key);
             large_keys.extend(is_large.then(|| key.clone()));
             if is_cold || is_large {
-                let op = StoreOpRef::cloned(op);
-                reads.push(records.prefetch(key.clone(), set, move |split| rows_for(&op, split)));
+                let (rehearsal, op) = (self.rehearsal(op), StoreOpRef::cloned(op));
+                let records = &self.store.records;
+                let read = records.prefetch(key.clone(), set, move |split| rows_for(&op, split));
+                reads.push(async move {
+                    if let (Ok(true), Some(rehearsal)) = (read.await, rehearsal) {
+                        rehearsal.run().await;
+                    }
+                });
             }
         }
         if reads.is_empty() {

@@ -9,23 +9,24 @@ use super::staged::StagedRecord;
 use super::store::{Destination, Store};
 use crate::actors::view::replica::DecideReply;
 use crate::actors::view::ring_view::View;
+use crate::decision::OpenRecord;
 use crate::dynamo::key::Key;
 use crate::dynamo::node_id::Incarnation;
 use crate::dynamo::update::{DecideRequest, RequestMemory};
-use crate::dynamo::version::{Context, WriterId};
 
 /// What a long write makes of its record.
 pub(super) struct PreparedRecord {
     pub(super) key: Key,
     pub(super) basis: WriteBasis,
+    /// The outline of the record that it began with.
+    pub(super) before: OpenRecord,
     pub(super) entry: StagedRecord,
     pub(super) outcome: PreparedOutcome,
 }
 
 /// A long write, and what it leaves beside its record.
 pub(super) enum PreparedOutcome {
-    /// With the writes that the record knew before, and this node's writer.
-    Merged(Box<ReceivedWrite>, Context, Option<WriterId>),
+    Merged(Box<ReceivedWrite>),
     Decided(Arc<DecideRequest>, Box<DecideReply>, Box<RequestMemory>),
 }
 
@@ -48,6 +49,14 @@ impl PartialEq for WriteBasis {
 }
 
 impl Store {
+    /// The encoded state of a hint that takes long to decode.
+    pub(super) fn long_hint(&self, place: &Destination, key: &Key) -> Option<Bytes> {
+        match place {
+            Destination::Record => None,
+            Destination::Hint(target) => self.records.long_hint(target, key),
+        }
+    }
+
     pub(super) fn basis(
         &self,
         place: Destination,

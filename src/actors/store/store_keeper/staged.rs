@@ -10,7 +10,6 @@ use crate::dynamo::key::Key;
 use crate::dynamo::merkle::DigestEntry;
 use crate::dynamo::quorum::Fault;
 use crate::dynamo::record::State;
-use crate::dynamo::version::{Context, WriterId};
 use crate::storage::{EngineError, Mutation, Presence, hint_bytes};
 use crate::wire::split::RowError;
 
@@ -98,7 +97,7 @@ impl StagedRecord {
             return Ok(entry);
         };
         (entry.record, entry.digested) = (record, digested);
-        entry.was = entry.presence();
+        entry.was = presence_of_open(&entry.record);
         entry.record.own_writer = match place {
             Destination::Record => entry
                 .record
@@ -148,18 +147,6 @@ impl StagedRecord {
         }
     }
 
-    /// The writes that it knows, and this node's writer.
-    pub(super) fn history(&self) -> (&Context, Option<WriterId>) {
-        (&self.record.head().context, self.record.own_writer)
-    }
-
-    fn presence(&self) -> Presence {
-        if self.record.is_live() {
-            return Presence::Live;
-        }
-        presence(self.record.head())
-    }
-
     /// Adds the changes that store the record, and returns its presence and its entry in the digests.
     pub(super) fn store(
         &mut self,
@@ -173,7 +160,7 @@ impl StagedRecord {
             None => Mutation::Remove(partition, key.clone()),
             Some(record) => Mutation::Put(partition, key.clone(), record),
         });
-        (self.presence(), digested)
+        (presence_of_open(&self.record), digested)
     }
 
     /// Replaces a damaged record by the state of the other owners.
@@ -183,6 +170,14 @@ impl StagedRecord {
         // The state may lack writes of this node's writer.
         self.record.overwrite(state, None);
     }
+}
+
+/// Like [`presence`], for a record that may be split.
+pub(super) fn presence_of_open(record: &OpenRecord) -> Presence {
+    if record.is_live() {
+        return Presence::Live;
+    }
+    presence(record.head())
 }
 
 /// Whether a state is live, deleted or absent.

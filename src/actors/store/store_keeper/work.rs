@@ -23,6 +23,8 @@ type Replies = Vec<Result<Done, Fault>>;
 pub(super) enum Work {
     Write(Box<ReceivedWrite>, Reply<Result<(), Fault>>),
     Decide(Box<ReplicaDecide>, Reply<Result<DecideReply, Fault>>),
+    /// The removal of expired values, if the record still has this digest.
+    Expire(Box<ReplicaDecide>, u64, Reply<Result<DecideReply, Fault>>),
     Batch(Vec<StoreOp>, Reply<Replies>),
     Meta(SaveMeta, Reply<Result<(), Fault>>),
     DropHints(DropHints, Reply<Result<(), Fault>>),
@@ -36,6 +38,7 @@ pub(super) enum Work {
 pub(super) enum DecidedWork {
     Write(PendingReply<()>, Reply<Result<(), Fault>>),
     Decide(Box<PendingDecision>, Reply<Result<DecideReply, Fault>>),
+    Expire(PendingReply<DecideReply>, Reply<Result<DecideReply, Fault>>),
     Batch(Vec<PendingReply<Done>>, Reply<Replies>),
     Meta(Reply<Result<(), Fault>>),
     DropHints(Vec<PendingReply<()>>, Reply<Result<(), Fault>>),
@@ -55,6 +58,7 @@ impl Work {
         match self {
             Self::Write(..)
             | Self::Decide(..)
+            | Self::Expire(..)
             | Self::Meta(..)
             | Self::Recover(..)
             | Self::Remember(..) => 1,
@@ -67,7 +71,9 @@ impl Work {
     pub(super) fn writes(&self) -> impl Iterator<Item = StoreOpRef<'_>> {
         let (alone, batch): (_, &[StoreOp]) = match self {
             Self::Write(given, _) => (Some(StoreOpRef::Write(given)), &[]),
-            Self::Decide(asked, _) => (Some(StoreOpRef::Decide(asked)), &[]),
+            Self::Decide(asked, _) | Self::Expire(asked, ..) => {
+                (Some(StoreOpRef::Decide(asked)), &[])
+            }
             Self::Batch(ops, _) => (None, ops),
             Self::Meta(..) | Self::DropHints(..) | Self::Recover(..) | Self::Remember(..) => {
                 (None, &[])
@@ -80,7 +86,9 @@ impl Work {
     pub(super) fn bytes(&self) -> usize {
         match self {
             Self::Write(given, _) => given.write.state.len(),
-            Self::Decide(asked, _) | Self::Remember(asked, _) => request_size(&asked.write),
+            Self::Decide(asked, _) | Self::Expire(asked, ..) | Self::Remember(asked, _) => {
+                request_size(&asked.write)
+            }
             Self::Batch(ops, _) => ops.iter().map(op_bytes).sum(),
             Self::Meta(SaveMeta(meta), _) => meta.iter().map(|(_, value)| value.len()).sum(),
             Self::DropHints(drop, _) => drop
@@ -109,6 +117,9 @@ impl Work {
                     answer,
                 };
                 DecidedWork::Decide(Box::new(tried), reply)
+            }
+            Self::Expire(asked, digest, reply) => {
+                DecidedWork::Expire(batch.remove_if_unchanged(&asked, digest)?, reply)
             }
             Self::Batch(ops, reply) => decide_batch(&ops, reply, batch)?,
             Self::Meta(SaveMeta(meta), reply) => {
@@ -140,7 +151,9 @@ impl Work {
             | Self::Recover(_, reply) => {
                 reply.send(Err(Fault::Overloaded));
             }
-            Self::Decide(_, reply) => reply.send(Err(Fault::Overloaded)),
+            Self::Decide(_, reply) | Self::Expire(_, _, reply) => {
+                reply.send(Err(Fault::Overloaded));
+            }
             Self::Batch(ops, reply) => {
                 reply.send(ops.iter().map(|_| Err(Fault::Overloaded)).collect());
             }
@@ -155,6 +168,7 @@ impl DecidedWork {
         match self {
             Self::Write(answer, reply) => reply.send(answer.after(committed)),
             Self::Decide(tried, reply) => return tried.answer(committed, reply),
+            Self::Expire(answer, reply) => reply.send(answer.after(committed)),
             Self::Batch(answers, reply) => {
                 CrashPoint::ReplicaSynced.pass();
                 let answers = answers.into_iter().map(|answer| answer.after(committed));

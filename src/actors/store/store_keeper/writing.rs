@@ -5,12 +5,14 @@ use std::sync::Arc;
 use slog::error;
 
 use super::batch::GroupCommit;
-use super::outcome::Stop;
+use super::messages::StoreOpRef;
+use super::outcome::{PendingReply, Stop};
 use super::prepared::{PreparedOutcome, PreparedRecord};
 use super::received::ReceivedWrite;
 use super::staged::StagedRecord;
 use super::store::Destination;
-use crate::actors::view::replica::DecideReply;
+use crate::actors::view::replica::{DecideReply, ReplicaDecide};
+use crate::actors::view::ring_view::View;
 use crate::dynamo::key::Key;
 use crate::dynamo::quorum::Fault;
 use crate::dynamo::update::DecideRequest;
@@ -22,33 +24,16 @@ impl GroupCommit<'_> {
         &mut self,
         key: &Key,
         entry: &mut StagedRecord,
-        write: &Arc<DecideRequest>,
+        write: &DecideRequest,
         is_remote: bool,
         room: Option<usize>,
     ) -> Result<DecideReply, Stop> {
         entry.record.check_undamaged()?;
         for incoming in write.read.context().into_iter().chain([&write.seen.seen]) {
-            self.store.renew_after_rollback(entry.history(), incoming)?;
+            self.store
+                .renew_after_rollback(entry.record.history(), incoming)?;
         }
         let mut parts = (self.store).decider_parts(&self.view, self.now, write, is_remote)?;
-        let is_own = |it: &PreparedOutcome| matches!(it, PreparedOutcome::Decided(own, ..) if Arc::ptr_eq(own, write));
-        if self.prepared.as_ref().is_some_and(|it| is_own(&it.outcome)) {
-            // Its time may have run out meanwhile.
-            parts.with_decider(&mut self.store.requests, room, |it| {
-                it.admit(key, &entry.record, write)
-            })?;
-            if !entry.record.changed
-                && let Some(PreparedRecord {
-                    entry: new,
-                    outcome: PreparedOutcome::Decided(_, reply, requests),
-                    ..
-                }) = self.take_prepared(&Destination::Record)
-            {
-                *entry = new;
-                self.store.requests.take_part(*requests, write);
-                return Ok(*reply);
-            }
-        }
         let store = &mut *self.store;
         let reply = entry.edit(&store.records, key, |editor| {
             parts.with_decider(&mut store.requests, room, |it| it.decide(editor, write))
@@ -58,6 +43,22 @@ impl GroupCommit<'_> {
             store.lease.take();
         }
         reply
+    }
+
+    /// Decides a removal unless its record has changed, which a renewal may have done.
+    pub(super) fn remove_if_unchanged(
+        &mut self,
+        asked: &ReplicaDecide,
+        digest: u64,
+    ) -> Result<PendingReply<DecideReply>, EngineError> {
+        let admitted = self.admit(&asked.key, &asked.context, View::admit_decision);
+        let checked = self.on_staged(&asked.key, admitted, |_, entry| {
+            let is_same = !entry.record.changed && entry.digested.digest == digest;
+            Ok(is_same
+                .then_some(Destination::Record)
+                .ok_or(Fault::Behind)?)
+        })?;
+        self.decide_admitted(asked, checked.result, false)
     }
 
     pub(super) fn merge_received(
@@ -74,7 +75,7 @@ impl GroupCommit<'_> {
                 "error.message" => why.to_string());
             Fault::Unreachable
         })?;
-        (self.store).renew_after_rollback(entry.history(), &incoming.context)?;
+        (self.store).renew_after_rollback(entry.record.history(), &incoming.context)?;
         let now = self.store.age(self.now);
         (self.store.requests).note_received(entry.record.head(), incoming, now);
         entry.edit(&self.store.records, &given.write.key, |it| {
@@ -82,34 +83,44 @@ impl GroupCommit<'_> {
         })
     }
 
-    /// The entry as another thread has merged this state into it. The stored one is not even loaded, since a
-    /// hint is in one piece.
-    pub(super) fn take_prepared_merge(
+    /// What another thread has made of this operation, if all that it depends on is still the same. The
+    /// stored entry is not even loaded, since a hint is in one piece.
+    pub(super) fn take_prepared(
         &mut self,
-        place: &Destination,
-        given: &ReceivedWrite,
-    ) -> Result<Option<StagedRecord>, EngineError> {
-        let (key, outcome) = (
-            &given.write.key,
-            self.prepared.as_ref().map(|it| &it.outcome),
-        );
-        let Some(PreparedOutcome::Merged(own, known, own_writer)) = outcome else {
+        admitted: &Result<Destination, Fault>,
+        op: StoreOpRef<'_>,
+    ) -> Result<Option<PreparedRecord>, EngineError> {
+        let (Some(prepared), Ok(place), key) = (&self.prepared, admitted, op.key()) else {
             return Ok(None);
         };
-        if !own.is(given) || self.discards(key) || self.has_changed(place, key) {
-            return Ok(None);
-        }
-        if let Ok(incoming) = given.state() {
-            (self.store).renew_after_rollback((known, *own_writer), &incoming.context)?;
-        }
-        Ok(self.take_prepared(place).map(|it| it.entry))
-    }
-
-    /// The prepared record, if all that it depends on is still the same.
-    fn take_prepared(&mut self, place: &Destination) -> Option<PreparedRecord> {
-        let key = &self.prepared.as_ref()?.key;
-        let basis = self.store.basis(place.clone(), key, self.view.clone())?;
-        self.prepared.take_if(|it| it.basis == basis)
+        let history = prepared.before.history();
+        let is_valid = match (&prepared.outcome, op) {
+            _ if self.has_changed(place, key) => false,
+            (PreparedOutcome::Merged(own), StoreOpRef::Write(given)) if own.is(given) => {
+                if let Ok(incoming) = given.state() {
+                    self.store
+                        .renew_after_rollback(history, &incoming.context)?;
+                }
+                !self.discards(key)
+            }
+            (PreparedOutcome::Decided(write, ..), StoreOpRef::Decide(asked))
+                if Arc::ptr_eq(write, &asked.write) =>
+            {
+                for incoming in write.read.context().into_iter().chain([&write.seen.seen]) {
+                    self.store.renew_after_rollback(history, incoming)?;
+                }
+                // Its time may have run out meanwhile.
+                let mut parts = (self.store).decider_parts(&self.view, self.now, write, false)?;
+                parts.with_decider(&mut self.store.requests, None, |it| {
+                    it.admit(key, &prepared.before, write).is_ok()
+                })
+            }
+            _ => false,
+        };
+        let basis = is_valid.then(|| self.store.basis(place.clone(), key, self.view.clone()));
+        Ok(basis
+            .flatten()
+            .and_then(|basis| self.prepared.take_if(|it| it.basis == basis)))
     }
 
     /// Drops a prepared record that its write has not taken. Other writes may get its dots.

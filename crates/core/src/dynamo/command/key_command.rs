@@ -297,6 +297,11 @@ impl KeyCommand {
         matches!(self, Self::Rank(_) | Self::RemoveSpan(_) | Self::Lua(_))
     }
 
+    /// Whether only a run tells which entries it reads or changes.
+    pub fn finds_entries_as_it_runs(&self) -> bool {
+        matches!(self, Self::RemoveSpan(_) | Self::Lua(_))
+    }
+
     /// Whether it deletes its key at `now`.
     pub fn deletes(&self, now: u64) -> bool {
         if let Self::Exchange(command) = self {

@@ -1,6 +1,7 @@
 //! An excerpt as a change for other replicas, and what a replica keeps to help one that has missed some.
 
-use std::collections::VecDeque;
+use std::collections::hash_map::Entry;
+use std::collections::{HashMap, VecDeque};
 
 use bytes::Bytes;
 
@@ -50,17 +51,23 @@ pub fn changed_names(before: &State, after: &State) -> Vec<Bytes> {
     names
 }
 
-/// The names that the latest changes of large records have touched on one replica.
+/// The names that the latest changes of large records have touched on one replica. No call costs more
+/// for the changes of other keys.
 #[derive(Debug, Default)]
 pub struct RecentChanges {
     /// The latest last.
-    changes: VecDeque<RecentChange>,
+    by_key: HashMap<Key, VecDeque<RecentChange>>,
+    /// The key and the size of each change, also of those that are forgotten; the latest last.
+    noted: VecDeque<(Key, usize)>,
+    /// How many have left that list.
+    evicted: usize,
     bytes: usize,
 }
 
 #[derive(Debug)]
 struct RecentChange {
-    key: Key,
+    /// How many were noted before it.
+    number: usize,
     before: Context,
     after: Context,
     names: Vec<Bytes>,
@@ -69,10 +76,7 @@ struct RecentChange {
 impl RecentChange {
     fn bytes(&self) -> usize {
         let names = self.names.iter().map(|name| 64 + name.len());
-        size_of::<Self>()
-            + self.key.as_bytes().len()
-            + 64 * self.after.entries()
-            + names.sum::<usize>()
+        2 * size_of::<Self>() + 64 * self.after.entries() + names.sum::<usize>()
     }
 }
 
@@ -84,24 +88,34 @@ impl RecentChanges {
         }
         let copy = |name: &Bytes| Bytes::copy_from_slice(name);
         let change = RecentChange {
-            key: key.detached(),
+            number: self.evicted + self.noted.len(),
             before: before.clone(),
             after: after.clone(),
             names: names.iter().map(copy).collect(),
         };
-        self.bytes += change.bytes();
-        self.changes.push_back(change);
+        let (key, bytes) = (key.detached(), key.as_bytes().len() + change.bytes());
+        self.by_key
+            .entry(key.clone())
+            .or_default()
+            .push_back(change);
+        self.noted.push_back((key, bytes));
+        self.bytes += bytes;
         while self.bytes > RECENT_BYTES
-            && let Some(oldest) = self.changes.pop_front()
+            && let Some((key, bytes)) = self.noted.pop_front()
         {
-            self.bytes -= oldest.bytes();
+            if let Entry::Occupied(mut own) = self.by_key.entry(key) {
+                own.get_mut().pop_front_if(|it| it.number == self.evicted);
+                if own.get().is_empty() {
+                    own.remove();
+                }
+            }
+            (self.bytes, self.evicted) = (self.bytes - bytes, self.evicted + 1);
         }
     }
 
     /// Forgets the changes of one key.
     pub fn forget(&mut self, key: &Key) {
-        self.changes.retain(|change| change.key != *key);
-        self.bytes = self.changes.iter().map(RecentChange::bytes).sum();
+        self.by_key.remove(key);
     }
 
     /// The base and the names of an excerpt that takes a replica from the context `known` to `now`.
@@ -113,12 +127,35 @@ impl RecentChanges {
         now: &Context,
     ) -> Option<(Context, Vec<Bytes>)> {
         let (mut base, mut names) = (now, Vec::new());
-        let mut changes = self.changes.iter().rev();
+        let mut changes = self.by_key.get(key).into_iter().flatten().rev();
         while !known.covers_all(base) {
-            let change = changes.find(|one| one.key == *key && one.after == *base)?;
+            let change = changes.find(|one| one.after == *base)?;
             names.extend_from_slice(&change.names);
             base = &change.before;
         }
         Some((base.clone(), names))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::dynamo::fixture::sibling;
+    use crate::dynamo::record::Body;
+
+    #[test]
+    fn the_oldest_changes_of_any_key_leave_first_and_a_forgotten_one_evicts_no_later_one() {
+        let (mut recent, empty) = (RecentChanges::default(), Context::empty());
+        let mut known = Context::empty();
+        known.add(sibling(1, Body::Tombstone).dot);
+        let key = |name: &'static str| Key::new(name.into()).unwrap();
+        let names = [Bytes::from(vec![0; RECENT_BYTES / 4])];
+        for name in ["a", "b", "a", "c", "d"] {
+            recent.forget(&key(name));
+            recent.note(&key(name), (&empty, &known), &names);
+        }
+        let is_kept = |name| recent.since(&key(name), &empty, &known).is_some();
+        assert_eq!(["a", "b", "c", "d"].map(is_kept), [true, false, true, true]);
+        assert_eq!(recent.by_key.len(), 3);
     }
 }

@@ -16,6 +16,7 @@ use crate::actors::view::replica::{
     Ahead, AppliedWrite, DecideReply, ReplicaContext, ReplicaDecide, ReplicaWrite,
 };
 use crate::actors::view::ring_view::{RingPublisher, View};
+use crate::dynamo::command::KeyCommand;
 use crate::dynamo::fixture::{id, owned_by};
 use crate::dynamo::key::Key;
 use crate::dynamo::node_id::Incarnation;
@@ -72,7 +73,11 @@ pub(super) fn parts(engine: Arc<dyn Engine>, durability: Durability) -> (StorePa
         identity,
         hint_bytes: HINT_LIMIT,
         random: Box::new(random),
-        run_script: |_, _, _| Ok(bytes::Bytes::new()),
+        // Every script adds to the field that is named by its source.
+        run_script: |call, _, host| {
+            host(&KeyCommand::Add(Some(call.source.clone()), 1));
+            Ok(Bytes::new())
+        },
         on_fatal: Box::new(move |why| told.lock().unwrap().push(why.to_owned())),
         log,
     };
@@ -99,7 +104,10 @@ pub(super) fn run_with(
     durability: Durability,
     slow_sync: Duration,
 ) -> Run {
-    let (parts, around) = parts(engine, durability);
+    run_parts(parts(engine, durability), slow_sync)
+}
+
+pub(super) fn run_parts((parts, around): (StoreParts, Around), slow_sync: Duration) -> Run {
     let engine = Arc::clone(&parts.engine);
     let lease = OrdinalLease::resume(&*engine).unwrap();
     let counts = Counts::read(&*engine).unwrap();

@@ -28,7 +28,7 @@ pub(super) fn owned_by(owners: &[&str]) -> (Arc<FakeEngine>, Run) {
     (engine, run)
 }
 
-fn publish(run: &Run, owners: &[&str]) {
+pub(super) fn publish(run: &Run, owners: &[&str]) {
     let mut ring = crate::dynamo::fixture::owned_by(owners, None);
     ring.members = ["n1", "n2", "n3", "n4"]
         .map(|name| member(name, "peer:1"))
@@ -39,7 +39,7 @@ fn publish(run: &Run, owners: &[&str]) {
 }
 
 /// As a fallback for the node of this number.
-fn for_node(number: u16) -> OwnerSet {
+pub(super) fn for_node(number: u16) -> OwnerSet {
     OwnerSet::Fallback(MemberNumber(number - 1))
 }
 

@@ -1,13 +1,15 @@
 //! That a long write holds up only its own key, and still applies once and whole.
 
+use std::collections::BTreeMap;
+
 use tokio::time::timeout;
 
 use super::fixture::Run;
 use super::*;
 use crate::actors::store::local_reader::LocalReader;
 use crate::actors::view::replica::ReplicaRead;
-use crate::dynamo::command::{KeyCommand, Returned};
-use crate::dynamo::record::{Edit, SlotEdit, ValueChange, ValueType, Wanted};
+use crate::dynamo::command::{KeyCommand, LuaCall, Returned};
+use crate::dynamo::record::{Edit, SlotEdit, ValueChange, ValueType, Wanted, sync};
 use crate::dynamo::update::PriorRead;
 use crate::limits::UNCOUNTED_BYTES;
 use crate::testing::fake_node::PATIENCE;
@@ -122,7 +124,7 @@ async fn p2_a_transaction_takes_no_dot_of_an_incarnation_that_has_ended_meanwhil
 }
 
 #[actix::test]
-async fn p2_long_and_brief_writes_open_different_epochs() {
+async fn p2_long_and_short_writes_get_different_writers() {
     let (_, run) = with_hash().await;
     let (_, dot) = run.put("other", Clock::default()).await;
     let context = run.state("hash").unwrap().context;
@@ -226,4 +228,139 @@ async fn rows_are_fetched_in_the_read_pool_and_the_changes_of_a_hash_keep_their_
         assert_sums(reply.await.unwrap(), 1, sum);
     }
     assert!(counts()[1] >= 200);
+}
+
+#[actix::test]
+async fn the_rows_that_a_script_finds_as_it_runs_are_not_cold_for_the_store() {
+    let (engine, run) = with_hash().await;
+    for field in [0, 500, 1000] {
+        engine.fetched.0.lock().unwrap().clear();
+        let script = LuaCall {
+            source: format!("field {field}").into(),
+            may_write: true,
+            may_read: true,
+            is_read_only: false,
+            is_resp3: false,
+            keys: Vec::new(),
+            args: Vec::new(),
+        };
+        applied(
+            run.decide_write(short(vec![KeyCommand::Lua(script.into())]))
+                .await
+                .unwrap(),
+        );
+    }
+    assert_eq!(engine.fetched.1.load(Ordering::SeqCst), 0);
+    assert_sums(run.decide_write(add_to(1)).await, 1, 3);
+}
+
+#[actix::test]
+async fn a_long_write_does_not_wait_for_that_of_another_key() {
+    let (engine, run) = with_hash().await;
+    let hold = engine.after_rows.0.write().await;
+    let first = run.keeper.send(add_to(FIELDS));
+    until_held(&engine).await;
+    let other = ReplicaDecide {
+        key: key("other"),
+        ..add_to(FIELDS)
+    };
+    let reply = timeout(PATIENCE, run.decide_write(other)).await;
+    assert_sums(reply.expect("it has waited"), FIELDS, 1);
+    drop(hold);
+    assert_sums(first.await.unwrap(), FIELDS, 2);
+}
+
+#[actix::test]
+async fn a_large_hint_is_refused_by_its_size_and_then_decided_by_a_long_write() {
+    let (mut parts, around) = fixture::parts(Arc::new(FakeEngine::default()), Durability::Always);
+    parts.hint_bytes = u64::MAX;
+    let run = fixture::run_parts((parts, around), Duration::ZERO);
+    hints::publish(&run, &["n2", "n3", "n4"]);
+    let on_hint = |mut asked: ReplicaDecide| {
+        (asked.context.set, asked.edit().read) = (hints::for_node(2), PriorRead::Skipped);
+        asked
+    };
+    assert_sums(run.decide_write(on_hint(add_to(FIELDS))).await, FIELDS, 1);
+    let mut asked = on_hint(short(vec![KeyCommand::Add(Some("field 0".into()), 1)]));
+    let Err(Fault::NoRoom(bytes)) = run.decide_write(asked.clone()).await else {
+        panic!("it has room")
+    };
+    asked.context.room = Some(bytes as usize);
+    assert_sums(run.decide_write(asked).await, 1, 2);
+    // Each long write takes the next writer, even if it does not need it.
+    let mut other = put("other", "1", Clock::default());
+    other.context.set = hints::for_node(2);
+    let ordinal = |reply| applied(reply).answer.seen.writers().last().unwrap().ordinal;
+    let hint = decode_state(&run.records.hinted(&key("hash")).unwrap().unwrap()).unwrap();
+    let first = hint.context.writers().next().unwrap().ordinal;
+    assert_eq!(ordinal(run.decide_write(other).await.unwrap()), first + 2);
+}
+
+/// A hash with a plain value beside it, so that only all its rows tell what expires.
+async fn with_expired_conflict() -> (Arc<FakeEngine>, Run, RemoveExpired) {
+    let (engine, run) = with_hash().await;
+    let mut value = written(7, 1, 1);
+    value.siblings[0].body = Body::of(Some("1".into()), Some(5));
+    assert_eq!(
+        run.keeper.send(write("hash", &value)).await.unwrap(),
+        Ok(())
+    );
+    let mut context = context();
+    context.deadline += EXTRA_TIME;
+    let (due, confirmed) = (vec![(5, key("hash"))], BTreeMap::new());
+    engine.rows_read_by_actors.store(0, Ordering::SeqCst);
+    (
+        engine,
+        run,
+        RemoveExpired {
+            due,
+            confirmed,
+            context,
+        },
+    )
+}
+
+#[actix::test]
+async fn expiry_reads_all_of_a_large_hash_beside_the_store() {
+    let (engine, run, removal) = with_expired_conflict().await;
+    assert_eq!(run.keeper.send(removal).await.unwrap().unwrap().len(), 1);
+    assert_eq!(engine.rows_read_by_actors.load(Ordering::SeqCst), 0);
+    let state = run.state("hash").unwrap();
+    assert_eq!(
+        (state.values().len(), state.entries.items.len()),
+        (1, FIELDS)
+    );
+}
+
+#[actix::test]
+async fn p16_expiry_leaves_a_large_hash_that_has_changed_since_it_was_read() {
+    let (engine, run, removal) = with_expired_conflict().await;
+    let mut concurrent = run.state("hash").unwrap();
+    let hold = engine.after_rows.0.write().await;
+    let removed = run.keeper.send(removal);
+    until_held(&engine).await;
+    concurrent = sync(&concurrent, &written(8, 1, 1));
+    let (state, context) = (concurrent.clone(), context());
+    let renewal = run.keeper.send(Recover {
+        key: key("hash"),
+        state,
+        context,
+    });
+    assert_eq!(renewal.await.unwrap(), Ok(()));
+    drop(hold);
+    assert_eq!(removed.await.unwrap(), Ok(Vec::new()));
+    assert_eq!(run.state("hash"), Some(concurrent));
+}
+
+#[actix::test]
+async fn a_large_hash_is_discarded_without_reading_its_rows() {
+    let (engine, run) = with_hash().await;
+    let (key, engine): (_, &FakeEngine) = (key("hash"), &engine);
+    engine.rows_read_by_actors.store(0, Ordering::SeqCst);
+    let partition = key.hash().partition();
+    assert_eq!(run.keeper.send(Discard(partition)).await.unwrap(), Ok(()));
+    assert_eq!(engine.rows_read_by_actors.load(Ordering::SeqCst), 0);
+    assert_eq!(run.keeper.send(GetStoreStatus).await.unwrap().keys, 0);
+    let left = engine.rows(partition, &key, false, &mut |_| (0..100).collect());
+    assert_eq!(left.unwrap(), Vec::<Bytes>::new());
 }
