@@ -135,9 +135,6 @@ pub enum FoundingRule {
 
 impl Config {
     /// Reads the configuration file, overrides it with the flags, and validates the result.
-    ///
-    /// # Errors
-    /// [`ConfigError`]: what to change, in the operator's terms.
     pub fn load(flags: Settings) -> Result<Self, ConfigError> {
         let settings = match flags.config.clone() {
             Some(path) => flags.over(Settings::read(&path)?),

@@ -216,9 +216,6 @@ pub struct Settings {
 
 impl Settings {
     /// Reads a configuration file.
-    ///
-    /// # Errors
-    /// When it cannot be read, is not TOML, or has an unknown key: with line and column.
     pub fn read(path: &Path) -> Result<Self, ConfigError> {
         let refused =
             |why: &dyn Display| ConfigError(format!("--config {}: {why}", path.display()));

@@ -22,9 +22,6 @@ static CORRELATION_ID: HeaderName = HeaderName::from_static("x-correlation-id");
 
 /// Assigns the correlation id, authorizes the request, adds the id to the answer, and counts the
 /// answer.
-///
-/// # Errors
-/// Any error of the wrapped service.
 pub(super) async fn correlate(
     request: ServiceRequest,
     next: Next<impl MessageBody + 'static>,

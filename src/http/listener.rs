@@ -44,9 +44,6 @@ pub struct HttpListener {
 }
 
 /// Adds a listener to a server. The application is made once for each worker, on its thread.
-///
-/// # Errors
-/// Any error of the socket.
 pub fn listen<F, I, S, B>(
     server: ServerBuilder,
     HttpListener {

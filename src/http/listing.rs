@@ -157,6 +157,6 @@ pub(super) fn entry(listed: &Listed, clocks: &ClockCodec) -> Object {
 pub(super) fn name(key: &[u8]) -> Value {
     match std::str::from_utf8(key) {
         Ok(text) => text.into(),
-        Err(_no_text) => json!({ "encoded": percent_encoded(key, b"") }),
+        Err(_no_text) => json!({ "encoded": percent_encoded(key) }),
     }
 }

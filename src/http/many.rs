@@ -174,7 +174,7 @@ fn write(item: &RawValue, key: Key, id: Option<u128>) -> Result<(WriteParts, Hea
         _ => return Err(Code::FieldInvalid.about("method must be POST, PUT, PATCH or DELETE")),
     };
     let ttl = field(&fields, "ttl").map(|ttl| text(ttl).unwrap_or_else(|| ttl.get().to_owned()));
-    let ttl = ttl.map(|ttl| format!("ttl={}", percent_encoded(ttl.as_bytes(), b"")));
+    let ttl = ttl.map(|ttl| format!("ttl={}", percent_encoded(ttl.as_bytes())));
     let query = Query::parse(ttl.as_deref(), Some(kind));
     let mut headers = HeaderMap::new();
     headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));

@@ -3,10 +3,9 @@
 use std::io;
 use std::path::Path;
 
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_encode};
+
 /// Reads a text file.
-///
-/// # Errors
-/// Those of [`decoded`], and I/O errors.
 pub fn read(path: &Path) -> io::Result<String> {
     decoded(&std::fs::read(path)?)
 }
@@ -84,18 +83,21 @@ pub fn hex_digits(number: u64) -> [u8; 16] {
     })
 }
 
-/// Percent-encodes all bytes except letters, digits, `-._~` and `others`.
-pub fn percent_encoded(bytes: &[u8], others: &[u8]) -> String {
-    let mut out = String::with_capacity(bytes.len());
-    for byte in bytes {
-        if byte.is_ascii_alphanumeric() || b"-._~".contains(byte) || others.contains(byte) {
-            out.push(char::from(*byte));
-        } else {
-            out.push('%');
-            out.push_str(&hex(&[*byte]).to_ascii_uppercase());
-        }
-    }
-    out
+const RESERVED: &AsciiSet = &NON_ALPHANUMERIC
+    .remove(b'-')
+    .remove(b'.')
+    .remove(b'_')
+    .remove(b'~');
+
+/// Percent-encodes all bytes except letters, digits and `-._~`.
+pub fn percent_encoded(bytes: &[u8]) -> String {
+    percent_encode(bytes, RESERVED).collect()
+}
+
+/// The same, but `/` and `:` stay, for a prefix that people read.
+pub fn percent_encoded_prefix(bytes: &[u8]) -> String {
+    const IN_PREFIX: &AsciiSet = &RESERVED.remove(b'/').remove(b':');
+    percent_encode(bytes, IN_PREFIX).collect()
 }
 
 /// A number with its noun, which gets an `s` unless the number is 1.

@@ -82,9 +82,6 @@ impl DirectoryError {
 impl DataDirectory {
     /// Locks the directory, and initialises it if it is new or empty. An unused directory of
     /// another node name counts as new. Other processes are shown `pid` as the lock's holder.
-    ///
-    /// # Errors
-    /// [`DirectoryError`]. The directory is then unchanged.
     pub fn open(path: &Path, node: &NodeId, pid: u32) -> Result<Self, DirectoryError> {
         check_mounted(path)?;
         create_private(path).map_err(io_error("create", path))?;

@@ -63,9 +63,6 @@ pub struct FjallEngine {
 
 impl FjallEngine {
     /// Opens or creates the directory, with the default memory.
-    ///
-    /// # Errors
-    /// As [`Self::with_memory`].
     pub fn open(path: &Path) -> Result<Self, EngineError> {
         Self::with_memory(path, MemoryBudget::default())
     }

@@ -121,9 +121,6 @@ impl AdminHandle {
     }
 
     /// Proposes a change of the ring of this epoch. Returns the new epoch.
-    ///
-    /// # Errors
-    /// [`Loss`], and [`GoingDown`].
     pub async fn propose(
         &self,
         epoch: u64,
@@ -192,9 +189,6 @@ impl AdminHandle {
     }
 
     /// This node's own state of a key; `None` if it holds nothing.
-    ///
-    /// # Errors
-    /// [`Fault::Broken`] when the record cannot be read.
     pub fn replica(&self, key: &Key) -> Result<Option<State>, Fault> {
         let held = self.records.peek(key)?;
         held.map(|bytes| decode_state(&bytes).or(Err(Fault::Broken)))

@@ -260,9 +260,6 @@ impl PeerHandle {
     }
 
     /// The ring in force, encoded.
-    ///
-    /// # Errors
-    /// [`KeeperError::NoRing`] before there is one.
     pub fn ring(&self) -> Result<Vec<u8>, KeeperError> {
         let view = self.view.load();
         let ring = view.ring.as_ref().ok_or(KeeperError::NoRing)?;

@@ -199,9 +199,6 @@ impl NodeHandle {
     }
 
     /// Reads a key.
-    ///
-    /// # Errors
-    /// [`Failure`], with what it means for the request.
     pub async fn read(&self, read: Read) -> Result<ReadAnswer, Failure> {
         let _turn = self.turn().await;
         let ask = || async { self.read.send(read.clone()).await.unwrap_or(Err(ABANDONED)) };
@@ -210,9 +207,6 @@ impl NodeHandle {
     }
 
     /// Changes a key, and returns what a read would show after that.
-    ///
-    /// # Errors
-    /// [`Failure`], with what it means for the request.
     pub async fn change(&self, write: Write) -> Result<ReadAnswer, Failure> {
         let began = self.time.estimate();
         let written = self.write(write).await?;
@@ -225,9 +219,6 @@ impl NodeHandle {
     }
 
     /// Writes a key. A refusal shows the key's values, so a large one is held back as a read is.
-    ///
-    /// # Errors
-    /// [`Failure`], with what it means for the request.
     pub async fn write(&self, write: Write) -> Result<WriteAnswer, Failure> {
         let _turn = self.turn().await;
         let answers = &self.traffic.answers;
@@ -241,9 +232,6 @@ impl NodeHandle {
     }
 
     /// Lists keys.
-    ///
-    /// # Errors
-    /// [`Failure`], with what it means for the request.
     pub async fn list(&self, asked: List) -> Result<ListAnswer, Failure> {
         let _turn = self.turn().await;
         let ask = || async {

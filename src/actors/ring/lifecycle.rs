@@ -140,9 +140,6 @@ pub struct StoredLifecycle {
 
 impl StoredLifecycle {
     /// Loads the stored state. `own` identifies the current start.
-    ///
-    /// # Errors
-    /// [`EngineError`], also if the stored state cannot be decoded.
     pub fn restore(engine: &dyn Engine, own: Boot, log: Logger) -> Result<Self, EngineError> {
         Ok(Self {
             founding: engine.note(META_FOUNDING)?,

@@ -96,9 +96,6 @@ impl RingKeeper {
     /// Loads and publishes the stored state. `data_id` identifies the data directory: a member with
     /// the same name and another id is not this node. The node's identity may name a cluster even
     /// without a ring.
-    ///
-    /// # Errors
-    /// [`RestoreError`] when the store cannot be read or decoded.
     pub fn restore(
         engine: &dyn Engine,
         cluster: Option<ClusterId>,

@@ -47,9 +47,6 @@ pub struct RollbackDetector {
 
 impl RollbackDetector {
     /// Loads the known starts of other nodes. A first start needs no check.
-    ///
-    /// # Errors
-    /// [`EngineError`], also if the stored state cannot be decoded.
     pub fn restore(engine: &dyn Engine, own: Boot, log: Logger) -> Result<Self, EngineError> {
         let stored: Option<Vec<(u64, Boot)>> = engine.note(META_BOOTS)?;
         let copied = identity::copied(engine).map_err(|why| EngineError::Broken(Box::new(why)))?;

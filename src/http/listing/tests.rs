@@ -189,8 +189,7 @@ fn every_key_can_be_given_back_exactly() {
         assert_eq!((&body["keys"][0]["key"], &body["next"]), (&want, &want));
         // A text is encoded by the client, as any parameter.
         let given = want["encoded"].as_str().map(str::to_owned);
-        let given =
-            given.unwrap_or_else(|| percent_encoded(want.as_str().unwrap().as_bytes(), b""));
+        let given = given.unwrap_or_else(|| percent_encoded(want.as_str().unwrap().as_bytes()));
         let after = parsed(&format!("after={given}")).unwrap().range.after;
         assert_eq!(after.as_deref(), Some(key));
     }

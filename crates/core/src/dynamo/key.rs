@@ -46,9 +46,6 @@ pub struct Partition(u16);
 
 impl Key {
     /// Checks the length and wraps the bytes.
-    ///
-    /// # Errors
-    /// [`KeyError`] when empty or longer than [`MAX_KEY_BYTES`].
     pub fn new(bytes: Bytes) -> Result<Self, KeyError> {
         match bytes.len() {
             0 => Err(KeyError::Empty),

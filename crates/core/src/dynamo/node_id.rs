@@ -39,9 +39,6 @@ impl From<NodeId> for String {
 
 impl NodeId {
     /// Checks and wraps a name.
-    ///
-    /// # Errors
-    /// [`InvalidNodeId`] when the text is empty, too long, or has another character.
     pub fn new(name: &str) -> Result<Self, InvalidNodeId> {
         let plain = |b: u8| b.is_ascii_alphanumeric() || matches!(b, b'.' | b'_' | b'-');
         if (1..=MAX_NAME_BYTES).contains(&name.len()) && name.bytes().all(plain) {

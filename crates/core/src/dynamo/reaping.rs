@@ -92,9 +92,6 @@ pub enum Blocked {
 }
 
 /// Whether the answers of all members allow the tombstones of a partition to be removed.
-///
-/// # Errors
-/// [`Blocked`] by the first member that does not allow it.
 pub fn allowed(
     grace: Duration,
     partition: Partition,

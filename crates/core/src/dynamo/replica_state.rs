@@ -342,9 +342,6 @@ impl View {
     }
 
     /// Checks that the caller is at this node's epoch.
-    ///
-    /// # Errors
-    /// [`Fault::StaleRing`] when the other is behind, [`Fault::RingBehind`] when this node is.
     pub fn check_epoch(&self, epoch: u64) -> Result<(), Fault> {
         match epoch.cmp(&self.epoch()) {
             Ordering::Less => Err(Fault::StaleRing),
@@ -355,9 +352,6 @@ impl View {
 
     /// Whether this node may merge a state that was sent under this epoch: as a current or incoming
     /// owner, or as a fallback. Any member may hold a hint for another one.
-    ///
-    /// # Errors
-    /// [`Fault::StaleRing`], [`Fault::RingBehind`], [`Fault::NotOwner`], [`Fault::NotReady`].
     pub fn admit_write(
         &self,
         partition: Partition,
@@ -381,9 +375,6 @@ impl View {
 
     /// Whether this node may decide. It must be allowed to merge, and its rollback check must be
     /// done. An owner of the partition does not decide as a fallback.
-    ///
-    /// # Errors
-    /// [`Fault::NotReady`], and those of [`View::admit_write`].
     pub fn admit_decision(
         &self,
         partition: Partition,
@@ -402,10 +393,6 @@ impl View {
 
     /// Whether this node may answer a read under an epoch: as an owner in the addressed set, unless
     /// it has promised otherwise, or as a fallback.
-    ///
-    /// # Errors
-    /// [`Fault::StaleRing`], [`Fault::RingBehind`], [`Fault::NotOwner`], [`Fault::Flipped`],
-    /// [`Fault::NotReady`].
     pub fn admit_read(&self, partition: Partition, epoch: u64, set: OwnerSet) -> Result<(), Fault> {
         let placement = self.placement(partition, epoch)?;
         if let OwnerSet::Fallback(_) = set {

@@ -139,9 +139,6 @@ impl ClockCodec {
     }
 
     /// Verifies a token for this key, and returns its clock.
-    ///
-    /// # Errors
-    /// [`ClockError`] unless [`encode`](Self::encode) made the text for this key.
     pub fn decode(&self, key: &Key, token: &str) -> Result<Clock, ClockError> {
         let text = open(token)?;
         let (covered, shown) = split(&text).ok_or(ClockError::NotAClock)?;
@@ -288,9 +285,6 @@ impl fmt::Debug for ClockCodec {
 }
 
 /// Decodes a token for display, without verifying it.
-///
-/// # Errors
-/// [`ClockError::TooLong`], [`ClockError::NotBase64`] or [`ClockError::NotAClock`].
 pub fn describe(token: &str) -> Result<ClockClaims, ClockError> {
     parse(&open(token)?)
 }

@@ -44,7 +44,7 @@ impl KeyName {
         match str::from_utf8(key) {
             Ok(text) => Self::Text(text.to_owned()),
             Err(_no_text) => Self::Bytes {
-                encoded: percent_encoded(key, b""),
+                encoded: percent_encoded(key),
             },
         }
     }

@@ -42,9 +42,6 @@ fn is_default(state: &MembershipState) -> bool {
 }
 
 /// The ring as bytes.
-///
-/// # Errors
-/// Only if the encoder fails, which cannot happen when it writes to a vector.
 pub fn encode_ring(ring: &Ring) -> Result<Vec<u8>, rmp_serde::encode::Error> {
     let place = |id: &NodeId| {
         let found = ring.members.binary_search_by(|m| m.id.cmp(id));

@@ -194,7 +194,7 @@ pub fn write_request(
 
 /// A key as a path segment.
 pub fn segment(key: &str) -> String {
-    percent_encoded(key.as_bytes(), b"")
+    percent_encoded(key.as_bytes())
 }
 
 #[cfg(test)]

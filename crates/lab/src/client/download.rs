@@ -55,8 +55,10 @@ impl<R: AsyncBufRead + Unpin> Download<R> {
             while line.trim_ascii().is_empty() {
                 append_line(&mut self.reader, &mut line).await?;
             }
-            let size = str::from_utf8(line.trim_ascii()).ok();
-            let size = size.and_then(|size| usize::from_str_radix(size, 16).ok());
+            let size = match httparse::parse_chunk_size(line.trim_ascii_start()) {
+                Ok(httparse::Status::Complete((_, size))) => usize::try_from(size).ok(),
+                Ok(httparse::Status::Partial) | Err(_) => None,
+            };
             self.left = size.ok_or_else(|| io::Error::other("a chunk has no valid size"))?;
             if self.left == 0 {
                 return Ok(None);

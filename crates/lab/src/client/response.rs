@@ -2,6 +2,11 @@
 
 use std::str;
 
+use httparse::Status;
+
+/// The most fields of a head.
+const MAX_HEADERS: usize = 64;
+
 /// Longest head in bytes.
 const MAX_HEAD_BYTES: usize = 64 * 1024;
 
@@ -27,7 +32,7 @@ pub enum MalformedResponse {
     #[error("not an HTTP/1.1 response")]
     StatusLine,
     /// The head exceeds its limit.
-    #[error("the response headers exceed 64 KiB")]
+    #[error("the response has more than 64 headers, or 64 KiB of them")]
     HeadTooLong,
     /// No length, two lengths, or one that is not a number.
     #[error("the response has no single valid content-length")]
@@ -39,60 +44,53 @@ pub enum MalformedResponse {
 
 /// Parses the head at the start of the bytes; `None` while it is incomplete.
 pub fn frame(bytes: &[u8]) -> Result<Option<Frame>, MalformedResponse> {
-    let Some(end) = bytes.windows(4).position(|w| w == b"\r\n\r\n") else {
-        return if bytes.len() > MAX_HEAD_BYTES {
-            Err(MalformedResponse::HeadTooLong)
-        } else {
-            Ok(None)
-        };
+    let mut fields = [httparse::EMPTY_HEADER; MAX_HEADERS];
+    let mut response = httparse::Response::new(&mut fields);
+    let head = match response.parse(bytes) {
+        Ok(Status::Complete(head)) => head,
+        Ok(Status::Partial) if bytes.len() <= MAX_HEAD_BYTES => return Ok(None),
+        Ok(Status::Partial) | Err(httparse::Error::TooManyHeaders) => {
+            return Err(MalformedResponse::HeadTooLong);
+        }
+        Err(_) => return Err(MalformedResponse::StatusLine),
     };
-    let head = bytes.get(..end).unwrap_or_default();
-    let status = status(head).ok_or(MalformedResponse::StatusLine)?;
+    let (Some(1), Some(status @ 100..600)) = (response.version, response.code) else {
+        return Err(MalformedResponse::StatusLine);
+    };
+    let values = |name: &'static str| {
+        let named = (response.headers.iter()).filter(move |it| it.name.eq_ignore_ascii_case(name));
+        named.map(|it| it.value)
+    };
     let body = match status {
         100..=199 | 204 | 304 => 0,
-        _ => length(head)?,
+        _ => length(values("content-length"))?,
     };
-    let close = header(head, "connection").is_some_and(|v| v.eq_ignore_ascii_case("close"));
+    let close = values("connection").any(|it| it.eq_ignore_ascii_case(b"close"));
     Ok(Some(Frame {
         status,
-        head: end + 4,
+        head,
         body,
         close,
     }))
 }
 
-fn status(head: &[u8]) -> Option<u16> {
-    let rest = head.strip_prefix(b"HTTP/1.1 ")?;
-    let digits = rest.get(..3)?;
-    let ends = rest.get(3).is_none_or(|b| matches!(b, b' ' | b'\r'));
-    let status = str::from_utf8(digits).ok()?.parse().ok()?;
-    (ends && (100..600).contains(&status)).then_some(status)
-}
-
-fn length(head: &[u8]) -> Result<usize, MalformedResponse> {
-    let mut lengths = headers(head, "content-length");
+fn length<'a>(mut lengths: impl Iterator<Item = &'a [u8]>) -> Result<usize, MalformedResponse> {
     let (Some(text), None) = (lengths.next(), lengths.next()) else {
         return Err(MalformedResponse::Length);
     };
-    if text.is_empty() || !text.bytes().all(|b| b.is_ascii_digit()) {
+    if text.is_empty() || !text.iter().all(u8::is_ascii_digit) {
         return Err(MalformedResponse::Length);
     }
-    match text.parse() {
-        Ok(length) if length <= MAX_BODY_BYTES => Ok(length),
-        _ => Err(MalformedResponse::BodyTooLong),
-    }
+    let length = str::from_utf8(text).ok().and_then(|it| it.parse().ok());
+    (length.filter(|it| *it <= MAX_BODY_BYTES)).ok_or(MalformedResponse::BodyTooLong)
 }
 
 /// The first header of this name.
 pub fn header<'a>(head: &'a [u8], name: &'a str) -> Option<&'a str> {
-    headers(head, name).next()
-}
-
-fn headers<'a>(head: &'a [u8], name: &'a str) -> impl Iterator<Item = &'a str> {
     let lines = head.split(|b| *b == b'\n').skip(1);
-    let fields = lines.filter_map(|line| str::from_utf8(line).ok()?.split_once(':'));
+    let mut fields = lines.filter_map(|line| str::from_utf8(line).ok()?.split_once(':'));
     fields
-        .filter(move |(n, _)| n.eq_ignore_ascii_case(name))
+        .find(|(n, _)| n.eq_ignore_ascii_case(name))
         .map(|(_, value)| value.trim())
 }
 
@@ -164,7 +162,7 @@ mod tests {
 
     #[test]
     fn a_head_without_end_is_refused() {
-        let endless = vec![b'x'; MAX_HEAD_BYTES + 1];
+        let endless = [&b"HTTP/1.1 200 OK\r\nx: "[..], &vec![b'x'; MAX_HEAD_BYTES]].concat();
         assert_eq!(frame(&endless), Err(MalformedResponse::HeadTooLong));
     }
 

@@ -79,9 +79,6 @@ pub(super) fn separate(engine: &dyn Engine, name: &NodeId) -> Result<Separation,
 
 impl DataDirectory {
     /// Moves a stopped node's directory into a separate cluster with this name.
-    ///
-    /// # Errors
-    /// [`SeparationError`]. The directory is then unchanged.
     pub fn separate(path: &Path, name: &NodeId, pid: u32) -> Result<Separation, SeparationError> {
         let separated = || {
             super::check_mounted(path)?;

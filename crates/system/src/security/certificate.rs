@@ -33,9 +33,6 @@ pub struct ServerCertificate {
 
 impl ServerCertificate {
     /// Refuses a certificate that has expired or is not valid yet.
-    ///
-    /// # Errors
-    /// A message that names the problem, the flag and the file.
     pub fn check_time(&self, flag: &str, file: &Path) -> Result<(), String> {
         let checked = self.validity.map_or(Ok(()), |valid| valid.check(stamp()));
         checked.map_err(|why| format!("{flag} {}: {why}", file.display()))
@@ -49,9 +46,6 @@ impl Credential for ServerCertificate {
 }
 
 /// Reads a certificate chain and its private key.
-///
-/// # Errors
-/// A message that names the problem, the flag and the file.
 pub fn read(flags: [&str; 2], [chain, key]: [&Path; 2]) -> Result<ServerCertificate, String> {
     let [of_chain, of_key] = flags;
     let refused = |why: &dyn Display| format!("{of_key} {}: {why}", key.display());
@@ -81,9 +75,6 @@ pub fn read(flags: [&str; 2], [chain, key]: [&Path; 2]) -> Result<ServerCertific
 }
 
 /// A client configuration that trusts the certificates in this file, or else those of the system.
-///
-/// # Errors
-/// What is wrong with the file.
 pub fn trusting(flag: &str, authorities: Option<&Path>) -> Result<Arc<ClientConfig>, String> {
     let listed = match authorities {
         Some(file) => certificates(flag, file)?,
@@ -95,9 +86,6 @@ pub fn trusting(flag: &str, authorities: Option<&Path>) -> Result<Arc<ClientConf
 }
 
 /// A client configuration that trusts only the certificate in this file, under any host name.
-///
-/// # Errors
-/// What is wrong with the file.
 pub fn pinned(flag: &str, file: &Path) -> Result<Arc<ClientConfig>, String> {
     let known = certificates(flag, file)?.into_iter().next();
     let known = known.ok_or_else(|| format!("{flag} {}: no certificate found", file.display()))?;

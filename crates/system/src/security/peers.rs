@@ -74,9 +74,6 @@ pub fn format_process_id(process_id: u64) -> String {
 
 impl ClusterKeys {
     /// The keys of nodes that share these secrets.
-    ///
-    /// # Errors
-    /// If the TLS library refuses the keys, which is not expected.
     pub fn new(secrets: Vec<Secret>) -> Result<Self, Error> {
         Ok(Self {
             tls: Some(tls(&secrets)?),

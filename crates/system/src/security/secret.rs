@@ -47,9 +47,6 @@ impl fmt::Debug for Secret {
 }
 
 /// Reads a file that holds one secret.
-///
-/// # Errors
-/// A message that names the problem, the flag and the file.
 pub fn read_one(flag: &str, path: &Path) -> Result<Secret, String> {
     let mut secrets = read_lines(flag, path)?;
     match (secrets.pop(), secrets.is_empty()) {
@@ -60,9 +57,6 @@ pub fn read_one(flag: &str, path: &Path) -> Result<Secret, String> {
 
 /// Reads a file of secrets, one a line, at least one. The first is the one in use; the others are
 /// valid too.
-///
-/// # Errors
-/// As [`read_one`].
 pub fn read_lines(flag: &str, path: &Path) -> Result<Vec<Secret>, String> {
     let refused = |why: &dyn fmt::Display| format!("{flag} {}: {why}", path.display());
     let bytes = std::fs::read(path).map_err(|why| refused(&why))?;

@@ -13,7 +13,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use clap::ValueEnum;
-use quorate_core::text::{self, hex, percent_decoded, percent_encoded};
+use quorate_core::text::{self, hex, percent_decoded, percent_encoded_prefix};
 use sha2::{Digest, Sha256};
 use subtle::ConstantTimeEq;
 
@@ -68,9 +68,6 @@ pub struct Tokens(Vec<Arc<Caller>>);
 
 impl Tokens {
     /// Reads the file that a flag names.
-    ///
-    /// # Errors
-    /// A message that names the problem, the flag, the file and the line.
     pub fn read(flag: &str, path: &Path) -> Result<Self, String> {
         let refused = |why: &dyn fmt::Display| format!("{flag} {}: {why}", path.display());
         let text = text::read(path).map_err(|why| refused(&why))?;
@@ -78,9 +75,6 @@ impl Tokens {
     }
 
     /// Reads operators' tokens. The file may also hold just one token, which allows everything.
-    ///
-    /// # Errors
-    /// As [`read`](Self::read).
     pub fn read_of_operators(flag: &str, path: &Path) -> Result<Self, String> {
         if !Self::is_bare(path) {
             return Self::read(flag, path);
@@ -106,9 +100,6 @@ impl Tokens {
     }
 
     /// Reads the lines of a file.
-    ///
-    /// # Errors
-    /// A message that names the problem and the line.
     pub fn parse(text: &str) -> Result<Self, String> {
         let mut callers: Vec<(usize, Caller)> = Vec::new();
         for (line, text) in (1..).zip(text.lines().map(str::trim)) {
@@ -166,9 +157,6 @@ impl Credential for Tokens {
 
 impl Caller {
     /// A caller for a new token.
-    ///
-    /// # Errors
-    /// An invalid name, or grants and prefixes that do not match.
     pub fn new(
         name: &str,
         token: &[u8],
@@ -284,7 +272,7 @@ impl fmt::Display for Caller {
             .iter()
             .try_for_each(|prefix| match &prefix[..] {
                 [] => write!(f, " {EVERY_KEY}"),
-                prefix => write!(f, " {}", percent_encoded(prefix, b"/:")),
+                prefix => write!(f, " {}", percent_encoded_prefix(prefix)),
             })
     }
 }

@@ -43,9 +43,6 @@ pub trait Look: Send + Sync {
     /// Reloads the files if they have changed or the last reload failed. They must have been stable
     /// since the last check, so that a partly written file is not read. Returns the first file's
     /// name, or `None` if nothing was read or the same error occurred again.
-    ///
-    /// # Errors
-    /// Why the reload failed.
     fn look(&self) -> Option<Result<String, String>>;
 
     /// The state of the files; `None` for a constant value.
@@ -54,9 +51,6 @@ pub trait Look: Send + Sync {
 
 impl<T> Watched<T> {
     /// Reads the files for the first time.
-    ///
-    /// # Errors
-    /// Those of `read`.
     pub fn open<const N: usize>(
         flag: &'static str,
         files: [PathBuf; N],

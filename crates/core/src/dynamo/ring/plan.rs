@@ -11,9 +11,6 @@ use crate::dynamo::node_id::NodeId;
 
 /// The ring after a change. Equal arguments give equal rings on every node; the order of members
 /// does not matter.
-///
-/// # Errors
-/// [`PlanError`]. A taken name is reported first, even while partitions move.
 pub fn plan(previous: Option<&Ring>, change: &Change) -> Result<Ring, PlanError> {
     let ring = || previous.ok_or(PlanError::NoRing);
     match change {

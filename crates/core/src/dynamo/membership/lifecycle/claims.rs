@@ -102,9 +102,6 @@ fn first_claim(
 impl LifecycleMachine {
     /// Checks a greeting as the member `known` from a new process or address. `answerer` is the
     /// process at the known address. `among_copies` is true if this node's directory is a copy too.
-    ///
-    /// # Errors
-    /// [`Refusal`] of a copy, and of a process that may be one.
     pub fn judge_process(
         &mut self,
         known: &Member,

@@ -24,9 +24,6 @@ impl LifecycleMachine {
     }
 
     /// Accepts or refuses a greeting.
-    ///
-    /// # Errors
-    /// [`Refusal`] if the node uses another node's name, belongs to another cluster, or has left.
     pub fn admit(&mut self, hello: &Hello) -> Result<(), Refusal> {
         let from = &hello.from;
         let cluster = self.ring.as_ref().map(|r| r.cluster);

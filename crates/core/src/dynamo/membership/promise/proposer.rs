@@ -98,9 +98,6 @@ enum Phase {
 
 impl Proposer {
     /// A proposer of this change to this ring.
-    ///
-    /// # Errors
-    /// [`PlanError`] when the change does not fit the ring.
     pub fn new(ring: Arc<Ring>, ballot: Ballot, change: Change) -> Result<Self, PlanError> {
         let next = plan(Some(&ring), &change)?;
         let hash = next.hash();
