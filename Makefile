@@ -74,7 +74,7 @@ bench-large: rust
 	cargo run --release --features extra --example limits -- growth --seconds 15
 	benches/everyday.sh target/release/quorate
 	benches/expiring.sh target/release/quorate
-	for bench in large commands cores watch many changes transactions sites; do benches/$$bench.sh target/release/quorate || failed=1; done; \
+	for bench in large commands overload cores watch many changes transactions sites; do benches/$$bench.sh target/release/quorate || failed=1; done; \
 		[ -z "$$failed" ]
 
 # What faults cost, and how long repair takes; about six minutes after the build.

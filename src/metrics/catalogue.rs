@@ -101,6 +101,8 @@ catalogue! {
         "Read repairs dropped because the repair queue was full";
     READS_HEDGED Counter "quorate_reads_hedged" []
         "Additional replica reads sent because a replica was slow";
+    RETRIES_WITHHELD Counter "quorate_retries_withheld" []
+        "Times that a write did not ask another node in place of a busy one, since this node was crowded too";
     READS_WRITTEN_BACK Counter "quorate_reads_written_back" []
         "Strict reads that wrote the merged state back before responding";
     HINTS Gauge "quorate_hints_pending" ["peer"]

@@ -92,6 +92,10 @@ impl Knowledge for RequestKnowledge {
         self.router.may_hedge()
     }
 
+    fn may_retry(&self) -> bool {
+        self.router.may_retry()
+    }
+
     fn hedge_delay(&self) -> Duration {
         self.router.hedge_delay()
     }

@@ -1,4 +1,4 @@
-//! Counts hedges, write-backs and read repairs over all workers, for operators.
+//! Counts hedges, write-backs, read repairs and withheld retries over all workers, for operators.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -15,6 +15,7 @@ struct ReadCounters {
     written_back: AtomicU64,
     repaired: AtomicU64,
     repairs_dropped: AtomicU64,
+    retries_withheld: AtomicU64,
 }
 
 /// A counted event.
@@ -28,6 +29,8 @@ pub enum Counted {
     Repair,
     /// A repair was dropped because the queue was full.
     RepairDropped,
+    /// A write did not ask another node in place of a busy one.
+    RetryWithheld,
 }
 
 /// The counts since the node's start.
@@ -41,6 +44,9 @@ pub struct ReadTotals {
     pub repaired: u64,
     /// Repairs dropped because the queue was full.
     pub repairs_dropped: u64,
+    /// The status shows only what concerns reads.
+    #[serde(skip)]
+    pub retries_withheld: u64,
 }
 
 impl ReadCounts {
@@ -51,6 +57,7 @@ impl ReadCounts {
             Counted::WriteBack => &self.0.written_back,
             Counted::Repair => &self.0.repaired,
             Counted::RepairDropped => &self.0.repairs_dropped,
+            Counted::RetryWithheld => &self.0.retries_withheld,
         };
         counter.fetch_add(1, Ordering::Relaxed);
     }
@@ -63,6 +70,7 @@ impl ReadCounts {
             written_back: load(&self.0.written_back),
             repaired: load(&self.0.repaired),
             repairs_dropped: load(&self.0.repairs_dropped),
+            retries_withheld: load(&self.0.retries_withheld),
         }
     }
 }

@@ -2,26 +2,27 @@
 //! every replica, and the default quorums.
 
 use std::cell::{Cell, RefCell, RefMut};
-use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
+use std::collections::{BTreeSet, HashMap, HashSet};
 use std::fmt;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+use fnv::FnvHashMap;
 use slog::{Logger, o};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
 use crate::actors::requests::memory::OperationMemory;
-use crate::actors::requests::read_counts::ReadCounts;
+use crate::actors::requests::read_counts::{Counted, ReadCounts};
 use crate::actors::requests::request::Options;
 use crate::actors::view::background::Background;
 use crate::actors::view::cluster_time::ClusterTime;
-use crate::actors::view::health::HealthBoard;
+use crate::actors::view::health::{Health, HealthBoard};
 use crate::actors::view::replica::{DecideReply, ReadReply, Replica, ReplicaDecide, ReplicaRead};
 use crate::actors::view::ring_view::{RingView, View};
 use crate::actors::view::standing::StandingView;
-use crate::dynamo::health::{Hedge, Reachability};
+use crate::dynamo::health::{Hedge, Reachability, RetryBudget};
 use crate::dynamo::key::{Key, Partition};
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::quorum::Fault;
@@ -76,10 +77,14 @@ pub struct ReplicaRouter(Rc<RouterState>);
 
 struct RouterState {
     view: RingView,
+    me: NodeId,
     quorums: Quorums,
     shared: RouterShared,
+    /// The entries of the shared board, which a request looks at many times.
+    health: RefCell<FnvHashMap<NodeId, Arc<Health>>>,
+    retries: RefCell<RetryBudget>,
     hedge: RefCell<Hedge>,
-    replicas: RefCell<BTreeMap<NodeId, Rc<Replica>>>,
+    replicas: RefCell<FnvHashMap<NodeId, Rc<Replica>>>,
     connect: Box<dyn Fn(&NodeId) -> Replica>,
     /// The reads that are not sampled yet, and when the next run of samples may begin.
     sampling: Cell<(u64, Instant)>,
@@ -107,6 +112,9 @@ impl ReplicaRouter {
         log: Logger,
     ) -> Self {
         Self(Rc::new(RouterState {
+            me: view.load().me.clone(),
+            health: RefCell::default(),
+            retries: RefCell::default(),
             view,
             quorums,
             shared,
@@ -123,6 +131,11 @@ impl ReplicaRouter {
     /// The ring as it is now.
     pub fn view(&self) -> Arc<View> {
         self.0.view.load()
+    }
+
+    /// This node.
+    pub fn me(&self) -> &NodeId {
+        &self.0.me
     }
 
     /// The time by which values expire.
@@ -193,26 +206,37 @@ impl ReplicaRouter {
     /// Sorts nodes in the order to ask them: this node, healthy nodes by latency, slow nodes, and
     /// unreachable nodes.
     pub fn by_preference(&self, nodes: &[NodeId]) -> Vec<NodeId> {
-        let me = &self.view().me;
+        let me = self.me();
         ranked(nodes, |id| (id != me, self.fitness(id)))
     }
 
     /// The same order for a read. Among equals, each node prefers those that follow it by name: its
     /// reads then share few batches, and all nodes still get the same load.
     pub fn for_reading(&self, nodes: &[NodeId]) -> Vec<NodeId> {
-        let me = &self.view().me;
+        let me = self.me();
         ranked(nodes, |id| (id != me, self.fitness(id), id < me, id))
     }
 
     /// Lower is better. The steps are coarse, so that noise does not pin all load on one node.
     fn fitness(&self, node: &NodeId) -> (Reachability, u128) {
-        let health = self.0.shared.health.of(node);
-        (health.condition(), health.latency().as_millis() / 4)
+        self.health(node, |it| (it.condition(), it.latency().as_millis() / 4))
+    }
+
+    fn health<T>(&self, node: &NodeId, look: impl FnOnce(&Health) -> T) -> T {
+        let mut known = self.0.health.borrow_mut();
+        if let Some(health) = known.get(node) {
+            return look(health);
+        }
+        look(
+            known
+                .entry(node.clone())
+                .or_insert(self.0.shared.health.of(node)),
+        )
     }
 
     /// Whether the node answers in normal time, as far as is known.
     pub fn prefers(&self, node: &NodeId) -> bool {
-        self.0.shared.health.of(node).is_preferred()
+        self.health(node, Health::is_preferred)
     }
 
     /// Whether the node is known to be recovering lost records.
@@ -221,18 +245,18 @@ impl ReplicaRouter {
         if *node == view.me {
             view.has_losses()
         } else {
-            self.0.shared.health.of(node).has_losses()
+            self.health(node, Health::has_losses)
         }
     }
 
     /// Whether an operator has marked the node down.
     pub fn avoids(&self, node: &NodeId) -> bool {
-        self.0.shared.health.of(node).is_avoided()
+        self.health(node, Health::is_avoided)
     }
 
     /// Whether the node is believed to be reachable. This node always is.
     pub fn reaches(&self, node: &NodeId) -> bool {
-        *node == self.view().me || self.0.shared.health.of(node).is_reachable()
+        node == self.me() || self.health(node, Health::is_reachable)
     }
 
     /// A node that keeps the ring below its newest level; this one while the rise is being voted on.
@@ -265,6 +289,20 @@ impl ReplicaRouter {
     /// Whether a read may ask an extra replica. If so, the hedge budget is charged.
     pub fn may_hedge(&self) -> bool {
         self.0.hedge.borrow_mut().spend()
+    }
+
+    /// Notes a new request, and whether it has found the node crowded.
+    pub fn admitted(&self, is_crowded: bool) {
+        self.0.retries.borrow_mut().earn(is_crowded);
+    }
+
+    /// Whether a write may ask another node in place of a busy one. If so, the budget is charged.
+    pub fn may_retry(&self) -> bool {
+        let may = self.0.retries.borrow_mut().spend();
+        if !may {
+            self.counts().count(Counted::RetryWithheld);
+        }
+        may
     }
 
     /// Notes how long a remote replica took to reply to a read.

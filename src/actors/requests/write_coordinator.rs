@@ -213,7 +213,7 @@ impl WriteCoordinator {
             wanted: Wanted::Context,
             context: self.context(&owner, epoch, until),
         };
-        let asked = (owner.node != self.node.router.view().me).then(Instant::now);
+        let asked = (owner.node != *self.node.router.me()).then(Instant::now);
         let sent = self.node.router.replica(&owner.node).read.send(read);
         ctx.spawn(sent.into_actor(self).map(move |reply, act, ctx| {
             let known = reply.unwrap_or(Err(Fault::Broken)).and_then(|reply| {
@@ -254,7 +254,7 @@ impl WriteCoordinator {
         let router = &self.node.router;
         let ahead = match is_early {
             false => Ahead::No,
-            true if decider.node == router.view().me => Ahead::Message(ctx.address().recipient()),
+            true if decider.node == *router.me() => Ahead::Message(ctx.address().recipient()),
             true => Ahead::Reply,
         };
         let asked = ReplicaDecide {

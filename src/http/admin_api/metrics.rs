@@ -130,6 +130,7 @@ fn work(page: &mut MetricsPage, api: &Api, store: &StoreStatus) {
     page.count(is::READ_REPAIRS, &[], reads.repaired);
     page.count(is::READ_REPAIRS_DROPPED, &[], reads.repairs_dropped);
     page.count(is::READS_HEDGED, &[], reads.hedged);
+    page.count(is::RETRIES_WITHHELD, &[], reads.retries_withheld);
     page.count(is::READS_WRITTEN_BACK, &[], reads.written_back);
 }
 

@@ -125,6 +125,10 @@ impl Knowledge for NodeKnowledge {
         true
     }
 
+    fn may_retry(&self) -> bool {
+        self.luck % 7 != 3
+    }
+
     fn hedge_delay(&self) -> Duration {
         Duration::from_millis(50)
     }

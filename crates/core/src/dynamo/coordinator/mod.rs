@@ -52,6 +52,8 @@ pub trait Knowledge {
     fn asks_all(&self) -> bool;
     /// Whether a read may ask an extra replica. If so, the budget for that is charged.
     fn may_hedge(&self) -> bool;
+    /// Whether a write may ask another node in place of a busy one. If so, the budget for that is charged.
+    fn may_retry(&self) -> bool;
     /// How long a read waits before it may ask an extra replica.
     fn hedge_delay(&self) -> Duration;
 }

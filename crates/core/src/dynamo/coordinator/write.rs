@@ -31,6 +31,7 @@ use self::deciding::{Deciders, Deciding};
 use self::replicating::Replication;
 use super::{Applied, Failure, Knowledge, ReadAnswer};
 use crate::dynamo::command::KeyCommand;
+use crate::dynamo::node_id::NodeId;
 use crate::dynamo::quorum::Shortfall;
 use crate::dynamo::record::Condition;
 use crate::dynamo::replica_state::View;
@@ -225,6 +226,13 @@ impl<K: Knowledge> WriteStep<'_, K> {
             Some(candidates) => self.ask_next(candidates),
             None => self.plan(),
         }
+    }
+
+    /// Whether to ask elsewhere while these nodes are busy. That is free if one of them is this node or slower
+    /// than the rest, since the others then have room.
+    fn may_replace(&self, busy: &[NodeId]) -> bool {
+        let stands_out = |id: &NodeId| *id == self.write.view.me || !self.node.prefers(id);
+        busy.iter().any(stands_out) || self.node.may_retry()
     }
 
     /// Switches to a newer ring, and returns whether there was one.

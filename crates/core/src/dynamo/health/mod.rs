@@ -6,11 +6,13 @@
 mod detector;
 mod hedge;
 mod pace;
+mod retries;
 
 use std::time::Duration;
 
 pub use detector::Detector;
 pub use hedge::Hedge;
+pub use retries::RetryBudget;
 
 /// A node is no longer preferred once a light call is unanswered for this long.
 pub const SILENT_AFTER: Duration = Duration::from_millis(300);

@@ -77,3 +77,48 @@ async fn an_owner_that_fails_or_is_slow_is_followed_by_a_quorum_read() {
         assert!(began.elapsed() < Duration::from_millis(500));
     }
 }
+
+/// A node that is crowded, and has used up its retries.
+fn crowded(owners: &[&str]) -> Stage {
+    let stage = Stage::new(owners, None);
+    stage.router.admitted(true);
+    assert!((0..1000).any(|_| !stage.router.may_retry()));
+    stage
+}
+
+#[actix::test]
+async fn a_crowded_node_replaces_no_busy_decider_but_one_that_is_away_or_itself() {
+    pause();
+    let rows = [
+        (["b", "a", "c"], Fault::Overloaded, None),
+        (["b", "a", "c"], Fault::Unreachable, Some("a")),
+        (["a", "b", "c"], Fault::Overloaded, Some("b")),
+    ];
+    for (owners, fault, next) in rows {
+        let mut stage = crowded(&owners);
+        let (_, outcome) = compared(&mut stage).await;
+        stage.decide_write().await.2.send(Err(fault)).unwrap();
+        if let Some(next) = next {
+            read_first(&mut stage, &[7], &[7]).await;
+            assert_eq!(stage.decide_write().await.0, next);
+        } else {
+            assert_eq!(not_met(outcome.await.unwrap()).2, Applied::No);
+            assert_eq!(stage.router.counts().totals().retries_withheld, 2);
+            stage.assert_quiet();
+        }
+    }
+}
+
+#[actix::test]
+async fn a_crowded_node_waits_for_a_busy_owner_until_that_is_lost() {
+    pause();
+    let mut stage = crowded(&["a", "b", "c"]);
+    stage.past_the_tenth();
+    let _started = start(&stage, a_write(WriteKind::Change));
+    let _kept_back = stage.read().await;
+    tokio::time::advance(Duration::from_millis(900)).await;
+    settle().await;
+    stage.assert_quiet();
+    stage.lose(&["b"]);
+    assert_ne!(stage.read().await.1.wanted, Wanted::Context);
+}

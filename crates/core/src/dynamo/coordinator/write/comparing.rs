@@ -22,6 +22,7 @@ pub(super) struct ComparedOwners {
     /// The size of that quorum.
     pub(super) owners: usize,
     pub(super) known: Context,
+    asked: Vec<NodeId>,
 }
 
 impl<K: Knowledge> WriteStep<'_, K> {
@@ -43,19 +44,27 @@ impl<K: Knowledge> WriteStep<'_, K> {
             others = node.for_reading(&placement.owners);
             others.retain(|id| id != decider && node.reaches(id));
         }
-        let others = others.get(..owners - 1)?;
+        others.get(..owners - 1)?;
+        others.truncate(owners - 1);
+        let ask = |other: &NodeId| WriteCommand::Compare(other.clone(), ring.epoch);
+        self.out.extend(others.iter().map(ask));
+        let has_remote = others.iter().any(|other| *other != write.view.me);
         write.comparison = Some(ComparedOwners {
             decider: (decider.clone(), ring.epoch),
             owners,
             known: Context::empty(),
+            asked: others,
         });
-        let ask = |other: &NodeId| WriteCommand::Compare(other.clone(), ring.epoch);
-        self.out.extend(others.iter().map(ask));
-        if others.iter().any(|other| *other != write.view.me) {
-            let slow = node.elapsed() + SLOW_AFTER * node.hedge_delay();
-            self.out.push(WriteCommand::Wake(slow));
+        if has_remote {
+            self.wake_when_slow();
         }
-        Some(self.await_contexts(others.len()))
+        Some(self.await_contexts(owners - 1))
+    }
+
+    /// Each wait is at least as long as the earlier ones together.
+    fn wake_when_slow(&mut self) {
+        let slow = 2 * self.node.elapsed() + SLOW_AFTER * self.node.hedge_delay();
+        self.out.push(WriteCommand::Wake(slow));
     }
 
     fn await_contexts(&mut self, missing: usize) -> WritePhase {
@@ -67,6 +76,11 @@ impl<K: Knowledge> WriteStep<'_, K> {
     }
 
     pub(super) fn while_comparing(&mut self, missing: usize, event: WriteEvent) -> WritePhase {
+        let mut asked = self.write.comparison.iter().map(|it| &it.asked);
+        if matches!(event, WriteEvent::Woken) && !asked.all(|it| self.may_replace(it)) {
+            self.wake_when_slow();
+            return WritePhase::Comparing(missing);
+        }
         match (event, &mut self.write.comparison) {
             (WriteEvent::Compared(Ok(context)), Some(comparison)) => {
                 comparison.known.join(&context);

@@ -280,6 +280,11 @@ impl<K: Knowledge> WriteStep<'_, K> {
             // This includes an owner that has left: it does not refuse, it is unreachable.
             return self.plan();
         }
+        let is_busy = matches!(fault, Fault::Overloaded | Fault::TimedOut);
+        if is_busy && !self.may_replace(std::slice::from_ref(&deciding.decider.node)) {
+            let shortfall = deciding.candidates.slots.quorum.shortfall();
+            return self.fail(Failure::QuorumNotMet(shortfall, Applied::No));
+        }
         let mut candidates = deciding.candidates;
         let is_owner = *deciding.decider.owner() == deciding.decider.node;
         candidates.has_busy_owner |= is_owner && fault.is_busy();
