@@ -14,8 +14,8 @@ use crate::limits::{
 
 use super::address::{HostPort, Listener};
 use super::{
-    ByteSize, Config, ConfigError, DiscoveryMethod, FoundingRule, Listen, LogFormat, Settings,
-    YesNo, consul, trust,
+    ByteSize, Config, ConfigError, DiscoveryMethod, FoundingRule, Listen, LogActions, LogFormat,
+    Settings, YesNo, consul, trust,
 };
 
 const DEFAULT_REPLICAS: u32 = 3;
@@ -88,7 +88,7 @@ pub(super) fn check(settings: Settings) -> Result<Config, ConfigError> {
         log_level: settings.log_level.unwrap_or_default(),
         log_format,
         log_file: settings.log_file,
-        log_actions: settings.log_actions.is_none_or(YesNo::is_yes),
+        log_actions: settings.log_actions.unwrap_or(LogActions::Yes),
         log_keys: settings.log_keys.is_some_and(YesNo::is_yes),
         exit_with_stdin: settings.exit_with_stdin,
         notices,

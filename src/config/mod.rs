@@ -22,7 +22,9 @@ use crate::limits::MemoryBudget;
 pub use crate::storage::Durability;
 pub(crate) use address::is_host_port;
 pub use consul::ConsulConfig;
-pub use settings::{DiscoveryMethod, LogFormat, LogLevel, Register, Settings, Storage, YesNo};
+pub use settings::{
+    DiscoveryMethod, LogActions, LogFormat, LogLevel, Register, Settings, Storage, YesNo,
+};
 pub use size::ByteSize;
 pub use trust::Trust;
 
@@ -98,7 +100,7 @@ pub struct Config {
     /// Where JSON lines are added as well.
     pub log_file: Option<PathBuf>,
     /// Whether each client operation is logged.
-    pub log_actions: bool,
+    pub log_actions: LogActions,
     /// Whether lines show keys, and not only their hashes.
     pub log_keys: bool,
     /// Whether the end of standard input asks the node to shut down; `cli::server` turns it into

@@ -202,9 +202,9 @@ pub struct Settings {
     /// Also append JSON log lines to this file; it is never truncated, and is reopened on SIGHUP
     #[arg(long, env = "QUORATE_LOG_FILE", value_name = "FILE")]
     pub log_file: Option<PathBuf>,
-    /// Whether to log every client operation [default: yes]
+    /// Which client operations to log [default: yes]
     #[arg(long, env = "QUORATE_LOG_ACTIONS", value_enum)]
-    pub log_actions: Option<YesNo>,
+    pub log_actions: Option<LogActions>,
     /// Whether the log and `quorate top` show keys as well as their hashes [default: no]
     #[arg(long, env = "QUORATE_LOG_KEYS", value_enum)]
     pub log_keys: Option<YesNo>,
@@ -331,6 +331,18 @@ pub enum LogLevel {
     Debug,
     /// Everything
     Trace,
+}
+
+/// Which client operations are logged.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum LogActions {
+    /// All
+    Yes,
+    /// Failures, those that take 100 ms or more, and a bounded sample of the rest
+    Sample,
+    /// None
+    No,
 }
 
 /// Whether something is done.

@@ -103,6 +103,7 @@ fields! {
     "quorate.latency_ms" Long "a peer's smoothed response time",
     "quorate.log.level" Keyword "the new log level",
     "quorate.log.lost" Long "log lines lost since the start",
+    "quorate.logged_for" Keyword "with `--log-actions sample`: `failure`, `slow` or `rest`; a line of the fair draw has none",
     "quorate.memory.pressure" Keyword "`high` or `critical`",
     "quorate.memory.resident" Long "resident memory in bytes",
     "quorate.owner" Keyword "the owner that a hint is for",
@@ -125,4 +126,5 @@ fields! {
     "quorate.seed" Keyword "an address of `--seeds`",
     "quorate.siblings" Long "number of values of the key",
     "quorate.waiting_for" Text "what a new node waits for, and the result of contacting each seed",
+    "_doc_count" Long "how many operations a line for the `rest` stands for, if more than one",
 }

@@ -11,6 +11,7 @@ use crate::actors::requests::other_sites::OtherSites;
 use crate::actors::requests::replica_router::ReplicaRouter;
 use crate::actors::watch::reader::WatchReader;
 use crate::actors::watch::watch_handle::{WatchHandle, WatchPlaces};
+use crate::config::LogActions;
 
 /// Builds the [`NodeHandle`] of one worker thread. It must be called on that thread.
 #[derive(Clone)]
@@ -18,7 +19,7 @@ pub(super) struct ClientWorker {
     pub(super) shared: Shared,
     pub(super) sites: SiteAdmin,
     pub(super) in_flight: InFlight,
-    pub(super) logs_actions: bool,
+    pub(super) logs_actions: LogActions,
     pub(super) deadlines: Deadlines,
 }
 
@@ -40,10 +41,13 @@ impl ClientWorker {
     pub(super) fn open(&self, router: ReplicaRouter) -> NodeHandle {
         let shared = &self.shared;
         let salt = u128::from(random_u64()) << 64 | u128::from(random_u64());
-        let actions = if self.logs_actions {
-            ActionLog::new(named(&shared.log, "coordinator"), shared.keys)
-        } else {
-            ActionLog::off()
+        let actions = match self.logs_actions {
+            LogActions::No => ActionLog::off(),
+            some @ (LogActions::Yes | LogActions::Sample) => ActionLog::new(
+                named(&shared.log, "coordinator"),
+                shared.keys,
+                some == LogActions::Sample,
+            ),
         };
         let (in_flight, means) = (self.in_flight.clone(), (shared.background.clone(), actions));
         let admission = Admission::new(router, in_flight, self.deadlines, means, salt);

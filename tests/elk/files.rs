@@ -323,7 +323,8 @@ fn mapping() -> BTreeMap<String, String> {
 #[ignore = "make test"]
 fn the_mappings_have_every_field_of_a_line_as_what_it_is() {
     let mapping = mapping();
-    for field in FIELDS {
+    // Elasticsearch defines the fields that begin so.
+    for field in FIELDS.iter().filter(|it| !it.name.starts_with('_')) {
         let mapped = mapping.get(field.name).map(String::as_str);
         assert_eq!(mapped, Some(field.kind.mapping()), "{}", field.name);
     }

@@ -216,13 +216,16 @@ impl Panel {
 }
 
 /// Translates a KQL query to an Elasticsearch query. Supports only what the dashboard uses: `a: x`,
-/// `a: *`, `a: (x or y)`, `a >= 1`, `a < 1`, joined by `and`.
+/// `a: *`, `a: (x or y)`, `a >= 1`, `a < 1`, each also after `not`, joined by `and`.
 pub(crate) fn kql(query: &str) -> Value {
     let clauses: Vec<Value> = query.split(" and ").map(clause).collect();
     json!({"bool": {"filter": clauses}})
 }
 
 fn clause(text: &str) -> Value {
+    if let Some(negated) = text.strip_prefix("not ") {
+        return json!({"bool": {"must_not": clause(negated)}});
+    }
     for (sign, name) in [(" >= ", "gte"), (" < ", "lt")] {
         if let Some((field, value)) = text.split_once(sign) {
             let value: i64 = value.trim().parse().expect("a number");

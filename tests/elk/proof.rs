@@ -13,6 +13,7 @@ use super::ledger::Ledger;
 use super::panels::{Panel, Row};
 use super::smoke::smoke;
 use crate::support::lines::Line;
+use crate::support::redis::{RedisConnection, start_cluster};
 use crate::support::{Client, Cluster, eventually, free_address};
 
 const SOON: Duration = Duration::from_mins(1);
@@ -109,6 +110,32 @@ fn seed_defect_25_every_panel_shows_the_operations_that_were_made() {
     has_the_troubles(&shown, &lines);
     let all: BTreeSet<String> = Panel::all().into_iter().map(|panel| panel.title).collect();
     assert_eq!(*shown.titles.borrow(), all, "no panel goes without a look");
+    count_a_sampled_log(&cluster.dir.path().join("logs"), &shown);
+}
+
+/// A further node logs only a sample. The panels still count each of its operations.
+fn count_a_sampled_log(logs: &Path, shown: &Shown<'_>) {
+    let (file, before) = (logs.join("sampled.jsonl"), shown.elastic.count());
+    let counts = || sums(&shown.rows("Latency by action"), "action", "operations");
+    let (mut expected, path) = (counts(), file.display().to_string());
+    let (mut cluster, redis) = start_cluster(1, &["--log-actions", "sample", "--log-file", &path]);
+    let mut client = RedisConnection::to(&redis[0]);
+    for (command, action, count) in [("INCR", "change", 1000), ("GET", "get", 2000)] {
+        (0..count).for_each(|n| client.send(&[command, &format!("k{n}")]));
+        (0..count).for_each(|_| assert!(!client.receive().is_error()));
+        *expected.entry(action.to_owned()).or_default() += count;
+    }
+    assert!(cluster.nodes[0].stop().success());
+    let lines = Line::all(&file);
+    assert!(lines.iter().all(|line| line.faults().is_empty()));
+    let is_usual = |line: &&Line| {
+        line.is("event.outcome", "success") && !line.is("quorate.logged_for", "slow")
+    };
+    assert!((10..300).contains(&lines.iter().filter(is_usual).count()));
+    eventually(SOON, "every line is a document", || {
+        shown.elastic.count() >= before + lines.len() as u64
+    });
+    assert_eq!(counts(), expected);
 }
 
 /// Queries panels and records which ones were checked.

@@ -331,7 +331,10 @@ fn the_defaults_that_the_example_shows_are_the_defaults() {
         ("drain-delay", is.drain_delay.as_secs().to_string()),
         ("log-level", format!("{:?}", is.log_level).to_lowercase()),
         ("log-format", format!("{:?}", is.log_format).to_lowercase()),
-        ("log-actions", yes_or_no(is.log_actions)),
+        (
+            "log-actions",
+            format!("{:?}", is.log_actions).to_lowercase(),
+        ),
         ("log-keys", yes_or_no(is.log_keys)),
     ];
     for (key, want) in rows {

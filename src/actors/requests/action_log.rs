@@ -1,11 +1,14 @@
-//! Logs one line per client operation, on the coordinating node. Fields are borrowed, since this
+//! Logs the client operations, or a sample of them, on the coordinating node. Fields are borrowed, since this
 //! runs for every request.
 
+use std::cell::RefCell;
+use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
 use slog::{Drain, Level, Logger, Record, Serializer, info, o};
 
+use super::action_sample::{ActionSample, ActionTraits, ChosenLine};
 use crate::actors::requests::request::{
     Applied, Failure, ListAnswer, Options, Read, ReadAnswer, Write, WriteAnswer,
 };
@@ -56,23 +59,30 @@ fn name(key: &Key) -> String {
     }
 }
 
-/// Logs the outcomes of client operations; cheap to clone.
+/// Logs the outcomes of one worker's operations; cheap to clone.
 #[derive(Debug, Clone)]
-pub struct ActionLog {
-    log: Option<Logger>,
+pub struct ActionLog(Option<Rc<ActionWriter>>);
+
+#[derive(Debug)]
+struct ActionWriter {
+    log: Logger,
     keys: KeyNames,
+    sample: Option<RefCell<ActionSample<ActionLine>>>,
 }
 
 /// An operation that is logged when it ends.
-#[derive(Debug, Clone)]
-pub struct LoggedOperation {
-    log: Logger,
-    keys: KeyNames,
+#[derive(Debug)]
+pub struct LoggedOperation(Rc<ActionWriter>, BegunAction);
+
+#[derive(Debug)]
+struct BegunAction {
     name: &'static str,
     key: Key,
     trace: TraceId,
     user: Option<Arc<str>>,
 }
+
+type ActionLine = (BegunAction, End, Duration);
 
 /// How an operation ended.
 #[derive(Debug)]
@@ -84,19 +94,30 @@ struct End {
 }
 
 impl ActionLog {
-    /// Logs every operation.
-    pub fn new(log: Logger, keys: KeyNames) -> Self {
-        Self {
-            log: Some(log),
-            keys,
-        }
+    /// Logs every operation, or a sample.
+    pub fn new(log: Logger, keys: KeyNames, is_sampled: bool) -> Self {
+        let sample = is_sampled.then(|| ActionSample::new().into());
+        Self(Some(Rc::new(ActionWriter { log, keys, sample })))
     }
 
     /// Logs nothing.
     pub fn off() -> Self {
-        Self {
-            log: None,
-            keys: KeyNames::Hashed,
+        Self(None)
+    }
+
+    pub(super) fn is_sampled(&self) -> bool {
+        self.0.as_ref().is_some_and(|it| it.sample.is_some())
+    }
+
+    /// Logs the lines that stand for the operations that a sample has left out.
+    pub(super) fn end_period(&self) {
+        if let Some(writer) = &self.0
+            && let Some(sample) = &writer.sample
+        {
+            sample
+                .borrow_mut()
+                .end_period()
+                .for_each(|it| writer.write(it));
         }
     }
 
@@ -123,7 +144,9 @@ impl ActionLog {
         answer: &Result<ListAnswer, Failure>,
         took: Duration,
     ) {
-        let Some(log) = &self.log else { return };
+        let Some(ActionWriter { log, .. }) = self.0.as_deref() else {
+            return;
+        };
         let user = options.user.as_deref();
         let of_user = user.map(|user| log.new(o!("user.name" => user.to_owned())));
         let log = of_user.as_ref().unwrap_or(log);
@@ -138,24 +161,29 @@ impl ActionLog {
     }
 
     fn begin(&self, name: &'static str, key: &Key, options: &Options) -> Option<LoggedOperation> {
-        let log = self
-            .log
+        let writer = self
+            .0
             .as_ref()
-            .filter(|log| log.is_enabled(Level::Info))?;
-        Some(LoggedOperation {
-            log: log.clone(),
-            keys: self.keys,
+            .filter(|it| it.log.is_enabled(Level::Info))?;
+        let action = BegunAction {
             name,
             key: key.clone(),
             trace: options.trace,
             user: options.user.clone(),
-        })
+        };
+        Some(LoggedOperation(writer.clone(), action))
+    }
+}
+
+impl ActionWriter {
+    fn write(&self, line: ChosenLine<ActionLine>) {
+        info!(self.log, #FREQUENT, "client operation"; OperationFields(line, self.keys));
     }
 }
 
 impl LoggedOperation {
     /// Logs the outcome of a read.
-    pub fn read_ends(&self, answer: &Result<ReadAnswer, Failure>, took: Duration) {
+    pub fn read_ends(self, answer: &Result<ReadAnswer, Failure>, took: Duration) {
         let end = match answer {
             Ok(answer) => {
                 let siblings = answer.state.values().len();
@@ -172,7 +200,7 @@ impl LoggedOperation {
     }
 
     /// Logs the outcome of a write.
-    pub fn write_ends(&self, answer: &Result<WriteAnswer, Failure>, took: Duration) {
+    pub fn write_ends(self, answer: &Result<WriteAnswer, Failure>, took: Duration) {
         let end = match answer {
             Ok(answer) => End {
                 outcome: "success",
@@ -185,13 +213,21 @@ impl LoggedOperation {
         self.write_line(end, took);
     }
 
-    fn write_line(&self, end: End, took: Duration) {
-        let fields = OperationFields {
-            action: self,
-            end,
+    fn write_line(self, end: End, took: Duration) {
+        let Self(writer, action) = self;
+        let traits = ActionTraits {
+            name: action.name,
+            siblings: end.siblings,
             took,
         };
-        info!(self.log, #FREQUENT, "client operation"; fields);
+        let line = (action, end, took);
+        let chosen = match &writer.sample {
+            Some(sample) => sample.borrow_mut().offer(line, traits),
+            None => Some((line, None, 1)),
+        };
+        if let Some(chosen) = chosen {
+            writer.write(chosen);
+        }
     }
 }
 
@@ -210,19 +246,15 @@ impl End {
 }
 
 /// The line's own fields.
-struct OperationFields<'a> {
-    action: &'a LoggedOperation,
-    end: End,
-    took: Duration,
-}
+struct OperationFields(ChosenLine<ActionLine>, KeyNames);
 
-impl slog::KV for OperationFields<'_> {
+impl slog::KV for OperationFields {
     fn serialize(&self, _: &Record<'_>, out: &mut dyn Serializer) -> slog::Result {
-        let (action, end) = (self.action, &self.end);
+        let Self(((action, end, took), logged_for, count), keys) = self;
         let hash = action.key.hash();
         out.emit_str("event.action", action.name)?;
         out.emit_str("event.outcome", end.outcome)?;
-        out.emit_u64("event.duration", nanos(self.took))?;
+        out.emit_u64("event.duration", nanos(*took))?;
         out.emit_str("trace.id", action.trace.as_str())?;
         if let Some(user) = &action.user {
             out.emit_str("user.name", user)?;
@@ -233,7 +265,7 @@ impl slog::KV for OperationFields<'_> {
             "quorate.key.hash",
             str::from_utf8(&digits).unwrap_or_default(),
         )?;
-        if action.keys == KeyNames::Shown {
+        if *keys == KeyNames::Shown {
             out.emit_str("quorate.key.name", &name(&action.key))?;
         }
         out.emit_u64("quorate.partition", hash.partition().number().into())?;
@@ -246,6 +278,12 @@ impl slog::KV for OperationFields<'_> {
                 out.emit_u64("quorate.acks.incoming", incoming as u64)?;
             }
             out.emit_u64("quorate.acks.hinted", acks.hinted as u64)?;
+        }
+        if let Some(reason) = logged_for {
+            out.emit_str("quorate.logged_for", reason)?;
+        }
+        if *count > 1 {
+            out.emit_u64("_doc_count", *count)?;
         }
         Ok(())
     }

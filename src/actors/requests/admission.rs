@@ -4,10 +4,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use actix::prelude::{Actor, Context, Handler, ResponseFuture};
+use actix::prelude::{Actor, AsyncContext, Context, Handler, ResponseFuture};
 use tokio::time::timeout_at;
 
 use crate::actors::requests::action_log::{ActionLog, LoggedOperation};
+use crate::actors::requests::action_sample::SAMPLE_PERIOD;
 use crate::actors::requests::list_coordinator::ListCoordinator;
 use crate::actors::requests::other_sites::{OtherSites, home_of};
 use crate::actors::requests::read_coordinator::ReadCoordinator;
@@ -226,9 +227,9 @@ impl Admission {
 
     /// Adds the way to other sites.
     #[must_use]
-    pub fn with_sites(self, sites: OtherSites) -> Self {
-        let sites = Some(sites);
-        Self { sites, ..self }
+    pub fn with_sites(mut self, sites: OtherSites) -> Self {
+        self.sites = Some(sites);
+        self
     }
 
     fn take_permit(&mut self, request: &SampledRequest) -> Result<RequestPermit, Failure> {
@@ -239,6 +240,9 @@ impl Admission {
         } else {
             self.in_flight.take().ok_or(Failure::Overloaded)
         };
+        if permit.is_ok() {
+            (self.router).admitted(2 * self.in_flight.count() > self.in_flight.capacity());
+        }
         if let Err(failure) = &permit {
             self.in_flight
                 .counts()
@@ -253,6 +257,15 @@ impl Actor for Admission {
 
     fn started(&mut self, ctx: &mut Self::Context) {
         ctx.set_mailbox_capacity(UNBOUNDED);
+        if self.actions.is_sampled() {
+            ctx.run_interval(SAMPLE_PERIOD, |it, _| it.actions.end_period());
+        }
+    }
+}
+
+impl Drop for Admission {
+    fn drop(&mut self) {
+        self.actions.end_period();
     }
 }
 
@@ -264,7 +277,7 @@ impl Handler<Read> for Admission {
         let request = SampledRequest::new(Operation::Get, read.key.as_bytes(), &read.options);
         let permit = match self.take_permit(&request) {
             Ok(permit) => permit,
-            Err(failure) => return refuse(action.as_ref(), LoggedOperation::read_ends, failure),
+            Err(failure) => return refuse(action, LoggedOperation::read_ends, failure),
         };
         let (reply, deferred) = Deferred::new();
         let is_fresh = read.options.strict || read.options.monotonic;
@@ -320,7 +333,7 @@ impl Handler<Write> for Admission {
         let request = SampledRequest::new(operation, key, &write.options);
         let permit = match self.take_permit(&request) {
             Ok(permit) => permit,
-            Err(failure) => return refuse(action.as_ref(), LoggedOperation::write_ends, failure),
+            Err(failure) => return refuse(action, LoggedOperation::write_ends, failure),
         };
         let (reply, deferred) = Deferred::new();
         let (began, background) = (request.began, self.background.clone());
@@ -407,8 +420,8 @@ impl Handler<List> for Admission {
 }
 
 fn refuse<T: 'static>(
-    action: Option<&LoggedOperation>,
-    ends: fn(&LoggedOperation, &Result<T, Failure>, Duration),
+    action: Option<LoggedOperation>,
+    ends: fn(LoggedOperation, &Result<T, Failure>, Duration),
     failure: Failure,
 ) -> Deferred<Result<T, Failure>> {
     let answer = Err(failure);

@@ -4,6 +4,7 @@
 //! can change here alone. `dynamo::quorum` decides when enough have answered.
 
 pub mod action_log;
+mod action_sample;
 pub mod admission;
 mod catch_up;
 pub mod handle;
