@@ -3,6 +3,7 @@
 mod access;
 mod bad_input;
 mod channels;
+mod costs;
 mod keyspace;
 pub(crate) mod large;
 mod lifetimes;

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use actix_web::HttpResponse;
+use actix_web::http::header::HeaderName;
 use serde_json::{Map, Value, json};
 
 use super::api::{AdminApi, Api, names};
@@ -10,6 +11,7 @@ use crate::dynamo::node_id::NodeId;
 use crate::dynamo::ring::{Member, Ring};
 use crate::http::answer::line;
 use crate::http::api_error::ApiError;
+use crate::limits::SizedAllocator;
 
 pub(super) async fn status(api: Api) -> Result<HttpResponse, ApiError> {
     let node = &api.node;
@@ -73,7 +75,16 @@ pub(super) async fn status(api: Api) -> Result<HttpResponse, ApiError> {
         "credentials": credentials(&api),
     });
     extend(&mut shown, more);
-    Ok(line(&shown))
+    Ok(with_allocations(line(&shown)))
+}
+
+/// For the test that bounds them. A release build counts none.
+fn with_allocations(mut answer: HttpResponse) -> HttpResponse {
+    if let Some(count) = SizedAllocator::count() {
+        let name = HeaderName::from_static("x-quorate-allocations");
+        answer.headers_mut().insert(name, count.into());
+    }
+    answer
 }
 
 /// The state of each file of secrets, tokens or certificates, by its setting.

@@ -10,6 +10,7 @@
 
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::ops::RangeInclusive;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use mimalloc::MiMalloc;
 use tokio::time::Instant;
@@ -29,6 +30,21 @@ const TRIM_PAUSE: u32 = 9;
 #[derive(Debug)]
 pub struct SizedAllocator;
 
+static ALLOCATIONS: AtomicU64 = AtomicU64::new(0);
+
+impl SizedAllocator {
+    /// The blocks that were allocated or resized so far. Only the builds for tests count them.
+    pub fn count() -> Option<u64> {
+        cfg!(debug_assertions).then(|| ALLOCATIONS.load(Ordering::Relaxed))
+    }
+}
+
+fn count_block() {
+    if cfg!(debug_assertions) {
+        ALLOCATIONS.fetch_add(1, Ordering::Relaxed);
+    }
+}
+
 fn is_medium(bytes: usize) -> bool {
     cfg!(target_env = "gnu") && MEDIUM_BYTES.contains(&bytes)
 }
@@ -37,6 +53,7 @@ fn is_medium(bytes: usize) -> bool {
 // it. Each call passes its caller's guarantees on unchanged.
 unsafe impl GlobalAlloc for SizedAllocator {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
+        count_block();
         if is_medium(layout.size()) {
             unsafe { System.alloc(layout) }
         } else if layout.align() <= MALLOC_ALIGN.min(layout.size()) {
@@ -47,6 +64,7 @@ unsafe impl GlobalAlloc for SizedAllocator {
     }
 
     unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
+        count_block();
         if is_medium(layout.size()) {
             unsafe { System.alloc_zeroed(layout) }
         } else {
@@ -63,6 +81,7 @@ unsafe impl GlobalAlloc for SizedAllocator {
     }
 
     unsafe fn realloc(&self, block: *mut u8, layout: Layout, size: usize) -> *mut u8 {
+        count_block();
         match (is_medium(layout.size()), is_medium(size)) {
             (true, true) => unsafe { System.realloc(block, layout, size) },
             (false, false) if layout.align() <= MALLOC_ALIGN.min(size) => unsafe {

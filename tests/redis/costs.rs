@@ -1,0 +1,65 @@
+//! Bounds on what a small command costs a cluster of three. Lower them when a change has saved something.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use crate::support::distance::relay_to;
+use crate::support::membership::TIME;
+use crate::support::redis::{RedisConnection, encode};
+use crate::support::{Client, Cluster, eventually, free_address};
+
+const KEYS: u64 = 120;
+const ROUNDS: u64 = 12;
+
+/// The most allocations of all nodes, and bytes between them. They are about a seventh above what is
+/// measured, since batches and background work vary.
+const SET: [u64; 2] = [210, 2400];
+const GET: [u64; 2] = [86, 960];
+
+#[test]
+#[ignore = "make test, alone"]
+fn a_set_and_a_get_keep_within_their_allocations_and_their_bytes_between_nodes() {
+    let (mut cluster, bytes) = (Cluster::prepare(3, &[]), Arc::new(AtomicU64::new(0)));
+    let relay = |peer: &String| relay_to(peer.clone(), Duration::ZERO, bytes.clone());
+    let seeds: Vec<_> = cluster.nodes.iter().map(|node| relay(&node.peer)).collect();
+    let redis = [(); 3].map(|()| free_address());
+    for ((node, own), redis) in cluster.nodes.iter_mut().zip(&seeds).zip(&redis) {
+        node.seeds.clone_from(&seeds);
+        (node.extra).extend(["--advertise-peer", own, "--redis", redis].map(str::to_owned));
+    }
+    cluster.spawn_all();
+    cluster.wait_ready();
+    eventually(TIME, "all nodes are at the newest level", || {
+        (cluster.nodes.iter()).all(|node| node.status()["level"]["name"] == "lifetimes")
+    });
+    let spent = || {
+        let of_nodes = cluster.nodes.iter().map(|node| {
+            let status = Client::new().get(&format!("http://{}/status", node.admin));
+            let count = status.header("x-quorate-allocations").parse::<u64>();
+            count.expect("a release build counts no allocations")
+        });
+        [of_nodes.sum(), bytes.load(Ordering::Relaxed)]
+    };
+    let mut clients = redis.each_ref().map(|address| RedisConnection::to(address));
+    let mut cost = |name: &str, value: &[&str]| {
+        let before = spent();
+        for round in (0..3).cycle().take(ROUNDS.try_into().unwrap()) {
+            let commands =
+                (0..KEYS).flat_map(|n| encode(&[&[name, &format!("s:{n:012}")], value].concat()));
+            clients[round].send_raw(&commands.collect::<Vec<_>>());
+            (0..KEYS).for_each(|_| assert!(!clients[round].receive().is_error()));
+        }
+        let after = spent();
+        [0, 1].map(|at| (after[at] - before[at]) / (KEYS * ROUNDS))
+    };
+    let value = "x".repeat(100);
+    // Until the records remember as many requests as they ever will.
+    cost("SET", &[&value]);
+    let (set, get) = (cost("SET", &[&value]), cost("GET", &[]));
+    let mut pairs = set.iter().chain(&get).zip(SET.iter().chain(&GET));
+    assert!(
+        pairs.all(|(cost, most)| cost <= most),
+        "SET {set:?}, GET {get:?}"
+    );
+}
