@@ -136,7 +136,7 @@ const ACTOR_ROOMS: [&str; 10] = [
 ];
 
 /// The only crates that the pure core may use.
-const DYNAMO_CRATES: [&str; 4] = ["bytes", "fnv", "serde", "thiserror"];
+const DYNAMO_CRATES: [&str; 5] = ["bytes", "fnv", "foldhash", "serde", "thiserror"];
 
 /// Names that would give the pure core access to a clock, files, threads or randomness.
 const IMPURE: [&str; 8] = [

@@ -34,6 +34,9 @@ use crate::wire::state::{StateError, decode_state_or_excerpt, encode_state, has_
 /// How long the repair of a stale replica may take.
 const REPAIR_TIME: Duration = Duration::from_secs(4);
 
+/// Longer replies are mostly values, which cost more to compare than to decode.
+const COMPARED_BYTES: usize = 4096;
+
 /// Owns one client's read, or the read before a write.
 pub struct ReadCoordinator {
     machine: Box<ReadMachine>,
@@ -42,6 +45,8 @@ pub struct ReadCoordinator {
     wanted: Wanted,
     /// The replica that sends the whole record, once that is known to be large.
     source: Option<NodeId>,
+    /// A small reply and its state. The next one is usually the same.
+    latest: Option<(Bytes, State)>,
     memory: OperationMemory,
     purpose: ReadPurpose,
     /// The time by which values have expired, if it is not the cluster time.
@@ -124,6 +129,7 @@ impl ReadCoordinator {
             key: read.key,
             wanted: read.wanted,
             source: None,
+            latest: None,
             memory: OperationMemory::default(),
             purpose,
             now: None,
@@ -258,8 +264,21 @@ impl ReadCoordinator {
             let decoded = off_worker(true, move || outcome.map(decode)).into_actor(self);
             ctx.spawn(decoded.map(|outcome, act, ctx| act.decoded(call, outcome, ctx)));
         } else {
-            self.decoded(call, outcome.map(decode), ctx);
+            let outcome = outcome.map(|reply| match reply {
+                Some(bytes) if bytes.len() <= COMPARED_BYTES => self.decode_once(bytes),
+                other => decode(other),
+            });
+            self.decoded(call, outcome, ctx);
         }
+    }
+
+    fn decode_once(&mut self, bytes: Bytes) -> Result<State, StateError> {
+        if let Some((_, state)) = self.latest.take_if(|(earlier, _)| *earlier == bytes) {
+            return Ok(state);
+        }
+        let state = decode_state_or_excerpt(&bytes)?;
+        self.latest = Some((bytes, state.clone()));
+        Ok(state)
     }
 
     fn decoded(

@@ -8,7 +8,7 @@ use super::cache::{KeptOrder, LargeRecordCache, OrderSlot};
 use super::open_record::OpenRecord;
 use crate::dynamo::key::Key;
 use crate::dynamo::quorum::Fault;
-use crate::dynamo::record::{Ranking, State, changed_names, merge, sync};
+use crate::dynamo::record::{Ranking, State, changed_names, merge, supersedes, sync};
 use crate::dynamo::update::DecideRequest;
 use crate::executor::RecordRows;
 use crate::wire::split::{RowError, SplitState};
@@ -47,7 +47,11 @@ impl RecordEditor<'_> {
         }
         let own = self.record.head();
         if incoming != own {
-            let merged = sync(own, incoming);
+            let merged = if supersedes(incoming, own) {
+                incoming.clone()
+            } else {
+                sync(own, incoming)
+            };
             if notes_names && self.record.has_rows() && self.record.split().is_none() {
                 let (contexts, names) =
                     ((&own.context, &merged.context), changed_names(own, &merged));

@@ -37,18 +37,23 @@ impl<'a> MapWriter<'a> {
             assert!(*marker < Marker::FixMap(15).to_u8(), "too many fields");
             *marker += 1;
         }
-        in_memory(write_str(self.out, name));
+        // Every name is shorter than 32 bytes.
+        self.out
+            .push(Marker::FixStr(u8::try_from(name.len()).unwrap_or(0)).to_u8());
+        self.out.extend_from_slice(name.as_bytes());
         self.out
     }
 
     /// Adds a number, unless it is `None`.
+    #[inline]
     pub(super) fn number(&mut self, name: &'static str, number: impl Into<Option<u64>>) {
         if let Some(number) = number.into() {
-            in_memory(write_uint(self.field(name), number));
+            write_number(self.field(name), number);
         }
     }
 
     /// Adds a flag, if it is set.
+    #[inline]
     pub(super) fn flag(&mut self, name: &'static str, is_set: bool) {
         if is_set {
             self.field(name).push(Marker::True.to_u8());
@@ -56,14 +61,21 @@ impl<'a> MapWriter<'a> {
     }
 
     /// Adds bytes, unless they are `None`.
+    #[inline]
     pub(super) fn bytes(&mut self, name: &'static str, bytes: Option<impl AsRef<[u8]>>) {
         if let Some(bytes) = bytes {
             in_memory(write_bin(self.field(name), bytes.as_ref()));
         }
     }
 
+    #[inline]
     pub(super) fn triple(&mut self, name: &'static str, numbers: [u64; 3]) {
         write_triple(self.field(name), numbers);
+    }
+
+    /// Adds a text. It is what [`Self::value`] writes, at a fraction of the cost.
+    pub(super) fn text(&mut self, name: &'static str, text: &str) {
+        in_memory(write_str(self.field(name), text));
     }
 
     /// Adds any other value.
@@ -75,6 +87,7 @@ impl<'a> MapWriter<'a> {
         MapWriter::new(self.field(name))
     }
 
+    #[inline]
     pub(super) fn list<T>(
         &mut self,
         name: &'static str,
@@ -96,7 +109,7 @@ impl<'a> RowWriter<'a> {
     }
 
     pub(super) fn number(self, number: u64) -> Self {
-        in_memory(write_uint(self.0, number));
+        write_number(self.0, number);
         self
     }
 
@@ -140,6 +153,20 @@ pub(super) fn write_list<T>(out: &mut Vec<u8>, items: &[T], write: impl Fn(&mut 
 pub(super) fn write_triple(out: &mut Vec<u8>, numbers: [u64; 3]) {
     out.push(Marker::FixArray(3).to_u8());
     for number in numbers {
+        write_number(out, number);
+    }
+}
+
+/// Most numbers are tiny, or random and so of full length.
+#[inline]
+fn write_number(out: &mut Vec<u8>, number: u64) {
+    if let Ok(tiny @ ..0x80) = u8::try_from(number) {
+        out.push(tiny);
+    } else if number > u32::MAX.into() {
+        let mut bytes = [Marker::U64.to_u8(); 9];
+        bytes[1..].copy_from_slice(&number.to_be_bytes());
+        out.extend_from_slice(&bytes);
+    } else {
         in_memory(write_uint(out, number));
     }
 }
@@ -158,7 +185,14 @@ impl<'a> Unpacker<'a> {
         &mut self,
         mut field: impl FnMut(&mut Self, &'a [u8]) -> Result<(), E>,
     ) -> Result<(), E> {
-        for _ in 0..read_map_len(&mut self.0).or(Err(Malformed))? {
+        let fields = match *self.0 {
+            [few @ 0x80..0x90, ref rest @ ..] => {
+                self.0 = rest;
+                u32::from(few & 0xf)
+            }
+            _ => read_map_len(&mut self.0).or(Err(Malformed))?,
+        };
+        for _ in 0..fields {
             let name = self.text()?;
             field(self, name)?;
         }
@@ -177,6 +211,17 @@ impl<'a> Unpacker<'a> {
         Ok(items)
     }
 
+    /// Passes over exactly these bytes.
+    #[inline]
+    pub(super) fn literal<const N: usize>(&mut self, bytes: &[u8; N]) -> Result<(), Malformed> {
+        let found = self
+            .0
+            .split_first_chunk()
+            .filter(|(first, _)| *first == bytes);
+        self.0 = found.ok_or(Malformed)?.1;
+        Ok(())
+    }
+
     /// Reads nil as `None`.
     pub(super) fn optional<T>(
         &mut self,
@@ -189,11 +234,12 @@ impl<'a> Unpacker<'a> {
         Ok(None)
     }
 
-    /// Most numbers are tiny, or random and so of full length.
     #[inline]
     pub(super) fn number(&mut self) -> Result<u64, Malformed> {
         let (number, rest) = match *self.0 {
             [tiny @ ..0x80, ref rest @ ..] => (tiny.into(), rest),
+            [0xcc, byte, ref rest @ ..] => (byte.into(), rest),
+            [0xcd, high, low, ref rest @ ..] => (u16::from_be_bytes([high, low]).into(), rest),
             [0xcf, ref rest @ ..] => {
                 let (bytes, rest) = rest.split_first_chunk().ok_or(Malformed)?;
                 (u64::from_be_bytes(*bytes), rest)
@@ -204,13 +250,14 @@ impl<'a> Unpacker<'a> {
         Ok(number)
     }
 
+    #[inline]
     pub(super) fn flag(&mut self) -> Result<bool, Malformed> {
         read_bool(&mut self.0).or(Err(Malformed))
     }
 
+    #[inline]
     pub(super) fn triple(&mut self) -> Result<[u64; 3], Malformed> {
-        let marker = [Marker::FixArray(3).to_u8()];
-        self.0 = self.0.strip_prefix(&marker).ok_or(Malformed)?;
+        self.literal(&[Marker::FixArray(3).to_u8()])?;
         Ok([self.number()?, self.number()?, self.number()?])
     }
 
@@ -252,6 +299,19 @@ impl<'a> Unpacker<'a> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn numbers_of_every_length_have_the_bytes_of_the_library() {
+        for number in (0..64)
+            .flat_map(|bits| [(1 << bits) - 1, 1 << bits])
+            .chain([u64::MAX])
+        {
+            let mut out = Vec::new();
+            write_number(&mut out, number);
+            assert_eq!(out, rmp_serde::to_vec(&number).unwrap());
+            assert_eq!(Unpacker(&out).number(), Ok(number));
+        }
+    }
 
     #[test]
     fn lengths_and_depths_beyond_the_input_are_refused() {

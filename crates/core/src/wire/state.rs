@@ -197,23 +197,37 @@ fn check(state: &State) -> Result<(), StateError> {
     if !state.siblings.is_sorted_by(|a, b| a.dot < b.dot) {
         return Err(StateError::NotCanonical("siblings"));
     }
-    let remembered = &state.remembered;
-    let mut of_writers = remembered.chunk_by(|a, b| a.dot.writer == b.dot.writer);
-    let crowded = of_writers.any(|own| {
-        let count = |reason| own.iter().filter(|r| r.reason == reason).count();
-        Reason::ALL.into_iter().any(|r| count(r) > r.most())
-    });
-    if crowded || !remembered.is_sorted_by(|a, b| (a.dot, a.reason) < (b.dot, b.reason)) {
+    let (remembered, mut is_known) = (&state.remembered, true);
+    if !remembered.is_sorted_by(|a, b| (a.dot, a.reason) < (b.dot, b.reason)) {
         return Err(StateError::NotCanonical("remembered requests"));
     }
+    for own in remembered.chunk_by(|a, b| a.dot.writer == b.dot.writer) {
+        let is_crowded = |reason: Reason| {
+            own.len() > reason.most()
+                && own.iter().filter(|r| r.reason == reason).count() > reason.most()
+        };
+        if Reason::ALL.into_iter().any(is_crowded) {
+            return Err(StateError::NotCanonical("remembered requests"));
+        }
+        // Without a cloud, a context that knows a write knows the earlier ones.
+        let skipped = if state.context.cloud().is_empty() {
+            own.len() - 1
+        } else {
+            0
+        };
+        is_known &= own.first().is_some_and(|r| r.dot.n > 0)
+            && own
+                .iter()
+                .skip(skipped)
+                .all(|r| state.context.covers(r.dot));
+    }
     entries::check(&state.entries)?;
-    let siblings = state
+    let mut dots = state
         .siblings
         .iter()
         .map(|s| s.dot)
         .chain(state.entries.dots());
-    let mut dots = siblings.chain(remembered.iter().map(|r| r.dot));
-    if !dots.all(|dot| dot.n > 0 && state.context.covers(dot)) {
+    if !is_known || !dots.all(|dot| dot.n > 0 && state.context.covers(dot)) {
         return Err(StateError::NotInContext);
     }
     Ok(())
@@ -238,6 +252,7 @@ fn dot_out(dot: Dot) -> [u64; 3] {
     [dot.writer.incarnation.0, dot.writer.ordinal, dot.n]
 }
 
+#[inline]
 fn read_dot(input: &mut Unpacker<'_>) -> Result<Dot, Malformed> {
     let [incarnation, ordinal, n] = input.triple()?;
     let incarnation = Incarnation(incarnation);
@@ -257,6 +272,7 @@ pub(super) fn request_out(RequestId { id, fingerprint }: RequestId) -> [u64; 3] 
     [(id >> 64) as u64, id as u64, fingerprint]
 }
 
+#[inline]
 fn read_request(input: &mut Unpacker<'_>) -> Result<RequestId, Malformed> {
     let [high, low, fingerprint] = input.triple()?;
     let id = (u128::from(high) << 64) | u128::from(low);
@@ -313,7 +329,26 @@ fn write_remembered(out: &mut Vec<u8>, remembered: &Remembered) {
     map.flag("late", reason == Reason::Late);
 }
 
+/// The commonest entry, without a search for its fields. A busy record has eight.
+fn read_remote(input: &mut Unpacker<'_>) -> Result<Remembered, Malformed> {
+    input.literal(b"\x83\xa3dot")?;
+    let dot = read_dot(input)?;
+    input.literal(b"\xa7request")?;
+    let (request, reason) = (read_request(input)?, Reason::Remote);
+    input.literal(b"\xa5brief\xc3")?;
+    Ok(Remembered {
+        dot,
+        reason,
+        request,
+    })
+}
+
 fn read_remembered(input: &mut Unpacker<'_>) -> Result<Remembered, Malformed> {
+    let start = input.0;
+    if let Ok(remote) = read_remote(input) {
+        return Ok(remote);
+    }
+    input.0 = start;
     let (mut dot, mut request) = (None, None);
     let (mut brief, mut doubtful, mut late) = (false, false, false);
     input.map(|input, name| {

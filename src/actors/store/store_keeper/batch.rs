@@ -47,8 +47,8 @@ pub(super) struct GroupCommit<'a> {
     pub(super) view: Arc<View>,
     pub(super) now: Instant,
     pub(super) prepared: Option<PreparedRecord>,
-    entries: FnvHashMap<Key, StagedRecord>,
-    hints: HashMap<(NodeId, Key), StagedRecord>,
+    entries: FnvHashMap<Key, Box<StagedRecord>>,
+    hints: HashMap<(NodeId, Key), Box<StagedRecord>>,
     tally: HintTally,
     meta: Vec<Mutation>,
     /// Send states that are not synced yet, just before the commit.
@@ -366,7 +366,7 @@ impl<'a> GroupCommit<'a> {
     }
 
     /// Takes an entry out of the overlay, or loads it from the engine.
-    fn take(&mut self, place: &Destination, key: &Key) -> Result<StagedRecord, EngineError> {
+    fn take(&mut self, place: &Destination, key: &Key) -> Result<Box<StagedRecord>, EngineError> {
         let known = match place {
             Destination::Record => self.entries.remove(key),
             Destination::Hint(target) => self.hints.remove(&(target.clone(), key.clone())),
@@ -383,7 +383,7 @@ impl<'a> GroupCommit<'a> {
         known.is_some_and(|entry| entry.record.changed)
     }
 
-    fn put_back(&mut self, place: Destination, key: &Key, entry: StagedRecord) {
+    fn put_back(&mut self, place: Destination, key: &Key, entry: Box<StagedRecord>) {
         match place {
             Destination::Record => self.entries.insert(key.clone(), entry),
             Destination::Hint(target) => self.hints.insert((target, key.clone()), entry),

@@ -20,7 +20,7 @@ pub(super) struct PreparedRecord {
     pub(super) basis: WriteBasis,
     /// The outline of the record that it began with.
     pub(super) before: OpenRecord,
-    pub(super) entry: StagedRecord,
+    pub(super) entry: Box<StagedRecord>,
     pub(super) outcome: PreparedOutcome,
 }
 

@@ -55,7 +55,11 @@ impl RowStore for EngineRows<'_> {
 }
 
 impl Store {
-    pub(super) fn load(&self, place: &Destination, key: &Key) -> Result<StagedRecord, EngineError> {
+    pub(super) fn load(
+        &self,
+        place: &Destination,
+        key: &Key,
+    ) -> Result<Box<StagedRecord>, EngineError> {
         StagedRecord::load(&self.records, place, key, self.lease.since_crash())
     }
 }
@@ -67,8 +71,9 @@ impl StagedRecord {
         place: &Destination,
         key: &Key,
         since_crash: u64,
-    ) -> Result<Self, EngineError> {
-        let mut entry = Self::default();
+    ) -> Result<Box<Self>, EngineError> {
+        // It is large, and a commit moves it often.
+        let mut entry = Box::<Self>::default();
         let stored = match place {
             Destination::Record => records.record(key.hash().partition(), key)?,
             Destination::Hint(target) => {

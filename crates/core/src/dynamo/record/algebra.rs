@@ -7,7 +7,7 @@ use proptest::collection::{btree_set, vec};
 use proptest::prelude::*;
 use proptest::sample::subsequence;
 
-use super::{Body, Sibling, State, sync};
+use super::{Body, Sibling, State, supersedes, sync};
 use crate::dynamo::node_id::Incarnation;
 use crate::dynamo::version::{Context, Dot, Reason, Remembered, RequestId, WriterId};
 
@@ -141,6 +141,18 @@ proptest! {
         prop_assert_eq!(&sync(&a, &a), &a);
         prop_assert_eq!(&sync(&ab, &b), &ab);
         prop_assert_eq!(&sync(&a, &State::default()), &a);
+    }
+
+    #[test]
+    fn a_state_supersedes_another_exactly_if_it_is_their_merge(a in state(), b in state(), lost in 0_usize..8) {
+        let merged = sync(&a, &b);
+        let mut forgetful = merged.clone();
+        forgetful.remembered.retain(|r| Some(r) != a.remembered.get(lost));
+        let mut revived = merged.clone();
+        revived.siblings.clone_from(&b.siblings);
+        for new in [b, merged, forgetful, revived] {
+            prop_assert_eq!(supersedes(&new, &a), sync(&a, &new) == new);
+        }
     }
 
     /// Dot by dot: dead if either side knows it and does not hold it.

@@ -1,6 +1,7 @@
 //! The only merge there is: reads, repair, hints, handoff and anti-entropy all use it.
 
-use super::{Entries, State};
+use super::{Entries, Sibling, State};
+use crate::dynamo::version::Remembered;
 
 /// Merges two states of one key: a sibling stays if both have it, or if one has it and the other
 /// never saw its dot. Commutative, associative, idempotent.
@@ -23,4 +24,30 @@ pub fn sync(a: &State, b: &State) -> State {
         .extend(a.remembered.iter().chain(&b.remembered));
     out.trim_remembered();
     out
+}
+
+/// Whether `sync` would give `new`, as it does when that is from a later write of a plain value. It is
+/// cheaper than the merge, and says no to all states with entries.
+pub fn supersedes(new: &State, old: &State) -> bool {
+    let stays = |s: &Sibling| !old.context.covers(s.dot) || old.siblings.contains(s);
+    let is_evicted = |gone: &Remembered| {
+        let is_later = |r: &&Remembered| {
+            (r.dot.writer, r.reason) == (gone.dot.writer, gone.reason) && *r > gone
+        };
+        new.remembered.iter().filter(is_later).count() >= gone.reason.most()
+    };
+    // Both lists are sorted.
+    let mut kept = new.remembered.iter().peekable();
+    let adds_nothing = |r: &Remembered| {
+        while kept
+            .next_if(|it| it.dot < r.dot || it.dot == r.dot && it.reason < r.reason)
+            .is_some()
+        {}
+        kept.next_if_eq(&r).is_some() || is_evicted(r)
+    };
+    new.entries.is_empty()
+        && old.entries.is_empty()
+        && new.context.covers_all(&old.context)
+        && new.siblings.iter().all(stays)
+        && old.remembered.iter().all(adds_nothing)
 }

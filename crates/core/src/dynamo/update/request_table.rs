@@ -1,6 +1,8 @@
 //! A table of bounded size with a fact about each of the latest requests.
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::VecDeque;
+
+use foldhash::HashMap;
 
 /// The last `MOST` requests, by their ids.
 #[derive(Debug)]
@@ -13,7 +15,7 @@ pub(super) struct RequestTable<T, const MOST: usize> {
 impl<T, const MOST: usize> Default for RequestTable<T, MOST> {
     fn default() -> Self {
         Self {
-            ids: HashMap::new(),
+            ids: HashMap::default(),
             order: VecDeque::new(),
         }
     }

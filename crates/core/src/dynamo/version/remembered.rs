@@ -90,22 +90,27 @@ pub(in crate::dynamo) fn trim(
 ) {
     remembered.sort_unstable();
     remembered.dedup();
-    let (mut writer, mut left) = (None, Reason::ALL.map(|reason| (reason, 0)));
+    if Reason::ALL
+        .into_iter()
+        .all(|it| remembered.len() <= most(it))
+    {
+        return;
+    }
+    let (mut writer, mut counts) = (None, [0; Reason::ALL.len()]);
     remembered.reverse();
     remembered.retain(|r| {
-        if writer != Some(r.dot.writer) {
-            writer = Some(r.dot.writer);
-            left = Reason::ALL.map(|reason| (reason, most(reason)));
+        if writer.replace(r.dot.writer) != Some(r.dot.writer) {
+            counts.fill(0);
         }
-        let room = left
-            .iter_mut()
-            .find(|(reason, room)| *reason == r.reason && *room > 0);
-        let Some((_, room)) = room else {
+        let count = counts.get_mut(r.reason as usize).map(|count| {
+            *count += 1;
+            *count
+        });
+        let stays = count <= Some(most(r.reason));
+        if !stays {
             gone(r);
-            return false;
-        };
-        *room -= 1;
-        true
+        }
+        stays
     });
     remembered.reverse();
 }

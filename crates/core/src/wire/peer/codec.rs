@@ -107,7 +107,7 @@ fn write_op(out: &mut Vec<u8>, op: &Op) {
     let left = u64::try_from(op.left.as_millis()).unwrap_or(u64::MAX);
     map.number("left_ms", left);
     if let Some(trace) = &op.trace {
-        map.value("trace", trace.as_str());
+        map.text("trace", trace.as_str());
     }
     map.number("room", op.room.map(|bytes| bytes as u64));
     match &op.action {
@@ -287,7 +287,7 @@ fn write_result(out: &mut Vec<u8>, result: &Result<Done, Fault>) {
             RefusalKind::RequestReused => ("request_reused", None),
         },
     };
-    map.value("verdict", verdict);
+    map.text("verdict", verdict);
     map.bytes("state", state);
     if let Ok(Done::Decide(DecideReply::Applied(applied) | DecideReply::Unsynced(applied))) = result
     {
@@ -311,7 +311,7 @@ fn read_result(input: &mut Unpacker<'_>, message: &Bytes) -> Decoded<Result<Done
             b"verdict" => verdict = Some(input.text()?),
             b"state" => state = Some(part_of(message, input.bytes()?)),
             b"clock" => clock = decode_clock(&message.slice_ref(input.bytes()?))?,
-            b"siblings" => siblings = input.value()?,
+            b"siblings" => siblings = input.number()?.try_into().or(Err(Malformed))?,
             b"bytes" => bytes = input.value()?,
             b"why" => why = Some(input.value()?),
             b"returned" => returned = input.value()?,
