@@ -2,6 +2,7 @@
 
 import itertools
 import json
+import multiprocessing
 import os
 import secrets
 import socket
@@ -11,7 +12,7 @@ import sys
 import threading
 import time
 import urllib.request
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
 from functools import partial
 from pathlib import Path
@@ -214,22 +215,40 @@ def listing() -> bool:
     return node.ask("DBSIZE") == 0
 
 
+@contextmanager
+def in_processes(jobs: Iterable[Callable[[], None]]) -> Iterator[None]:
+    """Runs endless jobs meanwhile. As threads, they would hold the interpreter's lock while a reply is timed."""
+    processes = [multiprocessing.get_context("fork").Process(target=job, daemon=True) for job in jobs]
+    for process in processes:
+        process.start()
+    try:
+        yield
+        if not all(process.is_alive() for process in processes):
+            sys.exit("a load has failed")
+    finally:
+        for process in processes:
+            process.kill()
+            process.join()
+
+
 def neighbours() -> bool:
     """INCR beside three clients on small keys and on large ones, since those share the cores too."""
-    clients, rates = [Redis(5, node) for node in (0, 1, 2, 0)], []
+    client, rates = Redis(5), []
     for size in SIZES:
-        clients[0].fill(f"set-{size}", size * 9 // 10 + 10)
-        clients[0].fill(f"hash-{size}", size)
+        client.fill(f"set-{size}", size * 9 // 10 + 10)
+        client.fill(f"hash-{size}", size)
 
-    def load(client: Redis, size: int) -> None:
-        member = client.ask("SPOP", f"set-{size}")
-        client.ask("SADD", f"set-{size}", member.decode() if isinstance(member, bytes) else 0)
-        client.ask("HSCAN", f"hash-{size}", 0)
+    def load(node: int, size: int) -> None:
+        own = Redis(5, node)
+        while True:
+            member = own.ask("SPOP", f"set-{size}")
+            own.ask("SADD", f"set-{size}", member.decode() if isinstance(member, bytes) else 0)
+            own.ask("HSCAN", f"hash-{size}", 0)
 
     for what, busy, size in (("quiet", 0, 0), ("beside small keys", 3, SIZES[0]), ("beside large keys", 3, LARGE)):
         with (
-            repeating(*(partial(load, client, size) for client in clients[:busy])),
-            repeating(lambda: clients[3].ask("INCR", secrets.randbelow(100))) as times,
+            in_processes(partial(load, node, size) for node in range(busy)),
+            repeating(lambda: client.ask("INCR", secrets.randbelow(100))) as times,
         ):
             time.sleep(5)
         rates.append(len(times) / 5)
