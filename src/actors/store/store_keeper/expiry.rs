@@ -100,9 +100,7 @@ impl StoreKeeper {
         });
         Ok(removed.collect())
     }
-}
 
-impl StoreKeeper {
     /// Reads the record beside the store's thread, since that may take all of it. The removal is a long write.
     fn remove_from_large(
         &mut self,

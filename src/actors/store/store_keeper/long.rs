@@ -37,6 +37,7 @@ const LONG_BYTES: usize = 16 << 20;
 /// A write that is being worked out.
 pub(super) struct LongWrite {
     key: Key,
+    /// All of [`LONG_BYTES`] once another write waits for room, so that smaller ones do not pass that.
     bytes: usize,
     /// Its own work, and then the work that waits for it.
     pub(super) waiting: Vec<Work>,
@@ -56,6 +57,14 @@ enum LongTask {
     Decide(Box<(ReplicaDecide, DeciderParts)>, Box<RequestMemory>),
 }
 
+/// Whether an operation is short whatever the size of its record.
+fn keeps_to_few_rows(op: StoreOpRef<'_>) -> bool {
+    match op {
+        StoreOpRef::Decide(it) => it.context.room == Some(UNCOUNTED_BYTES) && !it.write.is_long(),
+        StoreOpRef::Write(it) => !it.has_many_entries() && it.state().is_ok_and(State::is_excerpt),
+    }
+}
+
 impl StoreKeeper {
     /// Queues work for the next commit, unless it is long or must wait for a long write.
     pub(super) fn enqueue(&mut self, work: Work, ctx: &mut Context<Self>) {
@@ -65,6 +74,9 @@ impl StoreKeeper {
         let of_key = (self.long.iter()).position(|it| work.writes().any(|op| *op.key() == it.key));
         let awaited = of_key.or_else(|| (bytes > 0 && is_full()).then_some(0));
         if let Some(awaited) = awaited.and_then(|at| self.long.get_mut(at)) {
+            if of_key.is_none() {
+                awaited.bytes = LONG_BYTES;
+            }
             return awaited.waiting.push(work);
         }
         let is_remote = matches!(work, Work::Batch(..));
@@ -104,9 +116,7 @@ impl StoreKeeper {
             let hint =
                 (view.stands_for(context.set)).and_then(|it| records.long_hint(it, op.key()));
             (None, hint.map(|it| it.len()))
-        } else if matches!(op, StoreOpRef::Decide(it) if context.room == Some(UNCOUNTED_BYTES) && !it.write.is_long())
-            || matches!(op, StoreOpRef::Write(it) if !it.has_many_entries() && it.state().is_ok_and(State::is_excerpt))
-        {
+        } else if keeps_to_few_rows(op) {
             return None;
         } else {
             let head = records.head(op.key());
