@@ -10,7 +10,9 @@ use crate::support::redis::{RedisConnection, encode};
 use crate::support::{Client, Cluster, eventually, free_address};
 
 const KEYS: u64 = 120;
-const ROUNDS: u64 = 12;
+const ROUNDS: u64 = 6;
+/// Background work only adds to a count, so the least of so many is taken.
+const COUNTS: usize = 12;
 
 /// The most allocations of all nodes, and bytes between them. They are about a seventh above what is
 /// measured, since batches and background work vary.
@@ -55,11 +57,15 @@ fn a_set_and_a_get_keep_within_their_allocations_and_their_bytes_between_nodes()
     };
     let value = "x".repeat(100);
     // Until the records remember as many requests as they ever will.
-    cost("SET", &[&value]);
-    let (set, get) = (cost("SET", &[&value]), cost("GET", &[]));
+    for _ in 0..3 {
+        cost("SET", &[&value]);
+    }
+    let counts = [(); COUNTS].map(|()| [cost("SET", &[&value]), cost("GET", &[])]);
+    let least = |command: usize, at: usize| counts.iter().map(|it| it[command][at]).min().unwrap();
+    let [set, get] = [0, 1].map(|command| [0, 1].map(|at| least(command, at)));
     let mut pairs = set.iter().chain(&get).zip(SET.iter().chain(&GET));
     assert!(
         pairs.all(|(cost, most)| cost <= most),
-        "SET {set:?}, GET {get:?}"
+        "SET {set:?}, GET {get:?}, of {counts:?}"
     );
 }

@@ -7,7 +7,7 @@ use std::process::{Child, Command, ExitStatus, Stdio};
 use std::thread;
 use std::time::Duration;
 
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process, waitid};
 use serde_json::Value;
 use tempfile::TempDir;
 
@@ -290,10 +290,14 @@ impl Node {
         }
     }
 
+    /// After `STOP` it returns once all threads stand still, since one could otherwise still answer a call.
     pub fn signal(&self, signal: Signal) {
-        let child = self.child.as_ref().expect("a running process");
-        let pid = i32::try_from(child.id()).expect("a process id");
-        kill_process(Pid::from_raw(pid).expect("a process id"), signal).expect("a signal");
+        let pid = Pid::from_child(self.child.as_ref().expect("a running process"));
+        kill_process(pid, signal).expect("a signal");
+        if signal == Signal::STOP {
+            let stands = WaitIdOptions::STOPPED | WaitIdOptions::EXITED | WaitIdOptions::NOWAIT;
+            waitid(WaitId::Pid(pid), stands).expect("a child");
+        }
     }
 
     pub fn pid(&self) -> u32 {
