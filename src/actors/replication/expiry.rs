@@ -96,7 +96,7 @@ impl Expiry {
             let page = node.records.scan_heads(partition, after.as_ref(), PAGE)?;
             let mut rest = Duration::ZERO;
             for (key, state) in page.entries {
-                let state = OpenRecord::decode(&key, &state).unwrap_or_default().0;
+                let state = OpenRecord::decode(&state).unwrap_or_default();
                 let over = state
                     .expiry_times()
                     .filter(|end| self.is_due(ring, partition, *end))

@@ -7,6 +7,7 @@ mod digests;
 mod discard;
 mod disk;
 mod expiry;
+mod known_digests;
 mod long;
 mod messages;
 mod outcome;
@@ -163,6 +164,7 @@ impl StoreKeeper {
                 lease,
                 counts,
                 tree,
+                known_digests: known_digests::KnownDigests::new(),
                 hints: HintTally::default(),
                 hinted_since: BTreeMap::new(),
                 hint_limit: parts.hint_bytes,

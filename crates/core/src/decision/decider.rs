@@ -405,7 +405,7 @@ impl Decider<'_> {
 impl NewState {
     /// Stores a whole state.
     fn replace(self, record: &mut OpenRecord, bounds: TimeAndLimits) -> AppliedWrite {
-        let siblings = self.state.at(bounds.now).values().len();
+        let siblings = self.state.at(bounds.now).value_count();
         record.set_state(self.state, self.own_writer);
         AppliedWrite {
             state: record.encode().1,
@@ -430,7 +430,7 @@ impl NewState {
             state: encode_state(&self.state),
             is_excerpt: true,
             answer: self.answer,
-            siblings: self.state.at(bounds.now).values().len(),
+            siblings: self.state.at(bounds.now).value_count(),
             wraps: false,
             returned: self.returned,
         }

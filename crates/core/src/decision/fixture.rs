@@ -51,7 +51,7 @@ impl MemoryRecord {
         cache: &LargeRecordCache,
         job: impl FnOnce(&mut RecordEditor<'_>) -> T,
     ) -> T {
-        let record = &mut self.open(key, sizes);
+        let record = &mut self.open(sizes);
         let mut editor = RecordEditor {
             key,
             record,
@@ -99,10 +99,10 @@ impl MemoryRecord {
         }
     }
 
-    fn open(&self, key: &Key, sizes: RowSizes) -> OpenRecord {
+    fn open(&self, sizes: RowSizes) -> OpenRecord {
         let mut record = OpenRecord::default();
         match &self.head {
-            Some(head) => record = OpenRecord::decode(key, head).unwrap().0,
+            Some(head) => record = OpenRecord::decode(head).unwrap(),
             None => record.make_whole(self.state.clone()),
         }
         (record.own_writer, record.sizes) = (self.own_writer, sizes);

@@ -44,25 +44,31 @@ impl Default for RecordForm {
 }
 
 impl OpenRecord {
-    /// Opens a stored state or head, and returns its entry in the digests too.
-    pub fn decode(key: &Key, stored: &Bytes) -> Result<(Self, DigestEntry), StateError> {
-        let (form, bytes, stored_rows, digested) = if is_head(stored) {
+    /// Opens a stored state or head.
+    pub fn decode(stored: &Bytes) -> Result<Self, StateError> {
+        let mut record = Self::default();
+        record.load(stored).map(|()| record)
+    }
+
+    /// The same in place, for a record that is still the default. It is large to move.
+    pub fn load(&mut self, stored: &Bytes) -> Result<(), StateError> {
+        if is_head(stored) {
             let split = Box::new(SplitState::decode(stored)?);
-            let (bytes, rows) = (split.whole_bytes(), split.row_count());
-            let digested = digest_entry_of_split(key, &split);
-            (RecordForm::Split(split), bytes, rows, digested)
+            (self.bytes, self.stored_rows) = (split.whole_bytes(), split.row_count());
+            self.form = RecordForm::Split(split);
         } else {
-            let state = decode_state(stored)?;
-            let digested = digest_entry(key, &state, stored);
-            (RecordForm::Whole(state, None), stored.len(), 0, digested)
-        };
-        let record = Self {
-            form,
-            bytes,
-            stored_rows,
-            ..Self::default()
-        };
-        Ok((record, digested))
+            self.form = RecordForm::Whole(decode_state(stored)?, None);
+            self.bytes = stored.len();
+        }
+        Ok(())
+    }
+
+    /// Its entry in the digests, if it is unchanged since it was loaded from these bytes.
+    pub fn digest_entry(&self, key: &Key, stored: &Bytes) -> DigestEntry {
+        match &self.form {
+            RecordForm::Whole(state, _) => digest_entry(key, state, stored),
+            RecordForm::Split(split) => digest_entry_of_split(key, split),
+        }
     }
 
     /// The state, of a split record without its items.

@@ -20,9 +20,9 @@ pub fn longest_key(start: &[u8]) -> usize {
     MAX_KEY_BYTES + usize::from(start.starts_with(REDIS_PREFIX)) * "redis/15/".len()
 }
 
-/// The name of a record: any bytes, up to [`longest_key`].
-#[derive(Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
-pub struct Key(Bytes);
+/// The name of a record: any bytes, up to [`longest_key`]. It carries its hash, which a request needs many times.
+#[derive(Clone, Eq, PartialOrd, Ord)]
+pub struct Key(Bytes, KeyHash);
 
 /// Why bytes are not a key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -49,7 +49,10 @@ impl Key {
     pub fn new(bytes: Bytes) -> Result<Self, KeyError> {
         match bytes.len() {
             0 => Err(KeyError::Empty),
-            length if length <= longest_key(&bytes) => Ok(Self(bytes)),
+            length if length <= longest_key(&bytes) => {
+                let hash = KeyHash::of(&bytes);
+                Ok(Self(bytes, hash))
+            }
             _ => Err(KeyError::TooLong),
         }
     }
@@ -67,12 +70,26 @@ impl Key {
     /// The same key in a buffer of its own, so that it keeps no request alive.
     #[must_use]
     pub fn detached(&self) -> Self {
-        Self(Bytes::copy_from_slice(&self.0))
+        Self(Bytes::copy_from_slice(&self.0), self.1)
     }
 
     /// Where the key lies on the circle.
     pub fn hash(&self) -> KeyHash {
-        KeyHash::of(&self.0)
+        self.1
+    }
+}
+
+impl PartialEq for Key {
+    #[inline]
+    fn eq(&self, other: &Self) -> bool {
+        self.1 == other.1 && self.0 == other.0
+    }
+}
+
+/// By its bytes, since a client can make positions on the circle collide.
+impl std::hash::Hash for Key {
+    fn hash<H: Hasher>(&self, hasher: &mut H) {
+        hasher.write(&self.0);
     }
 }
 

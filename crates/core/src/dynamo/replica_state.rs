@@ -308,6 +308,7 @@ impl View {
     }
 
     /// Whether this node owns the partition and lacks records that it has acknowledged.
+    #[inline]
     pub fn is_recovering(&self, partition: Partition) -> bool {
         let lacks_some = self
             .records(partition)

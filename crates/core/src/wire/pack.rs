@@ -68,6 +68,21 @@ impl<'a> MapWriter<'a> {
         }
     }
 
+    /// Adds the bytes that `write` appends, without a buffer of their own if they are few.
+    pub(super) fn bytes_of(&mut self, name: &'static str, write: impl FnOnce(&mut Vec<u8>)) {
+        let out = self.field(name);
+        out.extend_from_slice(&[Marker::Bin8.to_u8(), 0]);
+        let start = out.len();
+        write(out);
+        if let (Ok(few), Some(length)) = (u8::try_from(out.len() - start), out.get_mut(start - 1)) {
+            *length = few;
+        } else {
+            let many = out.split_off(start);
+            out.truncate(start - 2);
+            in_memory(write_bin(out, &many));
+        }
+    }
+
     #[inline]
     pub(super) fn triple(&mut self, name: &'static str, numbers: [u64; 3]) {
         write_triple(self.field(name), numbers);
@@ -166,6 +181,9 @@ fn write_number(out: &mut Vec<u8>, number: u64) {
         let mut bytes = [Marker::U64.to_u8(); 9];
         bytes[1..].copy_from_slice(&number.to_be_bytes());
         out.extend_from_slice(&bytes);
+    } else if let Ok(short @ 0x100..) = u16::try_from(number) {
+        let [high, low] = short.to_be_bytes();
+        out.extend_from_slice(&[Marker::U16.to_u8(), high, low]);
     } else {
         in_memory(write_uint(out, number));
     }
@@ -299,6 +317,16 @@ impl<'a> Unpacker<'a> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn bytes_that_are_written_in_place_have_the_same_form_at_any_length() {
+        for length in [0, 1, 255, 256, 65_536] {
+            let (bytes, mut copied, mut in_place) = (vec![7; length], Vec::new(), Vec::new());
+            MapWriter::new(&mut copied).bytes("b", Some(&bytes));
+            MapWriter::new(&mut in_place).bytes_of("b", |out| out.extend(&bytes));
+            assert_eq!(in_place, copied);
+        }
+    }
 
     #[test]
     fn numbers_of_every_length_have_the_bytes_of_the_library() {

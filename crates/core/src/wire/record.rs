@@ -27,6 +27,8 @@ pub struct Record {
     pub own_writer: Option<WriterId>,
     /// The encoded state, a slice of the record.
     pub state: Bytes,
+    /// See [`stored_checksum`].
+    pub checksum: u32,
 }
 
 /// Why a record cannot be decoded. The store treats each case as damage, and repairs it.
@@ -69,11 +71,19 @@ pub fn encode_state_record(state: &State, own_writer: Option<WriterId>) -> (Byte
 /// The parts of a record; its state is not decoded.
 pub fn decode_record(mut record: Bytes) -> Result<Record, RecordError> {
     let (own_writer, state) = record_parts(&record)?;
+    let checksum = stored_checksum(&record);
     record.advance(record.len() - state.len());
     Ok(Record {
         own_writer,
         state: record,
+        checksum,
     })
+}
+
+/// The checksum in the header of a record, without a check of it.
+pub fn stored_checksum(record: &[u8]) -> u32 {
+    let header = record.first_chunk::<CHECKED_FROM>();
+    header.map_or(0, |[_version, sum @ ..]| u32::from_be_bytes(*sum))
 }
 
 /// The writer and the encoded state of a borrowed record.
@@ -231,6 +241,14 @@ mod tests {
         let (record, slice) = encode_state_record(&golden_state(), Some(ACTOR));
         assert_eq!((record, slice), (golden.clone(), state.clone()));
         let own_writer = Some(ACTOR);
-        assert_eq!(decode_record(golden), Ok(Record { own_writer, state }));
+        let checksum = crc32c::crc32c(&golden[CHECKED_FROM..]);
+        assert_eq!(
+            decode_record(golden),
+            Ok(Record {
+                own_writer,
+                state,
+                checksum
+            })
+        );
     }
 }

@@ -5,6 +5,7 @@
 
 mod entries;
 mod excerpt;
+mod usual;
 
 pub(super) use entries::{read_item, write_item};
 pub use excerpt::{decode_state_or_excerpt, has_many_entries, is_excerpt};
@@ -54,10 +55,9 @@ pub fn encode_state(state: &State) -> Bytes {
 
 /// A context, encoded as a state without values.
 pub fn encode_context(context: &Context) -> Bytes {
-    encode_state(&State {
-        context: context.clone(),
-        ..State::default()
-    })
+    let mut out = Vec::with_capacity(32 + 28 * context.entries());
+    append_parts(&mut out, context, &[], &[]);
+    out.into()
 }
 
 /// The context of an encoded state, without reading its values.
@@ -91,7 +91,21 @@ impl From<Malformed> for ContextEnd {
 
 /// Appends what [`encode_state`] gives for a whole state. More fields may follow.
 pub(super) fn append_state<'a>(out: &'a mut Vec<u8>, state: &State) -> MapWriter<'a> {
-    let (vector, cloud) = (state.context.vector(), state.context.cloud());
+    let mut map = append_parts(out, &state.context, &state.siblings, &state.remembered);
+    if !state.entries.is_empty() {
+        entries::write(map.map("entries"), &state.entries);
+    }
+    map
+}
+
+/// The same for a state without entries.
+pub(super) fn append_parts<'a>(
+    out: &'a mut Vec<u8>,
+    context: &Context,
+    siblings: &[Sibling],
+    remembered: &[Remembered],
+) -> MapWriter<'a> {
+    let (vector, cloud) = (context.vector(), context.cloud());
     let mut map = MapWriter::new(out);
     map.list("vector", vector, |out, &(writer, n)| {
         write_triple(out, dot_out(Dot { writer, n }));
@@ -99,12 +113,9 @@ pub(super) fn append_state<'a>(out: &'a mut Vec<u8>, state: &State) -> MapWriter
     if !cloud.is_empty() {
         map.list("cloud", cloud, |out, dot| write_triple(out, dot_out(*dot)));
     }
-    map.list("siblings", &state.siblings, write_sibling);
-    if !state.remembered.is_empty() {
-        map.list("remembered", &state.remembered, write_remembered);
-    }
-    if !state.entries.is_empty() {
-        entries::write(map.map("entries"), &state.entries);
+    map.list("siblings", siblings, write_sibling);
+    if !remembered.is_empty() {
+        map.list("remembered", remembered, write_remembered);
     }
     map
 }
@@ -151,18 +162,72 @@ pub fn is_deleted(bytes: &[u8]) -> bool {
 /// Decodes the output of [`encode_state`]. Values are slices of the bytes. Unknown fields are
 /// skipped.
 pub fn decode_state(bytes: &Bytes) -> Result<State, StateError> {
-    decode_with(bytes, |input| entries::read(input, bytes))
+    complete(bytes, usual::read(bytes), |input| {
+        entries::read(input, bytes)
+    })
 }
 
-/// The same without reading the entries, which stand last.
+/// The same, and whether [`encode_state`] would give these bytes again. A newer node may have added fields.
+pub fn decode_canonical(bytes: &Bytes) -> Result<(State, bool), StateError> {
+    let (usual, read_entries) = (usual::read(bytes), |input: &mut Unpacker<'_>| {
+        entries::read(input, bytes)
+    });
+    let is_proven = matches!(usual, Some((_, None)));
+    let state = complete(bytes, usual, read_entries)?;
+    let is_canonical = is_proven || encode_state(&state) == *bytes;
+    Ok((state, is_canonical))
+}
+
+/// Like [`decode_state`], without reading the entries, which stand last.
 pub fn decode_without_entries(bytes: &Bytes) -> Result<State, StateError> {
-    decode_with(bytes, |input| {
+    complete(bytes, usual::read(bytes), |input| {
         input.0 = &[];
         Ok(Entries::default())
     })
 }
 
-fn decode_with(
+/// What is read of a state before its entries, and not checked yet.
+#[derive(Default)]
+struct StateParts {
+    vector: Vec<(WriterId, u64)>,
+    cloud: Vec<Dot>,
+    siblings: Vec<Sibling>,
+    remembered: Vec<Remembered>,
+}
+
+impl StateParts {
+    fn checked(self, entries: Entries, rest: &[u8]) -> Result<State, StateError> {
+        if !rest.is_empty() {
+            return Err(StateError::Trailing);
+        }
+        let state = State {
+            context: context_in(self.vector, self.cloud)?,
+            siblings: self.siblings,
+            remembered: self.remembered,
+            entries,
+        };
+        check(&state)?;
+        Ok(state)
+    }
+}
+
+/// Reads what [`usual::read`] has left.
+fn complete(
+    bytes: &Bytes,
+    usual: Option<(StateParts, Option<&[u8]>)>,
+    read_entries: impl Fn(&mut Unpacker<'_>) -> Result<Entries, Malformed>,
+) -> Result<State, StateError> {
+    match usual {
+        Some((parts, None)) => parts.checked(Entries::default(), &[]),
+        Some((parts, Some(rest))) => {
+            let mut input = Unpacker(rest);
+            parts.checked(read_entries(&mut input)?, input.0)
+        }
+        None => read_any(bytes, read_entries),
+    }
+}
+
+fn read_any(
     bytes: &Bytes,
     read_entries: impl Fn(&mut Unpacker<'_>) -> Result<Entries, Malformed>,
 ) -> Result<State, StateError> {
@@ -180,17 +245,13 @@ fn decode_with(
         }
         Ok::<_, Malformed>(())
     })?;
-    if !input.0.is_empty() {
-        return Err(StateError::Trailing);
-    }
-    let state = State {
-        context: context_in(vector.ok_or(Malformed)?, cloud)?,
+    let parts = StateParts {
+        vector: vector.ok_or(Malformed)?,
+        cloud,
         siblings: siblings.ok_or(Malformed)?,
         remembered,
-        entries,
     };
-    check(&state)?;
-    Ok(state)
+    parts.checked(entries, input.0)
 }
 
 fn check(state: &State) -> Result<(), StateError> {
@@ -254,13 +315,17 @@ fn dot_out(dot: Dot) -> [u64; 3] {
 
 #[inline]
 fn read_dot(input: &mut Unpacker<'_>) -> Result<Dot, Malformed> {
-    let [incarnation, ordinal, n] = input.triple()?;
+    input.triple().map(dot_in)
+}
+
+#[inline]
+fn dot_in([incarnation, ordinal, n]: [u64; 3]) -> Dot {
     let incarnation = Incarnation(incarnation);
     let writer = WriterId {
         incarnation,
         ordinal,
     };
-    Ok(Dot { writer, n })
+    Dot { writer, n }
 }
 
 /// The two halves of the id, and the fingerprint.
@@ -273,10 +338,9 @@ pub(super) fn request_out(RequestId { id, fingerprint }: RequestId) -> [u64; 3] 
 }
 
 #[inline]
-fn read_request(input: &mut Unpacker<'_>) -> Result<RequestId, Malformed> {
-    let [high, low, fingerprint] = input.triple()?;
+fn request_in([high, low, fingerprint]: [u64; 3]) -> RequestId {
     let id = (u128::from(high) << 64) | u128::from(low);
-    Ok(RequestId { id, fingerprint })
+    RequestId { id, fingerprint }
 }
 
 /// A tombstone's value is nil and never left out, so that a sibling of an unknown kind is not read as one.
@@ -300,7 +364,7 @@ fn read_sibling(input: &mut Unpacker<'_>, whole: &Bytes) -> Result<Sibling, Malf
         match name {
             b"dot" => dot = Some(read_dot(input)?),
             b"value" => value = Some(input.optional(Unpacker::bytes)?),
-            b"request" => request = Some(read_request(input)?),
+            b"request" => request = Some(request_in(input.triple()?)),
             b"expires" => expires = input.optional(Unpacker::number)?,
             b"media" => media = Some(whole.slice_ref(input.bytes()?)),
             b"written" => written = input.number()?,
@@ -329,32 +393,13 @@ fn write_remembered(out: &mut Vec<u8>, remembered: &Remembered) {
     map.flag("late", reason == Reason::Late);
 }
 
-/// The commonest entry, without a search for its fields. A busy record has eight.
-fn read_remote(input: &mut Unpacker<'_>) -> Result<Remembered, Malformed> {
-    input.literal(b"\x83\xa3dot")?;
-    let dot = read_dot(input)?;
-    input.literal(b"\xa7request")?;
-    let (request, reason) = (read_request(input)?, Reason::Remote);
-    input.literal(b"\xa5brief\xc3")?;
-    Ok(Remembered {
-        dot,
-        reason,
-        request,
-    })
-}
-
 fn read_remembered(input: &mut Unpacker<'_>) -> Result<Remembered, Malformed> {
-    let start = input.0;
-    if let Ok(remote) = read_remote(input) {
-        return Ok(remote);
-    }
-    input.0 = start;
     let (mut dot, mut request) = (None, None);
     let (mut brief, mut doubtful, mut late) = (false, false, false);
     input.map(|input, name| {
         match name {
             b"dot" => dot = Some(read_dot(input)?),
-            b"request" => request = Some(read_request(input)?),
+            b"request" => request = Some(request_in(input.triple()?)),
             b"brief" => brief = input.flag()?,
             b"doubtful" => doubtful = input.flag()?,
             b"late" => late = input.flag()?,

@@ -31,9 +31,10 @@ impl LocalRecords {
     }
 
     /// The head of a record, if it is split.
-    pub(crate) fn head(&self, key: &Key) -> Option<SplitState> {
+    pub(crate) fn head(&self, key: &Key) -> Option<Box<SplitState>> {
         let is_split = self.engine.is_split(key.hash().partition(), key);
-        SplitState::decode(&is_split.then(|| self.stored(key))?.ok()??).ok()
+        let head = is_split.then(|| self.stored(key))?.ok()??;
+        SplitState::decode(&head).ok().map(Box::new)
     }
 
     /// Whether a record is split, so that a write of it may wait for the disk.

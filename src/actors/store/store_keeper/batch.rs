@@ -315,7 +315,7 @@ impl<'a> GroupCommit<'a> {
             (out.ends).extend(entry.record.expiry_times().map(|end| (partition, end)));
             #[expect(clippy::redundant_closure_for_method_calls, reason = "its lifetime")]
             entry.despite_damage(&self.store.records, &key, |it| it.lay_out())?;
-            let (is, new) = entry.store(&key, &mut out.changes);
+            let (is, new) = entry.store(&key, &mut out.changes, &mut self.store.known_digests);
             out.counts.shift(entry.was, is);
             out.digests.push(DigestUpdate::of(&key, &entry, new));
         }

@@ -140,9 +140,9 @@ impl Store {
         for (key, record) in page {
             removed.bytes += (key.as_bytes().len() + record.len()) as u64;
             let stored = decode_record(record).ok();
-            let opened = stored.and_then(|it| OpenRecord::decode(&key, &it.state).ok());
+            let opened = stored.and_then(|it| OpenRecord::decode(&it.state).ok());
             // An unreadable record does not change the counts.
-            if let Some((record, _)) = opened {
+            if let Some(record) = opened {
                 counts.shift(presence_of_open(&record), Presence::Absent);
                 if let Some(split) = record.split() {
                     removed.bytes += split.totals.encoded_bytes() as u64;

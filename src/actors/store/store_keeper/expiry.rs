@@ -115,7 +115,8 @@ impl StoreKeeper {
         let (keeper, id) = (ctx.address(), (self.store.random)().into());
         let (confirmed, context) = (asked.confirmed.get(&key).copied(), asked.context);
         let prepare = move || {
-            let mut entry = StagedRecord::load(&records, &Destination::Record, &key, 0).ok()?;
+            let mut entry =
+                StagedRecord::load(&records, &Destination::Record, &key, 0, None).ok()?;
             may_remove(&view, &key, &entry, confirmed).then_some(())?;
             let write = entry.edit(&records, &key, |it| it.removal_of_expired(expires, id));
             let (write, ahead) = (write.ok()??.into(), Ahead::No);

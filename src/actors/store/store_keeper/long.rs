@@ -121,13 +121,15 @@ impl StoreKeeper {
         } else {
             let head = records.head(op.key());
             let head = head.filter(|it| it.totals.count() > LONG_REQUEST_STEPS);
-            let bytes = head.as_ref().map(SplitState::whole_bytes);
+            let bytes = head.as_deref().map(SplitState::whole_bytes);
             (head, bytes)
         };
         let is_long = match op {
             StoreOpRef::Write(given) => {
-                let empties = |it: SplitState| given.state().is_ok_and(|new| it.is_emptied_by(new));
-                given.has_many_entries() || stored.is_some() && !head.is_some_and(empties)
+                let empties =
+                    |it: &SplitState| given.state().is_ok_and(|new| it.is_emptied_by(new));
+                given.has_many_entries()
+                    || stored.is_some() && !head.as_deref().is_some_and(empties)
             }
             StoreOpRef::Decide(asked) => {
                 asked.write.is_long()
@@ -187,7 +189,7 @@ impl LongJob {
             since_crash,
             task,
         } = self;
-        let mut entry = StagedRecord::load(&records, &basis.place, &key, since_crash).ok()?;
+        let mut entry = StagedRecord::load(&records, &basis.place, &key, since_crash, None).ok()?;
         let before = entry.record.outline();
         let outcome = entry.edit(&records, &key, |editor| {
             let outcome = task.run(editor, &basis)?;

@@ -71,7 +71,8 @@ impl RowRehearsal {
             let (ReplicaDecide { key, write, .. }, parts) = (&self.asked, &mut self.parts);
             // Rows that a commit changes meanwhile would look damaged.
             let records = self.records.without_damage_reports();
-            let mut entry = StagedRecord::load(&records, &Destination::Record, key, 0).ok()?;
+            let mut entry =
+                StagedRecord::load(&records, &Destination::Record, key, 0, None).ok()?;
             let rehearse = |editor: &mut RecordEditor<'_>| {
                 let (mut requests, no_room) = (RequestMemory::default(), Some(0));
                 parts.with_decider(&mut requests, no_room, |it| it.rehearse(editor, write));

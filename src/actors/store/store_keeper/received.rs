@@ -11,7 +11,9 @@ use crate::decision::{RecordEditor, digest_entry};
 use crate::dynamo::merkle::DigestEntry;
 use crate::dynamo::quorum::Fault;
 use crate::dynamo::record::State;
-use crate::wire::state::{StateError, decode_state_or_excerpt, encode_state, has_many_entries};
+use crate::wire::state::{
+    StateError, decode_canonical, decode_state_or_excerpt, has_many_entries, is_excerpt,
+};
 
 /// A state, and its entry in the digests if this node would encode it to the same bytes. A newer node may
 /// have added fields.
@@ -42,8 +44,10 @@ impl ReceivedWrite {
             let ReplicaWrite {
                 key, state: sent, ..
             } = &self.write;
-            let state = decode_state_or_excerpt(sent)?;
-            let is_reusable = !state.is_excerpt() && encode_state(&state) == *sent;
+            if is_excerpt(sent) {
+                return Ok((decode_state_or_excerpt(sent)?, None));
+            }
+            let (state, is_reusable) = decode_canonical(sent)?;
             let digested = is_reusable.then(|| digest_entry(key, &state, sent));
             Ok((state, digested))
         })

@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 
+use super::known_digests::KnownDigests;
 use super::outcome::Stop;
 use super::store::{Destination, Store};
 use crate::actors::store::local_reader::{LocalRecords, Stored};
@@ -11,6 +12,7 @@ use crate::dynamo::merkle::DigestEntry;
 use crate::dynamo::quorum::Fault;
 use crate::dynamo::record::State;
 use crate::storage::{EngineError, Mutation, Presence, hint_bytes};
+use crate::wire::record::stored_checksum;
 use crate::wire::split::RowError;
 
 /// A record or hint as a batch will leave it, and what the counts and digests have of it so far.
@@ -60,7 +62,8 @@ impl Store {
         place: &Destination,
         key: &Key,
     ) -> Result<Box<StagedRecord>, EngineError> {
-        StagedRecord::load(&self.records, place, key, self.lease.since_crash())
+        let known = Some(&self.known_digests);
+        StagedRecord::load(&self.records, place, key, self.lease.since_crash(), known)
     }
 }
 
@@ -71,6 +74,7 @@ impl StagedRecord {
         place: &Destination,
         key: &Key,
         since_crash: u64,
+        known: Option<&KnownDigests>,
     ) -> Result<Box<Self>, EngineError> {
         // It is large, and a commit moves it often.
         let mut entry = Box::<Self>::default();
@@ -89,20 +93,24 @@ impl StagedRecord {
         let opened = match stored {
             Stored::Absent => return Ok(entry),
             Stored::Whole(stored) => {
-                let opened = OpenRecord::decode(key, &stored.state);
-                opened
+                let loaded = entry.record.load(&stored.state);
+                loaded
                     .inspect_err(|why| records.note_damage(key, why))
                     .ok()
-                    .zip(Some(stored.own_writer))
+                    .and(Some(stored))
             }
             Stored::Damaged => None,
         };
-        let Some(((record, digested), own_writer)) = opened else {
+        let Some(stored) = opened else {
             (entry.record.damaged, entry.was_damaged) = (true, true);
             return Ok(entry);
         };
-        (entry.record, entry.digested) = (record, digested);
         entry.was = presence_of_open(&entry.record);
+        let (has_value, own_writer) = (entry.was == Presence::Live, stored.own_writer);
+        entry.digested = match known.and_then(|it| it.of(key, stored.checksum)) {
+            Some(digest) => DigestEntry { digest, has_value },
+            None => entry.record.digest_entry(key, &stored.state),
+        };
         entry.record.own_writer = match place {
             Destination::Record => entry
                 .record
@@ -157,13 +165,17 @@ impl StagedRecord {
         &mut self,
         key: &Key,
         changes: &mut Vec<Mutation>,
+        known: &mut KnownDigests,
     ) -> (Presence, DigestEntry) {
         let partition = key.hash().partition();
         let row = |number, row| changes.push(Mutation::Row(partition, key.clone(), number, row));
         let (record, digested) = self.record.store(key, row);
         changes.push(match record {
             None => Mutation::Remove(partition, key.clone()),
-            Some(record) => Mutation::Put(partition, key.clone(), record),
+            Some(record) => {
+                known.note(key, stored_checksum(&record), digested.digest);
+                Mutation::Put(partition, key.clone(), record)
+            }
         });
         (presence_of_open(&self.record), digested)
     }

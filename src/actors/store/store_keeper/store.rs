@@ -7,6 +7,7 @@ use std::time::Duration;
 use slog::{Logger, warn};
 use tokio::time::Instant;
 
+use super::known_digests::KnownDigests;
 use super::scripts::ScriptTime;
 use crate::actors::store::local_reader::LocalRecords;
 use crate::actors::view::health::HealthBoard;
@@ -28,6 +29,7 @@ pub(super) struct Store {
     pub(super) lease: OrdinalLease,
     pub(super) counts: Counts,
     pub(super) tree: Tree,
+    pub(super) known_digests: KnownDigests,
     pub(super) hints: HintTally,
     /// Since when there have been hints for a node without a break.
     pub(super) hinted_since: BTreeMap<NodeId, Instant>,

@@ -3,6 +3,8 @@
 
 use std::time::Duration;
 
+use super::allowance::CallAllowance;
+
 /// Replies that are remembered.
 const WINDOW: usize = 128;
 /// Replies between two updates of the delay.
@@ -23,7 +25,7 @@ pub struct Hedge {
     next: usize,
     fresh: usize,
     delay: Duration,
-    tokens: u32,
+    allowance: CallAllowance<COST, MAX_SAVED>,
 }
 
 impl Default for Hedge {
@@ -33,7 +35,7 @@ impl Default for Hedge {
             next: 0,
             fresh: 0,
             delay: MAX_DELAY,
-            tokens: MAX_SAVED * COST,
+            allowance: CallAllowance::default(),
         }
     }
 }
@@ -41,14 +43,12 @@ impl Default for Hedge {
 impl Hedge {
     /// Adds one read's share to the budget.
     pub fn earn(&mut self) {
-        self.tokens = (self.tokens + 1).min(MAX_SAVED * COST);
+        self.allowance.earn();
     }
 
     /// Whether a read may ask an extra replica. If so, the budget is charged.
     pub fn spend(&mut self) -> bool {
-        let rest = self.tokens.checked_sub(COST);
-        self.tokens = rest.unwrap_or(self.tokens);
-        rest.is_some()
+        self.allowance.spend()
     }
 
     /// Records the reply time of a remote replica.

@@ -3,6 +3,7 @@
 //!
 //! Times are durations since a common start. This module reads no clock.
 
+mod allowance;
 mod detector;
 mod hedge;
 mod pace;

@@ -68,7 +68,15 @@ impl State {
         self.values_with(self.live_siblings())
     }
 
-    /// The same for an operator, with the tombstones and with every attempt of a write.
+    /// The number of the [`values`](Self::values).
+    pub fn value_count(&self) -> usize {
+        if self.entries.items.is_empty() {
+            return self.live_siblings().count();
+        }
+        self.values().len()
+    }
+
+    /// The values for an operator, with the tombstones and with every attempt of a write.
     pub fn copies(&self) -> Vec<ShownValue<'_>> {
         self.values_with(self.siblings.iter())
     }

@@ -211,7 +211,8 @@ impl Ring {
 
     /// The partitions that the member gains in the move under way.
     pub fn gains<'a>(&'a self, id: &'a NodeId) -> impl Iterator<Item = Partition> + 'a {
-        Partition::all().filter(move |p| self.placement(*p).is_gained_by(id))
+        let rows = Partition::all().zip(&self.placements);
+        rows.filter_map(move |(partition, row)| row.is_gained_by(id).then_some(partition))
     }
 
     /// The fingerprint that members compare before they promise or accept this ring.
@@ -244,6 +245,7 @@ impl Placement {
     /// Whether the node is to own the partition and has to pull it first. That holds for new
     /// owners. Where the owners become fewer it holds for those that stay too: an acknowledged
     /// write may be on one of them alone.
+    #[inline]
     pub fn is_gained_by(&self, id: &NodeId) -> bool {
         self.incoming.as_ref().is_some_and(|to| {
             to.contains(id) && (!self.owners.contains(id) || to.len() < self.owners.len())

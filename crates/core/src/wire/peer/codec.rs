@@ -19,7 +19,8 @@ use crate::dynamo::update::{
 use crate::dynamo::version::{Clock, Reason, RequestId};
 use crate::wire::pack::{Malformed, MapWriter, Unpacker};
 use crate::wire::state::{
-    decode_context, decode_state, decode_state_or_excerpt, encode_context, encode_state, is_excerpt,
+    append_parts, decode_context, decode_state, decode_state_or_excerpt, encode_context,
+    encode_state, is_excerpt,
 };
 use crate::wire::trace::TraceId;
 
@@ -35,12 +36,10 @@ impl Batch {
         let mut map = MapWriter::new(&mut out);
         map.number("epoch", self.epoch);
         map.list("ops", &self.ops, write_op);
-        let confirmed: Vec<u8> = self
-            .confirmed
-            .iter()
-            .flat_map(|id| id.to_be_bytes())
-            .collect();
-        map.bytes("heard", (!confirmed.is_empty()).then_some(confirmed));
+        if !self.confirmed.is_empty() {
+            let ids: Vec<_> = self.confirmed.iter().map(|id| id.to_be_bytes()).collect();
+            map.bytes("heard", Some(ids.as_flattened()));
+        }
         map.flag("ahead", self.ahead);
         out
     }
@@ -175,7 +174,7 @@ fn read_op(input: &mut Unpacker<'_>, message: &Bytes) -> Decoded<Op> {
 fn write_request_to_decide(mut map: MapWriter<'_>, write: &DecideRequest) {
     let body = write.op.body();
     map.value("kind", write.op.kind());
-    map.bytes("seen", Some(encode_clock(&write.seen)));
+    map.bytes_of("seen", |out| append_clock(out, &write.seen));
     map.flag("exact", write.exact);
     if write.terms.condition != Condition::Any {
         map.value("condition", &write.terms.condition);
@@ -197,7 +196,9 @@ fn write_request_to_decide(mut map: MapWriter<'_>, write: &DecideRequest) {
     map.flag("doubtful", write.remember == Some(Reason::Doubtful));
     match &write.read {
         PriorRead::Skipped => {}
-        PriorRead::Compared(known) => map.bytes("compared", Some(encode_context(known))),
+        PriorRead::Compared(known) => map.bytes_of("compared", |out| {
+            append_parts(out, known, &[], &[]);
+        }),
         PriorRead::Merged(state) => map.bytes("merged", Some(encode_state(state))),
     }
     map.flag("excerpt", write.takes_excerpt);
@@ -291,7 +292,7 @@ fn write_result(out: &mut Vec<u8>, result: &Result<Done, Fault>) {
     map.bytes("state", state);
     if let Ok(Done::Decide(DecideReply::Applied(applied) | DecideReply::Unsynced(applied))) = result
     {
-        map.bytes("clock", Some(encode_clock(&applied.answer)));
+        map.bytes_of("clock", |out| append_clock(out, &applied.answer));
         map.number(
             "siblings",
             (applied.siblings > 0).then_some(applied.siblings as u64),
@@ -374,11 +375,13 @@ fn part_of(message: &Bytes, part: &[u8]) -> Bytes {
 
 /// Encodes a clock as a state without siblings.
 pub(in crate::wire) fn encode_clock(clock: &Clock) -> Bytes {
-    encode_state(&State {
-        context: clock.seen.clone(),
-        remembered: clock.remembered.clone(),
-        ..State::default()
-    })
+    let mut out = Vec::new();
+    append_clock(&mut out, clock);
+    out.into()
+}
+
+fn append_clock(out: &mut Vec<u8>, clock: &Clock) {
+    append_parts(out, &clock.seen, &[], &clock.remembered);
 }
 
 pub(in crate::wire) fn decode_clock(bytes: &Bytes) -> Decoded<Clock> {
