@@ -2,6 +2,7 @@
 //! the same key.
 
 use std::cell::Cell;
+use std::slice::from_ref;
 
 use bytes::Bytes;
 use futures_util::stream::{self, StreamExt};
@@ -40,6 +41,25 @@ impl Database {
         watched: Option<(Bytes, i64)>,
     ) -> Vec<RespReply> {
         self.node.await_start().await;
+        if let ([(command, args)], None, None) = (commands, &watched, &self.collection)
+            && let CommandRun::Key(translate) = command.run_for(args)
+        {
+            let reply = async {
+                let (key, translated) = self.translate(command, translate, args).await?;
+                let returned = self.run(&key, from_ref(&translated.command)).await?.pop();
+                self.bounded_answer(translated, returned.ok_or(UNKNOWN)?, &Cell::new(0))
+                    .await
+            };
+            return vec![reply.await.unwrap_or_else(|error| error)];
+        }
+        Box::pin(self.execute_in_stages(commands, watched)).await
+    }
+
+    async fn execute_in_stages(
+        &self,
+        commands: &[SentCommand],
+        watched: Option<(Bytes, i64)>,
+    ) -> Vec<RespReply> {
         let (mut replies, mut queues) = (Vec::with_capacity(commands.len()), KeyQueues::new());
         let own = Cell::new(0);
         let answered = self.collection.as_ref().map_or(&own, |all| &all.answered);

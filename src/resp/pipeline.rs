@@ -4,6 +4,7 @@
 //! run in order, and those that have waited for the same key run as one batch. Any other command runs
 //! alone. Answers leave in the order of their commands.
 
+mod running;
 #[cfg(test)]
 mod tests;
 
@@ -12,14 +13,13 @@ use std::collections::hash_map::Entry;
 use std::mem::take;
 use std::ops::Range;
 use std::rc::Rc;
-use std::task::{Context, Poll};
+use std::task::Context;
 
 use bytes::Bytes;
 use fnv::FnvHashMap;
-use futures_util::StreamExt;
 use futures_util::future::LocalBoxFuture;
-use futures_util::stream::FuturesUnordered;
 
+use self::running::{NumberedWork, RunningWork};
 use super::batch::CommandBatch;
 use super::encoder::{RespVersion, encoded_bytes};
 use super::order::OrderKinds;
@@ -67,14 +67,6 @@ struct Unanswered {
 /// A database and a key.
 type DatabaseKey = (u8, Bytes);
 
-/// Work that has ended.
-struct FinishedWork {
-    key: Option<DatabaseKey>,
-    /// The numbers of the commands that the results belong to.
-    numbers: Vec<usize>,
-    results: Vec<RespReply>,
-}
-
 /// The command that runs alone. No further command is accepted until it has ended.
 enum Exclusive {
     Waiting(usize, Vec<CommandBatch>),
@@ -96,7 +88,7 @@ pub(super) struct CommandPipeline {
     /// The kinds of all commands since no key was in use. While all are plain, none waits for another key.
     kinds: OrderKinds,
     exclusive: Option<Exclusive>,
-    running: FuturesUnordered<LocalBoxFuture<'static, FinishedWork>>,
+    running: RunningWork,
 }
 
 impl CommandPipeline {
@@ -110,7 +102,7 @@ impl CommandPipeline {
             paused: Vec::new(),
             kinds: OrderKinds::NONE,
             exclusive: None,
-            running: FuturesUnordered::new(),
+            running: RunningWork::default(),
         }
     }
 
@@ -170,7 +162,7 @@ impl CommandPipeline {
                 }
                 Entry::Vacant(free) => {
                     let key = free.insert_entry(VecDeque::new()).key().clone();
-                    self.start(Some(key), vec![number], vec![batch]);
+                    self.start(key, vec![number], batch);
                 }
             },
             CommandWork::Alone(batches) => {
@@ -186,7 +178,7 @@ impl CommandPipeline {
             self.start_waiting(key);
         }
         let mut has_ended = false;
-        while let Poll::Ready(Some(finished)) = self.running.poll_next_unpin(cx) {
+        while let Some(finished) = self.running.next_finished(cx) {
             has_ended = true;
             let mut results = finished.results.into_iter();
             for number in finished.numbers {
@@ -221,19 +213,13 @@ impl CommandPipeline {
         self.first > before
     }
 
-    fn start(&mut self, key: Option<DatabaseKey>, numbers: Vec<usize>, batches: Vec<CommandBatch>) {
-        let run = self.run.clone();
-        self.running.push(Box::pin(async move {
-            let mut results = Vec::new();
-            for batch in batches {
-                results.extend(run(batch).await);
-            }
-            FinishedWork {
-                key,
-                numbers,
-                results,
-            }
-        }));
+    fn start(&mut self, key: DatabaseKey, numbers: Vec<usize>, batch: CommandBatch) {
+        let (key, results) = (Some(key), (self.run)(batch));
+        self.running.push(NumberedWork {
+            key,
+            numbers,
+            results,
+        });
     }
 
     /// The kinds of the commands with these numbers that have not ended.
@@ -275,7 +261,7 @@ impl CommandPipeline {
             batch.join(next);
         }
         self.keys.insert(key.clone(), waiting);
-        self.start(Some(key), numbers, vec![batch]);
+        self.start(key, numbers, batch);
     }
 
     fn start_exclusive(&mut self) {
@@ -283,7 +269,18 @@ impl CommandPipeline {
             && let Some(Exclusive::Waiting(number, batches)) = self.exclusive.take()
         {
             self.exclusive = Some(Exclusive::Running);
-            self.start(None, vec![number], batches);
+            let run = self.run.clone();
+            self.running.push(NumberedWork {
+                key: None,
+                numbers: vec![number],
+                results: Box::pin(async move {
+                    let mut results = Vec::new();
+                    for batch in batches {
+                        results.extend(run(batch).await);
+                    }
+                    results
+                }),
+            });
         }
     }
 

@@ -124,7 +124,9 @@ impl Lane {
         if !self.flights.iter().all(lets_pass) || self.flights.len() >= MAX_PEER_FLIGHTS {
             return None;
         }
-        let (mut load, mut waiting) = (BatchLoad::default(), Vec::<AwaitedReply>::new());
+        let most = Some(self.queue.len().min(MAX_BATCH_OPS)).filter(|most| *most > 0)?;
+        let mut load = BatchLoad::with_capacity(most);
+        let mut waiting = Vec::<AwaitedReply>::with_capacity(most);
         let (mut long, mut held) = (None, Vec::<Queued>::new());
         while waiting.len() < MAX_BATCH_OPS
             && long.is_none()

@@ -1,20 +1,32 @@
 //! The operations of one batch. States of one key that wait together travel as one, so a busy key
 //! costs its other owners one merge for each batch, however many clients write it.
 
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
+
 use crate::dynamo::record::{State, sync};
 use crate::limits::MAX_BATCH_BYTES;
 use crate::wire::peer::{Action, Op};
 use crate::wire::state::{decode_state, encode_state, size_hint};
 
 /// The operations of a batch that is being filled.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct BatchLoad {
-    /// Each with its merged state, if others have joined it.
-    ops: Vec<(Op, Option<State>)>,
+    ops: Vec<Op>,
+    /// The merged states of those that others have joined, by their places.
+    merged: BTreeMap<usize, State>,
     bytes: usize,
 }
 
 impl BatchLoad {
+    pub(super) fn with_capacity(operations: usize) -> Self {
+        Self {
+            ops: Vec::with_capacity(operations),
+            merged: BTreeMap::new(),
+            bytes: 0,
+        }
+    }
+
     /// Takes an operation, and returns the place of its result in the reply.
     ///
     /// # Errors
@@ -31,7 +43,7 @@ impl BatchLoad {
             return Err(op);
         }
         self.bytes += op.action.size();
-        self.ops.push((op, None));
+        self.ops.push(op);
         Ok(self.ops.len() - 1)
     }
 
@@ -42,13 +54,14 @@ impl BatchLoad {
         };
         let is_full = self.bytes >= 2 * MAX_BATCH_BYTES;
         let mut ops = self.ops.iter_mut().enumerate().filter(|_| !is_full);
-        let (place, (first, merged)) = ops.find(|(_, (first, _))| {
+        let (place, first) = ops.find(|(_, first)| {
             first.key == op.key && first.set == op.set && matches!(first.action, Action::Write(_))
         })?;
-        if let (None, Action::Write(own)) = (&merged, &first.action) {
-            *merged = decode_state(own).ok();
-        }
-        let merged = merged.as_mut()?;
+        let merged = match (self.merged.entry(place), &first.action) {
+            (Entry::Occupied(merged), _) => merged.into_mut(),
+            (Entry::Vacant(free), Action::Write(own)) => free.insert(decode_state(own).ok()?),
+            (Entry::Vacant(_), _) => return None,
+        };
         let before = size_hint(merged);
         *merged = sync(merged, &decode_state(new).ok()?);
         self.bytes = (self.bytes + size_hint(merged)).saturating_sub(before);
@@ -56,13 +69,12 @@ impl BatchLoad {
         Some(place)
     }
 
-    pub(super) fn into_ops(self) -> Vec<Op> {
-        let ops = self.ops.into_iter().map(|(mut op, merged)| {
-            if let Some(merged) = merged {
-                op.action = Action::Write(encode_state(&merged));
+    pub(super) fn into_ops(mut self) -> Vec<Op> {
+        for (place, merged) in &self.merged {
+            if let Some(op) = self.ops.get_mut(*place) {
+                op.action = Action::Write(encode_state(merged));
             }
-            op
-        });
-        ops.collect()
+        }
+        self.ops
     }
 }
