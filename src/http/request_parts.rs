@@ -24,6 +24,7 @@ pub(super) fn default_options(request: &HttpRequest) -> Options {
         monotonic: false,
         sites: 1,
         protocol: Protocol::Http,
+        connection: None,
         trace: trace_of(request),
         user: caller_of(request).map(|caller| caller.name.clone()),
     }

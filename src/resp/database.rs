@@ -247,6 +247,7 @@ impl Database {
             sites: 1,
             protocol: Protocol::Redis,
             trace: self.trace,
+            connection: Some(self.client.id),
             user: self.caller.as_ref().map(|caller| caller.name.clone()),
         }
     }

@@ -308,6 +308,7 @@ pub(crate) fn options() -> Options {
         monotonic: false,
         sites: 1,
         protocol: Protocol::Http,
+        connection: None,
         trace: TraceId::new("test").unwrap(),
         user: None,
     }

@@ -151,11 +151,12 @@ const IMPURE: [&str; 8] = [
 ];
 
 /// Actors whose structs `http` may not name. It sends messages to recipients instead.
-const KEEPERS: [&str; 4] = [
+const KEEPERS: [&str; 5] = [
     "StoreKeeper",
     "RingKeeper",
-    "ReadCoordinator",
-    "WriteCoordinator",
+    "RequestCoordinator",
+    "KeyRead",
+    "KeyWrite",
 ];
 
 /// The imports that violate the table.

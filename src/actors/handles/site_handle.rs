@@ -270,6 +270,7 @@ impl SiteHandle {
             monotonic: !call.is_strict && matches!(request, HomeRequest::Read(..)),
             sites: call.sites,
             protocol: Protocol::Http,
+            connection: None,
             trace,
             user: None,
         };

@@ -186,7 +186,7 @@ impl LoggedOperation {
     pub fn read_ends(self, answer: &Result<ReadAnswer, Failure>, took: Duration) {
         let end = match answer {
             Ok(answer) => {
-                let siblings = answer.state.values().len();
+                let siblings = answer.state.value_count();
                 End {
                     outcome: "success",
                     result: if siblings > 0 { "ok" } else { "not_found" },

@@ -1,23 +1,25 @@
-//! Admits as many requests as the node allows, and starts a coordinator for each.
+//! Admits as many requests as the node allows, and starts a coordinator for each. Every key of a request is
+//! admitted by itself.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use actix::prelude::{Actor, AsyncContext, Context, Handler, ResponseFuture};
+use actix::prelude::{Actor, AsyncContext, Context, Handler, Message, ResponseFuture};
 use tokio::time::timeout_at;
 
 use crate::actors::requests::action_log::{ActionLog, LoggedOperation};
 use crate::actors::requests::action_sample::SAMPLE_PERIOD;
+use crate::actors::requests::chunk::{ChunkOrigin, OpenChunk};
 use crate::actors::requests::list_coordinator::ListCoordinator;
 use crate::actors::requests::other_sites::{OtherSites, home_of};
-use crate::actors::requests::read_coordinator::ReadCoordinator;
+use crate::actors::requests::read_coordinator::KeyRead;
 use crate::actors::requests::replica_router::ReplicaRouter;
 use crate::actors::requests::request::{
     AnswerTo, Failure, List, ListAnswer, Read, ReadAnswer, Write, WriteAnswer, refused_bytes,
 };
 use crate::actors::requests::sample::{RequestSample, SampledRequest};
-use crate::actors::requests::write_coordinator::WriteCoordinator;
+use crate::actors::requests::write_coordinator::KeyWrite;
 use crate::actors::view::background::Background;
 use crate::actors::view::deferred::Deferred;
 use crate::actors::view::replica::UNBOUNDED;
@@ -145,7 +147,7 @@ impl CountedAnswer for ReadAnswer {
     }
 
     fn count(&self, operation: Operation, counts: &OperationCounts) -> Outcome {
-        let siblings = self.state.values().len();
+        let siblings = self.state.value_count();
         counts.showed(siblings);
         if self.acks.hinted > 0 {
             counts.hinted(operation);
@@ -189,7 +191,6 @@ impl Drop for RequestPermit {
 }
 
 /// One per worker thread.
-#[derive(Debug)]
 pub struct Admission {
     router: ReplicaRouter,
     in_flight: InFlight,
@@ -201,7 +202,14 @@ pub struct Admission {
     next_request: u128,
     /// Numbers the requests for the sample.
     arrivals: u64,
+    reads: OpenChunk<KeyRead>,
+    writes: OpenChunk<KeyWrite>,
 }
+
+/// Starts the last coordinators once the mailbox is empty.
+#[derive(Message)]
+#[rtype(result = "()")]
+struct StartChunks;
 
 impl Admission {
     /// The admission of one worker. It reports latency to `background` and outcomes to `actions`.
@@ -222,6 +230,8 @@ impl Admission {
             sites: None,
             next_request: salt,
             arrivals: (salt >> 64) as u64,
+            reads: OpenChunk::new(),
+            writes: OpenChunk::new(),
         }
     }
 
@@ -230,6 +240,12 @@ impl Admission {
     pub fn with_sites(mut self, sites: OtherSites) -> Self {
         self.sites = Some(sites);
         self
+    }
+
+    fn start_chunks_later(&self, ctx: &mut Context<Self>) {
+        if self.reads.is_empty() && self.writes.is_empty() {
+            ctx.notify(StartChunks);
+        }
     }
 
     fn take_permit(&mut self, request: &SampledRequest) -> Result<RequestPermit, Failure> {
@@ -269,10 +285,19 @@ impl Drop for Admission {
     }
 }
 
+impl Handler<StartChunks> for Admission {
+    type Result = ();
+
+    fn handle(&mut self, _: StartChunks, _: &mut Self::Context) {
+        self.reads.start();
+        self.writes.start();
+    }
+}
+
 impl Handler<Read> for Admission {
     type Result = Deferred<Result<ReadAnswer, Failure>>;
 
-    fn handle(&mut self, read: Read, _ctx: &mut Self::Context) -> Self::Result {
+    fn handle(&mut self, read: Read, ctx: &mut Self::Context) -> Self::Result {
         let action = self.actions.read(&read);
         let request = SampledRequest::new(Operation::Get, read.key.as_bytes(), &read.options);
         let permit = match self.take_permit(&request) {
@@ -310,7 +335,10 @@ impl Handler<Read> for Admission {
                 sites.forward(request, deadline, HomeAnswer::of_read, ends);
             }
             (Ok(_), _) => {
-                ReadCoordinator::new(self.router.clone(), read, deadline, ends).start();
+                self.start_chunks_later(ctx);
+                let (origin, router) = (ChunkOrigin::of(&read.options), self.router.clone());
+                self.reads
+                    .push(origin, Box::new(KeyRead::new(router, read, deadline, ends)));
             }
             (Err(why), _) => ends.send(Err(Failure::Site(why))),
         }
@@ -321,7 +349,7 @@ impl Handler<Read> for Admission {
 impl Handler<Write> for Admission {
     type Result = Deferred<Result<WriteAnswer, Failure>>;
 
-    fn handle(&mut self, mut write: Write, _ctx: &mut Self::Context) -> Self::Result {
+    fn handle(&mut self, mut write: Write, ctx: &mut Self::Context) -> Self::Result {
         let operation = match write.operation.op.kind() {
             WriteKind::Create => Operation::Create,
             WriteKind::Put => Operation::Put,
@@ -374,8 +402,10 @@ impl Handler<Write> for Admission {
                         .max(Some(self.router.write_quorum(None)));
                     ends = others.after(sites, deadline, ends);
                 }
-                WriteCoordinator::new(self.router.clone(), write, anonymous, deadline, ends)
-                    .start();
+                self.start_chunks_later(ctx);
+                let (origin, router) = (ChunkOrigin::of(&write.options), self.router.clone());
+                let write = Box::new(KeyWrite::new(router, write, anonymous, deadline, ends));
+                self.writes.push(origin, write);
             }
             (Err(why), _) => ends.send(Err(Failure::Site(why))),
         }

@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::FutureExt;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout_at};
 
@@ -40,7 +41,7 @@ pub(super) struct ReplicaDelivery {
 
 impl ReplicaDelivery {
     /// Has the replica merge a state or an excerpt, durably.
-    pub(super) async fn send(self, state: Bytes) -> Result<(), Fault> {
+    pub(super) async fn send(&self, state: Bytes) -> Result<(), Fault> {
         let mut pause = Duration::ZERO;
         loop {
             match self.write(state.clone()).await {
@@ -82,7 +83,7 @@ impl ReplicaDelivery {
         }
     }
 
-    async fn write(&self, state: Bytes) -> Result<(), Fault> {
+    fn write(&self, state: Bytes) -> impl Future<Output = Result<(), Fault>> {
         let (key, context) = (self.key.clone(), self.context);
         let write = ReplicaWrite {
             key,
@@ -90,7 +91,7 @@ impl ReplicaDelivery {
             context,
         };
         let taken = self.router.replica(&self.to).write.send(write);
-        taken.await.unwrap_or(Err(Fault::Broken))
+        taken.map(|outcome| outcome.unwrap_or(Err(Fault::Broken)))
     }
 
     /// Starts a catch-up, or joins the running one.

@@ -32,11 +32,6 @@ impl RequestKnowledge {
     pub(super) fn at(&self, time: Duration) -> Instant {
         self.began + time
     }
-
-    /// How long it is until a time of the request.
-    pub(super) fn until(&self, time: Duration) -> Duration {
-        time.saturating_sub(self.elapsed())
-    }
 }
 
 impl Knowledge for RequestKnowledge {

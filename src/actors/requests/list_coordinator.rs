@@ -7,13 +7,13 @@ mod tests;
 use std::pin::pin;
 use std::time::Duration;
 
-use actix::Actor;
 use bytes::Bytes;
 use futures_util::stream::{self, FuturesUnordered, StreamExt};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep_until, timeout};
 
-use crate::actors::requests::read_coordinator::ReadCoordinator;
+use crate::actors::requests::coordinator::KeyOperation;
+use crate::actors::requests::read_coordinator::KeyRead;
 use crate::actors::requests::replica_router::ReplicaRouter;
 use crate::actors::requests::request::{
     Applied, Failure, List, ListAnswer, Listed, Read, ReadAnswer,
@@ -305,7 +305,7 @@ impl ListCoordinator {
         if !with_entries {
             read.wanted = Wanted::Entries(Vec::new());
         }
-        let read = ReadCoordinator::new(self.router.clone(), read, self.deadline, reply);
+        let read = KeyRead::new(self.router.clone(), read, self.deadline, reply);
         read.at(self.list.without_time.then_some(0)).start();
         answer
             .await

@@ -6,7 +6,10 @@
 pub mod action_log;
 mod action_sample;
 pub mod admission;
+pub mod calls;
 mod catch_up;
+mod chunk;
+pub mod coordinator;
 pub mod handle;
 mod knowledge;
 pub mod list_coordinator;

@@ -1,17 +1,19 @@
-//! The actor of one read. It carries out the commands of a [`ReadMachine`], and reports their
-//! outcomes as events.
+//! What a coordinator does for the read of one key. It carries out the commands of a [`ReadMachine`], and
+//! reports their outcomes as events.
 
 #[cfg(test)]
 mod tests;
 
 use std::time::Duration;
 
-use actix::prelude::{Actor, ActorContext, ActorFutureExt, AsyncContext, Context, WrapFuture};
 use bytes::Bytes;
+use futures_util::FutureExt;
 use slog::{debug, warn};
 use tokio::time::Instant;
 
+use crate::actors::requests::calls::PendingCalls;
 use crate::actors::requests::catch_up::ReplicaDelivery;
+use crate::actors::requests::coordinator::KeyOperation;
 use crate::actors::requests::knowledge::RequestKnowledge;
 use crate::actors::requests::memory::OperationMemory;
 use crate::actors::requests::read_counts::Counted;
@@ -38,7 +40,7 @@ const REPAIR_TIME: Duration = Duration::from_secs(4);
 const COMPARED_BYTES: usize = 4096;
 
 /// Owns one client's read, or the read before a write.
-pub struct ReadCoordinator {
+pub struct KeyRead {
     machine: Box<ReadMachine>,
     node: RequestKnowledge,
     key: Key,
@@ -56,10 +58,24 @@ pub struct ReadCoordinator {
     log: RequestLog,
     /// The commands that are not carried out yet.
     commands: Vec<ReadCommand>,
+    calls: PendingCalls<ReadArrival>,
 }
 
-impl ReadCoordinator {
-    /// A coordinator for a client's read. Its answer hides expired values.
+type DecodedReply = Result<Result<State, StateError>, Fault>;
+
+/// The end of a read's call.
+pub enum ReadArrival {
+    /// The record has so many bytes. The flag says whether an excerpt would do.
+    NoRoom(ReplicaCall, bool, u32),
+    Replied(ReplicaCall, Result<ReadReply, Fault>),
+    /// A large reply, back from another thread.
+    Decoded(ReplicaCall, Box<DecodedReply>),
+    WrittenBack(ReplicaCall, Result<(), Fault>),
+    Woken,
+}
+
+impl KeyRead {
+    /// A client's read. Its answer hides expired values.
     pub fn new(
         router: ReplicaRouter,
         read: Read,
@@ -75,7 +91,7 @@ impl ReadCoordinator {
         Self::with(router, read, (purpose, needed), deadline, reply.into())
     }
 
-    /// A coordinator for the read before a write. It asks R owners, and settles for the write's own
+    /// The read before a write. It asks R owners, and settles for the write's own
     /// quorum if fewer answer.
     pub fn for_write(
         router: ReplicaRouter,
@@ -136,34 +152,36 @@ impl ReadCoordinator {
             deadline,
             reply: Some(reply),
             commands,
+            calls: PendingCalls::new(),
         }
     }
 
-    fn on(&mut self, event: ReadEvent, ctx: &mut Context<Self>) {
+    fn on(&mut self, event: ReadEvent) {
         self.machine.handle(event, &self.node, &mut self.commands);
-        self.carry_out(ctx);
+        self.carry_out();
     }
 
-    fn carry_out(&mut self, ctx: &mut Context<Self>) {
+    fn carry_out(&mut self) {
         let mut commands = std::mem::take(&mut self.commands);
         for command in commands.drain(..) {
             let router = &self.node.router;
             match command {
-                ReadCommand::Ask(call, takes_excerpt) => self.ask(call, takes_excerpt, ctx),
+                ReadCommand::Ask(call, takes_excerpt) => self.ask(call, takes_excerpt),
                 ReadCommand::Hedge => router.counts().count(Counted::Hedge),
                 ReadCommand::WriteBack(calls, result) => {
                     router.counts().count(Counted::WriteBack);
                     let (state, holder) = encoded(result);
                     for call in calls {
                         let delivery = self.delivery(&call, holder.clone());
-                        self.write_back(call, delivery.send(state.clone()), ctx);
+                        let state = state.clone();
+                        self.calls.add(Box::pin(async move {
+                            ReadArrival::WrittenBack(call, delivery.send(state).await)
+                        }));
                     }
                 }
-                ReadCommand::Wake(at) => {
-                    ctx.run_later(self.node.until(at), |act, ctx| {
-                        act.on(ReadEvent::Woken, ctx);
-                    });
-                }
+                ReadCommand::Wake(at) => self
+                    .calls
+                    .add_alarm(self.node.at(at), || ReadArrival::Woken),
                 ReadCommand::NoteIncoming => {
                     router.read_incoming(self.machine.view(), self.key.hash().partition());
                 }
@@ -177,9 +195,6 @@ impl ReadCoordinator {
             }
         }
         self.commands = commands;
-        if self.machine.is_done() {
-            ctx.stop();
-        }
     }
 
     fn context(&self, call: &ReplicaCall) -> ReplicaContext {
@@ -202,39 +217,32 @@ impl ReadCoordinator {
         }
     }
 
-    fn ask(&self, call: ReplicaCall, takes_excerpt: bool, ctx: &mut Context<Self>) {
-        let (sent, asked) = (self.read(&call, takes_excerpt), Instant::now());
-        let sent = self.node.router.replica(&call.node).read.send(sent);
-        ctx.spawn(sent.into_actor(self).map(move |outcome, act, ctx| {
+    fn ask(&mut self, call: ReplicaCall, takes_excerpt: bool) {
+        let (read, router) = (self.read(&call, takes_excerpt), self.node.router.clone());
+        let asked = (call.node != *router.me()).then(Instant::now);
+        let sent = router.replica(&call.node).read.send(read);
+        self.calls.add(Box::pin(sent.map(move |outcome| {
             let outcome = outcome.unwrap_or(Err(Fault::Broken));
             if let Err(Fault::NoRoom(bytes)) = outcome {
-                act.source.get_or_insert_with(|| call.node.clone());
-                return act.ask_with_room(call, (takes_excerpt, bytes), ctx);
+                return ReadArrival::NoRoom(call, takes_excerpt, bytes);
             }
-            if outcome.is_ok() && call.node != act.machine.view().me {
-                act.node.router.replied(asked.elapsed());
+            if let (Ok(_), Some(asked)) = (&outcome, asked) {
+                router.replied(asked.elapsed());
             }
-            act.replied(call, outcome, ctx);
-        }));
+            ReadArrival::Replied(call, outcome)
+        })));
     }
 
-    fn ask_with_room(
-        &self,
-        call: ReplicaCall,
-        (takes_excerpt, bytes): (bool, u32),
-        ctx: &mut Context<Self>,
-    ) {
+    fn ask_with_room(&mut self, call: ReplicaCall, takes_excerpt: bool, bytes: u32) {
+        self.source.get_or_insert_with(|| call.node.clone());
         let (router, memory) = (self.node.router.clone(), self.memory.clone());
         let (read, node) = (self.read(&call, takes_excerpt), call.node.clone());
         let again = async move {
             (memory.widen(router.operations(), bytes, read.context.deadline)).await?;
             router.read_within(&node, read, &memory).await
         };
-        ctx.spawn(
-            again
-                .into_actor(self)
-                .map(|outcome, act, ctx| act.replied(call, outcome, ctx)),
-        );
+        let again = again.map(|outcome| ReadArrival::Replied(call, outcome));
+        self.calls.add(Box::pin(again));
     }
 
     fn read(&self, call: &ReplicaCall, takes_excerpt: bool) -> ReplicaRead {
@@ -251,24 +259,20 @@ impl ReadCoordinator {
         }
     }
 
-    fn replied(
-        &mut self,
-        call: ReplicaCall,
-        outcome: Result<ReadReply, Fault>,
-        ctx: &mut Context<Self>,
-    ) {
+    fn replied(&mut self, call: ReplicaCall, outcome: Result<ReadReply, Fault>) {
         let decode = |reply: ReadReply| {
             reply.map_or_else(|| Ok(State::default()), |it| decode_state_or_excerpt(&it))
         };
         if matches!(&outcome, Ok(Some(state)) if has_many_entries(state)) {
-            let decoded = off_worker(true, move || outcome.map(decode)).into_actor(self);
-            ctx.spawn(decoded.map(|outcome, act, ctx| act.decoded(call, outcome, ctx)));
+            let decoded = off_worker(true, move || Box::new(outcome.map(decode)));
+            let decoded = decoded.map(|outcome| ReadArrival::Decoded(call, outcome));
+            self.calls.add(Box::pin(decoded));
         } else {
             let outcome = outcome.map(|reply| match reply {
                 Some(bytes) if bytes.len() <= COMPARED_BYTES => self.decode_once(bytes),
                 other => decode(other),
             });
-            self.decoded(call, outcome, ctx);
+            self.decoded(call, outcome);
         }
     }
 
@@ -281,12 +285,7 @@ impl ReadCoordinator {
         Ok(state)
     }
 
-    fn decoded(
-        &mut self,
-        call: ReplicaCall,
-        outcome: Result<Result<State, StateError>, Fault>,
-        ctx: &mut Context<Self>,
-    ) {
+    fn decoded(&mut self, call: ReplicaCall, outcome: DecodedReply) {
         let outcome = outcome.and_then(|state| {
             state.map_err(|error| {
                 warn!(self.log.open(), "invalid record state from a replica";
@@ -298,18 +297,7 @@ impl ReadCoordinator {
             debug!(self.log.open(), "replica did not answer";
                 "quorate.peer" => %call.node, "quorate.fault" => ?fault);
         }
-        self.on(ReadEvent::Replied(call, outcome), ctx);
-    }
-
-    fn write_back(
-        &self,
-        call: ReplicaCall,
-        sent: impl Future<Output = Result<(), Fault>> + 'static,
-        ctx: &mut Context<Self>,
-    ) {
-        ctx.spawn(sent.into_actor(self).map(|outcome, act, ctx| {
-            act.on(ReadEvent::WrittenBack(call, outcome), ctx);
-        }));
+        self.on(ReadEvent::Replied(call, outcome));
     }
 
     fn repair(&self, mut delivery: ReplicaDelivery, state: Bytes) {
@@ -343,6 +331,9 @@ impl ReadCoordinator {
             (Ok(found), Some(now)) => reply.send(Ok(found.without_expired(now))),
             (Ok(found), None) if is_for_client && found.state.has_expiry() => {
                 let time = self.node.router.time().clone();
+                if let Some(now) = time.now() {
+                    return reply.send(Ok(found.without_expired(now)));
+                }
                 actix::spawn(async move {
                     let now = time.wait().await.ok_or(Failure::TimeUnknown);
                     reply.send(now.map(|now| found.without_expired(now)));
@@ -362,15 +353,36 @@ fn encoded(ReadResult { state, holder }: ReadResult) -> (Bytes, Option<NodeId>) 
     (encode(&state), holder)
 }
 
-impl Actor for ReadCoordinator {
-    type Context = Context<Self>;
+impl KeyOperation for KeyRead {
+    type Event = ReadArrival;
 
-    fn started(&mut self, ctx: &mut Self::Context) {
+    fn begin(&mut self) {
         let router = &self.node.router;
         if self.key.is_long() && router.view().level() < Level::Lifetimes {
-            self.answer(Err(Failure::MemberTooOld(router.holding_level_back())));
-            return ctx.stop();
+            return self.answer(Err(Failure::MemberTooOld(router.holding_level_back())));
         }
-        self.carry_out(ctx);
+        self.carry_out();
+    }
+
+    fn calls(&mut self) -> &mut PendingCalls<ReadArrival> {
+        &mut self.calls
+    }
+
+    fn handle(&mut self, arrival: ReadArrival) {
+        match arrival {
+            ReadArrival::NoRoom(call, takes_excerpt, bytes) => {
+                self.ask_with_room(call, takes_excerpt, bytes);
+            }
+            ReadArrival::Replied(call, outcome) => self.replied(call, outcome),
+            ReadArrival::Decoded(call, outcome) => self.decoded(call, *outcome),
+            ReadArrival::WrittenBack(call, outcome) => {
+                self.on(ReadEvent::WrittenBack(call, outcome));
+            }
+            ReadArrival::Woken => self.on(ReadEvent::Woken),
+        }
+    }
+
+    fn is_done(&self) -> bool {
+        self.machine.is_done()
     }
 }

@@ -8,7 +8,6 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use fnv::FnvHashMap;
 use slog::{Logger, o};
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -81,10 +80,10 @@ struct RouterState {
     quorums: Quorums,
     shared: RouterShared,
     /// The entries of the shared board, which a request looks at many times.
-    health: RefCell<FnvHashMap<NodeId, Arc<Health>>>,
+    health: ByNode<Arc<Health>>,
     retries: RefCell<RetryBudget>,
     hedge: RefCell<Hedge>,
-    replicas: RefCell<FnvHashMap<NodeId, Rc<Replica>>>,
+    replicas: ByNode<Rc<Replica>>,
     connect: Box<dyn Fn(&NodeId) -> Replica>,
     /// The reads that are not sampled yet, and when the next run of samples may begin.
     sampling: Cell<(u64, Instant)>,
@@ -92,6 +91,19 @@ struct RouterState {
     flipped: RefCell<(u64, BTreeSet<Partition>)>,
     catch_ups: RefCell<CatchUps>,
     log: Logger,
+}
+
+/// Something for each node, made on first use. Nodes are few, so a search costs less than the hash of a name.
+struct ByNode<T>(RefCell<Vec<(NodeId, T)>>);
+
+impl<T> ByNode<T> {
+    fn look_at<R>(&self, node: &NodeId, make: impl FnOnce() -> T, look: impl FnOnce(&T) -> R) -> R {
+        let mut known = self.0.borrow_mut();
+        if let Some((_, its)) = known.iter().find(|(id, _)| id == node) {
+            return look(its);
+        }
+        look(&known.push_mut((node.clone(), make())).1)
+    }
 }
 
 impl fmt::Debug for ReplicaRouter {
@@ -113,13 +125,13 @@ impl ReplicaRouter {
     ) -> Self {
         Self(Rc::new(RouterState {
             me: view.load().me.clone(),
-            health: RefCell::default(),
+            health: ByNode(RefCell::default()),
             retries: RefCell::default(),
             view,
             quorums,
             shared,
             hedge: RefCell::default(),
-            replicas: RefCell::default(),
+            replicas: ByNode(RefCell::default()),
             connect,
             sampling: Cell::new((ASK_ALL_EVERY, Instant::now())),
             flipped: RefCell::default(),
@@ -145,13 +157,7 @@ impl ReplicaRouter {
 
     /// The replica on a node.
     pub fn replica(&self, node: &NodeId) -> Rc<Replica> {
-        let mut replicas = self.0.replicas.borrow_mut();
-        if let Some(replica) = replicas.get(node) {
-            return replica.clone();
-        }
-        let replica = Rc::new((self.0.connect)(node));
-        replicas.insert(node.clone(), replica.clone());
-        replica
+        (self.0.replicas).look_at(node, || Rc::new((self.0.connect)(node)), Rc::clone)
     }
 
     /// Reads a replica, and again with more room if the record needs that.
@@ -175,19 +181,16 @@ impl ReplicaRouter {
     pub(super) async fn decide_within(
         &self,
         node: &NodeId,
-        mut asked: ReplicaDecide,
+        asked: &ReplicaDecide,
         memory: &OperationMemory,
     ) -> Result<DecideReply, Fault> {
         // A read of the whole record has made room for it already.
-        if asked.write.read.state().is_some_and(|it| !it.is_excerpt()) {
-            asked.context.room = None;
-            let reply = self.replica(node).decide.send(asked).await;
-            return reply.unwrap_or(Err(Fault::Broken));
-        }
+        let has_room = asked.write.read.state().is_some_and(|it| !it.is_excerpt());
         loop {
-            asked.context.room = Some(memory.room());
-            let reply = self.replica(node).decide.send(asked.clone()).await;
-            let Ok(Err(Fault::NoRoom(bytes))) = reply else {
+            let mut sent = asked.clone();
+            sent.context.room = (!has_room).then(|| memory.room());
+            let reply = self.replica(node).decide.send(sent).await;
+            let (&Ok(Err(Fault::NoRoom(bytes))), false) = (&reply, has_room) else {
                 return reply.unwrap_or(Err(Fault::Broken));
             };
             Box::pin(memory.widen(self.operations(), bytes, asked.context.deadline)).await?;
@@ -223,15 +226,7 @@ impl ReplicaRouter {
     }
 
     fn health<T>(&self, node: &NodeId, look: impl FnOnce(&Health) -> T) -> T {
-        let mut known = self.0.health.borrow_mut();
-        if let Some(health) = known.get(node) {
-            return look(health);
-        }
-        look(
-            known
-                .entry(node.clone())
-                .or_insert(self.0.shared.health.of(node)),
-        )
+        (self.0.health).look_at(node, || self.0.shared.health.of(node), |it| look(it))
     }
 
     /// Whether the node answers in normal time, as far as is known.

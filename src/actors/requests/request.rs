@@ -43,6 +43,8 @@ pub struct Options {
     pub protocol: Protocol,
     /// Follows the request through every node and log line.
     pub trace: TraceId,
+    /// The connection, if requests that arrive on it together are one pipeline.
+    pub connection: Option<u64>,
     /// The authenticated user, if any.
     pub user: Option<Arc<str>>,
 }

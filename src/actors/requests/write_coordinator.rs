@@ -1,32 +1,33 @@
-//! The actor of one write. It carries out the commands of a [`WriteMachine`], and reports their
-//! outcomes as events.
+//! What a coordinator does for the write of one key. It carries out the commands of a [`WriteMachine`], and
+//! reports their outcomes as events.
 
 mod hints;
 #[cfg(test)]
 mod tests;
 
+use std::future::pending;
 use std::sync::Arc;
+use std::task::Context;
 use std::time::Duration;
 
-use actix::prelude::{
-    Actor, ActorContext, ActorFutureExt, AsyncContext, Context, Handler, WrapFuture,
-};
 use bytes::Bytes;
+use futures_util::FutureExt;
 use slog::{debug, warn};
 use tokio::sync::oneshot;
-use tokio::time::{Instant, timeout_at};
+use tokio::time::Instant;
 
 use self::hints::MissedWrite;
+use crate::actors::requests::calls::{CallLimit, PendingCalls};
 use crate::actors::requests::catch_up::ReplicaDelivery;
+use crate::actors::requests::coordinator::{KeyOperation, handle_events};
 use crate::actors::requests::knowledge::RequestKnowledge;
 use crate::actors::requests::memory::OperationMemory;
-use crate::actors::requests::read_coordinator::ReadCoordinator;
+use crate::actors::requests::read_coordinator::KeyRead;
 use crate::actors::requests::replica_router::{ReplicaRouter, RequestLog};
 use crate::actors::requests::request::{AnswerTo, Failure, Read, Write, WriteAnswer};
 use crate::actors::view::replica::{
-    Ahead, AppliedUnsynced, ReplicaContext, ReplicaDecide, ReplicaRead,
+    Ahead, ReplicaContext, ReplicaDecide, ReplicaRead, UnsyncedNotice,
 };
-use crate::actors::view::timely::timely;
 use crate::crash_point::CrashPoint;
 use crate::dynamo::coordinator::{
     MissedOwner, ReplicaTarget, WriteCommand, WriteEvent, WriteMachine, WriteSettings,
@@ -42,8 +43,8 @@ use crate::wire::state::{decode_context, is_excerpt};
 use crate::wire::value::for_earlier_releases;
 
 /// Owns one client's write.
-pub struct WriteCoordinator {
-    machine: Box<WriteMachine>,
+pub struct KeyWrite {
+    machine: WriteMachine,
     node: RequestKnowledge,
     /// The key and the options.
     read: Read,
@@ -55,10 +56,13 @@ pub struct WriteCoordinator {
     log: RequestLog,
     /// The commands that are not carried out yet.
     commands: Vec<WriteCommand>,
+    calls: PendingCalls<WriteEvent>,
+    /// The quorum reads before it. They may outlast it, to repair replicas.
+    reads: Vec<KeyRead>,
 }
 
-impl WriteCoordinator {
-    /// A coordinator for one write; `anonymous` identifies it if its client did not.
+impl KeyWrite {
+    /// `anonymous` identifies the write if its client did not.
     pub fn new(
         router: ReplicaRouter,
         write: Write,
@@ -89,12 +93,7 @@ impl WriteCoordinator {
         };
         let key = operation.key.clone();
         Self {
-            machine: Box::new(WriteMachine::start(
-                operation,
-                settings,
-                &node,
-                &mut commands,
-            )),
+            machine: WriteMachine::start(operation, settings, &node, &mut commands),
             log: node.router.request_log(&options),
             node,
             read: Read::whole(key, options),
@@ -103,28 +102,27 @@ impl WriteCoordinator {
             deadline,
             reply: Some(reply.into()),
             commands,
+            calls: PendingCalls::new(),
+            reads: Vec::new(),
         }
     }
 
-    fn on(&mut self, event: WriteEvent, ctx: &mut Context<Self>) {
-        self.machine.handle(event, &self.node, &mut self.commands);
-        self.carry_out(ctx);
-    }
-
-    fn carry_out(&mut self, ctx: &mut Context<Self>) {
+    fn carry_out(&mut self) {
         let mut commands = std::mem::take(&mut self.commands);
         for command in commands.drain(..) {
             match command {
                 WriteCommand::AwaitTime => {
                     let time = self.node.router.time().clone();
-                    let known = async move { time.wait().await }.into_actor(self);
-                    ctx.spawn(known.map(|_, act, ctx| act.on(WriteEvent::TimeAwaited, ctx)));
+                    self.calls.add(Box::pin(async move {
+                        time.wait().await;
+                        WriteEvent::TimeAwaited
+                    }));
                 }
-                WriteCommand::Compare(owner, epoch) => self.compare(owner, epoch, ctx),
+                WriteCommand::Compare(owner, epoch) => self.compare(owner, epoch),
                 WriteCommand::Read {
                     needs_owner,
                     takes_excerpt,
-                } => self.read_first(needs_owner, takes_excerpt, ctx),
+                } => self.read_first(needs_owner, takes_excerpt),
                 WriteCommand::Decide {
                     target,
                     epoch,
@@ -134,7 +132,7 @@ impl WriteCoordinator {
                 } => {
                     let context = self.context(&target, epoch, until);
                     self.decider = Some((target.node.clone(), context.set));
-                    self.decide_write(target, write, is_early, context, ctx);
+                    self.decide_write(target.node, write, is_early, context);
                 }
                 WriteCommand::Replicate {
                     target,
@@ -143,21 +141,16 @@ impl WriteCoordinator {
                     until,
                 } => {
                     let context = self.context(&target, epoch, until);
-                    self.replicate(target, state, context, ctx);
+                    self.replicate(target, state, context);
                 }
                 WriteCommand::Wake(at) => {
-                    ctx.run_later(self.node.until(at), |act, ctx| {
-                        act.on(WriteEvent::Woken, ctx);
-                    });
+                    self.calls.add_alarm(self.node.at(at), || WriteEvent::Woken);
                 }
                 WriteCommand::Answer(answer) => self.answer(answer),
                 WriteCommand::Hint(missed) => self.hint(missed),
             }
         }
         self.commands = commands;
-        if self.machine.is_done() {
-            ctx.stop();
-        }
     }
 
     fn context(&self, target: &ReplicaTarget, epoch: u64, until: Duration) -> ReplicaContext {
@@ -203,7 +196,7 @@ impl WriteCoordinator {
         );
     }
 
-    fn compare(&self, owner: NodeId, epoch: u64, ctx: &mut Context<Self>) {
+    fn compare(&mut self, owner: NodeId, epoch: u64) {
         let (owner, until) = (
             ReplicaTarget::home(owner),
             self.node.since_start(self.deadline),
@@ -213,48 +206,47 @@ impl WriteCoordinator {
             wanted: Wanted::Context,
             context: self.context(&owner, epoch, until),
         };
-        let asked = (owner.node != *self.node.router.me()).then(Instant::now);
-        let sent = self.node.router.replica(&owner.node).read.send(read);
-        ctx.spawn(sent.into_actor(self).map(move |reply, act, ctx| {
+        let router = self.node.router.clone();
+        let asked = (owner.node != *router.me()).then(Instant::now);
+        let sent = router.replica(&owner.node).read.send(read);
+        self.calls.add(Box::pin(sent.map(move |reply| {
             let known = reply.unwrap_or(Err(Fault::Broken)).and_then(|reply| {
                 let known = reply.as_deref().map(decode_context).transpose();
                 Ok(known.or(Err(Fault::Damaged))?.unwrap_or_default())
             });
             if let (Ok(_), Some(asked)) = (&known, asked) {
-                act.node.router.replied(asked.elapsed());
+                router.replied(asked.elapsed());
             }
-            act.on(WriteEvent::Compared(known), ctx);
-        }));
+            WriteEvent::Compared(known)
+        })));
     }
 
-    fn read_first(&self, needs_owner: bool, takes_excerpt: bool, ctx: &mut Context<Self>) {
+    fn read_first(&mut self, needs_owner: bool, takes_excerpt: bool) {
         let ((sender, found), router) = (oneshot::channel(), self.node.router.clone());
         let mut read = self.read.clone();
         if takes_excerpt {
             read.wanted = Wanted::Entries(Vec::new());
         }
-        let read = ReadCoordinator::for_write(router, (read, needs_owner), self.deadline, sender);
-        read.sharing(self.memory.clone()).start();
-        ctx.spawn(found.into_actor(self).map(|found, act, ctx| {
-            act.on(
-                WriteEvent::Read(found.unwrap_or(Err(Failure::NotServing))),
-                ctx,
-            );
-        }));
+        let read = KeyRead::for_write(router, (read, needs_owner), self.deadline, sender);
+        self.reads.reserve_exact(1);
+        self.reads
+            .push_mut(read.sharing(self.memory.clone()))
+            .begin();
+        let found = found.map(|it| WriteEvent::Read(it.unwrap_or(Err(Failure::NotServing))));
+        self.calls.add(Box::pin(found));
     }
 
     fn decide_write(
-        &self,
-        decider: ReplicaTarget,
+        &mut self,
+        decider: NodeId,
         write: Arc<DecideRequest>,
         is_early: bool,
         context: ReplicaContext,
-        ctx: &mut Context<Self>,
     ) {
-        let router = &self.node.router;
+        let (router, memory) = (self.node.router.clone(), self.memory.clone());
         let ahead = match is_early {
             false => Ahead::No,
-            true if decider.node == *router.me() => Ahead::Message(ctx.address().recipient()),
+            true if decider == *router.me() => Ahead::Message(self.await_unsynced()),
             true => Ahead::Reply,
         };
         let asked = ReplicaDecide {
@@ -263,47 +255,40 @@ impl WriteCoordinator {
             context,
             ahead,
         };
-        let sent = (router.clone(), decider.node.clone(), self.memory.clone());
-        let sent = async move { sent.0.decide_within(&sent.1, asked, &sent.2).await };
-        let sent = timely(context.deadline, sent).into_actor(self);
-        ctx.spawn(sent.map(move |outcome, act, ctx| {
-            let outcome = outcome.unwrap_or(Err(Fault::TimedOut));
-            if let Err(fault) = &outcome {
-                debug!(act.log.open(), "creating a new version failed";
-                    "quorate.peer" => %decider.node,
-                    "quorate.fault" => ?fault);
-            }
-            act.on(WriteEvent::Decided(outcome), ctx);
-        }));
+        let limit = CallLimit {
+            has_grace: true,
+            ..CallLimit::new(context.deadline, || {
+                WriteEvent::Decided(Err(Fault::TimedOut))
+            })
+        };
+        let sent = Box::pin(async move {
+            WriteEvent::Decided(router.decide_within(&decider, &asked, &memory).await)
+        });
+        self.calls.add_limited(limit, sent);
     }
 
-    fn replicate(
-        &self,
-        target: ReplicaTarget,
-        state: Bytes,
-        context: ReplicaContext,
-        ctx: &mut Context<Self>,
-    ) {
-        let epoch = context.epoch;
-        let taken = self.delivery(target.node.clone(), context).send(state);
-        let taken = timeout_at(context.deadline, taken).into_actor(self);
-        ctx.spawn(taken.map(move |outcome, act, ctx| {
-            let outcome = outcome.unwrap_or(Err(Fault::TimedOut));
-            if let Err(fault) = outcome {
-                debug!(act.log.open(), "replica write failed";
-                    "quorate.peer" => %target.node, "quorate.fault" => ?fault);
-            } else if act.reply.is_none() {
-                CrashPoint::Answered.pass();
+    fn await_unsynced(&mut self) -> UnsyncedNotice {
+        let (notice, unsynced) = UnsyncedNotice::new();
+        self.calls.add(Box::pin(async move {
+            match unsynced.await {
+                Ok(applied) => WriteEvent::Syncing(applied),
+                Err(_has_synced_first) => pending().await,
             }
-            act.on(
-                WriteEvent::Replicated {
-                    target,
-                    epoch,
-                    outcome,
-                },
-                ctx,
-            );
         }));
+        notice
+    }
+
+    fn replicate(&mut self, target: ReplicaTarget, state: Bytes, context: ReplicaContext) {
+        let (delivery, epoch) = (self.delivery(target.node.clone(), context), context.epoch);
+        let event = move |outcome| WriteEvent::Replicated {
+            target,
+            epoch,
+            outcome,
+        };
+        let late = event.clone();
+        let limit = CallLimit::new(context.deadline, move || late(Err(Fault::TimedOut)));
+        let taken = Box::pin(async move { event(delivery.send(state).await) });
+        self.calls.add_limited(limit, taken);
     }
 
     fn answer(&mut self, mut answer: Result<WriteAnswer, Failure>) {
@@ -323,20 +308,49 @@ impl WriteCoordinator {
     }
 }
 
-impl Actor for WriteCoordinator {
-    type Context = Context<Self>;
+impl KeyOperation for KeyWrite {
+    type Event = WriteEvent;
 
-    fn started(&mut self, ctx: &mut Self::Context) {
-        let left = self.deadline.saturating_duration_since(Instant::now());
-        ctx.run_later(left, |act, ctx| act.on(WriteEvent::Deadline, ctx));
-        self.carry_out(ctx);
+    fn begin(&mut self) {
+        self.calls.add_alarm(self.deadline, || WriteEvent::Deadline);
+        self.carry_out();
     }
-}
 
-impl Handler<AppliedUnsynced> for WriteCoordinator {
-    type Result = ();
+    fn calls(&mut self) -> &mut PendingCalls<WriteEvent> {
+        &mut self.calls
+    }
 
-    fn handle(&mut self, AppliedUnsynced(applied): AppliedUnsynced, ctx: &mut Context<Self>) {
-        self.on(WriteEvent::Syncing(applied), ctx);
+    fn handle(&mut self, event: WriteEvent) {
+        if let (WriteEvent::Decided(Err(fault)), Some((decider, _))) = (&event, &self.decider) {
+            debug!(self.log.open(), "creating a new version failed";
+                "quorate.peer" => %decider, "quorate.fault" => ?fault);
+        } else if let WriteEvent::Replicated {
+            target, outcome, ..
+        } = &event
+        {
+            if let Err(fault) = outcome {
+                debug!(self.log.open(), "replica write failed";
+                    "quorate.peer" => %target.node, "quorate.fault" => ?fault);
+            } else if self.reply.is_none() {
+                CrashPoint::Answered.pass();
+            }
+        }
+        self.machine.handle(event, &self.node, &mut self.commands);
+        self.carry_out();
+    }
+
+    fn turn(&mut self, now: Option<Instant>, cx: &mut Context<'_>) -> bool {
+        let goes_on = handle_events(self, now, cx);
+        self.reads.retain_mut(|read| read.turn(now, cx));
+        goes_on || !self.reads.is_empty()
+    }
+
+    fn first_limit(&mut self) -> Option<Instant> {
+        let of_reads = self.reads.iter_mut().filter_map(KeyRead::first_limit);
+        of_reads.chain(self.calls.first_limit()).min()
+    }
+
+    fn is_done(&self) -> bool {
+        self.machine.is_done()
     }
 }

@@ -1,11 +1,12 @@
 //! The messages a replica understands. The local store and a remote peer handle the same ones, so
 //! a coordinator cannot tell them apart.
 
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use actix::{Message, Recipient};
 use bytes::Bytes;
+use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use crate::dynamo::key::Key;
@@ -79,15 +80,29 @@ pub enum Ahead {
     /// Not at all.
     No,
     /// In a message from the local store. The reply follows the sync.
-    Message(Recipient<AppliedUnsynced>),
+    Message(UnsyncedNotice),
     /// In the reply of another node, as [`DecideReply::Unsynced`].
     Reply,
 }
 
-/// A write is decided and not durable yet. It may be sent to other replicas.
-#[derive(Debug, Message)]
-#[rtype(result = "()")]
-pub struct AppliedUnsynced(pub AppliedWrite);
+/// The way to tell a coordinator that its write is decided and not durable yet. It may then be sent to other replicas.
+#[derive(Debug, Clone)]
+pub struct UnsyncedNotice(Arc<Mutex<Option<oneshot::Sender<AppliedWrite>>>>);
+
+impl UnsyncedNotice {
+    /// Creates both ends.
+    pub fn new() -> (Self, oneshot::Receiver<AppliedWrite>) {
+        let (sender, receiver) = oneshot::channel();
+        (Self(Arc::new(Mutex::new(Some(sender)))), receiver)
+    }
+
+    /// Only the first of all its clones has an effect.
+    pub fn send(&self, applied: AppliedWrite) {
+        if let Some(sender) = self.0.lock().ok().and_then(|mut it| it.take()) {
+            drop(sender.send(applied));
+        }
+    }
+}
 
 /// Asks for the keys with a value of all partitions that the replica serves.
 #[derive(Debug, Clone, Message)]

@@ -12,7 +12,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 const BELATED: Duration = Duration::from_millis(100);
 
 /// Extra time to read pending replies. It is well within the margin of P6.
-const GRACE: Duration = Duration::from_millis(150);
+pub(crate) const GRACE: Duration = Duration::from_millis(150);
 
 /// Whether a timer with this deadline has fired much too late.
 pub(crate) fn is_belated(due: Instant) -> bool {

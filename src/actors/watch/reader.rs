@@ -5,14 +5,14 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use actix::Actor;
 use bytes::Bytes;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use super::shared_calls::SharedCalls;
+use crate::actors::requests::coordinator::KeyOperation;
 use crate::actors::requests::list_coordinator::ListCoordinator;
-use crate::actors::requests::read_coordinator::ReadCoordinator;
+use crate::actors::requests::read_coordinator::KeyRead;
 use crate::actors::requests::replica_router::ReplicaRouter;
 use crate::actors::requests::request::{
     Applied, Failure, List, ListAnswer, Options, Read, ReadAnswer,
@@ -168,7 +168,7 @@ impl WatchReader {
 
     async fn coordinate(&self, read: Read, time: Duration) -> Result<ReadAnswer, Failure> {
         let (reply, answer) = oneshot::channel();
-        ReadCoordinator::new(self.router.clone(), read, Instant::now() + time, reply).start();
+        KeyRead::new(self.router.clone(), read, Instant::now() + time, reply).start();
         let found = answer.await.unwrap_or(Err(ABANDONED))?;
         self.traffic.saw_record(size_hint(&found.state));
         Ok(found)

@@ -65,6 +65,7 @@ async fn read(records: &ClientApi, key: &Key, trace: TraceId) -> Result<Value, A
             monotonic: false,
             sites: 1,
             protocol: Protocol::Http,
+            connection: None,
             trace,
             user: None,
         },

@@ -10,6 +10,7 @@ use tokio::sync::oneshot;
 use tokio::time::pause;
 
 use super::*;
+use crate::actors::requests::coordinator::RequestCoordinator;
 use crate::actors::requests::request::Applied;
 use crate::dynamo::coordinator::MAX_RESTARTS;
 use crate::dynamo::fixture::{id, owned_by};
@@ -21,15 +22,18 @@ use crate::wire::state::decode_state;
 
 type Outcome = oneshot::Receiver<Result<ReadAnswer, Failure>>;
 
-fn start_with(stage: &Stage, quorum: Option<usize>) -> (Addr<ReadCoordinator>, Outcome) {
+fn start_with(
+    stage: &Stage,
+    quorum: Option<usize>,
+) -> (Addr<RequestCoordinator<KeyRead>>, Outcome) {
     let (reply, outcome) = oneshot::channel();
     let (router, mut read) = (stage.router.clone(), a_read());
     read.options.quorum = quorum;
-    let coordinator = ReadCoordinator::new(router, read, in_time(2000), reply);
+    let coordinator = KeyRead::new(router, read, in_time(2000), reply);
     (coordinator.start(), outcome)
 }
 
-fn start(stage: &Stage) -> (Addr<ReadCoordinator>, Outcome) {
+fn start(stage: &Stage) -> (Addr<RequestCoordinator<KeyRead>>, Outcome) {
     start_with(stage, None)
 }
 

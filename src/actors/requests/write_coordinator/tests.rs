@@ -10,6 +10,7 @@ use actix::Addr;
 use tokio::time::pause;
 
 use super::*;
+use crate::actors::requests::coordinator::RequestCoordinator;
 use crate::actors::requests::request::Applied;
 use crate::actors::view::replica::DecideReply;
 use crate::dynamo::coordinator::MAX_RING_CHANGES;
@@ -22,7 +23,7 @@ use crate::testing::fake::{Answer, Stage, a_write, applied, has_stopped, in_time
 
 type Outcome = oneshot::Receiver<Result<WriteAnswer, Failure>>;
 
-fn start(stage: &Stage, write: Write) -> (Addr<WriteCoordinator>, Outcome) {
+fn start(stage: &Stage, write: Write) -> (Addr<RequestCoordinator<KeyWrite>>, Outcome) {
     let (reply, outcome) = oneshot::channel();
     let anonymous = RequestId {
         id: 77,
@@ -30,7 +31,7 @@ fn start(stage: &Stage, write: Write) -> (Addr<WriteCoordinator>, Outcome) {
     };
     let deadline = in_time(4000);
     let router = stage.router.clone();
-    let coordinator = WriteCoordinator::new(router, write, anonymous, deadline, reply);
+    let coordinator = KeyWrite::new(router, write, anonymous, deadline, reply);
     (coordinator.start(), outcome)
 }
 

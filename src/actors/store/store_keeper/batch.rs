@@ -18,7 +18,7 @@ use super::staged::StagedRecord;
 use super::store::{Destination, Store};
 use crate::actors::store::store_keeper::{ReceivedWrite, Recover};
 use crate::actors::view::replica::{
-    Ahead, AppliedUnsynced, AppliedWrite, DecideReply, ReplicaContext, ReplicaDecide,
+    Ahead, AppliedWrite, DecideReply, ReplicaContext, ReplicaDecide,
 };
 use crate::actors::view::ring_view::View;
 use crate::crash_point::CrashPoint;
@@ -200,9 +200,8 @@ impl<'a> GroupCommit<'a> {
         match ahead {
             Ahead::Reply if is_slow && is_allowed => return DecideReply::Unsynced(applied),
             Ahead::Message(coordinator) if is_allowed => {
-                let (coordinator, message) =
-                    (coordinator.clone(), AppliedUnsynced(applied.clone()));
-                self.send_ahead(move || coordinator.do_send(message));
+                let (coordinator, message) = (coordinator.clone(), applied.clone());
+                self.send_ahead(move || coordinator.send(message));
             }
             Ahead::No | Ahead::Reply | Ahead::Message(_) => {}
         }

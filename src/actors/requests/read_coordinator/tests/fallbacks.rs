@@ -3,12 +3,12 @@
 use tokio::time::pause;
 
 use super::{Stage, has_stopped, held, not_met, start, start_with, state, sync};
-use crate::actors::requests::read_coordinator::ReadCoordinator;
+use crate::actors::requests::coordinator::KeyOperation;
+use crate::actors::requests::read_coordinator::KeyRead;
 use crate::dynamo::fixture::id;
 use crate::dynamo::quorum::Fault;
 use crate::dynamo::ring::{MemberNumber, OwnerSet};
 use crate::testing::fake::{a_read, at_rest, in_time, settle};
-use actix::Actor;
 use tokio::sync::oneshot;
 
 fn standing_for(place: u16) -> OwnerSet {
@@ -109,7 +109,7 @@ async fn a_strict_read_asks_no_fallback() {
     let mut read = a_read();
     read.options.strict = true;
     let router = stage.router.clone();
-    let strict = ReadCoordinator::new(router, read, in_time(2000), reply).start();
+    let strict = KeyRead::new(router, read, in_time(2000), reply).start();
     read_at(&mut stage, "a", HOME, Ok(&[7])).await;
     for node in ["b", "c"] {
         read_at(&mut stage, node, HOME, Err(Fault::Unreachable)).await;
@@ -127,7 +127,7 @@ async fn p5_the_read_before_a_delete_waits_for_an_owner_and_fails_without_one() 
         stage.lose(&["b", "c"]);
         let (reply, mut outcome) = oneshot::channel();
         let (router, has_owner) = (stage.router.clone(), from_owner.is_ok());
-        ReadCoordinator::for_write(router, (a_read(), true), in_time(4000), reply).start();
+        KeyRead::for_write(router, (a_read(), true), in_time(4000), reply).start();
         let (_, _, from_a) = stage.read().await;
         read_at(&mut stage, "d", standing_for(1), Ok(&[])).await;
         // The owner is slow, so another fallback is asked.

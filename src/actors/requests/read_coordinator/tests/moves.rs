@@ -136,7 +136,7 @@ async fn too_few_owners_before_are_no_quorum_in_strict_mode_and_are_stood_in_for
         let mut read = a_read();
         read.options.strict = strict;
         let router = stage.router.clone();
-        let coordinator = ReadCoordinator::new(router, read, in_time(2000), reply);
+        let coordinator = KeyRead::new(router, read, in_time(2000), reply);
         let _coordinator = coordinator.start();
         let mut asked = all_asked(&mut stage).await;
         assert_eq!(roles(&asked), [("a", TO_BE), ("b", TO_BE)]);

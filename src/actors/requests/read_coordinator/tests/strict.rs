@@ -3,11 +3,11 @@
 use super::*;
 use crate::actors::view::background::{CROWD, WorkKind};
 
-fn start_strict(stage: &Stage) -> (Addr<ReadCoordinator>, Outcome) {
+fn start_strict(stage: &Stage) -> (Addr<RequestCoordinator<KeyRead>>, Outcome) {
     let (reply, outcome) = oneshot::channel();
     let mut read = a_read();
     read.options.strict = true;
-    let coordinator = ReadCoordinator::new(stage.router.clone(), read, in_time(2000), reply);
+    let coordinator = KeyRead::new(stage.router.clone(), read, in_time(2000), reply);
     (coordinator.start(), outcome)
 }
 
@@ -179,7 +179,7 @@ async fn a_monotonic_read_waits_for_its_write_back_but_does_not_fail_with_it() {
         pause();
         let (mut stage, mut read, (reply, mut outcome)) = (three(), a_read(), oneshot::channel());
         read.options.monotonic = true;
-        ReadCoordinator::new(stage.router.clone(), read, in_time(2000), reply).start();
+        KeyRead::new(stage.router.clone(), read, in_time(2000), reply).start();
         for known in [&[7, 8][..], &[7]] {
             stage.read().await.2.send(Ok(held(known))).unwrap();
         }

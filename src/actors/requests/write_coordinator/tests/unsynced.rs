@@ -1,7 +1,7 @@
 //! Writes that are sent to the other owners while their deciding owner syncs.
 
 use super::*;
-use crate::actors::view::replica::{Ahead, AppliedUnsynced};
+use crate::actors::view::replica::Ahead;
 
 fn report_before_sync(write: &ReplicaDecide) -> DecideReply {
     let reply = applied(&State::default(), write);
@@ -9,7 +9,7 @@ fn report_before_sync(write: &ReplicaDecide) -> DecideReply {
     else {
         panic!("no local decision that may go ahead: {write:?}")
     };
-    coordinator.do_send(AppliedUnsynced(done));
+    coordinator.send(done);
     reply
 }
 

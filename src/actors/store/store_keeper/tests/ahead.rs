@@ -4,12 +4,9 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use actix::{Actor, Context, Handler};
-use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
-
 use super::fixture::{Run, apply, put, run, run_with, write, written};
 use crate::actors::store::store_keeper::{CloseStore, StoreOp};
-use crate::actors::view::replica::{Ahead, AppliedUnsynced, DecideReply};
+use crate::actors::view::replica::{Ahead, DecideReply, UnsyncedNotice};
 use crate::dynamo::quorum::Fault;
 use crate::dynamo::record::{MAX_WRITERS_UNSYNCED, State};
 use crate::dynamo::version::Clock;
@@ -18,30 +15,16 @@ use crate::testing::fake_engine::FakeEngine;
 use crate::wire::peer::Done;
 use crate::wire::state::decode_state;
 
-struct Listener(UnboundedSender<AppliedUnsynced>);
-
-impl Actor for Listener {
-    type Context = Context<Self>;
-}
-
-impl Handler<AppliedUnsynced> for Listener {
-    type Result = ();
-
-    fn handle(&mut self, applied: AppliedUnsynced, _: &mut Context<Self>) {
-        self.0.send(applied).unwrap();
-    }
-}
-
 /// Replaces the value of k. Gives the state that went ahead, and whether the store has answered.
 async fn put_ahead(run: &Run) -> (Option<State>, bool) {
-    let (tell, mut told) = unbounded_channel();
+    let (tell, told) = UnsyncedNotice::new();
     let mut write = put("k", "2", Clock::of(&run.state("k").unwrap_or_default()));
-    write.ahead = Ahead::Message(Listener(tell).start().recipient());
+    write.ahead = Ahead::Message(tell);
     let is_answered = run.keeper.send(write).await.is_ok();
     let state = told
-        .recv()
         .await
-        .map(|AppliedUnsynced(applied)| decode_state(&applied.state).unwrap());
+        .ok()
+        .map(|applied| decode_state(&applied.state).unwrap());
     (state, is_answered)
 }
 
