@@ -13,7 +13,7 @@ use super::failure::from_io;
 use super::merge::merge_all;
 use super::opened::{NICE, Opened};
 use super::space::Room;
-use crate::{EngineError, Mutation, Sync};
+use crate::EngineError;
 
 /// A compaction that was abandoned for writes is tried again after this many steps, which are a
 /// second apart.
@@ -65,7 +65,7 @@ impl Compaction {
                 Ok(Err(why)) => return Err(opened.failure(why)),
                 Ok(Ok(false)) => Self::Abandoned(RETRY_AFTER),
                 Ok(Ok(true)) | Err(_) => {
-                    release(opened)?;
+                    opened.release()?;
                     Self::resting(opened, room)
                 }
             },
@@ -118,12 +118,5 @@ fn is_flushed(opened: &Opened) -> bool {
 fn flush(opened: &Opened) -> Result<(), EngineError> {
     opened.rotate(&opened.records)?;
     opened.rotate(&opened.hints)?;
-    release(opened)
-}
-
-/// Lets the engine drop old values and merged tables. It does so only after a later write, when it
-/// begins a new memtable.
-fn release(opened: &Opened) -> Result<(), EngineError> {
-    opened.commit(vec![Mutation::Meta("compacted", "".into())], Sync::Disk)?;
-    opened.rotate(&opened.meta)
+    opened.release()
 }

@@ -58,7 +58,7 @@ pub(super) struct Opened {
     pub(super) hints: Keyspace,
     pub(super) meta: Keyspace,
     pub(super) rows: RowCache,
-    tuning: Tuning,
+    pub(super) tuning: Tuning,
     ahead: Preallocator,
     /// The stale bytes in blob files when the last merge of all tables began.
     pub(super) stale_before: AtomicU64,
@@ -229,6 +229,13 @@ impl Opened {
         rotated.map(drop).map_err(|why| self.failure(why))
     }
 
+    /// Lets the engine drop old values and merged tables. It does so only after a later write, when it
+    /// begins a new memtable.
+    pub(super) fn release(&self) -> Result<(), EngineError> {
+        self.commit(vec![Mutation::Meta("compacted", "".into())], Sync::Disk)?;
+        self.rotate(&self.meta)
+    }
+
     pub(super) fn bytes(&self) -> u64 {
         let tables = self.records.disk_space() + self.hints.disk_space() + self.meta.disk_space();
         tables + self.database.write_buffer_size()
@@ -344,10 +351,33 @@ impl Opened {
                 if self.no_workers || self.has_stopped()? {
                     return Err(EngineError::Full);
                 }
+                self.merge_if_stalled(keyspace)?;
                 sleep(PAUSE);
             }
         }
         Ok(())
+    }
+
+    /// The workers start three merges after each flush, and may spend all of them on deeper levels. While
+    /// commits wait for level 0, no further flush would wake them, or delete the merged tables.
+    fn merge_if_stalled(&self, keyspace: &Keyspace) -> Result<(), EngineError> {
+        if keyspace.tree.l0_run_count() + HALT_MARGIN < RUNS_HALT
+            || self.database.active_compactions() > 0
+        {
+            return Ok(());
+        }
+        if *keyspace != self.meta && keyspace.tree.version_free_list_len() > 0 {
+            self.release()?;
+        }
+        let strategy = keyspace.config.compaction_strategy.clone();
+        let merged = keyspace.tree.compact(strategy, self.watermark());
+        merged.map_err(|why| self.failure(why.into()))
+    }
+
+    /// No snapshot reads a version that was replaced before this.
+    pub(super) fn watermark(&self) -> SeqNo {
+        let snapshots = &self.database.supervisor.snapshot_tracker;
+        snapshots.get_seqno_safe_to_gc()
     }
 
     /// Reserves journal space for the changes. The last of it is only for metadata.
@@ -379,4 +409,24 @@ fn journal_bytes(changes: &[Mutation]) -> u64 {
             }
     };
     changes.iter().map(one).sum::<usize>() as u64
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_commit_does_not_wait_forever_for_idle_workers() {
+        let dir = tempfile::tempdir().unwrap();
+        let opened = Opened::open(dir.path(), false, &MemoryBudget::default(), None).unwrap();
+        for _ in HALT_MARGIN..RUNS_HALT {
+            opened.records.insert("key", "old").unwrap();
+            // This flush wakes no worker.
+            opened.records.tree.flush_active_memtable(0).unwrap();
+        }
+        let key = Key::new("key".into()).unwrap();
+        let change = Mutation::Remove(key.hash().partition(), key);
+        opened.commit(vec![change], Sync::Os).unwrap();
+        assert_eq!(opened.records.tree.l0_run_count(), 0);
+    }
 }
