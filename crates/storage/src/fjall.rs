@@ -15,6 +15,7 @@ mod open_journals;
 mod open_snapshots;
 mod opened;
 mod options;
+mod pieces;
 mod preallocation;
 mod row_cache;
 mod snapshot;

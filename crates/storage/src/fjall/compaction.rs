@@ -10,8 +10,9 @@ use quorate_system::limits::lower_thread_priority;
 
 use super::blobs::FileSizes;
 use super::failure::from_io;
-use super::merge::merge_all;
+use super::merge::{MAX_UNMERGED, merge_all};
 use super::opened::{NICE, Opened};
+use super::pieces::{MIN_SPARE_TABLES, OUTER_KEYS, PiecePass, PieceStage, PieceStep};
 use super::space::Room;
 use crate::EngineError;
 
@@ -30,8 +31,10 @@ pub(super) enum Compaction {
     Wanted,
     /// The memtables are written out, which also frees the old journals.
     Flushing,
-    /// The merging thread, and the flag that stops it.
-    Merging(JoinHandle<fjall::Result<bool>>, Arc<AtomicBool>),
+    /// The merging thread, which returns the next state, and the flag that stops it.
+    Merging(JoinHandle<fjall::Result<Self>>, Arc<AtomicBool>),
+    /// A merge of all tables does not fit, and the next pieces wait.
+    InPieces(PiecePass),
     /// The number of steps until the retry.
     Abandoned(u32),
 }
@@ -40,39 +43,107 @@ impl Compaction {
     /// Takes the next step if it is due, on the thread that commits.
     pub(super) fn advance(self, opened: &Opened, room: Room) -> Result<Self, EngineError> {
         let may_begin = || is_flushed(opened) && opened.full_merge_bytes() <= room.spare();
+        let needs_pieces = || {
+            let tables = FileSizes::of(&opened.records).tables;
+            let unwritten = opened.database.write_buffer_size();
+            (unwritten + 1..tables + unwritten).contains(&room.spare()) && is_flushed(opened)
+        };
         Ok(match self {
-            Self::Wanted if may_begin() => {
+            Self::Wanted | Self::InPieces(_) if may_begin() => {
                 flush(opened)?;
                 Self::Flushing
             }
+            // A worker's merge would end first, and its old tables would keep the space that is counted here.
+            Self::Flushing if room.is_tight() && opened.database.active_compactions() > 0 => self,
             Self::Flushing if may_begin() => {
-                let stale = FileSizes::of(&opened.records).stale;
-                opened.stale_before.store(stale, Ordering::Relaxed);
-                let (records, stop) = (opened.records.clone(), Arc::default());
-                let stopped = Arc::clone(&stop);
-                // This merge cannot be stopped, so it runs only when its space is needed.
-                let hints = Some(opened.hints.clone())
-                    .filter(|hints| room.is_full() && hints.disk_space() <= room.spare());
-                let merging = thread::Builder::new().name("compaction".to_owned());
-                let merging = merging.spawn(move || {
-                    lower_thread_priority(NICE);
-                    hints.iter().try_for_each(fjall::Keyspace::major_compact)?;
-                    merge_all(&records, stopped)
-                });
-                Self::Merging(merging.map_err(from_io)?, stop)
+                let records = opened.records.clone();
+                Self::begin(opened, room, move |stop| {
+                    let has_finished = merge_all(&records, stop)?;
+                    Ok(if has_finished {
+                        Self::Idle
+                    } else {
+                        Self::Abandoned(RETRY_AFTER)
+                    })
+                })?
             }
+            Self::Wanted | Self::Flushing if needs_pieces() => {
+                let pass = PiecePass::new(&opened.records);
+                Self::begin(opened, room, move |_| Ok(Self::InPieces(pass)))?
+            }
+            Self::InPieces(pass) if needs_pieces() => Self::next_pieces(pass, opened, room)?,
             Self::Merging(merging, _) if merging.is_finished() => match merging.join() {
                 Ok(Err(why)) => return Err(opened.failure(why)),
-                Ok(Ok(false)) => Self::Abandoned(RETRY_AFTER),
-                Ok(Ok(true)) | Err(_) => {
+                Ok(Ok(Self::Idle)) | Err(_) => {
                     opened.release()?;
                     Self::resting(opened, room)
                 }
+                Ok(Ok(next @ Self::InPieces(_))) => {
+                    opened.release()?;
+                    next
+                }
+                Ok(Ok(next)) => next,
             },
             Self::Abandoned(left) => left.checked_sub(1).map_or(Self::Wanted, Self::Abandoned),
             Self::Idle => Self::resting(opened, room),
-            waiting @ (Self::Wanted | Self::Flushing | Self::Merging(..)) => waiting,
+            waiting @ (Self::Wanted | Self::Flushing | Self::Merging(..) | Self::InPieces(_)) => {
+                waiting
+            }
         })
+    }
+
+    /// Starts the first thread of a compaction, which merges the hints before the records.
+    fn begin(
+        opened: &Opened,
+        room: Room,
+        merge: impl FnOnce(Arc<AtomicBool>) -> fjall::Result<Self> + Send + 'static,
+    ) -> Result<Self, EngineError> {
+        let stale = FileSizes::of(&opened.records).stale;
+        opened.stale_before.store(stale, Ordering::Relaxed);
+        // This merge cannot be stopped, so it runs only when its space is needed.
+        let hints = Some(opened.hints.clone())
+            .filter(|hints| room.is_full() && hints.disk_space() <= room.spare());
+        Self::spawn(move |stop| {
+            hints.iter().try_for_each(fjall::Keyspace::major_compact)?;
+            merge(stop)
+        })
+    }
+
+    fn spawn(
+        merge: impl FnOnce(Arc<AtomicBool>) -> fjall::Result<Self> + Send + 'static,
+    ) -> Result<Self, EngineError> {
+        let stop = Arc::default();
+        let stopped = Arc::clone(&stop);
+        let merging = thread::Builder::new().name("compaction".to_owned());
+        let merging = merging.spawn(move || {
+            lower_thread_priority(NICE);
+            merge(stopped)
+        });
+        Ok(Self::Merging(merging.map_err(from_io)?, stop))
+    }
+
+    /// Continues a pass once the old tables are deleted. While a snapshot keeps them, more pieces would
+    /// only take space.
+    fn next_pieces(mut pass: PiecePass, opened: &Opened, room: Room) -> Result<Self, EngineError> {
+        let (database, table) = (&opened.database, opened.tuning.table);
+        let is_ready =
+            database.active_compactions() == 0 && room.spare() >= MIN_SPARE_TABLES * table;
+        if opened.records.tree.version_free_list_len() > 0 {
+            opened.release()?;
+        } else if is_ready && pass.stage == PieceStage::Mark {
+            flush_outer_keys(opened)?;
+            pass.stage = PieceStage::Gather;
+        } else if is_ready {
+            let step = PieceStep {
+                records: opened.records.clone(),
+                room,
+                table,
+                watermark: opened.watermark(),
+            };
+            return Self::spawn(move |stop| {
+                Ok(step.run(pass, &stop)?.map_or(Self::Idle, Self::InPieces))
+            });
+        }
+        Ok(Self::InPieces(pass))
     }
 
     /// The state without a request. Garbage in blob files is collected unasked, and needs no flush.
@@ -119,4 +190,16 @@ fn flush(opened: &Opened) -> Result<(), EngineError> {
     opened.rotate(&opened.records)?;
     opened.rotate(&opened.hints)?;
     opened.release()
+}
+
+/// Adds no table to a crowded level 0, since the engine would block the removals at its limit.
+fn flush_outer_keys(opened: &Opened) -> Result<(), EngineError> {
+    if opened.records.tree.l0_run_count() >= MAX_UNMERGED {
+        return Ok(());
+    }
+    for key in OUTER_KEYS {
+        let removed = opened.records.remove(key);
+        removed.map_err(|why| opened.failure(why))?;
+    }
+    flush(opened)
 }

@@ -22,7 +22,7 @@ use super::options::RECORDS;
 const OLD_INDEX: [u8; 2] = [u8::MAX; 2];
 
 /// A full merge is abandoned at this many unmerged tables. The engine slows writes down at 20.
-const MAX_UNMERGED: usize = 12;
+pub(super) const MAX_UNMERGED: usize = 12;
 /// Records between two checks.
 const CHECK_EVERY: u64 = 64;
 

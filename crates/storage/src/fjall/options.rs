@@ -53,7 +53,8 @@ const LZ4_WHEN_MERGED: [u8; 3] = [2, 0, 1];
 pub(super) struct Tuning {
     /// The size at which the memtable is flushed.
     pub(super) memtable: u64,
-    table: u64,
+    /// The size of the tables that a merge writes.
+    pub(super) table: u64,
     /// The share of the stale blob files that one merge rewrites.
     pub(super) rewritten: f32,
 }
