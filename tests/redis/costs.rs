@@ -63,9 +63,7 @@ fn a_set_and_a_get_keep_within_their_allocations_and_their_bytes_between_nodes()
     let counts = [(); COUNTS].map(|()| [cost("SET", &[&value]), cost("GET", &[])]);
     let least = |command: usize, at: usize| counts.iter().map(|it| it[command][at]).min().unwrap();
     let [set, get] = [0, 1].map(|command| [0, 1].map(|at| least(command, at)));
+    eprintln!("SET {set:?}, GET {get:?}");
     let mut pairs = set.iter().chain(&get).zip(SET.iter().chain(&GET));
-    assert!(
-        pairs.all(|(cost, most)| cost <= most),
-        "SET {set:?}, GET {get:?}, of {counts:?}"
-    );
+    assert!(pairs.all(|(cost, most)| cost <= most), "{counts:?}");
 }

@@ -57,26 +57,15 @@ pub fn percent_decoded(text: &str) -> Option<Vec<u8>> {
 /// Appends a text as a JSON string. Most need no escapes, and are copied at once.
 #[inline]
 pub fn append_string(out: &mut Vec<u8>, text: &str) {
-    if has_escapes(text.as_bytes()) {
+    // A search without an early exit takes many bytes in each step.
+    let is_special = |byte| matches!(byte, ..b' ' | b'"' | b'\\');
+    if (text.bytes()).fold(false, |found, byte| found | is_special(byte)) {
         let _never_fails = serde_json::to_writer(out, text);
         return;
     }
     out.push(b'"');
     out.extend_from_slice(text.as_bytes());
     out.push(b'"');
-}
-
-/// Whether a JSON string must escape any of these bytes. A search without an early exit takes 16 in one step.
-fn has_escapes(text: &[u8]) -> bool {
-    let is_special = |byte: u8| matches!(byte, ..b' ' | b'"' | b'\\');
-    let is_in = |part: &[u8]| {
-        part.iter()
-            .fold(false, |found, byte| found | is_special(*byte))
-    };
-    match text.last_chunk::<16>() {
-        Some(last) => is_in(last) || text.as_chunks::<16>().0.iter().any(|part| is_in(part)),
-        None => is_in(text),
-    }
 }
 
 /// Formats each byte as two hex digits.

@@ -53,14 +53,23 @@ impl<'a> ExactReader<'a> {
     /// A number in its shortest form.
     #[inline(always)]
     fn number(&mut self) -> Option<u64> {
-        let (number, least) = match self.take()? {
-            [tiny @ ..0x80] => (tiny.into(), 0),
-            [0xcf] => (u64::from_be_bytes(self.take()?), 1 << 32),
-            [0xcc] => (u8::from_be_bytes(self.take()?).into(), 1 << 7),
-            [0xcd] => (u16::from_be_bytes(self.take()?).into(), 1 << 8),
-            [0xce] => (u32::from_be_bytes(self.take()?).into(), 1 << 16),
+        let (number, least, rest) = match *self.0 {
+            [tiny @ ..0x80, ref rest @ ..] => (tiny.into(), 0, rest),
+            [0xcc, byte, ref rest @ ..] => (byte.into(), 1 << 7, rest),
+            [0xcd, high, low, ref rest @ ..] => {
+                (u16::from_be_bytes([high, low]).into(), 1 << 8, rest)
+            }
+            [0xce, ref rest @ ..] => {
+                let (bytes, rest) = rest.split_first_chunk()?;
+                (u32::from_be_bytes(*bytes).into(), 1 << 16, rest)
+            }
+            [0xcf, ref rest @ ..] => {
+                let (bytes, rest) = rest.split_first_chunk()?;
+                (u64::from_be_bytes(*bytes), 1 << 32, rest)
+            }
             _ => return None,
         };
+        self.0 = rest;
         (number >= least).then_some(number)
     }
 
