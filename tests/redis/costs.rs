@@ -16,8 +16,8 @@ const COUNTS: usize = 12;
 
 /// The most allocations of all nodes, and bytes between them. They are about a seventh above what is
 /// measured, since batches and background work vary.
-const SET: [u64; 2] = [210, 2400];
-const GET: [u64; 2] = [86, 960];
+const SET: [u64; 2] = [180, 2400];
+const GET: [u64; 2] = [66, 960];
 
 #[test]
 #[ignore = "make test, alone"]

@@ -60,7 +60,7 @@ mod tests {
     use futures_util::FutureExt;
     use tokio::sync::oneshot;
     use tokio::task::{Id, id};
-    use tokio::time::{advance, pause, sleep};
+    use tokio::time::{advance, sleep};
 
     use super::*;
     use crate::actors::requests::calls::{CallLimit, PendingCalls};
@@ -125,7 +125,7 @@ mod tests {
 
     #[actix::test]
     async fn p6_each_key_of_a_chunk_ends_at_its_own_reply_or_its_own_deadline() {
-        pause();
+        tokio::time::pause();
         let (ends, mut chunk) = (Ends::default(), OpenChunk::new());
         let (origin, ms) = (ChunkOrigin::Connection(1), Duration::from_millis);
         chunk.push(origin, call(&ends, 3000, pending::<()>()));
@@ -142,7 +142,7 @@ mod tests {
 
     #[actix::test]
     async fn after_a_pause_of_the_process_a_reply_is_still_read_but_not_for_long() {
-        pause();
+        tokio::time::pause();
         let (ends, (replica, reply)) = (Ends::default(), oneshot::channel());
         RequestCoordinator(vec![
             call(&ends, 100, reply),
