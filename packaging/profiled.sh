@@ -1,0 +1,49 @@
+#!/usr/bin/env bash
+# A profile-guided release build. It compiles Quorate's crates with counters, runs a local cluster under
+# load, and compiles them again for what was counted. Needs curl, redis-tools, and the llvm-profdata of
+# rustc's LLVM: `rustup component add llvm-tools`, or PROFDATA=llvm-profdata-22.
+#
+#   packaging/profiled.sh OUTPUT [PORT]
+set -euo pipefail
+output=$(realpath -m "$1") base_port=${2:-23000}
+cd "$(dirname "$0")/.."
+profdata=${PROFDATA:-$(rustc --print target-libdir)/../bin/llvm-profdata}
+for tool in "$profdata" redis-benchmark curl; do
+	command -v "$tool" >/dev/null || { echo "$tool is missing; see the head of $0" >&2 && exit 1; }
+done
+folder=$PWD/target/profiled
+
+# build FLAG: dependencies are those of `cargo build --release`. The wrapper's path is part of the names
+# of functions, so both builds have the same one.
+build() {
+	printf '#!/usr/bin/env bash\nexec "$@" %q\n' "$1" >"$folder/rustc"
+	chmod +x "$folder/rustc"
+	# Cargo does not know the flag. The other crates depend on these.
+	touch crates/{core,system}/src/lib.rs crates/lua/src/lib.rs
+	RUSTC_WORKSPACE_WRAPPER=$folder/rustc CARGO_BUILD_BUILD_DIR=$PWD/target \
+		cargo build --release --locked --bin quorate --target-dir "$folder"
+}
+
+# A node writes its counts when it stops, which it does at the end of this subshell.
+train() (
+	. benches/clusters.sh "$folder/release/quorate" 10000 "$base_port"
+	start
+	# A new node raises its feature level within this time.
+	sleep 5
+	for op in kv put get; do
+		"$quorate" bench --op "$op" --keys 1000 --seconds 3 >/dev/null
+	done
+	for pipeline in 1 16; do
+		redis-benchmark -q -p $((port + 3)) -t set,get,incr -r 1000 -d 100 -n "$records" -c 20 -P "$pipeline" >/dev/null
+	done
+	redis-benchmark -q -p $((port + 3)) -t hset,sadd,zadd -r 1000 -n 2000 -c 20 >/dev/null
+	lines imported/ "$records" | "$quorate" import -
+	redis-cli -p $((port + 3)) flushdb >/dev/null
+)
+
+rm -rf "$folder" && mkdir -p "$folder"
+build "-Cprofile-generate=$folder/counts"
+train
+"$profdata" merge -o "$folder/profile" "$folder/counts"
+build "-Cprofile-use=$folder/profile"
+cp "$folder/release/quorate" "$output"
