@@ -320,6 +320,9 @@ impl ClientApi {
             late @ Failure::SitesLate => {
                 ApiError::new(Code::DeadlineExceeded, SITES_LATE, late.applied())
             }
+            locked @ Failure::Locked(_) => {
+                ApiError::new(Code::DeadlineExceeded, LOCKED, locked.applied())
+            }
             Failure::StorageFull(applied) => Code::StorageFull.after(applied),
             Failure::MemberTooOld(member) => Code::MemberTooOld
                 .about(&member)
@@ -390,6 +393,7 @@ fn is_of_operation(code: Code) -> bool {
 /// The refusal of a request that involves an expiry.
 const TIME_UNKNOWN: &str = "This request involves an expiry, and too few other nodes confirm this \
     node's clock. Try another node; quorate status shows the clocks";
+const LOCKED: &str = "A Redis script or transaction has kept the key locked; try again";
 const SITES_LATE: &str = "This site has the write, but too few other sites confirmed it in time; \
     see `quorate site status`";
 

@@ -41,6 +41,9 @@ labels! {
 /// The label of all commands that are not in the table. A client's own text is never a label.
 const UNKNOWN: &str = "unknown";
 
+/// Some programs put their arguments into their scripts, and so have ever new ones.
+const NAMED_SCRIPTS: usize = 32;
+
 /// A command, and the name of the token that has sent it.
 type MissedBy = (&'static str, Option<Arc<str>>);
 
@@ -53,6 +56,7 @@ pub struct RedisCounts {
     opened: AtomicU64,
     closed: Counters,
     scripts_apart: AtomicU64,
+    not_atomic: Mutex<BTreeMap<String, u64>>,
     refused_writes: AtomicU64,
     missed: Mutex<(BTreeMap<&'static str, u64>, BTreeSet<MissedBy>)>,
 }
@@ -66,6 +70,7 @@ impl RedisCounts {
             names,
             opened: AtomicU64::new(0),
             scripts_apart: AtomicU64::new(0),
+            not_atomic: Mutex::default(),
             refused_writes: AtomicU64::new(0),
             missed: Mutex::default(),
             closed: Counters::new(CloseReason::ALL.len()),
@@ -92,9 +97,26 @@ impl RedisCounts {
         self.commands.count(2 * place + usize::from(is_error));
     }
 
-    /// Counts a script that is not atomic.
-    pub fn ran_script_apart(&self) {
+    /// Counts a script that is not atomic, by its hash. Returns whether that is newly named.
+    pub fn ran_script_apart(&self, hash: &str) -> bool {
         self.scripts_apart.fetch_add(1, Relaxed);
+        let named = &mut *self
+            .not_atomic
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        if let Some(runs) = named.get_mut(hash) {
+            *runs += 1;
+            return false;
+        }
+        named.len() < NAMED_SCRIPTS && named.insert(hash.to_owned(), 1).is_none()
+    }
+
+    /// How often each of the first such scripts has run.
+    pub fn not_atomic(&self) -> BTreeMap<String, u64> {
+        self.not_atomic
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .clone()
     }
 
     /// The scripts so far that were not atomic.

@@ -27,10 +27,6 @@ pub(super) const TIME_UNKNOWN: RespReply = fixed(
 pub(super) const NO_MEMORY: RespReply =
     fixed("TRYAGAIN this node has no memory for a reply of this size now");
 
-pub(super) const SEVERAL_KEYS: RespReply = fixed(
-    "UNSUPPORTED this script declares several keys, and Quorate changes only one key atomically; hash tags have no effect",
-);
-
 /// Reads a string, or only the type and the expiry of a value with entries.
 pub(super) const NO_ENTRIES: KeyCommand = KeyCommand::ReadEntries(Vec::new());
 
@@ -208,7 +204,7 @@ impl From<CommandError> for RespReply {
             ),
             CommandError::Changed => Self::NullArray,
             CommandError::ScriptLimit(ScriptLimit::Time) => fixed(
-                "UNSUPPORTED the script was stopped: it may compute for 1 s, and send commands for 30 s",
+                "UNSUPPORTED the script was stopped: it may compute for 1 s, and send commands for 10 s, or for 30 s if it is not atomic",
             ),
             CommandError::ScriptLimit(ScriptLimit::Memory) => fixed(
                 "UNSUPPORTED the script was stopped: its values, its writes and its reply may each take 16 MiB",
@@ -270,6 +266,7 @@ pub(super) fn plain(returned: Returned) -> Parsed<RespReply> {
         Returned::Score(score) => Ok(score.map_or(RespReply::Null, RespReply::Double)),
         Returned::Ranked(ranked) => Ok(count(ranked.count)),
         Returned::Encoded(reply) => Ok(RespReply::Encoded(reply)),
+        Returned::Lock(_) => Ok(RespReply::Null),
         Returned::Refused(error) => Err(error.into()),
     }
 }
@@ -284,6 +281,7 @@ pub(super) fn content(returned: Returned) -> Parsed<Option<KeyContent>> {
         | Returned::Numbers(_)
         | Returned::Score(_)
         | Returned::Ranked(_)
+        | Returned::Lock(_)
         | Returned::Encoded(_) => Ok(None),
     }
 }
@@ -393,9 +391,7 @@ pub(super) fn script_parts(args: &[Bytes]) -> Parsed<(&[Bytes], &[Bytes])> {
     };
     let number =
         usize::try_from(integer(number)?).or(Err(fixed("ERR Number of keys can't be negative")))?;
-    let (keys, rest) = (rest.split_at_checked(number)).ok_or(fixed(
+    (rest.split_at_checked(number)).ok_or(fixed(
         "ERR Number of keys can't be greater than number of args",
-    ))?;
-    let is_one = keys.iter().all(|key| Some(key) == keys.first());
-    is_one.then_some((keys, rest)).ok_or(SEVERAL_KEYS)
+    ))
 }

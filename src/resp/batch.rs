@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::client::RespClient;
+use super::client::{RespClient, WatchedKeys};
 use super::collection::ReplyCollection;
 use super::encoder::RespVersion;
 use super::order::OrderKinds;
@@ -22,8 +22,8 @@ pub(super) struct CommandBatch {
     pub(super) caller: Option<Arc<Caller>>,
     pub(super) version: RespVersion,
     pub(super) client: Arc<RespClient>,
-    /// The key that they need in this version. That condition gets the first result.
-    pub(super) watched: Option<(Bytes, i64)>,
+    /// The keys that they need in these versions. That condition gets the first result.
+    pub(super) watched: WatchedKeys,
     pub(super) commands: Vec<SentCommand>,
     pub(super) kinds: OrderKinds,
     /// The memory of their answers, if they are on several keys.
@@ -49,7 +49,7 @@ impl CommandBatch {
             caller,
             version,
             client,
-            watched: None,
+            watched: WatchedKeys::new(),
             bytes: args.iter().map(|arg| size_of::<Bytes>() + arg.len()).sum(),
             returned: command.returned_bytes(&args),
             takes_sample: command.takes_sample(),
@@ -74,8 +74,8 @@ impl CommandBatch {
     /// Whether both fit into one operation on their key, with its arguments and its results.
     pub(super) fn can_join(&self, next: &Self) -> bool {
         self.is_like(next)
-            && self.watched.is_none()
-            && next.watched.is_none()
+            && self.watched.is_empty()
+            && next.watched.is_empty()
             && !((self.takes_sample || next.takes_sample) && (self.may_write || next.may_write))
             && self.bytes + next.bytes <= VALUE_BYTES
             && self.returned + next.returned.max(VALUE_BYTES) <= MAX_REPLY_BYTES

@@ -9,7 +9,7 @@ use super::arguments::{
 use super::database::Database;
 use super::reply::RespReply;
 use super::row::ReplySizeClass::{Little, Value};
-use super::row::{ON_DATA, RespCommand, on_key, on_keys};
+use super::row::{ATOMIC, RespCommand, on_key, on_keys};
 use super::several::{read, set};
 use crate::dynamo::command::{BitAction, BitField, BitOverflow, KeyCommand, Returned};
 use crate::executor::string;
@@ -24,7 +24,7 @@ pub(super) const ROWS: &[RespCommand] = &[
     on_key("bitpos", -3, Grant::Read, Value, bitpos),
     on_key("bitfield", -2, Grant::Write, Little, bitfield),
     on_key("bitfield_ro", -2, Grant::Read, Value, bitfield),
-    on_keys!("bitop", -4, Some(Grant::Write), (2, -1, 1), ON_DATA, bitop),
+    on_keys!("bitop", -4, Some(Grant::Write), (2, -1, 1), ATOMIC, bitop),
 ];
 
 /// Redis refuses offsets from here on. A write is limited by the size of a string long before.

@@ -82,6 +82,10 @@ async fn publish(db: Database, args: Vec<Bytes>) -> Parsed<RespReply> {
     };
     check_channel(db.caller.as_ref(), Grant::Write, channel)?;
     check_length("message", payload, MESSAGE_BYTES).map_err(|why| why.unsupported_if(true))?;
+    if let Some(workspace) = db.workspace() {
+        workspace.publish_later(args.clone())?;
+        return Ok(count(db.server.channels.subscribers(channel)));
+    }
     let reached = db.server.channels.publish(channel, payload).await;
     reached.map(count).ok_or(fixed(
         "TRYAGAIN this node is stopping; connect to another node",

@@ -17,8 +17,12 @@ use crate::clock::monotonic;
 use crate::dynamo::key::Key;
 use crate::dynamo::sites::SiteName;
 
-pub(super) const ONE_KEY: RespReply =
-    fixed("UNSUPPORTED Quorate can WATCH only one key, and the transaction may touch no other");
+pub(super) const ONE_KEY: RespReply = fixed(
+    "UNSUPPORTED until all members are upgraded, Quorate can WATCH only one key, and the transaction may touch no other",
+);
+
+/// The version of each watched key, by its database and its name.
+pub(super) type WatchedKeys = BTreeMap<(u8, Bytes), i64>;
 
 /// See the module.
 #[derive(Debug)]
@@ -42,7 +46,7 @@ pub(super) struct ClientState {
     pub(super) version: RespVersion,
     /// Its latest command, and when that came.
     pub(super) latest: Option<(&'static str, Instant)>,
-    pub(super) watched: Option<WatchedKey>,
+    pub(super) watched: WatchedKeys,
     /// Fails the transaction that was sent before the client could read this refusal.
     pub(super) refused_watch: Option<RespReply>,
     /// A key for each other site that has decided writes of it, and how many further sites are known to
@@ -52,17 +56,10 @@ pub(super) struct ClientState {
 
 impl ClientState {
     /// Ends the watch, and returns what it means for an EXEC.
-    pub(super) fn unwatch(&mut self) -> Option<Parsed<WatchedKey>> {
-        let watched = self.watched.take().map(Ok);
-        self.refused_watch.take().map(Err).or(watched)
+    pub(super) fn unwatch(&mut self) -> Parsed<WatchedKeys> {
+        let watched = std::mem::take(&mut self.watched);
+        self.refused_watch.take().map_or(Ok(watched), Err)
     }
-}
-
-#[derive(Debug, Clone)]
-pub(super) struct WatchedKey {
-    pub(super) database: u8,
-    pub(super) key: Bytes,
-    pub(super) version: i64,
 }
 
 impl Default for RespClient {

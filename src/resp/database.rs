@@ -9,19 +9,21 @@ use bytes::Bytes;
 use tokio::time::{Instant, sleep, timeout_at};
 
 pub use super::arguments::DATABASES;
-use super::arguments::{NO_MEMORY, Parsed, TIME_UNKNOWN, fixed};
+use super::arguments::{NO_MEMORY, Parsed, fixed};
 use super::client::RespClient;
 use super::collection::ReplyCollection;
 use super::encoder::RespVersion;
+pub(super) use super::failures::{UNKNOWN, failure_reply};
 use super::reply::RespReply;
 use super::server::RespServer;
+use super::workspace::Workspace;
 use crate::actors::requests::handle::NodeHandle;
-use crate::actors::requests::request::{Applied, Failure, Options, Protocol, Read, Write};
+use crate::actors::requests::request::{Failure, Options, Protocol, Read, Write};
 use crate::actors::view::off_worker::{are_many, off_worker};
 use crate::dynamo::command::{KeyCommand, Returned};
 use crate::dynamo::key::{Key, MAX_KEY_BYTES};
-use crate::dynamo::sites::{KeyUse, SiteName, SiteRefusal};
-use crate::dynamo::update::RefusalKind;
+use crate::dynamo::sites::{KeyUse, SiteName};
+use crate::dynamo::update::{LockCall, LockHolder, LockStep, RefusalKind};
 use crate::executor::{read, wanted, write_of};
 use crate::limits::{MemoryPressure, PRESSURE_BYTES, REDIS_BUFFER_BYTES, UNCOUNTED_BYTES};
 use crate::security::tokens::{Caller, Grant};
@@ -33,7 +35,7 @@ pub const KEY_BYTES: usize = MAX_KEY_BYTES;
 /// How many keys of one command or transaction are worked on at once.
 pub(super) const KEYS_AT_ONCE: usize = 32;
 
-/// How long a command waits for a place among the requests in flight.
+/// How long a command waits for a place among the requests in flight, or for a locked key.
 const PATIENCE: Duration = Duration::from_secs(10);
 /// The pause before it asks again.
 const PAUSE: Duration = Duration::from_millis(10);
@@ -57,9 +59,26 @@ pub struct Database {
     pub trace: TraceId,
     /// The memory of the answers, if the commands are on several keys.
     pub collection: Option<Rc<ReplyCollection>>,
+    /// The transaction or the script that the commands are a part of.
+    pub(super) scope: Option<Rc<CommandScope>>,
+}
+
+/// See [`Database::scope`].
+pub(super) enum CommandScope {
+    /// They run on locked keys, and write nothing yet.
+    Atomic(Rc<Workspace>),
+    /// Each is applied at once. Their script holds the lock of this key.
+    Apart(Option<(Key, LockHolder)>),
 }
 
 impl Database {
+    pub(super) fn workspace(&self) -> Option<&Workspace> {
+        match self.scope.as_deref()? {
+            CommandScope::Atomic(workspace) => Some(workspace),
+            CommandScope::Apart(_) => None,
+        }
+    }
+
     /// Runs one command on a key.
     pub(super) async fn one(&self, key: &[u8], command: KeyCommand) -> Parsed<Returned> {
         self.run(key, &[command]).await?.pop().ok_or(UNKNOWN)
@@ -69,10 +88,14 @@ impl Database {
     pub(super) async fn run(&self, key: &[u8], commands: &[KeyCommand]) -> Parsed<Vec<Returned>> {
         let writes = commands.iter().any(KeyCommand::writes);
         let key = self.key(key, if writes { Grant::Write } else { Grant::Read })?;
+        if let Some(workspace) = self.workspace() {
+            self.check_token()?;
+            return Box::pin(workspace.run(key, commands)).await;
+        }
         self.run_on(key, commands).await
     }
 
-    /// The same on any record. While the node is full, they wait.
+    /// The same on any record. While the node is full or the key is locked, they wait.
     pub(super) async fn run_on(&self, key: Key, commands: &[KeyCommand]) -> Parsed<Vec<Returned>> {
         let only_reads = commands.iter().all(KeyCommand::is_read);
         let collection = self.collection.as_deref();
@@ -103,7 +126,9 @@ impl Database {
                 continue;
             }
             match outcome {
-                Err(Failure::Overloaded) if Instant::now() < until => sleep(PAUSE).await,
+                Err(Failure::Overloaded | Failure::Locked(_)) if Instant::now() < until => {
+                    sleep(PAUSE).await;
+                }
                 outcome => return outcome.map_err(|failure| failure_reply(&failure)),
             }
         }
@@ -143,7 +168,13 @@ impl Database {
 
     async fn write(&self, key: Key, commands: &[KeyCommand]) -> Result<Vec<Returned>, Failure> {
         let home = self.home_of(&key).map(|home| (home, key.detached()));
-        let (operation, options) = (write_of(key, commands), self.options());
+        let (mut operation, options) = (write_of(key, commands), self.options());
+        if let Some(&CommandScope::Apart(Some((ref locked, holder)))) = self.scope.as_deref()
+            && *locked == operation.key
+        {
+            let step = LockStep::Pass;
+            operation.lock = Some(Box::new(LockCall { holder, step }));
+        }
         let is_plain = operation.op.commands().is_empty();
         let outcome = self.node.write(Write { operation, options }).await;
         if let Some((home, key)) = home.filter(|_| outcome.is_ok()) {
@@ -203,6 +234,11 @@ impl Database {
             authorize(caller, grant, record.as_bytes())?;
         }
         Ok(record)
+    }
+
+    /// The same for any grant.
+    pub(super) fn granted_key(&self, key: &[u8]) -> Parsed<Key> {
+        (self.key(key, Grant::Write)).or_else(|_| self.key(key, Grant::Read))
     }
 
     /// Like [`Self::key`], but builds the record only if a grant or a limit could refuse it.
@@ -268,37 +304,6 @@ pub(super) fn authorize(caller: &Caller, grant: Grant, record: &[u8]) -> Parsed<
     granted.map_err(|why| RespReply::error(format!("NOPERM {why}")))
 }
 
-pub(super) const UNKNOWN: RespReply =
-    fixed("ERR the outcome is unknown: the command may have been applied");
-
-/// The answer to a failure. Clients repeat `TRYAGAIN` and `LOADING` by themselves, so only a command
-/// that was not applied gets them.
-pub(super) fn failure_reply(failure: &Failure) -> RespReply {
-    let code = failure.code();
-    RespReply::error(match failure {
-        _ if failure.applied() == Applied::Unknown => {
-            format!("ERR the outcome is unknown: the command may have been applied ({code})")
-        }
-        Failure::TimeUnknown => return TIME_UNKNOWN,
-        Failure::Site(why @ SiteRefusal::Copying) => format!("LOADING {why}"),
-        Failure::Site(why) => format!("TRYAGAIN {why}"),
-        Failure::NotServing => "LOADING this node is not ready to serve".to_owned(),
-        Failure::Overloaded => {
-            "TRYAGAIN this node has reached its limit of concurrent requests, or of memory for large ones".to_owned()
-        }
-        Failure::QuorumNotMet(..) | Failure::DeadlineExceeded(_) | Failure::SitesLate => {
-            format!("TRYAGAIN too few replicas answered, and nothing was applied ({code})")
-        }
-        Failure::StorageFull(_) => "OOM the disks of too many replicas are full".to_owned(),
-        Failure::MemberTooOld(member) => {
-            format!(
-                "ERR this command requires all members to run a newer version; upgrade {member}"
-            )
-        }
-        Failure::Refused(..) => format!("ERR the command was refused ({code})"),
-    })
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -316,6 +321,7 @@ mod tests {
             caller: None,
             trace: TraceId::given_or_new(None),
             collection: None,
+            scope: None,
         };
         let traffic = database.node.traffic();
         let rows = [

@@ -8,13 +8,16 @@ use bytes::Bytes;
 use futures_util::stream::{self, StreamExt};
 use tokio::task::yield_now;
 
-use super::arguments::{KeyArguments, Parsed, TIME_UNKNOWN, Translated, fixed};
+use super::arguments::{KeyArguments, Parsed, TIME_UNKNOWN, Translated, fixed, script_parts};
 use super::batch::SentCommand;
+use super::client::WatchedKeys;
 use super::database::{Database, KEYS_AT_ONCE, UNKNOWN};
 use super::encoder::encoded_bytes;
 use super::order::{KeyStages, OrderKinds};
 use super::reply::RespReply;
-use super::row::{CommandRun, RespCommand};
+use super::row::{CommandFlag, CommandRun, RespCommand};
+use super::transaction::TransactionBody;
+use super::workspace::{RunStop, Workspace};
 use crate::actors::view::off_worker::{are_many, off_worker};
 use crate::dynamo::command::{KeyCommand, Returned};
 use crate::dynamo::record::LONG_REQUEST_STEPS;
@@ -33,15 +36,10 @@ pub(super) async fn give_way(commands_done: usize) {
 
 impl Database {
     /// Runs commands that are not about the connection, in order, and checks their grants. Those on one
-    /// key commit together, unless a command on several keys or their order separates them. The version of a
-    /// `watched` key is a condition for those on it, and gets the first answer.
-    pub(super) async fn execute(
-        &self,
-        commands: &[SentCommand],
-        watched: Option<(Bytes, i64)>,
-    ) -> Vec<RespReply> {
+    /// key commit together, unless a command on several keys or their order separates them.
+    pub(super) async fn execute(&self, commands: &[SentCommand]) -> Vec<RespReply> {
         self.node.await_start().await;
-        if let ([(command, args)], None, None) = (commands, &watched, &self.collection)
+        if let ([(command, args)], None) = (commands, &self.collection)
             && let CommandRun::Key(translate) = command.run_for(args)
         {
             let reply = async {
@@ -52,10 +50,11 @@ impl Database {
             };
             return vec![reply.await.unwrap_or_else(|error| error)];
         }
-        Box::pin(self.execute_in_stages(commands, watched)).await
+        Box::pin(self.execute_in_stages(commands, None)).await
     }
 
-    async fn execute_in_stages(
+    /// The version of a `watched` key is a condition for the commands on it, and gets the first answer.
+    pub(super) async fn execute_in_stages(
         &self,
         commands: &[SentCommand],
         watched: Option<(Bytes, i64)>,
@@ -68,7 +67,9 @@ impl Database {
             queues.push(key, OrderKinds::PLAIN, (0, condition));
             replies.push(RespReply::Null);
         }
-        for &(command, ref args) in commands {
+        let mut rest = commands;
+        while let Some(&(command, ref args)) = rest.first() {
+            let alike = rest.split_off(..self.count_alike(rest)).unwrap_or_default();
             let place = replies.len();
             give_way(place).await;
             let mut queue = |(key, translated)| {
@@ -82,27 +83,21 @@ impl Database {
                     let translated = self.translate(command, translate, args).await;
                     translated.map(&mut queue)
                 }
-                CommandRun::Script if command.only_key(args).is_some() => {
+                CommandRun::Script if command.only_key(args).is_some() && self.scope.is_none() => {
                     let key = command.only_key(args).cloned().unwrap_or_default();
                     let call = Box::pin(self.script_call(command, args)).await;
                     call.map(|call| queue((key, Translated::plain(KeyCommand::Lua(call)))))
                 }
-                run @ (CommandRun::Keys(_) | CommandRun::Script) => {
+                CommandRun::Keys(_) | CommandRun::Script => {
                     Box::pin(self.drain(&mut queues, &mut replies, answered)).await;
-                    let mut reply = if let Err(revoked) = self.check_token() {
-                        revoked
-                    } else if let CommandRun::Keys(run) = run {
-                        run(self.clone(), args.clone()).await
-                    } else {
-                        Box::pin(self.run_keyless(command, args))
-                            .await
-                            .unwrap_or_else(|error| error)
-                    };
-                    if answered.get() > REDIS_BUFFER_BYTES {
-                        reply = RespReply::too_large();
+                    for mut reply in Box::pin(self.run_on_several(alike)).await {
+                        if answered.get() > REDIS_BUFFER_BYTES {
+                            reply = RespReply::too_large();
+                        }
+                        answered.set(answered.get() + encoded_bytes(&reply));
+                        replies.push(reply);
                     }
-                    answered.set(answered.get() + encoded_bytes(&reply));
-                    Ok(reply)
+                    continue;
                 }
                 CommandRun::Connection => {
                     Err(fixed("ERR this command applies only to a connection"))
@@ -112,6 +107,48 @@ impl Database {
         }
         self.drain(&mut queues, &mut replies, answered).await;
         replies
+    }
+
+    /// How many of these commands start together: one, or the scripts of a pipeline that keep to the same
+    /// several keys. Those then share their locks.
+    fn count_alike(&self, commands: &[SentCommand]) -> usize {
+        fn several_keys((command, args): &SentCommand) -> Option<&[Bytes]> {
+            let is_script =
+                matches!(command.run, CommandRun::Script) && command.only_key(args).is_none();
+            is_script.then(|| script_parts(args).ok())?.map(|it| it.0)
+        }
+        let first = commands
+            .first()
+            .and_then(several_keys)
+            .filter(|_| self.collection.is_none());
+        let is_alike = |it: &&SentCommand| first.is_some() && several_keys(it) == first;
+        commands.iter().take_while(is_alike).count().max(1)
+    }
+
+    /// Runs one command on several keys, or scripts that are alike.
+    async fn run_on_several(&self, commands: &[SentCommand]) -> Vec<RespReply> {
+        if let Err(revoked) = self.check_token() {
+            return vec![revoked; commands.len()];
+        }
+        let [
+            (
+                command @ RespCommand {
+                    run: CommandRun::Keys(run),
+                    ..
+                },
+                args,
+            ),
+        ] = commands
+        else {
+            return self.run_scripts_on_keys(commands).await;
+        };
+        if command.has(CommandFlag::Atomic) && self.scope.is_none() {
+            let body = TransactionBody::Commands(commands.to_vec(), WatchedKeys::new());
+            if let Ok(replies) = self.transact(body).await {
+                return replies.unwrap_or_else(|error| vec![error]);
+            }
+        }
+        vec![run(self.clone(), args.clone()).await]
     }
 
     async fn translate(
@@ -126,12 +163,15 @@ impl Database {
         let mut translated = translate(KeyArguments {
             name,
             rest,
-            now: time.now(),
+            now: self.workspace().map_or_else(|| time.now(), Workspace::time),
         });
         if translated
             .as_ref()
             .is_err_and(|error| *error == TIME_UNKNOWN)
         {
+            if let Some(workspace) = self.workspace() {
+                return Err(workspace.stop(RunStop::Failed(TIME_UNKNOWN)));
+            }
             translated = translate(KeyArguments {
                 name,
                 rest,

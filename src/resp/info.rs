@@ -59,6 +59,7 @@ async fn keyspace(db: &Database) -> String {
             COUNT_TIME,
             count_keys(Database {
                 caller: None,
+                scope: None,
                 ..db.clone()
             }),
         )

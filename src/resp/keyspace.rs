@@ -8,10 +8,11 @@ use super::arguments::{
     NO_ENTRIES, Parsed, SYNTAX, content, count, cursor, fixed, integer, is, plain,
 };
 use super::database::{DATABASES, Database, KEY_BYTES, failure_reply};
+use super::failures::in_part;
 use super::keys::type_name;
 use super::reply::RespReply;
 use super::row::{NO_PLACES, ON_DATA, RespCommand, on_keys};
-use super::several::in_part;
+use super::workspace::RunStop;
 use crate::actors::requests::request::{List, ListAnswer, Listed};
 use crate::dynamo::command::KeyCommand;
 use crate::dynamo::key::longest_key;
@@ -234,6 +235,9 @@ impl<'a> KeyPages<'a> {
 
 /// The list of the keys that have the grant, and begin as the pattern does.
 pub(super) fn list_of(db: &Database, grant: Grant, pattern: &[u8]) -> Parsed<List> {
+    if let Some(workspace) = db.workspace() {
+        return Err(workspace.stop(RunStop::NotAtomic("it scans or flushes")));
+    }
     if pattern.len() > PATTERN_BYTES {
         let bytes = pattern.len();
         return Err(RespReply::error(format!(

@@ -91,11 +91,16 @@ fn runner(node: Rc<NodeHandle>, server: Arc<RespServer>) -> RunBatch {
             client: batch.client,
             version: batch.version,
             collection: batch.collection,
+            scope: None,
             trace: TraceId::given_or_new(None),
         };
         Box::pin(async move {
             let (began, server) = (monotonic(), &database.server);
-            let replies = database.execute(&batch.commands, batch.watched).await;
+            let replies = if batch.watched.is_empty() {
+                database.execute(&batch.commands).await
+            } else {
+                Box::pin(database.execute_watched(&batch.commands, &batch.watched)).await
+            };
             let sender = (database.caller.as_ref(), &*database.client);
             let answered = batch.commands.iter().rev().zip(replies.iter().rev());
             for (done, ((command, words), reply)) in answered.enumerate() {

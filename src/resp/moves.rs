@@ -1,30 +1,31 @@
-//! The commands that take a value from some keys to another. Each key is an operation of its own. The
-//! target is written first, so a failure in between loses nothing.
+//! The commands that take a value from some keys to another. They run as transactions. Where there are no
+//! locks, the target is written first, so a failure in between loses nothing.
 
 use bytes::Bytes;
 
 use super::arguments::{Parsed, SYNTAX, content, count, database_number, fixed, is, plain};
 use super::database::Database;
+use super::failures::in_part;
 use super::hashes::edit;
 use super::reply::RespReply;
-use super::row::{ALL, ON_DATA, RespCommand, on_keys};
+use super::row::{ALL, ATOMIC, RespCommand, on_keys};
 use super::sets::members;
-use super::several::{after_name, combined, in_part};
+use super::several::{after_name, combined};
 use crate::actors::view::off_worker::{are_many, off_worker};
 use crate::dynamo::command::{HeldValue, KeyCommand, KeyContent};
-use crate::dynamo::record::{SlotEdit, ValueType};
+use crate::dynamo::record::{Score, SlotEdit, ValueType};
 use crate::executor::text::stored_name;
 use crate::security::tokens::Grant;
 
 #[rustfmt::skip]
 pub(super) const ROWS: &[RespCommand] = &[
-    on_keys!("rename", 3, Some(Grant::Write), (1, 2, 1), ON_DATA, rename),
-    on_keys!("renamenx", 3, Some(Grant::Write), (1, 2, 1), ON_DATA, rename),
-    on_keys!("copy", -3, Some(Grant::Write), (1, 2, 1), ON_DATA, copy),
-    on_keys!("smove", 4, Some(Grant::Write), (1, 2, 1), ON_DATA, smove),
-    on_keys!("sinterstore", -3, Some(Grant::Write), ALL, ON_DATA, store),
-    on_keys!("sunionstore", -3, Some(Grant::Write), ALL, ON_DATA, store),
-    on_keys!("sdiffstore", -3, Some(Grant::Write), ALL, ON_DATA, store),
+    on_keys!("rename", 3, Some(Grant::Write), (1, 2, 1), ATOMIC, rename),
+    on_keys!("renamenx", 3, Some(Grant::Write), (1, 2, 1), ATOMIC, rename),
+    on_keys!("copy", -3, Some(Grant::Write), (1, 2, 1), ATOMIC, copy),
+    on_keys!("smove", 4, Some(Grant::Write), (1, 2, 1), ATOMIC, smove),
+    on_keys!("sinterstore", -3, Some(Grant::Write), ALL, ATOMIC, store),
+    on_keys!("sunionstore", -3, Some(Grant::Write), ALL, ATOMIC, store),
+    on_keys!("sdiffstore", -3, Some(Grant::Write), ALL, ATOMIC, store),
 ];
 
 /// `RENAME` and `RENAMENX`.
@@ -115,22 +116,47 @@ async fn store(db: Database, args: Vec<Bytes>) -> Parsed<RespReply> {
     db.key(to, Grant::Write)?;
     let name = name.get(..name.len() - "store".len()).unwrap_or_default();
     let all = combined(&db, keys, name).await?;
-    let size = all.len();
-    let names = off_worker(are_many(size), move || {
+    let names = off_worker(are_many(all.len()), move || {
         let mut names: Vec<_> = all.iter().map(|member| stored_name(member)).collect();
         names.sort_unstable();
         names
-    })
-    .await;
-    let command = if names.is_empty() {
+    });
+    store_value(&db, to, HeldValue::Set(names.await)).await
+}
+
+/// Replaces a key by a sorted set, and answers its size.
+pub(super) async fn store_scores(
+    db: &Database,
+    to: &[u8],
+    members: impl ExactSizeIterator<Item = (Bytes, Score)> + Send + 'static,
+) -> Parsed<RespReply> {
+    let members = off_worker(are_many(members.len()), move || {
+        // As in ZADD, adding 0 turns -0 into 0.
+        let stored = |(name, score): (Bytes, Score)| {
+            (
+                stored_name(&name),
+                Score::new(score.get() + 0.0).unwrap_or(score),
+            )
+        };
+        let mut members: Vec<_> = members.map(stored).collect();
+        members.sort_unstable();
+        members
+    });
+    store_value(db, to, HeldValue::SortedSet(members.await)).await
+}
+
+async fn store_value(db: &Database, to: &[u8], value: HeldValue) -> Parsed<RespReply> {
+    let content = KeyContent {
+        value,
+        expires: None,
+        read_at: None,
+        omitted: None,
+    };
+    let size = content.count();
+    let command = if size == 0 {
         KeyCommand::Delete
     } else {
-        KeyCommand::Restore(KeyContent {
-            value: HeldValue::Set(names),
-            expires: None,
-            read_at: None,
-            omitted: None,
-        })
+        KeyCommand::Restore(content)
     };
     plain(db.one(to, command).await?).map(|_| count(size))
 }

@@ -7,27 +7,38 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use xxhash_rust::xxh3::xxh3_64;
 
 use super::row::{CommandFlag, CommandRun, RespCommand};
 use super::script_keys::keeps_to_its_key;
 use super::server::RespServer;
 
-/// The kinds of some commands, as a set.
+/// The kinds of some commands, as a set. Two more sets hold a bit for each of their keys, and for each key of
+/// a script on several. Keys that share a bit only wait needlessly.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(super) struct OrderKinds(u8);
+pub(super) struct OrderKinds(u8, u64, u64);
 
 impl OrderKinds {
-    pub(super) const NONE: Self = Self(0);
-    pub(super) const PLAIN: Self = Self(1);
+    pub(super) const NONE: Self = Self(0, 0, 0);
+    pub(super) const PLAIN: Self = Self(1, 0, 0);
     /// Removes a key or some of its entries.
-    pub(super) const DELETE: Self = Self(2);
-    /// A script that touches only its key.
-    pub(super) const SCRIPT: Self = Self(4);
+    pub(super) const DELETE: Self = Self(2, 0, 0);
+    /// A script that touches only its declared keys.
+    pub(super) const SCRIPT: Self = Self(4, 0, 0);
     /// Waits for all earlier commands, and all later ones wait for it.
-    pub(super) const BARRIER: Self = Self(8);
+    pub(super) const BARRIER: Self = Self(8, 0, 0);
 
     pub(super) fn with(self, other: Self) -> Self {
-        Self(self.0 | other.0)
+        Self(self.0 | other.0, self.1 | other.1, self.2 | other.2)
+    }
+
+    pub(super) fn on_key(self, key: &[u8]) -> Self {
+        self.with(Self(0, 1 << (xxh3_64(key) % 64), 0))
+    }
+
+    pub(super) fn on_one_of_several(self, key: &[u8]) -> Self {
+        let bit = Self::NONE.on_key(key).1;
+        self.with(Self(0, bit, bit))
     }
 
     pub(super) fn has(self, kind: Self) -> bool {
@@ -40,6 +51,7 @@ impl OrderKinds {
         earlier != Self::NONE && self.with(earlier).has(Self::BARRIER)
             || differs(Self::DELETE)
             || differs(Self::SCRIPT)
+            || (self.1 & earlier.2) | (self.2 & earlier.1) != 0
     }
 }
 
@@ -105,7 +117,7 @@ impl<T> KeyStages<T> {
             return queue.push(command);
         }
         let (any, several) = self.kinds;
-        if kind.must_follow(OrderKinds(several | any & !own)) {
+        if kind.must_follow(OrderKinds(several | any & !own, 0, 0)) {
             // No command of this stage waits for another, so those of this key can move on with it.
             let moved = self.last.remove_entry(&key);
             let stage = self.take_last();

@@ -132,11 +132,19 @@ impl CommandPipeline {
     }
 
     /// Accepts the next command, and starts its work unless that has to wait.
-    pub(super) fn push(&mut self, work: CommandWork, reply: PlannedReply, version: RespVersion) {
+    pub(super) fn push(
+        &mut self,
+        mut work: CommandWork,
+        reply: PlannedReply,
+        version: RespVersion,
+    ) {
         let number = self.first + self.unanswered.len();
-        let (bytes, kinds) = match &work {
+        let (bytes, kinds) = match &mut work {
             CommandWork::Nothing => (0, OrderKinds::NONE),
-            CommandWork::OnKey(_, batch) => (batch.bytes(), batch.kinds),
+            CommandWork::OnKey(key, batch) => {
+                batch.kinds = batch.kinds.on_key(key);
+                (batch.bytes(), batch.kinds)
+            }
             CommandWork::Alone(all) => {
                 (all.iter().map(CommandBatch::bytes).sum(), OrderKinds::NONE)
             }

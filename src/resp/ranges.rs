@@ -5,9 +5,12 @@ use std::ops::Bound;
 use bytes::Bytes;
 
 use super::arguments::{KeyArguments, Parsed, SYNTAX, Translated, count, fixed, integer, plain};
+use super::database::Database;
+use super::moves::store_scores;
 use super::reply::RespReply;
 use super::row::ReplySizeClass::{Entries, Little, Value};
-use super::row::{ALWAYS, RespCommand, on_key};
+use super::row::{ALWAYS, ATOMIC, RespCommand, on_key, on_keys};
+use super::sets::pop_count;
 use crate::dynamo::command::{KeyCommand, Returned};
 use crate::dynamo::record::{RankQuery, RankSpan, Ranked, Score};
 use crate::executor::text::decimal;
@@ -28,6 +31,9 @@ pub(super) const ROWS: &[RespCommand] = &[
     on_key("zremrangebyrank", 4, Write, Little, remove).removing(ALWAYS),
     on_key("zremrangebyscore", 4, Write, Little, remove).removing(ALWAYS),
     on_key("zremrangebylex", 4, Write, Little, remove).removing(ALWAYS),
+    on_key("zpopmin", -2, Write, Entries, pop).removing(ALWAYS),
+    on_key("zpopmax", -2, Write, Entries, pop).removing(ALWAYS),
+    on_keys!("zrangestore", -5, Some(Write), (1, 2, 1), ATOMIC, store),
 ];
 
 /// What the two ends of a range are.
@@ -96,10 +102,10 @@ fn name_bound(text: &Bytes) -> Option<Bound<Bytes>> {
 }
 
 fn asking(
-    query: RankQuery,
+    command: KeyCommand,
     answer: impl FnOnce(Ranked) -> RespReply + Send + 'static,
 ) -> Translated {
-    Translated::new(KeyCommand::Rank(query), |returned| {
+    Translated::new(command, |returned| {
         if let Returned::Ranked(ranked) = returned {
             return Ok(answer(ranked));
         }
@@ -123,9 +129,9 @@ fn range(asked: KeyArguments<'_>) -> Parsed<Translated> {
     let (mut kind, mut is_reversed) = (RangeKind::of(asked.name), asked.name.starts_with("zrev"));
     let (mut words, mut with_scores, mut limit) = (asked.from(2), false, (0, -1));
     while let Some(word) = words.split_off_first() {
-        let is_free = asked.name == "zrange";
+        let is_free = matches!(asked.name, "zrange" | "zrangestore");
         match (&word.to_ascii_lowercase()[..], words) {
-            (b"withscores", _) => with_scores = true,
+            (b"withscores", _) if asked.name != "zrangestore" => with_scores = true,
             (b"limit", [skip, take, rest @ ..]) => {
                 (limit, words) = ((integer(skip)?, integer(take)?), rest);
             }
@@ -160,7 +166,7 @@ fn range(asked: KeyArguments<'_>) -> Parsed<Translated> {
         skip,
         take,
     };
-    Ok(asking(query, move |ranked| {
+    Ok(asking(KeyCommand::Rank(query), move |ranked| {
         members_reply(ranked.members, with_scores)
     }))
 }
@@ -180,9 +186,11 @@ fn count_span(asked: KeyArguments<'_>) -> Parsed<Translated> {
 fn rank(asked: KeyArguments<'_>) -> Parsed<Translated> {
     let mut query = RankQuery::all(RankSpan::Member(asked.get(0)));
     (query.is_reversed, query.take) = (asked.name == "zrevrank", 0);
-    Ok(asking(query, |ranked| match ranked.count {
-        0 => RespReply::Null,
-        _ => count(ranked.first),
+    Ok(asking(KeyCommand::Rank(query), |ranked| {
+        match ranked.count {
+            0 => RespReply::Null,
+            _ => count(ranked.first),
+        }
     }))
 }
 
@@ -190,4 +198,31 @@ fn rank(asked: KeyArguments<'_>) -> Parsed<Translated> {
 fn remove(asked: KeyArguments<'_>) -> Parsed<Translated> {
     let span = RangeKind::of(asked.name).span(&asked.get(0), &asked.get(1))?;
     Ok(Translated::plain(KeyCommand::RemoveSpan(span)))
+}
+
+async fn store(db: Database, args: Vec<Bytes>) -> Parsed<RespReply> {
+    let [_, to, from, rest @ ..] = &args[..] else {
+        return Err(SYNTAX);
+    };
+    let (name, now) = ("zrangestore", None);
+    let found = db
+        .one(from, range(KeyArguments { name, rest, now })?.command)
+        .await?;
+    let Returned::Ranked(ranked) = found else {
+        return plain(found);
+    };
+    store_scores(&db, to, ranked.members.into_iter()).await
+}
+
+/// `ZPOPMIN` and `ZPOPMAX`.
+fn pop(asked: KeyArguments<'_>) -> Parsed<Translated> {
+    let wanted = pop_count(asked.rest)?;
+    let command = KeyCommand::PopRanks(wanted.unwrap_or(1), asked.name == "zpopmax");
+    Ok(asking(command, move |Ranked { members, .. }| {
+        if wanted.is_some() {
+            return members_reply(members, true);
+        }
+        let pair = |(name, score)| [RespReply::Bulk(name), RespReply::Double(score)];
+        RespReply::Array(members.into_iter().flat_map(pair).collect())
+    }))
 }

@@ -42,7 +42,7 @@ pub(super) enum CommandRun {
     Key(Translation),
     /// It runs operations of its own on several keys.
     Keys(fn(Database, Vec<Bytes>) -> LocalBoxFuture<'static, RespReply>),
-    /// It runs a script, on the key that it declares.
+    /// It runs a script, on the keys that it declares.
     Script,
     /// The connection answers it.
     Connection,
@@ -70,7 +70,7 @@ pub(super) enum CommandFlag {
     Queued,
     /// It runs at once, even in a transaction.
     Immediate,
-    /// It may stand beside the commands on a watched key.
+    /// It may stand beside the commands of a transaction after WATCH.
     BesideWatch,
     /// It needs no token.
     BeforeAuth,
@@ -80,10 +80,18 @@ pub(super) enum CommandFlag {
     Describes,
     /// It names its script by a hash.
     ByHash,
+    /// It reads one key and writes another, and so runs as a transaction.
+    Atomic,
 }
 
 /// The flags of a command on keys whose grants are checked with each operation.
 pub(super) const ON_DATA: &[CommandFlag] = &[CommandFlag::InScripts, CommandFlag::Queued];
+
+pub(super) const ATOMIC: &[CommandFlag] = &[
+    CommandFlag::InScripts,
+    CommandFlag::Queued,
+    CommandFlag::Atomic,
+];
 
 /// No key has a fixed place.
 pub(super) const NO_PLACES: KeyPlaces = (0, 0, 0);
@@ -195,10 +203,12 @@ impl RespCommand {
         }
     }
 
-    /// The keys at the places that the row names.
+    /// The keys at the places that the row names, or those that a script declares.
     pub(super) fn keys_of<'a>(&self, args: &'a [Bytes]) -> impl Iterator<Item = &'a Bytes> {
-        let declares = matches!(self.run, CommandRun::Script) && self.only_key(args).is_some();
-        let (first, last, step) = if declares { (3, 3, 1) } else { self.keys };
+        if let (CommandRun::Script, Ok((keys, _))) = (self.run, script_parts(args)) {
+            return keys.iter().step_by(1);
+        }
+        let (first, last, step) = self.keys;
         let place = |number: i32| usize::try_from(number).ok();
         let places =
             place(first).unwrap_or(0)..=place(last).unwrap_or(args.len().saturating_sub(1));
@@ -216,7 +226,10 @@ impl RespCommand {
     pub fn only_key<'a>(&self, args: &'a [Bytes]) -> Option<&'a Bytes> {
         match self.run_for(args) {
             CommandRun::Key(_) => args.get(usize::try_from(self.keys.0).ok()?),
-            CommandRun::Script => script_parts(args).ok()?.0.first(),
+            CommandRun::Script => {
+                let (first, others) = script_parts(args).ok()?.0.split_first()?;
+                others.iter().all(|key| key == first).then_some(first)
+            }
             CommandRun::Keys(_) | CommandRun::Connection => None,
         }
     }

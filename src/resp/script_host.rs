@@ -7,29 +7,67 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::arguments::{KeyArguments, fixed, is};
-use super::lua::{CommandSender, LuaMachine, Ran, with_kept};
+use super::arguments::{KeyArguments, Parsed, fixed, is};
+use super::lua::{CommandSender, LuaMachine, Ran, sha1_hex, with_kept};
 use super::reply::RespReply;
 use super::row::{CommandFlag, CommandRun, RespCommand};
+use super::script_keys::{ignores_deletes, is_delete};
 use super::session::time;
 use super::table::{COMMANDS, find};
 use super::unsupported::missing_in_script;
 use crate::dynamo::command::{CommandError, LuaCall, Returned};
+use crate::dynamo::key::MAX_KEY_BYTES;
 use crate::executor::CommandHost;
 use crate::limits::{SCRIPT_ALLOWANCE, STORE_SCRIPT_ALLOWANCE};
 use crate::security::tokens::Grant;
 
+/// Begins the error that `library.lua` raises.
+const MISSING_LIBRARY: &[u8] = b"-UNSUPPORTED Script attempted to access";
+
+/// How many deletes of a script that is not atomic are sent together.
+const DELETES_AT_ONCE: usize = 1000;
+
 /// Runs a script on its key with little memory, and subtracts what it has computed from the time left.
 ///
 /// # Errors
-/// A limit, or a command on another key.
+/// A limit, or a command on another key. An unsupported command counts as that, and its coordinator names it.
 pub fn run_in_store(
     call: &LuaCall,
     (now, left): (u64, &mut Duration),
     host: &mut CommandHost<'_>,
 ) -> Ran<Bytes> {
     let allowance = (left, STORE_SCRIPT_ALLOWANCE.1);
-    with_kept(|machine| machine.run(call, allowance, &mut |args| on_key(call, now, &args, host)))
+    let send = &mut |args: Vec<Bytes>| on_key(call, now, &args, host);
+    with_kept(|machine| all_or_nothing(machine, call, allowance, send))?
+        .or(Err(CommandError::OtherKeys))
+}
+
+/// Runs a script until it needs something that only Redis has. It cannot catch that refusal, since it would go
+/// on without a write that it relies on.
+fn all_or_nothing(
+    machine: &mut LuaMachine,
+    call: &LuaCall,
+    allowance: (&mut Duration, usize),
+    send: &mut CommandSender<'_>,
+) -> Ran<Parsed<Bytes>> {
+    let mut refusal = None;
+    let reply = machine.run(call, allowance, &mut |args| match send(args)? {
+        reply if reply.is_unsupported() => {
+            refusal = Some(reply);
+            Err(CommandError::OtherKeys)
+        }
+        reply => Ok(reply),
+    });
+    if let Some(RespReply::Error(why)) = refusal {
+        let script = sha1_hex(&call.source);
+        return Ok(Err(RespReply::error(format!(
+            "{why} script: {script}. Nothing was applied."
+        ))));
+    }
+    Ok(match reply? {
+        reply if reply.starts_with(MISSING_LIBRARY) => Err(RespReply::Encoded(reply)),
+        reply => Ok(reply),
+    })
 }
 
 /// The same with all the memory that a script may have.
@@ -43,17 +81,79 @@ pub(super) fn run_at_length(
     })
 }
 
-/// Runs a script that may touch any key. `send` runs each command, and checks its grants.
-pub(super) fn run_apart(call: &LuaCall, now: u64, send: &mut CommandSender<'_>) -> Ran<Bytes> {
+/// Runs the script of a transaction with as little time and memory as in the store. `send` runs each command,
+/// and checks its grants.
+pub(super) fn run_briefly(
+    call: &LuaCall,
+    now: u64,
+    send: &mut CommandSender<'_>,
+) -> Ran<Parsed<Bytes>> {
+    let (mut left, memory) = STORE_SCRIPT_ALLOWANCE;
+    let send = &mut |args| on_any_key(call, now, args, send);
+    with_kept(|machine| all_or_nothing(machine, call, (&mut left, memory), send))
+}
+
+/// The same with all that a script may have.
+pub(super) fn run_locked(
+    call: &LuaCall,
+    now: u64,
+    send: &mut CommandSender<'_>,
+) -> Ran<Parsed<Bytes>> {
     let (mut left, memory) = SCRIPT_ALLOWANCE;
-    LuaMachine::new()?.run(
-        call,
-        (&mut left, memory),
-        &mut |args| match admit(call, now, &args) {
-            Ok(_) => send(args),
-            Err(reply) => Ok(reply),
-        },
-    )
+    let send = &mut |args| on_any_key(call, now, args, send);
+    all_or_nothing(&mut LuaMachine::new()?, call, (&mut left, memory), send)
+}
+
+/// The same for a script that is not atomic. Deletes whose replies it ignores go out together, before its next
+/// other command. If they fail, that is its reply.
+pub(super) fn run_apart(
+    call: &LuaCall,
+    now: u64,
+    send: &mut CommandSender<'_>,
+) -> Ran<Parsed<Bytes>> {
+    let ((mut left, memory), gathers) = (SCRIPT_ALLOWANCE, ignores_deletes(&call.source));
+    let (mut keys, mut failure) = (Vec::new(), None);
+    let mut delete = |keys: &mut Vec<Bytes>, send: &mut CommandSender<'_>| {
+        if !keys.is_empty() {
+            let reply = send(
+                [Bytes::from("del")]
+                    .into_iter()
+                    .chain(keys.drain(..))
+                    .collect(),
+            )?;
+            failure = Some(reply).filter(RespReply::is_error);
+        }
+        failure
+            .is_none()
+            .then_some(())
+            .ok_or(CommandError::OtherKeys)
+    };
+    let send_later = &mut |args: Vec<Bytes>| match &args[..] {
+        [name, key]
+            if gathers
+                && is_delete(name)
+                && keys.len() < DELETES_AT_ONCE
+                && key.len() <= MAX_KEY_BYTES =>
+        {
+            keys.push(key.clone());
+            Ok(RespReply::Null)
+        }
+        _ => delete(&mut keys, send).and_then(|()| send(args)),
+    };
+    let reply = LuaMachine::new()?.run(call, (&mut left, memory), &mut |args| {
+        on_any_key(call, now, args, send_later)
+    });
+    let reply = delete(&mut keys, send).and(reply);
+    failure.map_or(reply.map(Ok), |error| Ok(Err(error)))
+}
+
+fn on_any_key(
+    call: &LuaCall,
+    now: u64,
+    args: Vec<Bytes>,
+    send: &mut CommandSender<'_>,
+) -> Ran<RespReply> {
+    admit(call, now, &args).map_or_else(Ok, |_| send(args))
 }
 
 /// The command that needs the store. All others have their reply at once.

@@ -1,4 +1,4 @@
-//! Tells from the source of a script that it touches no key but its declared one. A script in any doubt
+//! Tells from the source of a script that it touches no key but its declared ones. A script in any doubt
 //! counts as touching others, which only makes its connection wait for it.
 
 use std::collections::BTreeSet;
@@ -8,7 +8,7 @@ use bytes::Bytes;
 use super::arguments::is;
 use super::table::COMMANDS;
 
-/// Whether each call names a command on one key, and gives `KEYS[1]` or a local variable that holds it
+/// Whether each call names a command on one key, and gives one of `KEYS` or a local variable that holds it
 /// as that key. Neither may have another use, since that could change it.
 pub(super) fn keeps_to_its_key(source: &[u8]) -> bool {
     let source = String::from_utf8_lossy(source);
@@ -28,6 +28,7 @@ pub(super) fn keeps_to_its_key(source: &[u8]) -> bool {
                 Some(after) => after,
                 None => return false,
             },
+            ("#", _) => after.strip_prefix(&["KEYS"]).unwrap_or(after),
             ("KEYS" | "_G", _) => return false,
             (name, _) if aliases.contains(name) => return false,
             _ => after,
@@ -35,6 +36,35 @@ pub(super) fn keeps_to_its_key(source: &[u8]) -> bool {
         seen.insert(token);
     }
     true
+}
+
+/// Whether no use is made of the reply or the error of any `DEL` or `UNLINK`, so that they need not be awaited.
+pub(super) fn ignores_deletes(source: &[u8]) -> bool {
+    let source = String::from_utf8_lossy(source);
+    let (tokens, mut before) = (tokens(&source), "do");
+    let mut rest = &tokens[..];
+    while let [token, after @ ..] = rest {
+        let is_statement = ["do", "then", "else", "repeat", "end", ")"].contains(&before)
+            || before.parse::<u64>().is_ok();
+        let is_harmless = match (*token, after) {
+            ("redis", [".", "call", "(", quoted, "," | ")", ..]) => {
+                let name = quoted.trim_matches(['"', '\'']);
+                let is_literal = name != *quoted && name.chars().all(is_word);
+                is_statement || is_literal && !is_delete(name.as_bytes())
+            }
+            ("redis", [".", member, ..]) => *member != "call",
+            (word, _) => !["redis", "pcall", "xpcall", "_G"].contains(&word),
+        };
+        if !is_harmless {
+            return false;
+        }
+        (before, rest) = (token, after);
+    }
+    true
+}
+
+pub(super) fn is_delete(command: &[u8]) -> bool {
+    is(command, "del") || is(command, "unlink")
 }
 
 type Tokens<'a> = &'a [&'a str];
@@ -48,7 +78,9 @@ fn alias(tokens: Tokens<'_>) -> Option<(Tokens<'_>, Tokens<'_>)> {
         .step_by(2)
         .take_while(|it| **it == ",");
     let (names, rest) = tokens.split_at_checked(2 * commas.count() + 1)?;
-    let rest = rest.strip_prefix(&["=", "KEYS", "[", "1", "]"])?;
+    let ["=", "KEYS", "[", _, "]", rest @ ..] = rest else {
+        return None;
+    };
     let ends_value = |next: &&str| {
         [",", ";"].contains(next) || next.starts_with(is_word) && !["and", "or"].contains(next)
     };
@@ -66,7 +98,7 @@ fn after_use_of_redis<'a>(tokens: Tokens<'a>, aliases: &BTreeSet<&str>) -> Optio
     let name = name.strip_prefix(['"', '\''])?.strip_suffix(['"', '\''])?;
     let rest = match rest {
         [")", ..] if is(name.as_bytes(), "time") => return Some(rest),
-        [",", "KEYS", "[", "1", "]", rest @ ..] => rest,
+        [",", "KEYS", "[", _, "]", rest @ ..] => rest,
         [",", key, rest @ ..] if aliases.contains(key) => rest,
         _ => return None,
     };
@@ -128,6 +160,7 @@ mod tests {
     fn the_usual_forms_of_a_script_on_one_key_are_recognised() {
         for source in [
             "return 1",
+            "local b = KEYS[2] for n = 1, #KEYS do redis.call('set', KEYS[n], redis.call('get', b)) end",
             "if redis.call('get', KEYS[1]) == ARGV[1] then return redis.call(\"DEL\",KEYS[1]) end",
             "local key = KEYS[1]\nlocal n = redis.pcall('incr', key) redis.call('expire', key, 9)",
             "local k, n = KEYS[1], tonumber(ARGV[1]) return redis.call('incrby', k, n)",
@@ -163,6 +196,29 @@ mod tests {
             "--[ no long comment\rredis.call('get', 'b')",
         ] {
             assert!(!keeps_to_its_key(source.as_bytes()), "{source}");
+        }
+    }
+
+    #[test]
+    fn deletes_are_ignored_only_if_each_is_a_statement_whose_error_ends_the_script() {
+        let rows = [
+            (
+                "for _, k in pairs(redis.call('keys', '*')) do redis.call('del', k) end",
+                true,
+            ),
+            ("n = n + 1 redis.call(\"UNLINK\", k)", true),
+            ("n = n + redis.call('del', k)", false),
+            ("if redis.call('DEL', k) == 1 then end", false),
+            ("return {1; redis.call('del', k)}", false),
+            ("return redis.call(name, k)", false),
+            ("return redis.call('d' .. 'el', k)", false),
+            ("return redis.call('\\100el', k)", false),
+            ("local call = redis.call", false),
+            ("redis.pcall('del', k)", false),
+            ("pcall(function() redis.call('del', k) end)", false),
+        ];
+        for (source, expected) in rows {
+            assert_eq!(ignores_deletes(source.as_bytes()), expected, "{source}");
         }
     }
 

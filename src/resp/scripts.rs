@@ -2,40 +2,39 @@
 //!
 //! | the script | runs |
 //! |---|---|
-//! | declares one key | at the deciding owner, as one write |
-//! | is too long for the store's thread there | here on a copy of the record. Its writes are sent on, and apply if the key has not changed |
-//! | declares no key, or touches another | here, command by command |
+//! | is short, declares one key and keeps to it | at the deciding owner, as one write |
+//! | any other | here, as a transaction |
+//! | cannot be one, and is only too long for the store's thread | here on a copy of the record. Its writes apply if the key has not changed |
+//! | cannot be one, and declares at most one key | here, command by command |
 
 use std::time::Duration;
 
 use bytes::Bytes;
-use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot};
+use futures_util::future::join_all;
 use tokio::task::spawn_blocking;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep};
 
-use super::arguments::{Parsed, SEVERAL_KEYS, SYNTAX, TIME_UNKNOWN, fixed, script_parts};
+use super::arguments::{Parsed, SYNTAX, TIME_UNKNOWN, fixed, script_parts};
+use super::batch::SentCommand;
 use super::database::{Database, UNKNOWN, failure_reply};
 use super::encoder::RespVersion;
 use super::reply::RespReply;
 use super::row::{CommandFlag, RespCommand};
 use super::script_host;
-use super::table::find;
+use super::transaction::{TransactionBody, TransactionOutcome, not_atomic};
 use crate::actors::requests::request::Read;
 use crate::dynamo::command::{CommandError, KeyCommand, LuaCall, Returned, ScriptLimit};
-use crate::dynamo::node_id::Incarnation;
-use crate::dynamo::record::{State, TimeAndLimits};
-use crate::dynamo::version::{RequestId, WriterId};
-use crate::executor::{CommandExecutor, ExecutorHooks, version};
-use crate::limits::{ENTRIES_BYTES, ENTRIES_MAX, SCRIPT_ALLOWANCE, SCRIPT_TIMEOUT};
+use crate::dynamo::record::State;
+use crate::executor::{ExecutorHooks, RecordCopy, version};
+use crate::limits::SCRIPT_ALLOWANCE;
 use crate::security::tokens::Grant;
 
-/// How long a script waits for a thread, and for a moment in which its key does not change.
+/// How long a script without a lock waits for a moment in which its key does not change.
 const PATIENCE: Duration = Duration::from_secs(5);
 
 /// The workers of job queues repeat a refused script at once, and would keep a core busy.
 const REFUSAL_TIME: Duration = Duration::from_millis(250);
 
-const CROWDED: RespReply = fixed("TRYAGAIN too many long scripts are running on this node");
 const CONTENDED: RespReply =
     fixed("TRYAGAIN the key changes faster than this long script runs, and nothing was applied");
 
@@ -79,16 +78,39 @@ impl Database {
         }))
     }
 
-    pub(super) async fn run_keyless(
-        &self,
-        command: &RespCommand,
-        args: &[Bytes],
-    ) -> Parsed<RespReply> {
-        let call = self.script_call(command, args).await;
-        if matches!(&call, Err(refusal) if *refusal == SEVERAL_KEYS) {
+    /// Runs scripts that declare the same keys, in this order.
+    pub(super) async fn run_scripts_on_keys(&self, commands: &[SentCommand]) -> Vec<RespReply> {
+        let mut running = Vec::new();
+        for (command, words) in commands {
+            let call = self.script_call(command, words).await;
+            if let (Ok(call), Some(workspace)) = (&call, self.workspace()) {
+                return vec![self.run_script_in(workspace, call).await];
+            }
+            let started =
+                call.map(|call| (self.transact(TransactionBody::Script(call.clone())), call));
+            running.push(async {
+                let (outcome, call) = started?;
+                self.end_script(&call, outcome.await).await
+            });
+        }
+        let replies = join_all(running).await.into_iter();
+        replies
+            .map(|reply| reply.unwrap_or_else(|error| error))
+            .collect()
+    }
+
+    /// The reply of a script that was started as a transaction.
+    async fn end_script(&self, call: &LuaCall, outcome: TransactionOutcome) -> Parsed<RespReply> {
+        let has_several = call.keys.iter().any(|key| Some(key) != call.keys.first());
+        let reply = match outcome {
+            Ok(replies) => replies.and_then(|mut it| it.pop().ok_or(UNKNOWN)),
+            Err(why) if has_several => Err(not_atomic("script on several keys", why)),
+            Err(why) => Box::pin(self.run_apart(call, why)).await,
+        };
+        if has_several && reply.as_ref().is_err_and(RespReply::is_unsupported) {
             sleep(REFUSAL_TIME).await;
         }
-        self.run_apart(*call?).await.map(RespReply::Encoded)
+        reply
     }
 
     /// Runs commands on a key, some of which are scripts. If a script fails them all, each runs alone.
@@ -99,10 +121,12 @@ impl Database {
     ) -> Parsed<Vec<Returned>> {
         let results = self.run_atomically(key, commands).await?;
         match (declined(&results), commands) {
-            (Some(CommandError::OtherKeys), [KeyCommand::Lua(call)]) => {
-                Ok(vec![Returned::Encoded(
-                    self.run_apart((**call).clone()).await?,
-                )])
+            (Some(why), [KeyCommand::Lua(call)])
+                if *why == CommandError::OtherKeys || self.can_lock(key) =>
+            {
+                let outcome = self.transact(TransactionBody::Script(call.clone())).await;
+                let reply = self.end_script(call, outcome).await?;
+                Ok(vec![Returned::Encoded(self.version.encoded(reply))])
             }
             (None, _) | (_, [_] | [KeyCommand::IfVersion(_), ..]) => Ok(results),
             (Some(_), _) => {
@@ -122,12 +146,13 @@ impl Database {
         let until = Instant::now() + PATIENCE;
         while Instant::now() < until {
             let results = self.run(key, commands).await?;
-            if !matches!(
+            let is_long = matches!(
                 declined(&results),
                 Some(CommandError::ScriptLimit(
                     ScriptLimit::Time | ScriptLimit::Memory
                 ))
-            ) {
+            );
+            if !is_long || self.can_lock(key) {
                 return Ok(results);
             }
             let (results, writes) = self.run_on_copy(key, commands.to_vec()).await?;
@@ -141,9 +166,9 @@ impl Database {
         Err(CONTENDED)
     }
 
-    async fn turn_for_long_script(&self) -> Parsed<OwnedSemaphorePermit> {
-        let turn = timeout(PATIENCE, self.server.long_scripts.clone().acquire_owned()).await;
-        turn.ok().and_then(Result::ok).ok_or(CROWDED)
+    fn can_lock(&self, key: &[u8]) -> bool {
+        let key = self.granted_key(key);
+        self.obstacle_to_locks(&key).is_none()
     }
 
     /// Returns the results, and the writes behind the condition that the key is still as it was.
@@ -153,49 +178,12 @@ impl Database {
         commands: Vec<KeyCommand>,
     ) -> Parsed<(Vec<Returned>, Vec<KeyCommand>)> {
         let turn = self.turn_for_long_script().await?;
-        let key = self
-            .key(key, Grant::Write)
-            .or_else(|_| self.key(key, Grant::Read))?;
+        let key = self.granted_key(key)?;
         let found = self.node.read(Read::whole(key, self.options())).await;
         let state = found.map_err(|failure| failure_reply(&failure))?.state;
         let now = self.node.time().wait().await.ok_or(TIME_UNKNOWN)?;
         let running = spawn_blocking(move || (turn, rehearse(state, now, &commands)).1);
         running.await.or(Err(UNKNOWN))
-    }
-
-    /// Runs a script on a thread of its own, and each of its commands as a client's.
-    async fn run_apart(&self, call: LuaCall) -> Parsed<Bytes> {
-        self.server.counts.ran_script_apart();
-        let turn = self.turn_for_long_script().await?;
-        let (sender, mut commands) = mpsc::channel::<(Vec<Bytes>, oneshot::Sender<RespReply>)>(1);
-        let (now, until) = (self.node.time().estimate(), Instant::now() + SCRIPT_TIMEOUT);
-        let running = spawn_blocking(move || {
-            let _turn = turn;
-            script_host::run_apart(&call, now, &mut |args| {
-                let (reply, replied) = oneshot::channel();
-                let sent = sender.blocking_send((args, reply)).ok();
-                let replied = sent.and_then(|()| replied.blocking_recv().ok());
-                replied.ok_or(CommandError::ScriptLimit(ScriptLimit::Time))
-            })
-        });
-        // Each reply is gone before the next one comes.
-        let database = Self {
-            collection: None,
-            ..self.clone()
-        };
-        while let Some((args, reply)) = commands.recv().await
-            && Instant::now() < until
-        {
-            // Without its channel the script stops, whatever errors it catches.
-            self.check_client()?;
-            let mut replies = match find(&args) {
-                Ok(command) => Box::pin(database.execute(&[(command, args)], None)).await,
-                Err(refusal) => vec![refusal],
-            };
-            drop(reply.send(replies.pop().unwrap_or(UNKNOWN)));
-        }
-        drop(commands);
-        Ok(running.await.or(Err(UNKNOWN))??)
     }
 }
 
@@ -208,26 +196,6 @@ fn rehearse(state: State, now: u64, commands: &[KeyCommand]) -> (Vec<Returned>, 
         effects: Some(vec![condition]),
         ..ExecutorHooks::default()
     };
-    let mut executor = CommandExecutor {
-        state,
-        own_writer: None,
-        // No node has this one, and the state is discarded.
-        new_writer: &mut || WriterId {
-            incarnation: Incarnation(0),
-            ordinal: u64::MAX,
-        },
-        bounds: TimeAndLimits {
-            now,
-            written: now,
-            entries: ENTRIES_MAX,
-            entry_bytes: ENTRIES_BYTES,
-            ..TimeAndLimits::NONE
-        },
-        rule: &|wanted| wanted,
-        request: RequestId::default(),
-    };
-    (
-        executor.run_in(commands, &mut around),
-        around.effects.unwrap_or_default(),
-    )
+    let results = RecordCopy::new(state, now).run(commands, &|wanted| wanted, &mut around);
+    (results, around.effects.unwrap_or_default())
 }

@@ -25,6 +25,7 @@ use crate::actors::channels::hub::ChannelHub;
 use crate::actors::requests::handle::Readiness;
 use crate::actors::view::ring_view::RingView;
 use crate::connections::Connections;
+use crate::dynamo::ring::Level;
 use crate::executor::glob;
 use crate::limits::REDIS_COMMAND_BYTES;
 use crate::metrics::redis::RedisCounts;
@@ -61,7 +62,7 @@ pub struct RespServer {
     pub has_strict_order: bool,
     /// The subscribers.
     pub channels: ChannelHub,
-    /// The turns of scripts that run on threads of their own.
+    /// The turns of scripts that run on threads of their own, and of large transactions.
     pub long_scripts: Arc<Semaphore>,
     /// For the commands that Quorate lacks or refuses.
     pub log: Logger,
@@ -98,6 +99,11 @@ impl RespServer {
             slowlog: SlowLog::default(),
             key_counts: KeyCounts::default(),
         }
+    }
+
+    /// Whether all members know the locks of transactions.
+    pub(super) fn has_locks(&self) -> bool {
+        self.view.load().level() >= Level::Transactions
     }
 
     /// The answer to CONFIG GET: the settings that clients ask for.

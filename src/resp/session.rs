@@ -14,13 +14,14 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use self::login::RespLogin;
-use self::transaction::{Transaction, discarded, keeps_to};
+use self::transaction::{Transaction, discarded};
 use super::arguments::{Parsed, fixed, is};
 use super::batch::CommandBatch;
 use super::channels::{check_channel, check_topic};
-use super::client::{ClientState, ONE_KEY, RespClient, WatchedKey};
+use super::client::{ClientState, RespClient};
 use super::collection::ReplyCollection;
 use super::encoder::RespVersion;
+use super::order::OrderKinds;
 use super::pipeline::{CommandWork, PlannedReply};
 use super::reply::RespReply;
 use super::row::{CommandFlag, CommandRun, RespCommand};
@@ -146,7 +147,7 @@ impl RespSession {
                 let batch = self.batch(command, args);
                 let work = match key {
                     Some(key) => CommandWork::OnKey(key, batch),
-                    None => self.alone(vec![batch]),
+                    None => self.on_several_keys(batch),
                 };
                 (work, PlannedReply::Result)
             }
@@ -178,11 +179,7 @@ impl RespSession {
                 return Err(fixed("ERR Command not allowed inside a transaction"));
             }
             transaction.check(command, args, self.database, self.caller())?;
-            let fits =
-                |it: &WatchedKey| it.database == self.database && keeps_to(it, command, args);
-            if !self.client.state().watched.iter().all(fits) {
-                return Err(ONE_KEY);
-            }
+            self.check_beside_watch(command, args)?;
         }
         Ok(command)
     }
@@ -192,7 +189,7 @@ impl RespSession {
         if args.first().is_some_and(|name| is(name, "exec")) {
             refusal = discarded(&refusal);
             self.transaction = None;
-            self.client.state().unwatch();
+            drop(self.client.state().unwatch());
         }
         if let Some(transaction) = &mut self.transaction {
             transaction.fail(&refusal, refusal.is_unsupported() || works_in_redis(args));
@@ -214,6 +211,20 @@ impl RespSession {
     /// Counts the answer to a command that has not run.
     pub(super) fn count(&self, args: &[Bytes], reply: &RespReply) {
         (self.server).note_answer((None, args), reply, (self.caller(), &self.client));
+    }
+
+    /// The work of one command. A script that keeps to its keys holds up no command on other keys.
+    fn on_several_keys(&self, mut batch: CommandBatch) -> CommandWork {
+        let keys = || (batch.commands.iter()).flat_map(|(command, args)| command.keys_of(args));
+        let Some(first) = keys()
+            .next()
+            .filter(|_| batch.kinds == OrderKinds::SCRIPT)
+            .cloned()
+        else {
+            return self.alone(vec![batch]);
+        };
+        batch.kinds = keys().fold(batch.kinds, |all, key| all.on_one_of_several(key));
+        CommandWork::OnKey(first, batch)
     }
 
     /// The work of a command or a transaction on several keys.

@@ -92,13 +92,20 @@ fn srandmember(asked: KeyArguments<'_>) -> Parsed<Translated> {
     }))
 }
 
-fn spop(asked: KeyArguments<'_>) -> Parsed<Translated> {
+/// The optional count of a pop.
+pub(super) fn pop_count(words: &[Bytes]) -> Parsed<Option<usize>> {
     let size = |text| usize::try_from(whole_number(text)?).ok();
-    let wanted = match asked.rest {
-        [] => None,
-        [count] => Some(size(count).ok_or(fixed("ERR value is out of range, must be positive"))?),
-        _ => return Err(SYNTAX),
-    };
+    match words {
+        [] => Ok(None),
+        [count] => {
+            (size(count).map(Some)).ok_or(fixed("ERR value is out of range, must be positive"))
+        }
+        _ => Err(SYNTAX),
+    }
+}
+
+fn spop(asked: KeyArguments<'_>) -> Parsed<Translated> {
+    let wanted = pop_count(asked.rest)?;
     let command = KeyCommand::Pop(wanted.unwrap_or(1), fastrand::u64(..));
     Ok(Translated::new(command, move |returned| {
         let mut popped = members(content(returned)?)?;

@@ -1,4 +1,4 @@
-//! The commands on several keys. Each key is an operation of its own, so none of them is atomic.
+//! The commands on several keys. Each key is an operation of its own, so only `MSETNX` is atomic.
 
 use std::collections::BTreeSet;
 
@@ -10,15 +10,16 @@ use super::arguments::{
     plain, wrong_arity,
 };
 use super::database::{Database, KEYS_AT_ONCE};
+use super::failures::in_part;
 use super::reply::RespReply;
 use super::row::ReplySizeClass::{Entries, Little, Value};
-use super::row::{ALL, ALWAYS, NO_PLACES, ON_DATA, PAIRS, RespCommand, on_keys};
+use super::row::{ALL, ALWAYS, ATOMIC, NO_PLACES, ON_DATA, PAIRS, RespCommand, on_keys};
 use super::sets::{members, set_reply};
 use crate::actors::view::off_worker::{are_many, off_worker};
 use crate::dynamo::command::{CommandError, KeyCommand, KeyContent, NewExpiry};
 use crate::executor::string;
 use crate::executor::text::whole_number;
-use crate::limits::VALUE_BYTES;
+use crate::limits::{REDIS_KEYS_AT_ONCE, VALUE_BYTES};
 use crate::security::tokens::Grant;
 
 #[rustfmt::skip]
@@ -29,7 +30,7 @@ pub(super) const ROWS: &[RespCommand] = &[
     on_keys!("mset", -3, Some(Grant::Write), PAIRS, ON_DATA, mset).with_one_key(Little, on_one_key),
     on_keys!("del", -2, Some(Grant::Write), ALL, ON_DATA, del).with_one_key(Little, on_one_key).removing(ALWAYS),
     on_keys!("unlink", -2, Some(Grant::Write), ALL, ON_DATA, del).with_one_key(Little, on_one_key).removing(ALWAYS),
-    on_keys!("msetnx", -3, Some(Grant::Write), PAIRS, ON_DATA, mset).with_one_key(Little, on_one_key),
+    on_keys!("msetnx", -3, Some(Grant::Write), PAIRS, ATOMIC, mset).with_one_key(Little, on_one_key),
     on_keys!("sinter", -2, Some(Grant::Read), ALL, ON_DATA, combine).with_one_key(Entries, on_one_key),
     on_keys!("sunion", -2, Some(Grant::Read), ALL, ON_DATA, combine).with_one_key(Entries, on_one_key),
     on_keys!("sdiff", -2, Some(Grant::Read), ALL, ON_DATA, combine).with_one_key(Entries, on_one_key),
@@ -62,7 +63,7 @@ pub(super) async fn write(db: &Database, writes: Vec<(&Bytes, KeyCommand)>) -> P
         db.key(key, Grant::Write)?;
     }
     let done = stream::iter(writes).map(async |(key, command)| plain(db.one(key, command).await?));
-    let done: Vec<_> = done.buffered(KEYS_AT_ONCE).collect().await;
+    let done: Vec<_> = done.buffered(REDIS_KEYS_AT_ONCE).collect().await;
     let Some(error) = done.iter().find_map(|reply| reply.as_ref().err()) else {
         let applied = done
             .iter()
@@ -76,17 +77,6 @@ pub(super) async fn write(db: &Database, writes: Vec<(&Bytes, KeyCommand)>) -> P
     } else {
         in_part(error)
     })
-}
-
-/// The error of a command that may have changed some of its keys. No client repeats it by itself.
-pub(super) fn in_part(error: &RespReply) -> RespReply {
-    let RespReply::Error(why) = error else {
-        return error.clone();
-    };
-    RespReply::error(format!(
-        "ERR the command may have been applied in part; one key failed with: {why}"
-    ))
-    .unsupported_if(error.is_unsupported())
 }
 
 /// Any of these commands, if it names one key.
@@ -147,7 +137,7 @@ async fn existing(db: &Database, keys: impl Iterator<Item = &Bytes>) -> Parsed<u
     .await
 }
 
-/// `MSET` and `MSETNX`. That checks all keys first, and replaces none that appears meanwhile.
+/// `MSET` and `MSETNX`. Without locks, that replaces no key that appears meanwhile.
 async fn mset(db: Database, args: Vec<Bytes>) -> Parsed<RespReply> {
     let only_new = args.first().is_some_and(|name| is(name, "msetnx"));
     let (pairs, []) = after_name(&args).as_chunks() else {

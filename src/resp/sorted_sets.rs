@@ -11,10 +11,11 @@ use super::arguments::{
 use super::database::Database;
 use super::encoder::digits;
 use super::hashes::draw_pairs;
+use super::moves::store_scores;
 use super::ranges::members_reply;
 use super::reply::RespReply;
 use super::row::ReplySizeClass::{Little, Sample, Value};
-use super::row::{NO_PLACES, ON_DATA, RespCommand, on_key, on_keys};
+use super::row::{ATOMIC, NO_PLACES, ON_DATA, RespCommand, on_key, on_keys};
 use super::several::{count_limit, fold};
 use super::strings::NO_FLOAT;
 use crate::actors::view::off_worker::{are_many, off_worker};
@@ -38,6 +39,9 @@ pub(super) const ROWS: &[RespCommand] = &[
     on_keys!("zinter", -3, Some(Read), NO_PLACES, ON_DATA, combine),
     on_keys!("zintercard", -3, Some(Read), NO_PLACES, ON_DATA, zintercard),
     on_keys!("zdiff", -3, Some(Read), NO_PLACES, ON_DATA, combine),
+    on_keys!("zunionstore", -4, Some(Write), (1, 1, 1), ATOMIC, combine),
+    on_keys!("zinterstore", -4, Some(Write), (1, 1, 1), ATOMIC, combine),
+    on_keys!("zdiffstore", -4, Some(Write), (1, 1, 1), ATOMIC, combine),
 ];
 
 const OPTIONS: [&str; 6] = ["nx", "xx", "gt", "lt", "ch", "incr"];
@@ -154,7 +158,8 @@ struct Aggregation {
 }
 
 impl Aggregation {
-    fn parse(mut words: &[Bytes], keys: usize, has_weights: bool) -> Parsed<Self> {
+    fn parse(mut words: &[Bytes], keys: usize, command: &str) -> Parsed<Self> {
+        let has_weights = !command.starts_with("zdiff");
         let mut options = Self {
             weights: vec![1.0; keys],
             combine: |a, b| a + b,
@@ -162,7 +167,7 @@ impl Aggregation {
         };
         while let [word, rest @ ..] = words {
             words = rest;
-            if is(word, "withscores") {
+            if is(word, "withscores") && !command.ends_with("store") {
                 options.with_scores = true;
             } else if has_weights && is(word, "weights") {
                 let weights = words
@@ -190,10 +195,10 @@ impl Aggregation {
 
 /// The name in lower case, the keys and the options of a command that counts its keys.
 fn counted_keys(args: &[Bytes]) -> Parsed<(String, &[Bytes], &[Bytes])> {
-    let [name, number, rest @ ..] = args else {
+    let name = String::from_utf8_lossy(args.first().ok_or(SYNTAX)?).to_lowercase();
+    let Some([number, rest @ ..]) = args.get(1 + usize::from(name.ends_with("store"))..) else {
         return Err(SYNTAX);
     };
-    let name = String::from_utf8_lossy(name).to_lowercase();
     let number = usize::try_from(integer(number)?)
         .ok()
         .filter(|number| *number > 0);
@@ -206,14 +211,16 @@ fn counted_keys(args: &[Bytes]) -> Parsed<(String, &[Bytes], &[Bytes])> {
     Ok((name, keys, words))
 }
 
-/// `ZUNION`, `ZINTER` and `ZDIFF`. NaN counts as 0.
+/// `ZUNION`, `ZINTER` and `ZDIFF`, and their `STORE` forms. NaN counts as 0.
 async fn combine(db: Database, args: Vec<Bytes>) -> Parsed<RespReply> {
     let (name, keys, words) = counted_keys(&args)?;
     // As in Redis, a key of the wrong type is reported before a wrong option.
-    let (options, refusal) = match Aggregation::parse(words, keys.len(), name != "zdiff") {
+    let (options, refusal) = match Aggregation::parse(words, keys.len(), &name) {
         Ok(options) => (options, None),
-        Err(refusal) => (Aggregation::parse(&[], keys.len(), false)?, Some(refusal)),
+        Err(refusal) => (Aggregation::parse(&[], keys.len(), &name)?, Some(refusal)),
     };
+    let target = args.get(1).filter(|_| name.ends_with("store"));
+    let name = name.trim_end_matches("store").to_owned();
     let (with_scores, options) = (options.with_scores, Arc::new((name, options)));
     let step = move |all: &mut BTreeMap<Bytes, Score>, at, content| {
         let ((name, options), mut bytes) = (&*options, 0);
@@ -237,6 +244,9 @@ async fn combine(db: Database, args: Vec<Bytes>) -> Parsed<RespReply> {
     };
     let all = fold(&db, keys, step).await?;
     refusal.map_or(Ok(()), Err)?;
+    if let Some(to) = target {
+        return store_scores(&db, to, all.into_iter()).await;
+    }
     Ok(off_worker(are_many(all.len()), move || {
         members_reply(ordered(all), with_scores)
     })

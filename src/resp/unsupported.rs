@@ -24,15 +24,14 @@ const MISSING: &str = "acl bgrewriteaof bgsave blmove blmpop blpop brpop brpoplp
     pubsub|shardnumsub readonly readwrite replconf replicaof restore role rpop rpoplpush rpush rpushx save \
     script|debug sentinel shutdown slaveof sort sort_ro spublish ssubscribe sunsubscribe swapdb sync waitaof \
     xack xadd xautoclaim xclaim xdel xgroup xinfo xlen xpending xrange xread xreadgroup xrevrange xsetid xtrim \
-    zdiffstore zinterstore zmpop zpopmax zpopmin zrangestore zunionstore bf.add bf.exists ft.create \
+    zmpop bf.add bf.exists ft.create \
     ft.search json.del json.get json.set ts.add ts.range";
 
 /// Those among them with which Redis 7.0 can write.
 const WRITES: &str = "blmove blmpop blpop brpop brpoplpush bzmpop bzpopmax bzpopmin fcall function|delete \
     function|flush function|load function|restore geoadd georadius georadiusbymember geosearchstore linsert lmove \
     lmpop lpop lpush lpushx lrem lset ltrim migrate move pfadd pfmerge restore rpop rpoplpush rpush rpushx sort \
-    spublish swapdb xack xadd xautoclaim xclaim xdel xgroup xreadgroup xsetid xtrim zdiffstore zinterstore zmpop \
-    zpopmax zpopmin zrangestore zunionstore";
+    spublish swapdb xack xadd xautoclaim xclaim xdel xgroup xreadgroup xsetid xtrim zmpop";
 
 /// Those with which it reads. Clients probe with the rest, or 7.0 lacks it too.
 const READS: &str = "dump fcall_ro geodist geohash geopos geosearch lcs lindex llen lpos lrange object pfcount \

@@ -159,7 +159,7 @@ impl Upgrade {
     fn reaches_the_level(&self, load: &Load) {
         for node in &self.cluster.nodes {
             eventually(SOON, "the level has risen", || {
-                node.status()["level"]["name"] == "lifetimes"
+                node.status()["level"]["name"] == "transactions"
             });
         }
         load.after_requests(100);

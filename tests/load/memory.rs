@@ -24,7 +24,7 @@ pub(super) fn noise() -> String {
 }
 
 #[track_caller]
-pub(super) fn assert_within_memory(node: &Node, load: &str) {
+pub(crate) fn assert_within_memory(node: &Node, load: &str) {
     let status = std::fs::read_to_string(format!("/proc/{}/status", node.pid())).unwrap();
     let peak = status.split_once("VmHWM:").unwrap().1.split_whitespace();
     let peak = peak.take(1).collect::<String>().parse::<usize>().unwrap() / 1024;

@@ -5,7 +5,7 @@ mod contention;
 // Only an optimised build reads 8 MiB well within the deadline.
 #[cfg(feature = "extra")]
 mod largest;
-mod memory;
+pub(crate) mod memory;
 mod pressure;
 mod replacements;
 mod several;

@@ -134,7 +134,7 @@ fn changed_grants_and_a_revocation_apply_to_open_connections() {
 #[test]
 #[ignore = "make test"]
 fn a_revocation_and_client_kill_end_what_a_connection_has_started() {
-    const ENDLESS: &str = "while true do redis.pcall('incr', ARGV[1]) end";
+    const ENDLESS: &str = "redis.call('randomkey') while true do redis.pcall('incr', ARGV[1]) end";
     let ops = || caller("ops", "o", "read,write *");
     let (node, file) = with_tokens(&[ops(), caller("app", "t", "read,write *")]);
     let start = |token, command: &[&str]| {

@@ -33,7 +33,7 @@ fn a_set_and_a_get_keep_within_their_allocations_and_their_bytes_between_nodes()
     cluster.spawn_all();
     cluster.wait_ready();
     eventually(TIME, "all nodes are at the newest level", || {
-        (cluster.nodes.iter()).all(|node| node.status()["level"]["name"] == "lifetimes")
+        (cluster.nodes.iter()).all(|node| node.status()["level"]["name"] == "transactions")
     });
     let spent = || {
         let of_nodes = cluster.nodes.iter().map(|node| {

@@ -14,4 +14,5 @@ mod order;
 mod pipelines;
 mod scripts;
 mod sorted_sets;
+mod transactions;
 mod verified;

@@ -12,7 +12,10 @@ const LIMITER: &str = "local used = tonumber(redis.call('get', KEYS[1]) or 0) \
     redis.call('set', KEYS[1], used + 1, 'ex', 600) return 1";
 
 /// The sum of what six clients on three nodes count.
-fn in_parallel(addresses: &[String], client: impl Fn(usize, RedisConnection) -> i64 + Sync) -> i64 {
+pub(super) fn in_parallel(
+    addresses: &[String],
+    client: impl Fn(usize, RedisConnection) -> i64 + Sync,
+) -> i64 {
     thread::scope(|scope| {
         let client = &client;
         let spawn =
@@ -87,19 +90,18 @@ fn a_watched_transaction_loses_no_update() {
     });
     assert!((10..180).contains(&committed), "{committed}");
     assert_eq!(talk(&addresses[2], "incrby n 0"), format!(":{committed}|"));
-    for lines in [
-        "watch a b|multi|set a 1|exec",
-        "watch a|multi|set a 1|set b 1|exec",
-    ] {
-        let answers = talk(&addresses[0], &format!("{lines}|exists a b"));
-        assert!(
-            answers.contains("EXECABORT") && answers.ends_with("no other|:0|"),
-            "{answers}"
-        );
-    }
+    let long = "k".repeat(1025);
+    let answers = talk(
+        &addresses[0],
+        &format!("watch {long}|multi|set a 1|exec|exists a"),
+    );
+    assert!(
+        answers.contains("EXECABORT") && answers.ends_with("|:0|"),
+        "{answers}"
+    );
     // A pool lends the connection again after the refusal.
     let mut connection = RedisConnection::to(&addresses[0]);
-    assert!(connection.ask(&["WATCH", "a", "b"]).is_error());
+    assert!(connection.ask(&["WATCH", "a", &long]).is_error());
     for command in [&["WATCH", "c"][..], &["MULTI"], &["SET", "c", "1"]] {
         assert!(!connection.ask(command).is_error(), "{command:?}");
     }
@@ -148,7 +150,6 @@ fn a_script_beyond_a_limit_applies_nothing_and_stops_no_other_command() {
             "{answers}"
         );
     }
-    assert!(talk(&node.address, "eval 'return 1' 2 {a}1 {a}2").contains("several keys"));
     let long = format!("return 1 --{}", "x".repeat(70_000));
     assert!(
         node.connect()
@@ -156,16 +157,6 @@ fn a_script_beyond_a_limit_applies_nothing_and_stops_no_other_command() {
             .text()
             .contains("the limit is 65536")
     );
-    let apart = "quorate_redis_scripts_not_atomic_total";
-    assert!(node.metric(apart) < 1.0);
-    assert_eq!(
-        talk(
-            &node.address,
-            "eval \"return redis.call('del', 'k')\" 1 other"
-        ),
-        ":1|"
-    );
-    assert!(node.metric(apart) >= 1.0);
 }
 
 #[test]

@@ -97,6 +97,12 @@ pub const SCRIPT_ALLOWANCE: (Duration, usize) = (Duration::from_secs(1), 16 * 10
 /// The same for the scripts of one write on the store's thread. Longer ones run again beside it.
 pub const STORE_SCRIPT_ALLOWANCE: (Duration, usize) = (Duration::from_millis(8), 1024 * 1024);
 
+/// The most keys that a transaction locks, or that a connection watches.
+pub const TRANSACTION_KEYS: usize = 10_000;
+
+/// How long a transaction may wait for its locks, and how long its script may then go on sending commands.
+pub const TRANSACTION_TIMEOUT: Duration = Duration::from_secs(10);
+
 /// How long a script that is not atomic may go on sending commands.
 pub const SCRIPT_TIMEOUT: Duration = Duration::from_secs(30);
 

@@ -129,6 +129,7 @@ impl ActionLog {
     /// Starts the log entry of a write.
     pub fn write(&self, write: &Write) -> Option<LoggedOperation> {
         let name = match write.operation.op.kind() {
+            _ if write.operation.lock_step().is_some_and(|it| !it.writes()) => "get",
             WriteKind::Create => "set",
             WriteKind::Put => "update",
             WriteKind::Delete => "delete",

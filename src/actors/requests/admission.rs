@@ -24,7 +24,6 @@ use crate::actors::view::background::Background;
 use crate::actors::view::deferred::Deferred;
 use crate::actors::view::replica::UNBOUNDED;
 use crate::dynamo::sites::{KeyUse, SiteRefusal};
-use crate::dynamo::update::WriteKind;
 use crate::dynamo::version::RequestId;
 use crate::limits::Traffic;
 use crate::metrics::operations::{Operation, OperationCounts, Outcome};
@@ -102,9 +101,14 @@ impl InFlight {
     }
 
     fn take(&self) -> Option<RequestPermit> {
-        let permit = RequestPermit(self.shared.clone());
-        let before = self.shared.now.fetch_add(1, Ordering::Relaxed);
+        let (permit, before) = self.take_anyway();
         (before < self.limit).then_some(permit)
+    }
+
+    /// A permit even beyond the limit, and the number of the others.
+    fn take_anyway(&self) -> (RequestPermit, usize) {
+        let before = self.shared.now.fetch_add(1, Ordering::Relaxed);
+        (RequestPermit(self.shared.clone()), before)
     }
 }
 
@@ -350,16 +354,11 @@ impl Handler<Write> for Admission {
     type Result = Deferred<Result<WriteAnswer, Failure>>;
 
     fn handle(&mut self, mut write: Write, ctx: &mut Self::Context) -> Self::Result {
-        let operation = match write.operation.op.kind() {
-            WriteKind::Create => Operation::Create,
-            WriteKind::Put => Operation::Put,
-            WriteKind::Delete => Operation::Delete,
-            WriteKind::Change => Operation::Change,
-        };
-        let action = self.actions.write(&write);
+        let (action, is_counted) = (self.actions.write(&write), write.is_counted());
         let key = write.operation.key.as_bytes();
-        let request = SampledRequest::new(operation, key, &write.options);
-        let permit = match self.take_permit(&request) {
+        let request = SampledRequest::new(write.counted_as(), key, &write.options);
+        let granted = (write.operation.holds_lock()).then(|| self.in_flight.take_anyway().0);
+        let permit = match granted.map_or_else(|| self.take_permit(&request), Ok) {
             Ok(permit) => permit,
             Err(failure) => return refuse(action, LoggedOperation::write_ends, failure),
         };
@@ -374,6 +373,9 @@ impl Handler<Write> for Admission {
             fingerprint: 0,
         };
         let mut ends = AnswerTo::new(move |answer| {
+            if !is_counted(&answer) {
+                return reply.send(answer);
+            }
             let took = began.elapsed();
             permit.release(&request, &answer, took);
             if is_local && counts_as_served(&answer) {
@@ -385,7 +387,8 @@ impl Handler<Write> for Admission {
             reply.send(answer);
         });
         match (home, &self.sites) {
-            (Ok(Some(home)), Some(others)) => {
+            // A lock never leaves its site. The owners refuse it.
+            (Ok(Some(home)), Some(others)) if write.operation.lock.is_none() => {
                 let request = (
                     home,
                     HomeRequest::Write(write.operation.into()),

@@ -220,7 +220,11 @@ impl NodeHandle {
 
     /// Writes a key. A refusal shows the key's values, so a large one is held back as a read is.
     pub async fn write(&self, write: Write) -> Result<WriteAnswer, Failure> {
-        let _turn = self.turn().await;
+        let _turn = if write.operation.holds_lock() {
+            None
+        } else {
+            self.turn().await
+        };
         let answers = &self.traffic.answers;
         match self.write.send(write).await.unwrap_or(Err(ABANDONED)) {
             Err(refusal) if answers.must_hold_back(refused_bytes(&refusal).unwrap_or(0)) => {

@@ -11,6 +11,7 @@ mod catch_up;
 mod chunk;
 pub mod coordinator;
 pub mod handle;
+pub mod key_locks;
 mod knowledge;
 pub mod list_coordinator;
 mod memory;

@@ -12,9 +12,9 @@ use crate::dynamo::key::Key;
 use crate::dynamo::listing::{KeyRange, Page};
 use crate::dynamo::record::{State, Unfit, ValueType, Wanted};
 use crate::dynamo::sites::SiteName;
-use crate::dynamo::update::RefusalKind;
+use crate::dynamo::update::{RefusalKind, WriteKind};
 use crate::metrics::counter::labels;
-use crate::metrics::operations::Outcome;
+use crate::metrics::operations::{Operation, Outcome};
 use crate::wire::home::{HomeAnswer, HomeCall};
 use crate::wire::state::size_hint;
 use crate::wire::trace::TraceId;
@@ -80,6 +80,28 @@ pub struct Write {
     pub operation: WriteOperation,
     /// The request's options.
     pub options: Options,
+}
+
+impl Write {
+    /// What metrics and logs count it as. Taking a lock is the read of a transaction.
+    pub(super) fn counted_as(&self) -> Operation {
+        match self.operation.op.kind() {
+            _ if self.operation.lock_step().is_some_and(|it| !it.writes()) => Operation::Get,
+            WriteKind::Create => Operation::Create,
+            WriteKind::Put => Operation::Put,
+            WriteKind::Delete => Operation::Delete,
+            WriteKind::Change => Operation::Change,
+        }
+    }
+
+    /// Tells whether an outcome counts at all. The leases and the waits of a transaction do not.
+    pub(super) fn is_counted(&self) -> fn(&Result<WriteAnswer, Failure>) -> bool {
+        match self.operation.lock_step() {
+            None => |_| true,
+            Some(step) if step.is_about_lease() => |_| false,
+            Some(_) => |answer| !matches!(answer, Err(Failure::Locked(_))),
+        }
+    }
 }
 
 /// Waits until so many other sites have all earlier writes of this one, or all if there are fewer. Returns
@@ -218,7 +240,9 @@ impl From<&Failure> for Outcome {
                 RefusalKind::RequestReused => Self::RequestReused,
             },
             Failure::QuorumNotMet(..) => Self::QuorumNotMet,
-            Failure::DeadlineExceeded(_) | Failure::SitesLate => Self::DeadlineExceeded,
+            Failure::DeadlineExceeded(_) | Failure::SitesLate | Failure::Locked(_) => {
+                Self::DeadlineExceeded
+            }
             Failure::Overloaded => Self::Overloaded,
             Failure::NotServing | Failure::TimeUnknown | Failure::Site(_) => Self::NotServing,
             Failure::StorageFull(_) => Self::StorageFull,

@@ -51,6 +51,7 @@ use crate::actors::view::replica::{DecideReply, ReplicaDecide, ReplicaWrite, UNB
 use crate::actors::view::ring_view::RingView;
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::quorum::Fault;
+use crate::dynamo::transaction::LockTable;
 use crate::dynamo::update::RequestMemory;
 use crate::storage::{
     Counts, Durability, Engine, EngineError, HintSum, HintTally, Identity, IdentityError,
@@ -169,6 +170,7 @@ impl StoreKeeper {
                 hinted_since: BTreeMap::new(),
                 hint_limit: parts.hint_bytes,
                 requests: RequestMemory::default(),
+                locks: LockTable::new(parts.identity.incarnation.0),
                 started: Instant::now(),
                 health: parts.health,
                 has_written: false,

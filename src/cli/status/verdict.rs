@@ -38,7 +38,7 @@ pub(super) fn with_sites(status: &Value, sites: SiteSummary) -> Vec<String> {
     let changing = others.filter(|m| is_well(m) && !is_ready(m));
     let changing = changing.map(|m| format!("{} is {}", cell(m.get("name")), state(m)));
     let more = wrong.into_iter().chain(changing).chain(in_progress(status));
-    let more = more.chain(unsupported(status, &node));
+    let more = more.chain(unlike_redis(status, &node));
     let more = more.chain(sites.overview).map(|text| format!("- {text}"));
     std::iter::once(verdict).chain(more).collect()
 }
@@ -134,15 +134,27 @@ fn own_problems(status: &Value, node: &str) -> Vec<String> {
     wrong
 }
 
-/// The Redis commands that were refused. That is no problem of the cluster, but may be one of a program.
-fn unsupported(status: &Value, node: &str) -> Option<String> {
-    let counts = at(status, "/redis/unsupported").as_object()?;
-    let shown = |(name, count)| format!("{} ({count})", printable(String::as_str(name)));
-    let names = counts.iter().map(shown).collect::<Vec<_>>().join(", ");
-    (!counts.is_empty()).then(|| {
-        format!(
-            "{node} has refused Redis commands as unsupported: {names}; its log names the callers"
-        )
+/// The Redis commands that were refused, and the scripts that were not atomic. That is no problem of the cluster,
+/// but may be one of a program.
+fn unlike_redis(status: &Value, node: &str) -> impl Iterator<Item = String> {
+    let rows = [
+        (
+            "/redis/unsupported",
+            "refused Redis commands as unsupported",
+            "callers",
+        ),
+        (
+            "/redis/not_atomic",
+            "run scripts that are not atomic",
+            "reasons",
+        ),
+    ];
+    rows.into_iter().filter_map(move |(path, what, logged)| {
+        let counts = at(status, path).as_object()?;
+        let shown = |(name, count)| format!("{} ({count})", printable(String::as_str(name)));
+        let names = counts.iter().map(shown).collect::<Vec<_>>().join(", ");
+        (!counts.is_empty())
+            .then(|| format!("{node} has {what}: {names}; its log names the {logged}"))
     })
 }
 

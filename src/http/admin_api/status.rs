@@ -30,7 +30,10 @@ pub(super) async fn status(api: Api) -> Result<HttpResponse, ApiError> {
         });
         extend(shown, of_ring);
     }
-    let redis = |address| json!({"address": address, "connections": node.redis.open(), "unsupported": node.redis.unsupported()});
+    let redis = |address| {
+        json!({"address": address, "connections": node.redis.open(), "unsupported": node.redis.unsupported(),
+            "not_atomic": node.redis.not_atomic()})
+    };
     let more = json!({
         "incarnation": store.incarnation,
         "boot": store.boot,

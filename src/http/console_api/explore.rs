@@ -148,6 +148,7 @@ fn why(fault: Fault) -> &'static str {
         Fault::NotReady => "has not fetched the partition yet",
         Fault::Flipped => "has handed the partition over to its new owners",
         Fault::Overloaded | Fault::Postponed | Fault::NoRoom(_) => "is overloaded",
+        Fault::Locked(_) => "has locked the key for a transaction",
         Fault::Behind => "lacks earlier changes",
         Fault::StorageFull | Fault::HintsFull => "is out of space",
         Fault::Damaged => "has a damaged record, which will be repaired",

@@ -19,7 +19,7 @@ struct PipelineRig {
 }
 
 impl PipelineRig {
-    /// Pushes commands. The first letter of a word is its key, and `*` runs alone. See also [`kind_of`].
+    /// Pushes commands. The first letter of a word is its key, as is that after a `+`. `*` runs alone. See also [`kind_of`].
     fn with(words: &str) -> Self {
         let started = StartedBatches::default();
         let noted = started.clone();
@@ -42,6 +42,10 @@ impl PipelineRig {
     fn push(&mut self, database: u8, text: &str) {
         assert!(self.pipeline.has_room());
         let (kinds, text) = (kind_of(text), Bytes::from(text.to_owned()));
+        let others = text
+            .split(|it| *it == b'+')
+            .filter(|_| text.contains(&b'+'));
+        let kinds = others.fold(kinds, |all, key| all.on_one_of_several(&key[..1]));
         let incr = COMMANDS.iter().find(|command| command.name == "incr");
         let key = text.slice(..1);
         let batch = CommandBatch::new(
@@ -211,4 +215,14 @@ fn a_scan_or_a_draw_shares_no_commit_with_a_write() {
         ["hgetall", "hscan", "hrandfield"].map(joins),
         [true, false, false]
     );
+}
+
+#[test]
+fn a_script_on_several_keys_keeps_its_order_with_each_of_them_and_holds_up_no_other() {
+    let mut rig = PipelineRig::with("b$ a+b$ a+b$ c+d$ b1 e1");
+    assert_eq!(rig.running(), ["b$", "c+d$", "e1"]);
+    rig.end("b$");
+    assert_eq!(rig.running(), ["c+d$", "e1", "a+b$a+b$"]);
+    rig.end("a+b$a+b$");
+    assert_eq!(rig.running(), ["c+d$", "e1", "b1"]);
 }

@@ -69,7 +69,7 @@ impl RespSession {
                 self.transaction = Some(Transaction::Queuing(QueuedCommands::default()));
             }
             ("discard", _) if self.transaction.take().is_some() => {
-                self.client.state().unwatch();
+                drop(self.client.state().unwatch());
             }
             ("unwatch", _) => drop(self.client.state().unwatch()),
             ("discard", _) => return Err(fixed("ERR DISCARD without MULTI")),

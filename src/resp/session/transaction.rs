@@ -8,12 +8,13 @@ use super::RespSession;
 use crate::limits::{REDIS_ARGUMENTS, REDIS_BUFFER_BYTES, REDIS_COMMAND_BYTES};
 use crate::resp::arguments::{Parsed, database_number, fixed};
 use crate::resp::batch::{CommandBatch, SentCommand};
-use crate::resp::client::{ONE_KEY, WatchedKey};
+use crate::resp::client::ONE_KEY;
 use crate::resp::database::{authorize, prefix_of};
 use crate::resp::encoder::encoded_bytes;
 use crate::resp::pipeline::{CommandWork, PlannedReply};
 use crate::resp::reply::{RespReply, UNSUPPORTED};
 use crate::resp::row::{CommandFlag, CommandRun, RespCommand};
+use crate::resp::watch::only_watched;
 use crate::security::tokens::Caller;
 
 const ABORTED: RespReply = fixed("EXECABORT Transaction discarded because of previous errors.");
@@ -97,27 +98,6 @@ impl Transaction {
     }
 }
 
-impl QueuedCommands {
-    /// Checks that the commands touch only the watched key, in one commit.
-    fn check_only(&self, watched: WatchedKey, database: u8) -> Parsed<(Bytes, i64)> {
-        let fits = |(command, args): &(&RespCommand, Vec<_>)| keeps_to(&watched, command, args);
-        let is_one_key = watched.database == database && self.commands.iter().all(fits);
-        is_one_key
-            .then_some((watched.key, watched.version))
-            .ok_or(ONE_KEY)
-    }
-}
-
-/// Whether a command can be part of one commit of the watched key.
-pub(super) fn keeps_to(watched: &WatchedKey, command: &RespCommand, args: &[Bytes]) -> bool {
-    match command.run {
-        CommandRun::Connection => command.has(CommandFlag::BesideWatch),
-        CommandRun::Key(_) | CommandRun::Keys(_) | CommandRun::Script => {
-            command.only_key(args) == Some(&watched.key)
-        }
-    }
-}
-
 /// The error of an EXEC that has this cause.
 pub(super) fn discarded(cause: &RespReply) -> RespReply {
     let why = String::from_utf8_lossy(cause.error_text().unwrap_or_default());
@@ -143,6 +123,23 @@ impl RespSession {
             }
             Some(Transaction::Failed(_)) | None => None,
         }
+    }
+
+    /// Refuses a command that cannot be a part of one transaction with the watched keys.
+    pub(super) fn check_beside_watch(&self, command: &RespCommand, args: &[Bytes]) -> Parsed<()> {
+        let watched = &self.client.state().watched;
+        if watched.is_empty() || command.has(CommandFlag::BesideWatch) {
+            return Ok(());
+        } else if matches!(command.run, CommandRun::Connection) {
+            let name = command.name;
+            return Err(RespReply::error(format!(
+                "{UNSUPPORTED}a transaction after WATCH cannot include '{name}'; send it before MULTI"
+            )));
+        }
+        let only = only_watched(watched, self.database, [command.only_key(args)].into_iter());
+        (only.is_some() || self.server.has_locks())
+            .then_some(())
+            .ok_or(ONE_KEY)
     }
 
     fn batch_of_nothing(&self, exec: &'static RespCommand) -> CommandBatch {
@@ -174,10 +171,7 @@ impl RespSession {
             }
             None => return (CommandWork::Nothing, PlannedReply::Known(ABORTED)),
         };
-        let watched = match watched
-            .map(|it| it.and_then(|it| queued.check_only(it, self.database)))
-            .transpose()
-        {
+        let watched = match watched {
             Ok(watched) => watched,
             Err(why) => {
                 return (
@@ -211,13 +205,15 @@ impl RespSession {
                 Some(_) | None => batches.push(batch),
             }
         }
-        if let Some((key, version)) = watched {
+        if !watched.is_empty() {
             let mut batch = batches.pop().unwrap_or_else(|| self.batch_of_nothing(exec));
-            batch.watched = Some((key.clone(), version));
-            return (
-                CommandWork::OnKey(key, batch),
-                PlannedReply::Watched(replies),
-            );
+            let only = only_watched(&watched, self.database, keys.iter().map(Option::as_ref));
+            batch.watched = watched;
+            let work = match only {
+                Some((key, _)) => CommandWork::OnKey(key, batch),
+                None => self.alone(vec![batch]),
+            };
+            return (work, PlannedReply::Watched(replies));
         }
         keys.dedup();
         let work = match (&*keys, batches.len()) {

@@ -3,10 +3,12 @@
 use std::collections::BTreeSet;
 
 use crate::redis::large::{MANY_ENTRIES, fill_all, strings};
-use crate::redis::node::talk;
+use crate::redis::node::{SOON, talk};
 use crate::support::redis::RedisConnection;
 use crate::support::tools::{release, this_build};
-use crate::support::{Cluster, free_address};
+use crate::support::{Cluster, eventually, free_address};
+
+const ON_TWO_KEYS: &str = "eval 'return 1' 2 a b";
 
 /// Each round finds the keys as the nodes of the round before have stored them.
 #[test]
@@ -41,10 +43,16 @@ fn large_keys_work_in_every_mixture_with_nodes_of_0_4() {
             assert!(met == names, "{} members", met.len());
             let asked = "hincrby h 7 1|zincrby z 5000 7|zrevrank z 7";
             assert_eq!(talk(there, asked), ":8|$4|5007|:0|");
+            let asked = r#"set a 1|rename a b|eval "return redis.call('del', 'b')" 0"#;
+            assert_eq!(talk(here, asked), "+OK|+OK|:1|");
+            assert!(number == 2 || talk(here, ON_TWO_KEYS).starts_with('-'));
             assert_eq!(talk(here, "del s h z"), ":3|");
             let asked = "exists s h z|hincrby h 7 1|del h";
             assert_eq!(talk(there, asked), ":0|:1|:1|");
             fill_all(&mut connection, MANY_ENTRIES);
         }
     }
+    eventually(SOON, "the level rises", || {
+        talk(&addresses[0], ON_TWO_KEYS) == ":1|"
+    });
 }

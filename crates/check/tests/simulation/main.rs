@@ -23,6 +23,7 @@ mod observer;
 mod requests;
 mod sites;
 mod store;
+mod transactions;
 
 use std::collections::BTreeMap;
 use std::panic::catch_unwind;
@@ -173,8 +174,8 @@ fn pace_of(scenario: Scenario, seed: u64) -> usize {
     }
 }
 
-/// Runs a seed. A quarter of them each has nothing, a change of members, faults, or both.
-fn simulate(scenario: Scenario, seed: u64) -> Simulation {
+/// Plans the run of a seed. A quarter of them each has nothing, a change of members, faults, or both.
+fn prepare(scenario: Scenario, seed: u64) -> Simulation {
     let (changes, has_faults) = (seed & CHANGE != 0, seed & FAULTS != 0);
     let has_deltas =
         seed & 0x80 != 0 || matches!(scenario, Scenario::Commands(_)) && seed & 0x40 != 0;
@@ -221,6 +222,11 @@ fn simulate(scenario: Scenario, seed: u64) -> Simulation {
         };
         simulation.history.faults.push(change);
     }
+    simulation
+}
+
+fn simulate(scenario: Scenario, seed: u64) -> Simulation {
+    let (mut simulation, has_faults) = (prepare(scenario, seed), seed & FAULTS != 0);
     match scenario {
         Scenario::Plain | Scenario::Changes(_) | Scenario::Commands(_) => {
             simulation.run_clients(5, 10);
@@ -240,23 +246,27 @@ fn simulate(scenario: Scenario, seed: u64) -> Simulation {
     simulation
 }
 
-/// Checks so many seeds of these kinds. Returns how many keys had one order for each calm run.
+/// So many seeds of these kinds.
 ///
 /// Without `ALL_SEEDS` it runs every seventh of them, and with `SOAK` fifty times as many.
 /// `SIMULATION_SEED` selects a single one, and prints its history.
-fn check_seeds(scenario: Scenario, kinds: &[u64], count: usize) -> usize {
+fn seeds_of(kinds: &[u64], count: usize) -> Vec<u64> {
     let count = count * std::env::var_os("SOAK").map_or(1, |_| 50);
     // An odd step meets every bit of a seed.
     let step = std::env::var_os("ALL_SEEDS").map_or(7, |_| 1);
-    let chosen = std::env::var("SIMULATION_SEED").ok();
-    let seeds: Vec<u64> = match &chosen {
+    match std::env::var("SIMULATION_SEED").ok() {
         Some(seed) => vec![seed.parse().expect("SIMULATION_SEED must be a number")],
         None => (0..)
             .filter(|seed| kinds.contains(&(seed % 4)))
             .take(count)
             .step_by(step)
             .collect(),
-    };
+    }
+}
+
+/// Checks them. Returns how many keys had one order for each calm run.
+fn check_seeds(scenario: Scenario, kinds: &[u64], count: usize) -> usize {
+    let (seeds, chosen) = (seeds_of(kinds, count), std::env::var_os("SIMULATION_SEED"));
     let (mut ok, mut ordered, mut deltas) = (0, 0, 0);
     for &seed in &seeds {
         let Ok(run) = catch_unwind(|| simulate(scenario, seed)) else {

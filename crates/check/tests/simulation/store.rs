@@ -15,6 +15,7 @@ use quorate_core::dynamo::quorum::Fault;
 use quorate_core::dynamo::record::State;
 use quorate_core::dynamo::replica_state::View;
 use quorate_core::dynamo::ring::{OwnerSet, Ring};
+use quorate_core::dynamo::transaction::LockTable;
 use quorate_core::dynamo::update::{AppliedWrite, DecideRequest, RequestMemory};
 use quorate_core::dynamo::version::{Reason, WriterId};
 use quorate_core::wire::split::RowSizes;
@@ -104,6 +105,7 @@ pub(super) struct SimulatedNode {
     /// For each node, since when it seems unreachable.
     pub(super) silent_since: [Option<Duration>; NAMES.len()],
     pub(super) requests: RequestMemory,
+    locks: LockTable,
     pub(super) cache: LargeRecordCache,
     /// The keys that it is pulling, and the hints that it is delivering.
     pub(super) under_way: BTreeSet<Place>,
@@ -135,6 +137,7 @@ impl SimulatedNode {
             life: 0,
             silent_since: Default::default(),
             requests: RequestMemory::default(),
+            locks: LockTable::new(node as u64),
             cache: LargeRecordCache::default(),
             under_way: BTreeSet::new(),
             busy_until: Duration::ZERO,
@@ -143,6 +146,7 @@ impl SimulatedNode {
 
     pub(super) fn crash(&mut self) {
         (self.is_up, self.life, self.since_crash) = (false, self.life + 1, self.next_ordinal);
+        self.locks = LockTable::new(number_of(&self.view.me) as u64);
         (
             self.silent_since,
             self.requests,
@@ -319,6 +323,7 @@ impl Simulation {
             &KEYS[call.address.key],
             &mut self.nodes[node],
         );
+        it.locks.admit(key, &call.write, || self.now)?;
         let sizes = if is_trial {
             NO_ROWS
         } else {
@@ -341,9 +346,12 @@ impl Simulation {
             is_remote: !call.is_local,
             room: None,
         };
-        let reply = record.edit(key, sizes, &it.cache, |editor| {
+        let mut reply = record.edit(key, sizes, &it.cache, |editor| {
             decider.decide(editor, &call.write)
         });
+        if let (Some(lock), Ok(reply), false) = (&call.write.terms.lock, &mut reply, is_trial) {
+            it.locks.decided(key, lock, reply, self.now);
+        }
         it.next_ordinal += u64::from(!is_trial && record.own_writer == Some(next_writer));
         reply
     }

@@ -1,6 +1,8 @@
 //! Decides a client's write. On a large record it tries the entries that the write names, then whether the
 //! write removes all others, and only then the whole.
 
+mod transaction;
+
 use std::time::Duration;
 
 use super::editor::{CommandRows, RecordEditor, RunPurpose};
@@ -69,6 +71,8 @@ struct NewState {
     own_writer: Option<WriterId>,
     answer: Clock,
     returned: Vec<Returned>,
+    /// Those of a trial.
+    effects: Option<Vec<KeyCommand>>,
 }
 
 /// The refusal of a record of this size, unless it fits.
@@ -109,6 +113,18 @@ impl Decider<'_> {
         write: &DecideRequest,
     ) -> Result<DecideReply, Fault> {
         let bounds = self.admit(editor.key, editor.record, write)?;
+        match write.lock_step() {
+            None => self.apply(editor, write, bounds),
+            Some(step) => self.serve_transaction(editor, (write, step), bounds),
+        }
+    }
+
+    fn apply(
+        &mut self,
+        editor: &mut RecordEditor<'_>,
+        write: &DecideRequest,
+        bounds: TimeAndLimits,
+    ) -> Result<DecideReply, Fault> {
         if editor.record.has_rows() {
             let reply = if let WriteOp::Commands(_) = write.op {
                 self.run_on_rows(editor, write, bounds)?
@@ -291,6 +307,7 @@ impl Decider<'_> {
             state: decided.state,
             own_writer: decided.own_writer,
             answer: decided.answer,
+            effects: None,
         })
     }
 
@@ -330,7 +347,8 @@ impl Decider<'_> {
         let mut around = ExecutorHooks {
             interpreter: Some(&mut |call, now, host| interpreter(call, now, host)),
             first_version: Some(&|version| requests.first_version(key.hash(), version)),
-            ..ExecutorHooks::default()
+            effects: (purpose == RunPurpose::Trial).then(Vec::new),
+            restated: None,
         };
         let returned = match split {
             Some(split) => {
@@ -339,7 +357,8 @@ impl Decider<'_> {
             }
             None => Some(executor.run_in(commands, &mut around)),
         };
-        if let Some(versions) = around.restated {
+        let effects = around.effects;
+        if let Some(versions) = around.restated.filter(|_| effects.is_none()) {
             self.requests.note_restated(key.hash(), versions);
         }
         Ok(returned.map(|returned| NewState {
@@ -347,6 +366,7 @@ impl Decider<'_> {
             own_writer: executor.own_writer,
             answer: Clock::default(),
             returned,
+            effects,
         }))
     }
 

@@ -182,7 +182,7 @@ impl RecordEditor<'_> {
     }
 
     /// The whole state, if the record is split.
-    fn joined(&mut self) -> Result<Option<State>, Fault> {
+    pub(super) fn joined(&mut self) -> Result<Option<State>, Fault> {
         self.read_rows(SplitState::rows_for_whole)?;
         let whole = self.record.split().map(SplitState::whole).transpose();
         whole.map_err(|why| self.damaged(why))
@@ -199,6 +199,8 @@ impl RecordEditor<'_> {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum RunPurpose {
     Decision,
+    /// For their results and their effects. Nothing is stored.
+    Trial,
     /// Only to read their rows. It must not hold an order while it waits for the disk.
     Rehearsal,
 }

@@ -1,5 +1,7 @@
 //! The decision on rows against that on the whole record, and what it reads.
 
+mod transactions;
+
 use std::time::Duration;
 
 use bytes::Bytes;

@@ -23,6 +23,7 @@ pub mod replica_state;
 pub mod ring;
 pub mod sites;
 pub mod time;
+pub mod transaction;
 pub mod update;
 pub mod version;
 pub mod watch;

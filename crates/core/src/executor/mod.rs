@@ -18,7 +18,7 @@ pub use content::{content, string};
 pub use reads::{read, version, wanted};
 pub(crate) use scores::follow;
 pub use scores::{ranked, ranking_of};
-pub use sequence::{CommandHost, ExecutorHooks, Interpreter};
+pub use sequence::{CommandHost, ExecutorHooks, Interpreter, RecordCopy};
 pub use working_set::RecordRows;
 
 use bytes::Bytes;
@@ -147,6 +147,7 @@ impl CommandExecutor<'_> {
             // A sequence runs these, and no command holds them.
             KeyCommand::Rank(_)
             | KeyCommand::RemoveSpan(_)
+            | KeyCommand::PopRanks(..)
             | KeyCommand::IfVersion(_)
             | KeyCommand::Lua(_) => return Err(CommandError::WrongType),
         }))

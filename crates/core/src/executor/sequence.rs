@@ -1,5 +1,9 @@
 //! Runs the commands of one write in order, and those that its scripts send.
 
+mod copy;
+
+pub use copy::RecordCopy;
+
 use bytes::Bytes;
 
 use super::content::holds;
@@ -8,7 +12,9 @@ use super::text::stored_name;
 use super::working_set::{RecordRows, WorkingSet};
 use super::{CommandExecutor, Outcome, popped, ranking_of, removal};
 use crate::dynamo::command::{CommandError, KeyCommand, LuaCall, Returned, ScriptLimit};
-use crate::dynamo::record::{EntrySample, RankQuery, Ranked, Ranking, TimeAndLimits, ValueType};
+use crate::dynamo::record::{
+    EntrySample, RankQuery, RankSpan, Ranked, Ranking, TimeAndLimits, ValueType,
+};
 use crate::limits::MAX_REPLY_BYTES;
 use crate::wire::split::SplitState;
 
@@ -29,7 +35,7 @@ pub type Interpreter<'a> = dyn FnMut(&LuaCall, u64, &mut CommandHost<'_>) -> Out
 pub struct ExecutorHooks<'a> {
     /// Without one, a script has no time to run.
     pub interpreter: Option<&'a mut Interpreter<'a>>,
-    /// If present, it collects the commands that may have written, with those of scripts.
+    /// If present, it collects the commands that have written, with those of scripts.
     pub effects: Option<Vec<KeyCommand>>,
     /// Gives the earliest known version of the key that shows the same as this one.
     pub first_version: Option<&'a dyn Fn(i64) -> i64>,
@@ -98,19 +104,9 @@ impl CommandExecutor<'_> {
         let may_decline = |one: &_| matches!(one, KeyCommand::Lua(_) | KeyCommand::IfVersion(_));
         let before =
             (commands.iter().any(may_decline)).then(|| (self.state.clone(), self.own_writer));
-        let mut sequence = Sequence {
-            bounds: self.bounds.after(&self.state),
-            executor: self,
-            around,
-            working,
-            is_void: false,
-            repeats_draws: matches!(commands, [KeyCommand::IfVersion(_), ..]),
-            ranking: None,
-            length: commands.len(),
-            effect_bytes: 0,
-            restated_from: None,
-            has_changed: false,
-        };
+        let mut sequence = Sequence::new(self.bounds.after(&self.state), self, around, working);
+        sequence.repeats_draws = matches!(commands, [KeyCommand::IfVersion(_), ..]);
+        sequence.length = commands.len();
         let results = sequence.all(commands);
         let executor = sequence.executor;
         executor.bounds = sequence.bounds;
@@ -138,7 +134,28 @@ impl CommandExecutor<'_> {
     }
 }
 
-impl Sequence<'_, '_, '_> {
+impl<'a, 'b, 's> Sequence<'a, 'b, 's> {
+    fn new(
+        bounds: TimeAndLimits,
+        executor: &'s mut CommandExecutor<'a>,
+        around: &'s mut ExecutorHooks<'b>,
+        working: Option<WorkingSet<'s>>,
+    ) -> Self {
+        Self {
+            bounds,
+            executor,
+            around,
+            working,
+            is_void: false,
+            repeats_draws: false,
+            ranking: None,
+            length: 0,
+            effect_bytes: 0,
+            restated_from: None,
+            has_changed: false,
+        }
+    }
+
     fn all(&mut self, commands: &[KeyCommand]) -> Outcome<Vec<Returned>> {
         let (mut results, mut bytes) = (Vec::with_capacity(commands.len()), 0);
         for command in commands {
@@ -174,9 +191,15 @@ impl Sequence<'_, '_, '_> {
         if let KeyCommand::Rank(query) = command {
             return self.rank(query).map(Returned::Ranked);
         } else if let KeyCommand::RemoveSpan(span) = command {
-            let members = self.rank(&RankQuery::all(span.clone()))?.members;
-            let names = members.iter().map(|(name, _)| stored_name(name));
-            return self.step(&KeyCommand::Edit(removal(ValueType::SortedSet, names)));
+            return self
+                .remove_ranked(&RankQuery::all(span.clone()))
+                .map(|(_, count)| count);
+        } else if let KeyCommand::PopRanks(count, is_highest) = *command {
+            let mut query = RankQuery::all(RankSpan::Ranks(0, -1));
+            (query.take, query.is_reversed) = (count, is_highest);
+            return self
+                .remove_ranked(&query)
+                .map(|(found, _)| Returned::Ranked(found));
         }
         let mut names = command.entries(self.bounds.now);
         if let KeyCommand::Pop(count, seed) = *command {
@@ -188,16 +211,25 @@ impl Sequence<'_, '_, '_> {
         if self.working.is_none() && names.is_some() && self.length >= MANY_COMMANDS {
             self.working = WorkingSet::of(&self.executor.state, self.bounds);
         }
+        let request = self.executor.request.id;
         let on_excerpt = (names.as_deref()).and_then(|names| self.on_excerpt(command, names));
         let on_excerpt = on_excerpt.or_else(|| self.emptying(command, names.as_deref()));
         let returned = on_excerpt.unwrap_or_else(|| {
             self.join()?;
             self.apply(command)
         })?;
-        if command.writes() {
+        if self.executor.request.id != request {
             self.written(command, names)?;
         }
         Ok(returned)
+    }
+
+    /// Removes the members that a query finds. Returns them, and their number.
+    fn remove_ranked(&mut self, query: &RankQuery) -> Outcome<(Ranked, Returned)> {
+        let found = self.rank(query)?;
+        let names = found.members.iter().map(|(name, _)| stored_name(name));
+        let count = self.step(&KeyCommand::Edit(removal(ValueType::SortedSet, names)))?;
+        Ok((found, count))
     }
 
     /// Draws members and removes them by their names, which is the effect that is collected.
@@ -301,7 +333,11 @@ impl Sequence<'_, '_, '_> {
             return Ok(());
         };
         self.effect_bytes += command.size();
-        effects.push(command.clone());
+        effects.push(if let KeyCommand::Exchange(write) = command {
+            (**write).clone()
+        } else {
+            command.clone()
+        });
         let fits = self.effect_bytes <= MAX_REPLY_BYTES;
         fits.then_some(())
             .ok_or(CommandError::ScriptLimit(ScriptLimit::Memory))

@@ -135,6 +135,10 @@ impl<'a> WorkingSet<'a> {
         Some(self.excerpt(&written)?.based_on(self.base))
     }
 
+    pub(super) fn into_record(self) -> SplitState {
+        self.record
+    }
+
     /// The record, if it came whole.
     pub(super) fn into_whole(self) -> Option<State> {
         (self.rows.is_none()).then(|| self.record.into_whole().ok())?

@@ -132,6 +132,7 @@ impl HomeCall {
             request: self.has_id.then_some(write.request),
             remember: write.remember.is_some(),
             accepts_excerpt: write.takes_excerpt,
+            lock: None,
         };
         Some((HomeRequest::Write(operation.into()), trace?))
     }
@@ -172,7 +173,7 @@ impl From<Failure> for HomeAnswer {
             },
             Failure::QuorumNotMet(shortfall, applied) => Self::QuorumNotMet(shortfall, applied),
             Failure::DeadlineExceeded(applied) => Self::DeadlineExceeded(applied),
-            Failure::Overloaded => Self::Overloaded,
+            Failure::Overloaded | Failure::Locked(_) => Self::Overloaded,
             Failure::NotServing | Failure::TimeUnknown => Self::NotServing,
             Failure::StorageFull(applied) => Self::StorageFull(applied),
             Failure::MemberTooOld(member) => Self::MemberTooOld(member),

@@ -77,6 +77,7 @@ mod tests {
             (Level::Operations, false, 2),
             (Level::Plain, false, 2),
             (Level::Lifetimes, true, 3),
+            (Level::Transactions, true, 4),
         ];
         for (level, rises, format) in rows {
             let opened = DataDirectory::open(dir.path(), &id("n1"), 1).unwrap();

@@ -139,6 +139,11 @@ impl<'a> GroupCommit<'a> {
         remote: bool,
     ) -> Result<PendingReply<DecideReply>, EngineError> {
         let (key, room) = (&asked.key, asked.context.room);
+        admitted = admitted.and_then(|place| {
+            self.store
+                .check_locks(key, &asked.write, self.now)
+                .map(|()| place)
+        });
         let is_record = matches!(admitted, Ok(Destination::Record));
         let decided =
             if let Some(prepared) = self.take_prepared(&admitted, StoreOpRef::Decide(asked))? {
@@ -155,7 +160,14 @@ impl<'a> GroupCommit<'a> {
                     batch.decide_on(key, entry, &asked.write, remote, room)
                 })?
             };
-        Ok(decided.map(|reply| {
+        Ok(decided.map(|mut reply| {
+            if let Some(call) = &asked.write.terms.lock {
+                let now = self.store.age(self.now);
+                self.store.locks.decided(key, call, &mut reply, now);
+                if !call.step.writes() {
+                    return reply;
+                }
+            }
             self.note_for_sites(key, &reply);
             CrashPoint::Decided.pass();
             let record = self.entries.get(key).filter(|_| is_record);

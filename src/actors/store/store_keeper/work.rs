@@ -12,6 +12,7 @@ use crate::actors::view::replica::{DecideReply, ReplicaDecide};
 use crate::crash_point::CrashPoint;
 use crate::dynamo::key::Key;
 use crate::dynamo::quorum::Fault;
+use crate::dynamo::update::LockStep;
 use crate::dynamo::version::Reason;
 use crate::storage::EngineError;
 use crate::wire::peer::{Done, request_size};
@@ -79,7 +80,12 @@ impl Work {
                 (None, &[])
             }
         };
-        alone.into_iter().chain(batch.iter().map(StoreOp::as_ref))
+        // A lease must not run out behind a long write of its own transaction.
+        let all = alone.into_iter().chain(batch.iter().map(StoreOp::as_ref));
+        all.filter(|op| match op {
+            StoreOpRef::Decide(it) => !it.write.lock_step().is_some_and(LockStep::is_about_lease),
+            StoreOpRef::Write(_) => true,
+        })
     }
 
     /// Its approximate size in the engine's batch.

@@ -44,6 +44,9 @@ const SORTED: &str = "\
     ZRANGEBYLEX NAMES name-bound name-bound range-option*|ZREVRANGEBYLEX NAMES name-bound name-bound range-option*|\
     ZLEXCOUNT NAMES name-bound name-bound|ZREMRANGEBYLEX NAMES name-bound name-bound|\
     ZUNION counted-zsets union-option*|ZINTER counted-zsets union-option*|ZDIFF counted-zsets WITHSCORES?|\
+    ZUNIONSTORE zset counted-zsets union-option*|ZINTERSTORE zset counted-zsets union-option*|\
+    ZDIFFSTORE key counted-zsets WITHSCORES?|ZRANGESTORE zset zset index index range-option*|\
+    ZRANGESTORE key zset bound bound BYSCORE range-option*|ZPOPMIN zset index?|ZPOPMAX zset index?|\
     ZINTERCARD counted-zsets limit*|ZINTERCARD counted-zsets limit? union-option?";
 
 /// Commands whose check needs further commands, or that end the connection.

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{BitField, KeyContent};
 use crate::dynamo::record::{
-    Edit, EntrySample, RankQuery, RankSpan, Ranked, Score, Unfit, ValueType,
+    Edit, EntrySample, RankQuery, RankSpan, Ranked, Score, SlotEdit, Unfit, ValueType,
 };
 
 /// One command. Strings are a client's own bytes; names and values of an [`Edit`] are in stored form.
@@ -17,8 +17,7 @@ pub enum KeyCommand {
     Read,
     /// The same, but of a set or a map it needs only the entries with these names.
     ReadEntries(Vec<Bytes>),
-    /// The same for a sample; the result may have more entries. No message holds it, since 0.4.0 lacks it.
-    #[serde(skip)]
+    /// The same for a sample; the result may have more entries. Only transactions send it, since 0.4.0 lacks it.
     ReadSample(EntrySample),
     /// Returns the string that the key holds, and runs the command unless it holds another type.
     Exchange(Box<KeyCommand>),
@@ -62,6 +61,8 @@ pub enum KeyCommand {
     Rank(RankQuery),
     /// Removes a span of a sorted set. Returns the number of its members.
     RemoveSpan(RankSpan),
+    /// Removes and returns up to so many members of a sorted set: the highest if `true`, or else the lowest.
+    PopRanks(usize, bool),
     /// Returns a number that changes with every write, and when the key expires.
     Version,
     /// Declines the whole write unless the key has this version.
@@ -106,7 +107,7 @@ pub struct ScoreChange {
 #[expect(clippy::struct_excessive_bools, reason = "they are independent")]
 pub struct LuaCall {
     pub source: Bytes,
-    /// As the client has named them. All are equal.
+    /// As the client has named them. In a write, all are equal.
     pub keys: Vec<Bytes>,
     pub args: Vec<Bytes>,
     pub may_read: bool,
@@ -160,6 +161,27 @@ pub enum Returned {
     Encoded(Bytes),
     /// The command has changed nothing.
     Refused(CommandError),
+    /// Follows the results of a transaction's call.
+    Lock(Box<LockReport>),
+}
+
+/// What a deciding owner tells a transaction.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LockReport {
+    /// Names the lease under which this node holds the transaction's keys.
+    pub lease: Option<u64>,
+    /// Changes with every write of the record.
+    pub version: u64,
+    /// The cluster's time there, or 0.
+    pub now: u64,
+    /// The size of the record.
+    pub bytes: usize,
+    /// The encoded record, if it is small enough.
+    pub state: Option<Bytes>,
+    /// Whether other owners are known to have the same.
+    pub is_settled: bool,
+    /// The writes that the commands of a trial come to.
+    pub effects: Vec<KeyCommand>,
 }
 
 /// Why a command was refused.
@@ -226,7 +248,7 @@ impl KeyCommand {
             }
             Self::Edit(edit) => (Writes, false, false, edit.of != ValueType::SortedSet),
             Self::Add(..) | Self::AddDecimal(..) => (Writes, true, false, true),
-            Self::Pop(..) | Self::Bits(_) => (Writes, true, false, false),
+            Self::Pop(..) | Self::PopRanks(..) | Self::Bits(_) => (Writes, true, false, false),
             Self::Score(change) => (Writes, change.adds, false, false),
             Self::RestoreIfAbsent(_) | Self::RemoveSpan(_) => (Writes, false, false, false),
         };
@@ -284,6 +306,7 @@ impl KeyCommand {
             | Self::Bits(_)
             | Self::ReadSample(_)
             | Self::Pop(..)
+            | Self::PopRanks(..)
             | Self::Rank(_)
             | Self::RemoveSpan(_)
             | Self::Version
@@ -294,12 +317,18 @@ impl KeyCommand {
 
     /// Whether it may need the order of a sorted set.
     pub fn may_rank(&self) -> bool {
-        matches!(self, Self::Rank(_) | Self::RemoveSpan(_) | Self::Lua(_))
+        matches!(
+            self,
+            Self::Rank(_) | Self::RemoveSpan(_) | Self::PopRanks(..) | Self::Lua(_)
+        )
     }
 
     /// Whether only a run tells which entries it reads or changes.
     pub fn finds_entries_as_it_runs(&self) -> bool {
-        matches!(self, Self::RemoveSpan(_) | Self::Lua(_))
+        matches!(
+            self,
+            Self::RemoveSpan(_) | Self::PopRanks(..) | Self::Lua(_)
+        )
     }
 
     /// Whether it deletes its key at `now`.
@@ -309,6 +338,12 @@ impl KeyCommand {
         }
         matches!(self, Self::Delete | Self::ExpireIn(0, _))
             || matches!(self, Self::Expire(Some(expiry), _) if *expiry <= now)
+    }
+
+    /// Whether it deletes its key at `now`, or removes entries by their names.
+    pub fn removes(&self, now: u64) -> bool {
+        let is_removal = |edit: &Edit| edit.steps.iter().all(|it| it.1 == SlotEdit::Remove);
+        self.deletes(now) || matches!(self, Self::Edit(edit) if is_removal(edit))
     }
 
     /// Turns a lifetime into the moment at which it ends if it begins `now`.
@@ -333,6 +368,7 @@ impl KeyCommand {
             | Self::Expire(..)
             | Self::ExpireIn(..)
             | Self::Pop(..)
+            | Self::PopRanks(..)
             | Self::Version
             | Self::IfVersion(_) => 0,
             Self::Bits(fields) => 96 * fields.len(),
@@ -371,6 +407,10 @@ impl Returned {
             Self::Content(Some(content)) => 32 + content.size(),
             Self::Numbers(numbers) => 32 + 16 * numbers.len(),
             Self::Ranked(ranked) => ranked.size(),
+            Self::Lock(report) => {
+                let effects: usize = report.effects.iter().map(KeyCommand::size).sum();
+                96 + effects + report.state.as_ref().map_or(0, Bytes::len)
+            }
             Self::Encoded(reply) => 32 + reply.len(),
             Self::Content(None)
             | Self::Number(_)

@@ -7,6 +7,6 @@ mod key_command;
 pub use bits::{BitAction, BitField, BitOverflow};
 pub use held::{HeldValue, KeyContent};
 pub use key_command::{
-    CommandError, ExpiryCondition, KeyCommand, LuaCall, NewExpiry, Returned, ScoreChange,
-    ScriptLimit,
+    CommandError, ExpiryCondition, KeyCommand, LockReport, LuaCall, NewExpiry, Returned,
+    ScoreChange, ScriptLimit,
 };

@@ -6,7 +6,7 @@ use bytes::Bytes;
 
 use crate::dynamo::command::Returned;
 use crate::dynamo::node_id::NodeId;
-use crate::dynamo::quorum::{Acks, Shortfall};
+use crate::dynamo::quorum::{Acks, LockRefusal, Shortfall};
 use crate::dynamo::record::State;
 use crate::dynamo::sites::SiteRefusal;
 use crate::dynamo::update::WriteRefusal;
@@ -94,6 +94,8 @@ pub enum Failure {
     Site(SiteRefusal),
     /// This site has the write, and the deadline passed before enough others had it.
     SitesLate,
+    /// A transaction holds the key. An ordinary write has waited for half of its time.
+    Locked(LockRefusal),
 }
 
 impl Failure {
@@ -102,13 +104,25 @@ impl Failure {
         match self {
             Self::Refused(refusal, _) => refusal.kind.code(),
             Self::QuorumNotMet(..) => "quorum_not_met",
-            Self::DeadlineExceeded(_) | Self::SitesLate => "deadline_exceeded",
+            Self::DeadlineExceeded(_) | Self::SitesLate | Self::Locked(_) => "deadline_exceeded",
             Self::Overloaded => "overloaded",
             Self::Site(SiteRefusal::TooFewSites(_) | SiteRefusal::NotShared) => "parameter_invalid",
             Self::NotServing | Self::TimeUnknown | Self::Site(_) => "not_ready",
             Self::StorageFull(_) => "storage_full",
             Self::MemberTooOld(_) => "member_too_old",
         }
+    }
+
+    /// The same for a call that changes nothing, whatever has become of it.
+    #[must_use]
+    pub fn without_effect(mut self) -> Self {
+        if let Self::QuorumNotMet(_, applied)
+        | Self::DeadlineExceeded(applied)
+        | Self::StorageFull(applied) = &mut self
+        {
+            *applied = Applied::No;
+        }
+        self
     }
 
     /// Whether the request may still become visible.
@@ -123,6 +137,7 @@ impl Failure {
             | Self::NotServing
             | Self::TimeUnknown
             | Self::Site(_)
+            | Self::Locked(_)
             | Self::MemberTooOld(_) => Applied::No,
         }
     }

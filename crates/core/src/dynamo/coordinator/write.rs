@@ -6,6 +6,7 @@
 //! | `Comparing` | the contexts of other owners, before an unconditional write without a clock | `comparing.rs` |
 //! | `Reading` | or else a quorum read, except for a put with a clock, no condition and no retry | this one |
 //! | `Deciding` | one owner, which applies or refuses the write | `deciding.rs` |
+//! | `Locked` | a pause, if a transaction holds the key; then the owner is asked again | `locked.rs` |
 //! | `Replicating` | a quorum that holds the new state, or the state that a refusal judged | `replicating.rs` |
 //! | `Draining` | the remaining replicas, after the answer | `replicating.rs` |
 //!
@@ -14,6 +15,7 @@
 
 mod comparing;
 mod deciding;
+mod locked;
 mod messages;
 mod operation;
 mod replicating;
@@ -73,6 +75,7 @@ enum WritePhase {
     /// With the remaining candidates, if an owner has failed to decide.
     Reading(Option<Box<Deciders>>),
     Deciding(Box<Deciding>),
+    Locked,
     Replicating(Box<Replication>),
     Draining(Box<Replication>),
     Done,
@@ -95,6 +98,8 @@ struct WriteProgress {
     doubt: Option<Duration>,
     /// The cluster's time from which a relative lifetime was counted.
     counted_from: Option<u64>,
+    /// Whether it has found its key locked.
+    has_waited: bool,
 }
 
 /// The handling of one event.
@@ -122,6 +127,7 @@ impl WriteMachine {
             needs_whole: false,
             doubt: None,
             counted_from: None,
+            has_waited: false,
         });
         let write = &mut progress;
         let phase = WriteStep { write, node, out }.begin();
@@ -140,7 +146,9 @@ impl WriteMachine {
         node: &impl Knowledge,
         out: &mut Vec<WriteCommand>,
     ) {
-        use WritePhase::{Comparing, Deciding, Done, Draining, Reading, Replicating, Timing};
+        use WritePhase::{
+            Comparing, Deciding, Done, Draining, Locked, Reading, Replicating, Timing,
+        };
         let write = &mut self.progress;
         let mut step = WriteStep { write, node, out };
         self.phase = match (std::mem::replace(&mut self.phase, Done), event) {
@@ -154,13 +162,14 @@ impl WriteMachine {
                 step.after_read(found, left.map(|it| *it))
             }
             (Reading(_), WriteEvent::Read(Err(failure))) => step.fail(failure),
-            (Timing(_) | Reading(_), WriteEvent::Deadline) => {
+            (Locked, WriteEvent::Woken) => step.plan(),
+            (Timing(_) | Reading(_) | Locked, WriteEvent::Deadline) => {
                 step.fail(Failure::DeadlineExceeded(Applied::No))
             }
             (Deciding(deciding), event) => step.while_deciding(deciding, event),
             (Replicating(replication), event) => step.while_replicating(replication, event, false),
             (Draining(replication), event) => step.while_replicating(replication, event, true),
-            (phase @ (Timing(_) | Reading(_) | Done), _) => phase,
+            (phase @ (Timing(_) | Reading(_) | Locked | Done), _) => phase,
         };
     }
 }

@@ -44,12 +44,30 @@ pub enum Fault {
     Behind,
     /// The record takes this many bytes, which is more than the caller has room for.
     NoRoom(u32),
+    /// The locks of transactions do not allow the write.
+    Locked(LockRefusal),
     /// Nothing could be sent.
     Unreachable,
     /// The request was sent and the connection broke.
     Broken,
     /// The request was sent and no answer came in time.
     TimedOut,
+}
+
+/// Why a deciding owner has refused a write or the call of a transaction.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, serde::Serialize, serde::Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum LockRefusal {
+    /// The key is in use, and is kept for the caller afterwards.
+    Next,
+    /// The same, and an older transaction holds it.
+    NextAfterOlder,
+    /// Others come first.
+    Later,
+    /// The caller no longer holds the lock.
+    Lost,
+    /// The record is not the one that the caller has read.
+    Changed,
 }
 
 impl Fault {

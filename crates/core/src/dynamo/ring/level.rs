@@ -18,11 +18,13 @@ pub enum Level {
     Operations,
     /// Lifetimes as intervals, and relative ones in commands.
     Lifetimes,
+    /// The locks of transactions, and the pops of sorted sets.
+    Transactions,
 }
 
 impl Level {
     /// The highest level that this program reads.
-    pub const NEWEST: Self = Self::Lifetimes;
+    pub const NEWEST: Self = Self::Transactions;
 
     /// The level that another node must read at least. Lower ones occur only in stored rings.
     pub const OLDEST_PEER: Self = Self::Operations;
@@ -41,7 +43,8 @@ impl Level {
         match number {
             0 => Self::Plain,
             1 => Self::Operations,
-            _ => Self::Lifetimes,
+            2 => Self::Lifetimes,
+            _ => Self::Transactions,
         }
     }
 
@@ -57,6 +60,7 @@ impl std::fmt::Display for Level {
             Self::Plain => "plain",
             Self::Operations => "operations",
             Self::Lifetimes => "lifetimes",
+            Self::Transactions => "transactions",
         })
     }
 }

@@ -3,6 +3,7 @@
 mod decide;
 #[cfg(test)]
 mod laws;
+mod lock;
 mod memory;
 mod refusal;
 mod request;
@@ -12,6 +13,7 @@ mod retries;
 pub(crate) mod tests;
 
 pub use decide::{AppliedWrite, Decided, decide, is_amnesia, judge, known};
+pub use lock::{LockCall, LockHolder, LockStep};
 pub use memory::{RequestMemory, WriteArrival};
 pub use refusal::{RefusalKind, WriteRefusal};
 pub use request::{DecideRequest, PriorRead, WriteConditions, WriteKind, WriteOp};

@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 
+use super::lock::{LockCall, LockStep};
 use crate::dynamo::command::KeyCommand;
 use crate::dynamo::record::{
     Body, Condition, Edit, LONG_REQUEST_STEPS, ONLY_EXPIRED, OtherValues, State, ValueChange,
@@ -79,6 +80,8 @@ pub struct WriteConditions {
     pub counted_from: Option<u64>,
     /// For the removal of expired values: the moment up to which they go. It never leaves its node.
     pub expired_by: Option<u64>,
+    /// For a call of a transaction.
+    pub lock: Option<Box<LockCall>>,
 }
 
 impl WriteOp {
@@ -157,7 +160,7 @@ impl WriteOp {
                 command
             {
                 content.count().max(1)
-            } else if let KeyCommand::Pop(most, _) = command {
+            } else if let KeyCommand::Pop(most, _) | KeyCommand::PopRanks(most, _) = command {
                 (*most).clamp(1, LONG_REQUEST_STEPS + 1)
             } else {
                 1
@@ -221,6 +224,11 @@ impl DecideRequest {
         }
     }
 
+    /// See [`LockCall::own_step`].
+    pub fn lock_step(&self) -> Option<&LockStep> {
+        self.terms.lock.as_ref()?.own_step()
+    }
+
     /// Whether it is [long](WriteOp::is_long), or brings a state with as many entries.
     pub fn is_long(&self) -> bool {
         let mut states = self.read.state().into_iter();
@@ -229,7 +237,8 @@ impl DecideRequest {
 
     /// The names to decide it on, if it needs no more of a large record.
     pub fn names(&self) -> Option<Vec<&Bytes>> {
-        let needs_no_merge = self.takes_excerpt && self.read.is_summary();
+        let needs_no_merge =
+            self.takes_excerpt && self.read.is_summary() || self.lock_step().is_some();
         needs_no_merge.then(|| self.op.names())?
     }
 

@@ -179,6 +179,9 @@ fn write_request_to_decide(mut map: MapWriter<'_>, write: &DecideRequest) {
     if write.terms.condition != Condition::Any {
         map.value("condition", &write.terms.condition);
     }
+    if let Some(lock) = &write.terms.lock {
+        map.value("lock", lock);
+    }
     map.number("replaces_until", write.terms.replaces_until);
     map.number("deadline", write.terms.deadline);
     map.number("counted_from", write.terms.counted_from);
@@ -216,6 +219,7 @@ fn read_request_to_decide(input: &mut Unpacker<'_>, message: &Bytes) -> Decoded<
             b"seen" => seen = Some(decode_clock(&message.slice_ref(input.bytes()?))?),
             b"exact" => exact = input.flag()?,
             b"condition" => terms.condition = input.value()?,
+            b"lock" => terms.lock = Some(input.value()?),
             b"replaces_until" => terms.replaces_until = Some(input.number()?),
             b"counted_from" => terms.counted_from = Some(input.number()?),
             b"deadline" => terms.deadline = Some(input.number()?),
@@ -270,6 +274,10 @@ fn write_result(out: &mut Vec<u8>, result: &Result<Done, Fault>) {
             map.value("bytes", bytes);
             ("no_room", None)
         }
+        Err(Fault::Locked(why)) => {
+            map.value("lock", why);
+            ("locked", None)
+        }
         Err(fault) => return map.value("verdict", fault),
         Ok(Done::Read(state)) => ("read", state.as_ref()),
         Ok(Done::Written) => ("written", None),
@@ -307,6 +315,7 @@ fn write_result(out: &mut Vec<u8>, result: &Result<Done, Fault>) {
 fn read_result(input: &mut Unpacker<'_>, message: &Bytes) -> Decoded<Result<Done, Fault>> {
     let (mut verdict, mut state, mut clock, mut bytes) = (None, None, Clock::default(), 0);
     let (mut siblings, mut wraps, mut why, mut returned) = (0, false, None, Vec::new());
+    let mut lock = None;
     input.map(|input, name| {
         match name {
             b"verdict" => verdict = Some(input.text()?),
@@ -314,6 +323,7 @@ fn read_result(input: &mut Unpacker<'_>, message: &Bytes) -> Decoded<Result<Done
             b"clock" => clock = decode_clock(&message.slice_ref(input.bytes()?))?,
             b"siblings" => siblings = input.number()?.try_into().or(Err(Malformed))?,
             b"bytes" => bytes = input.value()?,
+            b"lock" => lock = Some(input.value()?),
             b"why" => why = Some(input.value()?),
             b"returned" => returned = input.value()?,
             b"wraps" => wraps = input.flag()?,
@@ -344,6 +354,7 @@ fn read_result(input: &mut Unpacker<'_>, message: &Bytes) -> Decoded<Result<Done
             return Ok(refused(|it| kind.of(it), state));
         }
         b"request_reused" => Done::Decide(WriteRefusal::from(RefusalKind::RequestReused).into()),
+        b"locked" => return Ok(Err(Fault::Locked(lock.ok_or(Malformed)?))),
         b"no_room" => return Ok(Err(Fault::NoRoom(bytes))),
         fault => {
             let name = StrDeserializer::<NameError>::new(str::from_utf8(fault).unwrap_or(""));

@@ -5,7 +5,7 @@ use bytes::Bytes;
 use super::{Action, DecideReply, Done, Op};
 use crate::dynamo::command::Returned;
 use crate::dynamo::record::{RankQuery, Wanted};
-use crate::dynamo::update::DecideRequest;
+use crate::dynamo::update::{DecideRequest, LockStep};
 use crate::limits::VALUE_BYTES;
 use crate::wire::state::{has_many_entries, size_hint};
 
@@ -15,6 +15,12 @@ const LONG_RECORD_BYTES: usize = VALUE_BYTES + VALUE_BYTES / 4;
 
 /// About how many bytes the values of a write to decide take.
 pub fn request_size(write: &DecideRequest) -> usize {
+    if let Some(LockStep::Resolve {
+        read: Some(read), ..
+    }) = write.lock_step()
+    {
+        return write.op.size() + read.len();
+    }
     write.op.size() + write.read.state().map_or(0, size_hint)
 }
 

@@ -199,6 +199,7 @@ fn home_calls(frozen: &mut Frozen) {
         request: has_options.then_some(REQUEST),
         remember: has_options,
         accepts_excerpt: has_options,
+        lock: None,
     };
     let requests = [
         HomeRequest::Read(key(), Wanted::Entries(vec!["a".into()])),

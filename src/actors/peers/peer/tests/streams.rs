@@ -190,7 +190,7 @@ async fn an_idle_stream_does_not_delay_a_stop() {
 async fn a_caller_without_the_secret_gets_no_stream() {
     let linked = Linked::new().await;
     let upgrade = awc::Client::new().ws(format!("ws://{}{BATCH}", linked.address));
-    let refusal = upgrade.header(LEVEL_HEADER, "2").connect().await.err();
+    let refusal = upgrade.header(LEVEL_HEADER, "3").connect().await.err();
     assert!(
         matches!(refusal, Some(awc::error::WsClientError::InvalidResponseStatus(status)) if status == 401)
     );

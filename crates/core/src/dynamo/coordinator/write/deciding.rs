@@ -142,7 +142,9 @@ impl<K: Knowledge> WriteStep<'_, K> {
             epoch: slots.ring.epoch,
             write: Arc::new(write),
             // A quorum of one would gain nothing, and a hint is synced first.
-            is_early: self.write.settings.needed > 1 && *decider.owner() == decider.node,
+            is_early: self.write.settings.needed > 1
+                && *decider.owner() == decider.node
+                && !self.changes_nothing(),
             until: now + share,
         });
         WritePhase::Deciding(Box::new(Deciding {
@@ -187,14 +189,19 @@ impl<K: Knowledge> WriteStep<'_, K> {
         judge(&found.state, write, bounds.after(&found.state)).err()
     }
 
-    fn refusal(&self, refused: WriteRefusal) -> Failure {
+    /// The replicas that the read before the write has heard.
+    pub(super) fn read_acks(&self) -> Acks {
         let compared = self.write.comparison.as_ref().map(|it| Acks {
             home: it.owners,
             ..Acks::default()
         });
         let acks = compared.or(self.write.read.as_ref().map(|found| found.acks));
+        acks.unwrap_or_default()
+    }
+
+    fn refusal(&self, refused: WriteRefusal) -> Failure {
         let now = self.node.cluster_time().unwrap_or(0);
-        (self.write.operation).refusal(refused, acks.unwrap_or_default(), now)
+        (self.write.operation).refusal(refused, self.read_acks(), now)
     }
 
     pub(super) fn while_deciding(
@@ -204,6 +211,10 @@ impl<K: Knowledge> WriteStep<'_, K> {
     ) -> WritePhase {
         let is_own = deciding.decider.node == self.write.view.me;
         match event {
+            WriteEvent::Decided(Err(Fault::Locked(why))) => self.await_unlock(why),
+            WriteEvent::Decided(Ok(DecideReply::Applied(applied))) if self.changes_nothing() => {
+                self.answer_unchanged(applied)
+            }
             WriteEvent::Decided(Ok(DecideReply::Applied(applied))) => {
                 let mut slots = deciding.candidates.slots;
                 slots.record(&deciding.decider, Ok(()));
@@ -281,7 +292,9 @@ impl<K: Knowledge> WriteStep<'_, K> {
             return self.plan();
         }
         let is_busy = matches!(fault, Fault::Overloaded | Fault::TimedOut);
-        if is_busy && !self.may_replace(std::slice::from_ref(&deciding.decider.node)) {
+        // Another owner knows nothing of the locks.
+        let stays = self.write.has_waited || self.changes_nothing();
+        if is_busy && (stays || !self.may_replace(std::slice::from_ref(&deciding.decider.node))) {
             let shortfall = deciding.candidates.slots.quorum.shortfall();
             return self.fail(Failure::QuorumNotMet(shortfall, Applied::No));
         }

@@ -8,7 +8,7 @@ use crate::dynamo::quorum::Acks;
 use crate::dynamo::record::{Condition, ValueType};
 use crate::dynamo::ring::{Level, Ring};
 use crate::dynamo::update::{
-    DecideRequest, PriorRead, RefusalKind, WriteKind, WriteOp, WriteRefusal,
+    DecideRequest, LockCall, LockStep, PriorRead, RefusalKind, WriteKind, WriteOp, WriteRefusal,
 };
 use crate::dynamo::version::{Clock, Reason, RequestId};
 
@@ -32,6 +32,8 @@ pub struct WriteOperation {
     pub remember: bool,
     /// Whether the answer may hold only an excerpt of the record.
     pub accepts_excerpt: bool,
+    /// Makes it the call of a transaction.
+    pub lock: Option<Box<LockCall>>,
 }
 
 impl WriteOperation {
@@ -46,7 +48,18 @@ impl WriteOperation {
             ttl_ms: None,
             request: None,
             remember: true,
+            lock: None,
         }
+    }
+
+    /// See [`LockCall::own_step`].
+    pub fn lock_step(&self) -> Option<&LockStep> {
+        self.lock.as_ref()?.own_step()
+    }
+
+    /// Whether its transaction holds a lock. It must then not queue behind the writes that wait for that.
+    pub fn holds_lock(&self) -> bool {
+        self.lock.as_ref().is_some_and(|call| !call.step.takes())
     }
 
     /// Turns a clock that was read from a counter, a set or a map into its condition.
@@ -122,7 +135,10 @@ impl WriteOperation {
     /// The least feature level at which members can take part in it.
     pub(super) fn level(&self) -> Level {
         let mut edits = self.op.change().into_iter().flat_map(|change| &change.edit);
-        if edits.any(|edit| edit.of == ValueType::SortedSet)
+        let pops = |command: &_| matches!(command, KeyCommand::PopRanks(..));
+        if self.lock.is_some() || self.op.commands().iter().any(pops) {
+            Level::Transactions
+        } else if edits.any(|edit| edit.of == ValueType::SortedSet)
             || !self
                 .op
                 .commands()
@@ -143,8 +159,11 @@ impl WriteOperation {
     }
 
     /// Only a put with a clock and no condition needs no quorum read. One that may be a repetition
-    /// needs it to find the earlier attempt.
+    /// needs it to find the earlier attempt. A transaction reads when it locks.
     pub(super) fn reads_first(&self) -> bool {
+        if let Some(step) = self.lock_step() {
+            return step.takes();
+        }
         self.op.kind() != WriteKind::Put || self.depends_on_record() || self.request.is_some()
     }
 
@@ -206,6 +225,7 @@ impl WriteOperation {
         // Such a condition names the values that a whole value or a delete must replace.
         write.exact = matches!(self.condition, Condition::Exactly(_)) && self.op.change().is_none();
         write.terms.condition = self.condition.clone();
+        write.terms.lock.clone_from(&self.lock);
         write.remember = self.is_remembered().then_some(Reason::Keyed);
         (write.read, write.takes_excerpt) = (read, self.takes_excerpt());
         write

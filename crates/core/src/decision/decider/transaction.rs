@@ -1,0 +1,156 @@
+//! What the calls of a transaction do with a record. The [locks](crate::dynamo::transaction::LockTable) have
+//! admitted them.
+
+use bytes::Bytes;
+
+use super::{Decider, NewState, check_room};
+use crate::decision::editor::{RecordEditor, RunPurpose};
+use crate::decision::open_record::OpenRecord;
+use crate::dynamo::command::{LockReport, Returned};
+use crate::dynamo::coordinator::DecideReply;
+use crate::dynamo::merkle::record_digest;
+use crate::dynamo::quorum::{Fault, LockRefusal};
+use crate::dynamo::record::{TimeAndLimits, sync};
+use crate::dynamo::update::{AppliedWrite, DecideRequest, LockStep};
+use crate::dynamo::version::Clock;
+use crate::wire::split::SplitState;
+use crate::wire::state::{decode_state, encode_context, encode_state, size_hint};
+
+fn version_of(record: &OpenRecord) -> u64 {
+    record_digest(&[], &encode_context(&record.head().context))
+}
+
+/// The reply to a call that leaves nothing to replicate.
+fn unchanged(returned: Vec<Returned>) -> DecideReply {
+    DecideReply::Applied(AppliedWrite {
+        state: Bytes::new(),
+        is_excerpt: false,
+        answer: Clock::default(),
+        siblings: 0,
+        wraps: false,
+        returned,
+    })
+}
+
+impl Decider<'_> {
+    pub(super) fn serve_transaction(
+        &mut self,
+        editor: &mut RecordEditor<'_>,
+        (write, step): (&DecideRequest, &LockStep),
+        mut bounds: TimeAndLimits,
+    ) -> Result<DecideReply, Fault> {
+        // A value that was alive when the transaction read it is alive for its writes.
+        if let LockStep::Try { at } | LockStep::Commit { at, .. } | LockStep::Resolve { at, .. } =
+            *step
+            && at > 0
+        {
+            (bounds.now, bounds.written) = (at, at);
+        }
+        let mut report = LockReport::default();
+        let mut reply = match step {
+            LockStep::Take { most_bytes } => {
+                report = self.describe(editor, write, bounds, *most_bytes)?;
+                unchanged(Vec::new())
+            }
+            LockStep::Try { .. } => {
+                let tried = self.try_commands(editor, write, bounds)?;
+                report.effects = tried.effects.unwrap_or_default();
+                unchanged(tried.returned)
+            }
+            LockStep::Commit { version, .. } if *version != version_of(editor.record) => {
+                return Err(Fault::Locked(LockRefusal::Changed));
+            }
+            LockStep::Resolve {
+                read: Some(read), ..
+            } => self.resolve(editor, write, bounds, read)?,
+            LockStep::Commit { .. } | LockStep::Resolve { .. } | LockStep::Pass => {
+                self.apply(editor, write, bounds)?
+            }
+            LockStep::Renew | LockStep::End => unchanged(Vec::new()),
+        };
+        if let DecideReply::Applied(applied) = &mut reply {
+            applied.returned.push(Returned::Lock(report.into()));
+        }
+        Ok(reply)
+    }
+
+    /// Learns what a quorum knows, and reports the record.
+    fn describe(
+        &self,
+        editor: &mut RecordEditor<'_>,
+        write: &DecideRequest,
+        bounds: TimeAndLimits,
+        most_bytes: usize,
+    ) -> Result<LockReport, Fault> {
+        if let Some(found) = write.read.state().filter(|it| !it.is_excerpt()) {
+            editor.merge(found, false)?;
+        }
+        let split = editor.record.split().map(SplitState::whole_bytes);
+        let (bytes, mut state) = (
+            split.unwrap_or_else(|| size_hint(editor.record.head())),
+            None,
+        );
+        if bytes <= most_bytes {
+            check_room(bytes, self.room)?;
+            let whole = editor.joined()?;
+            state = Some(encode_state(whole.as_ref().unwrap_or(editor.record.head())));
+        }
+        let (head, compared) = (editor.record.head(), write.read.context());
+        let compared = compared.filter(|_| write.read.counts_decider());
+        Ok(LockReport {
+            version: version_of(editor.record),
+            now: bounds.after(head).now,
+            bytes,
+            state,
+            is_settled: head.context.is_empty()
+                || compared.is_some_and(|it| it.covers_all(&head.context)),
+            ..LockReport::default()
+        })
+    }
+
+    fn try_commands(
+        &mut self,
+        editor: &mut RecordEditor<'_>,
+        write: &DecideRequest,
+        bounds: TimeAndLimits,
+    ) -> Result<NewState, Fault> {
+        if editor.record.split().is_some()
+            && let Some(tried) = self.run(editor, write, bounds, RunPurpose::Trial)?
+        {
+            return Ok(tried);
+        }
+        check_room(editor.record.bytes, self.room)?;
+        editor.join()?;
+        (self.run(editor, write, bounds, RunPurpose::Trial)?).ok_or(Fault::Damaged)
+    }
+
+    /// Runs commands on the state that they have read, and merges the result. A removal then takes only what it saw.
+    fn resolve(
+        &mut self,
+        editor: &mut RecordEditor<'_>,
+        write: &DecideRequest,
+        bounds: TimeAndLimits,
+        read: &Bytes,
+    ) -> Result<DecideReply, Fault> {
+        check_room(editor.record.bytes, self.room)?;
+        editor.join()?;
+        let (read, mut record) = (
+            decode_state(read).or(Err(Fault::Damaged))?,
+            OpenRecord::default(),
+        );
+        let (known, own_writer) = editor.record.history();
+        let unused = own_writer.filter(|it| known.highest(*it) == read.context.highest(*it));
+        record.set_state(read, unused);
+        let mut earlier = RecordEditor {
+            key: editor.key,
+            record: &mut record,
+            rows: editor.rows,
+            cache: editor.cache,
+        };
+        let new = self.run(&mut earlier, write, bounds, RunPurpose::Decision)?;
+        let mut new = new.ok_or(Fault::Damaged)?;
+        new.state = sync(editor.record.head(), &new.state);
+        new.own_writer = new.own_writer.or(own_writer);
+        Ok(DecideReply::Applied(new.replace(editor.record, bounds)))
+    }
+}

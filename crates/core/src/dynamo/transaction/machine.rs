@@ -1,0 +1,349 @@
+//! The coordinator of one transaction. It works in rounds of calls, and times are durations since it began.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::mem::take;
+use std::time::Duration;
+
+use super::commit::{CALLS_AT_ONCE, TransactionFailure, TransactionWrites};
+use super::table::LEASE;
+use crate::dynamo::command::{KeyCommand, LockReport, Returned};
+use crate::dynamo::coordinator::{Failure, WriteAnswer, WriteOperation};
+use crate::dynamo::key::Key;
+use crate::dynamo::quorum::LockRefusal;
+use crate::dynamo::update::{LockCall, LockHolder, LockStep, WriteOp};
+
+/// How often [`TransactionMachine::renewals`] must be sent.
+pub const RENEWAL_INTERVAL: Duration = Duration::from_millis(200);
+
+/// How long a transaction first waits for a key while it holds others. A lost coordinator then delays only its
+/// own keys. It doubles each time, so that slow transactions on each of its keys cannot starve it.
+const FIRST_PATIENCE: Duration = Duration::from_millis(50);
+
+/// The bounds of a pause: for any transaction, for the next one in line, and for the others.
+const SHORTEST_PAUSE: Duration = Duration::from_micros(500);
+const PAUSE_OF_NEXT: Duration = Duration::from_millis(5);
+const LONGEST_PAUSE: Duration = Duration::from_millis(500);
+
+/// How many of its refused keys a waiting transaction asks for.
+const PROBED_KEYS: usize = 4;
+
+/// How often locking starts again after the failure of a node.
+const RETRIES: u32 = 3;
+
+/// The records that come with the locks: the size of one, and of all.
+const COPY_BYTES: usize = 8 << 10;
+const COPIES_BYTES: usize = 8 << 20;
+
+/// What the coordinator does next.
+#[derive(Debug)]
+pub enum TransactionStep {
+    /// Send these at once, and report each outcome.
+    Call(Vec<WriteOperation>),
+    Pause(Duration),
+    /// All keys are locked. Run the commands from their start, and then add keys or commit.
+    Run,
+    /// Answer, and then [release](TransactionMachine::release) what is still locked.
+    End(Result<(), TransactionFailure>),
+}
+
+/// A locked key.
+#[derive(Debug, Clone)]
+pub struct LockGrant {
+    pub report: LockReport,
+    /// Whether an owner has told its value. Fallbacks alone cannot delete it.
+    pub has_owner: bool,
+}
+
+/// The locks at one node.
+#[derive(Debug)]
+struct NodeLease {
+    /// A key that leads there.
+    key: Key,
+    locks: usize,
+    /// When the last call that has renewed it was sent.
+    renewed: Duration,
+}
+
+#[derive(Debug)]
+enum TransactionPhase {
+    Locking,
+    /// The leases must have been renewed since this time.
+    Checking(TransactionWrites, Option<Duration>),
+    Committing(TransactionWrites),
+}
+
+/// See the module.
+#[derive(Debug)]
+pub struct TransactionMachine {
+    holder: LockHolder,
+    deadline: Duration,
+    phase: TransactionPhase,
+    /// The epoch of the ring under which it holds its locks.
+    epoch: u64,
+    missing: BTreeSet<Key>,
+    grants: BTreeMap<Key, LockGrant>,
+    leases: BTreeMap<u64, NodeLease>,
+    is_lost: bool,
+    /// What the last round has not locked.
+    refused: Vec<(Key, LockRefusal)>,
+    failure: Option<Failure>,
+    retries: u32,
+    has_paused: bool,
+    /// Since when it waits with locks, and how long it may.
+    waits_since: Option<Duration>,
+    patience: Duration,
+}
+
+impl TransactionMachine {
+    /// A transaction that waits for its locks until the deadline.
+    pub fn new(age: (u64, u64), keys: BTreeSet<Key>, deadline: Duration) -> Self {
+        Self {
+            holder: LockHolder { age, attempt: 0 },
+            deadline,
+            phase: TransactionPhase::Locking,
+            epoch: 0,
+            missing: keys,
+            grants: BTreeMap::new(),
+            leases: BTreeMap::new(),
+            is_lost: false,
+            refused: Vec::new(),
+            failure: None,
+            retries: 0,
+            has_paused: false,
+            waits_since: None,
+            patience: FIRST_PATIENCE,
+        }
+    }
+
+    pub fn holder(&self) -> LockHolder {
+        self.holder
+    }
+
+    pub fn grants(&self) -> &BTreeMap<Key, LockGrant> {
+        &self.grants
+    }
+
+    pub fn key_count(&self) -> usize {
+        self.missing.len() + self.grants.len()
+    }
+
+    /// The one time of a run: no key has been written later.
+    pub fn time(&self, own: u64) -> u64 {
+        self.grants
+            .values()
+            .map(|it| it.report.now)
+            .fold(own, u64::max)
+    }
+
+    /// Adds keys that a run has named and that are not locked.
+    pub fn add_keys(&mut self, keys: impl IntoIterator<Item = Key>) {
+        self.missing.extend(keys);
+    }
+
+    /// A call on a key.
+    pub fn call(&self, key: &Key, step: LockStep, commands: Vec<KeyCommand>) -> WriteOperation {
+        let holder = self.holder;
+        WriteOperation {
+            lock: Some(Box::new(LockCall { holder, step })),
+            ..WriteOperation::new(key.clone(), WriteOp::Commands(commands))
+        }
+    }
+
+    /// The calls that keep its locks. They go out beside its rounds.
+    pub fn renewals(&self) -> Vec<WriteOperation> {
+        self.to_each_node(&LockStep::Renew)
+    }
+
+    /// The calls that end this attempt. Another one may follow, with the same age.
+    pub fn release(&mut self) -> Vec<WriteOperation> {
+        let calls = self.to_each_node(&LockStep::End);
+        self.holder.attempt += 1;
+        self.missing.extend(take(&mut self.grants).into_keys());
+        self.leases.clear();
+        (self.phase, self.is_lost, self.waits_since) = (TransactionPhase::Locking, false, None);
+        calls
+    }
+
+    fn to_each_node(&self, step: &LockStep) -> Vec<WriteOperation> {
+        let held = self.leases.values().filter(|lease| lease.locks > 0);
+        held.map(|lease| self.call(&lease.key, step.clone(), Vec::new()))
+            .collect()
+    }
+
+    /// Takes the effects of a run at the time `at`. A key that was only read is replicated too if other
+    /// owners lack its state, so that no later read shows less.
+    pub fn write(&mut self, at: u64, mut effects: BTreeMap<Key, Vec<KeyCommand>>) {
+        let mut writes = TransactionWrites::default();
+        for (key, LockGrant { report, .. }) in &self.grants {
+            let (commands, version) = (effects.remove(key).unwrap_or_default(), report.version);
+            let list = match commands.last() {
+                None if report.is_settled => continue,
+                Some(last) if last.removes(at) => &mut writes.removals,
+                Some(_) | None => &mut writes.first,
+            };
+            list.push(self.call(key, LockStep::Commit { at, version }, commands));
+        }
+        self.phase = TransactionPhase::Checking(writes, None);
+    }
+
+    /// The next step, once all calls of the last one have ended. `epoch` is that of the node's ring.
+    pub fn step(&mut self, now: Duration, epoch: u64) -> TransactionStep {
+        // Under another ring, other nodes may decide.
+        self.is_lost |= epoch != self.epoch && !self.grants.is_empty();
+        self.epoch = epoch;
+        match &mut self.phase {
+            TransactionPhase::Committing(writes) => match writes.next_calls() {
+                calls if !calls.is_empty() => TransactionStep::Call(calls),
+                _ => match writes.outcome() {
+                    Err(TransactionFailure::Whole(Failure::Locked(_))) => self.start_again(now),
+                    outcome => TransactionStep::End(outcome),
+                },
+            },
+            _ if self.is_lost => self.start_again(now),
+            TransactionPhase::Locking => self.lock(now),
+            TransactionPhase::Checking(writes, asked) => {
+                let since = asked.unwrap_or(now.saturating_sub(LEASE / 2));
+                if self.leases.values().all(|lease| lease.renewed >= since) {
+                    self.phase = TransactionPhase::Committing(take(writes));
+                    self.step(now, epoch)
+                } else if asked.replace(now).is_none() {
+                    TransactionStep::Call(self.renewals())
+                } else {
+                    self.start_again(now)
+                }
+            }
+        }
+    }
+
+    fn start_again(&mut self, now: Duration) -> TransactionStep {
+        if now >= self.deadline {
+            return not_applied(Failure::Locked(LockRefusal::Lost));
+        }
+        TransactionStep::Call(self.release())
+    }
+
+    fn lock(&mut self, now: Duration) -> TransactionStep {
+        if let Some(failure) = self.failure.take() {
+            self.retries += u32::from(!matches!(failure, Failure::Overloaded));
+            if self.retries > RETRIES || now >= self.deadline {
+                return not_applied(failure);
+            }
+        }
+        if self.refused.is_empty() {
+            self.waits_since = None;
+        } else if !take(&mut self.has_paused) {
+            return self.wait(now);
+        }
+        let most_bytes = COPY_BYTES.min(COPIES_BYTES / self.key_count().max(1));
+        let refused = take(&mut self.refused);
+        let call = |key| self.call(key, LockStep::Take { most_bytes }, Vec::new());
+        if self.missing.is_empty() {
+            TransactionStep::Run
+        } else if refused.is_empty() {
+            TransactionStep::Call(self.missing.iter().take(CALLS_AT_ONCE).map(call).collect())
+        } else {
+            TransactionStep::Call(
+                refused
+                    .iter()
+                    .take(PROBED_KEYS)
+                    .map(|it| call(&it.0))
+                    .collect(),
+            )
+        }
+    }
+
+    fn wait(&mut self, now: Duration) -> TransactionStep {
+        let all_are = |wanted| self.refused.iter().all(|(_, why)| *why == wanted);
+        let (may_hold, is_behind) = (all_are(LockRefusal::Next), all_are(LockRefusal::Later));
+        if now >= self.deadline {
+            return not_applied(Failure::Locked(LockRefusal::Later));
+        }
+        if !self.grants.is_empty() {
+            let is_overdue = now >= *self.waits_since.get_or_insert(now) + self.patience;
+            self.patience *= if is_overdue { 2 } else { 1 };
+            if is_overdue || !may_hold {
+                return TransactionStep::Call(self.release());
+            }
+        }
+        self.has_paused = true;
+        TransactionStep::Pause(if is_behind {
+            (now / 4).clamp(SHORTEST_PAUSE, LONGEST_PAUSE)
+        } else {
+            (now / 32).clamp(SHORTEST_PAUSE, PAUSE_OF_NEXT)
+        })
+    }
+
+    /// Takes the outcome of a call that was `sent` at this time.
+    pub fn replied(
+        &mut self,
+        mut asked: WriteOperation,
+        sent: Duration,
+        outcome: &Result<WriteAnswer, Failure>,
+    ) {
+        let Some(call) = asked.lock.as_mut().filter(|it| it.holder == self.holder) else {
+            return;
+        };
+        let report = outcome.as_ref().ok().and_then(report_of);
+        if let Some(lease) = report.and_then(|it| self.leases.get_mut(&it.lease?)) {
+            lease.renewed = lease.renewed.max(sent);
+            lease.locks = lease.locks.saturating_sub(call.step.writes().into());
+        }
+        match (&mut self.phase, &call.step, outcome) {
+            (_, LockStep::Take { .. }, outcome) => self.taken(asked.key, sent, outcome),
+            _ if asked.op.commands().is_empty() => {}
+            (
+                TransactionPhase::Committing(writes),
+                &LockStep::Commit { at, .. },
+                Err(Failure::Locked(LockRefusal::Changed)),
+            ) => {
+                let read = (self.grants.get(&asked.key)).and_then(|it| it.report.state.clone());
+                call.step = LockStep::Resolve { at, read };
+                writes.first.push(asked);
+            }
+            (TransactionPhase::Committing(writes), _, outcome) => writes.count(outcome),
+            (_, _, outcome) => self.is_lost |= matches!(outcome, Err(Failure::Locked(_))),
+        }
+    }
+
+    fn taken(&mut self, key: Key, sent: Duration, outcome: &Result<WriteAnswer, Failure>) {
+        let grant = outcome.as_ref().map_err(Failure::clone).and_then(|answer| {
+            let report = report_of(answer).ok_or(Failure::NotServing)?.clone();
+            let has_owner = answer.acks.home + answer.acks.incoming.unwrap_or(0) > 0;
+            Ok(LockGrant { report, has_owner })
+        });
+        match (grant, self.grants.get_mut(&key)) {
+            // A run has asked for all of a large record.
+            (Ok(grant), Some(held)) if grant.report.lease == held.report.lease => *held = grant,
+            (Ok(_) | Err(Failure::Locked(_)), Some(_))
+            | (Err(Failure::Locked(LockRefusal::Lost)), None) => self.is_lost = true,
+            (Err(_), Some(_)) => {}
+            (Ok(grant), None) => {
+                let lease = self.leases.entry(grant.report.lease.unwrap_or(0));
+                let new = || NodeLease {
+                    key: key.clone(),
+                    locks: 0,
+                    renewed: sent,
+                };
+                lease.or_insert_with(new).locks += 1;
+                self.missing.remove(&key);
+                self.grants.insert(key, grant);
+            }
+            (Err(Failure::Locked(why)), None) => self.refused.push((key, why)),
+            (Err(failure), None) => {
+                self.refused.push((key, LockRefusal::Later));
+                self.failure = Some(failure);
+            }
+        }
+    }
+}
+
+fn report_of(answer: &WriteAnswer) -> Option<&LockReport> {
+    let Returned::Lock(report) = answer.returned.last()? else {
+        return None;
+    };
+    Some(report)
+}
+
+fn not_applied(failure: Failure) -> TransactionStep {
+    TransactionStep::End(Err(TransactionFailure::Whole(failure.without_effect())))
+}

@@ -1,0 +1,237 @@
+//! The locks that one node has granted. They live in its memory, and times are durations since its start.
+
+use std::time::Duration;
+
+use foldhash::{HashMap, HashSet};
+
+use crate::dynamo::command::Returned;
+use crate::dynamo::coordinator::DecideReply;
+use crate::dynamo::key::{Key, fmix64};
+use crate::dynamo::quorum::{Fault, LockRefusal};
+use crate::dynamo::update::{DecideRequest, LockCall, LockHolder, LockStep, PriorRead};
+
+/// For this long after a call of its holder, no other caller breaks a lock.
+pub const LEASE: Duration = Duration::from_secs(1);
+
+/// A lease that is in nobody's way lasts this much longer.
+const UNCONTESTED: Duration = Duration::from_secs(4);
+
+/// How long a key is kept for a transaction after its last request for it.
+const KEPT_FOR: Duration = Duration::from_millis(100);
+
+/// The bounds of the time that waiting writes get between two transactions.
+const SHORTEST_GAP: Duration = Duration::from_millis(2);
+const LONGEST_GAP: Duration = Duration::from_millis(50);
+
+/// The memory of all locks, and that of one beside its key.
+const TABLE_BYTES: usize = 16 << 20;
+const LOCK_BYTES: usize = 320;
+
+/// See the module.
+#[derive(Debug, Default)]
+pub struct LockTable {
+    /// Tells this node's leases from those of others.
+    salt: u64,
+    keys: HashMap<Key, KeyLock>,
+    leases: HashMap<LockHolder, HolderLease>,
+    bytes: usize,
+    next_sweep: Duration,
+}
+
+#[derive(Debug, Default)]
+struct KeyLock {
+    holder: Option<LockHolder>,
+    /// The age of the oldest transaction that waits, and until when.
+    next: Option<((u64, u64), Duration)>,
+    /// Since when ordinary writes wait, and when the last one was refused.
+    writes_wait: Option<(Duration, Duration)>,
+    /// Until when the key is left to them.
+    gap_until: Duration,
+}
+
+/// One without keys has ended. It is remembered, so that a late call locks nothing.
+#[derive(Debug, Default)]
+struct HolderLease {
+    name: u64,
+    until: Duration,
+    keys: HashSet<Key>,
+}
+
+impl KeyLock {
+    fn is_idle(&self, now: Duration) -> bool {
+        self.holder.is_none() && self.gap_until <= now && self.next.is_none_or(|it| it.1 <= now)
+    }
+
+    fn admit_transaction(&mut self, asker: LockHolder, now: Duration) -> Result<(), LockRefusal> {
+        if (self.next).is_some_and(|(age, until)| age < asker.age && now < until) {
+            return Err(LockRefusal::Later);
+        }
+        self.next = Some((asker.age, now + KEPT_FOR));
+        match self.holder {
+            Some(holder) if holder < asker => Err(LockRefusal::NextAfterOlder),
+            None if self.gap_until <= now => Ok(()),
+            Some(_) | None => Err(LockRefusal::Next),
+        }
+    }
+
+    fn admit_write(&mut self, write: &DecideRequest, now: Duration) -> Result<(), LockRefusal> {
+        let is_clean_up = write.terms.expired_by.is_some();
+        if self.holder.is_none() {
+            self.writes_wait = None;
+            return Ok(());
+        } else if is_clean_up {
+            return Err(LockRefusal::Later);
+        } else if write.read == PriorRead::Skipped {
+            // Its clock says what it replaces.
+            return Ok(());
+        }
+        self.writes_wait = Some((self.writes_wait.map_or(now, |it| it.0), now));
+        Err(LockRefusal::Next)
+    }
+}
+
+fn lock_bytes(key: &Key) -> usize {
+    LOCK_BYTES + key.as_bytes().len()
+}
+
+impl LockTable {
+    /// `salt` differs between nodes.
+    pub fn new(salt: u64) -> Self {
+        Self {
+            salt: fmix64(salt),
+            ..Self::default()
+        }
+    }
+
+    /// Checks that the locks allow a decision. If that succeeds, [`Self::decided`] must follow before the next one.
+    pub fn admit(
+        &mut self,
+        key: &Key,
+        write: &DecideRequest,
+        now: impl FnOnce() -> Duration,
+    ) -> Result<(), Fault> {
+        if self.leases.is_empty() && write.terms.lock.is_none() {
+            return Ok(());
+        }
+        self.judge(key, write, now()).map_err(Fault::Locked)
+    }
+
+    fn judge(
+        &mut self,
+        key: &Key,
+        write: &DecideRequest,
+        now: Duration,
+    ) -> Result<(), LockRefusal> {
+        self.sweep(now);
+        let caller = write.terms.lock.as_ref().map(|call| call.holder);
+        if let Some(holder) = self.keys.get(key).and_then(|lock| lock.holder) {
+            if Some(holder) == caller {
+                return Ok(());
+            } else if self.leases.get(&holder).is_none_or(|it| it.until <= now) {
+                self.end(holder, now);
+            }
+        }
+        let lock = self.keys.get_mut(key);
+        let Some((caller, step)) = caller.zip(write.lock_step()) else {
+            return lock.map_or(Ok(()), |lock| lock.admit_write(write, now));
+        };
+        let has_ended = self
+            .leases
+            .get(&caller)
+            .is_some_and(|it| it.keys.is_empty());
+        match (step, lock) {
+            (LockStep::Take { .. }, _) if has_ended => Err(LockRefusal::Lost),
+            (LockStep::Take { .. }, Some(lock)) => lock.admit_transaction(caller, now),
+            (LockStep::Take { .. }, None) if self.bytes >= TABLE_BYTES => Err(LockRefusal::Later),
+            (
+                LockStep::Commit { .. },
+                Some(KeyLock {
+                    holder: Some(_), ..
+                }),
+            )
+            | (LockStep::Try { .. } | LockStep::Resolve { .. }, _) => Err(LockRefusal::Lost),
+            _ => Ok(()),
+        }
+    }
+
+    /// Locks, renews or unlocks as a decided call asks, and names the lease in its reply.
+    pub fn decided(&mut self, key: &Key, call: &LockCall, reply: &mut DecideReply, now: Duration) {
+        if call.step.takes() {
+            self.grant(key, call.holder, now);
+        } else if call.step == LockStep::End {
+            self.end(call.holder, now);
+        }
+        let lease = self.leases.get_mut(&call.holder);
+        let Some(lease) = lease.filter(|it| !it.keys.is_empty()) else {
+            return;
+        };
+        lease.until = now + LEASE;
+        if let DecideReply::Applied(applied) = reply
+            && let Some(Returned::Lock(report)) = applied.returned.last_mut()
+            && (call.step == LockStep::Renew || lease.keys.contains(key))
+        {
+            report.lease = Some(lease.name);
+        }
+        if call.own_step().is_some_and(LockStep::writes) && lease.keys.remove(key) {
+            self.unlock(key, now);
+        }
+    }
+
+    fn grant(&mut self, key: &Key, holder: LockHolder, now: Duration) {
+        let key = key.detached();
+        let lock = self.keys.entry(key.clone()).or_insert_with(|| {
+            self.bytes += lock_bytes(&key);
+            KeyLock::default()
+        });
+        lock.holder = Some(holder);
+        lock.next.take_if(|(age, _)| *age == holder.age);
+        let lease = self.leases.entry(holder).or_insert_with(|| HolderLease {
+            name: self.salt ^ u64::try_from(now.as_nanos()).unwrap_or(0),
+            ..HolderLease::default()
+        });
+        lease.keys.insert(key);
+    }
+
+    fn end(&mut self, holder: LockHolder, now: Duration) {
+        let lease = self.leases.entry(holder).or_default();
+        lease.until = now + LEASE;
+        for key in std::mem::take(&mut lease.keys) {
+            self.unlock(&key, now);
+        }
+    }
+
+    fn unlock(&mut self, key: &Key, now: Duration) {
+        let Some(lock) = self.keys.get_mut(key) else {
+            return;
+        };
+        lock.holder = None;
+        lock.writes_wait.take_if(|(_, last)| *last + LEASE <= now);
+        if let Some((since, _)) = lock.writes_wait {
+            lock.gap_until = now + (now.saturating_sub(since) / 4).clamp(SHORTEST_GAP, LONGEST_GAP);
+        }
+        if lock.is_idle(now) {
+            self.keys.remove(key);
+            self.bytes -= lock_bytes(key);
+        }
+    }
+
+    fn sweep(&mut self, now: Duration) {
+        if now < self.next_sweep {
+            return;
+        }
+        self.next_sweep = now + LEASE;
+        self.leases
+            .retain(|_, it| now < it.until || !it.keys.is_empty());
+        let abandoned = self
+            .leases
+            .iter()
+            .filter(|(_, it)| it.until + UNCONTESTED <= now);
+        for holder in abandoned.map(|(holder, _)| *holder).collect::<Vec<_>>() {
+            self.end(holder, now);
+        }
+        self.keys.retain(|_, lock| !lock.is_idle(now));
+        self.bytes = self.keys.keys().map(lock_bytes).sum();
+        self.keys.shrink_to_fit();
+        self.leases.shrink_to_fit();
+    }
+}

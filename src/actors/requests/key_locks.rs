@@ -1,0 +1,99 @@
+//! Carries out the steps of a [`TransactionMachine`]. Each of its calls is a write with a coordinator.
+
+use std::cell::{RefCell, RefMut};
+use std::collections::BTreeSet;
+use std::rc::Rc;
+
+use futures_util::future::join_all;
+use tokio::time::{Instant, sleep};
+
+use super::handle::NodeHandle;
+use super::request::{Failure, Options, Write, WriteAnswer, WriteOperation};
+use crate::actors::view::ring_view::RingView;
+use crate::dynamo::key::Key;
+use crate::dynamo::transaction::{
+    RENEWAL_INTERVAL, TransactionFailure, TransactionMachine, TransactionStep,
+};
+
+/// The locks of one transaction.
+pub struct KeyLocks {
+    node: Rc<NodeHandle>,
+    view: RingView,
+    options: Options,
+    machine: RefCell<TransactionMachine>,
+    began: Instant,
+}
+
+impl KeyLocks {
+    /// It waits for these keys until the deadline.
+    pub fn new(
+        (node, view): (Rc<NodeHandle>, RingView),
+        options: Options,
+        keys: BTreeSet<Key>,
+        deadline: Instant,
+    ) -> Rc<Self> {
+        let (began, age) = (Instant::now(), (node.time().estimate(), fastrand::u64(..)));
+        let machine = TransactionMachine::new(age, keys, deadline.saturating_duration_since(began));
+        Rc::new(Self {
+            node,
+            view,
+            options,
+            machine: machine.into(),
+            began,
+        })
+    }
+
+    pub fn machine(&self) -> RefMut<'_, TransactionMachine> {
+        self.machine.borrow_mut()
+    }
+
+    /// Goes on until the transaction has ended; `None` if its commands must run first.
+    pub async fn advance(&self) -> Option<Result<(), TransactionFailure>> {
+        loop {
+            let step = (self.machine()).step(self.began.elapsed(), self.view.load().epoch());
+            match step {
+                TransactionStep::Call(calls) => self.send_all(calls).await,
+                TransactionStep::Pause(time) => sleep(time).await,
+                TransactionStep::Run => return None,
+                TransactionStep::End(outcome) => return Some(outcome),
+            }
+        }
+    }
+
+    /// Keeps the locks while the work runs. No renewal waits for another, so a slow node costs no other lease.
+    pub async fn renewed_during<T>(self: &Rc<Self>, work: impl Future<Output = T>) -> T {
+        let renewing = async {
+            loop {
+                sleep(RENEWAL_INTERVAL).await;
+                let (locks, calls) = (self.clone(), self.machine().renewals());
+                actix::spawn(async move { locks.send_all(calls).await });
+            }
+        };
+        tokio::select! {
+            result = work => result,
+            never = renewing => never,
+        }
+    }
+
+    pub async fn release(&self) {
+        let calls = self.machine().release();
+        self.send_all(calls).await;
+    }
+
+    /// Sends one call, and tells the machine its outcome.
+    pub async fn send(&self, call: WriteOperation) -> Result<WriteAnswer, Failure> {
+        let (operation, options, sent) = (call.clone(), self.options.clone(), self.began.elapsed());
+        let outcome = self.node.write(Write { operation, options }).await;
+        self.machine().replied(call, sent, &outcome);
+        outcome
+    }
+
+    async fn send_all(&self, calls: Vec<WriteOperation>) {
+        join_all(
+            calls
+                .into_iter()
+                .map(async |call| drop(self.send(call).await)),
+        )
+        .await;
+    }
+}

@@ -1,0 +1,193 @@
+//! Scripts and transactions on several keys, on real nodes (P18).
+
+mod limits;
+
+use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
+
+use super::node::talk;
+use super::scripts::in_parallel;
+use crate::support::redis::{RedisConnection, start_cluster};
+
+const TRANSFER: &str = "redis.call('decr', KEYS[1]) return redis.call('incr', KEYS[2])";
+
+#[track_caller]
+fn number(connection: &mut RedisConnection, command: &[&str]) -> i64 {
+    let reply = connection.ask(command);
+    let text = || str::from_utf8(reply.string()?).ok()?.parse().ok();
+    reply
+        .integer()
+        .or_else(text)
+        .unwrap_or_else(|| panic!("{:?}: {}", &command[..2], reply.text()))
+}
+
+/// The words from `0` on, each `times` in a row.
+fn numerals(count: usize, times: usize) -> String {
+    (0..count * times)
+        .map(|n| (n / times).to_string())
+        .collect::<Vec<_>>()
+        .join(" ")
+}
+
+#[test]
+#[ignore = "make test, busy"]
+fn p18_a_script_that_publishes_sells_no_more_than_the_stock() {
+    const SELL: &str = "if tonumber(redis.call('get', KEYS[1])) < 1 then return 0 end \
+        return redis.call('publish', 'sales', redis.call('decr', KEYS[1]))";
+    let (_cluster, addresses) = start_cluster(3, &[]);
+    let mut subscriber = RedisConnection::to(&addresses[0]);
+    subscriber.ask(&["SET", "stock", "100"]);
+    subscriber.ask(&["PSUBSCRIBE", "s*"]);
+    let sell = |_, mut client| {
+        (0..30)
+            .map(|_| number(&mut client, &["EVAL", SELL, "1", "stock"]))
+            .sum()
+    };
+    assert_eq!(in_parallel(&addresses, sell), 100);
+    let left: std::collections::BTreeSet<_> =
+        (0..100).map(|_| subscriber.receive().text()).collect();
+    assert_eq!(left.len(), 100);
+}
+
+#[test]
+#[ignore = "make test, busy"]
+fn p18_a_rename_loses_no_write_and_a_member_moves_once() {
+    let ((_cluster, addresses), writers) = (start_cluster(3, &[]), AtomicUsize::new(5));
+    let counted = in_parallel(&addresses, |n, mut client| {
+        if n > 0 {
+            let failed = (0..180)
+                .filter(|_| client.ask(&["HINCRBY", "hits", "n", "1"]).is_error())
+                .count();
+            writers.fetch_sub(1, SeqCst);
+            assert_eq!(failed, 0);
+            return 0;
+        }
+        let (mut sum, mut goes_on) = (0, true);
+        while goes_on {
+            goes_on = writers.load(SeqCst) > 0;
+            match &*client.ask(&["RENAME", "hits", "taken"]).text() {
+                "+OK\r\n" => sum += number(&mut client, &["HGET", "taken", "n"]),
+                other => assert_eq!(other, "-ERR no such key\r\n"),
+            }
+        }
+        sum
+    });
+    assert_eq!(counted, 900);
+    let members = numerals(100, 1);
+    talk(&addresses[0], &format!("sadd all {members}"));
+    let arrived = in_parallel(&addresses, |n, mut client| {
+        let own = format!("own{n}");
+        let moved: i64 = members
+            .split(' ')
+            .map(|it| number(&mut client, &["SMOVE", "all", &own, it]))
+            .sum();
+        assert_eq!(number(&mut client, &["SCARD", &own]), moved);
+        moved
+    });
+    assert_eq!(arrived, 100);
+}
+
+/// Each client moves members between two sets in its own way, or counts them. So each pair of ways races.
+#[test]
+#[ignore = "make test, busy"]
+fn p18_every_kind_of_transaction_keeps_a_sum_beside_every_other() {
+    const MOVE: &str = "local one = redis.call('spop', ARGV[1]) return one and redis.call('sadd', ARGV[2], one) or 0";
+    const SWAP: &str = "redis.call('sunionstore', 'c', KEYS[1]) redis.call('sunionstore', KEYS[1], KEYS[2]) \
+        return redis.call('sunionstore', KEYS[2], 'c')";
+    const COUNT: &str = "return redis.call('scard', ARGV[1]) + redis.call('scard', ARGV[2])";
+    let (_cluster, addresses) = start_cluster(3, &[]);
+    // The larger sets stay at their owners.
+    for size in [20, 600] {
+        talk(
+            &addresses[0],
+            &format!("del a b|sadd a {}", numerals(size, 1)),
+        );
+        let size = i64::try_from(size).unwrap();
+        in_parallel(&addresses, |n, mut client| {
+            for turn in 0..16 {
+                let ([from, to], member) = ([["a", "b"], ["b", "a"]][turn % 2], &*turn.to_string());
+                let mut ask = |command: &[&str]| number(&mut client, command);
+                match n {
+                    0 => assert!(ask(&["EVAL", MOVE, "0", from, to]) <= 1),
+                    1 => assert!(ask(&["EVAL", SWAP, "2", from, to]) <= size),
+                    2 => assert!(ask(&["SMOVE", from, to, member]) <= 1),
+                    3 => assert_eq!(ask(&["EVAL_RO", COUNT, "0", from, to]), size),
+                    4 => assert_eq!(ask(&["ZUNIONSTORE", "z", "2", from, to]), size),
+                    _ => {
+                        client.ask(&["WATCH", from, to]);
+                        if number(&mut client, &["SISMEMBER", from, member]) == 1 {
+                            for command in [
+                                &["MULTI"][..],
+                                &["SREM", from, member],
+                                &["SADD", to, member],
+                            ] {
+                                client.ask(command);
+                            }
+                            let reply = client.ask(&["EXEC"]).text();
+                            assert!(
+                                ["*-1\r\n", "*2\r\n:1\r\n:1\r\n"].contains(&&*reply),
+                                "{reply}"
+                            );
+                        }
+                        client.ask(&["UNWATCH"]);
+                    }
+                }
+            }
+            0
+        });
+    }
+}
+
+#[test]
+#[ignore = "make test, busy"]
+fn p18_a_long_script_finishes_while_others_change_its_key() {
+    const SUM: &str = "local sum = 0 for n = 0, 4999 do sum = sum + redis.call('hget', KEYS[1], n) end \
+        redis.call('hset', KEYS[1], 'sum', sum) return sum - redis.call('hget', KEYS[1], 0)";
+    let ((_cluster, addresses), left) = (start_cluster(3, &[]), AtomicUsize::new(1));
+    talk(&addresses[0], &format!("hset h {}", numerals(5000, 2)));
+    let added = in_parallel(&addresses, |n, mut client| {
+        if n == 0 {
+            let sums = [(); 3].map(|()| client.ask(&["EVAL", SUM, "1", "h"]).text());
+            left.store(0, SeqCst);
+            assert_eq!(sums, [":12497500\r\n"; 3]);
+        }
+        let turns = (0..).take_while(|_| left.load(SeqCst) > 0);
+        turns
+            .map(|_| number(&mut client, &["HINCRBY", "h", "0", "1"]).signum())
+            .sum()
+    });
+    assert_eq!(talk(&addresses[1], "hincrby h 0 0"), format!(":{added}|"));
+}
+
+#[test]
+fn p18_a_script_that_reaches_an_unsupported_command_applies_nothing() {
+    let (_cluster, addresses) = start_cluster(3, &[]);
+    talk(&addresses[0], "zadd due 1 job");
+    for end in [
+        "redis.call('rpush', 'q', 1)",
+        "pcall(redis.pcall, 'rpush', 'q', 1)",
+        "coroutine.yield()",
+    ] {
+        for keys in ["0", "1 due", "2 due q"] {
+            let script = format!("eval \"redis.call('zpopmin', 'due') {end}\" {keys}|zcard due");
+            let answers = talk(&addresses[1], &script);
+            assert!(
+                answers.starts_with("-UNSUPPORTED") && answers.ends_with("|:1|"),
+                "{script}: {answers}"
+            );
+        }
+    }
+}
+
+/// They wait for the same keys, and so share a commit. The one that fails takes no other with it.
+#[test]
+fn scripts_of_a_pipeline_keep_their_order_and_fail_alone() {
+    let (_cluster, addresses) = start_cluster(3, &[]);
+    let script = "redis.call('incr', KEYS[1]) redis.call('setrange', KEYS[2], ARGV[1], '1') \
+        return redis.call('incrby', KEYS[1], 0)";
+    let lines = [0, 0, 0, 2_000_000, 0].map(|offset| format!("eval \"{script}\" 2 a b {offset}"));
+    let answers = talk(&addresses[0], &format!("{}|incr b", lines.join("|")));
+    assert!(
+        answers.starts_with(":1|:2|:3|-UNSUPPORTED") && answers.ends_with("|:4|:2|"),
+        "{answers}"
+    );
+}
