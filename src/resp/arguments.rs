@@ -212,9 +212,10 @@ impl From<CommandError> for RespReply {
             CommandError::ScriptLimit(ScriptLimit::Depth) => fixed(
                 "UNSUPPORTED the script was stopped: its reply contains itself, or a reply, a pattern or a callback is nested too deeply",
             ),
-            CommandError::OtherKeys => {
-                fixed("UNSUPPORTED after WATCH, a script may touch only the watched key")
-            }
+            CommandError::Unsupported(error) => Self::Encoded(error),
+            CommandError::OtherKeys => fixed(
+                "UNSUPPORTED after WATCH, a script may touch only the watched key here, and only with supported commands",
+            ),
         }
     }
 }

@@ -24,6 +24,17 @@ pub(super) const ONE_KEY: RespReply = fixed(
 /// The version of each watched key, by its database and its name.
 pub(super) type WatchedKeys = BTreeMap<(u8, Bytes), i64>;
 
+/// The watched key with its version, if there is just one and all these commands name only that.
+pub(super) fn only_watched<'a>(
+    watched: &WatchedKeys,
+    database: u8,
+    mut keys: impl Iterator<Item = Option<&'a Bytes>>,
+) -> Option<(Bytes, i64)> {
+    let ((number, key), version) = watched.first_key_value()?;
+    let is_only = watched.len() == 1 && *number == database && keys.all(|it| it == Some(key));
+    is_only.then(|| (key.clone(), *version))
+}
+
 /// See the module.
 #[derive(Debug)]
 pub(super) struct RespClient {

@@ -16,7 +16,7 @@ use super::encoder::RespVersion;
 pub(super) use super::failures::{UNKNOWN, failure_reply};
 use super::reply::RespReply;
 use super::server::RespServer;
-use super::workspace::Workspace;
+use super::workspace::{RunStop, Workspace};
 use crate::actors::requests::handle::NodeHandle;
 use crate::actors::requests::request::{Failure, Options, Protocol, Read, Write};
 use crate::actors::view::off_worker::{are_many, off_worker};
@@ -212,7 +212,8 @@ impl Database {
     /// Refuses to add to an answer of this size if the node has no memory for it.
     pub(super) fn check_memory(&self, answered: usize) -> Parsed<()> {
         if answered > PRESSURE_BYTES && self.node.traffic().pressure() == MemoryPressure::Critical {
-            return Err(NO_MEMORY);
+            let stop = |workspace: &Workspace| workspace.stop(RunStop::Failed(NO_MEMORY));
+            return Err(self.workspace().map_or(NO_MEMORY, stop));
         }
         Ok(())
     }

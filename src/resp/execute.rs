@@ -10,13 +10,13 @@ use tokio::task::yield_now;
 
 use super::arguments::{KeyArguments, Parsed, TIME_UNKNOWN, Translated, fixed, script_parts};
 use super::batch::SentCommand;
-use super::client::WatchedKeys;
+use super::client::{WatchedKeys, only_watched};
 use super::database::{Database, KEYS_AT_ONCE, UNKNOWN};
 use super::encoder::encoded_bytes;
 use super::order::{KeyStages, OrderKinds};
 use super::reply::RespReply;
 use super::row::{CommandFlag, CommandRun, RespCommand};
-use super::transaction::TransactionBody;
+use super::transaction::{TransactionBody, not_atomic};
 use super::workspace::{RunStop, Workspace};
 use crate::actors::view::off_worker::{are_many, off_worker};
 use crate::dynamo::command::{KeyCommand, Returned};
@@ -53,8 +53,37 @@ impl Database {
         Box::pin(self.execute_in_stages(commands, None)).await
     }
 
+    /// Runs the commands of a transaction if no watched key has changed. That condition gets the first answer.
+    pub(super) async fn execute_watched(
+        &self,
+        commands: &[SentCommand],
+        watched: &WatchedKeys,
+    ) -> Vec<RespReply> {
+        let keys = commands
+            .iter()
+            .map(|(command, args)| command.only_key(args));
+        let only = only_watched(watched, self.number, keys);
+        // Commands on one key need no lock, since they are one write.
+        if only.is_none()
+            || commands
+                .iter()
+                .any(|it| matches!(it.0.run, CommandRun::Script))
+        {
+            let body = TransactionBody::Commands(commands.to_vec(), watched.clone());
+            match self.transact(body).await {
+                Ok(Ok(replies)) => return [RespReply::OK].into_iter().chain(replies).collect(),
+                Ok(Err(error)) => return vec![error],
+                Err(why) if only.is_none() => {
+                    return vec![not_atomic("transaction after WATCH", why)];
+                }
+                Err(_) => {}
+            }
+        }
+        self.execute_in_stages(commands, only).await
+    }
+
     /// The version of a `watched` key is a condition for the commands on it, and gets the first answer.
-    pub(super) async fn execute_in_stages(
+    async fn execute_in_stages(
         &self,
         commands: &[SentCommand],
         watched: Option<(Bytes, i64)>,

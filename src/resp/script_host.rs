@@ -7,7 +7,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::arguments::{KeyArguments, Parsed, fixed, is};
+use super::arguments::{KeyArguments, fixed, is};
+use super::encoder::RespVersion;
 use super::lua::{CommandSender, LuaMachine, Ran, sha1_hex, with_kept};
 use super::reply::RespReply;
 use super::row::{CommandFlag, CommandRun, RespCommand};
@@ -30,7 +31,7 @@ const DELETES_AT_ONCE: usize = 1000;
 /// Runs a script on its key with little memory, and subtracts what it has computed from the time left.
 ///
 /// # Errors
-/// A limit, or a command on another key. An unsupported command counts as that, and its coordinator names it.
+/// A limit, an unsupported command, or one on another key.
 pub fn run_in_store(
     call: &LuaCall,
     (now, left): (u64, &mut Duration),
@@ -38,8 +39,7 @@ pub fn run_in_store(
 ) -> Ran<Bytes> {
     let allowance = (left, STORE_SCRIPT_ALLOWANCE.1);
     let send = &mut |args: Vec<Bytes>| on_key(call, now, &args, host);
-    with_kept(|machine| all_or_nothing(machine, call, allowance, send))?
-        .or(Err(CommandError::OtherKeys))
+    with_kept(|machine| all_or_nothing(machine, call, allowance, send))
 }
 
 /// Runs a script until it needs something that only Redis has. It cannot catch that refusal, since it would go
@@ -49,7 +49,7 @@ fn all_or_nothing(
     call: &LuaCall,
     allowance: (&mut Duration, usize),
     send: &mut CommandSender<'_>,
-) -> Ran<Parsed<Bytes>> {
+) -> Ran<Bytes> {
     let mut refusal = None;
     let reply = machine.run(call, allowance, &mut |args| match send(args)? {
         reply if reply.is_unsupported() => {
@@ -60,45 +60,39 @@ fn all_or_nothing(
     });
     if let Some(RespReply::Error(why)) = refusal {
         let script = sha1_hex(&call.source);
-        return Ok(Err(RespReply::error(format!(
-            "{why} script: {script}. Nothing was applied."
-        ))));
+        let error = RespReply::error(format!("{why} script: {script}. Nothing was applied."));
+        return Err(CommandError::Unsupported(RespVersion::Two.encoded(error)));
     }
-    Ok(match reply? {
-        reply if reply.starts_with(MISSING_LIBRARY) => Err(RespReply::Encoded(reply)),
+    match reply? {
+        reply if reply.starts_with(MISSING_LIBRARY) => Err(CommandError::Unsupported(reply)),
         reply => Ok(reply),
-    })
+    }
 }
 
-/// The same with all the memory that a script may have.
+/// Runs a script on a copy of its key, with all the memory that a script may have.
 pub(super) fn run_at_length(
     call: &LuaCall,
     (now, left): (u64, &mut Duration),
     host: &mut CommandHost<'_>,
 ) -> Ran<Bytes> {
-    LuaMachine::new()?.run(call, (left, SCRIPT_ALLOWANCE.1), &mut |args| {
-        on_key(call, now, &args, host)
-    })
+    all_or_nothing(
+        &mut LuaMachine::new()?,
+        call,
+        (left, SCRIPT_ALLOWANCE.1),
+        &mut |args| on_key(call, now, &args, host),
+    )
 }
 
 /// Runs the script of a transaction with as little time and memory as in the store. `send` runs each command,
 /// and checks its grants.
-pub(super) fn run_briefly(
-    call: &LuaCall,
-    now: u64,
-    send: &mut CommandSender<'_>,
-) -> Ran<Parsed<Bytes>> {
+pub(super) fn run_briefly(call: &LuaCall, now: u64, send: &mut CommandSender<'_>) -> Ran<Bytes> {
     let (mut left, memory) = STORE_SCRIPT_ALLOWANCE;
     let send = &mut |args| on_any_key(call, now, args, send);
     with_kept(|machine| all_or_nothing(machine, call, (&mut left, memory), send))
 }
 
 /// The same with all that a script may have.
-pub(super) fn run_locked(
-    call: &LuaCall,
-    now: u64,
-    send: &mut CommandSender<'_>,
-) -> Ran<Parsed<Bytes>> {
+pub(super) fn run_locked(call: &LuaCall, now: u64, send: &mut CommandSender<'_>) -> Ran<Bytes> {
     let (mut left, memory) = SCRIPT_ALLOWANCE;
     let send = &mut |args| on_any_key(call, now, args, send);
     all_or_nothing(&mut LuaMachine::new()?, call, (&mut left, memory), send)
@@ -106,11 +100,7 @@ pub(super) fn run_locked(
 
 /// The same for a script that is not atomic. Deletes whose replies it ignores go out together, before its next
 /// other command. If they fail, that is its reply.
-pub(super) fn run_apart(
-    call: &LuaCall,
-    now: u64,
-    send: &mut CommandSender<'_>,
-) -> Ran<Parsed<Bytes>> {
+pub(super) fn run_apart(call: &LuaCall, now: u64, send: &mut CommandSender<'_>) -> Ran<Bytes> {
     let ((mut left, memory), gathers) = (SCRIPT_ALLOWANCE, ignores_deletes(&call.source));
     let (mut keys, mut failure) = (Vec::new(), None);
     let mut delete = |keys: &mut Vec<Bytes>, send: &mut CommandSender<'_>| {
@@ -144,7 +134,7 @@ pub(super) fn run_apart(
         on_any_key(call, now, args, send_later)
     });
     let reply = delete(&mut keys, send).and(reply);
-    failure.map_or(reply.map(Ok), |error| Ok(Err(error)))
+    failure.map_or(reply, |error| Ok(RespVersion::Two.encoded(error)))
 }
 
 fn on_any_key(

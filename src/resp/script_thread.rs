@@ -22,7 +22,7 @@ use super::workspace::{RunStop, Workspace};
 use crate::dynamo::command::{CommandError, LuaCall, ScriptLimit};
 use crate::limits::{SCRIPT_TIMEOUT, TRANSACTION_TIMEOUT};
 
-type ScriptRunner = fn(&LuaCall, u64, &mut CommandSender<'_>) -> Ran<Parsed<Bytes>>;
+type ScriptRunner = fn(&LuaCall, u64, &mut CommandSender<'_>) -> Ran<Bytes>;
 
 impl Database {
     /// Runs a script within a transaction. If it cannot end, it stops the whole run.
@@ -44,7 +44,13 @@ impl Database {
                     .filter(|_| !workspace.is_stopped())
                     .ok_or(CommandError::OtherKeys)
             });
-            ran.unwrap_or_else(|_| Err(workspace.stop(RunStop::NeedsThread)))
+            ran.map_err(|why| {
+                if let CommandError::Unsupported(_) = why {
+                    why.into()
+                } else {
+                    workspace.stop(RunStop::NeedsThread)
+                }
+            })
         };
         reply.map_or_else(
             |error| workspace.stop(RunStop::Failed(error)),
@@ -111,7 +117,7 @@ impl Database {
             drop(reply.send(answer));
         }
         drop(commands);
-        running.await.or(Err(UNKNOWN))??
+        Ok(running.await.or(Err(UNKNOWN))??)
     }
 
     pub(super) async fn run_for_script(&self, args: Vec<Bytes>) -> RespReply {

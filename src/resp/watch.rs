@@ -4,14 +4,12 @@ use bytes::Bytes;
 use futures_util::stream::{self, StreamExt, TryStreamExt};
 
 use super::arguments::{Parsed, fixed, plain};
-use super::batch::SentCommand;
-use super::client::{ONE_KEY, WatchedKeys};
+use super::client::ONE_KEY;
 use super::database::{Database, KEYS_AT_ONCE, UNKNOWN};
 use super::reply::RespReply;
 use super::row::CommandFlag::Immediate;
-use super::row::{ALL, CommandRun, RespCommand, on_keys};
+use super::row::{ALL, RespCommand, on_keys};
 use super::several::after_name;
-use super::transaction::{TransactionBody, not_atomic};
 use crate::dynamo::command::KeyCommand;
 use crate::limits::{TRANSACTION_KEYS, VALUE_BYTES};
 use crate::security::tokens::Grant::Read;
@@ -58,46 +56,4 @@ async fn note(db: &Database, keys: &[Bytes]) -> Parsed<()> {
     }
     db.client.state().watched = all;
     Ok(())
-}
-
-/// The watched key with its version, if there is just one and all these commands name only that.
-pub(super) fn only_watched<'a>(
-    watched: &WatchedKeys,
-    database: u8,
-    mut keys: impl Iterator<Item = Option<&'a Bytes>>,
-) -> Option<(Bytes, i64)> {
-    let ((number, key), version) = watched.first_key_value()?;
-    let is_only = watched.len() == 1 && *number == database && keys.all(|it| it == Some(key));
-    is_only.then(|| (key.clone(), *version))
-}
-
-impl Database {
-    /// Runs the commands of a transaction if no watched key has changed. That condition gets the first answer.
-    pub(super) async fn execute_watched(
-        &self,
-        commands: &[SentCommand],
-        watched: &WatchedKeys,
-    ) -> Vec<RespReply> {
-        let keys = commands
-            .iter()
-            .map(|(command, args)| command.only_key(args));
-        let only = only_watched(watched, self.number, keys);
-        // Commands on one key need no lock, since they are one write.
-        if only.is_none()
-            || commands
-                .iter()
-                .any(|it| matches!(it.0.run, CommandRun::Script))
-        {
-            let body = TransactionBody::Commands(commands.to_vec(), watched.clone());
-            match self.transact(body).await {
-                Ok(Ok(replies)) => return [RespReply::OK].into_iter().chain(replies).collect(),
-                Ok(Err(error)) => return vec![error],
-                Err(why) if only.is_none() => {
-                    return vec![not_atomic("transaction after WATCH", why)];
-                }
-                Err(_) => {}
-            }
-        }
-        self.execute_in_stages(commands, only).await
-    }
 }

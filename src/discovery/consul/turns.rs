@@ -33,13 +33,13 @@ pub(super) async fn take(context: Rc<ConsulContext>) {
         let state = (surroundings.state)();
         let (now, since) = (Instant::now(), context.view.borrow().since);
         match turn.next(state, now) {
-            LockStep::Hold => {
+            JoinLockStep::Hold => {
                 let answer = lock.send(Hold).await.unwrap_or(Err(NoAnswer));
                 errors.note(&answer);
                 turn.answered(answer, state, now, &surroundings.log);
             }
-            LockStep::Release => drop(lock.send(Release).await),
-            LockStep::Rest => {}
+            JoinLockStep::Release => drop(lock.send(Release).await),
+            JoinLockStep::Rest => {}
         }
         let permission = Permission {
             found: since.is_some_and(|since| now - since >= CALM),
@@ -54,7 +54,7 @@ pub(super) async fn take(context: Rc<ConsulContext>) {
 
 /// What to do about the lock.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum LockStep {
+enum JoinLockStep {
     Hold,
     Release,
     Rest,
@@ -70,26 +70,26 @@ struct LockTurn {
 }
 
 impl LockTurn {
-    fn next(&mut self, state: NodeState, now: Instant) -> LockStep {
+    fn next(&mut self, state: NodeState, now: Instant) -> JoinLockStep {
         match state {
             NodeState::New if self.held_since.is_some_and(|since| now - since >= MAX_TURN) => {
                 self.held_since = None;
                 self.not_before = Some(now + STEP_BACK);
-                LockStep::Release
+                JoinLockStep::Release
             }
             NodeState::New | NodeState::Pending if self.not_before.is_some_and(|at| now < at) => {
-                LockStep::Rest
+                JoinLockStep::Rest
             }
             NodeState::New | NodeState::Pending => {
                 self.asked = true;
-                LockStep::Hold
+                JoinLockStep::Hold
             }
             NodeState::Ready | NodeState::Leaving => {
                 self.held_since = None;
                 if std::mem::take(&mut self.asked) {
-                    LockStep::Release
+                    JoinLockStep::Release
                 } else {
-                    LockStep::Rest
+                    JoinLockStep::Rest
                 }
             }
         }
@@ -130,15 +130,15 @@ mod tests {
     #[tokio::test]
     async fn the_lock_is_held_while_new_and_pending_and_given_back_when_ready() {
         let (mut turn, now) = (LockTurn::default(), Instant::now());
-        assert_eq!(turn.next(NodeState::New, now), LockStep::Hold);
+        assert_eq!(turn.next(NodeState::New, now), JoinLockStep::Hold);
         turn.answered(Ok(false), NodeState::New, now, &quiet());
         assert_eq!(turn.held_since, None);
         turn.answered(Ok(true), NodeState::New, now, &quiet());
         assert_eq!(turn.held_since, Some(now));
         let later = now + MAX_TURN * 2;
-        assert_eq!(turn.next(NodeState::Pending, later), LockStep::Hold);
-        assert_eq!(turn.next(NodeState::Ready, later), LockStep::Release);
-        assert_eq!(turn.next(NodeState::Ready, later), LockStep::Rest);
+        assert_eq!(turn.next(NodeState::Pending, later), JoinLockStep::Hold);
+        assert_eq!(turn.next(NodeState::Ready, later), JoinLockStep::Release);
+        assert_eq!(turn.next(NodeState::Ready, later), JoinLockStep::Rest);
     }
 
     #[tokio::test]
@@ -156,8 +156,11 @@ mod tests {
         let (mut turn, now) = (LockTurn::default(), Instant::now());
         turn.answered(Ok(true), NodeState::New, now, &quiet());
         let late = now + MAX_TURN;
-        assert_eq!(turn.next(NodeState::New, late), LockStep::Release);
-        assert_eq!(turn.next(NodeState::New, late), LockStep::Rest);
-        assert_eq!(turn.next(NodeState::New, late + STEP_BACK), LockStep::Hold);
+        assert_eq!(turn.next(NodeState::New, late), JoinLockStep::Release);
+        assert_eq!(turn.next(NodeState::New, late), JoinLockStep::Rest);
+        assert_eq!(
+            turn.next(NodeState::New, late + STEP_BACK),
+            JoinLockStep::Hold
+        );
     }
 }

@@ -8,13 +8,12 @@ use super::RespSession;
 use crate::limits::{REDIS_ARGUMENTS, REDIS_BUFFER_BYTES, REDIS_COMMAND_BYTES};
 use crate::resp::arguments::{Parsed, database_number, fixed};
 use crate::resp::batch::{CommandBatch, SentCommand};
-use crate::resp::client::ONE_KEY;
+use crate::resp::client::{ONE_KEY, only_watched};
 use crate::resp::database::{authorize, prefix_of};
 use crate::resp::encoder::encoded_bytes;
 use crate::resp::pipeline::{CommandWork, PlannedReply};
 use crate::resp::reply::{RespReply, UNSUPPORTED};
 use crate::resp::row::{CommandFlag, CommandRun, RespCommand};
-use crate::resp::watch::only_watched;
 use crate::security::tokens::Caller;
 
 const ABORTED: RespReply = fixed("EXECABORT Transaction discarded because of previous errors.");

@@ -31,7 +31,11 @@ impl Simulation {
             return;
         }
         let owners = numbers(&view.ring.as_ref().unwrap().placement(partition(key)).owners);
-        if !owners.contains(&node) {
+        if !owners
+            .iter()
+            .take(self.cleaning_owners)
+            .any(|it| *it == node)
+        {
             return;
         }
         let (epoch, set) = (view.epoch(), OwnerSet::Current);

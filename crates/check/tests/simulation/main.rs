@@ -97,6 +97,8 @@ struct Simulation {
     last_ring: usize,
     /// Whether the clients save most of their operations for the end of the change.
     awaits_change: bool,
+    /// How many owners of a key remove its expired values.
+    cleaning_owners: usize,
     /// The directed links that are cut.
     cuts: Vec<(usize, usize)>,
     /// The nodes whose disks are full.
@@ -191,6 +193,7 @@ fn prepare(scenario: Scenario, seed: u64) -> Simulation {
         has_deltas,
         last_ring: if seed & 4 == 0 { 3 } else { 2 },
         awaits_change: changes && seed & 16 == 0,
+        cleaning_owners: usize::MAX,
         cuts: Vec::new(),
         full: Vec::new(),
         breaks: if seed & 8 == 0 { 3 } else { 12 },

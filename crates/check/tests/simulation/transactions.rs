@@ -164,7 +164,8 @@ impl Simulation {
 
     /// Runs what is planned, with faults for 5 s. Returns both keys after their repair.
     fn run_transactions(&mut self) -> [HashOfNumbers; 2] {
-        self.clients = 1;
+        // In the product, the owners without the lock wait for minutes.
+        (self.clients, self.cleaning_owners) = (1, 1);
         self.at(5 * LEASE, |it| it.clients = 0);
         self.work_in_background();
         self.run_out();

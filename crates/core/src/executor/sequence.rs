@@ -116,7 +116,13 @@ impl CommandExecutor<'_> {
                 if let Some(before) = before {
                     (executor.state, executor.own_writer) = before;
                 }
-                Some(vec![Returned::Refused(why); commands.len()])
+                let result = match (why, commands) {
+                    (CommandError::Unsupported(error), [_]) => Returned::Encoded(error),
+                    // Their coordinator then sends each alone.
+                    (CommandError::Unsupported(_), _) => Returned::Refused(CommandError::OtherKeys),
+                    (why, _) => Returned::Refused(why),
+                };
+                Some(vec![result; commands.len()])
             }
             (Ok(results), working) => {
                 match working {

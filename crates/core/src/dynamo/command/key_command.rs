@@ -198,12 +198,15 @@ pub enum CommandError {
     TooLarge,
     /// The results of the commands so far are too large to return more.
     TooMuchReturned,
-    /// The key has another version. This and the next two decline the whole write.
+    /// The key has another version. This and the following ones decline the whole write.
     Changed,
     /// A script has exceeded a limit.
     ScriptLimit(ScriptLimit),
     /// A script has touched more than its key.
     OtherKeys,
+    /// A script needs what only Redis has, as this encoded error says. No message holds it, since 0.4.0 lacks it.
+    #[serde(skip)]
+    Unsupported(Bytes),
 }
 
 /// What a script may use only so much of.
@@ -221,7 +224,10 @@ pub enum ScriptLimit {
 impl CommandError {
     /// Whether it undoes the earlier commands of its write, and stops the later ones.
     pub fn declines_write(&self) -> bool {
-        matches!(self, Self::Changed | Self::ScriptLimit(_) | Self::OtherKeys)
+        matches!(
+            self,
+            Self::Changed | Self::ScriptLimit(_) | Self::OtherKeys | Self::Unsupported(_)
+        )
     }
 }
 
