@@ -10,7 +10,10 @@ mod functions;
 mod json;
 mod machine;
 mod meter;
+mod msgpack;
+mod parameters;
 mod patterns;
+mod structs;
 mod values;
 
 use std::cell::RefCell;

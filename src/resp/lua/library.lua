@@ -1,7 +1,7 @@
 -- What a script can reach. Every table is read-only, so no script leaves anything for the next one.
 -- Lua checks the time only between its own instructions, so each function of its library that could
 -- loop for long is guarded here.
-local host, redis, cjson, bit = ...
+local host, redis, cjson, bit, cmsgpack, struct = ...
 local frozen = {}
 
 local function read_only() error("Attempt to modify a readonly table", 2) end
@@ -101,7 +101,7 @@ local globals = {
   pairs = pairs, rawequal = rawequal, rawget = rawget, select = select, setmetatable = setmetatable,
   tonumber = tonumber, tostring = tostring, type = type,
   string = freeze(string), table = freeze(table), math = freeze(math),
-  redis = freeze(redis), cjson = freeze(cjson), bit = freeze(bit),
+  redis = freeze(redis), cjson = freeze(cjson), bit = freeze(bit), cmsgpack = freeze(cmsgpack), struct = freeze(struct),
 }
 function globals.pcall(...) return caught(nil, pcall(...)) end
 -- Lua would call the handler where no limit is checked.
@@ -117,7 +117,7 @@ function globals.unpack(list, first, last)
 end
 function globals.collectgarbage(what) return what == "count" and collectgarbage("count") or 0 end
 globals._G = freeze(globals)
-local only_in_redis = {cmsgpack = true, struct = true, coroutine = true, load = true, loadstring = true, gcinfo = true}
+local only_in_redis = {coroutine = true, load = true, loadstring = true, gcinfo = true}
 setmetatable(globals, {__index = function(_, name)
   local why = "Script attempted to access nonexistent global variable '" .. tostring(name) .. "'"
   error(only_in_redis[name] and {err = "UNSUPPORTED " .. why} or why, 2)

@@ -14,7 +14,7 @@ use mlua::{
 use super::functions::{CHUNK, add, line, raised};
 use super::meter::ScriptMeter;
 use super::values::{ReplyEncoder, arguments, to_lua};
-use super::{NO_MEMORY, Ran, bit, json, patterns, sha1_hex};
+use super::{NO_MEMORY, Ran, bit, json, msgpack, parameters, patterns, sha1_hex, structs};
 use crate::dynamo::command::{LuaCall, ScriptLimit};
 use crate::resp::arguments::Parsed;
 use crate::resp::encoder::RespVersion;
@@ -67,6 +67,8 @@ impl LuaMachine {
             &redis,
             json::library(&lua, &meter)?,
             bit::library(&lua)?,
+            parameters::library(&lua, &meter, msgpack::FUNCTIONS)?,
+            parameters::library(&lua, &meter, structs::FUNCTIONS)?,
         );
         let (globals, main) = lua
             .load(include_str!("library.lua"))

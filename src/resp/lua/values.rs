@@ -11,7 +11,7 @@ use crate::resp::arguments::{Parsed, fixed};
 use crate::resp::encoder::{RespVersion, digits, head};
 use crate::resp::reply::RespReply;
 
-/// The deepest nesting of a reply, or of JSON. A table that contains itself has more.
+/// The deepest nesting of a reply, JSON or MessagePack. A table that contains itself has more.
 pub(super) const MAX_DEPTH: usize = 100;
 
 /// Lua 5.1 has only floats, but `mlua` shows the whole ones as integers.

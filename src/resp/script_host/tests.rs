@@ -134,7 +134,7 @@ fn a_script_reaches_nothing_outside_and_leaves_nothing_behind() {
         );
     }
     let changes = "x = 1|_G.x = 1|rawset(_G, 'x', 1)|string.x = 1|table.insert(string, 1)|setmetatable(_G, {})|\
-        getmetatable('').__index = {}|redis.call = nil|cjson.x = 1|rawset(math, 'x', 1)|string.dump(type)";
+        getmetatable('').__index = {}|redis.call = nil|cjson.x = 1|cmsgpack.x = 1|struct.x = 1|rawset(math, 'x', 1)|string.dump(type)";
     for source in changes.split('|') {
         assert!(
             run(&call(source, &[])).unwrap().starts_with("-ERR"),
@@ -250,4 +250,93 @@ fn json_is_read_as_another_parser_reads_it() {
         valid += usize::from(written.is_some());
     }
     assert!(valid > 1000, "{valid}");
+}
+
+fn random_json(random: &mut fastrand::Rng, depth: usize) -> serde_json::Value {
+    let items = 0..random.usize(1..20);
+    match random.usize(depth..7) {
+        0 => items
+            .map(|at| (at.to_string(), random_json(random, depth + 1)))
+            .collect(),
+        1 => items.map(|_| random_json(random, depth + 1)).collect(),
+        2 => random.bool().into(),
+        3 => random.f64().into(),
+        4 => "é".repeat(random.usize(..150)).into(),
+        _ => (random.i64(..) >> random.u32(11..64)).into(),
+    }
+}
+
+#[test]
+fn msgpack_is_read_and_written_as_by_another_library_and_never_read_in_part() {
+    let mut random = fastrand::Rng::with_seed(68);
+    let source = "return cmsgpack.pack(cmsgpack.unpack(ARGV[1]))";
+    for _ in 0..500 {
+        let value = random_json(&mut random, 0);
+        let (packed, mut left) = (rmp_serde::to_vec(&value).unwrap(), AMPLE);
+        let whole = call(source, &[&packed]);
+        let reply = run_in_store(&whole, (1, &mut left), &mut |_| Returned::Number(7)).unwrap();
+        let again = reply.strip_prefix(format!("${}\r\n", packed.len()).as_bytes());
+        assert_eq!(rmp_serde::from_slice(again.unwrap()).ok(), Some(value));
+        let part = &packed[..random.usize(..packed.len())];
+        let reply = run(&call(source, &[part])).unwrap();
+        assert!(
+            part.is_empty() || reply.contains("Missing bytes"),
+            "{reply}"
+        );
+    }
+}
+
+#[test]
+fn a_struct_has_its_size_and_returns_what_was_packed() {
+    let mut random = fastrand::Rng::with_seed(68);
+    let source = "local format, number = ARGV[1], tonumber(ARGV[2]) \
+        local packed = struct.pack(format, 'abc', number, number) \
+        local text, whole, real, after = struct.unpack(format, packed) \
+        return text == 'abc' and whole == number and real == number \
+        and after == #packed + 1 and struct.size(format) == #packed";
+    for _ in 0..1000 {
+        let (order, width) = (random.choice(['<', '>']).unwrap(), random.u32(1..=32));
+        let format = format!("{order}!{}c3i{width}xd", 1 << random.u32(..5));
+        let number = (random.i64(..) >> (64 - 8 * width.min(8))).to_string();
+        let reply = run(&call(source, &[format.as_bytes(), number.as_bytes()]));
+        assert_eq!(reply.unwrap(), ":1\r\n", "{format} {number}");
+    }
+}
+
+#[test]
+fn packing_keeps_to_the_limits_of_a_script() {
+    use ScriptLimit::{Memory, Time};
+    let rows = [
+        ("local t = {s} t[2] = t t[3] = t cmsgpack.pack(t)", Memory),
+        (
+            r"cmsgpack.unpack('\221\1\0\0\0' .. ('\144'):rep(1e5))",
+            Memory,
+        ),
+        ("struct.pack(('s'):rep(99), unpack(many))", Memory),
+        ("while true do struct.size(s) end", Time),
+    ];
+    for (source, limit) in rows {
+        let source = format!(
+            "local s, many = ('x'):rep(5e4), {{}} for n = 1, 99 do many[n] = s end \
+             pcall(function() {source} end) return 1"
+        );
+        let reply = run_for(
+            &call(&source, &[]),
+            if limit == Time { SHORT } else { AMPLE },
+        );
+        assert_eq!(reply, Err(CommandError::ScriptLimit(limit)), "{source}");
+    }
+    let failing = [
+        r"cmsgpack.unpack(('\145'):rep(9999) .. '1')",
+        r"cmsgpack.unpack(('\1'):rep(9999))",
+        r"for n = 7970, 8001 do cmsgpack.unpack(('\160'):rep(n)) end",
+        "struct.unpack(('i0'):rep(9999), '')",
+        "struct.unpack(('c'):rep(9999), ('a'):rep(9999))",
+        "struct.unpack('!d', '', -1)",
+        "struct.pack('c2147483647', '')",
+    ];
+    for source in failing {
+        let reply = run(&call(source, &[])).unwrap();
+        assert!(reply.starts_with("-ERR"), "{source}: {reply}");
+    }
 }
