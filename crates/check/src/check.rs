@@ -16,6 +16,7 @@ mod parts;
 mod sites;
 #[cfg(test)]
 mod tests;
+mod transactions;
 mod validity;
 mod violation;
 
@@ -83,6 +84,7 @@ pub fn check(history: &History) -> Result<CheckReport, InvalidHistory> {
     if sites.is_none() {
         during::check_served(history, &mut findings);
     }
+    counts.exact_audits = transactions::check(history, &mut findings);
     finals::check_whole(history, &mut findings);
     let violations = findings.into_violations();
     let void = validity::check(history, &counts);

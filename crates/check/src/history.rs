@@ -64,6 +64,7 @@ pub enum HistoryLine {
     AllUp(AllUp),
     Mirror(MirrorResult),
     Site(SiteRecord),
+    LockProbe(LockProbe),
 }
 
 /// The parameters of a run.
@@ -103,6 +104,9 @@ pub struct Operation {
     /// Whether it was sent as commands of Redis.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub redis: bool,
+    /// A transaction has one operation for each key. This is the id of the first.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub transaction: Option<u64>,
     /// The name of the written value, unique within the key.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub value: Option<String>,
@@ -267,6 +271,20 @@ pub struct MirrorDifference {
     pub read: BTreeSet<String>,
 }
 
+/// A plain write, after a transaction has ended, of a key that no other transaction locks.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LockProbe {
+    pub transaction: u64,
+    pub key: String,
+    pub endpoint: String,
+    pub invoked: u64,
+    pub completed: u64,
+    /// Whether it was refused because the key was locked.
+    pub locked: bool,
+    /// The longest time during the probe without a successful write of another key, in microseconds.
+    pub stall: u64,
+}
+
 /// What only a run with several sites records. Times are in microseconds.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "event", rename_all = "snake_case")]
@@ -324,6 +342,7 @@ pub struct History {
     pub all_up: Vec<AllUp>,
     pub mirrors: Vec<MirrorResult>,
     pub sites: Vec<SiteRecord>,
+    pub lock_probes: Vec<LockProbe>,
 }
 
 impl History {
@@ -337,6 +356,7 @@ impl History {
             HistoryLine::AllUp(period) => self.all_up.push(period),
             HistoryLine::Mirror(mirror) => self.mirrors.push(mirror),
             HistoryLine::Site(record) => self.sites.push(record),
+            HistoryLine::LockProbe(probe) => self.lock_probes.push(probe),
         }
     }
 

@@ -1,4 +1,4 @@
-//! Fourteen workloads, each exposing a different way to lose data. Pure.
+//! The workloads, each exposing a different way to lose data. Pure.
 
 use std::collections::BTreeMap;
 
@@ -46,6 +46,8 @@ pub enum Workload {
     W15,
     /// Sorted sets whose members Redis clients add, increment and remove
     W16,
+    /// Transfers between accounts, and audits, by Lua scripts on several keys
+    W17,
 }
 
 /// For how many seconds a value of W6, W11, W13 or W14 lasts.
@@ -97,7 +99,8 @@ impl Workload {
             | (Self::W2 | Self::W3 | Self::W7 | Self::W12 | Self::W15 | Self::W16, 0..20)
             | (Self::W4, 0..10)
             | (Self::W5, 50..)
-            | (Self::W6, 0..50) => NextOperation::Read,
+            | (Self::W6, 0..50)
+            | (Self::W17, 0..35) => NextOperation::Read,
             (Self::W1, 25..55)
             | (Self::W2, 20..)
             | (Self::W3, 20..35)
@@ -122,7 +125,9 @@ impl Workload {
             (Self::W8 | Self::W9 | Self::W10 | Self::W11 | Self::W13 | Self::W14, _) => {
                 return self.changing_turn(roll, has_seen);
             }
-            (Self::W12 | Self::W15 | Self::W16, 20..92) => NextOperation::Change,
+            (Self::W12 | Self::W15 | Self::W16, 20..92) | (Self::W17, 35..) => {
+                NextOperation::Change
+            }
         };
         let needs_clock = matches!(turn, NextOperation::Write | NextOperation::DeleteSeen);
         if needs_clock && !has_seen {
@@ -156,13 +161,13 @@ impl Workload {
             Self::W8 | Self::W12 | Self::W14 | Self::W15 => Some(ValueType::Counter),
             Self::W16 => Some(ValueType::SortedSet),
             Self::W9 => Some(ValueType::Set),
-            Self::W10 | Self::W11 | Self::W13 => Some(ValueType::Map),
+            Self::W10 | Self::W11 | Self::W13 | Self::W17 => Some(ValueType::Map),
         }
     }
 
     /// Whether its clients speak the Redis protocol.
     pub fn uses_redis(self) -> bool {
-        matches!(self, Self::W12 | Self::W15 | Self::W16)
+        matches!(self, Self::W12 | Self::W15 | Self::W16 | Self::W17)
     }
 
     /// Whether its keys are used slowly, so that their lifetimes end between two operations.
@@ -240,7 +245,8 @@ impl Workload {
             | Self::W12
             | Self::W13
             | Self::W15
-            | Self::W16 => {
+            | Self::W16
+            | Self::W17 => {
                 json!({"w": name})
             }
             Self::W8 | Self::W14 => json!(name.parse::<i64>().ok()),

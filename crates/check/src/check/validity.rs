@@ -40,6 +40,10 @@ pub struct RunCounts {
     pub changed_keys: usize,
     /// Keys that were compared with a watcher's mirror.
     pub mirrored_keys: usize,
+    /// Audits on a healthy cluster, which had to be exact.
+    pub exact_audits: usize,
+    /// Keys that were probed for a leftover lock.
+    pub probed_keys: usize,
     /// Faults that had an effect, by kind.
     pub faults: BTreeMap<String, usize>,
     /// How often the sites were seen to forget a tombstone; absent without sites.
@@ -56,6 +60,7 @@ impl RunCounts {
         let mut out = Self {
             clean_ups: (!history.sites.is_empty()).then_some(clean_ups),
             keys: keys.len(),
+            probed_keys: history.lock_probes.len(),
             mirrored_keys: mirrors.map(|one| one.keys).sum(),
             ..Self::default()
         };

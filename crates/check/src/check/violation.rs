@@ -43,6 +43,10 @@ pub enum Breach {
     Missed,
     /// A value of a key that is not shared, in another site.
     Leaked,
+    /// A transaction on a healthy cluster that sees only a part of another.
+    Torn,
+    /// A key that stays locked after its transaction.
+    Locked,
 }
 
 impl Breach {
@@ -65,6 +69,8 @@ impl Breach {
             Self::Unordered => ("UNORDERED", "P14"),
             Self::Missed => ("MISSED", "watch"),
             Self::Leaked => ("LEAKED", "P17"),
+            Self::Torn => ("TORN", "P18"),
+            Self::Locked => ("LOCKED", "P18"),
         }
     }
 }

@@ -16,6 +16,7 @@ mod schedule;
 mod session;
 mod sites;
 mod support;
+mod transfers;
 
 use std::cell::{Cell, RefCell};
 use std::fs;
@@ -101,7 +102,7 @@ async fn run_and_check(
     if options.workloads.iter().any(|it| it.uses_redis()) && !options.endpoints.is_empty() {
         return Err(Error::Usage(
             "these workloads require the Redis listeners of a cluster that verify starts: omit W12, \
-             W15 and W16, or --endpoints",
+             W15, W16 and W17, or --endpoints",
         ));
     }
     let skipped = support::skip_unsupported(&mut options, streams).await?;

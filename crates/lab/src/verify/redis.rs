@@ -34,12 +34,15 @@ const SCRIPTED: &str = "-w15-";
 /// The keys with this part are sorted sets.
 const SORTED: &str = "-w16-";
 
+/// The keys with this part are accounts, which are hashes.
+const ACCOUNT: &str = "-w17-";
+
 const SCRIPT: &str = "local results = {} \
     for at, words in ipairs(cjson.decode(ARGV[1])) do results[at] = redis.call(unpack(words)) end \
     return results";
 
 /// A command with its arguments.
-type Words = Vec<String>;
+pub(super) type Words = Vec<String>;
 
 /// One client's connections, by the client address of their node.
 #[derive(Default)]
@@ -57,6 +60,16 @@ impl From<Broken> for NoRedisAnswer {
         Self {
             outcome: answer.result,
             text: answer.text,
+        }
+    }
+}
+
+impl NoRedisAnswer {
+    pub(super) fn observed(&self) -> ObservedAnswer {
+        ObservedAnswer {
+            text: self.text.clone(),
+            result: self.outcome,
+            ..ObservedAnswer::default()
         }
     }
 }
@@ -92,18 +105,7 @@ impl RedisCaller {
             .and_then(|words| words.get(1))
             .is_some_and(|key| key.contains(SCRIPTED));
         if is_script {
-            let key = commands
-                .iter()
-                .filter_map(|words| words.get(1))
-                .take(1)
-                .cloned();
-            let start = ["EVAL", SCRIPT, "1"].map(str::to_owned).into_iter();
-            commands = vec![
-                start
-                    .chain(key)
-                    .chain([serde_json::json!(commands).to_string()])
-                    .collect(),
-            ];
+            commands = vec![script("EVAL", &commands, true)];
         }
         let is_block = commands.len() > 1;
         if is_block {
@@ -150,15 +152,23 @@ impl RedisCaller {
                 }
                 observed(of, results.last())
             }
-            Err(NoRedisAnswer { outcome, text }) => ObservedAnswer {
-                text,
-                result: outcome,
-                ..ObservedAnswer::default()
-            },
+            Err(failure) => failure.observed(),
         };
         recorder.ends(operation, &answer);
         recorder.names(&answer)
     }
+}
+
+/// The call of a script that runs these commands and returns their results.
+pub(super) fn script(verb: &str, commands: &[Words], declares_keys: bool) -> Words {
+    let mut keys = Vec::new();
+    for key in commands.iter().filter_map(|words| words.get(1)) {
+        if declares_keys && !keys.contains(key) {
+            keys.push(key.clone());
+        }
+    }
+    let start = vec![verb.to_owned(), SCRIPT.to_owned(), keys.len().to_string()];
+    [start, keys, vec![serde_json::json!(commands).to_string()]].concat()
 }
 
 /// Only TRYAGAIN and LOADING say that a command was not applied.
@@ -186,6 +196,8 @@ pub(super) fn type_of(key: &str) -> Option<ValueType> {
     let (_, number) = key.strip_prefix(PREFIX)?.rsplit_once('-')?;
     if key.contains(SORTED) {
         return Some(ValueType::SortedSet);
+    } else if key.contains(ACCOUNT) {
+        return Some(ValueType::Map);
     }
     let types = [ValueType::Counter, ValueType::Set, ValueType::Map];
     types.into_iter().cycle().nth(number.parse().ok()?)
@@ -250,7 +262,7 @@ fn commands(
 }
 
 /// A result that shows a key, as the answer to a GET.
-fn observed(of: ValueType, result: Option<&RedisValue>) -> ObservedAnswer {
+pub(super) fn observed(of: ValueType, result: Option<&RedisValue>) -> ObservedAnswer {
     let value = result.map(|result| json(of, result));
     let value = value.filter(|value| !value.is_null());
     let value: Option<Box<RawValue>> = value.and_then(|value| to_raw_value(&value).ok());

@@ -17,13 +17,14 @@ use tokio::time::{Instant, sleep};
 use super::VerifyOptions;
 use super::recorder::{Payload, Recorder, perform};
 use super::redis::{self, RedisCaller};
+use super::transfers::BankTurn;
 use crate::client::{Client, write_body};
 
 /// The range of a client's pause between operations, in milliseconds.
 const PAUSE_MS: (usize, usize) = (5, 60);
 
-/// The clients of W7 begin their turns together, at multiples of this many microseconds. So even a
-/// few of them race, without more load than other clients cause.
+/// The clients of W7 and W17 begin their turns together, at multiples of this many microseconds. So
+/// even a few of them race, without more load than other clients cause.
 const BEAT_MICROS: u64 = 40_000;
 
 /// The pause after a failed operation.
@@ -181,7 +182,7 @@ impl Session<'_> {
     }
 
     fn pause(&mut self) -> Duration {
-        if self.workload != Workload::W7 {
+        if !matches!(self.workload, Workload::W7 | Workload::W17) {
             let is_slow = self.workload.outlasts_lifetimes();
             return self.random.millis(PAUSE_MS) * (1 + u32::from(is_slow));
         }
@@ -210,6 +211,9 @@ impl Session<'_> {
     async fn turn(&mut self) {
         let (turn, key) = self.choose();
         self.turn = turn;
+        if self.workload == Workload::W17 {
+            return self.bank_turn(&key).await;
+        }
         // A strict read is possible only by REST.
         let is_strict_read = self.strict && turn == NextOperation::Read;
         if let Some(of) = redis::type_of(&key).filter(|_| !is_strict_read) {
@@ -266,6 +270,26 @@ impl Session<'_> {
                 ..LastRead::default()
             },
         );
+    }
+
+    async fn bank_turn(&mut self, bank: &str) {
+        let endpoint = &self.client.endpoint;
+        let mut others = self.shared.endpoints.borrow().clone();
+        others.retain(|other| other != endpoint);
+        let witness = others.get(self.random.below(others.len()));
+        let turn = BankTurn {
+            recorder: self.shared.recorder,
+            caller: &mut self.redis,
+            random: &mut self.random,
+            session: self.number,
+            endpoint,
+            witness: witness.unwrap_or(endpoint),
+        };
+        let amount = WriteMark::new(String::new(), self.key_uses).amount;
+        let amount = (self.turn == NextOperation::Change).then_some(amount);
+        if !turn.run(bank, amount).await {
+            self.after_failure().await;
+        }
     }
 
     async fn after_failure(&mut self) {
