@@ -25,7 +25,10 @@ fn run(call: &LuaCall) -> Ran<String> {
 }
 
 fn run_for(call: &LuaCall, mut left: Duration) -> Ran<String> {
-    let reply = run_in_store(call, (1, &mut left), &mut |_| Returned::Number(7))?;
+    let reply = match run_in_store(call, (1, &mut left), &mut |_| Returned::Number(7)) {
+        Err(CommandError::Unsupported(error)) => error,
+        other => other?,
+    };
     Ok(String::from_utf8_lossy(&reply).into_owned())
 }
 
@@ -36,8 +39,8 @@ fn only_a_refusal_that_is_raised_again_gets_its_prefix() {
         ("error('UNSUPPORTED currency')", "-ERR user_script:1: "),
     ];
     for (source, start) in rows {
-        let reply = run(&call(source, &[])).unwrap();
-        assert!(reply.starts_with(start), "{reply}");
+        let reply = run_apart(&call(source, &[]), 1, &mut |_| Ok(RespReply::Null)).unwrap();
+        assert!(reply.starts_with(start.as_bytes()), "{reply:?}");
     }
 }
 

@@ -11,15 +11,20 @@ use quorate_check::random::Random;
 use quorate_core::dynamo::record::ValueType;
 use tokio::time::sleep;
 
+use super::answer::ask;
 use super::recorder::Recorder;
 use super::redis::{PREFIX, RedisCaller, Words, observed, script};
 use crate::client::connection::Broken;
 use crate::client::redis::RedisValue;
+use crate::client::{Client, Request};
 
 const ACCOUNTS: usize = 4;
 
 /// The pause between two writes that measure stalls while a probe waits.
 const CONTROL_EVERY: Duration = Duration::from_millis(50);
+
+/// A probe begins again after this time, so that its refusal comes clearly later than a lock may last.
+const FIRST_PROBE: Duration = Duration::from_millis(300);
 
 /// One turn of a client.
 pub(super) struct BankTurn<'a> {
@@ -121,8 +126,17 @@ impl BankTurn<'_> {
                 }
             }
         };
+        // Unlike a Redis write, a PATCH gives up after 2 s.
+        let patches = async {
+            let path = format!("/v1/{}", key.replace('/', "%2F"));
+            let patch = Request::json("PATCH", &path, Some(&serde_json::json!({"add": 1})));
+            match Client::new(self.witness).ask(&patch, FIRST_PROBE).await {
+                Err(Broken::TimedOut) => ask(&mut Client::new(self.witness), &patch).await,
+                reply => reply,
+            }
+        };
         let reply = tokio::select! {
-            reply = self.caller.ask(self.witness, write(&key)) => reply,
+            reply = patches => reply,
             never = controls => never,
         };
         end_gap();
@@ -132,7 +146,8 @@ impl BankTurn<'_> {
             endpoint: self.witness.to_owned(),
             invoked,
             completed: answered.get(),
-            locked: reply.is_err_and(|it| it.text.starts_with("TRYAGAIN the key is locked")),
+            locked: reply
+                .is_ok_and(|it| String::from_utf8_lossy(&it.body).contains("kept the key locked")),
             stall: stall.get(),
         });
         self.recorder.borrow_mut().record(probe);
