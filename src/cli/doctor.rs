@@ -1,6 +1,7 @@
 //! `quorate doctor`: checks the machine and the network of a node, and says what to change. The
 //! node may be running or stopped. With `--from` it checks a Redis before a move instead.
 
+mod live_commands;
 mod node_user;
 mod redis_move;
 
@@ -14,12 +15,14 @@ use std::time::{Duration, UNIX_EPOCH};
 use futures_util::future::join_all;
 use serde_json::{Value, json};
 use tokio::net::TcpStream;
+use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::timeout;
 
-use super::endpoints::{AuthorityArgs, TimeoutArgs};
+use self::live_commands::LiveCommands;
+use super::endpoints::{AuthorityArgs, TimeoutArgs, seconds};
 use super::failure::CliError;
 use super::health::connectable;
-use super::import::redis_source::survey;
+use super::import::redis_source::{monitor, survey};
 use super::import::redis_url::RedisUrl;
 use crate::client::connection::{Broken, Connection, write_request};
 use crate::client::response::header;
@@ -50,6 +53,12 @@ pub(super) struct Args {
     /// Check instead what the programs of this Redis would miss in Quorate; a URL as for import
     #[arg(long, value_name = "URL")]
     from: Option<String>,
+    /// Also watch its commands and scripts for this long, or until Ctrl-C. MONITOR slows Redis down
+    #[arg(long, value_name = "SECONDS", value_parser = seconds, requires = "from")]
+    watch: Option<Duration>,
+    /// Look at all its keys instead of a sample
+    #[arg(long, requires = "from")]
+    all_keys: bool,
     #[command(flatten)]
     authority: AuthorityArgs,
     #[command(flatten)]
@@ -82,11 +91,26 @@ async fn check_redis(url: &str, args: &Args) -> Result<(Vec<String>, Vec<Finding
         .is_encrypted
         .then(|| args.authority.trusted())
         .transpose()?;
-    let found = survey(&url, tls.as_ref(), args.timeout.timeout).await;
-    let address = url.address;
-    Ok(redis_move::judge(
-        &found.map_err(|source| CliError::Redis { address, source })?,
-    ))
+    let (tls, patience) = (tls.as_ref(), args.timeout.timeout);
+    let failed = |source| CliError::Redis {
+        address: url.address.clone(),
+        source,
+    };
+    let (mut interrupt, mut live) = (signal(SignalKind::interrupt())?, None);
+    if let Some(time) = args.watch {
+        let live = live.insert(LiveCommands::default());
+        let end = async {
+            let _interrupted_or_over = timeout(time, interrupt.recv()).await;
+        };
+        monitor(&url, tls, patience, end, |line| live.take(line))
+            .await
+            .map_err(failed)?;
+    }
+    let found = tokio::select! {
+        found = survey(&url, tls, patience, args.all_keys) => found.map_err(failed)?,
+        _ = interrupt.recv() => return Err(CliError::Interrupted),
+    };
+    Ok(redis_move::judge(&found, live.as_ref()))
 }
 
 async fn check_node(node: Settings) -> Result<(Vec<String>, Vec<Finding>), CliError> {

@@ -1,4 +1,4 @@
-//! `quorate export`: writes one JSON line for each key, with all its values.
+//! `quorate export`: writes one JSON line for each key, with all its values, or copies keys to a Redis.
 
 mod from_backup;
 mod sorted_runs;
@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 use super::backup::manifest::BackupDirectory;
 use super::endpoints::EndpointArgs;
 use super::failure::CliError;
+use super::import::mirror::{self, MirrorPlan, MoveDirection};
 use super::pages::{RangeArgs, shown};
 use super::records::{QuorumArgs, one_line};
 use crate::terminal::{Progress, Streams, line, printable};
@@ -20,6 +21,12 @@ pub(super) use sorted_runs::nameless_file;
 
 /// The most keys in a page. A node sends fewer if the values are large.
 const PAGE_KEYS: usize = 5_000;
+
+/// The keys that are copied to Redis concurrently.
+const COPIED_AT_ONCE: usize = 256;
+
+/// The arguments that apply only to an export as lines.
+const OF_LINES: [&str; 5] = ["prefix", "exact", "backup", "file", "resume"];
 
 /// The arguments of `export`.
 #[derive(Debug, clap::Args)]
@@ -38,6 +45,22 @@ pub(super) struct Args {
     /// Continue an interrupted export after the file's last complete line
     #[arg(long, requires = "file")]
     resume: bool,
+    #[command(flatten)]
+    redis: RedisTargetArgs,
+}
+
+/// The arguments of an export to Redis.
+#[derive(Debug, clap::Args)]
+struct RedisTargetArgs {
+    /// Copy the keys of Redis clients to this Redis instead; a URL as for import
+    #[arg(long, value_name = "URL", conflicts_with_all = OF_LINES)]
+    to: Option<String>,
+    /// Keep up with the changes in Quorate. Stop its programs, and then finish with Ctrl-C or SIGTERM
+    #[arg(long, requires = "to", conflicts_with_all = OF_LINES)]
+    follow: bool,
+    /// Copy although Redis has keys: replace them, and delete those that Quorate lacks
+    #[arg(long, requires = "to", conflicts_with_all = OF_LINES)]
+    overwrite: bool,
 }
 
 /// The destination of the lines.
@@ -51,6 +74,15 @@ struct ExportOutput<'a, 'b> {
 
 /// Exports every record that exists during the whole export, or every record of a backup.
 pub(super) async fn run(args: Args, streams: &mut Streams<'_>) -> Result<(), CliError> {
+    if let Some(url) = &args.redis.to {
+        let plan = MirrorPlan {
+            direction: MoveDirection::ToRedis,
+            follows: args.redis.follow,
+            overwrites: args.redis.overwrite,
+            at_once: COPIED_AT_ONCE,
+        };
+        return mirror::run(plan, url, &args.range.at, args.range.quorum, streams.stderr).await;
+    }
     let backup = args.backup.as_deref().map(BackupDirectory::open);
     let backup = backup.transpose()?;
     let (mut after, mut file) = (None, None);

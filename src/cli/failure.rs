@@ -96,6 +96,11 @@ pub(super) enum CliError {
     /// An import from Redis ended early.
     #[error("{0}; run the import again to complete it")]
     CopyStopped(String),
+    /// A move from or to Redis has failed, and a retry would not help.
+    #[error("{0}")]
+    Move(String),
+    #[error("Redis has flushed or swapped a database, or reset its statistics")]
+    Flushed,
     #[error("cannot read from Redis at {address}: {source}")]
     Redis { address: String, source: io::Error },
     #[error(
@@ -184,6 +189,8 @@ impl CliError {
             | Self::Interrupted
             | Self::ImportStopped { .. }
             | Self::CopyStopped(_)
+            | Self::Move(_)
+            | Self::Flushed
             | Self::Redis { .. }
             | Self::NotImported(_)
             | Self::NotImportable(_)

@@ -6,8 +6,9 @@ mod decoding;
 mod format;
 mod input;
 mod json;
+pub(super) mod mirror;
 mod oddities;
-mod redis_health;
+pub(super) mod redis_health;
 mod redis_key;
 pub(super) mod redis_source;
 pub(super) mod redis_url;
@@ -31,10 +32,11 @@ use tokio::time::Instant;
 use self::converted::RecordOptions;
 use self::format::FileFormat;
 use self::input::{Chunk, Cutting, ImportInput, Numbered};
+use self::mirror::{MirrorPlan, MoveDirection};
 use self::repeats::{EarlierLines, Repeat};
 use super::endpoints::{EndpointArgs, RetryingClient, positive};
 use super::failure::{AnswerExt, CliError};
-use super::records::idempotency_key;
+use super::records::{QuorumArgs, idempotency_key};
 use crate::client::Request;
 use crate::clock::Stamp;
 use crate::limits::{IMPORT_AT_ONCE, IMPORT_BYTES, Limits};
@@ -69,6 +71,12 @@ pub(super) struct Args {
     file: Option<PathBuf>,
     #[arg(long, value_name = "URL", conflicts_with_all = ["file", "from_line", "key", "value", "prefix"], help = FROM_HELP)]
     from: Option<String>,
+    /// Keep up with the changes in Redis. Stop its programs, and then finish with Ctrl-C or SIGTERM
+    #[arg(long, requires = "from", conflicts_with_all = ["file", "dry_run", "existing"])]
+    follow: bool,
+    /// Follow although Quorate has Redis keys: replace them, and delete those that Redis lacks
+    #[arg(long, requires = "follow", conflicts_with_all = ["file", "dry_run", "existing"])]
+    overwrite: bool,
     /// The format of the file [default: recognised by its content]
     #[arg(long, value_enum, conflicts_with = "from")]
     format: Option<FileFormat>,
@@ -98,8 +106,22 @@ struct ImportMode {
     is_dry_run: bool,
 }
 
-/// Imports all lines, and reports those that fail.
+/// Imports once, or follows a Redis.
 pub(super) async fn run(args: Args, streams: &mut Streams<'_>) -> Result<(), CliError> {
+    let Some(url) = args.from.as_ref().filter(|_| args.follow) else {
+        return import_once(args, streams).await;
+    };
+    let plan = MirrorPlan {
+        direction: MoveDirection::FromRedis,
+        follows: true,
+        overwrites: args.overwrite,
+        at_once: args.at_once.get(),
+    };
+    mirror::run(plan, url, &args.at, QuorumArgs::default(), streams.stderr).await
+}
+
+/// Imports all lines, and reports those that fail.
+async fn import_once(args: Args, streams: &mut Streams<'_>) -> Result<(), CliError> {
     let requests = args.at_once.get().div_ceil(IMPORT_AT_ONCE);
     let (mut input, mode) = open(&args, requests, streams.stderr)?;
     let mut to_preview = if args.dry_run { PREVIEW_RECORDS } else { 0 };

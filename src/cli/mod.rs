@@ -120,7 +120,7 @@ enum Verb {
     Keys(keys::Args),
     /// Print the keys with a prefix, and then each change
     Watch(watch::Args),
-    /// Export the records of a cluster or a backup, one per line
+    /// Export the records of a cluster or a backup, one per line, or to a Redis server
     Export(export::Args),
     /// Import an export, CSV, JSON, the keys of Consul or etcd, or a running Redis server
     Import(import::Args),

@@ -85,12 +85,12 @@ pub(super) struct QuorumArgs {
     quorum: Option<NonZeroU32>,
     /// With strict, only the key's owners count towards the quorum
     #[arg(long, value_enum)]
-    mode: Option<Mode>,
+    pub(super) mode: Option<Mode>,
 }
 
 /// Which replicas may serve.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-enum Mode {
+pub(super) enum Mode {
     /// Owners only
     Strict,
 }

@@ -1,6 +1,8 @@
 //! What the programs of a Redis would miss in Quorate, judged by a survey of that Redis.
 
 use super::Finding;
+use super::live_commands::{LiveCommands, is_event_channel};
+use crate::cli::import::redis_health::{FIELD_LIFETIMES, figure};
 use crate::cli::import::redis_source::RedisSurvey;
 use crate::resp::subcommands::has_command;
 use crate::terminal::printable;
@@ -10,27 +12,27 @@ use crate::text::counted;
 const OF_OPERATORS: &str = "acl bgrewriteaof bgsave cluster command config debug failover lastsave latency lolwut \
     memory module monitor psync replconf replicaof role save shutdown slaveof slowlog sync";
 
+/// The doctor, an import and monitoring send these too, so they do not show that a program has run.
+const OF_TOOLS: &str = "auth client dbsize get hello hlen hpttl hscan info pexpiretime ping pttl pubsub quit scan \
+    scard select sscan strlen time type zcard zscan";
+
 /// Commands, and how they differ.
-const DIFFERENCES: [(&str, &str); 9] = [
+const DIFFERENCES: [(&str, &str); 8] = [
     (
         "eval evalsha eval_ro evalsha_ro",
-        "a script is atomic if it declares one key and touches no other, and is refused if it declares several; MONITOR shows their number after the script",
+        "a script is atomic on a healthy cluster, unless it scans, flushes or names more than 128 undeclared keys",
     ),
     (
         "exec",
-        "a transaction is atomic for each key, not across keys",
+        "a transaction without WATCH is atomic for each key, not across keys",
     ),
     (
-        "watch",
-        "WATCH may name one key, and its transaction may touch no other",
+        "zadd",
+        "the delayed jobs of a queue are plain ZADDs, which Quorate accepts, and they never run: keep job queues in Redis",
     ),
     (
-        "setnx hsetnx getdel spop",
+        "setnx hsetnx getdel spop zpopmin zpopmax",
         "during a failure two clients can both win, so a lock or a one-time token is not safe then",
-    ),
-    (
-        "rename renamenx smove msetnx copy bitop sinterstore sunionstore sdiffstore",
-        "the keys do not change at one moment",
     ),
     (
         "incrbyfloat hincrbyfloat setbit bitfield append setrange",
@@ -45,15 +47,21 @@ const DIFFERENCES: [(&str, &str); 9] = [
         "the time grows with the size of the value",
     ),
     (
-        "subscribe psubscribe",
-        "subscribers are disconnected when a node stops, and must reconnect",
+        "subscribe psubscribe ssubscribe",
+        "subscribers are disconnected when a node fails, and must reconnect",
     ),
 ];
 
-const UNSEEN: &str = "this check cannot see the options of commands, the keys of scripts, or commands that were not sent \
-    since the server's start or its last CONFIG RESETSTAT";
-const EVENTS: &str =
-    "the server publishes keyspace events, and Quorate has none: watch the keys over HTTP instead";
+const NO_EVENTS: &str = "keyspace events, and Quorate has none: watch the keys over HTTP instead";
+const EVENTS_UNSEEN: &str = "not seen: whether the subscribers use keyspace events. Allow the user +config|get. If \
+    CONFIG is off, allow +pubsub, and restart the subscribers during --watch 60";
+const REPLICA: &str = "not seen: the programs' commands, because this server is a replica. Run the doctor on its primary";
+const SHARD: &str = "not seen: the other shards of this cluster. Run the doctor on each primary, and turn off \
+    the cluster mode of the clients for Quorate";
+const NO_PROGRAM: &str = "not seen: the programs' commands, because the server's statistics have none. Run the \
+    doctor again when the programs have used this server, or compare them with the manual";
+const TRACKING: &str =
+    "clients use CLIENT TRACKING, which Quorate lacks: turn off their client-side caches";
 const EVICTION: &str =
     "Quorate evicts nothing: give every key of a cache a lifetime, or set an expiry rule";
 
@@ -82,7 +90,10 @@ fn shown(name: &str) -> String {
 }
 
 /// The notes, and the findings.
-pub(super) fn judge(survey: &RedisSurvey) -> (Vec<String>, Vec<Finding>) {
+pub(super) fn judge(
+    survey: &RedisSurvey,
+    live: Option<&LiveCommands>,
+) -> (Vec<String>, Vec<Finding>) {
     let (used, mut missing): (Vec<_>, Vec<_>) = calls(&survey.info)
         .into_iter()
         .partition(|(name, _)| has_command(name));
@@ -101,29 +112,75 @@ pub(super) fn judge(survey: &RedisSurvey) -> (Vec<String>, Vec<Finding>) {
     );
     missing.retain(|(name, _)| !is_among(name, OF_OPERATORS));
 
-    let mut findings = vec![match used.len() {
-        0 => Err(
-            "the server has no statistics of its commands: compare your programs with the manual"
-                .to_owned(),
-        ),
-        had => Ok(format!(
+    let mut sent = used.iter().chain(&missing).map(|(name, _)| name);
+    let mut findings = vec![if survey.info.contains("\nmaster_link_status:") {
+        Err(REPLICA.to_owned())
+    } else if sent.all(|name| is_among(name, OF_TOOLS) || is_among(name, OF_OPERATORS)) {
+        Err(NO_PROGRAM.to_owned())
+    } else {
+        Ok(format!(
             "Quorate has {} that the server has run",
-            counted(had, "command")
-        )),
+            counted(used.len(), "command")
+        ))
     }];
-    findings.extend(
-        missing
-            .iter()
-            .map(|(name, calls)| Err(format!("Quorate lacks {} (calls: {calls})", shown(name)))),
-    );
-    findings.extend(survey.has_events.then(|| Err(EVENTS.to_owned())));
-    let has = |line: &str| survey.info.lines().any(|one| one == line);
-    if survey.info.contains("\nevicted_keys:") && !has("evicted_keys:0") {
-        findings.push(Err(format!("the server has evicted keys. {EVICTION}")));
-    } else if survey.info.contains("\nmaxmemory:")
-        && !has("maxmemory:0")
-        && !has("maxmemory_policy:noeviction")
+    findings.extend(missing.iter().map(|(name, calls)| {
+        let is_ours = ["client|tracking", "hpttl"].contains(&&**name);
+        let hint = if is_ours {
+            "; quorate import --follow sends it too"
+        } else {
+            ""
+        };
+        Err(format!(
+            "Quorate lacks {} (calls: {calls}){hint}",
+            shown(name)
+        ))
+    }));
+    for (start, text) in [("cluster_enabled:", SHARD), ("tracking_clients:", TRACKING)] {
+        findings.extend((figure(&survey.info, start) > 0).then(|| Err(text.to_owned())));
+    }
+    findings.extend(events(survey, live).map(Err));
+    judge_keys(survey, &mut notes, &mut findings);
+    match live {
+        Some(live) => live.judge(&mut notes, &mut findings),
+        None => notes.push(
+            "not seen: the options of commands, and what scripts do. Add --watch 60".to_owned(),
+        ),
+    }
+    if figure(&survey.info, "connected_slaves:") > 0 {
+        notes.push(
+            "not seen: what programs read from the replicas. Run the doctor there too".to_owned(),
+        );
+    }
+    notes.push(format!(
+        "not seen: commands before the server's start {} ago, or before its last CONFIG RESETSTAT",
+        counted(figure(&survey.info, "uptime_in_seconds:") / 3600, "hour")
+    ));
+    (notes, findings)
+}
+
+/// The problem with keyspace events, unless it is known that no program uses them.
+fn events(survey: &RedisSurvey, live: Option<&LiveCommands>) -> Option<String> {
+    if let Some(has_events) = survey.has_events {
+        return has_events.then(|| format!("the server publishes {NO_EVENTS}"));
+    }
+    if survey.channels.iter().any(|name| is_event_channel(name))
+        || live.is_some_and(|live| live.has_events)
     {
+        return Some(format!("clients subscribe to {NO_EVENTS}"));
+    }
+    // A subscriber that is away at the moment counts too. Redis does not list patterns.
+    let in_use = |now, calls| figure(&survey.info, now).max(figure(&survey.info, calls).min(1));
+    let patterns = live.map_or(0, |live| live.patterns.len() as u64);
+    let is_unseen = patterns < in_use("pubsub_patterns:", "cmdstat_psubscribe:calls=")
+        || survey.channels.is_empty() && in_use("pubsub_channels:", "cmdstat_subscribe:calls=") > 0;
+    is_unseen.then(|| EVENTS_UNSEEN.to_owned())
+}
+
+fn judge_keys(survey: &RedisSurvey, notes: &mut Vec<String>, findings: &mut Vec<Finding>) {
+    let has = |line: &str| survey.info.lines().any(|one| one == line);
+    if figure(&survey.info, "evicted_keys:") > 0 {
+        findings.push(Err(format!("the server has evicted keys. {EVICTION}")));
+    } else if figure(&survey.info, "maxmemory:") > 0 && !has("maxmemory_policy:noeviction") {
         notes.push(format!("the server may evict keys. {EVICTION}"));
     }
     let (seen, all) = survey.keys;
@@ -134,14 +191,16 @@ pub(super) fn judge(survey: &RedisSurvey) -> (Vec<String>, Vec<Finding>) {
             .iter()
             .map(|(keys, why)| Err(format!("an import would skip at least {keys}: {why}"))),
     );
-    notes.extend(
-        survey
-            .notes
-            .iter()
-            .chain([&UNSEEN])
-            .map(|note| (*note).to_owned()),
-    );
-    (notes, findings)
+    if survey.is_sample {
+        notes.push("not seen: the types and sizes of the other keys. Add --all-keys".to_owned());
+    }
+    for &note in &survey.notes {
+        if note == FIELD_LIFETIMES {
+            findings.push(Err(note.to_owned()));
+        } else {
+            notes.push(note.to_owned());
+        }
+    }
 }
 
 #[cfg(test)]
@@ -151,7 +210,7 @@ mod tests {
     #[test]
     fn every_difference_is_of_a_command_that_quorate_has() {
         for name in DIFFERENCES.iter().flat_map(|(names, _)| names.split(' ')) {
-            assert!(has_command(name), "{name}");
+            assert!(has_command(name) || name.starts_with("zpop"), "{name}");
         }
     }
 

@@ -4,9 +4,9 @@ use std::io;
 
 use crate::client::redis::RedisValue;
 
-const SENTINEL: &str = "it is a Sentinel, which has no data: give --from the address of the \
+const SENTINEL: &str = "it is a Sentinel, which has no data: use the address of the \
     primary, which the command SENTINEL MASTERS shows";
-const LOADING: &str = "it is still loading its data: import again when it has finished";
+const LOADING: &str = "it is still loading its data: try again when it has finished";
 const LINK_DOWN: &str = "it is a replica that is not in sync with its primary, so its data may be \
     stale or incomplete: import from the primary, or wait for master_link_status:up in INFO. If the \
     primary is lost, send REPLICAOF NO ONE to the replica first";
@@ -15,7 +15,7 @@ const LINK_UNKNOWN: &str = "it is a replica, and without INFO its link to the pr
 const OTHER_SHARD: &str =
     "another server of the cluster has this key: import from each primary while no slots move";
 const PERMISSIONS: &str = "the user needs the ACL rules ~* +@read +select +info";
-const FIELD_LIFETIMES: &str =
+pub(in crate::cli) const FIELD_LIFETIMES: &str =
     "some hashes have fields with their own lifetimes; those lifetimes are not copied";
 
 /// The lines of `INFO` that rule out an import, each with its reason.
@@ -62,13 +62,35 @@ pub(super) fn advice(error: &str) -> Option<&'static str> {
     }
 }
 
-/// A warning if `INFO` counts hashes whose fields expire, as from Redis 7.4 on, in this database or
-/// else in any.
+/// A warning if `INFO` counts hashes whose fields expire, as from Redis 7.4 and Valkey 9 on, in
+/// this database or else in any.
 pub(super) fn field_lifetimes(info: &str, only: Option<u8>) -> Option<&'static str> {
     let start = only.map_or_else(|| "db".to_owned(), |number| format!("db{number}:"));
     let databases = info.lines().filter(|line| line.starts_with(&start));
-    let mut counts = databases.filter_map(|line| line.split_once(",subexpiry="));
+    let mut counts = databases.filter_map(|line| {
+        line.split_once(",subexpiry=")
+            .or(line.split_once(",keys_with_volatile_items="))
+    });
     (counts.any(|(_, count)| !count.starts_with('0'))).then_some(FIELD_LIFETIMES)
+}
+
+/// The number after this start of a line of `INFO`, such as `evicted_keys:`; 0 without such a line.
+pub(in crate::cli) fn figure(info: &str, start: &str) -> u64 {
+    let rest = info.lines().find_map(|line| line.strip_prefix(start));
+    rest.and_then(|rest| rest.split(',').next()?.parse().ok())
+        .unwrap_or(0)
+}
+
+/// Each database with its number of keys, from the lines of `INFO` such as `db3:keys=7,expires=0`.
+pub(super) fn database_sizes(info: &str, only: Option<u8>) -> impl Iterator<Item = (u32, u64)> {
+    let sizes = info.lines().filter_map(|line| {
+        let (number, rest) = line.strip_prefix("db")?.split_once(":keys=")?;
+        number
+            .parse()
+            .ok()
+            .zip(rest.split(',').next()?.parse().ok())
+    });
+    sizes.filter(move |(number, _)| only.is_none_or(|only| *number == u32::from(only)))
 }
 
 #[cfg(test)]
@@ -81,6 +103,8 @@ mod tests {
             db12:keys=2,expires=0,avg_ttl=0,subexpiry=10\r\n";
         for (only, is_reported) in [(None, true), (Some(12), true), (Some(1), false)] {
             assert_eq!(field_lifetimes(info, only).is_some(), is_reported);
+            let valkey = info.replace("subexpiry", "keys_with_volatile_items");
+            assert_eq!(field_lifetimes(&valkey, only).is_some(), is_reported);
         }
     }
 }

@@ -1,28 +1,76 @@
-//! Makes a line of an import from a key of Redis.
+//! Converts between a key of Redis and a line of an import or export.
 
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use serde_json::json;
+use serde_json::value::RawValue;
 
 use crate::clock::Stamp;
 use crate::dynamo::record::{Score, ValueType};
-use crate::executor::text::{decimal, stored_field, stored_name};
+use crate::executor::text::{decimal, name_of, stored_field, stored_name, string_of};
 use crate::limits::{ENTRIES_BYTES, ENTRIES_MAX, VALUE_BYTES};
-use crate::wire::export::KeyName;
+use crate::wire::export::{KeyName, LineValue};
 use crate::wire::value::write_all;
 
+/// All that a key holds.
+pub(super) struct CopiedKey {
+    pub(super) value: CopiedValue,
+    pub(super) expires: Option<u64>,
+    /// Whether fields of the hash are known to have their own lifetimes.
+    pub(super) has_field_lifetimes: bool,
+}
+
 /// The value of a key in Redis, or as much of it as has been read.
+#[derive(PartialEq, Eq)]
 pub(super) enum CopiedValue {
     String(Bytes),
     Entries {
         of: ValueType,
-        /// The JSON of each entry, by its stored name. A scan may repeat names, and a node finds a
-        /// value unchanged only if the entries come in this order.
-        entries: BTreeMap<Bytes, Vec<u8>>,
+        /// The JSON of each field or score, by its stored name. A scan may repeat names, and a node
+        /// finds a value unchanged only if the entries come in this order.
+        entries: BTreeMap<Bytes, Bytes>,
         /// The length of the whole value as JSON.
         bytes: usize,
     },
+}
+
+impl CopiedKey {
+    /// What a Redis client sees of a stored value.
+    pub(super) fn of(stored: &LineValue<'_>) -> serde_json::Result<Self> {
+        let text = |json: &RawValue| string_of(&json.get().to_owned().into());
+        let name = |stored: String| name_of(&stored.into());
+        let mut value = match stored.of {
+            None | Some(ValueType::Counter) => CopiedValue::String(text(stored.json)),
+            Some(of) => CopiedValue::empty(of),
+        };
+        value.extend(match stored.of {
+            None | Some(ValueType::Counter) => Vec::new(),
+            Some(ValueType::Set) => {
+                let members: Vec<String> = serde_json::from_str(stored.json.get())?;
+                members.into_iter().map(name).collect()
+            }
+            Some(ValueType::Map | ValueType::SortedSet) => {
+                let entries: BTreeMap<String, &RawValue> = serde_json::from_str(stored.json.get())?;
+                entries
+                    .into_iter()
+                    .flat_map(|(its, json)| [name(its), text(json)])
+                    .collect()
+            }
+        });
+        let end = stored.expires.as_deref().map(str::parse).transpose();
+        let expires = end.map_err(serde::de::Error::custom)?.map(|Stamp(end)| end);
+        Ok(Self {
+            value,
+            expires,
+            has_field_lifetimes: false,
+        })
+    }
+}
+
+/// The JSON of an entry up to its value.
+fn label(of: ValueType, name: &[u8]) -> String {
+    json!(String::from_utf8_lossy(name)).to_string() + if of == ValueType::Set { "" } else { ":" }
 }
 
 impl CopiedValue {
@@ -43,26 +91,37 @@ impl CopiedValue {
         let mut items = items.into_iter();
         while let Some(name) = items.next() {
             let name = stored_name(&name);
-            let mut entry = json!(String::from_utf8_lossy(&name))
-                .to_string()
-                .into_bytes();
-            if *of != ValueType::Set {
-                let value = items.next().unwrap_or_default();
-                entry.push(b':');
-                entry.extend(if *of == ValueType::Map {
-                    stored_field(&value)
-                } else {
-                    decimal(&value)
-                        .and_then(Score::new)
-                        .unwrap_or_default()
-                        .json()
-                });
-            }
-            *bytes += entry.len() + ",".len();
-            if let Some(earlier) = entries.insert(name, entry) {
-                *bytes -= earlier.len() + ",".len();
+            let value = match of {
+                ValueType::Set | ValueType::Counter => Bytes::new(),
+                ValueType::Map => stored_field(&items.next().unwrap_or_default()),
+                ValueType::SortedSet => {
+                    let score = items.next().and_then(|text| decimal(&text));
+                    score.and_then(Score::new).unwrap_or_default().json()
+                }
+            };
+            *bytes += value.len();
+            match entries.insert(name.clone(), value) {
+                Some(earlier) => *bytes -= earlier.len(),
+                None => *bytes += label(*of, &name).len() + ",".len(),
             }
         }
+    }
+
+    /// The command that creates this key in Redis.
+    pub(super) fn command(&self, key: Bytes) -> Vec<Bytes> {
+        let (of, entries) = match self {
+            Self::String(text) => return vec!["SET".into(), key, text.clone()],
+            Self::Entries { of, entries, .. } => (of, entries),
+        };
+        let pairs = entries
+            .iter()
+            .map(|(name, json)| [name_of(name), string_of(json)]);
+        let (verb, items): (_, Vec<_>) = match of {
+            ValueType::Map => ("HSET", pairs.flatten().collect()),
+            ValueType::SortedSet => ("ZADD", pairs.flatten().rev().collect()),
+            ValueType::Set | ValueType::Counter => ("SADD", entries.keys().map(name_of).collect()),
+        };
+        [verb.into(), key].into_iter().chain(items).collect()
     }
 
     /// Whether a key of Quorate can hold it.
@@ -90,7 +149,10 @@ impl CopiedValue {
                 } else {
                     *b"{}"
                 };
-                write_all(&mut line, brackets, entries.values(), Vec::extend);
+                write_all(&mut line, brackets, entries.iter(), |line, (name, json)| {
+                    line.extend(label(*of, name).bytes());
+                    line.extend_from_slice(json);
+                });
                 line.extend(format!(r#"],"type":{}"#, json!(of)).bytes());
             }
         }

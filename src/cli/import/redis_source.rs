@@ -13,9 +13,9 @@ use rustls::ClientConfig;
 use tokio::sync::watch;
 use tokio::time::timeout;
 
-pub(in crate::cli) use self::survey::{RedisSurvey, survey};
-use super::redis_health::{advice, check_hello, check_info, field_lifetimes};
-use super::redis_key::CopiedValue;
+pub(in crate::cli) use self::survey::{RedisSurvey, monitor, survey};
+use super::redis_health::{advice, check_hello, check_info, database_sizes, field_lifetimes};
+use super::redis_key::{CopiedKey, CopiedValue};
 use super::redis_url::RedisUrl;
 use crate::client::redis::{RedisClient, RedisValue};
 use crate::clock::stamp;
@@ -31,6 +31,7 @@ const GONE: i64 = -2;
 
 const ONE_SHARD: &str =
     "this Redis server is one shard of a cluster: import from the other primaries too";
+const HIGH_DATABASE: &str = "in a database above 15";
 const SHORTENED: &str = "lifetimes of 100 years or more were shortened";
 
 /// What has been read so far.
@@ -55,14 +56,17 @@ struct LeftOut {
 
 /// A connection to Redis, and how far its keys have been read.
 pub(super) struct RedisSource {
-    client: RedisClient,
+    pub(super) client: RedisClient,
     patience: Duration,
     /// The databases that are not finished. The first is being read.
     databases: VecDeque<u8>,
     /// `None` before the first scan of a database.
     cursor: Option<Bytes>,
     /// `PEXPIRETIME` came with Redis 7.0. Unlike `PTTL`, it gives the same end in every run.
-    has_expiretime: bool,
+    pub(super) has_expiretime: bool,
+    selected: u32,
+    /// The keys of the last step that were left out, each with the reason.
+    pub(super) skipped: BTreeMap<Bytes, String>,
     tally: watch::Sender<RedisTally>,
 }
 
@@ -96,6 +100,8 @@ impl RedisSource {
             databases: url.database.into_iter().collect(),
             cursor: None,
             has_expiretime: false,
+            selected: 0,
+            skipped: BTreeMap::new(),
             tally,
         };
         if url.user.is_some() || url.password.is_some() {
@@ -105,7 +111,7 @@ impl RedisSource {
             // The error is not shown, since it may repeat the arguments.
             if let RedisValue::Error(_) = source.call(&auth).await? {
                 return Err(io::Error::other(
-                    "authentication failed: check the user and the password in --from. With \
+                    "authentication failed: check the user and the password in the URL. With \
                      REDISCLI_AUTH, specify a user as redis://USER:@HOST",
                 ));
             }
@@ -113,6 +119,13 @@ impl RedisSource {
         match source.checked_info().await? {
             Ok(info) => source.note_info(&info, url.database),
             Err(why) => check_refused_info(&why, url)?,
+        }
+        if let Some(number) = url.database
+            && !source.select(number.into()).await?
+        {
+            return Err(io::Error::other(format!(
+                "it has no database {number}: name another one in the URL, or none for all"
+            )));
         }
         let probe = source.call(&[b"PEXPIRETIME", b""]).await?;
         source.has_expiretime = matches!(probe, RedisValue::Integer(_));
@@ -129,25 +142,34 @@ impl RedisSource {
         check_info(&info).map(|()| Ok(info))
     }
 
-    /// Reads the lines of `INFO` such as `db3:keys=7,expires=0`.
+    /// Returns whether the server has this database.
+    pub(super) async fn select(&mut self, database: u32) -> io::Result<bool> {
+        // A connection begins in database 0, and some proxies have no `SELECT`.
+        if database != self.selected {
+            let answer = self
+                .call(&[b"SELECT", database.to_string().as_bytes()])
+                .await?;
+            if matches!(&answer, RedisValue::Error(why) if why.contains("DB index")) {
+                return Ok(false);
+            }
+            string(answer)?;
+            self.selected = database;
+        }
+        Ok(true)
+    }
+
+    /// Notes the databases to read, and what a copy will lack.
     fn note_info(&mut self, info: &str, only: Option<u8>) {
-        let sizes = info.lines().filter_map(|line| {
-            let (number, rest) = line.strip_prefix("db")?.split_once(":keys=")?;
-            let keys = rest.split(',').next()?.parse::<u64>().ok();
-            number.parse::<u32>().ok().zip(keys)
-        });
         self.tally.send_modify(|tally| {
             let is_cluster = info.contains("cluster_enabled:1");
             tally.notes.extend(is_cluster.then_some(ONE_SHARD));
             tally.notes.extend(field_lifetimes(info, only));
-            for (number, keys) in
-                sizes.filter(|(n, _)| only.is_none_or(|only| *n == u32::from(only)))
-            {
+            for (number, keys) in database_sizes(info, only) {
                 if let Some(number) = u8::try_from(number).ok().filter(|n| *n < DATABASES) {
                     tally.total += keys;
                     self.databases.extend(only.is_none().then_some(number));
                 } else {
-                    let reason = format!("in a database above {}", DATABASES - 1);
+                    let reason = HIGH_DATABASE.to_owned();
                     tally.left_out.entry(reason).or_default().keys += keys;
                 }
             }
@@ -166,7 +188,11 @@ impl RedisSource {
             return self.checked_info().await.map(|_| None);
         };
         let (next, keys) = self.next_keys(database).await?;
-        let lines = self.lines(&keys, database).await?;
+        let line = |(name, key): (Bytes, CopiedKey)| {
+            key.value
+                .line(&[prefix_of(database), name].concat(), key.expires)
+        };
+        let lines = self.values(&keys).await?.into_iter().map(line).collect();
         self.cursor = next;
         if self.cursor.is_none() {
             self.databases.pop_front();
@@ -176,10 +202,8 @@ impl RedisSource {
 
     /// The next keys that Quorate may be able to hold, and the cursor after them.
     async fn next_keys(&mut self, database: u8) -> io::Result<(Option<Bytes>, Vec<SourceKey>)> {
-        // A connection begins in database 0, and some proxies have no `SELECT`.
-        if self.cursor.is_none() && database > 0 {
-            let number = database.to_string();
-            string(self.call(&[b"SELECT", number.as_bytes()]).await?)?;
+        if !self.select(database.into()).await? {
+            return Ok((None, Vec::new()));
         }
         let cursor = self.cursor.take().unwrap_or("0".into());
         let (next, names) = scanned(
@@ -189,12 +213,21 @@ impl RedisSource {
         )?;
         self.tally
             .send_modify(|tally| tally.seen += names.len() as u64);
-        let keys = self.typed(names).await?;
-        Ok((next, self.without_long_strings(keys).await?))
+        Ok((next, self.typed(names).await?))
     }
 
-    /// The keys whose names and types Quorate can hold.
+    /// Reads keys of the selected database. Those that it does not return are absent or `skipped`.
+    pub(super) async fn read(
+        &mut self,
+        names: Vec<Bytes>,
+    ) -> io::Result<BTreeMap<Bytes, CopiedKey>> {
+        let keys = self.typed(names).await?;
+        self.values(&keys).await
+    }
+
+    /// The keys whose names, types and lengths Quorate can hold.
     async fn typed(&mut self, names: Vec<Bytes>) -> io::Result<Vec<SourceKey>> {
+        self.skipped.clear();
         let types = self
             .each(names.iter().map(|name| vec![&b"TYPE"[..], name]))
             .await?;
@@ -212,13 +245,15 @@ impl RedisSource {
                     continue;
                 }
             };
-            if name.len() > KEY_BYTES {
+            if self.selected >= DATABASES.into() {
+                self.leave_out(HIGH_DATABASE.to_owned(), &name);
+            } else if name.len() > KEY_BYTES {
                 self.leave_out(format!("keys over {KEY_BYTES} bytes"), &name);
             } else {
                 keys.push(SourceKey { name, of });
             }
         }
-        Ok(keys)
+        self.without_long_strings(keys).await
     }
 
     /// A string may have 512 MiB, so it is measured before it is read.
@@ -239,7 +274,7 @@ impl RedisSource {
         Ok(kept)
     }
 
-    async fn lines(&mut self, keys: &[SourceKey], database: u8) -> io::Result<Vec<Vec<u8>>> {
+    async fn values(&mut self, keys: &[SourceKey]) -> io::Result<BTreeMap<Bytes, CopiedKey>> {
         let lifetime: &[u8] = if self.has_expiretime {
             b"PEXPIRETIME"
         } else {
@@ -250,7 +285,7 @@ impl RedisSource {
             .flat_map(|key| [key.read_from(b"0"), vec![lifetime, &key.name]]);
         let now = stamp().0;
         let base = if self.has_expiretime { 0 } else { now };
-        let (mut answers, mut lines) = (self.each(commands).await?.into_iter(), Vec::new());
+        let (mut answers, mut values) = (self.each(commands).await?.into_iter(), BTreeMap::new());
         for (key, (first, end)) in keys
             .iter()
             .zip(std::iter::from_fn(|| answers.next().zip(answers.next())))
@@ -270,14 +305,20 @@ impl RedisSource {
             let expires = end.map(|end| end.min(latest));
             match self.value(key, first).await? {
                 Some(value) if value.fits() => {
-                    let record = [&prefix_of(database)[..], &key.name].concat();
-                    lines.push(value.line(&record, expires));
+                    values.insert(
+                        key.name.clone(),
+                        CopiedKey {
+                            value,
+                            expires,
+                            has_field_lifetimes: false,
+                        },
+                    );
                 }
                 Some(_) => self.too_large(key),
                 None => {}
             }
         }
-        Ok(lines)
+        Ok(values)
     }
 
     /// Reads the rest of a value, or enough to show that it is too large. `None` if the key is gone,
@@ -306,7 +347,7 @@ impl RedisSource {
         }
     }
 
-    fn too_large(&self, key: &SourceKey) {
+    fn too_large(&mut self, key: &SourceKey) {
         let reason = match key.of {
             None => "strings over 1 MiB".to_owned(),
             Some(ValueType::Map) => format!("hashes over 8 MiB or {ENTRIES_MAX} fields"),
@@ -320,8 +361,10 @@ impl RedisSource {
         self.leave_out(reason, &key.name);
     }
 
-    fn leave_out(&self, reason: String, name: &[u8]) {
-        let database = self.databases.front().copied().unwrap_or_default();
+    fn leave_out(&mut self, reason: String, name: &[u8]) {
+        let database = self.selected;
+        self.skipped
+            .insert(Bytes::copy_from_slice(name), reason.clone());
         self.tally.send_modify(|tally| {
             let left_out = tally.left_out.entry(reason).or_default();
             if left_out.keys == 0 {
@@ -332,15 +375,21 @@ impl RedisSource {
         });
     }
 
-    async fn call(&mut self, command: &[&[u8]]) -> io::Result<RedisValue> {
+    /// One section of `INFO`.
+    pub(super) async fn info(&mut self, section: &str) -> io::Result<String> {
+        let info = string(self.call(&[b"INFO", section.as_bytes()]).await?)?;
+        Ok(String::from_utf8_lossy(&info).into_owned())
+    }
+
+    pub(super) async fn call(&mut self, command: &[&[u8]]) -> io::Result<RedisValue> {
         Ok(in_time(self.patience, self.client.call(command))
             .await?
             .value)
     }
 
-    async fn each(
+    pub(super) async fn each(
         &mut self,
-        commands: impl Iterator<Item = Vec<&[u8]>>,
+        commands: impl Iterator<Item = Vec<impl AsRef<[u8]>>>,
     ) -> io::Result<Vec<RedisValue>> {
         let commands: Vec<_> = commands.collect();
         let answers = in_time(self.patience, self.client.pipeline(&commands)).await?;
@@ -366,24 +415,27 @@ impl SourceKey {
 fn check_refused_info(why: &str, url: &RedisUrl) -> io::Result<()> {
     if why.starts_with("NOAUTH") {
         return Err(io::Error::other(
-            "it requires a password: set REDISCLI_AUTH, or use --from redis://USER:PASSWORD@HOST",
+            "it requires a password: set REDISCLI_AUTH, or use redis://USER:PASSWORD@HOST",
         ));
     }
     url.database.map(drop).ok_or_else(|| {
         io::Error::other(format!(
-            "it does not list its databases ({}): specify one, as in --from redis://HOST/0",
+            "it does not list its databases ({}): specify one, as in redis://HOST/0",
             printable(why.trim_end())
         ))
     })
 }
 
-async fn in_time<T>(time: Duration, step: impl Future<Output = io::Result<T>>) -> io::Result<T> {
+pub(super) async fn in_time<T>(
+    time: Duration,
+    step: impl Future<Output = io::Result<T>>,
+) -> io::Result<T> {
     let late = |_elapsed| Err(io::Error::other("no answer in time; increase --timeout"));
     timeout(time, step).await.unwrap_or_else(late)
 }
 
 /// The answer to a scan: the next cursor unless it is the last answer, and the items.
-fn scanned(answer: &RedisValue) -> io::Result<(Option<Bytes>, Vec<Bytes>)> {
+pub(super) fn scanned(answer: &RedisValue) -> io::Result<(Option<Bytes>, Vec<Bytes>)> {
     if let RedisValue::Array(parts) = answer
         && let [RedisValue::Bulk(cursor), RedisValue::Array(items)] = &parts[..]
     {
@@ -397,7 +449,7 @@ fn scanned(answer: &RedisValue) -> io::Result<(Option<Bytes>, Vec<Bytes>)> {
     Err(unexpected(answer))
 }
 
-fn string(answer: RedisValue) -> io::Result<Bytes> {
+pub(super) fn string(answer: RedisValue) -> io::Result<Bytes> {
     if let RedisValue::Simple(word) = answer {
         Ok(word.into())
     } else if let RedisValue::Bulk(text) = answer {
@@ -407,7 +459,7 @@ fn string(answer: RedisValue) -> io::Result<Bytes> {
     }
 }
 
-fn unexpected(answer: &RedisValue) -> io::Error {
+pub(super) fn unexpected(answer: &RedisValue) -> io::Error {
     if let RedisValue::Error(why) = answer {
         let advice = advice(why).map(|advice| format!("; {advice}"));
         let (why, advice) = (printable(why), advice.unwrap_or_default());

@@ -1,4 +1,4 @@
-//! The value of `--from`. No error repeats it, since it may hold a password.
+//! The value of `--from` or `--to`. No error repeats it, since it may hold a password.
 
 use std::env;
 use std::os::unix::ffi::OsStringExt;
@@ -7,7 +7,7 @@ use crate::config::is_host_port;
 use crate::resp::database::DATABASES;
 use crate::text::percent_decoded;
 
-const FORM: &str = "--from: must have the form redis://[USER:PASSWORD@]HOST[:PORT][/DATABASE], or rediss:// for TLS";
+const FORM: &str = "the URL must have the form redis://[USER:PASSWORD@]HOST[:PORT][/DATABASE], or rediss:// for TLS";
 
 /// A Redis, and how to log in to it.
 #[derive(Default, PartialEq, Eq)]
@@ -42,8 +42,8 @@ impl RedisUrl {
         // As for `redis-cli`, a single word is the password.
         let (user, password) = login.split_once(':').unwrap_or(("", login));
         let decoded = |text| -> Result<_, &str> {
-            let bytes = percent_decoded(text)
-                .ok_or("--from: write a % in the user or the password as %25")?;
+            let bytes =
+                percent_decoded(text).ok_or("write a % in the URL's user or password as %25")?;
             Ok((!bytes.is_empty()).then_some(bytes))
         };
         let (host, database) = rest.split_once('/').unwrap_or((rest, ""));
@@ -54,7 +54,7 @@ impl RedisUrl {
         }
         let number = database.parse().ok().filter(|number| *number < DATABASES);
         if number.is_none() && !database.is_empty() {
-            return Err("--from: Quorate has only the databases 0 to 15");
+            return Err("the URL's database must be 0 to 15, since Quorate has no others");
         }
         Ok(Self {
             address,

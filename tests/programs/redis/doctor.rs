@@ -2,21 +2,31 @@
 
 use std::process::Command;
 
-use super::import::run;
-use crate::support::free_address;
+use rustix::process::Signal;
+
+use super::import::{replicated, run};
+use super::moving::{PATIENCE, Running};
 use crate::support::redis::{RedisConnection, RedisServer};
 use crate::support::tools::this_build;
+use crate::support::{eventually, free_address};
 
 /// Returns the exit code, and everything that was printed.
 fn doctor(url: &str) -> (i32, String) {
     let mut command = Command::new(this_build());
     let output = command
-        .args(["doctor", "-o", "table", "--from", url])
+        .args(["doctor", "-o", "table", "--from"])
+        .args(url.split(' '))
         .output()
         .unwrap();
     let said = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
     assert!(!said.contains("s3cret") && !said.contains('\x1b'), "{said}");
     (output.status.code().unwrap(), said)
+}
+
+#[track_caller]
+fn says(url: &str, expected: i32, words: &str) {
+    let (code, said) = doctor(url);
+    assert!(code == expected && said.contains(words), "{url}: {said}");
 }
 
 fn assert_lines(said: &str, starts: &[&str]) {
@@ -46,7 +56,9 @@ fn the_doctor_names_what_programs_would_miss_and_changes_nothing() {
         &said,
         &[
             "ok     keys looked at: 3 of 3",
-            "note   EVAL: a script is atomic if",
+            "note   EVAL: a script is atomic on a healthy cluster",
+            "note   ZADD: the delayed jobs",
+            "note   not seen: the options",
             "note   CONFIG SET: Quorate has its own",
         ],
     );
@@ -128,7 +140,13 @@ fn the_doctor_samples_a_large_server_with_the_rules_of_an_import() {
     let (code, said) = doctor(&format!("redis://ada:s3cret@{}", redis.address));
     assert_eq!(code, 0, "{said}");
     assert_lines(&said, &["ok     keys looked at: 10"]);
-    assert!(said.contains(" of 30000\n"), "{said}");
+    assert!(
+        said.contains(" of 30000\n") && said.contains("Add --all-keys"),
+        "{said}"
+    );
+    let url = format!("redis://ada:s3cret@{}", redis.address);
+    says(&format!("{url} --all-keys"), 0, "30000 of 30000");
+    says(&format!("{url} --watch 1"), 1, "allow the user +monitor");
     for (url, expected, words) in [
         (
             format!("redis://{}", redis.address),
@@ -142,7 +160,86 @@ fn the_doctor_samples_a_large_server_with_the_rules_of_an_import() {
         ),
         ("http://:s3cret@host".to_owned(), 2, "must have the form"),
     ] {
-        let (code, said) = doctor(&url);
-        assert!(code == expected && said.contains(words), "{url}: {said}");
+        says(&url, expected, words);
     }
+}
+
+#[test]
+#[ignore = "make test"]
+fn the_doctor_fails_where_it_cannot_see_the_programs() {
+    let (primary, replica) = replicated();
+    says(&format!("redis://{}", replica.address), 1, "on its primary");
+    let url = format!("redis://{}", primary.address);
+    says(&url, 0, "read from the replicas");
+    says(&format!("{url} --watch 0.1"), 1, "while the programs run");
+    run(
+        &mut RedisConnection::to(&primary.address),
+        "CONFIG RESETSTAT",
+    );
+    // The second run finds the commands of the first.
+    (0..2).for_each(|_| says(&url, 1, "statistics have none"));
+}
+
+/// Lets the doctor watch these commands.
+fn watching(redis: &RedisServer, commands: &str) -> Running {
+    let doctor = Running::start(&format!(
+        "doctor -o table --watch 600 --from redis://{}",
+        redis.address
+    ));
+    let mut client = RedisConnection::to(&redis.address);
+    eventually(PATIENCE, "the doctor watches", || {
+        client
+            .ask(&["CLIENT", "LIST"])
+            .text()
+            .contains("cmd=monitor")
+    });
+    run(&mut client, commands);
+    doctor.signal(Signal::INT);
+    doctor
+}
+
+#[test]
+#[ignore = "make test"]
+fn the_doctor_finds_keyspace_events_without_config() {
+    let redis = RedisServer::start(&["--rename-command", "CONFIG", ""]);
+    let (url, mut client) = (
+        format!("redis://{}", redis.address),
+        RedisConnection::to(&redis.address),
+    );
+    run(&mut client, "SUBSCRIBE news");
+    says(&url, 0, "Quorate has");
+    run(&mut client, "PSUBSCRIBE n*");
+    says(&url, 1, "not seen: whether the subscribers");
+    watching(&redis, "PSUBSCRIBE n*").ends(0, &["watched 1 command"]);
+    let found = "clients subscribe to keyspace events";
+    watching(&redis, "PSUBSCRIBE __key*").ends(1, &[found]);
+    run(&mut client, "SUBSCRIBE __keyevent@0__:expired");
+    says(&url, 1, found);
+}
+
+#[test]
+#[ignore = "make test"]
+fn the_doctor_watches_what_scripts_do() {
+    let redis = RedisServer::start(&[]);
+    let reads = "for\ti=1,ARGV[1]\ndo\tredis.call(\"get\",'ä'..i)end";
+    let hash = RedisConnection::to(&redis.address).ask(&["SCRIPT", "LOAD", reads]);
+    let hash = String::from_utf8_lossy(hash.string().unwrap());
+    watching(&redis, &format!("EVALSHA {hash} 2 ä1 ä2 130|SET a 1 NX"))
+        .ends(0, &["SET with NX", "not seen: the source of 1 script"]);
+    let keys: Vec<_> = (0..10_001).map(|n| n.to_string()).collect();
+    let commands = format!(
+        "EVAL {reads} 0 129|EVAL redis.call('scan',0) 0|EVAL redis.call('rpush','q',1) 0|\
+         EVAL coroutine.running() 10001 {}",
+        keys.join(" ")
+    );
+    watching(&redis, &commands).ends(
+        1,
+        &[
+            &format!("script {hash} names more than 128 undeclared keys"),
+            "calls SCAN, so",
+            "calls RPUSH, which",
+            "names coroutine",
+            "declares more than 10000",
+        ],
+    );
 }

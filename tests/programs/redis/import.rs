@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use rustix::process::Signal;
 
+use super::moving::Running;
 use crate::support::certificates::Authority;
 use crate::support::redis::{RedisConnection, RedisServer, start_cluster};
 use crate::support::tools::this_build;
@@ -68,7 +69,7 @@ fn contents(address: &str) -> Vec<String> {
     all
 }
 
-fn assert_equal(redis: &str, node: &str) {
+pub(super) fn assert_equal(redis: &str, node: &str) {
     let (expected, got) = (contents(redis), contents(node));
     for (expected, got) in expected.iter().zip(&got) {
         assert!(expected == got, "{expected:.300}\n{got:.300}");
@@ -78,7 +79,7 @@ fn assert_equal(redis: &str, node: &str) {
 
 #[test]
 #[ignore = "make test, busy"]
-fn an_import_copies_any_bytes_with_their_lifetimes_and_can_be_run_again() {
+fn an_import_and_an_export_copy_any_bytes_with_their_lifetimes() {
     let (redis, (cluster, nodes)) = (RedisServer::start(&[]), start_cluster(3, &[]));
     let mut source = RedisConnection::to(&redis.address);
     let wrapped = br#"{"type":"a/b","base64":"AA=="}"#;
@@ -124,6 +125,10 @@ fn an_import_copies_any_bytes_with_their_lifetimes_and_can_be_run_again() {
         &mut RedisConnection::to(&nodes[2]),
         "SELECT 15|INCR s|HINCRBY h a 5",
     );
+    let back = RedisServer::start(&[]);
+    Running::moving(&cluster, &format!("export --to redis://{}", back.address))
+        .ends(0, &["272 writes"]);
+    assert_equal(&back.address, &nodes[1]);
     run(
         &mut source,
         "PERSIST s|HDEL h b|PERSIST h|SREM m a|EXPIRE n 900|DEL t|HSET t a b",
@@ -238,7 +243,7 @@ fn wait_for_info(redis: &RedisServer, line: &str) {
 }
 
 /// A primary with the key `a`, and a replica that is in sync with it.
-fn replicated() -> (RedisServer, RedisServer) {
+pub(super) fn replicated() -> (RedisServer, RedisServer) {
     let primary = RedisServer::start(&["--repl-diskless-sync-delay", "0"]);
     run(&mut RedisConnection::to(&primary.address), "SET a 1");
     let (host, port) = primary.address.split_once(':').unwrap();
@@ -326,4 +331,17 @@ fn the_acl_rules_that_a_refusal_names_suffice() {
     );
     run(&mut source, "ACL SETUSER ada ~*");
     imports(&cluster, &redis, "/1", 0, "3 created");
+}
+
+#[test]
+#[ignore = "make test"]
+fn a_redis_with_four_databases_is_imported() {
+    let (cluster, redis) = (Cluster::start(1), RedisServer::start(&["--databases", "4"]));
+    imports(&cluster, &redis, "", 0, "0 created");
+    run(
+        &mut RedisConnection::to(&redis.address),
+        "ACL SETUSER ada on >x ~* +@all|SELECT 3|SET a 1",
+    );
+    imports(&cluster, &redis, "", 0, "1 created");
+    imports(&cluster, &redis, "/4", 1, "it has no database 4");
 }

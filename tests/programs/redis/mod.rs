@@ -5,4 +5,6 @@ mod compared;
 mod conversations;
 mod doctor;
 mod import;
+mod lua_libraries;
 mod mixed;
+mod moving;

@@ -31,6 +31,7 @@ pub enum RedisValue {
     Bulk(Bytes),
     /// No value.
     Null,
+    /// An array, or a push of RESP3.
     Array(Vec<RedisValue>),
     /// A set of RESP3.
     Set(Vec<RedisValue>),
@@ -105,6 +106,14 @@ impl RedisClient {
         self.stream.flush().await
     }
 
+    /// Appends the rest of a line of `MONITOR`, which is as long as its command. A cancelled call
+    /// can be repeated with the same buffer.
+    pub async fn receive_line(&mut self, line: &mut Vec<u8>) -> io::Result<()> {
+        let mut limited = (&mut self.stream).take(MAX_REPLY as u64);
+        limited.read_until(b'\n', line).await?;
+        line.ends_with(b"\n").then_some(()).ok_or_else(closed)
+    }
+
     /// Waits for the next reply.
     pub async fn receive(&mut self) -> io::Result<RedisAnswer> {
         read_answer(&mut self.stream).await
@@ -166,13 +175,13 @@ async fn read_value(
             let text = text.and_then(|text| text.strip_suffix(b"\r\n"));
             RedisValue::Bulk(Bytes::copy_from_slice(text.ok_or_else(malformed)?))
         }
-        (b'*' | b'~' | b'%', Some(length)) => {
+        (b'*' | b'>' | b'~' | b'%', Some(length)) => {
             let mut items = Vec::new();
             for _ in 0..length * if kind == b'%' { 2 } else { 1 } {
                 items.push(Box::pin(read_value(from, raw, depth + 1)).await?);
             }
             match kind {
-                b'*' => RedisValue::Array(items),
+                b'*' | b'>' => RedisValue::Array(items),
                 b'~' => RedisValue::Set(items),
                 _ => {
                     let mut items = items.into_iter();

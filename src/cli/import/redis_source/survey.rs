@@ -1,18 +1,21 @@
-//! Looks at a Redis as an import would, but only at a sample of its keys.
+//! Looks at a Redis as an import would, but only at a sample of its keys, and at its live commands.
 
 use std::io;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use rustls::ClientConfig;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use super::{RedisSource, RedisTally, SourceKey, string};
+use super::{RedisSource, RedisTally, SourceKey, in_time, string};
 use crate::cli::import::redis_url::RedisUrl;
 use crate::client::redis::RedisValue;
 use crate::dynamo::record::ValueType;
 use crate::limits::ENTRIES_MAX;
+use crate::terminal::printable;
 
 /// All databases share these keys and this time equally.
 const SAMPLE: (u64, Duration) = (10_000, Duration::from_secs(10));
@@ -24,10 +27,13 @@ const SMALL_BYTES: i64 = 128 * 1024;
 pub(in crate::cli) struct RedisSurvey {
     /// Its reply to `INFO all`.
     pub(in crate::cli) info: String,
-    /// Whether it publishes keyspace events, as far as it tells.
-    pub(in crate::cli) has_events: bool,
+    /// Whether it publishes keyspace events; `None` if it does not tell.
+    pub(in crate::cli) has_events: Option<bool>,
+    /// The channels that have subscribers. They are listed only if `has_events` is unknown.
+    pub(in crate::cli) channels: Vec<Bytes>,
     /// The keys of the sample, and all keys.
     pub(in crate::cli) keys: (u64, u64),
+    pub(in crate::cli) is_sample: bool,
     /// Each reason why an import would skip keys, with their number and an example.
     pub(in crate::cli) skipped: Vec<(u64, String)>,
     /// What else a copy would lack.
@@ -39,23 +45,28 @@ pub(in crate::cli) async fn survey(
     url: &RedisUrl,
     tls: Option<&Arc<ClientConfig>>,
     patience: Duration,
+    reads_all: bool,
 ) -> io::Result<RedisSurvey> {
     let (counting, tally) = watch::channel(RedisTally::default());
     let mut source = RedisSource::open(url, tls, patience, counting).await?;
-    let info = string(source.call(&[b"INFO", b"all"]).await?)?;
+    let info = source.info("all").await?;
     let events = source
         .call(&[b"CONFIG", b"GET", b"notify-keyspace-events"])
         .await?;
-    let has_events = matches!(events, RedisValue::Array(pair)
-        if matches!(&pair[..], [_, RedisValue::Bulk(flags)] if !flags.is_empty()));
+    let has_events = strings(events).get(1).map(|flags| !flags.is_empty());
+    let channels = match has_events {
+        None => strings(source.call(&[b"PUBSUB", b"CHANNELS"]).await?),
+        Some(_) => Vec::new(),
+    };
     let shares = u32::try_from(source.databases.len()).unwrap_or(1).max(1);
     while let Some(&database) = source.databases.front() {
         let most = tally.borrow().seen + SAMPLE.0 / u64::from(shares);
         let until = Instant::now() + SAMPLE.1 / shares;
+        let is_late = || !reads_all && Instant::now() >= until;
         loop {
             let (next, keys) = source.next_keys(database).await?;
-            source.measure(keys, until).await?;
-            source.cursor = next.filter(|_| tally.borrow().seen < most && Instant::now() < until);
+            source.measure(keys, is_late).await?;
+            source.cursor = next.filter(|_| reads_all || tally.borrow().seen < most && !is_late());
             if source.cursor.is_none() {
                 break;
             }
@@ -65,7 +76,9 @@ pub(in crate::cli) async fn survey(
     let tally = tally.borrow();
     let skipped = tally.left_out.iter();
     Ok(RedisSurvey {
-        info: String::from_utf8_lossy(&info).into_owned(),
+        info,
+        channels,
+        is_sample: !reads_all && tally.seen < tally.total,
         has_events,
         keys: (tally.seen.min(tally.total), tally.total),
         skipped: skipped
@@ -75,10 +88,55 @@ pub(in crate::cli) async fn survey(
     })
 }
 
+/// Passes on the line of each command that the server runs before `end`.
+pub(in crate::cli) async fn monitor(
+    url: &RedisUrl,
+    tls: Option<&Arc<ClientConfig>>,
+    patience: Duration,
+    end: impl Future<Output = ()>,
+    mut take: impl FnMut(&[u8]),
+) -> io::Result<()> {
+    let mut source = RedisSource::open(url, tls, patience, watch::Sender::default()).await?;
+    if let RedisValue::Error(why) = source.call(&[b"MONITOR"]).await? {
+        return Err(io::Error::other(format!(
+            "it refuses MONITOR ({}): allow the user +monitor, or leave out --watch",
+            printable(&why)
+        )));
+    }
+    let (mut client, mut end, mut line) = (source.client, pin!(end), Vec::new());
+    loop {
+        tokio::select! {
+            read = client.receive_line(&mut line) => read?,
+            () = &mut end => break,
+        }
+        take(&std::mem::take(&mut line));
+    }
+    client.send(b"QUIT\r\n").await?;
+    loop {
+        in_time(patience, client.receive_line(&mut line)).await?;
+        if line == b"+OK\r\n" {
+            return Ok(());
+        }
+        take(&std::mem::take(&mut line));
+    }
+}
+
+/// The strings of an array. A refusal has none.
+fn strings(answer: RedisValue) -> Vec<Bytes> {
+    let RedisValue::Array(items) = answer else {
+        return Vec::new();
+    };
+    items.into_iter().flat_map(string).collect()
+}
+
 impl RedisSource {
     /// Notes the hashes and sets that are too large. Redis tells the number of entries at once, but
-    /// their bytes must be read. Keys that are still unread at `until` do not count as seen.
-    async fn measure(&mut self, mut keys: Vec<SourceKey>, until: Instant) -> io::Result<()> {
+    /// their bytes must be read. Keys that time does not suffice for do not count as seen.
+    async fn measure(
+        &mut self,
+        mut keys: Vec<SourceKey>,
+        is_late: impl Fn() -> bool,
+    ) -> io::Result<()> {
         keys.retain(|key| key.of.is_some());
         let usage = keys
             .iter()
@@ -93,7 +151,7 @@ impl RedisSource {
             if matches!(size, RedisValue::Integer(..SMALL_BYTES)) {
                 continue;
             }
-            if Instant::now() >= until {
+            if is_late() {
                 self.tally.send_modify(|tally| tally.seen -= 1);
                 continue;
             }

@@ -1,0 +1,250 @@
+//! Finds in the lines of `MONITOR` what the statistics of a Redis do not show: the options of
+//! commands, and what scripts do. Findings never contain a key or a value.
+
+use std::collections::BTreeSet;
+
+use sha1::{Digest, Sha1};
+
+use super::Finding;
+use crate::limits::{SCRIPT_BYTES, VALUE_BYTES};
+use crate::resp::table::COMMANDS;
+use crate::terminal::printable;
+use crate::text::{counted, hex};
+
+/// The most keys that a script may declare, and the most others with which it stays atomic.
+const DECLARED_KEYS: usize = 10_000;
+const UNDECLARED_KEYS: usize = 128;
+/// The most problems that are listed. A program may make a new script for each call.
+const MAX_PROBLEMS: usize = 100;
+/// The most patterns and hashes of scripts that are remembered.
+const MAX_NAMES: usize = 10_000;
+
+/// A script with one of these commands is not atomic.
+const ON_ALL_KEYS: [&str; 6] = ["scan", "keys", "dbsize", "randomkey", "flushdb", "flushall"];
+/// What the scripts of Redis have, and those of Quorate lack.
+const MISSING_IN_LUA: [&str; 2] = ["coroutine.", "loadstring"];
+/// The options that came after Redis 7.0. Each follows at least two arguments.
+const LATER_OPTIONS: [(&str, &str); 8] = [
+    ("hscan", "NOVALUES"),
+    ("set", "IFEQ"),
+    ("set", "IFNE"),
+    ("set", "IFDEQ"),
+    ("set", "IFDNE"),
+    ("zrank", "WITHSCORE"),
+    ("zrevrank", "WITHSCORE"),
+    ("zscan", "NOSCORES"),
+];
+
+const NOT_ATOMIC: &str = "so Quorate runs it command by command, not atomically";
+
+/// What the commands have shown so far.
+#[derive(Default)]
+pub(super) struct LiveCommands {
+    /// Whether a client has subscribed to keyspace events.
+    pub(super) has_events: bool,
+    pub(super) patterns: BTreeSet<Vec<u8>>,
+    /// The commands on keys or channels.
+    commands: u64,
+    has_locks: bool,
+    problems: BTreeSet<String>,
+    /// The hashes of the scripts that were called, and of those whose source was sent.
+    called: BTreeSet<String>,
+    sources: BTreeSet<String>,
+    script: MonitoredScript,
+}
+
+/// The script that was called last. Its commands follow its call.
+#[derive(Default)]
+struct MonitoredScript {
+    hash: String,
+    declared: BTreeSet<Vec<u8>>,
+    undeclared: BTreeSet<Vec<u8>>,
+}
+
+/// Whether a channel or a pattern is one of keyspace events.
+pub(super) fn is_event_channel(name: &[u8]) -> bool {
+    name.starts_with(b"__key")
+}
+
+impl LiveCommands {
+    /// Takes a line such as `+1.5 [0 lua] "get" "k"`.
+    pub(super) fn take(&mut self, line: &[u8]) {
+        let words = words(line);
+        let Some((name, args)) = words.split_first() else {
+            return;
+        };
+        let name = lower(name);
+        let row = COMMANDS.iter().find(|row| row.name == name);
+        self.commands += u64::from(row.is_some_and(|row| row.grant.is_some()));
+        let has = |option: &str| {
+            args.iter()
+                .skip(2)
+                .any(|word| word.eq_ignore_ascii_case(option.as_bytes()))
+        };
+        self.has_locks |= name == "set" && has("NX");
+        for (_, option) in LATER_OPTIONS
+            .iter()
+            .filter(|(of, option)| *of == name && has(option))
+        {
+            self.add(format!(
+                "Quorate lacks the option {option} of {}",
+                name.to_uppercase()
+            ));
+        }
+        if args.iter().any(|word| word.len() > VALUE_BYTES) {
+            self.add(format!(
+                "{} was sent with a value over 1 MiB",
+                name.to_uppercase()
+            ));
+        }
+        match (&*name, args) {
+            _ if line.split(|byte| *byte == b' ').nth(2) == Some(b"lua]") => {
+                self.in_script(&name, &words);
+            }
+            ("eval" | "eval_ro", [source, rest @ ..]) => {
+                let hash = self.check_source(source);
+                self.begin_script(hash, rest);
+            }
+            ("evalsha" | "evalsha_ro" | "fcall" | "fcall_ro", [hash, rest @ ..]) => {
+                self.begin_script(lower(hash), rest);
+            }
+            ("script", [verb, source]) if lower(verb) == "load" => drop(self.check_source(source)),
+            ("subscribe" | "psubscribe", _) => {
+                self.has_events |= args.iter().any(|name| is_event_channel(name));
+                if name == "psubscribe" && self.patterns.len() < MAX_NAMES {
+                    self.patterns.extend(args.iter().cloned());
+                }
+            }
+            _ => {}
+        }
+    }
+
+    /// Returns the hash of the script.
+    fn check_source(&mut self, source: &[u8]) -> String {
+        let (hash, text) = (hex(&Sha1::digest(source)), String::from_utf8_lossy(source));
+        if source.len() > SCRIPT_BYTES {
+            self.add(format!(
+                "script {hash} is longer than {SCRIPT_BYTES} bytes, so Quorate refuses it"
+            ));
+        }
+        for word in MISSING_IN_LUA.iter().filter(|word| text.contains(**word)) {
+            self.add(format!(
+                "script {hash} names {}, which Quorate lacks",
+                word.trim_end_matches('.')
+            ));
+        }
+        if self.sources.len() < MAX_NAMES {
+            self.sources.insert(hash.clone());
+        }
+        hash
+    }
+
+    fn begin_script(&mut self, hash: String, args: &[Vec<u8>]) {
+        let count = args.first().and_then(|count| lower(count).parse().ok());
+        let declared: BTreeSet<_> = args
+            .iter()
+            .skip(1)
+            .take(count.unwrap_or(0))
+            .cloned()
+            .collect();
+        if declared.len() > DECLARED_KEYS {
+            self.add(format!(
+                "script {hash} declares more than {DECLARED_KEYS} keys, so Quorate refuses it"
+            ));
+        }
+        if self.called.len() < MAX_NAMES {
+            self.called.insert(hash.clone());
+        }
+        self.script = MonitoredScript {
+            hash,
+            declared,
+            undeclared: BTreeSet::new(),
+        };
+    }
+
+    fn in_script(&mut self, name: &str, words: &[Vec<u8>]) {
+        let (script, shown) = (&mut self.script, name.to_uppercase());
+        let problem = match COMMANDS.iter().find(|row| row.name == name) {
+            None => format!(
+                "calls {shown}, which Quorate lacks, so it fails; an atomic script then applies nothing"
+            ),
+            Some(_) if ON_ALL_KEYS.contains(&name) => format!("calls {shown}, {NOT_ATOMIC}"),
+            Some(_) if script.undeclared.len() > UNDECLARED_KEYS => return,
+            Some(row) => {
+                let (first, last, step) = row.keys;
+                let is_key = |at: i32| {
+                    step > 0 && at >= first && (last < 0 || at <= last) && (at - first) % step == 0
+                };
+                let keys = (0..)
+                    .zip(words)
+                    .filter(|(at, key)| is_key(*at) && !script.declared.contains(*key));
+                script.undeclared.extend(keys.map(|(_, key)| key.clone()));
+                if script.undeclared.len() <= UNDECLARED_KEYS {
+                    return;
+                }
+                format!("names more than {UNDECLARED_KEYS} undeclared keys, {NOT_ATOMIC}")
+            }
+        };
+        self.add(format!("script {} {problem}", self.script.hash));
+    }
+
+    fn add(&mut self, problem: String) {
+        let has_room = self.problems.len() < MAX_PROBLEMS || self.problems.contains(&problem);
+        self.problems.insert(if has_room {
+            problem
+        } else {
+            "the watch has found more problems than it lists".to_owned()
+        });
+    }
+
+    /// Adds what the watch has seen, and what it could not see.
+    pub(super) fn judge(&self, notes: &mut Vec<String>, findings: &mut Vec<Finding>) {
+        findings.push(match self.commands {
+            0 => Err(
+                "not seen: any command on a key during --watch. Watch while the programs run"
+                    .to_owned(),
+            ),
+            commands => Ok(format!(
+                "watched {} and {}",
+                counted(commands, "command"),
+                counted(self.called.len(), "script")
+            )),
+        });
+        findings.extend(self.problems.iter().cloned().map(Err));
+        if self.has_locks {
+            notes.push("SET with NX: during a failure two clients can both win, so a lock is not safe then".to_owned());
+        }
+        if let unread @ 1.. = self.called.difference(&self.sources).count() {
+            notes.push(format!("not seen: the source of {}. Search the programs' scripts for coroutine and loadstring", counted(unread, "script")));
+        }
+    }
+}
+
+fn lower(word: &[u8]) -> String {
+    printable(&String::from_utf8_lossy(word)).to_lowercase()
+}
+
+/// The quoted words of a line, without their escapes.
+fn words(line: &[u8]) -> Vec<Vec<u8>> {
+    let (mut bytes, mut words) = (line.iter().copied(), Vec::new());
+    while bytes.any(|byte| byte == b'"') {
+        let next = || match bytes.next()? {
+            b'"' => None,
+            b'\\' => Some(match bytes.next()? {
+                b'n' => b'\n',
+                b'r' => b'\r',
+                b't' => b'\t',
+                b'a' => 7,
+                b'b' => 8,
+                b'x' => {
+                    u8::from_str_radix(str::from_utf8(&[bytes.next()?, bytes.next()?]).ok()?, 16)
+                        .ok()?
+                }
+                other => other,
+            }),
+            other => Some(other),
+        };
+        words.push(std::iter::from_fn(next).collect());
+    }
+    words
+}

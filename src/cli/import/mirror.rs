@@ -1,0 +1,412 @@
+//! Makes the keys of Quorate equal to those of a Redis, or the reverse, and keeps them so.
+//!
+//! The first pass compares every key of both sides. Each later pass compares the keys that have
+//! changed in the source since the previous one began. Only states are copied, so a repetition does
+//! no harm, and the remedy for every failure is to begin again.
+
+mod cluster_side;
+mod holding;
+mod lane;
+mod redis_side;
+
+use std::cell::Cell;
+use std::collections::{BTreeMap, BTreeSet, HashSet};
+use std::io::{self, Write};
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use tokio::signal::unix::{SignalKind, signal};
+use tokio::time::{Instant, sleep, sleep_until};
+
+use self::cluster_side::ClusterListing;
+use self::holding::MovedKey;
+use self::lane::MirrorLane;
+use self::redis_side::{RedisAccess, RedisObserver};
+use crate::cli::endpoints::EndpointArgs;
+use crate::cli::failure::CliError;
+use crate::cli::pages::RangeArgs;
+use crate::cli::records::{Mode, QuorumArgs};
+use crate::limits::IMPORT_AT_ONCE;
+use crate::terminal::Progress;
+use crate::text::counted;
+
+/// The pause between two passes.
+const PASS_PAUSE: Duration = Duration::from_millis(100);
+/// The programs count as stopped when no key has changed for this long.
+const QUIET_TIME: Duration = Duration::from_secs(1);
+/// The copy has caught up when a pass takes less than this, or passes no longer get shorter.
+const SHORT_PASS: Duration = Duration::from_secs(1);
+/// The pause after a failure, and the most failures without a complete pass between them.
+const RETRY_PAUSE: Duration = Duration::from_secs(1);
+const MAX_FAILURES: u32 = 60;
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(in crate::cli) enum MoveDirection {
+    FromRedis,
+    ToRedis,
+}
+
+/// What the user has asked for.
+#[derive(Clone, Copy)]
+pub(in crate::cli) struct MirrorPlan {
+    pub(in crate::cli) direction: MoveDirection,
+    pub(in crate::cli) follows: bool,
+    /// Whether the target may have keys at the start.
+    pub(in crate::cli) overwrites: bool,
+    /// The number of keys that are compared concurrently.
+    pub(in crate::cli) at_once: usize,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum MirrorStage {
+    /// Nothing has been written.
+    Checking,
+    Copying,
+    /// The user was told to stop the programs.
+    Following,
+    /// The user has said that they are stopped.
+    Finishing,
+}
+
+/// The state that outlasts a failure.
+struct KeyMirror<'a> {
+    plan: MirrorPlan,
+    redis: RedisAccess,
+    range: RangeArgs,
+    stage: &'a Cell<MirrorStage>,
+    /// The keys that are not equal, each with the reason.
+    problems: BTreeMap<MovedKey, String>,
+    /// The digests of the keys that the target may have if no program writes to it.
+    expected: HashSet<u64>,
+    writes: usize,
+    failures: u32,
+    progress: Progress,
+    stderr: &'a mut dyn Write,
+}
+
+/// The connections, and what is known only while none of them fails.
+struct MirrorAttempt {
+    observer: RedisObserver,
+    listing: ClusterListing,
+    lanes: Vec<MirrorLane>,
+    /// The keys of the next pass.
+    due: BTreeSet<MovedKey>,
+    /// The target has every change up to this time.
+    current_at: Option<Instant>,
+}
+
+impl MoveDirection {
+    /// The names of the source and the target.
+    fn names(self) -> (&'static str, &'static str) {
+        match self {
+            Self::FromRedis => ("Redis", "Quorate"),
+            Self::ToRedis => ("Quorate", "Redis"),
+        }
+    }
+}
+
+/// Succeeds only if every key is equal at the end.
+pub(in crate::cli) async fn run(
+    plan: MirrorPlan,
+    url: &str,
+    at: &EndpointArgs,
+    mut quorum: QuorumArgs,
+    stderr: &mut dyn Write,
+) -> Result<(), CliError> {
+    // A fallback would report a key as absent that its owners have.
+    quorum.mode = Some(Mode::Strict);
+    let (redis, stage) = (
+        RedisAccess::new(url, at)?,
+        &Cell::new(MirrorStage::Checking),
+    );
+    let database = redis.url.database.map(|number| format!("{number}/"));
+    let prefix = format!("redis/{}", database.unwrap_or_default());
+    let mut mirror = KeyMirror {
+        plan,
+        redis,
+        range: RangeArgs {
+            prefix,
+            quorum,
+            at: at.clone(),
+        },
+        stage,
+        problems: BTreeMap::new(),
+        expected: HashSet::new(),
+        writes: 0,
+        failures: 0,
+        progress: Progress::begin(),
+        stderr,
+    };
+    let ended = tokio::select! {
+        ended = mirror.copy() => ended,
+        ended = signals(stage) => ended,
+    };
+    match mirror.report(ended) {
+        // For other commands this is a success.
+        Err(why) if why.is_closed_pipe() => Err(CliError::Move(why.to_string())),
+        ended => ended,
+    }
+}
+
+/// A signal finishes a copy that has caught up, and interrupts any other.
+async fn signals(stage: &Cell<MirrorStage>) -> Result<(), CliError> {
+    let mut interrupt = signal(SignalKind::interrupt())?;
+    let mut terminate = signal(SignalKind::terminate())?;
+    loop {
+        tokio::select! {
+            _ = interrupt.recv() => {}
+            _ = terminate.recv() => {}
+        }
+        if stage.get() != MirrorStage::Following {
+            return Err(CliError::Interrupted);
+        }
+        stage.set(MirrorStage::Finishing);
+    }
+}
+
+impl KeyMirror<'_> {
+    async fn copy(&mut self) -> Result<(), CliError> {
+        while let Err(why) = self.attempt().await {
+            self.failures += 1;
+            let is_transient = matches!(
+                why,
+                CliError::Flushed
+                    | CliError::Redis { .. }
+                    | CliError::Unreachable(_)
+                    | CliError::Refused {
+                        status: 503 | 504,
+                        ..
+                    }
+            );
+            let has_begun = self.stage.get() != MirrorStage::Checking;
+            if !(is_transient && has_begun && self.plan.follows) || self.failures >= MAX_FAILURES {
+                return Err(why);
+            }
+            self.say(&format!("{why}; comparing all keys again"))?;
+            sleep(RETRY_PAUSE).await;
+        }
+        Ok(())
+    }
+
+    async fn attempt(&mut self) -> Result<(), CliError> {
+        let began = Instant::now();
+        let mut attempt = self.open().await?;
+        self.problems.clear();
+        self.pass(&mut attempt, began).await?;
+        if self.plan.follows {
+            self.catch_up(&mut attempt).await?;
+            self.follow(&mut attempt).await?;
+        }
+        Ok(())
+    }
+
+    /// Connects, and lists the keys of both sides. Changes are noted from before the lists on.
+    async fn open(&mut self) -> Result<MirrorAttempt, CliError> {
+        let MirrorPlan {
+            direction,
+            follows,
+            overwrites,
+            at_once,
+        } = self.plan;
+        let observer = RedisObserver::open(&self.redis, direction).await?;
+        let mut listing = ClusterListing::new(follows && direction == MoveDirection::ToRedis);
+        let in_cluster = listing.changes(&self.range, &self.progress).await?;
+        let in_redis = self.redis.keys(&observer.databases).await?;
+        let (mut due, mut in_target) = match direction {
+            MoveDirection::FromRedis => (in_redis, in_cluster),
+            MoveDirection::ToRedis => (in_cluster, in_redis),
+        };
+        if self.stage.get() == MirrorStage::Checking {
+            if let Some(key) = in_target.first().filter(|_| !overwrites) {
+                let ((source, target), keys) = (direction.names(), counted(in_target.len(), "key"));
+                return Err(CliError::Move(format!(
+                    "{target} already has {keys}, such as {key}, so nothing was copied: add \
+                     --overwrite to replace them, and to delete those that {source} lacks"
+                )));
+            }
+            self.stage.set(MirrorStage::Copying);
+        } else if direction == MoveDirection::FromRedis
+            && let Some(key) = in_target
+                .iter()
+                .find(|key| !self.expected.contains(&key.digest()))
+        {
+            // Otherwise a flush of the old Redis after a switch would empty the cluster.
+            return Err(CliError::Move(format!(
+                "a program has written {key} to Quorate, so following has ended. If the programs \
+                 have switched already, do not import again"
+            )));
+        }
+        self.expected.extend(in_target.iter().map(MovedKey::digest));
+        due.append(&mut in_target);
+        let mut lanes = Vec::new();
+        for number in 0..at_once.div_ceil(IMPORT_AT_ONCE) {
+            lanes.push(MirrorLane::open(self, number).await?);
+        }
+        Ok(MirrorAttempt {
+            observer,
+            listing,
+            lanes,
+            due,
+            current_at: None,
+        })
+    }
+
+    async fn catch_up(&mut self, attempt: &mut MirrorAttempt) -> Result<(), CliError> {
+        let mut previous = Duration::MAX;
+        let lag = loop {
+            let began = Instant::now();
+            self.copy_changes(attempt).await?;
+            let took = began.elapsed();
+            if took < SHORT_PASS || took >= previous {
+                break took.as_secs_f64();
+            }
+            previous = took;
+        };
+        if self.stage.get() != MirrorStage::Finishing {
+            self.stage.set(MirrorStage::Following);
+            self.name_problems()?;
+            let (source, _) = self.plan.direction.names();
+            self.say(&format!(
+                "all keys are compared, and the lag is {lag:.1} s. To switch, stop the programs \
+                 that write to {source}, and then press Ctrl-C"
+            ))?;
+        }
+        Ok(())
+    }
+
+    /// Ends after a pass that began after the signal and a quiet time, and has found no change.
+    async fn follow(&mut self, attempt: &mut MirrorAttempt) -> Result<(), CliError> {
+        let (mut quiet_at, mut is_drained) = (Instant::now() + QUIET_TIME, false);
+        loop {
+            let is_finishing = self.stage.get() == MirrorStage::Finishing;
+            let is_last = is_finishing && Instant::now() >= quiet_at;
+            if let Some(key) = self.copy_changes(attempt).await? {
+                quiet_at = Instant::now() + QUIET_TIME;
+                if is_drained {
+                    self.say(&format!(
+                        "{key} still changes: stop its program, or give up with another Ctrl-C"
+                    ))?;
+                }
+            } else if is_last {
+                return Ok(());
+            }
+            is_drained = is_finishing;
+            sleep_until(if is_finishing {
+                quiet_at
+            } else {
+                Instant::now() + PASS_PAUSE
+            })
+            .await;
+        }
+    }
+
+    /// Copies every change that was acknowledged before this call. Returns one of the keys.
+    async fn copy_changes(
+        &mut self,
+        attempt: &mut MirrorAttempt,
+    ) -> Result<Option<MovedKey>, CliError> {
+        let began = Instant::now();
+        if self.plan.direction == MoveDirection::ToRedis {
+            attempt
+                .due
+                .extend(attempt.listing.changes(&self.range, &self.progress).await?);
+        }
+        attempt.observer.poll(&self.redis, &mut attempt.due).await?;
+        self.pass(attempt, began).await
+    }
+
+    /// Makes the due keys equal. Returns one that a program had changed.
+    async fn pass(
+        &mut self,
+        attempt: &mut MirrorAttempt,
+        began: Instant,
+    ) -> Result<Option<MovedKey>, CliError> {
+        let keys = Vec::from_iter(std::mem::take(&mut attempt.due));
+        self.expected.extend(keys.iter().map(MovedKey::digest));
+        let size = self.plan.at_once / attempt.lanes.len();
+        let databases = keys.chunk_by(|a, b| a.database == b.database);
+        let batches: Vec<_> = databases.flat_map(|keys| keys.chunks(size)).collect();
+        let (mut changed, mut done) = (None, 0);
+        for round in batches.chunks(attempt.lanes.len()) {
+            let lanes = attempt.lanes.iter_mut().zip(round);
+            let work = lanes.map(|(lane, keys)| {
+                lane.equalise(keys, &self.redis, attempt.observer.has_field_lifetimes)
+            });
+            // A cancelled write could be applied after a later one, so all lanes run to their end.
+            for (keys, outcome) in round.iter().zip(join_all(work).await) {
+                let outcome = outcome?;
+                for key in *keys {
+                    self.problems.remove(key);
+                    self.expected.remove(&key.digest());
+                    attempt.observer.databases.insert(key.database);
+                }
+                self.expected
+                    .extend(outcome.present.iter().map(MovedKey::digest));
+                attempt.listing.remember(outcome.present);
+                self.problems.extend(outcome.problems);
+                self.writes += outcome.writes;
+                changed = changed.or(outcome.changed);
+                done += keys.len();
+            }
+            attempt.observer.poll(&self.redis, &mut attempt.due).await?;
+            self.show(attempt.current_at, done, keys.len())?;
+        }
+        (attempt.current_at, self.failures) = (Some(began), 0);
+        self.show(attempt.current_at, done, done)?;
+        Ok(changed)
+    }
+
+    fn show(&mut self, current_at: Option<Instant>, done: usize, all: usize) -> io::Result<()> {
+        let (text, percent) = match current_at {
+            None => (
+                format!("{done} of {all} keys compared"),
+                (done as u64 * 100).checked_div(all as u64),
+            ),
+            Some(at) => {
+                let (lag, unequal) = (at.elapsed().as_secs_f64(), self.problems.len());
+                (
+                    format!(
+                        "lag {lag:.1} s, {unequal} skipped or different, {}",
+                        counted(self.writes, "write")
+                    ),
+                    None,
+                )
+            }
+        };
+        self.progress.update(&text, percent, self.stderr)
+    }
+
+    fn report(&mut self, ended: Result<(), CliError>) -> Result<(), CliError> {
+        let (_, target) = self.plan.direction.names();
+        self.name_problems()?;
+        if ended.is_err() && self.stage.get() != MirrorStage::Checking {
+            self.say("the copy is incomplete, so do not switch; a new run needs --overwrite")?;
+        }
+        ended?;
+        self.say(&format!("{} to {target}", counted(self.writes, "write")))?;
+        if let unequal @ 1.. = self.problems.len() {
+            return Err(CliError::Move(format!(
+                "{} skipped or different, as named above. All others are copied: switch only if the \
+                 programs can do without these",
+                counted(unequal, "key")
+            )));
+        }
+        Ok(self.say(&if self.plan.follows {
+            format!("all keys are equal, and following has ended: it is safe to switch to {target}")
+        } else {
+            "all keys are copied, except for changes during the export".to_owned()
+        })?)
+    }
+
+    fn name_problems(&mut self) -> io::Result<()> {
+        self.progress.end(self.stderr)?;
+        self.problems
+            .iter()
+            .try_for_each(|(key, why)| self.stderr.write_all(format!("{key}: {why}\n").as_bytes()))
+    }
+
+    fn say(&mut self, text: &str) -> io::Result<()> {
+        self.progress.end(self.stderr)?;
+        writeln!(self.stderr, "{text}")
+    }
+}

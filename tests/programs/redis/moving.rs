@@ -1,0 +1,289 @@
+//! `quorate import --follow` and `quorate export --to`, with Debian's `redis-server`.
+
+use std::process::{Child, Command};
+use std::time::Duration;
+
+use rustix::process::{Pid, Signal, kill_process};
+use tempfile::NamedTempFile;
+
+use super::import::{assert_equal, run};
+use crate::support::redis::{RedisConnection, RedisServer, start_cluster};
+use crate::support::tools::this_build;
+use crate::support::{Cluster, eventually};
+
+pub(super) const PATIENCE: Duration = Duration::from_mins(1);
+const SAFE: &str = "it is safe to switch";
+const KEYS: &str =
+    "MSET a 1 b 2 c 3 d 4 e 5 f 6|EXPIRE c 900|HSET h a 1 b 2|SADD s a b|ZADD z 1 a inf b";
+const CHANGES: &str = "INCR a|DEL b|PERSIST c|EXPIRE d 900|RENAME e moved|DEL f|SADD f x|HDEL h a|EXPIRE s 900|\
+    ZINCRBY z 0.5 a|SELECT 15|SET a other|SELECT 0";
+
+/// A command in the background. It is killed when it is dropped.
+pub(super) struct Running {
+    child: Child,
+    output: NamedTempFile,
+}
+
+impl Running {
+    pub(super) fn start(args: &str) -> Self {
+        let output = NamedTempFile::new().unwrap();
+        let file = || output.as_file().try_clone().unwrap();
+        let child = Command::new(this_build())
+            .args(args.split(' '))
+            .stdout(file())
+            .stderr(file())
+            .spawn()
+            .unwrap();
+        Self { child, output }
+    }
+
+    pub(super) fn moving(cluster: &Cluster, args: &str) -> Self {
+        Self::start(&format!(
+            "{args} --timeout 60 --endpoints {}",
+            cluster.nodes[0].client
+        ))
+    }
+
+    fn said(&self) -> String {
+        std::fs::read_to_string(&self.output).unwrap()
+    }
+
+    #[track_caller]
+    fn has_compared(&mut self, times: usize) {
+        eventually(PATIENCE, "all keys are compared", || {
+            assert!(self.child.try_wait().unwrap().is_none(), "{}", self.said());
+            self.said().matches("all keys are compared").count() >= times
+        });
+    }
+
+    pub(super) fn signal(&self, signal: Signal) {
+        kill_process(Pid::from_child(&self.child), signal).unwrap();
+    }
+
+    /// Lets it learn of these commands only together with the signal to finish.
+    fn finish_after(&self, connection: &mut RedisConnection, commands: &str) {
+        self.signal(Signal::STOP);
+        run(connection, commands);
+        self.signal(Signal::TERM);
+        self.signal(Signal::CONT);
+    }
+
+    #[track_caller]
+    pub(super) fn ends(mut self, code: i32, texts: &[&str]) {
+        eventually(PATIENCE, "the command ends", || {
+            self.child.try_wait().unwrap().is_some()
+        });
+        let said = self.said();
+        assert_eq!(self.child.wait().unwrap().code(), Some(code), "{said}");
+        assert!(code == 0 || !said.contains(SAFE), "{said}");
+        for text in texts {
+            assert!(said.contains(text), "{text}: {said}");
+        }
+    }
+}
+
+impl Drop for Running {
+    fn drop(&mut self) {
+        drop(self.child.kill());
+        drop(self.child.wait());
+    }
+}
+
+/// A Redis and a node, with a client of each.
+struct BothStores {
+    server: RedisServer,
+    cluster: Cluster,
+    listener: String,
+    redis: RedisConnection,
+    node: RedisConnection,
+}
+
+impl BothStores {
+    fn start(flags: &[&str]) -> Self {
+        let (server, (cluster, mut nodes)) = (RedisServer::start(flags), start_cluster(1, &[]));
+        let (redis, mut node) = (
+            RedisConnection::to(&server.address),
+            RedisConnection::to(&nodes[0]),
+        );
+        eventually(PATIENCE, "the node has sorted sets", || {
+            !node.ask(&["ZADD", "z", "1", "a"]).is_error()
+        });
+        run(&mut node, "DEL z");
+        Self {
+            server,
+            cluster,
+            listener: nodes.remove(0),
+            redis,
+            node,
+        }
+    }
+
+    fn command(&self, args: &str) -> Running {
+        Running::moving(&self.cluster, &args.replace("HOST", &self.server.address))
+    }
+
+    fn following(&self, args: &str) -> Running {
+        let mut command = self.command(&format!("{args} --follow"));
+        command.has_compared(1);
+        command
+    }
+
+    fn assert_equal(&self) {
+        assert_equal(&self.server.address, &self.listener);
+    }
+}
+
+#[test]
+#[ignore = "make test"]
+fn an_import_follows_every_change_up_to_its_end_with_rights_to_read_only() {
+    let mut both = BothStores::start(&[]);
+    run(
+        &mut both.redis,
+        &format!("{KEYS}|ACL SETUSER ada on >x ~* +@read +select +info"),
+    );
+    let args = "import --from redis://ada:x@HOST --follow";
+    both.command(args).ends(1, &["+ping +client|tracking"]);
+    both.redis
+        .ask(&["ACL", "SETUSER", "ada", "+ping", "+client|tracking"]);
+    run(&mut both.node, "SET stale 1");
+    both.command(args)
+        .ends(1, &["Quorate already has 1 key", "--overwrite"]);
+    let import = both.command(&format!("{args} --overwrite"));
+    let mut n = 0;
+    eventually(PATIENCE, "the import catches up with a writer", || {
+        n += 1;
+        run(
+            &mut both.redis,
+            &format!("INCR n|SET k{n} v|DEL k{}", n / 2),
+        );
+        import.said().contains("the lag is")
+    });
+    import.finish_after(&mut both.redis, CHANGES);
+    import.ends(0, &[SAFE]);
+    both.assert_equal();
+}
+
+#[test]
+#[ignore = "make test"]
+fn an_import_notices_a_swap_of_databases_just_before_its_end() {
+    let mut both = BothStores::start(&[]);
+    run(&mut both.redis, KEYS);
+    let import = both.following("import --from redis://HOST");
+    import.finish_after(&mut both.redis, "SWAPDB 0 15");
+    import.ends(0, &["comparing all keys again", SAFE]);
+    both.assert_equal();
+}
+
+#[test]
+#[ignore = "make test-full"]
+fn an_import_compares_again_when_it_may_have_missed_changes() {
+    let mut both = BothStores::start(&[]);
+    run(&mut both.redis, KEYS);
+    let mut import = both.following("import --from redis://HOST");
+    let unseen = format!("CLIENT KILL TYPE normal|{CHANGES}");
+    for (times, commands) in (2..).zip([
+        &unseen,
+        "SWAPDB 0 15|CONFIG RESETSTAT",
+        "FLUSHALL|SET new 1",
+    ]) {
+        run(&mut both.redis, &format!("MULTI|{commands}|EXEC"));
+        import.has_compared(times);
+        both.assert_equal();
+    }
+    drop(both.server);
+    import.signal(Signal::TERM);
+    import.signal(Signal::INT);
+    import.ends(1, &["do not switch"]);
+}
+
+#[test]
+#[ignore = "make test-full"]
+fn an_import_names_every_key_that_is_skipped_or_differs() {
+    let mut both = BothStores::start(&["--databases", "20"]);
+    Running::start(&format!(
+        "expiry set redis/0/short --max 1h --admin {}",
+        both.cluster.nodes[0].admin
+    ))
+    .ends(0, &[]);
+    run(
+        &mut both.redis,
+        "MSET a 1 short 1|SET far 1 PXAT 9000000000000000|RPUSH q 1|RPUSH done 1",
+    );
+    let import = both.following("import --from redis://HOST");
+    import.finish_after(&mut both.redis, "DEL a done|RPUSH a 1|SELECT 17|SET high 1");
+    import.ends(
+        1,
+        &[
+            "key \"a\" in database 0: skipped: of type list",
+            "key \"q\" in database 0: skipped: of type list",
+            "key \"short\" in database 0: differs: the copy has another lifetime",
+            "key \"high\" in database 17: skipped",
+            "4 keys skipped or different",
+        ],
+    );
+    assert_eq!(both.node.ask(&["EXISTS", "a"]).integer(), Some(0));
+}
+
+#[test]
+#[ignore = "make test"]
+fn an_export_overwrites_only_when_told_to_and_follows_every_change() {
+    let mut both = BothStores::start(&[]);
+    run(&mut both.node, KEYS);
+    run(&mut both.redis, "MSET h old stale 1|RPUSH queue job");
+    both.command("export --to redis://HOST")
+        .ends(1, &["Redis already has 3 keys"]);
+    assert_eq!(both.redis.ask(&["DBSIZE"]).integer(), Some(3));
+    run(
+        &mut both.redis,
+        "ACL SETUSER ada on >x ~* +@read +select +info +@write +@transaction",
+    );
+    let mut export = both.following("export --to redis://ada:x@HOST --overwrite");
+    assert_eq!(both.redis.ask(&["DEL", "queue"]).integer(), Some(1));
+    both.assert_equal();
+    run(&mut both.redis, "FLUSHALL");
+    export.has_compared(2);
+    export.finish_after(&mut both.node, CHANGES);
+    export.ends(0, &[SAFE]);
+    both.assert_equal();
+}
+
+#[test]
+#[ignore = "make test-full"]
+fn an_export_fails_if_redis_does_not_get_every_key() {
+    let mut both = BothStores::start(&["--databases", "4"]);
+    run(
+        &mut both.node,
+        "SET two 1|SELECT 1|SET a 1|SELECT 9|SET a 1",
+    );
+    both.command("put redis/0/two 2 --clock none").ends(0, &[]);
+    both.command("export --to redis://HOST/0").ends(
+        1,
+        &["key \"two\" in database 0: skipped: it has concurrent values"],
+    );
+    both.command("export --to redis://HOST")
+        .ends(1, &["too few databases"]);
+    run(&mut both.redis, "FLUSHALL|CONFIG SET maxmemory 1");
+    both.command("export --to redis://HOST/1")
+        .ends(1, &["OOM", "do not switch"]);
+    for args in [
+        "export --follow",
+        "export cart/ --to redis://HOST",
+        "import file --follow",
+        "import --from redis://HOST --follow --dry-run",
+        "import --from redis://HOST --overwrite",
+    ] {
+        both.command(args).ends(2, &[]);
+    }
+}
+
+#[test]
+#[ignore = "make test-full"]
+fn a_forgotten_import_does_not_pass_a_flush_on_to_a_cluster_in_use() {
+    let mut both = BothStores::start(&[]);
+    run(&mut both.redis, "SET old 1");
+    let import = both.following("import --from redis://HOST");
+    run(&mut both.node, "SET new 1");
+    run(&mut both.redis, "FLUSHALL");
+    import.ends(1, &["a program has written key \"new\""]);
+    assert_eq!(both.node.ask(&["DBSIZE"]).integer(), Some(2));
+}
