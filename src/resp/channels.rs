@@ -11,8 +11,8 @@ use super::reply::RespReply;
 use super::row::CommandFlag::{Queued, WhileSubscribed};
 use super::row::{NO_PLACES, ON_DATA, RespCommand, on_keys};
 use super::several::after_name;
-use crate::actors::channels::ChannelTopic;
 use crate::actors::channels::mailbox::ReceivedMessage;
+use crate::actors::channels::{ChannelTopic, TopicKind};
 use crate::executor::glob;
 use crate::limits::{CHANNEL_PATTERNS, MESSAGE_BYTES};
 use crate::security::tokens::{Caller, Grant};
@@ -25,17 +25,16 @@ pub(super) const ROWS: &[RespCommand] = &[
     on_keys!("psubscribe", -2, Some(Grant::Read), NO_PLACES, &[WhileSubscribed], subscribe),
     on_keys!("unsubscribe", -1, None, NO_PLACES, &[WhileSubscribed], unsubscribe),
     on_keys!("punsubscribe", -1, None, NO_PLACES, &[WhileSubscribed], unsubscribe),
+    on_keys!("spublish", 3, Some(Grant::Write), NO_PLACES, ON_DATA, publish),
+    on_keys!("ssubscribe", -2, Some(Grant::Read), NO_PLACES, &[WhileSubscribed], subscribe),
+    on_keys!("sunsubscribe", -1, None, NO_PLACES, &[WhileSubscribed], unsubscribe),
 ];
 
 const TOO_MANY: RespReply = fixed(
     "ERR too many subscriptions or patterns for one connection or this node; none of these was added",
 );
 
-pub(super) fn check_channel(
-    caller: Option<&Arc<Caller>>,
-    grant: Grant,
-    channel: &[u8],
-) -> Parsed<()> {
+fn check_channel(caller: Option<&Arc<Caller>>, grant: Grant, channel: &[u8]) -> Parsed<()> {
     let length = check_length("channel", channel, KEY_BYTES);
     length.map_err(|why| why.unsupported_if(grant == Grant::Write))?;
     caller.map_or(Ok(()), |caller| {
@@ -45,7 +44,7 @@ pub(super) fn check_channel(
 
 /// Checks a subscription. A pattern must begin with a granted prefix.
 pub(super) fn check_topic(caller: Option<&Arc<Caller>>, topic: &ChannelTopic) -> Parsed<()> {
-    if !topic.is_pattern {
+    if topic.kind != TopicKind::Pattern {
         return check_channel(caller, Grant::Read, &topic.name);
     }
     check_length("pattern", &topic.name, CHANNEL_PATTERNS.0)?;
@@ -64,55 +63,66 @@ fn check_length(what: &str, text: &[u8], limit: usize) -> Parsed<()> {
 pub(super) fn message_reply((pattern, message): ReceivedMessage) -> RespReply {
     let kind = Bytes::from(if pattern.is_some() {
         "pmessage"
+    } else if message.channel.kind == TopicKind::Shard {
+        "smessage"
     } else {
         "message"
     });
     let parts = [
         Some(kind),
         pattern,
-        Some(message.channel.clone()),
+        Some(message.channel.name.clone()),
         Some(message.payload.clone()),
     ];
     RespReply::Push(parts.into_iter().flatten().map(RespReply::Bulk).collect())
 }
 
+/// The kind of topic that a command or a subcommand of PUBSUB is about.
+fn kind_of(word: &[u8]) -> TopicKind {
+    match &word.to_ascii_lowercase()[..] {
+        b"psubscribe" | b"punsubscribe" | b"numpat" => TopicKind::Pattern,
+        b"spublish" | b"ssubscribe" | b"sunsubscribe" | b"shardchannels" | b"shardnumsub" => {
+            TopicKind::Shard
+        }
+        _ => TopicKind::Channel,
+    }
+}
+
 async fn publish(db: Database, args: Vec<Bytes>) -> Parsed<RespReply> {
-    let [channel, payload] = after_name(&args) else {
+    let [command, channel, payload] = &args[..] else {
         return Err(SYNTAX);
     };
     check_channel(db.caller.as_ref(), Grant::Write, channel)?;
     check_length("message", payload, MESSAGE_BYTES).map_err(|why| why.unsupported_if(true))?;
-    let reached = db.server.channels.publish(channel, payload).await;
+    let channel = kind_of(command).named(channel.clone());
+    let reached = db.server.channels.publish(&channel, payload).await;
     reached.map(count).ok_or(fixed(
         "TRYAGAIN this node is stopping; connect to another node",
     ))
 }
 
-/// The name of a command in lower case, whether it is about patterns, and its topics.
-fn topics(args: &[Bytes]) -> (Bytes, bool, Vec<ChannelTopic>) {
-    let kind = args
+/// The name of a command in lower case, and its topics.
+fn topics(args: &[Bytes]) -> (Bytes, Vec<ChannelTopic>) {
+    let command = args
         .first()
         .map(|name| name.to_ascii_lowercase())
         .unwrap_or_default();
-    let is_pattern = kind.starts_with(b"p");
-    let topics = after_name(args).iter().map(|name| ChannelTopic {
-        is_pattern,
-        name: name.clone(),
-    });
-    (kind.into(), is_pattern, topics.collect())
+    let kind = kind_of(&command);
+    let topics = after_name(args).iter().map(|name| kind.named(name.clone()));
+    (command.into(), topics.collect())
 }
 
 /// Answers once for each topic, when a message that is published from now on at any node finds the change.
 async fn confirm(
     db: &Database,
-    kind: &Bytes,
+    command: &Bytes,
     topics: Vec<ChannelTopic>,
     counts: Vec<usize>,
 ) -> RespReply {
     db.server.channels.confirm(&db.client.mailbox).await;
     let replies = topics.into_iter().zip(counts).map(|(topic, left)| {
         RespReply::Push(vec![
-            RespReply::Bulk(kind.clone()),
+            RespReply::Bulk(command.clone()),
             RespReply::Bulk(topic.name),
             count(left),
         ])
@@ -120,9 +130,9 @@ async fn confirm(
     RespReply::Several(replies.collect())
 }
 
-/// `SUBSCRIBE` and `PSUBSCRIBE`.
+/// `SUBSCRIBE`, `PSUBSCRIBE` and `SSUBSCRIBE`.
 async fn subscribe(db: Database, args: Vec<Bytes>) -> Parsed<RespReply> {
-    let (kind, _, topics) = topics(&args);
+    let (command, topics) = topics(&args);
     for topic in &topics {
         check_topic(db.caller.as_ref(), topic)?;
     }
@@ -131,21 +141,21 @@ async fn subscribe(db: Database, args: Vec<Bytes>) -> Parsed<RespReply> {
         .server
         .channels
         .subscribe((db.client.id, &db.client.mailbox), &topics);
-    Ok(confirm(&db, &kind, topics, counts.or(Err(TOO_MANY))?).await)
+    Ok(confirm(&db, &command, topics, counts.or(Err(TOO_MANY))?).await)
 }
 
-/// `UNSUBSCRIBE` and `PUNSUBSCRIBE`.
+/// `UNSUBSCRIBE`, `PUNSUBSCRIBE` and `SUNSUBSCRIBE`.
 async fn unsubscribe(db: Database, args: Vec<Bytes>) -> Parsed<RespReply> {
-    let ((kind, is_pattern, mut topics), mailbox) = (topics(&args), &db.client.mailbox);
+    let ((command, mut topics), mailbox) = (topics(&args), &db.client.mailbox);
     if topics.is_empty() {
-        let others;
-        (topics, others) = (mailbox.topics().into_iter())
-            .partition::<Vec<_>, _>(|topic| topic.is_pattern == is_pattern);
+        let kind = kind_of(&command);
+        topics = mailbox.topics();
+        topics.retain(|topic| topic.kind == kind);
         if topics.is_empty() {
             return Ok(RespReply::Push(vec![
-                RespReply::Bulk(kind),
+                RespReply::Bulk(command),
                 RespReply::Null,
-                count(others.len()),
+                count(mailbox.reported(kind)),
             ]));
         }
     }
@@ -153,7 +163,7 @@ async fn unsubscribe(db: Database, args: Vec<Bytes>) -> Parsed<RespReply> {
         .server
         .channels
         .unsubscribe((db.client.id, mailbox), &topics);
-    Ok(confirm(&db, &kind, topics, counts).await)
+    Ok(confirm(&db, &command, topics, counts).await)
 }
 
 /// PUBSUB, whose subcommand has been checked. It tells of the whole cluster.
@@ -164,12 +174,13 @@ async fn pubsub(db: Database, args: Vec<Bytes>) -> Parsed<RespReply> {
     let (hub, check) = (&db.server.channels, |name: &[u8]| {
         check_channel(db.caller.as_ref(), Grant::Read, name)
     });
-    if is(name, "numsub") {
+    let kind = kind_of(name);
+    if is(name, "numsub") || is(name, "shardnumsub") {
         rest.iter().try_for_each(|channel| check(channel))?;
         let pair = |channel: &Bytes| {
             [
                 RespReply::Bulk(channel.clone()),
-                count(hub.subscribers(channel)),
+                count(hub.subscribers(&kind.named(channel.clone()))),
             ]
         };
         return Ok(RespReply::Array(rest.iter().flat_map(pair).collect()));
@@ -179,15 +190,13 @@ async fn pubsub(db: Database, args: Vec<Bytes>) -> Parsed<RespReply> {
     let all = hub
         .subscriptions()
         .into_keys()
-        .filter(|topic| check(&topic.name).is_ok());
+        .filter(|topic| topic.kind == kind && check(&topic.name).is_ok());
     if is(name, "numpat") {
-        return Ok(count(all.filter(|topic| topic.is_pattern).count()));
+        return Ok(count(all.count()));
     }
     let fits = |topic: &ChannelTopic| {
-        !topic.is_pattern
-            && rest
-                .iter()
-                .all(|pattern| glob::matches(pattern, &topic.name))
+        rest.iter()
+            .all(|pattern| glob::matches(pattern, &topic.name))
     };
     Ok(RespReply::Array(
         all.filter(fits)

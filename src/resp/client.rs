@@ -90,7 +90,7 @@ impl RespClient {
     }
 
     pub(super) fn is_subscriber(&self) -> bool {
-        self.has_subscribed.load(Relaxed) && self.mailbox.counts() != (0, 0)
+        self.has_subscribed.load(Relaxed) && self.mailbox.has_topics()
     }
 
     pub(super) fn kill(&self) {

@@ -44,10 +44,14 @@ fn description(command: &RespCommand) -> RespReply {
         None => ("fast", "@connection"),
     };
     let number = |number: i32| RespReply::Integer(number.into());
-    // Redis names the key of a subcommand in a row of its own.
-    let (first, last, step) = Some(command.keys)
-        .filter(|_| command.name != "memory")
-        .unwrap_or_default();
+    let (first, last, step) = match command.name {
+        // Redis names the key of a subcommand in a row of its own.
+        "memory" => (0, 0, 0),
+        // It shows the places of shard channels, although they are not keys.
+        "spublish" => (1, 1, 1),
+        "ssubscribe" | "sunsubscribe" => (1, -1, 1),
+        _ => command.keys,
+    };
     let mut fields = vec![
         RespReply::word(command.name),
         number(command.arity),

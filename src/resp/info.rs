@@ -14,6 +14,7 @@ use super::row::CommandFlag::{InScripts, Queued};
 use super::row::{NO_PLACES, RespCommand, on_keys};
 use super::server::{DatabaseLines, RespServer};
 use super::several::after_name;
+use crate::actors::channels::TopicKind::{Channel, Pattern, Shard};
 use crate::actors::requests::handle::Readiness;
 use crate::clock::monotonic;
 use crate::metrics::process::Process;
@@ -125,10 +126,11 @@ impl RespServer {
         let memory = used.unwrap_or_default() + "maxmemory:0\nmaxmemory_policy:noeviction\n";
         let connections = self.counts.connections();
         let commands: u64 = self.counts.commands().map(|(_, count)| count).sum();
-        let (channels, patterns) = self.channels.own_topics();
+        let [channels, patterns, shards] =
+            [Channel, Pattern, Shard].map(|kind| self.channels.own_topics(kind));
         let stats = format!(
             "total_connections_received:{connections}\ntotal_commands_processed:{commands}\n\
-             evicted_keys:0\npubsub_channels:{channels}\npubsub_patterns:{patterns}\n"
+             evicted_keys:0\npubsub_channels:{channels}\npubsub_patterns:{patterns}\npubsubshard_channels:{shards}\n"
         );
         // Some clients hold their commands back until this is 0.
         let loading = u8::from(*self.readiness.borrow() == Readiness::New);

@@ -17,7 +17,7 @@ use self::login::RespLogin;
 use self::transaction::{Transaction, discarded, keeps_to};
 use super::arguments::{Parsed, fixed, is};
 use super::batch::CommandBatch;
-use super::channels::{check_channel, check_topic};
+use super::channels::check_topic;
 use super::client::{ClientState, ONE_KEY, RespClient, WatchedKey};
 use super::collection::ReplyCollection;
 use super::encoder::RespVersion;
@@ -28,8 +28,8 @@ use super::server::RespServer;
 use super::subcommands::check_subcommand;
 use super::table::find;
 use super::unsupported::{is_missing_write, works_in_redis};
+use crate::actors::channels::ChannelTopic;
 use crate::clock::monotonic;
-use crate::security::tokens::Grant;
 
 /// See the module.
 pub(super) struct RespSession {
@@ -79,8 +79,8 @@ impl RespSession {
     }
 
     /// Whether a message of this channel may be shown. A token may have lost its grant.
-    pub(super) fn may_receive(&mut self, channel: &[u8]) -> bool {
-        self.authenticate_again() && check_channel(self.caller(), Grant::Read, channel).is_ok()
+    pub(super) fn may_receive(&mut self, channel: &ChannelTopic) -> bool {
+        self.authenticate_again() && check_topic(self.caller(), channel).is_ok()
     }
 
     /// Whether the token still grants all of its subscriptions.

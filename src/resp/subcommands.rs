@@ -8,7 +8,7 @@ use super::row::RespCommand;
 use super::table::COMMANDS;
 
 /// Each subcommand with its command, and the least and the most arguments after its name.
-const SUBCOMMANDS: [(&str, &str, usize, usize); 23] = [
+const SUBCOMMANDS: &[(&str, &str, usize, usize)] = &[
     ("client", "id", 0, 0),
     ("client", "getname", 0, 0),
     ("client", "setname", 1, 1),
@@ -26,6 +26,8 @@ const SUBCOMMANDS: [(&str, &str, usize, usize); 23] = [
     ("pubsub", "channels", 0, 1),
     ("pubsub", "numsub", 0, usize::MAX),
     ("pubsub", "numpat", 0, 0),
+    ("pubsub", "shardchannels", 0, 1),
+    ("pubsub", "shardnumsub", 0, usize::MAX),
     ("config", "get", 1, usize::MAX),
     ("command", "count", 0, 0),
     ("command", "list", 0, usize::MAX),

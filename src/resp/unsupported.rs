@@ -20,9 +20,9 @@ const MISSING: &str = "acl bgrewriteaof bgsave blmove blmpop blpop brpop brpoplp
     fcall_ro function geoadd geodist geohash geopos georadius georadiusbymember geosearch geosearchstore hexpire \
     hexpireat hexpiretime hgetdel hgetex hpersist hpexpire hpexpireat hpexpiretime hpttl hsetex httl lastsave latency \
     lcs lindex linsert llen lmove lmpop lolwut lpop lpos lpush lpushx lrange lrem lset ltrim memory|doctor \
-    memory|stats migrate module monitor move object pfadd pfcount pfmerge psync pubsub|shardchannels \
-    pubsub|shardnumsub readonly readwrite replconf replicaof restore role rpop rpoplpush rpush rpushx save \
-    script|debug sentinel shutdown slaveof sort sort_ro spublish ssubscribe sunsubscribe swapdb sync waitaof \
+    memory|stats migrate module monitor move object pfadd pfcount pfmerge psync \
+    readonly readwrite replconf replicaof restore role rpop rpoplpush rpush rpushx save \
+    script|debug sentinel shutdown slaveof sort sort_ro swapdb sync waitaof \
     xack xadd xautoclaim xclaim xdel xgroup xinfo xlen xpending xrange xread xreadgroup xrevrange xsetid xtrim \
     zdiffstore zinterstore zmpop zpopmax zpopmin zrangestore zunionstore bf.add bf.exists ft.create \
     ft.search json.del json.get json.set ts.add ts.range";
@@ -31,7 +31,7 @@ const MISSING: &str = "acl bgrewriteaof bgsave blmove blmpop blpop brpop brpoplp
 const WRITES: &str = "blmove blmpop blpop brpop brpoplpush bzmpop bzpopmax bzpopmin fcall function|delete \
     function|flush function|load function|restore geoadd georadius georadiusbymember geosearchstore linsert lmove \
     lmpop lpop lpush lpushx lrem lset ltrim migrate move pfadd pfmerge restore rpop rpoplpush rpush rpushx sort \
-    spublish swapdb xack xadd xautoclaim xclaim xdel xgroup xreadgroup xsetid xtrim zdiffstore zinterstore zmpop \
+    swapdb xack xadd xautoclaim xclaim xdel xgroup xreadgroup xsetid xtrim zdiffstore zinterstore zmpop \
     zpopmax zpopmin zrangestore zunionstore";
 
 /// Those with which it reads. Clients probe with the rest, or 7.0 lacks it too.

@@ -83,6 +83,14 @@ fn a_token_is_accepted_with_or_without_its_name_and_reaches_only_what_it_grants(
             "auth v|get cart:1|del cart:1|mset a b",
             "+OK $1 a -NOPERM -NOPERM",
         ),
+        (
+            "auth s|spublish cart:1 a|spublish other a|ssubscribe other|pubsub shardnumsub other",
+            "+OK :0 -NOPERM -NOPERM -NOPERM",
+        ),
+        (
+            "auth v|spublish c a|ssubscribe c",
+            "+OK -NOPERM *3 $10 ssubscribe $1 c :1",
+        ),
         // These wait for one key together, each with the grants of its own caller.
         (
             "auth s|incr cart:2|incr cart:2|auth v|incr cart:2|auth s|incr cart:2",

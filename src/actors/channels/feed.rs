@@ -9,9 +9,9 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-use super::ChannelTopic;
 use super::mailbox::Published;
 use super::topics::Topics;
+use super::{ChannelTopic, TopicKind};
 use crate::dynamo::node_id::NodeId;
 use crate::limits::MAX_BATCH_BYTES;
 
@@ -31,13 +31,31 @@ pub struct FeedCall {
     /// Random. Within one link no message is missed.
     pub(super) link: u64,
     pub(super) action: FeedAction,
+    /// The counts of shard channels. They have their own field, which 0.4.0 ignores.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    shards: Vec<(Bytes, usize)>,
 }
+
+/// A channel or a pattern.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(super) struct FeedTopic {
+    is_pattern: bool,
+    name: Bytes,
+}
+
+/// A channel, a payload, and whether it is a shard channel, for which 0.4.0 never asks.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct FeedMessage(
+    Bytes,
+    Bytes,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")] bool,
+);
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum FeedAction {
     /// How many subscribers these topics have now. Such calls are numbered, and number 0 opens the link.
-    Count(u64, Vec<(ChannelTopic, usize)>),
+    Count(u64, Vec<(FeedTopic, usize)>),
     /// Confirms so many messages, and waits for the next ones.
     Poll(usize),
 }
@@ -45,8 +63,7 @@ pub(super) enum FeedAction {
 /// The reply, if the link is open.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub struct FeedReply {
-    /// Each channel with its payload.
-    pub(super) messages: Vec<(Bytes, Bytes)>,
+    pub(super) messages: Vec<FeedMessage>,
     /// How long ago anything was published at this node.
     pub(super) published_ago: Option<Duration>,
     /// The node stops, and all of its messages are confirmed.
@@ -68,6 +85,55 @@ pub(super) struct ChannelFeed {
     pub(super) has_ended: bool,
 }
 
+impl FeedCall {
+    pub(super) fn poll(from: NodeId, link: u64, confirmed: usize) -> Self {
+        Self {
+            from,
+            link,
+            action: FeedAction::Poll(confirmed),
+            shards: Vec::new(),
+        }
+    }
+
+    pub(super) fn count(
+        from: NodeId,
+        link: u64,
+        number: u64,
+        counts: impl IntoIterator<Item = (ChannelTopic, usize)>,
+    ) -> Self {
+        let (mut others, mut shards) = (Vec::new(), Vec::new());
+        for (ChannelTopic { kind, name }, count) in counts {
+            let is_pattern = kind == TopicKind::Pattern;
+            match kind {
+                TopicKind::Channel | TopicKind::Pattern => {
+                    others.push((FeedTopic { is_pattern, name }, count));
+                }
+                TopicKind::Shard => shards.push((name, count)),
+            }
+        }
+        Self {
+            from,
+            link,
+            action: FeedAction::Count(number, others),
+            shards,
+        }
+    }
+}
+
+impl FeedMessage {
+    pub(super) fn into_parts(self) -> (ChannelTopic, Bytes) {
+        let Self(name, payload, is_shard) = self;
+        (
+            channel_unless(is_shard, TopicKind::Shard).named(name),
+            payload,
+        )
+    }
+}
+
+fn channel_unless(is_other: bool, other: TopicKind) -> TopicKind {
+    if is_other { other } else { TopicKind::Channel }
+}
+
 impl ChannelFeed {
     pub(super) fn new(link: u64) -> Self {
         Self {
@@ -83,10 +149,10 @@ impl ChannelFeed {
     }
 
     /// Renews the lease, and returns the messages that a poll has not confirmed.
-    pub(super) fn answer(&mut self, action: &FeedAction) -> Vec<(Bytes, Bytes)> {
+    pub(super) fn answer(&mut self, call: &FeedCall) -> Vec<FeedMessage> {
         self.called = Instant::now();
-        match action {
-            FeedAction::Count(number, counts) => self.count(*number, counts),
+        match &call.action {
+            FeedAction::Count(number, counts) => self.count(*number, counts, &call.shards),
             FeedAction::Poll(confirmed) => return self.after(*confirmed),
         }
         Vec::new()
@@ -106,20 +172,26 @@ impl ChannelFeed {
         self.called.elapsed() > LEASE_TIME
     }
 
-    fn count(&mut self, number: u64, counts: &[(ChannelTopic, usize)]) {
+    fn count(&mut self, number: u64, counts: &[(FeedTopic, usize)], shards: &[(Bytes, usize)]) {
         if number < self.last_count {
             return;
         }
         self.last_count = number;
-        for (topic, count) in counts {
+        let kind = |topic: &FeedTopic| channel_unless(topic.is_pattern, TopicKind::Pattern);
+        let counts = counts.iter().map(|(it, count)| (kind(it), &it.name, count));
+        let shards = shards
+            .iter()
+            .map(|(it, count)| (TopicKind::Shard, it, count));
+        for (kind, name, count) in counts.chain(shards) {
+            let table = self.topics.like(&kind.named(name.clone()));
             match count {
-                0 => self.topics.like(topic).remove(&topic.name),
-                _ => self.topics.like(topic).insert(topic.name.clone(), *count),
+                0 => table.remove(name),
+                _ => table.insert(name.clone(), *count),
             };
         }
     }
 
-    fn after(&mut self, confirmed: usize) -> Vec<(Bytes, Bytes)> {
+    fn after(&mut self, confirmed: usize) -> Vec<FeedMessage> {
         while self.confirmed < confirmed && self.queue.pop_front().is_some() {
             self.confirmed += 1;
         }
@@ -130,7 +202,10 @@ impl ChannelFeed {
             before < MAX_BATCH_BYTES
         });
         fitting
-            .map(|one| (one.channel.clone(), one.payload.clone()))
+            .map(|one| {
+                let is_shard = one.channel.kind == TopicKind::Shard;
+                FeedMessage(one.channel.name.clone(), one.payload.clone(), is_shard)
+            })
             .collect()
     }
 }
@@ -150,20 +225,15 @@ mod tests {
 
     #[test]
     fn the_feed_messages_of_0_4_0_are_frozen() {
-        let call = |action| FeedCall {
-            from: NodeId::new("n1").unwrap(),
-            link: 7,
-            action,
-        };
-        let (is_pattern, name) = (true, "a*".into());
-        let counts = vec![(ChannelTopic { is_pattern, name }, 2)];
+        let from = NodeId::new("n1").unwrap();
+        let counts = [(TopicKind::Pattern.named("a*".into()), 2)];
         is_frozen(
-            &call(FeedAction::Count(1, counts)),
+            &FeedCall::count(from.clone(), 7, 1, counts),
             b"\x83\xa4from\xa2n1\xa4link\x07\xa6action\x81\xa5count\x92\x01\
               \x91\x92\x82\xaais_pattern\xc3\xa4name\xc4\x02a*\x02",
         );
         is_frozen(
-            &call(FeedAction::Poll(3)),
+            &FeedCall::poll(from, 7, 3),
             b"\x83\xa4from\xa2n1\xa4link\x07\xa6action\x81\xa4poll\x03",
         );
         is_frozen(
@@ -171,7 +241,7 @@ mod tests {
             b"\x82\xa8messages\x90\xadpublished_ago\xc0",
         );
         let reply = FeedReply {
-            messages: vec![("a".into(), "b".into())],
+            messages: vec![FeedMessage("a".into(), "b".into(), false)],
             published_ago: Some(Duration::new(1, 2)),
             is_last: false,
         };

@@ -8,10 +8,10 @@ use bytes::Bytes;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 
-use super::ChannelTopic;
 use super::feed::{ChannelFeed, FeedAction, FeedCall, FeedReply, WAIT_TIME};
 use super::mailbox::{Dismissal, Mailbox, Published, ReceivedMessage};
 use super::topics::Topics;
+use super::{ChannelTopic, TopicKind};
 use crate::dynamo::node_id::NodeId;
 use crate::limits::{BytePool, CHANNEL_PATTERNS, PoolCharge, UNCOUNTED_BYTES};
 
@@ -72,8 +72,7 @@ pub(super) struct LinkState {
 impl ChannelState {
     /// Each subscriber, once for each of its topics.
     pub(super) fn mailboxes(&self) -> impl Iterator<Item = &Arc<Mailbox>> {
-        let all = self.own.channels.values().chain(self.own.patterns.values());
-        all.flat_map(BTreeMap::values)
+        self.own.all().flat_map(|(_, all)| all.values())
     }
 
     fn note(&mut self, topic: &ChannelTopic) {
@@ -122,30 +121,22 @@ impl ChannelHub {
             let mut own = mailbox.lock();
             let new = topics.iter().filter(|topic| !own.topics.contains(topic));
             let bytes: usize = new.clone().map(ChannelTopic::bytes).sum();
-            let patterns = new.filter(|topic| topic.is_pattern).count();
+            let patterns = new.filter(|topic| topic.kind == TopicKind::Pattern).count();
             let fits = |more, own, all, most| all + more <= most && own + more <= most / 2;
-            if !fits(bytes, own.taken.0, state.bytes, self.0.topic_bytes)
+            if !fits(bytes, own.bytes, state.bytes, self.0.topic_bytes)
                 || !fits(
                     patterns,
-                    own.taken.1,
-                    state.own.patterns.len(),
+                    own.count(TopicKind::Pattern),
+                    state.own.count(TopicKind::Pattern),
                     CHANNEL_PATTERNS.1,
                 )
             {
                 return Err(TooManyTopics);
             }
             let counts = topics.iter().map(|topic| {
-                // A slice would keep its whole command alive.
-                let topic = ChannelTopic {
-                    name: Bytes::copy_from_slice(&topic.name),
-                    ..*topic
-                };
-                if own.topics.insert(topic.clone()) {
+                let topic = topic.detached();
+                if own.add(&topic) {
                     state.bytes += topic.bytes();
-                    own.taken = (
-                        own.taken.0 + topic.bytes(),
-                        own.taken.1 + usize::from(topic.is_pattern),
-                    );
                     state.note(&topic);
                     state
                         .own
@@ -154,7 +145,7 @@ impl ChannelHub {
                         .or_default()
                         .insert(id, mailbox.clone());
                 }
-                own.topics.len()
+                own.reported(topic.kind)
             });
             Ok(counts.collect())
         })
@@ -169,12 +160,8 @@ impl ChannelHub {
         self.change(|state| {
             let own = &mut *mailbox.lock();
             let counts = topics.iter().map(|topic| {
-                if let Some(topic) = own.topics.take(topic) {
+                if let Some(topic) = own.take(topic) {
                     state.bytes -= topic.bytes();
-                    own.taken = (
-                        own.taken.0 - topic.bytes(),
-                        own.taken.1 - usize::from(topic.is_pattern),
-                    );
                     state.note(&topic);
                     let table = state.own.like(&topic);
                     let left = table
@@ -184,15 +171,13 @@ impl ChannelHub {
                         table.remove(&topic.name);
                     }
                 }
-                own.topics.len()
+                own.reported(topic.kind)
             });
             let counts = counts.collect();
             own.queue.retain(|(pattern, message)| {
-                let name = pattern.as_ref().unwrap_or(&message.channel).clone();
-                own.topics.contains(&ChannelTopic {
-                    is_pattern: pattern.is_some(),
-                    name,
-                })
+                let pattern = pattern.clone().map(|name| TopicKind::Pattern.named(name));
+                own.topics
+                    .contains(pattern.as_ref().unwrap_or(&message.channel))
             });
             own.confirmed = own.confirmed.filter(|_| !own.topics.is_empty());
             counts
@@ -215,12 +200,17 @@ impl ChannelHub {
 
     /// Passes a client's message on. Returns the number of subscriptions that get it, on all nodes;
     /// `None` if this node is stopping, and nobody gets it.
-    pub async fn publish(&self, channel: &[u8], payload: &[u8]) -> Option<usize> {
+    pub async fn publish(&self, channel: &ChannelTopic, payload: &[u8]) -> Option<usize> {
         self.pass(channel, payload, true).await
     }
 
     /// Passes a message to the subscribers of this node, and one from a client to other nodes too.
-    pub(super) async fn pass(&self, channel: &[u8], payload: &[u8], is_own: bool) -> Option<usize> {
+    pub(super) async fn pass(
+        &self,
+        channel: &ChannelTopic,
+        payload: &[u8],
+        is_own: bool,
+    ) -> Option<usize> {
         let mut charge = self.make_room().await;
         let state = &mut *self.lock();
         if is_own && state.is_closed {
@@ -244,14 +234,10 @@ impl ChannelHub {
         }
         let places = 2 * size_of::<ReceivedMessage>() * (own.len() + feeds.len());
         if places > 0 {
-            charge.resize(MESSAGE_OVERHEAD + channel.len() + payload.len() + places);
-            let (channel, payload) = (
-                Bytes::copy_from_slice(channel),
-                Bytes::copy_from_slice(payload),
-            );
+            charge.resize(MESSAGE_OVERHEAD + channel.name.len() + payload.len() + places);
             let message = Arc::new(Published {
-                channel,
-                payload,
+                channel: channel.detached(),
+                payload: Bytes::copy_from_slice(payload),
                 charge,
             });
             for (pattern, mailbox) in &own {
@@ -301,20 +287,19 @@ impl ChannelHub {
         all
     }
 
-    /// The numbers of channels and of patterns that have subscribers at this node.
-    pub fn own_topics(&self) -> (usize, usize) {
-        let state = self.lock();
-        (state.own.channels.len(), state.own.patterns.len())
+    /// The number of topics of one kind that have subscribers at this node.
+    pub fn own_topics(&self, kind: TopicKind) -> usize {
+        self.lock().own.count(kind)
     }
 
     /// The number of subscribers of one channel, on all nodes.
-    pub fn subscribers(&self, channel: &[u8]) -> usize {
+    pub fn subscribers(&self, channel: &ChannelTopic) -> usize {
         let state = self.lock();
         let others = state
             .feeds
             .values()
-            .filter_map(|feed| feed.topics.channels.get(channel));
-        state.own.channels.get(channel).map_or(0, BTreeMap::len) + others.sum::<usize>()
+            .filter_map(|feed| feed.topics.get(channel));
+        state.own.get(channel).map_or(0, BTreeMap::len) + others.sum::<usize>()
     }
 }
 
@@ -364,7 +349,7 @@ impl ChannelHub {
             .feeds
             .get_mut(&call.from)
             .filter(|feed| feed.link == link && !(is_closing && feed.has_ended))?;
-        reply.messages = feed.answer(&call.action);
+        reply.messages = feed.answer(call);
         if is_closing && reply.messages.is_empty() {
             (reply.is_last, feed.has_ended) = (true, true);
             self.0.changed.send_replace(());

@@ -1,19 +1,19 @@
 //! The messages that wait for one subscriber.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Waker};
 
 use bytes::Bytes;
 use tokio::time::Instant;
 
-use super::ChannelTopic;
+use super::{ChannelTopic, TopicKind};
 use crate::limits::PoolCharge;
 
 /// A message. All who wait for it share it, and its memory.
 #[derive(Debug)]
 pub struct Published {
-    pub channel: Bytes,
+    pub channel: ChannelTopic,
     pub payload: Bytes,
     pub(super) charge: PoolCharge,
 }
@@ -37,8 +37,10 @@ pub struct Mailbox(Mutex<MailboxState>);
 #[derive(Debug, Default)]
 pub(super) struct MailboxState {
     pub(super) topics: BTreeSet<ChannelTopic>,
-    /// The memory of its subscriptions, and how many of them are patterns.
-    pub(super) taken: (usize, usize),
+    /// The number of its topics of each kind.
+    counts: BTreeMap<TopicKind, usize>,
+    /// The memory of its subscriptions.
+    pub(super) bytes: usize,
     /// Since when its client counts on getting messages.
     pub(super) confirmed: Option<Instant>,
     pub(super) queue: VecDeque<ReceivedMessage>,
@@ -51,15 +53,24 @@ impl Mailbox {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Its channels, and then its patterns.
+    /// Its topics, ordered by kind.
     pub fn topics(&self) -> Vec<ChannelTopic> {
         self.lock().topics.iter().cloned().collect()
     }
 
-    /// How many channels and patterns it has.
-    pub fn counts(&self) -> (usize, usize) {
-        let state = self.lock();
-        (state.topics.len() - state.taken.1, state.taken.1)
+    /// Whether it has a subscription.
+    pub fn has_topics(&self) -> bool {
+        !self.lock().topics.is_empty()
+    }
+
+    /// The number of its topics of one kind.
+    pub fn count(&self, kind: TopicKind) -> usize {
+        self.lock().count(kind)
+    }
+
+    /// The number of subscriptions that a reply about this kind reports.
+    pub fn reported(&self, kind: TopicKind) -> usize {
+        self.lock().reported(kind)
     }
 
     /// The next message, if the caller has room for one. A dismissal needs no room.
@@ -83,6 +94,38 @@ impl Mailbox {
 }
 
 impl MailboxState {
+    pub(super) fn count(&self, kind: TopicKind) -> usize {
+        self.counts.get(&kind).copied().unwrap_or(0)
+    }
+
+    /// Redis counts shard channels apart, and all other topics together.
+    pub(super) fn reported(&self, kind: TopicKind) -> usize {
+        let shards = self.count(TopicKind::Shard);
+        if kind == TopicKind::Shard {
+            shards
+        } else {
+            self.topics.len() - shards
+        }
+    }
+
+    /// Returns whether the topic is new.
+    pub(super) fn add(&mut self, topic: &ChannelTopic) -> bool {
+        let is_new = self.topics.insert(topic.clone());
+        if is_new {
+            self.bytes += topic.bytes();
+            *self.counts.entry(topic.kind).or_default() += 1;
+        }
+        is_new
+    }
+
+    /// Removes a topic, and returns the stored copy.
+    pub(super) fn take(&mut self, topic: &ChannelTopic) -> Option<ChannelTopic> {
+        let topic = self.topics.take(topic)?;
+        self.bytes -= topic.bytes();
+        *self.counts.entry(topic.kind).or_default() -= 1;
+        Some(topic)
+    }
+
     pub(super) fn put(&mut self, message: ReceivedMessage) {
         if self.dismissal.is_none() {
             self.queue.push_back(message);

@@ -10,7 +10,7 @@ pub mod mailbox;
 pub mod relay;
 mod topics;
 
-pub use topics::ChannelTopic;
+pub use topics::{ChannelTopic, TopicKind};
 
 #[cfg(test)]
 mod tests;

@@ -7,7 +7,7 @@ use actix::fut::wrap_future;
 use actix::{Actor, AsyncContext, Context, SpawnHandle};
 use tokio::time::{Instant, sleep, timeout};
 
-use super::feed::{FEED_PATH, FeedAction, FeedCall, FeedReply, WAIT_TIME};
+use super::feed::{FEED_PATH, FeedCall, FeedReply, WAIT_TIME};
 use super::hub::{ChannelHub, ChannelState, LinkState};
 use super::mailbox::Dismissal;
 use crate::actors::ring::node_context::{NodeContext, follow_members};
@@ -177,16 +177,11 @@ impl<F: AsyncFn(&FeedCall) -> Option<Option<FeedReply>>> ChannelLink<F> {
             .extract_if(|_| true)
             .take(TOPICS_AT_ONCE)
             .map(|topic| {
-                let count = state
-                    .own
-                    .like(&topic)
-                    .get(&topic.name)
-                    .map_or(0, BTreeMap::len);
+                let count = state.own.get(&topic).map_or(0, BTreeMap::len);
                 (topic, count)
             });
-        let (from, action) = (self.me.clone(), FeedAction::Count(number, counts.collect()));
         (
-            FeedCall { from, link, action },
+            FeedCall::count(self.me.clone(), link, number, counts),
             untold.is_empty().then_some(state.version),
         )
     }
@@ -195,13 +190,13 @@ impl<F: AsyncFn(&FeedCall) -> Option<Option<FeedReply>>> ChannelLink<F> {
     async fn poll(&self, link: u64) -> Option<()> {
         let mut confirmed = 0;
         loop {
-            let (from, action) = (self.me.clone(), FeedAction::Poll(confirmed));
-            let call = FeedCall { from, link, action };
+            let call = FeedCall::poll(self.me.clone(), link, confirmed);
             let reply = self.call(&call, WAIT_TIME + CALL_TIME).await?;
             if reply.is_last {
                 return Some(());
             }
-            for (channel, payload) in reply.messages {
+            for message in reply.messages {
+                let (channel, payload) = message.into_parts();
                 self.hub.pass(&channel, &payload, false).await;
                 confirmed += 1;
             }

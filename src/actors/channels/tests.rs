@@ -9,11 +9,11 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::time::{self, sleep, timeout};
 
-use super::ChannelTopic;
 use super::feed::FeedCall;
 use super::hub::{ChannelHub, TooManyTopics};
 use super::mailbox::{Dismissal, Mailbox};
 use super::relay::ChannelLink;
+use super::{ChannelTopic, TopicKind};
 use crate::dynamo::node_id::NodeId;
 
 #[derive(Clone, Copy, PartialEq)]
@@ -31,8 +31,12 @@ struct LinkedHubs {
 }
 
 fn topic(name: &str) -> ChannelTopic {
-    let (is_pattern, name) = (name.contains('*'), name.to_owned().into());
-    ChannelTopic { is_pattern, name }
+    let kind = if name.contains('*') {
+        TopicKind::Pattern
+    } else {
+        TopicKind::Channel
+    };
+    kind.named(name.to_owned().into())
 }
 
 impl LinkedHubs {
@@ -92,7 +96,7 @@ async fn each_message_arrives_once_and_in_order_although_replies_are_lost() {
     for n in 0..20_u8 {
         hubs.fault
             .set([LinkFault::None, LinkFault::LosesReplies][usize::from(n % 3 == 0)]);
-        assert_eq!(hubs.there.publish(b"news", &[n]).await, Some(2));
+        assert_eq!(hubs.there.publish(&topic("news"), &[n]).await, Some(2));
         sleep(Duration::from_millis(70)).await;
     }
     for mailbox in [channel, pattern] {
@@ -108,12 +112,12 @@ async fn without_subscribers_no_node_is_called() {
     let hubs = LinkedHubs::start().await;
     let mailbox = hubs.subscribe(1, "news").await;
     let before = hubs.calls.get();
-    assert_eq!(hubs.there.publish(b"other", b"1").await, Some(0));
+    assert_eq!(hubs.there.publish(&topic("other"), b"1").await, Some(0));
     sleep(Duration::from_secs(1)).await;
     assert!(hubs.calls.get() <= before + 1);
     hubs.here.unsubscribe((1, &mailbox), &[topic("news")]);
     hubs.here.confirm(&mailbox).await;
-    assert_eq!(hubs.there.publish(b"news", b"1").await, Some(0));
+    assert_eq!(hubs.there.publish(&topic("news"), b"1").await, Some(0));
     sleep(Duration::from_secs(5)).await;
     let before = hubs.calls.get();
     sleep(Duration::from_mins(1)).await;
@@ -130,7 +134,7 @@ async fn a_subscriber_that_may_have_missed_a_message_is_dismissed() {
         let during = hubs.subscribe(2, "other").await;
         sleep(Duration::from_secs(1)).await;
         if publishes {
-            hubs.there.publish(b"other", b"missed").await;
+            hubs.there.publish(&topic("other"), b"missed").await;
         }
         hubs.fault.set(LinkFault::None);
         assert_eq!(
@@ -138,7 +142,7 @@ async fn a_subscriber_that_may_have_missed_a_message_is_dismissed() {
             publishes.then_some(Err(Dismissal::Missed))
         );
         let late = hubs.subscribe(3, "other").await;
-        hubs.there.publish(b"other", b"1").await;
+        hubs.there.publish(&topic("other"), b"1").await;
         assert_eq!(next(&late).await, Some(Ok("1".into())));
         tokio::time::resume();
     }
@@ -150,9 +154,9 @@ async fn a_stop_dismisses_subscribers_only_if_its_last_messages_may_be_lost() {
         let hubs = LinkedHubs::start().await;
         let mailbox = hubs.subscribe(1, "news").await;
         hubs.fault.set(fault);
-        hubs.there.publish(b"news", b"last").await;
+        hubs.there.publish(&topic("news"), b"last").await;
         hubs.there.close().await;
-        assert_eq!(hubs.there.publish(b"news", b"late").await, None);
+        assert_eq!(hubs.there.publish(&topic("news"), b"late").await, None);
         sleep(Duration::from_millis(1)).await;
         hubs.fault.set(LinkFault::Cut);
         if fault == LinkFault::None {
@@ -178,7 +182,7 @@ async fn a_subscriber_that_never_reads_costs_the_others_nothing() {
         }
     });
     for _ in 0..100 {
-        hubs.there.publish(b"news", &vec![0; 100_000]).await;
+        hubs.there.publish(&topic("news"), &vec![0; 100_000]).await;
     }
     reading.await.unwrap();
     assert_eq!(next(&stuck).await, Some(Err(Dismissal::Unread)));
@@ -192,7 +196,7 @@ async fn one_subscriber_takes_at_most_half_of_the_subscriptions() {
             .map(|n| topic(&format!("{n}{kind}")))
             .collect();
         assert_eq!(hub.subscribe((1, &mailbox), &topics), Err(TooManyTopics));
-        assert_eq!(mailbox.counts(), (0, 0));
+        assert!(!mailbox.has_topics());
         assert!(hub.subscribe((1, &mailbox), &topics[..fitting]).is_ok());
         hub.unsubscribe((1, &mailbox), &topics);
         assert!(hub.subscriptions().is_empty());

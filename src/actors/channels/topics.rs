@@ -1,23 +1,35 @@
 //! Channels and patterns, each with what belongs to it.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 
 use bytes::Bytes;
-use serde::{Deserialize, Serialize};
 
 use crate::executor::glob;
 
+/// Each kind has its own namespace.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
+pub enum TopicKind {
+    Channel,
+    Pattern,
+    /// A channel of `SPUBLISH`. No pattern matches it.
+    Shard,
+}
+
 /// A channel, or a pattern of channels.
-#[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct ChannelTopic {
-    pub is_pattern: bool,
+    pub kind: TopicKind,
     pub name: Bytes,
 }
 
-#[derive(Debug)]
-pub(super) struct Topics<T> {
-    pub(super) channels: HashMap<Bytes, T>,
-    pub(super) patterns: HashMap<Bytes, T>,
+#[derive(Debug, Default)]
+pub(super) struct Topics<T>(BTreeMap<TopicKind, HashMap<Bytes, T>>);
+
+impl TopicKind {
+    /// The topic of this kind and name.
+    pub fn named(self, name: Bytes) -> ChannelTopic {
+        ChannelTopic { kind: self, name }
+    }
 }
 
 impl ChannelTopic {
@@ -25,50 +37,49 @@ impl ChannelTopic {
     pub(super) fn bytes(&self) -> usize {
         320 + self.name.len()
     }
-}
 
-impl<T> Default for Topics<T> {
-    fn default() -> Self {
-        let (channels, patterns) = Default::default();
-        Self { channels, patterns }
+    /// A copy to keep. A slice would keep its whole command alive.
+    pub(super) fn detached(&self) -> Self {
+        self.kind.named(Bytes::copy_from_slice(&self.name))
     }
 }
 
 impl<T> Topics<T> {
     /// The table of this topic's kind.
     pub(super) fn like(&mut self, topic: &ChannelTopic) -> &mut HashMap<Bytes, T> {
-        if topic.is_pattern {
-            &mut self.patterns
-        } else {
-            &mut self.channels
-        }
+        self.0.entry(topic.kind).or_default()
+    }
+
+    pub(super) fn get(&self, topic: &ChannelTopic) -> Option<&T> {
+        self.0.get(&topic.kind)?.get(&topic.name)
+    }
+
+    pub(super) fn count(&self, kind: TopicKind) -> usize {
+        self.0.get(&kind).map_or(0, HashMap::len)
     }
 
     pub(super) fn all(&self) -> impl Iterator<Item = (ChannelTopic, &T)> {
-        let tables = [(false, &self.channels), (true, &self.patterns)].into_iter();
-        tables.flat_map(|(is_pattern, table)| {
-            let topic = move |name: &Bytes| ChannelTopic {
-                is_pattern,
-                name: name.clone(),
-            };
-            table.iter().map(move |(name, value)| (topic(name), value))
+        self.0.iter().flat_map(|(kind, table)| {
+            table
+                .iter()
+                .map(|(name, value)| (kind.named(name.clone()), value))
         })
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.channels.is_empty() && self.patterns.is_empty()
+        self.0.values().all(HashMap::is_empty)
     }
 
     /// The entry of a channel, and then those of the patterns that it fits.
     pub(super) fn matching<'a>(
         &'a self,
-        channel: &'a [u8],
+        channel: &'a ChannelTopic,
     ) -> impl Iterator<Item = (Option<&'a Bytes>, &'a T)> {
-        let fitting = self
-            .patterns
-            .iter()
-            .filter(|(pattern, _)| glob::matches(pattern, channel));
-        let own = self.channels.get(channel).map(|value| (None, value));
+        let patterns = self.0.get(&TopicKind::Pattern);
+        let patterns = patterns.filter(|_| channel.kind != TopicKind::Shard);
+        let fitting = (patterns.into_iter().flatten())
+            .filter(|(pattern, _)| glob::matches(pattern, &channel.name));
+        let own = self.get(channel).map(|value| (None, value));
         own.into_iter()
             .chain(fitting.map(|(pattern, value)| (Some(pattern), value)))
     }

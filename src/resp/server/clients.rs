@@ -7,6 +7,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use bytes::Bytes;
 
 use super::RespServer;
+use crate::actors::channels::TopicKind::{Channel, Pattern, Shard};
 use crate::clock::monotonic;
 use crate::executor::text::whole_number;
 use crate::resp::arguments::{Parsed, SYNTAX, count, fixed, is, shown};
@@ -57,11 +58,12 @@ fn is_of_type(client: &RespClient, word: &[u8]) -> Parsed<bool> {
 impl RespServer {
     /// A connection as CLIENT LIST shows it. Figures that have no meaning here are 0, since parsers expect them.
     pub(in crate::resp) fn describe(&self, client: &RespClient) -> String {
-        let (channels, patterns) = client.mailbox.counts();
+        let [channels, patterns, shards] =
+            [Channel, Pattern, Shard].map(|kind| client.mailbox.count(kind));
         let (state, now) = (client.state(), monotonic());
         let (command, at) = state.latest.unwrap_or(("NULL", client.opened));
         format!(
-            "id={} addr={} laddr={} fd=0 name={} age={} idle={} flags={} db={} sub={channels} psub={patterns} ssub=0 \
+            "id={} addr={} laddr={} fd=0 name={} age={} idle={} flags={} db={} sub={channels} psub={patterns} ssub={shards} \
              multi=-1 qbuf=0 qbuf-free=0 argv-mem=0 multi-mem=0 rbs=0 rbp=0 obl=0 oll=0 omem=0 tot-mem=0 events=r \
              cmd={command} user={} redir=-1 resp={}\n",
             client.id,
@@ -70,7 +72,7 @@ impl RespServer {
             String::from_utf8_lossy(state.name.as_deref().unwrap_or_default()),
             now.duration_since(client.opened).as_secs(),
             now.duration_since(at).as_secs(),
-            if channels + patterns > 0 { 'P' } else { 'N' },
+            if client.is_subscriber() { 'P' } else { 'N' },
             state.database,
             state.user.as_deref().unwrap_or("default"),
             if state.version == RespVersion::Two {

@@ -1,10 +1,10 @@
-//! Large keys in a cluster that is being upgraded.
+//! Large keys and channels in a cluster that is being upgraded.
 
 use std::collections::BTreeSet;
 
 use crate::redis::large::{MANY_ENTRIES, fill_all, strings};
 use crate::redis::node::talk;
-use crate::support::redis::RedisConnection;
+use crate::support::redis::{RedisConnection, RedisServer};
 use crate::support::tools::{release, this_build};
 use crate::support::{Cluster, free_address};
 
@@ -47,4 +47,40 @@ fn large_keys_work_in_every_mixture_with_nodes_of_0_4() {
             fill_all(&mut connection, MANY_ENTRIES);
         }
     }
+}
+
+#[test]
+#[ignore = "make test"]
+fn shard_channels_work_as_in_redis_across_nodes_and_beside_a_node_of_0_4() {
+    let (redis, mut cluster) = (RedisServer::start(&[]), Cluster::prepare(3, &[]));
+    let addresses = [(); 3].map(|()| free_address());
+    for (node, address) in cluster.nodes.iter_mut().zip(&addresses) {
+        node.extra.extend(["--redis".to_owned(), address.clone()]);
+    }
+    cluster.nodes[0].program = release("0.4.0");
+    cluster.spawn_all();
+    cluster.wait_ready();
+    cluster.wait_in_contact();
+    let transcript = |[old, here, there]: [&String; 3]| {
+        let [mut at_old, mut at_new] = [old, here].map(|it| RedisConnection::to(it));
+        for subscriber in [&mut at_old, &mut at_new] {
+            subscriber.ask(&["SUBSCRIBE", "c"]);
+            subscriber.ask(&["PSUBSCRIBE", "*"]);
+        }
+        let mut seen = Vec::from(["c", "d"].map(|it| at_new.ask(&["SSUBSCRIBE", it]).text()));
+        let lines = "spublish c 1|multi|spublish d 2|exec|pubsub shardnumsub c d e|\
+            eval \"return redis.call('spublish', 'c', 3)\" 1 k|publish c 4";
+        seen.push(talk(there, lines));
+        seen.extend((0..5).map(|_| at_new.receive().text()));
+        seen.extend((0..2).map(|_| at_old.receive().text()));
+        seen.push(at_new.ask(&["SUNSUBSCRIBE", "c"]).text());
+        seen.push(talk(there, "spublish c 5|pubsub shardchannels"));
+        seen.push(talk(old, "pubsub channels|publish d 6|publish c 7"));
+        seen.extend((0..3).map(|_| at_new.receive().text()));
+        seen
+    };
+    assert_eq!(
+        transcript(addresses.each_ref()),
+        transcript([&redis.address; 3])
+    );
 }
