@@ -77,7 +77,7 @@ fn a_write_that_only_redis_would_apply_is_refused_loudly_and_other_errors_stay()
         "eval 'return 1' 2 a b",
         "eval \"redis.call('rpush', KEYS[1], 1)\" 1 q",
         "eval \"redis.call('llen', 'q')\" 0",
-        "eval 'return cmsgpack.pack(1)' 1 q",
+        "eval 'return coroutine.create(1)' 1 q",
         "multi|set a 1|rpush q 1|exec",
         "multi|set a 1|llen q|exec",
         "watch a b",
