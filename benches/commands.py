@@ -25,7 +25,7 @@ BOUND = 3
 ADD = {"hash": "HSET", "set": "SADD", "board": "ZADD"}
 COUNT = {"hash": "HLEN", "set": "SCARD", "board": "ZCARD"}
 # Errors that a line of commands.txt is meant to get.
-EXPECTED = ("WRONGTYPE", "ERR AUTH")
+EXPECTED = ("WRONGTYPE", "ERR AUTH", "ERR unknown command 'SENTINEL'")
 
 
 class RedisError(Exception):

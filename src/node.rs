@@ -255,6 +255,7 @@ impl Node {
             background: Background::start(&control.handle()),
             watches: WatchHub::default(),
             channels: ChannelHub::new(config.memory.channels()),
+            sentinel: redis::sentinel_board(config),
             traffic: Arc::new(Traffic::new(config.memory)),
             quorums: quorums(config),
             records,
@@ -274,7 +275,6 @@ impl Node {
         let to = lifecycle.clone().recipient();
         let handoff = shared.start(&background, "handoff", |node| Handoff::new(node, to));
         lifecycle.do_send(MeetHandoff(handoff.clone().recipient()));
-        let transfer_source = shared.start(&background, "transfer_source", TransferSource);
         let entropy = shared.start(&background, "anti_entropy", AntiEntropy::new);
         let (grace, quarantine) = (config.tombstone_grace, config.quarantine);
         let reaper = shared.start(&background, "reaper", move |node| Reaper::new(node, grace));
@@ -288,11 +288,11 @@ impl Node {
         let presence = discovery::start(&control, config, &shared, &lifecycle);
         shared.send_rings_to([readiness.clone().recipient(), lifecycle.clone().recipient()]);
         Ok(Self {
+            transfer_source: shared.start(&background, "transfer_source", TransferSource),
             sites: sites::start(&shared, &control, &lifecycle, &reaper),
             directory,
             shared,
             lifecycle,
-            transfer_source,
             entropy,
             reaper,
             retired_partitions,

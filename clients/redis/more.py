@@ -3,14 +3,34 @@
 import contextlib
 import urllib.request
 from collections.abc import Callable
+from pathlib import Path
 
+import pytest
 import redis
 
+from failover import sentinels
 from servers import HERE, HOST, free_port, run, running
 
 
 def test_go_redis(ports: list[int]) -> None:
     run(["go", "test", "-count=1"], "go", ports)
+
+
+@pytest.mark.parametrize("secure", [False, True])
+def test_go_redis_in_sentinel_mode(tmp_path: Path, *, secure: bool) -> None:
+    program = str(tmp_path / "client")
+    run(["go", "build", "-buildvcs=false", "-o", program, "./failover"], "go", [])
+    with sentinels(tmp_path, secure=secure) as nodes:
+        nodes.survive(["kill", "pause" if secure else "cut"], {"go-redis": [program]})
+
+
+@pytest.mark.parametrize("secure", [False, True])
+def test_lettuce_in_sentinel_mode(tmp_path: Path, *, secure: bool) -> None:
+    jars = tmp_path / "classpath"
+    run(["mvn", "--quiet", "--batch-mode", "dependency:build-classpath", f"-Dmdep.outputFile={jars}"], "spring", [])
+    command = ["java", "-XX:TieredStopAtLevel=1", "-cp", jars.read_text(), "spring/Failover.java"]
+    with sentinels(tmp_path, secure=secure) as nodes:
+        nodes.survive(["kill"] if secure else ["kill", "cut"], {"Lettuce": command})
 
 
 def test_spring_session(ports: list[int]) -> None:

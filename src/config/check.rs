@@ -61,6 +61,7 @@ pub(super) fn check(settings: Settings) -> Result<Config, ConfigError> {
             admin: admin.advertise.to_string(),
             peer: peer.advertise.to_string(),
         },
+        sentinel_name: sentinel_name(settings.sentinel_name, redis.as_ref())?,
         advertise_redis: redis.map(|redis| redis.advertise.to_string()),
         redis_strict_order: settings.redis_strict_order.unwrap_or(false),
         advertise_site: site.map(|site| site.advertise.to_string()),
@@ -242,6 +243,19 @@ fn redis(settings: &Settings, others: &[Listener; 3]) -> Result<Option<Listener>
     };
     others.iter().try_for_each(|other| differ(other, &redis))?;
     Ok(Some(redis))
+}
+
+fn sentinel_name(
+    given: Option<String>,
+    redis: Option<&Listener>,
+) -> Result<Option<String>, ConfigError> {
+    let Some(given) = given.filter(|given| !given.is_empty()) else {
+        return Ok(None);
+    };
+    name("--sentinel-name", "a name", &given)?;
+    let why = "--sentinel-name requires a listener for Redis clients: set --redis";
+    redis.ok_or_else(|| ConfigError(why.to_owned()))?;
+    Ok(Some(given))
 }
 
 /// The listener for other sites. If it listens on all addresses, it is advertised on the host of the peer

@@ -41,6 +41,10 @@ pub struct Settings {
     /// keys become much slower
     #[arg(long, env = "QUORATE_REDIS_STRICT_ORDER", value_name = "BOOL", num_args = 0..=1, default_missing_value = "true")]
     pub redis_strict_order: Option<bool>,
+    /// Answer Redis clients in Sentinel mode under this master name, such as mymaster, so that they
+    /// fail over without a balancer [default: disabled]
+    #[arg(long, env = "QUORATE_SENTINEL_NAME", value_name = "NAME")]
+    pub sentinel_name: Option<String>,
     /// Listen address for other sites, usually on port 8084 [default: disabled]
     #[arg(long, env = "QUORATE_SITE_LISTEN", value_name = "IP:PORT")]
     pub site_listen: Option<String>,
@@ -234,6 +238,7 @@ impl Settings {
             redis: self.redis.or(below.redis),
             redis_without_tokens: self.redis_without_tokens.or(below.redis_without_tokens),
             redis_strict_order: self.redis_strict_order.or(below.redis_strict_order),
+            sentinel_name: self.sentinel_name.or(below.sentinel_name),
             site_listen: self.site_listen.or(below.site_listen),
             advertise_site: self.advertise_site.or(below.advertise_site),
             site_secret_file: self.site_secret_file.or(below.site_secret_file),

@@ -22,6 +22,7 @@ use serde::de::DeserializeOwned;
 use self::intake::BatchIntake;
 use super::body;
 use crate::actors::channels::feed::FEED_PATH;
+use crate::actors::channels::sentinel::{SENTINEL_PATH, SentinelBoard};
 use crate::actors::handles::admin_handle::AdminHandle;
 use crate::actors::handles::cluster_query::{ClusterQuery, RunQuery};
 use crate::actors::handles::node_statistics;
@@ -108,6 +109,10 @@ async fn dispatch(node: &PeerHandle, request: &HttpRequest, body: Bytes) -> Answ
         KEYS_PATH => reply(node.scanner.send(ReplicaKeys::now(decoded(&body)?)).await?),
         NOTICES_PATH => reply(node.notices(&decoded(&body)?).await?),
         FEED_PATH => reply(node.channels.answer(&decoded(&body)?).await),
+        SENTINEL_PATH => {
+            let name: String = decoded(&body)?;
+            reply(SentinelBoard::answer(node.sentinel.as_ref(), &name))
+        }
         "/peer/v1/found" => reply(node.lifecycle.send(FoundCluster(decoded(&body)?)).await?),
         "/peer/v1/ring/get" => Ok(HttpResponse::Ok().body(node.ring().map_err(conflict)?)),
         "/peer/v1/ring" => {

@@ -10,11 +10,17 @@ use tokio::sync::Semaphore;
 
 use super::client_worker::ClientWorker;
 use super::shared::named;
+use crate::actors::channels::sentinel::SentinelBoard;
 use crate::config::{Config, Durability};
 use crate::http::admin_api::AdminApi;
 use crate::resp::listener;
 use crate::resp::server::{ClientList, KeyCounts, KnownScripts, RespServer, SlowLog};
 use crate::security::entrance::Entrance;
+
+pub(super) fn sentinel_board(config: &Config) -> Option<SentinelBoard> {
+    let name = config.sentinel_name.clone()?;
+    Some(SentinelBoard::new(name, config.advertise_redis.clone()?))
+}
 
 /// Adds the listener, if there is a socket. It uses the limits and counters that `admin` shows.
 pub(super) fn listen(
@@ -39,6 +45,7 @@ pub(super) fn listen(
         view: worker.shared.view.clone(),
         started: admin.node.started,
         channels: worker.shared.channels.clone(),
+        sentinel: worker.shared.sentinel.clone(),
         long_scripts: Arc::new(Semaphore::new(config.memory.long_scripts())),
         log: named(&worker.shared.log, "redis"),
         scripts: KnownScripts::default(),

@@ -228,6 +228,7 @@ impl Node {
             standing: shared.standing.clone(),
             records: shared.records.clone(),
             channels: shared.channels.clone(),
+            sentinel: shared.sentinel.clone(),
             scanner: shared.scanner.clone(),
             store: shared.store.clone(),
             transfer_source: self.transfer_source.clone(),

@@ -9,6 +9,7 @@ use tokio::sync::{mpsc, watch};
 
 use crate::actors::channels::hub::ChannelHub;
 use crate::actors::channels::relay::ChannelRelay;
+use crate::actors::channels::sentinel::{SentinelBoard, SentinelKeeper};
 use crate::actors::handles::admin_handle::AdminHandle;
 use crate::actors::handles::heartbeat::Heartbeat;
 use crate::actors::handles::watcher::Watcher;
@@ -57,6 +58,7 @@ pub(super) struct Shared {
     pub(super) background: Background,
     pub(super) watches: WatchHub,
     pub(super) channels: ChannelHub,
+    pub(super) sentinel: Option<SentinelBoard>,
     pub(super) traffic: Arc<Traffic>,
     pub(super) quorums: Quorums,
     pub(super) records: LocalRecords,
@@ -155,6 +157,12 @@ impl Shared {
         self.start(&listening, "subscriber", |node| {
             ChannelRelay::new(node, channels)
         });
+        if let Some(board) = self.sentinel.clone() {
+            let (channels, readiness) = (self.channels.clone(), self.is_ready.clone());
+            self.start(control, "redis", |node| {
+                SentinelKeeper::new(node, board, channels, readiness)
+            });
+        }
         self.start(background, "recovery", Recovery::new);
         self.start(background, "mender", RecordRepair);
         self.start(background, "expiry", Expiry);

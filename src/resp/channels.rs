@@ -10,6 +10,7 @@ use super::database::{Database, KEY_BYTES, authorize, record_of};
 use super::reply::RespReply;
 use super::row::CommandFlag::{Queued, WhileSubscribed};
 use super::row::{NO_PLACES, ON_DATA, RespCommand, on_keys};
+use super::sentinel::is_event;
 use super::several::after_name;
 use crate::actors::channels::mailbox::ReceivedMessage;
 use crate::actors::channels::{ChannelTopic, TopicKind};
@@ -44,11 +45,14 @@ fn check_channel(caller: Option<&Arc<Caller>>, grant: Grant, channel: &[u8]) -> 
 
 /// Checks a subscription. A pattern must begin with a granted prefix.
 pub(super) fn check_topic(caller: Option<&Arc<Caller>>, topic: &ChannelTopic) -> Parsed<()> {
-    if topic.kind != TopicKind::Pattern {
-        return check_channel(caller, Grant::Read, &topic.name);
+    match topic.kind {
+        TopicKind::Event => Ok(()),
+        TopicKind::Channel | TopicKind::Shard => check_channel(caller, Grant::Read, &topic.name),
+        TopicKind::Pattern => {
+            check_length("pattern", &topic.name, CHANNEL_PATTERNS.0)?;
+            check_channel(caller, Grant::Read, &glob::literal_prefix(&topic.name))
+        }
     }
-    check_length("pattern", &topic.name, CHANNEL_PATTERNS.0)?;
-    check_channel(caller, Grant::Read, &glob::literal_prefix(&topic.name))
 }
 
 fn check_length(what: &str, text: &[u8], limit: usize) -> Parsed<()> {
@@ -88,13 +92,30 @@ fn kind_of(word: &[u8]) -> TopicKind {
     }
 }
 
+/// A node that answers as a Sentinel reserves the channels of Sentinel.
+fn topic_of(db: &Database, kind: TopicKind, name: &Bytes) -> ChannelTopic {
+    let is_reserved = kind == TopicKind::Channel && db.server.sentinel.is_some() && is_event(name);
+    let kind = if is_reserved { TopicKind::Event } else { kind };
+    kind.named(name.clone())
+}
+
+/// To clients, the channels of Sentinel are ordinary channels.
+fn counts_as(topic: &ChannelTopic, kind: TopicKind) -> bool {
+    topic.kind == kind || (topic.kind, kind) == (TopicKind::Event, TopicKind::Channel)
+}
+
 async fn publish(db: Database, args: Vec<Bytes>) -> Parsed<RespReply> {
     let [command, channel, payload] = &args[..] else {
         return Err(SYNTAX);
     };
     check_channel(db.caller.as_ref(), Grant::Write, channel)?;
     check_length("message", payload, MESSAGE_BYTES).map_err(|why| why.unsupported_if(true))?;
-    let channel = kind_of(command).named(channel.clone());
+    let channel = topic_of(&db, kind_of(command), channel);
+    if channel.kind == TopicKind::Event {
+        return Err(fixed(
+            "NOPERM this channel is reserved for Sentinel events; use another channel",
+        ));
+    }
     let reached = db.server.channels.publish(&channel, payload).await;
     reached.map(count).ok_or(fixed(
         "TRYAGAIN this node is stopping; connect to another node",
@@ -102,13 +123,13 @@ async fn publish(db: Database, args: Vec<Bytes>) -> Parsed<RespReply> {
 }
 
 /// The name of a command in lower case, and its topics.
-fn topics(args: &[Bytes]) -> (Bytes, Vec<ChannelTopic>) {
+fn topics(db: &Database, args: &[Bytes]) -> (Bytes, Vec<ChannelTopic>) {
     let command = args
         .first()
         .map(|name| name.to_ascii_lowercase())
         .unwrap_or_default();
     let kind = kind_of(&command);
-    let topics = after_name(args).iter().map(|name| kind.named(name.clone()));
+    let topics = after_name(args).iter().map(|name| topic_of(db, kind, name));
     (command.into(), topics.collect())
 }
 
@@ -119,7 +140,9 @@ async fn confirm(
     topics: Vec<ChannelTopic>,
     counts: Vec<usize>,
 ) -> RespReply {
-    db.server.channels.confirm(&db.client.mailbox).await;
+    if topics.iter().any(|topic| topic.kind != TopicKind::Event) {
+        db.server.channels.confirm(&db.client.mailbox).await;
+    }
     let replies = topics.into_iter().zip(counts).map(|(topic, left)| {
         RespReply::Push(vec![
             RespReply::Bulk(command.clone()),
@@ -132,7 +155,7 @@ async fn confirm(
 
 /// `SUBSCRIBE`, `PSUBSCRIBE` and `SSUBSCRIBE`.
 async fn subscribe(db: Database, args: Vec<Bytes>) -> Parsed<RespReply> {
-    let (command, topics) = topics(&args);
+    let (command, topics) = topics(&db, &args);
     for topic in &topics {
         check_topic(db.caller.as_ref(), topic)?;
     }
@@ -146,11 +169,11 @@ async fn subscribe(db: Database, args: Vec<Bytes>) -> Parsed<RespReply> {
 
 /// `UNSUBSCRIBE`, `PUNSUBSCRIBE` and `SUNSUBSCRIBE`.
 async fn unsubscribe(db: Database, args: Vec<Bytes>) -> Parsed<RespReply> {
-    let ((command, mut topics), mailbox) = (topics(&args), &db.client.mailbox);
+    let ((command, mut topics), mailbox) = (topics(&db, &args), &db.client.mailbox);
     if topics.is_empty() {
         let kind = kind_of(&command);
         topics = mailbox.topics();
-        topics.retain(|topic| topic.kind == kind);
+        topics.retain(|topic| counts_as(topic, kind));
         if topics.is_empty() {
             return Ok(RespReply::Push(vec![
                 RespReply::Bulk(command),
@@ -180,7 +203,7 @@ async fn pubsub(db: Database, args: Vec<Bytes>) -> Parsed<RespReply> {
         let pair = |channel: &Bytes| {
             [
                 RespReply::Bulk(channel.clone()),
-                count(hub.subscribers(&kind.named(channel.clone()))),
+                count(hub.subscribers(&topic_of(&db, kind, channel))),
             ]
         };
         return Ok(RespReply::Array(rest.iter().flat_map(pair).collect()));
@@ -190,7 +213,7 @@ async fn pubsub(db: Database, args: Vec<Bytes>) -> Parsed<RespReply> {
     let all = hub
         .subscriptions()
         .into_keys()
-        .filter(|topic| topic.kind == kind && check(&topic.name).is_ok());
+        .filter(|topic| counts_as(topic, kind) && check(&topic.name).is_ok());
     if is(name, "numpat") {
         return Ok(count(all.count()));
     }

@@ -31,7 +31,6 @@ use super::reply::RespReply;
 use super::session::RespSession;
 use super::transaction_meter::TransactionMeter;
 use crate::actors::channels::mailbox::Dismissal;
-use crate::actors::requests::handle::cut_off;
 use crate::connections::Activity;
 use crate::limits::{
     REDIS_BUFFER_BYTES, REDIS_FULL_TIMEOUT, REDIS_LINE_BYTES, REDIS_TIMEOUT, UNCOUNTED_BYTES,
@@ -114,7 +113,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> RespConnection<S> {
     /// answers what it has read.
     pub(super) async fn serve(mut self, stopping: impl Future<Output = ()>) -> CloseReason {
         let mut stopping = pin!(stopping);
-        let mut cut_off = pin!(cut_off(self.session.server().readiness.clone()));
+        let mut cut_off = pin!(self.session.server().cut_off());
         let serving = poll_fn(|cx| {
             if self.closing.is_none() && stopping.as_mut().poll(cx).is_ready() {
                 self.closing = Some(CloseReason::Stopping);

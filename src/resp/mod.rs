@@ -31,6 +31,7 @@ pub mod script_host;
 mod script_keys;
 mod script_store;
 mod scripts;
+mod sentinel;
 pub mod server;
 mod session;
 mod sets;

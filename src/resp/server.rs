@@ -10,6 +10,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use futures_util::FutureExt;
+use futures_util::future::select;
 use slog::Logger;
 use tokio::sync::{Semaphore, watch};
 
@@ -22,7 +24,8 @@ use self::slowlog::{ENTRIES, SLOWER_THAN};
 use super::arguments::{DATABASES, is};
 use super::reply::RespReply;
 use crate::actors::channels::hub::ChannelHub;
-use crate::actors::requests::handle::Readiness;
+use crate::actors::channels::sentinel::SentinelBoard;
+use crate::actors::requests::handle::{Readiness, cut_off};
 use crate::actors::view::ring_view::RingView;
 use crate::connections::Connections;
 use crate::executor::glob;
@@ -61,6 +64,8 @@ pub struct RespServer {
     pub has_strict_order: bool,
     /// The subscribers.
     pub channels: ChannelHub,
+    /// The master for Sentinel clients, if this node serves them.
+    pub sentinel: Option<SentinelBoard>,
     /// The turns of scripts that run on threads of their own.
     pub long_scripts: Arc<Semaphore>,
     /// For the commands that Quorate lacks or refuses.
@@ -91,12 +96,25 @@ impl RespServer {
             appendfsync: "always",
             has_strict_order: false,
             channels: ChannelHub::new(0),
+            sentinel: None,
             long_scripts: Arc::new(Semaphore::new(1)),
             log: Logger::root(slog::Discard, slog::o!()),
             scripts: KnownScripts::default(),
             clients: ClientList::default(),
             slowlog: SlowLog::default(),
             key_counts: KeyCounts::default(),
+        }
+    }
+
+    /// Returns when a connection must end because the node has no quorum. Sentinel clients get no time of
+    /// grace: some ask only the first node that accepts their connection.
+    pub(super) fn cut_off(&self) -> impl Future<Output = ()> + use<> {
+        let late = cut_off(self.readiness.clone());
+        match self.sentinel.clone() {
+            None => late.left_future(),
+            Some(board) => select(Box::pin(late), Box::pin(board.isolated()))
+                .map(drop)
+                .right_future(),
         }
     }
 

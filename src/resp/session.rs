@@ -26,7 +26,7 @@ use super::reply::RespReply;
 use super::row::{CommandFlag, CommandRun, RespCommand};
 use super::server::RespServer;
 use super::subcommands::check_subcommand;
-use super::table::find;
+use super::table::{find, unknown_command};
 use super::unsupported::{is_missing_write, works_in_redis};
 use crate::actors::channels::ChannelTopic;
 use crate::clock::monotonic;
@@ -155,6 +155,13 @@ impl RespSession {
 
     /// The checks before a command runs or is queued, in the order of Redis.
     fn admit(&self, args: &[Bytes]) -> Parsed<&'static RespCommand> {
+        // Some clients send it to find out whether a server is a Sentinel.
+        if let [name, ..] = args
+            && is(name, "sentinel")
+            && self.server.sentinel.is_none()
+        {
+            return Err(unknown_command(name));
+        }
         let command =
             find(args).and_then(|command| check_subcommand(command, args).map(|()| command));
         // phpredis raises an error for a command of a transaction, but none for its EXEC.

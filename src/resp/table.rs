@@ -47,6 +47,8 @@ const ROWS: &[RespCommand] = &[
     on_connection("command", -1, &[Queued, BesideWatch, Describes]),
     on_connection("config", -2, &[Queued, BesideWatch, Describes]),
     on_connection("client", -2, &[Queued, BesideWatch, Describes]),
+    on_connection("role", 1, &[Queued, BesideWatch]),
+    on_connection("sentinel", -2, &[]),
     on_connection("multi", 1, &[Immediate]),
     on_connection("discard", 1, &[Immediate]),
     on_connection("exec", 1, &[Immediate]),
@@ -86,11 +88,7 @@ pub static COMMANDS: LazyLock<Vec<RespCommand>> = LazyLock::new(|| {
 pub fn find(args: &[Bytes]) -> Result<&'static RespCommand, RespReply> {
     let name = args.first().map_or(&[][..], |name| name);
     let Some(command) = COMMANDS.iter().find(|command| is(name, command.name)) else {
-        // Clients match on the first words.
-        return Err(RespReply::error(format!(
-            "ERR unknown command '{}', Quorate has only the common commands on strings, hashes, sets and sorted sets, and no lists, streams or queues",
-            shown(name)
-        )));
+        return Err(unknown_command(name));
     };
     let words = i32::try_from(args.len()).unwrap_or(i32::MAX);
     if words != command.arity && (command.arity > 0 || words < -command.arity) {
@@ -106,4 +104,12 @@ pub fn find(args: &[Bytes]) -> Result<&'static RespCommand, RespReply> {
         [_, _] if command.name == "memory" => Err(wrong_arity("memory|usage")),
         _ => Ok(command),
     }
+}
+
+/// Clients match on its first words.
+pub(super) fn unknown_command(name: &[u8]) -> RespReply {
+    RespReply::error(format!(
+        "ERR unknown command '{}', Quorate has only the common commands on strings, hashes, sets and sorted sets, and no lists, streams or queues",
+        shown(name)
+    ))
 }

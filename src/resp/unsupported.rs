@@ -21,8 +21,8 @@ const MISSING: &str = "acl bgrewriteaof bgsave blmove blmpop blpop brpop brpoplp
     hexpireat hexpiretime hgetdel hgetex hpersist hpexpire hpexpireat hpexpiretime hpttl hsetex httl lastsave latency \
     lcs lindex linsert llen lmove lmpop lolwut lpop lpos lpush lpushx lrange lrem lset ltrim memory|doctor \
     memory|stats migrate module monitor move object pfadd pfcount pfmerge psync \
-    readonly readwrite replconf replicaof restore role rpop rpoplpush rpush rpushx save \
-    script|debug sentinel shutdown slaveof sort sort_ro swapdb sync waitaof \
+    readonly readwrite replconf replicaof restore rpop rpoplpush rpush rpushx save \
+    script|debug shutdown slaveof sort sort_ro swapdb sync waitaof \
     xack xadd xautoclaim xclaim xdel xgroup xinfo xlen xpending xrange xread xreadgroup xrevrange xsetid xtrim \
     zdiffstore zinterstore zmpop zpopmax zpopmin zrangestore zunionstore bf.add bf.exists ft.create \
     ft.search json.del json.get json.set ts.add ts.range";
@@ -98,6 +98,7 @@ impl RespServer {
             return;
         };
         let missing = listed(MISSING, args).or_else(|| missed_by_script(error));
+        let missing = missing.or(listed("sentinel", args).filter(|_| self.sentinel.is_none()));
         let is_unsupported = reply.is_unsupported();
         let Some(name) = missing.or(is_unsupported.then(|| self.counts.name(place))) else {
             return;

@@ -265,6 +265,7 @@ impl FakeNode {
     fn peer_handle_with(&self, grace: Duration) -> PeerHandle {
         PeerHandle {
             channels: crate::actors::channels::hub::ChannelHub::new(0),
+            sentinel: None,
             traffic: std::sync::Arc::default(),
             reaper: self.reaper(grace).start(),
             entropy: self.entropy(PATIENCE * 100).start(),

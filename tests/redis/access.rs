@@ -44,7 +44,7 @@ fn write_tokens(file: &Path, callers: &[Caller]) {
 
 /// Starts a node with these callers, and returns it with their file.
 fn with_tokens(callers: &[Caller]) -> (RedisNode, PathBuf) {
-    let mut node = RedisNode::prepare(&[]);
+    let mut node = RedisNode::prepare(&["--sentinel-name", "m"]);
     let file = node.cluster.dir.path().join("tokens");
     write_tokens(&file, callers);
     let flag = [
@@ -90,6 +90,14 @@ fn a_token_is_accepted_with_or_without_its_name_and_reaches_only_what_it_grants(
         (
             "auth v|spublish c a|ssubscribe c",
             "+OK -NOPERM *3 $10 ssubscribe $1 c :1",
+        ),
+        (
+            "sentinel masters|subscribe +switch-master",
+            "-NOAUTH -NOAUTH",
+        ),
+        (
+            "auth s|sentinel replicas m|subscribe +other|subscribe +switch-master",
+            "+OK *0 -NOPERM *3 $9 subscribe $14 +switch-master :1",
         ),
         // These wait for one key together, each with the grants of its own caller.
         (

@@ -13,5 +13,6 @@ mod operator;
 mod order;
 mod pipelines;
 mod scripts;
+pub(crate) mod sentinel;
 mod sorted_sets;
 mod verified;

@@ -109,6 +109,7 @@ impl FeedCall {
                     others.push((FeedTopic { is_pattern, name }, count));
                 }
                 TopicKind::Shard => shards.push((name, count)),
+                TopicKind::Event => {}
             }
         }
         Self {

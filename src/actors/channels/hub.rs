@@ -76,6 +76,9 @@ impl ChannelState {
     }
 
     fn note(&mut self, topic: &ChannelTopic) {
+        if topic.kind == TopicKind::Event {
+            return;
+        }
         self.version += 1;
         for link in self.links.values_mut() {
             link.untold.insert(topic.clone());
@@ -179,7 +182,7 @@ impl ChannelHub {
                 own.topics
                     .contains(pattern.as_ref().unwrap_or(&message.channel))
             });
-            own.confirmed = own.confirmed.filter(|_| !own.topics.is_empty());
+            own.confirmed = own.confirmed.filter(|_| own.needs_links());
             counts
         })
     }
@@ -190,7 +193,7 @@ impl ChannelHub {
         self.until(|state| {
             let is_known = (state.links.values()).all(|link| link.is_down || link.told >= version);
             let mut own = mailbox.lock();
-            if is_known && !own.topics.is_empty() {
+            if is_known && own.needs_links() {
                 own.confirmed.get_or_insert_with(Instant::now);
             }
             is_known

@@ -41,7 +41,7 @@ pub(super) struct MailboxState {
     counts: BTreeMap<TopicKind, usize>,
     /// The memory of its subscriptions.
     pub(super) bytes: usize,
-    /// Since when its client counts on getting messages.
+    /// Since when its client counts on getting messages from other nodes.
     pub(super) confirmed: Option<Instant>,
     pub(super) queue: VecDeque<ReceivedMessage>,
     dismissal: Option<Dismissal>,
@@ -106,6 +106,11 @@ impl MailboxState {
         } else {
             self.topics.len() - shards
         }
+    }
+
+    /// Whether a topic gets messages from other nodes.
+    pub(super) fn needs_links(&self) -> bool {
+        self.topics.len() > self.count(TopicKind::Event)
     }
 
     /// Returns whether the topic is new.

@@ -7,7 +7,9 @@
 pub mod feed;
 pub mod hub;
 pub mod mailbox;
+pub mod naming;
 pub mod relay;
+pub mod sentinel;
 mod topics;
 
 pub use topics::{ChannelTopic, TopicKind};

@@ -91,7 +91,7 @@ impl<F: AsyncFn(&FeedCall) -> Option<Option<FeedReply>>> ChannelLink<F> {
         });
         loop {
             self.hub
-                .until(|state| !state.own.is_empty() || self.is_behind(state))
+                .until(|state| state.own.needs_links() || self.is_behind(state))
                 .await;
             let link = fastrand::u64(..);
             self.hub.change(|state| {
@@ -154,7 +154,7 @@ impl<F: AsyncFn(&FeedCall) -> Option<Option<FeedReply>>> ChannelLink<F> {
         loop {
             let changed = self.hub.until(|state| self.is_behind(state));
             if timeout(WAIT_TIME, changed).await.is_err() {
-                if self.hub.lock().own.is_empty() {
+                if !self.hub.lock().own.needs_links() {
                     return Some(());
                 }
                 continue;

@@ -13,6 +13,8 @@ pub enum TopicKind {
     Pattern,
     /// A channel of `SPUBLISH`. No pattern matches it.
     Shard,
+    /// A channel of Sentinel. Only the subscriber's own node publishes to it, so no other node learns of it.
+    Event,
 }
 
 /// A channel, or a pattern of channels.
@@ -66,8 +68,9 @@ impl<T> Topics<T> {
         })
     }
 
-    pub(super) fn is_empty(&self) -> bool {
-        self.0.values().all(HashMap::is_empty)
+    /// Whether a topic gets messages from other nodes.
+    pub(super) fn needs_links(&self) -> bool {
+        (self.0.iter()).any(|(kind, table)| *kind != TopicKind::Event && !table.is_empty())
     }
 
     /// The entry of a channel, and then those of the patterns that it fits.

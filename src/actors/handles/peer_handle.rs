@@ -8,6 +8,7 @@ use slog::{Drain, Level, Logger, debug};
 use tokio::time::Instant;
 
 use crate::actors::channels::hub::ChannelHub;
+use crate::actors::channels::sentinel::SentinelBoard;
 use crate::actors::handles::cluster_query::ClusterQuery;
 use crate::actors::replication::anti_entropy::AntiEntropy;
 use crate::actors::replication::reaper::Reaper;
@@ -49,6 +50,8 @@ pub struct PeerHandle {
     pub records: LocalRecords,
     /// For the subscribers of other nodes.
     pub channels: ChannelHub,
+    /// The master for Sentinel clients, if this node serves them.
+    pub sentinel: Option<SentinelBoard>,
     /// For lists.
     pub scanner: Addr<KeyScanner>,
     /// For writes.

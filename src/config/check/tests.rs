@@ -54,6 +54,8 @@ fn redis_clients_beyond_loopback_need_tokens_or_a_word_that_none_are_meant() {
 /// What cannot work, and how its refusal begins.
 const REFUSED: &[(&str, &str)] = &[
     ("weight = 0", "--weight must be at least 1"),
+    ("sentinel-name = 'm'", "--sentinel-name requires a listener"),
+    ("sentinel-name = 'a b'", "--sentinel-name \"a b\": a name"),
     (
         "redis = \"6379\"",
         "--redis \"6379\": must be an IP address",

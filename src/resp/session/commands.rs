@@ -10,9 +10,9 @@ use crate::resp::arguments::{
     NO_MEMORY, Parsed, database_number, fixed, integer, is, shown, wrong_arity,
 };
 use crate::resp::database::KEY_BYTES;
-use crate::resp::describe;
 use crate::resp::encoder::RespVersion;
 use crate::resp::reply::{REDIS_VERSION, RespReply};
+use crate::resp::{describe, sentinel};
 
 const NOT_AUTHENTICATED: RespReply = fixed(
     "NOAUTH HELLO must be called with the client already authenticated, otherwise the HELLO AUTH \
@@ -54,6 +54,10 @@ impl RespSession {
                     .answer(self.caller().map(AsRef::as_ref), asked, rest);
             }
             ("command", _) => return describe::command(args),
+            ("sentinel", [asked, rest @ ..]) if let Some(board) = &self.server.sentinel => {
+                return sentinel::answer(board, asked, rest);
+            }
+            ("role", _) => return Ok(role()),
             ("time", _) => return Ok(time(stamp().0)),
             ("reset", _) => {
                 self.reset();
@@ -172,6 +176,12 @@ fn check_visible(what: &str, text: &[u8]) -> Parsed<()> {
     Err(RespReply::error(format!(
         "ERR {what} cannot contain spaces, newlines or special characters."
     )))
+}
+
+/// A master with an offset of 0 and no replicas.
+fn role() -> RespReply {
+    let (offset, replicas) = (RespReply::Integer(0), RespReply::Array(Vec::new()));
+    RespReply::Array(vec![RespReply::word("master"), offset, replicas])
 }
 
 /// Seconds and microseconds.

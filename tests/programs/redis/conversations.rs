@@ -43,6 +43,7 @@ const AS_IN_REDIS: &[&str] = &[
     "sunsubscribe|ssubscribe|subscribe a|sunsubscribe|ssubscribe a|reset|pubsub shardchannels|pubsub shardnumsub|spublish a 1|spublish a",
     "hello 3|ssubscribe a|subscribe b|pubsub shardchannels|pubsub shardchannels b*|pubsub channels|pubsub shardnumsub a b|publish a 1|spublish b 1",
     r#"multi|spublish a 1|pubsub shardnumsub a|exec|eval "return redis.call('spublish', KEYS[1], 1)" 1 a|command getkeys spublish a 1"#,
+    "role|role x|multi|role|exec|hello 3|role",
     "wait 0 0|set w 1|wait 0 1|wait -1 1|wait x 1|wait 1 x|wait 1 -1|wait 1",
     "select 9|randomkey|set only 1|randomkey|randomkey x|sadd one a|spop one|spop one|spop one 1|spop one -1|spop one 1 2",
     "slowlog reset|slowlog get 0|slowlog get -2|slowlog get x|slowlog len x|config get slowlog-max-len",
@@ -214,6 +215,10 @@ fn every_command_has_the_arity_and_the_keys_that_it_has_in_redis() {
     for (command, shown) in COMMANDS.iter().zip(all) {
         let asked = ["COMMAND", "INFO", command.name];
         assert_eq!(ours.ask(&asked).items[0], shown);
+        // Redis has it only in Sentinel mode.
+        if command.name == "sentinel" {
+            continue;
+        }
         let wanted = theirs.ask(&asked).items.remove(0);
         assert_eq!(shown.items.len(), wanted.items.len());
         for at in &[0, 1, 3, 4, 5] {

@@ -1,9 +1,10 @@
-//! Large keys and channels in a cluster that is being upgraded.
+//! Large keys, channels and Sentinel clients in a cluster that is being upgraded.
 
 use std::collections::BTreeSet;
 
 use crate::redis::large::{MANY_ENTRIES, fill_all, strings};
 use crate::redis::node::talk;
+use crate::redis::sentinel::agreed_master;
 use crate::support::redis::{RedisConnection, RedisServer};
 use crate::support::tools::{release, this_build};
 use crate::support::{Cluster, free_address};
@@ -83,4 +84,19 @@ fn shard_channels_work_as_in_redis_across_nodes_and_beside_a_node_of_0_4() {
         transcript(addresses.each_ref()),
         transcript([&redis.address; 3])
     );
+}
+
+#[test]
+#[ignore = "make test"]
+fn the_only_sentinel_among_nodes_of_0_4_names_itself() {
+    let (mut cluster, address) = (Cluster::prepare(3, &[]), free_address());
+    for node in &mut cluster.nodes[..2] {
+        node.program = release("0.4.0");
+    }
+    let flags = ["--redis", &address, "--sentinel-name", "m"];
+    cluster.nodes[2].extra.extend(flags.map(str::to_owned));
+    cluster.spawn_all();
+    cluster.wait_ready();
+    agreed_master(std::slice::from_ref(&address));
+    assert_eq!(talk(&address, "incr n|sentinel sentinels m"), ":1|*0|");
 }

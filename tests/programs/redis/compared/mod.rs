@@ -248,7 +248,9 @@ fn variable(name: &str) -> Option<u64> {
 
 /// The node's commands, each with the arity and the places of its keys that Redis has for it.
 fn commands(pair: &mut Pair) -> BTreeSet<String> {
-    let table = pair.node.ask(&["COMMAND"]).items;
+    let mut table = pair.node.ask(&["COMMAND"]).items;
+    // Redis has it only in Sentinel mode.
+    table.retain(|row| row.items[0].string() != Some(b"sentinel"));
     let names = table.iter().map(|row| {
         let name = String::from_utf8_lossy(row.items[0].string().unwrap()).into_owned();
         let known = pair.redis.ask(&["COMMAND", "INFO", &name]).items.remove(0);
