@@ -33,6 +33,7 @@ mod script_keys;
 mod script_store;
 mod script_thread;
 mod scripts;
+mod sentinel;
 pub mod server;
 mod session;
 mod sets;

@@ -17,7 +17,7 @@ use self::login::RespLogin;
 use self::transaction::{Transaction, discarded};
 use super::arguments::{Parsed, fixed, is};
 use super::batch::CommandBatch;
-use super::channels::{check_channel, check_topic};
+use super::channels::check_topic;
 use super::client::{ClientState, RespClient};
 use super::collection::ReplyCollection;
 use super::encoder::RespVersion;
@@ -27,10 +27,10 @@ use super::reply::RespReply;
 use super::row::{CommandFlag, CommandRun, RespCommand};
 use super::server::RespServer;
 use super::subcommands::check_subcommand;
-use super::table::find;
+use super::table::{find, unknown_command};
 use super::unsupported::{is_missing_write, works_in_redis};
+use crate::actors::channels::ChannelTopic;
 use crate::clock::monotonic;
-use crate::security::tokens::Grant;
 
 /// See the module.
 pub(super) struct RespSession {
@@ -80,8 +80,8 @@ impl RespSession {
     }
 
     /// Whether a message of this channel may be shown. A token may have lost its grant.
-    pub(super) fn may_receive(&mut self, channel: &[u8]) -> bool {
-        self.authenticate_again() && check_channel(self.caller(), Grant::Read, channel).is_ok()
+    pub(super) fn may_receive(&mut self, channel: &ChannelTopic) -> bool {
+        self.authenticate_again() && check_topic(self.caller(), channel).is_ok()
     }
 
     /// Whether the token still grants all of its subscriptions.
@@ -156,6 +156,13 @@ impl RespSession {
 
     /// The checks before a command runs or is queued, in the order of Redis.
     fn admit(&self, args: &[Bytes]) -> Parsed<&'static RespCommand> {
+        // Some clients send it to find out whether a server is a Sentinel.
+        if let [name, ..] = args
+            && is(name, "sentinel")
+            && self.server.sentinel.is_none()
+        {
+            return Err(unknown_command(name));
+        }
         let command =
             find(args).and_then(|command| check_subcommand(command, args).map(|()| command));
         // phpredis raises an error for a command of a transaction, but none for its EXEC.

@@ -13,6 +13,7 @@ mod operator;
 mod order;
 mod pipelines;
 mod scripts;
+pub(crate) mod sentinel;
 mod sorted_sets;
 mod transactions;
 mod verified;

@@ -7,10 +7,12 @@
 pub mod feed;
 pub mod hub;
 pub mod mailbox;
+pub mod naming;
 pub mod relay;
+pub mod sentinel;
 mod topics;
 
-pub use topics::ChannelTopic;
+pub use topics::{ChannelTopic, TopicKind};
 
 #[cfg(test)]
 mod tests;

@@ -6,14 +6,11 @@ use std::collections::BTreeSet;
 use sha1::{Digest, Sha1};
 
 use super::Finding;
-use crate::limits::{SCRIPT_BYTES, VALUE_BYTES};
+use crate::limits::{SCRIPT_BYTES, TRANSACTION_KEYS, VALUE_BYTES};
 use crate::resp::table::COMMANDS;
 use crate::terminal::printable;
 use crate::text::{counted, hex};
 
-/// The most keys that a script may declare, and the most others with which it stays atomic.
-const DECLARED_KEYS: usize = 10_000;
-const UNDECLARED_KEYS: usize = 128;
 /// The most problems that are listed. A program may make a new script for each call.
 const MAX_PROBLEMS: usize = 100;
 /// The most patterns and hashes of scripts that are remembered.
@@ -34,8 +31,6 @@ const LATER_OPTIONS: [(&str, &str); 8] = [
     ("zrevrank", "WITHSCORE"),
     ("zscan", "NOSCORES"),
 ];
-
-const NOT_ATOMIC: &str = "so Quorate runs it command by command, not atomically";
 
 /// What the commands have shown so far.
 #[derive(Default)]
@@ -147,9 +142,9 @@ impl LiveCommands {
             .take(count.unwrap_or(0))
             .cloned()
             .collect();
-        if declared.len() > DECLARED_KEYS {
+        if declared.len() > TRANSACTION_KEYS {
             self.add(format!(
-                "script {hash} declares more than {DECLARED_KEYS} keys, so Quorate refuses it"
+                "script {hash} declares more than {TRANSACTION_KEYS} keys, so Quorate refuses it"
             ));
         }
         if self.called.len() < MAX_NAMES {
@@ -164,12 +159,18 @@ impl LiveCommands {
 
     fn in_script(&mut self, name: &str, words: &[Vec<u8>]) {
         let (script, shown) = (&mut self.script, name.to_uppercase());
+        let room = TRANSACTION_KEYS.saturating_sub(script.declared.len());
+        let result = if script.declared.len() > 1 {
+            "and declares several keys, so Quorate refuses it"
+        } else {
+            "so Quorate runs it command by command, not atomically"
+        };
         let problem = match COMMANDS.iter().find(|row| row.name == name) {
             None => format!(
                 "calls {shown}, which Quorate lacks, so it fails; an atomic script then applies nothing"
             ),
-            Some(_) if ON_ALL_KEYS.contains(&name) => format!("calls {shown}, {NOT_ATOMIC}"),
-            Some(_) if script.undeclared.len() > UNDECLARED_KEYS => return,
+            Some(_) if ON_ALL_KEYS.contains(&name) => format!("calls {shown}, {result}"),
+            Some(_) if script.undeclared.len() > room => return,
             Some(row) => {
                 let (first, last, step) = row.keys;
                 let is_key = |at: i32| {
@@ -179,10 +180,10 @@ impl LiveCommands {
                     .zip(words)
                     .filter(|(at, key)| is_key(*at) && !script.declared.contains(*key));
                 script.undeclared.extend(keys.map(|(_, key)| key.clone()));
-                if script.undeclared.len() <= UNDECLARED_KEYS {
+                if script.undeclared.len() <= room {
                     return;
                 }
-                format!("names more than {UNDECLARED_KEYS} undeclared keys, {NOT_ATOMIC}")
+                format!("names more than {TRANSACTION_KEYS} keys, {result}")
             }
         };
         self.add(format!("script {} {problem}", self.script.hash));

@@ -17,10 +17,10 @@ const OF_TOOLS: &str = "auth client dbsize get hello hlen hpttl hscan info pexpi
     scard select sscan strlen time type zcard zscan";
 
 /// Commands, and how they differ.
-const DIFFERENCES: [(&str, &str); 8] = [
+const DIFFERENCES: [(&str, &str); 7] = [
     (
         "eval evalsha eval_ro evalsha_ro",
-        "a script is atomic on a healthy cluster, unless it scans, flushes or names more than 128 undeclared keys",
+        "a script is atomic on a healthy cluster, unless it scans, flushes or names more than 10000 keys",
     ),
     (
         "exec",
@@ -41,10 +41,6 @@ const DIFFERENCES: [(&str, &str); 8] = [
     (
         "keys dbsize flushdb flushall",
         "the time grows with the number of keys",
-    ),
-    (
-        "spop srandmember hrandfield zrandmember",
-        "the time grows with the size of the value",
     ),
     (
         "subscribe psubscribe ssubscribe",
@@ -210,7 +206,7 @@ mod tests {
     #[test]
     fn every_difference_is_of_a_command_that_quorate_has() {
         for name in DIFFERENCES.iter().flat_map(|(names, _)| names.split(' ')) {
-            assert!(has_command(name) || name.starts_with("zpop"), "{name}");
+            assert!(has_command(name), "{name}");
         }
     }
 

@@ -228,14 +228,14 @@ fn the_doctor_watches_what_scripts_do() {
         .ends(0, &["SET with NX", "not seen: the source of 1 script"]);
     let keys: Vec<_> = (0..10_001).map(|n| n.to_string()).collect();
     let commands = format!(
-        "EVAL {reads} 0 129|EVAL redis.call('scan',0) 0|EVAL redis.call('rpush','q',1) 0|\
+        "EVAL {reads} 0 10001|EVAL redis.call('scan',0) 0|EVAL redis.call('rpush','q',1) 0|\
          EVAL coroutine.running() 10001 {}",
         keys.join(" ")
     );
     watching(&redis, &commands).ends(
         1,
         &[
-            &format!("script {hash} names more than 128 undeclared keys"),
+            &format!("script {hash} names more than 10000 keys"),
             "calls SCAN, so",
             "calls RPUSH, which",
             "names coroutine",
