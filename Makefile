@@ -5,7 +5,7 @@
 
 # What the tests drive beside Quorate itself: the program, and the Debian package it comes in.
 PROGRAMS = ip:iproute2 nft:nftables faketime:faketime strace:strace curl:curl \
-	rsyslogd:rsyslog java:openjdk-17-jre-headless \
+	rsyslogd:rsyslog javac:openjdk-17-jdk-headless mvn:maven \
 	prometheus:prometheus promtool:prometheus chromium:chromium openssl:openssl \
 	node:nodejs npm:npm dpkg-shlibdeps:dpkg-dev strip:binutils adduser:adduser \
 	systemd-analyze:systemd man:man-db hostname:hostname php:php-cli sidekiq:ruby-sidekiq
@@ -31,9 +31,8 @@ test-clients:
 test-packages:
 	@tests/gate.sh test-full tools packages
 
-# The programs for Redis that `make test-full` leaves out, in Go, Java and PHP. Needs Go 1.26 and a JDK.
+# The programs for Redis that `make test-full` leaves out, in Go, Java and PHP. Needs Go 1.26.
 test-redis-more: tools
-	command -v javac >/dev/null || tests/packages.sh openjdk-17-jdk-headless
 	cargo build $(OPTIMISED)
 	clients/redis/test.sh target/debug/quorate $(TOOLS)/clients more.py
 

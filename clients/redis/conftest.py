@@ -14,7 +14,12 @@ django.setup()
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
-    parser.addoption("--without-redis", action="store_true", help="skip the runs against Redis itself")
+    parser.addoption("--without-redis", action="store_true", help="skip the runs against Redis, and the slow tests")
+
+
+def pytest_runtest_setup(item: pytest.Item) -> None:
+    if item.get_closest_marker("full") and item.config.getoption("--without-redis"):
+        pytest.skip("make test-full")
 
 
 @pytest.fixture(scope="session", params=["redis", "quorate"])

@@ -37,7 +37,7 @@ def limiters_at(port: int) -> Iterator[dict[str, Limiter]]:
         settings = ["-d", f"redis_url={url}", "-d", "display_errors=0"]
         stack.enter_context(running(["php", *settings, "-S", f"{HOST}:{php}", str(HERE / "limiter.php")], [php]))
         client = stack.enter_context(redis.Redis.from_url(url))
-        app = flask_app(url)
+        app = flask_app(url, "fixed-window")
         yield {
             "flask-limiter": lambda user: is_admitted(app.test_client().get(f"/flask-limiter/{user}").status_code),
             "express-rate-limit": lambda user: visit(node, f"/express-rate-limit/{user}"),
@@ -47,9 +47,9 @@ def limiters_at(port: int) -> Iterator[dict[str, Limiter]]:
         }
 
 
-def flask_app(url: str) -> flask.Flask:
+def flask_app(url: str, strategy: str) -> flask.Flask:
     app = flask.Flask(__name__)
-    limiter = flask_limiter.Limiter(lambda: flask.request.path, app=app, storage_uri=url, strategy="fixed-window")
+    limiter = flask_limiter.Limiter(lambda: flask.request.path, app=app, storage_uri=url, strategy=strategy)
 
     @app.get("/flask-limiter/<user>")
     @limiter.limit(f"{LIMIT} per {WINDOW_SECONDS} seconds")

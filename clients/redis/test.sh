@@ -3,14 +3,16 @@
 #
 #   clients/redis/test.sh BINARY CACHE [ARGUMENTS OF PYTEST]
 #
-# BINARY is the program quorate. The folder CACHE keeps the Python environment for the next run.
-# The argument more.py chooses the programs in Go, Java and PHP instead.
+# BINARY is the program quorate. The folder CACHE keeps the Python environment and a newer PHP for the next run.
+# The argument --without-redis skips the runs against Redis, and the slow tests, which are marked `full`.
+# The argument more.py chooses go-redis and the sessions of Spring and PHP instead.
 set -eu
 [ $# -ge 2 ] || { echo "Usage: $0 BINARY CACHE [ARGUMENTS OF PYTEST]" >&2; exit 2; }
 [ -f "$1" ] && [ -x "$1" ] || { echo "$1 is not a program" >&2; exit 2; }
 
 missing=
-for it in node:nodejs npm:npm php:php-cli redis-server:redis-server redis-cli:redis-tools sidekiq:ruby-sidekiq; do
+for it in node:nodejs npm:npm php:php-cli redis-server:redis-server redis-cli:redis-tools sidekiq:ruby-sidekiq \
+  javac:openjdk-17-jdk-headless mvn:maven; do
   command -v "${it%%:*}" >/dev/null || missing="$missing ${it##*:}"
 done
 php -m 2>/dev/null | grep -qx redis || missing="$missing php-redis"
@@ -21,8 +23,9 @@ python3 -c 'import ensurepip' 2>/dev/null || missing="$missing python3-venv"
 [ -z "$missing" ] || { echo "Debian packages are missing: apt install$missing" >&2; exit 2; }
 
 mkdir -p "$2"
-QUORATE=$(realpath "$1") venv=$(realpath "$2")/redis-venv
-export QUORATE
+QUORATE=$(realpath "$1") CACHE=$(realpath "$2")
+export QUORATE CACHE
+venv=$CACHE/redis-venv
 shift 2
 cd "$(dirname "$0")"
 

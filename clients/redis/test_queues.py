@@ -26,7 +26,7 @@ def test_celery(server: str, ports: list[int]) -> None:
     else:
         assert " ready.\n" not in log, log
         assert worker.returncode == 1, log
-        assert re.search("ResponseError: .*(unknown command|this script declares several keys)", log), log
+        assert re.search("ResponseError: .*unknown command", log), log
 
 
 def test_bullmq(server: str, ports: list[int]) -> None:
@@ -36,8 +36,10 @@ def test_bullmq(server: str, ports: list[int]) -> None:
         assert (result.returncode, result.stdout) == (0, "welcome\n"), result.stderr
     else:
         assert (result.returncode, result.stdout) == (1, ""), result.stderr
-        refusal = "UNSUPPORTED (unknown command|this script declares several keys)"
-        assert re.search(refusal, result.stderr), result.stderr
+        assert re.search("UNSUPPORTED .*(xadd|lpush)", result.stderr, re.IGNORECASE), result.stderr
+        # The script stores the job before it reaches that command. Only the queue's settings are written apart from it.
+        with redis.Redis(HOST, ports[1]) as client:
+            assert set(client.scan_iter()) <= {b"bull:mail:meta"}
 
 
 @pytest.mark.parametrize(
@@ -45,10 +47,10 @@ def test_bullmq(server: str, ports: list[int]) -> None:
     [
         "$redis->rPush('queue', 'job')",
         """$redis->eval("return redis.call('rpush', KEYS[1], 'job')", ['queue'], 1)""",
-        """$redis->eval("return redis.call('incr', KEYS[2])", ['queue', 'queue:notify'], 2)""",
+        """$redis->eval("redis.call('incr', KEYS[1]) return redis.call('rpush', KEYS[2], 1)", ['n', 'queue'], 2)""",
         "$redis->multi()->incr('n')->rPush('queue', 'job')->exec()",
         "$redis->multi()->incr('n')->lLen('queue')->exec()",
-        "$redis->watch('w') && $redis->multi()->incr('n')->exec()",
+        "$redis->watch('w') && $redis->multi()->incr('n')->rPush('queue', 'job')->exec()",
         "$redis->set('page', str_repeat('x', 2000000))",
     ],
 )
@@ -58,6 +60,8 @@ def test_phpredis_raises_for_a_write_that_is_not_stored(server: str, ports: list
     code += " catch (RedisException $error) { echo $error->getMessage(); }"
     result = subprocess.run(["php", "-r", code], capture_output=True, text=True, check=True, timeout=60)
     assert result.stdout.split()[0] == ("done" if server == "redis" else "UNSUPPORTED"), result.stdout
+    with redis.Redis(HOST, ports[1]) as client:
+        assert bool(client.keys()) == (server == "redis")
 
 
 def test_sidekiq(server: str, ports: list[int]) -> None:

@@ -1,0 +1,121 @@
+"""Laravel 13 and Symfony 7.4, whose cache tags, funnels and queues send scripts on several keys."""
+
+import json
+import os
+import subprocess
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from functools import partial
+from pathlib import Path
+from typing import Any
+
+import pytest
+import redis
+
+from servers import HERE, HOST, cluster
+
+pytestmark = pytest.mark.full
+
+PHP = Path(os.environ["CACHE"]) / "redis-php"
+ITEMS = 3000
+
+
+class PhpError(Exception):
+    """The program failed. The message is its error output."""
+
+
+@pytest.fixture(scope="session", autouse=True)
+def installed() -> None:
+    subprocess.run([HERE / "php/install.sh", PHP], check=True, timeout=600)
+
+
+def call(program: str, port: int, function: str, *arguments: object) -> Any:
+    """Call a function of a program in php/, as a client of one node."""
+    command = [PHP / "php", HERE / "php" / program, f"redis://{HOST}:{port}", function, *arguments]
+    result = subprocess.run(list(map(str, command)), capture_output=True, text=True, check=False, timeout=120)
+    if result.returncode:
+        raise PhpError(result.stderr)
+    return json.loads(result.stdout)
+
+
+laravel = partial(call, "laravel.php")
+symfony = partial(call, "symfony.php")
+
+
+@pytest.mark.parametrize("items", [2, 1002])
+def test_laravel_flushes_a_tag(ports: list[int], items: int) -> None:
+    """One script declares up to 1000 items, and names the tag in its arguments."""
+    with redis.Redis(HOST, ports[0]) as client:
+        assert laravel(ports[0], "save", "authors", 2)
+        other_keys = set(client.scan_iter())
+        assert laravel(ports[0], "save", "books", items)
+        assert laravel(ports[2], "count_hits", "books", 2) == 2
+        assert laravel(ports[1], "flush_tag", "books")
+        assert set(client.scan_iter()) == other_keys
+        assert laravel(ports[2], "count_hits", "authors", 2) == 2
+
+
+def test_laravels_funnel_admits_its_limit_and_frees_its_slots(ports: list[int]) -> None:
+    assert [laravel(port, "fill_funnel", 3) for port in ports] == [3, 3, 3]
+
+
+def test_laravels_funnel_limits_parallel_clients(ports: list[int]) -> None:
+    with ThreadPoolExecutor(6) as pool:
+        inside = pool.map(lambda port: laravel(port, "pass_funnel", 2, 20), ports * 2)
+        assert max(map(max, inside)) == 2
+
+
+def test_laravels_queue_works_or_raises(server: str, ports: list[int]) -> None:
+    if server == "redis":
+        assert laravel(ports[0], "push", "welcome")
+        assert laravel(ports[1], "pop") == "welcome"
+    else:
+        with pytest.raises(PhpError, match=r"RedisException: UNSUPPORTED .*rpush"):
+            laravel(ports[0], "push", "welcome")
+        with pytest.raises(PhpError, match=r"RedisException: UNSUPPORTED .*lpop"):
+            laravel(ports[1], "pop")
+
+
+def test_laravels_worker_loses_no_delayed_job(server: str, ports: list[int]) -> None:
+    """Its script removes the due jobs with ZREMRANGEBYRANK before it sends RPUSH."""
+    jobs = {"welcome", "reminder"}
+    for job in jobs:
+        assert laravel(ports[0], "later", job)
+    if server == "redis":
+        assert {laravel(ports[1], "pop") for _ in jobs} == jobs
+    else:
+        with pytest.raises(PhpError, match=r"RedisException: UNSUPPORTED .*rpush"):
+            laravel(ports[1], "pop")
+        with redis.Redis(HOST, ports[2]) as client:
+            assert {json.loads(job)["job"] for job, _ in client.zscan_iter("shop-queues:default:delayed")} == jobs
+
+
+def test_symfony_invalidates_a_large_tag(ports: list[int]) -> None:
+    assert symfony(ports[0], "save_together", "books", 0, ITEMS)
+    assert symfony(ports[0], "save", "authors", ITEMS, 2)
+    assert symfony(ports[2], "count_hits", 0, ITEMS) == ITEMS
+    assert symfony(ports[1], "invalidate", "books")
+    assert symfony(ports[2], "count_hits", 0, ITEMS) == 0
+    assert symfony(ports[2], "count_hits", ITEMS, 2) == 2
+
+
+@pytest.fixture
+def strict_ports(server: str, ports: list[int], tmp_path: Path) -> Iterator[list[int]]:
+    """The ports of three nodes that apply a pipeline in its order."""
+    if server == "redis":
+        yield ports
+    else:
+        with cluster(tmp_path, "--", "--redis-strict-order") as strict:
+            yield strict
+
+
+def test_symfony_keeps_the_tag_of_items_saved_during_an_invalidation(strict_ports: list[int]) -> None:
+    """Symfony pipelines SETEX and SADD. In the reverse order, an invalidation between them leaves an untagged item."""
+    ports, share = strict_ports, ITEMS // 3
+    with ThreadPoolExecutor(3) as pool:
+        saves = [pool.submit(symfony, port, "save", "books", n * share, share) for n, port in enumerate(ports)]
+        while not all(save.done() for save in saves):
+            assert symfony(ports[0], "invalidate", "books")
+        assert all(save.result() for save in saves)
+    assert symfony(ports[1], "invalidate", "books")
+    assert symfony(ports[2], "count_hits", 0, ITEMS) == 0
