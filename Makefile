@@ -73,7 +73,7 @@ bench-large: rust
 	cargo run --release --features extra --example limits -- growth --seconds 15
 	benches/everyday.sh target/release/quorate
 	benches/expiring.sh target/release/quorate
-	for bench in large commands overload cores watch many changes transactions sites; do benches/$$bench.sh target/release/quorate || failed=1; done; \
+	for bench in large commands overload cores watch many changes transactions locks sites; do benches/$$bench.sh target/release/quorate || failed=1; done; \
 		[ -z "$$failed" ]
 
 # What faults cost, and how long repair takes; about six minutes after the build.
@@ -81,7 +81,7 @@ faults: rust
 	cargo build --release
 	cargo run --release --features extra --example faults
 
-# Half an hour of mixed faults under all workloads, and ten minutes with three sites; SEED=n repeats a run.
+# Half an hour of mixed faults under the usual workloads, five minutes of transfers, and ten with three sites; SEED=n repeats a run.
 MINUTES = 30
 NEMESIS = kill,pause,partition,split,wipe,clock,join,leave,replace,forget,reshape,kill-during-write,kill-during-move,partition-during-move
 soak: tools
@@ -89,6 +89,7 @@ soak: tools
 	cargo build --release
 	./target/release/quorate verify --nodes 5 --minutes $(MINUTES) \
 		--nemesis $(NEMESIS) $(if $(SEED),--seed $(SEED))
+	./target/release/quorate verify --nodes 5 --minutes 5 --workloads w17 --nemesis $(NEMESIS) $(if $(SEED),--seed $(SEED))
 	./target/release/quorate verify --sites 3 --minutes 10 $(if $(SEED),--seed $(SEED))
 
 # Do the tests notice? One fault of logic after the other, each with a build of its own.

@@ -60,7 +60,7 @@ fn all_or_nothing(
     });
     if let Some(RespReply::Error(why)) = refusal {
         let script = sha1_hex(&call.source);
-        let error = RespReply::error(format!("{why} script: {script}. Nothing was applied."));
+        let error = RespReply::error(format!("{why} (nothing was applied) script: {script}."));
         return Err(CommandError::Unsupported(RespVersion::Two.encoded(error)));
     }
     match reply? {

@@ -39,11 +39,37 @@ pub(super) fn keeps_to_its_key(source: &[u8]) -> bool {
 }
 
 /// Whether no use is made of the reply or the error of any `DEL` or `UNLINK`, so that they need not be awaited.
+/// Symfony's `ok, _ = pcall(redis.call, 'DEL', key)` counts too: it expects an error only of Redis Cluster.
 pub(super) fn ignores_deletes(source: &[u8]) -> bool {
     let source = String::from_utf8_lossy(source);
     let (tokens, mut before) = (tokens(&source), "do");
+    let reads = |at: usize| {
+        !matches!(
+            tokens.get(at.saturating_sub(1)..),
+            Some(["for", ..] | [",", _, "=", "pcall", ..])
+        )
+    };
+    let reads_underscore = (0..).zip(&tokens).any(|(at, it)| *it == "_" && reads(at));
     let mut rest = &tokens[..];
     while let [token, after @ ..] = rest {
+        if let [
+            ",",
+            "_",
+            "=",
+            "pcall",
+            "(",
+            "redis",
+            ".",
+            "call",
+            ",",
+            "'DEL'",
+            after @ ..,
+        ] = rest
+            && !reads_underscore
+        {
+            rest = after;
+            continue;
+        }
         let is_statement = ["do", "then", "else", "repeat", "end", ")"].contains(&before)
             || before.parse::<u64>().is_ok();
         let is_harmless = match (*token, after) {
@@ -214,6 +240,11 @@ mod tests {
             ("return redis.call('d' .. 'el', k)", false),
             ("return redis.call('\\100el', k)", false),
             ("local call = redis.call", false),
+            (
+                "for _, k in ipairs(ARGV) do local ok, _ = pcall(redis.call, 'DEL', k) end",
+                true,
+            ),
+            ("local ok, _ = pcall(redis.call, 'DEL', k) return _", false),
             ("redis.pcall('del', k)", false),
             ("pcall(function() redis.call('del', k) end)", false),
         ];

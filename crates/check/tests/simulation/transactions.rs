@@ -225,7 +225,7 @@ fn p18_without_faults_each_transaction_runs_as_if_alone() {
                 Err(why) => assert!(matches!(why, Failure::Locked(_)), "seed {seed}: {why:?}"),
             };
             run.within(1500, move |it| {
-                it.send_write(client % FOUNDERS, hit, Box::new(count))
+                it.send_write(client % FOUNDERS, hit, Box::new(count));
             });
         }
         let [a, b] = run.run_transactions();
@@ -293,7 +293,7 @@ fn p18_under_faults_the_reply_tells_what_was_applied_and_no_key_stays_locked() {
         }
         for key in &*KEYS {
             let check = move |_: &mut Simulation, it: Result<_, _>| {
-                assert!(it.is_ok(), "seed {seed}: {it:?}")
+                assert!(it.is_ok(), "seed {seed}: {it:?}");
             };
             run.send_write(1, write_of(key.clone(), &[add("last", 1)]), Box::new(check));
         }

@@ -127,7 +127,7 @@ impl BankTurn<'_> {
             }
         };
         // Unlike a Redis write, a PATCH gives up after 2 s.
-        let patches = async {
+        let probing = async {
             let path = format!("/v1/{}", key.replace('/', "%2F"));
             let patch = Request::json("PATCH", &path, Some(&serde_json::json!({"add": 1})));
             match Client::new(self.witness).ask(&patch, FIRST_PROBE).await {
@@ -136,7 +136,7 @@ impl BankTurn<'_> {
             }
         };
         let reply = tokio::select! {
-            reply = patches => reply,
+            reply = probing => reply,
             never = controls => never,
         };
         end_gap();

@@ -16,11 +16,10 @@ pub const LEASE: Duration = Duration::from_secs(1);
 /// A lease that is in nobody's way lasts this much longer.
 const UNCONTESTED: Duration = Duration::from_secs(4);
 
-/// How long a key is kept for a transaction after its last request for it.
-const KEPT_FOR: Duration = Duration::from_millis(100);
+/// How long a key is kept for a transaction or a write after its last request for it.
+const KEPT_FOR: Duration = Duration::from_millis(150);
 
-/// The bounds of the time that waiting writes get between two transactions.
-const SHORTEST_GAP: Duration = Duration::from_millis(2);
+/// After the first waiting write, the others get a quarter of its wait to follow it, up to this.
 const LONGEST_GAP: Duration = Duration::from_millis(50);
 
 /// The memory of all locks, and that of one beside its key.
@@ -58,8 +57,17 @@ struct HolderLease {
 }
 
 impl KeyLock {
+    /// Whether no transaction holds it, and the writes that have waited have had their turn.
+    fn is_free(&self, now: Duration) -> bool {
+        self.holder.is_none()
+            && self.gap_until <= now
+            && self
+                .writes_wait
+                .is_none_or(|(_, last)| last + KEPT_FOR <= now)
+    }
+
     fn is_idle(&self, now: Duration) -> bool {
-        self.holder.is_none() && self.gap_until <= now && self.next.is_none_or(|it| it.1 <= now)
+        self.is_free(now) && self.next.is_none_or(|it| it.1 <= now)
     }
 
     fn admit_transaction(&mut self, asker: LockHolder, now: Duration) -> Result<(), LockRefusal> {
@@ -69,7 +77,7 @@ impl KeyLock {
         self.next = Some((asker.age, now + KEPT_FOR));
         match self.holder {
             Some(holder) if holder < asker => Err(LockRefusal::NextAfterOlder),
-            None if self.gap_until <= now => Ok(()),
+            None if self.is_free(now) => Ok(()),
             Some(_) | None => Err(LockRefusal::Next),
         }
     }
@@ -77,7 +85,9 @@ impl KeyLock {
     fn admit_write(&mut self, write: &DecideRequest, now: Duration) -> Result<(), LockRefusal> {
         let is_clean_up = write.terms.expired_by.is_some();
         if self.holder.is_none() {
-            self.writes_wait = None;
+            if let Some((since, _)) = self.writes_wait.take() {
+                self.gap_until = now + (now.saturating_sub(since) / 4).min(LONGEST_GAP);
+            }
             return Ok(());
         } else if is_clean_up {
             return Err(LockRefusal::Later);
@@ -205,10 +215,6 @@ impl LockTable {
             return;
         };
         lock.holder = None;
-        lock.writes_wait.take_if(|(_, last)| *last + LEASE <= now);
-        if let Some((since, _)) = lock.writes_wait {
-            lock.gap_until = now + (now.saturating_sub(since) / 4).clamp(SHORTEST_GAP, LONGEST_GAP);
-        }
         if lock.is_idle(now) {
             self.keys.remove(key);
             self.bytes -= lock_bytes(key);
