@@ -6,7 +6,8 @@ use bytes::Bytes;
 use super::reply::RespReply;
 use crate::clock::stamp;
 use crate::dynamo::command::{
-    CommandError, ExpiryCondition, KeyCommand, KeyContent, NewExpiry, Returned, ScriptLimit,
+    CommandError, ExpiryCondition, KeyCommand, KeyContent, LuaCall, NewExpiry, Returned,
+    ScriptLimit,
 };
 use crate::dynamo::record::EntrySample;
 use crate::executor::glob;
@@ -45,6 +46,8 @@ pub(super) struct KeyArguments<'a> {
     pub(super) rest: &'a [Bytes],
     /// The cluster's time, if it is known.
     pub(super) now: Option<u64>,
+    /// Decides what it draws.
+    pub(super) seed: u64,
 }
 
 /// What the store is asked, and how its result becomes the answer.
@@ -130,10 +133,10 @@ impl Translated {
     /// A read of enough members or fields for so many [`draws`].
     pub(super) fn read_to_draw(
         draws: i64,
+        seed: u64,
         answer: impl FnOnce(Option<KeyContent>) -> Parsed<RespReply> + Send + 'static,
     ) -> Self {
         let count = usize::try_from(draws.unsigned_abs()).unwrap_or(usize::MAX);
-        let seed = fastrand::u64(..);
         Self {
             command: KeyCommand::ReadSample(EntrySample::Draw { count, seed }),
             ..Self::read(answer)
@@ -287,6 +290,12 @@ pub(super) fn content(returned: Returned) -> Parsed<Option<KeyContent>> {
     }
 }
 
+/// Gives the seed of each command of a script.
+pub(super) fn seeds_of(call: &LuaCall) -> fastrand::Rng {
+    call.seed
+        .map_or_else(fastrand::Rng::new, fastrand::Rng::with_seed)
+}
+
 /// Parses how many members or fields to draw. A negative count allows repetitions.
 pub(super) fn draws(text: &[u8]) -> Parsed<i64> {
     let count = integer(text)?;
@@ -301,16 +310,17 @@ pub(super) fn draws(text: &[u8]) -> Parsed<i64> {
 }
 
 /// Draws at random: different ones for a positive count, any for a negative one.
-pub(super) fn drawn<T: Clone>(mut all: Vec<T>, count: i64) -> Vec<T> {
+pub(super) fn drawn<T: Clone>(mut all: Vec<T>, count: i64, seed: u64) -> Vec<T> {
+    let mut random = fastrand::Rng::with_seed(seed);
     let wanted = usize::try_from(count.unsigned_abs()).unwrap_or(usize::MAX);
     if count < 0 {
         return (0..wanted)
-            .map_while(|_| fastrand::choice(&all).cloned())
+            .map_while(|_| random.choice(&all).cloned())
             .collect();
     }
     let turns = 0..wanted.min(all.len());
     turns
-        .map(|_| all.swap_remove(fastrand::usize(..all.len())))
+        .map(|_| all.swap_remove(random.usize(..all.len())))
         .collect()
 }
 

@@ -1,5 +1,6 @@
 //! Runs commands on the keys of one database, as reads and writes of the node.
 
+use std::cell::RefCell;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -61,6 +62,8 @@ pub struct Database {
     pub collection: Option<Rc<ReplyCollection>>,
     /// The transaction or the script that the commands are a part of.
     pub(super) scope: Option<Rc<CommandScope>>,
+    /// Gives the same seeds in each of its runs.
+    pub(super) seeds: Option<Rc<RefCell<fastrand::Rng>>>,
 }
 
 /// See [`Database::scope`].
@@ -79,6 +82,10 @@ impl Database {
         }
     }
 
+    pub(super) fn next_seed(&self) -> u64 {
+        (self.seeds.as_ref()).map_or_else(|| fastrand::u64(..), |it| it.borrow_mut().u64(..))
+    }
+
     /// Runs one command on a key.
     pub(super) async fn one(&self, key: &[u8], command: KeyCommand) -> Parsed<Returned> {
         self.run(key, &[command]).await?.pop().ok_or(UNKNOWN)
@@ -88,7 +95,9 @@ impl Database {
     pub(super) async fn run(&self, key: &[u8], commands: &[KeyCommand]) -> Parsed<Vec<Returned>> {
         let writes = commands.iter().any(KeyCommand::writes);
         let key = self.key(key, if writes { Grant::Write } else { Grant::Read })?;
-        if let Some(workspace) = self.workspace() {
+        if let Some(workspace) = self.workspace()
+            && !workspace.reads_unlocked(&key, commands)
+        {
             self.check_token()?;
             return Box::pin(workspace.run(key, commands)).await;
         }
@@ -323,6 +332,7 @@ mod tests {
             trace: TraceId::given_or_new(None),
             collection: None,
             scope: None,
+            seeds: None,
         };
         let traffic = database.node.traffic();
         let rows = [

@@ -188,11 +188,12 @@ impl Database {
     ) -> Parsed<(Bytes, Translated)> {
         let (key, rest) = command.key_and_rest(args)?;
         self.check(key, command.grant.unwrap_or(Grant::Read))?;
-        let (name, time) = (command.name, self.node.time());
+        let (name, time, seed) = (command.name, self.node.time(), self.next_seed());
         let mut translated = translate(KeyArguments {
             name,
             rest,
             now: self.workspace().map_or_else(|| time.now(), Workspace::time),
+            seed,
         });
         if translated
             .as_ref()
@@ -205,6 +206,7 @@ impl Database {
                 name,
                 rest,
                 now: time.wait().await,
+                seed,
             });
         }
         let translated = translated?;

@@ -193,9 +193,9 @@ pub(super) fn draw_pairs(
     if with_values && wanted > Some(i64::MAX / 2) {
         return Err(OUT_OF_RANGE);
     }
-    let count = wanted.unwrap_or(1);
-    Ok(Translated::read_to_draw(count, move |content| {
-        let drawn = drawn(pairs(content)?, count);
+    let (count, seed) = (wanted.unwrap_or(1), asked.seed);
+    Ok(Translated::read_to_draw(count, seed, move |content| {
+        let drawn = drawn(pairs(content)?, count, seed);
         if with_values {
             return Ok(RespReply::Pairs(drawn));
         }

@@ -92,6 +92,7 @@ fn runner(node: Rc<NodeHandle>, server: Arc<RespServer>) -> RunBatch {
             version: batch.version,
             collection: batch.collection,
             scope: None,
+            seeds: None,
             trace: TraceId::given_or_new(None),
         };
         Box::pin(async move {

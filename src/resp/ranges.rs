@@ -204,9 +204,18 @@ async fn store(db: Database, args: Vec<Bytes>) -> Parsed<RespReply> {
     let [_, to, from, rest @ ..] = &args[..] else {
         return Err(SYNTAX);
     };
-    let (name, now) = ("zrangestore", None);
+    let (name, now, seed) = ("zrangestore", None, 0);
     let found = db
-        .one(from, range(KeyArguments { name, rest, now })?.command)
+        .one(
+            from,
+            range(KeyArguments {
+                name,
+                rest,
+                now,
+                seed,
+            })?
+            .command,
+        )
         .await?;
     let Returned::Ranked(ranked) = found else {
         return plain(found);

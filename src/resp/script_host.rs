@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::arguments::{KeyArguments, fixed, is};
+use super::arguments::{KeyArguments, fixed, is, seeds_of};
 use super::encoder::RespVersion;
 use super::lua::{CommandSender, LuaMachine, Ran, sha1_hex, with_kept};
 use super::reply::RespReply;
@@ -37,8 +37,9 @@ pub fn run_in_store(
     (now, left): (u64, &mut Duration),
     host: &mut CommandHost<'_>,
 ) -> Ran<Bytes> {
+    let seeds = &mut seeds_of(call);
     let allowance = (left, STORE_SCRIPT_ALLOWANCE.1);
-    let send = &mut |args: Vec<Bytes>| on_key(call, now, &args, host);
+    let send = &mut |args: Vec<Bytes>| on_key(call, (now, seeds), &args, host);
     with_kept(|machine| all_or_nothing(machine, call, allowance, send))
 }
 
@@ -75,11 +76,12 @@ pub(super) fn run_at_length(
     (now, left): (u64, &mut Duration),
     host: &mut CommandHost<'_>,
 ) -> Ran<Bytes> {
+    let seeds = &mut seeds_of(call);
     all_or_nothing(
         &mut LuaMachine::new()?,
         call,
         (left, SCRIPT_ALLOWANCE.1),
-        &mut |args| on_key(call, now, &args, host),
+        &mut |args| on_key(call, (now, seeds), &args, host),
     )
 }
 
@@ -164,6 +166,9 @@ fn admit(call: &LuaCall, now: u64, args: &[Bytes]) -> Result<&'static RespComman
         ("time", _) => time(now),
         ("ping", [_]) => RespReply::Simple("PONG"),
         ("ping" | "echo", [_, text]) => RespReply::Bulk(text.clone()),
+        (name @ ("select" | "pubsub" | "command" | "slowlog"), _) => RespReply::error(format!(
+            "UNSUPPORTED a script cannot send '{name}' in Quorate"
+        )),
         _ if !command.has(CommandFlag::InScripts) => {
             fixed("ERR This Redis command is not allowed from script")
         }
@@ -174,7 +179,12 @@ fn admit(call: &LuaCall, now: u64, args: &[Bytes]) -> Result<&'static RespComman
     })
 }
 
-fn on_key(call: &LuaCall, now: u64, args: &[Bytes], host: &mut CommandHost<'_>) -> Ran<RespReply> {
+fn on_key(
+    call: &LuaCall,
+    (now, seeds): (u64, &mut fastrand::Rng),
+    args: &[Bytes],
+    host: &mut CommandHost<'_>,
+) -> Ran<RespReply> {
     let command = match admit(call, now, args) {
         Ok(command) => command,
         Err(reply) => return Ok(reply),
@@ -187,8 +197,13 @@ fn on_key(call: &LuaCall, now: u64, args: &[Bytes], host: &mut CommandHost<'_>) 
     if Some(key) != call.keys.first() {
         return Err(CommandError::OtherKeys);
     }
-    let (name, now) = (command.name, Some(now));
-    let translated = match translate(KeyArguments { name, rest, now }) {
+    let (name, now, seed) = (command.name, Some(now), seeds.u64(..));
+    let translated = match translate(KeyArguments {
+        name,
+        rest,
+        now,
+        seed,
+    }) {
         Ok(translated) => translated,
         Err(reply) => return Ok(reply),
     };

@@ -12,13 +12,13 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::task::spawn_blocking;
 use tokio::time::Instant;
 
-use super::arguments::Parsed;
+use super::arguments::{Parsed, seeds_of};
 use super::database::{CommandScope, Database, UNKNOWN};
 use super::lua::{CommandSender, Ran, sha1_hex};
 use super::reply::RespReply;
 use super::script_host::{run_apart, run_briefly, run_locked};
 use super::table::find;
-use super::workspace::{RunStop, Workspace};
+use super::workspace::{RunMode, RunStop, Workspace};
 use crate::dynamo::command::{CommandError, LuaCall, ScriptLimit};
 use crate::limits::{SCRIPT_TIMEOUT, TRANSACTION_TIMEOUT};
 
@@ -30,12 +30,13 @@ impl Database {
         // Each reply is gone before the next one comes.
         let database = Self {
             collection: None,
+            seeds: Some(Rc::new(seeds_of(call).into())),
             ..self.clone()
         };
         let now = workspace
             .time()
             .unwrap_or_else(|| self.node.time().estimate());
-        let reply = if workspace.has_threads {
+        let reply = if workspace.mode > RunMode::Brief {
             Box::pin(database.run_on_thread(call, run_locked, (now, TRANSACTION_TIMEOUT))).await
         } else {
             let ran = run_briefly(call, now, &mut |args| {
@@ -77,6 +78,7 @@ impl Database {
             let scope = CommandScope::Apart(key.zip(Some(locks.machine().holder())));
             let database = Self {
                 collection: None,
+                seeds: Some(Rc::new(seeds_of(call).into())),
                 scope: Some(Rc::new(scope)),
                 ..self.clone()
             };

@@ -75,6 +75,7 @@ impl Database {
             may_write,
             is_read_only,
             is_resp3: self.version == RespVersion::Three,
+            seed: Some(self.next_seed()),
         }))
     }
 

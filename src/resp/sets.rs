@@ -82,9 +82,9 @@ fn srandmember(asked: KeyArguments<'_>) -> Parsed<Translated> {
         [count] => Some(draws(count)?),
         _ => return Err(SYNTAX),
     };
-    let count = wanted.unwrap_or(1);
-    Ok(Translated::read_to_draw(count, move |content| {
-        let mut members = drawn(members(content)?.into_iter().collect(), count);
+    let (count, seed) = (wanted.unwrap_or(1), asked.seed);
+    Ok(Translated::read_to_draw(count, seed, move |content| {
+        let mut members = drawn(members(content)?.into_iter().collect(), count, seed);
         Ok(match wanted {
             None => bulk_or_null(members.pop()),
             Some(_) => RespReply::Array(members.into_iter().map(RespReply::Bulk).collect()),
@@ -106,7 +106,7 @@ pub(super) fn pop_count(words: &[Bytes]) -> Parsed<Option<usize>> {
 
 fn spop(asked: KeyArguments<'_>) -> Parsed<Translated> {
     let wanted = pop_count(asked.rest)?;
-    let command = KeyCommand::Pop(wanted.unwrap_or(1), fastrand::u64(..));
+    let command = KeyCommand::Pop(wanted.unwrap_or(1), asked.seed);
     Ok(Translated::new(command, move |returned| {
         let mut popped = members(content(returned)?)?;
         Ok(match wanted {

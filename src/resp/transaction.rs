@@ -48,6 +48,7 @@ struct WaitingTransaction {
     database: Database,
     body: TransactionBody,
     deadline: Instant,
+    seed: u64,
 }
 
 type TransactionQueue =
@@ -111,6 +112,7 @@ impl Database {
                 database,
                 body,
                 deadline,
+                seed: self.next_seed(),
             });
             self.queue_for(keys)
                 .borrow_mut()
@@ -184,6 +186,7 @@ impl WaitingTransaction {
         let scope = Some(Rc::new(CommandScope::Atomic(workspace.clone())));
         let database = Database {
             scope,
+            seeds: Some(Rc::new(fastrand::Rng::with_seed(self.seed).into())),
             ..self.database.clone()
         };
         database.check_client()?;

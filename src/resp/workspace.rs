@@ -53,13 +53,23 @@ pub(super) enum RunStop {
     NeedsThread,
     /// It is large, and all turns are taken.
     NeedsTurn,
-    /// It has named these keys, which are not locked. They have counted as absent.
+    /// It has named these keys, which are not locked.
     NeedsKeys(Vec<Key>),
     /// Its effects exceed their limit.
     TooLarge,
     /// It cannot be atomic, for this reason.
     NotAtomic(&'static str),
     Failed(RespReply),
+}
+
+/// How scripts run. Each mode costs more than the one before.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum RunMode {
+    /// On the worker. Keys that are not locked count as absent.
+    Brief,
+    OnThread,
+    /// Such keys are read too, since a script that fails at an absent key would find only one in each run.
+    Searching,
 }
 
 /// The turn of a long script, which all runs of a transaction share.
@@ -70,8 +80,7 @@ pub(super) struct Workspace {
     locks: Rc<KeyLocks>,
     server: Arc<RespServer>,
     turn: SharedTurn,
-    /// Whether scripts run on threads of their own.
-    pub(super) has_threads: bool,
+    pub(super) mode: RunMode,
     /// The one time of all commands; 0 if it is unknown.
     at: u64,
     notes: RefCell<RunNotes>,
@@ -111,7 +120,7 @@ impl Workspace {
     pub(super) fn new(
         locks: Rc<KeyLocks>,
         server: Arc<RespServer>,
-        (turn, has_threads): (SharedTurn, bool),
+        (turn, mode): (SharedTurn, RunMode),
         now: Option<u64>,
     ) -> Self {
         let at = locks.machine().time(now.unwrap_or(0));
@@ -120,7 +129,7 @@ impl Workspace {
             locks,
             server,
             turn,
-            has_threads,
+            mode,
             at,
             notes: RefCell::default(),
             charge,
@@ -148,7 +157,7 @@ impl Workspace {
     /// Whether a further transaction may join the run.
     pub(super) fn has_room(&self) -> bool {
         let notes = self.notes.borrow();
-        !self.has_threads && !notes.has_called && notes.written < QUICK_BYTES
+        self.mode == RunMode::Brief && !notes.has_called && notes.written < QUICK_BYTES
     }
 
     /// Keeps the effects of the transaction that has just run, and returns its messages. After an error no
@@ -189,6 +198,15 @@ impl Workspace {
         Ok(self.run(key.clone(), &condition).await? == holds
             || self.draft(key, |it| it.effects.is_empty())
                 && self.run_at_owner(key, &condition).await? == holds)
+    }
+
+    /// Whether the caller is to run these commands as an ordinary read. The run is then void.
+    pub(super) fn reads_unlocked(&self, key: &Key, commands: &[KeyCommand]) -> bool {
+        self.mode == RunMode::Searching
+            && commands.iter().all(KeyCommand::is_read)
+            && !self.locks.machine().grants().contains_key(key)
+            && self.note_unlocked(key).is_ok()
+            && self.draft(key, |it| it.effects.is_empty())
     }
 
     /// Runs commands on a key, after its effects so far.

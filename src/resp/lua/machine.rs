@@ -134,6 +134,10 @@ impl LuaMachine {
         send: &mut CommandSender<'_>,
     ) -> Ran<Bytes> {
         self.meter.start(*time, memory);
+        if let Some(seed) = call.seed {
+            // Its commands draw with the seed itself.
+            self.meter.random.borrow_mut().seed(!seed);
+        }
         let version = if call.is_resp3 {
             RespVersion::Three
         } else {

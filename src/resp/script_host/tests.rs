@@ -12,6 +12,7 @@ fn call(source: &str, args: &[&[u8]]) -> LuaCall {
         may_write: true,
         is_read_only: false,
         is_resp3: false,
+        seed: None,
     }
 }
 

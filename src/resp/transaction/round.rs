@@ -17,7 +17,7 @@ use crate::dynamo::key::Key;
 use crate::dynamo::update::LockHolder;
 use crate::resp::arguments::{Parsed, fixed};
 use crate::resp::reply::RespReply;
-use crate::resp::workspace::{RunStop, SharedTurn, Workspace, try_turn};
+use crate::resp::workspace::{RunMode, RunStop, SharedTurn, Workspace, try_turn};
 
 /// No further transaction joins a run that has taken this long.
 const RUN_TIME: Duration = Duration::from_millis(10);
@@ -28,6 +28,9 @@ const FEW_KEYS: usize = 32;
 /// How often a transaction may run again for further keys, and how often without then using them.
 const RERUNS: usize = 128;
 const VAIN_RERUNS: usize = 2;
+
+/// After more reruns than this, it [searches](RunMode::Searching) for its keys.
+const BLIND_RERUNS: usize = 2;
 
 const LATE: RespReply =
     fixed("TRYAGAIN the transaction has not got all its keys in time, and nothing was applied");
@@ -41,11 +44,11 @@ pub(super) struct TransactionRound<'a> {
     first: Rc<WaitingTransaction>,
     locks: Rc<KeyLocks>,
     turn: SharedTurn,
-    has_threads: bool,
+    mode: RunMode,
     reruns: usize,
     vain_reruns: usize,
     /// The first key that the last run has lacked. Under the same locks the next one needs it too, unless it
-    /// takes its names from the time or from chance.
+    /// takes its names from the time.
     lacked: Option<(Key, LockHolder)>,
 }
 
@@ -58,7 +61,7 @@ impl<'a> TransactionRound<'a> {
             queue,
             first,
             turn: SharedTurn::default(),
-            has_threads: false,
+            mode: RunMode::Brief,
             reruns: 0,
             vain_reruns: 0,
             lacked: None,
@@ -94,13 +97,13 @@ impl<'a> TransactionRound<'a> {
         loop {
             if Instant::now() >= self.first.deadline {
                 return Err(LATE);
-            } else if self.has_threads || self.locks.machine().key_count() > FEW_KEYS {
+            } else if self.mode > RunMode::Brief || self.locks.machine().key_count() > FEW_KEYS {
                 self.take_turn().await?;
             }
             self.locks.advance().await.transpose()?;
             let database = &self.first.database;
             let (server, now) = (database.server.clone(), database.node.time().now());
-            let means = (self.turn.clone(), self.has_threads);
+            let means = (self.turn.clone(), self.mode);
             let workspace = Rc::new(Workspace::new(self.locks.clone(), server, means, now));
             *results = match self.run_queue(&workspace).await {
                 Ok(results) => results,
@@ -142,7 +145,7 @@ impl<'a> TransactionRound<'a> {
         workspace: &Workspace,
     ) -> Parsed<Option<TransactionOutcome>> {
         match stop {
-            RunStop::NeedsThread => self.has_threads = true,
+            RunStop::NeedsThread => self.mode = RunMode::OnThread,
             RunStop::NeedsTurn => self.take_turn().await?,
             RunStop::NeedsKeys(keys) => return Ok(self.add_keys(keys, workspace).map(Err)),
             RunStop::TooLarge if self.reruns == 0 && self.locks.machine().key_count() == 1 => {
@@ -162,9 +165,12 @@ impl<'a> TransactionRound<'a> {
             |(key, holder): &(Key, _)| *holder == machine.holder() && !workspace.has_used(key);
         self.vain_reruns += usize::from(self.lacked.as_ref().is_some_and(was_vain));
         self.reruns += 1;
+        if self.reruns > BLIND_RERUNS {
+            self.mode = RunMode::Searching;
+        }
         self.lacked = keys.first().map(|key| (key.clone(), machine.holder()));
         if self.reruns > RERUNS || self.vain_reruns >= VAIN_RERUNS {
-            return Some("each run of it names further keys");
+            return Some("each run of it names further keys, such as by TIME");
         }
         let obstacle =
             (self.first.database).obstacle_to_locks(machine.grants().keys().chain(&keys));

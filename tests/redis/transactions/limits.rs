@@ -36,6 +36,9 @@ fn thousands_of_keys_are_atomic_and_a_script_that_scans_is_named() {
         ),
         ":2000|"
     );
+    let fails_at_nil =
+        "local sum = 0 for n = 0, 299 do sum = sum + redis.call('get', n) end return sum";
+    assert_eq!(ask(fails_at_nil, 2), ":45150|");
     assert!(ask("return 1", 10_001).contains("more than 10000 keys"));
     assert!(ask(FLUSH, 2).contains("cannot be atomic, since it scans"));
     assert!(node.metric(APART) < 1.0);
@@ -48,7 +51,9 @@ fn thousands_of_keys_are_atomic_and_a_script_that_scans_is_named() {
         status.contains(&format!("not atomic: {hash} (2)")),
         "{status}"
     );
-    assert_eq!(ask("return redis.call('incr', math.random())", 0), ":1|");
+    let by_time =
+        "for _ = 1, 1e6 do end return redis.call('incr', table.concat(redis.call('time')))";
+    assert_eq!(ask(by_time, 0), ":1|");
     eventually(SOON, "the log line", || {
         process.log_text().contains("names further keys")
     });

@@ -370,6 +370,7 @@ fn p14_a_condition_or_a_script_that_declines_undoes_the_whole_write() {
         may_write: true,
         is_read_only: false,
         is_resp3: false,
+        seed: None,
     }));
     let too_long = refused(CommandError::ScriptLimit(ScriptLimit::Time));
     assert_eq!(

@@ -129,9 +129,9 @@ impl BankTurn<'_> {
         // Unlike a Redis write, a PATCH gives up after 2 s.
         let probing = async {
             let path = format!("/v1/{}", key.replace('/', "%2F"));
-            let patch = Request::json("PATCH", &path, Some(&serde_json::json!({"add": 1})));
-            match Client::new(self.witness).ask(&patch, FIRST_PROBE).await {
-                Err(Broken::TimedOut) => ask(&mut Client::new(self.witness), &patch).await,
+            let increment = Request::json("PATCH", &path, Some(&serde_json::json!({"add": 1})));
+            match Client::new(self.witness).ask(&increment, FIRST_PROBE).await {
+                Err(Broken::TimedOut) => ask(&mut Client::new(self.witness), &increment).await,
                 reply => reply,
             }
         };

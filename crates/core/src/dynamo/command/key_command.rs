@@ -116,6 +116,9 @@ pub struct LuaCall {
     pub is_read_only: bool,
     /// Whether the result is encoded in RESP3.
     pub is_resp3: bool,
+    /// Makes each run draw the same. Otherwise a random branch that needs another run would have to win twice.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub seed: Option<u64>,
 }
 
 /// The expiry of a string that is set.

@@ -2,7 +2,7 @@
 
 use std::mem::take;
 
-use super::{ExecutorHooks, Sequence};
+use super::{ExecutorHooks, MANY_COMMANDS, Sequence};
 use crate::dynamo::command::{KeyCommand, Returned};
 use crate::dynamo::node_id::Incarnation;
 use crate::dynamo::record::{LONG_REQUEST_STEPS, Ranking, State, TimeAndLimits};
@@ -27,7 +27,6 @@ pub struct RecordCopy {
     ranking: Option<Ranking>,
     bounds: TimeAndLimits,
     request: RequestId,
-    commands: usize,
 }
 
 impl RecordCopy {
@@ -46,7 +45,6 @@ impl RecordCopy {
             split: None,
             ranking: None,
             request: RequestId::default(),
-            commands: 0,
         }
     }
 
@@ -78,8 +76,8 @@ impl RecordCopy {
         };
         let working = self.split.take().map(|it| WorkingSet::new(*it, None));
         let mut sequence = Sequence::new(self.bounds, &mut executor, around, working);
-        self.commands += commands.len();
-        (sequence.ranking, sequence.length) = (self.ranking.take(), self.commands);
+        // Split from the start, as in the store, it draws the same entries.
+        (sequence.ranking, sequence.length) = (self.ranking.take(), MANY_COMMANDS);
         let results = sequence.all(commands);
         self.split = sequence.working.map(|it| it.into_record().into());
         self.ranking = sequence.ranking;

@@ -165,6 +165,7 @@ fn scripts(frozen: &mut Frozen) {
         may_write: flag == 1,
         is_read_only: flag == 2,
         is_resp3: flag == 3,
+        seed: None,
     };
     frozen.commands(
         "command-lua",

@@ -241,6 +241,7 @@ async fn the_rows_that_a_script_finds_as_it_runs_are_not_cold_for_the_store() {
             may_read: true,
             is_read_only: false,
             is_resp3: false,
+            seed: None,
             keys: Vec::new(),
             args: Vec::new(),
         };
