@@ -228,7 +228,7 @@ fn p18_a_transaction_runs_again_if_its_lease_or_its_ring_has_ended_before_its_co
         let mut machine = node.after_run([ADD, ADD]);
         (node.now, node.epoch) = (pause, epoch);
         node.takes_write("a");
-        assert_eq!(node.advance(&mut machine, 50), expected);
+        assert_eq!(node.advance(&mut machine, 200), expected);
         assert_eq!(node.committed.is_empty(), expected == "Run");
     }
 }
