@@ -10,7 +10,8 @@ use super::endpoints::EndpointArgs;
 use super::failure::{AnswerExt, CliError};
 use super::many::{FailedKeys, KEYS_IN_A_REQUEST, KeyAction, ManyClient};
 use super::pages::{PAGE_KEYS, RangeArgs, shown};
-use super::records::{self, QuorumArgs, RecordArgs};
+use super::records::{QuorumArgs, RecordArgs};
+use super::writes::{self, SiteCountArgs};
 use crate::terminal::{OutputArgs, Progress, Streams, line, printable};
 use crate::text::counted;
 use crate::wire::export::KeyName;
@@ -41,6 +42,8 @@ pub(super) struct Args {
     #[command(flatten)]
     quorum: QuorumArgs,
     #[command(flatten)]
+    sites: SiteCountArgs,
+    #[command(flatten)]
     at: EndpointArgs,
     #[command(flatten)]
     output: OutputArgs,
@@ -70,7 +73,7 @@ pub(super) async fn run(args: Args, streams: &mut Streams<'_>) -> Result<(), Cli
                 at: args.at,
                 output: args.output,
             };
-            return records::delete(&record, args.clock.as_deref(), streams).await;
+            return writes::delete(&record, args.clock.as_deref(), args.sites, streams).await;
         }
         _ if args.clock.is_some() => {
             return Err(CliError::Usage(
@@ -131,6 +134,7 @@ impl Args {
     async fn delete(&self, keys: &[KeyName], streams: &mut Streams<'_>) -> Result<(), CliError> {
         let (mut failed, mut progress) = (FailedKeys::default(), Progress::begin());
         let mut client = ManyClient::new(KeyAction::Delete, &self.at, &self.quorum, &progress)?;
+        client.wait_for(self.sites);
         let (mut deleted, mut done) = (0, 0);
         let sent = async {
             for chunk in keys.chunks(KEYS_IN_A_REQUEST) {

@@ -66,6 +66,10 @@ pub(super) enum CliError {
          merge them"
     )]
     Conflict(usize),
+    #[error("the key has no entry {0:?}")]
+    NoEntry(String),
+    #[error("the key is not a {wanted}: its type is {found}; quorate get KEY prints it whole")]
+    WrongType { wanted: &'static str, found: String },
     /// A command on several keys has failed for some, and has reported each.
     #[error("{count} of {all} keys failed")]
     KeysFailed {
@@ -131,7 +135,8 @@ fn list(tried: &[(String, Broken)]) -> String {
     each.collect::<Vec<_>>().join("; ")
 }
 
-/// Describes an error answer, with a hint if the address belongs to the wrong listener.
+/// Describes an error answer, with a hint if the address belongs to the wrong listener, or to an old
+/// node.
 fn refusal(message: &str, code: &str, status: u16, may_appear: bool) -> String {
     match code {
         "" if status == 404 => format!(
@@ -143,6 +148,9 @@ fn refusal(message: &str, code: &str, status: u16, may_appear: bool) -> String {
             "{message} ({code}, {status}): --endpoints takes client addresses, --admin takes admin \
              addresses"
         ),
+        "parameter_unknown" | "field_unknown" => {
+            format!("{message} ({code}, {status}): {}", CliError::NodeTooOld)
+        }
         _ if may_appear => {
             format!("{message} ({code}, {status}); the request may still have been applied")
         }
@@ -176,6 +184,7 @@ impl CliError {
                 _ => 1,
             },
             Self::InDoubt(why) | Self::OfMember(_, why) => why.exit_code(),
+            Self::NoEntry(_) => 3,
             Self::Conflict(_) => 6,
             Self::KeysFailed { exit_code, .. } => *exit_code,
             Self::Node(_)
@@ -191,6 +200,7 @@ impl CliError {
             | Self::CopyStopped(_)
             | Self::Move(_)
             | Self::Flushed
+            | Self::WrongType { .. }
             | Self::Redis { .. }
             | Self::NotImported(_)
             | Self::NotImportable(_)

@@ -14,6 +14,7 @@ use super::endpoints::{EndpointArgs, RetryingClient};
 use super::failure::{AnswerExt, CliError};
 use super::pages::shown;
 use super::records::{self, QuorumArgs, idempotency_key, one_line, readable};
+use super::writes::SiteCountArgs;
 use crate::client::{Answer, Request};
 use crate::terminal::{Progress, Streams, line, printable};
 use crate::wire::export::KeyName;
@@ -131,6 +132,12 @@ impl ManyClient {
             action,
             path: parts.collect::<Vec<_>>().join("&"),
         })
+    }
+
+    /// Makes each delete wait for other sites.
+    pub(super) fn wait_for(&mut self, sites: SiteCountArgs) {
+        let parameter = sites.parameter().map(|it| format!("&{it}"));
+        self.path.extend(parameter);
     }
 
     /// Returns the result of each key, as the answer of a single call. Keys with transient errors

@@ -25,6 +25,7 @@ mod log_level;
 mod many;
 mod members;
 mod pages;
+mod ranking;
 mod records;
 mod restore;
 mod ring;
@@ -36,6 +37,7 @@ mod top;
 mod value_argument;
 mod verify;
 mod watch;
+mod writes;
 
 use std::ffi::OsString;
 use std::io::{self, IsTerminal, Write};
@@ -74,7 +76,7 @@ const TASKS: [(&str, &[&str]); 6] = [
     ),
     (
         "Change a value",
-        &["add", "insert", "remove", "field", "renew"],
+        &["add", "insert", "remove", "field", "score", "renew"],
     ),
     (
         "Operate a cluster",
@@ -109,9 +111,9 @@ enum Verb {
     /// Read a key and print its values, one per line
     Get(many::GetKeys),
     /// Write a key only if it has no value
-    Create(records::Create),
+    Create(writes::Create),
     /// Write a key
-    Put(records::Put),
+    Put(writes::Put),
     /// Delete keys, or all keys with a prefix
     Delete(delete::Args),
     #[command(flatten)]
@@ -257,8 +259,8 @@ fn perform(verb: Verb, streams: &mut Streams<'_>) -> Result<(), CliError> {
         Verb::Server(args) => server::run(args, unknown, streams),
         Verb::Dev(args) => block_on(dev::run(args, streams)),
         Verb::Get(args) => block_on(many::get(args, streams)),
-        Verb::Create(args) => block_on(records::create(args, streams)),
-        Verb::Put(args) => block_on(records::put(args, streams)),
+        Verb::Create(args) => block_on(writes::create(args, streams)),
+        Verb::Put(args) => block_on(writes::put(args, streams)),
         Verb::Delete(args) => block_on(delete::run(args, streams)),
         Verb::Change(verb) => block_on(changes::run(verb, streams)),
         Verb::Keys(args) => block_on(keys::run(args, streams)),

@@ -1,7 +1,6 @@
-//! The verbs on one key: `quorate get`, `create`, `put` and `delete`.
+//! Requests one key and prints its values, for `quorate get` and the verbs that write.
 
-use std::collections::BTreeMap;
-use std::fmt::Display;
+use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroU32;
 
 use clap::ValueEnum;
@@ -11,9 +10,8 @@ use serde_json::value::RawValue;
 
 use super::endpoints::{EndpointArgs, ask, positive};
 use super::failure::{AnswerExt, CliError};
-use super::value_argument::value;
 use crate::client::connection::segment;
-use crate::client::{Answer, Request, write_body};
+use crate::client::{Answer, Request};
 use crate::terminal::{OutputArgs, Streams, line, printable};
 use crate::text::hex;
 use crate::wire::value::unwrapped;
@@ -26,41 +24,10 @@ pub(super) struct Get {
     /// Fail without printing anything if the key has conflicting values
     #[arg(long)]
     pub(super) one: bool,
-}
-
-/// The arguments of `create`.
-#[derive(Debug, clap::Args)]
-pub(super) struct Create {
-    #[command(flatten)]
-    record: RecordArgs,
-    /// JSON value; other input is stored as a JSON string; - reads standard input
-    #[arg(allow_hyphen_values = true)]
-    value: String,
-    #[command(flatten)]
-    expiry: TtlArgs,
-}
-
-/// The arguments of `put`.
-#[derive(Debug, clap::Args)]
-pub(super) struct Put {
-    #[command(flatten)]
-    record: RecordArgs,
-    /// JSON value; other input is stored as a JSON string; - reads standard input
-    #[arg(allow_hyphen_values = true)]
-    value: String,
-    /// Clock of the read that the value is based on [default: read the key, and replace its values]
-    #[arg(long, short, value_name = "CLOCK")]
-    clock: Option<String>,
-    #[command(flatten)]
-    expiry: TtlArgs,
-}
-
-/// `--ttl`.
-#[derive(Debug, clap::Args)]
-struct TtlArgs {
-    /// The value expires after this time: 90 or 90s, 30m, 12h, 7d
-    #[arg(long, value_name = "TIME", value_parser = ttl)]
-    ttl: Option<u64>,
+    /// Read only this member or field of a set, map or sorted set, and exit with 3 if it is absent;
+    /// may be repeated
+    #[arg(long = "entry", value_name = "NAME", conflicts_with = "more")]
+    entries: Vec<String>,
 }
 
 /// The arguments that all commands on one key share.
@@ -110,93 +77,74 @@ pub(super) struct RecordBody {
     /// The fields of a map that have concurrent values.
     #[serde(default)]
     conflicts: BTreeMap<String, Vec<Box<RawValue>>>,
-    /// The clock that covers exactly these values.
-    clock: String,
+    /// The clock that covers exactly these values. It is empty if only some entries are shown.
+    #[serde(default)]
+    pub(super) clock: String,
+    /// The number of all entries, if only some are shown.
+    pub(super) entries: Option<u64>,
     /// The expiry time of each value, if any of them expires.
     #[serde(default)]
     expires: Vec<Option<String>>,
 }
 
-/// The body of the answer to a write.
-#[derive(Debug, Deserialize)]
-struct Written {
-    message: String,
-    clock: String,
-    #[serde(default)]
-    siblings: u64,
-}
-
 /// Reads a key, and prints its values.
 pub(super) async fn get(args: Get, streams: &mut Streams<'_>) -> Result<(), CliError> {
-    let answer = args.record.read(streams).await?;
+    let entry = |name: &String| format!("entry={}", segment(name));
+    let entries = args.entries.iter().map(entry);
+    let answer = args.record.ask("GET", None, entries, streams).await?;
     args.record.show_refusal(&answer, streams)?;
-    let found: RecordBody = serde_json::from_slice(&answer.body)?;
+    let found = RecordBody::of(&answer)?;
     let values = found.value.len();
     if args.one && values > 1 {
         return Err(CliError::Conflict(values));
     }
-    args.record.show_values(&found, &answer, streams)
+    if args.entries.is_empty() {
+        return args.record.show_values(&found, &answer, streams);
+    }
+    let present = found.entry_names()?;
+    args.record.show_values(&found, &answer, streams)?;
+    let absent = args.entries.into_iter().find(|it| !present.contains(it));
+    absent.map_or(Ok(()), |name| Err(CliError::NoEntry(name)))
 }
 
-/// Creates a key, and prints the clock. If the key exists, prints its values.
-pub(super) async fn create(args: Create, streams: &mut Streams<'_>) -> Result<(), CliError> {
-    let value = value(&args.value, streams)?;
-    let body = write_body(Some(value.get()), None);
-    let answer = args.record.ask("POST", body, args.expiry.ttl, streams);
-    let answer = answer.await?;
-    if answer.status == 409 && !args.record.output.is_json() {
-        let found: RecordBody = serde_json::from_slice(&answer.body)?;
-        for value in &found.value {
-            let value = readable(value.get(), streams.is_terminal);
-            writeln!(streams.stderr, "existing value: {value}")?;
+impl RecordBody {
+    /// Parses an answer. One with neither a clock nor acknowledgements is not from a node.
+    pub(super) fn of(answer: &Answer) -> serde_json::Result<Self> {
+        let body: Self = serde_json::from_slice(&answer.body)?;
+        if body.clock.is_empty() && answer.acks.is_none() {
+            return Err(serde::de::Error::missing_field("clock"));
         }
-        writeln!(streams.stderr, "clock: {}", found.clock)?;
+        Ok(body)
     }
-    args.record.show_write(&answer, streams)
-}
 
-/// Writes a key; prints the clock.
-pub(super) async fn put(args: Put, streams: &mut Streams<'_>) -> Result<(), CliError> {
-    let value = value(&args.value, streams)?;
-    let clock = match args.clock {
-        Some(clock) => clock,
-        None => current_clock(&args.record, streams).await?,
-    };
-    let body = write_body(Some(value.get()), Some(&clock));
-    let answer = args.record.ask("PUT", body, args.expiry.ttl, streams);
-    args.record.show_write(&answer.await?, streams)
-}
-
-/// The clock that replaces what the key has now. A missing key has one too.
-async fn current_clock(record: &RecordArgs, streams: &mut Streams<'_>) -> Result<String, CliError> {
-    let answer = record.read(streams).await?;
-    if answer.status != 404 {
-        record.show_refusal(&answer, streams)?;
+    /// The type and the JSON of each value that is not plain.
+    pub(super) fn typed_values(&self) -> impl Iterator<Item = (&str, &str)> {
+        let values = self.types.iter().chain([&self.kind]).zip(&self.value);
+        values.filter_map(|(kind, value)| Some((kind.as_deref()?, value.get())))
     }
-    let found: RecordBody = serde_json::from_slice(&answer.body)?;
-    if let n @ 2.. = found.value.len() {
-        writeln!(
-            streams.stderr,
-            "the key has {n} siblings: this value replaces them all"
-        )?;
-    }
-    // The clock of a counter, set or map is a condition, which a busy key would always fail.
-    let is_typed = found.kind.is_some() || !found.types.is_empty();
-    Ok(if is_typed {
-        "latest".to_owned()
-    } else {
-        found.clock
-    })
-}
 
-/// Deletes a key; prints the clock.
-pub(super) async fn delete(
-    record: &RecordArgs,
-    clock: Option<&str>,
-    streams: &mut Streams<'_>,
-) -> Result<(), CliError> {
-    let answer = record.ask("DELETE", write_body(None, clock), None::<u64>, streams);
-    record.show_write(&answer.await?, streams)
+    /// The error for a command that needs another type.
+    pub(super) fn wrong_type(&self, wanted: &'static str) -> CliError {
+        let found = type_names(self.kind.as_deref(), &self.types);
+        CliError::WrongType { wanted, found }
+    }
+
+    /// The members and fields that are shown. Fails if no value has entries.
+    fn entry_names(&self) -> Result<BTreeSet<String>, CliError> {
+        let mut all = None::<BTreeSet<String>>;
+        for (kind, json) in self.typed_values() {
+            let names: Vec<String> = match kind {
+                "set" => serde_json::from_str(json)?,
+                "map" | "sorted_set" => {
+                    let fields: BTreeMap<String, &RawValue> = serde_json::from_str(json)?;
+                    fields.into_keys().collect()
+                }
+                _ => continue,
+            };
+            all.get_or_insert_default().extend(names);
+        }
+        all.ok_or_else(|| self.wrong_type("set, map or sorted set"))
+    }
 }
 
 impl QuorumArgs {
@@ -215,36 +163,43 @@ impl QuorumArgs {
 }
 
 impl RecordArgs {
-    async fn read(&self, streams: &mut Streams<'_>) -> Result<Answer, CliError> {
-        self.ask("GET", None, None::<u64>, streams).await
+    pub(super) async fn read(&self, streams: &mut Streams<'_>) -> Result<Answer, CliError> {
+        self.ask("GET", None, None, streams).await
     }
 
-    /// Sends a request for the key, and returns any answer, also an error. A write that may be
-    /// retried has an idempotency key, so that it is applied once.
+    /// Sends a request for the key, and returns any answer, also an error.
     pub(super) async fn ask(
         &self,
         method: &'static str,
         body: Option<Vec<u8>>,
-        ttl: Option<impl Display>,
+        parameters: impl IntoIterator<Item = String>,
         streams: &mut Streams<'_>,
     ) -> Result<Answer, CliError> {
         let request = Request {
             method,
-            path: self.path(ttl),
+            path: self.path(parameters),
             fields: match method {
-                "GET" | "PATCH" => String::new(),
+                "GET" => String::new(),
+                // A write that is retried is then applied once.
                 _ => idempotency_key()?,
             },
             body,
         };
-        let credentials = self.at.credentials()?;
-        let how = (&credentials, self.at.timeout.timeout);
-        ask(&self.at.endpoints, how, &request, streams.stderr).await
+        self.send(&request, streams).await
     }
 
-    fn path(&self, ttl: Option<impl Display>) -> String {
-        let ttl = ttl.map(|ttl| format!("ttl={ttl}"));
-        let query: Vec<String> = self.quorum.parameters().chain(ttl).collect();
+    pub(super) async fn send(
+        &self,
+        request: &Request,
+        streams: &mut Streams<'_>,
+    ) -> Result<Answer, CliError> {
+        let credentials = self.at.credentials()?;
+        let how = (&credentials, self.at.timeout.timeout);
+        ask(&self.at.endpoints, how, request, streams.stderr).await
+    }
+
+    pub(super) fn path(&self, parameters: impl IntoIterator<Item = String>) -> String {
+        let query: Vec<String> = self.quorum.parameters().chain(parameters).collect();
         let mark = if query.is_empty() { "" } else { "?" };
         format!("/v1/{}{mark}{}", segment(&self.key), query.join("&"))
     }
@@ -292,29 +247,16 @@ impl RecordArgs {
             let names = type_names(found.kind.as_deref(), &found.types);
             writeln!(streams.stderr, "type: {names}")?;
         }
-        writeln!(streams.stderr, "clock: {}", found.clock)?;
+        if let Some(entries) = found.entries {
+            writeln!(streams.stderr, "entries: {entries}")?;
+        }
+        if !found.clock.is_empty() {
+            writeln!(streams.stderr, "clock: {}", found.clock)?;
+        }
         for expires in found.expires.iter().flatten() {
             writeln!(streams.stderr, "expires: {}", printable(expires))?;
         }
         show_acks(answer, streams)
-    }
-
-    /// Prints the new clock to standard output, and the details to standard error.
-    fn show_write(&self, answer: &Answer, streams: &mut Streams<'_>) -> Result<(), CliError> {
-        self.show_refusal(answer, streams)?;
-        let written: Written = serde_json::from_slice(&answer.body)?;
-        writeln!(streams.stderr, "{}", printable(&written.message))?;
-        if let n @ 2.. = written.siblings {
-            writeln!(streams.stderr, "the key now has {n} siblings")?;
-        }
-        show_acks(answer, streams)?;
-        let clock = written.clock.as_bytes();
-        let data = if self.output.is_json() {
-            &answer.body
-        } else {
-            clock
-        };
-        Ok(line(streams.data, data)?)
     }
 
     /// Fails if the answer is an error. With `-o json`, prints its body first.
@@ -369,7 +311,7 @@ pub(super) fn idempotency_key() -> Result<String, CliError> {
 }
 
 /// Prints how many replicas acknowledged the request.
-fn show_acks(answer: &Answer, streams: &mut Streams<'_>) -> Result<(), CliError> {
+pub(super) fn show_acks(answer: &Answer, streams: &mut Streams<'_>) -> Result<(), CliError> {
     if let Some(acks) = &answer.acks {
         writeln!(streams.stderr, "acks: {acks}")?;
     }
@@ -411,8 +353,7 @@ mod tests {
     struct Line {
         #[command(flatten)]
         record: RecordArgs,
-        #[command(flatten)]
-        expiry: TtlArgs,
+        parameters: Vec<String>,
     }
 
     #[test]
@@ -442,7 +383,7 @@ mod tests {
     fn a_key_and_its_options_become_a_path() {
         let rows: [(&[&str], &str); 5] = [
             (&["a/b"], "/v1/a%2Fb"),
-            (&["k", "--ttl", "2h", "-q", "1"], "/v1/k?quorum=1&ttl=7200"),
+            (&["k", "ttl=7200", "-q", "1"], "/v1/k?quorum=1&ttl=7200"),
             (&["k", "--quorum", "3"], "/v1/k?quorum=3"),
             (
                 &["k", "-q", "1", "--mode", "strict"],
@@ -452,7 +393,7 @@ mod tests {
         ];
         for (args, want) in rows {
             let line = Line::try_parse_from([&["get"], args].concat()).unwrap();
-            assert_eq!(line.record.path(line.expiry.ttl), want);
+            assert_eq!(line.record.path(line.parameters), want);
         }
     }
 
@@ -460,19 +401,6 @@ mod tests {
     fn zero_is_refused_in_plain_words() {
         let refused = Line::try_parse_from(["get", "k", "-q", "0"]).err().unwrap();
         assert!(refused.to_string().contains("must be a positive integer"));
-    }
-
-    #[test]
-    fn a_body_holds_only_what_is_given() {
-        let body = |value, clock| String::from_utf8(write_body(value, clock).unwrap()).unwrap();
-        assert_eq!(body(Some("1.0"), None), "{\"value\":1.0}");
-        assert_eq!(
-            body(Some("1.0"), Some("c")),
-            "{\"value\":1.0,\"clock\":\"c\"}"
-        );
-        assert_eq!(body(None, Some("c")), "{\"clock\":\"c\"}");
-        assert_eq!(body(None, Some("\"")), r#"{"clock":"\""}"#);
-        assert_eq!(write_body(None, None), None);
     }
 
     #[test]

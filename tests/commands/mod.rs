@@ -4,6 +4,7 @@ mod changes;
 mod cli;
 mod crash_points;
 mod dev_faults;
+mod entries;
 mod exact;
 mod fake_node;
 mod first_contact;

@@ -1,8 +1,8 @@
-//! `quorate site`, as an operator of two sites types it.
+//! `quorate site` and `--sites`, as the users of two sites type them.
 
 use serde_json::{Value, json};
 
-use crate::support::sites::{LINK_TIME, TestSite};
+use crate::support::sites::{LINK_TIME, TestSite, two_sites};
 use crate::support::{Client, Node, eventually};
 
 /// Runs a command, checks its exit code, and returns all that it has printed.
@@ -98,4 +98,37 @@ fn an_operator_links_two_sites_loses_one_and_brings_it_back() {
     says(eu, "site home a eu", 0, "run the same command in us");
     says(eu, "site status", 0, "the home of \"a\" is eu");
     says(eu, "site home a --remove", 0, "has no home");
+}
+
+#[test]
+#[ignore = "make test"]
+fn a_write_waits_for_the_other_site() {
+    let [eu, us] = two_sites(1, &[], &["a"]);
+    let node = eu.node();
+    let at = format!("--endpoints {0},{0} --timeout 60", node.client);
+    for (line, key, want) in [
+        ("create a1 1", "a1", Some(json!([1]))),
+        ("put a2 2", "a2", Some(json!([2]))),
+        ("score set a3 ada 3", "a3", Some(json!([{"ada": 3}]))),
+        ("delete a1", "a1", None),
+        ("delete a2 a3", "a3", None),
+    ] {
+        says(
+            node,
+            &format!("{line} --sites 3 {at}"),
+            1,
+            "parameter_invalid",
+        );
+        run(node, &format!("{line} --sites 2 {at}"), 0);
+        assert_eq!(values(us.node(), key), want, "{line}");
+    }
+    us.cut();
+    eu.cut();
+    says(
+        node,
+        &format!("add a4 --sites 2 {at}"),
+        1,
+        "This site has the write",
+    );
+    assert_eq!(values(node, "a4"), Some(json!([1])));
 }
