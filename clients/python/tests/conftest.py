@@ -24,7 +24,7 @@ from quorate import Client, QuorateError
 
 
 class Cluster:
-    """Three nodes that `quorate dev` runs."""
+    """Up to three nodes that `quorate dev` runs."""
 
     def __init__(self, directory: Path, *flags: str, variable: str = "QUORATE") -> None:
         program = os.environ.get(variable, "")
@@ -57,6 +57,10 @@ class Cluster:
         endpoint = self.endpoints[0].removeprefix("http://")
         subprocess.run([self._program, "import", "-", "--endpoints", endpoint], input=lines, text=True, check=True)
 
+    def control(self, *words: str) -> None:
+        """Run a command of `quorate dev`, such as `cut`."""
+        subprocess.run([self._program, "dev", *words, "--dir", str(self.directory)], check=True)
+
     def stop(self) -> None:
         self._process.terminate()
         self._process.wait(timeout=20)
@@ -67,7 +71,7 @@ class Cluster:
 
 
 def reserve_ports() -> tuple[int, socket.socket]:
-    """Find free ports for three nodes, which take three ports each, ten apart.
+    """Find free ports for three nodes, which take up to six ports each, ten apart.
 
     Until the socket is closed, no other cluster of the clients' tests takes them.
     """
@@ -75,7 +79,7 @@ def reserve_ports() -> tuple[int, socket.socket]:
         base = random.randrange(30_000, 32_700, 30)
         with contextlib.suppress(OSError):
             lock = socket.create_server(("127.0.0.1", base + 3))
-            for port in (base + 10 * node + listener for node in range(3) for listener in range(3)):
+            for port in (base + 10 * node + listener for node in range(3) for listener in (0, 1, 2, 4, 5)):
                 socket.create_server(("127.0.0.1", port)).close()
             return base, lock
 

@@ -99,18 +99,6 @@ export function listed({ value = [], clock, expires, type, types }: Listed): Fou
   return { values, clock, etag: NO_TAG, expires: value.map((_, i) => time(expires?.[i])), ...typed(type) };
 }
 
-/**
- * The value of a type in the answer to a change. After a cut the key may have values of other types beside it, or a
- * counter for each whole number in conflict, of which the largest is returned.
- */
-export function changedIn(answer: Answer, wanted: ValueType): any {
-  const { value, type, types = [type] } = jsonIn(answer);
-  if (!value) return undefined;
-  const changed = (value as unknown[]).filter((_, i) => types[i] === wanted).map((one) => ofType(wanted, one));
-  const empty = { counter: 0, set: [], map: {}, sorted_set: {} };
-  return changed.length ? changed.reduce((a, b) => (b > a ? b : a)) : empty[wanted];
-}
-
 function ofType(type: string, value: any): any {
   return type === "counter" ? sumOf(value) : value;
 }
@@ -125,7 +113,7 @@ export function isResult({ method, query, waitsUntil }: Request, { status, heade
   if (query?.many) return status === 200 && begins('{"results":[');
   if (status === 304) return waitsUntil !== undefined;
   if (![200, 201, 300].includes(status)) return false;
-  if (method === "PATCH") return headers.has("x-quorate-acks");
+  if (method === "PATCH" || query?.entry) return headers.has("x-quorate-acks");
   // `fetch` follows a 303 with a GET, which changes nothing.
   if (headers.has("x-quorate-acks")) return headers.has("x-quorate-clock") === (method === "GET");
   return method === "GET" && begins('{"keys":[');

@@ -13,6 +13,14 @@ export interface FieldChanges {
   remove?: Members;
 }
 
+export interface ScoreChanges {
+  /** Members that get a score: any number but NaN. */
+  set?: Record<string, number>;
+  /** Members to whose score a number is added. A new member begins at 0. */
+  add?: Record<string, number>;
+  remove?: Members;
+}
+
 export function amountOf(amount: number | bigint): bigint {
   if (typeof amount === "bigint" || Number.isSafeInteger(amount)) return BigInt(amount);
   const given = typeof amount === "string" ? `"${amount}"` : amount;
@@ -33,26 +41,45 @@ export function membersOf(members: Members): string[] {
 }
 
 /** The `fields` of a PATCH. */
-export function fieldChanges({ set = {}, add = {}, remove = [], ...others }: FieldChanges): object {
-  const [other] = Object.keys(others);
-  if (other !== undefined) throw new TypeError(`Unknown field operation "${other}": use set, add or remove`);
-  const changes = new Map<string, object>();
-  const change = (name: string, how: object) => {
-    if (changes.has(name)) throw new TypeError(`The field "${name}" is in more than one of set, add and remove`);
-    changes.set(name, how);
-  };
-  for (const [name, value] of entriesOf("set", set)) {
-    if (value === undefined) throw new TypeError(`The field "${name}" is set to undefined: use null, or remove it`);
-    // In the change itself, an error would name every field "set".
-    if (typeof value !== "string" && !isObject(value)) toJson({ [name]: value });
-    change(name, { set: value });
-  }
-  for (const [name, amount] of entriesOf("add", add)) change(name, { add: amountOf(amount) });
-  for (const name of new Set(membersOf(remove))) change(name, { remove: true });
-  return Object.fromEntries(changes);
+export function fieldChanges(changes: FieldChanges): object {
+  return byName("field", changes, fieldOf, amountOf);
 }
 
-function entriesOf<T>(name: string, fields: Record<string, T>): [string, T][] {
-  if (!isObject(fields)) throw new TypeError(`\`${name}\` must be a plain object of fields, got ${fields}`);
-  return Object.entries(fields);
+/** The `scores` of a PATCH. */
+export function scoreChanges(changes: ScoreChanges): object {
+  return byName("member", changes, scoreOf, scoreOf);
+}
+
+function fieldOf(value: unknown, name: string): unknown {
+  if (value === undefined) throw new TypeError(`The field "${name}" is set to undefined: use null, or remove it`);
+  // In the change itself, an error would name every field "set".
+  if (typeof value !== "string" && !isObject(value)) toJson({ [name]: value });
+  return value;
+}
+
+function scoreOf(score: unknown, member: string): number | string {
+  if (typeof score !== "number" || Number.isNaN(score))
+    throw new TypeError(`The score of "${member}" must be a number other than NaN, got the ${typeof score} ${score}`);
+  return Number.isFinite(score) ? score : String(score).replace("Infinity", "inf");
+}
+
+function byName(
+  noun: string,
+  { set = {}, add = {}, remove = [], ...others }: FieldChanges,
+  toSet: (value: unknown, name: string) => unknown,
+  toAdd: (amount: number | bigint, name: string) => unknown,
+): object {
+  const [other] = Object.keys(others);
+  if (other !== undefined) throw new TypeError(`Unknown ${noun} operation "${other}": use set, add or remove`);
+  for (const [name, part] of Object.entries({ set, add }))
+    if (!isObject(part)) throw new TypeError(`\`${name}\` must be a plain object of ${noun}s, got ${part}`);
+  const changes = new Map<string, object>();
+  const change = (name: string, how: object) => {
+    if (changes.has(name)) throw new TypeError(`The ${noun} "${name}" is in more than one of set, add and remove`);
+    changes.set(name, how);
+  };
+  for (const [name, value] of Object.entries(set)) change(name, { set: toSet(value, name) });
+  for (const [name, amount] of Object.entries(add)) change(name, { add: toAdd(amount, name) });
+  for (const name of new Set(membersOf(remove))) change(name, { remove: true });
+  return Object.fromEntries(changes);
 }

@@ -1,5 +1,4 @@
 import {
-  changedIn,
   foundIn,
   jsonIn,
   listed,
@@ -10,7 +9,17 @@ import {
   type Found,
   type ValueType,
 } from "./answers.js";
-import { amountOf, fieldChanges, membersOf, sumOf, type FieldChanges, type Members } from "./changes.js";
+import {
+  amountOf,
+  fieldChanges,
+  membersOf,
+  scoreChanges,
+  sumOf,
+  type FieldChanges,
+  type Members,
+  type ScoreChanges,
+} from "./changes.js";
+import { checkType, entryParameters, ranked, valueIn, type Ranked, type TypedBody } from "./entries.js";
 import { encoded, keyIn, pathOf, type Key } from "./keys.js";
 import { complete, sendMany, several } from "./many.js";
 import { joined, mergedValue, mergeOf, randomId, type Merge, type MergeFunction } from "./merges.js";
@@ -29,6 +38,11 @@ export interface ChangeOptions extends CallOptions {
   ttl?: number | null;
   /** The `etag` of a `read`, or `"*"` for any value: changes the key only if it still has that. */
   ifMatch?: string;
+}
+
+export interface EntryChangeOptions extends ChangeOptions {
+  /** Returns only the entries that the call names, which is faster for a large value. */
+  minimal?: boolean;
 }
 
 export interface Conditions {
@@ -67,7 +81,7 @@ const CALLS = {
   counter: "`add`",
   set: "`insert` and `remove`",
   map: "`changeFields`",
-  sorted_set: "a Redis client, or PATCH with `scores`",
+  sorted_set: "`changeScores`",
 };
 
 export class Client {
@@ -85,20 +99,25 @@ export class Client {
   }
 
   /** Inserts strings into a set, and returns all its members. */
-  async insert(key: Key, members: Members, options: ChangeOptions = {}): Promise<string[]> {
+  async insert(key: Key, members: Members, options: EntryChangeOptions = {}): Promise<string[]> {
     return this.#change(key, "set", { insert: membersOf(members) }, options);
   }
 
   /** Removes strings from a set, and returns the remaining members. */
-  async remove(key: Key, members: Members, options: ChangeOptions = {}): Promise<string[]> {
+  async remove(key: Key, members: Members, options: EntryChangeOptions = {}): Promise<string[]> {
     return this.#change(key, "set", { remove: membersOf(members) }, options);
   }
 
   /** Sets, adds to and removes fields of a map in one step, and returns all its fields. */
-  async changeFields(key: Key, changes: FieldChanges, options: ChangeOptions = {}): Promise<Record<string, any>> {
+  async changeFields(key: Key, changes: FieldChanges, options: EntryChangeOptions = {}): Promise<Record<string, any>> {
     const fields = await this.#change(key, "map", { fields: fieldChanges(changes) }, options);
     for (const name of Object.keys(changes.add ?? {})) if (fields?.[name]) fields[name] = sumOf(fields[name]);
     return fields;
+  }
+
+  /** Changes a sorted set in one step, and returns the new scores of the members in `set` and `add`. */
+  async changeScores(key: Key, changes: ScoreChanges, options: ChangeOptions = {}): Promise<Record<string, number>> {
+    return this.#change(key, "sorted_set", { scores: scoreChanges(changes) }, { ...options, minimal: true });
   }
 
   /** Lets a key expire in `ttl` seconds, or never if that is null, without writing its value. Returns whether it exists. */
@@ -108,9 +127,61 @@ export class Client {
   }
 
   /** Lets the server change a value, and returns the new one: undefined if the token may not read it. */
-  async #change(key: Key, type: ValueType, change: object, options: ChangeOptions): Promise<any> {
-    const request = { method: "PATCH", headers: JSON_BODY, body: toJson(change), once: true } as const;
-    return changedIn(await this.#write(request, key, options), type);
+  async #change(key: Key, type: ValueType, change: object, options: EntryChangeOptions): Promise<any> {
+    const headers = { ...JSON_BODY, prefer: options.minimal ? "return=minimal" : undefined };
+    const request = { method: "PATCH", headers, body: toJson(change), once: true } as const;
+    const body = jsonIn(await this.#write(request, key, options));
+    // Nodes before 0.4.0 ignore `prefer`, so the client selects the entries too.
+    const [named] = Object.values(change);
+    const names = Array.isArray(named) ? named : Object.keys(named);
+    return body.value && valueIn(body, type, options.minimal ? names : undefined);
+  }
+
+  /** Returns those of the strings that are in a set, without reading its other members. */
+  async getMembers(key: Key, members: Members, options: CallOptions = {}): Promise<string[]> {
+    return this.#getEntries(key, "set", membersOf(members), options);
+  }
+
+  /** Returns those of the fields that a map has, without reading its other fields. */
+  async getFields(key: Key, names: Members, options: CallOptions = {}): Promise<Record<string, any>> {
+    return this.#getEntries(key, "map", membersOf(names), options);
+  }
+
+  /** Returns the scores of those members that a sorted set has, without reading its other members. */
+  async getScores(key: Key, members: Members, options: CallOptions = {}): Promise<Record<string, number>> {
+    return this.#getEntries(key, "sorted_set", membersOf(members), options);
+  }
+
+  /** Returns the number of entries of a set, map or sorted set, without reading them. */
+  async countEntries(key: Key, options: CallOptions = {}): Promise<number> {
+    return (await this.#readEntries(key, ["set", "map", "sorted_set"], [], options)).entries ?? 0;
+  }
+
+  /** Reads a whole sorted set, and returns it with the highest score first. Equal scores are ordered as in Redis. */
+  async ranking(key: Key, options: CallOptions & { lowestFirst?: boolean } = {}): Promise<Ranked[]> {
+    const members = ranked(await this.#getEntries(key, "sorted_set", undefined, options));
+    return options.lowestFirst ? members : members.reverse();
+  }
+
+  async #getEntries(key: Key, type: ValueType, names: string[] | undefined, options: CallOptions): Promise<any> {
+    return valueIn(await this.#readEntries(key, [type], names, options), type, names);
+  }
+
+  async #readEntries(
+    key: Key,
+    types: ValueType[],
+    names: string[] | undefined,
+    options: CallOptions,
+  ): Promise<TypedBody> {
+    const query = { entry: names ? entryParameters(names) : [] };
+    try {
+      const body = jsonIn(await this.#nodes.call({ method: "GET", path: `/v1/${pathOf(key)}`, query }, options));
+      checkType(body, types);
+      return body;
+    } catch (error) {
+      absent(error);
+      return {};
+    }
   }
 
   /**

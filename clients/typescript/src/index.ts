@@ -1,6 +1,7 @@
 export { QuorateError, type Found, type ValueType } from "./answers.js";
-export type { FieldChanges, Members } from "./changes.js";
+export type { FieldChanges, Members, ScoreChanges } from "./changes.js";
 export * from "./client.js";
+export type { Ranked } from "./entries.js";
 export type { Key } from "./keys.js";
 export { BatchError } from "./many.js";
 export { counter, fields, newest, union, type Merge, type MergeFunction } from "./merges.js";

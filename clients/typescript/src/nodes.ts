@@ -5,6 +5,8 @@ export interface ClientOptions {
   token?: string;
   /** Milliseconds for a call with all its retries, 10000 by default. */
   deadline?: number;
+  /** How many sites must hold each write before it returns, including this one; 1 by default. */
+  sites?: number;
   /** Sends the requests, for example `httpsFetch` of `quorate/https`. */
   fetch?: typeof globalThis.fetch;
 }
@@ -17,13 +19,15 @@ export interface CallOptions {
   quorum?: number;
   /** Counts only owners of the key, not the nodes that stand in for them. */
   strict?: boolean;
+  /** How many sites must hold a write before it returns, including this one. Reads ignore it. */
+  sites?: number;
 }
 
 export interface Request {
   method: "GET" | "POST" | "PUT" | "PATCH" | "DELETE";
   path: string;
-  /** Percent-encoded where needed. */
-  query?: Record<string, string | number | boolean | undefined>;
+  /** Percent-encoded where needed. An array repeats its parameter. */
+  query?: Record<string, string | string[] | number | boolean | undefined>;
   headers?: Record<string, string | undefined>;
   body?: RequestInit["body"];
   /** The request must not be repeated after an attempt that may have been applied. */
@@ -59,6 +63,9 @@ const PATIENCE_MS = 1500;
 /** The same for a request with many keys, and for the start of a watch. A node answers within four seconds. */
 export const LONG_PATIENCE_MS = 5000;
 
+/** The minimum for a write that waits for other sites. A healthy node waits four seconds for them. */
+const SITES_PATIENCE_MS = 6000;
+
 /** How long a node is skipped after a failure, if other nodes answer. */
 const REST_MS = 15_000;
 /** No retry starts after a pause with less time left: cut short, it would make a certain outcome unknown. */
@@ -93,12 +100,13 @@ export class Nodes {
     const until = this.deadline(options) + 1000 * (secondsToWait(request) ?? 0);
     this.#headers(request); // An invalid header is the caller's error, not a node's.
     const left = () => Math.max(0, Math.floor(until - performance.now()));
+    const least = this.#sites(request, options) ? SITES_PATIENCE_MS : 0;
     let failure: QuorateError | undefined;
     let outcome: QuorateError["outcome"] = "not_applied";
     for (let tries = 0; ; tries++) {
       if (!left() || options.signal?.aborted) throw ended(options.signal, outcome, failure);
       const node = this.choose(request);
-      const got = await this.#ask(node, request, options, limitsOf(request, tries, left()));
+      const got = await this.#ask(node, request, options, limitsOf(request, tries, left(), least));
       const answer = request.attempts?.ended(got) ?? got;
       if (!(answer instanceof QuorateError)) {
         this.answered(node);
@@ -110,8 +118,8 @@ export class Nodes {
         // An earlier attempt may be stored on a node that this answer has not heard from.
         throw new QuorateError(answer.message, { ...answer, outcome });
       }
-      // An earlier failure tells more than an attempt that the deadline cut short.
-      if (!failure || left()) failure = answer;
+      // An earlier failure tells more than an attempt that the deadline cut short. A timer may fire a little early.
+      if (!failure || answer.status || left() > SHORTEST_RETRY_MS) failure = answer;
       this.failed(node);
       if (request.once && outcome === "unknown" && !options.signal?.aborted) throw answer;
       if (this.#nodes.every(({ restsUntil }) => restsUntil > performance.now())) {
@@ -127,13 +135,19 @@ export class Nodes {
   send(node: Endpoint, request: Request, options: CallOptions, signal: AbortSignal): Promise<Response> {
     const { method, path, query, body, attempts } = request;
     const common = { wait: secondsToWait(request), quorum: options.quorum, mode: options.strict && "strict" };
+    const sites = this.#sites(request, options);
     // `fetch` follows a 303 with a GET, whose answer would look like that of a change.
     const redirect = method === "PATCH" ? "manual" : "follow";
     const init = { method, headers: this.#headers(request), body: attempts?.body() ?? body, redirect, signal } as const;
-    return (this.#options.fetch ?? fetch)(node.url + path + queryOf({ ...query, ...common }), {
+    return (this.#options.fetch ?? fetch)(node.url + path + queryOf({ ...query, ...common, sites }), {
       ...init,
       cache: "no-store",
     });
+  }
+
+  /** The parameter `sites`. Reads refuse it, and so do nodes before 0.4.0, so the default is left out. */
+  #sites({ method }: Request, { sites = this.#options.sites }: CallOptions): number | undefined {
+    return method === "GET" || method === "POST" || sites === 1 ? undefined : sites;
   }
 
   #headers(request: Request): Headers {
@@ -215,15 +229,16 @@ function secondsToWait({ waitsUntil }: Request): number | undefined {
   return waitsUntil === undefined ? undefined : Math.max(0, Math.ceil((waitsUntil - performance.now()) / 1000));
 }
 
-/** An attempt leaves half of the remaining time to further ones, if there can be any. */
-function limitsOf(request: Request, tries: number, all: number): Limits {
+/** An attempt leaves half of the remaining time to further ones, if there can be any and it still gets `least`. */
+function limitsOf(request: Request, tries: number, all: number, least: number): Limits {
   const { method, once, attempts } = request;
   const held = 1000 * (secondsToWait(request) ?? 0);
   const left = Math.max(0, all - held);
   const whole = once || left <= 1000 ? left : left / 2;
   const isShort = method === "GET" || method === "POST" || (method === "PATCH" && !once);
   const head = isShort ? Math.min((attempts ? LONG_PATIENCE_MS : PATIENCE_MS) * 2 ** tries, whole) : whole;
-  return { head: held + head, whole: held + whole };
+  const floor = Math.min(least, left);
+  return { head: held + Math.max(head, floor), whole: held + Math.max(whole, floor) };
 }
 
 /** Waits for `ms` milliseconds. Ends early when `signal` aborts or `done` resolves. */
@@ -243,7 +258,8 @@ export function wait(ms: number, signal?: AbortSignal, done?: Promise<unknown>):
 
 function queryOf(parameters: Record<string, unknown>): string {
   const given = Object.entries(parameters).filter(([, value]) => value !== undefined && value !== false);
-  return given.length ? `?${given.map(([name, value]) => `${name}=${value}`).join("&")}` : "";
+  const pairs = given.flatMap(([name, value]) => [value].flat().map((one) => `${name}=${one}`));
+  return pairs.length ? `?${pairs.join("&")}` : "";
 }
 
 export function ended(

@@ -35,7 +35,7 @@ export async function startCluster(flags: string[] = [], program = process.env.Q
   const nodes: RegExpMatchArray[] = [];
   await new Promise<void>((resolve, reject) => {
     createInterface(dev.stdout).on("line", (line) => {
-      nodes.push(...line.matchAll(/^n\d+ +(\d+) +(\S+)/g));
+      nodes.push(...line.matchAll(/^[a-z]+\d+ +(\d+) +(\S+)/g));
       if (line.endsWith("Try:")) resolve();
     });
     ended.then(() => reject(new Error(`${program} dev has ended: ${errors}`)), reject);
@@ -49,8 +49,8 @@ export async function startCluster(flags: string[] = [], program = process.env.Q
 }
 
 /**
- * Finds free ports for three nodes, which take three ports each, ten apart. Until `lock` is closed, no other cluster of
- * the clients' tests takes them.
+ * Finds free ports for three nodes, which take up to six ports each, ten apart. Until `lock` is closed, no other
+ * cluster of the clients' tests takes them.
  */
 async function reservePorts(): Promise<{ base: number; lock: Server }> {
   for (;;) {
@@ -60,7 +60,7 @@ async function reservePorts(): Promise<{ base: number; lock: Server }> {
       lock.on("error", () => resolve(false)).listen(base + 3, "127.0.0.1", () => resolve(true)),
     );
     if (!isLocked) continue;
-    const ports = [0, 1, 2, 10, 11, 12, 20, 21, 22].map((offset) => base + offset);
+    const ports = [0, 10, 20].flatMap((node) => [0, 1, 2, 4, 5].map((listener) => base + node + listener));
     if (!(await Promise.all(ports.map(isTaken))).includes(true)) return { base, lock };
     lock.close();
   }

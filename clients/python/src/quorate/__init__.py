@@ -1,7 +1,7 @@
 """A client for Quorate, a leaderless, always-writable key-value store.
 
-`Client` is for threads and `AsyncClient` for asyncio. `add`, `insert`, `remove` and `change_fields` change counters,
-sets and maps; `update` changes any other value.
+`Client` is for threads and `AsyncClient` for asyncio. `add`, `insert`, `remove`, `change_fields` and `change_scores`
+change counters, sets, maps and sorted sets; `update` changes any other value.
 """
 
 from . import merges

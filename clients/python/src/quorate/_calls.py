@@ -18,8 +18,8 @@ from urllib.parse import quote
 
 import httpx
 
-from . import _answers, _changes
-from ._answers import Conflict, Key, QuorateError, Record, UnknownTag, Written
+from . import _answers, _changes, _entries
+from ._answers import Conflict, Key, QuorateError, Record, UnknownTag, ValueType, Written
 from ._many import Batch, complete, mapping, several
 from ._nodes import Exchange, Node, Nodes, Options, Steps
 from ._values import JSON, Blob, encode, from_json, to_json, to_stored
@@ -34,12 +34,11 @@ Duration = Union[float, timedelta]
 LONGEST_WAIT = 20
 """Seconds for which one request waits. A longer wait takes several, so that it leaves a node that has gone silent."""
 
-_TYPES: dict[object, str] = {int: "counter", set: "set", dict: "map"}
 _CALLS = {
     "counter": "`add`",
     "set": "`insert` and `remove`",
     "map": "`change_fields`",
-    "sorted_set": "a Redis client, or PATCH with `scores`",
+    "sorted_set": "`change_scores`",
 }
 
 
@@ -188,19 +187,22 @@ class Call:
 
         If the key holds several whole numbers in conflict, each gets the addition, and the largest sum is returned.
         """
-        return self._change(key, _changes.addition(amount), ttl, if_match, int)
+        return self._change(key, _changes.addition(amount), ttl, if_match, "counter")
 
     def insert(
-        self, key: Key, *members: str, ttl: Duration | None = None, if_match: str | None = None
+        self, key: Key, *members: str, ttl: Duration | None = None, if_match: str | None = None, minimal: bool = False
     ) -> Steps[set[str]]:
-        """Insert strings into a set, and return all its members. `ttl`, `if_match` and failures are as for `add`."""
-        return self._change(key, {"insert": _changes.strings(members)}, ttl, if_match, set)
+        """Insert strings into a set, and return all its members. `ttl`, `if_match` and failures are as for `add`.
+
+        With `minimal`, the result has only the entries that the call names, which is faster for a large value.
+        """
+        return self._change(key, {"insert": _changes.strings(members)}, ttl, if_match, "set", minimal)
 
     def remove(
-        self, key: Key, *members: str, ttl: Duration | None = None, if_match: str | None = None
+        self, key: Key, *members: str, ttl: Duration | None = None, if_match: str | None = None, minimal: bool = False
     ) -> Steps[set[str]]:
         """Remove strings from a set, and return the remaining members. A set without members is an absent key."""
-        return self._change(key, {"remove": _changes.strings(members)}, ttl, if_match, set)
+        return self._change(key, {"remove": _changes.strings(members)}, ttl, if_match, "set", minimal)
 
     def change_fields(
         self,
@@ -211,13 +213,31 @@ class Call:
         remove: Iterable[str] = (),
         ttl: Duration | None = None,
         if_match: str | None = None,
+        minimal: bool = False,
     ) -> Steps[dict[str, Any]]:
         """Change fields of a map in one step, and return all its fields. A map without fields is an absent key.
 
         `set` gives fields any JSON value, `add` adds to fields that count, and `remove` names fields to delete. `ttl`,
-        `if_match` and failures are as for `add`.
+        `if_match` and failures are as for `add`, and `minimal` is as for `insert`.
         """
-        return self._change(key, _changes.fields(set or {}, add or {}, remove), ttl, if_match, dict)
+        return self._change(key, _changes.fields(set or {}, add or {}, remove), ttl, if_match, "map", minimal)
+
+    def change_scores(
+        self,
+        key: Key,
+        *,
+        set: Mapping[str, float] | None = None,  # noqa: A002
+        add: Mapping[str, float] | None = None,
+        remove: Iterable[str] = (),
+        ttl: Duration | None = None,
+        if_match: str | None = None,
+    ) -> Steps[dict[str, float]]:
+        """Change a sorted set in one step, and return the new scores of the members in `set` and `add`.
+
+        A score is any float but NaN. `ttl`, `if_match` and failures are as for `add`.
+        """
+        change = _changes.scores(set or {}, add or {}, remove)
+        return self._change(key, change, ttl, if_match, "sorted_set", minimal=True)
 
     def renew(self, key: Key, ttl: Duration | None) -> Steps[bool]:
         """Let a key expire in `ttl` seconds, or never if it is None. Return whether the key has a value.
@@ -228,18 +248,60 @@ class Call:
         return bool(answer.status_code != 404)
 
     def _change(
-        self, key: Key, change: dict[str, Any], ttl: Duration | None, if_match: str | None, result: Callable[..., T]
-    ) -> Steps[T]:
-        """Let a node change a value, and return the new one as a `result`, which is empty if nothing is left."""
+        self,
+        key: Key,
+        change: dict[str, Any],
+        ttl: Duration | None,
+        if_match: str | None,
+        kind: ValueType,
+        minimal: bool = False,
+    ) -> Steps[Any]:
+        """Let a node change a value, and return the new one, which is empty if nothing is left."""
         headers = {"content-type": JSON, **_conditions(None, if_match)}
+        names = None
+        if minimal:  # nodes before 0.4.0 ignore the header, so the client selects the entries too
+            headers["prefer"] = "return=minimal"
+            (names,) = change.values()
         answer = yield from self._send("PATCH", key, headers, to_json(change).encode(), ttl=ttl, once=True)
         body = from_json(answer.content)
         if "value" not in body:  # the token may not read the key
-            return cast(T, None)
-        # In a conflict the key holds values of other types too, or a counter for each concurrent base.
-        types = body.get("types") or [body.get("type")]
-        changed = [value for value, kind in zip(body["value"], types) if kind == _TYPES[result]]
-        return result(max(changed)) if changed else result()
+            return None
+        return _entries.value(body, kind, names)
+
+    def get_members(self, key: Key, *members: str) -> Steps[set[str]]:
+        """Return those of the strings that are in a set, without reading its other members."""
+        return self._get_entries(key, "set", _changes.strings(members))
+
+    def get_fields(self, key: Key, *names: str) -> Steps[dict[str, Any]]:
+        """Return those of the fields that a map has, without reading its other fields."""
+        return self._get_entries(key, "map", _changes.strings(names))
+
+    def get_scores(self, key: Key, *members: str) -> Steps[dict[str, float]]:
+        """Return the scores of those members that a sorted set has, without reading its other members."""
+        return self._get_entries(key, "sorted_set", _changes.strings(members))
+
+    def count_entries(self, key: Key) -> Steps[int]:
+        """Return the number of entries of a set, map or sorted set, without reading them."""
+        body = yield from self._read_entries(key, [], "set", "map", "sorted_set")
+        return int(body.get("entries", 0))
+
+    def ranking(self, key: Key, *, lowest_first: bool = False) -> Steps[list[tuple[str, float]]]:
+        """Read a whole sorted set, and return its members with their scores, the highest first.
+
+        Equal scores are ordered by name in the same direction, as in Redis.
+        """
+        scores = yield from self._get_entries(key, "sorted_set", None)
+        return sorted(scores.items(), key=lambda entry: (entry[1], entry[0]), reverse=not lowest_first)
+
+    def _get_entries(self, key: Key, kind: ValueType, names: list[str] | None) -> Steps[Any]:
+        return _entries.value((yield from self._read_entries(key, names, kind)), kind, names)
+
+    def _read_entries(self, key: Key, names: list[str] | None, *types: ValueType) -> Steps[Any]:
+        path = f"/v1/{_segment(key)}{self._options.query(_entries.query(names))}"
+        answer = yield from Exchange("GET", path, self._options.headers, key=key).run(self._nodes, self._ends)
+        body = from_json(answer.content)
+        _entries.check_type(key, body, types)
+        return body
 
     def get_many(self, keys: Iterable[Key], merge: MergeLike[Any] | None = None) -> Steps[dict[Key, Any]]:
         """Return the values of those keys that have one. `merge` is as for `get`, and failures as for `read_many`."""
@@ -343,12 +405,13 @@ class Call:
     ) -> Steps[httpx.Response]:
         """Send a request, and return the answer unless it is an error."""
         path = "/v1/" if key is None else ("/v1/" if method == "PATCH" else "/kv/") + _segment(key)
-        path += self._options.query(query, "" if ttl is None else f"ttl={_whole(ttl)}")
+        path += self._options.query(query, "" if ttl is None else f"ttl={_whole(ttl)}", writes=method != "GET")
         headers = {**self._options.headers, **(headers or {})}
         if method != "GET":  # with the same name in all attempts, the write is done once
             headers["idempotency-key"] = uuid.uuid4().hex
-        answer = yield from Exchange(method, path, headers, body, key or "", once).run(self._nodes, self._ends)
-        return answer
+        exchange = Exchange(method, path, headers, body, key or "", once)
+        exchange.waits_for_sites = method != "GET" and self._options.sites != 1
+        return exchange.run(self._nodes, self._ends)
 
     def _another(self) -> Call:
         """A call with a deadline of its own."""

@@ -41,7 +41,8 @@ class _Settings:
     `endpoints` are addresses of nodes, or of a load balancer: `http://` and `https://` URLs, or `host:port`. `ca_file`
     has the authorities that sign the certificates of the nodes; without it, those that this machine trusts do.
     `client_cert` is a file with a certificate and one with its key. Each call takes at most `deadline` seconds. A
-    `strict` call counts only the owners of a key, and `quorum` is how many of them have to answer.
+    `strict` call counts only the owners of a key, and `quorum` is how many of them have to answer. A write
+    returns once `sites` sites hold it, including this one.
     """
 
     def __init__(
@@ -54,10 +55,11 @@ class _Settings:
         deadline: Duration = 10.0,
         strict: bool = False,
         quorum: int | None = None,
+        sites: int = 1,
     ) -> None:
         headers = {"authorization": f"Bearer {token.strip()}"} if token else {}
         self._nodes = Nodes([endpoints] if isinstance(endpoints, str) else list(endpoints))
-        self._options = Options(seconds(deadline), strict, quorum, headers)
+        self._options = Options(seconds(deadline), strict, quorum, headers, sites)
         self._tls = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
         if self._nodes.use_tls():
             self._tls = ssl.create_default_context(cafile=ca_file)
@@ -75,7 +77,12 @@ class _Settings:
         return Watcher(self._nodes, self._options, prefix)
 
     def with_options(
-        self, *, deadline: Duration | None = None, strict: bool | None = None, quorum: int | None = None
+        self,
+        *,
+        deadline: Duration | None = None,
+        strict: bool | None = None,
+        quorum: int | None = None,
+        sites: int | None = None,
     ) -> Self:
         """Return a client with other options that shares the connections of this one."""
         old, other = self._options, copy.copy(self)
@@ -84,6 +91,7 @@ class _Settings:
             deadline=old.deadline if deadline is None else seconds(deadline),
             strict=old.strict if strict is None else strict,
             quorum=old.quorum if quorum is None else quorum,
+            sites=old.sites if sites is None else sites,
         )
         return other
 
@@ -137,6 +145,12 @@ class Client(_Settings):
     insert = _now(Call.insert)
     remove = _now(Call.remove)
     change_fields = _now(Call.change_fields)
+    change_scores = _now(Call.change_scores)
+    get_members = _now(Call.get_members)
+    get_fields = _now(Call.get_fields)
+    get_scores = _now(Call.get_scores)
+    count_entries = _now(Call.count_entries)
+    ranking = _now(Call.ranking)
     renew = _now(Call.renew)
     get_many = _now(Call.get_many)
     read_many = _now(Call.read_many)
@@ -259,6 +273,12 @@ class AsyncClient(_Settings):
     insert = _later(Call.insert)
     remove = _later(Call.remove)
     change_fields = _later(Call.change_fields)
+    change_scores = _later(Call.change_scores)
+    get_members = _later(Call.get_members)
+    get_fields = _later(Call.get_fields)
+    get_scores = _later(Call.get_scores)
+    count_entries = _later(Call.count_entries)
+    ranking = _later(Call.ranking)
     renew = _later(Call.renew)
     get_many = _later(Call.get_many)
     read_many = _later(Call.read_many)

@@ -36,8 +36,9 @@ class Batch(Exchange):
         headers = {**options.headers, "content-type": JSON}
         if self._writes:  # each key is written once, however often it is sent
             headers["idempotency-key"] = uuid.uuid4().hex
-        path = "/v1/" + options.query(f"many={kind}")
+        path = "/v1/" + options.query(f"many={kind}", writes=self._writes)
         super().__init__("PATCH" if self._writes else "POST", path, headers, patience=PATIENCE)
+        self.waits_for_sites = self._writes and options.sites != 1
         self._nodes, self._deadline, self._keys = nodes, options.deadline, list(fields)
         self._left = {canonical(key): self._item(key, rest) for key, rest in fields.items()}
         self._part: list[Key] = []

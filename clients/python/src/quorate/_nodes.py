@@ -21,6 +21,9 @@ Steps = Generator[Union[httpx.Request, float], Any, T]
 PATIENCE = 1.5
 """Seconds after which another node is asked. They double with each attempt."""
 
+SITES_PATIENCE = 6.0
+"""The minimum for a write that waits for other sites. A healthy node waits four seconds for them."""
+
 SHORTEST_REST, LONGEST_REST = 1.0, 30.0
 """Seconds for which a node that failed is not asked, if others are there."""
 
@@ -77,11 +80,13 @@ class Options:
     strict: bool
     quorum: int | None
     headers: dict[str, str]
+    sites: int = 1
 
-    def query(self, *parameters: str) -> str:
+    def query(self, *parameters: str, writes: bool = False) -> str:
         """The query of a request: these parameters, and those of the client."""
         quorum, mode = f"quorum={self.quorum}" if self.quorum else "", "mode=strict" if self.strict else ""
-        return "?" + "&".join(filter(None, [*parameters, quorum, mode]))
+        sites = f"sites={self.sites}" if writes and self.sites != 1 else ""
+        return "?" + "&".join(filter(None, [*parameters, quorum, mode, sites]))
 
 
 @dataclass
@@ -97,6 +102,7 @@ class Exchange:
     """Whether to stop as soon as an attempt may have been applied."""
     patience: float | None = None
     """Replaces `PATIENCE`."""
+    waits_for_sites: bool = False
     may_be_done: bool = False
     """Whether an attempt without a result may have been applied."""
 
@@ -116,8 +122,9 @@ class Exchange:
         while (left := ends - time.monotonic()) > 0:
             node, began = nodes.next(), time.monotonic()
             share = min(patience, left / 2 if left > 1 else left)
+            longest = min(left, max(share, SITES_PATIENCE)) if self.waits_for_sites else share
             # A request that no other node may get has all the remaining time.
-            timeout = httpx.Timeout(left if self.once else share, connect=share, pool=left)
+            timeout = httpx.Timeout(left if self.once else longest, connect=share, pool=left)
             try:
                 answer: httpx.Response = yield self.request(node, timeout)
                 error = self.error(answer)
