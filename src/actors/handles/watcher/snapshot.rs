@@ -5,11 +5,13 @@ use std::collections::BTreeMap;
 use serde_json::{Value, json};
 
 use crate::actors::handles::admin_handle::AdminHandle;
+use crate::actors::view::site_board::LinkTrouble;
 use crate::actors::view::standing::GoingDown;
 use crate::dynamo::health::Reachability;
 use crate::dynamo::membership::lifecycle::NodeState;
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::ring::Ring;
+use crate::dynamo::sites::{Linking, SiteName};
 use crate::metrics::counter::Label;
 use crate::metrics::operations::{Operation, Outcome};
 
@@ -23,6 +25,8 @@ pub(super) struct Snapshot {
     members: BTreeMap<NodeId, NodeState>,
     /// The reachability of the other members.
     conditions: BTreeMap<NodeId, Reachability>,
+    /// The other sites, each with the failure of the last call to it.
+    sites: BTreeMap<SiteName, Option<LinkTrouble>>,
     /// The number of hints for each node.
     hints: BTreeMap<String, u64>,
     /// Counters since the start, by the name of the event that reports an increase.
@@ -49,12 +53,15 @@ impl Snapshot {
         };
         let repaired: u64 = entropy.pairs.iter().map(|pair| pair.keys_repaired).sum();
         let hints = store.hints.iter();
+        let sites = view.linking().into_iter().flat_map(Linking::others);
+        let trouble = |site| node.records.sites().link(site, |it| it.trouble().cloned());
         Ok(Self {
             state: Some(view.state(node.standing().state)),
             epoch: view.epoch(),
             moving: ring.map_or(0, Ring::moving),
             conditions: members.keys().filter_map(condition).collect(),
             members,
+            sites: sites.map(|site| (site.clone(), trouble(site))).collect(),
             hints: hints
                 .map(|(target, kept)| (target.clone(), kept.count))
                 .collect(),
@@ -81,6 +88,7 @@ impl Snapshot {
         }
         self.members(now, &mut news);
         self.conditions(now, &mut news);
+        self.sites(now, &mut news);
         self.hints(now, &mut news);
         for (action, count) in &now.counters {
             let before = self.counters.get(action).copied().unwrap_or(0);
@@ -121,6 +129,19 @@ impl Snapshot {
                 (_, Reachability::Preferred) => continue,
             };
             news.push((action, json!({ "member": id.as_str() })));
+        }
+    }
+
+    fn sites(&self, now: &Self, news: &mut Vec<News>) {
+        for (site, trouble) in &now.sites {
+            match (self.sites.get(site).and_then(Option::as_ref), trouble) {
+                (None, Some(trouble)) => {
+                    let facts = json!({ "site": site.as_str(), "problem": trouble.to_string() });
+                    news.push(("site-down", facts));
+                }
+                (Some(_), None) => news.push(("site-up", json!({ "site": site.as_str() }))),
+                (None, None) | (Some(_), Some(_)) => {}
+            }
         }
     }
 
@@ -224,6 +245,22 @@ mod tests {
         for (change, expected) in rows {
             assert_eq!(told(&calm, change), expected);
         }
+    }
+
+    #[test]
+    fn a_site_gives_one_event_when_it_is_cut_off_and_one_when_it_is_back() {
+        let link = |problem: Option<&str>| Snapshot {
+            sites: [(id("us"), problem.map(|it| LinkTrouble::Broken(it.into())))].into(),
+            ..snapshot()
+        };
+        let (unlisted, up, down) = (snapshot(), link(None), link(Some("late")));
+        let cut_off = [("site-down", json!({"site": "us", "problem": "late"}))];
+        assert_eq!(up.changes(&down), cut_off);
+        assert_eq!(unlisted.changes(&down), cut_off);
+        assert_eq!(down.changes(&up), [("site-up", json!({"site": "us"}))]);
+        assert_eq!(down.changes(&link(Some("reset"))), []);
+        assert_eq!(down.changes(&unlisted), []);
+        assert_eq!(unlisted.changes(&up), []);
     }
 
     #[test]
