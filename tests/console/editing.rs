@@ -182,8 +182,8 @@ fn a_set(browser: &Browser, node: &Node) {
     let many: Vec<String> = (0..300).map(|n| format!("a{n}")).collect();
     write(node, "PATCH /v1/tags", &json!({"insert": many}));
     show_key(browser, "tags");
-    shows(browser, ".changeable", "200 of 302");
-    fill(browser, "#filter", "te");
+    shows(browser, ".total", "302 members");
+    fill(browser, ".filter", "te");
     lists(browser, ".entries code", "tea");
     confirm(browser, "#delete");
     shows(browser, "#found h3", "no value");
@@ -266,6 +266,7 @@ fn conflicts_of_fields_and_of_types_are_shown_and_resolved() {
 
     show_key(&browser, "mixed");
     shows(&browser, "#found h3", "2 values in conflict: set, map");
+    lists(&browser, ".entries :is(code, button)", "a b 1");
     browser.click(".keep");
     browser.wait("document.getElementById('sure').open");
     write(

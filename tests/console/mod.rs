@@ -9,7 +9,9 @@ use serde_json::{Value, json};
 
 mod editing;
 mod explorer;
+mod failures;
 mod live;
+mod pages;
 #[cfg(feature = "extra")]
 mod pictures;
 mod redis;

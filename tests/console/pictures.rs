@@ -4,6 +4,7 @@ use std::path::Path;
 
 use serde_json::json;
 
+use super::editing::{show_key, write};
 use super::explorer::conflict;
 use super::{Bench, distinct, in_zones, open, operator};
 use crate::support::Cluster;
@@ -45,6 +46,12 @@ fn pictures() {
     save(&browser, "console-phone.png");
 
     browser.screen(1440, 900, "dark");
+    let scores = json!({"scores": {
+        "ada": {"set": 9120}, "grace": {"set": 8750}, "alan": {"set": 8750},
+        "edsger": {"set": 7300}, "barbara": {"set": 6985},
+    }});
+    write(&cluster.nodes[0], "PATCH /v1/leaderboard", &scores);
+    show_key(&browser, "leaderboard");
     let new = cluster.add();
     new.extra
         .extend(["--auto-commit", "false", "--zone", "west"].map(str::to_owned));

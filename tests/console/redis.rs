@@ -17,7 +17,7 @@ fn send(client: &mut RedisConnection, commands: &[&str]) {
     }
 }
 
-fn browse(browser: &Browser, prefix: &str) {
+pub(crate) fn browse(browser: &Browser, prefix: &str) {
     fill(browser, "#key", prefix);
     browser.click("#browse");
 }

@@ -1,4 +1,4 @@
-//! The panel of sites.
+//! The panel of sites, and their events.
 
 use super::editing::shows;
 use super::open;
@@ -8,18 +8,24 @@ use crate::support::sites::two_sites;
 #[test]
 #[ignore = "make test-full, busy"]
 fn the_panel_shows_a_link_and_that_its_loss_blocks_the_clean_up() {
-    let [eu, mut us] = two_sites(1, &[], &["<img src=x>", "cart/"]);
+    let [eu, us] = two_sites(1, &[], &["<img src=x>", "cart/"]);
     let browser = Browser::start();
     open(&browser, &eu.cluster, "");
     shows(&browser, "#sites-own", "<img src=x>");
     browser.wait(r"/LINKED\s+\d+ ms/.test(document.querySelector('[data-site=us]').innerText)");
     shows(&browser, "[data-site=us]", "runs");
 
-    us.cluster.kill_all();
+    // Linking may have caused events too.
+    browser.eval("document.getElementById('events').replaceChildren()");
+    us.cut();
+    shows(&browser, "#events", "n1 is cut off from the site us: ");
     shows(&browser, "[data-site=us]", "UNREACHABLE");
     shows(&browser, "[data-site=us]", "blocked");
     shows(&browser, "#sites-problems", "until us is linked again");
     browser.screen(390, 844, "light");
     browser.wait("document.documentElement.scrollWidth === 390");
+    browser.eval("document.getElementById('events').replaceChildren()");
+    us.heal();
+    shows(&browser, "#events", "n1 reaches the site us again");
     assert_eq!(browser.complaints(), Vec::<String>::new());
 }

@@ -41,10 +41,24 @@ export async function ask(path, request = {}, milliseconds = 10000) {
 
 export const get = async (path, milliseconds = 5000) => JSON.parse(await ask(path, {}, milliseconds));
 
+// Fails if a partition has no available owner. Its fallbacks would answer a list, and leave out its keys.
+export const requireOwners = (prefix) => get("/v1/?mode=strict&quorum=1&limit=1&prefix=" + prefix);
+
+// The pages of a list of keys. Any of them may be empty.
+export async function* listPages(prefix, options) {
+  await requireOwners(prefix);
+  for (let behind = ""; behind !== null;) {
+    const page = await get(`/v1/?${options}&prefix=${prefix}${behind}`);
+    yield page;
+    behind = page.next === undefined ? null : "&after=" + escaped(page.next);
+  }
+}
+
 // Server-sent events, parsed here because EventSource cannot send a token. `tell` gets the data and the name of each.
-export async function stream(path, tell, signal) {
+export async function stream(path, tell, { signal, opened }) {
   const response = await fetch(path, { headers: headers(), signal, cache: "no-store" });
-  if (!response.ok) throw new Refused(response.status, null);
+  if (!response.ok) throw new Refused(response.status, await response.json().catch(() => null));
+  opened?.();
   const reader = response.body.pipeThrough(new TextDecoderStream()).getReader();
   let rest = "";
   for (;;) {

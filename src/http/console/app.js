@@ -137,6 +137,8 @@ function strip(cluster, under) {
     ["Under-replicated partitions", count(under), under > 0 ? "bad" : "good"],
     ["Reads in conflict, 1 min", share(conflicted), conflicted > 0 ? "busy" : "good"],
   ];
+  const silent = cluster.members.length - figures.length;
+  if (silent > 0) health.push(["Members not counted", count(silent), "bad"]);
   if (damaged > 0) health.push(["Damaged records", count(damaged), "bad"]);
   if ((cluster.ring?.moving ?? 0) > 0) health.push(["Transfers", bytes(moved) + "/s", "busy"]);
   tiles.push(make("dl", { class: "tile health" }, health.map(([name, value, tone]) =>

@@ -1,7 +1,7 @@
 // The panel for staged membership changes and running transfers. It is hidden if there are none.
 
 import { get } from "./api.js";
-import { ago, byId, bytes, count, counted, make, replace } from "./dom.js";
+import { ago, byId, bytes, count, counted, make, replace, say } from "./dom.js";
 import { swatch } from "./ring.js";
 
 const STEPS = { flipped: "in service", verified: "verified", pulling: "transferring", queued: "queued" };
@@ -13,19 +13,19 @@ export class Changes {
   }
 
   // Runs apart from the main poll, because these calls wait for unreachable members.
-  look(ring) {
+  async look(ring) {
     const [staged, moving] = [ring?.staged.length > 0, ring?.moving > 0];
     byId("changes").hidden = !staged && !moving;
     if (this.asking || (!staged && !moving)) return;
     this.asking = true;
-    this.ask(staged, moving).catch(() => null).finally(() => {
-      this.asking = false;
-    });
-  }
-
-  async ask(staged, moving) {
-    replace(byId("plan"), staged ? this.plan(await get("/cluster/plan")) : []);
-    replace(byId("transfers"), moving ? this.transfers(await get("/cluster/transfers")) : []);
+    try {
+      replace(byId("plan"), staged ? this.plan(await get("/cluster/plan")) : []);
+      replace(byId("transfers"), moving ? this.transfers(await get("/cluster/transfers")) : []);
+      say(byId("changes-failure"), "");
+    } catch (error) {
+      say(byId("changes-failure"), "The changes could not be read: " + error.message);
+    }
+    this.asking = false;
   }
 
   plan(plan) {

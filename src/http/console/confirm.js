@@ -1,6 +1,6 @@
 // The dialog that asks before a value is replaced or deleted.
 
-import { byId, say, visible } from "./dom.js";
+import { byId, clipped, say } from "./dom.js";
 
 const SHOWN = 300;
 
@@ -22,7 +22,7 @@ export function sure(question, text, verb) {
   answered(false);
   const dialog = byId("sure");
   say(byId("sure-title"), question);
-  say(byId("sure-text"), visible(text.length > SHOWN ? text.slice(0, SHOWN) + " …" : text));
+  say(byId("sure-text"), clipped(text, SHOWN));
   say(byId("sure-yes"), verb);
   dialog.returnValue = "no";
   dialog.showModal();

@@ -1,7 +1,7 @@
 // Export and import, in the format of the commands. Values are not parsed: JavaScript would round large numbers.
 
-import { ask, escaped } from "./api.js";
-import { counted, make, say } from "./dom.js";
+import { ask, escaped, requireOwners } from "./api.js";
+import { counted, make, say, sayFailure } from "./dom.js";
 import { fields, items } from "./values.js";
 
 // The size limit, since the browser holds the whole file in memory.
@@ -25,6 +25,7 @@ async function exported(prefix, tell) {
   const all = [];
   for (let behind = "", size = 0; behind !== null;) {
     const page = await ask(`/v1/?values=true&prefix=${prefix}${behind}`);
+    await requireOwners(prefix);
     size += page.length;
     if (size > LARGEST) throw new Error("the export exceeds 256 MiB. Use: quorate export");
     all.push(...lines(page));
@@ -75,7 +76,7 @@ async function imported(file, tell) {
 // The buttons below the keys of a prefix. `changed` is called after an import.
 export function copies(prefix, changed) {
   const note = make("span", { id: "copied", class: "quiet", role: "status" });
-  const run = (work, what) => work(what, (text) => say(note, text)).catch((error) => say(note, "Stopped: " + error.message));
+  const run = (work, what) => work(what, (text) => say(note, text)).catch((error) => sayFailure(note, "Stopped: " + error.message));
   const file = make("input", { id: "import-file", type: "file", hidden: true });
   file.addEventListener("change", async () => {
     await run(imported, file.files[0]);

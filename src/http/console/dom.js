@@ -43,11 +43,20 @@ export function say(element, text) {
   if (element.textContent !== text) element.textContent = text;
 }
 
+// Shows a failure in a note that otherwise has ordinary text. The next `say` or `replace` removes it.
+export function sayFailure(element, text) {
+  if (element.textContent !== text) replace(element, make("span", { class: "bad-text", role: "alert" }, text));
+}
+
 // Escapes invisible characters, including those that change the direction of text.
 export function visible(text) {
   return text.replace(/[\p{Cc}\p{Cf}\p{Zl}\p{Zp}\p{Co}\p{Cn}]/gu, (c) =>
     "\\u{" + c.codePointAt(0).toString(16).padStart(4, "0") + "}");
 }
+
+// The beginning of a text, made visible. It does not end with half a character.
+export const clipped = (text, length) =>
+  visible(text.length > length ? text.slice(0, length).replace(/\p{Cs}$/u, "") + " …" : text);
 
 // A key from a node: a string, or an object if the key is not UTF-8.
 export const keyText = (key) => visible(typeof key === "string" ? key : key.encoded);

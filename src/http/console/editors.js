@@ -4,6 +4,9 @@ import { button, controls, make, say, textField } from "./dom.js";
 import { addition, fieldChanges, scoreOf } from "./types.js";
 import { editable, fields, textValue } from "./values.js";
 
+// The limit of a plain value. A larger set or map is no starting point for one.
+const VALUE_BYTES = 2 ** 20;
+
 const textBox = (id) => make("textarea", { id, rows: "3", spellcheck: "false", dir: "ltr" });
 
 const seconds = (id, placeholder, label = "Expires in seconds") => [
@@ -68,7 +71,7 @@ export function edit(record) {
   const [first, all] = [record.values[0], record.values.length];
   const text = first.cut ? null : editable(first.text);
   const box = textBox("merged");
-  box.value = text?.text ?? (first.cut ? "" : first.text);
+  box.value = text?.text ?? (first.cut || first.bytes > VALUE_BYTES ? "" : first.text);
   const asJson = make("input", { id: "as-json", type: "checkbox", checked: text === null });
   asJson.addEventListener("change", () => {
     try {

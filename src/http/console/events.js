@@ -1,7 +1,7 @@
 // The event list: one sentence for each event of the node that serves this page.
 
 import { stream } from "./api.js";
-import { byId, make } from "./dom.js";
+import { byId, counted, make, say, visible } from "./dom.js";
 
 const KEPT = 200;
 
@@ -17,18 +17,18 @@ const SENTENCES = {
   "peer-down": (e) => ["bad", `${e.member} does not answer ${e.node}`],
   "peer-slow": (e) => ["busy", `${e.member} is slow, so it is asked last`],
   "peer-up": (e) => ["good", `${e.member} answers ${e.node} again`],
-  "hints-kept": (e) => ["busy", `${e.node} holds ${many(e.count, "hint")} for ${e.member}`],
+  "site-down": (e) => ["bad", `${e.node} is cut off from the site ${e.site}: ${visible(e.problem)}`],
+  "site-up": (e) => ["good", `${e.node} reaches the site ${e.site} again`],
+  "hints-kept": (e) => ["busy", `${e.node} holds ${counted(e.count, "hint")} for ${e.member}`],
   "hints-delivered": (e) => ["good", `${e.node} delivered all hints to ${e.member}`],
-  "read-repair": (e) => ["busy", `Read repair updated ${many(e.count, "replica")}`],
-  "anti-entropy-repair": (e) => ["busy", `Anti-entropy repaired ${many(e.count, "key")}`],
-  "damage-found": (e) => ["bad", `${many(e.count, "record")} on ${e.node} had a wrong checksum`],
-  "damage-mended": (e) => ["good", `${many(e.count, "damaged record")} restored from other owners`],
-  "quorum-not-met": (e) => ["bad", `${many(e.count, "operation")} missed the quorum`],
-  "overloaded": (e) => ["bad", `${many(e.count, "operation")} refused: too many in flight`],
+  "read-repair": (e) => ["busy", `Read repair updated ${counted(e.count, "replica")}`],
+  "anti-entropy-repair": (e) => ["busy", `Anti-entropy repaired ${counted(e.count, "key")}`],
+  "damage-found": (e) => ["bad", `${counted(e.count, "record")} on ${e.node} had a wrong checksum`],
+  "damage-mended": (e) => ["good", `${counted(e.count, "damaged record")} restored from other owners`],
+  "quorum-not-met": (e) => ["bad", `${counted(e.count, "operation")} missed the quorum`],
+  "overloaded": (e) => ["bad", `${counted(e.count, "operation")} refused: too many in flight`],
   "draining": (e) => ["busy", `${e.node} is shutting down`],
 };
-
-const many = (n, what) => `${n} ${what}${n === 1 ? "" : "s"}`;
 
 export class Events {
   constructor() {
@@ -44,9 +44,10 @@ export class Events {
         await stream("/events?after=" + this.last, (event) => {
           pause = 500;
           this.add(event);
-        });
+        }, { opened: () => say(byId("events-failure"), "") });
       } catch (error) {
         if (error.status === 401) return refused();
+        say(byId("events-failure"), "New events cannot be received: " + error.message);
       }
       await new Promise((go) => setTimeout(go, pause));
       pause = Math.min(pause * 2, 8000);

@@ -1,10 +1,10 @@
 // The key explorer: a key's owners, what each replica holds, and its values side by side. It follows their changes.
 
-import { get } from "./api.js";
-import { button, byId, bytes, decoded, make, micros, replace, say, typeName, visible } from "./dom.js";
+import { button, byId, bytes, clipped, decoded, make, micros, replace, say, sayFailure, typeName, visible } from "./dom.js";
 import { creation, edit, lifetime } from "./editors.js";
+import { COLLECTIONS, entries } from "./entries.js";
 import { Live, sleep } from "./live.js";
-import { OpenKey } from "./record.js";
+import { explore, OpenKey } from "./record.js";
 import { search } from "./redis.js";
 import { swatch } from "./ring.js";
 import { changeable } from "./types.js";
@@ -12,8 +12,16 @@ import { element } from "./values.js";
 
 // The interval of the check whether a click or a write has ended.
 const BUSY_MS = 50;
+// The most characters of a value in the table of replicas.
+const PREVIEW = 80;
 
-const state = ({ outcome, siblings }) => JSON.stringify([outcome, siblings]);
+const state = ({ failure, read }) => JSON.stringify([failure, read.siblings]);
+
+function preview({ tombstone, type, text, bytes: size }) {
+  if (tombstone) return "deleted";
+  if (text.length > PREVIEW) return `${typeName(type) ?? clipped(text, PREVIEW)} · ${bytes(size)}`;
+  return (type ? typeName(type) + " " : "") + visible(text);
+}
 
 export class Explorer {
   // `changed` is called after each write.
@@ -40,8 +48,7 @@ export class Explorer {
   // Opens the typed key, or the key of a Redis client that has this name.
   search() {
     const [typed, name] = [this.segment(), byId("key").value];
-    const show = (key) => this.look(key, key === typed ? name : decoded(key));
-    return search(typed, { isKey: true, show, isMissing: () => this.missing === typed });
+    return search(typed, true, (key, firstMatch) => this.look(key, key === typed ? name : decoded(key), firstMatch));
   }
 
   // The typed key as one path segment; null if it is empty or invalid.
@@ -58,37 +65,40 @@ export class Explorer {
       c.length === 3 && c[0] === "%" ? c.toUpperCase() : encodeURIComponent(c));
   }
 
-  async look(key = this.segment(), name = byId("key").value) {
+  // See `search` in redis.js for `firstMatch`.
+  async look(key = this.segment(), name = byId("key").value, firstMatch = null) {
     this.live?.stop();
-    [this.wanted, this.missing] = [key, undefined];
+    if (key !== this.wanted) say(this.note(), "Reading …");
+    this.wanted = key;
     this.found.setAttribute("aria-live", "polite");
-    if (key === null) return this.tell("Type a key first.");
+    if (key === null) return say(this.note(), "Type a key first.");
     try {
-      const found = await get("/explore?key=" + key);
+      const found = await explore(key).catch((error) => ({ error }));
+      // A token may cover only the keys of a Redis database.
+      const isMissing = found.error ? found.error.status === 403 : !found.failure && found.read.siblings.length === 0;
+      const match = isMissing && await firstMatch;
       // The user may have opened another key in the meantime.
       if (key !== this.wanted) return;
-      if (found.read.outcome === "not_found") this.missing = key;
+      if (match) return this.look(match, decoded(match));
+      if (found.error) throw found.error;
       this.show(key, name, found);
       this.live?.stop();
       this.live = new Live(key, () => this.update(key, name), true);
     } catch (error) {
-      if (key !== this.wanted) return;
-      // A token may cover only the keys of a Redis database.
-      if (error.status === 403) this.missing = key;
-      this.tell(error.message);
+      if (key === this.wanted) sayFailure(this.note(), "The key could not be read: " + error.message);
     }
   }
 
   // Shows what other clients have written. An edit keeps its form, and with it the clock of the values that it began with.
   async update(key, name) {
     const { signal } = this.live.stopped;
-    const found = await get("/explore?key=" + key).catch((error) => ({ error }));
+    const found = await explore(key).catch((error) => ({ failure: error.message }));
     while (!signal.aborted && (this.record.isBusy || this.found.matches(":active"))) await sleep(BUSY_MS);
     if (signal.aborted) return;
-    if (found.error) return say(this.outdated, "The values may be out of date: " + found.error.message);
-    if (state(found.read) === this.state) return say(this.outdated, "");
+    if (found.read && state(found) === this.state) return say(this.outdated, "");
+    if (found.failure) return sayFailure(this.outdated, "This may be out of date. The key could not be read again: " + found.failure);
     if (this.inputs() !== this.untouched || this.found.querySelector(".merge[open], #refused:not(:empty)")) {
-      if (this.outdated.childElementCount > 0) return;
+      if (byId("reload")) return;
       return replace(this.outdated, "This key has changed. ",
         button("Drop the edit and reload", () => this.refresh(key, name), { id: "reload" }));
     }
@@ -99,9 +109,10 @@ export class Explorer {
     if (focused !== null) this.focus(focused, { preventScroll: true });
   }
 
-  // The contents of all fields, as text.
+  // The contents of all fields that edit the key, as text.
   inputs() {
-    return JSON.stringify([...this.found.querySelectorAll("input, select, textarea")].map((one) => [one.value, one.checked]));
+    const fields = this.found.querySelectorAll("input:not(.paging *), select, textarea");
+    return JSON.stringify([...fields].map((one) => [one.value, one.checked]));
   }
 
   focus(id, options) {
@@ -117,16 +128,19 @@ export class Explorer {
     if (document.activeElement === document.body) this.focus(focused);
   }
 
-  tell(text) {
-    replace(this.found, make("p", { class: "note" }, text));
+  // Puts an empty note in place of the key.
+  note() {
+    replace(this.found, make("p", { class: "note" }));
+    return this.found.firstChild;
   }
 
   show(key, name, found) {
-    const { siblings, outcome, took_us: took, acks } = found.read;
-    const record = new OpenKey(key, name, found.read, () => this.refresh(key, name));
+    const { siblings, took_us: took, acks } = found.read;
+    const record = new OpenKey(key, name, found.read, () => this.refresh(key, name), this.record);
     const outdated = make("p", { id: "outdated", class: "note busy-text", role: "status" });
     const parts = [
-      make("h3", { tabindex: "-1" }, make("bdi", { class: "key" }, visible(name)), " ", make("span", { class: "quiet" }, this.verdict(found))),
+      make("h3", { tabindex: "-1" }, make("bdi", { class: "key" }, visible(name)), " ",
+        make("span", { class: found.failure ? "bad-text" : "quiet" }, this.verdict(found))),
       make("p", { class: "note" },
         `Partition ${found.partition}, hash ${found.hash}, epoch ${found.epoch}. `,
         `Read in ${micros(took)}${acks ? ", " + acks : ""}.`),
@@ -135,29 +149,34 @@ export class Explorer {
       parts.push(
         make("div", { class: "siblings" }, siblings.map((one, i) => this.sibling(record, one, i))),
         make("div", {}, record.alert, siblings.length > 1 || !siblings[0].type ? edit(record) : null, lifetime(record)));
-    } else if (outcome === "not_found") {
+    } else if (!found.failure) {
       parts.push(make("div", {}, creation(record), record.alert));
     }
     replace(this.found, parts, outdated, this.replicas(found));
-    Object.assign(this, { record, outdated, state: state(found.read), untouched: this.inputs() });
+    Object.assign(this, { record, outdated, state: state(found), untouched: this.inputs() });
   }
 
   verdict(found) {
     const siblings = found.read.siblings.length;
-    if (found.read.outcome === "not_found") return "no value";
-    if (found.read.outcome !== "done") return "could not be read: " + found.read.outcome.replaceAll("_", " ");
+    if (found.failure) return "could not be read: " + found.failure;
+    if (siblings === 0) return "no value";
     if (siblings === 1) return typeName(found.read.siblings[0].type) ?? "one value";
     const types = new Set(found.read.siblings.map((one) => typeName(one.type) ?? "plain value"));
     return `${siblings} values in conflict` + (types.size > 1 ? ": " + [...types].join(", ") : "");
   }
 
+  content(record, one, number) {
+    if (one.type && !one.cut && record.values.length === 1) return changeable(record, one);
+    if (one.type in COLLECTIONS && !one.cut) return make("div", { class: "typed" }, entries(record, one));
+    return element(one, record.pager(number));
+  }
+
   sibling(record, one, number) {
-    const isAlone = record.values.length === 1;
-    const keep = !isAlone && !one.cut
+    const keep = record.values.length > 1 && !one.cut
       ? button("Keep this value", record.handler(() => record.keep(one)), { class: "keep" })
       : null;
     return make("article", { class: "sibling", "aria-label": `Value ${number + 1}` },
-      isAlone && one.type && !one.cut ? changeable(record, one) : element(one),
+      this.content(record, one, number),
       make("footer", {},
         one.type ? make("span", { class: "tag" }, typeName(one.type)) : null,
         make("span", { class: "quiet", title: "ID of the write: incarnation, epoch, sequence number" }, `${bytes(one.bytes)} · ${one.dot}`),
@@ -187,8 +206,6 @@ export class Explorer {
   held(replica) {
     if (replica.why !== null) return make("span", { class: "bad-text" }, replica.why);
     if (replica.siblings.length === 0) return make("span", { class: "quiet" }, "nothing");
-    return replica.siblings.map((one) =>
-      make("code", { class: "value", title: one.dot },
-        one.type ? typeName(one.type) + " " : null, one.tombstone ? "deleted" : visible(one.text) + (one.cut ? " …" : "")));
+    return replica.siblings.map((one) => make("code", { class: "value", title: one.dot }, preview(one)));
   }
 }

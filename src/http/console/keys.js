@@ -1,8 +1,8 @@
 // The key browser. It groups keys like folders, at slashes or in a Redis database at colons, and follows their changes.
 
-import { escaped, get } from "./api.js";
+import { escaped, listPages } from "./api.js";
 import { copies } from "./copies.js";
-import { button, byId, bytes, decoded, keyText, make, replace, say, typeName, visible } from "./dom.js";
+import { button, byId, bytes, decoded, keyText, make, replace, say, sayFailure, typeName, visible } from "./dom.js";
 import { Live } from "./live.js";
 import { DATABASE, search } from "./redis.js";
 
@@ -25,16 +25,16 @@ export class Keys {
     byId("browse").addEventListener("click", () => {
       const prefix = typed();
       if (prefix === this.listing?.prefix) return this.close();
-      const isMissing = () => this.listing?.prefix === prefix && this.listing.rows.size === 0;
-      return search(prefix, { isKey: false, show: (one) => this.enter(one), isMissing });
+      return search(prefix, false, (one, firstMatch) => this.enter(one, firstMatch));
     });
   }
 
-  async enter(prefix) {
+  // See `search` in redis.js for `firstMatch`.
+  async enter(prefix, firstMatch) {
     this.close();
-    this.listing = { prefix, pages: 1, rows: new Map() };
+    this.listing = { prefix, firstMatch, pages: 1, rows: new Map() };
     this.list = make("ul", { class: "names" });
-    this.note = make("p", { class: "note", role: "status" });
+    this.note = make("p", { class: "note", role: "status" }, "Listing …");
     this.more = button("More", () => {
       this.listing.pages += 1;
       this.refresh();
@@ -72,22 +72,33 @@ export class Keys {
     return make("button", { type: "button", class: "plain-button", onclick }, make("bdi", {}, text));
   }
 
-  async load(listing) {
-    const pages = [];
-    try {
-      for (let behind = ""; behind !== null && pages.length < listing.pages;) {
-        pages.push(await get(`/v1/?delimiter=${delimiter(listing.prefix)}&limit=${AT_ONCE}&prefix=${listing.prefix}${behind}`));
-        behind = pages.at(-1).next === undefined ? null : "&after=" + escaped(pages.at(-1).next);
-      }
-    } catch (error) {
-      if (listing === this.listing) say(this.note, "The keys cannot be listed: " + error.message);
-      return;
+  async pages({ prefix, pages: wanted }) {
+    const entries = [];
+    let read = 0;
+    for await (const { prefixes, keys, next } of listPages(prefix, `delimiter=${delimiter(prefix)}&limit=${AT_ONCE}`)) {
+      entries.push(...prefixes.map((key) => ({ key, isFolder: true })), ...keys);
+      read += 1;
+      if (read === wanted) return { entries, hasMore: next !== undefined };
     }
-    // The user may have opened another prefix in the meantime.
-    if (listing !== this.listing) return;
-    this.show(listing, pages.flatMap((page) => [...page.prefixes.map((key) => ({ key, isFolder: true })), ...page.keys]));
-    if (pages.at(-1).next === undefined) say(this.note, listing.rows.size === 0 ? "No keys." : "");
-    else if (!this.more.isConnected) replace(this.note, this.more);
+    return { entries, hasMore: false };
+  }
+
+  async load(listing) {
+    try {
+      const { entries, hasMore, error } = await this.pages(listing).catch((error) => ({ error }));
+      // A token may cover only the keys of a Redis database.
+      const match = (error ? error.status === 403 : entries.length === 0) && await listing.firstMatch;
+      // The user may have opened another prefix in the meantime.
+      if (listing !== this.listing) return;
+      if (match) return this.enter(match);
+      if (error) throw error;
+      listing.firstMatch = null;
+      this.show(listing, entries);
+      if (!hasMore) say(this.note, entries.length === 0 ? "No keys." : "");
+      else if (!this.more.isConnected) replace(this.note, this.more);
+    } catch (error) {
+      if (listing === this.listing) sayFailure(this.note, "The keys cannot be listed: " + error.message);
+    }
   }
 
   // Rows that stay keep their elements, so that a change takes away neither the focus nor a click.

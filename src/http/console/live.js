@@ -7,6 +7,9 @@ const MOST_KEYS = 10000;
 // How often a prefix is listed while it is not watched, and the shortest time between two lists.
 const POLL_MS = 3000;
 const PAUSE_MS = 300;
+// A large key that keeps changing must not keep the nodes and the page busy, so a slow read is followed by a longer pause.
+const PAUSE_PER_READ = 4;
+const LONGEST_PAUSE_MS = 10000;
 
 export const sleep = (milliseconds) => new Promise((go) => setTimeout(go, milliseconds));
 
@@ -43,7 +46,7 @@ export class Live {
       if (!isReady && event === "put") keys += 1;
       this.isLarge = keys > MOST_KEYS;
       if (this.isLarge) this.connection.abort();
-    }, this.connection.signal);
+    }, { signal: this.connection.signal });
   }
 
   // All changes that arrive during one list lead to one more.
@@ -53,8 +56,9 @@ export class Live {
     this.isListing = true;
     while (this.isStale && !this.stopped.signal.aborted) {
       this.isStale = false;
+      const began = performance.now();
       await this.list();
-      await sleep(PAUSE_MS);
+      await sleep(Math.min(Math.max(PAUSE_MS, (performance.now() - began) * PAUSE_PER_READ), LONGEST_PAUSE_MS));
     }
     this.isListing = false;
   }

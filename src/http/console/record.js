@@ -3,14 +3,35 @@
 import { ask, get, Refused } from "./api.js";
 import { sure } from "./confirm.js";
 import { make, say } from "./dom.js";
+import { Pager } from "./pager.js";
 
 const CHANGED = "Not written: the key has changed. Reload it and try again.";
 
+// The answer for a large key has many megabytes.
+const EXPLORE_MS = 30000;
+
+// Reads a key and its replicas. `failure` says why its values are unknown, and is null if they are known.
+export async function explore(segment) {
+  const found = await get("/explore?key=" + segment, EXPLORE_MS);
+  const { outcome } = found.read;
+  if (outcome !== "not_found") return { ...found, failure: outcome === "done" ? null : outcome.replaceAll("_", " ") };
+  // Fallbacks make a quorum too, but they hold no earlier writes.
+  const hasOwner = found.replicas.some(({ role, why }) => role !== "fallback" && why === null);
+  return { ...found, failure: hasOwner ? null : "no owner is available" };
+}
+
 export class OpenKey {
-  // `read` is the result that is shown. `written` is called after each write.
-  constructor(segment, name, read, written) {
+  // `read` is the result that is shown. `written` is called after each write. `previous` was shown before.
+  constructor(segment, name, read, written, previous) {
     Object.assign(this, { segment, name, written, values: read.siblings, clock: read.clock });
+    this.pagers = previous?.segment === segment ? previous.pagers : new Map();
     this.alert = make("p", { id: "refused", class: "note bad-text", role: "alert" });
+  }
+
+  // The pager for a part of this key.
+  pager(part) {
+    if (!this.pagers.has(part)) this.pagers.set(part, new Pager());
+    return this.pagers.get(part);
   }
 
   // The seconds until the last of these values expires; empty if one of them never does.
@@ -59,7 +80,7 @@ export class OpenKey {
 
   // Changes a counter, set or map, unless the key has been deleted in the meantime.
   change(body) {
-    return this.send("PATCH", body, { headers: { "if-match": "*" } });
+    return this.send("PATCH", body, { headers: { "if-match": "*", prefer: "return=minimal" } });
   }
 
   // Replaces exactly the values shown. A plain value written in the meantime stays as a sibling.
@@ -73,7 +94,8 @@ export class OpenKey {
     if (!one.type) return this.replace(one.text, this.secondsLeft(), question, one.text, "Keep");
     if (!(await sure(question, one.text, "Keep"))) return undefined;
     // Only an import writes a whole counter, set or map. It takes no condition, so the key is compared first.
-    const { read } = await get("/explore?key=" + this.segment);
+    const { read, failure } = await explore(this.segment);
+    if (failure) throw new Error("Not written: the key could not be read: " + failure);
     if (JSON.stringify(read.siblings) !== JSON.stringify(this.values)) throw new Error(CHANGED);
     const rest = JSON.stringify({ key: { encoded: this.segment }, type: one.type, expires: [one.expires] });
     const line = `{"value":[${one.text.replace(/[\r\n]/g, " ")}],${rest.slice(1)}`;

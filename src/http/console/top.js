@@ -1,7 +1,7 @@
 // The panel of the hottest keys and the slowest requests of all members.
 
 import { escaped, get } from "./api.js";
-import { ago, button, byId, count, keyText, make, micros, replace, say } from "./dom.js";
+import { ago, button, byId, count, keyText, make, micros, replace, say, sayFailure } from "./dom.js";
 
 const EVERY_MS = 2000;
 
@@ -26,7 +26,7 @@ export class Top {
       // A row that is replaced during a click would lose it.
       if (!this.panel.matches(":active")) this.show(top);
     } catch (error) {
-      say(byId("top-note"), "These lists may be out of date: " + error.message);
+      sayFailure(byId("top-note"), "These lists could not be updated: " + error.message);
     }
     this.next = performance.now() + EVERY_MS;
   }

@@ -1,9 +1,14 @@
-// Renders a value: long JSON as a collapsible tree, an image as an image, and plain text unchanged.
+// Renders a plain value: JSON as a collapsible tree, an image as an image, and text or long JSON in pages.
 
-import { make, visible } from "./dom.js";
+import { make, say, visible } from "./dom.js";
 
-const SHOWN = 4000;
+// The most characters of JSON that is shown unchanged, and as a tree.
 const IN_A_LINE = 60;
+const IN_A_TREE = 4000;
+// Deeper levels get no further indentation, which would multiply the size of the text.
+const INDENTED_LEVELS = 12;
+// A page has 20 lines. A long line counts once for every 100 characters.
+const PAGE = /(?:[^\n]{1,100}\n?|\n){1,20}/gu;
 
 const TOKENS = /"[^"\\]*(?:\\.[^"\\]*)*"|[{}[\],:]|[^\s{}[\],:"]+/gs;
 
@@ -83,17 +88,47 @@ export function editable(json) {
   return { text: inBox, store: (edited) => encode(edited.replaceAll("\n", end)) };
 }
 
-export function element(one) {
-  const plain = one.cut || one.type ? null : typed(one.text);
+// JSON with one item on each line. Numbers and strings keep their text.
+function indented(json) {
+  let depth = 0;
+  return json.match(TOKENS).map((token, at, all) => {
+    const [opens, closes] = ["{[".includes(token), "}]".includes(all[at + 1])];
+    depth += opens - closes;
+    if (token === "," || opens !== closes) return token + "\n" + "  ".repeat(Math.min(depth, INDENTED_LEVELS));
+    return token === ":" ? ": " : token;
+  }).join("");
+}
+
+function isDocument(text) {
+  try {
+    return JSON.parse(text) instanceof Object;
+  } catch {
+    return false;
+  }
+}
+
+// Long JSON as `text` for reading. The `note` tells a string from its content.
+export function readable(json) {
+  if (!json.trimStart().startsWith('"')) return { text: indented(json) };
+  const text = JSON.parse(json);
+  return isDocument(text) ? { text: indented(text), note: "JSON in a string" } : { text, note: "a string" };
+}
+
+export function paged({ text, note }, pager) {
+  const place = make("pre", { dir: "ltr" });
+  pager.show(text.match(PAGE) ?? [""], 1, ([page]) => say(place, page.split("\n").map(visible).join("\n")));
+  return make("div", { class: "paged" },
+    make("div", { class: "line paging", hidden: !note && pager.pages === 1 }, make("span", { class: "quiet" }, note), pager.controls), place);
+}
+
+export function element({ text, cut }, pager) {
+  const plain = cut ? null : typed(text);
   if (plain !== null && /^image\/[a-z0-9.+-]+$/i.test(plain.type)) {
     return make("img", { alt: "The value, a picture", src: `data:${plain.type};base64,${plain.base64}` });
   }
-  let text = one.text;
   if (plain !== null && (/^text\//i.test(plain.type) || decoded(plain) !== null)) {
-    text = new TextDecoder().decode(Uint8Array.from(plain.bytes, (c) => c.charCodeAt(0)));
-  } else if (!one.cut && text.length > IN_A_LINE && text.length <= SHOWN) {
-    return tree(text);
+    return paged({ text: new TextDecoder().decode(Uint8Array.from(plain.bytes, (c) => c.charCodeAt(0))) }, pager);
   }
-  const lines = (text.length > SHOWN ? text.slice(0, SHOWN) + " …" : text).split("\n");
-  return make("pre", { tabindex: "0", dir: "ltr" }, lines.map(visible).join("\n"));
+  if (cut || text.length <= IN_A_LINE) return paged({ text }, pager);
+  return text.length <= IN_A_TREE && isDocument(text) ? tree(text) : paged(readable(text), pager);
 }

@@ -12,7 +12,7 @@ const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; i
 const PAGE: (&str, &str) = ("/", include_str!("../console/index.html"));
 
 /// The files of the page, by their paths.
-const ASSETS: [(&str, &str); 23] = [
+const ASSETS: [(&str, &str); 25] = [
     ("/console/style.css", include_str!("../console/style.css")),
     ("/console/icon.svg", include_str!("../console/icon.svg")),
     ("/console/app.js", include_str!("../console/app.js")),
@@ -22,6 +22,7 @@ const ASSETS: [(&str, &str); 23] = [
     ("/console/copies.js", include_str!("../console/copies.js")),
     ("/console/dom.js", include_str!("../console/dom.js")),
     ("/console/editors.js", include_str!("../console/editors.js")),
+    ("/console/entries.js", include_str!("../console/entries.js")),
     ("/console/events.js", include_str!("../console/events.js")),
     (
         "/console/explorer.js",
@@ -31,6 +32,7 @@ const ASSETS: [(&str, &str); 23] = [
     ("/console/keys.js", include_str!("../console/keys.js")),
     ("/console/live.js", include_str!("../console/live.js")),
     ("/console/members.js", include_str!("../console/members.js")),
+    ("/console/pager.js", include_str!("../console/pager.js")),
     ("/console/record.js", include_str!("../console/record.js")),
     ("/console/redis.js", include_str!("../console/redis.js")),
     ("/console/ring.js", include_str!("../console/ring.js")),

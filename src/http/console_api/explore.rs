@@ -20,6 +20,7 @@ use crate::http::api_error::{ApiError, Code};
 use crate::http::client_api::ClientApi;
 use crate::http::correlation::trace_of;
 use crate::http::request_parts::{key, parameter};
+use crate::limits::ENTRIES_BYTES;
 use crate::metrics::counter::Label;
 use crate::metrics::operations::Outcome;
 use crate::wire::trace::TraceId;
@@ -27,8 +28,8 @@ use crate::wire::value;
 
 /// The most bytes shown of one value on one replica.
 const PREVIEW_BYTES: usize = 4 * 1024;
-/// The most bytes shown of all values of a read.
-const READ_BYTES: usize = 4 * 1024 * 1024;
+/// The most bytes shown of all values of a read. A merge may take a set or map beyond its limit.
+const READ_BYTES: usize = 2 * ENTRIES_BYTES;
 
 pub(super) async fn explore(
     request: HttpRequest,
