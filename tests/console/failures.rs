@@ -62,7 +62,7 @@ fn a_key_without_its_owners_is_neither_missing_nor_changed() {
     show_key(&browser, &key);
     fill(&browser, "#lifetime", "60");
     cluster.nodes[1].kill();
-    shows(&browser, "#strip", "Members not counted");
+    shows(&browser, "#strip", "(1/2 nodes)");
     // A hidden tab ends its watch, and reads the key again when it returns.
     browser.eval("document.dispatchEvent(new Event('visibilitychange'))");
     shows(&browser, "#outdated .bad-text", "could not be read again");

@@ -10,9 +10,9 @@ use crate::support::{Client, Cluster};
 
 const ROWS: &str = "[...document.querySelectorAll('.names li')].map(e => e.textContent).join('|')";
 
-/// Long timers never fire, so only a watch can update the list.
+/// The timer of `POLL_MS` in `live.js` never fires, so only a watch can update the list.
 const WITHOUT_POLLING: &str = "{ const real = setTimeout; window.polls = false; \
-    window.setTimeout = (go, ms) => (ms < 2000 || polls ? real(go, ms) : 0) }";
+    window.setTimeout = (go, ms) => (ms !== 3000 || polls ? real(go, ms) : 0) }";
 
 /// Each watch gets more keys than the page accepts, and then nothing.
 const WITH_A_LARGE_PREFIX: &str = "{ const real = fetch; polls = true; \

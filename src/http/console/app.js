@@ -130,15 +130,14 @@ function strip(cluster, under) {
   const repairs = history.sum((f) => f.read_repairs + f.keys_repaired);
   const damaged = figures.reduce((sum, f) => sum + f.damaged[0] - f.damaged[1], 0);
   const moved = history.sum((f) => f.background.transfers ?? 0);
+  const partial = figures.length < cluster.members.length ? ` (${figures.length}/${cluster.members.length} nodes)` : "";
   const health = [
-    ["Hints held", count(kept), kept > 0 ? "busy" : "good"],
-    ["Repairs", rate(repairs) + "/s", repairs > 0 ? "busy" : "good"],
+    ["Hints held", count(kept) + partial, kept > 0 ? "busy" : "good"],
+    ["Repairs", rate(repairs) + "/s" + partial, repairs > 0 ? "busy" : "good"],
     ["Partitions that differ", count(differing), differing > 0 ? "busy" : "good"],
     ["Under-replicated partitions", count(under), under > 0 ? "bad" : "good"],
     ["Reads in conflict, 1 min", share(conflicted), conflicted > 0 ? "busy" : "good"],
   ];
-  const silent = cluster.members.length - figures.length;
-  if (silent > 0) health.push(["Members not counted", count(silent), "bad"]);
   if (damaged > 0) health.push(["Damaged records", count(damaged), "bad"]);
   if ((cluster.ring?.moving ?? 0) > 0) health.push(["Transfers", bytes(moved) + "/s", "busy"]);
   tiles.push(make("dl", { class: "tile health" }, health.map(([name, value, tone]) =>
