@@ -1,4 +1,8 @@
 //! Compiles the Lua 5.1 of the crate `lua-src`, with corrections.
+//!
+//! Redis's other corrections do not apply. `lua-src` checks the stack of vararg calls, `unpack` is
+//! guarded, and a script is too short to overflow the lexer. `cjson`, `cmsgpack`, `struct` and
+//! `bit` are Rust. No script can load code, set a finaliser or change a basic type's metatable.
 
 use std::error::Error;
 use std::path::{Path, PathBuf};

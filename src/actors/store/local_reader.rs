@@ -1,6 +1,6 @@
 //! Reads of this node's own records, straight from the engine: they do not queue behind the
 //! writer, and see everything that was acknowledged. Those that may wait for the disk run in the
-//! read pool.
+//! read pool. A second pool joins the rows of large records, so that they delay no small read.
 
 mod backup;
 mod hints;

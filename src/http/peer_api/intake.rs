@@ -3,6 +3,8 @@
 //!
 //! A batch waits only for other batches, which wait only for this node's store. It must not wait for
 //! clients, since they may be waiting for its sender.
+//!
+//! The limit is needed because a sender may have more memory and more workers than this node.
 
 use std::pin::pin;
 use std::time::Duration;

@@ -3,6 +3,8 @@
 //!
 //! A name's row follows from its hash. The rows grow in number one at a time, each new one taking half
 //! of an old one (linear hashing: Litwin, 1980), so no change rewrites them all.
+//!
+//! Rows need no cache of decoded records, so many large keys in use cost no more memory than one.
 
 mod shares;
 #[cfg(test)]

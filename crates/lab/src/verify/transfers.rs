@@ -2,6 +2,9 @@
 //!
 //! An account is a hash whose fields `in` and `out` sum its credits and debits. Each amount is unique
 //! in its bank, so the sums show which transfers they include.
+//!
+//! A probe misses locks shorter than 2.3 s. A script without a reply is not probed, since it may
+//! still run.
 
 use std::cell::{Cell, RefCell};
 use std::time::Duration;

@@ -8,6 +8,9 @@
 //! The engine accepts no strategy of ours, so its own is steered through its parameters. If a worker
 //! changes the levels meanwhile, it may choose another merge, but always one that is safe for the data.
 //! Only [`PieceStep::gather`] moves tables by itself.
+//!
+//! A piece that exceeds the free space is skipped, which can leave garbage in a store of several
+//! hundred times that space.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -1,5 +1,10 @@
 //! The parts of counters, sets and maps, and the lifetime of a key. They live under the record's one
 //! context, and merge by the rule of siblings.
+//!
+//! A counter has one share for each writer. A plain number remains a sibling and serves as the
+//! base: as a share, it would count once for each side of a cut. Only an owner that holds a share
+//! can leave the offset of its removal, so a clock that was read from entries is a condition, and
+//! goes to the deciding owner. Merging is associative within the limit on offsets.
 
 use std::cmp::{Ordering, Reverse};
 

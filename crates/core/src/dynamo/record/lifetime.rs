@@ -8,6 +8,11 @@
 //!    the stated lifetimes that overlap it, so it prolongs none.
 //! 6. The last life that has ended stays in the record, and ends what arrives late.
 //! 7. A plain integer is a counter's base, and its expiry is a life.
+//!
+//! A renewal keeps the beginning of its life, or two that arrive together would come too late. A
+//! change that knows no lifetime states none, or a fallback would make a session permanent. A
+//! decision's time is not before any timestamp of its record that is at most 0.5 s ahead, or a slow
+//! clock would write into a life that is over.
 
 use super::{Content, Item, Sibling, State, ValueType};
 use crate::dynamo::version::{Context, Dot};

@@ -1,5 +1,13 @@
 //! The feature level: the forms of records and messages that every member can read. It is part of
 //! the ring, so that all nodes agree.
+//!
+//! Each call names the level that its program reads (`x-quorate-level`) and that of its ring
+//! (`x-quorate-protocol`, counted from 1). It is refused unless each side reads the other's ring. A
+//! node marks its directory before it stores a ring of a higher level, and never installs a lower
+//! one.
+//!
+//! Below `lifetimes`, changes keep the rules and formats of `operations`, because a node of that
+//! level would apply an ended life to new items and remove them.
 
 use serde::{Deserialize, Serialize};
 

@@ -7,6 +7,9 @@
 //!
 //! Marks follow the site's time. A site that has gone back to a copy of its disks does not remember its
 //! later marks, and calls that carry them may still arrive.
+//!
+//! A site that joins takes the floors of all others, since its source may be an older copy. The
+//! revisions of other sites stay in memory, since a node that restarts compares anyway.
 
 use std::collections::BTreeMap;
 

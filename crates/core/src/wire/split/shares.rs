@@ -1,5 +1,7 @@
 //! Where the latest additions to a large record are. Its removal leaves offsets for just those, so with this
 //! note in the head it reads only their rows.
+//!
+//! Release 0.4.0 drops the note when it changes the record, and the removal then reads all rows.
 
 use serde::{Deserialize, Serialize};
 

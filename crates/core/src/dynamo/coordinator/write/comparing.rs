@@ -4,6 +4,12 @@
 //!
 //! Whatever goes wrong, a quorum read follows: an owner fails or is slow, the deciding owner lacks a
 //! write, or another owner must decide.
+//! The merged state then travels with the write, because deciding first and repairing afterwards
+//! could empty a key.
+//!
+//! At N = 3 and R = 2 a compared write needs two calls from an owner that does not decide, three
+//! from the one that does, and four from any other node. Forwarding the request to the deciding
+//! owner would need four, three and four.
 
 use super::{WriteCommand, WriteEvent, WritePhase, WriteStep};
 use crate::dynamo::coordinator::{Applied, Failure, Knowledge};

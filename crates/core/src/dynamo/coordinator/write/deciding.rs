@@ -1,5 +1,10 @@
 //! The phase in which one owner decides a write. If that owner fails, the next one is asked, except
 //! for a change that may have been applied.
+//!
+//! A write without a clock replaces the owner's values only until the attempt's deadline, in
+//! cluster time. Later it replaces only what a quorum read has found, so a node that does not know
+//! the time can still write. A fallback decides each hint under its own writer, so dots never
+//! collide.
 
 use std::sync::Arc;
 use std::time::Duration;
