@@ -56,6 +56,8 @@ spec:
         - name: quorate
           image: quorate
           args: [server]
+          # Commands in the container write their files here, since all else is read-only.
+          workingDir: /var/lib/quorate
           env:
             - name: QUORATE_NAME
               valueFrom: { fieldRef: { fieldPath: metadata.name } }
@@ -83,6 +85,7 @@ spec:
             - { name: QUORATE_CLIENT_TOKENS_FILE, value: /secrets/client-tokens }
             # For commands in the container, such as `quorate status`.
             - { name: QUORATE_TOKEN_FILE, value: /secrets/operator-token }
+            - { name: TMPDIR, value: /var/lib/quorate }
           ports:
             - { name: client, containerPort: 8080 }
             - { name: admin, containerPort: 8081 }

@@ -150,9 +150,10 @@ class Pod:
         security = self.spec["securityContext"]
         user = [f"--setuid={security['runAsUser']}", f"--setgid={security['runAsGroup']}"]
         inside = ["nsenter", f"--target={self.process.pid}", "--mount", "--root", *user]
+        inside += ["env", f"--chdir={self.container.get('workingDir', '/')}", "PATH=/:/usr/bin"]
         with open(WORK / "user.log", "a") as log:
             done = subprocess.run(
-                [*inside, "/quorate", *command[1:]],
+                [*inside, *command],
                 env=self.environment(), text=True, stdout=subprocess.PIPE, stderr=log,
             )
         if done.returncode:
@@ -264,7 +265,9 @@ class Kubernetes:
                 self.wait(int(condition.removeprefix("--for=jsonpath={.status.availableReplicas}=")))
             case ["exec", "-it", *rest]:
                 return self.kubectl("exec", *rest)
-            case ["exec", pod, "--", "quorate", *_]:
+            case [*command, ">", file]:
+                Path(file).write_text(self.kubectl(*command))
+            case ["exec", pod, "--", *_]:
                 pod = next(it for it in self.pods if it.name == pod)
                 return pod.run(words[3:])
             case ["delete", "pvc", claim]:
@@ -403,6 +406,37 @@ def check_update(kubernetes: Kubernetes, client: Client) -> None:
     ok("an update restarts no pod while another one is down")
 
 
+def open_site_listeners(kubernetes: Kubernetes) -> None:
+    """Adds the README's settings for sites to the pods that start from now on. Each pod advertises itself."""
+    lines = (HERE / "README.md").read_text().split("```yaml")[1].split("```")[0]
+    kubernetes.spec["containers"][0]["env"] += yaml.safe_load(lines.replace("192.0.2.1", "0.0.0.0"))
+    (WORK / "secrets/site-secret").write_text(os.urandom(32).hex())
+
+
+def check_rejoin(kubernetes: Kubernetes, client: Client) -> None:
+    """Another site, of one node, forgets the pods. They rejoin it, and save a write that it lacks."""
+    there, here = "127.0.0.1:8084", f"{kubernetes.pods[0].address}:8084"
+    in_pod = "kubectl exec quorate-0 -- quorate site"
+    if shell(f"""
+        quorate server --name other --site-listen {there} --site-secret-file {WORK}/secrets/site-secret &
+        until quorate health; do sleep 0.2; done
+        {in_pod} create pods --share key-
+        {in_pod} add other {there}
+        quorate site join other {here} --wait
+        quorate site forget pods --yes
+    """):
+        fail("the pods do not link to another site")
+    client.write()
+    unsent = f"key-{client.acknowledged.pop()}"
+    if shell(f"quorate site add pods {here}"):
+        fail("the other site does not take the pods back")
+    kubernetes.follow("Sites")
+    saved = [json.loads(line)["key"] for line in Path("unsent.jsonl").read_text().splitlines()]
+    if saved != [unsent]:
+        fail(f"the rejoin has saved {saved}, not {unsent}")
+    client.check("the site rejoins, and saves what it had not sent")
+
+
 def main(binary):
     check_schemas()
     check_settings()
@@ -433,6 +467,7 @@ def main(binary):
     check_redis(kubernetes)
     check_backup()
 
+    open_site_listeners(kubernetes)
     check_update(kubernetes, client)
     kubernetes.start_pod(0)
     kubernetes.wait(3)
@@ -448,6 +483,7 @@ def main(binary):
     if len(kubernetes.members()) != 3:
         fail(f"the members are {kubernetes.members()}")
     client.check("it leaves while clients write")
+    check_rejoin(kubernetes, client)
 
 
 main(Path(sys.argv[1]))
