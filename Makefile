@@ -8,9 +8,11 @@ PROGRAMS = ip:iproute2 nft:nftables faketime:faketime strace:strace curl:curl \
 	rsyslogd:rsyslog javac:openjdk-17-jdk-headless mvn:maven \
 	prometheus:prometheus promtool:prometheus chromium:chromium openssl:openssl \
 	node:nodejs npm:npm dpkg-shlibdeps:dpkg-dev strip:binutils adduser:adduser \
-	systemd-analyze:systemd man:man-db hostname:hostname php:php-cli sidekiq:ruby-sidekiq
+	systemd-analyze:systemd man:man-db hostname:hostname php:php-cli sidekiq:ruby-sidekiq \
+	systemd-nspawn:systemd-container pgrep:procps
 # The same for what is no program, by a file of it.
 FILES = /usr/lib/$(shell uname -m)-linux-gnu/rsyslog/omelasticsearch.so:rsyslog-elasticsearch \
+	/usr/lib/python3/dist-packages/redis:python3-redis \
 	/etc/php/8.2/mods-available/redis.ini:php-redis \
 	/usr/share/php/Illuminate/Cache/autoload.php:php-illuminate-cache \
 	/usr/share/php/Illuminate/Redis/autoload.php:php-illuminate-redis

@@ -81,7 +81,7 @@ stage_packages() {
 	if $is_full; then
 		PYTHON=$tools/elk-python/bin/python packaging/test.sh "$program"
 	else
-		echo "packaging/kubernetes/test.sh ... ignored, make test-full"
+		printf 'packaging/%s ... ignored, make test-full\n' debian/production.sh kubernetes/test.sh
 		packaging/debian/test.sh "$program"
 	fi
 }

@@ -37,10 +37,15 @@ put 755 "$binary" /usr/bin/quorate
 strip --strip-unneeded "$root/usr/bin/quorate"
 put 644 quorate.service /lib/systemd/system/quorate.service
 put 644 quorate.toml /etc/quorate/quorate.toml
+put 644 ../nginx-redis.conf /usr/share/quorate/nginx-redis.conf
+for file in rules/quorate.rules.yml rules/quorate.alerts.yml grafana/dashboards/quorate.json; do
+	put 644 "../../docker/monitoring/$file" "/usr/share/quorate/monitoring/${file##*/}"
+done
 
 doc=/usr/share/doc/quorate
 put 644 copyright $doc/copyright
 put 644 ../../docs/quorate.example.toml $doc/examples/quorate.toml
+put 644 ../../docs/production.md $doc/production.md
 put 644 ../../CHANGELOG.md $doc/NEWS
 cat >"$root$doc/changelog" <<END
 quorate ($version) unstable; urgency=medium
@@ -78,8 +83,8 @@ Section: database
 Priority: optional
 Description: leaderless, always-writable key-value store
  Quorate keeps each value on several machines, in the manner of Amazon's
- Dynamo. Any node takes any request, over HTTP. Concurrent writes are both
- kept, and the client merges them.
+ Dynamo. Any node takes any request, over HTTP or the Redis protocol.
+ Concurrent writes are both kept, and the client merges them.
  .
  This package runs a node as a service. It serves its own machine until
  /etc/quorate/quorate.toml names other nodes.

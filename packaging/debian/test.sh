@@ -8,43 +8,17 @@
 # its own processes and its own network.
 set -eu
 
-ok() {
-	echo "ok: $*"
-}
-
-fail() {
-	echo "FAILED: $*" >&2
-	exit 1
-}
-
-# check WHAT COMMAND…
-check() {
-	what=$1
-	shift
-	"$@" >/tmp/said 2>&1 || {
-		cat /tmp/said >&2
-		fail "$what"
-	}
-	ok "$what"
-}
+. "$(dirname "$0")/common.sh"
+said=/tmp/said
 
 outside() {
 	cd "$(dirname "$0")"
 	work=$(mktemp -d)
 	trap 'rm -rf "$work"' EXIT
-	# Compression would take most of the time.
-	export DPKG_DEB_COMPRESSOR_TYPE=none
-	./build.sh "$1" "$work/packages" >/dev/null
-	ok "built $(ls "$work/packages")"
-	first=$(echo "$work"/packages/*.deb)
-	./build.sh "$1" "$work/again" >/dev/null
-	cmp "$first" "$work"/again/*.deb || fail "built again, the package differs"
-	ok "built again, it is the same"
-	dpkg-deb -R "$first" "$work/next"
-	sed -i 's/^Version: .*/&+next/' "$work/next/DEBIAN/control"
-	dpkg-deb --root-owner-group -b "$work/next" "$work/packages/next.deb" >/dev/null
-	mv "$first" "$work/packages/first.deb"
-	install -m 755 test.sh "$work/packages"
+	build_packages "$1" "$work/packages"
+	cmp "$work/packages/first.deb" "$(./build.sh "$1" "$work/again")" || fail "built again, the package differs"
+	ok "built twice, the package is the same"
+	install -m 755 test.sh common.sh "$work/packages"
 	timeout -s KILL 300 unshare --mount --pid --fork --kill-child --net --uts "$work/packages/test.sh" --machine "$work"
 }
 
@@ -53,14 +27,9 @@ machine() {
 	ip link set lo up
 	hostname package-test
 	root=$1/root
-	mkdir "$1/top" "$root"
-	mount -t tmpfs tmpfs "$1/top"
-	mkdir "$1/top/upper" "$1/top/work"
-	mount -t overlay -o "lowerdir=/,upperdir=$1/top/upper,workdir=$1/top/work" overlay "$root"
+	copy_machine "$1"
 	mount -t proc proc "$root/proc"
 	mount --rbind /dev "$root/dev"
-	# Or else each installation indexes all manual pages of the machine, for seconds.
-	rm -f "$root/var/lib/man-db/auto-update"
 	mkdir "$root/packages"
 	cp "$1"/packages/* "$root/packages"
 	env -i PATH=/usr/sbin:/usr/bin:/sbin:/bin LC_ALL=C.UTF-8 DEBIAN_FRONTEND=noninteractive \
@@ -86,15 +55,7 @@ start() {
 	(exec_of_unit ExecCondition) || fail "the unit's condition refuses the start"
 	exec_of_unit ExecStart >/tmp/log 2>&1 &
 	node=$!
-	tries=0
-	until quorate health >/dev/null 2>&1; do
-		tries=$((tries + 1))
-		[ $tries -lt 100 ] || {
-			cat /tmp/log >&2
-			fail "the node is not ready after 10 s"
-		}
-		sleep 0.1
-	done
+	eventually quorate health >/dev/null 2>&1 || fail "the node does not become ready: $(cat /tmp/log)"
 }
 
 stop() {
@@ -129,6 +90,7 @@ examples_are_settings() {
 	install -m 400 /dev/null /etc/quorate/cluster-secret
 	head -c 32 /dev/urandom | base64 >/etc/quorate/cluster-secret
 	quorate token new shop --read --write '*' --file /etc/quorate/client-tokens
+	quorate token new operator --operate --file /etc/quorate/admin-tokens
 	timeout --preserve-status 2 quorate server --config /tmp/all.toml --data-dir /tmp/all --drain-delay 0
 }
 
@@ -190,7 +152,7 @@ inside() {
 	check "GET" holds_value
 
 	echo 'zone = "here"' >>$config
-	check "upgrades while the node runs" dpkg -i /packages/next.deb
+	check "upgrades while the node runs" dpkg --force-confold -i /packages/next.deb
 	check "the edited configuration is kept" grep -q '^zone = "here"' $config
 	check "the old version serves until it is restarted" holds_value
 	stop

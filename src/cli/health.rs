@@ -8,21 +8,23 @@ use serde_json::Value;
 use super::endpoints::{TimeoutArgs, host_port};
 use super::failure::{AnswerExt, CliError};
 use crate::client::{Answer, Client, Credentials, HTTPS, Request};
+use crate::config::Settings;
 use crate::security::certificate::pinned;
 use crate::terminal::{Streams, line, printable};
+
+const PACKAGE_CONFIG: &str = "/etc/quorate/quorate.toml";
 
 /// The arguments of `health`.
 #[derive(Debug, clap::Args)]
 pub(super) struct Args {
-    /// The node's client address, as passed to `quorate server`
-    #[arg(
-        long,
-        env = "QUORATE_CLIENT",
-        value_name = "HOST:PORT",
-        value_parser = host_port,
-        default_value = "127.0.0.1:8080"
-    )]
-    client: String,
+    /// The node's client address, as passed to `quorate server` [default: that in --config, or
+    /// 127.0.0.1:8080]
+    #[arg(long, env = "QUORATE_CLIENT", value_name = "HOST:PORT", value_parser = host_port)]
+    client: Option<String>,
+    /// The node's configuration file, for its address and certificate; unused with --client
+    /// [default: /etc/quorate/quorate.toml, if it can be read]
+    #[arg(long, env = "QUORATE_CONFIG", value_name = "FILE")]
+    config: Option<PathBuf>,
     /// The node's TLS certificate for clients, if it has one
     #[arg(long, env = "QUORATE_TLS_CERT", value_name = "FILE")]
     tls_cert: Option<PathBuf>,
@@ -36,10 +38,16 @@ pub(super) struct Args {
 /// Prints `ready` or `live`, or fails with the reason.
 pub(super) async fn run(args: Args, streams: &mut Streams<'_>) -> Result<(), CliError> {
     let path = if args.live { "/livez" } else { "/readyz" };
-    let address = connectable(&args.client);
+    let file = match (&args.client, &args.config) {
+        (Some(_), _) => Settings::default(),
+        (None, Some(file)) => Settings::read(file)?,
+        (None, None) => Settings::read(PACKAGE_CONFIG.as_ref()).unwrap_or_default(),
+    };
+    let listen = args.client.or(file.client);
+    let address = connectable(listen.as_deref().unwrap_or("127.0.0.1:8080"));
     // The certificate need not name the local address, so it is pinned instead.
-    let certificate = args.tls_cert.as_deref();
-    let tls = certificate.map(|file| pinned("--tls-cert", file));
+    let certificate = args.tls_cert.or(file.tls_cert);
+    let tls = certificate.map(|file| pinned("--tls-cert", &file));
     let tls = tls.transpose().map_err(CliError::Trust)?;
     let endpoint = match (&tls, address.starts_with(HTTPS)) {
         (Some(_), false) => [HTTPS, &address].concat(),

@@ -171,7 +171,7 @@ fn every_flag_that_the_documents_name_exists() {
     for document in documents() {
         let text = read(&document).replace("\\\n", " ");
         for line in text.lines().filter(|l| {
-            !["cargo ", "docker ", "curl ", "redis-cli"]
+            !["apt-get ", "cargo ", "docker ", "curl ", "redis-cli"]
                 .iter()
                 .any(|other| l.contains(other))
         }) {

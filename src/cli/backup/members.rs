@@ -160,7 +160,11 @@ impl AdminCalls<'_> {
                     continue;
                 }
                 Ok(other) if other.node == *node => format!("{at} belongs to another cluster"),
-                Ok(other) => format!("{} answers at its address {at}", other.node),
+                Ok(other) => format!(
+                    "{} answers at its address {at}; give each node an `admin` address that other \
+                    machines reach, and an `admin-token-file`",
+                    other.node
+                ),
                 Err(
                     why @ CliError::Refused {
                         status: 401 | 403, ..
