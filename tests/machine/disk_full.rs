@@ -375,6 +375,33 @@ fn p13_a_disk_that_somebody_fills_in_an_instant_ends_no_node_and_loses_nothing()
     assert_all_there(&cluster, &acknowledged);
 }
 
+/// Each start writes some hundred bytes, so these starts need more than the journal's last block.
+#[test]
+#[ignore = "make test"]
+fn p13_a_node_starts_although_another_program_has_taken_the_space_of_its_journal() {
+    let (disk, client) = (Disk::new("80m"), Client::new());
+    let mut cluster = Cluster::prepare(1, &[]);
+    cluster.nodes[0].data = disk.data();
+    cluster.spawn_all();
+    cluster.wait_ready();
+    assert_eq!(create(&client, &cluster, 0, "kept").status, 201);
+    let node = &mut cluster.nodes[0];
+    for _ in 0..25 {
+        node.kill();
+        // Like the engine's recovery, this frees the blocks behind the journal's end.
+        let journal = node.data.join("records/0.jnl");
+        let journal = File::options().write(true).open(journal).unwrap();
+        journal.set_len(journal.metadata().unwrap().len()).unwrap();
+        disk.leave(0);
+        node.spawn();
+        node.wait_ready(Duration::from_secs(20));
+    }
+    assert_eq!(
+        Client::new().get(&node.url("kept")).values(),
+        [json!("kept")]
+    );
+}
+
 /// Client writes fill the disks. The reserved space is enough for the nodes' own work.
 #[test]
 #[ignore = "make test-full, alone"]

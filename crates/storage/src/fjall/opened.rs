@@ -97,8 +97,9 @@ impl Opened {
         let hints = database.keyspace("hints", || pinned(HINTS_MEMTABLE))?;
         let meta = database.keyspace("meta", || pinned(META_MEMTABLE))?;
         let ahead = Preallocator::new(folder);
-        // Immediately, since the truncated part of the journal may be the only free space.
-        ahead.prepare(0);
+        // Immediately, since the truncated part of the journal may be the only free space. If this
+        // fails, a commit still checks its own space.
+        drop(ahead.prepare_start());
         Ok(Self {
             snapshots: OpenSnapshots::default(),
             folder: folder.to_owned(),

@@ -9,7 +9,7 @@
 //! that does not end with a batch is left alone.
 
 use std::fs::{File, OpenOptions};
-use std::io;
+use std::io::{self, Write};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -32,6 +32,10 @@ const BLOCK: u64 = 4096;
 /// The sizes to try, in order, on a nearly full disk.
 const SIZES: [usize; 3] = [CHUNK, CHUNK / 8, CHUNK / 64];
 
+/// A file that only holds space for the journal, and the part that it gives up at a time.
+const BALLAST: &str = "ballast";
+const BALLAST_STEP: u64 = 4 * BLOCK;
+
 /// Tracks and extends the preallocated part of the journal.
 #[derive(Debug)]
 pub(super) struct Preallocator {
@@ -50,6 +54,24 @@ impl Preallocator {
             ready: AtomicU64::new(0),
             works: AtomicBool::new(cfg!(target_os = "linux")),
         }
+    }
+
+    /// Secures space for the metadata of a start. The engine has just truncated the journal, and another
+    /// program may have taken the freed blocks. They then come from the ballast.
+    pub(super) fn prepare_start(&self) -> io::Result<()> {
+        let has_space = || self.prepare(0) >= BLOCK || !self.works.load(Ordering::Relaxed);
+        let (is_ready, path) = (has_space(), self.folder.join(BALLAST));
+        let mut ballast = OpenOptions::new().create(true).append(true).open(path)?;
+        let mut held = ballast.metadata()?.len();
+        if is_ready {
+            let missing = usize::try_from(held).ok().and_then(|at| ZEROS.get(at..));
+            return ballast.write_all(missing.unwrap_or_default());
+        }
+        while held > 0 && !has_space() {
+            held = held.saturating_sub(BALLAST_STEP);
+            ballast.set_len(held)?;
+        }
+        Ok(())
     }
 
     /// Called by the committing thread before it writes about `bytes`. Returns the preallocated
@@ -153,5 +175,9 @@ pub(super) fn newest(folder: &Path) -> io::Result<Option<PathBuf>> {
 
 /// The offset of the first hole, or the end of the file if it has none.
 pub(super) fn first_hole(file: &File) -> io::Result<u64> {
-    Ok(seek(file, SeekFrom::Hole(0))?)
+    match seek(file, SeekFrom::Hole(0)) {
+        // The file is empty.
+        Err(rustix::io::Errno::NXIO) => Ok(0),
+        found => Ok(found?),
+    }
 }
