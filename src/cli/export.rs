@@ -73,7 +73,7 @@ struct ExportOutput<'a, 'b> {
 }
 
 /// Exports every record that exists during the whole export, or every record of a backup.
-pub(super) async fn run(args: Args, streams: &mut Streams<'_>) -> Result<(), CliError> {
+pub(super) async fn run(mut args: Args, streams: &mut Streams<'_>) -> Result<(), CliError> {
     if let Some(url) = &args.redis.to {
         let plan = MirrorPlan {
             direction: MoveDirection::ToRedis,
@@ -93,6 +93,8 @@ pub(super) async fn run(args: Args, streams: &mut Streams<'_>) -> Result<(), Cli
     }
     let mut out = ExportOutput::new(file, streams);
     let Some(backup) = backup else {
+        // Fallbacks would answer for absent owners, without their keys.
+        args.range.quorum.default_to_strict();
         from_cluster(&args.range, args.exact, after, &mut out).await?;
         return out.finish();
     };

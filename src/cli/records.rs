@@ -154,6 +154,13 @@ impl QuorumArgs {
         mode: None,
     };
 
+    /// Counts only owners, unless the user has chosen a quorum.
+    pub(super) fn default_to_strict(&mut self) {
+        if self.quorum.is_none() {
+            self.mode = Some(Mode::Strict);
+        }
+    }
+
     /// The query parameters for these options.
     pub(super) fn parameters(&self) -> impl Iterator<Item = String> {
         let quorum = self.quorum.map(|n| format!("quorum={n}"));

@@ -408,3 +408,20 @@ fn an_interrupted_count_goes_on_where_it_says() {
     let (count, _) = quorate(node, &["keys", "--count", "--resume", point.unwrap()]);
     assert_eq!(count, "10\n");
 }
+
+#[test]
+#[ignore = "make test"]
+fn an_export_fails_instead_of_leaving_out_the_keys_of_absent_owners() {
+    let mut cluster = Cluster::prepare(2, &["--replicas=1"]);
+    cluster.spawn_all();
+    cluster.wait_ready();
+    cluster.nodes[1].kill();
+    let export = |flags: &[&str]| {
+        let words = ["export", "--endpoints", &cluster.nodes[0].client];
+        cluster.nodes[0].command_line(&[&words, flags].concat())
+    };
+    let (code, _, why) = export(&[]);
+    assert_eq!(code, 4, "{why}");
+    let (code, _, why) = export(&["--quorum=1"]);
+    assert_eq!(code, 0, "{why}");
+}
