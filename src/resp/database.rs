@@ -82,6 +82,14 @@ impl Database {
         }
     }
 
+    /// The script's lock on a key, if it runs command by command.
+    fn lock_on(&self, key: &Key) -> Option<LockHolder> {
+        match self.scope.as_deref()? {
+            CommandScope::Apart(Some((locked, holder))) if locked == key => Some(*holder),
+            CommandScope::Apart(_) | CommandScope::Atomic(_) => None,
+        }
+    }
+
     pub(super) fn next_seed(&self) -> u64 {
         (self.seeds.as_ref()).map_or_else(|| fastrand::u64(..), |it| it.borrow_mut().u64(..))
     }
@@ -118,7 +126,8 @@ impl Database {
         let mut until = Instant::now() + PATIENCE;
         loop {
             self.check_token()?;
-            let outcome = if only_reads {
+            // The last write before a lock may have reached only the deciding owner, so a quorum can miss it.
+            let outcome = if only_reads && self.lock_on(&key).is_none() {
                 self.read(key.clone(), commands, until).await
             } else {
                 self.write(key.clone(), commands).await
@@ -178,9 +187,7 @@ impl Database {
     async fn write(&self, key: Key, commands: &[KeyCommand]) -> Result<Vec<Returned>, Failure> {
         let home = self.home_of(&key).map(|home| (home, key.detached()));
         let (mut operation, options) = (write_of(key, commands), self.options());
-        if let Some(&CommandScope::Apart(Some((ref locked, holder)))) = self.scope.as_deref()
-            && *locked == operation.key
-        {
+        if let Some(holder) = self.lock_on(&operation.key) {
             let step = LockStep::Pass;
             operation.lock = Some(Box::new(LockCall { holder, step }));
         }

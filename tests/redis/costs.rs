@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use crate::support::distance::relay_to;
 use crate::support::membership::TIME;
-use crate::support::redis::{RedisConnection, encode};
-use crate::support::{Client, Cluster, eventually, free_address};
+use crate::support::redis::{RedisConnection, encode, start_behind};
+use crate::support::{Client, Cluster, eventually};
 
 const KEYS: u64 = 120;
 const ROUNDS: u64 = 6;
@@ -25,13 +25,7 @@ fn a_set_and_a_get_keep_within_their_allocations_and_their_bytes_between_nodes()
     let (mut cluster, bytes) = (Cluster::prepare(3, &[]), Arc::new(AtomicU64::new(0)));
     let relay = |peer: &String| relay_to(peer.clone(), Duration::ZERO, bytes.clone());
     let seeds: Vec<_> = cluster.nodes.iter().map(|node| relay(&node.peer)).collect();
-    let redis = [(); 3].map(|()| free_address());
-    for ((node, own), redis) in cluster.nodes.iter_mut().zip(&seeds).zip(&redis) {
-        node.seeds.clone_from(&seeds);
-        (node.extra).extend(["--advertise-peer", own, "--redis", redis].map(str::to_owned));
-    }
-    cluster.spawn_all();
-    cluster.wait_ready();
+    let redis = start_behind(&mut cluster, &seeds);
     eventually(TIME, "all nodes are at the newest level", || {
         (cluster.nodes.iter()).all(|node| node.status()["level"]["name"] == "transactions")
     });
@@ -43,7 +37,7 @@ fn a_set_and_a_get_keep_within_their_allocations_and_their_bytes_between_nodes()
         });
         [of_nodes.sum(), bytes.load(Ordering::Relaxed)]
     };
-    let mut clients = redis.each_ref().map(|address| RedisConnection::to(address));
+    let mut clients = [0, 1, 2].map(|node| RedisConnection::to(&redis[node]));
     let mut cost = |name: &str, value: &[&str]| {
         let before = spent();
         for round in (0..3).cycle().take(ROUNDS.try_into().unwrap()) {

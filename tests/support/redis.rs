@@ -16,13 +16,27 @@ const ANSWER_TIME: Duration = Duration::from_secs(30);
 /// Starts a cluster, and returns it with the address of each node's Redis listener.
 pub fn start_cluster(nodes: usize, extra: &[&str]) -> (Cluster, Vec<String>) {
     let mut cluster = Cluster::prepare(nodes, extra);
-    let addresses: Vec<String> = (0..nodes).map(|_| free_address()).collect();
+    let addresses = start_listening(&mut cluster);
+    (cluster, addresses)
+}
+
+/// Starts nodes that call each other at these addresses, and returns those of their Redis listeners.
+pub fn start_behind(cluster: &mut Cluster, peers: &[String]) -> Vec<String> {
+    for (node, own) in cluster.nodes.iter_mut().zip(peers) {
+        node.seeds = peers.to_vec();
+        (node.extra).extend(["--advertise-peer".to_owned(), own.clone()]);
+    }
+    start_listening(cluster)
+}
+
+fn start_listening(cluster: &mut Cluster) -> Vec<String> {
+    let addresses: Vec<String> = cluster.nodes.iter().map(|_| free_address()).collect();
     for (node, address) in cluster.nodes.iter_mut().zip(&addresses) {
         node.extra.extend(["--redis".to_owned(), address.clone()]);
     }
     cluster.spawn_all();
     cluster.wait_ready();
-    (cluster, addresses)
+    addresses
 }
 
 /// A Redis without persistence. It stops when it is dropped.

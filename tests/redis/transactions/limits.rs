@@ -4,9 +4,10 @@ use super::{TRANSFER, number, numerals};
 use crate::load::memory::assert_within_memory;
 use crate::redis::node::{RedisNode, SOON, talk};
 use crate::redis::scripts::in_parallel;
-use crate::support::eventually;
-use crate::support::redis::{RedisConnection, start_cluster};
+use crate::support::distance::far_from;
+use crate::support::redis::{RedisConnection, start_behind, start_cluster};
 use crate::support::wait::stopwatch;
+use crate::support::{Cluster, eventually};
 
 const APART: &str = "quorate_redis_scripts_not_atomic_total";
 
@@ -72,6 +73,25 @@ fn p18_a_script_that_runs_command_by_command_keeps_its_declared_key_locked() {
         (0..10).map(|_| number(&mut client, command)).sum()
     });
     assert_eq!(talk(&addresses[0], "incrby n 0"), ":60|");
+}
+
+/// The script's node learns of each increment late, and is a read quorum by itself.
+#[test]
+#[ignore = "make test"]
+fn p18_a_script_that_runs_command_by_command_reads_the_last_write_before_its_lock() {
+    const READ: &str = "redis.call('dbsize') return {redis.call('hget', KEYS[1], 'n'), \
+        redis.call('hrandfield', KEYS[1]), redis.call('hgetall', KEYS[1])}";
+    let mut cluster = Cluster::prepare(3, &["--read-quorum", "1"]);
+    let mut peers: Vec<_> = cluster.nodes.iter().map(|it| it.peer.clone()).collect();
+    peers[2] = far_from(peers[2].clone());
+    let addresses = start_behind(&mut cluster, &peers);
+    for key in 0..12 {
+        assert_eq!(talk(&addresses[0], &format!("hincrby {key} n 7")), ":7|");
+        assert_eq!(
+            talk(&addresses[2], &format!("eval \"{READ}\" 1 {key}")),
+            "*3|$1|7|$1|n|*2|$1|n|$1|7|"
+        );
+    }
 }
 
 #[test]
