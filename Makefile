@@ -1,7 +1,7 @@
 # The project's commands. `make test` changes nothing in the project; `make fix` does.
 
 .PHONY: test test-full test-quick test-components test-clients test-packages test-redis-more test-largest \
-	lint fix bench faults soak mutants image pictures bench-large deny first-steps check-macos packages tools programs rust
+	lint fix bench faults soak mutants image pictures bench-large deny first-steps check-macos packages tools programs rust release drivers
 
 # What the tests drive beside Quorate itself: the program, and the Debian package it comes in.
 PROGRAMS = ip:iproute2 nft:nftables faketime:faketime strace:strace curl:curl \
@@ -19,6 +19,7 @@ FILES = /usr/lib/$(shell uname -m)-linux-gnu/rsyslog/omelasticsearch.so:rsyslog-
 
 TOOLS = target/tools
 OPTIMISED = --config .cargo/optimised.toml
+TEST_RELEASE = PROGRAM_UNDER_TEST=$(CURDIR)/target/release/quorate cargo test --test processes -- --ignored
 
 # The gate, and the gate with the tests that it leaves out. STAGES="lint alone" runs only these stages.
 test test-full:
@@ -39,30 +40,29 @@ test-redis-more: tools
 	clients/redis/test.sh target/debug/quorate $(TOOLS)/clients more.py
 
 # A hash at its limits, on nodes with the least memory. Its reads need an optimised build to meet their deadline.
-test-largest: rust
-	cargo test --release --features extra --test processes load::largest
+test-largest: release
+	$(TEST_RELEASE) load::largest
 
 # The loop of a developer: needs neither root nor any other program.
 test-quick: lint
 	cargo quick
 
 lint: rust
-	cargo fmt --check
-	cargo clippy --features extra --all-targets -- -D warnings
+	cargo fmt --all --check
+	cargo clippy --workspace --all-targets -- -D warnings
 
 fix: rust
-	cargo clippy --fix --allow-dirty --allow-staged --features extra --all-targets
-	cargo fmt
+	cargo clippy --fix --allow-dirty --allow-staged --workspace --all-targets
+	cargo fmt --all
 
 # Instruction counts, then a cluster beside Redis, what the machine allows, a release, and etcd if it is installed;
 # about fifteen minutes after the builds. Fails if a target is missed. RELEASE is any commit.
 RELEASE = 7710563
-bench: rust target/releases/$(RELEASE)
+bench: drivers target/releases/$(RELEASE)
 	{ command -v valgrind && command -v redis-server && command -v redis-benchmark; } >/dev/null || \
 		tests/packages.sh valgrind redis-server redis-tools
-	cargo build --release
 	for bench in instructions redis entries channels; do benches/$$bench.sh target/release/quorate || failed=1; done; \
-		cargo run --release --features extra --example limits -- --release target/releases/$(RELEASE)/bin/quorate && \
+		target/release/limits --release target/releases/$(RELEASE)/bin/quorate && \
 		[ -z "$$failed" ]
 
 target/releases/%:
@@ -70,25 +70,22 @@ target/releases/%:
 	mv $@.new $@
 
 # With more keys and more nodes; a million records on three nodes, and ten million on one; then each feature.
-bench-large: rust
-	cargo build --release
-	cargo run --release --features extra --example limits -- growth --seconds 15
+bench-large: drivers
+	target/release/limits growth --seconds 15
 	benches/everyday.sh target/release/quorate
 	benches/expiring.sh target/release/quorate
 	for bench in large commands overload cores watch many changes transactions locks sites; do benches/$$bench.sh target/release/quorate || failed=1; done; \
 		[ -z "$$failed" ]
 
 # What faults cost, and how long repair takes; about six minutes after the build.
-faults: rust
-	cargo build --release
-	cargo run --release --features extra --example faults
+faults: drivers
+	target/release/faults
 
 # Half an hour of mixed faults under the usual workloads, five minutes of transfers, and ten with three sites; SEED=n repeats a run.
 MINUTES = 30
 NEMESIS = kill,pause,partition,split,wipe,clock,join,leave,replace,forget,reshape,kill-during-write,kill-during-move,partition-during-move
-soak: tools
+soak: tools release
 	SOAK=1 ALL_SEEDS=1 cargo test $(OPTIMISED) -p quorate-core -p quorate-check -- --include-ignored
-	cargo build --release
 	./target/release/quorate verify --nodes 5 --minutes $(MINUTES) \
 		--nemesis $(NEMESIS) $(if $(SEED),--seed $(SEED))
 	./target/release/quorate verify --nodes 5 --minutes 5 --workloads w17 --nemesis $(NEMESIS) $(if $(SEED),--seed $(SEED))
@@ -101,11 +98,11 @@ mutants: tools
 # Whether docker/Dockerfile compiles Quorate, without network; some ten minutes.
 image: tools
 	command -v debootstrap >/dev/null || tests/packages.sh debootstrap
-	cargo test --features extra --test processes docker::compiling
+	cargo test --test processes -- --ignored docker::compiling
 
 # The pictures of docs/console.md; look at them before they are committed.
-pictures: tools
-	cargo test --release --features extra --test processes console::pictures
+pictures: tools release
+	$(TEST_RELEASE) console::pictures
 
 # The README's way from a fresh clone to an application, as written and timed. Needs its ports, 8080 to 8102.
 first-steps:
@@ -130,10 +127,16 @@ deny:
 	cargo deny --locked check --hide-inclusion-graph $(CHECKS)
 
 # The Debian package, in target/packages.
-packages: rust
+packages: release
 	@command -v dpkg-shlibdeps >/dev/null || tests/packages.sh dpkg-dev
-	cargo build --release
 	packaging/debian/build.sh target/release/quorate target/packages
+
+release: rust
+	cargo build --release
+
+# The same with the programs in benches/.
+drivers: rust
+	cargo build --release --workspace
 
 # What Rust needs to check itself; nothing where it is there already. A C compiler and make
 # are assumed.

@@ -1,6 +1,6 @@
 # The image of a Quorate node. From the project's root:
 #
-#   docker build -f docker/Dockerfile -t quorate:0.4.0 .
+#   docker build -f docker/Dockerfile -t quorate:0.5.0 .
 #
 # Needs no BuildKit, and no network: see docker/README.md.
 ARG RUST=rust:1.98.0-slim-bookworm
@@ -13,6 +13,7 @@ COPY LICENSE dis[t] dist/
 COPY LICENSE vendo[r] vendor/
 COPY docker/build.sh Cargo.toml Cargo.lock ./
 COPY patches patches/
+COPY benches/Cargo.toml benches/
 COPY crates/check/Cargo.toml crates/check/
 COPY crates/core/Cargo.toml crates/core/
 COPY crates/lab/Cargo.toml crates/lab/
@@ -27,7 +28,7 @@ COPY docs/openapi.json docs/
 RUN sh build.sh program
 
 FROM ${RUNTIME}
-ARG VERSION=0.4.0
+ARG VERSION=0.5.0
 ARG REVISION=unknown
 LABEL org.opencontainers.image.title="Quorate" \
       org.opencontainers.image.description="A leaderless, always-writable key-value store" \

@@ -10,7 +10,7 @@ include:
   - monitoring/compose.yaml
 
 x-node: &node
-  image: quorate:0.4.0
+  image: quorate:0.5.0
   build:
     context: ..
     dockerfile: docker/Dockerfile
@@ -146,7 +146,7 @@ services:
       - secrets:/secrets:ro
 
   lb:
-    image: quorate-lb:0.4.0
+    image: quorate-lb:0.5.0
     build: ./lb
     restart: unless-stopped
     read_only: true

@@ -47,7 +47,7 @@ services:
       retries: 60
 
   node:
-    image: quorate:0.4.0
+    image: quorate:0.5.0
     build:
       context: ..
       dockerfile: docker/Dockerfile
@@ -88,7 +88,7 @@ services:
       - node:/var/lib/quorate
 
   lb:
-    image: quorate-lb:0.4.0
+    image: quorate-lb:0.5.0
     build: ./lb
     restart: unless-stopped
     network_mode: host

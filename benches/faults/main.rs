@@ -63,12 +63,9 @@ fn tell(line: &str) -> Outcome<()> {
     Ok(out.flush()?)
 }
 
-/// `target/release/examples/faults` finds `target/release/quorate`.
+/// `target/release/faults` finds `target/release/quorate`.
 fn quorate() -> Outcome<PathBuf> {
-    let mut path = std::env::current_exe()?;
-    path.pop();
-    path.pop();
-    Ok(path.join("quorate"))
+    Ok(std::env::current_exe()?.with_file_name("quorate"))
 }
 
 /// `quorate bench`, ready to run.

@@ -87,12 +87,9 @@ fn plan<'a>(words: &[&'a str]) -> Outcome<(Plan, Vec<&'a str>)> {
     Ok((plan, words.to_vec()))
 }
 
-/// `target/release/examples/limits` finds `target/release/quorate`.
+/// `target/release/limits` finds `target/release/quorate`.
 fn beside_this_program() -> Outcome<PathBuf> {
-    let mut path = std::env::current_exe()?;
-    path.pop();
-    path.pop();
-    Ok(path.join("quorate"))
+    Ok(std::env::current_exe()?.with_file_name("quorate"))
 }
 
 /// Measures on a thread, so that a signal can end everything that it has started, and prints what

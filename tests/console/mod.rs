@@ -12,7 +12,6 @@ mod explorer;
 mod failures;
 mod live;
 mod pages;
-#[cfg(feature = "extra")]
 mod pictures;
 mod redis;
 mod sites;

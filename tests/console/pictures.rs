@@ -21,6 +21,7 @@ fn after_a_while(browser: &Browser) {
 }
 
 #[test]
+#[ignore = "make pictures"]
 fn pictures() {
     let mut cluster = Cluster::prepare(3, &[]);
     in_zones(&mut cluster, &["east", "west", "south"]);

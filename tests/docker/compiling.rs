@@ -38,6 +38,7 @@ const ONE: [&str; 16] = [
 ];
 
 #[test]
+#[ignore = "make image"]
 fn the_image_is_compiled_without_network_and_its_program_serves() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
     // Spawn this helper thread before the current thread moves into an isolated network.

@@ -106,7 +106,7 @@ pub(crate) fn context(to: &Path) {
     ] {
         fs::copy(root.join(file), to.join(file)).expect("a file to copy");
     }
-    for dir in ["src", "crates", "patches"] {
+    for dir in ["src", "benches", "crates", "patches"] {
         copy_tree(&root.join(dir), &to.join(dir));
     }
     docker_folder(to);

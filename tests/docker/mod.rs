@@ -2,7 +2,6 @@
 //! one host and on several. Hosts are network namespaces, each with an Engine of its own. The
 //! images that ours are built from are stand-ins, see `docker/images.rs`.
 
-#[cfg(feature = "extra")]
 mod compiling;
 mod consul;
 mod engine;

@@ -64,6 +64,7 @@ fn fill(address: &str) {
 }
 
 #[test]
+#[ignore = "make test-largest"]
 fn the_largest_hash_is_read_watched_repaired_moved_and_copied_within_the_least_memory() {
     let (mut cluster, addresses) = start_cluster(3, &MEMORY);
     fill(&addresses[0]);

@@ -3,7 +3,6 @@
 
 mod contention;
 // Only an optimised build reads 8 MiB well within the deadline.
-#[cfg(feature = "extra")]
 mod largest;
 pub(crate) mod memory;
 mod pressure;

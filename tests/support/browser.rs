@@ -246,10 +246,6 @@ impl Browser {
     }
 
     /// A picture of the whole page, as PNG.
-    #[cfg_attr(
-        not(feature = "extra"),
-        expect(dead_code, reason = "for `make pictures`")
-    )]
     pub fn picture(&self) -> Vec<u8> {
         let parameters = json!({ "format": "png", "captureBeyondViewport": true });
         let picture = self.command("Page.captureScreenshot", parameters);

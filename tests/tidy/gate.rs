@@ -6,24 +6,20 @@ use super::source::{self, Source};
 
 /// The reasons in `#[ignore]` that `make test` runs. A test of `cargo test` has none.
 const IN_GATE: [&str; 4] = ["", "make test", "make test, busy", "make test, alone"];
-const OUTSIDE_GATE: [&str; 5] = [
+const OUTSIDE_GATE: [&str; 8] = [
     "make test-full",
     "make test-full, busy",
     "make test-full, alone",
     "make soak",
     "make mutants",
+    "make test-largest",
+    "make image",
+    "make pictures",
 ];
 
 /// The tests here need root or other programs.
 const NEED_TOOLS: [&str; 6] = [
     "balancer", "console", "docker", "elk", "machine", "programs",
-];
-
-/// The files that only the feature `extra` compiles. Each has a command in the Makefile.
-const EXTRA: [&str; 3] = [
-    "console/pictures.rs",
-    "docker/compiling.rs",
-    "load/largest.rs",
 ];
 
 /// Code that starts a program which `make tools` installs.
@@ -85,7 +81,6 @@ fn tests(sources: &[Source]) -> Vec<Test<'_>> {
             }
         }
     }
-    out.retain(|test| !EXTRA.iter().any(|file| test.path.ends_with(file)));
     out
 }
 
