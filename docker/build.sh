@@ -24,8 +24,6 @@ compiler() {
 
 dependencies() {
     compiler
-    # The examples that the manifest names are not in the build context.
-    sed -i '/^\[\[example\]\]/,/^$/d' Cargo.toml
     for crate in . crates/*; do
         mkdir -p "$crate/src"
         : >"$crate/src/lib.rs"
