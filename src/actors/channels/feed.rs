@@ -216,6 +216,7 @@ mod tests {
     use serde::de::DeserializeOwned;
 
     use super::*;
+    use crate::actors::channels::naming::{Nomination, SentinelReport};
 
     #[track_caller]
     fn is_frozen<T: Serialize + DeserializeOwned + std::fmt::Debug>(value: &T, bytes: &[u8]) {
@@ -250,6 +251,35 @@ mod tests {
             &Some(reply),
             b"\x82\xa8messages\x91\x92\xc4\x01a\xc4\x01b\
               \xadpublished_ago\x82\xa4secs\x01\xa5nanos\x02",
+        );
+    }
+
+    #[test]
+    fn the_feed_and_sentinel_messages_of_0_5_0_are_frozen() {
+        let counts = [(TopicKind::Shard.named("a".into()), 2)];
+        is_frozen(
+            &FeedCall::count(NodeId::new("n1").unwrap(), 7, 1, counts),
+            b"\x84\xa4from\xa2n1\xa4link\x07\xa6action\x81\xa5count\x92\x01\x90\
+              \xa6shards\x91\x92\xc4\x01a\x02",
+        );
+        let reply = FeedReply {
+            messages: vec![FeedMessage("a".into(), "b".into(), true)],
+            published_ago: None,
+            is_last: true,
+        };
+        is_frozen(
+            &reply,
+            b"\x83\xa8messages\x91\x93\xc4\x01a\xc4\x01b\xc3\xadpublished_ago\xc0\xa7is_last\xc3",
+        );
+        let (term, address) = (3, "b:2".to_owned());
+        let report = SentinelReport {
+            ready_at: Some("a:1".to_owned()),
+            latest: Some(Nomination { term, address }),
+            confirms: true,
+        };
+        is_frozen(
+            &report,
+            b"\x83\xa8ready_at\xa3a:1\xa6latest\x82\xa4term\x03\xa7address\xa3b:2\xa8confirms\xc3",
         );
     }
 }

@@ -5,6 +5,7 @@ mod commands;
 mod frozen;
 mod members;
 mod records;
+mod release_0_5;
 mod sites;
 
 use std::collections::BTreeMap;

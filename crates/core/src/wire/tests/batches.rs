@@ -49,7 +49,7 @@ pub(super) fn key() -> Key {
     Key::new(Bytes::from_static(b"k\xff")).unwrap()
 }
 
-fn batch(action: Action) -> Batch {
+pub(super) fn batch(action: Action) -> Batch {
     let op = Op {
         key: key(),
         set: OwnerSet::Current,
@@ -70,7 +70,7 @@ pub(super) fn decide(op: WriteOp) -> Batch {
     decide_with(op, |_| ())
 }
 
-fn decide_with(op: WriteOp, adjust: impl FnOnce(&mut DecideRequest)) -> Batch {
+pub(super) fn decide_with(op: WriteOp, adjust: impl FnOnce(&mut DecideRequest)) -> Batch {
     let mut request = DecideRequest::new(op, Clock::default(), REQUEST);
     adjust(&mut request);
     batch(Action::Decide(request.into()))
@@ -93,7 +93,11 @@ impl Frozen {
         self.are_encoded(name, batches, |it| it.encode().into(), decode);
     }
 
-    fn replies(&mut self, name: &str, results: impl IntoIterator<Item = Result<Done, Fault>>) {
+    pub(super) fn replies(
+        &mut self,
+        name: &str,
+        results: impl IntoIterator<Item = Result<Done, Fault>>,
+    ) {
         let replies = results.into_iter().map(|result| BatchReply {
             epoch: 13,
             results: vec![result],

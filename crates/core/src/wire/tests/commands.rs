@@ -21,12 +21,12 @@ pub(super) fn check(frozen: &mut Frozen) {
 }
 
 impl Frozen {
-    fn commands(&mut self, name: &str, all: impl IntoIterator<Item = KeyCommand>) {
+    pub(super) fn commands(&mut self, name: &str, all: impl IntoIterator<Item = KeyCommand>) {
         let batch = |command| decide(WriteOp::Commands(vec![command]));
         self.batches(name, all.into_iter().map(batch));
     }
 
-    fn returned(&mut self, name: &str, all: impl IntoIterator<Item = Returned>) {
+    pub(super) fn returned(&mut self, name: &str, all: impl IntoIterator<Item = Returned>) {
         let reply = |result| DecideReply::Applied(applied(&State::default(), vec![result]));
         self.decisions(name, all.into_iter().map(reply));
     }
@@ -156,8 +156,8 @@ fn collections(frozen: &mut Frozen) {
     frozen.commands("command-entries", commands);
 }
 
-fn scripts(frozen: &mut Frozen) {
-    let call = |flag| LuaCall {
+pub(super) fn script(flag: u8) -> LuaCall {
+    LuaCall {
         source: "return 1".into(),
         keys: vec!["k".into()],
         args: vec!["a".into()],
@@ -166,10 +166,13 @@ fn scripts(frozen: &mut Frozen) {
         is_read_only: flag == 2,
         is_resp3: flag == 3,
         seed: None,
-    };
+    }
+}
+
+fn scripts(frozen: &mut Frozen) {
     frozen.commands(
         "command-lua",
-        (0..4).map(|n| KeyCommand::Lua(call(n).into())),
+        (0..4).map(|n| KeyCommand::Lua(script(n).into())),
     );
 }
 

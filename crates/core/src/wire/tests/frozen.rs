@@ -1,7 +1,7 @@
 //! Compares values with a golden file. Each line has a name and hexadecimal bytes.
 //!
 //! A released program wrote the lines, so they never change. When a type changes, adapt the
-//! values in the tests.
+//! values in the tests. For a new release, begin with an empty file: the failure shows its lines.
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;
@@ -14,6 +14,14 @@ use crate::wire::state::tests::golden;
 
 pub(super) struct Frozen {
     unused: BTreeMap<&'static str, Bytes>,
+    missing: Vec<String>,
+}
+
+impl Drop for Frozen {
+    fn drop(&mut self) {
+        let (lines, has_failed) = (self.missing.join("\n"), std::thread::panicking());
+        assert!(has_failed || lines.is_empty(), "missing lines:\n{lines}");
+    }
 }
 
 /// Encodes a message as the peer and site listeners do.
@@ -30,7 +38,10 @@ impl Frozen {
         let lines = file.lines().map(|line| line.split_once(' ').unwrap());
         let unused: BTreeMap<_, _> = lines.map(|(name, hex)| (name, golden(hex))).collect();
         assert_eq!(unused.len(), file.lines().count(), "a name is repeated");
-        Self { unused }
+        Self {
+            unused,
+            missing: Vec::new(),
+        }
     }
 
     /// Checks both directions of a message that serde encodes.
@@ -54,8 +65,9 @@ impl Frozen {
         encode: impl Fn(&T) -> Bytes,
         decode: impl Fn(&Bytes) -> T,
     ) {
-        let line = self.unused.remove(name);
-        let bytes = line.unwrap_or_else(|| panic!("there is no unused line {name}"));
+        let Some(bytes) = self.unused.remove(name) else {
+            return self.missing.push(format!("{name} {:x}", encode(value)));
+        };
         assert_eq!(encode(value), bytes, "encoding {name}");
         // Some messages lack `PartialEq`. The second encoding covers the data that `Debug` omits.
         let read = decode(&bytes);

@@ -75,7 +75,7 @@ pub(super) fn linking() -> Linking {
 }
 
 /// Includes the fingerprint of the site list.
-fn envelope() -> Envelope {
+pub(super) fn envelope() -> Envelope {
     fence().envelope(&linking(), &id("west"))
 }
 
@@ -150,6 +150,17 @@ fn answers(frozen: &mut Frozen) {
     frozen.are("site-refusal", refusals.map(|it| SiteReply(None, Err(it))));
 }
 
+pub(super) fn invitation(stage: SiteStage) -> Invitation {
+    Invitation {
+        answering: std::collections::BTreeSet::new(),
+        from: id("east"),
+        stage,
+        list: linking().list,
+        addresses: linking().seeds,
+        fence: fence(),
+    }
+}
+
 fn links(frozen: &mut Frozen) {
     let stages = [
         SiteStage::Linked,
@@ -158,15 +169,7 @@ fn links(frozen: &mut Frozen) {
         SiteStage::Closed,
         SiteStage::Suspended,
     ];
-    let invitations = stages.map(|stage| Invitation {
-        answering: std::collections::BTreeSet::new(),
-        from: id("east"),
-        stage,
-        list: linking().list,
-        addresses: linking().seeds,
-        fence: fence(),
-    });
-    frozen.are("invitation", invitations.map(Some));
+    frozen.are("invitation", stages.map(invitation).map(Some));
     let calls = [None, Some(fence())].map(|fence| MemberCall { epoch: 5, fence });
     frozen.are("member-call", calls);
     let link = LinkReport {
