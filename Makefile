@@ -1,7 +1,7 @@
 # The project's commands. `make test` changes nothing in the project; `make fix` does.
 
 .PHONY: test test-full test-quick test-components test-clients test-packages test-redis-more test-largest \
-	lint fix bench faults soak mutants image pictures bench-large deny first-steps check-macos packages tools programs rust release drivers
+	lint fix bench faults soak soak-simulation soak-nodes mutants image pictures bench-large deny first-steps check-macos packages tools programs rust release drivers
 
 # What the tests drive beside Quorate itself: the program, and the Debian package it comes in.
 PROGRAMS = ip:iproute2 nft:nftables faketime:faketime strace:strace curl:curl \
@@ -84,8 +84,12 @@ faults: drivers
 # Half an hour of mixed faults under the usual workloads, five minutes of transfers, and ten with three sites; SEED=n repeats a run.
 MINUTES = 30
 NEMESIS = kill,pause,partition,split,wipe,clock,join,leave,replace,forget,reshape,kill-during-write,kill-during-move,partition-during-move
-soak: tools release
-	SOAK=1 ALL_SEEDS=1 cargo test $(OPTIMISED) -p quorate-core -p quorate-check -- --include-ignored
+soak: soak-simulation soak-nodes
+
+soak-simulation: rust
+	SOAK=1 ALL_SEEDS=1 cargo test --no-fail-fast --profile soak -p quorate-check --test simulation --test model -- --include-ignored
+
+soak-nodes: programs release
 	./target/release/quorate verify --nodes 5 --minutes $(MINUTES) \
 		--nemesis $(NEMESIS) $(if $(SEED),--seed $(SEED))
 	./target/release/quorate verify --nodes 5 --minutes 5 --workloads w17 --nemesis $(NEMESIS) $(if $(SEED),--seed $(SEED))

@@ -44,6 +44,9 @@ use quorate_check::history::{AllUp, History, RecordedFault};
 use quorate_check::random::Random;
 use quorate_check::workload::Workload;
 
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 /// The first four are the members at first. The others join, and the first one leaves.
 const NAMES: [&str; 7] = ["n1", "n2", "n3", "n4", "n5", "n6", "n7"];
 const FOUNDERS: usize = 4;
