@@ -87,7 +87,7 @@ NEMESIS = kill,pause,partition,split,wipe,clock,join,leave,replace,forget,reshap
 soak: soak-simulation soak-nodes
 
 soak-simulation: rust
-	SOAK=1 ALL_SEEDS=1 cargo test --no-fail-fast --profile soak -p quorate-check --test simulation --test model -- --include-ignored
+	SOAK=1 ALL_SEEDS=1 cargo test --no-fail-fast --profile soak -p quorate-check --test simulation --test model -- --include-ignored --nocapture
 
 soak-nodes: programs release
 	./target/release/quorate verify --nodes 5 --minutes $(MINUTES) \

@@ -416,8 +416,8 @@ impl Simulation {
         let (is_local, id) = (to == origin.node, write.request.id);
         let has_arrived = Rc::new(Cell::new(false));
         let work = move |it: &mut Self, reply: Outcome<DecideReply>| {
-            // Peers never send a change twice. An owner would recognise a PATCH, but not commands.
-            if has_arrived.replace(true) && matches!(write.op, WriteOp::Commands(_)) {
+            // Peers never send a change twice. A fallback that has delivered its hint would apply it again.
+            if has_arrived.replace(true) && !write.op.may_be_repeated() {
                 return;
             }
             let early = match is_early {

@@ -411,7 +411,7 @@ impl Simulation {
 
     /// Sometimes a disk has lost the node's last write to a record, and returns the version before.
     /// That happens only where no promise allows harm: the other owners have the write, and the
-    /// client's clock reveals it.
+    /// client's clock reveals it. A removal of expired values has just made its clock from the record.
     fn stale_record(
         &mut self,
         node: usize,
@@ -437,8 +437,8 @@ impl Simulation {
             .as_ref()?
             .placement(KEYS[place.0].hash().partition());
         let has_it = |id| self.nodes[number_of(id)].load(place).state == record;
-        let is_harmless =
-            is_revealed && write.read.context().is_none() && row.writers().all(has_it);
+        let has_client_clock = write.read.context().is_none() && write.terms.expired_by.is_none();
+        let is_harmless = is_revealed && has_client_clock && row.writers().all(has_it);
         let stale = is_harmless.then(|| before.clone());
         stale.filter(|_| self.strikes(90))
     }
