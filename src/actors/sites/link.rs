@@ -113,7 +113,12 @@ impl SiteLink {
             Ok(SiteReply(envelope, mut answer)) => {
                 if let Some((linking, envelope)) = self.node.view.load().linking().zip(envelope) {
                     self.board().heard(linking, &envelope);
-                    answer = answer.map_err(|why| why.explained(linking, site));
+                    answer = match answer {
+                        Err(LinkRefusal::Outdated) if self.is_current(&envelope) => {
+                            Ok(SiteAnswer::Later)
+                        }
+                        answer => answer.map_err(|why| why.explained(linking, site)),
+                    };
                 }
                 self.board().link(site, |link| link.sent_bytes += bytes);
                 // The node may be starting, or be cut off from its own site.
@@ -152,6 +157,13 @@ impl SiteLink {
             }
             answer => answer,
         }
+    }
+
+    /// Whether a new call would pass the floor in this reply. A refused one was then only overtaken by the
+    /// removal of a tombstone.
+    fn is_current(&self, reply: &Envelope) -> bool {
+        let own = self.envelope(&reply.from);
+        own.is_ok_and(|own| own.stage.exchanges() && own.mark >= reply.floor)
     }
 
     /// Gives a call to the first node that takes it, so that one which stops does not take the link down.

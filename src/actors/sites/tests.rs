@@ -8,6 +8,7 @@ use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::time::{Instant, timeout};
 
 use super::keeper::{GetSites, SiteKeeper};
+use super::link::SiteLink;
 use crate::actors::requests::request::{AskHome, AwaitSites};
 use crate::actors::ring::lifecycle::ProposeChange;
 use crate::actors::view::site_board::SiteEntrance;
@@ -16,7 +17,9 @@ use crate::dynamo::fixture::id;
 use crate::dynamo::membership::promise::Loss;
 use crate::dynamo::record::{Content, Item, ItemSlot, State, ValueType};
 use crate::dynamo::ring::Change;
-use crate::dynamo::sites::{Envelope, Linking, SharedPrefixes, SiteChange, SiteRefusal, SiteStage};
+use crate::dynamo::sites::{
+    Envelope, LinkRefusal, Linking, SharedPrefixes, SiteChange, SiteRefusal, SiteStage,
+};
 use crate::testing::fake::{key, state};
 use crate::testing::fake_node::{Call, FakeNode, PATIENCE, Wire, proof, ring_of};
 use crate::wire::home::{HomeAnswer, HomeCall};
@@ -93,13 +96,17 @@ impl LinkedSite {
     }
 
     fn answer(&self, call: Call, answer: SiteAnswer) {
+        self.reply(call, Ok(answer));
+    }
+
+    fn reply(&self, call: Call, answer: Result<SiteAnswer, LinkRefusal>) {
         let envelope = Envelope {
             from: id("us"),
             to: id("eu"),
             floor: self.floor,
             ..self.linking.start.envelope(&self.linking, &id("us"))
         };
-        let reply = SiteReply(Some(envelope), Ok(answer));
+        let reply = SiteReply(Some(envelope), answer);
         call.answer(200, rmp_serde::to_vec_named(&reply).unwrap());
     }
 
@@ -260,6 +267,23 @@ async fn p6_a_write_for_a_home_is_in_doubt_only_if_it_was_sent() {
         matches!(refused, Failure::Site(SiteRefusal::HomeAway(_))),
         "{refused:?}"
     );
+}
+
+#[actix::test]
+async fn a_call_that_a_floor_has_overtaken_keeps_the_link_and_asks_for_no_rejoin() {
+    let mut site = LinkedSite::greeted().await;
+    let (link, us) = (SiteLink::new(site.node.context()), id("us"));
+    let mark = link.envelope(&us).unwrap().mark;
+    for (floor, is_outdated) in [(mark, false), (u64::MAX, true)] {
+        let (answer, ()) = tokio::join!(link.ask(&us, SiteQuestion::Progress), async {
+            let call = site.question().await.1;
+            site.floor = floor;
+            site.reply(call, Err(LinkRefusal::Outdated));
+        });
+        let advice = answer.unwrap_err().to_string();
+        assert_eq!(advice.contains("rejoin"), is_outdated, "{advice}");
+        assert_eq!(link.board().link(&us, |it| it.is_up()), !is_outdated);
+    }
 }
 
 #[actix::test]
