@@ -81,14 +81,14 @@ bench-large: drivers
 faults: drivers
 	target/release/faults
 
-# Half an hour of mixed faults under the usual workloads, five minutes of transfers, and ten with three sites; SEED=n repeats a run.
-MINUTES = 30
-NEMESIS = kill,pause,partition,split,wipe,clock,join,leave,replace,forget,reshape,kill-during-write,kill-during-move,partition-during-move
 soak: soak-simulation soak-nodes
 
 soak-simulation: rust
 	SOAK=1 ALL_SEEDS=1 cargo test --no-fail-fast --profile soak -p quorate-check --test simulation --test model -- --include-ignored --nocapture
 
+# Half an hour of mixed faults under the usual workloads, five minutes of transfers, and ten with three sites; SEED=n repeats a run.
+MINUTES = 30
+NEMESIS = kill,pause,partition,split,wipe,clock,join,leave,replace,forget,reshape,kill-during-write,kill-during-move,partition-during-move
 soak-nodes: programs release
 	./target/release/quorate verify --nodes 5 --minutes $(MINUTES) \
 		--nemesis $(NEMESIS) $(if $(SEED),--seed $(SEED))
