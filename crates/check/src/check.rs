@@ -26,7 +26,8 @@ use key::KeyHistory;
 use serde::Serialize;
 use sites::SiteHistory;
 use validity::RunCounts;
-use violation::{Findings, Violation};
+use violation::Findings;
+pub use violation::{Breach, Violation};
 
 use crate::history::InvalidHistory;
 use crate::history::{ClientAction, History, Operation};

@@ -106,7 +106,6 @@ impl<'a> ValuePart<'a> {
             removers: Vec::new(),
             sure_removers: Vec::new(),
         };
-        part.lasts_until = part.earliest_end(operations);
         for &write in operations.iter().filter(|o| is_target(name, writer, o)) {
             let source = operations.iter().find(|o| Some(o.id) == write.clock);
             let (may, has) = match source {
@@ -182,6 +181,7 @@ impl<'a> ChangedKey<'a> {
                 key.parts.push(ValuePart::new(name, writer, history, &key));
             }
         }
+        lifetime::set_earliest_ends(&mut key.parts, operations);
         key
     }
 

@@ -37,6 +37,10 @@ fn is_number(name: &str) -> bool {
     name.contains(['+', '-'])
 }
 
+fn is_addition(name: &str, writer: &Operation) -> bool {
+    is_number(name) && writer.op == ClientAction::Patch
+}
+
 /// Whether the write gives a counter, a set or a map a lifetime if it takes effect.
 fn states_lifetime(write: &Operation) -> bool {
     let is_base = write.value.as_deref().is_some_and(is_number);
@@ -65,7 +69,7 @@ impl Birth {
             latest: horizon(writer),
             knew_lifetime: false,
         };
-        let is_addition = is_number(name) && writer.op == ClientAction::Patch;
+        let is_addition = is_addition(name, writer);
         if is_addition && !is_shown(name, writer) {
             birth.earliest = 0;
         }
@@ -87,9 +91,28 @@ impl Birth {
     }
 }
 
+/// A node keeps its additions as one sum. So when it adds again, and by then knows an older part of the
+/// counter, its earlier additions take that birth too.
+pub(super) fn set_earliest_ends(parts: &mut [ValuePart<'_>], operations: &[&Operation]) {
+    let additions = parts.iter().filter(|it| is_addition(it.name, it.writer));
+    let additions: Vec<_> = additions.map(|it| (it.name, it.writer, it.birth)).collect();
+    for part in parts {
+        for (name, writer, birth) in &additions {
+            if birth.earliest < part.birth.earliest
+                && is_addition(part.name, part.writer)
+                && field_of(name) == field_of(part.name)
+                && is_shown(part.name, writer)
+            {
+                part.birth.earliest = birth.earliest;
+            }
+        }
+        part.lasts_until = part.earliest_end(operations);
+    }
+}
+
 impl ValuePart<'_> {
     /// The time before which no node may take it for expired.
-    pub(super) fn earliest_end(&self, operations: &[&Operation]) -> u64 {
+    fn earliest_end(&self, operations: &[&Operation]) -> u64 {
         let writes = || {
             let is_applied = |o: &&Operation| o.result != ClientOutcome::Fail || o.found_nothing();
             operations.iter().copied().filter(is_applied)

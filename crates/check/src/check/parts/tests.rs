@@ -38,7 +38,7 @@ fn calm(script: &mut Script) {
     script.history.all_up.push(AllUp { from, until });
 }
 
-const ROWS: [(&str, Write, &[Breach]); 34] = [
+const ROWS: [(&str, Write, &[Breach]); 35] = [
     (
         "an unknown addition may count or not",
         |s| {
@@ -298,6 +298,18 @@ const ROWS: [(&str, Write, &[Breach]); 34] = [
             s.finals(&["-3"]);
         },
         &[Breach::Outlived],
+    ),
+    (
+        "a late addition ends with an older counter that its node has learnt of",
+        |s| {
+            change(s, "+1", "", "+1");
+            change(s, "", "", "+1").ttl = Some(3);
+            s.wait(5);
+            hinted(change(s, "-3", "", "-3"));
+            hinted(change(s, "+9", "", "+1 -3 +9"));
+            s.finals(&[]);
+        },
+        &[],
     ),
     (
         "a delete that has reached no owner answers that the key is absent",
