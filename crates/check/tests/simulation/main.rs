@@ -21,12 +21,12 @@ mod expiry;
 mod network;
 mod observer;
 mod requests;
+mod seeds;
 mod sites;
 mod store;
 mod transactions;
 
 use std::collections::BTreeMap;
-use std::panic::catch_unwind;
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
@@ -38,8 +38,8 @@ use quorate_core::dynamo::ring::{Change, MemberChange, Ring, plan};
 use self::clients::Scenario;
 use self::observer::Observer;
 use self::requests::Request;
+use self::seeds::{check_seeds, seeds_of};
 use self::store::{Address, SimulatedNode};
-use quorate_check::check::check;
 use quorate_check::history::{AllUp, History, RecordedFault};
 use quorate_check::random::Random;
 use quorate_check::workload::Workload;
@@ -250,53 +250,6 @@ fn simulate(scenario: Scenario, seed: u64) -> Simulation {
     simulation.read_finally();
     simulation.note_decisions();
     simulation
-}
-
-/// So many seeds of these kinds.
-///
-/// Without `ALL_SEEDS` it runs every seventh of them, and with `SOAK` fifty times as many.
-/// `SIMULATION_SEED` selects a single one, and prints its history.
-fn seeds_of(kinds: &[u64], count: usize) -> Vec<u64> {
-    let count = count * std::env::var_os("SOAK").map_or(1, |_| 50);
-    // An odd step meets every bit of a seed.
-    let step = std::env::var_os("ALL_SEEDS").map_or(7, |_| 1);
-    match std::env::var("SIMULATION_SEED").ok() {
-        Some(seed) => vec![seed.parse().expect("SIMULATION_SEED must be a number")],
-        None => (0..)
-            .filter(|seed| kinds.contains(&(seed % 4)))
-            .take(count)
-            .step_by(step)
-            .collect(),
-    }
-}
-
-/// Checks them. Returns how many keys had one order for each calm run.
-fn check_seeds(scenario: Scenario, kinds: &[u64], count: usize) -> usize {
-    let (seeds, chosen) = (seeds_of(kinds, count), std::env::var_os("SIMULATION_SEED"));
-    let (mut ok, mut ordered, mut deltas) = (0, 0, 0);
-    for &seed in &seeds {
-        let Ok(run) = catch_unwind(|| simulate(scenario, seed)) else {
-            panic!("seed {seed} panics");
-        };
-        for operation in run.history.operations.iter().filter(|_| chosen.is_some()) {
-            eprintln!("{}", serde_json::to_string(operation).unwrap());
-        }
-        let report = check(&run.history).unwrap();
-        let mut found = run.observer.violations;
-        found.extend(report.violations.iter().map(ToString::to_string));
-        assert!(found.is_empty(), "seed {seed}:\n{}", found.join("\n"));
-        ok += report.counts.ok;
-        deltas += run.observer.deltas.len();
-        ordered += report.counts.ordered_keys;
-    }
-    assert!(ok > 20 * seeds.len(), "only {ok} operations succeeded");
-    let has_entries = matches!(scenario, Scenario::Changes(Workload::W9 | Workload::W10))
-        || matches!(scenario, Scenario::Commands(of) if of != ValueType::Counter);
-    assert!(
-        !has_entries || deltas > seeds.len() / 2 || chosen.is_some(),
-        "only {deltas} deltas"
-    );
-    ordered / seeds.iter().filter(|seed| *seed % 4 == CALM).count().max(1)
 }
 
 #[test]

@@ -13,6 +13,7 @@ use quorate_core::dynamo::version::Dot;
 use super::requests::QUORUM;
 use super::store::DecideCall;
 use super::{NAMES, Simulation};
+use quorate_check::check::{Breach, Violation};
 use quorate_check::history::micros;
 
 /// What is known of the writes of a run, by the ids of their requests.
@@ -153,6 +154,17 @@ impl Simulation {
             let text = format!("P4: the Redis read {id} shows what is on {holders} disks");
             self.observer.violations.push(text);
         }
+    }
+
+    /// Whether a violation is only that an answer shows a replaced value which was decided twice.
+    pub(super) fn is_second_copy(&self, violation: &Violation) -> bool {
+        let (value, all) = (&violation.value, &self.history.operations);
+        let answer = all.iter().find(|it| it.id == violation.operations[0]);
+        let write = all.iter().find(|it| it.value.as_ref() == Some(value));
+        let dots = write.and_then(|it| self.observer.dots.get(&it.id.into()));
+        matches!(violation.kind, Breach::FalseSibling | Breach::Stale)
+            && dots.is_some_and(|dots| dots.len() > 1)
+            && answer.is_some_and(|it| it.values.iter().flatten().any(|shown| shown == value))
     }
 
     /// How many nodes have such a state of the key on their disks.
