@@ -57,10 +57,15 @@ fn sweeps(node: &FakeNode) -> Sweeps {
 
 /// Sweeps for several graces, or until something is reaped.
 async fn sweep_on(node: &FakeNode) -> ReapingStatus {
+    sweep_for(node, 5 * GRACE).await
+}
+
+async fn sweep_for(node: &FakeNode, time: Duration) -> ReapingStatus {
     let (mut sweeps, began) = (sweeps(node), Instant::now());
     loop {
+        let is_last = began.elapsed() > time;
         let status = sweeps.sweep(STEADY).await;
-        if status.reaped > 0 || began.elapsed() > 5 * GRACE {
+        if status.reaped > 0 || is_last {
             return status;
         }
         yield_now().await;
@@ -81,7 +86,7 @@ async fn p7_a_delete_that_all_owners_hold_is_forgotten_after_the_grace() {
     let first = sweeps(&a).sweep(STEADY).await;
     assert_eq!((first.candidates, first.reaped), (1, 0));
     assert_eq!(blocked(&first), ["waiting for the grace"]);
-    let last = sweep_on(&a).await;
+    let last = sweep_for(&a, PATIENCE).await;
     assert_eq!((last.candidates, last.reaped), (0, 1));
     for node in [&a, &b] {
         assert_eq!(node.state(&key("gone")), None);
@@ -113,7 +118,7 @@ async fn an_owner_that_has_not_heard_of_a_delete_hears_of_it_first() {
     let first = sweeps(&a).sweep(STEADY).await;
     assert_eq!(first.reaped, 0);
     assert_eq!(b.state(&key("k")), Some(tombstone()));
-    assert_eq!(sweep_on(&a).await.reaped, 1);
+    assert_eq!(sweep_for(&a, PATIENCE).await.reaped, 1);
     assert_eq!((a.state(&key("k")), b.state(&key("k"))), (None, None));
 }
 
@@ -126,7 +131,7 @@ async fn p7_the_last_of_three_owners_has_heard_of_a_delete_before_it_is_forgotte
         node.write(&key("k"), &tombstone()).await;
     }
     c.write(&key("k"), &state(&[1])).await;
-    assert_eq!(sweep_on(a).await.reaped, 1);
+    assert_eq!(sweep_for(a, PATIENCE).await.reaped, 1);
     for (node, name) in nodes.iter().zip(["a", "b", "c"]) {
         assert_eq!(node.state(&key("k")), None, "{name}");
     }
