@@ -5,6 +5,7 @@ use tokio::time::pause;
 use super::{Outcome, failure, not_met, put, start};
 use crate::actors::requests::request::{Applied, Failure};
 use crate::actors::view::replica::DecideReply;
+use crate::dynamo::command::Returned;
 use crate::dynamo::fixture::{id, owned_by};
 use crate::dynamo::quorum::Fault;
 use crate::dynamo::record::{Sibling, State, sync};
@@ -372,5 +373,29 @@ async fn p6_a_refusal_after_a_decision_that_may_have_happened_leaves_the_outcome
             assert_eq!(unknown, expected, "{refusal:?} after {fault:?}: {failed:?}");
             tokio::time::resume();
         }
+    }
+}
+
+#[actix::test]
+async fn p6_a_delete_that_finds_only_expired_values_is_unknown_after_a_silent_attempt() {
+    pause();
+    for (fault, expected) in [
+        (Fault::TimedOut, Applied::Unknown),
+        (Fault::Unreachable, Applied::No),
+    ] {
+        let mut stage = reading(&["a", "b", "c"]);
+        let (_coordinator, outcome) = start(&stage, a_write(WriteKind::Delete));
+        read_first(&mut stage, &[7], &[7]).await;
+        stage.decide_write().await.2.send(Err(fault)).unwrap();
+        let (_, asked, answer) = stage.decide_write().await;
+        let mut reply = applied(&state(&[7]), &asked);
+        if let DecideReply::Applied(write) = &mut reply {
+            write.returned.push(Returned::Number(0));
+        }
+        answer.send(Ok(reply)).unwrap();
+        for _ in 0..2 {
+            stage.write().await.2.send(Ok(())).unwrap();
+        }
+        assert_eq!(failure(outcome.await.unwrap()).applied(), expected);
     }
 }
