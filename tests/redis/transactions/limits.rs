@@ -79,18 +79,30 @@ fn p18_a_script_that_runs_command_by_command_keeps_its_declared_key_locked() {
 #[test]
 #[ignore = "make test"]
 fn p18_a_script_that_runs_command_by_command_reads_the_last_write_before_its_lock() {
-    const READ: &str = "redis.call('dbsize') return {redis.call('hget', KEYS[1], 'n'), \
-        redis.call('hrandfield', KEYS[1]), redis.call('hgetall', KEYS[1])}";
+    const REWRITE: &str = "local n = redis.call('hget', KEYS[1], 'n') redis.call('dbsize') \
+        redis.call('hset', KEYS[1], 'n', n) \
+        return {redis.call('hrandfield', KEYS[1]), #redis.call('hgetall', KEYS[1])}";
     let mut cluster = Cluster::prepare(3, &["--read-quorum", "1"]);
     let mut peers: Vec<_> = cluster.nodes.iter().map(|it| it.peer.clone()).collect();
     peers[2] = far_from(peers[2].clone());
     let addresses = start_behind(&mut cluster, &peers);
-    for key in 0..12 {
-        assert_eq!(talk(&addresses[0], &format!("hincrby {key} n 7")), ":7|");
-        assert_eq!(
-            talk(&addresses[2], &format!("eval \"{READ}\" 1 {key}")),
-            "*3|$1|7|$1|n|*2|$1|n|$1|7|"
-        );
+    let mut client = RedisConnection::to(&addresses[0]);
+    for key in ["a", "b", "c", "d", "e", "f"] {
+        let mut sum = 0;
+        let mut add = || {
+            sum += 1;
+            assert_eq!(number(&mut client, &["HINCRBY", key, "n", "1"]), sum);
+        };
+        add();
+        std::thread::scope(|scope| {
+            let script =
+                scope.spawn(|| talk(&addresses[2], &format!("eval \"{REWRITE}\" 1 {key}")));
+            while !script.is_finished() {
+                add();
+            }
+            assert_eq!(script.join().unwrap(), "*2|$1|n|:2|");
+        });
+        add();
     }
 }
 
