@@ -6,8 +6,10 @@
 
 use std::collections::BTreeSet;
 use std::hash::{BuildHasher, RandomState};
-use std::net::TcpListener;
+use std::net::{SocketAddr, TcpListener};
 use std::sync::Mutex;
+
+use socket2::{Domain, Socket, Type};
 
 const FIRST: u16 = 10_000;
 const BLOCKS: u16 = 2000;
@@ -23,7 +25,7 @@ pub fn free_address() -> String {
     let mut given = GIVEN.lock().expect("no test failed in here");
     loop {
         let port = FIRST + 10 * below(BLOCKS) + 6 + below(3);
-        if !given.contains(&port) && bind(port).is_some() {
+        if !given.contains(&port) && is_free(port) {
             given.insert(port);
             return format!("127.0.0.1:{port}");
         }
@@ -34,9 +36,7 @@ pub fn free_address() -> String {
 pub fn free_ports(nodes: u16) -> u16 {
     let claim = |block: u16| {
         let claim = bind(block + 9)?;
-        (block..block + 6)
-            .all(|port| bind(port).is_some())
-            .then_some(claim)
+        (block..block + 6).all(is_free).then_some(claim)
     };
     loop {
         let base = FIRST + 10 * below(BLOCKS - nodes);
@@ -49,6 +49,15 @@ pub fn free_ports(nodes: u16) -> u16 {
             return base;
         }
     }
+}
+
+/// It does not listen: a child that another test is starting holds a copy of the socket for a moment, and a
+/// listening one would keep the port from its node.
+fn is_free(port: u16) -> bool {
+    let socket = Socket::new(Domain::IPV4, Type::STREAM, None).expect("a socket");
+    socket.set_reuse_address(true).expect("a socket");
+    let address = SocketAddr::from(([127, 0, 0, 1], port));
+    socket.bind(&address.into()).is_ok()
 }
 
 fn bind(port: u16) -> Option<TcpListener> {
