@@ -24,7 +24,7 @@ use crate::actors::view::off_worker::{are_many, off_worker};
 use crate::dynamo::command::{KeyCommand, Returned};
 use crate::dynamo::key::{Key, MAX_KEY_BYTES};
 use crate::dynamo::sites::{KeyUse, SiteName};
-use crate::dynamo::update::{LockCall, LockHolder, LockStep, RefusalKind};
+use crate::dynamo::update::{LockCall, LockHolder, LockStep, RefusalKind, WriteOp};
 use crate::executor::{read, wanted, write_of};
 use crate::limits::{MemoryPressure, PRESSURE_BYTES, REDIS_BUFFER_BYTES, UNCOUNTED_BYTES};
 use crate::security::tokens::{Caller, Grant};
@@ -190,6 +190,10 @@ impl Database {
         if let Some(holder) = self.lock_on(&operation.key) {
             let step = LockStep::Pass;
             operation.lock = Some(Box::new(LockCall { holder, step }));
+            // An owner that grants locks also draws samples, so it need not send the whole value.
+            if let WriteOp::Commands(sent) = &mut operation.op {
+                commands.clone_into(sent);
+            }
         }
         let is_plain = operation.op.commands().is_empty();
         let outcome = self.node.write(Write { operation, options }).await;

@@ -19,9 +19,8 @@ const COUNTS: usize = 12;
 const SET: [u64; 2] = [180, 2400];
 const GET: [u64; 2] = [66, 960];
 
-#[test]
-#[ignore = "make test, alone"]
-fn a_set_and_a_get_keep_within_their_allocations_and_their_bytes_between_nodes() {
+/// Three nodes, their Redis addresses, and the count of the bytes between them.
+fn metered_cluster() -> (Cluster, Vec<String>, Arc<AtomicU64>) {
     let (mut cluster, bytes) = (Cluster::prepare(3, &[]), Arc::new(AtomicU64::new(0)));
     let relay = |peer: &String| relay_to(peer.clone(), Duration::ZERO, bytes.clone());
     let seeds: Vec<_> = cluster.nodes.iter().map(|node| relay(&node.peer)).collect();
@@ -29,6 +28,13 @@ fn a_set_and_a_get_keep_within_their_allocations_and_their_bytes_between_nodes()
     eventually(TIME, "all nodes are at the newest level", || {
         (cluster.nodes.iter()).all(|node| node.status()["level"]["name"] == "transactions")
     });
+    (cluster, redis, bytes)
+}
+
+#[test]
+#[ignore = "make test, alone"]
+fn a_set_and_a_get_keep_within_their_allocations_and_their_bytes_between_nodes() {
+    let (cluster, redis, bytes) = metered_cluster();
     let spent = || {
         let of_nodes = cluster.nodes.iter().map(|node| {
             let status = Client::new().get(&format!("http://{}/status", node.admin));
@@ -60,4 +66,28 @@ fn a_set_and_a_get_keep_within_their_allocations_and_their_bytes_between_nodes()
     eprintln!("SET {set:?}, GET {get:?}");
     let mut pairs = set.iter().chain(&get).zip(SET.iter().chain(&GET));
     assert!(pairs.all(|(cost, most)| cost <= most), "{counts:?}");
+}
+
+#[test]
+#[ignore = "make test, busy"]
+fn a_script_that_runs_command_by_command_samples_its_locked_key_without_fetching_it() {
+    const DRAWS: &str = "redis.call('dbsize') local n = 0 \
+        for _ = 1, 10 do n = n + #redis.call('hrandfield', KEYS[1], 2) end return n";
+    const HASH_BYTES: u64 = 3000 * 400;
+    let (_cluster, redis, bytes) = metered_cluster();
+    let mut clients = [0, 1, 2].map(|node| RedisConnection::to(&redis[node]));
+    let fill =
+        "for n = 1, 100 do redis.call('hset', KEYS[1], ARGV[1] * 100 + n, ('x'):rep(400)) end";
+    for round in 0..30 {
+        let reply = clients[0].ask(&["EVAL", fill, "1", "hash", &round.to_string()]);
+        assert!(!reply.is_error(), "{}", reply.text());
+    }
+    for client in &mut clients {
+        let counts = [(); 3].map(|()| {
+            let before = bytes.load(Ordering::Relaxed);
+            assert_eq!(client.ask(&["EVAL", DRAWS, "1", "hash"]).text(), ":20\r\n");
+            bytes.load(Ordering::Relaxed) - before
+        });
+        assert!(counts.iter().any(|it| *it < HASH_BYTES), "{counts:?}");
+    }
 }
