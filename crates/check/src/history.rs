@@ -137,6 +137,9 @@ pub struct Operation {
     /// When it was decided for the last time; 0 if never. Only a simulation knows that.
     #[serde(skip)]
     pub last_decided: Option<u64>,
+    /// The numbers of the nodes that have decided it. Only a simulation knows them.
+    #[serde(skip)]
+    pub deciders: Option<Vec<usize>>,
     pub result: ClientOutcome,
     /// The status and error code, or the connection error.
     pub answer: String,

@@ -60,6 +60,7 @@ impl Script {
             invoked: self.now,
             completed: self.now + 5,
             last_decided: None,
+            deciders: None,
             result: ClientOutcome::Ok,
             answer: "200".to_owned(),
             hinted: Some(0),

@@ -23,6 +23,7 @@ pub(super) struct Observer {
     /// The dot of each attempt.
     dots: BTreeMap<u128, Vec<Dot>>,
     last_decided: BTreeMap<u128, Duration>,
+    deciders: BTreeMap<u128, Vec<usize>>,
     /// The writes that owners alone have acknowledged, in order, with their keys.
     firm: Vec<(usize, u128)>,
     /// The coordinators of deletes without a clock.
@@ -69,6 +70,7 @@ impl Observer {
     /// A history cannot show that, since a write with an unknown outcome may take effect at any time.
     pub(super) fn decided(
         &mut self,
+        node: usize,
         call: &DecideCall,
         before: &State,
         after: &MemoryRecord,
@@ -92,6 +94,7 @@ impl Observer {
         let dots = self.dots.entry(request).or_default();
         dots.extend(dot.filter(|dot| Some(dot.n) > known(dot.writer)));
         self.last_decided.insert(request, now);
+        self.deciders.entry(request).or_default().push(node);
         for (replaced, _) in before.live() {
             let id = replaced.request.id;
             let is_newer = self.invoked.get(&id).is_some_and(|at| *at > call.until);
@@ -122,12 +125,13 @@ impl Observer {
 }
 
 impl Simulation {
-    /// Tells the checker when each write was decided. Otherwise one whose outcome is unknown would
+    /// Tells the checker when and where each write was decided. Otherwise one whose outcome is unknown would
     /// excuse every later loss.
     pub(super) fn note_decisions(&mut self) {
         for operation in &mut self.history.operations {
             let time = self.observer.last_decided.get(&operation.id.into());
             operation.last_decided = Some(time.map_or(0, |time| micros(*time) + 1));
+            operation.deciders = self.observer.deciders.get(&operation.id.into()).cloned();
         }
     }
 

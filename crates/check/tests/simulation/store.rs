@@ -376,7 +376,7 @@ impl Simulation {
             other => return Box::new(|simulation, ()| reply(simulation, other)),
         };
         let shown = before.state.at(self.cluster_time(node));
-        self.observer.decided(&call, &shown, &after, self.now);
+        self.observer.decided(node, &call, &shown, &after, self.now);
         self.observer
             .decided_on_rows(&call, &report, &after.state, whole);
         if !matches!(call.early, EarlyReport::Nowhere) && self.strikes(4) {

@@ -91,6 +91,11 @@ impl Birth {
     }
 }
 
+fn may_share_decider(one: &Operation, other: &Operation) -> bool {
+    let known = one.deciders.as_ref().zip(other.deciders.as_ref());
+    known.is_none_or(|(one, other)| one.iter().any(|node| other.contains(node)))
+}
+
 /// A node keeps its additions as one sum. So when it adds again, and by then knows an older part of the
 /// counter, its earlier additions take that birth too.
 pub(super) fn set_earliest_ends(parts: &mut [ValuePart<'_>], operations: &[&Operation]) {
@@ -102,6 +107,7 @@ pub(super) fn set_earliest_ends(parts: &mut [ValuePart<'_>], operations: &[&Oper
                 && is_addition(part.name, part.writer)
                 && field_of(name) == field_of(part.name)
                 && is_shown(part.name, writer)
+                && may_share_decider(part.writer, writer)
             {
                 part.birth.earliest = birth.earliest;
             }

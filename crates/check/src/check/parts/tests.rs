@@ -27,6 +27,19 @@ fn hinted(operation: &mut Operation) {
     (operation.strict, operation.hinted) = (false, Some(1));
 }
 
+/// These nodes add to a counter after its end. Only the second addition finds the counter.
+fn lose_late_additions(script: &mut Script, nodes: [usize; 2]) {
+    change(script, "+1", "", "+1");
+    change(script, "", "", "+1").ttl = Some(3);
+    script.wait(5);
+    for (node, added, shown) in [(nodes[0], "-3", "-3"), (nodes[1], "+9", "+1 -3 +9")] {
+        let addition = change(script, added, "", shown);
+        addition.deciders = Some(vec![node]);
+        hinted(addition);
+    }
+    script.finals(&[]);
+}
+
 /// Makes it a delete in the default mode that was answered with 404.
 fn not_found(operation: &mut Operation) {
     (operation.strict, operation.result) = (false, ClientOutcome::Fail);
@@ -38,7 +51,7 @@ fn calm(script: &mut Script) {
     script.history.all_up.push(AllUp { from, until });
 }
 
-const ROWS: [(&str, Write, &[Breach]); 35] = [
+const ROWS: [(&str, Write, &[Breach]); 36] = [
     (
         "an unknown addition may count or not",
         |s| {
@@ -301,15 +314,13 @@ const ROWS: [(&str, Write, &[Breach]); 35] = [
     ),
     (
         "a late addition ends with an older counter that its node has learnt of",
-        |s| {
-            change(s, "+1", "", "+1");
-            change(s, "", "", "+1").ttl = Some(3);
-            s.wait(5);
-            hinted(change(s, "-3", "", "-3"));
-            hinted(change(s, "+9", "", "+1 -3 +9"));
-            s.finals(&[]);
-        },
+        |s| lose_late_additions(s, [0, 0]),
         &[],
+    ),
+    (
+        "a late addition ends with an older counter that only another node has learnt of",
+        |s| lose_late_additions(s, [0, 1]),
+        &[Breach::Lost],
     ),
     (
         "a delete that has reached no owner answers that the key is absent",
