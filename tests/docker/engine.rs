@@ -189,5 +189,8 @@ impl Drop for Engine {
             drop(self.ask(&kill));
         }
         self.end();
+        // The daemon leaves this mount behind once a container has used the host's network.
+        let namespace = self.scratch("exec/netns/default");
+        drop(Command::new("umount").arg(namespace).output());
     }
 }

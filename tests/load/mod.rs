@@ -2,7 +2,6 @@
 //! meanwhile, so these tests need a machine with little else to do.
 
 mod contention;
-// Only an optimised build reads 8 MiB well within the deadline.
 mod largest;
 pub(crate) mod memory;
 mod pressure;
