@@ -1,4 +1,4 @@
-//! What a wait for sites may claim, a slow link, and a node that stops.
+//! What a wait for sites may claim, scripts away from their home, a slow link, and a node that stops.
 
 use std::thread;
 
@@ -42,6 +42,40 @@ fn p17_a_wait_counts_a_write_that_its_home_has_decided_only_when_two_sites_hold_
     us.change("forget", &json!({"name": "eu"}));
     us.change("home", &json!({"prefix": "redis/0/lock:", "site": null}));
     assert_eq!(redis(&us, "INCR lock:id"), ":2");
+}
+
+/// Only the home can lock the key. Elsewhere a long script runs on a copy, and again if the key has changed.
+#[test]
+#[ignore = "make test"]
+fn p17_long_scripts_of_two_sites_on_a_key_with_a_home_lose_no_update() {
+    const ADD: &str = "local n = redis.call('get', KEYS[1]) or 0 for _ = 1, 1e6 do end \
+        return redis.call('set', KEYS[1], n + 1)";
+    let [eu, us] = with_home(1, &[]);
+    thread::scope(|scope| {
+        for mut client in [&eu, &us, &us].map(|site| site.redis(0)) {
+            scope.spawn(move || {
+                for _ in 0..8 {
+                    assert_eq!(client.ask(&["EVAL", ADD, "1", "lock:n"]).text(), "+OK\r\n");
+                }
+            });
+        }
+    });
+    assert_eq!(redis(&us, "INCR lock:n"), ":25");
+}
+
+#[test]
+#[ignore = "make test"]
+fn p18_a_script_on_several_keys_runs_in_their_home_and_is_refused_elsewhere() {
+    const BOTH: &str =
+        "EVAL return(redis.call('incr',KEYS[1])+redis.call('incr',KEYS[2])) 2 own lock:n";
+    let [eu, us] = with_home(1, &[]);
+    let refused = redis(&us, BOTH);
+    assert!(
+        refused.starts_with("-UNSUPPORTED") && refused.contains("home"),
+        "{refused}"
+    );
+    us.wait_for(&eu);
+    assert_eq!(redis(&eu, BOTH), ":2");
 }
 
 #[test]
