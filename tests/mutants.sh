@@ -35,8 +35,9 @@ outcome() {
 	[ "$2" != simulation ] || local -x ALL_SEEDS=1
 	# With other packages selected, dependencies get other features and are compiled again.
 	case $1 in quorate-core | quorate-check) ;; *) packages=() ;; esac
+	# A test that waits in vain fails only after minutes, and later on a busy machine.
 	cargo quick "${packages[@]}" "${target[@]}" --no-run >"$work/output" 2>&1 &&
-		timeout 300 cargo quick "${packages[@]}" "${target[@]}" -- --exact --include-ignored "$3" >"$work/output" 2>&1 || true
+		timeout 900 cargo quick "${packages[@]}" "${target[@]}" -- --exact --include-ignored "$3" >"$work/output" 2>&1 || true
 	if grep -q ' 0 passed; 1 failed' "$work/output"; then
 		echo failed
 	elif grep -q ' 1 passed; 0 failed' "$work/output"; then
