@@ -112,9 +112,9 @@ fn p13_deletes_work_on_full_disks_and_writes_then_resume() {
     assert!(status.contains("In MiB: records "), "{status}");
     // Reads under a lock travel as writes. DBSIZE makes a script run command by command.
     for first in ["", "redis.call('dbsize')"] {
-        let script = format!("{first} return #redis.call('mget', KEYS[1], '1')[1]");
-        let length = filled.client.ask(&["EVAL", &script, "1", "0"]);
-        assert_eq!(length.text(), format!(":{VALUE_BYTES}\r\n"));
+        let script = format!("{first} return redis.call('mget', KEYS[1], '1')[1]");
+        let read = filled.client.ask(&["EVAL", &script, "1", "0"]);
+        assert!(read.string() == Some(noise(0, VALUE_BYTES).as_bytes()));
     }
     // Each delete shares its commit with writes that are refused, until there is space.
     for n in 0..20 {
