@@ -7,9 +7,10 @@
 #   tests/golden/cluster.sh 7710563    the second one, which also calls itself 0.1.0
 #   tests/golden/cluster.sh 0.3.0
 #   tests/golden/cluster.sh 0.4.0      also makes backup-RELEASE.tgz; needs redis-cli
+#   tests/golden/cluster.sh 0.5.0      the same
 set -eu
 cd "$(dirname "$0")/../.."
-release=${1:?usage: $0 0.1.0|7710563|0.3.0|0.4.0}
+release=${1:?usage: $0 0.1.0|7710563|0.3.0|0.4.0|0.5.0}
 net=127.1.78
 . tests/golden/redis.sh
 . tests/golden/nodes.sh

@@ -129,7 +129,17 @@ fn a_killed_cluster_of_release_0_3_0_goes_on_with_all_that_it_held() {
 #[test]
 #[ignore = "make test"]
 fn a_killed_cluster_of_release_0_4_0_goes_on_with_all_that_it_held() {
-    let (mut cluster, redis) = unpacked("cluster-0.4.0");
+    killed_cluster_goes_on("0.4.0");
+}
+
+#[test]
+#[ignore = "make test"]
+fn a_killed_cluster_of_release_0_5_0_goes_on_with_all_that_it_held() {
+    killed_cluster_goes_on("0.5.0");
+}
+
+fn killed_cluster_goes_on(release: &str) {
+    let (mut cluster, redis) = unpacked(&format!("cluster-{release}"));
     start_with_hints(&mut cluster);
     has_all_that_0_4_0_wrote(&cluster, &redis);
 }
@@ -137,7 +147,17 @@ fn a_killed_cluster_of_release_0_4_0_goes_on_with_all_that_it_held() {
 #[test]
 #[ignore = "make test"]
 fn a_backup_of_release_0_4_0_is_restored_with_all_that_it_held() {
-    let (mut cluster, redis) = unpacked("backup-0.4.0");
+    backup_is_restored("0.4.0");
+}
+
+#[test]
+#[ignore = "make test"]
+fn a_backup_of_release_0_5_0_is_restored_with_all_that_it_held() {
+    backup_is_restored("0.5.0");
+}
+
+fn backup_is_restored(release: &str) {
+    let (mut cluster, redis) = unpacked(&format!("backup-{release}"));
     for node in &cluster.nodes[..2] {
         let mut restore = quorate();
         restore

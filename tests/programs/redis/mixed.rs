@@ -13,7 +13,7 @@ const ON_TWO_KEYS: &str = "eval 'return 1' 2 a b";
 
 /// Each round finds the keys as the nodes of the round before have stored them.
 #[test]
-#[ignore = "make test, busy"]
+#[ignore = "make test-full, busy"]
 fn large_keys_work_in_every_mixture_with_nodes_of_0_4() {
     let (old, new, mut cluster) = (release("0.4.0"), this_build(), Cluster::prepare(3, &[]));
     let addresses = [(); 3].map(|()| free_address());
@@ -59,7 +59,7 @@ fn large_keys_work_in_every_mixture_with_nodes_of_0_4() {
 }
 
 #[test]
-#[ignore = "make test"]
+#[ignore = "make test-full"]
 fn shard_channels_work_as_in_redis_across_nodes_and_beside_a_node_of_0_4() {
     let (redis, mut cluster) = (RedisServer::start(&[]), Cluster::prepare(3, &[]));
     let addresses = [(); 3].map(|()| free_address());
@@ -95,7 +95,7 @@ fn shard_channels_work_as_in_redis_across_nodes_and_beside_a_node_of_0_4() {
 }
 
 #[test]
-#[ignore = "make test"]
+#[ignore = "make test-full"]
 fn the_only_sentinel_among_nodes_of_0_4_names_itself() {
     let (mut cluster, address) = (Cluster::prepare(3, &[]), free_address());
     for node in &mut cluster.nodes[..2] {

@@ -14,9 +14,19 @@ use crate::support::{Client, eventually};
 #[test]
 #[ignore = "make test"]
 fn killed_sites_of_release_0_4_0_exchange_their_unsent_writes_and_deletes() {
+    killed_sites_link_again("0.4.0");
+}
+
+#[test]
+#[ignore = "make test"]
+fn killed_sites_of_release_0_5_0_exchange_their_unsent_writes_and_deletes() {
+    killed_sites_link_again("0.5.0");
+}
+
+fn killed_sites_link_again(release: &str) {
     let [eu, us] = ["eu", "us"].map(|name| {
         let mut site = TestSite::prepare(name, 3, &[], SITE_SECRET);
-        unpack(&format!("site-{name}-0.4.0"), &site.cluster);
+        unpack(&format!("site-{name}-{release}"), &site.cluster);
         start_with_hints(&mut site.cluster);
         site
     });
