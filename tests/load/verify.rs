@@ -121,15 +121,13 @@ fn p17_holds_while_sites_are_cut_off_and_a_node_is_killed() {
     assert!(count(&said, "ordered_keys") > 0, "{said}");
 }
 
-/// It repeats the faults, since slow clients may delete nothing during the first ones.
 #[test]
 #[ignore = "make mutants"]
 fn p17_holds_while_a_site_is_restored_and_rejoins() {
     let dir = tempfile::tempdir().unwrap();
-    let words =
-        "--sites 2 --nemesis restore,rejoin --sessions 10 --seconds 90 --settle 1 --seed 17";
+    let words = "--sites 2 --nemesis restore,rejoin --sessions 10 --seconds 1 --settle 1 --seed 17";
     let said = run(words, dir.path());
     for fault in ["restore", "rejoin"] {
-        assert!(said["counts"]["faults"][fault].as_u64() > Some(0), "{said}");
+        assert_eq!(said["counts"]["faults"][fault], 1, "{said}");
     }
 }

@@ -80,7 +80,7 @@ impl SiteFaults<'_, '_> {
         let (kinds, end) = (&self.options.faults, self.begin + self.options.time);
         let (mut first, mut count) = (kinds.clone(), 0);
         self.set_home_steady(true);
-        let mut has_cleaned_up = self.clean_up(None).await?;
+        let mut has_cleaned_up = self.clean_up(&self.observer.new_key(), None).await?;
         while !first.is_empty() || !kinds.is_empty() && Instant::now() < end {
             let wanted = match first.len() {
                 0 => kinds[self.random.below(kinds.len())],
@@ -89,12 +89,12 @@ impl SiteFaults<'_, '_> {
             self.inject(wanted).await?;
             count += 1;
             if count % FAULTS_PER_CLEAN_UP == 0 {
-                has_cleaned_up |= self.clean_up(None).await?;
+                has_cleaned_up |= self.clean_up(&self.observer.new_key(), None).await?;
             }
             sleep(self.random.millis(CALM_MS)).await;
         }
         if !has_cleaned_up {
-            self.clean_up(None).await?;
+            self.clean_up(&self.observer.new_key(), None).await?;
         }
         sleep_until(end).await;
         self.set_home_steady(false);
@@ -200,12 +200,12 @@ impl SiteFaults<'_, '_> {
         Ok(())
     }
 
-    /// Waits until the sites, except one that is forgotten, have cleaned up a tombstone. Returns
-    /// whether they did so in time.
-    async fn clean_up(&mut self, without: Option<usize>) -> Result<bool, Error> {
+    /// Deletes a key, and waits until the sites, except one that is forgotten, have cleaned up its
+    /// tombstone. Returns whether they did so in time.
+    async fn clean_up(&mut self, key: &str, without: Option<usize>) -> Result<bool, Error> {
         let places = (0..self.sites.len()).filter(|place| Some(*place) != without);
         let clusters: Vec<&Cluster> = places.map(|place| &self.sites[place].cluster).collect();
-        let is_done = self.observer.until_cleaned_up(&clusters).await;
+        let is_done = self.observer.until_cleaned_up(key, &clusters).await;
         let was = if is_done { "was" } else { "was not" };
         let at = self.begin.elapsed().as_secs_f32();
         writeln!(
@@ -223,16 +223,12 @@ impl SiteFaults<'_, '_> {
         let backup = self
             .dir
             .join(format!("backup-{}", self.recorder.borrow().now()));
+        // The clients may delete nothing in time, so one such value is made here.
+        let witness = self.observer.new_key();
+        let mut is_witnessed = self.observer.write_everywhere(&witness).await;
         if restored {
-            let admin = site.admins.join(",");
-            quorate(&[
-                "backup".as_ref(),
-                backup.as_ref(),
-                "--admin".as_ref(),
-                admin.as_ref(),
-            ])
-            .await?;
-            self.clean_up(None).await?;
+            back_up(&site, &backup).await?;
+            is_witnessed &= self.clean_up(&witness, None).await?;
         }
         let earlier = self.recorder.borrow().history.operations.len();
         self.observer.until_arrived().await?;
@@ -246,7 +242,7 @@ impl SiteFaults<'_, '_> {
                 site.until("notice its restore", |seen| seen.is_in("suspended"))
                     .await?;
             } else {
-                self.forget(place, &site, &others).await?;
+                is_witnessed &= self.forget(place, &site, &others, &witness).await?;
             }
             sleep(self.random.millis(ALONE_MS)).await;
             let addresses = others.first().map(|other| &other.addresses);
@@ -280,6 +276,11 @@ impl SiteFaults<'_, '_> {
                 .collect()
         };
         result?;
+        if is_witnessed && let Some(site) = self.observer.site_with(&witness).await {
+            return Err(Error::Site(format!(
+                "site {site} shows the deleted key {witness} after a rejoin"
+            )));
+        }
         // A write that only one other site has must spread before that site is reset too.
         match self.observer.differing(keys, ARRIVED_WITHIN).await.first() {
             Some(key) => Err(Error::Site(format!(
@@ -312,23 +313,36 @@ impl SiteFaults<'_, '_> {
     }
 
     /// The others forget a site and clean up without it. Then its links heal, and they list it again.
+    /// Returns whether they have deleted and forgotten the witness.
     async fn forget(
         &mut self,
         place: usize,
         site: &OperatedSite,
         others: &[OperatedSite],
-    ) -> Result<(), Error> {
+        witness: &str,
+    ) -> Result<bool, Error> {
         for other in others {
             other.change("forget", &json!({"name": site.name})).await?;
         }
-        self.clean_up(Some(place)).await?;
+        let is_forgotten = self.clean_up(witness, Some(place)).await?;
         self.relay.cut(Vec::new());
         sleep(self.random.millis(ALONE_MS)).await;
         for other in others {
             other.add(site).await?;
         }
-        Ok(())
+        Ok(is_forgotten)
     }
+}
+
+async fn back_up(site: &OperatedSite, to: &Path) -> Result<(), Error> {
+    let admin = site.admins.join(",");
+    quorate(&[
+        "backup".as_ref(),
+        to.as_ref(),
+        "--admin".as_ref(),
+        admin.as_ref(),
+    ])
+    .await
 }
 
 /// Runs a command of this program.

@@ -163,38 +163,51 @@ impl<'a> SiteObserver<'a> {
         until_equal(&keys, limit, connect, is_equal).await.differing
     }
 
-    /// Deletes a key in these sites, and waits until none of their nodes has its tombstone. Records
-    /// that, and returns whether it happened in time.
-    pub(super) async fn until_cleaned_up(&self, clusters: &[&Cluster]) -> bool {
+    /// A shared key that no client uses.
+    pub(super) fn new_key(&self) -> String {
+        format!("{OBSERVED}{}", self.now())
+    }
+
+    /// Writes a key, and returns whether all sites have acknowledged it.
+    pub(super) async fn write_everywhere(&self, key: &str) -> bool {
+        let Some(site) = self.sites.first() else {
+            return false;
+        };
+        let [put, _] = put_and_delete(key, self.sites.len());
+        succeeds(&mut site.client(), &put).await
+    }
+
+    /// The name of a site that shows a value of the key.
+    pub(super) async fn site_with(&self, key: &str) -> Option<&'static str> {
+        let request = Request::get(format!("/kv/{}?quorum=3", segment(key)));
+        for site in &self.sites {
+            if succeeds(&mut site.client(), &request).await {
+                return Some(site.admin.borrow().name);
+            }
+        }
+        None
+    }
+
+    /// Writes and deletes a key in these sites, and waits until none of their nodes has its
+    /// tombstone. Records that, and returns whether it happened in time.
+    pub(super) async fn until_cleaned_up(&self, key: &str, clusters: &[&Cluster]) -> bool {
         self.rest_from.set(Some(Instant::now() + REST_AFTER));
-        let is_done = timeout(FORGOTTEN_WITHIN, self.clean_up(clusters))
+        let is_done = timeout(FORGOTTEN_WITHIN, self.clean_up(key, clusters))
             .await
             .is_ok();
         self.rest_from.set(None);
         is_done
     }
 
-    async fn clean_up(&self, clusters: &[&Cluster]) {
-        let key = segment(&format!("{OBSERVED}{}", self.now()));
+    async fn clean_up(&self, key: &str, clusters: &[&Cluster]) {
         let admins: Vec<_> = clusters.iter().flat_map(|it| it.admins()).collect();
         let mut client = Client::new(admins.first().map_or("", |(_, admin)| admin));
-        let sites = (clusters.len() > 1).then(|| format!("?sites={}", clusters.len()));
-        let delete = Request::json(
-            "DELETE",
-            &format!("/v1/{key}{}", sites.unwrap_or_default()),
-            None,
-        );
-        let put = Request {
-            method: "PUT",
-            body: write_body(Some("1"), Some("latest")),
-            ..delete.clone()
-        };
+        let [put, delete] = put_and_delete(key, clusters.len());
         let mut is_deleted = false;
         loop {
-            let mut succeeds =
-                async |it| ask(&mut client, it).await.is_ok_and(|it| it.is_success());
-            is_deleted = is_deleted || succeeds(&put).await && succeeds(&delete).await;
-            if is_deleted && is_forgotten(&key, &admins).await {
+            is_deleted = is_deleted
+                || succeeds(&mut client, &put).await && succeeds(&mut client, &delete).await;
+            if is_deleted && is_forgotten(&segment(key), &admins).await {
                 return self.record(SiteRecord::CleanUp { at: self.now() });
             }
             sleep(ASK_EVERY).await;
@@ -206,6 +219,23 @@ impl ObservedSite {
     fn client(&self) -> Client {
         Client::new(self.endpoints.borrow().first().cloned().unwrap_or_default())
     }
+}
+
+/// Both wait for this many sites.
+fn put_and_delete(key: &str, sites: usize) -> [Request; 2] {
+    let query = (sites > 1).then(|| format!("?sites={sites}"));
+    let path = format!("/v1/{}{}", segment(key), query.unwrap_or_default());
+    let delete = Request::json("DELETE", &path, None);
+    let put = Request {
+        method: "PUT",
+        body: write_body(Some("1"), Some("latest")),
+        ..delete.clone()
+    };
+    [put, delete]
+}
+
+async fn succeeds(client: &mut Client, request: &Request) -> bool {
+    ask(client, request).await.is_ok_and(|it| it.is_success())
 }
 
 async fn is_forgotten(key: &str, admins: &[(String, String)]) -> bool {
