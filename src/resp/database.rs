@@ -24,7 +24,7 @@ use crate::actors::view::off_worker::{are_many, off_worker};
 use crate::dynamo::command::{KeyCommand, Returned};
 use crate::dynamo::key::{Key, MAX_KEY_BYTES};
 use crate::dynamo::sites::{KeyUse, SiteName};
-use crate::dynamo::update::{LockCall, LockHolder, LockStep, RefusalKind, WriteOp};
+use crate::dynamo::update::{LockHolder, RefusalKind};
 use crate::executor::{read, wanted, write_of};
 use crate::limits::{MemoryPressure, PRESSURE_BYTES, REDIS_BUFFER_BYTES, UNCOUNTED_BYTES};
 use crate::security::tokens::{Caller, Grant};
@@ -186,15 +186,8 @@ impl Database {
 
     async fn write(&self, key: Key, commands: &[KeyCommand]) -> Result<Vec<Returned>, Failure> {
         let home = self.home_of(&key).map(|home| (home, key.detached()));
-        let (mut operation, options) = (write_of(key, commands), self.options());
-        if let Some(holder) = self.lock_on(&operation.key) {
-            let step = LockStep::Pass;
-            operation.lock = Some(Box::new(LockCall { holder, step }));
-            // An owner that grants locks also draws samples, so it need not send the whole value.
-            if let WriteOp::Commands(sent) = &mut operation.op {
-                commands.clone_into(sent);
-            }
-        }
+        let holder = self.lock_on(&key);
+        let (operation, options) = (write_of(key, commands, holder), self.options());
         let is_plain = operation.op.commands().is_empty();
         let outcome = self.node.write(Write { operation, options }).await;
         if let Some((home, key)) = home.filter(|_| outcome.is_ok()) {

@@ -72,7 +72,7 @@ async fn reached(db: &Database, AwaitSites { sites, deadline }: AwaitSites) -> u
 /// then, and this one changes nothing.
 async fn spread(db: &Database, key: &Key, sites: usize) {
     let write = || Write {
-        operation: write_of(key.clone(), &[KeyCommand::Version]),
+        operation: write_of(key.clone(), &[KeyCommand::Version], None),
         options: Options {
             sites,
             ..db.options()

@@ -70,6 +70,6 @@ impl Simulation {
             changes::note(&edit, operation);
             commands.extend(edit.steps.into_iter().map(|step| command(of, step)));
         }
-        Some(write_of(KEYS[key].clone(), &commands))
+        Some(write_of(KEYS[key].clone(), &commands, None))
     }
 }

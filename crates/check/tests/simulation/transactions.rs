@@ -219,7 +219,8 @@ fn p18_without_faults_each_transaction_runs_as_if_alone() {
                 _ => Default::default(),
             };
             all.push(run.plan_transaction(1500, Box::new(logic)));
-            let (added, hit) = (added.clone(), write_of(KEYS[0].clone(), &[add("hits", 1)]));
+            let added = added.clone();
+            let hit = write_of(KEYS[0].clone(), &[add("hits", 1)], None);
             let count = move |_: &mut Simulation, outcome| match outcome {
                 Ok(_) => added.update(|sum| sum + 1),
                 Err(why) => assert!(matches!(why, Failure::Locked(_)), "seed {seed}: {why:?}"),
@@ -295,7 +296,8 @@ fn p18_under_faults_the_reply_tells_what_was_applied_and_no_key_stays_locked() {
             let check = move |_: &mut Simulation, it: Result<_, _>| {
                 assert!(it.is_ok(), "seed {seed}: {it:?}");
             };
-            run.send_write(1, write_of(key.clone(), &[add("last", 1)]), Box::new(check));
+            let last = write_of(key.clone(), &[add("last", 1)], None);
+            run.send_write(1, last, Box::new(check));
         }
         run.run_out();
     }

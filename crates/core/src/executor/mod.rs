@@ -33,19 +33,21 @@ use crate::dynamo::key::{Key, fmix64};
 use crate::dynamo::record::{
     Body, Edit, ItemSlot, OtherValues, SlotEdit, State, TimeAndLimits, ValueChange, ValueType,
 };
-use crate::dynamo::update::{DecideRequest, RefusalKind, WriteOp, decide};
+use crate::dynamo::update::{
+    DecideRequest, LockCall, LockHolder, LockStep, RefusalKind, WriteOp, decide,
+};
 use crate::dynamo::version::{RequestId, WriterId};
 use crate::limits::VALUE_BYTES;
 
 type Outcome<T> = Result<T, CommandError>;
 
 /// The write that runs these commands. A lone set or delete becomes a put or a delete, which another
-/// owner may try again. Its result is 1, or 0 if it finds nothing.
-pub fn write_of(key: Key, commands: &[KeyCommand]) -> WriteOperation {
+/// owner may try again. Its result is 1, or 0 if it finds nothing. `holder` has the key's lock.
+pub fn write_of(key: Key, commands: &[KeyCommand], holder: Option<LockHolder>) -> WriteOperation {
     let put = |value: &Bytes, expires| WriteOp::Put(stored_string(value.clone()).until(expires));
     let sent = |command: &KeyCommand| {
-        let is_sample = matches!(command, KeyCommand::ReadSample(_));
-        if is_sample {
+        // An owner of 0.4 draws no samples. One that has granted a lock is newer.
+        if holder.is_none() && matches!(command, KeyCommand::ReadSample(_)) {
             KeyCommand::Read
         } else {
             command.clone()
@@ -67,8 +69,10 @@ pub fn write_of(key: Key, commands: &[KeyCommand]) -> WriteOperation {
         },
         _ => (WriteOp::Commands(commands.iter().map(sent).collect()), None),
     };
+    let step = LockStep::Pass;
     WriteOperation {
         ttl_ms,
+        lock: holder.map(|holder| Box::new(LockCall { holder, step })),
         ..WriteOperation::new(key, op)
     }
 }
