@@ -77,7 +77,7 @@ bench-large: drivers
 	for bench in large commands overload cores watch many changes transactions locks sites; do benches/$$bench.sh target/release/quorate || failed=1; done; \
 		[ -z "$$failed" ]
 
-# What faults cost, and how long repair takes; about six minutes after the build.
+# What faults cost, and how long repair takes; about ten minutes after the build.
 faults: drivers
 	target/release/faults
 
