@@ -192,7 +192,7 @@ need() {
 	quorate-0.3.0) get_release "$1" d84ab5cb0e3d2540a980f006da3a31ff5d8025bb ;;
 	quorate-0.3.3) get_release "$1" 3b366dac96896016034acfbbcc70a5003e477fb4 ;;
 	quorate-0.4.0) get_release "$1" e8052d64c412db8d5a5ed4c9d7794691d17b6554 --config .cargo/optimised.toml ;;
-	quorate-0.5.0) get_release "$1" 0877d630f41eccc75f8cf3441ed29cd6cb866c5c --config .cargo/optimised.toml ;;
+	quorate-0.5.0) get_release "$1" dcb19a2cefe285e835c2cbf8dc083ab490781d8f --config .cargo/optimised.toml ;;
 	quorate-7710563) get_release "$1" 77105639605e38b2b673e034a4db4139389425c7 ;;
 	*) echo "no such tool: $1" >&2 && exit 2 ;;
 	esac
