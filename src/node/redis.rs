@@ -13,7 +13,7 @@ use super::shared::named;
 use crate::actors::channels::sentinel::SentinelBoard;
 use crate::config::{Config, Durability};
 use crate::http::admin_api::AdminApi;
-use crate::resp::listener;
+use crate::resp::connection::listener;
 use crate::resp::server::{ClientList, KeyCounts, KnownScripts, RespServer, SlowLog};
 use crate::security::entrance::Entrance;
 

@@ -30,7 +30,7 @@ use crate::http::{admin_api, client_api, console_api, peer_api};
 use crate::limits::{Limits, MAX_PEER_MESSAGE_BYTES, open_files, watchers};
 use crate::metrics::redis::RedisCounts;
 use crate::metrics::requests::RequestCounts;
-use crate::resp::table::COMMANDS;
+use crate::resp::commands::table::COMMANDS;
 use crate::security::certificate::ServerCertificate;
 use crate::security::entrance::{Entrance, RefusalLog};
 use crate::security::watched::Watched;

@@ -9,13 +9,13 @@ use std::time::Instant;
 use bytes::Bytes;
 use futures_util::task::AtomicWaker;
 
-use super::arguments::{Parsed, fixed};
-use super::encoder::RespVersion;
-use super::reply::RespReply;
 use crate::actors::channels::mailbox::Mailbox;
 use crate::clock::monotonic;
 use crate::dynamo::key::Key;
 use crate::dynamo::sites::SiteName;
+use crate::resp::protocol::arguments::{Parsed, fixed};
+use crate::resp::protocol::encoder::RespVersion;
+use crate::resp::protocol::reply::RespReply;
 
 pub(super) const ONE_KEY: RespReply = fixed(
     "UNSUPPORTED until all members are upgraded, Quorate can WATCH only one key, and the transaction may touch no other",

@@ -9,13 +9,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::time::{Instant, sleep, timeout_at};
 
-pub use super::arguments::DATABASES;
-use super::arguments::{NO_MEMORY, Parsed, fixed};
 use super::client::RespClient;
 use super::collection::ReplyCollection;
-use super::encoder::RespVersion;
-pub(super) use super::failures::{UNKNOWN, failure_reply};
-use super::reply::RespReply;
 use super::server::RespServer;
 use super::workspace::{RunStop, Workspace};
 use crate::actors::requests::handle::NodeHandle;
@@ -27,6 +22,11 @@ use crate::dynamo::sites::{KeyUse, SiteName};
 use crate::dynamo::update::{LockHolder, RefusalKind};
 use crate::executor::{read, wanted, write_of};
 use crate::limits::{MemoryPressure, PRESSURE_BYTES, REDIS_BUFFER_BYTES, UNCOUNTED_BYTES};
+pub use crate::resp::protocol::arguments::DATABASES;
+use crate::resp::protocol::arguments::{NO_MEMORY, Parsed, fixed};
+use crate::resp::protocol::encoder::RespVersion;
+pub(super) use crate::resp::protocol::failures::{UNKNOWN, failure_reply};
+use crate::resp::protocol::reply::RespReply;
 use crate::security::tokens::{Caller, Grant};
 use crate::wire::trace::TraceId;
 

@@ -23,8 +23,8 @@ use quorate_lua as _;
 use sha1::{Digest, Sha1};
 
 pub(super) use self::machine::{CommandSender, LuaMachine};
-use super::arguments::Parsed;
 use crate::dynamo::command::{CommandError, ScriptLimit};
+use crate::resp::protocol::arguments::Parsed;
 
 pub(super) type Ran<T> = Result<T, CommandError>;
 

@@ -16,16 +16,16 @@ use tokio::sync::{OwnedSemaphorePermit, oneshot};
 use tokio::time::{Instant, timeout};
 
 use self::round::TransactionRound;
-use super::arguments::{Parsed, fixed};
-use super::batch::SentCommand;
 use super::client::WatchedKeys;
 use super::database::{CommandScope, Database, UNKNOWN, record_of};
-use super::reply::RespReply;
 use super::workspace::{TOO_MANY_KEYS, Workspace};
 use crate::actors::requests::key_locks::KeyLocks;
 use crate::dynamo::command::LuaCall;
 use crate::dynamo::key::Key;
 use crate::limits::{TRANSACTION_KEYS, TRANSACTION_TIMEOUT};
+use crate::resp::commands::row::SentCommand;
+use crate::resp::protocol::arguments::{Parsed, fixed};
+use crate::resp::protocol::reply::RespReply;
 
 /// How long a long script or a large transaction waits for its turn.
 const TURN_TIME: Duration = Duration::from_secs(5);

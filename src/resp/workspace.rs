@@ -12,9 +12,6 @@ use std::sync::Arc;
 use bytes::Bytes;
 use tokio::sync::OwnedSemaphorePermit;
 
-use super::arguments::{Parsed, fixed};
-use super::failures::failure_reply;
-use super::reply::RespReply;
 use super::server::RespServer;
 use crate::actors::requests::key_locks::KeyLocks;
 use crate::actors::view::off_worker::off_worker;
@@ -24,6 +21,9 @@ use crate::dynamo::record::State;
 use crate::dynamo::update::LockStep;
 use crate::executor::{ExecutorHooks, RecordCopy};
 use crate::limits::{MAX_REPLY_BYTES, PoolCharge, TRANSACTION_KEYS, UNCOUNTED_BYTES};
+use crate::resp::protocol::arguments::{Parsed, fixed};
+use crate::resp::protocol::failures::failure_reply;
+use crate::resp::protocol::reply::RespReply;
 use crate::wire::state::decode_state;
 
 /// A run that holds more than this needs the turn of a long script, which bounds the memory of all runs.

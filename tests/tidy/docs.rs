@@ -12,7 +12,7 @@ use quorate::config::{Config, Settings};
 use quorate::http::api_error::Code;
 use quorate::logging::{FIELDS, Field, FieldKind};
 use quorate::metrics::catalogue;
-use quorate::resp::table::COMMANDS;
+use quorate::resp::commands::table::COMMANDS;
 use quorate::security::tokens::Grant;
 
 const EXAMPLE: &str = "docs/quorate.example.toml";

@@ -7,7 +7,7 @@ use sha1::{Digest, Sha1};
 
 use super::Finding;
 use crate::limits::{SCRIPT_BYTES, TRANSACTION_KEYS, VALUE_BYTES};
-use crate::resp::table::COMMANDS;
+use crate::resp::commands::table::COMMANDS;
 use crate::terminal::printable;
 use crate::text::{counted, hex};
 

@@ -4,7 +4,7 @@ use super::Finding;
 use super::live_commands::{LiveCommands, is_event_channel};
 use crate::cli::import::redis_health::{FIELD_LIFETIMES, figure};
 use crate::cli::import::redis_source::RedisSurvey;
-use crate::resp::subcommands::has_command;
+use crate::resp::commands::subcommands::has_command;
 use crate::terminal::printable;
 use crate::text::counted;
 

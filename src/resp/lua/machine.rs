@@ -16,9 +16,9 @@ use super::meter::ScriptMeter;
 use super::values::{ReplyEncoder, arguments, to_lua};
 use super::{NO_MEMORY, Ran, bit, json, msgpack, parameters, patterns, sha1_hex, structs};
 use crate::dynamo::command::{LuaCall, ScriptLimit};
-use crate::resp::arguments::Parsed;
-use crate::resp::encoder::RespVersion;
-use crate::resp::reply::{REDIS_VERSION, RespReply, UNSUPPORTED};
+use crate::resp::protocol::arguments::Parsed;
+use crate::resp::protocol::encoder::RespVersion;
+use crate::resp::protocol::reply::{REDIS_VERSION, RespReply, UNSUPPORTED};
 
 /// The time is checked after so many instructions.
 const STEPS: u32 = 32;

@@ -7,9 +7,9 @@ use super::meter::ScriptMeter;
 use crate::dynamo::command::ScriptLimit;
 use crate::dynamo::record::Score;
 use crate::executor::text::general;
-use crate::resp::arguments::{Parsed, fixed};
-use crate::resp::encoder::{RespVersion, digits, head};
-use crate::resp::reply::RespReply;
+use crate::resp::protocol::arguments::{Parsed, fixed};
+use crate::resp::protocol::encoder::{RespVersion, digits, head};
+use crate::resp::protocol::reply::RespReply;
 
 /// The deepest nesting of a reply, JSON or MessagePack. A table that contains itself has more.
 pub(super) const MAX_DEPTH: usize = 100;

@@ -10,10 +10,10 @@ use super::RespServer;
 use crate::actors::channels::TopicKind::{Channel, Pattern, Shard};
 use crate::clock::monotonic;
 use crate::executor::text::whole_number;
-use crate::resp::arguments::{Parsed, SYNTAX, count, fixed, is, shown};
 use crate::resp::client::RespClient;
-use crate::resp::encoder::RespVersion;
-use crate::resp::reply::RespReply;
+use crate::resp::protocol::arguments::{Parsed, SYNTAX, count, fixed, is, shown};
+use crate::resp::protocol::encoder::RespVersion;
+use crate::resp::protocol::reply::RespReply;
 use crate::security::tokens::{Caller, Grant};
 
 /// The open connections.

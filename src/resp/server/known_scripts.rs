@@ -6,9 +6,9 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use bytes::Bytes;
 
 use crate::limits::SCRIPT_BYTES;
-use crate::resp::arguments::Parsed;
 use crate::resp::lua;
-use crate::resp::reply::RespReply;
+use crate::resp::protocol::arguments::Parsed;
+use crate::resp::protocol::reply::RespReply;
 
 /// At this size a node forgets the scripts that it has seen. Clients of EVAL then send theirs again.
 const KEPT_BYTES: usize = 2 * 1024 * 1024;

@@ -15,8 +15,8 @@ use crate::actors::requests::key_locks::KeyLocks;
 use crate::dynamo::command::{CommandError, ScriptLimit};
 use crate::dynamo::key::Key;
 use crate::dynamo::update::LockHolder;
-use crate::resp::arguments::{Parsed, fixed};
-use crate::resp::reply::RespReply;
+use crate::resp::protocol::arguments::{Parsed, fixed};
+use crate::resp::protocol::reply::RespReply;
 use crate::resp::workspace::{RunMode, RunStop, SharedTurn, Workspace, try_turn};
 
 /// No further transaction joins a run that has taken this long.

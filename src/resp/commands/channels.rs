@@ -1,0 +1,236 @@
+//! The commands of publishers and subscribers. For grants, a channel counts as that key of database 0.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+
+use bytes::Bytes;
+
+use super::row::CommandFlag::{Queued, WhileSubscribed};
+use super::row::{NO_PLACES, ON_DATA, RespCommand, on_keys};
+use super::sentinel::is_event;
+use super::several::after_name;
+use crate::actors::channels::mailbox::ReceivedMessage;
+use crate::actors::channels::{ChannelTopic, TopicKind};
+use crate::executor::glob;
+use crate::limits::{CHANNEL_PATTERNS, MESSAGE_BYTES};
+use crate::resp::database::{Database, KEY_BYTES, authorize, record_of};
+use crate::resp::protocol::arguments::{Parsed, SYNTAX, count, fixed, is};
+use crate::resp::protocol::reply::RespReply;
+use crate::security::tokens::{Caller, Grant};
+
+#[rustfmt::skip]
+pub(super) const ROWS: &[RespCommand] = &[
+    on_keys!("publish", 3, Some(Grant::Write), NO_PLACES, ON_DATA, publish),
+    on_keys!("pubsub", -2, Some(Grant::Read), NO_PLACES, &[Queued], pubsub),
+    on_keys!("subscribe", -2, Some(Grant::Read), NO_PLACES, &[WhileSubscribed], subscribe),
+    on_keys!("psubscribe", -2, Some(Grant::Read), NO_PLACES, &[WhileSubscribed], subscribe),
+    on_keys!("unsubscribe", -1, None, NO_PLACES, &[WhileSubscribed], unsubscribe),
+    on_keys!("punsubscribe", -1, None, NO_PLACES, &[WhileSubscribed], unsubscribe),
+    on_keys!("spublish", 3, Some(Grant::Write), NO_PLACES, ON_DATA, publish),
+    on_keys!("ssubscribe", -2, Some(Grant::Read), NO_PLACES, &[WhileSubscribed], subscribe),
+    on_keys!("sunsubscribe", -1, None, NO_PLACES, &[WhileSubscribed], unsubscribe),
+];
+
+const TOO_MANY: RespReply = fixed(
+    "ERR too many subscriptions or patterns for one connection or this node; none of these was added",
+);
+
+fn check_channel(caller: Option<&Arc<Caller>>, grant: Grant, channel: &[u8]) -> Parsed<()> {
+    let length = check_length("channel", channel, KEY_BYTES);
+    length.map_err(|why| why.unsupported_if(grant == Grant::Write))?;
+    caller.map_or(Ok(()), |caller| {
+        authorize(caller, grant, &record_of(0, channel))
+    })
+}
+
+/// Checks a subscription. A pattern must begin with a granted prefix.
+pub(in crate::resp) fn check_topic(
+    caller: Option<&Arc<Caller>>,
+    topic: &ChannelTopic,
+) -> Parsed<()> {
+    match topic.kind {
+        TopicKind::Event => Ok(()),
+        TopicKind::Channel | TopicKind::Shard => check_channel(caller, Grant::Read, &topic.name),
+        TopicKind::Pattern => {
+            check_length("pattern", &topic.name, CHANNEL_PATTERNS.0)?;
+            check_channel(caller, Grant::Read, &glob::literal_prefix(&topic.name))
+        }
+    }
+}
+
+fn check_length(what: &str, text: &[u8], limit: usize) -> Parsed<()> {
+    match text.len() {
+        bytes if bytes > limit => Err(RespReply::error(format!(
+            "ERR the {what} has {bytes} bytes; the limit is {limit}"
+        ))),
+        _ => Ok(()),
+    }
+}
+
+pub(in crate::resp) fn message_reply((pattern, message): ReceivedMessage) -> RespReply {
+    let kind = Bytes::from(if pattern.is_some() {
+        "pmessage"
+    } else if message.channel.kind == TopicKind::Shard {
+        "smessage"
+    } else {
+        "message"
+    });
+    let parts = [
+        Some(kind),
+        pattern,
+        Some(message.channel.name.clone()),
+        Some(message.payload.clone()),
+    ];
+    RespReply::Push(parts.into_iter().flatten().map(RespReply::Bulk).collect())
+}
+
+/// The kind of topic that a command or a subcommand of PUBSUB is about.
+fn kind_of(word: &[u8]) -> TopicKind {
+    match &word.to_ascii_lowercase()[..] {
+        b"psubscribe" | b"punsubscribe" | b"numpat" => TopicKind::Pattern,
+        b"spublish" | b"ssubscribe" | b"sunsubscribe" | b"shardchannels" | b"shardnumsub" => {
+            TopicKind::Shard
+        }
+        _ => TopicKind::Channel,
+    }
+}
+
+/// A node that answers as a Sentinel reserves the channels of Sentinel.
+fn topic_of(db: &Database, kind: TopicKind, name: &Bytes) -> ChannelTopic {
+    let is_reserved = kind == TopicKind::Channel && db.server.sentinel.is_some() && is_event(name);
+    let kind = if is_reserved { TopicKind::Event } else { kind };
+    kind.named(name.clone())
+}
+
+/// To clients, the channels of Sentinel are ordinary channels.
+fn counts_as(topic: &ChannelTopic, kind: TopicKind) -> bool {
+    topic.kind == kind || (topic.kind, kind) == (TopicKind::Event, TopicKind::Channel)
+}
+
+async fn publish(db: Database, args: Vec<Bytes>) -> Parsed<RespReply> {
+    let [command, channel, payload] = &args[..] else {
+        return Err(SYNTAX);
+    };
+    check_channel(db.caller.as_ref(), Grant::Write, channel)?;
+    check_length("message", payload, MESSAGE_BYTES).map_err(|why| why.unsupported_if(true))?;
+    let channel = topic_of(&db, kind_of(command), channel);
+    if channel.kind == TopicKind::Event {
+        return Err(fixed(
+            "NOPERM this channel is reserved for Sentinel events; use another channel",
+        ));
+    }
+    if let Some(workspace) = db.workspace() {
+        workspace.publish_later(args.clone())?;
+        return Ok(count(db.server.channels.receivers(&channel)));
+    }
+    let reached = db.server.channels.publish(&channel, payload).await;
+    reached.map(count).ok_or(fixed(
+        "TRYAGAIN this node is stopping; connect to another node",
+    ))
+}
+
+/// The name of a command in lower case, and its topics.
+fn topics(db: &Database, args: &[Bytes]) -> (Bytes, Vec<ChannelTopic>) {
+    let command = args
+        .first()
+        .map(|name| name.to_ascii_lowercase())
+        .unwrap_or_default();
+    let kind = kind_of(&command);
+    let topics = after_name(args).iter().map(|name| topic_of(db, kind, name));
+    (command.into(), topics.collect())
+}
+
+/// Answers once for each topic, when a message that is published from now on at any node finds the change.
+async fn confirm(
+    db: &Database,
+    command: &Bytes,
+    topics: Vec<ChannelTopic>,
+    counts: Vec<usize>,
+) -> RespReply {
+    if topics.iter().any(|topic| topic.kind != TopicKind::Event) {
+        db.server.channels.confirm(&db.client.mailbox).await;
+    }
+    let replies = topics.into_iter().zip(counts).map(|(topic, left)| {
+        RespReply::Push(vec![
+            RespReply::Bulk(command.clone()),
+            RespReply::Bulk(topic.name),
+            count(left),
+        ])
+    });
+    RespReply::Several(replies.collect())
+}
+
+/// `SUBSCRIBE`, `PSUBSCRIBE` and `SSUBSCRIBE`.
+async fn subscribe(db: Database, args: Vec<Bytes>) -> Parsed<RespReply> {
+    let (command, topics) = topics(&db, &args);
+    for topic in &topics {
+        check_topic(db.caller.as_ref(), topic)?;
+    }
+    db.client.has_subscribed.store(true, Relaxed);
+    let counts = db
+        .server
+        .channels
+        .subscribe((db.client.id, &db.client.mailbox), &topics);
+    Ok(confirm(&db, &command, topics, counts.or(Err(TOO_MANY))?).await)
+}
+
+/// `UNSUBSCRIBE`, `PUNSUBSCRIBE` and `SUNSUBSCRIBE`.
+async fn unsubscribe(db: Database, args: Vec<Bytes>) -> Parsed<RespReply> {
+    let ((command, mut topics), mailbox) = (topics(&db, &args), &db.client.mailbox);
+    if topics.is_empty() {
+        let kind = kind_of(&command);
+        topics = mailbox.topics();
+        topics.retain(|topic| counts_as(topic, kind));
+        if topics.is_empty() {
+            return Ok(RespReply::Push(vec![
+                RespReply::Bulk(command),
+                RespReply::Null,
+                count(mailbox.reported(kind)),
+            ]));
+        }
+    }
+    let counts = db
+        .server
+        .channels
+        .unsubscribe((db.client.id, mailbox), &topics);
+    Ok(confirm(&db, &command, topics, counts).await)
+}
+
+/// PUBSUB, whose subcommand has been checked. It tells of the whole cluster.
+async fn pubsub(db: Database, args: Vec<Bytes>) -> Parsed<RespReply> {
+    let [_, name, rest @ ..] = &args[..] else {
+        return Err(SYNTAX);
+    };
+    let (hub, check) = (&db.server.channels, |name: &[u8]| {
+        check_channel(db.caller.as_ref(), Grant::Read, name)
+    });
+    let kind = kind_of(name);
+    if is(name, "numsub") || is(name, "shardnumsub") {
+        rest.iter().try_for_each(|channel| check(channel))?;
+        let pair = |channel: &Bytes| {
+            [
+                RespReply::Bulk(channel.clone()),
+                count(hub.subscribers(&topic_of(&db, kind, channel))),
+            ]
+        };
+        return Ok(RespReply::Array(rest.iter().flat_map(pair).collect()));
+    }
+    rest.iter()
+        .try_for_each(|pattern| check_length("pattern", pattern, CHANNEL_PATTERNS.0))?;
+    let all = hub
+        .subscriptions()
+        .into_keys()
+        .filter(|topic| counts_as(topic, kind) && check(&topic.name).is_ok());
+    if is(name, "numpat") {
+        return Ok(count(all.count()));
+    }
+    let fits = |topic: &ChannelTopic| {
+        rest.iter()
+            .all(|pattern| glob::matches(pattern, &topic.name))
+    };
+    Ok(RespReply::Array(
+        all.filter(fits)
+            .map(|topic| RespReply::Bulk(topic.name))
+            .collect(),
+    ))
+}

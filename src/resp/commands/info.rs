@@ -1,0 +1,168 @@
+//! INFO. Keys are those of the whole cluster, and all other figures those of this node.
+
+use std::fmt::Write;
+use std::time::Duration;
+
+use bytes::Bytes;
+use tokio::time::timeout;
+
+use super::keyspace::{list_of, page_of};
+use super::row::CommandFlag::{InScripts, Queued};
+use super::row::{NO_PLACES, RespCommand, on_keys};
+use super::several::after_name;
+use crate::actors::channels::TopicKind::{Channel, Pattern, Shard};
+use crate::actors::requests::handle::Readiness;
+use crate::clock::monotonic;
+use crate::metrics::process::Process;
+use crate::resp::database::{DATABASES, Database, prefix_of};
+use crate::resp::protocol::arguments::{Parsed, is};
+use crate::resp::protocol::reply::{REDIS_VERSION, RespReply};
+use crate::resp::server::{DatabaseLines, RespServer};
+use crate::security::tokens::Grant;
+
+#[rustfmt::skip]
+pub(super) const ROWS: &[RespCommand] = &[
+    on_keys!("info", -1, None, NO_PLACES, &[InScripts, Queued], info),
+];
+
+/// A client waits at most this long for a count, and otherwise gets the last one.
+const COUNT_TIME: Duration = Duration::from_millis(500);
+
+/// Up to so many keys of a database are counted exactly. They are the sample of the lifetimes too.
+const SAMPLE: usize = 200;
+
+async fn info(db: Database, args: Vec<Bytes>) -> Parsed<RespReply> {
+    let is_asked = |name: &str| after_name(&args).iter().any(|word| is(word, name));
+    let is_complete = is_asked("all") || is_asked("everything");
+    let is_usual = args.len() == 1 || is_complete || is_asked("default");
+    let mut sections = db.server.sections();
+    sections.retain(|(title, _)| is_usual || is_asked(title));
+    if is_complete || is_asked("commandstats") {
+        sections.push(("Commandstats", db.server.command_counts()));
+    }
+    if is_usual || is_asked("keyspace") {
+        sections.push(("Keyspace", keyspace(&db).await));
+    }
+    let texts = sections
+        .iter()
+        .map(|(title, fields)| format!("# {title}\n{fields}"));
+    Ok(RespReply::Text(
+        texts.collect::<Vec<_>>().join("\n").replace('\n', "\r\n"),
+    ))
+}
+
+/// The databases of which the client may read every key.
+async fn keyspace(db: &Database) -> String {
+    let counts = &db.server.key_counts;
+    if db.node.readiness() == Readiness::Ready
+        && counts.take_turn()
+        && let Ok(Ok(lines)) = timeout(
+            COUNT_TIME,
+            count_keys(Database {
+                caller: None,
+                scope: None,
+                ..db.clone()
+            }),
+        )
+        .await
+    {
+        counts.lock().0 = lines;
+    }
+    let lines = counts.lock().0.clone().into_iter();
+    lines
+        .filter_map(|(number, line)| db.may(Grant::Read, &prefix_of(number)).then_some(line))
+        .collect()
+}
+
+async fn count_keys(mut db: Database) -> Parsed<DatabaseLines> {
+    let mut list = list_of(&db, Grant::Read, b"*")?;
+    (list.within, list.range.delimiter, list.range.base) =
+        (vec!["redis/".into()], "/".into(), "redis/".len());
+    let (used, mut lines) = (page_of(&db, &list).await?.prefixes, Vec::new());
+    for number in (0..DATABASES).filter(|number| used.contains(&prefix_of(*number))) {
+        db.number = number;
+        let mut list = list_of(&db, Grant::Read, b"*")?;
+        (list.limit, list.with_estimate) = (SAMPLE, true);
+        let (page, now) = (page_of(&db, &list).await?, db.node.time().estimate());
+        let sample = page.keys.len() as u64;
+        let keys = page
+            .estimate
+            .filter(|_| page.next.is_some())
+            .unwrap_or(0)
+            .max(sample);
+        let ends = page
+            .keys
+            .iter()
+            .filter_map(|listed| *listed.expiries.first()?);
+        let (expiring, left) = ends.fold((0, 0), |(count, sum), end| {
+            (count + 1, sum + end.saturating_sub(now))
+        });
+        let (expires, mean) = (keys * expiring / sample.max(1), left / expiring.max(1));
+        lines.push((
+            number,
+            format!("db{number}:keys={keys},expires={expires},avg_ttl={mean}\n"),
+        ));
+    }
+    Ok(lines)
+}
+
+impl RespServer {
+    fn sections(&self) -> Vec<(&'static str, String)> {
+        let uptime = monotonic().duration_since(self.started).as_secs();
+        let server = format!(
+            "redis_version:{REDIS_VERSION}\nquorate_version:{}\nredis_mode:standalone\narch_bits:{}\n\
+             process_id:{}\ntcp_port:{}\nuptime_in_seconds:{uptime}\nuptime_in_days:{}\n",
+            env!("CARGO_PKG_VERSION"),
+            usize::BITS,
+            std::process::id(),
+            self.address.port(),
+            uptime / 86_400,
+        );
+        let (open, most) = (self.counts.open(), self.connections.count().1);
+        let clients = format!("connected_clients:{open}\nmaxclients:{most}\nblocked_clients:0\n");
+        let used = Process::resident().map(|bytes| {
+            let (whole, hundredths) = (bytes >> 20, ((bytes * 100) >> 20) % 100);
+            format!("used_memory:{bytes}\nused_memory_human:{whole}.{hundredths:02}M\nused_memory_rss:{bytes}\n")
+        });
+        let memory = used.unwrap_or_default() + "maxmemory:0\nmaxmemory_policy:noeviction\n";
+        let connections = self.counts.connections();
+        let commands: u64 = self.counts.commands().map(|(_, count)| count).sum();
+        let [channels, patterns, shards] =
+            [Channel, Pattern, Shard].map(|kind| self.channels.own_topics(kind));
+        let stats = format!(
+            "total_connections_received:{connections}\ntotal_commands_processed:{commands}\n\
+             evicted_keys:0\npubsub_channels:{channels}\npubsub_patterns:{patterns}\npubsubshard_channels:{shards}\n"
+        );
+        // Some clients hold their commands back until this is 0.
+        let loading = u8::from(*self.readiness.borrow() == Readiness::New);
+        vec![
+            ("Server", server),
+            ("Clients", clients),
+            ("Memory", memory),
+            ("Persistence", format!("loading:{loading}\n")),
+            ("Stats", stats),
+            (
+                "Replication",
+                "role:master\nconnected_slaves:0\n".to_owned(),
+            ),
+            ("Cluster", "cluster_enabled:0\n".to_owned()),
+        ]
+    }
+
+    /// Times are not measured by command, but parsers expect their fields.
+    fn command_counts(&self) -> String {
+        let counts: Vec<_> = self.counts.commands().collect();
+        let mut text = String::new();
+        for own in counts.chunk_by(|(a, _), (b, _)| a[0] == b[0]) {
+            let calls: u64 = own.iter().map(|(_, count)| count).sum();
+            if let Some(([name, outcome], count)) = own.last().filter(|_| calls > 0) {
+                let failed = if *outcome == "error" { *count } else { 0 };
+                let _never_fails = writeln!(
+                    text,
+                    "cmdstat_{name}:calls={calls},usec=0,usec_per_call=0.00,rejected_calls=0,failed_calls={failed}"
+                );
+            }
+        }
+        text
+    }
+}

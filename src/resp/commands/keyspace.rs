@@ -1,0 +1,310 @@
+//! The commands on all keys of a database. They reach only the keys that the caller's token does.
+
+use bytes::Bytes;
+use futures_util::stream::{self, StreamExt};
+use tokio::task::yield_now;
+
+use super::keys::type_name;
+use super::row::{NO_PLACES, ON_DATA, RespCommand, on_keys};
+use crate::actors::requests::request::{List, ListAnswer, Listed};
+use crate::dynamo::command::KeyCommand;
+use crate::dynamo::key::longest_key;
+use crate::dynamo::listing::KeyRange;
+use crate::dynamo::listing::sweep::{MAX_SWEPT, RingPosition, RingSweep};
+use crate::dynamo::record::ValueType;
+use crate::executor::glob;
+use crate::resp::database::{DATABASES, Database, KEY_BYTES, failure_reply};
+use crate::resp::protocol::arguments::{
+    NO_ENTRIES, Parsed, SYNTAX, content, count, cursor, fixed, integer, is, plain,
+};
+use crate::resp::protocol::failures::in_part;
+use crate::resp::protocol::reply::RespReply;
+use crate::resp::workspace::RunStop;
+use crate::security::tokens::Grant;
+
+#[rustfmt::skip]
+pub(super) const ROWS: &[RespCommand] = &[
+    on_keys!("randomkey", 1, Some(Grant::Read), NO_PLACES, ON_DATA, randomkey),
+    on_keys!("scan", -2, Some(Grant::Read), NO_PLACES, ON_DATA, scan),
+    on_keys!("keys", 2, Some(Grant::Read), NO_PLACES, ON_DATA, keys),
+    on_keys!("dbsize", 1, Some(Grant::Read), NO_PLACES, ON_DATA, dbsize),
+    on_keys!("flushdb", -1, Some(Grant::Write), NO_PLACES, ON_DATA, flushdb),
+    on_keys!("flushall", -1, Some(Grant::Write), NO_PLACES, ON_DATA, flushall),
+];
+
+/// A page of `SCAN` aims at this many keys at least, whatever `COUNT` says. A smaller one would
+/// cost nearly as much.
+const MIN_COUNT: usize = 1000;
+/// About how many keys `RANDOMKEY` draws from.
+const DRAWN_FROM: usize = 16;
+/// The keys on each page of the other commands.
+const PAGE_KEYS: usize = 5000;
+/// How many keys a flush deletes at once.
+const DELETES_AT_ONCE: usize = 128;
+/// The longest pattern. With the longest key it bounds the time of one match.
+const PATTERN_BYTES: usize = 4096;
+/// Matching lets other connections run after at most about so many steps.
+const MATCH_STEPS: usize = 1 << 20;
+
+/// The options of `SCAN`.
+struct ScanOptions<'a> {
+    pattern: &'a [u8],
+    count: usize,
+    of_type: Option<&'a [u8]>,
+}
+
+/// Reads the keys of a database, one page after the other.
+struct KeyPages<'a> {
+    db: &'a Database,
+    next: Option<List>,
+}
+
+async fn scan(db: Database, args: Vec<Bytes>) -> Parsed<RespReply> {
+    let [_, from, options @ ..] = &args[..] else {
+        return Err(SYNTAX);
+    };
+    let (from, options) = (RingPosition(cursor(from)?), ScanOptions::parse(options)?);
+    let mut list = list_of(&db, Grant::Read, options.pattern)?;
+    let enough = options.count.clamp(MIN_COUNT, MAX_SWEPT / 2);
+    (list.range.sweep, list.limit) = (Some(RingSweep { from, enough }), MAX_SWEPT);
+    let page = page_of(&db, &list).await?;
+    let mut names = Vec::new();
+    for (name, listed) in matching(&db, page.keys, options.pattern).await {
+        if let Some(wanted) = options.of_type
+            && !is(wanted, type_of(&db, &name, &listed).await?)
+        {
+            continue;
+        }
+        names.push(RespReply::Bulk(name));
+    }
+    let next = page.next_position.unwrap_or_default().0.to_string();
+    Ok(RespReply::Array(vec![
+        RespReply::Bulk(next.into()),
+        RespReply::Array(names),
+    ]))
+}
+
+async fn keys(db: Database, args: Vec<Bytes>) -> Parsed<RespReply> {
+    let pattern = args.get(1).ok_or(SYNTAX)?;
+    let mut pages = KeyPages::new(&db, Grant::Read, pattern)?;
+    let (mut names, mut bytes) = (Vec::new(), 0);
+    while let Some(page) = pages.next().await? {
+        let before = bytes;
+        for (name, _) in matching(&db, page, pattern).await {
+            bytes += size_of::<RespReply>() + name.len();
+            // A slice would keep a whole reply of another node alive.
+            names.push(RespReply::Bulk(Bytes::copy_from_slice(&name)));
+        }
+        let too_many = fixed("ERR the matching keys exceed 64 MiB in total; use SCAN");
+        db.check_answer(bytes, too_many)?;
+        if let Some(collection) = &db.collection {
+            collection.add(bytes - before).await;
+        }
+    }
+    Ok(RespReply::Array(names))
+}
+
+/// Draws from the keys that follow a random place on the ring.
+async fn randomkey(db: Database, _: Vec<Bytes>) -> Parsed<RespReply> {
+    let mut list = list_of(&db, Grant::Read, b"*")?;
+    let (mut from, mut has_wrapped) = (Some(RingPosition(fastrand::u64(..))), false);
+    while let Some(start) = from {
+        (list.range.sweep, list.limit) = (
+            Some(RingSweep {
+                from: start,
+                enough: DRAWN_FROM,
+            }),
+            MAX_SWEPT,
+        );
+        let page = page_of(&db, &list).await?;
+        let names: Vec<_> = page
+            .keys
+            .iter()
+            .filter_map(|listed| name_of(&db, listed))
+            .collect();
+        if let Some(name) = fastrand::choice(names) {
+            return Ok(RespReply::Bulk(name));
+        }
+        let beginning = || (!std::mem::replace(&mut has_wrapped, true)).then(RingPosition::default);
+        from = page.next_position.or_else(beginning);
+    }
+    Ok(RespReply::Null)
+}
+
+async fn dbsize(db: Database, _: Vec<Bytes>) -> Parsed<RespReply> {
+    let (mut pages, mut keys) = (KeyPages::new(&db, Grant::Read, b"*")?, 0);
+    while let Some(page) = pages.next().await? {
+        keys += page
+            .iter()
+            .filter_map(|listed| name_of(&db, listed))
+            .count();
+    }
+    Ok(count(keys))
+}
+
+async fn flushdb(db: Database, args: Vec<Bytes>) -> Parsed<RespReply> {
+    flush(&[db], &args).await
+}
+
+async fn flushall(db: Database, args: Vec<Bytes>) -> Parsed<RespReply> {
+    let all = (0..DATABASES).map(|number| Database {
+        number,
+        ..db.clone()
+    });
+    flush(&all.collect::<Vec<_>>(), &args).await
+}
+
+/// Answers when all keys are deleted, with `ASYNC` too: in Redis they are gone at once either way.
+async fn flush(databases: &[Database], args: &[Bytes]) -> Parsed<RespReply> {
+    match args {
+        [_] => {}
+        [_, mode] if is(mode, "sync") || is(mode, "async") => {}
+        _ => return Err(SYNTAX),
+    }
+    let all = databases
+        .iter()
+        .map(|db| KeyPages::new(db, Grant::Write, b"*"));
+    let (granted, refused): (Vec<_>, Vec<_>) = all.partition(Result::is_ok);
+    if granted.is_empty() {
+        refused
+            .into_iter()
+            .try_for_each(|refusal| refusal.map(drop))?;
+    }
+    let mut has_begun = false;
+    for mut pages in granted.into_iter().flatten() {
+        let db = pages.db;
+        loop {
+            let page = match pages.next().await {
+                Ok(Some(page)) => page,
+                Ok(None) => break,
+                Err(why) => return Err(if has_begun { in_part(&why) } else { why }),
+            };
+            has_begun |= !page.is_empty();
+            let names = page.iter().filter_map(|listed| name_of(db, listed));
+            let deletes = stream::iter(names)
+                .map(async |name| plain(db.one(&name, KeyCommand::Delete).await?));
+            let mut deletes = std::pin::pin!(deletes.buffer_unordered(DELETES_AT_ONCE));
+            while let Some(deleted) = deletes.next().await {
+                deleted.map_err(|why| in_part(&why))?;
+            }
+        }
+    }
+    Ok(RespReply::OK)
+}
+
+impl<'a> ScanOptions<'a> {
+    fn parse(words: &'a [Bytes]) -> Parsed<Self> {
+        let mut options = Self {
+            pattern: b"*",
+            count: 0,
+            of_type: None,
+        };
+        for option in words.chunks(2) {
+            match option {
+                [name, pattern] if is(name, "match") => options.pattern = pattern,
+                [name, of_type] if is(name, "type") => options.of_type = Some(of_type),
+                [name, count] if is(name, "count") => {
+                    let count = usize::try_from(integer(count)?).ok();
+                    options.count = count.filter(|count| *count > 0).ok_or(SYNTAX)?;
+                }
+                _ => return Err(SYNTAX),
+            }
+        }
+        Ok(options)
+    }
+}
+
+impl<'a> KeyPages<'a> {
+    fn new(db: &'a Database, grant: Grant, pattern: &[u8]) -> Parsed<Self> {
+        let next = Some(list_of(db, grant, pattern)?);
+        Ok(Self { db, next })
+    }
+
+    async fn next(&mut self) -> Parsed<Option<Vec<Listed>>> {
+        let Some(mut list) = self.next.take() else {
+            return Ok(None);
+        };
+        let page = page_of(self.db, &list).await?;
+        self.next = page.next.map(|next| {
+            list.range.go_on(next);
+            list
+        });
+        Ok(Some(page.keys))
+    }
+}
+
+/// The list of the keys that have the grant, and begin as the pattern does.
+pub(super) fn list_of(db: &Database, grant: Grant, pattern: &[u8]) -> Parsed<List> {
+    if let Some(workspace) = db.workspace() {
+        return Err(workspace.stop(RunStop::NotAtomic("it scans or flushes")));
+    }
+    if pattern.len() > PATTERN_BYTES {
+        let bytes = pattern.len();
+        return Err(RespReply::error(format!(
+            "ERR the pattern has {bytes} bytes; the limit is {PATTERN_BYTES}"
+        )));
+    }
+    let prefix = [&db.prefix()[..], &glob::literal_prefix(pattern)].concat();
+    let mut within = match &db.caller {
+        None => vec![prefix],
+        Some(caller) if caller.granted(grant, &db.prefix()).is_empty() => {
+            let (name, grant, number) = (&caller.name, grant.as_str(), db.number);
+            return Err(RespReply::error(format!(
+                "NOPERM the token {name} does not grant {grant} for any key of database {number}"
+            )));
+        }
+        Some(caller) => caller.granted(grant, &prefix),
+    };
+    within.retain(|prefix| prefix.len() <= longest_key(prefix));
+    Ok(List {
+        range: KeyRange::default(),
+        within: within.into_iter().map(Bytes::from).collect(),
+        limit: PAGE_KEYS,
+        with_values: false,
+        with_estimate: false,
+        without_time: false,
+        options: db.options(),
+    })
+}
+
+pub(super) async fn page_of(db: &Database, list: &List) -> Parsed<ListAnswer> {
+    if list.within.is_empty() {
+        return Ok(ListAnswer::default());
+    }
+    db.check_token()?;
+    let page = db.node.list(list.clone()).await;
+    page.map_err(|failure| failure_reply(&failure))
+}
+
+/// The key of a record in its database. REST can write one that is too long for any command.
+fn name_of(db: &Database, listed: &Listed) -> Option<Bytes> {
+    let record = listed.key.as_bytes();
+    let name = record.strip_prefix(&db.prefix()[..])?;
+    (name.len() <= KEY_BYTES).then(|| record.slice_ref(name))
+}
+
+/// The keys that fit the pattern, each with its name in the database.
+async fn matching(db: &Database, keys: Vec<Listed>, pattern: &[u8]) -> Vec<(Bytes, Listed)> {
+    let (mut found, mut steps) = (Vec::new(), 0);
+    for listed in keys {
+        steps += pattern.len() * listed.key.as_bytes().len();
+        if steps > MATCH_STEPS {
+            steps = 0;
+            yield_now().await;
+        }
+        let name = name_of(db, &listed).filter(|name| glob::matches(pattern, name));
+        found.extend(name.map(|name| (name, listed)));
+    }
+    found
+}
+
+/// What `TYPE` answers. Among concurrent values of several types the latest decides, so it is read.
+async fn type_of(db: &Database, name: &[u8], listed: &Listed) -> Parsed<&'static str> {
+    Ok(match listed.types[..] {
+        [] | [Some(ValueType::Counter)] => "string",
+        [Some(ValueType::Set)] => "set",
+        [Some(ValueType::Map)] => "hash",
+        [Some(ValueType::SortedSet)] => "zset",
+        _ => type_name(content(db.one(name, NO_ENTRIES).await?)?),
+    })
+}

@@ -1,0 +1,23 @@
+//! The table of commands, and their handlers in one file for each type.
+
+mod bits;
+pub(super) mod channels;
+pub(super) mod describe;
+mod hashes;
+mod info;
+mod keys;
+mod keyspace;
+mod moves;
+mod ranges;
+pub mod row;
+mod script_store;
+pub(super) mod sentinel;
+mod sets;
+mod several;
+mod sorted_sets;
+mod strings;
+pub mod subcommands;
+pub mod table;
+pub(super) mod unsupported;
+mod wait;
+mod watch;

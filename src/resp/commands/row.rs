@@ -1,0 +1,253 @@
+//! What the listener knows of a command beside its handler. Each file of handlers begins with their `ROWS`.
+
+use bytes::Bytes;
+use futures_util::future::LocalBoxFuture;
+
+use crate::limits::{ENTRIES_BYTES, VALUE_BYTES};
+use crate::resp::database::Database;
+use crate::resp::protocol::arguments::{KeyArguments, Parsed, SYNTAX, Translated, script_parts};
+use crate::resp::protocol::reply::RespReply;
+use crate::security::tokens::Grant;
+
+/// A command's row, and all its words.
+pub(in crate::resp) type SentCommand = (&'static RespCommand, Vec<Bytes>);
+
+/// Makes a command for the store of the arguments of a command on one key.
+type Translation = fn(KeyArguments<'_>) -> Parsed<Translated>;
+/// Looks at all words of a command, its name included.
+type WordTest = fn(&[Bytes]) -> bool;
+/// The places of the first and the last key, and the step between keys, as `COMMAND INFO` shows them.
+type KeyPlaces = (i32, i32, i32);
+
+/// A command that the listener answers.
+#[derive(Clone, Copy)]
+pub struct RespCommand {
+    /// In lower case.
+    pub name: &'static str,
+    /// The number of its words; if negative, the least number.
+    pub arity: i32,
+    /// What a token needs for its keys. A write whose answer tells the value needs `read` too.
+    pub grant: Option<Grant>,
+    pub keys: KeyPlaces,
+    /// Its place in the table of all commands.
+    pub(in crate::resp) place: usize,
+    pub(in crate::resp) run: CommandRun,
+    pub(in crate::resp) removes: WordTest,
+    on_one_key: Option<Translation>,
+    returns: ReplySizeClass,
+    flags: &'static [CommandFlag],
+}
+
+/// How a command runs.
+#[derive(Clone, Copy)]
+pub(in crate::resp) enum CommandRun {
+    /// It becomes a command for the store on one key.
+    Key(Translation),
+    /// It runs operations of its own on several keys.
+    Keys(fn(Database, Vec<Bytes>) -> LocalBoxFuture<'static, RespReply>),
+    /// It runs a script, on the keys that it declares.
+    Script,
+    /// The connection answers it.
+    Connection,
+}
+
+/// How much the store may return to a command. That limits how many of a pipeline share a commit.
+#[derive(Clone, Copy)]
+pub(super) enum ReplySizeClass {
+    Little,
+    /// Up to one string.
+    Value,
+    ValueIf(WordTest),
+    /// Up to all entries of a key.
+    Entries,
+    /// A page or a draw. Beside a write in one commit it takes all entries, since 0.4.0 lacks that command.
+    Sample,
+}
+
+/// A property of a command. Without its flag, a command is refused in that place.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(in crate::resp) enum CommandFlag {
+    /// A script may call it.
+    InScripts,
+    /// A transaction queues it.
+    Queued,
+    /// It runs at once, even in a transaction.
+    Immediate,
+    /// It may stand beside the commands of a transaction after WATCH.
+    BesideWatch,
+    /// It needs no token.
+    BeforeAuth,
+    /// A subscriber may send it in RESP2.
+    WhileSubscribed,
+    /// It changes nothing, and its answer is much longer than it is.
+    Describes,
+    /// It names its script by a hash.
+    ByHash,
+    /// It reads one key and writes another, and so runs as a transaction.
+    Atomic,
+}
+
+/// The flags of a command on keys whose grants are checked with each operation.
+pub(super) const ON_DATA: &[CommandFlag] = &[CommandFlag::InScripts, CommandFlag::Queued];
+
+pub(super) const ATOMIC: &[CommandFlag] = &[
+    CommandFlag::InScripts,
+    CommandFlag::Queued,
+    CommandFlag::Atomic,
+];
+
+/// No key has a fixed place.
+pub(super) const NO_PLACES: KeyPlaces = (0, 0, 0);
+pub(super) const ALL: KeyPlaces = (1, -1, 1);
+pub(super) const PAIRS: KeyPlaces = (1, -1, 2);
+
+pub(super) const ALWAYS: WordTest = |_| true;
+
+/// A row from all that has no default.
+pub(in crate::resp) const fn row(
+    name: &'static str,
+    arity: i32,
+    grant: Option<Grant>,
+    keys: KeyPlaces,
+    flags: &'static [CommandFlag],
+    run: CommandRun,
+) -> RespCommand {
+    let returns = match run {
+        CommandRun::Script => ReplySizeClass::Value,
+        CommandRun::Key(_) | CommandRun::Keys(_) | CommandRun::Connection => {
+            ReplySizeClass::Entries
+        }
+    };
+    RespCommand {
+        name,
+        arity,
+        grant,
+        keys,
+        place: 0,
+        run,
+        removes: |_| false,
+        on_one_key: None,
+        returns,
+        flags,
+    }
+}
+
+/// The row of a command whose first argument is its only key.
+pub(in crate::resp) const fn on_key(
+    name: &'static str,
+    arity: i32,
+    grant: Grant,
+    returns: ReplySizeClass,
+    translate: Translation,
+) -> RespCommand {
+    let run = CommandRun::Key(translate);
+    RespCommand {
+        returns,
+        ..row(name, arity, Some(grant), (1, 1, 1), ON_DATA, run)
+    }
+}
+
+/// A [`row`] for an `async fn(Database, Vec<Bytes>) -> Parsed<RespReply>`, which gets all words.
+macro_rules! on_keys {
+    ($name:literal, $arity:literal, $grant:expr, $keys:expr, $flags:expr, $run:path) => {{
+        use $crate::resp::commands::row::{CommandRun, row};
+        let run = CommandRun::Keys(|db, args| {
+            Box::pin(async { $run(db, args).await.unwrap_or_else(|error| error) })
+        });
+        row($name, $arity, $grant, $keys, $flags, run)
+    }};
+}
+pub(in crate::resp) use on_keys;
+
+impl RespCommand {
+    /// The same row for a command that removes a key or entries if its words pass this test. It may release a
+    /// lock, and so waits for the earlier commands of its connection.
+    pub(super) const fn removing(self, removes: WordTest) -> Self {
+        Self { removes, ..self }
+    }
+
+    /// The same row for a command on several keys that has this translation if it names only one.
+    pub(super) const fn with_one_key(
+        self,
+        returns: ReplySizeClass,
+        translate: Translation,
+    ) -> Self {
+        let on_one_key = Some(translate);
+        Self {
+            on_one_key,
+            returns,
+            ..self
+        }
+    }
+
+    /// The same row for a command whose key follows a subcommand.
+    pub(super) const fn after_subcommand(self) -> Self {
+        Self {
+            keys: (2, 2, 1),
+            ..self
+        }
+    }
+
+    pub(in crate::resp) fn has(&self, flag: CommandFlag) -> bool {
+        self.flags.contains(&flag)
+    }
+
+    pub(in crate::resp) fn takes_sample(&self) -> bool {
+        matches!(self.returns, ReplySizeClass::Sample)
+    }
+
+    /// The most bytes that the store may return to it.
+    pub(in crate::resp) fn returned_bytes(&self, args: &[Bytes]) -> usize {
+        match self.returns {
+            ReplySizeClass::Entries | ReplySizeClass::Sample => ENTRIES_BYTES,
+            ReplySizeClass::Value => VALUE_BYTES,
+            ReplySizeClass::ValueIf(test) if test(args) => VALUE_BYTES,
+            ReplySizeClass::ValueIf(_) | ReplySizeClass::Little => 0,
+        }
+    }
+
+    /// The keys at the places that the row names, or those that a script declares.
+    pub(in crate::resp) fn keys_of<'a>(
+        &self,
+        args: &'a [Bytes],
+    ) -> impl Iterator<Item = &'a Bytes> {
+        if let (CommandRun::Script, Ok((keys, _))) = (self.run, script_parts(args)) {
+            return keys.iter().step_by(1);
+        }
+        let (first, last, step) = self.keys;
+        let place = |number: i32| usize::try_from(number).ok();
+        let places =
+            place(first).unwrap_or(0)..=place(last).unwrap_or(args.len().saturating_sub(1));
+        let keys = args.get(places).filter(|_| first > 0).unwrap_or_default();
+        keys.iter().step_by(place(step).unwrap_or(1).max(1))
+    }
+
+    /// The first key, and the arguments after it.
+    pub(in crate::resp) fn key_and_rest<'a>(
+        &self,
+        args: &'a [Bytes],
+    ) -> Parsed<(&'a Bytes, &'a [Bytes])> {
+        let from_key = args.get(usize::try_from(self.keys.0).unwrap_or(0)..);
+        from_key.and_then(<[_]>::split_first).ok_or(SYNTAX)
+    }
+
+    /// The key of a command that is on exactly one.
+    pub fn only_key<'a>(&self, args: &'a [Bytes]) -> Option<&'a Bytes> {
+        match self.run_for(args) {
+            CommandRun::Key(_) => args.get(usize::try_from(self.keys.0).ok()?),
+            CommandRun::Script => {
+                let (first, others) = script_parts(args).ok()?.0.split_first()?;
+                others.iter().all(|key| key == first).then_some(first)
+            }
+            CommandRun::Keys(_) | CommandRun::Connection => None,
+        }
+    }
+
+    /// A command for several keys that names only one commits with the other commands on that key.
+    pub(in crate::resp) fn run_for(&self, args: &[Bytes]) -> CommandRun {
+        match (self.on_one_key, self.keys, args.len()) {
+            (Some(translate), ALL, 2) | (Some(translate), PAIRS, 3) => CommandRun::Key(translate),
+            _ => self.run,
+        }
+    }
+}

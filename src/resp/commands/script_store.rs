@@ -1,0 +1,95 @@
+//! SCRIPT. Loaded scripts are the fields of one record, so every node finds them, also after a restart,
+//! and the limits of a map bound them.
+
+use bytes::Bytes;
+
+use super::hashes::edit;
+use super::row::CommandFlag::Queued;
+use super::row::{NO_PLACES, RespCommand, on_keys};
+use crate::dynamo::command::{CommandError, HeldValue, KeyCommand, Returned};
+use crate::dynamo::key::Key;
+use crate::dynamo::record::{SlotEdit, ValueType};
+use crate::executor::text::{stored_field, string_of};
+use crate::resp::database::{Database, UNKNOWN, authorize};
+use crate::resp::protocol::arguments::{Parsed, SYNTAX, content, count, fixed, is, plain};
+use crate::resp::protocol::reply::RespReply;
+use crate::security::tokens::Grant;
+
+#[rustfmt::skip]
+pub(super) const ROWS: &[RespCommand] = &[
+    on_keys!("script", -2, None, NO_PLACES, &[Queued], script),
+];
+
+const RECORD: &[u8] = b"redis/scripts";
+
+impl Database {
+    /// The script with this hash.
+    pub(in crate::resp) async fn find_script(&self, hash: &[u8]) -> Parsed<Option<Bytes>> {
+        let hash = Bytes::from(hash.to_ascii_lowercase());
+        let known = self.server.scripts.source(&hash);
+        if known.is_some() || hash.len() != 40 || !hash.is_ascii() {
+            return Ok(known);
+        }
+        let found = content(
+            self.on_scripts(KeyCommand::ReadEntries(vec![hash.clone()]))
+                .await?,
+        )?;
+        let Some(HeldValue::Map(fields)) = found.map(|content| content.value) else {
+            return Ok(None);
+        };
+        // Other clients can write the record.
+        let source = fields.first().map(|(_, json)| string_of(json));
+        Ok(source.filter(|source| {
+            self.server
+                .scripts
+                .remember(source)
+                .is_ok_and(|own| own == hash)
+        }))
+    }
+
+    async fn on_scripts(&self, command: KeyCommand) -> Parsed<Returned> {
+        let key = Key::new(RECORD.into()).or(Err(UNKNOWN))?;
+        self.run_on(key, &[command]).await?.pop().ok_or(UNKNOWN)
+    }
+
+    async fn load_script(&self, source: &[u8]) -> Parsed<RespReply> {
+        let hash = self.server.scripts.remember(source)?;
+        let field = [(&hash, SlotEdit::Put(stored_field(source)))].into_iter();
+        let returned = self
+            .on_scripts(KeyCommand::EditIfNew(edit(ValueType::Map, field)))
+            .await?;
+        if returned == Returned::Refused(CommandError::TooLarge) {
+            return Err(fixed(
+                "UNSUPPORTED the loaded scripts take 8 MiB; send SCRIPT FLUSH, or use EVAL",
+            ));
+        }
+        plain(returned).map(|_| RespReply::Bulk(hash))
+    }
+}
+
+/// SCRIPT, whose subcommand has been checked.
+async fn script(db: Database, args: Vec<Bytes>) -> Parsed<RespReply> {
+    match &args[..] {
+        [_, name, source] if is(name, "load") => db.load_script(source).await,
+        [_, name, hashes @ ..] if is(name, "exists") => {
+            let mut found = Vec::new();
+            for hash in hashes {
+                found.push(count(db.find_script(hash).await?.iter().len()));
+            }
+            Ok(RespReply::Array(found))
+        }
+        [_, name] if is(name, "kill") => Err(fixed("NOTBUSY No scripts in execution right now.")),
+        [_, _, modes @ ..]
+            if modes.len() < 2 && modes.iter().all(|it| is(it, "sync") || is(it, "async")) =>
+        {
+            if let Some(caller) = &db.caller {
+                authorize(caller, Grant::Write, RECORD)?;
+            }
+            db.on_scripts(KeyCommand::Delete).await?;
+            db.server.scripts.forget_all();
+            Ok(RespReply::OK)
+        }
+        [_, _, ..] => Err(fixed("ERR SCRIPT FLUSH only support SYNC|ASYNC option")),
+        _ => Err(SYNTAX),
+    }
+}

@@ -1,0 +1,115 @@
+//! All commands. A file of handlers has their rows. Those of scripts and of the connection stand here, since
+//! their handlers look up commands themselves.
+
+use std::sync::LazyLock;
+
+use bytes::Bytes;
+
+use super::row::CommandFlag::{
+    self, BeforeAuth, BesideWatch, ByHash, Describes, Immediate, Queued, WhileSubscribed,
+};
+use super::row::{CommandRun, NO_PLACES, RespCommand, row};
+use super::{
+    bits, channels, hashes, info, keys, keyspace, moves, ranges, script_store, sets, several,
+    sorted_sets, strings, wait, watch,
+};
+use crate::resp::protocol::arguments::{is, shown, wrong_arity};
+use crate::resp::protocol::reply::RespReply;
+use crate::security::tokens::Grant;
+
+const fn on_connection(
+    name: &'static str,
+    arity: i32,
+    flags: &'static [CommandFlag],
+) -> RespCommand {
+    row(name, arity, None, NO_PLACES, flags, CommandRun::Connection)
+}
+
+const fn script(name: &'static str, grant: Grant, flags: &'static [CommandFlag]) -> RespCommand {
+    row(name, -3, Some(grant), NO_PLACES, flags, CommandRun::Script)
+}
+
+const ROWS: &[RespCommand] = &[
+    script("eval", Grant::Write, &[Queued]),
+    script("evalsha", Grant::Write, &[Queued, ByHash]),
+    script("eval_ro", Grant::Read, &[Queued]),
+    script("evalsha_ro", Grant::Read, &[Queued, ByHash]),
+    on_connection("unwatch", 1, &[Queued, BesideWatch]),
+    on_connection("slowlog", -2, &[Queued, BesideWatch, Describes]),
+    on_connection("hello", -1, &[Queued, BeforeAuth]),
+    on_connection("auth", -2, &[Queued, BeforeAuth]),
+    on_connection("ping", -1, &[Queued, BesideWatch, WhileSubscribed]),
+    on_connection("echo", 2, &[Queued, BesideWatch]),
+    on_connection("quit", -1, &[Immediate, BeforeAuth, WhileSubscribed]),
+    on_connection("reset", 1, &[Immediate, BeforeAuth, WhileSubscribed]),
+    on_connection("select", 2, &[Queued]),
+    on_connection("time", 1, &[Queued, BesideWatch]),
+    on_connection("command", -1, &[Queued, BesideWatch, Describes]),
+    on_connection("config", -2, &[Queued, BesideWatch, Describes]),
+    on_connection("client", -2, &[Queued, BesideWatch, Describes]),
+    on_connection("role", 1, &[Queued, BesideWatch]),
+    on_connection("sentinel", -2, &[]),
+    on_connection("multi", 1, &[Immediate]),
+    on_connection("discard", 1, &[Immediate]),
+    on_connection("exec", 1, &[Immediate]),
+];
+
+/// Every command, the most frequent ones early. A name is looked up once, and its row is carried along.
+pub static COMMANDS: LazyLock<Vec<RespCommand>> = LazyLock::new(|| {
+    let mut all = [
+        strings::ROWS,
+        keys::ROWS,
+        hashes::ROWS,
+        several::ROWS,
+        ROWS,
+        sets::ROWS,
+        sorted_sets::ROWS,
+        ranges::ROWS,
+        bits::ROWS,
+        moves::ROWS,
+        keyspace::ROWS,
+        wait::ROWS,
+        watch::ROWS,
+        channels::ROWS,
+        script_store::ROWS,
+        info::ROWS,
+    ]
+    .concat();
+    for (place, command) in all.iter_mut().enumerate() {
+        command.place = place;
+    }
+    all
+});
+
+/// The command that these words ask for.
+///
+/// # Errors
+/// The answer to an unknown command, or to a wrong number of words.
+pub fn find(args: &[Bytes]) -> Result<&'static RespCommand, RespReply> {
+    let name = args.first().map_or(&[][..], |name| name);
+    let Some(command) = COMMANDS.iter().find(|command| is(name, command.name)) else {
+        return Err(unknown_command(name));
+    };
+    let words = i32::try_from(args.len()).unwrap_or(i32::MAX);
+    if words != command.arity && (command.arity > 0 || words < -command.arity) {
+        return Err(wrong_arity(command.name));
+    }
+    match args {
+        [_, word, ..] if command.name == "memory" && !is(word, "usage") => {
+            Err(RespReply::error(format!(
+                "ERR unknown subcommand '{}'. Quorate has only MEMORY USAGE",
+                shown(word)
+            )))
+        }
+        [_, _] if command.name == "memory" => Err(wrong_arity("memory|usage")),
+        _ => Ok(command),
+    }
+}
+
+/// Clients match on its first words.
+pub(in crate::resp) fn unknown_command(name: &[u8]) -> RespReply {
+    RespReply::error(format!(
+        "ERR unknown command '{}', Quorate has only the common commands on strings, hashes, sets and sorted sets, and no lists, streams or queues",
+        shown(name)
+    ))
+}

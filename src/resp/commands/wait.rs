@@ -1,0 +1,84 @@
+//! WAIT. Other sites take the place of Redis's replicas, since a write is on W nodes when it is answered.
+
+use std::pin::pin;
+use std::time::Duration;
+
+use bytes::Bytes;
+use tokio::time::{Instant, sleep, timeout, timeout_at};
+
+use super::row::{NO_PLACES, RespCommand, on_keys};
+use crate::actors::requests::request::{AwaitSites, Options, Write};
+use crate::dynamo::command::KeyCommand;
+use crate::dynamo::key::Key;
+use crate::executor::write_of;
+use crate::resp::database::Database;
+use crate::resp::protocol::arguments::{Parsed, count, fixed, integer};
+use crate::resp::protocol::reply::RespReply;
+
+#[rustfmt::skip]
+pub(super) const ROWS: &[RespCommand] = &[
+    on_keys!("wait", 3, None, NO_PLACES, &[], wait),
+];
+
+/// Stands for a timeout of 0, which never ends.
+const LONGEST: Duration = Duration::from_hours(24 * 365);
+
+/// The interval of the check whether the client may still wait.
+const CHECK_EVERY: Duration = Duration::from_millis(500);
+
+/// The pause before a home that has refused is asked again.
+const PAUSE: Duration = Duration::from_millis(100);
+
+/// `WAIT numreplicas timeout`
+async fn wait(db: Database, args: Vec<Bytes>) -> Parsed<RespReply> {
+    let word = |place: usize| args.get(place).map_or(&[][..], |word| word);
+    let sites = usize::try_from(integer(word(1))?).unwrap_or(0);
+    let millis =
+        integer(word(2)).or(Err(fixed("ERR timeout is not an integer or out of range")))?;
+    let time = match u64::try_from(millis).or(Err(fixed("ERR timeout is negative")))? {
+        0 => LONGEST,
+        millis => Duration::from_millis(millis).min(LONGEST),
+    };
+    let deadline = Instant::now() + time;
+    let mut waiting = pin!(reached(&db, AwaitSites { sites, deadline }));
+    loop {
+        match timeout(CHECK_EVERY, &mut waiting).await {
+            Ok(reached) => return Ok(count(reached)),
+            Err(_elapsed) => db.check_client()?,
+        }
+    }
+}
+
+/// The number of sites beyond the deciding one that have all writes of the connection.
+async fn reached(db: &Database, AwaitSites { sites, deadline }: AwaitSites) -> usize {
+    let mut reached = db.node.await_sites(AwaitSites { sites, deadline }).await;
+    let homes = db.client.state().homes.clone();
+    for (home, (key, mut confirmed)) in homes {
+        // Nothing more can be learned from a home that was forgotten or replaced.
+        let is_home = db.home_of(&key).as_ref() == Some(&home);
+        while is_home
+            && confirmed < reached.min(sites)
+            && (timeout_at(deadline, spread(db, &key, confirmed + 2)).await).is_ok()
+        {
+            confirmed += 1;
+        }
+        reached = reached.min(confirmed);
+        db.client.state().homes.insert(home, (key, confirmed));
+    }
+    reached
+}
+
+/// Returns when so many sites have all earlier writes of the key's home. The home answers a write only
+/// then, and this one changes nothing.
+async fn spread(db: &Database, key: &Key, sites: usize) {
+    let write = || Write {
+        operation: write_of(key.clone(), &[KeyCommand::Version], None),
+        options: Options {
+            sites,
+            ..db.options()
+        },
+    };
+    while db.node.write(write()).await.is_err() {
+        sleep(PAUSE).await;
+    }
+}

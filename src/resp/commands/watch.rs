@@ -1,0 +1,59 @@
+//! WATCH, which makes a transaction conditional on the versions of keys.
+
+use bytes::Bytes;
+use futures_util::stream::{self, StreamExt, TryStreamExt};
+
+use super::row::CommandFlag::Immediate;
+use super::row::{ALL, RespCommand, on_keys};
+use super::several::after_name;
+use crate::dynamo::command::KeyCommand;
+use crate::limits::{TRANSACTION_KEYS, VALUE_BYTES};
+use crate::resp::client::ONE_KEY;
+use crate::resp::database::{Database, KEYS_AT_ONCE, UNKNOWN};
+use crate::resp::protocol::arguments::{Parsed, fixed, plain};
+use crate::resp::protocol::reply::RespReply;
+use crate::security::tokens::Grant::Read;
+
+#[rustfmt::skip]
+pub(super) const ROWS: &[RespCommand] = &[
+    on_keys!("watch", -2, Some(Read), ALL, &[Immediate], watch),
+];
+
+const TOO_MANY: RespReply =
+    fixed("UNSUPPORTED a connection may WATCH 10000 keys, whose names take 1 MiB in all");
+
+/// Notes the versions of keys. EXEC makes them the condition of its writes.
+async fn watch(db: Database, args: Vec<Bytes>) -> Parsed<RespReply> {
+    let noted = note(&db, after_name(&args)).await;
+    let refuse = |why: &RespReply| db.client.state().refused_watch = Some(why.clone());
+    noted.inspect_err(refuse).map(|()| RespReply::OK)
+}
+
+async fn note(db: &Database, keys: &[Bytes]) -> Parsed<()> {
+    let (mut all, mut new) = (db.client.state().watched.clone(), Vec::new());
+    for key in keys {
+        let place = all.entry((db.number, Bytes::copy_from_slice(key)));
+        place.or_insert_with(|| {
+            new.push(key);
+            0
+        });
+    }
+    if all.len() > TRANSACTION_KEYS || all.keys().map(|it| it.1.len()).sum::<usize>() > VALUE_BYTES
+    {
+        return Err(TOO_MANY);
+    } else if all.len() > 1 && !db.server.has_locks() {
+        return Err(ONE_KEY);
+    }
+    let read = async |key: &Bytes| {
+        Parsed::Ok((key.clone(), plain(db.one(key, KeyCommand::Version).await?)?))
+    };
+    let mut versions = std::pin::pin!(stream::iter(new).map(read).buffered(KEYS_AT_ONCE));
+    while let Some((key, version)) = versions.try_next().await? {
+        let RespReply::Integer(version) = version else {
+            return Err(UNKNOWN);
+        };
+        all.insert((db.number, key), version);
+    }
+    db.client.state().watched = all;
+    Ok(())
+}

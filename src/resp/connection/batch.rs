@@ -1,0 +1,89 @@
+//! Commands that are handed to a database together.
+
+use std::rc::Rc;
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use super::order::OrderKinds;
+use crate::limits::{MAX_REPLY_BYTES, VALUE_BYTES};
+use crate::resp::client::{RespClient, WatchedKeys};
+use crate::resp::collection::ReplyCollection;
+use crate::resp::commands::row::{RespCommand, SentCommand};
+use crate::resp::protocol::encoder::RespVersion;
+use crate::security::tokens::{Caller, Grant};
+
+/// Commands that run in order, in one database and for one caller.
+pub(super) struct CommandBatch {
+    pub(super) database: u8,
+    pub(super) caller: Option<Arc<Caller>>,
+    pub(super) version: RespVersion,
+    pub(super) client: Arc<RespClient>,
+    /// The keys that they need in these versions. That condition gets the first result.
+    pub(super) watched: WatchedKeys,
+    pub(super) commands: Vec<SentCommand>,
+    pub(super) kinds: OrderKinds,
+    /// The memory of their answers, if they are on several keys.
+    pub(super) collection: Option<Rc<ReplyCollection>>,
+    /// The memory that their arguments take.
+    bytes: usize,
+    /// The most bytes that the store may return to them.
+    returned: usize,
+    takes_sample: bool,
+    may_write: bool,
+}
+
+impl CommandBatch {
+    /// A batch of one command.
+    pub(super) fn new(
+        (database, version): (u8, RespVersion),
+        (caller, client): (Option<Arc<Caller>>, Arc<RespClient>),
+        (command, kinds): (&'static RespCommand, OrderKinds),
+        args: Vec<Bytes>,
+    ) -> Self {
+        Self {
+            database,
+            caller,
+            version,
+            client,
+            watched: WatchedKeys::new(),
+            bytes: args.iter().map(|arg| size_of::<Bytes>() + arg.len()).sum(),
+            returned: command.returned_bytes(&args),
+            takes_sample: command.takes_sample(),
+            may_write: command.grant == Some(Grant::Write),
+            commands: vec![(command, args)],
+            kinds,
+            collection: None,
+        }
+    }
+
+    pub(super) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// Whether both are in one database, for one caller, and in one version of the protocol.
+    pub(super) fn is_like(&self, other: &Self) -> bool {
+        self.database == other.database
+            && self.caller == other.caller
+            && self.version == other.version
+    }
+
+    /// Whether both fit into one operation on their key, with its arguments and its results.
+    pub(super) fn can_join(&self, next: &Self) -> bool {
+        self.is_like(next)
+            && self.watched.is_empty()
+            && next.watched.is_empty()
+            && !((self.takes_sample || next.takes_sample) && (self.may_write || next.may_write))
+            && self.bytes + next.bytes <= VALUE_BYTES
+            && self.returned + next.returned.max(VALUE_BYTES) <= MAX_REPLY_BYTES
+    }
+
+    pub(super) fn join(&mut self, next: Self) {
+        self.commands.extend(next.commands);
+        self.kinds = self.kinds.with(next.kinds);
+        self.bytes += next.bytes;
+        self.returned += next.returned;
+        self.takes_sample |= next.takes_sample;
+        self.may_write |= next.may_write;
+    }
+}

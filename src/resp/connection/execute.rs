@@ -1,0 +1,301 @@
+//! Runs a list of commands: one alone, those of a transaction, or those of a pipeline that wait for
+//! the same key.
+
+use std::cell::Cell;
+use std::slice::from_ref;
+
+use bytes::Bytes;
+use futures_util::stream::{self, StreamExt};
+use tokio::task::yield_now;
+
+use super::order::{KeyStages, OrderKinds};
+use crate::actors::view::off_worker::{are_many, off_worker};
+use crate::dynamo::command::{KeyCommand, Returned};
+use crate::dynamo::record::LONG_REQUEST_STEPS;
+use crate::limits::{REDIS_BUFFER_BYTES, UNCOUNTED_BYTES, VALUE_BYTES};
+use crate::resp::client::{WatchedKeys, only_watched};
+use crate::resp::commands::row::{CommandFlag, CommandRun, RespCommand, SentCommand};
+use crate::resp::database::{Database, KEYS_AT_ONCE, UNKNOWN};
+use crate::resp::protocol::arguments::{
+    KeyArguments, Parsed, TIME_UNKNOWN, Translated, fixed, script_parts,
+};
+use crate::resp::protocol::encoder::encoded_bytes;
+use crate::resp::protocol::reply::RespReply;
+use crate::resp::transaction::{TransactionBody, not_atomic};
+use crate::resp::workspace::{RunStop, Workspace};
+use crate::security::tokens::Grant;
+
+/// The commands that wait for each key, with their places among the answers.
+type KeyQueues = KeyStages<(usize, Translated)>;
+
+/// Lets the worker's other connections run now and then, in a loop over the commands of a transaction.
+pub(super) async fn give_way(commands_done: usize) {
+    if commands_done > 0 && commands_done.is_multiple_of(LONG_REQUEST_STEPS) {
+        yield_now().await;
+    }
+}
+
+impl Database {
+    /// Runs commands that are not about the connection, in order, and checks their grants. Those on one
+    /// key commit together, unless a command on several keys or their order separates them.
+    pub(in crate::resp) async fn execute(&self, commands: &[SentCommand]) -> Vec<RespReply> {
+        self.node.await_start().await;
+        if let ([(command, args)], None) = (commands, &self.collection)
+            && let CommandRun::Key(translate) = command.run_for(args)
+        {
+            let reply = async {
+                let (key, translated) = self.translate(command, translate, args).await?;
+                let returned = self.run(&key, from_ref(&translated.command)).await?.pop();
+                self.bounded_answer(translated, returned.ok_or(UNKNOWN)?, &Cell::new(0))
+                    .await
+            };
+            return vec![reply.await.unwrap_or_else(|error| error)];
+        }
+        Box::pin(self.execute_in_stages(commands, None)).await
+    }
+
+    /// Runs the commands of a transaction if no watched key has changed. That condition gets the first answer.
+    pub(super) async fn execute_watched(
+        &self,
+        commands: &[SentCommand],
+        watched: &WatchedKeys,
+    ) -> Vec<RespReply> {
+        let keys = commands
+            .iter()
+            .map(|(command, args)| command.only_key(args));
+        let only = only_watched(watched, self.number, keys);
+        // Commands on one key need no lock, since they are one write.
+        if only.is_none()
+            || commands
+                .iter()
+                .any(|it| matches!(it.0.run, CommandRun::Script))
+        {
+            let body = TransactionBody::Commands(commands.to_vec(), watched.clone());
+            match self.transact(body).await {
+                Ok(Ok(replies)) => return [RespReply::OK].into_iter().chain(replies).collect(),
+                Ok(Err(error)) => return vec![error],
+                Err(why) if only.is_none() => {
+                    return vec![not_atomic("transaction after WATCH", why)];
+                }
+                Err(_) => {}
+            }
+        }
+        self.execute_in_stages(commands, only).await
+    }
+
+    /// The version of a `watched` key is a condition for the commands on it, and gets the first answer.
+    async fn execute_in_stages(
+        &self,
+        commands: &[SentCommand],
+        watched: Option<(Bytes, i64)>,
+    ) -> Vec<RespReply> {
+        let (mut replies, mut queues) = (Vec::with_capacity(commands.len()), KeyQueues::new());
+        let own = Cell::new(0);
+        let answered = self.collection.as_ref().map_or(&own, |all| &all.answered);
+        if let Some((key, version)) = watched {
+            let condition = Translated::ok(KeyCommand::IfVersion(version));
+            queues.push(key, OrderKinds::PLAIN, (0, condition));
+            replies.push(RespReply::Null);
+        }
+        let mut rest = commands;
+        while let Some(&(command, ref args)) = rest.first() {
+            let alike = rest.split_off(..self.count_alike(rest)).unwrap_or_default();
+            let place = replies.len();
+            give_way(place).await;
+            let mut queue = |(key, translated)| {
+                // Without a collection all commands are on one key.
+                let kind = (self.collection.as_ref()).map(|_| self.server.order_of(command, args));
+                queues.push(key, kind.unwrap_or(OrderKinds::PLAIN), (place, translated));
+                RespReply::Null
+            };
+            let reply = match command.run_for(args) {
+                CommandRun::Key(translate) => {
+                    let translated = self.translate(command, translate, args).await;
+                    translated.map(&mut queue)
+                }
+                CommandRun::Script if command.only_key(args).is_some() && self.scope.is_none() => {
+                    let key = command.only_key(args).cloned().unwrap_or_default();
+                    let call = Box::pin(self.script_call(command, args)).await;
+                    call.map(|call| queue((key, Translated::plain(KeyCommand::Lua(call)))))
+                }
+                CommandRun::Keys(_) | CommandRun::Script => {
+                    Box::pin(self.drain(&mut queues, &mut replies, answered)).await;
+                    for mut reply in Box::pin(self.run_on_several(alike)).await {
+                        if answered.get() > REDIS_BUFFER_BYTES {
+                            reply = RespReply::too_large();
+                        }
+                        answered.set(answered.get() + encoded_bytes(&reply));
+                        replies.push(reply);
+                    }
+                    continue;
+                }
+                CommandRun::Connection => {
+                    Err(fixed("ERR this command applies only to a connection"))
+                }
+            };
+            replies.push(reply.unwrap_or_else(|error| error));
+        }
+        self.drain(&mut queues, &mut replies, answered).await;
+        replies
+    }
+
+    /// How many of these commands start together: one, or the scripts of a pipeline that keep to the same
+    /// several keys. Those then share their locks.
+    fn count_alike(&self, commands: &[SentCommand]) -> usize {
+        fn several_keys((command, args): &SentCommand) -> Option<&[Bytes]> {
+            let is_script =
+                matches!(command.run, CommandRun::Script) && command.only_key(args).is_none();
+            is_script.then(|| script_parts(args).ok())?.map(|it| it.0)
+        }
+        let first = commands
+            .first()
+            .and_then(several_keys)
+            .filter(|_| self.collection.is_none());
+        let is_alike = |it: &&SentCommand| first.is_some() && several_keys(it) == first;
+        commands.iter().take_while(is_alike).count().max(1)
+    }
+
+    /// Runs one command on several keys, or scripts that are alike.
+    async fn run_on_several(&self, commands: &[SentCommand]) -> Vec<RespReply> {
+        if let Err(revoked) = self.check_token() {
+            return vec![revoked; commands.len()];
+        }
+        let [
+            (
+                command @ RespCommand {
+                    run: CommandRun::Keys(run),
+                    ..
+                },
+                args,
+            ),
+        ] = commands
+        else {
+            return self.run_scripts_on_keys(commands).await;
+        };
+        if command.has(CommandFlag::Atomic) && self.scope.is_none() {
+            let body = TransactionBody::Commands(commands.to_vec(), WatchedKeys::new());
+            if let Ok(replies) = self.transact(body).await {
+                return replies.unwrap_or_else(|error| vec![error]);
+            }
+        }
+        vec![run(self.clone(), args.clone()).await]
+    }
+
+    async fn translate(
+        &self,
+        command: &RespCommand,
+        translate: fn(KeyArguments<'_>) -> Parsed<Translated>,
+        args: &[Bytes],
+    ) -> Parsed<(Bytes, Translated)> {
+        let (key, rest) = command.key_and_rest(args)?;
+        self.check(key, command.grant.unwrap_or(Grant::Read))?;
+        let (name, time, seed) = (command.name, self.node.time(), self.next_seed());
+        let mut translated = translate(KeyArguments {
+            name,
+            rest,
+            now: self.workspace().map_or_else(|| time.now(), Workspace::time),
+            seed,
+        });
+        if translated
+            .as_ref()
+            .is_err_and(|error| *error == TIME_UNKNOWN)
+        {
+            if let Some(workspace) = self.workspace() {
+                return Err(workspace.stop(RunStop::Failed(TIME_UNKNOWN)));
+            }
+            translated = translate(KeyArguments {
+                name,
+                rest,
+                now: time.wait().await,
+                seed,
+            });
+        }
+        let translated = translated?;
+        if translated.command.reveals() {
+            self.check(key, Grant::Read)?;
+        }
+        Ok((key.clone(), translated))
+    }
+
+    /// Runs the commands that wait, and puts their answers into their places.
+    async fn drain(
+        &self,
+        queues: &mut KeyQueues,
+        replies: &mut [RespReply],
+        answered: &Cell<usize>,
+    ) {
+        let run = async |(key, queue): (Bytes, Vec<(usize, Translated)>)| {
+            let commands: Vec<_> = queue.iter().map(|(_, one)| one.command.clone()).collect();
+            let outcome = if commands.iter().any(|one| matches!(one, KeyCommand::Lua(_))) {
+                Box::pin(self.run_scripts(&key, &commands)).await
+            } else {
+                self.run(&key, &commands).await
+            };
+            (outcome, queue)
+        };
+        for mut stage in queues.take() {
+            // Nearly every call has one key, and then needs no set of futures.
+            if stage.len() > 1 {
+                let mut running = stream::iter(stage).map(&run).buffer_unordered(KEYS_AT_ONCE);
+                while let Some(done) = running.next().await {
+                    self.fill(done, replies, answered).await;
+                }
+            } else if let Some(only) = stage.pop() {
+                let done = run(only).await;
+                self.fill(done, replies, answered).await;
+            }
+        }
+    }
+
+    async fn fill(
+        &self,
+        (outcome, queue): (Parsed<Vec<Returned>>, Vec<(usize, Translated)>),
+        replies: &mut [RespReply],
+        answered: &Cell<usize>,
+    ) {
+        let mut results = outcome.map(Vec::into_iter);
+        for (place, translated) in queue {
+            give_way(place).await;
+            let returned = match &mut results {
+                Ok(results) => results.next().ok_or(UNKNOWN),
+                Err(error) => Err(error.clone()),
+            };
+            if let Some(reply) = replies.get_mut(place) {
+                let answer = async { self.bounded_answer(translated, returned?, answered).await };
+                *reply = answer.await.unwrap_or_else(|error| error);
+            }
+        }
+    }
+
+    /// Makes the answer to a result, and adds its size to `answered`. Once that has passed the limit of one
+    /// answer, values are left out.
+    async fn bounded_answer(
+        &self,
+        translated: Translated,
+        returned: Returned,
+        answered: &Cell<usize>,
+    ) -> Parsed<RespReply> {
+        if answered.get() > REDIS_BUFFER_BYTES && matches!(returned, Returned::Content(Some(_))) {
+            return Err(RespReply::too_large());
+        }
+        // Unlike a read, a write cannot be repeated.
+        if translated.command.is_read() {
+            self.check_memory(answered.get())?;
+        }
+        // Some entries keep the buffer of their whole record.
+        let is_part = matches!(&returned, Returned::Content(Some(it)) if it.omitted.is_some());
+        let record = if is_part {
+            VALUE_BYTES
+        } else {
+            returned.size()
+        };
+        let is_long = are_many(returned.entries());
+        let mut reply = off_worker(is_long, || (translated.answer)(returned)).await?;
+        let bytes = encoded_bytes(&reply);
+        if record >= UNCOUNTED_BYTES && bytes < record / 2 {
+            reply.detach();
+        }
+        answered.set(answered.get() + bytes);
+        Ok(reply)
+    }
+}

@@ -1,0 +1,119 @@
+//! Serves Redis clients on a socket, on the worker threads of the node's other listeners.
+
+use std::io;
+use std::net::TcpListener;
+use std::rc::Rc;
+use std::sync::Arc;
+
+use actix_server::ServerBuilder;
+use actix_service::fn_service;
+use tokio::io::AsyncWriteExt;
+use tokio::net::TcpStream;
+
+use super::batch::CommandBatch;
+use super::execute::give_way;
+use super::pipeline::{CommandPipeline, RunBatch};
+use super::session::RespSession;
+use super::socket::RespConnection;
+use crate::actors::requests::handle::NodeHandle;
+use crate::clock::monotonic;
+use crate::connections::handshake;
+use crate::metrics::redis::CloseReason;
+use crate::resp::client::RespClient;
+use crate::resp::database::Database;
+use crate::resp::server::RespServer;
+use crate::security::entrance::Entrance;
+use crate::wire::trace::TraceId;
+
+/// Adds the listener to a server. `open` is called once for each worker, on its thread.
+pub fn listen(
+    builder: ServerBuilder,
+    socket: TcpListener,
+    server: RespServer,
+    open: impl Fn() -> NodeHandle + Send + Clone + 'static,
+) -> io::Result<ServerBuilder> {
+    let (server, stopping) = (Arc::new(server), builder.graceful_shutdown_signal());
+    builder.listen("redis", socket, move || {
+        let run = runner(Rc::new(open()), server.clone());
+        let (server, stopping) = (server.clone(), stopping.clone());
+        fn_service(move |stream: TcpStream| {
+            let (server, stopping) = (server.clone(), stopping.clone());
+            let run = run.clone();
+            async move {
+                let id = server.counts.opened();
+                let reason = serve(stream, id, &server, run, stopping.notified()).await;
+                server.counts.closed(reason);
+                Ok::<_, io::Error>(())
+            }
+        })
+    })
+}
+
+async fn serve(
+    mut stream: TcpStream,
+    id: u64,
+    server: &Arc<RespServer>,
+    run: RunBatch,
+    stopping: impl Future<Output = ()>,
+) -> CloseReason {
+    let Some(permit) = server.connections.admit() else {
+        if matches!(server.entrance, Entrance::Plain) {
+            drop(
+                stream
+                    .write_all(b"-ERR max number of clients reached\r\n")
+                    .await,
+            );
+        }
+        return CloseReason::Refused;
+    };
+    let client = RespClient::new(id, stream.peer_addr().ok());
+    let shaken = handshake(stream, &permit, &server.entrance, server.handshake_timeout);
+    // Boxed, because TLS needs kilobytes that a connection would keep.
+    let Ok(stream) = Box::pin(shaken).await else {
+        return CloseReason::Handshake;
+    };
+    let (session, pipeline) = (
+        RespSession::new(server.clone(), client),
+        CommandPipeline::new(run),
+    );
+    let connection = RespConnection::new(stream, permit.activity(), session, pipeline);
+    connection.serve(stopping).await
+}
+
+/// Runs batches on the node, counts their commands, and notes the slow ones.
+fn runner(node: Rc<NodeHandle>, server: Arc<RespServer>) -> RunBatch {
+    Rc::new(move |batch: CommandBatch| {
+        let database = Database {
+            node: node.clone(),
+            server: server.clone(),
+            number: batch.database,
+            caller: batch.caller,
+            client: batch.client,
+            version: batch.version,
+            collection: batch.collection,
+            scope: None,
+            seeds: None,
+            trace: TraceId::given_or_new(None),
+        };
+        Box::pin(async move {
+            let (began, server) = (monotonic(), &database.server);
+            let replies = if batch.watched.is_empty() {
+                database.execute(&batch.commands).await
+            } else {
+                Box::pin(database.execute_watched(&batch.commands, &batch.watched)).await
+            };
+            let sender = (database.caller.as_ref(), &*database.client);
+            let answered = batch.commands.iter().rev().zip(replies.iter().rev());
+            for (done, ((command, words), reply)) in answered.enumerate() {
+                give_way(done).await;
+                server.note_answer((Some(command), words), reply, sender);
+            }
+            if let Some((_, first)) = batch.commands.first() {
+                server
+                    .slowlog
+                    .note(first, monotonic().duration_since(began), sender);
+            }
+            replies
+        })
+    })
+}

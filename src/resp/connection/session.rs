@@ -1,0 +1,257 @@
+//! What a connection remembers between commands: its caller, its database, its version of the
+//! protocol and its open transaction. A command is judged here when it arrives, so it runs with the
+//! state that the commands before it have left.
+
+mod commands;
+mod login;
+mod transaction;
+
+use std::rc::Rc;
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use self::login::RespLogin;
+use self::transaction::{Transaction, discarded};
+use super::batch::CommandBatch;
+use super::order::OrderKinds;
+use super::pipeline::{CommandWork, PlannedReply};
+use crate::actors::channels::ChannelTopic;
+use crate::clock::monotonic;
+use crate::resp::client::{ClientState, RespClient};
+use crate::resp::collection::ReplyCollection;
+use crate::resp::commands::channels::check_topic;
+use crate::resp::commands::row::{CommandFlag, CommandRun, RespCommand};
+use crate::resp::commands::subcommands::check_subcommand;
+use crate::resp::commands::table::{find, unknown_command};
+use crate::resp::commands::unsupported::{is_missing_write, works_in_redis};
+use crate::resp::protocol::arguments::{Parsed, fixed, is};
+use crate::resp::protocol::encoder::RespVersion;
+use crate::resp::protocol::reply::RespReply;
+use crate::resp::server::RespServer;
+
+/// See the module.
+pub(super) struct RespSession {
+    server: Arc<RespServer>,
+    pub(super) client: Arc<RespClient>,
+    version: RespVersion,
+    database: u8,
+    login: Option<RespLogin>,
+    transaction: Option<Transaction>,
+    /// The name of its latest command.
+    latest: Option<&'static str>,
+    has_quit: bool,
+}
+
+impl RespSession {
+    pub(super) fn new(server: Arc<RespServer>, client: RespClient) -> Self {
+        let client = Arc::new(client);
+        server.clients.lock().insert(client.id, client.clone());
+        Self {
+            server,
+            client,
+            version: RespVersion::default(),
+            database: 0,
+            login: None,
+            transaction: None,
+            latest: None,
+            has_quit: false,
+        }
+    }
+
+    /// Returns to the state of a new connection.
+    fn reset(&mut self) {
+        let mailbox = &self.client.mailbox;
+        if self.client.is_subscriber() {
+            self.server
+                .channels
+                .unsubscribe((self.client.id, mailbox), &mailbox.topics());
+        }
+        *self.client.state() = ClientState::default();
+        (self.version, self.database) = Default::default();
+        (self.login, self.transaction) = (None, None);
+    }
+
+    /// Whether it has subscribed in RESP2, where replies cannot be told from messages.
+    fn is_only_subscriber(&self) -> bool {
+        self.version == RespVersion::Two && self.client.is_subscriber()
+    }
+
+    /// Whether a message of this channel may be shown. A token may have lost its grant.
+    pub(super) fn may_receive(&mut self, channel: &ChannelTopic) -> bool {
+        self.authenticate_again() && check_topic(self.caller(), channel).is_ok()
+    }
+
+    /// Whether the token still grants all of its subscriptions.
+    pub(super) fn may_stay_subscribed(&mut self) -> bool {
+        let is_authenticated = self.authenticate_again();
+        let is_granted = |topic| is_authenticated && check_topic(self.caller(), topic).is_ok();
+        self.client.mailbox.topics().iter().all(is_granted)
+    }
+
+    /// Shows other connections what this one does.
+    pub(super) fn show(&self) {
+        let mut state = self.client.state();
+        (state.database, state.version) = (self.database, self.version);
+        state.user = self.caller().map(|caller| caller.name.clone());
+        state.latest = self.latest.map(|name| (name, monotonic()));
+    }
+
+    pub(super) fn server(&self) -> &RespServer {
+        &self.server
+    }
+
+    pub(super) fn version(&self) -> RespVersion {
+        self.version
+    }
+
+    pub(super) fn has_quit(&self) -> bool {
+        self.has_quit
+    }
+
+    /// The client has all its answers, so it knows of a refused WATCH. A pool may now lend the
+    /// connection to another part of the program.
+    pub(super) fn rests(&self) {
+        if self.transaction.is_none() {
+            self.client.state().refused_watch = None;
+        }
+    }
+
+    /// Decides what becomes of the next command.
+    pub(super) fn accept(&mut self, args: Vec<Bytes>) -> (CommandWork, PlannedReply) {
+        let known = |reply| (CommandWork::Nothing, PlannedReply::Known(reply));
+        let command = match self.admit(&args) {
+            Ok(command) => command,
+            Err(refusal) => return known(self.refuse(&args, refusal)),
+        };
+        self.latest = Some(command.name);
+        if command.name == "client" {
+            self.show();
+        }
+        match &mut self.transaction {
+            Some(_) if command.name == "watch" => {
+                known(fixed("ERR WATCH inside MULTI is not allowed"))
+            }
+            Some(transaction) if command.has(CommandFlag::Queued) => {
+                transaction.push(command, args);
+                known(RespReply::Simple("QUEUED"))
+            }
+            Some(_) if command.name == "exec" => self.exec(command, &args),
+            _ if matches!(command.run, CommandRun::Connection) => {
+                known(self.answer(command, &args))
+            }
+            _ => {
+                let key = command.only_key(&args).cloned();
+                let batch = self.batch(command, args);
+                let work = match key {
+                    Some(key) => CommandWork::OnKey(key, batch),
+                    None => self.on_several_keys(batch),
+                };
+                (work, PlannedReply::Result)
+            }
+        }
+    }
+
+    /// The checks before a command runs or is queued, in the order of Redis.
+    fn admit(&self, args: &[Bytes]) -> Parsed<&'static RespCommand> {
+        // Some clients send it to find out whether a server is a Sentinel.
+        if let [name, ..] = args
+            && is(name, "sentinel")
+            && self.server.sentinel.is_none()
+        {
+            return Err(unknown_command(name));
+        }
+        let command =
+            find(args).and_then(|command| check_subcommand(command, args).map(|()| command));
+        // phpredis raises an error for a command of a transaction, but none for its EXEC.
+        let is_queuing = matches!(self.transaction, Some(Transaction::Queuing(_)));
+        let is_lost = || is_missing_write(args) || is_queuing && works_in_redis(args);
+        let command =
+            command.map_err(|why| why.unsupported_if(self.is_authenticated() && is_lost()))?;
+        if !self.is_authenticated() && !command.has(CommandFlag::BeforeAuth) {
+            return Err(fixed("NOAUTH Authentication required."));
+        }
+        if self.is_only_subscriber() && !command.has(CommandFlag::WhileSubscribed) {
+            return Err(RespReply::error(format!(
+                "ERR Can't execute '{}': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET are allowed in this context",
+                command.name
+            )));
+        }
+        if let Some(transaction) = &self.transaction
+            && !command.has(CommandFlag::Immediate)
+        {
+            if !command.has(CommandFlag::Queued) {
+                return Err(fixed("ERR Command not allowed inside a transaction"));
+            }
+            transaction.check(command, args, self.database, self.caller())?;
+            self.check_beside_watch(command, args)?;
+        }
+        Ok(command)
+    }
+
+    /// A refused command fails the open transaction, and a refused EXEC ends it.
+    fn refuse(&mut self, args: &[Bytes], mut refusal: RespReply) -> RespReply {
+        if args.first().is_some_and(|name| is(name, "exec")) {
+            refusal = discarded(&refusal);
+            self.transaction = None;
+            drop(self.client.state().unwatch());
+        }
+        if let Some(transaction) = &mut self.transaction {
+            transaction.fail(&refusal, refusal.is_unsupported() || works_in_redis(args));
+        }
+        self.count(args, &refusal);
+        refusal
+    }
+
+    /// Answers a command that needs no key.
+    fn answer(&mut self, command: &RespCommand, args: &[Bytes]) -> RespReply {
+        let reply = self.run(command.name, args.get(1..).unwrap_or_default());
+        let reply = reply.unwrap_or_else(|error| error);
+        let sender = (self.caller(), &*self.client);
+        self.server
+            .note_answer((Some(command), args), &reply, sender);
+        reply
+    }
+
+    /// Counts the answer to a command that has not run.
+    pub(super) fn count(&self, args: &[Bytes], reply: &RespReply) {
+        (self.server).note_answer((None, args), reply, (self.caller(), &self.client));
+    }
+
+    /// The work of one command. A script that keeps to its keys holds up no command on other keys.
+    fn on_several_keys(&self, mut batch: CommandBatch) -> CommandWork {
+        let keys = || (batch.commands.iter()).flat_map(|(command, args)| command.keys_of(args));
+        let Some(first) = keys()
+            .next()
+            .filter(|_| batch.kinds == OrderKinds::SCRIPT)
+            .cloned()
+        else {
+            return self.alone(vec![batch]);
+        };
+        batch.kinds = keys().fold(batch.kinds, |all, key| all.on_one_of_several(key));
+        CommandWork::OnKey(first, batch)
+    }
+
+    /// The work of a command or a transaction on several keys.
+    fn alone(&self, mut batches: Vec<CommandBatch>) -> CommandWork {
+        let pool = self.server.connections.traffic().replies.clone();
+        let collection = Rc::new(ReplyCollection::new(pool));
+        for batch in &mut batches {
+            batch.collection = Some(collection.clone());
+        }
+        CommandWork::Alone(batches)
+    }
+
+    fn batch(&self, command: &'static RespCommand, args: Vec<Bytes>) -> CommandBatch {
+        let sender = (self.caller().cloned(), self.client.clone());
+        let command = (command, self.server.order_of(command, &args));
+        CommandBatch::new((self.database, self.version), sender, command, args)
+    }
+}
+
+impl Drop for RespSession {
+    fn drop(&mut self) {
+        self.reset();
+        self.server.clients.lock().remove(&self.client.id);
+    }
+}

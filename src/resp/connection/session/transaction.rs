@@ -1,0 +1,225 @@
+//! The commands between MULTI and EXEC.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use super::RespSession;
+use crate::limits::{REDIS_ARGUMENTS, REDIS_BUFFER_BYTES, REDIS_COMMAND_BYTES};
+use crate::resp::client::{ONE_KEY, only_watched};
+use crate::resp::commands::row::{CommandFlag, CommandRun, RespCommand, SentCommand};
+use crate::resp::connection::batch::CommandBatch;
+use crate::resp::connection::pipeline::{CommandWork, PlannedReply};
+use crate::resp::database::{authorize, prefix_of};
+use crate::resp::protocol::arguments::{Parsed, database_number, fixed};
+use crate::resp::protocol::encoder::encoded_bytes;
+use crate::resp::protocol::reply::{RespReply, UNSUPPORTED};
+use crate::security::tokens::Caller;
+
+const ABORTED: RespReply = fixed("EXECABORT Transaction discarded because of previous errors.");
+
+const TOO_SLOW: RespReply = fixed(
+    "EXECABORT Transaction discarded because it stayed open while other transactions waited for \
+     its memory: send it without pauses",
+);
+
+/// The memory that a queued argument takes beside its bytes, with its share of the lists.
+const ARGUMENT_BYTES: usize = 80;
+
+/// An open transaction.
+pub(super) enum Transaction {
+    Queuing(QueuedCommands),
+    /// Nothing is kept, and EXEC will get this error.
+    Failed(RespReply),
+}
+
+/// The commands of a transaction. Together they have the limits of one command.
+#[derive(Default)]
+pub(super) struct QueuedCommands {
+    commands: Vec<SentCommand>,
+    arguments: usize,
+    bytes: usize,
+    /// The database that a queued SELECT has named.
+    selected: Option<u8>,
+}
+
+impl Transaction {
+    /// Checks the limits and the grant before a command is queued, so that a refusal stops the whole
+    /// transaction.
+    pub(super) fn check(
+        &self,
+        command: &RespCommand,
+        args: &[Bytes],
+        database: u8,
+        caller: Option<&Arc<Caller>>,
+    ) -> Parsed<()> {
+        let Self::Queuing(queued) = self else {
+            return Ok(());
+        };
+        if queued.arguments + args.len() > REDIS_ARGUMENTS
+            || queued.bytes + bytes(args) > REDIS_COMMAND_BYTES
+        {
+            return Err(RespReply::error(format!(
+                "UNSUPPORTED a transaction has at most {REDIS_ARGUMENTS} arguments and \
+                 {REDIS_COMMAND_BYTES} bytes: split it, or send a pipeline without MULTI"
+            )));
+        }
+        // A script needs only the grants of what it does.
+        let grant = command
+            .grant
+            .filter(|_| !matches!(command.run, CommandRun::Script));
+        let (Some(caller), Some(grant)) = (caller, grant) else {
+            return Ok(());
+        };
+        let prefix = prefix_of(queued.selected.unwrap_or(database));
+        let mut keys = command.keys_of(args);
+        keys.try_for_each(|key| authorize(caller, grant, &[&prefix[..], key].concat()))
+    }
+
+    /// Drops the commands after a refusal. If Redis would have made none, EXEC repeats the first cause,
+    /// since clients look up the earlier errors only after a plain `EXECABORT`.
+    pub(super) fn fail(&mut self, refusal: &RespReply, is_unsupported: bool) {
+        if !is_unsupported {
+            *self = Self::Failed(ABORTED);
+        } else if matches!(self, Self::Queuing(_)) {
+            *self = Self::Failed(discarded(&refusal.clone().unsupported_if(true)));
+        }
+    }
+
+    pub(super) fn push(&mut self, command: &'static RespCommand, args: Vec<Bytes>) {
+        let Self::Queuing(queued) = self else { return };
+        if let ("select", [_, number]) = (command.name, &*args) {
+            queued.selected = database_number(number).ok().or(queued.selected);
+        }
+        queued.arguments += args.len();
+        queued.bytes += bytes(&args);
+        queued.commands.push((command, args));
+    }
+}
+
+/// The error of an EXEC that has this cause.
+pub(super) fn discarded(cause: &RespReply) -> RespReply {
+    let why = String::from_utf8_lossy(cause.error_text().unwrap_or_default());
+    let (code, why) = match why.strip_prefix(UNSUPPORTED) {
+        Some(why) => (UNSUPPORTED, why),
+        None => ("", why.strip_prefix("ERR ").unwrap_or(&why)),
+    };
+    RespReply::error(format!(
+        "{code}EXECABORT Transaction discarded because of: {why}"
+    ))
+}
+
+fn bytes(args: &[Bytes]) -> usize {
+    args.iter().map(Bytes::len).sum()
+}
+
+impl RespSession {
+    /// The memory of the queued commands, if a transaction is open.
+    pub(in crate::resp) fn queued_bytes(&self) -> Option<usize> {
+        match &self.transaction {
+            Some(Transaction::Queuing(queued)) => {
+                Some(queued.bytes + queued.arguments * ARGUMENT_BYTES)
+            }
+            Some(Transaction::Failed(_)) | None => None,
+        }
+    }
+
+    /// Refuses a command that cannot be a part of one transaction with the watched keys.
+    pub(super) fn check_beside_watch(&self, command: &RespCommand, args: &[Bytes]) -> Parsed<()> {
+        let watched = &self.client.state().watched;
+        if watched.is_empty() || command.has(CommandFlag::BesideWatch) {
+            return Ok(());
+        } else if matches!(command.run, CommandRun::Connection) {
+            let name = command.name;
+            return Err(RespReply::error(format!(
+                "{UNSUPPORTED}a transaction after WATCH cannot include '{name}'; send it before MULTI"
+            )));
+        }
+        let only = only_watched(watched, self.database, [command.only_key(args)].into_iter());
+        (only.is_some() || self.server.has_locks())
+            .then_some(())
+            .ok_or(ONE_KEY)
+    }
+
+    fn batch_of_nothing(&self, exec: &'static RespCommand) -> CommandBatch {
+        let mut batch = self.batch(exec, Vec::new());
+        batch.commands.clear();
+        batch
+    }
+
+    /// Drops the queued commands, since other clients need their memory.
+    pub(in crate::resp) fn give_up_transaction(&mut self) {
+        if let Some(transaction) = &mut self.transaction {
+            *transaction = Transaction::Failed(TOO_SLOW);
+        }
+    }
+
+    /// Answers the queued commands that need no key, and returns the others as work. A transaction on
+    /// one key does not wait for commands on other keys.
+    pub(super) fn exec(
+        &mut self,
+        exec: &'static RespCommand,
+        args: &[Bytes],
+    ) -> (CommandWork, PlannedReply) {
+        let watched = self.client.state().unwatch();
+        let queued = match self.transaction.take() {
+            Some(Transaction::Queuing(queued)) => queued,
+            Some(Transaction::Failed(error)) => {
+                self.count(args, &error);
+                return (CommandWork::Nothing, PlannedReply::Known(error));
+            }
+            None => return (CommandWork::Nothing, PlannedReply::Known(ABORTED)),
+        };
+        let watched = match watched {
+            Ok(watched) => watched,
+            Err(why) => {
+                return (
+                    CommandWork::Nothing,
+                    PlannedReply::Known(self.refuse(args, why)),
+                );
+            }
+        };
+        self.server.counts.answered(exec.place, false);
+        let (mut replies, mut keys, mut answered) = (Vec::new(), Vec::new(), 0);
+        let mut batches: Vec<CommandBatch> = Vec::new();
+        for (command, args) in queued.commands {
+            if matches!(command.run, CommandRun::Connection) {
+                // The answer will be refused for its size, so descriptions are no longer made.
+                let is_skipped =
+                    answered > REDIS_BUFFER_BYTES && command.has(CommandFlag::Describes);
+                let reply = if is_skipped {
+                    RespReply::Null
+                } else {
+                    self.answer(command, &args)
+                };
+                answered += encoded_bytes(&reply);
+                replies.push((Some(reply), self.version));
+                continue;
+            }
+            replies.push((None, self.version));
+            keys.push(command.only_key(&args).cloned());
+            let batch = self.batch(command, args);
+            match batches.last_mut() {
+                Some(last) if last.is_like(&batch) => last.join(batch),
+                Some(_) | None => batches.push(batch),
+            }
+        }
+        if !watched.is_empty() {
+            let mut batch = batches.pop().unwrap_or_else(|| self.batch_of_nothing(exec));
+            let only = only_watched(&watched, self.database, keys.iter().map(Option::as_ref));
+            batch.watched = watched;
+            let work = match only {
+                Some((key, _)) => CommandWork::OnKey(key, batch),
+                None => self.alone(vec![batch]),
+            };
+            return (work, PlannedReply::Watched(replies));
+        }
+        keys.dedup();
+        let work = match (&*keys, batches.len()) {
+            ([], _) => CommandWork::Nothing,
+            ([Some(key)], 1) => CommandWork::OnKey(key.clone(), batches.remove(0)),
+            _ => self.alone(batches),
+        };
+        (work, PlannedReply::Transaction(replies))
+    }
+}

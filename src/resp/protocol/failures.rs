@@ -1,0 +1,65 @@
+//! The errors that say what has become of a command which the cluster could not complete.
+
+use super::arguments::{TIME_UNKNOWN, fixed};
+use super::reply::RespReply;
+use crate::actors::requests::request::{Applied, Failure};
+use crate::dynamo::sites::SiteRefusal;
+use crate::dynamo::transaction::TransactionFailure;
+
+pub(in crate::resp) const UNKNOWN: RespReply =
+    fixed("ERR the outcome is unknown: the command may have been applied");
+
+/// The answer to a failure. Clients repeat `TRYAGAIN` and `LOADING` by themselves, so only a command
+/// that was not applied gets them.
+pub(in crate::resp) fn failure_reply(failure: &Failure) -> RespReply {
+    let code = failure.code();
+    RespReply::error(match failure {
+        _ if failure.applied() == Applied::Unknown => {
+            format!("ERR the outcome is unknown: the command may have been applied ({code})")
+        }
+        Failure::TimeUnknown => return TIME_UNKNOWN,
+        Failure::Site(why @ SiteRefusal::Copying) => format!("LOADING {why}"),
+        Failure::Site(why) => format!("TRYAGAIN {why}"),
+        Failure::NotServing => "LOADING this node is not ready to serve".to_owned(),
+        Failure::Overloaded => {
+            "TRYAGAIN this node has reached its limit of concurrent requests, or of memory for large ones".to_owned()
+        }
+        Failure::QuorumNotMet(..) | Failure::DeadlineExceeded(_) | Failure::SitesLate => {
+            format!("TRYAGAIN too few replicas answered, and nothing was applied ({code})")
+        }
+        Failure::Locked(_) => "TRYAGAIN the key is locked by a transaction, and nothing was applied".to_owned(),
+        Failure::StorageFull(_) => "OOM the disks of too many replicas are full".to_owned(),
+        Failure::MemberTooOld(member) => {
+            format!(
+                "ERR this command requires all members to run a newer version; upgrade {member}"
+            )
+        }
+        Failure::Refused(..) => format!("ERR the command was refused ({code})"),
+    })
+}
+
+/// The error of a command that may have changed some of its keys. No client repeats it by itself.
+pub(in crate::resp) fn in_part(error: &RespReply) -> RespReply {
+    let RespReply::Error(why) = error else {
+        return error.clone();
+    };
+    RespReply::error(format!(
+        "ERR the command may have been applied in part; one key failed with: {why}"
+    ))
+    .unsupported_if(error.is_unsupported())
+}
+
+impl From<TransactionFailure> for RespReply {
+    fn from(failure: TransactionFailure) -> Self {
+        match failure {
+            TransactionFailure::Whole(failure) => failure_reply(&failure),
+            TransactionFailure::InPart(Some(Failure::Locked(_))) => {
+                in_part(&fixed("its lock was lost"))
+            }
+            TransactionFailure::InPart(Some(failure)) => in_part(&failure_reply(&failure)),
+            TransactionFailure::InPart(None) => {
+                in_part(&fixed("a write that takes no lock has changed it"))
+            }
+        }
+    }
+}

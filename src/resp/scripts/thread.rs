@@ -1,0 +1,138 @@
+//! Runs a script at the node that has received it. Its commands run on the worker, as a client's do. The script
+//! gets a thread of its own if it is long, or must wait for a reply.
+
+use std::collections::BTreeSet;
+use std::rc::Rc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::FutureExt;
+use slog::warn;
+use tokio::sync::{mpsc, oneshot};
+use tokio::task::spawn_blocking;
+use tokio::time::Instant;
+
+use super::host::{run_apart, run_briefly, run_locked};
+use crate::dynamo::command::{CommandError, LuaCall, ScriptLimit};
+use crate::limits::{SCRIPT_TIMEOUT, TRANSACTION_TIMEOUT};
+use crate::resp::commands::table::find;
+use crate::resp::database::{CommandScope, Database, UNKNOWN};
+use crate::resp::lua::{CommandSender, Ran, sha1_hex};
+use crate::resp::protocol::arguments::{Parsed, seeds_of};
+use crate::resp::protocol::reply::RespReply;
+use crate::resp::workspace::{RunMode, RunStop, Workspace};
+
+type ScriptRunner = fn(&LuaCall, u64, &mut CommandSender<'_>) -> Ran<Bytes>;
+
+impl Database {
+    /// Runs a script within a transaction. If it cannot end, it stops the whole run.
+    pub(in crate::resp) async fn run_script_in(
+        &self,
+        workspace: &Workspace,
+        call: &LuaCall,
+    ) -> RespReply {
+        // Each reply is gone before the next one comes.
+        let database = Self {
+            collection: None,
+            seeds: Some(Rc::new(seeds_of(call).into())),
+            ..self.clone()
+        };
+        let now = workspace
+            .time()
+            .unwrap_or_else(|| self.node.time().estimate());
+        let reply = if workspace.mode > RunMode::Brief {
+            Box::pin(database.run_on_thread(call, run_locked, (now, TRANSACTION_TIMEOUT))).await
+        } else {
+            let ran = run_briefly(call, now, &mut |args| {
+                let reply = database.run_for_script(args).now_or_never();
+                reply
+                    .filter(|_| !workspace.is_stopped())
+                    .ok_or(CommandError::OtherKeys)
+            });
+            ran.map_err(|why| {
+                if let CommandError::Unsupported(_) = why {
+                    why.into()
+                } else {
+                    workspace.stop(RunStop::NeedsThread)
+                }
+            })
+        };
+        reply.map_or_else(
+            |error| workspace.stop(RunStop::Failed(error)),
+            RespReply::Encoded,
+        )
+    }
+
+    /// Runs a script command by command. The key that it declares stays locked meanwhile.
+    pub(super) async fn run_apart(&self, call: &LuaCall, why: &'static str) -> Parsed<RespReply> {
+        let script = sha1_hex(&call.source);
+        if self.server.counts.ran_script_apart(&script) {
+            warn!(self.server.log, "a script is not atomic, and runs command by command";
+                "quorate.redis.script" => script, "error.message" => why);
+        }
+        let _turn = self.turn_for_long_script().await?;
+        let key = call.keys.first().and_then(|key| self.granted_key(key).ok());
+        let key = key.filter(|key| self.obstacle_to_locks([key]).is_none());
+        let locks = self.locks_for(
+            BTreeSet::from_iter(key.clone()),
+            Instant::now() + TRANSACTION_TIMEOUT,
+        );
+        let running = async {
+            locks.advance().await.transpose()?;
+            let scope = CommandScope::Apart(key.zip(Some(locks.machine().holder())));
+            let database = Self {
+                collection: None,
+                seeds: Some(Rc::new(seeds_of(call).into())),
+                scope: Some(Rc::new(scope)),
+                ..self.clone()
+            };
+            let times = (self.node.time().estimate(), SCRIPT_TIMEOUT);
+            database.run_on_thread(call, run_apart, times).await
+        };
+        let reply = locks.renewed_during(running).await;
+        locks.release().await;
+        reply.map(RespReply::Encoded)
+    }
+
+    /// The caller holds the turn of a long script.
+    async fn run_on_thread(
+        &self,
+        call: &LuaCall,
+        run: ScriptRunner,
+        (now, time): (u64, Duration),
+    ) -> Parsed<Bytes> {
+        let (sender, mut commands) = mpsc::channel::<(Vec<Bytes>, oneshot::Sender<RespReply>)>(1);
+        let (call, until) = (call.clone(), Instant::now() + time);
+        let running = spawn_blocking(move || {
+            run(&call, now, &mut |args| {
+                let (reply, replied) = oneshot::channel();
+                let sent = sender.blocking_send((args, reply)).ok();
+                let replied = sent.and_then(|()| replied.blocking_recv().ok());
+                replied.ok_or(CommandError::ScriptLimit(ScriptLimit::Time))
+            })
+        });
+        while let Some((args, reply)) = commands.recv().await
+            && Instant::now() < until
+        {
+            // Without its channel the script stops, whatever errors it catches.
+            self.check_client()?;
+            let answer = self.run_for_script(args).await;
+            if self.workspace().is_some_and(Workspace::is_stopped) {
+                break;
+            }
+            drop(reply.send(answer));
+        }
+        drop(commands);
+        Ok(running.await.or(Err(UNKNOWN))??)
+    }
+
+    pub(in crate::resp) async fn run_for_script(&self, args: Vec<Bytes>) -> RespReply {
+        match find(&args) {
+            Ok(command) => Box::pin(self.execute(&[(command, args)]))
+                .await
+                .pop()
+                .unwrap_or(UNKNOWN),
+            Err(refusal) => refusal,
+        }
+    }
+}
