@@ -37,7 +37,7 @@ test-packages:
 # The programs for Redis that `make test-full` leaves out, in Go, Java and PHP. Needs Go 1.26.
 test-redis-more: tools
 	cargo build $(OPTIMISED)
-	clients/redis/test.sh target/debug/quorate $(TOOLS)/clients more.py
+	tests/redis_programs/test.sh target/debug/quorate $(TOOLS)/clients more.py
 
 # A hash at its limits, on nodes with the least memory. Its reads need an optimised build to meet their deadline.
 test-largest: release

@@ -73,7 +73,7 @@ stage_clients() {
 
 stage_redis() {
 	$is_full || set -- --without-redis
-	stage_program && clients/redis/test.sh "$program" "$tools/clients" --durations 3 "$@"
+	stage_program && tests/redis_programs/test.sh "$program" "$tools/clients" --durations 3 "$@"
 }
 
 stage_packages() {

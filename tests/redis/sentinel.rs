@@ -1,4 +1,4 @@
-//! Nodes that answer as Sentinels. `clients/redis/test_failover.py` has the client libraries.
+//! Nodes that answer as Sentinels. `tests/redis_programs/test_failover.py` has the client libraries.
 
 use super::node::{RedisNode, SOON, talk, until_closed};
 use crate::support::eventually;

@@ -124,7 +124,10 @@ pub(crate) fn read(path: &str) -> String {
     String::from_utf8_lossy(&bytes).into_owned()
 }
 
-/// All files below a directory, as sorted paths relative to the root.
+/// The directories in which the tools of other languages keep what they download or build.
+const GENERATED: [&str; 3] = ["node_modules", "target", "__pycache__"];
+
+/// All files of the project below a directory, as sorted paths relative to the root.
 pub(crate) fn files(root: &Path, dir: &str) -> Vec<String> {
     let mut out = Vec::new();
     let mut open = vec![PathBuf::from(dir)];
@@ -136,7 +139,8 @@ pub(crate) fn files(root: &Path, dir: &str) -> Vec<String> {
             let entry = entry.unwrap();
             let path = dir.join(entry.file_name());
             if entry.file_type().unwrap().is_dir() {
-                open.push(path);
+                let is_generated = GENERATED.iter().any(|name| path.ends_with(name));
+                open.extend((!is_generated).then_some(path));
             } else {
                 out.push(path.to_str().unwrap().to_owned());
             }

@@ -1,7 +1,7 @@
 #!/bin/sh
 # Runs programs that were written for Redis, unchanged, against Redis and against three nodes:
 #
-#   clients/redis/test.sh BINARY CACHE [ARGUMENTS OF PYTEST]
+#   tests/redis_programs/test.sh BINARY CACHE [ARGUMENTS OF PYTEST]
 #
 # BINARY is the program quorate. The folder CACHE keeps the Python environment and a newer PHP for the next run.
 # The argument --without-redis skips the runs against Redis, and the slow tests, which are marked `full`.

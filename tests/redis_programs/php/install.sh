@@ -1,7 +1,7 @@
 #!/bin/sh
 # Unpacks Laravel 13, Symfony 7.4 and the PHP that they need from Debian 14, and creates the program DIRECTORY/php:
 #
-#   clients/redis/php/install.sh DIRECTORY
+#   tests/redis_programs/php/install.sh DIRECTORY
 #
 # It installs nothing into the system. Debian keeps only the latest release of each series, so only the series are pinned.
 set -eu
