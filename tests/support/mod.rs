@@ -11,6 +11,7 @@ use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process, waitid};
 use serde_json::Value;
 use tempfile::TempDir;
 
+pub mod advice;
 pub mod balancer;
 pub mod browser;
 pub mod certificates;

@@ -1,0 +1,68 @@
+//! Runs the commands that the program advises, as it prints them.
+
+use std::process::{Command, Stdio};
+
+use super::Node;
+use super::tools::this_build;
+
+/// The texts that end a command within a sentence or a JSON string.
+const ENDS: [&str; 7] = ["`", "\"", "\n", ";", ", ", ". ", ")"];
+
+/// Each command in a text that begins with these words.
+pub fn advised<'a>(text: &'a str, start: &str) -> Vec<&'a str> {
+    let command = |(at, _)| {
+        let rest: &str = &text[at..];
+        let ends = ENDS.iter().filter_map(|end| rest.find(end));
+        &rest[..ends.min().unwrap_or(rest.len())]
+    };
+    let commands: Vec<&str> = text.match_indices(start).map(command).collect();
+    assert!(!commands.is_empty(), "no {start:?} in {text}");
+    commands
+}
+
+/// Runs a command in a shell whose `quorate` asks this node. Returns whether it succeeded, and all
+/// that it printed.
+pub fn try_typed(node: &Node, command: &str) -> (bool, String) {
+    let script = format!("quorate() {{ \"$0\" \"$@\"; }}; exec 2>&1; {command}");
+    let mut shell = Command::new("sh");
+    shell.args(["-c", &script]).arg(this_build());
+    shell.env("QUORATE_ENDPOINTS", &node.client);
+    shell.env("QUORATE_ADMIN_ENDPOINTS", &node.admin);
+    let output = shell.stdin(Stdio::null()).output().unwrap();
+    let printed = String::from_utf8_lossy(&output.stdout).into_owned();
+    (output.status.success(), printed)
+}
+
+/// Like `try_typed`, for a command that must succeed.
+pub fn typed(node: &Node, command: &str) -> String {
+    let (is_success, printed) = try_typed(node, command);
+    assert!(is_success, "{command}\n{printed}");
+    printed
+}
+
+/// Runs the first advised command that begins with these words. `values` replace its placeholders.
+pub fn obey(node: &Node, text: &str, start: &str, values: &[(&str, &str)]) -> String {
+    let mut command = advised(text, start)[0].to_owned();
+    for (placeholder, value) in values {
+        assert!(
+            command.contains(placeholder),
+            "no {placeholder} in {command}"
+        );
+        command = command.replace(placeholder, value);
+    }
+    typed(node, &command)
+}
+
+/// The summary of `quorate status`, once it contains this text.
+pub fn status_with(node: &Node, text: &str) -> String {
+    let mut status = String::new();
+    super::eventually(
+        super::READY_TIME,
+        &format!("the status of {} has {text:?}", node.name),
+        || {
+            status = try_typed(node, "quorate status -o table").1;
+            status.contains(text)
+        },
+    );
+    status.split("\n\n").next().unwrap_or_default().to_owned()
+}
