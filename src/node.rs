@@ -14,7 +14,6 @@ use std::io;
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
 use std::num::NonZeroUsize;
 use std::os::fd::OwnedFd;
-use std::os::unix::fs::MetadataExt;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -60,6 +59,7 @@ use crate::dynamo::ring::{ClusterId, Member};
 use crate::limits::{Traffic, lower_thread_priority};
 use crate::logging::LogControl;
 use crate::security::peers::PeerIdentity;
+use crate::security::permissions::restriction;
 use crate::storage::{
     Counts, DataDirectory, DirectoryError, Engine, EngineError, FjallEngine, Identity,
     IdentityError, MemoryEngine, is_unused_cluster,
@@ -335,8 +335,8 @@ fn open_store(config: &Config, log: &Logger) -> Result<Store, NodeError> {
                 info!(log, "unused data directory of another node name adopted";
                     "quorate.kept" => %kept.display());
             }
-            if std::fs::metadata(&config.data_dir)?.mode() & 0o077 != 0 {
-                warn!(log, "other users can read the data directory; restrict it with chmod 700";
+            if let Some(command) = restriction(&config.data_dir) {
+                warn!(log, "other users can read the data directory; restrict it with {}", command;
                     "file.path" => %config.data_dir.display());
             }
             let at = directory.records();

@@ -20,7 +20,7 @@ use crate::terminal::{Format, OutputArgs, Streams, line, list};
 
 use args::Limited;
 pub(super) use args::{ChangeArgs, Verb, name as node_name};
-pub(super) use show::bytes;
+pub(super) use show::{blocked, bytes};
 
 /// The polling interval of `--wait`.
 const POLL_EVERY: Duration = Duration::from_millis(500);
@@ -247,6 +247,7 @@ async fn until_committed(admin: &AdminArgs, streams: &mut Streams<'_>) -> Result
 /// Waits until no partition moves and all departing nodes have exited.
 async fn until_at_rest(admin: &AdminArgs, streams: &mut Streams<'_>) -> Result<(), CliError> {
     let (mut last, mut farewell) = (String::new(), None);
+    let mut last_advice = None;
     loop {
         let shown = match (admin.get("/cluster/transfers", streams).await, farewell) {
             (Err(_), Some(farewell)) => {
@@ -263,6 +264,11 @@ async fn until_at_rest(admin: &AdminArgs, streams: &mut Streams<'_>) -> Result<(
             writeln!(streams.stderr, "{now}")?;
             last = now;
         }
+        let advice = blocked(&shown);
+        if let Some(text) = advice.as_ref().filter(|_| advice != last_advice) {
+            writeln!(streams.stderr, "{text}")?;
+        }
+        last_advice = advice;
         sleep(POLL_EVERY).await;
     }
 }

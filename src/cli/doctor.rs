@@ -8,7 +8,6 @@ mod redis_move;
 use std::fs::{self, File};
 use std::io::{self, Write};
 use std::net::{SocketAddr, TcpListener};
-use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, UNIX_EPOCH};
 
@@ -116,7 +115,8 @@ async fn check_redis(url: &str, args: &Args) -> Result<(Vec<String>, Vec<Finding
 async fn check_node(node: Settings) -> Result<(Vec<String>, Vec<Finding>), CliError> {
     let config = Config::load(node.clone())?;
     let mut findings: Vec<Finding> = vec![Ok("the configuration is valid".to_owned())];
-    findings.extend(node_user::can_read(node, &config.data_dir));
+    let access = node_user::check(node, &config);
+    findings.extend(access.findings);
     match running_node(&config).await {
         Some(finding) => {
             findings.push(finding);
@@ -147,7 +147,7 @@ async fn check_node(node: Settings) -> Result<(Vec<String>, Vec<Finding>), CliEr
     if let Some(consul) = &config.consul {
         findings.push(reachable("the Consul agent", &consul.address).await);
     }
-    Ok((config.notices, findings))
+    Ok((access.notices, findings))
 }
 
 /// Prints the findings. `notices`, such as the node's start-up warnings, do not count as problems.
@@ -181,7 +181,9 @@ async fn running_node(config: &Config) -> Option<Finding> {
     if config.trust.client_tls.is_some() {
         // With TLS only the port is checked, because no trusted certificate is at hand.
         let is_taken = TcpListener::bind(config.listen.client).is_err();
-        let finding = format!("{HTTPS}{at} is in use; check the node with `quorate health`");
+        let finding = format!(
+            "{HTTPS}{at} is in use; check the node with `quorate health --client {at} --tls-cert FILE`"
+        );
         return is_taken.then_some(Ok(finding));
     }
     let ask = async |path| Client::new(&at).ask(&Request::get(path), TIMEOUT).await;
@@ -261,14 +263,7 @@ fn disk(data_dir: &Path) -> Vec<Finding> {
             "{at}: {why}; --data-dir must be writable by the user that runs the node"
         )),
     };
-    let is_open = data_dir.metadata().is_ok_and(|is| is.mode() & 0o077 != 0);
-    let open = is_open.then(|| {
-        let data_dir = data_dir.display();
-        Err(format!(
-            "other users can read the data: chmod 700 {data_dir}"
-        ))
-    });
-    [space, sync].into_iter().chain(open).collect()
+    vec![space, sync]
 }
 
 /// The mean time of a small write with its sync.

@@ -60,13 +60,6 @@ pub(super) fn new(args: &New, streams: &mut Streams<'_>) -> Result<(), CliError>
         // Most likely a variable of the shell that is not set.
         return Err(CliError::Usage("a prefix is empty: use '*' for all keys"));
     }
-    let is_pattern = |prefix: &&String| prefix.len() > 1 && prefix.ends_with('*');
-    for prefix in args.prefixes.iter().filter(is_pattern) {
-        writeln!(
-            streams.stderr,
-            "the * in {prefix} is part of the prefix, not a wildcard"
-        )?;
-    }
     let token = random_token()?;
     let wanted = [
         (args.read, Grant::Read),
@@ -85,6 +78,9 @@ pub(super) fn new(args: &New, streams: &mut Streams<'_>) -> Result<(), CliError>
     });
     let caller = Caller::new(&args.name, token.as_bytes(), grants, prefixes.collect());
     let caller = caller.map_err(CliError::Trust)?;
+    for warning in caller.doubtful_prefixes() {
+        writeln!(streams.stderr, "warning: {warning}")?;
+    }
     match &args.file {
         Some(path) => {
             add(path, &caller)?;

@@ -32,7 +32,7 @@ pub(super) fn check(settings: Settings) -> Result<Config, ConfigError> {
     let listeners = listeners(&settings)?;
     let [client, admin, peer] = &listeners;
     let redis = redis(&settings, &listeners)?;
-    let site = site(&settings, &listeners, redis.as_ref())?;
+    let site = site(&settings, &listeners, redis.as_ref(), &mut notices)?;
     let consul = consul::check(&settings, &mut notices)?;
     let (seeds, founding) = seeds(&settings, peer)?;
     let (replicas, read_quorum, write_quorum) = quorums(&settings)?;
@@ -264,6 +264,7 @@ fn site(
     settings: &Settings,
     others: &[Listener; 3],
     redis: Option<&Listener>,
+    notices: &mut Vec<String>,
 ) -> Result<Option<Listener>, ConfigError> {
     let ([.., peer], flags) = (others, ["--site-listen", "--advertise-site"]);
     let given = settings
@@ -271,7 +272,14 @@ fn site(
         .as_deref()
         .filter(|given| !given.is_empty());
     let given = match (given, &settings.site_secret_file) {
-        (None, None) => return Ok(None),
+        (None, None) => {
+            let unused = settings.advertise_site.iter().filter(|at| !at.is_empty());
+            notices
+                .extend(unused.map(|at| {
+                    format!("--advertise-site {at} has no effect without --site-listen")
+                }));
+            return Ok(None);
+        }
         (Some(given), Some(_)) => given,
         (Some(_), None) | (None, Some(_)) => {
             return Err(ConfigError(

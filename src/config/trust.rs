@@ -110,8 +110,19 @@ pub(super) fn check(
         hosts: hosts.filter(|host| !host.is_empty()).collect(),
     };
     let reports = trust.files().into_iter().filter_map(|file| file.report());
-    notices.extend(reports.flat_map(|report| report.problems));
+    notices.extend(reports.flat_map(|report| [report.problems, report.warnings].concat()));
+    notices.extend(trust.hosts.iter().filter_map(|host| unmatchable_host(host)));
     Ok(trust)
+}
+
+/// The notice for an entry of `--allowed-hosts` that no `Host` header equals.
+fn unmatchable_host(host: &str) -> Option<String> {
+    host.contains([',', ' ', '*', '/']).then(|| {
+        format!(
+            "--allowed-hosts {host:?} matches no host: list each name separately, without a \
+             scheme, path or wildcard"
+        )
+    })
 }
 
 /// The notice for a Redis listener that other machines can reach without a token. Scanners find such
@@ -151,9 +162,7 @@ fn cluster<'a>(
             let keys = ClusterKeys::new(secret::read_lines(SECRET_FLAG, file)?);
             keys.map_err(|why| why.to_string())
         };
-        let keys = watched(SECRET_FLAG, [file.clone()], read)?;
-        notices.extend(secret::is_short(SECRET_FLAG, &file, keys.now().secrets()));
-        return Ok(keys);
+        return watched(SECRET_FLAG, [file], read);
     }
     let addresses = listeners.flat_map(|l| {
         let listen = (l.flag, HostPort::from(l.listen));
@@ -196,9 +205,7 @@ fn sites(
         }
         ClusterKeys::new(secrets).map_err(|why| why.to_string())
     };
-    let keys = watched(FLAG, [file.clone()], read)?;
-    notices.extend(secret::is_short(FLAG, &file, keys.now().secrets()));
-    Ok(Some(keys))
+    watched(FLAG, [file], read).map(Some)
 }
 
 /// The certificate of a listener, if it has one.

@@ -5,7 +5,7 @@ use std::process::Command;
 use std::sync::Arc;
 use std::time::Duration;
 
-use slog::{Logger, error, info};
+use slog::{Logger, error, info, warn};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::time::{Interval, interval};
 
@@ -71,10 +71,16 @@ impl Signals {
     }
 
     fn reload_files(&self, log: &Logger) {
-        for read in self.files.iter().filter_map(|file| file.look()) {
+        for file in &self.files {
+            let Some(read) = file.look() else { continue };
             match read {
-                Ok(file) => info!(log, "file reloaded"; "event.action" => "reloaded",
-                    "file.path" => file),
+                Ok(path) => {
+                    info!(log, "file reloaded"; "event.action" => "reloaded", "file.path" => path);
+                    let report = file.report().into_iter();
+                    for notice in report.flat_map(|it| [it.problems, it.warnings].concat()) {
+                        warn!(log, "{}", notice);
+                    }
+                }
                 Err(why) => {
                     error!(log, "file reload failed; the previous content stays in use";
                         "error.message" => why);

@@ -8,6 +8,7 @@ use std::process::{Command, Stdio};
 
 use serde_json::{Value, json};
 
+use crate::support::advice::obey;
 use crate::support::tools::this_build;
 use crate::support::{Client, Cluster, Node};
 
@@ -56,7 +57,9 @@ fn the_doctor_finds_what_is_wrong_before_the_start_and_while_a_node_runs() {
     drop(foreign);
     assert_eq!(code, Some(1), "{findings:?}");
     assert!(has(&findings, "change", &here.client), "{findings:?}");
-    assert!(has(&findings, "change", "chmod 700"), "{findings:?}");
+    obey(here, &format!("{findings:?}"), "chmod 700", &[]);
+    let (findings, code) = examined(here, &cluster.nodes[1].peer);
+    assert_eq!(code, Some(0), "{findings:?}");
 }
 
 #[test]

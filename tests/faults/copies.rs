@@ -6,6 +6,7 @@ use std::sync::atomic::AtomicBool;
 use std::thread;
 use std::time::Duration;
 
+use crate::support::advice::obey;
 use crate::support::keys::{Told, are_there, store_these};
 use crate::support::load::{Stop, paced};
 use crate::support::{Client, Cluster, Node, copy_tree, eventually};
@@ -205,17 +206,8 @@ fn p13_copies_beside_the_original_leave_it_alone_and_become_a_cluster_of_their_o
     are_there(&production, &told);
     let separate = |copy: &Node| {
         let data = copy.data.to_str().unwrap();
-        let words = [
-            "cluster",
-            "separate",
-            "staging",
-            "--data-dir",
-            data,
-            "-o",
-            "json",
-        ];
-        let (code, out, err) = copy.command_line(&words);
-        assert_eq!(code, 0, "{out}{err}");
+        let values = [("NAME", "staging"), ("DIR", data)];
+        let out = obey(copy, &copy.log_text(), "quorate cluster separate", &values);
         let done: Value = serde_json::from_str(&out).unwrap();
         done["cluster"].clone()
     };

@@ -7,6 +7,7 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
+use crate::support::advice::{advised, obey, try_typed, typed};
 use crate::support::tools::this_build;
 use crate::support::{Client, Cluster, Node, eventually};
 
@@ -99,6 +100,8 @@ fn a_certificate_is_reported_before_it_expires_and_its_successor_is_used_once_it
     let expiring = |is: u8| format!("quorate_certificate_expiring{{setting=\"tls-cert\"}} {is}");
     await_summary(node, "cert.pem: the certificate expires on");
     assert!(has_metric(node, &expiring(1)));
+    let file = cluster.dir.path().join("cert.pem").display().to_string();
+    obey(node, &doctor(node), "quorate health", &[("FILE", &file)]);
     certify(cluster.dir.path(), "+5", FOR_THIS_MACHINE);
     eventually(SOON, "the new certificate is refused", || {
         node.log_text().contains("is not valid before")
@@ -139,4 +142,106 @@ fn a_file_that_the_node_could_not_read_is_reported_and_used_after_chown() {
     let get = format!("get k --endpoints {} --token-file old", node.client);
     let refused = run(&dir, &format!("! \"$QUORATE\" {get} 2>&1"));
     assert!(refused.contains("401"), "{refused}");
+}
+
+/// The findings of `doctor`, run by root, for the arguments of a node.
+fn doctor(node: &Node) -> String {
+    let listeners = format!(
+        "--client {} --admin {} --peer {}",
+        node.client, node.admin, node.peer
+    );
+    let files = format!(
+        "--data-dir {} {}",
+        node.data.display(),
+        node.extra.join(" ")
+    );
+    try_typed(
+        node,
+        &format!("quorate doctor -o table {listeners} {files}"),
+    )
+    .1
+}
+
+#[test]
+#[ignore = "make test"]
+fn a_node_with_its_own_user_still_starts_after_the_advised_chmod() {
+    let mut cluster = Cluster::prepare(1, &["--replicas", "1"]);
+    let dir = cluster.dir.path().to_owned();
+    let node = &mut cluster.nodes[0];
+    // The user may have no access to the directory of this build.
+    run(
+        &dir,
+        "chmod 755 . && cp \"$QUORATE\" quorate && openssl rand -hex 32 > secret",
+    );
+    run(&dir, "install -d -o 65534 -g 65534 -m 700 n1");
+    node.program = dir.join("quorate");
+    node.before = "setpriv --reuid 65534 --regid 65534 --clear-groups"
+        .split(' ')
+        .map(str::to_owned)
+        .collect();
+    node.extra.extend([
+        "--secret-file".to_owned(),
+        dir.join("secret").display().to_string(),
+    ]);
+    let mut restart = || {
+        let before = node.log_text().len();
+        node.spawn();
+        node.wait_ready(SOON);
+        node.kill();
+        (node.log_text().split_off(before), doctor(node))
+    };
+    // The first row is the result of `docs/production.md`.
+    let rows = [
+        ("0:65534", "640", None),
+        ("0:65534", "644", Some("chmod 640")),
+        ("0:0", "644", Some("chown 65534")),
+        ("65534:0", "640", Some("chmod 600")),
+    ];
+    for (owner, mode, advice) in rows {
+        run(
+            &dir,
+            &format!("chown {owner} secret && chmod {mode} secret"),
+        );
+        let (mut log, mut findings) = restart();
+        if let Some(start) = advice {
+            assert_eq!(advised(&log, start), advised(&findings, start));
+            run(&dir, advised(&log, start)[0]);
+            (log, findings) = restart();
+        }
+        assert!(
+            !log.contains("chmod") && !findings.contains("chmod"),
+            "{owner} {mode}: {log}{findings}"
+        );
+    }
+    run(&dir, "chown 0:0 secret");
+    let secret = dir.join("secret").display().to_string();
+    obey(node, &doctor(node), "chown", &[("FILE", &secret)]);
+    assert!(doctor(node).contains("can read the node's files"));
+}
+
+#[test]
+#[ignore = "make test"]
+fn a_token_file_with_a_probable_mistake_loads_with_a_warning_in_the_log_and_from_doctor() {
+    let mut cluster = Cluster::prepare(1, &["--replicas", "1"]);
+    let dir = cluster.dir.path().to_owned();
+    let node = &mut cluster.nodes[0];
+    let file = dir.join("tokens").display().to_string();
+    let made = typed(
+        node,
+        &format!("quorate token new a --read cart/,session/ --file {file}"),
+    );
+    node.extra.extend(["--client-tokens-file".to_owned(), file]);
+    node.spawn();
+    node.wait_ready(SOON);
+    for text in [made, node.log_text(), doctor(node)] {
+        assert!(text.contains("with spaces, not commas"), "{text}");
+    }
+    run(
+        &dir,
+        "\"$QUORATE\" token new b --read b/ --file tokens && tr -d '\\n' < tokens > next && mv next tokens",
+    );
+    let warning = "line 1: two lines seem to have run together";
+    eventually(SOON, warning, || node.log_text().contains(warning));
+    assert!(doctor(node).contains(warning));
+    assert!(summary(node).starts_with("All well"));
 }

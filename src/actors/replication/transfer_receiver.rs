@@ -131,6 +131,10 @@ impl<'a> PartitionTransfer<'a> {
         let (mut pulls, mut silent) = (Pulls::default(), Vec::new());
         let write = self.node.quorums.write;
         let is_whole = |pulls| row.is_whole_with(self.ring.replicas, write, pulls);
+        if let Some(awaited) = self.still_awaited(passes).await {
+            (self.report)(TransferProgress::WaitsFor(format!("{awaited} to answer")));
+            return Ok(false);
+        }
         for (owner, is_there) in self.owners() {
             if !is_there && is_whole(pulls) {
                 continue;
@@ -167,6 +171,42 @@ impl<'a> PartitionTransfer<'a> {
             .note(self.ring.epoch, self.partition, then)
             .await?;
         Ok(true)
+    }
+
+    /// The names of the unreachable owners, if this node has the records of all others, needs more,
+    /// and gets no answer from them. Another pull would then only repeat the earlier one.
+    async fn still_awaited(&self, passes: &Passes) -> Option<String> {
+        let me = self.node.me();
+        let (mut pulled, mut unreachable) = (0, Vec::new());
+        for (owner, is_there) in self.owners() {
+            if *owner == me || passes.get(owner).is_some_and(|pass| pass.is_through) {
+                pulled += 1;
+            } else if is_there {
+                return None;
+            } else {
+                unreachable.push(owner);
+            }
+        }
+        let pulls = Pulls {
+            from: pulled,
+            whole: pulled,
+        };
+        if self
+            .row()
+            .is_whole_with(self.ring.replicas, self.node.quorums.write, pulls)
+        {
+            return None;
+        }
+        for owner in &unreachable {
+            if digest_of(self.node, self.ring, self.partition, owner)
+                .await
+                .is_ok()
+            {
+                return None;
+            }
+        }
+        let names: Vec<&str> = unreachable.into_iter().map(NodeId::as_str).collect();
+        Some(names.join(", "))
     }
 
     /// Pulls from one owner until this node has all its records. Returns whether that owner is

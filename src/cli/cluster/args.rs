@@ -48,7 +48,7 @@ pub(in crate::cli) enum Verb {
     Replace {
         /// Member to replace
         old: String,
-        /// New node; start it without --auto-commit, so that its join is staged
+        /// New node; start it with --auto-commit false, so that its join is staged
         new: String,
         #[command(flatten)]
         common: ChangeArgs,

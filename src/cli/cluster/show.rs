@@ -54,7 +54,11 @@ pub(super) fn plan(plan: &Value, streams: &mut Streams<'_>) -> io::Result<()> {
     table(out, &with_head(&head, rows))?;
     let total = bytes(nodes.iter().map(|node| number(node, "bytes")).sum());
     let (moving, seconds) = (number(plan, "moving"), number(plan, "seconds").max(1));
-    let cost = format!("about {total} in about {seconds} s");
+    let cost = if list(plan, "blocked").is_empty() && list(plan, "waits_for").is_empty() {
+        format!("about {total} in about {seconds} s")
+    } else {
+        format!("about {total}; the change cannot end while members are unreachable")
+    };
     match moving {
         0 => writeln!(out, "no partitions move"),
         1 => writeln!(out, "1 partition moves, {cost}"),
@@ -75,6 +79,9 @@ pub(super) fn plan(plan: &Value, streams: &mut Streams<'_>) -> io::Result<()> {
         )?;
     }
     node_list(plan, "waits_for", unreachable, out)?;
+    if let Some(advice) = blocked(plan) {
+        writeln!(out, "after the commit, {advice}")?;
+    }
     // Standard error is unbuffered, and must not overtake this output.
     out.flush()?;
     // The list is printed even if it is empty, so that the commit matches the plan shown.
@@ -89,6 +96,27 @@ pub(super) fn plan(plan: &Value, streams: &mut Streams<'_>) -> io::Result<()> {
         )?;
     }
     Ok(())
+}
+
+/// Names the partitions of a plan or a move that cannot move, and the way out.
+pub(in crate::cli) fn blocked(shown: &Value) -> Option<String> {
+    let (partitions, owners) = (list(shown, "blocked"), list(shown, "blocked_by"));
+    let forget = |owner| {
+        format!(
+            "quorate cluster forget {} --accept-data-loss, ",
+            cell(Some(owner))
+        )
+    };
+    let commands: String = owners.iter().map(forget).collect();
+    (!partitions.is_empty()).then(|| {
+        format!(
+            "{} cannot move, because too few owners answer: {}. Restart {}. If they are permanently \
+             lost, give up the writes that only they hold: {commands}then quorate cluster commit --wait",
+            counted(partitions.len(), "partition"),
+            ranges(partitions),
+            joined(owners, " and "),
+        )
+    })
 }
 
 /// Prints the text and the nodes in a field, if there are any.
@@ -217,6 +245,9 @@ pub(super) fn transfers(shown: &Value, streams: &mut Streams<'_>) -> io::Result<
         ];
         table(out, &with_head(&head, rows))?;
         node_list(shown, "silent", "no answer from ", out)?;
+        if let Some(advice) = blocked(shown) {
+            writeln!(out, "{advice}")?;
+        }
     }
     for kept in list(shown, "kept") {
         let (node, left) = (cell(kept.get("node")), number(kept, "partitions"));

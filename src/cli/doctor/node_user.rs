@@ -7,11 +7,45 @@ use std::process::Command;
 
 use rustix::process::{Gid, Uid, geteuid};
 
+use super::Finding;
 use crate::config::{Config, Settings};
+use crate::security::permissions::restriction;
+
+/// The results that depend on the user, such as the commands that restrict a file.
+pub(super) struct FileAccess {
+    /// The warnings that the node logs when it starts.
+    pub(super) notices: Vec<String>,
+    pub(super) findings: Vec<Finding>,
+}
+
+impl FileAccess {
+    /// The results for the user of this thread.
+    fn of(config: &Config) -> Self {
+        let open = restriction(&config.data_dir);
+        let open = open.map(|command| Err(format!("other users can read the data: {command}")));
+        Self {
+            notices: config.notices.clone(),
+            findings: open.into_iter().collect(),
+        }
+    }
+}
+
+/// Checks the files as the node's user. For root, that is the owner of the data directory.
+pub(super) fn check(settings: Settings, config: &Config) -> FileAccess {
+    match as_owner(settings, &config.data_dir) {
+        None => FileAccess::of(config),
+        Some(Ok(access)) => access,
+        // The notices for root would advise modes that lock the node out.
+        Some(Err(why)) => FileAccess {
+            notices: Vec::new(),
+            findings: vec![Err(why)],
+        },
+    }
+}
 
 /// Loads the settings and their files as the owner of the data directory. `None` unless this
 /// process is root and the owner is another user.
-pub(super) fn can_read(settings: Settings, data_dir: &Path) -> Option<Result<String, String>> {
+fn as_owner(settings: Settings, data_dir: &Path) -> Option<Result<FileAccess, String>> {
     let owner = data_dir.metadata().ok()?;
     let (uid, gid) = (owner.uid(), owner.gid());
     if !geteuid().is_root() || uid == 0 {
@@ -23,13 +57,19 @@ pub(super) fn can_read(settings: Settings, data_dir: &Path) -> Option<Result<Str
     let groups: Vec<Gid> = groups.map(Gid::from_raw).collect();
     // On Linux, each thread has its own user.
     let loading = std::thread::spawn(move || {
-        become_user(Uid::from_raw(uid), &groups).map(|()| Config::load(settings).map(drop))
+        let load = |()| Config::load(settings).map(|config| FileAccess::of(&config));
+        become_user(Uid::from_raw(uid), &groups).map(load)
     });
     let user = format!("the user {name}, who owns {},", data_dir.display());
     Some(match loading.join().ok()? {
-        Ok(Ok(())) => Ok(format!("{user} can read the node's files")),
+        Ok(Ok(mut access)) => {
+            access
+                .findings
+                .push(Ok(format!("{user} can read the node's files")));
+            Ok(access)
+        }
         Ok(Err(why)) => Err(format!(
-            "{why}; {user} must be able to read it: chown {name} it, and check its directories"
+            "{why}; {user} must be able to read it: check its directories, or run chown {name} FILE"
         )),
         Err(why) => Err(format!(
             "root cannot act as {user} to check the node's files: {why}; run quorate doctor as that \

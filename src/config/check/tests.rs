@@ -307,7 +307,7 @@ fn a_secret_that_others_can_read_is_noticed_and_never_printed() {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("secret");
     std::fs::write(&file, "not-for-the-log-0123456789-0123456789").unwrap();
-    for (mode, noticed) in [(0o600, 0), (0o640, 1), (0o604, 1)] {
+    for (mode, noticed) in [(0o600, 0), (0o604, 1), (0o644, 1)] {
         std::fs::set_permissions(&file, std::fs::Permissions::from_mode(mode)).unwrap();
         let given = Settings {
             cluster_secret_file: Some(file.clone()),
@@ -316,6 +316,42 @@ fn a_secret_that_others_can_read_is_noticed_and_never_printed() {
         let config = check(given).unwrap();
         assert_eq!(config.notices.len(), noticed, "{mode:o}");
         assert!(!format!("{config:?}").contains("not-for-the-log"));
+    }
+}
+
+#[test]
+fn settings_that_are_valid_but_probably_mistakes_load_with_a_notice() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let secret = format!("cluster-secret-file = \"{}\"", file.path().display());
+    let good = "0123456789abcdef".repeat(2);
+    let rows = [
+        (
+            "allowed-hosts = ['a.example,b.example']",
+            good.clone(),
+            "matches no host",
+        ),
+        (
+            "allowed-hosts = ['*.example']",
+            good.clone(),
+            "matches no host",
+        ),
+        (
+            "allowed-hosts = ['https://a.example']",
+            good.clone(),
+            "matches no host",
+        ),
+        ("advertise-site = 'a:8084'", good.clone(), "has no effect"),
+        ("", format!("#{good}\n{good}"), "has no comments"),
+        ("", "0123456789abcdef".to_owned(), "add it as the last line"),
+    ];
+    for (line, secrets, want) in rows {
+        std::fs::write(&file, secrets).unwrap();
+        let given: Settings = toml::from_str(&format!("name = 'n1'\n{secret}\n{line}")).unwrap();
+        let notices = check(given).unwrap().notices;
+        assert!(
+            notices.len() == 1 && notices[0].contains(want),
+            "{line}: {notices:?}"
+        );
     }
 }
 

@@ -1,6 +1,7 @@
 //! `/cluster`: membership changes. Changes are staged, shown as a plan, and then committed as one
 //! epoch.
 
+mod blocked;
 mod plan;
 #[cfg(test)]
 mod tests;
@@ -13,12 +14,14 @@ use futures_util::future::{try_join, try_join3};
 use serde::Deserialize;
 use serde_json::json;
 
+use self::blocked::blocked_fields;
 use self::plan::{Plan, holds_its_data, mark_dry_run, next_ring, spared};
 use self::wanted::WantedChange;
 use super::api::{Answer, Api, Json, names, resource};
+use super::status::extend;
 use crate::actors::handles::cluster_query::{Answers, ClusterQuery, every_transfer};
 use crate::actors::requests::request::Applied;
-use crate::dynamo::key::MAX_KEY_BYTES;
+use crate::dynamo::key::{MAX_KEY_BYTES, Partition};
 use crate::dynamo::membership::promise::Loss;
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::ring::{
@@ -251,15 +254,24 @@ async fn transfers(api: Api) -> Answer {
         parting = api.node.survey(ClusterQuery::still_parting).await?;
     }
     let ring = view.ring.as_deref();
-    Ok(line(&json!({
+    let transfers = ring.map_or_else(Vec::new, |ring| every_transfer(ring, &all));
+    let mut shown = json!({
         "node": view.me.as_str(),
         "epoch": view.epoch(),
         "moving": ring.map_or(0, Ring::moving),
-        "transfers": ring.map_or_else(Vec::new, |ring| every_transfer(ring, &all)),
+        "transfers": transfers,
         "kept": kept.collect::<Vec<_>>(),
         "silent": answered(&all, false),
         "parting": names(&parting),
-    })))
+    });
+    if let Some(ring) = ring {
+        let pending = transfers
+            .iter()
+            .filter(|t| t.step != TransferStage::Flipped);
+        let is_pending = |p: Partition| pending.clone().any(|t| t.partition == p.number());
+        extend(&mut shown, blocked_fields(&api, ring, &burdens, is_pending));
+    }
+    Ok(line(&shown))
 }
 
 #[derive(Debug, Deserialize)]

@@ -33,6 +33,8 @@ export class Changes {
       make("h3", {}, "Staged, not yet committed: " + plan.staged.join("; ")),
       make("p", { class: "note" }, plan.error
         ? "It cannot be committed: " + plan.error
+        : plan.blocked?.length > 0
+        ? `${counted(plan.blocked.length, "partition")} could not move without ${plan.blocked_by.join(", ")}. For the way out: quorate cluster plan`
         : `It would move ${counted(plan.moving, "partition")} in about ${ago(plan.seconds)}. To start: quorate cluster commit`),
     ];
     const warnings = [

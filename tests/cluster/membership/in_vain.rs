@@ -9,6 +9,7 @@ use quorate::storage::{Engine, FjallEngine};
 use serde_json::json;
 
 use super::{REFUSAL_TIME, change, members, operator, owned_by, under_load};
+use crate::support::advice::{advised, obey, status_with, typed};
 use crate::support::keys::{are_there, store};
 use crate::support::{Client, Cluster, Node, copy_tree, eventually};
 
@@ -74,7 +75,9 @@ fn a_dead_node_is_forgotten_another_one_replaced_and_both_come_back_in_vain() {
     );
     under_load(&mut cluster, |cluster, _| {
         // The other nodes have every acknowledged write, so there is no data loss to accept.
-        change(cluster, &["forget", "n3"]);
+        let (node, forget) = (&cluster.nodes[0], "quorate cluster forget");
+        obey(node, &status_with(node, forget), forget, &[]);
+        operator(cluster, &["commit", "--wait"]);
     });
     assert_eq!(members(&cluster), ["n1", "n2", "n4"]);
     are_there(&cluster, &told);
@@ -87,6 +90,19 @@ fn a_dead_node_is_forgotten_another_one_replaced_and_both_come_back_in_vain() {
         assert_eq!(now, before, "it deletes nothing");
     }
     a_dead_node_is_replaced(&mut cluster);
+    are_there(&cluster, &told);
+    for at in [2, 3] {
+        let node = &mut cluster.nodes[at];
+        let log = node.log_text();
+        let rejoin = advised(&log, "quorate cluster rejoin").pop().unwrap();
+        typed(
+            node,
+            &rejoin.replace(" DIR", &format!(" {}", node.data.display())),
+        );
+        node.spawn();
+        cluster.wait_ready();
+    }
+    assert_eq!(members(&cluster), ["n1", "n2", "n3", "n4", "n5"]);
     are_there(&cluster, &told);
 }
 

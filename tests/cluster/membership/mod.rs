@@ -1,6 +1,7 @@
 //! Members leave, are replaced and are forgotten under client load. No data is lost, and a removed
 //! node that returns is told why it is refused.
 
+mod advised;
 mod gone;
 mod in_vain;
 mod old_copies;

@@ -3,6 +3,7 @@
 use serde_json::{Value, json};
 
 use super::{TIME, are_there, operator, store, try_operator};
+use crate::support::advice::{obey, status_with};
 use crate::support::{Client, Cluster, Node, eventually};
 
 fn reachable(node: &Node) -> Vec<(String, bool)> {
@@ -53,7 +54,8 @@ fn requests_are_steered_round_a_member_and_to_it_again() {
     assert_eq!(rows(), before, "nothing moves");
     let told = store(&cluster, 50);
     assert_eq!(operator(&cluster, &["down", "n2"])["changed"], false);
-    operator(&cluster, &["up", "n2"]);
+    let status = status_with(&cluster.nodes[0], "routed around n2");
+    obey(&cluster.nodes[0], &status, "quorate cluster up", &[]);
     eventually(TIME, "n1 knows n2 again", || {
         reachable(&cluster.nodes[0]).iter().all(|(_, is)| *is)
     });

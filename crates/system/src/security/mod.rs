@@ -9,6 +9,7 @@ use rustls::crypto::CryptoProvider;
 pub mod certificate;
 pub mod entrance;
 pub mod peers;
+pub mod permissions;
 pub mod report;
 pub mod secret;
 pub mod stream;

@@ -97,7 +97,11 @@ impl ClusterKeys {
     }
 }
 
-impl Credential for ClusterKeys {}
+impl Credential for ClusterKeys {
+    fn warnings(&self) -> Vec<String> {
+        super::secret::warnings(&self.secrets)
+    }
+}
 
 impl PeerIdentity {
     /// The identity of nodes with these keys.

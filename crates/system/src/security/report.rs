@@ -10,6 +10,11 @@ pub trait Credential {
         self.validity()?.problem(stamp())
     }
 
+    /// The parts of the content that are valid, but probably not what the operator meant.
+    fn warnings(&self) -> Vec<String> {
+        Vec::new()
+    }
+
     /// The period in which the content is valid, if it has one.
     fn validity(&self) -> Option<Validity> {
         None
@@ -29,6 +34,8 @@ pub struct FileReport {
     pub validity: Option<Validity>,
     /// What an operator has to correct. Each text names the flag and the file.
     pub problems: Vec<String>,
+    /// What may be a mistake, for the log and `doctor`. Each text names the flag and the file.
+    pub warnings: Vec<String>,
 }
 
 impl FileReport {
@@ -40,13 +47,16 @@ impl FileReport {
     ) -> Self {
         let reload_failed = error.is_some();
         let error = error.map(|why| format!("{why}; the previous content stays in use"));
-        let problem = content.problem().map(|why| format!("{flag} {file}: {why}"));
+        let named = |why: String| format!("{flag} {file}: {why}");
+        let problem = content.problem().map(named);
+        let warnings = content.warnings().into_iter().map(named).collect();
         Self {
             setting: flag.trim_start_matches('-'),
             file,
             reload_failed,
             validity: content.validity(),
             problems: error.into_iter().chain(problem).collect(),
+            warnings,
         }
     }
 }

@@ -1,10 +1,11 @@
 //! Secrets that come from files: trimmed, checked, and never shown.
 
 use std::fmt;
-use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 use quorate_core::text;
+
+use super::permissions::restriction;
 
 /// Shortest secret in bytes.
 pub const MIN_SECRET_BYTES: usize = 16;
@@ -83,22 +84,33 @@ pub fn read_lines(flag: &str, path: &Path) -> Result<Vec<Secret>, String> {
 
 /// A notice if others on the machine can read a file.
 pub fn is_open(flag: &str, path: &Path) -> Option<String> {
-    let mode = std::fs::metadata(path).map_or(0, |file| file.mode());
-    let is_open = mode & 0o077 != 0 && !is_mounted_for_us(path);
+    let command = restriction(path).filter(|_| !is_mounted_for_us(path))?;
     let path = path.display();
-    is_open.then(|| format!("{flag} {path} can be read by other users: restrict it with chmod 600"))
+    Some(format!(
+        "{flag} {path} can be read by other users: restrict it with {command}"
+    ))
 }
 
-/// A notice if a secret can be guessed.
-pub fn is_short(flag: &str, path: &Path, secrets: &[Secret]) -> Option<String> {
-    let is_short = |secret: &Secret| secret.expose().len() < GOOD_SECRET_BYTES;
-    let path = path.display();
-    secrets.iter().any(is_short).then(|| {
-        format!(
-            "{flag} {path} holds a secret of fewer than {GOOD_SECRET_BYTES} characters, which can \
-             be guessed: generate one with openssl rand -hex 32"
-        )
-    })
+/// The warnings about secrets that are valid, but weak or probably not meant as secrets.
+pub(super) fn warnings(secrets: &[Secret]) -> Vec<String> {
+    let mut warnings = Vec::new();
+    if secrets.iter().any(|secret| secret.0.starts_with(b"#")) {
+        let warning = "a line begins with #, but this file has no comments, so that line is an \
+            accepted secret: remove it if it is meant as a comment";
+        warnings.push(warning.to_owned());
+    }
+    if secrets
+        .iter()
+        .any(|secret| secret.0.len() < GOOD_SECRET_BYTES)
+    {
+        warnings.push(format!(
+            "a secret has fewer than {GOOD_SECRET_BYTES} characters, and can be guessed: generate \
+             one with openssl rand -hex 32. Running nodes stay in contact only if you finish each \
+             step on all of them before the next: add it as the last line, move it to the top, \
+             and remove the old secret"
+        ));
+    }
+    warnings
 }
 
 /// Whether the file is on a read-only in-memory mount, as the secrets of Kubernetes, Swarm and

@@ -8,6 +8,8 @@
 //! A key prefix is written as in a URL (`%20` for a space), and `*` is every key. A `#` begins a
 //! comment at the start of a line, or as a word of its own.
 
+mod mistakes;
+
 use std::fmt;
 use std::path::Path;
 use std::sync::Arc;
@@ -64,7 +66,11 @@ pub struct NotGranted {
 
 /// All callers of a listener. A file without tokens admits nobody.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Tokens(Vec<Arc<Caller>>);
+pub struct Tokens {
+    callers: Vec<Arc<Caller>>,
+    /// The probable mistakes in the file, each with its line.
+    warnings: Vec<String>,
+}
 
 impl Tokens {
     /// Reads the file that a flag names.
@@ -91,17 +97,22 @@ impl Tokens {
 
     /// One token, which allows everything.
     pub fn of_operator(token: &[u8]) -> Self {
-        Self(vec![Arc::new(Caller {
+        let caller = Caller {
             name: OPERATOR.into(),
             digest: Sha256::digest(token).into(),
             grants: Grant::value_variants().to_vec(),
             prefixes: vec![Vec::new()],
-        })])
+        };
+        Self {
+            callers: vec![Arc::new(caller)],
+            warnings: Vec::new(),
+        }
     }
 
     /// Reads the lines of a file.
     pub fn parse(text: &str) -> Result<Self, String> {
         let mut callers: Vec<(usize, Caller)> = Vec::new();
+        let mut warnings = Vec::new();
         for (line, text) in (1..).zip(text.lines().map(str::trim)) {
             if text.is_empty() || text.starts_with('#') {
                 continue;
@@ -113,17 +124,22 @@ impl Tokens {
                     "line {line}: the name {name} is already used in line {first}"
                 ));
             }
+            let found = mistakes::in_line(text, &caller, &callers).into_iter();
+            warnings.extend(found.map(|mistake| format!("line {line}: {mistake}")));
             callers.push((line, caller));
         }
         let callers = callers.into_iter().map(|(_, caller)| Arc::new(caller));
-        Ok(Self(callers.collect()))
+        Ok(Self {
+            callers: callers.collect(),
+            warnings,
+        })
     }
 
     /// Finds the owner of a token, in constant time.
     pub fn find(&self, token: &[u8]) -> Option<&Arc<Caller>> {
         let shown: [u8; 32] = Sha256::digest(token).into();
         let mut found = None;
-        for caller in &self.0 {
+        for caller in &self.callers {
             if caller.digest.ct_eq(&shown).into() {
                 found = Some(caller);
             }
@@ -143,7 +159,7 @@ impl Tokens {
             let has = |grant: &Grant| earlier.prefixes.iter().all(|it| now.may(*grant, it));
             now.digest == earlier.digest && earlier.grants.iter().all(has)
         };
-        (self.0.iter()).any(|now| Arc::ptr_eq(now, earlier) || covers(now))
+        (self.callers.iter()).any(|now| Arc::ptr_eq(now, earlier) || covers(now))
     }
 }
 
@@ -151,7 +167,11 @@ impl Credential for Tokens {
     fn problem(&self) -> Option<String> {
         let why =
             "the file has no token, so every request is refused: create one with quorate token new";
-        self.0.is_empty().then(|| why.to_owned())
+        self.callers.is_empty().then(|| why.to_owned())
+    }
+
+    fn warnings(&self) -> Vec<String> {
+        self.warnings.clone()
     }
 }
 

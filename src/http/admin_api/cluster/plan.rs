@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use actix_web::HttpResponse;
 use serde_json::{Value, json};
 
+use super::blocked::blocked_fields;
 use crate::actors::handles::cluster_query::{Answers, ClusterQuery};
 use crate::dynamo::key::Partition;
 use crate::dynamo::node_id::NodeId;
@@ -156,7 +157,7 @@ fn effects(api: &AdminApi, (ring, next): (&Ring, &Ring), burdens: &Answers<Burde
         .iter()
         .filter(|(_, b)| b.is_none())
         .map(|(node, _)| node.as_str());
-    json!({
+    let mut effects = json!({
         "plan": next.hash().to_string(),
         "moving": outline.moving,
         "nodes": nodes.collect::<Vec<_>>(),
@@ -169,7 +170,14 @@ fn effects(api: &AdminApi, (ring, next): (&Ring, &Ring), burdens: &Answers<Burde
         "lost": numbers(&below(1)),
         "silent": silent.collect::<Vec<_>>(),
         "waits_for": waits_for,
-    })
+    });
+    // A commit restarts every transfer. Without one, `/cluster/transfers` knows which are done.
+    let is_commit = next.epoch != ring.epoch;
+    extend(
+        &mut effects,
+        blocked_fields(api, next, burdens, |_| is_commit),
+    );
+    effects
 }
 
 /// Whether a member answers and has lost nothing.

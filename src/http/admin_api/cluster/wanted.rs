@@ -54,7 +54,7 @@ impl WantedChange {
             Self::Forget { node, .. } => Some(MemberChange::Forget(node)),
             Self::Replace { old, new } if is_replaced(ring, &old, &new) => None,
             Self::Replace { old, new } => {
-                let new = staged(ring, &new)?;
+                let new = staged(ring, &old, &new)?;
                 Some(MemberChange::Replace { old, new })
             }
             // The ring itself refuses a weight or zone that is unchanged.
@@ -79,10 +79,18 @@ fn is_replaced(ring: &Ring, old: &NodeId, new: &NodeId) -> bool {
     ring.is_gone(old, Departure::Replaced) && is_there && !was_there
 }
 
-/// The staged node that is to replace another one.
-fn staged(ring: &Ring, name: &NodeId) -> Result<Member, ApiError> {
+/// The staged node that is to replace `old`.
+fn staged(ring: &Ring, old: &NodeId, name: &NodeId) -> Result<Member, ApiError> {
     if ring.member(name).is_some() {
-        return Err(Code::ChangeRefused.about(PlanError::AlreadyMember(name.clone())));
+        let why = PlanError::AlreadyMember(name.clone());
+        if old == name || !ring.voters().any(|member| member.id == *old) {
+            return Err(Code::ChangeRefused.about(why));
+        }
+        return Err(Code::ChangeRefused.about(format_args!(
+            "{why}, and only a node that was started with --auto-commit false can replace another. \
+             To remove {old} all the same, whether it runs or not: quorate cluster transfers \
+             --wait, then quorate cluster leave {old}, then quorate cluster commit --wait"
+        )));
     }
     for change in &ring.membership.staged {
         if let MemberChange::Join(member) | MemberChange::Replace { new: member, .. } = change
@@ -93,7 +101,7 @@ fn staged(ring: &Ring, name: &NodeId) -> Result<Member, ApiError> {
     }
     let name = excerpt(name.as_str().as_bytes());
     Err(Code::NotStaged.saying(format!(
-        "{name} is not staged: start it with the cluster's --seeds and without --auto-commit, \
+        "{name} is not staged: start it with the cluster's --seeds and --auto-commit false, \
          then retry when the plan shows it"
     )))
 }

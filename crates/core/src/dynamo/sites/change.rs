@@ -52,7 +52,9 @@ pub enum SiteChange {
 /// Why a change cannot follow.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum SiteChangeError {
-    #[error("this cluster is not a site; run `quorate site create` or `quorate site join` first")]
+    #[error(
+        "this cluster is not a site; run `quorate site create NAME --share PREFIX` or `quorate site join NAME HOST:PORT` first"
+    )]
     NoSite,
     #[error(
         "this cluster is site {0} already, and lists other sites; a site that was forgotten runs `quorate site rejoin`. To undo a wrong `create`, forget the others here"
@@ -75,7 +77,7 @@ pub enum SiteChangeError {
     )]
     NeedsNoRejoin(SiteName),
     #[error(
-        "another cluster is site {0}, and answers the listed sites; choose another name. To replace that cluster, stop it, and run `quorate site forget {0}` and `quorate site add` in each listed site"
+        "another cluster is site {0}, and answers the listed sites; choose another name. To replace that cluster, stop it, and run `quorate site forget {0}` and `quorate site add {0} HOST:PORT` in each listed site"
     )]
     NameTaken(SiteName),
     #[error("no site is named {0}; `quorate site status` shows the names")]

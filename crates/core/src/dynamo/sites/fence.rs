@@ -78,12 +78,12 @@ impl SiteRevision {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[serde(rename_all = "snake_case")]
 pub enum LinkRefusal {
-    #[error("it has not joined yet; run `quorate site join` there")]
+    #[error("it has not joined yet; run `quorate site join NAME HOST:PORT` there")]
     NoSite,
-    #[error("its address belongs to site {0}; correct it with `quorate site add`")]
+    #[error("its address belongs to site {0}; correct it with `quorate site add NAME HOST:PORT`")]
     OtherSite(SiteName),
     #[error(
-        "it does not list this site; run `quorate site add` there, and if it has forgotten this site, `quorate site rejoin --save FILE` here"
+        "it does not list this site; run `quorate site add NAME HOST:PORT` there, and if it has forgotten this site, `quorate site rejoin --save FILE` here"
     )]
     Unlisted,
     #[error(

@@ -174,3 +174,45 @@ async fn no_more_partitions_are_brought_at_once_than_was_said() {
         assert_eq!(most, at_once);
     }
 }
+
+#[actix::test]
+async fn a_transfer_that_waits_for_unreachable_owners_does_not_pull_from_the_others_again() {
+    let (mut wire, d) = scripted().await;
+    let (node, view) = (d.context(), d.view.load());
+    let transfer = PartitionTransfer {
+        node: &node,
+        ring: view.ring.as_deref().unwrap(),
+        partition: moving(),
+        report: &|_| (),
+    };
+    let mut passes = Passes::new();
+    let mut attempt = async || {
+        for name in ["b", "c"] {
+            let health = node.health.of(&id(name));
+            (0..10).for_each(|_| health.failed());
+            assert!(!health.is_reachable());
+        }
+        transfer
+            .pull(&mut passes, ReplicaEvent::Pulled)
+            .await
+            .unwrap()
+    };
+    for is_first in [true, false] {
+        let owners = async {
+            if is_first {
+                nothing_to_give(&mut wire).await;
+            }
+            silence(&mut wire, "/peer/v1/digest").await;
+            silence(&mut wire, "/peer/v1/digest").await;
+        };
+        assert!(!futures_util::future::join(attempt(), owners).await.0);
+        wire.assert_quiet();
+    }
+    // The owner b answers again, so a and b are compared.
+    let owners = async {
+        tells(&mut wire).await;
+        nothing_to_give(&mut wire).await;
+        nothing_to_give(&mut wire).await;
+    };
+    assert!(futures_util::future::join(attempt(), owners).await.0);
+}

@@ -1,4 +1,4 @@
-//! Whether a loss is to be accepted before a member is forgotten.
+//! Whether a loss is to be accepted before a member is forgotten, and whether a plan is blocked.
 
 use serde_json::json;
 
@@ -39,4 +39,19 @@ async fn a_loss_is_to_be_accepted_while_partitions_move() {
     let forget = json!({"change": "forget", "node": "b"});
     let refusal = four.refusal("/cluster/stage", &forget).await;
     assert_eq!(refusal, "data_loss_not_accepted");
+}
+
+/// Every partition is on a, b and c, and b does not answer.
+#[actix::test]
+async fn a_plan_is_blocked_if_the_quorums_require_an_owner_that_does_not_answer() {
+    let mut four = Four::start().await;
+    let leave = json!({"change": "leave", "node": "b"});
+    for (read, write, is_blocked) in [(2, 2, false), (2, 1, true), (1, 3, true), (3, 3, false)] {
+        four.api.read_quorum = read;
+        four.api.write_quorum = write;
+        let (_, plan) = four.post("/cluster/plan", &leave).await;
+        let by: &[&str] = if is_blocked { &["b"] } else { &[] };
+        assert_eq!(plan["blocked_by"], json!(by), "R = {read}, W = {write}");
+        assert_eq!(plan["blocked"] != json!([]), is_blocked, "{plan}");
+    }
 }

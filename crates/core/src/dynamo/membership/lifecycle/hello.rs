@@ -180,30 +180,31 @@ impl fmt::Display for Refusal {
             Self::Copied { name, original } => write!(
                 f,
                 "the node at {original} is running as {name}, and this data directory is a copy \
-                 of that node's. To run copies as a separate cluster: quorate cluster separate"
+                 of that node's. To run copies as a separate cluster: quorate cluster separate \
+                 NAME --data-dir DIR"
             ),
             Self::Outdated { name, last_at } => write!(
                 f,
                 "{name} last ran at {last_at}, and may have kept running there after this copy of \
                  its data directory was made. To run copies as a separate cluster: quorate \
-                 cluster separate"
+                 cluster separate NAME --data-dir DIR"
             ),
             Self::OtherCluster { at, cluster } => write!(
                 f,
                 "the node at {at} belongs to another cluster, {cluster}; to join that cluster as \
-                 a new member, without the local data: quorate cluster rejoin"
+                 a new member, without the local data: quorate cluster rejoin --data-dir DIR"
             ),
             Self::Departed {
                 name, how, epoch, ..
             } => write!(
                 f,
                 "{name} {how} the cluster in epoch {epoch}, and {NO_MEMBER}; to bring it back \
-                    as a new member: quorate cluster rejoin"
+                    as a new member: quorate cluster rejoin --data-dir DIR"
             ),
             Self::NotEmpty { name } => write!(
                 f,
                 "{name} is not a member, and its data directory holds records; to join without \
-                 them: quorate cluster rejoin"
+                 them: quorate cluster rejoin --data-dir DIR"
             ),
         }
     }

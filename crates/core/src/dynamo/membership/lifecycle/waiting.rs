@@ -24,8 +24,8 @@ impl LifecycleMachine {
             }
             NodeState::New if self.is_staged() && self.is_alone_in_zone_by_mistake() => {
                 "its join is staged, and would give it every partition, because only some nodes \
-                have a zone: give each member one with quorate cluster zone, then commit. If this \
-                node lacks one: quorate cluster revert, and restart it with --zone"
+                have a zone: give each member one with quorate cluster zone NODE ZONE, then commit. \
+                If this node lacks one: quorate cluster revert NODE, and restart it with --zone"
             }
             NodeState::New if self.is_staged() => {
                 "its join is staged: quorate cluster plan, then commit"
