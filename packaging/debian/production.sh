@@ -3,7 +3,7 @@
 #
 #   packaging/debian/production.sh BINARY
 #
-# The three machines are containers with systemd, on overlays over this machine's files and on a network
+# The machines are containers with systemd, on overlays over this machine's files and on a network
 # of their own. Only `ssh` and `scp` are played by this script.
 set -euo pipefail
 [ $# -ge 1 ] || { echo "usage: $0 BINARY" >&2 && exit 2; }
@@ -122,6 +122,8 @@ follow 'Create tokens and certificates'
 follow 'Form the cluster'
 check "quorate health finds the node of each machine" eventually all_are_healthy
 check "the doctor has no complaint" ssh 10.0.0.1 quorate doctor --config /etc/quorate/quorate.toml
+ssh 10.0.0.1 journalctl -u quorate >>"$said"
+! grep chmod "$said" || fail "the doctor or the log advises another mode"
 check "a client needs its token" prints 'NOAUTH Authentication required.' redis-cli --tls --cacert ca.pem -h 10.0.0.1 get visits
 
 redis-server --bind 10.0.0.9 --protected-mode no --save '' >redis.log &
@@ -146,11 +148,17 @@ visits=$(redis 10.0.0.2 get visits)
 follow 'Back up'
 check "the backup has the counter" grep -F "[$visits]" <(quorate export --backup "$backup")
 
+boot 4
+ssh 10.0.0.3 systemctl stop quorate
+follow 'Replace a machine'
+check "the new machine serves the counter" eventually prints "$visits" redis 10.0.0.4 get visits
+check "it has taken the old one's place" grep -F 'All well: 3 of 3' <(quorate status)
+
 cp "$work/next.deb" quorate.deb
-before=$(ssh 10.0.0.3 systemctl show --property MainPID quorate)
+before=$(ssh 10.0.0.4 systemctl show --property MainPID quorate)
 while [ ! -e upgraded ]; do visit || true; done >counts 2>visits.log &
 follow Upgrade
 touch upgraded && wait $!
-check "the upgrade has restarted the last node" test "$before" != "$(ssh 10.0.0.3 systemctl show --property MainPID quorate)"
+check "the upgrade has restarted the last node" test "$before" != "$(ssh 10.0.0.4 systemctl show --property MainPID quorate)"
 check "the program has counted meanwhile" test -s counts
 check "no count is lost" test "$(redis 10.0.0.1 get visits)" -ge $((visits + $(wc -l <counts)))
