@@ -1,5 +1,6 @@
 //! The program as its users run it: its commands, its checks and its log.
 
+mod advice;
 mod changes;
 mod cli;
 mod crash_points;

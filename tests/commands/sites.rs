@@ -2,6 +2,7 @@
 
 use serde_json::{Value, json};
 
+use crate::support::advice::{advised, obey, typed};
 use crate::support::sites::{LINK_TIME, TestSite, two_sites};
 use crate::support::{Client, Node, eventually};
 
@@ -39,8 +40,9 @@ fn an_operator_links_two_sites_loses_one_and_brings_it_back() {
         assert_eq!(put(eu, key, 1), 200);
     }
 
-    says(eu, "site status", 0, "not a site");
-    says(eu, "site create eu --share b --share a", 0, "site add");
+    let no_site = run(eu, "site status", 0);
+    let first = [("NAME", "eu"), ("PREFIX", "b --share a -o table")];
+    let created = obey(eu, &no_site, "quorate site create", &first);
     says(
         eu,
         &format!("site join us {at_eu}"),
@@ -48,9 +50,13 @@ fn an_operator_links_two_sites_loses_one_and_brings_it_back() {
         "run the command in us",
     );
     says(eu, &format!("site add us {at_eu}"), 1, "name a node of us");
-    let add = format!("site add us {at_us}");
-    says(eu, &add, 0, "quorate site join us");
-    run(us, &format!("site join us {at_eu} --wait"), 0);
+    let added = obey(
+        eu,
+        &created,
+        "quorate site add",
+        &[("NAME", "us"), ("HOST:PORT", at_us)],
+    );
+    obey(us, &added, "quorate site join", &[("HOST:PORT", at_eu)]);
     assert_eq!(
         (values(us, "b1"), values(us, "own")),
         (Some(json!([1])), None)
@@ -70,15 +76,19 @@ fn an_operator_links_two_sites_loses_one_and_brings_it_back() {
         said.starts_with("Not all well") && said.contains("quorate site forget us")
     });
     says(eu, "site forget us", 2, "add --yes");
-    says(eu, "site forget us --yes", 0, "quorate site add us");
+    let status = run(eu, "status", 0);
+    let forgotten = typed(
+        eu,
+        &format!("{} --yes", advised(&status, "quorate site forget")[0]),
+    );
     says(eu, "site status", 0, "All well");
 
     us.spawn();
     us.wait_ready(LINK_TIME);
     let file = dir.path().join("unsent");
-    let rejoin = format!("site rejoin --save {}", file.display());
+    let rejoin = advised(&forgotten, "site rejoin")[0].replace("FILE", file.to_str().unwrap());
     says(us, &format!("{rejoin} --yes"), 1, "quorate site add us");
-    run(eu, &add, 0);
+    obey(eu, &forgotten, "quorate site add", &[("HOST:PORT", at_us)]);
     says(us, &rejoin, 2, "add --yes");
     // Neither refusal has closed the site.
     assert_eq!(put(us, "b2", 3), 200);
@@ -92,9 +102,16 @@ fn an_operator_links_two_sites_loses_one_and_brings_it_back() {
     let full = format!("{{\"key\":\"a1\",\"value\":[2]}}\n{kept}");
     std::fs::write(&file, full).unwrap();
     std::fs::write(dir.path().join("unsent.part"), "").unwrap();
-    says(us, &rejoin, 0, "continuing");
+    let saved = run(us, &rejoin, 0);
+    assert!(saved.contains("continuing"), "{saved}");
     assert_eq!(std::fs::read_to_string(&file).unwrap(), kept);
+    obey(us, &saved, "quorate import", &[]);
+    assert_eq!(values(us, "b2"), Some(json!([3])));
 
+    a_prefix_gets_a_home_and_loses_it(eu);
+}
+
+fn a_prefix_gets_a_home_and_loses_it(eu: &Node) {
     says(eu, "site home a eu", 0, "run the same command in us");
     says(eu, "site status", 0, "the home of \"a\" is eu");
     says(eu, "site home a --remove", 0, "has no home");

@@ -6,7 +6,7 @@ use super::Node;
 use super::tools::this_build;
 
 /// The texts that end a command within a sentence or a JSON string.
-const ENDS: [&str; 7] = ["`", "\"", "\n", ";", ", ", ". ", ")"];
+const ENDS: [&str; 8] = ["`", "\"", "\n", ";", ", ", ". ", " (", ")"];
 
 /// Each command in a text that begins with these words.
 pub fn advised<'a>(text: &'a str, start: &str) -> Vec<&'a str> {
