@@ -14,17 +14,20 @@
 
 mod decommissioned;
 mod format;
+mod lock;
+mod ownership;
 mod restoration;
 mod separation;
 mod unused;
 
-use std::fs::{DirBuilder, File, OpenOptions, TryLockError};
-use std::io::{self, Read, Write};
-use std::os::unix::fs::{DirBuilderExt, FileExt};
+use std::fs::{DirBuilder, File};
+use std::io::{self, Write};
+use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
 pub use decommissioned::Readmission;
 pub use format::FormatMarker;
+use lock::{DirectoryLock, take_lock};
 use quorate_core::dynamo::node_id::NodeId;
 use quorate_core::dynamo::ring::Level;
 pub use restoration::{Restoration, create_empty};
@@ -32,7 +35,6 @@ pub use separation::{Separation, SeparationError};
 pub use unused::{META_ACCEPTOR, META_FOUNDING, META_RING, is_unused_cluster};
 
 use super::engine::ADVICE;
-use super::fjall::is_full;
 use crate::Place;
 
 const LOCK: &str = "LOCK";
@@ -61,8 +63,7 @@ pub struct DataDirectory {
     path: PathBuf,
     /// The new path of an unused store that belonged to another node name.
     decommissioned: Option<PathBuf>,
-    /// Closing the file releases the lock.
-    lock: File,
+    lock: DirectoryLock,
 }
 
 /// Why a data directory cannot be used, for the operator.
@@ -119,7 +120,7 @@ impl DataDirectory {
 
     /// The directory's location, for detecting copies.
     pub fn place(&self) -> Result<Place, DirectoryError> {
-        let lock = self.lock.metadata();
+        let lock = self.lock.file.metadata();
         lock.map(|lock| Place::of(&lock))
             .map_err(io_error("inspect", &self.path.join(LOCK)))
     }
@@ -193,40 +194,6 @@ fn refuse_foreign(path: &Path) -> Result<(), DirectoryError> {
         }
     }
     Ok(())
-}
-
-fn take_lock(path: &Path, node: &NodeId, pid: u32) -> Result<File, DirectoryError> {
-    let at = path.join(LOCK);
-    let mut options = OpenOptions::new();
-    options.read(true).write(true).create(true).truncate(false);
-    let mut file = options.open(&at).map_err(io_error("open", &at))?;
-    match file.try_lock() {
-        Ok(()) => {}
-        Err(TryLockError::WouldBlock) => {
-            let mut holder = String::new();
-            file.read_to_string(&mut holder)
-                .map_err(io_error("read", &at))?;
-            return Err(DirectoryError(format!(
-                "data directory {} is in use by {}; stop it, or give --data-dir another directory",
-                path.display(),
-                holder.trim_end()
-            )));
-        }
-        Err(TryLockError::Error(source)) => return Err(io_error("lock", &at)(source)),
-    }
-    let holder = format!("process {pid} (node {node})\n");
-    match write_over(&file, &holder) {
-        // The lock works without the holder's name in the file.
-        Err(error) if is_full(&error) => {}
-        written => written.map_err(io_error("write", &at))?,
-    }
-    Ok(file)
-}
-
-/// Overwrites a file in place. Truncating it could lose its blocks on a full disk.
-fn write_over(file: &File, text: &str) -> io::Result<()> {
-    file.write_all_at(text.as_bytes(), 0)?;
-    file.set_len(text.len() as u64)
 }
 
 fn set_up(path: &Path, node: &NodeId) -> Result<(), DirectoryError> {

@@ -1,11 +1,10 @@
 //! The data of a former member. It is kept, and never reused automatically.
 
-use std::fs::File;
 use std::path::{Path, PathBuf};
 
 use super::{
-    DataDirectory, DirectoryError, LEFT, RECORDS, check_mounted, io_error, name_in, read_if_there,
-    remove_if_there, sync, take_lock, write_whole,
+    DataDirectory, DirectoryError, DirectoryLock, LEFT, RECORDS, check_mounted, io_error, name_in,
+    read_if_there, remove_if_there, sync, take_lock, write_whole,
 };
 
 impl DataDirectory {
@@ -47,7 +46,7 @@ pub struct Readmission {
     /// The subdirectory for the old data; `None` if there is none.
     pub kept: Option<PathBuf>,
     path: PathBuf,
-    _lock: File,
+    _lock: DirectoryLock,
 }
 
 impl Readmission {

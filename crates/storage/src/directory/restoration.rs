@@ -8,10 +8,11 @@ use quorate_core::dynamo::ring::{ClusterId, Ring};
 use quorate_core::wire::backup::{BackupHead, StoredItem};
 use quorate_core::wire::ring::decode_ring;
 
+use super::ownership::{give_to_owner, inherit_owner};
 use super::separation::separate;
 use super::{
-    DirectoryError, FORMAT, LITTER, LOCK, META_RING, NODE, RECORDS, create_private, format,
-    io_error, remove_if_there, sync, take_lock, write_whole,
+    DirectoryError, DirectoryLock, FORMAT, LITTER, LOCK, META_RING, NODE, RECORDS, create_private,
+    format, io_error, remove_if_there, sync, take_lock, write_whole,
 };
 use crate::engine::Cause;
 use crate::{Engine, EngineError, FjallEngine, backup};
@@ -27,7 +28,7 @@ pub struct Restoration {
     node: NodeId,
     /// Whether the directory did not exist before.
     is_new: bool,
-    _lock: File,
+    _lock: DirectoryLock,
 }
 
 /// Refuses a directory whose restore has not finished.
@@ -67,8 +68,14 @@ impl Restoration {
     /// Locks a new or empty directory.
     pub fn begin(path: &Path, node: &NodeId, pid: u32) -> Result<Self, DirectoryError> {
         refuse_unfinished(path)?;
+        let is_missing = |one: &&Path| !one.as_os_str().is_empty() && !one.exists();
+        let missing: Vec<&Path> = path.ancestors().take_while(is_missing).collect();
+        let is_new = create_empty(path)?;
+        for created in missing.into_iter().rev() {
+            inherit_owner(created).map_err(io_error("change the owner of", created))?;
+        }
         let begun = Self {
-            is_new: create_empty(path)?,
+            is_new,
             _lock: take_lock(path, node, pid)?,
             path: path.to_owned(),
             node: node.clone(),
@@ -104,6 +111,8 @@ impl Restoration {
 
     /// Allows the node to open the filled directory.
     pub fn finish(self) -> Result<(), DirectoryError> {
+        give_to_owner(&self.path)
+            .map_err(io_error("change the owner of the files in", &self.path))?;
         remove_if_there(&self.path.join(RESTORING))?;
         sync(&self.path)
     }
