@@ -52,6 +52,8 @@ pub(super) struct Import {
     existing: Existing,
     /// Whether to only read, and report what the import would do.
     is_dry_run: bool,
+    /// Whether the lines are further parts of records that were too large for one request.
+    is_continued: bool,
     /// The hashed `Idempotency-Key`.
     id: Option<u128>,
     caller: Option<Arc<Caller>>,
@@ -76,21 +78,32 @@ pub(super) fn body_limit(head: &RequestHead, usual: usize) -> usize {
     }
 }
 
+/// Takes a parameter whose only value is `true`.
+fn set_flag(flag: &mut bool, name: &str, value: &[u8]) -> Result<(), ApiError> {
+    if std::mem::replace(flag, true) {
+        return Err(Code::ParameterRepeated.about(name));
+    }
+    if value != b"true" {
+        return Err(Code::ParameterInvalid.about(format_args!("{name} must be true")));
+    }
+    Ok(())
+}
+
 impl Import {
     /// Checks the request as a whole. Each line is checked when it is written.
     pub(super) fn parse(request: &HttpRequest, body: &Bytes) -> Result<Self, ApiError> {
-        let (mut existing, mut is_dry_run) = (None, false);
+        let (mut existing, mut is_dry_run, mut is_continued) = (None, false, false);
         for parameter in parameters(request.query_string()) {
             let (name, value) = parameter?;
             existing = Some(match (&name[..], &value[..]) {
-                (b"dry_run", _) if is_dry_run => {
-                    return Err(Code::ParameterRepeated.about("dry_run"));
-                }
-                (b"dry_run", b"true") => {
-                    is_dry_run = true;
+                (b"dry_run", _) => {
+                    set_flag(&mut is_dry_run, "dry_run", &value)?;
                     continue;
                 }
-                (b"dry_run", _) => return Err(Code::ParameterInvalid.about("dry_run must be true")),
+                (b"continued", _) => {
+                    set_flag(&mut is_continued, "continued", &value)?;
+                    continue;
+                }
                 (b"import", _) if existing.is_some() => {
                     return Err(Code::ParameterRepeated.about("import"));
                 }
@@ -125,6 +138,7 @@ impl Import {
             lines,
             existing: existing.unwrap_or(Existing::Merge),
             is_dry_run,
+            is_continued,
             id: idempotency_key(headers)?,
             options: default_options(request),
             caller: caller_of(request),
@@ -222,7 +236,7 @@ impl Import {
                 match self.existing {
                     _ if has_exactly(shown, values) => (Imported::Unchanged, Vec::new()),
                     Existing::Keep => (Imported::Kept, Vec::new()),
-                    Existing::Merge if !may_merge(&stored, values) => {
+                    Existing::Merge if !may_merge(&stored, values, self.is_continued) => {
                         return Err(Failure::Refused(
                             RefusalKind::AlreadyExists.of(hidden),
                             acks,
@@ -243,7 +257,9 @@ impl Import {
             Err(failure) => return Err(failure),
         };
         for (step, seen) in puts.into_iter().filter(|_| !self.is_dry_run) {
-            node.write(self.step(key, step, Some(seen))).await?;
+            let mut write = self.step(key, step, Some(seen));
+            write.operation.restores |= values.len() > 1;
+            node.write(write).await?;
         }
         Ok(imported)
     }
@@ -312,6 +328,8 @@ impl Import {
             request.id ^= u128::from(number);
             request
         });
+        // A plain value that is a whole record is never beyond a limit, so it gets the usual ones.
+        operation.restores = self.is_continued || matches!(value.making, Making::Edit(_));
         // Remembering the request would make each record 50% larger.
         operation.remember = false;
         let options = self.options.clone();

@@ -30,5 +30,11 @@ pub const ENTRIES_MAX: usize = 100_000;
 /// The limit on their size as JSON.
 pub const ENTRIES_BYTES: usize = 8 * VALUE_BYTES;
 
-/// Both limits while a member of an earlier release handles the whole record for each change.
+/// An import restores what merges have left, so it may exceed the limits on siblings by this factor.
+pub const IMPORTED_SIBLINGS_FACTOR: usize = 8;
+
+/// The same factor for the limits on entries. A record at all limits fits into a message between nodes.
+pub const IMPORTED_ENTRIES_FACTOR: usize = 4;
+
+/// Both limits on entries while a member of an earlier release handles the whole record for each change.
 pub const EARLIER_ENTRIES: (usize, usize) = (10_000, VALUE_BYTES);

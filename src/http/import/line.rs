@@ -146,8 +146,12 @@ pub(super) fn has_exactly(stored: &State, values: &[NewValue]) -> bool {
 }
 
 /// Whether both sides would stay whole. Sets unite, but a counter would add up with numbers, and a
-/// map would lose the values of its fields.
-pub(super) fn may_merge(stored: &State, values: &[NewValue]) -> bool {
+/// map would lose the values of its fields. The parts of one record fit together, but a repeated
+/// counter would count twice.
+pub(super) fn may_merge(stored: &State, values: &[NewValue], is_continued: bool) -> bool {
+    if is_continued {
+        return (values.iter()).all(|value| value.of != Some(ValueType::Counter));
+    }
     let mut types = stored
         .types()
         .into_iter()
@@ -167,7 +171,8 @@ pub(super) fn missing<'a>(stored: &State, mut steps: Vec<Step<'a>>) -> Vec<(Step
     steps.sort_by_key(|(_, value)| (value.of.is_none(), value.expires.map(Reverse)));
     let write = |step: Step<'a>| {
         if let Making::Edit(edit) = &step.1.making {
-            return (!edit.steps.iter().all(is_there)).then(|| (step, Clock::default()));
+            let is_stored = edit.of == ValueType::Set && edit.steps.iter().all(is_there);
+            return (!is_stored).then(|| (step, Clock::default()));
         }
         let (of, json, end) = of_line(step.1);
         let equal = (unmatched.iter()).position(|((one, text, _), _)| (*one, text) == (of, &json));

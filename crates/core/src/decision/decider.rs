@@ -23,7 +23,10 @@ use crate::dynamo::update::{
 };
 use crate::dynamo::version::{Clock, WriterId};
 use crate::executor::{CommandExecutor, ExecutorHooks, Interpreter};
-use crate::limits::{EARLIER_ENTRIES, ENTRIES_BYTES, ENTRIES_MAX, SIBLINGS_BYTES, SIBLINGS_MAX};
+use crate::limits::{
+    EARLIER_ENTRIES, ENTRIES_BYTES, ENTRIES_MAX, IMPORTED_ENTRIES_FACTOR, IMPORTED_SIBLINGS_FACTOR,
+    SIBLINGS_BYTES, SIBLINGS_MAX,
+};
 use crate::wire::split::SplitState;
 use crate::wire::state::encode_state;
 
@@ -401,8 +404,11 @@ impl Decider<'_> {
             return Err(Fault::NotReady);
         }
         let level = self.view.level();
+        let factor = |of_import| if write.terms.restores { of_import } else { 1 };
+        let of_siblings = factor(IMPORTED_SIBLINGS_FACTOR);
+        let of_entries = factor(IMPORTED_ENTRIES_FACTOR);
         let (entries, entry_bytes) = if level >= Level::Lifetimes {
-            (ENTRIES_MAX, ENTRIES_BYTES)
+            (ENTRIES_MAX * of_entries, ENTRIES_BYTES * of_entries)
         } else {
             EARLIER_ENTRIES
         };
@@ -414,8 +420,8 @@ impl Decider<'_> {
             } else {
                 0
             },
-            values: SIBLINGS_MAX,
-            bytes: SIBLINGS_BYTES,
+            values: SIBLINGS_MAX * of_siblings,
+            bytes: SIBLINGS_BYTES * of_siblings,
             now: now.unwrap_or(0),
             has_intervals: level >= Level::Lifetimes,
         })

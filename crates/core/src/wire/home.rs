@@ -87,6 +87,7 @@ impl HomeCall {
                 (call.tag, call.ttl_ms) = (clock.tag, it.ttl_ms);
                 let mut write = DecideRequest::new(it.op, clock, it.request.unwrap_or_default());
                 (write.terms.condition, write.takes_excerpt) = (it.condition, it.accepts_excerpt);
+                write.terms.restores = it.restores;
                 write.remember = it.remember.then_some(Reason::Keyed);
                 (it.key, Action::Decide(write.into()))
             }
@@ -133,6 +134,7 @@ impl HomeCall {
             remember: write.remember.is_some(),
             accepts_excerpt: write.takes_excerpt,
             lock: None,
+            restores: write.terms.restores,
         };
         Some((HomeRequest::Write(operation.into()), trace?))
     }

@@ -82,6 +82,8 @@ pub struct WriteConditions {
     pub expired_by: Option<u64>,
     /// For a call of a transaction.
     pub lock: Option<Box<LockCall>>,
+    /// Whether the wider limits of an import apply. Earlier releases ignore it.
+    pub restores: bool,
 }
 
 impl WriteOp {

@@ -205,6 +205,7 @@ fn write_request_to_decide(mut map: MapWriter<'_>, write: &DecideRequest) {
         PriorRead::Merged(state) => map.bytes("merged", Some(encode_state(state))),
     }
     map.flag("excerpt", write.takes_excerpt);
+    map.flag("restores", write.terms.restores);
 }
 
 fn read_request_to_decide(input: &mut Unpacker<'_>, message: &Bytes) -> Decoded<DecideRequest> {
@@ -238,6 +239,7 @@ fn read_request_to_decide(input: &mut Unpacker<'_>, message: &Bytes) -> Decoded<
             }
             b"compared" => read = PriorRead::Compared(decode_context(input.bytes()?)?),
             b"excerpt" => takes_excerpt = input.flag()?,
+            b"restores" => terms.restores = input.flag()?,
             _ => input.skip()?,
         }
         Decoded::Ok(())

@@ -203,6 +203,7 @@ fn home_calls(frozen: &mut Frozen) {
         remember: has_options,
         accepts_excerpt: has_options,
         lock: None,
+        restores: false,
     };
     let requests = [
         HomeRequest::Read(key(), Wanted::Entries(vec!["a".into()])),

@@ -34,6 +34,8 @@ pub struct WriteOperation {
     pub accepts_excerpt: bool,
     /// Makes it the call of a transaction.
     pub lock: Option<Box<LockCall>>,
+    /// Whether it restores an exported record, which merges may have taken beyond the limits.
+    pub restores: bool,
 }
 
 impl WriteOperation {
@@ -49,6 +51,7 @@ impl WriteOperation {
             request: None,
             remember: true,
             lock: None,
+            restores: false,
         }
     }
 
@@ -226,6 +229,7 @@ impl WriteOperation {
         write.exact = matches!(self.condition, Condition::Exactly(_)) && self.op.change().is_none();
         write.terms.condition = self.condition.clone();
         write.terms.lock.clone_from(&self.lock);
+        write.terms.restores = self.restores;
         write.remember = self.is_remembered().then_some(Reason::Keyed);
         (write.read, write.takes_excerpt) = (read, self.takes_excerpt());
         write
