@@ -124,6 +124,9 @@ impl Args {
             "{} {scope}{names}",
             counted(keys.len(), "key")
         )?;
+        if let Some(restriction) = &pages.restriction {
+            writeln!(streams.stderr, "{restriction}")?;
+        }
         if self.yes || keys.is_empty() {
             return Ok(keys);
         }

@@ -21,8 +21,8 @@ use self::live_commands::LiveCommands;
 use super::endpoints::{AuthorityArgs, TimeoutArgs, seconds};
 use super::failure::CliError;
 use super::health::connectable;
+use super::import::redis_access::{RedisAccess, RedisCertificateArgs};
 use super::import::redis_source::{monitor, survey};
-use super::import::redis_url::RedisUrl;
 use crate::client::connection::{Broken, Connection, write_request};
 use crate::client::response::header;
 use crate::client::{Client, HTTPS, Request};
@@ -59,6 +59,8 @@ pub(super) struct Args {
     #[arg(long, requires = "from")]
     all_keys: bool,
     #[command(flatten)]
+    certificate: RedisCertificateArgs,
+    #[command(flatten)]
     authority: AuthorityArgs,
     #[command(flatten)]
     timeout: TimeoutArgs,
@@ -85,28 +87,19 @@ pub(super) async fn run(args: Args, streams: &mut Streams<'_>) -> Result<(), Cli
 }
 
 async fn check_redis(url: &str, args: &Args) -> Result<(Vec<String>, Vec<Finding>), CliError> {
-    let url = RedisUrl::given(url).map_err(CliError::Usage)?;
-    let tls = url
-        .is_encrypted
-        .then(|| args.authority.trusted())
-        .transpose()?;
-    let (tls, patience) = (tls.as_ref(), args.timeout.timeout);
-    let failed = |source| CliError::Redis {
-        address: url.address.clone(),
-        source,
-    };
+    let redis = RedisAccess::new(url, &args.certificate, &args.authority, args.timeout)?;
     let (mut interrupt, mut live) = (signal(SignalKind::interrupt())?, None);
     if let Some(time) = args.watch {
         let live = live.insert(LiveCommands::default());
         let end = async {
             let _interrupted_or_over = timeout(time, interrupt.recv()).await;
         };
-        monitor(&url, tls, patience, end, |line| live.take(line))
+        monitor(&redis, end, |line| live.take(line))
             .await
-            .map_err(failed)?;
+            .map_err(redis.failed())?;
     }
     let found = tokio::select! {
-        found = survey(&url, tls, patience, args.all_keys) => found.map_err(failed)?,
+        found = survey(&redis, args.all_keys) => found.map_err(redis.failed())?,
         _ = interrupt.recv() => return Err(CliError::Interrupted),
     };
     Ok(redis_move::judge(&found, live.as_ref()))
@@ -269,20 +262,15 @@ fn disk(data_dir: &Path) -> Vec<Finding> {
 /// The mean time of a small write with its sync.
 fn sync_time(folder: &Path) -> io::Result<Duration> {
     let path = folder.join(format!(".quorate-doctor-{}", std::process::id()));
-    let written = || {
-        let mut file = File::create_new(&path)?;
-        let begun = monotonic();
-        for _ in 0..SYNCS {
-            file.write_all(&[0; 4096])?;
-            file.sync_data()?;
-        }
-        Ok(begun.elapsed() / SYNCS)
-    };
-    let time = written();
-    if time.is_ok() {
-        fs::remove_file(&path)?;
+    let mut file = File::create_new(&path)?;
+    // A failed write must not leave a foreign file in the data directory.
+    fs::remove_file(&path)?;
+    let begun = monotonic();
+    for _ in 0..SYNCS {
+        file.write_all(&[0; 4096])?;
+        file.sync_data()?;
     }
-    time
+    Ok(begun.elapsed() / SYNCS)
 }
 
 async fn reachable(what: &str, address: &str) -> Finding {

@@ -11,6 +11,7 @@ use super::backup::manifest::BackupDirectory;
 use super::endpoints::EndpointArgs;
 use super::failure::CliError;
 use super::import::mirror::{self, MirrorPlan, MoveDirection};
+use super::import::redis_access::{RedisAccess, RedisCertificateArgs};
 use super::pages::{RangeArgs, shown};
 use super::records::{QuorumArgs, one_line};
 use crate::terminal::{Progress, Streams, line, printable};
@@ -61,6 +62,8 @@ struct RedisTargetArgs {
     /// Copy although Redis has keys: replace them, and delete those that Quorate lacks
     #[arg(long, requires = "to", conflicts_with_all = OF_LINES)]
     overwrite: bool,
+    #[command(flatten)]
+    certificate: RedisCertificateArgs,
 }
 
 /// The destination of the lines.
@@ -70,6 +73,8 @@ struct ExportOutput<'a, 'b> {
     streams: &'a mut Streams<'b>,
     progress: Progress,
     records: usize,
+    /// Whether a map has lost concurrent values of a field.
+    has_field_conflict: bool,
 }
 
 /// Exports every record that exists during the whole export, or every record of a backup.
@@ -81,7 +86,9 @@ pub(super) async fn run(mut args: Args, streams: &mut Streams<'_>) -> Result<(),
             overwrites: args.redis.overwrite,
             at_once: COPIED_AT_ONCE,
         };
-        return mirror::run(plan, url, &args.range.at, args.range.quorum, streams.stderr).await;
+        let at = &args.range.at;
+        let redis = RedisAccess::new(url, &args.redis.certificate, &at.authority, at.timeout)?;
+        return mirror::run(plan, redis, at, args.range.quorum, streams.stderr).await;
     }
     let backup = args.backup.as_deref().map(BackupDirectory::open);
     let backup = backup.transpose()?;
@@ -140,12 +147,18 @@ async fn from_cluster(
         for record in &records {
             if !exact || record.key.bytes().as_deref() == Some(range.prefix.as_bytes()) {
                 out.write(&ExportLine::new(record.key.clone(), record.values()))?;
+                if record.conflicts.is_some() {
+                    out.warn_of_field_conflict(&record.key)?;
+                }
             }
         }
         if exact && !records.is_empty() {
             break;
         }
         out.show_progress(pages.percent())?;
+    }
+    if let Some(restriction) = &pages.restriction {
+        out.warn(restriction)?;
     }
     if pages.was_time_unknown {
         out.warn(
@@ -170,6 +183,7 @@ impl<'a, 'b> ExportOutput<'a, 'b> {
             streams,
             progress: Progress::begin(),
             records: 0,
+            has_field_conflict: false,
         }
     }
 
@@ -191,6 +205,18 @@ impl<'a, 'b> ExportOutput<'a, 'b> {
     fn warn(&mut self, text: &str) -> io::Result<()> {
         self.progress.end(self.streams.stderr)?;
         writeln!(self.streams.stderr, "{text}")
+    }
+
+    /// Warns only for the first such key.
+    fn warn_of_field_conflict(&mut self, key: &KeyName) -> io::Result<()> {
+        if std::mem::replace(&mut self.has_field_conflict, true) {
+            return Ok(());
+        }
+        self.warn(&format!(
+            "warning: {}, and maybe later keys: a field of the map has concurrent values, and only \
+             the latest is exported",
+            shown(key)
+        ))
     }
 
     fn sync(&mut self) -> io::Result<()> {

@@ -103,6 +103,9 @@ pub(super) enum CliError {
     /// A move from or to Redis has failed, and a retry would not help.
     #[error("{0}")]
     Move(String),
+    /// A move has ended because it would have destroyed data. The text says how to go on.
+    #[error("{0}")]
+    MoveUnsafe(String),
     #[error("Redis has flushed or swapped a database, or reset its statistics")]
     Flushed,
     #[error("cannot read from Redis at {address}: {source}")]
@@ -199,6 +202,7 @@ impl CliError {
             | Self::ImportStopped { .. }
             | Self::CopyStopped(_)
             | Self::Move(_)
+            | Self::MoveUnsafe(_)
             | Self::Flushed
             | Self::WrongType { .. }
             | Self::Redis { .. }

@@ -8,16 +8,17 @@ mod input;
 mod json;
 pub(super) mod mirror;
 mod oddities;
+mod parts;
+pub(super) mod redis_access;
 pub(super) mod redis_health;
 mod redis_key;
 pub(super) mod redis_source;
-pub(super) mod redis_url;
+mod redis_url;
 mod repeats;
 mod sheet;
 mod stores;
 mod table;
 
-use std::cmp::Reverse;
 use std::io::{self, Write};
 use std::num::NonZeroUsize;
 use std::path::PathBuf;
@@ -33,15 +34,16 @@ use self::converted::RecordOptions;
 use self::format::FileFormat;
 use self::input::{Chunk, Cutting, ImportInput, Numbered};
 use self::mirror::{MirrorPlan, MoveDirection};
+use self::parts::send_in_parts;
+use self::redis_access::{RedisAccess, RedisCertificateArgs};
 use self::repeats::{EarlierLines, Repeat};
 use super::endpoints::{EndpointArgs, RetryingClient, positive};
 use super::failure::{AnswerExt, CliError};
 use super::records::{QuorumArgs, idempotency_key};
 use crate::client::Request;
-use crate::clock::Stamp;
-use crate::limits::{IMPORT_AT_ONCE, IMPORT_BYTES, Limits};
+use crate::limits::{IMPORT_AT_ONCE, Limits};
 use crate::terminal::{Progress, Streams, printable};
-use crate::wire::export::{BadLine, Existing, ExportLine, FailedLine, ImportReport};
+use crate::wire::export::{Existing, ImportReport};
 
 /// A line that fails with one of these codes is sent again.
 const TRANSIENT: [&str; 4] = [
@@ -59,8 +61,8 @@ const PREVIEW_RECORDS: usize = 3;
 const PREVIEW_CHARS: usize = 300;
 
 const FROM_HELP: &str = "Copy the keys of a running Redis instead: \
-    redis://[USER:PASSWORD@]HOST[:PORT][/DATABASE], or rediss:// for TLS. The password may be in \
-    REDISCLI_AUTH";
+    redis://[USER:PASSWORD@]HOST[:PORT][/DATABASE], or rediss:// for TLS; valkey:// and valkeys:// \
+    mean the same. The password may be in REDISCLI_AUTH";
 
 /// The arguments of `import`.
 #[derive(Debug, clap::Args)]
@@ -77,6 +79,8 @@ pub(super) struct Args {
     /// Follow although Quorate has Redis keys: replace them, and delete those that Redis lacks
     #[arg(long, requires = "follow", conflicts_with_all = ["file", "dry_run", "existing"])]
     overwrite: bool,
+    #[command(flatten)]
+    certificate: RedisCertificateArgs,
     /// The format of the file [default: recognised by its content]
     #[arg(long, value_enum, conflicts_with = "from")]
     format: Option<FileFormat>,
@@ -104,6 +108,31 @@ pub(super) struct Args {
 struct ImportMode {
     existing: Existing,
     is_dry_run: bool,
+    /// Whether the line is a further part of a record.
+    is_continued: bool,
+}
+
+impl ImportMode {
+    const fn new(existing: Existing, is_dry_run: bool) -> Self {
+        Self {
+            existing,
+            is_dry_run,
+            is_continued: false,
+        }
+    }
+
+    fn path(self) -> String {
+        let mut path = format!("/v1/?import={:?}", self.existing).to_lowercase();
+        path.extend(self.is_dry_run.then_some("&dry_run=true"));
+        path.extend(self.is_continued.then_some("&continued=true"));
+        path
+    }
+}
+
+impl Args {
+    fn redis(&self, url: &str) -> Result<RedisAccess, CliError> {
+        RedisAccess::new(url, &self.certificate, &self.at.authority, self.at.timeout)
+    }
 }
 
 /// Imports once, or follows a Redis.
@@ -117,7 +146,8 @@ pub(super) async fn run(args: Args, streams: &mut Streams<'_>) -> Result<(), Cli
         overwrites: args.overwrite,
         at_once: args.at_once.get(),
     };
-    mirror::run(plan, url, &args.at, QuorumArgs::default(), streams.stderr).await
+    let redis = args.redis(url)?;
+    mirror::run(plan, redis, &args.at, QuorumArgs::default(), streams.stderr).await
 }
 
 /// Imports all lines, and reports those that fail.
@@ -245,7 +275,7 @@ fn open(
     };
     let (input, usual) = match (&args.from, &args.file) {
         (Some(url), _) => (
-            ImportInput::of_redis(url, &args.at, cutting)?,
+            ImportInput::of_redis(args.redis(url)?, cutting)?,
             Existing::Replace,
         ),
         (None, Some(file)) => (
@@ -258,14 +288,8 @@ fn open(
             ));
         }
     };
-    let (existing, is_dry_run) = (args.existing.unwrap_or(usual), args.dry_run);
-    Ok((
-        input,
-        ImportMode {
-            existing,
-            is_dry_run,
-        },
-    ))
+    let existing = args.existing.unwrap_or(usual);
+    Ok((input, ImportMode::new(existing, args.dry_run)))
 }
 
 /// Sends a chunk. A dry run sends its repeated keys apart, to correct their counts.
@@ -298,70 +322,15 @@ async fn send_chunk(
     Ok(total)
 }
 
-/// Sends a large record, one value at a time.
-async fn send_in_parts(
-    client: &mut RetryingClient,
-    (number, line): &Numbered,
-    mut mode: ImportMode,
-) -> Result<ImportReport, CliError> {
-    let mut report = ImportReport::default();
-    let mut refuse = |code: &str, message| {
-        let (line, code) = (*number, code.to_owned());
-        report.failed.push(FailedLine {
-            line,
-            code,
-            message,
-        });
-        Vec::new()
-    };
-    let parts = match ExportLine::checked(line).map(|record| split(&record)) {
-        Ok(Some(parts)) if parts.iter().all(|part| part.len() <= IMPORT_BYTES) => parts,
-        Ok(_) => refuse(
-            "value_too_large",
-            "not a record with values of at most 1 MiB, or sets and maps of at most 8 MiB"
-                .to_owned(),
-        ),
-        Err(why @ BadLine::UnknownField(_)) => refuse("field_unknown", why.to_string()),
-        Err(why) => refuse("body_invalid", format!("invalid record: {why}")),
-    };
-    let existing = mode.existing;
-    for part in parts {
-        let sent = send(client, vec![&(*number, part)], mode).await?;
-        let was_written = report.created + report.replaced + report.merged > 0;
-        if !was_written || !sent.failed.is_empty() {
-            report = sent;
-        }
-        if !report.failed.is_empty() || existing == Existing::Keep && report.created == 0 {
-            break;
-        }
-        mode.existing = Existing::Merge;
-    }
-    Ok(report)
-}
-
-/// Splits a record into one line for each value. The value that expires last comes first, because
-/// its result decides whether the others are sent.
-fn split(record: &ExportLine<'_>) -> Option<Vec<Vec<u8>>> {
-    let mut values = record.values();
-    values.sort_by_key(|one| {
-        one.expires
-            .as_deref()
-            .map(|end| Reverse(end.parse::<Stamp>().ok()))
-    });
-    let alone = |value| serde_json::to_vec(&ExportLine::new(record.key.clone(), vec![value])).ok();
-    values.into_iter().map(alone).collect()
-}
-
 /// Sends lines. Lines with transient errors are retried as long as some succeed.
 async fn send(
     client: &mut RetryingClient,
     mut lines: Vec<&Numbered>,
-    mode: ImportMode,
+    mut mode: ImportMode,
 ) -> Result<ImportReport, CliError> {
-    let dry_run = if mode.is_dry_run { "&dry_run=true" } else { "" };
     let mut request = Request {
         method: "POST",
-        path: format!("/v1/?import={:?}{dry_run}", mode.existing).to_lowercase(),
+        path: mode.path(),
         fields: idempotency_key()?,
         body: None,
     };
@@ -373,6 +342,12 @@ async fn send(
         let mut report: ImportReport = match answer.status {
             200 => serde_json::from_slice(&answer.body)?,
             405 => return Err(CliError::NodeTooOld),
+            // An older node merges the part within its usual limits.
+            400 if mode.is_continued && answer.code() == "parameter_unknown" => {
+                mode.is_continued = false;
+                request.path = mode.path();
+                continue;
+            }
             400 if mode.is_dry_run && answer.code() == "parameter_unknown" => {
                 return Err(CliError::NodeTooOld);
             }

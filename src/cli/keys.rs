@@ -97,6 +97,9 @@ pub(super) async fn run(args: Args, streams: &mut Streams<'_>) -> Result<(), Cli
         )?;
     }
     ended?;
+    if let Some(restriction) = &pages.restriction {
+        writeln!(streams.stderr, "{restriction}")?;
+    }
     args.end(found, streams)
 }
 

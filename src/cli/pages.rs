@@ -41,6 +41,8 @@ pub(super) struct Pages {
     time_parameter: Option<&'static str>,
     /// Whether a node has done so. Its page may have values that have expired.
     pub(super) was_time_unknown: bool,
+    /// Names the prefixes that were listed, if the token may not read the whole range.
+    pub(super) restriction: Option<String>,
 }
 
 #[derive(Deserialize)]
@@ -50,6 +52,7 @@ struct ListBody<T> {
     estimate: Option<u64>,
     #[serde(default)]
     time_unknown: bool,
+    within: Option<Vec<KeyName>>,
 }
 
 impl RangeArgs {
@@ -77,6 +80,7 @@ impl RangeArgs {
             is_estimated: false,
             time_parameter: with_values.then_some("&time=optional"),
             was_time_unknown: false,
+            restriction: None,
         })
     }
 }
@@ -118,6 +122,14 @@ impl Pages {
         let body: ListBody<T> = serde_json::from_slice(&page.body)?;
         (self.is_over, self.after) = (body.next.is_none(), body.next);
         self.was_time_unknown |= body.time_unknown;
+        if let Some(prefixes) = body.within {
+            let quoted = |prefix: &KeyName| format!("\"{}\"", shown(prefix));
+            let prefixes: Vec<String> = prefixes.iter().map(quoted).collect();
+            self.restriction = Some(format!(
+                "this covers only the keys under {}, since the token may not read others",
+                prefixes.join(", ")
+            ));
+        }
         let total = body.estimate.map(|left| self.listed + left);
         self.estimate = self.estimate.or(total);
         self.listed += body.keys.len() as u64;

@@ -155,6 +155,7 @@ impl ClientApi {
     ) -> Result<HttpResponse, ApiError> {
         list.without_time = list.without_time && self.node.time().now().is_none();
         let (with_prefixes, without_time) = (!list.range.delimiter.is_empty(), list.without_time);
+        let within = listing::restriction(&list);
         let page = self.node.list(list).await;
         // None of the failures of a list shows a clock.
         let page = page.map_err(|failure| self.refusal(failure, true, |_| String::new()))?;
@@ -163,6 +164,9 @@ impl ClientApi {
             listing::shown(&page, with_prefixes, &clocks)
         })
         .await;
+        if let Some(within) = within {
+            body = body.with("within", within);
+        }
         if without_time {
             body = body.with("time_unknown", true);
         }

@@ -119,6 +119,12 @@ pub(super) fn parse(request: &HttpRequest) -> Result<List, ApiError> {
     Ok(list)
 }
 
+/// The prefixes that a list covers, if its token may not read all keys that it asks for.
+pub(super) fn restriction(list: &List) -> Option<Value> {
+    let is_whole = list.within.contains(&list.range.prefix);
+    (!is_whole).then(|| list.within.iter().map(|prefix| name(prefix)).collect())
+}
+
 /// Formats a page. It includes prefixes only if the client asked for them.
 pub(super) fn shown(page: &ListAnswer, with_prefixes: bool, clocks: &ClockCodec) -> Object {
     let keys = page.keys.iter().map(|listed| entry(listed, clocks));

@@ -24,7 +24,7 @@ use crate::wire::backup::StoredItem;
 use crate::wire::export::{ExportLine, KeyName, LineValue};
 use crate::wire::record::decode_record;
 use crate::wire::state::decode_state;
-use crate::wire::value::json;
+use crate::wire::value::{conflicts, json};
 
 /// The progress is offered for display after this many keys.
 const PROGRESS_KEYS: usize = 1000;
@@ -161,6 +161,9 @@ fn write_state(
     let values = state.values();
     if values.is_empty() {
         return Ok(());
+    }
+    if conflicts(&state.entries).is_some() {
+        out.warn_of_field_conflict(&key)?;
     }
     let texts: Vec<Bytes> = values.iter().map(|value| json(value.shape)).collect();
     let values = values.iter().zip(&texts).map(|(value, text)| {

@@ -12,10 +12,10 @@ use tokio::sync::{mpsc, watch};
 use super::converted::{RecordOptions, quoted};
 use super::format::{FileFormat, Recognised, recognise};
 use super::oddities::Oddities;
+use super::redis_access::RedisAccess;
 use super::redis_source::{RedisSource, RedisTally};
-use super::redis_url::RedisUrl;
+use super::redis_url::is_encrypted;
 use super::repeats::Repeat;
-use crate::cli::endpoints::EndpointArgs;
 use crate::cli::failure::CliError;
 use crate::limits::Limits;
 use crate::text::{counted, without_mark};
@@ -81,8 +81,7 @@ impl ImportInput {
         cutting: Cutting,
         stderr: &mut dyn Write,
     ) -> Result<Self, CliError> {
-        let text = path.to_string_lossy().to_ascii_lowercase();
-        if text.starts_with("redis://") || text.starts_with("rediss://") {
+        if is_encrypted(&path.to_string_lossy()).is_some() {
             return Err(CliError::Usage(
                 "to import from Redis, put --from before the URL",
             ));
@@ -125,22 +124,13 @@ impl ImportInput {
         }
     }
 
-    /// Reads the Redis at this URL.
-    pub(super) fn of_redis(
-        url: &str,
-        at: &EndpointArgs,
-        cutting: Cutting,
-    ) -> Result<Self, CliError> {
-        let url = RedisUrl::given(url).map_err(CliError::Usage)?;
-        let tls = url
-            .is_encrypted
-            .then(|| at.authority.trusted())
-            .transpose()?;
-        let (address, patience) = (url.address.clone(), at.timeout.timeout);
+    /// Reads a Redis.
+    pub(super) fn of_redis(access: RedisAccess, cutting: Cutting) -> Result<Self, CliError> {
+        let address = access.url.address.clone();
         let (counting, tally) = watch::channel(RedisTally::default());
         Self::start(InputOrigin::Redis { address, tally }, cutting, move || {
             let runtime = Builder::new_current_thread().enable_all().build()?;
-            let source = RedisSource::open(&url, tls.as_ref(), patience, counting);
+            let source = RedisSource::open(&access, counting);
             let mut source = runtime.block_on(source)?;
             let batches =
                 std::iter::from_fn(move || runtime.block_on(source.next_lines()).transpose());

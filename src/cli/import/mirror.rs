@@ -2,16 +2,18 @@
 //!
 //! The first pass compares every key of both sides. Each later pass compares the keys that have
 //! changed in the source since the previous one began. Only states are copied, so a repetition does
-//! no harm, and the remedy for every failure is to begin again.
+//! no harm, and the remedy for a failure is to begin again. That would destroy data if a program has
+//! written to the target, or the source has lost keys, so the copy then ends instead.
 
 mod cluster_side;
 mod holding;
 mod lane;
 mod redis_side;
 
-use std::cell::Cell;
+use std::cell::{Cell, OnceCell};
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::io::{self, Write};
+use std::rc::Rc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -21,7 +23,8 @@ use tokio::time::{Instant, sleep, sleep_until};
 use self::cluster_side::ClusterListing;
 use self::holding::MovedKey;
 use self::lane::MirrorLane;
-use self::redis_side::{RedisAccess, RedisObserver};
+use self::redis_side::RedisObserver;
+use super::redis_access::RedisAccess;
 use crate::cli::endpoints::EndpointArgs;
 use crate::cli::failure::CliError;
 use crate::cli::pages::RangeArgs;
@@ -29,6 +32,7 @@ use crate::cli::records::{Mode, QuorumArgs};
 use crate::limits::IMPORT_AT_ONCE;
 use crate::terminal::Progress;
 use crate::text::counted;
+use crate::wire::clock::Hex64;
 
 /// The pause between two passes.
 const PASS_PAUSE: Duration = Duration::from_millis(100);
@@ -51,7 +55,7 @@ pub(in crate::cli) enum MoveDirection {
 pub(in crate::cli) struct MirrorPlan {
     pub(in crate::cli) direction: MoveDirection,
     pub(in crate::cli) follows: bool,
-    /// Whether the target may have keys at the start.
+    /// Whether the target may have keys that the source lacks, which are then deleted.
     pub(in crate::cli) overwrites: bool,
     /// The number of keys that are compared concurrently.
     pub(in crate::cli) at_once: usize,
@@ -78,6 +82,12 @@ struct KeyMirror<'a> {
     problems: BTreeMap<MovedKey, String>,
     /// The digests of the keys that the target may have if no program writes to it.
     expected: HashSet<u64>,
+    /// The history of the Redis whose keys were compared. Another one may have lost some.
+    history: Option<String>,
+    /// The id of the cluster whose keys were compared.
+    cluster: Rc<OnceCell<Hex64>>,
+    /// Says which keys are compared, if the token may not read all.
+    restriction: Option<String>,
     writes: usize,
     failures: u32,
     progress: Progress,
@@ -108,17 +118,14 @@ impl MoveDirection {
 /// Succeeds only if every key is equal at the end.
 pub(in crate::cli) async fn run(
     plan: MirrorPlan,
-    url: &str,
+    redis: RedisAccess,
     at: &EndpointArgs,
     mut quorum: QuorumArgs,
     stderr: &mut dyn Write,
 ) -> Result<(), CliError> {
     // A fallback would report a key as absent that its owners have.
     quorum.mode = Some(Mode::Strict);
-    let (redis, stage) = (
-        RedisAccess::new(url, at)?,
-        &Cell::new(MirrorStage::Checking),
-    );
+    let stage = &Cell::new(MirrorStage::Checking);
     let database = redis.url.database.map(|number| format!("{number}/"));
     let prefix = format!("redis/{}", database.unwrap_or_default());
     let mut mirror = KeyMirror {
@@ -132,6 +139,9 @@ pub(in crate::cli) async fn run(
         stage,
         problems: BTreeMap::new(),
         expected: HashSet::new(),
+        history: None,
+        cluster: Rc::default(),
+        restriction: None,
         writes: 0,
         failures: 0,
         progress: Progress::begin(),
@@ -193,9 +203,16 @@ impl KeyMirror<'_> {
         let mut attempt = self.open().await?;
         self.problems.clear();
         self.pass(&mut attempt, began).await?;
+        self.history = Some(attempt.observer.history().to_owned());
+        for lane in &mut attempt.lanes {
+            lane.keeps_values = false;
+        }
         if self.plan.follows {
             self.catch_up(&mut attempt).await?;
             self.follow(&mut attempt).await?;
+        }
+        for lane in &mut attempt.lanes {
+            lane.cluster.check_cluster().await?;
         }
         Ok(())
     }
@@ -205,8 +222,8 @@ impl KeyMirror<'_> {
         let MirrorPlan {
             direction,
             follows,
-            overwrites,
             at_once,
+            ..
         } = self.plan;
         let observer = RedisObserver::open(&self.redis, direction).await?;
         let mut listing = ClusterListing::new(follows && direction == MoveDirection::ToRedis);
@@ -216,31 +233,17 @@ impl KeyMirror<'_> {
             MoveDirection::FromRedis => (in_redis, in_cluster),
             MoveDirection::ToRedis => (in_cluster, in_redis),
         };
+        self.check_target(&in_target)?;
         if self.stage.get() == MirrorStage::Checking {
-            if let Some(key) = in_target.first().filter(|_| !overwrites) {
-                let ((source, target), keys) = (direction.names(), counted(in_target.len(), "key"));
-                return Err(CliError::Move(format!(
-                    "{target} already has {keys}, such as {key}, so nothing was copied: add \
-                     --overwrite to replace them, and to delete those that {source} lacks"
-                )));
-            }
             self.stage.set(MirrorStage::Copying);
-        } else if direction == MoveDirection::FromRedis
-            && let Some(key) = in_target
-                .iter()
-                .find(|key| !self.expected.contains(&key.digest()))
-        {
-            // Otherwise a flush of the old Redis after a switch would empty the cluster.
-            return Err(CliError::Move(format!(
-                "a program has written {key} to Quorate, so following has ended. If the programs \
-                 have switched already, do not import again"
-            )));
+            self.history = Some(observer.history().to_owned());
         }
+        self.restriction = listing.restriction.take();
         self.expected.extend(in_target.iter().map(MovedKey::digest));
         due.append(&mut in_target);
         let mut lanes = Vec::new();
         for number in 0..at_once.div_ceil(IMPORT_AT_ONCE) {
-            lanes.push(MirrorLane::open(self, number).await?);
+            lanes.push(MirrorLane::open(self, number, observer.history()).await?);
         }
         Ok(MirrorAttempt {
             observer,
@@ -249,6 +252,30 @@ impl KeyMirror<'_> {
             due,
             current_at: None,
         })
+    }
+
+    /// Refuses a target with keys that this command has not copied, since it would delete them.
+    fn check_target(&self, keys: &BTreeSet<MovedKey>) -> Result<(), CliError> {
+        let (source, target) = self.plan.direction.names();
+        let is_start = self.stage.get() == MirrorStage::Checking;
+        // Even with `--overwrite`, a flush of the old Redis after a switch must not empty the cluster.
+        let may_delete =
+            self.plan.overwrites && (is_start || self.plan.direction == MoveDirection::ToRedis);
+        let is_foreign = |key: &&MovedKey| !may_delete && !self.expected.contains(&key.digest());
+        match keys.iter().find(is_foreign) {
+            None => Ok(()),
+            Some(key) if is_start => Err(CliError::Move(format!(
+                "{target} already has {}, such as {key}, so nothing was copied: add --overwrite to \
+                 replace them, and to delete those that {source} lacks",
+                counted(keys.len(), "key")
+            ))),
+            Some(key) => Err(CliError::MoveUnsafe(format!(
+                "a program has written {key} to {target}, so following has ended. If the programs \
+                 have switched already, do not copy again. Otherwise do not switch: stop that \
+                 program, and run this command again with --overwrite, which deletes the keys that \
+                 {source} lacks"
+            ))),
+        }
     }
 
     async fn catch_up(&mut self, attempt: &mut MirrorAttempt) -> Result<(), CliError> {
@@ -377,13 +404,22 @@ impl KeyMirror<'_> {
     }
 
     fn report(&mut self, ended: Result<(), CliError>) -> Result<(), CliError> {
-        let (_, target) = self.plan.direction.names();
+        let (source, target) = self.plan.direction.names();
         self.name_problems()?;
-        if ended.is_err() && self.stage.get() != MirrorStage::Checking {
-            self.say("the copy is incomplete, so do not switch; a new run needs --overwrite")?;
+        let needs_advice = !matches!(ended, Ok(()) | Err(CliError::MoveUnsafe(_)));
+        if needs_advice && self.stage.get() != MirrorStage::Checking {
+            self.say(&format!(
+                "the copy is incomplete, so do not switch; a new run needs --overwrite, which \
+                 deletes the keys that {source} lacks"
+            ))?;
         }
         ended?;
         self.say(&format!("{} to {target}", counted(self.writes, "write")))?;
+        let mut keys = "all keys";
+        if let Some(restriction) = self.restriction.take() {
+            self.say(&restriction)?;
+            keys = "those keys";
+        }
         if let unequal @ 1.. = self.problems.len() {
             return Err(CliError::Move(format!(
                 "{} skipped or different, as named above. All others are copied: switch only if the \
@@ -392,9 +428,9 @@ impl KeyMirror<'_> {
             )));
         }
         Ok(self.say(&if self.plan.follows {
-            format!("all keys are equal, and following has ended: it is safe to switch to {target}")
+            format!("{keys} are equal, and following has ended: it is safe to switch to {target}")
         } else {
-            "all keys are copied, except for changes during the export".to_owned()
+            format!("{keys} are copied, except for changes during the export")
         })?)
     }
 

@@ -74,6 +74,16 @@ pub(super) fn field_lifetimes(info: &str, only: Option<u8>) -> Option<&'static s
     (counts.any(|(_, count)| !count.starts_with('0'))).then_some(FIELD_LIFETIMES)
 }
 
+/// The lines of `INFO` that change whenever the server may have lost data: in a restart, and when a
+/// replica follows a primary that has restarted.
+pub(super) fn history(info: &str) -> String {
+    let is_replica = info.lines().any(|line| line == "role:slave");
+    let lines = info.lines().filter(|line| {
+        line.starts_with("run_id:") || is_replica && line.starts_with("master_replid:")
+    });
+    lines.collect()
+}
+
 /// The number after this start of a line of `INFO`, such as `evicted_keys:`; 0 without such a line.
 pub(in crate::cli) fn figure(info: &str, start: &str) -> u64 {
     let rest = info.lines().find_map(|line| line.strip_prefix(start));

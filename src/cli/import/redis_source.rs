@@ -5,16 +5,17 @@ mod survey;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io::{self, Write};
-use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use rustls::ClientConfig;
 use tokio::sync::watch;
 use tokio::time::timeout;
 
 pub(in crate::cli) use self::survey::{RedisSurvey, monitor, survey};
-use super::redis_health::{advice, check_hello, check_info, database_sizes, field_lifetimes};
+use super::redis_access::RedisAccess;
+use super::redis_health::{
+    advice, check_hello, check_info, database_sizes, field_lifetimes, history,
+};
 use super::redis_key::{CopiedKey, CopiedValue};
 use super::redis_url::RedisUrl;
 use crate::client::redis::{RedisClient, RedisValue};
@@ -64,6 +65,8 @@ pub(super) struct RedisSource {
     cursor: Option<Bytes>,
     /// `PEXPIRETIME` came with Redis 7.0. Unlike `PTTL`, it gives the same end in every run.
     pub(super) has_expiretime: bool,
+    /// The server's [`history`] when the connection was opened.
+    pub(super) history: String,
     selected: u32,
     /// The keys of the last step that were left out, each with the reason.
     pub(super) skipped: BTreeMap<Bytes, String>,
@@ -89,17 +92,23 @@ impl RedisTally {
 impl RedisSource {
     /// Connects, logs in, and finds the databases that have keys.
     pub(super) async fn open(
-        url: &RedisUrl,
-        tls: Option<&Arc<ClientConfig>>,
-        patience: Duration,
+        access: &RedisAccess,
         tally: watch::Sender<RedisTally>,
     ) -> io::Result<Self> {
+        let opened = Self::log_in(access, tally).await;
+        opened.map_err(|why| access.explained(why))
+    }
+
+    async fn log_in(access: &RedisAccess, tally: watch::Sender<RedisTally>) -> io::Result<Self> {
+        let url = &access.url;
+        let connecting = RedisClient::connect(&url.address, access.tls.as_ref());
         let mut source = Self {
-            client: in_time(patience, RedisClient::connect(&url.address, tls)).await?,
-            patience,
+            client: in_time(access.patience, connecting).await?,
+            patience: access.patience,
             databases: url.database.into_iter().collect(),
             cursor: None,
             has_expiretime: false,
+            history: String::new(),
             selected: 0,
             skipped: BTreeMap::new(),
             tally,
@@ -160,6 +169,7 @@ impl RedisSource {
 
     /// Notes the databases to read, and what a copy will lack.
     fn note_info(&mut self, info: &str, only: Option<u8>) {
+        self.history = history(info);
         self.tally.send_modify(|tally| {
             let is_cluster = info.contains("cluster_enabled:1");
             tally.notes.extend(is_cluster.then_some(ONE_SHARD));

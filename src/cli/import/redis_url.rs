@@ -7,15 +7,24 @@ use crate::config::is_host_port;
 use crate::resp::database::DATABASES;
 use crate::text::percent_decoded;
 
-const FORM: &str = "the URL must have the form redis://[USER:PASSWORD@]HOST[:PORT][/DATABASE], or rediss:// for TLS";
+const FORM: &str = "the URL must have the form redis://[USER:PASSWORD@]HOST[:PORT][/DATABASE], or rediss:// for TLS; valkey:// and valkeys:// mean the same";
+
+/// Whether the text begins with the scheme of a URL with TLS; `None` for any other scheme.
+pub(super) fn is_encrypted(text: &str) -> Option<bool> {
+    match &*text.split_once("://")?.0.to_ascii_lowercase() {
+        "redis" | "valkey" => Some(false),
+        "rediss" | "valkeys" => Some(true),
+        _ => None,
+    }
+}
 
 /// A Redis, and how to log in to it.
 #[derive(Default, PartialEq, Eq)]
 #[cfg_attr(test, derive(Debug))]
-pub(in crate::cli) struct RedisUrl {
+pub(super) struct RedisUrl {
     /// `host:port`.
-    pub(in crate::cli) address: String,
-    pub(in crate::cli) is_encrypted: bool,
+    pub(super) address: String,
+    pub(super) is_encrypted: bool,
     pub(super) user: Option<Vec<u8>>,
     pub(super) password: Option<Vec<u8>>,
     /// `None` stands for all.
@@ -24,7 +33,7 @@ pub(in crate::cli) struct RedisUrl {
 
 impl RedisUrl {
     /// Takes the password from `REDISCLI_AUTH` if the URL has none.
-    pub(in crate::cli) fn given(text: &str) -> Result<Self, &'static str> {
+    pub(super) fn given(text: &str) -> Result<Self, &'static str> {
         let mut url = Self::parse(text)?;
         let variable = env::var_os("REDISCLI_AUTH").filter(|password| !password.is_empty());
         url.password = url.password.or(variable.map(OsStringExt::into_vec));
@@ -32,12 +41,8 @@ impl RedisUrl {
     }
 
     fn parse(text: &str) -> Result<Self, &'static str> {
-        let (scheme, rest) = text.split_once("://").ok_or(FORM)?;
-        let is_encrypted = match &*scheme.to_ascii_lowercase() {
-            "redis" => false,
-            "rediss" => true,
-            _ => return Err(FORM),
-        };
+        let (_, rest) = text.split_once("://").ok_or(FORM)?;
+        let is_encrypted = is_encrypted(text).ok_or(FORM)?;
         let (login, rest) = rest.rsplit_once('@').unwrap_or(("", rest));
         // As for `redis-cli`, a single word is the password.
         let (user, password) = login.split_once(':').unwrap_or(("", login));
@@ -76,13 +81,15 @@ mod tests {
             ("redis://cache", "cache:6379", None, None, None),
             ("REDIS://[::1]/", "[::1]:6379", None, None, None),
             ("rediss://[::1]:7/15", "[::1]:7", None, None, Some(15)),
+            ("valkey://h", "h:6379", None, None, None),
+            ("valkeys://h:7", "h:7", None, None, None),
             ("redis://pw@h/0", "h:6379", None, Some("pw"), Some(0)),
             ("redis://:a/b@c:d@h", "h:6379", None, Some("a/b@c:d"), None),
             ("redis://ada:%25+@h:1", "h:1", Some("ada"), Some("%+"), None),
         ] {
             let url = RedisUrl {
                 address: address.to_owned(),
-                is_encrypted: text.starts_with("rediss"),
+                is_encrypted: text.starts_with("rediss") || text.starts_with("valkeys"),
                 user: user.map(Vec::from),
                 password: password.map(Vec::from),
                 database,

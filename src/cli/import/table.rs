@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use serde_json::json;
 
-use super::converted::{Converted, Unreadable, position, quoted};
+use super::converted::{ChosenColumns, Converted, RecordOptions, Unreadable, position, quoted};
 use super::sheet::{Quoting, Sheet, SheetRow};
 
 /// The number of rows in which to look for the header.
@@ -47,7 +47,7 @@ pub(super) fn convert(
         return Ok(());
     };
     let names: Vec<&str> = table.header.trimmed().collect();
-    let columns = records.options.choose(&names)?;
+    let columns = table.choose(&records.options)?;
     let mut seen = BTreeSet::new();
     let repeated = names
         .iter()
@@ -101,7 +101,7 @@ fn without_declaration(text: &str) -> (&str, Option<u8>) {
 /// The row as a JSON object, in the order of the columns. A column without a name gets its number.
 fn object(names: &[&str], cells: &[&str]) -> String {
     let field = |(number, (name, cell)): (usize, (&&str, &&str))| match *name {
-        "" if cell.is_empty() => None,
+        "" if cell.trim().is_empty() => None,
         "" => Some(format!("\"column {number}\":{}", json!(cell))),
         name => Some(format!("{}:{}", json!(name), json!(cell))),
     };
@@ -157,6 +157,28 @@ impl<'a> HeadedSheet<'a> {
     /// The rows below the header.
     fn rows(&self) -> impl Iterator<Item = SheetRow<'a>> + use<'a> {
         self.sheet.rows().skip(self.at + 1)
+    }
+
+    /// Finds the columns of the key and the value. A column without a name and without content does
+    /// not count, since a delimiter at the end of each line makes one.
+    fn choose(&self, options: &RecordOptions) -> Result<ChosenColumns, Unreadable> {
+        let mut is_used: Vec<bool> = self.header.trimmed().map(|name| !name.is_empty()).collect();
+        if is_used.contains(&false) {
+            for row in self.rows() {
+                for (is_used, cell) in is_used.iter_mut().zip(row.trimmed()) {
+                    *is_used |= !cell.is_empty();
+                }
+            }
+        }
+        let columns = self.header.trimmed().enumerate().zip(is_used);
+        let used = columns.filter_map(|(column, is_used)| is_used.then_some(column));
+        let (places, names): (Vec<usize>, Vec<&str>) = used.unzip();
+        let chosen = options.choose(&names)?;
+        let place = |at: usize| places.get(at).copied().unwrap_or(at);
+        Ok(ChosenColumns {
+            key: place(chosen.key),
+            value: chosen.value.map(place),
+        })
     }
 
     fn has_a_row_per_line(&self) -> bool {

@@ -103,6 +103,9 @@ pub struct ExportLine<'a> {
     /// The expiry time of each value, if any expires.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     expires: Option<Vec<Option<Cow<'a, str>>>>,
+    /// In an entry of a list, the fields of its map that have concurrent values.
+    #[serde(default, borrow, skip_serializing)]
+    pub conflicts: Option<&'a RawValue>,
 }
 
 impl<'a> ExportLine<'a> {
@@ -122,6 +125,7 @@ impl<'a> ExportLine<'a> {
             only_type: types.first().copied().flatten().filter(|_| !is_conflict),
             types: (is_conflict && types.iter().any(Option::is_some)).then_some(types),
             expires: expires.iter().any(Option::is_some).then_some(expires),
+            conflicts: None,
         }
     }
 

@@ -10,6 +10,7 @@ use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls12_signature, verify_t
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
+use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{
     CertificateError, ClientConfig, DigitallySignedStruct, Error, RootCertStore, ServerConfig,
     SignatureScheme,
@@ -52,9 +53,7 @@ pub fn read(flags: [&str; 2], [chain, key]: [&Path; 2]) -> Result<ServerCertific
     let certificates = certificates(of_chain, chain)?;
     let own = certificates.first();
     let own = own.and_then(|own| Certificate::from_der(own).ok());
-    let pem = std::fs::read(key).map_err(|why| refused(&why))?;
-    let private = PrivateKeyDer::from_pem_slice(&pem)
-        .map_err(|_none| refused(&"no private key found: the file must be unencrypted PEM"))?;
+    let private = private_key(of_key, key)?;
     let builder = ServerConfig::builder_with_provider(Arc::new(provider()))
         .with_safe_default_protocol_versions()
         .map_err(|why| refused(&why))?;
@@ -83,6 +82,29 @@ pub fn trusting(flag: &str, authorities: Option<&Path>) -> Result<Arc<ClientConf
     let mut roots = RootCertStore::empty();
     roots.add_parsable_certificates(listed.iter().cloned());
     client(Trusted::Authorities { listed, roots })
+}
+
+/// Adds a certificate chain and its private key to a client configuration.
+pub fn presenting(
+    config: &ClientConfig,
+    [of_chain, of_key]: [&str; 2],
+    [chain, key]: [&Path; 2],
+) -> Result<Arc<ClientConfig>, String> {
+    let refused = |why: &dyn Display| format!("{of_key} {}: {why}", key.display());
+    let certificates = certificates(of_chain, chain)?;
+    let private = private_key(of_key, key)?;
+    let signer = provider().key_provider.load_private_key(private);
+    let own = CertifiedKey::new(certificates, signer.map_err(|why| refused(&why))?);
+    // The library cannot parse the version 1 certificates of `openssl x509 -req`, which servers accept.
+    if let Err(Error::InconsistentKeys(_)) = own.keys_match() {
+        return Err(refused(&format!(
+            "the key does not match {}",
+            chain.display()
+        )));
+    }
+    let mut config = config.clone();
+    config.client_auth_cert_resolver = Arc::new(SingleCertAndKey::from(own));
+    Ok(Arc::new(config))
 }
 
 /// A client configuration that trusts only the certificate in this file, under any host name.
@@ -186,6 +208,13 @@ impl ServerCertVerifier for ServerVerifier {
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
         self.algorithms.supported_schemes()
     }
+}
+
+fn private_key(flag: &str, file: &Path) -> Result<PrivateKeyDer<'static>, String> {
+    let refused = |why: &dyn Display| format!("{flag} {}: {why}", file.display());
+    let pem = std::fs::read(file).map_err(|why| refused(&why))?;
+    PrivateKeyDer::from_pem_slice(&pem)
+        .map_err(|_none| refused(&"no private key found: the file must be unencrypted PEM"))
 }
 
 fn certificates(flag: &str, file: &Path) -> Result<Vec<CertificateDer<'static>>, String> {

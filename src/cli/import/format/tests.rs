@@ -296,3 +296,27 @@ fn a_missing_value_column_and_an_element_that_is_no_object_are_named() {
     assert!(refusal(b"id,name\n1,a\n", "--key id --value nr").contains("with --value"));
     assert!(refusal(b"[1,2]", "").contains("element 1: not an object"));
 }
+
+#[test]
+fn a_column_without_a_name_and_without_content_does_not_count() {
+    for (file, value) in [
+        ("key,value,\na,1,\n", r#""1""#),
+        ("key;value;;\r\na;1; ;\r\n", r#""1""#),
+        ("key\tvalue\t\na\t1\t\n", r#""1""#),
+        ("key,value,\na,1\n", r#""1""#),
+        ("key,value\na,1,\n", r#""1""#),
+        (",key,,value\n,a,,1\n", r#""1""#),
+        ("key,n,\na,1, \n", r#"{"key":"a","n":"1"}"#),
+        (
+            "key,value,\na,1,x\n",
+            r#"{"key":"a","value":"1","column 3":"x"}"#,
+        ),
+    ] {
+        let (lines, _) = imported(file.as_bytes(), "").unwrap();
+        assert_eq!(
+            lines,
+            format!(r#"{{"key":"a","value":[{value}]}}"#),
+            "{file}"
+        );
+    }
+}

@@ -1,6 +1,8 @@
 //! Quorate's side of a move: lists, reads and writes the keys of Redis clients over HTTP.
 
+use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
 
 use serde::Deserialize;
 use serde_json::value::RawValue;
@@ -13,23 +15,28 @@ use crate::cli::import::redis_key::CopiedKey;
 use crate::cli::import::{ImportMode, TRANSIENT, send};
 use crate::cli::many::{KeyAction, ManyClient};
 use crate::cli::pages::RangeArgs;
+use crate::client::Answer;
 use crate::limits::Limits;
 use crate::terminal::{Progress, printable};
+use crate::wire::clock::{Hex64, describe};
 use crate::wire::export::{Existing, ExportLine, FailedLine, KeyName};
 
 /// The most keys in a page of a list.
 const PAGE_KEYS: usize = 5_000;
 
-const REPLACE: ImportMode = ImportMode {
-    existing: Existing::Replace,
-    is_dry_run: false,
-};
+const REPLACE: ImportMode = ImportMode::new(Existing::Replace, false);
+
+const OTHER_CLUSTER: &str = "another Quorate cluster answers at these endpoints now, as after a \
+    start without its data, so the copy has ended. Redis is left as it is: do not switch to this \
+    cluster, and do not export it with --overwrite";
 
 /// Finds changes by comparing one list with the next. A watch would cost less, but it cannot tell
 /// when it has reported every change.
 pub(super) struct ClusterListing {
     /// A hash of each key's values, clock and lifetime; `None` if only one list is needed.
     known: Option<BTreeMap<MovedKey, u64>>,
+    /// Says which keys were listed, if the token may not read all.
+    pub(super) restriction: Option<String>,
 }
 
 #[derive(Deserialize)]
@@ -37,17 +44,27 @@ struct ListedRecordKey {
     key: KeyName,
 }
 
+#[derive(Deserialize)]
+struct AnsweredClock {
+    clock: Option<String>,
+}
+
 /// The connections of one lane.
 pub(super) struct ClusterSide {
     reader: ManyClient,
     deleter: ManyClient,
     writer: RetryingClient,
+    /// The cluster that has answered the first read of any lane.
+    cluster: Rc<OnceCell<Hex64>>,
+    /// A key that this lane has read.
+    sample: Option<KeyName>,
 }
 
 impl ClusterListing {
     pub(super) fn new(is_repeated: bool) -> Self {
         Self {
             known: is_repeated.then(BTreeMap::new),
+            restriction: None,
         }
     }
 
@@ -75,6 +92,7 @@ impl ClusterListing {
                 }
             }
         }
+        self.restriction = pages.restriction;
         changed.extend(earlier.into_keys());
         Ok(changed)
     }
@@ -95,6 +113,7 @@ impl ClusterSide {
         range: &RangeArgs,
         number: usize,
         progress: &Progress,
+        cluster: Rc<OnceCell<Hex64>>,
     ) -> Result<Self, CliError> {
         let mut at = range.at.clone();
         at.endpoints
@@ -103,7 +122,30 @@ impl ClusterSide {
             reader: ManyClient::new(KeyAction::Read, &at, &range.quorum, progress)?,
             deleter: ManyClient::new(KeyAction::Delete, &at, &range.quorum, progress)?,
             writer: RetryingClient::new(&at, 0, progress.retry_notice())?,
+            cluster,
+            sample: None,
         })
+    }
+
+    /// Reads keys, unless another cluster has taken the place of the first. That one lacks every key.
+    async fn read(&mut self, keys: Vec<KeyName>) -> Result<Vec<Answer>, CliError> {
+        let answers = self.reader.ask(&keys).await?;
+        self.sample = keys.into_iter().next().or(self.sample.take());
+        if let Some(answer) = answers.last()
+            && let Some(clock) = serde_json::from_slice::<AnsweredClock>(&answer.body)?.clock
+            && let Ok(claims) = describe(&clock)
+            && *self.cluster.get_or_init(|| claims.cluster) != claims.cluster
+        {
+            return Err(CliError::MoveUnsafe(OTHER_CLUSTER.to_owned()));
+        }
+        Ok(answers)
+    }
+
+    /// Checks that the cluster is still the one whose keys were compared.
+    pub(super) async fn check_cluster(&mut self) -> Result<(), CliError> {
+        self.read(Vec::from_iter(self.sample.clone()))
+            .await
+            .map(drop)
     }
 
     pub(super) async fn holdings(
@@ -114,11 +156,7 @@ impl ClusterSide {
             .iter()
             .filter(|key| key.fits())
             .map(|key| KeyName::of(&key.record()));
-        let mut answers = self
-            .reader
-            .ask(&names.collect::<Vec<_>>())
-            .await?
-            .into_iter();
+        let mut answers = self.read(names.collect()).await?.into_iter();
         let holding = |key: &&MovedKey| {
             let answer = key.fits().then(|| answers.next()).flatten();
             let Some(answer) = answer.filter(|answer| answer.status != 404) else {

@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 
 use super::cluster_side::ClusterSide;
 use super::holding::{CLOCK_MARGIN, KeyHolding, MovedKey};
-use super::redis_side::RedisAccess;
-use super::{KeyMirror, MoveDirection};
+use super::{KeyMirror, MirrorPlan, MoveDirection};
 use crate::cli::failure::CliError;
+use crate::cli::import::redis_access::RedisAccess;
 use crate::cli::import::redis_source::RedisSource;
 use crate::clock::stamp;
 
@@ -17,7 +17,9 @@ const TRIES: usize = 2;
 pub(super) struct MirrorLane {
     direction: MoveDirection,
     redis: RedisSource,
-    cluster: ClusterSide,
+    pub(super) cluster: ClusterSide,
+    /// Whether the source may have lost data, so that no value of the target may be replaced or deleted.
+    pub(super) keeps_values: bool,
 }
 
 #[derive(Default)]
@@ -31,12 +33,40 @@ pub(super) struct EqualisedBatch {
 }
 
 impl MirrorLane {
-    pub(super) async fn open(mirror: &KeyMirror<'_>, number: usize) -> Result<Self, CliError> {
+    /// `history` is that of the Redis that the observer has found.
+    pub(super) async fn open(
+        mirror: &KeyMirror<'_>,
+        number: usize,
+        history: &str,
+    ) -> Result<Self, CliError> {
+        let MirrorPlan {
+            direction,
+            overwrites,
+            ..
+        } = mirror.plan;
+        let has_restarted = mirror.history.as_deref() != Some(history);
+        let cluster = mirror.cluster.clone();
         Ok(Self {
-            direction: mirror.plan.direction,
-            redis: mirror.redis.connect().await?,
-            cluster: ClusterSide::new(&mirror.range, number, &mirror.progress)?,
+            direction,
+            redis: mirror.redis.connect_again(history).await?,
+            cluster: ClusterSide::new(&mirror.range, number, &mirror.progress, cluster)?,
+            keeps_values: has_restarted && !overwrites && direction == MoveDirection::FromRedis,
         })
+    }
+
+    /// Reads keys of one side.
+    async fn read(
+        &mut self,
+        in_redis: bool,
+        keys: &[&MovedKey],
+        access: &RedisAccess,
+        checks_fields: bool,
+    ) -> Result<Vec<KeyHolding>, CliError> {
+        if !in_redis {
+            return self.cluster.holdings(keys).await;
+        }
+        let holdings = self.redis.holdings(keys, checks_fields).await;
+        holdings.map_err(access.failed())
     }
 
     /// All keys must be of one database.
@@ -46,9 +76,9 @@ impl MirrorLane {
         access: &RedisAccess,
         checks_fields: bool,
     ) -> Result<EqualisedBatch, CliError> {
-        // Redis may close idle connections. The observer's connection shows whether it has restarted.
+        // Redis may close idle connections.
         if self.redis.client.is_spent() {
-            self.redis = access.connect().await?;
+            self.redis = access.connect_again(&self.redis.history).await?;
         }
         let slack = if self.redis.has_expiretime {
             0
@@ -57,14 +87,7 @@ impl MirrorLane {
         };
         let to_redis = self.direction == MoveDirection::ToRedis;
         let read = async |lane: &mut Self, in_redis: bool, keys: &[&MovedKey]| {
-            if in_redis {
-                lane.redis
-                    .holdings(keys, checks_fields)
-                    .await
-                    .map_err(access.failed())
-            } else {
-                lane.cluster.holdings(keys).await
-            }
+            lane.read(in_redis, keys, access, checks_fields).await
         };
         let (mut batch, mut keys) = (EqualisedBatch::default(), Vec::from_iter(keys));
         for _ in 0..TRIES {
@@ -74,6 +97,9 @@ impl MirrorLane {
             for ((key, source), target) in keys.drain(..).zip(&sources).zip(targets) {
                 batch.note(key, source);
                 if target.difference(source.value(), now, slack).is_some() {
+                    if self.keeps_values && !target.is_ending(now) {
+                        return Err(lost(key));
+                    }
                     unequal.push((key, source));
                     if source.value().is_some() || !target.is_ending(now) {
                         batch.changed = Some(key.clone());
@@ -105,6 +131,15 @@ impl MirrorLane {
         }
         Ok(batch)
     }
+}
+
+fn lost(key: &MovedKey) -> CliError {
+    CliError::MoveUnsafe(format!(
+        "Redis has restarted or was replaced, and {key} is missing there or differs from its copy. \
+         Following has ended, and Quorate keeps what it had copied before. If Redis has lost data, \
+         that copy may be the last one: stop the programs, and switch to it. If Redis is right, run \
+         the import again with --overwrite, which deletes the keys that Redis lacks"
+    ))
 }
 
 impl EqualisedBatch {

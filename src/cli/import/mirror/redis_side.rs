@@ -2,21 +2,18 @@
 
 use std::collections::BTreeSet;
 use std::io;
-use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use rustls::ClientConfig;
 use tokio::sync::watch;
 
 use super::MoveDirection;
 use super::holding::{KeyHolding, MirrorWrite, MovedKey};
-use crate::cli::endpoints::EndpointArgs;
 use crate::cli::failure::CliError;
+use crate::cli::import::redis_access::RedisAccess;
 use crate::cli::import::redis_health::{check_info, database_sizes, field_lifetimes, figure};
 use crate::cli::import::redis_key::CopiedValue;
 use crate::cli::import::redis_source::{RedisSource, in_time, scanned, string, unexpected};
-use crate::cli::import::redis_url::RedisUrl;
 use crate::client::redis::RedisValue;
 use crate::dynamo::record::ValueType;
 use crate::executor::text::name_of;
@@ -35,14 +32,9 @@ const CLUSTER: &str = "this Redis is one shard of a cluster, and --follow and --
     to move in, stop the programs and import from each primary without --follow";
 const NO_STATISTICS: &str = "this server's INFO lacks commandstats, so a flush could go unnoticed: \
     --follow and --to need Redis or Valkey itself, without a proxy";
+const IMPORT_ONCE: &str = "If the server cannot offer that, stop the programs, and run the import \
+    without --follow";
 const EVICTED: &str = "Redis has evicted keys during the export: raise its maxmemory";
-
-/// How to reach the Redis.
-pub(super) struct RedisAccess {
-    pub(super) url: RedisUrl,
-    tls: Option<Arc<ClientConfig>>,
-    patience: Duration,
-}
 
 /// Notices what happens in Redis. It fails if it may have missed something.
 pub(super) struct RedisObserver {
@@ -57,34 +49,18 @@ pub(super) struct RedisObserver {
 }
 
 impl RedisAccess {
-    pub(super) fn new(url: &str, at: &EndpointArgs) -> Result<Self, CliError> {
-        let url = RedisUrl::given(url).map_err(CliError::Usage)?;
-        let tls = url
-            .is_encrypted
-            .then(|| at.authority.trusted())
-            .transpose()?;
-        Ok(Self {
-            url,
-            tls,
-            patience: at.timeout.timeout,
-        })
+    async fn connect(&self) -> Result<RedisSource, CliError> {
+        let opened = RedisSource::open(self, watch::Sender::default()).await;
+        opened.map_err(self.failed())
     }
 
-    pub(super) fn failed(&self) -> impl Fn(io::Error) -> CliError {
-        |source| CliError::Redis {
-            address: self.url.address.clone(),
-            source,
+    /// Opens a further connection, unless the server has another history by now.
+    pub(super) async fn connect_again(&self, history: &str) -> Result<RedisSource, CliError> {
+        let connection = self.connect().await?;
+        if connection.history != history {
+            return Err(self.failed()(io::Error::other("it has restarted")));
         }
-    }
-
-    pub(super) async fn connect(&self) -> Result<RedisSource, CliError> {
-        let opened = RedisSource::open(
-            &self.url,
-            self.tls.as_ref(),
-            self.patience,
-            watch::Sender::default(),
-        );
-        opened.await.map_err(self.failed())
+        Ok(connection)
     }
 
     pub(super) async fn keys(
@@ -156,7 +132,7 @@ impl RedisAccess {
             if let RedisValue::Error(why) = tracker.call(&words).await.map_err(self.failed())? {
                 return Err(CliError::Move(format!(
                     "Redis refuses {command} ({}): --follow needs Redis 6 or later, and the ACL \
-                     rules +ping +client|tracking",
+                     rules +ping +client|tracking. {IMPORT_ONCE}",
                     printable(&why)
                 )));
             }
@@ -186,9 +162,17 @@ impl RedisObserver {
             return Err(CliError::Move(CLUSTER.to_owned()));
         }
         if figure(&observer.info, POLLS) == 0 {
-            return Err(CliError::Move(NO_STATISTICS.to_owned()));
+            return Err(CliError::Move(match direction {
+                MoveDirection::FromRedis => format!("{NO_STATISTICS}. {IMPORT_ONCE}"),
+                MoveDirection::ToRedis => NO_STATISTICS.to_owned(),
+            }));
         }
         Ok(observer)
+    }
+
+    /// The server's history when the observer connected.
+    pub(super) fn history(&self) -> &str {
+        &self.connection.history
     }
 
     /// Adds the keys of all changes that a source has acknowledged since the last call.

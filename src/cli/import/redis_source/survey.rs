@@ -2,16 +2,14 @@
 
 use std::io;
 use std::pin::pin;
-use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use rustls::ClientConfig;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::{RedisSource, RedisTally, SourceKey, in_time, string};
-use crate::cli::import::redis_url::RedisUrl;
+use crate::cli::import::redis_access::RedisAccess;
 use crate::client::redis::RedisValue;
 use crate::dynamo::record::ValueType;
 use crate::limits::ENTRIES_MAX;
@@ -42,13 +40,11 @@ pub(in crate::cli) struct RedisSurvey {
 
 /// Sends only commands that read.
 pub(in crate::cli) async fn survey(
-    url: &RedisUrl,
-    tls: Option<&Arc<ClientConfig>>,
-    patience: Duration,
+    access: &RedisAccess,
     reads_all: bool,
 ) -> io::Result<RedisSurvey> {
     let (counting, tally) = watch::channel(RedisTally::default());
-    let mut source = RedisSource::open(url, tls, patience, counting).await?;
+    let mut source = RedisSource::open(access, counting).await?;
     let info = source.info("all").await?;
     let events = source
         .call(&[b"CONFIG", b"GET", b"notify-keyspace-events"])
@@ -90,13 +86,11 @@ pub(in crate::cli) async fn survey(
 
 /// Passes on the line of each command that the server runs before `end`.
 pub(in crate::cli) async fn monitor(
-    url: &RedisUrl,
-    tls: Option<&Arc<ClientConfig>>,
-    patience: Duration,
+    access: &RedisAccess,
     end: impl Future<Output = ()>,
     mut take: impl FnMut(&[u8]),
 ) -> io::Result<()> {
-    let mut source = RedisSource::open(url, tls, patience, watch::Sender::default()).await?;
+    let mut source = RedisSource::open(access, watch::Sender::default()).await?;
     if let RedisValue::Error(why) = source.call(&[b"MONITOR"]).await? {
         return Err(io::Error::other(format!(
             "it refuses MONITOR ({}): allow the user +monitor, or leave out --watch",
@@ -113,7 +107,7 @@ pub(in crate::cli) async fn monitor(
     }
     client.send(b"QUIT\r\n").await?;
     loop {
-        in_time(patience, client.receive_line(&mut line)).await?;
+        in_time(access.patience, client.receive_line(&mut line)).await?;
         if line == b"+OK\r\n" {
             return Ok(());
         }

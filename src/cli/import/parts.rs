@@ -1,0 +1,154 @@
+//! Imports a record that is too large for one request, as several lines with the same key.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+
+use serde_json::json;
+use serde_json::value::RawValue;
+
+use super::input::Numbered;
+use super::{ImportMode, send};
+use crate::cli::endpoints::RetryingClient;
+use crate::cli::failure::CliError;
+use crate::clock::{Stamp, stamp};
+use crate::dynamo::record::ValueType;
+use crate::limits::{ENTRIES_BYTES, IMPORT_BYTES};
+use crate::wire::export::{BadLine, Existing, ExportLine, FailedLine, ImportReport, LineValue};
+
+/// The size of the pieces of a set or a map that merges have taken beyond its limit.
+const PIECE_BYTES: usize = ENTRIES_BYTES / 2;
+
+/// Sends the parts in order. The first one decides what becomes of the values that the key has.
+pub(super) async fn send_in_parts(
+    client: &mut RetryingClient,
+    (number, line): &Numbered,
+    mut mode: ImportMode,
+) -> Result<ImportReport, CliError> {
+    let mut report = ImportReport::default();
+    let mut refuse = |code: &str, message| {
+        let (line, code) = (*number, code.to_owned());
+        report.failed.push(FailedLine {
+            line,
+            code,
+            message,
+        });
+        Vec::new()
+    };
+    let parts = match ExportLine::checked(line).map(|record| split(&record, stamp().0)) {
+        Ok(Some(parts)) if parts.iter().all(|part| part.len() <= IMPORT_BYTES) => parts,
+        Ok(_) => refuse(
+            "value_too_large",
+            "not a record with values of at most 1 MiB, or entries of at most 8 MiB".to_owned(),
+        ),
+        Err(why @ BadLine::UnknownField(_)) => refuse("field_unknown", why.to_string()),
+        Err(why) => refuse("body_invalid", format!("invalid record: {why}")),
+    };
+    let existing = mode.existing;
+    for part in parts {
+        let sent = send(client, vec![&(*number, part)], mode).await?;
+        let was_written = report.created + report.replaced + report.merged > 0;
+        if !was_written || !sent.failed.is_empty() {
+            report = sent;
+        }
+        if !report.failed.is_empty() || existing == Existing::Keep && report.created == 0 {
+            break;
+        }
+        mode.existing = Existing::Merge;
+        mode.is_continued = true;
+    }
+    Ok(report)
+}
+
+/// Splits a record into lines, in the order in which a node writes the values of one line. The first
+/// result decides whether the others are sent, so values that have expired at `now` come last.
+fn split(record: &ExportLine<'_>, now: u64) -> Option<Vec<Vec<u8>>> {
+    let mut values = record.values();
+    values.sort_by_key(|one| {
+        let end = one
+            .expires
+            .as_deref()
+            .and_then(|end| end.parse::<Stamp>().ok());
+        let end = end.map_or(u64::MAX, |Stamp(end)| end);
+        (end <= now, one.of.is_none(), one.of, Reverse(end))
+    });
+    let mut lines = Vec::new();
+    // The counters of a conflict would add up if they were written one by one.
+    for group in values.chunk_by(|a, b| a.of == Some(ValueType::Counter) && a.of == b.of) {
+        match group {
+            [large] if large.of.is_some() && large.json.get().len() > ENTRIES_BYTES => {
+                for piece in pieces(large).ok()? {
+                    let value = LineValue {
+                        json: serde_json::from_str(&piece).ok()?,
+                        of: large.of,
+                        expires: large.expires.clone(),
+                    };
+                    lines.push(line(record, vec![value])?);
+                }
+            }
+            whole => lines.push(line(record, whole.to_vec())?),
+        }
+    }
+    Some(lines)
+}
+
+fn line(record: &ExportLine<'_>, values: Vec<LineValue<'_>>) -> Option<Vec<u8>> {
+    serde_json::to_vec(&ExportLine::new(record.key.clone(), values)).ok()
+}
+
+/// Splits the JSON of a set, a map or a sorted set into smaller ones.
+fn pieces(value: &LineValue<'_>) -> serde_json::Result<Vec<String>> {
+    let (entries, [open, close]): (Vec<String>, _) = if value.of == Some(ValueType::Set) {
+        let members: Vec<&RawValue> = serde_json::from_str(value.json.get())?;
+        let members = members.into_iter().map(RawValue::to_string);
+        (members.collect(), ['[', ']'])
+    } else {
+        let fields: BTreeMap<String, &RawValue> = serde_json::from_str(value.json.get())?;
+        let fields = (fields.into_iter()).map(|(name, json)| format!("{}:{json}", json!(name)));
+        (fields.collect(), ['{', '}'])
+    };
+    let mut pieces: Vec<String> = Vec::new();
+    for entry in entries {
+        match pieces.last_mut() {
+            Some(last) if last.len() + entry.len() < PIECE_BYTES => last.extend([",", &entry]),
+            Some(_) | None => pieces.push(entry),
+        }
+    }
+    let enclosed = pieces.iter().map(|piece| format!("{open}{piece}{close}"));
+    Ok(enclosed.collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::Value;
+
+    use super::*;
+
+    /// The `value` of each part.
+    fn parts(record: &Value) -> Vec<Value> {
+        let text = record.to_string();
+        let parts = split(&ExportLine::checked(text.as_bytes()).unwrap(), stamp().0).unwrap();
+        assert!(parts.iter().all(|part| part.len() <= IMPORT_BYTES));
+        let value = |part: &Vec<u8>| serde_json::from_slice::<Value>(part).unwrap()["value"].take();
+        parts.iter().map(value).collect()
+    }
+
+    #[test]
+    fn counters_go_first_and_together_and_expired_values_go_last() {
+        let record = json!({
+            "key": "k",
+            "value": [["expired"], "brief", "lasting", {"a": 1}, 1, 2],
+            "types": ["set", null, null, "map", "counter", "counter"],
+            "expires": ["2001-01-01T00:00:00Z", "2099-01-01T00:00:00Z", null, null, null, null],
+        });
+        let want = json!([[1, 2], [{"a": 1}], ["lasting"], ["brief"], [["expired"]]]);
+        assert_eq!(json!(parts(&record)), want);
+    }
+
+    #[test]
+    fn the_pieces_of_a_large_set_have_all_its_members() {
+        let members: Vec<String> = (0..10).map(|n| n.to_string().repeat(1_000_000)).collect();
+        let pieces = parts(&json!({"key": "k", "value": [members], "type": "set"}));
+        let joined = pieces.iter().flat_map(|piece| piece[0].as_array().unwrap());
+        assert!(joined.map(|member| member.as_str().unwrap()).eq(&members));
+    }
+}
