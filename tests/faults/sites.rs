@@ -1,6 +1,7 @@
 //! Linked sites: the first copy, cuts, failing members, and homes.
 
 mod cleanup;
+mod large;
 mod limits;
 mod refusals;
 

@@ -2,6 +2,7 @@
 
 use std::io::{self, Read, Write};
 use std::net::{Shutdown, TcpListener, TcpStream};
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::thread::{sleep, spawn};
 use std::time::{Duration, Instant};
@@ -30,6 +31,7 @@ pub struct TestSite {
     redis: Vec<String>,
     gate: Gate,
     bottleneck: Bottleneck,
+    carried: Arc<AtomicUsize>,
 }
 
 impl TestSite {
@@ -54,6 +56,7 @@ impl TestSite {
             redis: Vec::new(),
             gate: Arc::new(Mutex::new(Some(Vec::new()))),
             bottleneck: Arc::default(),
+            carried: Arc::default(),
         };
         std::fs::write(site.cluster.dir.path().join("site-secret"), secret).expect("a file");
         (0..nodes).for_each(|node| site.equip(node));
@@ -65,7 +68,7 @@ impl TestSite {
         let (listen, redis) = (free_address(), free_address());
         let secret = self.cluster.dir.path().join("site-secret");
         let (relay, secret) = (
-            relay(listen.clone(), self.gate.clone(), self.bottleneck.clone()),
+            relay(listen.clone(), self),
             secret.to_str().expect("a path"),
         );
         let flags = [
@@ -203,6 +206,11 @@ impl TestSite {
         *self.bottleneck.lock().expect("a lock") = Some((each, Instant::now()));
     }
 
+    /// The bytes of all calls to this site so far, and of their answers.
+    pub fn carried_bytes(&self) -> usize {
+        self.carried.load(Ordering::Relaxed)
+    }
+
     pub fn heal(&self) {
         self.gate.lock().expect("a lock").get_or_insert_default();
     }
@@ -216,8 +224,11 @@ pub fn two_sites(nodes: usize, extra: &[&str], share: &[&str]) -> [TestSite; 2] 
     [eu, us]
 }
 
-/// Returns an address that leads to `target` while the gate is open.
-fn relay(target: String, gate: Gate, bottleneck: Bottleneck) -> String {
+/// Returns an address that leads to `target` while the site's gate is open.
+fn relay(target: String, site: &TestSite) -> String {
+    let gate = site.gate.clone();
+    let bottleneck = site.bottleneck.clone();
+    let carried = site.carried.clone();
     let address = free_address();
     let listener = TcpListener::bind(&address).expect("a socket");
     spawn(move || {
@@ -233,8 +244,9 @@ fn relay(target: String, gate: Gate, bottleneck: Bottleneck) -> String {
             for (from, to, bottleneck) in ways {
                 let [mut from, mut to] = [from, to].map(|it| it.try_clone().expect("a socket"));
                 drop(to.set_nodelay(true));
+                let carried = carried.clone();
                 spawn(move || {
-                    drop(carry(&mut from, &mut to, &bottleneck));
+                    drop(carry(&mut from, &mut to, &bottleneck, &carried));
                     drop(to.shutdown(Shutdown::Both));
                 });
             }
@@ -244,7 +256,12 @@ fn relay(target: String, gate: Gate, bottleneck: Bottleneck) -> String {
     address
 }
 
-fn carry(from: &mut TcpStream, to: &mut TcpStream, bottleneck: &Bottleneck) -> io::Result<()> {
+fn carry(
+    from: &mut TcpStream,
+    to: &mut TcpStream,
+    bottleneck: &Bottleneck,
+    carried: &AtomicUsize,
+) -> io::Result<()> {
     let mut buffer = [0; 16_384];
     while let bytes @ 1.. = from.read(&mut buffer)? {
         let arrives = (bottleneck.lock().expect("a lock").as_mut()).map(|(each, busy)| {
@@ -252,6 +269,7 @@ fn carry(from: &mut TcpStream, to: &mut TcpStream, bottleneck: &Bottleneck) -> i
             *busy
         });
         arrives.inspect(|at| sleep(at.saturating_duration_since(Instant::now())));
+        carried.fetch_add(bytes, Ordering::Relaxed);
         to.write_all(&buffer[..bytes])?;
     }
     Ok(())

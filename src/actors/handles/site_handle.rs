@@ -15,19 +15,25 @@ use crate::actors::requests::request::{Options, Protocol, Read, Write};
 use crate::actors::ring::node_context::as_owner;
 use crate::actors::sites::link::SiteLink;
 use crate::actors::sites::members::{store_floors, survey};
-use crate::actors::view::replica::ReplicaWrite;
+use crate::actors::view::off_worker::off_worker;
+use crate::actors::view::replica::{ReadReply, ReplicaRead, ReplicaWrite};
 use crate::dynamo::key::{Key, Partition};
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::quorum::{Decision, Fault, WriteQuorum};
+use crate::dynamo::record::Wanted;
 use crate::dynamo::ring::Ring;
-use crate::dynamo::sites::{Envelope, Invitation, LinkRefusal, Linking};
+use crate::dynamo::sites::{Envelope, Invitation, LinkRefusal, Linking, RecordPatch};
+use crate::dynamo::version::Context;
 use crate::wire::home::{HomeCall, HomeRequest};
 use crate::wire::site::{
     KeyStates, OwnerCall, OwnerQuestion, SiteAnswer, SiteCall, SiteQuestion, SiteReply,
 };
+use crate::wire::state::{decode_context, decode_state, encode_context, encode_state};
 
 /// How long the replicas may take to merge a state.
 const MERGE_TIME: Duration = Duration::from_secs(4);
+/// How long an owner may take to read a record.
+const READ_TIME: Duration = Duration::from_secs(2);
 /// The keys that are merged at once. More would delay this site's own writes.
 const AT_ONCE: usize = 128;
 
@@ -141,6 +147,11 @@ impl SiteHandle {
                     SiteAnswer::Differing(failed)
                 }
             }
+            SiteQuestion::Contexts(keys) => self.contexts(ring, keys).await,
+            SiteQuestion::Patch(key, part, digests) => {
+                let answer = self.merge_patch(ring, key, part, digests).await;
+                answer.ok_or(LinkRefusal::Unavailable)?
+            }
             SiteQuestion::Roots(roots) => self.compare_roots(ring, roots).await,
             SiteQuestion::Floors(mut floors) => {
                 floors.retain(|site, _| linking.list.sites.contains(site));
@@ -202,6 +213,69 @@ impl SiteHandle {
             }
         }
         SiteAnswer::Roots(differing, unknown)
+    }
+
+    async fn contexts(&self, ring: &Ring, keys: Vec<Bytes>) -> SiteAnswer {
+        let contexts = keys.into_iter().map(|key| async move {
+            encode_context(&self.context_of(ring, key).await.unwrap_or_default())
+        });
+        let contexts = futures_util::stream::iter(contexts).buffered(AT_ONCE);
+        SiteAnswer::Contexts(contexts.collect().await)
+    }
+
+    /// The earliest context among the first W owners that answer, since W must merge what follows from it.
+    async fn context_of(&self, ring: &Ring, key: Bytes) -> Option<Context> {
+        let router = &self.router;
+        let read = ReplicaRead {
+            key: Key::new(key).ok()?,
+            wanted: Wanted::Base,
+            context: as_owner(ring.epoch, READ_TIME),
+        };
+        let owners = ring.placement(read.key.hash().partition()).owners.iter();
+        let replies: FuturesUnordered<_> = owners
+            .filter(|owner| router.reaches(owner) && !router.has_losses(owner))
+            .map(|owner| router.replica(owner).read.send(read.clone()))
+            .map(|reply| tokio::time::timeout(READ_TIME, reply))
+            .collect();
+        let contexts = replies.filter_map(|reply| async move {
+            let reply = reply.ok()?.ok()?.ok()?;
+            reply.map_or(Some(Context::empty()), |it| decode_context(&it).ok())
+        });
+        let contexts: Vec<Context> = contexts.take(router.write_quorum(None)).collect().await;
+        (contexts.into_iter()).reduce(|a, b| if a.covers_all(&b) { b } else { a })
+    }
+
+    /// Completes a patch from an owner's record, and has W owners merge the result.
+    async fn merge_patch(
+        &self,
+        ring: &Ring,
+        key: Bytes,
+        part: Bytes,
+        digests: Vec<u64>,
+    ) -> Option<SiteAnswer> {
+        let key = Key::new(key).ok()?;
+        let owner = self.owner_of(ring, key.hash().partition().number())?;
+        let read = ReplicaRead {
+            key: key.clone(),
+            wanted: Wanted::Whole,
+            context: as_owner(ring.epoch, READ_TIME),
+        };
+        let merge = async move |own: Result<ReadReply, Fault>| {
+            let own = own.ok()??;
+            let complete = move || {
+                let part = decode_state(&part).ok()?;
+                let whole = RecordPatch { part, digests }.complete(&decode_state(&own).ok()?);
+                Some(whole.map(|it| encode_state(&it)))
+            };
+            let whole = match off_worker(true, complete).await? {
+                Ok(whole) => whole,
+                Err(buckets) => return Some(SiteAnswer::Differing(buckets)),
+            };
+            let is_merged = self.merge(ring, key, whole).await;
+            self.link.board().lock().has_changes = true;
+            is_merged.then(|| SiteAnswer::Differing(Vec::new()))
+        };
+        self.router.with_read(&owner, read, merge).await
     }
 
     /// Returns the places of the states that too few replicas have merged.

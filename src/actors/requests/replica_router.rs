@@ -177,7 +177,18 @@ impl ReplicaRouter {
         }
     }
 
-    /// The same for a decision.
+    /// The same for a caller outside a request. The memory stays reserved while the job uses the reply.
+    pub async fn with_read<T>(
+        &self,
+        node: &NodeId,
+        read: ReplicaRead,
+        job: impl AsyncFnOnce(Result<ReadReply, Fault>) -> T,
+    ) -> T {
+        let memory = OperationMemory::default();
+        job(self.read_within(node, read, &memory).await).await
+    }
+
+    /// Like [`Self::read_within`], for a decision.
     pub(super) async fn decide_within(
         &self,
         node: &NodeId,

@@ -9,7 +9,7 @@ use futures_util::{StreamExt, stream};
 use slog::info;
 use tokio::time::{Instant, sleep};
 
-use super::sender::{BATCH_KEYS, SiteSender};
+use super::sender::{BATCH_KEYS, SendCause, SiteSender};
 use crate::actors::store::store_keeper::GetShared;
 use crate::actors::view::background::WorkKind;
 use crate::dynamo::key::{Key, KeyHash, Partition};
@@ -249,7 +249,7 @@ impl SiteSender {
                         .background
                         .turn(WorkKind::AntiEntropy, 0)
                         .await;
-                    let (failed, bytes) = self.send(some).await;
+                    let (failed, bytes) = self.send(some, SendCause::Difference).await;
                     self.link
                         .node
                         .background

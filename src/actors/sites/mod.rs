@@ -5,6 +5,7 @@
 
 mod comparison;
 pub mod keeper;
+mod large;
 pub mod link;
 pub mod members;
 mod sender;

@@ -1,7 +1,7 @@
 //! Sends one other site the keys that this node has changed, with several batches in flight.
 
 use std::cell::RefCell;
-use std::collections::HashMap;
+use std::iter::once;
 use std::mem::take;
 use std::rc::Rc;
 use std::time::Duration;
@@ -19,16 +19,15 @@ use crate::actors::ring::node_context::as_owner;
 use crate::actors::store::store_keeper::Settle;
 use crate::actors::view::replica::{ReplicaContext, ReplicaRead};
 use crate::actors::view::site_board::LinkTrouble;
+use crate::decision::check_room;
 use crate::dynamo::key::Key;
 use crate::dynamo::quorum::Fault;
 use crate::dynamo::record::{State, Wanted, sync};
-use crate::dynamo::sites::{Noted, SendWindow, SiteName};
+use crate::dynamo::sites::{Envelope, Noted, SendWindow, SiteName};
 use crate::dynamo::version::Context;
 use crate::wire::entropy::{SyncCall, SyncReply};
 use crate::wire::site::{SiteAnswer, SiteCall, SiteQuestion};
-use crate::wire::state::{
-    decode_context, decode_state, decode_state_or_excerpt, encode_state, is_excerpt,
-};
+use crate::wire::state::{decode_context, decode_state, encode_state, is_excerpt};
 
 /// The limits of one batch. A larger record travels alone.
 pub(super) const BATCH_KEYS: usize = 512;
@@ -45,18 +44,12 @@ const RETRY_TIME: Duration = Duration::from_millis(300);
 const HELLO_TIME: Duration = Duration::from_secs(5);
 /// How long a read within this site may take.
 const READ_TIME: Duration = Duration::from_secs(2);
-/// Records from this size may be stored in rows, so that only their changes travel.
-const LARGE_BYTES: usize = 4096;
-/// The most large records whose acknowledged context is kept.
-const MOST_BASES: usize = 1024;
 
 /// The way of states to one site. Cheap to clone.
 #[derive(Debug, Clone)]
 pub(super) struct SiteSender {
     pub(super) link: SiteLink,
     pub(super) site: SiteName,
-    /// What the site has acknowledged of large records.
-    bases: Rc<RefCell<HashMap<Key, Context>>>,
     memory: Rc<Semaphore>,
     way: Rc<SharedWay>,
 }
@@ -70,18 +63,39 @@ struct SharedWay {
     ended: Notify,
 }
 
-/// What has become of some keys, by their places.
+/// Why keys are sent.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum SendCause {
+    /// This node has changed them.
+    Change,
+    /// A comparison has found that their records differ.
+    Difference,
+}
+
+/// One of the keys to send.
+#[derive(Debug)]
+pub(super) struct OutgoingKey<'a> {
+    place: usize,
+    pub(super) key: &'a Key,
+    /// The writes that the site is assumed to have. If there are none, the record is read whole.
+    pub(super) base: Context,
+}
+
+/// What has become of some keys.
 #[derive(Debug, Default)]
-struct SendOutcome {
-    failed: Vec<usize>,
+struct SendOutcome<'a> {
+    failed: Vec<OutgoingKey<'a>>,
+    /// Those whose excerpts have failed, probably because the site lacks their bases.
+    refused: Vec<OutgoingKey<'a>>,
     /// Those that need a call of their own, with their sizes.
-    large: Vec<(usize, u32)>,
+    large: Vec<(OutgoingKey<'a>, u32)>,
     bytes: usize,
 }
 
-impl SendOutcome {
+impl SendOutcome<'_> {
     fn join(&mut self, other: Self) {
         self.failed.extend(other.failed);
+        self.refused.extend(other.refused);
         self.large.extend(other.large);
         self.bytes += other.bytes;
     }
@@ -92,7 +106,6 @@ impl SiteSender {
         Self {
             link,
             site,
-            bases: Rc::default(),
             memory: Rc::new(Semaphore::new(LARGE_MEMORY as usize)),
             way: Rc::default(),
         }
@@ -104,7 +117,7 @@ impl SiteSender {
     }
 
     /// Makes a call with so many bytes of states, once the link has room for it.
-    async fn call(&self, call: SiteCall, bytes: usize) -> Option<SiteAnswer> {
+    pub(super) async fn call(&self, call: SiteCall, bytes: usize) -> Option<SiteAnswer> {
         let SharedWay {
             window,
             turn,
@@ -178,7 +191,7 @@ impl SiteSender {
         // A key is noted before its commit.
         let _settled = self.link.node.store.send(Settle).await;
         let keys: Vec<Key> = noted.iter().map(|(key, _)| key.clone()).collect();
-        let (failed, _bytes) = self.send(&keys).await;
+        let (failed, _bytes) = self.send(&keys, SendCause::Change).await;
         let failed = failed
             .into_iter()
             .filter_map(|place| noted.get(place).cloned());
@@ -189,89 +202,122 @@ impl SiteSender {
 
     /// Sends the current states of keys. Returns the places of those that have not arrived, and the
     /// bytes that were sent.
-    pub(super) async fn send(&self, keys: &[Key]) -> (Vec<usize>, u64) {
-        let (mut outcome, mut rest) = (SendOutcome::default(), keys.iter().enumerate().peekable());
-        while rest.peek().is_some() && self.is_open() {
+    ///
+    /// A large record has three attempts: its changes since a guessed base, its changes since the base that
+    /// the site names, and the record itself.
+    pub(super) async fn send(&self, keys: &[Key], cause: SendCause) -> (Vec<usize>, u64) {
+        let mut guessed = Vec::new();
+        let mut unknown = Vec::new();
+        for (place, key) in keys.iter().enumerate() {
+            let (list, base) = match self.guess_base(key, cause) {
+                Some(base) => (&mut guessed, base),
+                None => (&mut unknown, Context::empty()),
+            };
+            list.push(OutgoingKey { place, key, base });
+        }
+        let mut outcome = self.send_all(guessed).await;
+        unknown.append(&mut outcome.refused);
+        self.ask_for_bases(&mut unknown, cause).await;
+        outcome.join(self.send_all(unknown).await);
+        let mut whole = take(&mut outcome.refused);
+        for one in &mut whole {
+            one.base = Context::empty();
+        }
+        outcome.join(self.send_all(whole).await);
+        let failed = outcome.failed.iter().chain(&outcome.refused);
+        (failed.map(|it| it.place).collect(), outcome.bytes as u64)
+    }
+
+    /// Makes one attempt for each key.
+    async fn send_all<'a>(&self, keys: Vec<OutgoingKey<'a>>) -> SendOutcome<'a> {
+        let mut outcome = SendOutcome::default();
+        let mut rest = keys.into_iter();
+        while !rest.as_slice().is_empty() && self.is_open() {
             outcome.join(self.send_some(&mut rest, BATCH_BYTES).await);
         }
-        outcome.failed.extend(rest.map(|(place, _)| place));
-        let alone =
-            stream::iter(take(&mut outcome.large)).map(async |(place, bytes): (usize, u32)| {
-                let _memory = self.memory.acquire_many(bytes.min(LARGE_MEMORY)).await;
-                self.send_some(&mut keys.iter().enumerate().skip(place).take(1), usize::MAX)
-                    .await
-            });
+        outcome.failed.extend(rest);
+        let alone = stream::iter(take(&mut outcome.large)).map(|(key, bytes)| async move {
+            let _memory = self.memory.acquire_many(bytes.min(LARGE_MEMORY)).await;
+            self.send_some(&mut once(key), usize::MAX).await
+        });
         let mut alone = alone.buffer_unordered(IN_FLIGHT as usize);
         while let Some(one) = alone.next().await {
             outcome.join(one);
         }
-        (outcome.failed, outcome.bytes as u64)
+        outcome
     }
 
     /// Sends the next keys in one call, until they fill `room`. It leaves out any that is larger.
-    async fn send_some(
+    async fn send_some<'a>(
         &self,
-        keys: &mut impl Iterator<Item = (usize, &Key)>,
+        keys: &mut impl Iterator<Item = OutgoingKey<'a>>,
         room: usize,
-    ) -> SendOutcome {
-        let (envelope, mut outcome, mut read) = (
-            self.link.envelope(&self.site),
-            SendOutcome::default(),
-            Vec::new(),
-        );
-        while outcome.bytes < room
-            && let Some((place, key)) = keys.next()
+    ) -> SendOutcome<'a> {
+        let envelope = self.link.envelope(&self.site);
+        let mut outcome = SendOutcome::default();
+        let mut read = Vec::new();
+        let mut bytes = 0;
+        while bytes < room
+            && let Some(one) = keys.next()
         {
-            match self.read(key, room).await {
+            match self.read(&one, room).await {
                 Ok(Some(state)) => {
-                    outcome.bytes += key.as_bytes().len() + state.len();
-                    read.push((place, key, state));
+                    bytes += one.key.as_bytes().len() + state.len();
+                    read.push((one, state));
                 }
                 Ok(None) => {}
-                Err(Fault::NoRoom(bytes)) => outcome.large.push((place, bytes)),
-                Err(_) => outcome.failed.push(place),
+                Err(Fault::NoRoom(bytes)) => outcome.large.push((one, bytes)),
+                Err(_) => outcome.failed.push(one),
             }
         }
-        let states = read
-            .iter()
-            .map(|(_, key, state)| (key.as_bytes().clone(), state.clone()));
-        let answer = match envelope {
-            Ok(envelope) if !read.is_empty() => {
-                let call = SiteCall(envelope, SiteQuestion::Merge(states.collect()));
-                self.call(call, outcome.bytes).await
+        let refused = match (envelope, read.as_slice()) {
+            (Err(_), _) | (_, []) => None,
+            (Ok(envelope), [(one, state)])
+                if room > BATCH_BYTES
+                    && (self
+                        .send_patch(&envelope, one.key, state, &mut outcome.bytes)
+                        .await)
+                        .is_some() =>
+            {
+                Some(Vec::new())
             }
-            Ok(_) | Err(_) => None,
+            (Ok(envelope), states) => {
+                outcome.bytes += bytes;
+                self.send_states(envelope, states, bytes).await
+            }
         };
-        for (number, (place, key, state)) in read.into_iter().enumerate() {
-            let has_arrived = matches!(&answer, Some(SiteAnswer::Differing(refused)) if refused.binary_search(&number).is_err());
-            self.note_base(key, has_arrived.then_some(&state));
-            outcome.failed.extend((!has_arrived).then_some(place));
+        for (number, (one, state)) in read.into_iter().enumerate() {
+            if refused.iter().any(|it| it.binary_search(&number).is_err()) {
+                self.note_arrival(one.key, &state);
+            } else if is_excerpt(&state) {
+                outcome.refused.push(one);
+            } else {
+                outcome.failed.push(one);
+            }
         }
         outcome
     }
 
-    fn note_base(&self, key: &Key, arrived: Option<&Bytes>) {
-        let mut bases = self.bases.borrow_mut();
-        let context = match arrived {
-            Some(state) if is_excerpt(state) => {
-                decode_state_or_excerpt(state).ok().map(|it| it.context)
-            }
-            Some(state) if state.len() >= LARGE_BYTES => decode_context(state).ok(),
-            Some(_) | None => None,
+    /// Returns the places of the states that the site has not merged; `None` if it has merged none.
+    async fn send_states(
+        &self,
+        envelope: Envelope,
+        states: &[(OutgoingKey<'_>, Bytes)],
+        bytes: usize,
+    ) -> Option<Vec<usize>> {
+        let states = states.iter();
+        let states = states.map(|(one, state)| (one.key.as_bytes().clone(), state.clone()));
+        let call = SiteCall(envelope, SiteQuestion::Merge(states.collect()));
+        let SiteAnswer::Differing(refused) = self.call(call, bytes).await? else {
+            return None;
         };
-        let Some(context) = context else {
-            bases.remove(key);
-            return;
-        };
-        if bases.len() >= MOST_BASES && !bases.contains_key(key) {
-            bases.clear();
-        }
-        bases.entry(key.clone()).or_default().join(&context);
+        Some(refused)
     }
 
     /// The state to send, if there is one. Only an owner's record may leave the site: other copies
     /// can hold values whose tombstones the site has confirmed.
-    async fn read(&self, key: &Key, room: usize) -> Result<Option<Bytes>, Fault> {
+    async fn read(&self, outgoing: &OutgoingKey<'_>, room: usize) -> Result<Option<Bytes>, Fault> {
+        let key = outgoing.key;
         let (node, view) = (&self.link.node, self.link.node.view.load());
         let linking = view
             .linking()
@@ -280,12 +326,12 @@ impl SiteSender {
         if !linking.shares(key.as_bytes()) {
             return Ok(None);
         } else if !view.shares(key.hash().partition(), &view.me) {
-            return self.read_from_owners(key).await.ok_or(Fault::NotReady);
+            let state = self.read_from_owners(key).await.ok_or(Fault::NotReady)?;
+            return check_room(state.as_ref().map_or(0, Bytes::len), Some(room)).map(|()| state);
         }
-        let base = self.bases.borrow().get(key).cloned();
         let read = ReplicaRead {
             key: key.clone(),
-            wanted: Wanted::Since(base.unwrap_or_default()),
+            wanted: Wanted::Since(outgoing.base.clone()),
             context: ReplicaContext {
                 room: Some(room),
                 ..as_owner(view.epoch(), READ_TIME)

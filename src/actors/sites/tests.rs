@@ -15,7 +15,7 @@ use crate::actors::view::site_board::SiteEntrance;
 use crate::dynamo::coordinator::{Applied, Failure};
 use crate::dynamo::fixture::id;
 use crate::dynamo::membership::promise::Loss;
-use crate::dynamo::record::{Content, Item, ItemSlot, State, ValueType};
+use crate::dynamo::record::{Content, EntryTotals, Item, ItemSlot, State, ValueType};
 use crate::dynamo::ring::Change;
 use crate::dynamo::sites::{
     Envelope, LinkRefusal, Linking, SharedPrefixes, SiteChange, SiteRefusal, SiteStage,
@@ -24,7 +24,7 @@ use crate::testing::fake::{key, state};
 use crate::testing::fake_node::{Call, FakeNode, PATIENCE, Wire, proof, ring_of};
 use crate::wire::home::{HomeAnswer, HomeCall};
 use crate::wire::site::{OwnerQuestion, SITE_PATH, SiteAnswer, SiteCall, SiteQuestion, SiteReply};
-use crate::wire::state::{decode_state_or_excerpt, encode_state};
+use crate::wire::state::{decode_state_or_excerpt, encode_context, encode_state};
 
 /// Takes the place of the lifecycle, and tells the test each proposed change.
 struct ProposalRecorder(UnboundedSender<Change>);
@@ -151,6 +151,26 @@ impl LinkedSite {
         }
     }
 
+    /// The next question for contexts. Comparisons find no difference.
+    async fn contexts(&mut self) -> Call {
+        loop {
+            let (question, call) = self.question().await;
+            if let SiteQuestion::Contexts(_) = question {
+                return call;
+            }
+            assert!(matches!(question, SiteQuestion::Roots(_)), "{question:?}");
+            self.answer(call, SiteAnswer::Roots(Vec::new(), Vec::new()));
+        }
+    }
+
+    /// Answers the next merge, and returns the number of its members.
+    async fn members(&mut self, failed: Vec<usize>) -> usize {
+        let ((_, sent), call) = self.merge().await;
+        self.answer(call, SiteAnswer::Differing(failed));
+        let sent = decode_state_or_excerpt(&sent).unwrap();
+        sent.entries.named().0.len()
+    }
+
     fn ask_home(&self) -> impl Future<Output = Failure> + use<> {
         let (call, deadline) = (HomeCall::default(), Instant::now() + PATIENCE);
         let asked = self.keeper.send(AskHome {
@@ -208,25 +228,36 @@ fn large_set(members: u64) -> State {
     set
 }
 
+/// A site that has added the last member to a set of 301, and has no guess for it.
+async fn with_added_member() -> LinkedSite {
+    let site = LinkedSite::greeted().await;
+    site.node.write(&key("s/set"), &large_set(300)).await;
+    let set = large_set(301);
+    let items = &set.entries.items;
+    let added = set.excerpt(&EntryTotals::of(items), vec!["0301".into()], items.iter());
+    let added = added.based_on(large_set(300).context);
+    site.change("s/set", &added).await;
+    site
+}
+
 #[actix::test]
-async fn a_large_set_travels_whole_once_and_again_only_after_a_failure() {
-    let mut site = LinkedSite::greeted().await;
-    site.change("s/set", &large_set(300)).await;
-    let rounds = [(300, vec![]), (1, vec![0]), (301, vec![])];
-    for (round, (members, failed)) in rounds.into_iter().enumerate() {
-        let ((_, sent), call) = site.merge().await;
-        let sent = decode_state_or_excerpt(&sent).unwrap();
-        assert_eq!(sent.entries.named().0.len(), members);
-        site.answer(call, SiteAnswer::Differing(failed));
-        if round == 0 {
-            let wait = AwaitSites {
-                sites: 1,
-                deadline: Instant::now() + PATIENCE,
-            };
-            assert_eq!(site.keeper.send(wait).await.unwrap(), 1);
-            site.change("s/set", &large_set(301)).await;
-        }
-    }
+async fn a_large_set_travels_from_the_base_that_the_site_names_and_whole_if_that_fails() {
+    let mut site = with_added_member().await;
+    let call = site.contexts().await;
+    let base = encode_context(&large_set(300).context);
+    site.answer(call, SiteAnswer::Contexts(vec![base]));
+    assert_eq!(site.members(vec![0]).await, 1);
+    assert_eq!(site.members(Vec::new()).await, 301);
+}
+
+#[actix::test]
+async fn p17_a_site_that_cannot_read_the_question_for_bases_gets_the_whole_set() {
+    let mut site = with_added_member().await;
+    site.contexts().await.answer(400, Vec::new());
+    let ((_, sent), _call) = site.merge().await;
+    assert_eq!(sent, encode_state(&large_set(301)));
+    let board = site.node.records.sites();
+    assert_eq!(board.link(&id("us"), |link| link.turn), 0, "no call failed");
 }
 
 #[actix::test]

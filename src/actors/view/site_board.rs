@@ -10,7 +10,7 @@ use tokio::time::Instant;
 
 use crate::dynamo::key::Key;
 use crate::dynamo::sites::{
-    Compared, Envelope, LinkReport, Linking, Outbox, SiteName, SiteRevision, SiteStage,
+    Compared, Envelope, LinkReport, Linking, Outbox, SiteBases, SiteName, SiteRevision, SiteStage,
 };
 use crate::security::peers::PeerIdentity;
 use crate::wire::site::StoredLinks;
@@ -62,6 +62,7 @@ pub struct SiteKnowledge {
 #[derive(Debug, Default)]
 pub struct SiteLinkState {
     pub outbox: Outbox,
+    pub bases: SiteBases,
     /// Wakes the sender.
     pub wake: Arc<Notify>,
     /// The site's stage and token, as it has last told them.

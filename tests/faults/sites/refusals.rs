@@ -127,6 +127,8 @@ fn the_link_reaches_only_shared_keys() {
     let about = |question| SiteQuestion::Owner(0, question);
     for question in [
         SiteQuestion::Merge(private()),
+        SiteQuestion::Contexts(vec!["private".into()]),
+        SiteQuestion::Patch("private".into(), "state".into(), vec![1]),
         about(OwnerQuestion::Keys(vec![("private".into(), 1)])),
         about(OwnerQuestion::Expired(vec![("private".into(), 1, 1)])),
         about(OwnerQuestion::Confirm(private())),

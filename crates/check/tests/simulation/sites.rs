@@ -6,10 +6,12 @@
 //! record, a site has the set of operations that it has heard of, which forgets nothing. After every
 //! change the record must show what that set specifies.
 
+mod large;
 mod removal;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use bytes::Bytes;
 use quorate_core::dynamo::fixture::{Dice, id, seeds};
 use quorate_core::dynamo::node_id::Incarnation;
 use quorate_core::dynamo::record::{
@@ -21,6 +23,7 @@ use quorate_core::dynamo::sites::{
 use quorate_core::dynamo::update::{DecideRequest, PriorRead, WriteOp, decide};
 use quorate_core::dynamo::version::{Clock, RequestId, WriterId};
 
+use large::LargeTraffic;
 use removal::RemovalRound;
 
 const NAMES: [&str; 3] = ["ap", "eu", "us"];
@@ -32,6 +35,8 @@ const STEP: u64 = 10_000;
 enum SiteWorkload {
     Counter,
     Set,
+    /// A set that is stored in rows, and also travels in excerpts and patches.
+    LargeSet,
     /// A plain value with a lifetime that is renewed.
     Session,
 }
@@ -64,10 +69,19 @@ struct SiteWorld {
     flying: Vec<(usize, Envelope, Heard)>,
     backups: Vec<(usize, SimulatedSite)>,
     round: Option<RemovalRound>,
+    large: LargeTraffic,
     /// How many tombstones were forgotten, and how many expired records removed.
     cleaned: [usize; 2],
     /// Whether each step is printed.
     is_traced: bool,
+}
+
+fn edit(of: ValueType, step: (Bytes, SlotEdit)) -> WriteOp {
+    let steps = vec![step];
+    WriteOp::Change(Box::new(ValueChange {
+        edit: Some(Edit { of, steps }),
+        ..ValueChange::default()
+    }))
 }
 
 impl SiteWorld {
@@ -96,6 +110,7 @@ impl SiteWorld {
             flying: Vec::new(),
             backups: Vec::new(),
             round: None,
+            large: LargeTraffic::default(),
             cleaned: [0; 2],
             is_traced: std::env::var_os("SIMULATION_SEED").is_some(),
         }
@@ -156,27 +171,22 @@ impl SiteWorld {
             ordinal: 1,
         };
         let decided = decide(&site.heard.state, site.writer, write, bounds, open);
-        decided
-            .map(|it| (site.heard.state, site.writer) = (it.state, it.own_writer))
-            .is_ok()
+        let Ok(decided) = decided else {
+            return false;
+        };
+        if self.workload == SiteWorkload::LargeSet {
+            self.note_decision(at, &decided);
+        }
+        let site = &mut self.sites[at];
+        site.heard.state = decided.state;
+        site.writer = decided.own_writer;
+        true
     }
 
     fn write(&mut self, at: usize, is_delete: bool) {
         let (number, site) = (self.number(), self.sites[at].clone());
         let (now, text) = (self.now + site.lead, number.to_string().into());
         let expires = Some(now + STEP * (2 + self.dice.below(12) as u64));
-        let edit = |of, step| {
-            WriteOp::Change(
-                ValueChange {
-                    edit: Some(Edit {
-                        of,
-                        steps: vec![step],
-                    }),
-                    ..ValueChange::default()
-                }
-                .into(),
-            )
-        };
         let is_renewal = self.workload == SiteWorkload::Session && !is_delete && self.dice.hits(60);
         let op = match self.workload {
             _ if is_delete => WriteOp::Delete,
@@ -192,7 +202,9 @@ impl SiteWorld {
                 ValueType::Counter,
                 ("".into(), SlotEdit::Add(number.cast_signed())),
             ),
-            SiteWorkload::Set => edit(ValueType::Set, (text, SlotEdit::Put("".into()))),
+            SiteWorkload::Set | SiteWorkload::LargeSet => {
+                edit(ValueType::Set, (text, SlotEdit::Put("".into())))
+            }
             SiteWorkload::Session => WriteOp::Put(Body::of(Some(text), expires)),
         };
         let replaces = op.change().is_none();
@@ -250,6 +262,9 @@ impl SiteWorld {
     }
 
     fn merge(&mut self, at: usize, given: &Heard) {
+        if self.workload == SiteWorkload::LargeSet {
+            self.edit_record(at, |it| it.merge(&given.state).unwrap());
+        }
         let own = &mut self.sites[at].heard;
         own.state = sync(&own.state, &given.state);
         own.operations.extend(&given.operations);

@@ -193,7 +193,7 @@ impl SimulatedNode {
     fn try_merge(&mut self, place: Place, incoming: &State) -> Result<(), Fault> {
         let (mut record, key) = (self.load(&place), &KEYS[place.0]);
         record.edit(key, self.sizes(&place), &self.cache, |it| {
-            it.merge(incoming, false)
+            it.merge(incoming)
         })?;
         self.records.insert(place, record);
         Ok(())

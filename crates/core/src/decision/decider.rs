@@ -155,7 +155,7 @@ impl Decider<'_> {
         Ok(match outcome {
             Ok(new) => DecideReply::Applied(AppliedWrite {
                 wraps,
-                ..new.replace(editor.record, bounds)
+                ..new.replace(editor, bounds)
             }),
             Err(refusal) => refusal.into(),
         })
@@ -246,9 +246,7 @@ impl Decider<'_> {
                 .split()
                 .is_some_and(|split| split.complete_if_emptied(&mut new.state))
         {
-            return Ok(Some(DecideReply::Applied(
-                new.replace(editor.record, bounds),
-            )));
+            return Ok(Some(DecideReply::Applied(new.replace(editor, bounds))));
         }
         self.requests.undo(checkpoint);
         Ok(None)
@@ -274,9 +272,7 @@ impl Decider<'_> {
             return Ok(None);
         };
         let Some(changed) = &new.state.entries.excerpt else {
-            return Ok(Some(DecideReply::Applied(
-                new.replace(editor.record, bounds),
-            )));
+            return Ok(Some(DecideReply::Applied(new.replace(editor, bounds))));
         };
         let before = editor.excerpt(&*changed.names)?.ok_or(Fault::Damaged)?;
         Ok(Some(DecideReply::Applied(
@@ -430,11 +426,11 @@ impl Decider<'_> {
 
 impl NewState {
     /// Stores a whole state.
-    fn replace(self, record: &mut OpenRecord, bounds: TimeAndLimits) -> AppliedWrite {
+    fn replace(self, editor: &mut RecordEditor<'_>, bounds: TimeAndLimits) -> AppliedWrite {
         let siblings = self.state.at(bounds.now).value_count();
-        record.set_state(self.state, self.own_writer);
+        editor.set_decided(self.state, self.own_writer);
         AppliedWrite {
-            state: record.encode().1,
+            state: editor.record.encode().1,
             is_excerpt: false,
             answer: self.answer,
             siblings,

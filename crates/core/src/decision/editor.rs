@@ -8,8 +8,9 @@ use super::cache::{KeptOrder, LargeRecordCache, OrderSlot};
 use super::open_record::OpenRecord;
 use crate::dynamo::key::Key;
 use crate::dynamo::quorum::Fault;
-use crate::dynamo::record::{Ranking, State, changed_names, merge, supersedes, sync};
+use crate::dynamo::record::{Ranking, State, decided_names, merge, supersedes, sync};
 use crate::dynamo::update::DecideRequest;
+use crate::dynamo::version::WriterId;
 use crate::executor::RecordRows;
 use crate::wire::split::{RowError, SplitState};
 
@@ -31,9 +32,8 @@ pub struct RecordEditor<'a> {
 }
 
 impl RecordEditor<'_> {
-    /// Merges another replica's state or excerpt. With `notes_names`, what a whole state changes in a large
-    /// record can be passed on as an excerpt.
-    pub fn merge(&mut self, incoming: &State, notes_names: bool) -> Result<(), Fault> {
+    /// Merges another replica's state or excerpt.
+    pub fn merge(&mut self, incoming: &State) -> Result<(), Fault> {
         self.record.check_undamaged()?;
         if incoming.is_excerpt() {
             return self.merge_excerpt(incoming);
@@ -52,10 +52,9 @@ impl RecordEditor<'_> {
             } else {
                 sync(own, incoming)
             };
-            if notes_names && self.record.has_rows() && self.record.split().is_none() {
-                let (contexts, names) =
-                    ((&own.context, &merged.context), changed_names(own, &merged));
-                self.cache.changes().note(self.key, contexts, &names);
+            if self.record.has_rows() {
+                let contexts = (&own.context, &merged.context);
+                (self.cache.changes()).note_merge(self.key, contexts, &incoming.context);
             }
             self.record.set_state(merged, self.record.own_writer);
         }
@@ -77,6 +76,19 @@ impl RecordEditor<'_> {
             self.record.set_state(merged, self.record.own_writer);
         }
         Ok(())
+    }
+
+    /// Stores the whole state that a decision has made. A small change of a joined record can then be passed
+    /// on as an excerpt.
+    pub fn set_decided(&mut self, state: State, own_writer: Option<WriterId>) {
+        let before = self.record.head();
+        let is_joined = self.record.has_rows() && self.record.split().is_none();
+        let writer = own_writer.filter(|_| is_joined);
+        if let Some(names) = writer.and_then(|it| decided_names(before, &state, it)) {
+            let contexts = (&before.context, &state.context);
+            self.cache.changes().note(self.key, contexts, &names);
+        }
+        self.record.set_state(state, own_writer);
     }
 
     /// Makes a split record whole, for an operation that may touch any entry.

@@ -96,9 +96,7 @@ impl DecidingNode {
     }
 
     fn merge(&mut self, state: &State) {
-        let merged = (self.record).edit(&key("k"), self.sizes, &self.cache, |it| {
-            it.merge(state, false)
-        });
+        let merged = (self.record).edit(&key("k"), self.sizes, &self.cache, |it| it.merge(state));
         assert_eq!(merged, Ok(()));
     }
 }

@@ -62,6 +62,11 @@ pub enum SiteQuestion {
     Owner(u16, OwnerQuestion),
     /// A client's request for the key's home.
     Home(HomeCall),
+    /// Keys of large records. Asks for [`SiteAnswer::Contexts`].
+    Contexts(Vec<Bytes>),
+    /// A key, and the encoded state and the digests of a [`RecordPatch`](crate::dynamo::sites::RecordPatch).
+    /// [`SiteAnswer::Differing`] names buckets, and none once W replicas have merged the record.
+    Patch(Bytes, Bytes, Vec<u64>),
 }
 
 /// A question about one partition. Unless it says otherwise, the answer is [`SiteAnswer::Differing`].
@@ -103,6 +108,8 @@ pub enum SiteAnswer {
     Roots(Vec<u16>, Vec<u16>),
     Confirmed(Confirmation),
     Home(HomeAnswer),
+    /// For each key, the encoded context that W replicas have, as far as the site can tell.
+    Contexts(Vec<Bytes>),
 }
 
 /// One site's word that all its owners hold some tombstones.
@@ -136,6 +143,11 @@ pub enum OwnerCall {
 }
 
 impl SiteQuestion {
+    /// Whether it only saves bytes. Release 0.5.0 cannot read such a question.
+    pub fn is_optional(&self) -> bool {
+        matches!(self, Self::Contexts(_) | Self::Patch(..))
+    }
+
     /// The keys that it names, except that of a [`HomeCall`].
     pub fn keys(&self) -> Vec<&Bytes> {
         match self {
@@ -147,6 +159,8 @@ impl SiteQuestion {
             Self::Owner(_, OwnerQuestion::Expired(keys)) => {
                 keys.iter().map(|(key, ..)| key).collect()
             }
+            Self::Contexts(keys) => keys.iter().collect(),
+            Self::Patch(key, ..) => vec![key],
             Self::Hello
             | Self::Progress
             | Self::Roots(_)

@@ -193,7 +193,7 @@ impl LongJob {
         let mut entry = StagedRecord::load(&records, &basis.place, &key, since_crash, None).ok()?;
         let before = entry.record.outline();
         let outcome = entry.edit(&records, &key, |editor| {
-            let outcome = task.run(editor, &basis)?;
+            let outcome = task.run(editor)?;
             match basis.place {
                 _ if !editor.record.changed => {}
                 Destination::Record => editor.lay_out()?,
@@ -216,14 +216,10 @@ impl LongJob {
 }
 
 impl LongTask {
-    fn run(
-        self,
-        editor: &mut RecordEditor<'_>,
-        basis: &WriteBasis,
-    ) -> Result<PreparedOutcome, Fault> {
+    fn run(self, editor: &mut RecordEditor<'_>) -> Result<PreparedOutcome, Fault> {
         Ok(match self {
             Self::Merge(given) => {
-                given.merge_into(editor, &basis.view)?;
+                given.merge_into(editor)?;
                 PreparedOutcome::Merged(Box::new(given))
             }
             Self::Decide(asked, mut requests) => {

@@ -6,7 +6,6 @@
 use std::sync::{Arc, OnceLock};
 
 use crate::actors::view::replica::ReplicaWrite;
-use crate::actors::view::ring_view::View;
 use crate::decision::{RecordEditor, digest_entry};
 use crate::dynamo::merkle::DigestEntry;
 use crate::dynamo::quorum::Fault;
@@ -67,17 +66,9 @@ impl ReceivedWrite {
         Arc::ptr_eq(&self.decoded, &other.decoded)
     }
 
-    pub(super) fn merge_into(
-        &self,
-        editor: &mut RecordEditor<'_>,
-        view: &View,
-    ) -> Result<(), Fault> {
+    pub(super) fn merge_into(&self, editor: &mut RecordEditor<'_>) -> Result<(), Fault> {
         let (state, digested) = self.decoded().as_ref().or(Err(Fault::Unreachable))?;
-        // Otherwise two sites that both write a large record would answer each whole state with another.
-        let is_shared = view
-            .linking()
-            .is_some_and(|it| it.shares(editor.key.as_bytes()));
-        editor.merge(state, is_shared)?;
+        editor.merge(state)?;
         if let Some(digested) = digested {
             editor
                 .record

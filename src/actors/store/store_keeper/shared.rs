@@ -8,7 +8,7 @@ use crate::actors::view::replica::DecideReply;
 use crate::dynamo::key::{Key, Partition};
 use crate::dynamo::merkle::LeafDigests;
 use crate::dynamo::quorum::Fault;
-use crate::dynamo::sites::KeyUse;
+use crate::dynamo::sites::{KeyUse, Linking};
 
 /// Asks for the digests of a partition's shared keys; `None` if they are not built yet.
 #[derive(Debug, Clone, Copy, Message)]
@@ -38,7 +38,27 @@ impl GroupCommit<'_> {
     /// Notes a decision before its commit, since other replicas may acknowledge it during the sync.
     pub(super) fn note_for_sites(&self, key: &Key, reply: &DecideReply) {
         if let (Some(linking), DecideReply::Applied(_)) = (self.view.linking(), reply) {
+            self.note_bases(linking, key);
             self.store.records.sites().note(linking, key);
+        }
+    }
+
+    /// Notes the context from which a decision has changed a large record.
+    fn note_bases(&self, linking: &Linking, key: &Key) {
+        let entry = self.entries.get(key);
+        let entry = entry.filter(|it| it.record.has_rows() && linking.shares(key.as_bytes()));
+        let Some((after, writer)) = entry.map(|it| it.record.history()) else {
+            return;
+        };
+        let records = &self.store.records;
+        let before = writer.and_then(|writer| {
+            let changes = records.large().changes();
+            changes.before_write(key, after, writer).cloned()
+        });
+        for site in linking.others() {
+            records.sites().link(site, |link| {
+                link.bases.note_decision(key, before.as_ref(), after);
+            });
         }
     }
 }

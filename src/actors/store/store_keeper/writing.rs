@@ -79,7 +79,7 @@ impl GroupCommit<'_> {
         let now = self.store.age(self.now);
         (self.store.requests).note_received(entry.record.head(), incoming, now);
         entry.edit(&self.store.records, &given.write.key, |it| {
-            given.merge_into(it, &self.view)
+            given.merge_into(it)
         })
     }
 

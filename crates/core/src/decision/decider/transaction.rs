@@ -83,7 +83,7 @@ impl Decider<'_> {
         most_bytes: usize,
     ) -> Result<LockReport, Fault> {
         if let Some(found) = write.read.state().filter(|it| !it.is_excerpt()) {
-            editor.merge(found, false)?;
+            editor.merge(found)?;
         }
         let split = editor.record.split().map(SplitState::whole_bytes);
         let (bytes, mut state) = (
@@ -151,6 +151,6 @@ impl Decider<'_> {
         let mut new = new.ok_or(Fault::Damaged)?;
         new.state = sync(editor.record.head(), &new.state);
         new.own_writer = new.own_writer.or(own_writer);
-        Ok(DecideReply::Applied(new.replace(editor.record, bounds)))
+        Ok(DecideReply::Applied(new.replace(editor, bounds)))
     }
 }

@@ -7,7 +7,7 @@ use bytes::Bytes;
 
 use super::{Item, State, sync};
 use crate::dynamo::key::Key;
-use crate::dynamo::version::Context;
+use crate::dynamo::version::{Context, WriterId};
 
 /// The memory for recent changes: about a second of them on a busy node.
 const RECENT_BYTES: usize = 4 << 20;
@@ -31,8 +31,18 @@ pub fn merge(record: &State, incoming: &State) -> Option<State> {
     Some(merged)
 }
 
+/// The names that a decision on a whole record has touched. `None` if they are most of the record, or if
+/// the decision has also learned of other writes, whose names a comparison of the states cannot tell.
+pub fn decided_names(before: &State, after: &State, writer: WriterId) -> Option<Vec<Bytes>> {
+    let own = vec![(writer, after.context.highest(writer))];
+    let mut explained = Context::from_parts(own, Vec::new());
+    explained.join(&before.context);
+    let names = (explained == after.context).then(|| changed_names(before, after))?;
+    (2 * names.len() <= after.entries.items.len()).then(|| after.names_to_write(&names))
+}
+
 /// The names whose items differ between two whole states.
-pub fn changed_names(before: &State, after: &State) -> Vec<Bytes> {
+fn changed_names(before: &State, after: &State) -> Vec<Bytes> {
     let (mut old, mut new) = (&before.entries.items[..], &after.entries.items[..]);
     let mut names = Vec::new();
     while let ([a, olds @ ..], [b, news @ ..]) = (old, new) {
@@ -71,18 +81,37 @@ struct RecentChange {
     before: Context,
     after: Context,
     names: Vec<Bytes>,
+    /// The context of a whole state that was merged. Its names are unknown: that state may have added and
+    /// removed an entry, which another replica still holds.
+    merged: Context,
 }
 
 impl RecentChange {
     fn bytes(&self) -> usize {
         let names = self.names.iter().map(|name| 64 + name.len());
-        2 * size_of::<Self>() + 64 * self.after.entries() + names.sum::<usize>()
+        let entries = self.after.entries() + self.merged.entries();
+        2 * size_of::<Self>() + 64 * entries + names.sum::<usize>()
     }
 }
 
 impl RecentChanges {
     /// Notes that the writes between two contexts of a record have touched only these names.
-    pub fn note(&mut self, key: &Key, (before, after): (&Context, &Context), names: &[Bytes]) {
+    pub fn note(&mut self, key: &Key, contexts: (&Context, &Context), names: &[Bytes]) {
+        self.push(key, contexts, names, Context::empty());
+    }
+
+    /// Notes that the writes between two contexts of a record came with a whole state of this context.
+    pub fn note_merge(&mut self, key: &Key, contexts: (&Context, &Context), merged: &Context) {
+        self.push(key, contexts, &[], merged.clone());
+    }
+
+    fn push(
+        &mut self,
+        key: &Key,
+        (before, after): (&Context, &Context),
+        names: &[Bytes],
+        merged: Context,
+    ) {
         if before == after {
             return;
         }
@@ -92,6 +121,7 @@ impl RecentChanges {
             before: before.clone(),
             after: after.clone(),
             names: names.iter().map(copy).collect(),
+            merged,
         };
         let (key, bytes) = (key.detached(), key.as_bytes().len() + change.bytes());
         self.by_key
@@ -118,8 +148,14 @@ impl RecentChanges {
         self.by_key.remove(key);
     }
 
+    /// The context before the change that has led to `now`, if this writer has made that change.
+    pub fn before_write(&self, key: &Key, now: &Context, writer: WriterId) -> Option<&Context> {
+        let RecentChange { before, after, .. } = self.by_key.get(key)?.back()?;
+        (after == now && after.highest(writer) > before.highest(writer)).then_some(before)
+    }
+
     /// The base and the names of an excerpt that takes a replica from the context `known` to `now`.
-    /// `None` if a step between them is forgotten, or has touched the whole record.
+    /// `None` if a step between them is forgotten, or came with a whole state that the replica lacks.
     pub fn since(
         &self,
         key: &Key,
@@ -128,12 +164,15 @@ impl RecentChanges {
     ) -> Option<(Context, Vec<Bytes>)> {
         let (mut base, mut names) = (now, Vec::new());
         let mut changes = self.by_key.get(key).into_iter().flatten().rev();
+        let mut required = Context::empty();
         while !known.covers_all(base) {
             let change = changes.find(|one| one.after == *base)?;
             names.extend_from_slice(&change.names);
             base = &change.before;
+            required.join(&change.merged);
         }
-        Some((base.clone(), names))
+        required.join(base);
+        known.covers_all(&required).then_some((required, names))
     }
 }
 

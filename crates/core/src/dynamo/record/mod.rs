@@ -23,7 +23,7 @@ mod unsynced;
 pub use bounds::TimeAndLimits;
 pub use change::{Edit, OtherValues, SlotEdit, Unfit, ValueChange};
 pub use condition::Condition;
-pub use delta::{RecentChanges, changed_names, merge};
+pub use delta::{RecentChanges, decided_names, merge};
 pub use entries::{Content, CounterShare, Entries, Item, ItemSlot, MAX_OFFSETS, Offset, ValueType};
 pub use excerpt::{EntryTotals, Excerpt, LARGE_BYTES, LONG_REQUEST_STEPS, Wanted};
 pub use expiry::{ONLY_EXPIRED, majority_expired};

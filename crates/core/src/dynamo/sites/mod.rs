@@ -3,10 +3,12 @@
 //! Each cluster keeps its [`Linking`] in its ring. Two sites talk only while their [`SiteList`]s are
 //! equal, and only an operator changes a list. So no site can make another one share more.
 
+mod bases;
 mod change;
 mod fence;
 mod lag;
 mod outbox;
+mod patch;
 #[cfg(test)]
 mod tests;
 mod window;
@@ -20,10 +22,12 @@ use serde::{Deserialize, Serialize};
 use super::key::fmix64;
 use super::node_id::NodeId;
 
+pub use bases::SiteBases;
 pub use change::{Invitation, MAX_PREFIXES, MAX_SITES, SiteChange, SiteChangeError};
 pub use fence::{Envelope, Fence, LinkRefusal, SiteRevision};
 pub use lag::{Compared, LinkReport, MemberReport, SiteSurvey};
 pub use outbox::{Noted, Outbox};
+pub use patch::RecordPatch;
 pub use window::SendWindow;
 
 /// A site's name follows the rules for that of a node.
