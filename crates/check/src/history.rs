@@ -65,6 +65,19 @@ pub enum HistoryLine {
     Mirror(MirrorResult),
     Site(SiteRecord),
     LockProbe(LockProbe),
+    Skipped(SkippedCheck),
+}
+
+/// A check that the run could not make.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SkippedCheck {
+    pub check: String,
+    pub why: String,
+}
+
+impl SkippedCheck {
+    /// The check that a key which was deleted during a [`RecordedReset`] stays deleted.
+    pub const WITNESS: &str = "the witness key of a rejoin";
 }
 
 /// The parameters of a run.
@@ -301,6 +314,11 @@ pub enum SiteRecord {
     CleanUp {
         at: u64,
     },
+    /// After a rejoin, a site shows a key that the run itself had deleted.
+    Returned {
+        site: String,
+        key: String,
+    },
 }
 
 /// The sites of a run, and what they share.
@@ -346,6 +364,7 @@ pub struct History {
     pub mirrors: Vec<MirrorResult>,
     pub sites: Vec<SiteRecord>,
     pub lock_probes: Vec<LockProbe>,
+    pub skipped: Vec<SkippedCheck>,
 }
 
 impl History {
@@ -360,6 +379,7 @@ impl History {
             HistoryLine::Mirror(mirror) => self.mirrors.push(mirror),
             HistoryLine::Site(record) => self.sites.push(record),
             HistoryLine::LockProbe(probe) => self.lock_probes.push(probe),
+            HistoryLine::Skipped(check) => self.skipped.push(check),
         }
     }
 

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::key::KeyHistory;
 use super::violation::{Breach, Findings, describe, shows};
-use crate::history::{ClientAction, History, Operation, RunPhase};
+use crate::history::{ClientAction, History, Operation, RunPhase, SiteRecord};
 
 /// Checks each final read of the key, and compares them.
 pub(super) fn check(key: &KeyHistory<'_>, findings: &mut Findings) {
@@ -102,6 +102,12 @@ pub(super) fn check_whole(history: &History, findings: &mut Findings) {
             let text =
                 format!("the watcher at {at} ends with {mirrored:?}, but a GET shows {read:?}");
             findings.note_whole(Breach::Missed, &one.key, text);
+        }
+    }
+    for record in &history.sites {
+        if let SiteRecord::Returned { site, key } = record {
+            let text = format!("the run had deleted it, and site {site} shows it after a rejoin");
+            findings.note_whole(Breach::Resurrected, key, text);
         }
     }
     let restless = history.rest.as_ref().map(|rest| rest.restless.join("; "));

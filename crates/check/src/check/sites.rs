@@ -75,7 +75,7 @@ impl<'a> SiteHistory<'a> {
                 SiteRecord::Arrival(report) => reports.push(report),
                 SiteRecord::Reset(reset) => resets.push(reset),
                 SiteRecord::SteadyHome(period) => steady_home.push(*period),
-                SiteRecord::CleanUp { .. } => {}
+                SiteRecord::CleanUp { .. } | SiteRecord::Returned { .. } => {}
             }
         }
         reports.retain(|it| {

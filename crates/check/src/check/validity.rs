@@ -4,7 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Serialize;
 
-use crate::history::{ClientAction, ClientOutcome, History, Operation, RunPhase, SiteRecord};
+use crate::history::{
+    ClientAction, ClientOutcome, History, Operation, RunPhase, SiteRecord, SkippedCheck,
+};
 
 /// The percentage of operations during faults that must have a known result.
 const DETERMINATE_IN_FAULTS: usize = 30;
@@ -103,6 +105,17 @@ pub(super) fn check(history: &History, counts: &RunCounts) -> Vec<String> {
     }
     if counts.clean_ups == Some(0) {
         out.push("the sites forgot no tombstone".to_owned());
+    }
+    let resets = history
+        .sites
+        .iter()
+        .filter(|it| matches!(it, SiteRecord::Reset(_)));
+    let unwitnessed = history
+        .skipped
+        .iter()
+        .filter(|it| it.check == SkippedCheck::WITNESS);
+    if unwitnessed.count() >= resets.count().max(1) {
+        out.push("no rejoin was checked with a witness key".to_owned());
     }
     let wanted = history.run.iter().flat_map(|run| &run.faults);
     for fault in wanted.filter(|f| !counts.faults.contains_key(*f)) {

@@ -137,7 +137,8 @@ pub(super) async fn read_all(
         let mut client = Client::new(endpoint).with(credentials);
         let invoked = recorder.borrow().now();
         let Some(mut listed) = list(&mut client, &common_prefix(keys)).await else {
-            return;
+            let why = format!("{endpoint} did not answer it");
+            return recorder.borrow_mut().skip("a final list", why);
         };
         for key in keys {
             listed.entry(key.clone()).or_default();

@@ -11,7 +11,7 @@ use fnv::FnvBuildHasher;
 use quorate_check::changes;
 use quorate_check::history::{
     AllUp, ClientAction, ClientOutcome, Expected, History, HistoryLine, Operation, RecordedFault,
-    RunPhase, micros,
+    RunPhase, SkippedCheck, micros,
 };
 use serde::Deserialize;
 use serde_json::value::RawValue;
@@ -215,6 +215,12 @@ impl Recorder {
             operation.token = None;
         }
         self.history.add(line);
+    }
+
+    /// Records a check that could not be made, so that the report names it.
+    pub(super) fn skip(&mut self, check: &str, why: String) {
+        let check = check.to_owned();
+        self.record(HistoryLine::Skipped(SkippedCheck { check, why }));
     }
 
     /// Whether every node is known to be up.

@@ -3,7 +3,7 @@
 use std::io::{self, Write};
 
 use quorate_check::check::{CheckReport, Verdict};
-use quorate_check::history::History;
+use quorate_check::history::{History, SkippedCheck};
 use quorate_core::text::counted;
 use serde::Serialize;
 
@@ -25,6 +25,8 @@ struct JsonReport<'a> {
     skipped: &'a [String],
     #[serde(skip_serializing_if = "Option::is_none")]
     mirrors_skipped: Option<&'a str>,
+    #[serde(skip_serializing_if = "<[SkippedCheck]>::is_empty")]
+    checks_skipped: &'a [SkippedCheck],
 }
 
 /// The report as one JSON object.
@@ -37,6 +39,7 @@ pub(super) fn json(report: &CheckReport, history: &History) -> Result<Vec<u8>, s
         convergence_seconds: convergence_seconds(history),
         skipped: skipped(history),
         mirrors_skipped: mirrors_skipped(history),
+        checks_skipped: &history.skipped,
     })
 }
 
@@ -104,6 +107,9 @@ pub(super) fn text(out: &mut dyn Write, report: &CheckReport, history: &History)
             "{} of tombstones in all sites",
             counted(times, "clean-up")
         )?;
+    }
+    for SkippedCheck { check, why } in &history.skipped {
+        writeln!(out, "skipped: {check}, since {why}")?;
     }
     if let Some(why) = mirrors_skipped(history) {
         writeln!(out, "skipped: watchers, since {why}")?;
@@ -226,6 +232,35 @@ mod tests {
         assert!(text.contains("\nVIOLATED: 1 violation(s)\n"), "{text}");
         history.rest = Some(Rest::default());
         assert!(printed(&history).contains("\nOK: "));
+    }
+
+    #[test]
+    fn a_witness_key_that_was_not_checked_or_has_returned_is_reported() {
+        let reset =
+            r#"{"line":"site","event":"reset","site":"us","from":7,"until":8,"restored":true}"#;
+        let skipped =
+            r#"{"line":"skipped","check":"the witness key of a rejoin","why":"it failed"}"#;
+        let returned = r#"{"line":"site","event":"returned","site":"us","key":"w"}"#;
+        let named = "\nskipped: the witness key of a rejoin, since it failed\n";
+        let rows: [(&[&str], [&str; 2]); 3] = [
+            (&[reset, skipped], [named, "\nVOID: no rejoin was checked"]),
+            (&[reset, skipped, reset], [named, "\nOK: "]),
+            (
+                &[reset, returned],
+                ["\nRESURRECTED (P7), key w: ", "\nVIOLATED: 1 "],
+            ),
+        ];
+        for (lines, parts) in rows {
+            let mut history = history("[\"a\"]");
+            for line in lines
+                .iter()
+                .chain(&[r#"{"line":"site","event":"clean_up","at":1}"#])
+            {
+                history.add_text(9, line).unwrap();
+            }
+            let text = printed(&history);
+            assert!(parts.iter().all(|part| text.contains(part)), "{text}");
+        }
     }
 
     #[test]

@@ -117,7 +117,10 @@ pub(super) async fn run(
             restless: vec![why],
             ..Rest::default()
         };
-        recorder.borrow_mut().record(HistoryLine::Rest(stuck));
+        // Sites that differ have a verdict of their own.
+        if recorder.borrow().history.convergence.is_none() {
+            recorder.borrow_mut().record(HistoryLine::Rest(stuck));
+        }
         return Ok(());
     }
     result?;

@@ -1,11 +1,14 @@
 //! The faults of a run with sites: each kind once, and then at random until the time is up.
 
 use std::cell::RefCell;
+use std::collections::BTreeSet;
 use std::ffi::OsStr;
 use std::path::Path;
 use std::process::Command;
 
-use quorate_check::history::{AllUp, HistoryLine, RecordedFault, RecordedReset, SiteRecord};
+use quorate_check::history::{
+    AllUp, Convergence, HistoryLine, RecordedFault, RecordedReset, SiteRecord, micros,
+};
 use quorate_check::random::Random;
 use serde_json::json;
 use tokio::task::spawn_blocking;
@@ -225,10 +228,11 @@ impl SiteFaults<'_, '_> {
             .join(format!("backup-{}", self.recorder.borrow().now()));
         // The clients may delete nothing in time, so one such value is made here.
         let witness = self.observer.new_key();
-        let mut is_witnessed = self.observer.write_everywhere(&witness).await;
+        let is_written = self.observer.write_everywhere(&witness).await;
+        let mut is_forgotten = false;
         if restored {
             back_up(&site, &backup).await?;
-            is_witnessed &= self.clean_up(&witness, None).await?;
+            is_forgotten = self.clean_up(&witness, None).await?;
         }
         let earlier = self.recorder.borrow().history.operations.len();
         self.observer.until_arrived().await?;
@@ -242,7 +246,7 @@ impl SiteFaults<'_, '_> {
                 site.until("notice its restore", |seen| seen.is_in("suspended"))
                     .await?;
             } else {
-                is_witnessed &= self.forget(place, &site, &others, &witness).await?;
+                is_forgotten = self.forget(place, &site, &others, &witness).await?;
             }
             sleep(self.random.millis(ALONE_MS)).await;
             let addresses = others.first().map(|other| &other.addresses);
@@ -276,18 +280,25 @@ impl SiteFaults<'_, '_> {
                 .collect()
         };
         result?;
-        if is_witnessed && let Some(site) = self.observer.site_with(&witness).await {
-            return Err(Error::Site(format!(
-                "site {site} shows the deleted key {witness} after a rejoin"
-            )));
+        let unfit = match (is_written, is_forgotten) {
+            (false, _) => Some("its write failed"),
+            (true, false) => Some("its tombstone was not removed in time"),
+            (true, true) => None,
+        };
+        self.observer.check_witness(&witness, unfit).await;
+        self.until_spread(keys).await
+    }
+
+    /// A write that only one other site has must spread before that site is reset too.
+    async fn until_spread(&self, keys: BTreeSet<String>) -> Result<(), Error> {
+        let differing = self.observer.differing(keys, ARRIVED_WITHIN).await;
+        if differing.is_empty() {
+            return Ok(());
         }
-        // A write that only one other site has must spread before that site is reset too.
-        match self.observer.differing(keys, ARRIVED_WITHIN).await.first() {
-            Some(key) => Err(Error::Site(format!(
-                "the sites differ in {key} after a rejoin"
-            ))),
-            None => Ok(()),
-        }
+        let after = micros(ARRIVED_WITHIN);
+        let line = HistoryLine::Convergence(Convergence { after, differing });
+        self.recorder.borrow_mut().record(line);
+        Err(Error::Site("the sites differ after a rejoin".to_owned()))
     }
 
     /// Kills all nodes of a site, and starts them from the backup with their links healed.

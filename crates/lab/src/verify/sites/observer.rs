@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use quorate_check::history::{
-    ClientAction, ClientOutcome, HistoryLine, RecordedArrival, SiteRecord,
+    ClientAction, ClientOutcome, HistoryLine, RecordedArrival, SiteRecord, SkippedCheck,
 };
 use serde_json::Value;
 use tokio::time::{Instant, sleep, timeout};
@@ -177,15 +177,29 @@ impl<'a> SiteObserver<'a> {
         succeeds(&mut site.client(), &put).await
     }
 
-    /// The name of a site that shows a value of the key.
-    pub(super) async fn site_with(&self, key: &str) -> Option<&'static str> {
+    /// Records each site that shows the witness key, or that the check was impossible. `unfit` says
+    /// why the key would prove nothing.
+    pub(super) async fn check_witness(&self, key: &str, unfit: Option<&str>) {
+        let skip = |why| self.recorder.borrow_mut().skip(SkippedCheck::WITNESS, why);
+        if let Some(why) = unfit {
+            return skip(why.to_owned());
+        }
         let request = Request::get(format!("/kv/{}?quorum=3", segment(key)));
+        let mut silent = Vec::new();
         for site in &self.sites {
-            if succeeds(&mut site.client(), &request).await {
-                return Some(site.admin.borrow().name);
+            let name = site.admin.borrow().name;
+            match ask(&mut site.client(), &request).await {
+                Ok(answer) if answer.status == 404 => {}
+                Ok(answer) if answer.is_success() => self.record(SiteRecord::Returned {
+                    site: name.to_owned(),
+                    key: key.to_owned(),
+                }),
+                Ok(_) | Err(_) => silent.push(name),
             }
         }
-        None
+        if !silent.is_empty() {
+            skip(format!("its read failed in {}", silent.join(" and ")));
+        }
     }
 
     /// Writes and deletes a key in these sites, and waits until none of their nodes has its
@@ -246,4 +260,58 @@ async fn is_forgotten(key: &str, admins: &[(String, String)]) -> bool {
         }
     }
     true
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::{Read, Write};
+    use std::net::TcpListener;
+    use std::rc::Rc;
+
+    use super::*;
+
+    /// A site that answers one request with this status.
+    fn site(status: u16) -> ObservedSite {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let address = listener.local_addr().unwrap().to_string();
+        std::thread::spawn(move || {
+            let (mut stream, _) = listener.accept().unwrap();
+            assert!(stream.read(&mut [0; 4096]).unwrap() > 0);
+            let answer = format!("HTTP/1.1 {status} X\r\ncontent-length: 0\r\n\r\n");
+            stream.write_all(answer.as_bytes()).unwrap();
+        });
+        let admin = OperatedSite {
+            name: "us",
+            admins: Vec::new(),
+            addresses: Vec::new(),
+        };
+        ObservedSite {
+            admin: RefCell::new(admin),
+            endpoints: Rc::new(RefCell::new(vec![address])),
+            arrived: Cell::new(0),
+        }
+    }
+
+    #[tokio::test]
+    async fn only_a_404_shows_that_the_witness_key_stays_deleted() {
+        let rows = [
+            (404, None, 0, ""),
+            (200, None, 1, ""),
+            (503, None, 0, "its read failed in us"),
+            (200, Some("its write failed"), 0, "its write failed"),
+        ];
+        for (status, unfit, returned, skipped) in rows {
+            let dir = tempfile::tempdir().unwrap();
+            let recorder = RefCell::new(Recorder::create(&dir.path().join("history")).unwrap());
+            let observer = SiteObserver {
+                sites: vec![site(status)],
+                rest_from: Cell::new(None),
+                recorder: &recorder,
+            };
+            observer.check_witness("w", unfit).await;
+            let history = &recorder.borrow().history;
+            let why: String = history.skipped.iter().map(|it| it.why.as_str()).collect();
+            assert_eq!((history.sites.len(), why.as_str()), (returned, skipped));
+        }
+    }
 }
