@@ -20,6 +20,10 @@ fn the_handshakes_of_clients_get_what_they_look_for() {
     ] {
         assert!(info.contains(&format!("|{line}|")), "{line}: {info}");
     }
+    assert!(info.contains("|os:Linux "), "{info}");
+    eventually(SOON, "the keys are counted", || {
+        talk(&node.address, "info").contains("|quorate_keys_counted:1|")
+    });
     let rows = [
         (
             "client setinfo LIB-NAME a|client setinfo lib-ver 1",

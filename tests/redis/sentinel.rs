@@ -1,8 +1,10 @@
 //! Nodes that answer as Sentinels. `tests/redis_programs/test_failover.py` has the client libraries.
 
+use std::net::TcpStream;
+
 use super::node::{RedisNode, SOON, talk, until_closed};
-use crate::support::eventually;
 use crate::support::redis::{RedisConnection, start_cluster};
+use crate::support::{Cluster, eventually, free_address};
 
 /// Waits until these nodes name the same one of them, and returns its index.
 pub(crate) fn agreed_master(addresses: &[String]) -> usize {
@@ -73,4 +75,25 @@ fn a_sentinel_knows_one_name_and_takes_no_orders() {
     let plain = RedisNode::start(&[]);
     let reply = talk(&plain.address, "publish +switch-master x|SENTINEL masters");
     assert!(reply.starts_with(":0|-ERR unknown command 'SENTINEL'"));
+}
+
+#[test]
+#[ignore = "make test"]
+fn a_starting_node_says_that_it_knows_neither_the_master_nor_the_keys() {
+    let address = free_address();
+    let mut cluster = Cluster::prepare(3, &["--redis", &address, "--sentinel-name", "m"]);
+    cluster.nodes[0].spawn();
+    eventually(SOON, "the node listens", || {
+        TcpStream::connect(&address).is_ok()
+    });
+    let rows = [
+        ("sentinel get-master-addr-by-name m", "-IDONTKNOW "),
+        ("sentinel get-master-addr-by-name x", "*-1|"),
+        ("sentinel masters", "*0|"),
+    ];
+    for (line, expected) in rows {
+        let reply = talk(&address, line);
+        assert!(reply.starts_with(expected), "{line}: {reply}");
+    }
+    assert!(talk(&address, "info").contains("|quorate_keys_counted:0|"));
 }

@@ -33,3 +33,7 @@ def test_two_spring_cloud_gateways_admit_3_of_60_parallel_requests(ports: list[i
 
 def test_redissons_lock(ports: list[int], java: list[str]) -> None:
     run([*java, "example.Locks"], "java", ports)
+
+
+def test_the_listeners_of_redissons_map_cache_get_their_events(ports: list[int], java: list[str]) -> None:
+    run([*java, "example.CacheEvents"], "java", ports)

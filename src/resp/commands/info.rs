@@ -1,9 +1,11 @@
 //! INFO. Keys are those of the whole cluster, and all other figures those of this node.
 
+use std::ffi::CStr;
 use std::fmt::Write;
 use std::time::Duration;
 
 use bytes::Bytes;
+use rustix::system::uname;
 use tokio::time::timeout;
 
 use super::keyspace::{list_of, page_of};
@@ -35,14 +37,18 @@ async fn info(db: Database, args: Vec<Bytes>) -> Parsed<RespReply> {
     let is_asked = |name: &str| after_name(&args).iter().any(|word| is(word, name));
     let is_complete = is_asked("all") || is_asked("everything");
     let is_usual = args.len() == 1 || is_complete || is_asked("default");
+    // The count comes first, since another section says whether there is one.
+    let keys = if is_usual || is_asked("keyspace") {
+        Some(keyspace(&db).await)
+    } else {
+        None
+    };
     let mut sections = db.server.sections();
     sections.retain(|(title, _)| is_usual || is_asked(title));
     if is_complete || is_asked("commandstats") {
         sections.push(("Commandstats", db.server.command_counts()));
     }
-    if is_usual || is_asked("keyspace") {
-        sections.push(("Keyspace", keyspace(&db).await));
-    }
+    sections.extend(keys.map(|keys| ("Keyspace", keys)));
     let texts = sections
         .iter()
         .map(|(title, fields)| format!("# {title}\n{fields}"));
@@ -66,9 +72,9 @@ async fn keyspace(db: &Database) -> String {
         )
         .await
     {
-        counts.lock().0 = lines;
+        counts.lock().0 = Some(lines);
     }
-    let lines = counts.lock().0.clone().into_iter();
+    let lines = counts.lock().0.clone().into_iter().flatten();
     lines
         .filter_map(|(number, line)| db.may(Grant::Read, &prefix_of(number)).then_some(line))
         .collect()
@@ -106,13 +112,22 @@ async fn count_keys(mut db: Database) -> Parsed<DatabaseLines> {
     Ok(lines)
 }
 
+/// The name, release and machine, as in Redis. Without it Redisson decodes the events of its caches as
+/// those of Windows.
+fn operating_system() -> String {
+    let system = uname();
+    let parts = [system.sysname(), system.release(), system.machine()];
+    parts.map(CStr::to_string_lossy).join(" ")
+}
+
 impl RespServer {
     fn sections(&self) -> Vec<(&'static str, String)> {
         let uptime = monotonic().duration_since(self.started).as_secs();
         let server = format!(
-            "redis_version:{REDIS_VERSION}\nquorate_version:{}\nredis_mode:standalone\narch_bits:{}\n\
+            "redis_version:{REDIS_VERSION}\nquorate_version:{}\nredis_mode:standalone\nos:{}\narch_bits:{}\n\
              process_id:{}\ntcp_port:{}\nuptime_in_seconds:{uptime}\nuptime_in_days:{}\n",
             env!("CARGO_PKG_VERSION"),
+            operating_system(),
             usize::BITS,
             std::process::id(),
             self.address.port(),
@@ -129,9 +144,11 @@ impl RespServer {
         let commands: u64 = self.counts.commands().map(|(_, count)| count).sum();
         let [channels, patterns, shards] =
             [Channel, Pattern, Shard].map(|kind| self.channels.own_topics(kind));
+        let is_counted = u8::from(self.key_counts.lock().0.is_some());
         let stats = format!(
             "total_connections_received:{connections}\ntotal_commands_processed:{commands}\n\
-             evicted_keys:0\npubsub_channels:{channels}\npubsub_patterns:{patterns}\npubsubshard_channels:{shards}\n"
+             evicted_keys:0\npubsub_channels:{channels}\npubsub_patterns:{patterns}\npubsubshard_channels:{shards}\n\
+             quorate_keys_counted:{is_counted}\n"
         );
         // Some clients hold their commands back until this is 0.
         let loading = u8::from(*self.readiness.borrow() == Readiness::New);

@@ -43,12 +43,18 @@ pub(in crate::resp) fn answer(
         instance(&board.name, &master.address, &fields)
     });
     match &asked.to_ascii_lowercase()[..] {
+        b"get-master-addr-by-name" if !is_known => Ok(RespReply::NullArray),
+        // Nil would say that the name is wrong. After this error, clients ask another Sentinel.
         b"get-master-addr-by-name" => {
-            let master = state.master.filter(|_| is_known);
-            let address = master.map(|it| host_and_port(&it.address).map(bulk).into());
-            Ok(address.map_or(RespReply::NullArray, RespReply::Array))
+            let master = state.master.ok_or(fixed(
+                "IDONTKNOW this node knows no ready node; ask another node",
+            ))?;
+            Ok(RespReply::Array(
+                host_and_port(&master.address).map(bulk).into(),
+            ))
         }
         _ if !is_known => Err(fixed("ERR No such master with that name")),
+        // redis-py asks another Sentinel after an empty list, but not after an error.
         b"masters" => Ok(RespReply::Array(described.into_iter().collect())),
         b"master" => described.ok_or(fixed(
             "TRYAGAIN this node knows no ready node; ask another node",

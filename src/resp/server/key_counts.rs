@@ -11,12 +11,12 @@ const KEPT_FOR: Duration = Duration::from_secs(2);
 /// The line of each database that has keys.
 pub(in crate::resp) type DatabaseLines = Vec<(u8, String)>;
 
-/// The last count, and when it began.
+/// The last count, if one has succeeded, and when the last attempt began.
 #[derive(Debug, Default)]
-pub struct KeyCounts(Mutex<(DatabaseLines, Option<Instant>)>);
+pub struct KeyCounts(Mutex<(Option<DatabaseLines>, Option<Instant>)>);
 
 impl KeyCounts {
-    pub(in crate::resp) fn lock(&self) -> MutexGuard<'_, (DatabaseLines, Option<Instant>)> {
+    pub(in crate::resp) fn lock(&self) -> MutexGuard<'_, (Option<DatabaseLines>, Option<Instant>)> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
