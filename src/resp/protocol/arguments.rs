@@ -65,7 +65,7 @@ pub(in crate::resp) struct TimeUnit {
 
 /// An expiry in milliseconds: since 1970, or after the commit of its command.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct StatedExpiry {
+pub(in crate::resp) struct StatedExpiry {
     millis: u64,
     is_relative: bool,
 }
