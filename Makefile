@@ -18,7 +18,6 @@ FILES = /usr/lib/$(shell uname -m)-linux-gnu/rsyslog/omelasticsearch.so:rsyslog-
 	/usr/share/php/Illuminate/Redis/autoload.php:php-illuminate-redis
 
 TOOLS = target/tools
-OPTIMISED = --config .cargo/optimised.toml
 TEST_RELEASE = PROGRAM_UNDER_TEST=$(CURDIR)/target/release/quorate cargo test --test processes -- --ignored
 
 # The gate, and the gate with the tests that it leaves out. STAGES="lint alone" runs only these stages.
@@ -36,8 +35,8 @@ test-packages:
 
 # The programs for Redis that `make test-full` leaves out, in Go, Java and PHP. Needs Go 1.26.
 test-redis-more: tools
-	cargo build $(OPTIMISED)
-	tests/redis_programs/test.sh target/debug/quorate $(TOOLS)/clients more.py
+	@tests/gate.sh test program
+	tests/redis_programs/test.sh target/gate/quorate $(TOOLS)/clients more.py
 
 # A hash at its limits, on nodes with the least memory. Its reads need an optimised build to meet their deadline.
 test-largest: release
@@ -50,9 +49,11 @@ test-quick: lint
 lint: rust
 	cargo fmt --all --check
 	cargo clippy --workspace --all-targets -- -D warnings
+	cargo clippy --workspace --test processes -- -D warnings
 
 fix: rust
 	cargo clippy --fix --allow-dirty --allow-staged --workspace --all-targets
+	cargo clippy --fix --allow-dirty --allow-staged --workspace --test processes
 	cargo fmt --all
 
 # Instruction counts, then a cluster beside Redis, what the machine allows, a release, and etcd if it is installed;
@@ -108,7 +109,8 @@ image: tools
 pictures: tools release
 	$(TEST_RELEASE) console::pictures
 
-# The README's way from a fresh clone to an application, as written and timed. Needs its ports, 8080 to 8102.
+# The README's way from a fresh clone to an application and the tests, as written and timed. Needs its ports,
+# 8080 to 8103, and redis-cli.
 first-steps:
 	packaging/first-steps.sh
 

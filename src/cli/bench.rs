@@ -7,7 +7,7 @@ use super::endpoints::{EndpointArgs, positive, seconds};
 use super::failure::CliError;
 use super::records::ttl;
 use crate::lab::bench::{self, BenchOp, BenchOptions};
-use crate::terminal::{Format, OutputArgs, Streams, line};
+use crate::terminal::{Format, OutputArgs, Streams, line, note_slow_build};
 
 /// The arguments of `bench`.
 #[derive(Debug, Clone, clap::Args)]
@@ -61,6 +61,7 @@ pub(super) async fn run(args: Args, streams: &mut Streams<'_>) -> Result<(), Cli
         members: args.members,
         rate: args.rate,
     };
+    note_slow_build(streams.stderr)?;
     let report = bench::run(options, streams.stderr).await?;
     match args.output.for_reports(streams) {
         Format::Json => line(streams.data, &serde_json::to_vec(&report)?)?,

@@ -248,6 +248,20 @@ fn a_node_that_dies_is_named_and_the_others_go_on() {
     assert!(dev.process.wait().unwrap().success());
 }
 
+/// `PROGRAM_UNDER_TEST` may be a release build, so this runs the program that cargo has built.
+#[test]
+fn dev_and_bench_say_when_the_program_is_not_fully_optimised() {
+    let (dir, base) = (tempfile::tempdir().unwrap(), free_ports(1));
+    let dev = format!("dev --nodes 1 --base-port {base} --dir . -- --no-such-flag");
+    for words in [dev, format!("bench --keys 64 --endpoints 127.0.0.1:{base}")] {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
+        command.args(words.split(' ')).current_dir(&dir);
+        let said = errors(&command.output().unwrap());
+        let is_noted = said.contains("not fully optimised");
+        assert_eq!(is_noted, cfg!(debug_assertions), "{said}");
+    }
+}
+
 #[test]
 #[ignore = "make test"]
 fn a_development_cluster_goes_on_without_a_node_that_has_left() {

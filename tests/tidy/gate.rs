@@ -153,6 +153,40 @@ fn some_command_runs_every_test_that_cargo_test_omits() {
     }
 }
 
+/// Whether `tests/basics.rs`, with this text, compiles the file.
+fn is_compiled(basics: &str, path: &str) -> bool {
+    let mut modules = path.trim_end_matches(".rs").split('/').skip(1);
+    let (directory, file) = (modules.next().unwrap(), modules.next().unwrap());
+    let block = basics.split_once(&format!("mod {directory} {{"));
+    let block = block.and_then(|(_, rest)| rest.split('}').next());
+    block.is_some_and(|block| block.contains(&format!("mod {file};")))
+}
+
+#[test]
+fn cargo_test_compiles_every_test_with_processes_that_is_not_ignored() {
+    let (sources, basics) = (source::all(), source::read("tests/basics.rs"));
+    let mut quick = tests(&sources);
+    quick.retain(|test| test.tier.is_empty() && test.starts_processes());
+    assert!(quick.len() > 30, "{}", quick.len());
+    for Test { path, name, .. } in quick {
+        let is_run = is_compiled(&basics, path);
+        assert!(is_run, "add {path} to tests/basics.rs for {name}");
+    }
+}
+
+#[test]
+fn a_file_that_cargo_test_does_not_compile_is_found() {
+    let basics = "mod a {\n    mod b;\n}\nmod c {\n    mod d;\n}";
+    let paths = [
+        "tests/a/b.rs",
+        "tests/a/b/e.rs",
+        "tests/a/d.rs",
+        "tests/e/b.rs",
+    ];
+    let found = paths.map(|path| is_compiled(basics, path));
+    assert_eq!(found, [true, true, false, false]);
+}
+
 #[test]
 fn a_test_that_nothing_runs_is_found() {
     for (path, attribute, is_run) in [

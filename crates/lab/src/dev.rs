@@ -26,7 +26,7 @@ use super::harness::node::{NodeProcess, Wiring};
 use super::harness::not_ready;
 use super::harness::relay::Relay;
 use crate::client::Credentials;
-use crate::terminal::Streams;
+use crate::terminal::{Streams, note_slow_build};
 
 /// How long the nodes may take until they all serve.
 const READY_WITHIN: Duration = Duration::from_mins(2);
@@ -146,6 +146,7 @@ pub async fn run(options: DevOptions, streams: &mut Streams<'_>) -> Result<(), E
     let mut nodes = without_departed(options.layout(&dir)?, streams)?;
     give_up_taken_redis_ports(&mut nodes, streams)?;
     nodes.iter().try_for_each(NodeProcess::check_ports)?;
+    note_slow_build(streams.stderr)?;
     writeln!(streams.stderr, "data and logs: {}", dir.display())?;
     let mut events = Events::listen()?;
     let network = if options.sites.count.is_some() {

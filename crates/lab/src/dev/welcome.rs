@@ -2,14 +2,12 @@
 //!
 //! The commands can be repeated, and use other keys than the README does.
 
-use std::path::Path;
-
 use super::secure::Secure;
 use super::sites::{DevLink, by_site};
 use crate::Error;
 use crate::client::connection::segment;
 use crate::harness::node::NodeProcess;
-use crate::terminal::{Streams, printable, table, with_head};
+use crate::terminal::{Streams, printable, quoted, table, with_head};
 
 pub(super) fn show(
     nodes: &[NodeProcess],
@@ -75,16 +73,20 @@ fn show_cluster(
 ) -> Result<(), Error> {
     let first = nodes.first().ok_or(Error::AllDied)?;
     let scheme = if secure.is_some() { "https" } else { "http" };
-    writeln!(streams.data, "\nConsole: {scheme}://{}/", first.admin())?;
+    writeln!(
+        streams.data,
+        "\nConsole: {scheme}://{}/ or any other ADMIN address",
+        first.admin()
+    )?;
     show_redis(nodes, secure, streams)?;
     let (client, admin) = (first.client(), first.admin());
     let url = format!("{scheme}://{client}/kv/hello");
     if let Some(secure) = secure {
-        let file = |name| quoted(&secure.file(name));
+        let file = |name| quoted(&secure.file(name).to_string_lossy());
         let (ca, token, operator) = (file("ca.pem"), file("client-token"), file("operator-token"));
-        // Under `cargo run` the program is not on the PATH.
+        // Under `cargo dev` the program is not on the PATH.
         let program = std::env::args_os().next().unwrap_or("quorate".into());
-        let program = quoted(Path::new(&program));
+        let program = quoted(&program.to_string_lossy());
         writeln!(
             streams.data,
             "\nAll connections use TLS, and every client needs a token. Try:\n  \
@@ -115,8 +117,8 @@ fn show_redis(
         .map(|secure| {
             let (token, ca) = (secure.file("client-token"), secure.file("ca.pem"));
             (
-                format!("REDISCLI_AUTH=$(cat {}) ", quoted(&token)),
-                format!(" --tls --cacert {}", quoted(&ca)),
+                format!("REDISCLI_AUTH=$(cat {}) ", quoted(&token.to_string_lossy())),
+                format!(" --tls --cacert {}", quoted(&ca.to_string_lossy())),
             )
         })
         .unwrap_or_default();
@@ -125,31 +127,4 @@ fn show_redis(
         "\nRedis clients are served at {}:\n  {token}redis-cli -p {port}{tls} incr visits",
         all.join(", ")
     )?)
-}
-
-/// A path as one word of a shell command.
-fn quoted(path: &Path) -> String {
-    let text = path.display().to_string();
-    let is_plain = |c: char| c.is_alphanumeric() || "/._-".contains(c);
-    if text.chars().all(is_plain) {
-        return text;
-    }
-    format!("'{}'", text.replace('\'', r"'\''"))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_path_is_quoted_only_if_a_shell_would_change_it() {
-        let rows = [
-            ("target/release/quorate", "target/release/quorate"),
-            ("my data/ca.pem", "'my data/ca.pem'"),
-            ("ada's/$x", r"'ada'\''s/$x'"),
-        ];
-        for (path, word) in rows {
-            assert_eq!(quoted(Path::new(path)), word);
-        }
-    }
 }
