@@ -85,6 +85,7 @@ pub(super) async fn get(args: GetKeys, streams: &mut Streams<'_>) -> Result<(), 
         &Progress::begin(),
     )?;
     let mut failed = FailedKeys::default();
+    let mut first_missing = None;
     for chunk in keys.chunks(KEYS_IN_A_REQUEST) {
         for (key, answer) in chunk.iter().zip(client.ask(chunk).await?) {
             let found: ResultFields<'_> = serde_json::from_slice(&answer.body)?;
@@ -103,9 +104,15 @@ pub(super) async fn get(args: GetKeys, streams: &mut Streams<'_>) -> Result<(), 
             if !answer.is_success() {
                 failed.add(key, &answer.refusal(), streams.stderr)?;
             }
+            if let (404, KeyName::Text(key)) = (answer.status, key) {
+                first_missing.get_or_insert_with(|| key.clone());
+            }
         }
     }
     streams.data.flush()?;
+    if let Some(key) = first_missing {
+        record.suggest_redis_key(&key, streams).await?;
+    }
     failed.of(keys.len())
 }
 

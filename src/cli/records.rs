@@ -12,7 +12,7 @@ use super::endpoints::{EndpointArgs, ask, positive};
 use super::failure::{AnswerExt, CliError};
 use crate::client::connection::segment;
 use crate::client::{Answer, Request};
-use crate::terminal::{OutputArgs, Streams, line, printable};
+use crate::terminal::{OutputArgs, Streams, line, printable, quoted};
 use crate::text::hex;
 use crate::wire::value::unwrapped;
 
@@ -92,6 +92,10 @@ pub(super) async fn get(args: Get, streams: &mut Streams<'_>) -> Result<(), CliE
     let entry = |name: &String| format!("entry={}", segment(name));
     let entries = args.entries.iter().map(entry);
     let answer = args.record.ask("GET", None, entries, streams).await?;
+    if answer.status == 404 {
+        let record = &args.record;
+        record.suggest_redis_key(&record.key, streams).await?;
+    }
     args.record.show_refusal(&answer, streams)?;
     let found = RecordBody::of(&answer)?;
     let values = found.value.len();
@@ -203,6 +207,32 @@ impl RecordArgs {
         let credentials = self.at.credentials()?;
         let how = (&credentials, self.at.timeout.timeout);
         ask(&self.at.endpoints, how, request, streams.stderr).await
+    }
+
+    /// Names the record that Redis clients know as this missing key, if it exists.
+    pub(super) async fn suggest_redis_key(
+        &self,
+        missing: &str,
+        streams: &mut Streams<'_>,
+    ) -> Result<(), CliError> {
+        // A token may not reach that record, and a script must not fill the log with refusals.
+        let may_be_refused = self.at.token_file.is_some() && !streams.is_terminal;
+        if missing.starts_with("redis/") || may_be_refused {
+            return Ok(());
+        }
+        let key = format!("redis/0/{missing}");
+        // With `entry`, a large set or map is not sent whole.
+        let request = Request::get(format!("/v1/{}?entry=0", segment(&key)));
+        let how = (&self.at.credentials()?, self.at.timeout.timeout);
+        let answer = ask(&self.at.endpoints, how, &request, &mut std::io::sink()).await;
+        if answer.is_ok_and(|answer| answer.is_success()) {
+            let (missing, key) = (printable(missing), quoted(&printable(&key)));
+            writeln!(
+                streams.stderr,
+                "Redis clients have a key {missing}; to read it: quorate get {key}"
+            )?;
+        }
+        Ok(())
     }
 
     pub(super) fn path(&self, parameters: impl IntoIterator<Item = String>) -> String {

@@ -9,7 +9,7 @@ use crate::support::terminal::Terminals;
 fn the_commands_of_the_readme_and_of_dev_work_in_either_order() {
     crate::support::tools::tool("redis-cli");
     let page = include_str!("../../README.md");
-    let mut terminals = Terminals::open(arguments(page, "cargo run --release -- dev"));
+    let mut terminals = Terminals::open(arguments(page, "cargo dev"));
     let welcome = terminals.welcome.clone();
     let printed: Vec<&str> = welcome.lines().filter(|l| l.starts_with("  ")).collect();
     let try_printed = |terminals: &mut Terminals, visits: &str| {
@@ -23,6 +23,41 @@ fn the_commands_of_the_readme_and_of_dev_work_in_either_order() {
     try_printed(&mut terminals, "1");
     follow(page, &mut terminals);
     try_printed(&mut terminals, "2");
+}
+
+#[test]
+#[ignore = "make test"]
+fn the_default_addresses_answer_while_the_readme_has_a_node_down() {
+    let page = include_str!("../../README.md");
+    let (until_restart, _) = page.split_once("$ quorate dev start").unwrap();
+    assert!(until_restart.contains("$ quorate dev kill"));
+    let mut terminals = Terminals::open("");
+    follow(until_restart, &mut terminals);
+    let (_, console) = page.split_once("The console is at <").unwrap();
+    let console = format!("curl {}", console.split_once('>').unwrap().0);
+    for (command, shown) in [
+        ("quorate status -o table", "n2"),
+        ("quorate get cart", "milk"),
+        (&console, "<title>"),
+    ] {
+        let typed = terminals.run(command);
+        assert!(typed.code == 0 && typed.stdout.contains(shown), "{typed:?}");
+    }
+}
+
+#[test]
+#[ignore = "make test"]
+fn a_missing_key_that_redis_clients_have_is_named_with_a_command_that_reads_it() {
+    let mut terminals = Terminals::open("--nodes 1");
+    terminals.run("redis-cli -p 8083 incr likes; redis-cli -p 8083 hset 'a b' likes 1");
+    for (keys, value) in [("likes", "1"), ("'a b' other", r#"{"likes":1}"#)] {
+        let missed = terminals.run(&format!("quorate get {keys}"));
+        assert_eq!((missed.code, &*missed.stdout), (3, ""));
+        let mut lines = missed.stderr.lines();
+        let advice = lines.find_map(|line| line.split_once("to read it: "));
+        assert_eq!(terminals.run(advice.unwrap().1).stdout, value);
+    }
+    assert!(!terminals.run("quorate get other").stderr.contains("Redis"));
 }
 
 #[test]
