@@ -1,5 +1,6 @@
 //! `quorate status`.
 
+mod survey;
 mod verdict;
 
 use serde::Serialize;
@@ -12,7 +13,8 @@ use crate::terminal::{Format, Streams, cell, line, table};
 
 /// Prints a health summary and the node's status. `quorate members` lists the members.
 pub(super) async fn run(admin: AdminArgs, streams: &mut Streams<'_>) -> Result<(), CliError> {
-    let status = admin.get("/status", streams).await?;
+    let mut status = admin.get("/status", streams).await?;
+    survey::complete(&admin, &mut status, streams).await;
     let summary = verdict::with_sites(&status, sites(&admin, &status, streams).await);
     match admin.output.for_reports(streams) {
         Format::Json => line(streams.data, &as_json(&summary, &status)?)?,

@@ -15,6 +15,7 @@ use super::admin_api::{Api, resource};
 use super::answer::line;
 use super::api_error::ApiError;
 use super::client_api::{self, ClientApi};
+use crate::actors::handles::freshness::Freshness;
 use crate::actors::handles::watcher::Watcher;
 use crate::actors::peers::client::PeerClient;
 use crate::actors::requests::replica_router::ReplicaRouter;
@@ -47,15 +48,16 @@ pub fn configure(config: &mut web::ServiceConfig, console: ConsoleApi, records: 
     client_api::configure(config, records);
 }
 
-/// `/figures`: this node's view of every member, and each member's own statistics.
+/// `/figures`: this node's view of every member, each member's own statistics, and whether it is behind.
 async fn figures(api: Api, peers: web::Data<PeerClient>) -> Result<HttpResponse, ApiError> {
     let view = api.node.view();
     let ring = view.ring.as_deref();
     let mut members = members(&api, ring);
     if let Some(ring) = ring {
         let told = api.node.all_figures(&peers, ring).await?;
-        for (member, (_, figures)) in members.iter_mut().zip(told) {
-            extend(member, json!({"figures": figures}));
+        let judged = Freshness::of_all(&told).into_iter().zip(told);
+        for (member, (freshness, (_, figures))) in members.iter_mut().zip(judged) {
+            extend(member, json!({"figures": figures, "freshness": freshness}));
         }
     }
     let mut shown = node_and_ring(&api, ring);

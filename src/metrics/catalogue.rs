@@ -123,6 +123,8 @@ catalogue! {
         "Keys repaired by anti-entropy with another owner";
     ENTROPY_DIFFERING Gauge "quorate_anti_entropy_partitions_differing" ["peer"]
         "Partitions that differed from another owner's copy in the last comparison";
+    ENTROPY_UNCONFIRMED Gauge "quorate_anti_entropy_partitions_unconfirmed" ["peer"]
+        "Partitions not confirmed as equal with another owner since the last loss of contact, or for 5 minutes";
     ENTROPY_AGREED Gauge "quorate_anti_entropy_agreement_age_seconds" ["peer"]
         "Seconds since all partitions last matched another owner's; absent until the first match";
     KEYS Gauge "quorate_keys" []
@@ -160,6 +162,8 @@ catalogue! {
         "1 if the site answers and has all shared keys; otherwise shared tombstones and expired values stay";
     SITE_LAG Gauge "quorate_site_lag_seconds" ["site"]
         "The site has all writes that this one acknowledged more than this long ago";
+    SITE_LAG_KNOWN Gauge "quorate_site_lag_known" ["site"]
+        "0 while the site's lag is unknown; quorate_site_lag_seconds is then this node's uptime";
     SITE_BACKLOG Gauge "quorate_site_backlog_keys" ["site"]
         "Changed keys that this node has queued for the site";
     SITE_SENT Counter "quorate_site_sent_bytes" ["site"]

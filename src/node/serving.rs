@@ -61,7 +61,7 @@ impl Node {
         let worker = self.client_worker(config, &limits, &in_flight);
         let requests = Arc::<RequestCounts>::default();
         let records = self.records(config, &limits, &requests);
-        let handle = self.admin_handle(in_flight);
+        let handle = self.admin_handle(config, in_flight);
         let watcher = self.shared.start_watcher(handle.clone());
         let admin = AdminApi {
             node: handle.clone(),
@@ -73,7 +73,6 @@ impl Node {
             redis_address: config.advertise_redis.clone(),
             connections: clients.clone(),
             watches: self.shared.watches.clone(),
-            credentials: config.trust.files(),
         };
         let server = redis::listen(server, sockets.redis, config, &admin, worker.clone())?;
         let server = sites::listen(server, sockets.site, &limits, worker.clone())?;
@@ -192,7 +191,7 @@ impl Node {
         }
     }
 
-    fn admin_handle(&self, in_flight: InFlight) -> AdminHandle {
+    fn admin_handle(&self, config: &Config, in_flight: InFlight) -> AdminHandle {
         let shared = &self.shared;
         AdminHandle {
             view: shared.view.clone(),
@@ -214,6 +213,8 @@ impl Node {
             cluster_query: self.cluster_query.clone(),
             lifecycle: self.lifecycle.clone(),
             sites: self.sites.clone(),
+            traffic: shared.traffic.clone(),
+            credentials: config.trust.files(),
             logs: shared.logs.clone(),
             log: named(&shared.log, "admin"),
         }

@@ -1,5 +1,6 @@
 //! Real nodes that are killed, stopped, copied and damaged.
 
+mod all_clear;
 mod backup;
 mod copies;
 mod corruption;

@@ -1,5 +1,6 @@
 //! The handle through which the admin API reaches a node's actors.
 
+use std::sync::Arc;
 use std::time::Instant;
 
 use actix::Addr;
@@ -32,12 +33,14 @@ use crate::dynamo::node_id::NodeId;
 use crate::dynamo::quorum::Fault;
 use crate::dynamo::record::State;
 use crate::dynamo::ring::{Change, Ring};
+use crate::limits::Traffic;
 use crate::logging::{LogControl, LogLevel};
 use crate::metrics::redis::RedisCounts;
+use crate::security::watched::Look;
 use crate::wire::state::decode_state;
 
 /// The actors and snapshots that the admin API uses. Cheap to clone, and `Send`.
-#[derive(Debug, Clone)]
+#[derive(Clone)]
 pub struct AdminHandle {
     /// The current ring.
     pub view: RingView,
@@ -54,7 +57,7 @@ pub struct AdminHandle {
     /// How the sample of these requests names keys.
     pub keys: KeyNames,
     /// The commands and connections of Redis clients.
-    pub redis: std::sync::Arc<RedisCounts>,
+    pub redis: Arc<RedisCounts>,
     /// Paces background work.
     pub background: Background,
     /// The store keeper.
@@ -73,20 +76,30 @@ pub struct AdminHandle {
     pub lifecycle: Addr<Lifecycle>,
     /// The links to other sites.
     pub sites: SiteAdmin,
+    /// The node's memory.
+    pub traffic: Arc<Traffic>,
+    /// The node's files of secrets, tokens and certificates.
+    pub credentials: Vec<Arc<dyn Look>>,
     /// Controls the log level.
     pub logs: LogControl,
     /// Logs the changes that operators make.
     pub log: Logger,
 }
 
+impl std::fmt::Debug for AdminHandle {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("AdminHandle").finish_non_exhaustive()
+    }
+}
+
 impl AdminHandle {
     /// The ring and this node's part in it.
-    pub fn view(&self) -> std::sync::Arc<View> {
+    pub fn view(&self) -> Arc<View> {
         self.view.load()
     }
 
     /// The node's lifecycle state.
-    pub fn standing(&self) -> std::sync::Arc<Standing> {
+    pub fn standing(&self) -> Arc<Standing> {
         self.standing.load()
     }
 
@@ -173,7 +186,7 @@ impl AdminHandle {
     }
 
     /// The health of another node; `None` for this node.
-    pub fn health_of(&self, id: &NodeId) -> Option<std::sync::Arc<Health>> {
+    pub fn health_of(&self, id: &NodeId) -> Option<Arc<Health>> {
         (*id != self.view.load().me).then(|| self.health.of(id))
     }
 

@@ -10,12 +10,14 @@ use crate::actors::handles::admin_handle::AdminHandle;
 use crate::actors::handles::cluster_query::Answers;
 use crate::actors::peers::call::ask;
 use crate::actors::peers::client::PeerClient;
+use crate::actors::store::store_keeper::StoreStatus;
 use crate::actors::view::standing::GoingDown;
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::ring::Ring;
 use crate::metrics::counter::Label;
 use crate::metrics::operations::Operation;
 use crate::metrics::process::Process;
+use crate::storage::Space;
 use crate::wire::figures::{Figures, HintFigures, OperationFigures};
 use crate::wire::top::TopReport;
 
@@ -34,6 +36,9 @@ impl AdminHandle {
         let (standing, view) = (self.standing(), self.view());
         let (depth, capacity) = self.in_flight();
         let process = Process::look();
+        let troubles = self.troubles(&store);
+        let mut unconfirmed = entropy.unconfirmed;
+        unconfirmed.retain(|_, partitions| *partitions > 0);
         let hints = store.hints.into_iter().map(|(target, hints)| {
             let figures = HintFigures {
                 count: hints.count,
@@ -72,7 +77,28 @@ impl AdminHandle {
             unsupported: unsupported
                 .map(|(name, count)| (name.to_owned(), count))
                 .collect(),
+            unconfirmed,
+            troubles,
         })
+    }
+
+    /// The problems that only this node can see.
+    fn troubles(&self, store: &StoreStatus) -> Vec<String> {
+        let disk = store.disk.and_then(|disk| match disk.space {
+            Space::Ample => None,
+            Space::Low => Some("its disk is nearly full"),
+            Space::Full => Some("its disk is full"),
+        });
+        let is_pressed = matches!(self.traffic.pressure().as_str(), "high" | "critical");
+        let memory = is_pressed.then_some("its memory is short");
+        let damage = (store.damaged > store.mended).then_some("it has damaged records");
+        let own = [disk, memory, damage]
+            .into_iter()
+            .flatten()
+            .map(str::to_owned);
+        let files = self.credentials.iter().filter_map(|file| file.report());
+        own.chain(files.flat_map(|report| report.problems))
+            .collect()
     }
 
     /// The statistics of every member in ring order; `None` for a member that timed out.

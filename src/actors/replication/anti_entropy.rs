@@ -7,19 +7,30 @@ mod rounds;
 #[cfg(test)]
 mod tests;
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use actix::prelude::{Actor, AsyncContext, Context, Handler, Message, MessageResult};
 use actix::{ActorFutureExt, WrapFuture};
 use serde::Serialize;
+use tokio::time::Instant;
 
 pub use answers::{AnswerKeys, AnswerLeaves, AnswerRoots, AnswerSync};
 
 use crate::actors::ring::node_context::NodeContext;
+use crate::actors::view::ring_view::View;
+use crate::dynamo::key::Partition;
+use crate::dynamo::node_id::NodeId;
 use rounds::Rounds;
 
 /// The pause between two rounds.
 const ROUND: Duration = Duration::from_secs(1);
+
+/// An older confirmation does not count. A round may take long, since it gives way to clients.
+const CONFIRMED_FOR: Duration = Duration::from_mins(5);
+
+/// For each other member, the time of each [confirmed](crate::dynamo::entropy::Pair::confirmed) partition.
+type Confirmations = BTreeMap<NodeId, BTreeMap<Partition, Instant>>;
 
 /// Asks for the [`EntropyStatus`].
 #[derive(Debug, Clone, Copy, Message)]
@@ -35,6 +46,9 @@ pub struct EntropyStatus {
     pub exchanges: u64,
     /// One for each other member.
     pub pairs: Vec<PairStatus>,
+    /// For each other member, the partitions of both that have no recent confirmation. It counts those
+    /// that were never compared, unlike [`PairStatus::partitions_differing`].
+    pub unconfirmed: BTreeMap<String, u64>,
 }
 
 /// The differences between this node and one other owner.
@@ -57,6 +71,7 @@ pub struct AntiEntropy {
     /// The pause between two rounds.
     pause: Duration,
     status: EntropyStatus,
+    confirmations: Confirmations,
 }
 
 impl AntiEntropy {
@@ -66,6 +81,7 @@ impl AntiEntropy {
             node,
             pause: ROUND,
             status: EntropyStatus::default(),
+            confirmations: Confirmations::new(),
         }
     }
 
@@ -80,6 +96,7 @@ impl AntiEntropy {
         let round = async move { (rounds.round().await, rounds) };
         ctx.spawn(round.into_actor(self).map(|(status, rounds), act, ctx| {
             act.status = status;
+            act.confirmations = rounds.confirmations();
             ctx.run_later(act.pause, |act, ctx| act.compare(rounds, ctx));
         }));
     }
@@ -97,6 +114,31 @@ impl Handler<GetEntropyStatus> for AntiEntropy {
     type Result = MessageResult<GetEntropyStatus>;
 
     fn handle(&mut self, _: GetEntropyStatus, _: &mut Self::Context) -> Self::Result {
-        MessageResult(self.status.clone())
+        let view = self.node.view.load();
+        MessageResult(EntropyStatus {
+            unconfirmed: unconfirmed(&view, &self.confirmations, Instant::now()),
+            ..self.status.clone()
+        })
     }
+}
+
+/// Counts by the current ring, since the first round or one with a large repair may still be running.
+fn unconfirmed(view: &View, confirmations: &Confirmations, now: Instant) -> BTreeMap<String, u64> {
+    let Some(ring) = &view.ring else {
+        return BTreeMap::new();
+    };
+    let others = ring.members.iter().filter(|member| member.id != view.me);
+    let counts = others.map(|member| {
+        let confirmed = confirmations.get(&member.id);
+        let is_open = |partition: &Partition| {
+            let owners = &ring.placement(*partition).owners;
+            let at = confirmed.and_then(|all| all.get(partition));
+            owners.contains(&view.me)
+                && owners.contains(&member.id)
+                && at.is_none_or(|at| now > *at + CONFIRMED_FOR)
+        };
+        let count = Partition::all().filter(is_open).count();
+        (member.id.to_string(), count as u64)
+    });
+    counts.collect()
 }

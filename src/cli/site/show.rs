@@ -30,6 +30,10 @@ impl SiteSummary {
         let mut wrong = Vec::from_iter(own_stage(sites));
         wrong.extend(obstacles(sites));
         wrong.extend(list(sites, "sites").iter().filter_map(other_stage));
+        // A site in another stage has no lag, and a line of its own.
+        if text(sites, "stage") == "linked" {
+            wrong.extend(list(sites, "sites").iter().filter_map(unknown_lag));
+        }
         let closed = list(sites, "homes").iter().filter(|h| !flag(h, "open"));
         wrong.extend(closed.map(|home| {
             format!(
@@ -134,6 +138,17 @@ fn other_stage(site: &Value) -> Option<String> {
     }
 }
 
+/// The problem of a linked site that this one has not finished comparing with, as after a restart.
+fn unknown_lag(site: &Value) -> Option<String> {
+    let name = cell(site.get("name"));
+    (text(site, "state") == "linked" && lag(site).is_none()).then(|| {
+        format!(
+            "site {name} may lack writes of this site: its lag is unknown until the nodes here have \
+             compared their keys with it. To wait for that: quorate site wait {name}"
+        )
+    })
+}
+
 /// The state and lag of another site.
 pub(super) fn link(site: &Value) -> String {
     let lag = lag(site).map_or_else(|| "unknown".to_owned(), span);
@@ -201,6 +216,10 @@ pub(super) fn status(sites: &Value, streams: &mut Streams<'_>) -> io::Result<()>
                 "ADDRESSES",
             ];
             table(out, &with_head(&head, others.iter().map(row)))?;
+            writeln!(
+                out,
+                "\nthese figures cover this site's writes; each other site reports on its own"
+            )?;
         }
     }
     writeln!(out)?;
@@ -226,7 +245,8 @@ fn row(site: &Value) -> Vec<String> {
         cell(site.get("name")),
         cell(site.get("state")),
         time("lag_ms"),
-        cell(site.get("backlog")),
+        // The backlog lacks the keys that only a comparison finds.
+        cell(site.get("backlog").filter(|_| lag(site).is_some())),
         bytes(number(site, "sent_bytes")),
         time("round_trip_ms"),
         joined(list(site, "addresses"), ","),
@@ -273,6 +293,7 @@ mod tests {
                 "Run there: quorate site",
             ),
             ("/sites/0/lag_ms", json!(150_000), "site us is 2 min behind"),
+            ("/sites/0/lag_ms", json!(null), "site us may lack writes"),
         ];
         for (path, value, want) in rows {
             let mut sites = linked();

@@ -2,6 +2,7 @@
 
 use serde_json::Value;
 
+use super::survey;
 use crate::cli::site::SiteSummary;
 use crate::terminal::{cell, flag, list, number, printable};
 
@@ -9,7 +10,8 @@ use crate::terminal::{cell, flag, list, number, printable};
 pub(super) fn with_sites(status: &Value, sites: SiteSummary) -> Vec<String> {
     let (node, members) = (cell(status.get("node")), list(status, "members"));
     let is_ready = |m: &&Value| is_well(m) && state(m) == "READY";
-    let ready = members.iter().filter(is_ready).count();
+    let current = members.iter().filter(|m| survey::is_current(m));
+    let ready = current.filter(is_ready).count();
     // A member that is marked down counts as unreachable, even if it runs.
     let down = list(at(status, "/ring"), "down");
     let up = members.iter().filter(|m| !down.contains(at(m, "/name")));
@@ -21,6 +23,7 @@ pub(super) fn with_sites(status: &Value, sites: SiteSummary) -> Vec<String> {
     wrong.extend(
         silent
             .into_iter()
+            .chain(survey::problems(status, &node))
             .chain(kept_tombstones(status, &node))
             .chain(clocks)
             .chain(sites.wrong),

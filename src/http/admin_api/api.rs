@@ -19,7 +19,6 @@ use crate::http::api_error::ApiError;
 use crate::http::body;
 use crate::limits::Limits;
 use crate::metrics::requests::RequestCounts;
-use crate::security::watched::Look;
 
 /// The size limit of a body. The longest valid request has about 200 bytes.
 const BODY_BYTES: usize = 4096;
@@ -45,8 +44,6 @@ pub struct AdminApi {
     pub connections: Arc<Connections>,
     /// The watchers of all listeners.
     pub watches: WatchHub,
-    /// The node's files of secrets, tokens and certificates.
-    pub credentials: Vec<Arc<dyn Look>>,
 }
 
 pub(in crate::http) type Api = web::Data<AdminApi>;

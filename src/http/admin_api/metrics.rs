@@ -68,6 +68,7 @@ fn sites(page: &mut MetricsPage, node: &AdminHandle, status: &SitesStatus) {
             .sites()
             .link(&site.name, |it| (it.outbox.backlog(), it.sent_bytes));
         page.real(is::SITE_LAG, &name, lag.as_secs_f64());
+        page.flag(is::SITE_LAG_KNOWN, &name, site.lag_ms.is_some());
         page.count(is::SITE_BACKLOG, &name, backlog as u64);
         page.count(is::SITE_SENT, &name, sent);
         page.flag(
@@ -187,6 +188,9 @@ fn repair(page: &mut MetricsPage, entropy: &EntropyStatus, reaping: &ReapingStat
             page.count(is::ENTROPY_AGREED, &peer, seconds);
         }
     }
+    for (peer, partitions) in &entropy.unconfirmed {
+        page.count(is::ENTROPY_UNCONFIRMED, &[peer], *partitions);
+    }
     page.count(is::REAPED, &[], reaping.reaped);
     page.count(is::REAP_CANDIDATES, &[], reaping.candidates as u64);
     for (reason, partitions) in &reaping.blocked {
@@ -275,7 +279,7 @@ fn peer(page: &mut MetricsPage, name: &str, health: &Health) {
 }
 
 fn credentials(page: &mut MetricsPage, api: &Api) {
-    for report in api.credentials.iter().filter_map(|file| file.report()) {
+    for report in api.node.credentials.iter().filter_map(|file| file.report()) {
         let setting = [report.setting];
         page.flag(is::RELOAD_FAILED, &setting, report.reload_failed);
         if let Some(validity) = report.validity {

@@ -92,7 +92,7 @@ fn with_allocations(mut answer: HttpResponse) -> HttpResponse {
 
 /// The state of each file of secrets, tokens or certificates, by its setting.
 fn credentials(api: &AdminApi) -> Map<String, Value> {
-    let reports = api.credentials.iter().filter_map(|file| file.report());
+    let reports = api.node.credentials.iter().filter_map(|file| file.report());
     let shown = reports.map(|report| {
         let shown = json!({
             "file": report.file,

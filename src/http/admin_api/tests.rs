@@ -72,6 +72,8 @@ pub(super) fn api_of(node: &FakeNode, token: Option<&[u8]>) -> AdminApi {
             keeper: SiteKeeper::new(node.context(), node.lifecycle().recipient()).start(),
             owner: SiteOwner(node.reaper(PATIENCE).start()),
         },
+        traffic: Arc::default(),
+        credentials: Vec::new(),
         logs: LogControl::nowhere(),
         log: quiet(),
     };
@@ -89,7 +91,6 @@ pub(super) fn api_of(node: &FakeNode, token: Option<&[u8]>) -> AdminApi {
         redis_address: None,
         connections: Connections::at_most(1),
         watches: crate::actors::watch::hub::WatchHub::default(),
-        credentials: Vec::new(),
     }
 }
 

@@ -131,10 +131,12 @@ function strip(cluster, under) {
   const damaged = figures.reduce((sum, f) => sum + f.damaged[0] - f.damaged[1], 0);
   const moved = history.sum((f) => f.background.transfers ?? 0);
   const partial = figures.length < cluster.members.length ? ` (${figures.length}/${cluster.members.length} nodes)` : "";
+  // A partition that was not compared is not counted as differing.
+  const isCompared = cluster.members.every((m) => m.freshness?.state === "current");
   const health = [
-    ["Hints held", count(kept) + partial, kept > 0 ? "busy" : "good"],
-    ["Repairs", rate(repairs) + "/s" + partial, repairs > 0 ? "busy" : "good"],
-    ["Partitions that differ", count(differing), differing > 0 ? "busy" : "good"],
+    ["Hints held", count(kept) + partial, kept > 0 || partial ? "busy" : "good"],
+    ["Repairs", rate(repairs) + "/s" + partial, repairs > 0 || partial ? "busy" : "good"],
+    ["Partitions that differ", differing > 0 || isCompared ? count(differing) : "unknown", differing > 0 || !isCompared ? "busy" : "good"],
     ["Under-replicated partitions", count(under), under > 0 ? "bad" : "good"],
     ["Reads in conflict, 1 min", share(conflicted), conflicted > 0 ? "busy" : "good"],
   ];

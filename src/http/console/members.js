@@ -50,7 +50,7 @@ export class Members {
         make("span", { class: "name" }, member.name),
         member.name === cluster.node ? make("span", { class: "tag", title: "This node serves the page" }, "here") : null,
         make("span", { class: "zone" }, member.zone)),
-      cell("State", {}, state(stateOf(member), figures, away)),
+      cell("State", {}, state(stateOf(member), member, away)),
       cell("Latency", {}, reach(member, cluster)),
       cell("Ops/s", { class: "num" }, figures && known.length ? rate(known.reduce((a, b) => a + b, 0)) : "–"),
       cell("Get p50 · p99", { class: "num" }, figures ? times(history, member.name, ["get"]) : "–"),
@@ -63,10 +63,15 @@ export class Members {
   }
 }
 
-function state(name, figures, away) {
+function state(name, { figures, freshness }, away) {
   const shown = away ? "AWAY" : name;
   const tone = { READY: "good", PENDING: "busy", NEW: "busy", LEAVING: "busy", AWAY: "bad" }[shown] ?? "busy";
   const todo = (figures?.gaining ?? 0) + (figures?.recovering ?? 0);
+  if (shown === "READY" && todo === 0 && freshness?.state !== "current") {
+    const isBehind = freshness?.state === "behind";
+    const why = isBehind ? "It may lack writes, and catches up by itself" : "It has not reported in time";
+    return make("span", { class: "pill busy", title: why }, isBehind ? "READY · behind" : "READY · ?");
+  }
   const title = todo > 0 ? `${counted(todo, "partition")} to receive` : figures?.waiting_for ?? null;
   return make("span", { class: `pill ${tone}`, title }, todo > 0 ? `${shown} · ${todo}` : shown);
 }

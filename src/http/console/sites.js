@@ -50,6 +50,8 @@ function show({ site, stage, shared, homes, copy, silent, problems, cleanup, sit
     TONES[stage] === "busy" && "Shared keys get 503 until this site has copied them.",
     ...problems,
     ...sites.map((other) => other.problem && `${other.name}: ${other.problem}`),
+    ...sites.map((other) => stage === "linked" && other.state === "linked" && other.lag_ms === null
+      && `${other.name} may lack writes of this site: its lag is unknown until the keys are compared.`),
     ...cleanup.blocked_by.map((name) => `Tombstones and expired values stay on disk until ${name} is linked again, or forgotten.`),
     silent.length > 0 && `No answer from ${silent.join(", ")}.`,
   ];
@@ -62,7 +64,7 @@ function row(site, blocks) {
     make("th", { scope: "row", title: site.addresses.join(", ") }, make("span", { class: "name" }, site.name)),
     cell("State", {}, pill(site.state)),
     figure("Lag", time(site.lag_ms)),
-    figure("Backlog", count(site.backlog)),
+    figure("Backlog", site.lag_ms === null ? "–" : count(site.backlog)),
     figure("Sent", bytes(site.sent_bytes)),
     figure("Round trip", time(site.round_trip_ms)),
     figure("Clean-up", make("span", { class: blocks ? "bad-text" : "quiet" }, blocks ? "blocked" : "runs")));

@@ -5,6 +5,9 @@
 //! compared once both owners have shown the same digest of it in two rounds: nothing was written to
 //! it in between, so what is missing will not come by itself. The keys of a leaf that is written
 //! all the time are compared every [`HOT_ROUNDS`] rounds.
+//!
+//! A partition is confirmed when its roots are equal, or when each of its leaves has been equal or
+//! repaired since some round. So a busy partition is confirmed too, although its roots always differ.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -23,6 +26,9 @@ pub struct Pair {
     differing: BTreeMap<Partition, Difference>,
     agreed: Option<Duration>,
     repaired: u64,
+    /// The start of the current round.
+    round: Duration,
+    confirmed: BTreeMap<Partition, Duration>,
 }
 
 #[derive(Debug, Default)]
@@ -31,6 +37,8 @@ struct Difference {
     leaf_rounds: u32,
     /// The leaves that differed in the last round: this node's digest and the other's.
     leaves: BTreeMap<Leaf, (u64, u64)>,
+    /// The start of a round, and the leaves that have been neither equal nor repaired since then.
+    open: Option<(Duration, BTreeSet<Leaf>)>,
 }
 
 /// How far two nodes are apart.
@@ -62,6 +70,10 @@ impl Pair {
         compared: &BTreeSet<Partition>,
         differing: &BTreeSet<Partition>,
     ) -> Vec<Partition> {
+        self.round = now;
+        self.confirmed.retain(|p, _| compared.contains(p));
+        let equal = compared.difference(differing);
+        self.confirmed.extend(equal.map(|p| (*p, now)));
         self.differing
             .retain(|p, _| differing.contains(p) && compared.contains(p));
         for partition in differing.intersection(compared) {
@@ -94,10 +106,42 @@ impl Pair {
             difference.leaf_rounds = 0;
         }
         let before = std::mem::replace(&mut difference.leaves, found.clone());
+        let all = || (self.round, found.keys().copied().collect());
+        let (_, open) = difference.open.get_or_insert_with(all);
+        open.retain(|leaf| found.contains_key(leaf));
+        self.settle(partition, &[]);
         let real = found
             .into_iter()
             .filter(|(leaf, digests)| hot || before.get(leaf) == Some(digests));
         real.map(|(leaf, _)| leaf).collect()
+    }
+
+    /// Records that the keys of these leaves were compared and repaired.
+    pub fn settle(&mut self, partition: Partition, repaired: &[Leaf]) {
+        let Some(difference) = self.differing.get_mut(&partition) else {
+            return;
+        };
+        let settled = difference.open.take_if(|(_, open)| {
+            for leaf in repaired {
+                open.remove(leaf);
+            }
+            open.is_empty()
+        });
+        self.confirmed
+            .extend(settled.map(|(since, _)| (partition, since)));
+    }
+
+    /// Records a round without an answer. Either node may be missing writes, so nothing stays confirmed.
+    pub fn interrupt(&mut self) {
+        self.confirmed.clear();
+        for difference in self.differing.values_mut() {
+            difference.open = None;
+        }
+    }
+
+    /// The confirmed partitions, each with a time. Both nodes have all that either of them had then.
+    pub fn confirmed(&self) -> &BTreeMap<Partition, Duration> {
+        &self.confirmed
     }
 
     /// Counts repaired keys.
@@ -166,6 +210,37 @@ mod tests {
         assert_eq!(pair.lag(SECOND * 3).since_agreement, Some(SECOND * 2));
         pair.compare_roots(SECOND * 4, &set(&[]), &set(&[]));
         assert_eq!(pair.lag(SECOND * 4).since_agreement, Some(SECOND * 3));
+    }
+
+    #[test]
+    fn a_partition_stays_confirmed_only_while_it_is_compared() {
+        let confirmed = |pair: &Pair| pair.confirmed().keys().copied().collect::<BTreeSet<_>>();
+        let mut pair = Pair::new(false);
+        pair.compare_roots(SECOND, &set(&[1, 2, 3]), &set(&[1]));
+        assert_eq!(confirmed(&pair), set(&[2, 3]));
+        pair.compare_roots(SECOND * 2, &set(&[1, 2]), &set(&[1, 2]));
+        assert_eq!(confirmed(&pair), set(&[2]));
+        assert_eq!(pair.confirmed().values().next(), Some(&SECOND));
+        pair.interrupt();
+        assert_eq!(confirmed(&pair), set(&[]));
+    }
+
+    #[test]
+    fn a_busy_partition_is_confirmed_once_each_leaf_was_equal_or_repaired() {
+        let (mut pair, p) = (Pair::new(false), Partition::new(9).unwrap());
+        let round = |pair: &mut Pair, number: u32, differing: &[(usize, u64)]| {
+            pair.compare_roots(SECOND * number, &set(&[9]), &set(&[9]));
+            pair.compare_leaves(p, &leaves(differing), &leaves(&[]));
+            pair.confirmed().get(&p).copied()
+        };
+        assert_eq!(round(&mut pair, 1, &[(3, 1), (4, 1)]), None);
+        assert_eq!(round(&mut pair, 2, &[(3, 2), (5, 1)]), None);
+        pair.settle(p, &[Leaf::new(3).unwrap()]);
+        assert_eq!(round(&mut pair, 3, &[(5, 2)]), Some(SECOND));
+        assert_eq!(round(&mut pair, 4, &[(6, 1)]), Some(SECOND * 3));
+        assert_eq!(round(&mut pair, 5, &[(7, 1)]), Some(SECOND * 3));
+        pair.interrupt();
+        assert_eq!(round(&mut pair, 6, &[(8, 1)]), None);
     }
 
     #[test]

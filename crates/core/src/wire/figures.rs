@@ -56,6 +56,12 @@ pub struct Figures {
     /// The commands of Redis clients that it lacks, or has refused as unsupported.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub unsupported: BTreeMap<String, u64>,
+    /// By other owner, the partitions that anti-entropy has not confirmed. Release 0.5.0 reports none.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub unconfirmed: BTreeMap<String, u64>,
+    /// Its own problems, such as a full disk, each in a few words.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub troubles: Vec<String>,
 }
 
 /// One operation.

@@ -13,7 +13,7 @@ use slog::{debug, info};
 use tokio::time::Instant;
 
 use super::answers::keys_of;
-use super::{EntropyStatus, PairStatus};
+use super::{Confirmations, EntropyStatus, PairStatus};
 use crate::actors::peers::call::AskError;
 use crate::actors::replication::exchange::{ExchangeError, exchange_states};
 use crate::actors::ring::node_context::NodeContext;
@@ -73,9 +73,7 @@ impl Rounds {
             self.update_peers(ring, &view.me);
             self.count += 1;
             let (node, now) = (&self.node, self.started.elapsed());
-            let reached = |id: &NodeId| node.health.of(id).is_reachable();
-            let comparisons = self.pairs.iter_mut().filter(|(id, _)| reached(id));
-            let comparisons = comparisons.map(|(peer, (pair, exchanges))| {
+            let comparisons = self.pairs.iter_mut().map(|(peer, (pair, exchanges))| {
                 let comparison = Comparison {
                     node,
                     ring,
@@ -88,6 +86,18 @@ impl Rounds {
             join_all(comparisons).await;
         }
         self.status()
+    }
+
+    /// What the rounds so far have confirmed.
+    pub(super) fn confirmations(&self) -> Confirmations {
+        let of = |pair: &Pair| {
+            let confirmed = pair.confirmed().iter();
+            confirmed.map(|(p, at)| (*p, self.started + *at)).collect()
+        };
+        let pairs = self.pairs.iter();
+        pairs
+            .map(|(peer, (pair, _))| (peer.clone(), of(pair)))
+            .collect()
     }
 
     /// Adds new members, and drops those that have left.
@@ -114,13 +124,16 @@ impl Rounds {
             rounds: self.count,
             exchanges: self.pairs.values().map(|(_, exchanges)| exchanges).sum(),
             pairs: pairs.collect(),
+            ..EntropyStatus::default()
         }
     }
 }
 
 impl Comparison<'_> {
     async fn run(mut self, now: Duration, roots: &[Option<Digest>]) {
-        if let Err(error) = self.compare_roots(now, roots).await {
+        if !self.node.health.of(self.peer).is_reachable() {
+            self.pair.interrupt();
+        } else if let Err(error) = self.compare_roots(now, roots).await {
             debug!(self.node.log, "anti-entropy comparison aborted"; "quorate.peer" => %self.peer,
                 "error.message" => %error);
         }
@@ -140,10 +153,12 @@ impl Comparison<'_> {
             roots: shared.collect(),
         };
         if call.roots.is_empty() {
+            self.pair.interrupt();
             return Ok(());
         }
         let (to, path) = ((self.ring, self.peer), "/peer/v1/merkle/roots");
-        let reply: RootsReply = self.node.ask(to, path, &call, CALL_TIME).await?;
+        let reply = self.node.ask(to, path, &call, CALL_TIME).await;
+        let reply: RootsReply = reply.inspect_err(|_| self.pair.interrupt())?;
         let set = |numbers: &[u16]| -> BTreeSet<Partition> {
             numbers.iter().filter_map(|n| Partition::new(*n)).collect()
         };
@@ -178,6 +193,7 @@ impl Comparison<'_> {
             let real = self.pair.compare_leaves(partition, &ours, &theirs);
             if !real.is_empty() {
                 self.repair(partition, &real).await?;
+                self.pair.settle(partition, &real);
             }
         }
         Ok(())

@@ -235,3 +235,24 @@ async fn the_status_follows_the_rounds() {
         yield_now().await;
     }
 }
+
+#[actix::test]
+async fn a_partition_is_unconfirmed_until_it_is_repaired_and_again_when_that_is_long_ago() {
+    let (a, b) = two().await;
+    b.write(&key("k"), &state(&[1])).await;
+    let (context, view) = (a.context(), a.view.load());
+    let mut rounds = Rounds::new(context.clone());
+    let open = |rounds: &Rounds, later| {
+        unconfirmed(&view, &rounds.confirmations(), Instant::now() + later)["b"]
+    };
+    for expected in [256, 1, 1] {
+        assert_eq!(open(&rounds, Duration::ZERO), expected);
+        rounds.round().await;
+    }
+    assert_eq!(a.state(&key("k")), Some(state(&[1])));
+    assert_eq!(open(&rounds, Duration::ZERO), 0);
+    assert_eq!(open(&rounds, 2 * CONFIRMED_FOR), 256);
+    context.health.of(&b.view.load().me).failed();
+    rounds.round().await;
+    assert_eq!(open(&rounds, Duration::ZERO), 256);
+}

@@ -1,0 +1,123 @@
+//! The one rule that says whether a member is behind, from the statistics of all members.
+//!
+//! Hints and lost records name the member that lacks writes. Some writes leave no hint, so a member is
+//! current only when anti-entropy has also confirmed its partitions with the other owners. A comparison
+//! does not tell which of two owners lacks something. It counts against the one that has more such
+//! comparisons, or against both.
+
+use std::collections::BTreeMap;
+
+use serde::Serialize;
+
+use super::cluster_query::Answers;
+use crate::wire::figures::Figures;
+
+/// Whether a member has the writes that the answering members have for it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[serde(tag = "state", rename_all = "snake_case")]
+pub enum Freshness {
+    Current,
+    /// It lacks writes, or may.
+    Behind {
+        /// The hints that wait for it.
+        hints: u64,
+        /// The partitions whose lost records it is recovering.
+        recovering: u64,
+        /// By other owner, the partitions that are not confirmed as equal.
+        unconfirmed: BTreeMap<String, u64>,
+    },
+    /// It did not answer. It may also hold writes that the other members lack.
+    Unknown,
+}
+
+impl Freshness {
+    /// The freshness of each member, in the order of the answers.
+    pub fn of_all(answers: &Answers<Figures>) -> Vec<Self> {
+        let answered = answers.iter();
+        let answered = answered.filter_map(|(id, figures)| Some((id.as_str(), figures.as_ref()?)));
+        let all: BTreeMap<&str, &Figures> = answered.collect();
+        let judge = |name: &str| {
+            let recovering = all.get(name)?.recovering;
+            let hints = all.values().filter_map(|holder| holder.hints.get(name));
+            let hints: u64 = hints.map(|held| held.count).sum();
+            let mut unconfirmed = open_comparisons(&all, name);
+            let own = unconfirmed.len();
+            unconfirmed.retain(|other, _| open_comparisons(&all, other).len() <= own);
+            Some(if hints + recovering == 0 && unconfirmed.is_empty() {
+                Self::Current
+            } else {
+                Self::Behind {
+                    hints,
+                    recovering,
+                    unconfirmed,
+                }
+            })
+        };
+        let judged = answers.iter().map(|(id, _)| judge(id.as_str()));
+        judged.map(|it| it.unwrap_or(Self::Unknown)).collect()
+    }
+}
+
+/// The unconfirmed partitions of a member, by other member. The report of either one counts.
+fn open_comparisons(all: &BTreeMap<&str, &Figures>, name: &str) -> BTreeMap<String, u64> {
+    let reported = |by: &str, about: &str| all.get(by)?.unconfirmed.get(about).copied();
+    let open = all.keys().filter_map(|&other| {
+        let count = reported(name, other).max(reported(other, name))?;
+        (count > 0).then(|| (other.to_owned(), count))
+    });
+    open.collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::dynamo::fixture::id;
+
+    /// `?` is no answer. Otherwise a letter is an owner with unconfirmed partitions, a capital the
+    /// target of a hint, and `!` a recovery.
+    fn report(text: &str) -> Option<Figures> {
+        let mut figures = Figures::default();
+        for sign in text.chars() {
+            let name = sign.to_ascii_lowercase().to_string();
+            match sign {
+                '?' => return None,
+                '!' => figures.recovering = 1,
+                'a'..='z' => *figures.unconfirmed.entry(name).or_default() += 1,
+                _ => figures.hints.entry(name).or_default().count += 1,
+            }
+        }
+        Some(figures)
+    }
+
+    #[test]
+    fn a_member_is_current_only_if_nothing_waits_for_it_and_its_partitions_are_confirmed() {
+        let rows = [
+            ("at rest", ["", "", ""], "..."),
+            ("hints wait", ["C", "", ""], "..B"),
+            ("a lost disk", ["", "!", ""], ".B."),
+            ("a return without hints", ["c", "c", "ab"], "..B"),
+            (
+                "a restart that the others have missed",
+                ["", "", "ab"],
+                "..B",
+            ),
+            ("the return of an older release", ["c", "c", ""], "..B"),
+            ("two owners differ", ["b", "", ""], "BB."),
+            ("a start of all", ["bc", "ac", "ab"], "BBB"),
+            ("a member is away", ["cC", "c", "?"], "..?"),
+        ];
+        for (case, reports, expected) in rows {
+            let answers = ["a", "b", "c"].map(id).into_iter().zip(reports.map(report));
+            let sign = |freshness: &Freshness| match freshness {
+                Freshness::Current => '.',
+                Freshness::Behind { .. } => 'B',
+                Freshness::Unknown => '?',
+            };
+            let found: String = Freshness::of_all(&answers.collect())
+                .iter()
+                .map(sign)
+                .collect();
+            assert_eq!(found, expected, "{case}");
+        }
+    }
+}

@@ -1,0 +1,115 @@
+//! The status says "All well" only when the nodes know it.
+
+use std::fs::write;
+use std::time::Duration;
+
+use serde_json::json;
+
+use crate::support::redis::{RedisConnection, start_cluster};
+use crate::support::sites::{LINK_TIME, two_sites};
+use crate::support::{Client, Cluster, Node, eventually};
+
+const SOON: Duration = Duration::from_mins(1);
+
+fn said(node: &Node, command: &str) -> String {
+    let words: Vec<&str> = command.split(' ').chain(["-o", "table"]).collect();
+    node.command_line(&words).1
+}
+
+fn fill(mut redis: RedisConnection, keys: usize, bytes: usize) {
+    for key in 0..keys {
+        redis.send(&["SET", &format!("k{key}"), &"v".repeat(bytes)]);
+    }
+    for _ in 0..keys {
+        assert!(!redis.receive().is_error());
+    }
+}
+
+/// Limits the delivery of hints, in bytes per second.
+fn limit_hints(node: &Node, limit: Option<u64>) {
+    let request = ureq::put(format!("http://{}/background", node.admin));
+    let body = json!({"hints": limit}).to_string();
+    request.content_type("application/json").send(body).unwrap();
+}
+
+#[test]
+#[ignore = "make test"]
+fn every_node_names_a_member_that_has_returned_until_it_has_caught_up() {
+    const KEYS: usize = 1000;
+    let (mut cluster, redis) = start_cluster(3, &[]);
+    cluster.nodes[2].kill();
+    cluster
+        .running()
+        .for_each(|node| limit_hints(node, Some(1)));
+    fill(RedisConnection::to(&redis[0]), KEYS, 10);
+    cluster.spawn_dead();
+    cluster.wait_ready();
+    cluster.wait_in_contact();
+    for node in &cluster.nodes {
+        eventually(SOON, "n3 is named", || {
+            let status = said(node, "status");
+            assert!(status.starts_with("Not all well"), "{status}");
+            status.contains("- n3 is behind: it has yet to receive")
+        });
+    }
+    cluster.running().for_each(|node| limit_hints(node, None));
+    eventually(SOON, "n3 has caught up", || {
+        said(&cluster.nodes[0], "status").starts_with("All well: 3 of 3")
+    });
+    assert_eq!(cluster.nodes[2].status()["keys"], KEYS);
+}
+
+#[test]
+#[ignore = "make test"]
+fn the_status_of_one_node_shows_the_problem_of_another() {
+    let mut cluster = Cluster::prepare(2, &["--replicas", "2"]);
+    let file = cluster.dir.path().join("tokens");
+    write(&file, "# nobody\n").unwrap();
+    let flags = [
+        "--client-tokens-file".to_owned(),
+        file.display().to_string(),
+    ];
+    cluster.nodes[1].extra.extend(flags);
+    cluster.spawn_all();
+    cluster.wait_ready();
+    eventually(SOON, "the problem of n2 is named", || {
+        let status = said(&cluster.nodes[0], "status");
+        assert!(status.starts_with("Not all well"), "{status}");
+        status.contains("- n2 reports: ") && status.contains("every request is refused")
+    });
+}
+
+#[test]
+#[ignore = "make test"]
+fn a_site_that_has_restarted_in_a_cut_is_not_well_while_its_lag_is_unknown() {
+    const KEYS: usize = 100;
+    let [mut eu, us] = two_sites(1, &[], &["redis/0/"]);
+    us.cut();
+    fill(eu.redis(0), KEYS, 10_000);
+    eu.cluster.kill_all();
+    eu.cluster.spawn_all();
+    eu.cluster.wait_ready();
+    us.slow_down(10_000);
+    us.heal();
+    let mut status = String::new();
+    eventually(LINK_TIME, "the link is back", || {
+        status = said(eu.node(), "site status");
+        assert!(status.starts_with("Not all well"), "{status}");
+        status.contains("- site us may lack writes")
+    });
+    assert!(said(eu.node(), "status").starts_with("Not all well"));
+    let metrics = Client::new().get(&format!("http://{}/metrics", eu.node().admin));
+    assert!(
+        metrics
+            .body
+            .contains("quorate_site_lag_known{site=\"us\"} 0")
+    );
+    us.slow_down(100_000_000);
+    let (_, advice) = status.split_once("To wait for that: quorate ").unwrap();
+    let waited = said(eu.node(), advice.lines().next().unwrap());
+    assert!(waited.contains("have arrived"), "{waited}");
+    assert_eq!(us.node().status()["keys"], KEYS);
+    eventually(LINK_TIME, "all is well", || {
+        said(eu.node(), "site status").starts_with("All well")
+    });
+}
