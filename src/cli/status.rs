@@ -7,15 +7,19 @@ use serde::Serialize;
 use serde_json::Value;
 
 use super::admin::AdminArgs;
+use super::cluster::blocked;
 use super::failure::CliError;
 use super::site::SiteSummary;
-use crate::terminal::{Format, Streams, cell, line, table};
+use crate::terminal::{Format, Streams, cell, flag, line, list, number, table};
 
 /// Prints a health summary and the node's status. `quorate members` lists the members.
 pub(super) async fn run(admin: AdminArgs, streams: &mut Streams<'_>) -> Result<(), CliError> {
     let mut status = admin.get("/status", streams).await?;
     survey::complete(&admin, &mut status, streams).await;
-    let summary = verdict::with_sites(&status, sites(&admin, &status, streams).await);
+    let mut more = sites(&admin, &status, streams).await;
+    more.wrong
+        .extend(blocked_move(&admin, &status, streams).await);
+    let summary = verdict::with_sites(&status, more);
     match admin.output.for_reports(streams) {
         Format::Json => line(streams.data, &as_json(&summary, &status)?)?,
         Format::Table => {
@@ -24,6 +28,19 @@ pub(super) async fn run(admin: AdminArgs, streams: &mut Streams<'_>) -> Result<(
         }
     }
     Ok(())
+}
+
+/// The advice for a move that unreachable members block. The status names those members in any case.
+async fn blocked_move(
+    admin: &AdminArgs,
+    status: &Value,
+    streams: &mut Streams<'_>,
+) -> Option<String> {
+    let mut members = list(status, "members").iter();
+    if number(status.get("ring")?, "moving") == 0 || members.all(|m| flag(m, "reachable")) {
+        return None;
+    }
+    blocked(&admin.get("/cluster/transfers", streams).await.ok()?)
 }
 
 /// What the node says about other sites; nothing if its cluster is not a site.

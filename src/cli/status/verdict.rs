@@ -15,7 +15,9 @@ pub(super) fn with_sites(status: &Value, sites: SiteSummary) -> Vec<String> {
     // A member that is marked down counts as unreachable, even if it runs.
     let down = list(at(status, "/ring"), "down");
     let up = members.iter().filter(|m| !down.contains(at(m, "/name")));
-    let mut silent: Vec<String> = up.filter_map(|m| problem(m, &node)).collect();
+    let minority = minority(members, down, &node);
+    let silent = up.filter_map(|m| problem(m, &node, minority.is_none()));
+    let mut silent: Vec<String> = silent.chain(minority.clone()).collect();
     // The members share one problem if they all refuse this node.
     silent.dedup();
     let clocks = members.iter().filter_map(|member| clock(member, &node));
@@ -59,15 +61,37 @@ fn is_well(member: &Value) -> bool {
 }
 
 /// The advice for a member that has a known problem, or that the node cannot reach.
-fn problem(member: &Value, node: &str) -> Option<String> {
+fn problem(member: &Value, node: &str, has_majority: bool) -> Option<String> {
     if let known @ Some(_) = member.get("problem") {
         return Some(cell(known));
     }
     let name = cell(member.get("name"));
-    (!is_reachable(member)).then(|| {
+    let advice = if state(member) == "LEAVING" {
+        ", and is being removed from the cluster".to_owned()
+    } else if has_majority {
         format!(
-            "{name} does not answer {node}: restart it. If it is permanently lost: quorate cluster \
-         replace {name} NEW, or quorate cluster forget {name}"
+            ": restart it. If it is permanently lost: quorate cluster forget {name}, or start a \
+             new node with --auto-commit false and run: quorate cluster replace {name} NEW"
+        )
+    } else {
+        ": restart it".to_owned()
+    };
+    (!is_reachable(member)).then(|| format!("{name} does not answer {node}{advice}"))
+}
+
+/// The advice if too few members answer to replace or forget the others. A member that is marked
+/// down or has a known problem may run, so it does not count as lost.
+fn minority(members: &[Value], down: &[Value], node: &str) -> Option<String> {
+    let voters = members.iter().filter(|m| state(m) != "LEAVING");
+    let is_lost = |m: &&Value| {
+        !is_reachable(m) && m.get("problem").is_none() && !down.contains(at(m, "/name"))
+    };
+    let lost = voters.clone().filter(is_lost).count();
+    (lost > 0 && 2 * lost >= voters.count()).then(|| {
+        format!(
+            "a change of members needs a majority, and {node} reaches none. If the others are \
+             permanently lost, restore the cluster from a backup, or save what is left: quorate \
+             export --quorum 1"
         )
     })
 }
@@ -348,7 +372,8 @@ mod tests {
         let lines = [
             "Not all well: 2 of 3 nodes ready",
             "- n3 does not answer n1: restart it. If it is permanently lost: \
-             quorate cluster replace n3 NEW, or quorate cluster forget n3",
+             quorate cluster forget n3, or start a new node with --auto-commit false and run: \
+             quorate cluster replace n3 NEW",
             "- while a member is unreachable or marked down, all nodes keep the tombstones of deleted and \
              expired keys; n1 has 12",
         ];
