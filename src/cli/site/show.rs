@@ -9,8 +9,8 @@ use crate::cli::cluster::bytes;
 use crate::terminal::{Streams, cell, flag, joined, list, number, printable, table, with_head};
 use crate::text::counted;
 
-pub(super) const NO_SITE: &str = "this cluster is not a site; run quorate site create to \
-    make it the first one, or quorate site join to link it to others";
+pub(super) const NO_SITE: &str = "this cluster is not a site; to make it the first one: quorate \
+    site create NAME --share PREFIX. To link it to others: quorate site join NAME HOST:PORT";
 
 /// A longer lag is a problem, as for the alert `QuorateSiteLags`.
 const LONG_LAG: Duration = Duration::from_mins(1);
