@@ -8,6 +8,7 @@ use std::time::Duration;
 use crate::support::balancer::Balancer;
 use crate::support::consul::Consul;
 use crate::support::load::Load;
+use crate::support::tools::{release, this_build};
 use crate::support::{Cluster, Node, eventually, membership};
 use serde_json::{Value, json};
 
@@ -252,4 +253,50 @@ fn nodes_that_registrator_registers_find_themselves_and_each_other() {
         "registrator's to take away"
     );
     assert_eq!(consul.passing(), clients(&cluster));
+}
+
+/// Registrator stops with the nodes, as in a reboot, so their entries stay. One node stops as the
+/// last release, and an operator has taken another one out of rotation.
+#[test]
+#[ignore = "make test"]
+fn p13_nodes_that_registrator_registers_end_their_own_maintenance_after_a_reboot() {
+    let consul = Consul::start();
+    let mut cluster = Cluster::prepare_in(&consul, 3);
+    cluster.nodes[0].program = release("0.5.0");
+    for node in &mut cluster.nodes {
+        let flags = ["--register", "no", "--drain-delay", "0"];
+        node.extra.extend(flags.map(str::to_owned));
+        consul.put("/v1/agent/service/register", &as_registrator_does(node));
+        node.spawn();
+    }
+    cluster.wait_ready();
+    let by_operator = "/v1/agent/service/maintenance/a-host:n3:8080";
+    consul.put(&format!("{by_operator}?enable=true"), &Value::Null);
+    let in_maintenance = || {
+        let checks = consul.get("/v1/agent/checks");
+        let ids = checks.as_object().unwrap().keys();
+        let ids = ids.filter_map(|id| id.strip_prefix("_service_maintenance:"));
+        ids.map(str::to_owned).collect::<Vec<_>>()
+    };
+    for node in &mut cluster.nodes {
+        assert!(node.stop().success());
+    }
+    assert_eq!(in_maintenance().len(), 3);
+
+    cluster.nodes[0].program = this_build();
+    cluster.spawn_all();
+    cluster.wait_ready();
+    let mut returning = clients(&cluster);
+    returning.retain(|client| *client != cluster.nodes[2].client);
+    eventually(SOON, "two nodes are back in rotation", || {
+        consul.passing() == returning
+    });
+    eventually(SOON, "the third reports the maintenance", || {
+        cluster.nodes[2]
+            .log_text()
+            .contains("until an operator ends")
+    });
+    assert_eq!(in_maintenance(), ["a-host:n3:8080"]);
+    consul.put(&format!("{by_operator}?enable=false"), &Value::Null);
+    eventually(SOON, "all pass", || consul.passing() == clients(&cluster));
 }

@@ -95,6 +95,8 @@ pub(super) struct AgentCheck {
     pub(super) node: String,
     #[serde(rename = "ServiceID")]
     pub(super) service: String,
+    /// The reason, if the check stands for a maintenance.
+    pub(super) notes: String,
 }
 
 impl Registration {

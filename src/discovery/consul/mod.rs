@@ -3,12 +3,13 @@
 //!
 //! Three independent tasks: the [`registrar`] keeps the registration, the [`catalogue`] reports
 //! peers, and [`turns`] holds the join lock. They retry failed calls, and the node uses its last
-//! known state meanwhile.
+//! known state meanwhile. A node that does not register itself ends its [`maintenance`] instead.
 
 pub mod agent;
 mod catalogue;
 mod entry;
 mod join_lock;
+mod maintenance;
 mod registrar;
 mod repeated_error;
 mod turns;
@@ -59,6 +60,7 @@ pub struct ConsulSettings {
 pub struct Consul {
     context: Rc<ConsulContext>,
     leaving: watch::Sender<bool>,
+    /// The task that puts the node into rotation. It must end before the maintenance begins.
     registering: Option<JoinHandle<()>>,
 }
 
@@ -95,10 +97,13 @@ impl Actor for Consul {
     fn started(&mut self, _ctx: &mut Self::Context) {
         actix::spawn(catalogue::follow(self.context.clone()));
         actix::spawn(turns::take(self.context.clone()));
-        if self.context.settings.consul.registers {
-            let keep = registrar::keep(self.context.clone(), self.leaving.subscribe());
-            self.registering = Some(actix::spawn(keep));
-        }
+        let context = self.context.clone();
+        let leaving = self.leaving.subscribe();
+        self.registering = Some(if context.settings.consul.registers {
+            actix::spawn(registrar::keep(context, leaving))
+        } else {
+            actix::spawn(maintenance::end_at_start(context, leaving))
+        });
     }
 }
 
@@ -128,10 +133,7 @@ impl Handler<Retire> for Consul {
                 warn!(log, "Consul registration failed"; "error.message" => %failed);
             }
             let Some(id) = id else { return };
-            let path = format!(
-                "/v1/agent/service/maintenance/{id}?enable=true&reason=The+node+shuts+down"
-            );
-            match agent.put(&path).await {
+            match maintenance::begin(&agent, &id).await {
                 Ok(()) => info!(log, "removed from rotation in Consul"),
                 Err(error) => {
                     warn!(log, "removal from rotation in Consul failed"; "error.message" => %error);

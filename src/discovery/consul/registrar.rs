@@ -9,7 +9,7 @@ use tokio::sync::watch;
 use super::agent::ConsulError;
 use super::entry::{self, AgentCheck, GossipMember, Registration, Service, ServiceEntry};
 use super::repeated_error::RepeatedError;
-use super::{ConsulContext, pause};
+use super::{ConsulContext, maintenance, pause};
 use crate::dynamo::membership::lifecycle::NodeState;
 
 /// Checks of the agent for each check of the catalogue.
@@ -53,8 +53,7 @@ async fn register(context: &ConsulContext, is_first: bool) -> Result<(), ConsulE
     agent.put_json(path, &registration).await?;
     if is_first {
         // An earlier process may have been killed while it shut down.
-        let path = format!("/v1/agent/service/maintenance/{id}?enable=false");
-        agent.put(&path).await?;
+        maintenance::end(agent, &id).await?;
     }
     info!(context.surroundings.log, "registered in Consul"; "event.action" => "registered",
         "quorate.consul.service" => &id);

@@ -49,6 +49,8 @@ fn consul(address: &str) -> config::ConsulConfig {
 #[derive(Default)]
 pub(in crate::discovery) struct Memory {
     services: BTreeMap<String, Value>,
+    /// The checks that stand for a maintenance, by their id.
+    checks: BTreeMap<String, Value>,
     index: u64,
     /// Answered to everything instead.
     refusal: Option<(u16, &'static str)>,
@@ -78,6 +80,7 @@ impl Memory {
                 Some(service) => HttpResponse::Ok().json(service),
                 None => HttpResponse::NotFound().body("unknown service ID"),
             },
+            ("GET", "/v1/agent") if last == "checks" => HttpResponse::Ok().json(&self.checks),
             // Whether the catalogue believes the agent is for a real one to show.
             ("GET", "/v1/agent") => HttpResponse::Ok().json(json!({})),
             ("PUT", "/v1/agent/service") => {
@@ -91,7 +94,10 @@ impl Memory {
                 self.services.remove(last);
                 HttpResponse::Ok().finish()
             }
-            ("PUT", "/v1/agent/service/maintenance") => HttpResponse::Ok().finish(),
+            ("PUT", "/v1/agent/service/maintenance") => {
+                self.maintain(last, query.get("reason").map(String::as_str));
+                HttpResponse::Ok().finish()
+            }
             ("PUT", "/v1/session") => {
                 self.sessions += 1;
                 HttpResponse::Ok().json(json!({"ID": format!("s{}", self.sessions)}))
@@ -102,6 +108,16 @@ impl Memory {
             ("PUT", "/v1/session/destroy") => HttpResponse::Ok().json(true),
             ("PUT", "/v1/kv/quorate") => HttpResponse::Ok().json(self.lock(query)),
             _ => panic!("the node asks for {method} {path}, which nobody knows"),
+        }
+    }
+
+    /// Begins a maintenance unless one is in progress; without a reason, ends it.
+    fn maintain(&mut self, service: &str, reason: Option<&str>) {
+        let id = format!("_service_maintenance:{service}");
+        if let Some(reason) = reason {
+            self.checks.entry(id).or_insert(json!({"Notes": reason}));
+        } else {
+            self.checks.remove(&id);
         }
     }
 
@@ -348,6 +364,50 @@ async fn a_node_that_registrator_registers_finds_itself_by_its_client_address() 
         agent.memory.lock().unwrap().services.len(),
         2,
         "that is registrator's to do"
+    );
+}
+
+/// Starts a node that does not register itself, whose entry is in maintenance for this reason.
+fn start_in_maintenance(agent: &FakeAgent, reason: &str) -> (Told, DiscoveryHandle) {
+    agent.change(|memory| {
+        let own = json!({"ID": "q1", "Address": "10.0.0.1", "Port": 8080});
+        memory.services.insert("q1".to_owned(), own);
+        memory.maintain("q1", Some(reason));
+        memory.maintain("q2", Some("The node shuts down"));
+    });
+    let mut settings = settings(&agent.address);
+    settings.consul.registers = false;
+    started(settings, NodeState::Ready)
+}
+
+#[actix::test]
+async fn p13_a_node_that_registrator_registers_ends_its_own_maintenance_when_consul_is_back() {
+    let agent = FakeAgent::start();
+    agent.refuse(Some((500, "No cluster leader")));
+    let _started = start_in_maintenance(&agent, "The node shuts down");
+    agent.is_asked("GET /v1/health/service/quorate").await;
+    agent.refuse(None);
+    agent
+        .is_asked("PUT /v1/agent/service/maintenance/q1?enable=false")
+        .await;
+    let memory = agent.memory.lock().unwrap();
+    assert_eq!(
+        Vec::from_iter(memory.checks.keys()),
+        ["_service_maintenance:q2"]
+    );
+}
+
+#[actix::test]
+async fn a_node_that_registrator_registers_leaves_an_operators_maintenance() {
+    let agent = FakeAgent::start();
+    let (_told, presence) = start_in_maintenance(&agent, "new disk");
+    agent.is_asked("GET /v1/agent/checks").await;
+    // This waits until the node has acted on the answer.
+    presence.retire.send(Retire).await.unwrap();
+    let memory = agent.memory.lock().unwrap();
+    assert_eq!(
+        memory.checks["_service_maintenance:q1"]["Notes"],
+        "new disk"
     );
 }
 
