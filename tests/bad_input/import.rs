@@ -18,6 +18,7 @@ pub(crate) fn calls() -> Vec<Call> {
         call("merge&colour=red"),
         call("merge&import=keep"),
         call("overwrite"),
+        call("merge&continued=yes"),
         Call::new("POST", "/v1/").json("{\"value\":1}"),
         on().json("").header("idempotency-key: a b"),
         on().json("").header("content-encoding: gzip"),
@@ -261,4 +262,22 @@ fn a_list_that_becomes_a_conflict_gets_a_hint() {
         let report = ask(&node, &call("replace").json(line)).json();
         assert_eq!(report["hint"].is_string(), has_hint, "{report}");
     }
+}
+
+#[test]
+fn a_continued_line_adds_to_a_map_but_never_to_a_counter() {
+    let node = Node::patient();
+    let import = |mode, key, value: Value, of| {
+        let line = json!({"key": key, "value": [value], "type": of});
+        ask(&node, &call(mode).json(line.to_string())).json()
+    };
+    import("merge", "m", json!({"a": 1}), "map");
+    import("merge&continued=true", "m", json!({"b": 2}), "map");
+    assert_eq!(
+        get(&node, "/v1/m").json()["value"],
+        json!([{"a": 1, "b": 2}])
+    );
+    import("merge", "c", json!(1), "counter");
+    let refused = import("merge&continued=true", "c", json!(2), "counter");
+    assert_eq!(refused["failed"][0]["code"], "already_exists");
 }

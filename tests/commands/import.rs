@@ -148,3 +148,26 @@ fn a_command_that_retries_says_why_before_it_gives_up() {
         );
     }
 }
+
+#[test]
+#[ignore = "make test"]
+fn an_export_says_that_it_leaves_out_the_older_values_of_a_field() {
+    let map =
+        |key| json!({"key": key, "value": [{"f": 2}], "type": "map", "conflicts": {"f": [1, 2]}});
+    let address = answering(response(
+        200,
+        &json!({"keys": [map("a"), map("b")]}).to_string(),
+    ));
+    let mut command = Command::new(this_build());
+    let output = command
+        .args(["export", "--endpoints", &address])
+        .output()
+        .unwrap();
+    let said = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.success(), "{said}");
+    assert!(!String::from_utf8_lossy(&output.stdout).contains("conflicts"));
+    assert!(
+        said.starts_with("warning: a,") && said.matches("only the latest").count() == 1,
+        "{said}"
+    );
+}

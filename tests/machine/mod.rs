@@ -8,5 +8,6 @@ mod disk_freed;
 mod disk_full;
 mod levels;
 mod monitoring;
+mod owners;
 mod partitions;
 mod syncs;

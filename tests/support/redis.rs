@@ -43,6 +43,7 @@ fn start_listening(cluster: &mut Cluster) -> Vec<String> {
 pub struct RedisServer {
     pub address: String,
     child: Child,
+    command: Command,
     _dir: TempDir,
 }
 
@@ -52,22 +53,36 @@ impl RedisServer {
         let (address, dir) = (free_address(), tempfile::tempdir().expect("a directory"));
         let (host, port) = address.split_once(':').expect("a port");
         // A configuration file must be the first argument.
-        let child = Command::new("redis-server")
+        let mut command = Command::new("redis-server");
+        command
             .args(extra)
             .args(["--bind", host, "--port", port, "--save", ""])
             .current_dir(dir.path())
             .stdin(Stdio::null())
-            .stdout(Stdio::null())
-            .spawn()
-            .expect("this test needs redis-server: run `make tools` as root on Debian 12");
+            .stdout(Stdio::null());
+        let child = command.spawn();
         let server = Self {
             address,
-            child,
+            child: child
+                .expect("this test needs redis-server: run `make tools` as root on Debian 12"),
+            command,
             _dir: dir,
         };
-        let listens = || TcpStream::connect(&server.address).is_ok();
-        eventually(READY_TIME, "redis-server listens", listens);
+        server.wait_listening();
         server
+    }
+
+    /// Kills it and starts it again. It then has the keys of its last `SAVE`, if any.
+    pub fn crash(&mut self) {
+        self.child.kill().expect("a running server");
+        self.child.wait().expect("a killed server");
+        self.child = self.command.spawn().expect("redis-server");
+        self.wait_listening();
+    }
+
+    fn wait_listening(&self) {
+        let listens = || TcpStream::connect(&self.address).is_ok();
+        eventually(READY_TIME, "redis-server listens", listens);
     }
 }
 

@@ -1,5 +1,7 @@
 //! `quorate import --follow` and `quorate export --to`, with Debian's `redis-server`.
 
+mod losses;
+
 use std::process::{Child, Command};
 use std::time::Duration;
 
@@ -7,9 +9,10 @@ use rustix::process::{Pid, Signal, kill_process};
 use tempfile::NamedTempFile;
 
 use super::import::{assert_equal, run};
+use crate::support::certificates::Authority;
 use crate::support::redis::{RedisConnection, RedisServer, start_cluster};
 use crate::support::tools::this_build;
-use crate::support::{Cluster, eventually};
+use crate::support::{Cluster, eventually, free_address};
 
 pub(super) const PATIENCE: Duration = Duration::from_mins(1);
 const SAFE: &str = "it is safe to switch";
@@ -286,4 +289,71 @@ fn a_forgotten_import_does_not_pass_a_flush_on_to_a_cluster_in_use() {
     run(&mut both.redis, "FLUSHALL");
     import.ends(1, &["a program has written key \"new\""]);
     assert_eq!(both.node.ask(&["DBSIZE"]).integer(), Some(2));
+}
+
+#[test]
+#[ignore = "make test"]
+fn the_import_that_is_advised_for_a_redis_without_tracking_works() {
+    let mut both = BothStores::start(&["--rename-command", "CLIENT", ""]);
+    run(&mut both.redis, KEYS);
+    let import = "import --from redis://HOST";
+    both.command(&format!("{import} --follow")).ends(
+        1,
+        &["stop the programs, and run the import without --follow"],
+    );
+    both.command(import).ends(0, &["9 created"]);
+    both.assert_equal();
+}
+
+#[test]
+#[ignore = "make test"]
+fn every_command_presents_a_client_certificate_and_takes_the_urls_of_valkey() {
+    let [own, other] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    Authority::new().certify(own.path(), 2090);
+    Authority::new().certify(other.path(), 2090);
+    let (own, other) = (own.path().display(), other.path().display());
+    let encrypted = free_address();
+    let port = encrypted.split_once(':').unwrap().1;
+    let flags = format!(
+        "--tls-port {port} --tls-cert-file {own}/cert.pem --tls-key-file {own}/key.pem \
+         --tls-ca-cert-file {own}/ca.pem"
+    );
+    let mut both = BothStores::start(&flags.split(' ').collect::<Vec<_>>());
+    run(&mut both.redis, "SET a 1");
+    let check = |args: String, code, text| {
+        let running = if args.starts_with("doctor") {
+            Running::start(&args.replace("HOST", &both.server.address))
+        } else {
+            both.command(&args)
+        };
+        running.ends(code, &[text]);
+    };
+    let identity = |cert, key| format!("--redis-cert {cert}/cert.pem --redis-key {key}/key.pem");
+    let (valid, foreign) = (identity(&own, &own), identity(&other, &other));
+    let mismatched = identity(&own, &other);
+    for verb in ["doctor --from", "import --from", "export --overwrite --to"] {
+        check(format!("{verb} valkey://HOST"), 0, "");
+        check(format!("{verb} valkey://HOST {valid}"), 2, "needs TLS");
+        let tls = |scheme| format!("{verb} {scheme}://{encrypted} --ca-file {own}/ca.pem");
+        check(tls("rediss"), 1, "add --redis-cert and --redis-key");
+        check(format!("{} {valid}", tls("rediss")), 0, "");
+        check(format!("{} {valid}", tls("valkeys")), 0, "");
+        check(
+            format!("{} {foreign}", tls("rediss")),
+            1,
+            "has signed --redis-cert",
+        );
+        check(
+            format!("{} {mismatched}", tls("rediss")),
+            2,
+            "does not match",
+        );
+    }
+    check("import valkeys://HOST".to_owned(), 2, "put --from before");
+    let import = both.following(&format!(
+        "import --overwrite --from valkeys://{encrypted} --ca-file {own}/ca.pem {valid}"
+    ));
+    import.finish_after(&mut both.redis, "SET b 2");
+    import.ends(0, &[SAFE]);
+    both.assert_equal();
 }

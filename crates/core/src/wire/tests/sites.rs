@@ -268,3 +268,16 @@ fn home_answers(frozen: &mut Frozen) {
         answer(bytes).of_write().unwrap_err()
     });
 }
+
+#[test]
+fn the_write_of_an_import_keeps_its_wider_limits_on_its_way_to_another_node() {
+    let write = WriteOperation {
+        restores: true,
+        ..WriteOperation::new(key(), WriteOp::Delete)
+    };
+    let call = HomeCall::new(
+        HomeRequest::Write(write.into()),
+        TraceId::new("trace").unwrap(),
+    );
+    assert!(matches!(call.request(), Some((HomeRequest::Write(it), _)) if it.restores));
+}
