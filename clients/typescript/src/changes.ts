@@ -1,6 +1,6 @@
 /** The arguments and results of the changes that the server applies. */
 
-import { isObject, toJson } from "./values.js";
+import { described, isObject, toJson } from "./values.js";
 
 /** Strings. A single string is one member, not its letters. */
 export type Members = string | Iterable<string>;
@@ -23,8 +23,7 @@ export interface ScoreChanges {
 
 export function amountOf(amount: number | bigint): bigint {
   if (typeof amount === "bigint" || Number.isSafeInteger(amount)) return BigInt(amount);
-  const given = typeof amount === "string" ? `"${amount}"` : amount;
-  throw new TypeError(`The amount must be a whole number below 2^53, or a bigint, got ${given}`);
+  throw new TypeError(`The amount must be a whole number below 2^53, or a bigint, got ${described(amount)}`);
 }
 
 /** A sum is a `number` only while calculating with it is exact. */
@@ -65,10 +64,13 @@ function scoreOf(score: unknown, member: string): number | string {
 
 function byName(
   noun: string,
-  { set = {}, add = {}, remove = [], ...others }: FieldChanges,
+  given: FieldChanges,
   toSet: (value: unknown, name: string) => unknown,
   toAdd: (amount: number | bigint, name: string) => unknown,
 ): object {
+  if (!isObject(given))
+    throw new TypeError(`The changes must be an object with set, add or remove, got ${described(given)}`);
+  const { set = {}, add = {}, remove = [], ...others }: FieldChanges = given;
   const [other] = Object.keys(others);
   if (other !== undefined) throw new TypeError(`Unknown ${noun} operation "${other}": use set, add or remove`);
   for (const [name, part] of Object.entries({ set, add }))

@@ -25,6 +25,7 @@ import { complete, sendMany, several } from "./many.js";
 import { joined, mergedValue, mergeOf, randomId, type Merge, type MergeFunction } from "./merges.js";
 import { Mirror } from "./mirror.js";
 import { Nodes, wait, type CallOptions, type ClientOptions, type Request } from "./nodes.js";
+import { CALL, CHANGE, checkOptions, ENTRY_CHANGE, WRITE } from "./options.js";
 import { encode, toJson, toStored } from "./values.js";
 import { watch, type WatchEvent } from "./watch.js";
 
@@ -90,26 +91,31 @@ export class Client {
 
   /** `endpoints` are client addresses of nodes, such as `http://127.0.0.1:8080`. With several, calls survive a dead node. */
   constructor(endpoints: string | string[], options: ClientOptions = {}) {
+    checkOptions("Client", options, ["token", "deadline", "sites", "fetch"]);
     this.#nodes = new Nodes([endpoints].flat(), options);
   }
 
   /** Adds a whole number to a counter. Returns the sum: a `bigint` if it is beyond `Number.MAX_SAFE_INTEGER`. */
   async add(key: Key, amount: number | bigint = 1, options: ChangeOptions = {}): Promise<number | bigint> {
+    checkOptions("add", options, CHANGE);
     return this.#change(key, "counter", { add: amountOf(amount) }, options);
   }
 
   /** Inserts strings into a set, and returns all its members. */
   async insert(key: Key, members: Members, options: EntryChangeOptions = {}): Promise<string[]> {
+    checkOptions("insert", options, ENTRY_CHANGE);
     return this.#change(key, "set", { insert: membersOf(members) }, options);
   }
 
   /** Removes strings from a set, and returns the remaining members. */
   async remove(key: Key, members: Members, options: EntryChangeOptions = {}): Promise<string[]> {
+    checkOptions("remove", options, ENTRY_CHANGE);
     return this.#change(key, "set", { remove: membersOf(members) }, options);
   }
 
   /** Sets, adds to and removes fields of a map in one step, and returns all its fields. */
   async changeFields(key: Key, changes: FieldChanges, options: EntryChangeOptions = {}): Promise<Record<string, any>> {
+    checkOptions("changeFields", options, ENTRY_CHANGE);
     const fields = await this.#change(key, "map", { fields: fieldChanges(changes) }, options);
     for (const name of Object.keys(changes.add ?? {})) if (fields?.[name]) fields[name] = sumOf(fields[name]);
     return fields;
@@ -117,11 +123,13 @@ export class Client {
 
   /** Changes a sorted set in one step, and returns the new scores of the members in `set` and `add`. */
   async changeScores(key: Key, changes: ScoreChanges, options: ChangeOptions = {}): Promise<Record<string, number>> {
+    checkOptions("changeScores", options, CHANGE);
     return this.#change(key, "sorted_set", { scores: scoreChanges(changes) }, { ...options, minimal: true });
   }
 
   /** Lets a key expire in `ttl` seconds, or never if that is null, without writing its value. Returns whether it exists. */
   async renew(key: Key, ttl: number | null, options: Omit<ChangeOptions, "ttl"> = {}): Promise<boolean> {
+    checkOptions("renew", options, [...CALL, "ifMatch"]);
     if (ttl === undefined) throw new TypeError("`renew` needs a ttl: a number of seconds, or null for no expiry");
     return existed(this.#write({ method: "PATCH", headers: JSON_BODY, body: "{}" }, key, { ...options, ttl }));
   }
@@ -139,26 +147,31 @@ export class Client {
 
   /** Returns those of the strings that are in a set, without reading its other members. */
   async getMembers(key: Key, members: Members, options: CallOptions = {}): Promise<string[]> {
+    checkOptions("getMembers", options, CALL);
     return this.#getEntries(key, "set", membersOf(members), options);
   }
 
   /** Returns those of the fields that a map has, without reading its other fields. */
   async getFields(key: Key, names: Members, options: CallOptions = {}): Promise<Record<string, any>> {
+    checkOptions("getFields", options, CALL);
     return this.#getEntries(key, "map", membersOf(names), options);
   }
 
   /** Returns the scores of those members that a sorted set has, without reading its other members. */
   async getScores(key: Key, members: Members, options: CallOptions = {}): Promise<Record<string, number>> {
+    checkOptions("getScores", options, CALL);
     return this.#getEntries(key, "sorted_set", membersOf(members), options);
   }
 
   /** Returns the number of entries of a set, map or sorted set, without reading them. */
   async countEntries(key: Key, options: CallOptions = {}): Promise<number> {
+    checkOptions("countEntries", options, CALL);
     return (await this.#readEntries(key, ["set", "map", "sorted_set"], [], options)).entries ?? 0;
   }
 
   /** Reads a whole sorted set, and returns it with the highest score first. Equal scores are ordered as in Redis. */
   async ranking(key: Key, options: CallOptions & { lowestFirst?: boolean } = {}): Promise<Ranked[]> {
+    checkOptions("ranking", options, [...CALL, "lowestFirst"]);
     const members = ranked(await this.#getEntries(key, "sorted_set", undefined, options));
     return options.lowestFirst ? members : members.reverse();
   }
@@ -201,18 +214,19 @@ export class Client {
     merge: Merge<any> | MergeFunction<any>,
     options: WriteOptions = {},
   ) {
+    checkOptions("update", options, WRITE);
     const { join, load, dump } = mergeOf(merge);
     const until = this.#nodes.deadline(options);
     const left = () => ({ ...options, deadline: until - performance.now() });
     return this.#inTurn(pathOf(key), left(), async () => {
-      const { values, clock, type } = await this.read(key, left());
+      const { values, clock, type } = await this.#read(key, left());
       if (type)
         throw refusal("wrong_type", `The key holds a ${type}, which \`update\` would replace: use ${CALLS[type]}`);
       const old = joined(values, join);
       const value = await change(load(old));
       if (value === undefined) throw new TypeError("The `change` function must return the new value");
       const stored = dump(old, value);
-      const { siblings } = await this.put(key, stored, { ...left(), clock });
+      const { siblings } = await this.#put(key, stored, { ...left(), clock });
       if (siblings === 1) return load(stored);
       try {
         return load(await this.#merge(key, join, stored, left()));
@@ -227,9 +241,9 @@ export class Client {
   /** Merges `stored` with the values that were written at the same moment. */
   async #merge(key: Key, join: MergeFunction<any>, stored: unknown, options: WriteOptions): Promise<unknown> {
     try {
-      const { values, etag } = await this.read(key, options);
+      const { values, etag } = await this.#read(key, options);
       if (values.length) stored = joined(values, join);
-      if (values.length > 1) await this.put(key, stored, { ...options, ifMatch: etag });
+      if (values.length > 1) await this.#put(key, stored, { ...options, ifMatch: etag });
     } catch (error) {
       if (!(error instanceof QuorateError)) throw error;
       // Another client has written since, and merges. If no node answered, the next update merges.
@@ -242,11 +256,17 @@ export class Client {
   get<V>(key: Key, merge: Merge<V>, options?: CallOptions): Promise<V>;
   get<V = any>(key: Key, merge?: MergeFunction<V>, options?: CallOptions): Promise<V | undefined>;
   async get(key: Key, merge?: Merge<any> | MergeFunction<any>, options: CallOptions = {}) {
-    return mergedValue(await this.read(key, options), merge);
+    checkOptions("get", options, CALL);
+    return mergedValue(await this.#read(key, options), merge);
   }
 
   /** Returns all that a key holds, with the clock for a `put` that replaces it. Bytes come as a `Blob` with their type. */
   async read<T = any>(key: Key, options: CallOptions = {}): Promise<Found<T>> {
+    checkOptions("read", options, CALL);
+    return this.#read(key, options);
+  }
+
+  async #read(key: Key, options: CallOptions): Promise<Found> {
     try {
       return foundIn(await this.#nodes.call({ method: "GET", path: `/kv/${pathOf(key)}` }, options));
     } catch (error) {
@@ -256,6 +276,11 @@ export class Client {
 
   /** Replaces what is there. A `Blob`, an `ArrayBuffer` or a view of one is stored as bytes, everything else as JSON. */
   async put(key: Key, value: unknown, options: WriteOptions & Conditions = {}): Promise<Written> {
+    checkOptions("put", options, [...WRITE, "clock", "ifMatch"]);
+    return this.#put(key, value, options);
+  }
+
+  async #put(key: Key, value: unknown, options: WriteOptions & Conditions): Promise<Written> {
     const [type, body] = await encode(value);
     const answer = await this.#write({ method: "PUT", headers: { "content-type": type }, body }, key, options);
     const { clock, siblings = 1 } = jsonIn(answer);
@@ -263,12 +288,18 @@ export class Client {
   }
 
   /** Writes a value if the key has none. Otherwise it throws `condition_failed`, with the present values in `found`. */
-  create(key: Key, value: unknown, options: WriteOptions = {}): Promise<Written> {
-    return this.put(key, value, { ...options, ifMatch: "" });
+  async create(key: Key, value: unknown, options: WriteOptions = {}): Promise<Written> {
+    checkOptions("create", options, WRITE);
+    return this.#put(key, value, { ...options, ifMatch: "" });
   }
 
   /** Deletes what is there, and returns whether there was anything. */
   async delete(key: Key, options: CallOptions & Conditions = {}): Promise<boolean> {
+    checkOptions("delete", options, [...CALL, "clock", "ifMatch"]);
+    return this.#delete(key, options);
+  }
+
+  #delete(key: Key, options: CallOptions & Conditions): Promise<boolean> {
     return existed(this.#write({ method: "DELETE" }, key, options));
   }
 
@@ -276,6 +307,7 @@ export class Client {
   getMany<V>(keys: Iterable<Key>, merge: Merge<V>, options?: CallOptions): Promise<V[]>;
   getMany<V = any>(keys: Iterable<Key>, merge?: MergeFunction<V>, options?: CallOptions): Promise<(V | undefined)[]>;
   async getMany(keys: Iterable<Key>, merge?: Merge<any> | MergeFunction<any>, options: CallOptions = {}) {
+    checkOptions("getMany", options, CALL);
     const values = (await this.#readEach(keys, options)).map((found) => {
       try {
         return found instanceof QuorateError ? found : mergedValue(found, merge);
@@ -292,21 +324,26 @@ export class Client {
    * keys fail, a `BatchError` has their errors and the results of the others.
    */
   async readMany<T = any>(keys: Iterable<Key>, options: CallOptions = {}): Promise<Found<T>[]> {
+    checkOptions("readMany", options, CALL);
     return complete(await this.#readEach(keys, options), "read");
   }
 
   #readEach(keys: Iterable<Key>, options: CallOptions): Promise<(Found | QuorateError)[]> {
-    const items = several(keys).map((key) => ({ key, single: () => this.read(key, options) }));
+    const items = several(keys).map((key) => ({ key, single: () => this.#read(key, options) }));
     return sendMany(this.#nodes, "read", items, (result) => ({ ...listed(result), etag: result.etag ?? "" }), options);
   }
 
   /** Writes values, each as `put` does. It is not a transaction: see `readMany` for failures. */
   async putMany(entries: Iterable<Entry>, options: WriteOptions = {}): Promise<Written[]> {
+    checkOptions("putMany", options, WRITE);
+    if (!entries?.[Symbol.iterator])
+      throw new TypeError("`entries` must be an array of [key, value]: for an object, use Object.entries");
     const items = Array.from(entries, async (entry) => {
       if (!Array.isArray(entry)) throw new TypeError("Each entry must be an array: [key, value]");
+      checkOptions("putMany entry", entry[2], ["ttl"]);
       const [key, value, { ttl = options.ttl } = {}] = entry as Entry;
       const fields = `"method":"PUT","clock":"latest","ttl":${toJson(ttl ?? null)},"value":${await toStored(value)}`;
-      return { key, fields, single: () => this.put(key, value, { ...options, ttl }) };
+      return { key, fields, single: () => this.#put(key, value, { ...options, ttl }) };
     });
     const written = ({ clock, siblings = 1, etag = "" }: Written) => ({ clock, siblings, etag });
     return complete(await sendMany(this.#nodes, "write", await Promise.all(items), written, options), "write");
@@ -314,13 +351,15 @@ export class Client {
 
   /** Deletes keys, and returns for each whether it had a value. See `readMany` for failures. */
   async deleteMany(keys: Iterable<Key>, options: CallOptions = {}): Promise<boolean[]> {
+    checkOptions("deleteMany", options, CALL);
     const fields = '"method":"DELETE"';
-    const items = several(keys).map((key) => ({ key, fields, single: () => this.delete(key, options) }));
+    const items = several(keys).map((key) => ({ key, fields, single: () => this.#delete(key, options) }));
     return complete(await sendMany(this.#nodes, "write", items, ({ status }) => status !== 404, options), "write");
   }
 
   /** Waits until a key no longer has the values with the `etag`. Returns its record, or undefined after `timeout`. */
   async wait<T = any>(key: Key, options: WaitOptions = {}): Promise<Found<T> | undefined> {
+    checkOptions("wait", options, [...CALL, "etag", "timeout"]);
     const { etag, timeout = Infinity } = options;
     if (etag === NO_TAG) throw new TypeError("A listed record has no etag: `read` the key first");
     const until = performance.now() + timeout;
@@ -349,16 +388,19 @@ export class Client {
    * only if a node refuses it, for example because its token was revoked.
    */
   watch<T = any>(prefix: Key = "", options: CallOptions = {}): AsyncGenerator<WatchEvent<T>, void, undefined> {
+    checkOptions("watch", options, CALL);
     return watch(this.#nodes, prefix, options);
   }
 
   /** Loads the keys that begin with `prefix` into a local copy, which stays current until it is closed. */
-  mirror<T = any>(prefix: Key = "", options: CallOptions = {}): Promise<Mirror<T>> {
-    return Mirror.open((signal) => this.watch<T>(prefix, { ...options, signal }), options.signal);
+  async mirror<T = any>(prefix: Key = "", options: CallOptions = {}): Promise<Mirror<T>> {
+    checkOptions("mirror", options, CALL);
+    return Mirror.open<T>((signal) => watch(this.#nodes, prefix, { ...options, signal }), options.signal);
   }
 
   /** The keys that begin with `prefix` and have a value, in the order of their bytes. */
   async *keys(prefix: Key = "", options: CallOptions = {}): AsyncGenerator<Key, void, undefined> {
+    checkOptions("keys", options, CALL);
     for await (const entry of this.#list(prefix, false, options)) yield keyIn(entry.key);
   }
 
@@ -367,6 +409,7 @@ export class Client {
     prefix: Key = "",
     options: CallOptions = {},
   ): AsyncGenerator<Found<T> & { key: Key }, void, undefined> {
+    checkOptions("records", options, CALL);
     for await (const entry of this.#list(prefix, true, options)) yield { key: keyIn(entry.key), ...listed(entry) };
   }
 

@@ -1,5 +1,6 @@
 import session, { type SessionData } from "express-session";
 import type { Client } from "./index.js";
+import { checkOptions } from "./options.js";
 import { sessionIn, StoredSession, type Fields } from "./stored-session.js";
 import { fromJson, toJson } from "./values.js";
 
@@ -22,8 +23,10 @@ export class SessionStore extends session.Store {
   readonly #known = new WeakMap<object, Promise<Known | undefined>>();
 
   /** Records begin with `prefix`. `ttl` is for cookies that end with the browser: seconds, a day if absent. */
-  constructor(client: Client, { prefix = "session/", ttl = DAY } = {}) {
+  constructor(client: Client, options: { prefix?: string; ttl?: number } = {}) {
     super();
+    checkOptions("SessionStore", options, ["prefix", "ttl"]);
+    const { prefix = "session/", ttl = DAY } = options;
     this.#client = client;
     this.#prefix = prefix;
     this.#ttl = ttl;

@@ -1,11 +1,15 @@
 import type { IncomingMessage } from "node:http";
 import { Agent, request, type AgentOptions } from "node:https";
+import { isObject } from "./values.js";
 
 /**
  * A `fetch` for Node.js that trusts your own certificate authority (`ca`), or shows a client certificate (`cert`,
  * `key`): `new Client("https://node1:8080", { fetch: httpsFetch({ ca: readFileSync("ca.pem") }) })`.
  */
 export function httpsFetch(options: AgentOptions): typeof fetch {
+  // The message leaves the argument out, since it may be a private key.
+  if (options && !isObject(options))
+    throw new TypeError("The options of `httpsFetch` must be an object, such as { ca }");
   const agent = new Agent({ keepAlive: true, ...options });
   return (url, { method, headers, body, signal } = {}) =>
     new Promise((resolve, reject) => {

@@ -1,11 +1,15 @@
 /** Keys as URLs and JSON write them. */
 
+import { described, kindOf } from "./values.js";
+
 /** Text, or the bytes of a key that is not UTF-8. */
 export type Key = string | Uint8Array;
 
 /** The percent-encoded key. It is the same for a text and for its bytes. */
 export function encoded(key: Key): string {
   if (typeof key === "string") return encodeURIComponent(key);
+  if (kindOf(key) !== "Uint8Array")
+    throw new TypeError(`A key or prefix must be a string or a Uint8Array, got ${described(key)}`);
   const escaped = (byte: number) => `%${byte.toString(16).padStart(2, "0").toUpperCase()}`;
   return Array.from(key, (byte) => (byte < 128 ? encodeURIComponent(String.fromCharCode(byte)) : escaped(byte))).join(
     "",

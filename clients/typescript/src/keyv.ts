@@ -1,6 +1,7 @@
 import { EventEmitter } from "node:events";
 import type { KeyvStoreAdapter, StoredData } from "keyv";
 import { newest, type Client } from "./index.js";
+import { checkOptions } from "./options.js";
 
 /** A store for `keyv`: `new Keyv({ store: new KeyvStore(client) })`. Of two values set at the same moment the newer one counts. */
 export class KeyvStore extends EventEmitter implements KeyvStoreAdapter {
@@ -14,8 +15,10 @@ export class KeyvStore extends EventEmitter implements KeyvStoreAdapter {
   #wantsEachResult = false;
 
   /** Records begin with `prefix`. */
-  constructor(client: Client, { prefix = "keyv/" } = {}) {
+  constructor(client: Client, options: { prefix?: string } = {}) {
     super();
+    checkOptions("KeyvStore", options, ["prefix"]);
+    const { prefix = "keyv/" } = options;
     this.#client = client;
     this.opts = { prefix, url: "", dialect: "etcd" };
   }

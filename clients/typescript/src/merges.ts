@@ -1,5 +1,5 @@
 import { QuorateError, refusal, type Found } from "./answers.js";
-import { fromJson, isObject, toJson } from "./values.js";
+import { described, fromJson, isObject, toJson } from "./values.js";
 
 /**
  * A merge makes one value of two that were written at the same moment. Use the same merge for every call on a key: it
@@ -126,6 +126,7 @@ type Fields<M> = { [F in keyof M]: M[F] extends Merge<infer V> | MergeFunction<i
 export function fields<M extends Record<string, Merge<any> | MergeFunction<any>>>(
   merges: M,
 ): Merge<Fields<M> & Record<string, any>, Record<string, any>> {
+  if (!isObject(merges)) throw new TypeError(`The merges of \`fields\` must be an object, got ${described(merges)}`);
   const named = new Map(Object.entries(merges).map(([name, merge]) => [name, mergeOf(merge)]));
   const of = (name: string) => named.get(name) ?? newest;
   // Every object inherits fields such as `constructor`.

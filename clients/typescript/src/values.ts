@@ -122,7 +122,13 @@ export function isObject(value: unknown): value is Record<string, any> {
   return kindOf(value) === "Object";
 }
 
+/** A wrong argument, for an error message. */
+export function described(value: unknown): string {
+  if (typeof value === "string") return `"${value}"`;
+  return Object(value) === value ? `a value of type ${kindOf(value)}` : String(value);
+}
+
 /** The built-in class of a value, also of one from another frame or context. */
-function kindOf(value: unknown): string {
+export function kindOf(value: unknown): string {
   return Object.prototype.toString.call(value).slice("[object ".length, -1);
 }

@@ -305,6 +305,7 @@ class Call:
 
     def get_many(self, keys: Iterable[Key], merge: MergeLike[Any] | None = None) -> Steps[dict[Key, Any]]:
         """Return the values of those keys that have one. `merge` is as for `get`, and failures as for `read_many`."""
+        merge = None if merge is None else merge_of(merge)
         values: dict[Key, Any] = {}
         for key, record in (yield from self._read_each(keys)).items():
             if isinstance(record, QuorateError):
@@ -449,6 +450,8 @@ def _conditions(clock: str | None, if_match: str | None) -> dict[str, str]:
 
 def value_of(record: Record, default: Any, merge: MergeLike[Any] | None) -> Any:
     """What `get` returns for a record."""
+    if isinstance(default, Merge):
+        raise TypeError("the second argument of `get` is the default value: write get(key, merge=...)")
     if not record.values and default is not None:
         return default
     if merge is None:

@@ -76,7 +76,11 @@ class _Function(Merge[V]):
 
 def merge_of(merge: MergeLike[V]) -> Merge[V]:
     """Return a merge that was given as such, or as a function of two values."""
-    return merge if isinstance(merge, Merge) else _Function(merge)
+    if isinstance(merge, Merge):
+        return merge
+    if not callable(merge):
+        raise TypeError(f"`merge` must be a function of two values or a merge such as `newest`, got {merge!r}")
+    return _Function(merge)
 
 
 def _text(value: Any) -> str:
