@@ -6,10 +6,14 @@
 mod circles;
 #[path = "tidy/docs.rs"]
 mod docs;
+#[path = "tidy/figures.rs"]
+mod figures;
 #[path = "tidy/gate.rs"]
 mod gate;
 #[path = "tidy/mutants.rs"]
 mod mutants;
+#[path = "tidy/reference.rs"]
+mod reference;
 #[path = "tidy/rooms.rs"]
 mod rooms;
 #[path = "tidy/shape.rs"]

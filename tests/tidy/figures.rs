@@ -1,0 +1,92 @@
+//! Checks that the README's figures are those of `docs/performance.md`, rounded.
+
+use super::source::read;
+
+const PERFORMANCE: &str = "docs/performance.md";
+
+/// The cells of the first table row under this heading that begins with this text.
+fn row<'a>(text: &'a str, heading: &str, start: &str) -> Vec<&'a str> {
+    let lines = text.lines().skip_while(|line| *line != heading).skip(1);
+    let mut section = lines.take_while(|line| !line.starts_with("## "));
+    let found = section.find(|line| line.starts_with(&format!("| {start}")));
+    assert!(found.is_some(), "{heading:?} has no row {start:?}");
+    let cells = found.unwrap().trim_matches('|').split('|');
+    cells.map(str::trim).collect()
+}
+
+/// The number at the start of a cell, such as `4 291 (3 603–6 081)` or `28 ms`.
+fn number(cell: &str) -> f64 {
+    let digits = cell.chars().filter(|letter| *letter != ' ');
+    let digits = digits.take_while(|letter| letter.is_ascii_digit() || *letter == '.');
+    digits.collect::<String>().parse().unwrap()
+}
+
+fn to_hundreds(cell: &str) -> f64 {
+    (number(cell) / 100.0).round() * 100.0
+}
+
+fn to_two_digits(cell: &str) -> f64 {
+    format!("{:.1e}", number(cell)).parse().unwrap()
+}
+
+/// How many times as fast Redis is, at least and at most, in words such as `three to six`.
+fn factors(ratios: &[&str]) -> String {
+    const WORDS: [&str; 12] = [
+        "one", "two", "three", "four", "five", "six", "seven", "eight", "nine", "ten", "eleven",
+        "twelve",
+    ];
+    let mut factors: Vec<f64> = ratios.iter().map(|cell| 1.0 / number(cell)).collect();
+    factors.sort_by(f64::total_cmp);
+    let word = |factor: Option<&f64>| {
+        let digits = format!("{:.0}", factor.unwrap());
+        let word = WORDS.get(digits.parse::<usize>().unwrap().wrapping_sub(1));
+        word.map_or(digits, |word| (*word).to_owned())
+    };
+    format!("{} to {}", word(factors.first()), word(factors.last()))
+}
+
+#[test]
+fn the_table_of_the_readme_has_the_measured_figures() {
+    let readme = read("README.md");
+    let page = read(PERFORMANCE);
+    let loads = [
+        ("PUT", "PUT without a clock, 64 connections"),
+        ("GET", "GET, 64 connections"),
+    ];
+    for (method, load) in loads {
+        let cells = row(&page, "## Reads and writes", load);
+        let [_, rate, _p50, p99, _cpu, etcd] = cells.try_into().unwrap();
+        let measured = vec![to_hundreds(rate), to_two_digits(p99), to_hundreds(etcd)];
+        let shown = row(&readme, "## Figures", method);
+        let shown: Vec<f64> = shown.into_iter().skip(1).map(number).collect();
+        assert_eq!(shown, measured, "README.md and {PERFORMANCE}: {load}");
+    }
+}
+
+#[test]
+fn the_readme_compares_with_redis_as_measured() {
+    let page = read(PERFORMANCE);
+    let of = |start| factors(&row(&page, "## Redis clients", start).split_off(1));
+    let claim = format!(
+        "{} times the throughput, or {} in a pipeline",
+        of("relative to Redis |"),
+        of("relative to Redis, both in pipelines")
+    );
+    let readme = read("README.md");
+    assert!(readme.contains(&claim), "README.md must say {claim:?}");
+}
+
+#[test]
+fn figures_are_read_and_rounded() {
+    let rounded = [
+        to_hundreds("18 747 (14 895–21 595)"),
+        to_hundreds("3 059"),
+        to_two_digits("27.76"),
+        to_two_digits("7.42 ms"),
+    ];
+    assert_eq!(format!("{rounded:?}"), "[18700.0, 3100.0, 28.0, 7.4]");
+    assert_eq!(
+        factors(&["0.27 (0.25–0.33)", "0.05", "0.39"]),
+        "three to 20"
+    );
+}
