@@ -41,7 +41,7 @@ use super::endpoints::{EndpointArgs, RetryingClient, positive};
 use super::failure::{AnswerExt, CliError};
 use super::records::{QuorumArgs, idempotency_key};
 use crate::client::Request;
-use crate::limits::{IMPORT_AT_ONCE, Limits};
+use crate::limits::IMPORT_AT_ONCE;
 use crate::terminal::{Progress, Streams, printable};
 use crate::wire::export::{Existing, ImportReport};
 
@@ -311,9 +311,7 @@ async fn send_chunk(
         let lines: Vec<&Numbered> = chunk.lines.iter().filter(is_of_kind).collect();
         let mut report = match lines[..] {
             [] => continue,
-            [line] if chunk.bytes > Limits::default().body_bytes() => {
-                send_in_parts(client, line, mode).await?
-            }
+            [line] if chunk.needs_parts => send_in_parts(client, line, mode).await?,
             _ => send(client, lines, mode).await?,
         };
         kind.correct(&mut report, mode.existing);

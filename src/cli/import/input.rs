@@ -17,7 +17,7 @@ use super::redis_source::{RedisSource, RedisTally};
 use super::redis_url::is_encrypted;
 use super::repeats::Repeat;
 use crate::cli::failure::CliError;
-use crate::limits::Limits;
+use crate::limits::{Limits, SIBLINGS_MAX};
 use crate::text::{counted, without_mark};
 use crate::wire::export::ExportLine;
 
@@ -27,11 +27,13 @@ const EMPTY_PIPE: &str = "the input is empty, so nothing was imported: check the
 /// A line of the input and its number.
 pub(super) type Numbered = (usize, Vec<u8>);
 
-/// Lines for one request, or a single line that is too long for one.
+/// Lines for one request, or a single line that needs several.
 #[derive(Default)]
 pub(super) struct Chunk {
     pub(super) lines: Vec<Numbered>,
-    pub(super) bytes: usize,
+    bytes: usize,
+    /// Whether its only line is too long for a request, or has too many values for its deadline.
+    pub(super) needs_parts: bool,
     /// Whether it has a key of a chunk that may still be in flight. It is then sent alone.
     pub(super) repeats_a_key: bool,
     /// The number of input lines up to the end of the chunk.
@@ -250,17 +252,20 @@ fn read(
         let record = serde_json::from_slice::<ExportLine<'_>>(&line).ok();
         let checked = oddities.as_mut().zip(record.as_ref());
         let warnings = checked.map(|(oddities, record)| oddities.check(number, record));
+        let is_crowded = |record: &ExportLine<'_>| record.values().len() > SIBLINGS_MAX;
+        let needs_parts = line.len() > max_bytes || record.as_ref().is_some_and(is_crowded);
         let key = record.and_then(|record| record.key.bytes());
         let is_repeated = key.is_some_and(|key| recent.insert(key, records).is_some());
-        if chunk.bytes > 0 && (is_repeated || chunk.bytes + line.len() > max_bytes) {
+        if chunk.bytes > 0 && (is_repeated || needs_parts || chunk.bytes + line.len() > max_bytes) {
             emit(std::mem::take(&mut chunk))?;
         }
         chunk.warnings.extend(warnings.into_iter().flatten());
         chunk.repeats_a_key |= is_repeated;
+        chunk.needs_parts = needs_parts;
         chunk.bytes += line.len();
         chunk.lines.push((number, line));
         (chunk.lines_read, chunk.bytes_read) = (number, bytes_read);
-        if chunk.lines.len() == most {
+        if needs_parts || chunk.lines.len() == most {
             emit(std::mem::take(&mut chunk))?;
         }
     }

@@ -2,7 +2,7 @@
 
 use std::process::Command;
 
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::refusals::fails;
 use super::{PATIENCE, command, hints, succeeds};
@@ -138,4 +138,56 @@ fn p12_the_last_node_exports_everything_although_it_does_not_know_the_time() {
     // Other lists still show nothing that may have expired.
     let list = Client::new().get(&node.url("?quorum=1&values=true")).json();
     assert_eq!(list["reason"], "time_unknown", "{list}");
+}
+
+/// Imports these lines, and returns what the command has said.
+fn import(cluster: &Cluster, lines: &str) -> String {
+    std::fs::write(cluster.dir.path().join("lines"), lines).unwrap();
+    let at = &cluster.nodes[0].client;
+    let words = format!("import lines --timeout 60 --endpoints {at}");
+    String::from_utf8(command(cluster, &words).output().unwrap().stderr).unwrap()
+}
+
+/// Imports the line of an export, and checks that the export of a backup has the same line.
+#[track_caller]
+fn assert_restored(cluster: &Cluster, key: &str, fields: &str) {
+    let line = format!("{{\"key\":\"{key}\",{fields}}}\n");
+    let said = import(cluster, &line);
+    succeeds(cluster, &format!("backup {key} --timeout 60"));
+    let (saved, _) = export(cluster, &format!("--backup {key} {key}"));
+    assert!(
+        saved == line,
+        "{} of {} bytes: {said}",
+        saved.len(),
+        line.len()
+    );
+}
+
+fn megabyte(digit: usize) -> String {
+    digit.to_string().repeat(1_000_000)
+}
+
+#[test]
+#[ignore = "make test, busy"]
+fn p15_siblings_that_merges_took_beyond_the_limits_are_imported_whole() {
+    let cluster = Cluster::start(1);
+    let heavy: Value = (0..6).map(megabyte).collect();
+    let many: Value = (100..250).collect();
+    assert_restored(&cluster, "many", &format!(r#""value":{many}"#));
+    assert_restored(&cluster, "heavy", &format!(r#""value":{heavy}"#));
+
+    // Other writes have the usual limits.
+    let added = Client::new().put(&cluster.nodes[0].url("many"), &json!(0), "none");
+    assert_eq!(added.json()["code"], "too_many_siblings");
+    let said = import(&cluster, r#"{"key":"many","value":[0]}"#);
+    assert!(said.contains("too_many_siblings"), "{said}");
+}
+
+/// It runs alone, because each piece of the map must be written within the deadline of a request.
+#[test]
+#[ignore = "make test, alone"]
+fn p15_a_map_that_merges_took_beyond_the_limit_is_imported_whole_beside_its_sibling() {
+    let map: Value = (0..10).map(|n| (n.to_string(), megabyte(n))).collect();
+    let fields = format!(r#""value":["plain",{map}],"types":[null,"map"]"#);
+    assert_restored(&Cluster::start(1), "map", &fields);
 }
