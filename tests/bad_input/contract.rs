@@ -2,19 +2,16 @@
 //! tests, and every answer that it lists must occur.
 
 use std::collections::BTreeSet;
-use std::sync::LazyLock;
 use std::time::Duration;
 
 use quorate::actors::requests::handle::Readiness;
 use quorate::http::api_error::Code;
-use quorate::http::client_api::OPENAPI;
 use serde_json::Value;
 
 use crate::client::{Answer, Call, Client};
 use crate::node::{Node, empty_clock};
+use crate::schema::{CONTRACT, resolved, validate};
 use crate::{ask, changes, get, headers, import, many, post, put};
-
-static CONTRACT: LazyLock<Value> = LazyLock::new(|| serde_json::from_str(OPENAPI).unwrap());
 
 /// One kind of answer to one call.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -25,14 +22,6 @@ struct Row {
     status: u16,
     /// Empty for a success.
     code: String,
-}
-
-/// Follows a reference to its place in the document.
-fn resolved(value: &'static Value) -> &'static Value {
-    match value["$ref"].as_str() {
-        Some(path) => CONTRACT.pointer(path.trim_start_matches('#')).unwrap(),
-        None => value,
-    }
 }
 
 fn path_of(target: &str) -> &str {
@@ -89,41 +78,9 @@ pub(crate) fn check(call: &Call, answer: &Answer) {
     if call.method == "HEAD" || response["content"].is_null() {
         assert!(answer.body.is_empty());
     } else if let Some(schema) = schema {
-        check_schema(&schema["schema"], &answer.json());
+        let valid = validate(&schema["schema"], &answer.json());
+        assert_eq!(valid, Ok(()), "{} {}", call.method, call.target);
     }
-}
-
-/// Checks a value against a schema. Supports only the part of JSON Schema that the contract uses.
-fn check_schema(schema: &'static Value, json: &Value) {
-    let schema = resolved(schema);
-    for part in schema["allOf"].as_array().into_iter().flatten() {
-        check_schema(part, json);
-    }
-    for name in schema["required"].as_array().into_iter().flatten() {
-        assert!(
-            json.get(name.as_str().unwrap()).is_some(),
-            "{name} is missing: {json}"
-        );
-    }
-    if let Some(options) = schema["enum"].as_array() {
-        assert!(options.contains(json), "{json} is not one of {options:?}");
-    }
-    let properties = schema["properties"].as_object();
-    for (name, value) in json.as_object().into_iter().flatten() {
-        match properties.and_then(|p| p.get(name)) {
-            Some(property) => check_schema(property, value),
-            None => assert_ne!(schema["additionalProperties"], false, "{name} in {json}"),
-        }
-    }
-    let matches = match schema["type"].as_str() {
-        Some("string") => json.is_string(),
-        Some("integer") => json.is_u64(),
-        Some("array") => json.is_array(),
-        Some("object") => json.is_object(),
-        Some(other) => panic!("a type this test does not know: {other}"),
-        None => true,
-    };
-    assert!(matches, "{json} is no {}", schema["type"]);
 }
 
 /// All answers in the contract, except those to HEAD, which have no body to identify them.
@@ -301,9 +258,7 @@ fn refused_writes(method: &str, node: &Node) -> Vec<Call> {
     };
     let in_trouble = |trouble| in_trouble(method, trouble, node);
     calls.push(in_trouble("storage_full"));
-    if method != "POST" {
-        calls.push(in_trouble("member_too_old"));
-    }
+    calls.push(in_trouble("member_too_old"));
     calls.extend(body_refusals(method));
     calls
 }
@@ -438,8 +393,27 @@ fn every_answer_in_the_contract_is_given_and_no_other() {
         let is_wait = row.method == "GET" && row.path != "/v1/";
         row.code == "too_many_watchers" || is_wait && row.code == "member_too_old"
     };
-    let others = documented().into_iter().filter(|row| !is_of_watchers(row));
+    // Nor does it run out of memory, which is how a request for many keys is refused as a whole.
+    let is_of_memory =
+        |row: &Row| row.path == "/v1/" && row.method != "GET" && row.code == "overloaded";
+    let others = documented().into_iter();
+    let others = others.filter(|row| !is_of_watchers(row) && !is_of_memory(row));
     assert_eq!(given, others.collect());
+}
+
+#[test]
+fn answers_with_some_entries_have_no_etag_and_are_in_the_contract() {
+    let node = Node::patient();
+    let change = Call::new("PATCH", "/v1/s").json(r#"{"insert":["a","b"]}"#);
+    for call in [
+        change.header("prefer: return=minimal"),
+        Call::new("GET", "/v1/s?entry=a"),
+        Call::new("HEAD", "/v1/s?entry=a"),
+    ] {
+        let answer = ask(&node, &call);
+        assert_eq!((answer.status, answer.header("etag")), (200, None));
+    }
+    assert!(get(&node, "/v1/s").header("etag").is_some());
 }
 
 #[test]

@@ -24,6 +24,8 @@ mod node;
 #[cfg(test)]
 mod plain;
 #[cfg(test)]
+mod schema;
+#[cfg(test)]
 mod values;
 
 use client::{Answer, Call, Client};
