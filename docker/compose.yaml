@@ -9,11 +9,14 @@ include:
   - elk/compose.yaml
   - monitoring/compose.yaml
 
+# Docker's default is a log without a limit.
+x-logging: &small-log
+  driver: json-file
+  options: { max-size: 10m, max-file: "2" }
+
+# Only n1 builds the image: BuildKit can fail when several services export one tag at once.
 x-node: &node
   image: quorate:0.5.0
-  build:
-    context: ..
-    dockerfile: docker/Dockerfile
   restart: unless-stopped
   read_only: true
   cap_drop: [ALL]
@@ -68,6 +71,8 @@ services:
   consul:
     image: hashicorp/consul:1.22.7
     restart: unless-stopped
+    logging: *small-log
+    entrypoint: ["/bin/sh", "/init.sh"]
     command:
       - agent
       - -node=quorate
@@ -79,6 +84,7 @@ services:
     networks:
       default: { ipv4_address: "${QUORATE_NET:-172.28.80}.10" }
     volumes:
+      - ./init.sh:/init.sh:ro
       - consul:/consul/data
     labels:
       SERVICE_IGNORE: "true"
@@ -90,6 +96,9 @@ services:
 
   n1:
     <<: *node
+    build:
+      context: ..
+      dockerfile: docker/Dockerfile
     environment:
       <<: *node-environment
       QUORATE_NAME: n1
@@ -111,6 +120,7 @@ services:
 
   n2:
     <<: *node
+    pull_policy: never
     environment:
       <<: *node-environment
       QUORATE_NAME: n2
@@ -129,6 +139,7 @@ services:
 
   n3:
     <<: *node
+    pull_policy: never
     environment:
       <<: *node-environment
       QUORATE_NAME: n3
@@ -180,6 +191,7 @@ services:
     profiles: [registrator]
     image: fayrus/registrator:v9.2.0
     restart: unless-stopped
+    logging: *small-log
     command:
       - -internal
       - -cleanup

@@ -27,6 +27,9 @@ services:
   consul:
     image: hashicorp/consul:1.22.7
     restart: unless-stopped
+    logging:
+      driver: json-file
+      options: { max-size: 10m, max-file: "2" }
     network_mode: host
     # Writes the configuration again at each start, because the address of the host may have changed.
     entrypoint: ["/bin/sh", "/init.sh", "consul"]

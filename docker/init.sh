@@ -5,6 +5,7 @@
 #   init.sh host         before the other services of host.yaml
 #   init.sh host leave   when a host leaves for good: its Consul agent stops being a server
 #   init.sh consul       starts Consul on a host, with a new configuration
+#   init.sh agent FLAG…  starts Consul with these flags
 set -eu
 
 # The user and group of the node in its image.
@@ -124,6 +125,13 @@ host() {
     echo "init: this host is $name, $address"
 }
 
+# A server of Consul 1.15 or later refuses to start if this file says that it last ran over a week ago
+# (server_rejoin_age_max). Old data in Consul is harmless here, because the nodes register again.
+start_consul() {
+    rm -f /consul/data/server_metadata.json
+    exec docker-entrypoint.sh "$@"
+}
+
 case ${1:-} in
     secrets)
         # shellcheck disable=SC2086
@@ -138,7 +146,8 @@ case ${1:-} in
     consul)
         leaves=$(cat /consul-config/leaves)
         host
-        exec docker-entrypoint.sh agent -config-file=/consul-config/host.json
+        start_consul agent -config-file=/consul-config/host.json
         ;;
-    *) fail "say secrets, host or consul" ;;
+    agent) start_consul "$@" ;;
+    *) fail "usage: init.sh secrets | host [leave] | consul | agent FLAG…" ;;
 esac

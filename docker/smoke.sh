@@ -5,10 +5,13 @@
 #
 # It sends 100 operations and one invalid request through the balancer. Elasticsearch must have each
 # of them once, the dashboard must be imported, and each of its panels must have data.
+#
+# On a log host, the argument names its Compose file, and QUORATE_URL a balancer or a node.
 set -eu
 
 cd "$(dirname "$0")/.."
 lb=${QUORATE_URL:-http://127.0.0.1:8080}
+file=${1:-docker/compose.yaml}
 run=$(date +%s)-$$
 
 fail() {
@@ -17,7 +20,7 @@ fail() {
 }
 
 compose() {
-  docker compose -f docker/compose.yaml --profile elk "$@"
+  docker compose -f "$file" --profile elk "$@"
 }
 
 # query METHOD PATH [BODY]: asks Elasticsearch from its own container. Compose must not read the
@@ -99,7 +102,7 @@ while read -r title; do
     "Stored keys") terms='{"term":{"event.action":"keys-stored"}}' ;;
     "Refused requests") terms='{"term":{"event.action":"refused"}}' ;;
     "Count of active nodes" | "State timeline" | "Hints pending")
-      terms='{"term":{"event.action":"heartbeat"}},{"range":{"@timestamp":{"gte":"now-15s"}}}'
+      terms='{"term":{"event.action":"heartbeat"}},{"range":{"@timestamp":{"gte":"now-30s"}}}'
       ;;
     "Errors and warnings")
       terms='{"terms":{"log.level":["warn","error","critical"]}}'

@@ -2,10 +2,17 @@
 #
 #   docker compose -f docker/compose.yaml --profile elk up --build --wait
 #
+# On a log host without nodes, use this file itself; see docs/operations-logs.md.
+#
 # Passwords are made at the first start, and kept in a volume. For a machine of your own,
 # ELK_SECURITY=false starts the same without any; choose before the first start.
 include:
   - shipper.yaml
+
+# Docker's default is a log without a limit.
+x-logging: &small-log
+  driver: json-file
+  options: { max-size: 10m, max-file: "2" }
 
 x-files: &files
   SECRETS: /secrets
@@ -38,6 +45,7 @@ services:
     profiles: [elk]
     image: docker.elastic.co/elasticsearch/elasticsearch:${ELASTIC_VERSION:-8.19.21}
     restart: unless-stopped
+    logging: *small-log
     depends_on:
       elk-passwords: { condition: service_completed_successfully }
     environment:
@@ -73,6 +81,7 @@ services:
     profiles: [elk]
     image: docker.elastic.co/logstash/logstash:${ELASTIC_VERSION:-8.19.21}
     restart: unless-stopped
+    logging: *small-log
     user: "1000:0"
     depends_on:
       elk-elasticsearch: { condition: service_completed_successfully }
@@ -99,6 +108,7 @@ services:
     profiles: [elk]
     image: docker.elastic.co/kibana/kibana:${ELASTIC_VERSION:-8.19.21}
     restart: unless-stopped
+    logging: *small-log
     user: "1000:0"
     depends_on:
       elk-elasticsearch: { condition: service_completed_successfully }
@@ -132,6 +142,7 @@ services:
     profiles: [elk]
     image: docker.elastic.co/elasticsearch/elasticsearch:${ELASTIC_VERSION:-8.19.21}
     restart: unless-stopped
+    logging: *small-log
     network_mode: none
     entrypoint: ["sleep", "infinity"]
     stop_signal: SIGKILL

@@ -1,5 +1,7 @@
 # Filebeat for one host: part of the profile `elk` on the host that has the rest, and of the same
 # profile on every other one. QUORATE_LOGSTASH names the Logstash, HOST:PORT, or several.
+#
+#   QUORATE_LOGSTASH=HOST:5044 docker compose -f docker/elk/shipper.yaml --profile elk up --wait
 services:
   filebeat:
     profiles: [elk]
@@ -8,6 +10,9 @@ services:
     user: root
     command: ["-e", "--strict.perms=false"]
     restart: unless-stopped
+    logging:
+      driver: json-file
+      options: { max-size: 10m, max-file: "2" }
     environment:
       LOGSTASH_HOSTS: ${QUORATE_LOGSTASH:-logstash:5044}
     volumes:

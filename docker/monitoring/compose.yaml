@@ -2,6 +2,12 @@
 # file: its nodes and its network are there.
 #
 #   docker compose -f docker/compose.yaml --profile monitoring up --wait
+
+# Docker's default is a log without a limit.
+x-logging: &small-log
+  driver: json-file
+  options: { max-size: 10m, max-file: "2" }
+
 services:
   # Only the nodes' own user may read the token, so Prometheus runs as that one.
   prometheus-volume:
@@ -18,6 +24,7 @@ services:
     image: prom/prometheus:v2.53.2
     user: "10001:10001"
     restart: unless-stopped
+    logging: *small-log
     depends_on:
       prometheus-volume: { condition: service_completed_successfully }
     command:
@@ -42,6 +49,7 @@ services:
     profiles: [monitoring]
     image: grafana/grafana:11.1.0
     restart: unless-stopped
+    logging: *small-log
     depends_on:
       prometheus: { condition: service_healthy }
     environment:

@@ -1,5 +1,6 @@
-//! The Consul agents of `host.yaml` without containers, as `init.sh` configures them.
+//! The Consul agents of the Compose files without containers, as `init.sh` configures them.
 
+use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::process::{Child, Command, Output, Stdio};
 use std::time::Duration;
@@ -8,6 +9,8 @@ use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
 
 use super::engine::succeeded;
+use super::files::{FILES, config};
+use super::images::CONSUL_ENTRY;
 use crate::support::eventually;
 use crate::support::netns::Network;
 use crate::support::tools::tool;
@@ -123,4 +126,51 @@ fn consul_works_on_when_two_of_the_first_three_hosts_have_left_for_good() {
     eventually(SOON, "the last one can be written to", || {
         last.consul(&put).status.success()
     });
+}
+
+/// Runs the command of the service `consul` on an old data directory, with all paths below a
+/// temporary one. Docker repeats only this command after a reboot, and not the service `init`.
+#[test]
+#[ignore = "make test"]
+fn consul_starts_with_its_data_after_eight_days() {
+    let init = include_str!("../../docker/init.sh");
+    for (file, environment) in FILES {
+        let home = tempfile::tempdir().expect("a directory");
+        let below = |text: &str| {
+            let paths = ["/consul", "/secrets", "/node-config", "/init.sh"];
+            paths.iter().fold(text.to_owned(), |text, path| {
+                text.replace(path, &format!("{}{path}", home.path().display()))
+            })
+        };
+        for (name, text) in [
+            ("init.sh", init),
+            ("bin/docker-entrypoint.sh", CONSUL_ENTRY),
+            ("bin/consul", "#!/bin/sh\necho started $1"),
+            ("consul/data/server_metadata.json", "{\"last_seen_unix\":1}"),
+            ("consul/data/raft/raft.db", ""),
+            ("consul-config/leaves", ""),
+            ("node-config/quorate.toml", ""),
+            ("secrets/admin.token", ""),
+        ] {
+            let path = home.path().join(name);
+            std::fs::create_dir_all(path.parent().expect("a parent")).expect("a directory");
+            std::fs::write(&path, below(text)).expect("a file");
+            std::fs::set_permissions(&path, PermissionsExt::from_mode(0o755)).expect("a mode");
+        }
+        let service = &config(file, environment, &[])["services"]["consul"];
+        let mut command = Command::new("env");
+        if service["entrypoint"].is_null() {
+            command.arg("docker-entrypoint.sh");
+        }
+        let words = ["entrypoint", "command"].map(|part| service[part].as_array());
+        let words = words.into_iter().flatten().flatten();
+        command.args(words.map(|word| below(word.as_str().expect("a word"))));
+        let path = std::env::var("PATH").unwrap_or_default();
+        command.env("PATH", format!("{}/bin:{path}", home.path().display()));
+        command.envs(environment.iter().copied());
+        command.env("QUORATE_ADDRESS", "192.0.2.1");
+        let said = succeeded(file, &["consul"], &command.output().expect("a shell"));
+        assert!(said.ends_with("started agent"), "{file}: {said}");
+        assert!(home.path().join("consul/data/raft/raft.db").exists());
+    }
 }

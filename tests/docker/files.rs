@@ -10,7 +10,7 @@ use super::engine::succeeded;
 use crate::support::tools::tool;
 
 /// The top-level Compose files, and the variables that their `.env` must set.
-const FILES: [(&str, &[(&str, &str)]); 2] = [
+pub(super) const FILES: [(&str, &[(&str, &str)]); 2] = [
     ("compose.yaml", &[]),
     ("host.yaml", &[("CONSUL_SERVERS", "192.0.2.1")]),
 ];
@@ -28,7 +28,7 @@ fn compose(file: &str, environment: &[(&str, &str)], args: &[&str]) -> String {
 }
 
 /// The file with everything filled in, as Compose would run it with these profiles.
-fn config(file: &str, environment: &[(&str, &str)], profiles: &[&str]) -> Value {
+pub(super) fn config(file: &str, environment: &[(&str, &str)], profiles: &[&str]) -> Value {
     let mut args: Vec<&str> = profiles.iter().flat_map(|p| ["--profile", *p]).collect();
     args.extend(["config", "--format", "json"]);
     serde_json::from_str(&compose(file, environment, &args)).expect("JSON")
@@ -36,6 +36,57 @@ fn config(file: &str, environment: &[(&str, &str)], profiles: &[&str]) -> Value 
 
 fn services(config: &Value) -> impl Iterator<Item = (&String, &Value)> {
     config["services"].as_object().expect("services").iter()
+}
+
+/// Whether the service runs a node or a balancer.
+fn is_ours(service: &Value) -> bool {
+    let image = service["image"].as_str().expect("an image");
+    image.starts_with("quorate")
+}
+
+/// With `BuildKit`, Compose builds all services at once, and two exports of one tag can fail. A
+/// service that only uses the image must not look for it in a registry.
+#[test]
+#[ignore = "make test"]
+fn one_service_builds_each_of_our_images() {
+    for (file, environment) in FILES {
+        let config = config(file, environment, &["*"]);
+        for (name, service) in services(&config).filter(|(_, it)| is_ours(it)) {
+            let builders = services(&config)
+                .filter(|(_, it)| it["image"] == service["image"] && it["build"].is_object());
+            assert_eq!(builders.count(), 1, "{file}: {name}");
+            let may_pull = service["pull_policy"] != "never";
+            assert_eq!(may_pull, service["build"].is_object(), "{file}: {name}");
+        }
+    }
+}
+
+/// Runs the manual's commands for many hosts, with `config` in place of `up`.
+#[test]
+#[ignore = "make test"]
+fn the_log_host_runs_no_node_and_each_other_host_only_filebeat() {
+    let page = std::fs::read_to_string(folder().join("../docs/operations-logs.md"));
+    let page = page.expect("the page on logs");
+    let (_, recipes) = page.split_once("### On many hosts").expect("a section");
+    let read = |command: &str| {
+        let (variable, args) = command.split_once(" docker compose -f docker/")?;
+        let mut args = args.split(' ').take_while(|word| *word != "up");
+        let file = args.next()?;
+        let args: Vec<&str> = args.chain(["config", "--format", "json"]).collect();
+        let config = compose(file, &[variable.split_once('=')?], &args);
+        serde_json::from_str::<Value>(&config).ok()
+    };
+    let configs: Vec<Value> = recipes.lines().filter_map(read).collect();
+    let [log_host, other] = &configs[..] else {
+        panic!("{} recipes", configs.len());
+    };
+    assert!(!services(log_host).any(|(_, service)| is_ours(service)));
+    assert!(log_host["services"]["elk-ready"].is_object());
+    assert_eq!(services(other).count(), 1);
+    let port = &log_host["services"]["logstash"]["ports"][0];
+    let listens = [&port["host_ip"], &port["published"]].map(|it| it.as_str().expect("a text"));
+    let sends_to = &other["services"]["filebeat"]["environment"]["LOGSTASH_HOSTS"];
+    assert_eq!(*sends_to, listens.join(":"));
 }
 
 #[test]
@@ -111,8 +162,8 @@ fn every_image_has_an_exact_tag_and_ours_has_the_programs_version() {
                 .rsplit_once(':')
                 .unwrap_or_else(|| panic!("{name}: {image}"));
             assert!(is_exact(tag), "{name}: {image}");
-            let ours = service["build"].is_object();
-            assert!(!ours || tag == env!("CARGO_PKG_VERSION"), "{name}: {image}");
+            let is_current = tag == env!("CARGO_PKG_VERSION");
+            assert!(!is_ours(service) || is_current, "{name}: {image}");
         }
     }
     for dockerfile in ["docker/Dockerfile", "docker/lb/Dockerfile"] {
@@ -158,7 +209,7 @@ fn only_the_balancer_and_the_admin_page_are_published() {
 fn nodes_and_balancers_can_write_nowhere_but_to_their_data_and_gain_no_rights() {
     for (file, environment) in FILES {
         let config = config(file, environment, &[]);
-        let ours = services(&config).filter(|(_, service)| service["build"].is_object());
+        let ours = services(&config).filter(|(_, service)| is_ours(service));
         let ours: Vec<_> = ours.collect();
         assert!(ours.len() > 1, "{file}");
         for (name, service) in ours {
@@ -174,16 +225,16 @@ fn nodes_and_balancers_can_write_nowhere_but_to_their_data_and_gain_no_rights() 
     }
 }
 
-/// A line for each request would fill the host's disk.
+/// Docker's default has no limit, so a log would fill the host's disk.
 #[test]
 #[ignore = "make test"]
-fn what_nodes_and_balancers_log_is_bounded() {
+fn the_log_of_every_lasting_service_is_bounded() {
     for (file, environment) in FILES {
-        for (name, service) in services(&config(file, environment, &[])) {
+        for (name, service) in services(&config(file, environment, &["*"])) {
             let options = &service["logging"]["options"];
             let bounded = options["max-size"].is_string() && options["max-file"].is_string();
-            let ours = service["build"].is_object();
-            assert!(bounded || !ours, "{file}: {name}: {service}");
+            let lasts = service["restart"] == "unless-stopped";
+            assert!(bounded || !lasts, "{file}: {name}: {service}");
         }
     }
 }

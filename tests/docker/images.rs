@@ -13,10 +13,15 @@ use crate::support::copy_tree;
 use crate::support::netns::Network;
 use crate::support::tools::{this_build, tool};
 
-/// The entry point of the published Consul image, as far as our Compose files use it.
-const CONSUL_ENTRY: &str = "#!/bin/sh
+/// The entry point of the published Consul image, as far as our Compose files use it. It refuses
+/// to start as Consul 1.22 does a week after it wrote `server_metadata.json`.
+pub(super) const CONSUL_ENTRY: &str = "#!/bin/sh
 if [ \"$1\" = agent ]; then
     shift
+    if [ -e /consul/data/server_metadata.json ]; then
+        echo 'refusing to rejoin cluster: server_rejoin_age_max' >&2
+        exit 1
+    fi
     mkdir -p /consul/data /consul/config
     exec consul agent -data-dir=/consul/data -config-dir=/consul/config \"$@\"
 fi
@@ -53,7 +58,7 @@ fn build() -> PathBuf {
     command.arg("--file").arg(&compose);
     // The program is already built, so the build stage needs no compiler.
     let runtime = format!("RUST={}", argument("docker/Dockerfile", "RUNTIME"));
-    let args = ["build", "--build-arg", &runtime, "n1", "lb"];
+    let args = ["build", "--build-arg", &runtime];
     succeeded(
         "docker-compose",
         &args,

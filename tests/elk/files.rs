@@ -9,7 +9,6 @@ use serde_json::{Map, Value};
 
 use super::engine::tool;
 use super::panels::{self, Panel};
-use crate::support::tools::this_build;
 
 fn path(name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR"))
@@ -17,7 +16,7 @@ fn path(name: &str) -> PathBuf {
         .join(name)
 }
 
-fn read(name: &str) -> String {
+pub(super) fn read(name: &str) -> String {
     std::fs::read_to_string(path(name)).unwrap_or_else(|why| panic!("{name}: {why}"))
 }
 
@@ -36,7 +35,7 @@ fn python(program: &str, input: &str) -> Option<Value> {
     Some(serde_json::from_slice(&text).expect("JSON"))
 }
 
-fn yaml(text: &str) -> Value {
+pub(super) fn yaml(text: &str) -> Value {
     let program = "import json,sys,yaml; print(json.dumps(yaml.safe_load(open(sys.argv[1]))))";
     python(program, text).expect("YAML")
 }
@@ -49,7 +48,7 @@ fn pipeline(text: &str) -> Option<Value> {
 }
 
 /// Collects the dotted path of every leaf in a tree. Lists add no path segment.
-fn keys(value: &Value, before: &str, out: &mut BTreeSet<String>) {
+pub(super) fn keys(value: &Value, before: &str, out: &mut BTreeSet<String>) {
     if let Some(fields) = value.as_object() {
         for (name, value) in fields {
             keys(value, &joined(before, name), out);
@@ -71,100 +70,8 @@ fn joined(before: &str, name: &str) -> String {
     }
 }
 
-/// The Filebeat keys that are documented for 8.19 and 9. Filebeat would silently ignore a misspelt
-/// key.
-const FILEBEAT: [&str; 21] = [
-    "filebeat.inputs.type",
-    "filebeat.inputs.id",
-    "filebeat.inputs.paths",
-    "filebeat.inputs.prospector.scanner.fingerprint.length",
-    "filebeat.inputs.parsers.ndjson.target",
-    "filebeat.inputs.parsers.ndjson.overwrite_keys",
-    "filebeat.inputs.parsers.ndjson.expand_keys",
-    "filebeat.inputs.parsers.ndjson.add_error_key",
-    "filebeat.inputs.parsers.container.stream",
-    "filebeat.inputs.parsers.container.format",
-    "filebeat.inputs.processors.drop_event.when.not.or.equals.service.name",
-    "filebeat.inputs.processors.drop_event.when.not.or.regexp.message",
-    "processors.fingerprint.fields",
-    "processors.fingerprint.target_field",
-    "output.logstash.hosts",
-    "output.logstash.loadbalance",
-    "output.logstash.ttl",
-    "output.logstash.pipelining",
-    "http.enabled",
-    "http.host",
-    "logging.level",
-];
-
-#[test]
-#[ignore = "make test"]
-fn filebeat_knows_every_key_and_reads_what_compose_mounts() {
-    let (filebeat, shipper) = (yaml(&read("filebeat.yml")), yaml(&read("shipper.yaml")));
-    let mut used = BTreeSet::new();
-    keys(&filebeat, "", &mut used);
-    let unknown = used.iter().filter(|key| !FILEBEAT.contains(&key.as_str()));
-    assert_eq!(unknown.collect::<Vec<_>>(), Vec::<&String>::new());
-    let inputs = filebeat["filebeat.inputs"].as_array().expect("inputs");
-    let ids: BTreeSet<_> = inputs.iter().map(|input| input["id"].as_str()).collect();
-    assert!(ids.len() == inputs.len() && !ids.contains(&None), "{ids:?}");
-    let mounts = mounts(&shipper["services"]["filebeat"]);
-    for input in inputs {
-        assert_eq!(input["type"], "filestream");
-        let last = input["parsers"].as_array().and_then(|all| all.last());
-        assert!(
-            last.is_some_and(|parser| parser["ndjson"].is_object()),
-            "{input}"
-        );
-        for path in input["paths"].as_array().expect("paths") {
-            let path = path.as_str().expect("a path");
-            let there = mounts
-                .keys()
-                .any(|mount| path.starts_with(&format!("{mount}/")));
-            assert!(there, "{path} is not among {mounts:?}");
-        }
-    }
-    assert_eq!(mounts["/usr/share/filebeat/filebeat.yml"], "./filebeat.yml");
-    assert_eq!(mounts["/usr/share/filebeat/data"], "filebeat");
-}
-
-/// A node that cannot start reports this in plain text, before or outside its log. Other
-/// containers' lines are dropped.
-#[test]
-#[ignore = "make test"]
-fn filebeat_takes_what_a_node_that_cannot_start_says() {
-    let filebeat = yaml(&read("filebeat.yml"));
-    let drops = &filebeat["filebeat.inputs"][1]["processors"][0]["drop_event"];
-    let kept = &drops["when"]["not"]["or"];
-    assert_eq!(kept[0]["equals"]["service.name"], "quorate");
-    let begins = kept[1]["regexp"]["message"].as_str().expect("a pattern");
-    let words = begins
-        .strip_prefix("^(")
-        .and_then(|rest| rest.strip_suffix(')'));
-    let words: Vec<&str> = words.expect("a choice of words").split('|').collect();
-    let is_kept = |line: &str| words.iter().any(|word| line.starts_with(word));
-    for flags in [
-        &["--replicas", "none"][..],
-        &["--data-dir", "/proc/no/such/place"],
-        &["--config", "/no/such/file"],
-    ] {
-        let mut node = Command::new(this_build());
-        let output = node.arg("server").args(flags).output().expect("a node");
-        assert!(!output.status.success(), "{flags:?}");
-        let said = String::from_utf8(output.stderr).expect("a text");
-        let first = said.lines().next().unwrap_or_default();
-        assert!(is_kept(first), "{flags:?}: {said}");
-    }
-    for other in [
-        "2026-01-01T00:00:00Z [INFO]  agent: Consul agent running!",
-        "172.28.80.1 - - [01/Jan/2026] \"GET /v1/quorate HTTP/1.1\" 200",
-    ] {
-        assert!(!is_kept(other), "{other}");
-    }
-}
-
 /// A service's mounts: each target and its source.
-fn mounts(service: &Value) -> BTreeMap<String, String> {
+pub(super) fn mounts(service: &Value) -> BTreeMap<String, String> {
     let volumes = service["volumes"].as_array().into_iter().flatten();
     let pair = |volume: &Value| {
         let mut parts = volume.as_str().expect("a short form").split(':');

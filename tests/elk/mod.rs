@@ -7,6 +7,7 @@
 
 mod engine;
 mod fake;
+mod filebeat;
 mod files;
 mod jobs;
 mod ledger;
