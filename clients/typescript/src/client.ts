@@ -25,7 +25,7 @@ import { complete, sendMany, several } from "./many.js";
 import { joined, mergedValue, mergeOf, randomId, type Merge, type MergeFunction } from "./merges.js";
 import { Mirror } from "./mirror.js";
 import { Nodes, wait, type CallOptions, type ClientOptions, type Request } from "./nodes.js";
-import { CALL, CHANGE, checkOptions, ENTRY_CHANGE, WRITE } from "./options.js";
+import { CALL, CHANGE, checked, checkOptions, ENTRY_CHANGE, WRITE } from "./options.js";
 import { encode, toJson, toStored } from "./values.js";
 import { watch, type WatchEvent } from "./watch.js";
 
@@ -217,16 +217,16 @@ export class Client {
     checkOptions("update", options, WRITE);
     const { join, load, dump } = mergeOf(merge);
     const until = this.#nodes.deadline(options);
-    const left = () => ({ ...options, deadline: until - performance.now() });
+    const left = () => checked({ ...options, deadline: until - performance.now() });
     return this.#inTurn(pathOf(key), left(), async () => {
-      const { values, clock, type } = await this.#read(key, left());
+      const { values, clock, type } = await this.read(key, left());
       if (type)
         throw refusal("wrong_type", `The key holds a ${type}, which \`update\` would replace: use ${CALLS[type]}`);
       const old = joined(values, join);
       const value = await change(load(old));
       if (value === undefined) throw new TypeError("The `change` function must return the new value");
       const stored = dump(old, value);
-      const { siblings } = await this.#put(key, stored, { ...left(), clock });
+      const { siblings } = await this.put(key, stored, { ...left(), clock });
       if (siblings === 1) return load(stored);
       try {
         return load(await this.#merge(key, join, stored, left()));
@@ -241,9 +241,9 @@ export class Client {
   /** Merges `stored` with the values that were written at the same moment. */
   async #merge(key: Key, join: MergeFunction<any>, stored: unknown, options: WriteOptions): Promise<unknown> {
     try {
-      const { values, etag } = await this.#read(key, options);
+      const { values, etag } = await this.read(key, options);
       if (values.length) stored = joined(values, join);
-      if (values.length > 1) await this.#put(key, stored, { ...options, ifMatch: etag });
+      if (values.length > 1) await this.put(key, stored, { ...options, ifMatch: etag });
     } catch (error) {
       if (!(error instanceof QuorateError)) throw error;
       // Another client has written since, and merges. If no node answered, the next update merges.
@@ -257,16 +257,12 @@ export class Client {
   get<V = any>(key: Key, merge?: MergeFunction<V>, options?: CallOptions): Promise<V | undefined>;
   async get(key: Key, merge?: Merge<any> | MergeFunction<any>, options: CallOptions = {}) {
     checkOptions("get", options, CALL);
-    return mergedValue(await this.#read(key, options), merge);
+    return mergedValue(await this.read(key, checked(options)), merge);
   }
 
   /** Returns all that a key holds, with the clock for a `put` that replaces it. Bytes come as a `Blob` with their type. */
   async read<T = any>(key: Key, options: CallOptions = {}): Promise<Found<T>> {
     checkOptions("read", options, CALL);
-    return this.#read(key, options);
-  }
-
-  async #read(key: Key, options: CallOptions): Promise<Found> {
     try {
       return foundIn(await this.#nodes.call({ method: "GET", path: `/kv/${pathOf(key)}` }, options));
     } catch (error) {
@@ -277,10 +273,6 @@ export class Client {
   /** Replaces what is there. A `Blob`, an `ArrayBuffer` or a view of one is stored as bytes, everything else as JSON. */
   async put(key: Key, value: unknown, options: WriteOptions & Conditions = {}): Promise<Written> {
     checkOptions("put", options, [...WRITE, "clock", "ifMatch"]);
-    return this.#put(key, value, options);
-  }
-
-  async #put(key: Key, value: unknown, options: WriteOptions & Conditions): Promise<Written> {
     const [type, body] = await encode(value);
     const answer = await this.#write({ method: "PUT", headers: { "content-type": type }, body }, key, options);
     const { clock, siblings = 1 } = jsonIn(answer);
@@ -290,16 +282,12 @@ export class Client {
   /** Writes a value if the key has none. Otherwise it throws `condition_failed`, with the present values in `found`. */
   async create(key: Key, value: unknown, options: WriteOptions = {}): Promise<Written> {
     checkOptions("create", options, WRITE);
-    return this.#put(key, value, { ...options, ifMatch: "" });
+    return this.put(key, value, checked({ ...options, ifMatch: "" }));
   }
 
   /** Deletes what is there, and returns whether there was anything. */
   async delete(key: Key, options: CallOptions & Conditions = {}): Promise<boolean> {
     checkOptions("delete", options, [...CALL, "clock", "ifMatch"]);
-    return this.#delete(key, options);
-  }
-
-  #delete(key: Key, options: CallOptions & Conditions): Promise<boolean> {
     return existed(this.#write({ method: "DELETE" }, key, options));
   }
 
@@ -329,7 +317,7 @@ export class Client {
   }
 
   #readEach(keys: Iterable<Key>, options: CallOptions): Promise<(Found | QuorateError)[]> {
-    const items = several(keys).map((key) => ({ key, single: () => this.#read(key, options) }));
+    const items = several(keys).map((key) => ({ key, single: () => this.read(key, checked(options)) }));
     return sendMany(this.#nodes, "read", items, (result) => ({ ...listed(result), etag: result.etag ?? "" }), options);
   }
 
@@ -343,7 +331,7 @@ export class Client {
       checkOptions("putMany entry", entry[2], ["ttl"]);
       const [key, value, { ttl = options.ttl } = {}] = entry as Entry;
       const fields = `"method":"PUT","clock":"latest","ttl":${toJson(ttl ?? null)},"value":${await toStored(value)}`;
-      return { key, fields, single: () => this.#put(key, value, { ...options, ttl }) };
+      return { key, fields, single: () => this.put(key, value, checked({ ...options, ttl })) };
     });
     const written = ({ clock, siblings = 1, etag = "" }: Written) => ({ clock, siblings, etag });
     return complete(await sendMany(this.#nodes, "write", await Promise.all(items), written, options), "write");
@@ -353,7 +341,7 @@ export class Client {
   async deleteMany(keys: Iterable<Key>, options: CallOptions = {}): Promise<boolean[]> {
     checkOptions("deleteMany", options, CALL);
     const fields = '"method":"DELETE"';
-    const items = several(keys).map((key) => ({ key, fields, single: () => this.#delete(key, options) }));
+    const items = several(keys).map((key) => ({ key, fields, single: () => this.delete(key, checked(options)) }));
     return complete(await sendMany(this.#nodes, "write", items, ({ status }) => status !== 404, options), "write");
   }
 
@@ -395,7 +383,7 @@ export class Client {
   /** Loads the keys that begin with `prefix` into a local copy, which stays current until it is closed. */
   async mirror<T = any>(prefix: Key = "", options: CallOptions = {}): Promise<Mirror<T>> {
     checkOptions("mirror", options, CALL);
-    return Mirror.open<T>((signal) => watch(this.#nodes, prefix, { ...options, signal }), options.signal);
+    return Mirror.open((signal) => this.watch<T>(prefix, checked({ ...options, signal })), options.signal);
   }
 
   /** The keys that begin with `prefix` and have a value, in the order of their bytes. */

@@ -8,8 +8,18 @@ export const WRITE = [...CALL, "ttl"];
 export const CHANGE = [...WRITE, "ifMatch"];
 export const ENTRY_CHANGE = [...CHANGE, "minimal"];
 
+/** The calls that work as the callback of `map` or `forEach`. */
+const ON_A_KEY_ALONE = ["read", "delete", "countEntries", "ranking"];
+
 /** These are added to a time, so a string would be appended instead. */
 const DURATIONS = ["deadline", "timeout"];
+
+/** Marks options that one method has checked, and passes on to another. It survives a spread. */
+const CHECKED = Symbol("checked");
+
+export function checked<T extends object>(options: T): T {
+  return { ...options, [CHECKED]: true };
+}
 
 const warnings = new Set<string>();
 
@@ -19,8 +29,14 @@ const warnings = new Set<string>();
  */
 export function checkOptions(call: string, options: unknown, known: string[]): void {
   if (!options) return;
-  if (!isObject(options))
-    throw new TypeError(`The options of \`${call}\` must be an object, got ${described(options)}. ${advice(known)}`);
+  if (!isObject(options)) {
+    const problem = `The options of \`${call}\` must be an object`;
+    // `keys.map(read)` passes an index, which is harmless where it cannot have been meant as a duration.
+    if (typeof options === "number" && ON_A_KEY_ALONE.includes(call)) warnOnce(`quorate: ${problem}`);
+    else throw new TypeError(`${problem}, got ${described(options)}. ${advice(known)}`);
+    return;
+  }
+  if (CHECKED in options) return;
   for (const [name, value] of Object.entries(options)) {
     if (value === undefined || value === null) continue;
     if (!known.includes(name)) warnOnce(`quorate: \`${call}\` has no option "${name}". ${advice(known)}`);

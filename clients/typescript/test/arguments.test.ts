@@ -43,6 +43,9 @@ const METHODS: Record<string, unknown[]> = {
   records: ["js/"],
 };
 
+/** These methods get an index as their options when they are passed to `map`. */
+const CALLBACKS = ["read", "delete", "countEntries", "ranking"];
+
 const CONSTRUCTORS: Record<string, (options: any) => unknown> = {
   Client: (options) => new Client(endpoints, options),
   SessionStore: (options) => new SessionStore(client, options),
@@ -67,7 +70,8 @@ test("the table has every method", () => {
 });
 
 test.each(Object.entries(METHODS))("%s refuses another argument in the place of its options", async (method, first) => {
-  for (const wrong of [60, "b", true, ["b"], new Date(), () => {}, AbortSignal.abort()])
+  const numbers = CALLBACKS.includes(method) ? [] : [60];
+  for (const wrong of [...numbers, "b", true, ["b"], new Date(), () => {}, AbortSignal.abort()])
     await expectRefusal(call(method, ...first, wrong), `The options of \`${method}\` must be an object`);
 });
 
@@ -122,4 +126,23 @@ test("other arguments of the wrong shape are refused", async () => {
   await expectRefusal(client.read("js/value", { deadline: "1000" }), 'number of milliseconds, got "1000"');
   expect(() => httpsFetch("ca.pem" as any)).toThrow("The options of `httpsFetch` must be an object");
   expect(() => fields(new Map() as any)).toThrow("must be an object");
+});
+
+test.each(CALLBACKS)("%s works as the callback of `map`, and warns", async (method) => {
+  await Promise.all(["js/absent", "js/absent"].map(client[method].bind(client)));
+  expect(requests).toHaveBeenCalledTimes(2);
+  expect(warn.mock.calls).toEqual([[expect.stringContaining(`\`${method}\` must be an object`)]]);
+});
+
+test("other methods write through the `put` of a subclass", async () => {
+  const written: unknown[] = [];
+  class Noting extends Client {
+    override put(...parameters: Parameters<Client["put"]>): ReturnType<Client["put"]> {
+      written.push(parameters[1]);
+      return super.put(...parameters);
+    }
+  }
+  await new Noting(endpoints).create("js/noted", 1);
+  await new Noting(endpoints).update("js/noted", () => 2, Math.max);
+  expect(written).toEqual([1, 2]);
 });
