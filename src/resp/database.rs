@@ -147,7 +147,10 @@ impl Database {
                 Err(Failure::Overloaded | Failure::Locked(_)) if Instant::now() < until => {
                     sleep(PAUSE).await;
                 }
-                outcome => return outcome.map_err(|failure| failure_reply(&failure)),
+                outcome => {
+                    let outcome = outcome.inspect_err(super::space::note_failure);
+                    return outcome.map_err(|failure| failure_reply(&failure));
+                }
             }
         }
     }

@@ -10,5 +10,6 @@ mod lua;
 pub mod protocol;
 pub mod scripts;
 pub mod server;
+mod space;
 mod transaction;
 mod workspace;

@@ -114,7 +114,7 @@ impl Filling {
     }
 }
 
-fn free_bytes(path: &Path) -> u64 {
+pub(super) fn free_bytes(path: &Path) -> u64 {
     let disk = statvfs(path).unwrap();
     disk.f_bavail * disk.f_frsize
 }

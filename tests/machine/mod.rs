@@ -6,6 +6,8 @@ mod credentials;
 mod discovery;
 mod disk_freed;
 mod disk_full;
+mod disk_refusals;
+mod disk_short;
 mod levels;
 mod monitoring;
 mod owners;

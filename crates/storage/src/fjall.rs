@@ -17,6 +17,7 @@ mod opened;
 mod options;
 mod pieces;
 mod preallocation;
+mod reclaim;
 mod row_cache;
 mod snapshot;
 mod space;
@@ -24,7 +25,7 @@ mod torn;
 
 use std::panic::resume_unwind;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError, RwLock, TryLockError};
 use std::thread;
 
@@ -40,7 +41,7 @@ use quorate_core::dynamo::node_id::NodeId;
 use quorate_core::wire::split::is_head_record;
 use quorate_system::limits::{MemoryBudget, lower_thread_priority};
 use space::Room;
-pub use space::free_space;
+pub use space::{RewriteAllowance, free_space};
 
 use super::engine::not_a_key;
 use super::{
@@ -58,6 +59,10 @@ pub struct FjallEngine {
     overdraft: space::Overdraft,
     /// Locked for writing only while the database reopens; `None` until that succeeds.
     opened: RwLock<Option<Opened>>,
+    /// Held while the database reopens, and by [`Engine::keep_open`].
+    reopening: Mutex<()>,
+    /// Whether a write has failed on a full disk, and the workers have not run since.
+    has_failed: AtomicBool,
     compaction: Mutex<Compaction>,
     moved_aside: Vec<(PathBuf, PathBuf)>,
 }
@@ -74,7 +79,8 @@ impl FjallEngine {
     /// [`EngineError::Damaged`] if acknowledged data is lost; [`EngineError::Interrupted`] if there
     /// is no space to create it; [`EngineError::Broken`] if it cannot be read or created.
     pub fn with_memory(path: &Path, memory: MemoryBudget) -> Result<Self, EngineError> {
-        let is_full = path.exists() && space::free(path).map_err(from_io)?.free < space::RESERVE;
+        let least = space::for_workers(None);
+        let is_full = path.exists() && space::free(path).map_err(from_io)?.free < least;
         let moved_aside = foreign::move_aside(path)?;
         Ok(Self {
             path: path.to_owned(),
@@ -83,6 +89,8 @@ impl FjallEngine {
             sizes: space::RecentSizes::default(),
             overdraft: space::Overdraft::default(),
             opened: RwLock::new(Some(open(path, is_full, &memory, None)?)),
+            reopening: Mutex::default(),
+            has_failed: AtomicBool::new(false),
             compaction: Mutex::default(),
             moved_aside,
         })
@@ -117,7 +125,7 @@ impl FjallEngine {
                 .fetch_max(opened.space_needed(), Ordering::Relaxed);
         }
         let reserve = self.reserve();
-        if opened.no_workers || !self.overdraft.admits(bytes, Room { free, reserve }) {
+        if !self.overdraft.admits(bytes, Room { free, reserve }) {
             return Err(EngineError::Full);
         }
         Ok(())
@@ -157,6 +165,7 @@ impl FjallEngine {
     /// Closes the old database completely first. On closing, it writes its buffered journal,
     /// removes the files of merged tables, and releases its lock.
     fn reopen(&self, no_workers: bool, share: Option<f32>) -> Result<(), EngineError> {
+        let _reopening = self.keep_open();
         self.compaction().end();
         let mut opened = self.opened.write().unwrap_or_else(PoisonError::into_inner);
         drop(opened.take());
@@ -327,6 +336,11 @@ impl Engine for FjallEngine {
         opened.iter().for_each(|opened| opened.rows.clear());
     }
 
+    fn keep_open(&self) -> Option<MutexGuard<'_, ()>> {
+        let reopening = self.reopening.lock();
+        Some(reopening.unwrap_or_else(PoisonError::into_inner))
+    }
+
     fn want_compaction(&self) {
         let mut compaction = self.compaction();
         if matches!(*compaction, Compaction::Idle) {
@@ -344,8 +358,10 @@ impl Engine for FjallEngine {
             let room = self.room()?;
             if !opened.no_workers {
                 opened.rotate_journal()?;
+                reclaim::old_journals(opened, room)?;
                 compaction::flush_early(opened, room)?;
                 *compaction = std::mem::take(&mut *compaction).advance(opened, room)?;
+                reclaim::merged_tables(opened, room)?;
             }
             Ok(!matches!(*compaction, Compaction::Idle))
         })
@@ -365,10 +381,15 @@ impl Engine for FjallEngine {
         let room = self.room()?;
         let share = current.as_ref().and_then(|opened| {
             let better = (!is_merging).then(|| opened.share_to_compact(room));
-            better.flatten().or_else(|| opened.lower_share(room.free))
+            better
+                .flatten()
+                .or_else(|| opened.lower_share(room.free, is_merging))
         });
         drop(current);
-        let is_full = room.free < space::floor(room.reserve);
+        let has_failed = stopped || self.has_failed.load(Ordering::Relaxed);
+        let is_full = room.free < space::for_workers(has_failed.then_some(room.reserve));
+        self.has_failed
+            .store(has_failed && is_full, Ordering::Relaxed);
         if stopped {
             if let Some(journal) = preallocation::newest(&self.path).map_err(from_io)? {
                 torn::rewrite(&journal).map_err(from_io)?;

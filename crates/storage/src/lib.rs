@@ -31,7 +31,7 @@ pub use engine::{
     Disk, DiskUsage, Engine, EngineError, EngineSnapshot, Entry, KeySource, Mutation, RowChoice,
     Space, Sync, Visitor,
 };
-pub use fjall::{FjallEngine, free_space};
+pub use fjall::{FjallEngine, RewriteAllowance, free_space};
 pub use hints::{HintSum, HintTally, hint_bytes};
 pub use identity::{Durability, Identity, IdentityError, OrdinalLease, StartState};
 pub use memory::MemoryEngine;

@@ -104,6 +104,8 @@ impl RingKeeper {
         store: Addr<StoreKeeper>,
         log: Logger,
     ) -> Result<Self, RestoreError> {
+        // The store keeper runs already, and may have to reopen the engine on a tight disk.
+        let _open = engine.keep_open();
         let mut view = View::clone(&publisher.view().load());
         if let Some(bytes) = engine.meta(META_RING)? {
             view = view.under(Arc::new(decode_ring(&bytes)?), data_id);

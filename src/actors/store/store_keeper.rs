@@ -7,6 +7,7 @@ mod digests;
 mod discard;
 mod disk;
 mod expiry;
+mod full;
 mod known_digests;
 mod long;
 mod messages;
@@ -55,7 +56,7 @@ use crate::dynamo::transaction::LockTable;
 use crate::dynamo::update::RequestMemory;
 use crate::storage::{
     Counts, Durability, Engine, EngineError, HintSum, HintTally, Identity, IdentityError,
-    OrdinalLease, stored_digests,
+    OrdinalLease, RewriteAllowance, stored_digests,
 };
 use crate::wire::peer::Done;
 use batch::GroupCommit;
@@ -186,6 +187,7 @@ impl StoreKeeper {
                 outdated: false,
                 refused: 0,
                 disk: None,
+                rewrites: RewriteAllowance::default(),
             },
             view: parts.view,
             pending: VecDeque::new(),

@@ -22,6 +22,8 @@ pub(super) struct CommandBatch {
     /// The keys that they need in these versions. That condition gets the first result.
     pub(super) watched: WatchedKeys,
     pub(super) commands: Vec<SentCommand>,
+    /// The places at which a command or a MULTI was appended to an earlier one.
+    pub(super) seams: Vec<usize>,
     pub(super) kinds: OrderKinds,
     /// The memory of their answers, if they are on several keys.
     pub(super) collection: Option<Rc<ReplyCollection>>,
@@ -52,6 +54,7 @@ impl CommandBatch {
             takes_sample: command.takes_sample(),
             may_write: command.grant == Some(Grant::Write),
             commands: vec![(command, args)],
+            seams: Vec::new(),
             kinds,
             collection: None,
         }
@@ -76,6 +79,12 @@ impl CommandBatch {
             && !((self.takes_sample || next.takes_sample) && (self.may_write || next.may_write))
             && self.bytes + next.bytes <= VALUE_BYTES
             && self.returned + next.returned.max(VALUE_BYTES) <= MAX_REPLY_BYTES
+    }
+
+    /// Adds commands that need not be atomic with the earlier ones.
+    pub(super) fn append(&mut self, next: Self) {
+        self.seams.push(self.commands.len());
+        self.join(next);
     }
 
     pub(super) fn join(&mut self, next: Self) {

@@ -9,6 +9,7 @@ use futures_util::stream::{self, StreamExt};
 use tokio::task::yield_now;
 
 use super::order::{KeyStages, OrderKinds};
+use crate::actors::requests::request::Applied;
 use crate::actors::view::off_worker::{are_many, off_worker};
 use crate::dynamo::command::{KeyCommand, Returned};
 use crate::dynamo::record::LONG_REQUEST_STEPS;
@@ -21,12 +22,19 @@ use crate::resp::protocol::arguments::{
 };
 use crate::resp::protocol::encoder::encoded_bytes;
 use crate::resp::protocol::reply::RespReply;
+use crate::resp::space;
 use crate::resp::transaction::{TransactionBody, not_atomic};
 use crate::resp::workspace::{RunStop, Workspace};
 use crate::security::tokens::Grant;
 
 /// The commands that wait for each key, with their places among the answers.
 type KeyQueues = KeyStages<(usize, Translated)>;
+
+/// The commands that wait for one key.
+type KeyQueue = Vec<(usize, Translated)>;
+
+/// Commands that ran together, behind their results.
+type QueueOutcome = (Parsed<Vec<Returned>>, KeyQueue);
 
 /// Lets the worker's other connections run now and then, in a loop over the commands of a transaction.
 pub(super) async fn give_way(commands_done: usize) {
@@ -39,6 +47,15 @@ impl Database {
     /// Runs commands that are not about the connection, in order, and checks their grants. Those on one
     /// key commit together, unless a command on several keys or their order separates them.
     pub(in crate::resp) async fn execute(&self, commands: &[SentCommand]) -> Vec<RespReply> {
+        self.execute_joined(commands, &[]).await
+    }
+
+    /// The same for commands of a pipeline. They may commit separately from each of the `seams`.
+    pub(super) async fn execute_joined(
+        &self,
+        commands: &[SentCommand],
+        seams: &[usize],
+    ) -> Vec<RespReply> {
         self.node.await_start().await;
         if let ([(command, args)], None) = (commands, &self.collection)
             && let CommandRun::Key(translate) = command.run_for(args)
@@ -51,7 +68,7 @@ impl Database {
             };
             return vec![reply.await.unwrap_or_else(|error| error)];
         }
-        Box::pin(self.execute_in_stages(commands, None)).await
+        Box::pin(self.execute_in_stages(commands, seams, None)).await
     }
 
     /// Runs the commands of a transaction if no watched key has changed. That condition gets the first answer.
@@ -80,13 +97,14 @@ impl Database {
                 Err(_) => {}
             }
         }
-        self.execute_in_stages(commands, only).await
+        self.execute_in_stages(commands, &[], only).await
     }
 
     /// The version of a `watched` key is a condition for the commands on it, and gets the first answer.
     async fn execute_in_stages(
         &self,
         commands: &[SentCommand],
+        seams: &[usize],
         watched: Option<(Bytes, i64)>,
     ) -> Vec<RespReply> {
         let (mut replies, mut queues) = (Vec::with_capacity(commands.len()), KeyQueues::new());
@@ -119,7 +137,7 @@ impl Database {
                     call.map(|call| queue((key, Translated::plain(KeyCommand::Lua(call)))))
                 }
                 CommandRun::Keys(_) | CommandRun::Script => {
-                    Box::pin(self.drain(&mut queues, &mut replies, answered)).await;
+                    Box::pin(self.drain(&mut queues, seams, &mut replies, answered)).await;
                     for mut reply in Box::pin(self.run_on_several(alike)).await {
                         if answered.get() > REDIS_BUFFER_BYTES {
                             reply = RespReply::too_large();
@@ -135,7 +153,7 @@ impl Database {
             };
             replies.push(reply.unwrap_or_else(|error| error));
         }
-        self.drain(&mut queues, &mut replies, answered).await;
+        self.drain(&mut queues, seams, &mut replies, answered).await;
         replies
     }
 
@@ -221,35 +239,90 @@ impl Database {
     async fn drain(
         &self,
         queues: &mut KeyQueues,
+        seams: &[usize],
         replies: &mut [RespReply],
         answered: &Cell<usize>,
     ) {
-        let run = async |(key, queue): (Bytes, Vec<(usize, Translated)>)| {
-            let commands: Vec<_> = queue.iter().map(|(_, one)| one.command.clone()).collect();
-            let outcome = if commands.iter().any(|one| matches!(one, KeyCommand::Lua(_))) {
-                Box::pin(self.run_scripts(&key, &commands)).await
-            } else {
-                self.run(&key, &commands).await
-            };
-            (outcome, queue)
-        };
+        let run = async |(key, queue): (Bytes, KeyQueue)| self.run_queue(&key, queue, seams).await;
         for mut stage in queues.take() {
             // Nearly every call has one key, and then needs no set of futures.
             if stage.len() > 1 {
                 let mut running = stream::iter(stage).map(&run).buffer_unordered(KEYS_AT_ONCE);
-                while let Some(done) = running.next().await {
-                    self.fill(done, replies, answered).await;
+                while let Some(parts) = running.next().await {
+                    for done in parts {
+                        self.fill(done, replies, answered).await;
+                    }
                 }
             } else if let Some(only) = stage.pop() {
-                let done = run(only).await;
-                self.fill(done, replies, answered).await;
+                for done in run(only).await {
+                    self.fill(done, replies, answered).await;
+                }
             }
+        }
+    }
+
+    /// Runs the commands on a key together. If the disks are full, it runs each part between two seams alone.
+    async fn run_queue(
+        &self,
+        key: &[u8],
+        mut queue: KeyQueue,
+        seams: &[usize],
+    ) -> Vec<QueueOutcome> {
+        if seams.is_empty() || !space::is_short() {
+            let outcome = self.run_together(key, &queue).await;
+            let error = outcome.as_ref().err().filter(|_| !seams.is_empty());
+            if outcome.is_ok() {
+                return vec![(outcome, queue)];
+            } else if !error.is_some_and(|error| space::is_refusal(error, Applied::No)) {
+                return Box::pin(self.repeat_reads(key, (outcome, queue))).await;
+            }
+        }
+        let mut done = Vec::new();
+        for end in seams.iter().chain([&usize::MAX]) {
+            let length = queue.partition_point(|(place, _)| place < end);
+            let part: KeyQueue = queue.drain(..length).collect();
+            if !part.is_empty() {
+                let outcome = Box::pin(self.run_together(key, &part)).await;
+                done.extend(Box::pin(self.repeat_reads(key, (outcome, part))).await);
+            }
+        }
+        done
+    }
+
+    /// Repeats the reads among commands that full disks have refused, unless they could see a later write.
+    /// The writes are not repeated singly, since those of a MULTI must fail together.
+    async fn repeat_reads(
+        &self,
+        key: &[u8],
+        (outcome, mut all): QueueOutcome,
+    ) -> Vec<QueueOutcome> {
+        let last_write = all.iter().rposition(|(_, one)| !one.command.is_read());
+        let from = match (&outcome, last_write) {
+            (Err(error), Some(_)) if space::is_refusal(error, Applied::No) => 0,
+            (Err(error), Some(last)) if space::is_refusal(error, Applied::Unknown) => last,
+            _ => all.len(),
+        };
+        let reads = all.extract_if(from.., |(_, one)| one.command.is_read());
+        let reads: KeyQueue = reads.collect();
+        let mut done = vec![(outcome, all)];
+        if !reads.is_empty() {
+            done.push((self.run_together(key, &reads).await, reads));
+        }
+        done
+    }
+
+    async fn run_together(&self, key: &[u8], queue: &KeyQueue) -> Parsed<Vec<Returned>> {
+        let commands: Vec<_> = queue.iter().map(|(_, one)| one.command.clone()).collect();
+        if commands.iter().any(|one| matches!(one, KeyCommand::Lua(_))) {
+            Box::pin(self.run_scripts(key, &commands)).await
+        } else {
+            self.run(key, &commands).await
         }
     }
 
     async fn fill(
         &self,
-        (outcome, queue): (Parsed<Vec<Returned>>, Vec<(usize, Translated)>),
+        (outcome, queue): QueueOutcome,
         replies: &mut [RespReply],
         answered: &Cell<usize>,
     ) {

@@ -98,7 +98,7 @@ fn runner(node: Rc<NodeHandle>, server: Arc<RespServer>) -> RunBatch {
         Box::pin(async move {
             let (began, server) = (monotonic(), &database.server);
             let replies = if batch.watched.is_empty() {
-                database.execute(&batch.commands).await
+                database.execute_joined(&batch.commands, &batch.seams).await
             } else {
                 Box::pin(database.execute_watched(&batch.commands, &batch.watched)).await
             };

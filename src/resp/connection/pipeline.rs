@@ -266,7 +266,7 @@ impl CommandPipeline {
             !next.kinds.must_follow(others) && batch.can_join(next)
         }) {
             numbers.push(number);
-            batch.join(next);
+            batch.append(next);
         }
         self.keys.insert(key.clone(), waiting);
         self.start(key, numbers, batch);

@@ -12,11 +12,14 @@ use tokio::time::Instant;
 
 use super::{TransactionOutcome, TransactionQueue, WaitingTransaction};
 use crate::actors::requests::key_locks::KeyLocks;
+use crate::actors::requests::request::Applied;
 use crate::dynamo::command::{CommandError, ScriptLimit};
 use crate::dynamo::key::Key;
+use crate::dynamo::transaction::TransactionFailure;
 use crate::dynamo::update::LockHolder;
 use crate::resp::protocol::arguments::{Parsed, fixed};
 use crate::resp::protocol::reply::RespReply;
+use crate::resp::space;
 use crate::resp::workspace::{RunMode, RunStop, SharedTurn, Workspace, try_turn};
 
 /// No further transaction joins a run that has taken this long.
@@ -68,14 +71,16 @@ impl<'a> TransactionRound<'a> {
         })
     }
 
-    /// Answers at least the first transaction.
+    /// Answers at least the first transaction, unless the disks have refused the commit of several.
     pub(super) async fn run(mut self) {
         let (locks, mut results) = (self.locks.clone(), Vec::new());
         if let Err(error) = locks
             .renewed_during(Box::pin(self.run_to_end(&mut results)))
             .await
         {
-            results = vec![(Ok(Err(error)), Vec::new()); results.len().max(1)];
+            let run_again = results.len() > 1 && space::is_refusal(&error, Applied::No);
+            let failed = if run_again { 0 } else { results.len().max(1) };
+            results = vec![(Ok(Err(error)), Vec::new()); failed];
         }
         let answers = async {
             for (outcome, messages) in results {
@@ -114,6 +119,12 @@ impl<'a> TransactionRound<'a> {
             };
             workspace.finish();
             if let Some(end) = self.locks.advance().await {
+                if let Err(
+                    TransactionFailure::Whole(failure) | TransactionFailure::InPart(Some(failure)),
+                ) = &end
+                {
+                    space::note_failure(failure);
+                }
                 return Ok(end?);
             }
             results.clear();
@@ -131,7 +142,7 @@ impl<'a> TransactionRound<'a> {
                 Err(stop) if results.is_empty() => return Err(stop),
                 Err(_) => break,
             }
-            if !workspace.has_room() || Instant::now() >= until {
+            if !workspace.has_room() || space::is_short() || Instant::now() >= until {
                 break;
             }
         }

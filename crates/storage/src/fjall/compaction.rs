@@ -168,11 +168,10 @@ impl Compaction {
 }
 
 /// Flushes the memtables before they are full, if the disk is small. Their records take space in the
-/// journal, and twice as much of the reserve. An old journal stays until all keyspaces are flushed.
+/// journal, and twice as much of the reserve.
 pub(super) fn flush_early(opened: &Opened, room: Room) -> Result<(), EngineError> {
     let unwritten = opened.database.write_buffer_size();
-    let is_due = unwritten > room.free / UNWRITTEN_PART
-        || room.is_tight() && opened.database.journal_count() > 1;
+    let is_due = unwritten > room.free / UNWRITTEN_PART;
     if is_due && is_flushed(opened) && unwritten < room.spare() {
         flush(opened)?;
     }

@@ -130,6 +130,8 @@ impl Factory for MergeFilter {
 impl CompactionFilter for MergeFilter {
     fn filter_item(&mut self, item: ItemAccessor<'_>, _: &Context) -> lsm_tree::Result<Verdict> {
         self.seen += 1;
+        #[cfg(test)]
+        super::pieces::tests::count_down_to_kill();
         if self.seen.is_multiple_of(CHECK_EVERY) {
             FULL_MERGE.with_borrow_mut(|merge| merge.as_mut().map_or(Ok(()), FullMerge::check))?;
         }

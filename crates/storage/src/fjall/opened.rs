@@ -28,7 +28,9 @@ use crate::{DiskUsage, EngineError, Mutation, Sync, keys};
 /// The minimum uncompressed size of a table's block.
 const BLOCK: u64 = 4096;
 /// The size with which the engine creates a journal.
-const JOURNAL: u64 = 64 * 1024 * 1024;
+pub(super) const JOURNAL: u64 = 64 * 1024 * 1024;
+/// The tables that a merge out of a deeper level reads: one, and those that it overlaps.
+const DEEP_MERGE_TABLES: u64 = 12;
 /// The first worker only flushes. It puts requests for merges back into the queue without a pause, and so
 /// spins while no other worker is free. The third one is free while the second one merges.
 const WORKERS: usize = 3;
@@ -153,9 +155,16 @@ impl Opened {
             .iter_tables()
             .map(|table| table.metadata.data_block_count * BLOCK);
         let records = FileSizes::of(&self.records).tables.max(plain.sum());
-        let tables = records.max(self.hints.disk_space());
         let unwritten = self.database.write_buffer_size();
-        space::needed(unwritten, tables, self.tuning.largest_merge())
+        // A fast load leaves more in level 0 and the level below it than their targets. One merge takes
+        // all of both, while another worker merges a deeper level or the hints.
+        let mut levels = version.iter_levels().map(|level| level.size());
+        let level_0 = levels.next().unwrap_or(0);
+        let mut middle = levels.take(version.level_count() - 2);
+        let backlog = unwritten + level_0 + middle.find(|size| *size > 0).unwrap_or(0);
+        let usual = self.tuning.largest_merge;
+        let largest = usual.max(backlog + DEEP_MERGE_TABLES * self.tuning.table);
+        space::needed(unwritten, records, largest) + self.hints.disk_space().min(usual)
     }
 
     /// The most bytes that a merge of all tables writes.
@@ -190,8 +199,13 @@ impl Opened {
     }
 
     /// A lower share of the stale blob files, if the next merge may rewrite more than fits.
-    pub(super) fn lower_share(&self, free: u64) -> Option<f32> {
+    pub(super) fn lower_share(&self, mut free: u64, is_merging: bool) -> Option<f32> {
         let sizes = FileSizes::of(&self.records);
+        // The merge writes tables too. One that is running has taken their space already.
+        if !is_merging && self.database.active_compactions() == 0 {
+            let tables = sizes.tables + self.database.write_buffer_size();
+            free = free.saturating_sub(tables.min(self.tuning.largest_merge));
+        }
         let safe = blobs::share_for(sizes.blobs, free);
         let is_tight = safe < self.tuning.rewritten && sizes.most_rewritten() > free;
         (is_tight && self.rewritten(sizes) > free).then_some(safe)
@@ -235,6 +249,18 @@ impl Opened {
     pub(super) fn release(&self) -> Result<(), EngineError> {
         self.commit(vec![Mutation::Meta("compacted", "".into())], Sync::Disk)?;
         self.rotate(&self.meta)
+    }
+
+    /// Deletes the tables that the workers have merged, unless a snapshot may keep them.
+    pub(super) fn release_merged(&self) -> Result<(), EngineError> {
+        let has_old = |keyspace: &Keyspace| keyspace.tree.version_free_list_len() > 0;
+        if (has_old(&self.records) || has_old(&self.hints))
+            && self.meta.sealed_memtable_count() == 0
+            && self.database.supervisor.snapshot_tracker.open_snapshots() == 0
+        {
+            self.release()?;
+        }
+        Ok(())
     }
 
     pub(super) fn bytes(&self) -> u64 {
@@ -362,13 +388,14 @@ impl Opened {
     /// The workers start three merges after each flush, and may spend all of them on deeper levels. While
     /// commits wait for level 0, no further flush would wake them, or delete the merged tables.
     fn merge_if_stalled(&self, keyspace: &Keyspace) -> Result<(), EngineError> {
-        if keyspace.tree.l0_run_count() + HALT_MARGIN < RUNS_HALT
-            || self.database.active_compactions() > 0
-        {
+        if keyspace.tree.l0_run_count() + HALT_MARGIN < RUNS_HALT {
             return Ok(());
         }
-        if *keyspace != self.meta && keyspace.tree.version_free_list_len() > 0 {
-            self.release()?;
+        if *keyspace != self.meta {
+            self.release_merged()?;
+        }
+        if self.database.active_compactions() > 0 {
+            return Ok(());
         }
         let strategy = keyspace.config.compaction_strategy.clone();
         let merged = keyspace.tree.compact(strategy, self.watermark());

@@ -55,6 +55,9 @@ pub(super) struct Tuning {
     pub(super) memtable: u64,
     /// The size of the tables that a merge writes.
     pub(super) table: u64,
+    /// The most bytes of tables that one merge writes while the merges keep up: the flushed memtables
+    /// and the first level, or one table and the ten that it overlaps in the next level.
+    pub(super) largest_merge: u64,
     /// The share of the stale blob files that one merge rewrites.
     pub(super) rewritten: f32,
 }
@@ -73,6 +76,7 @@ impl Tuning {
         Self {
             memtable,
             table: (2 * memtable).clamp(MAX_TABLE / 2, MAX_TABLE),
+            largest_merge: 16 * memtable.max(MAX_TABLE),
             rewritten,
         }
     }
@@ -89,12 +93,6 @@ impl Tuning {
             .compaction_strategy(Arc::new(self.levels()))
             .data_block_compression_policy(compression)
             .with_kv_separation(Some(blobs))
-    }
-
-    /// The most bytes of tables that one merge writes: the flushed memtables and the first level,
-    /// or one table and the ten that it overlaps in the next level.
-    pub(super) fn largest_merge(&self) -> u64 {
-        16 * self.memtable.max(MAX_TABLE)
     }
 
     fn levels(&self) -> Leveled {

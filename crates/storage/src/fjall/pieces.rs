@@ -265,4 +265,4 @@ fn bytes_of(tables: &[Table]) -> u64 {
 }
 
 #[cfg(test)]
-mod tests;
+pub(super) mod tests;

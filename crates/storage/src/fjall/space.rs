@@ -21,7 +21,14 @@ const FLOOR: u64 = 8 * MIB;
 /// The last part that deletes may use. It is counted by their bytes, and not by the free space.
 const CREDIT: u64 = 8 * MIB;
 
-/// This much free space suffices for any next step of the engine.
+/// The part of the reserve that is open to rewrites which free space only later. It is half of what
+/// deletes may use before their credit.
+const REWRITES: u64 = (RESERVE - FLOOR - CREDIT) / 2;
+
+/// The bytes of such rewrites that are still taken beyond that part.
+const REWRITE_CREDIT: u64 = CREDIT / 8;
+
+/// With this much free space, the reserve is only calculated at each check of the disk.
 pub(super) const PLENTY: u64 = 4096 * MIB;
 
 /// The warning begins when less is free than this multiple of the reserve …
@@ -70,8 +77,13 @@ impl Room {
 
 /// What is left of [`CREDIT`] since a commit last found it free. A merge takes the space that is reserved
 /// for it, so free space alone would refuse deletes exactly while earlier ones are being turned into space.
-#[derive(Default)]
 pub(super) struct Overdraft(AtomicU64);
+
+impl Default for Overdraft {
+    fn default() -> Self {
+        Self(AtomicU64::new(CREDIT))
+    }
+}
 
 impl Overdraft {
     /// Whether a commit of so many bytes may be written. Only the thread that commits asks.
@@ -86,6 +98,29 @@ impl Overdraft {
         };
         left.inspect(|left| self.0.store(*left, Ordering::Relaxed))
             .is_some()
+    }
+}
+
+/// Limits the writes on a full disk that free space only later, such as a shorter lifetime. Each one
+/// rewrites its record, so without a limit they would take the space that deletes and expiry need.
+#[derive(Debug, Default)]
+pub struct RewriteAllowance {
+    used: u64,
+}
+
+impl RewriteAllowance {
+    /// Renews the allowance, unless much of the reserve is taken. It is called before each commit.
+    pub fn observe(&mut self, disk: Disk) {
+        if disk.free.saturating_add(REWRITES) >= disk.reserve {
+            self.used = 0;
+        }
+    }
+
+    /// Counts a rewrite of so many bytes, and returns whether it is allowed.
+    pub fn admits(&mut self, bytes: u64) -> bool {
+        let is_allowed = self.used < REWRITE_CREDIT;
+        self.used = self.used.saturating_add(bytes);
+        is_allowed
     }
 }
 
@@ -118,8 +153,15 @@ pub(super) fn needed(unwritten: u64, tables: u64, largest_merge: u64) -> u64 {
 }
 
 /// What deletes leave free: the space for the engine's next flush and merge.
-pub(super) fn floor(reserve: u64) -> u64 {
+fn floor(reserve: u64) -> u64 {
     reserve.saturating_sub(RESERVE - FLOOR)
+}
+
+/// The free space with which the database opens with its workers, at a start and later. Only they can
+/// turn deletes into space. After a failed write it is more, by the reserve at that time, since they would
+/// otherwise repeat the merge that has filled the disk.
+pub(super) fn for_workers(reserve_after_failure: Option<u64>) -> u64 {
+    reserve_after_failure.map_or(FLOOR, floor)
 }
 
 pub(super) fn free(folder: &Path) -> io::Result<Sizes> {
@@ -208,7 +250,7 @@ mod tests {
     fn p13_deletes_go_on_while_a_merge_uses_its_reserve_but_leave_the_next_one_its_space() {
         let (overdraft, reserve) = (Overdraft::default(), 100 * MIB);
         let rows = [
-            (FLOOR, 1, false),
+            (FLOOR, 1, true),
             (reserve, 3 * MIB, true),
             (FLOOR, MIB, true),
             (FLOOR, 2 * MIB, false),
@@ -222,6 +264,25 @@ mod tests {
             let is_admitted = overdraft.admits(bytes, Room { free, reserve });
             assert_eq!(is_admitted, expected, "row {row}");
         }
+    }
+
+    #[test]
+    fn p13_rewrites_leave_deletes_a_part_of_the_reserve_and_of_their_credit() {
+        let (mut allowance, reserve) = (RewriteAllowance::default(), 100 * MIB);
+        let mut free = reserve;
+        for _ in 0..100 {
+            let space = Space::Full;
+            allowance.observe(Disk {
+                space,
+                free,
+                reserve,
+            });
+            if allowance.admits(MIB / 4) {
+                free -= MIB / 2;
+            }
+        }
+        assert!(free < reserve - REWRITES);
+        assert!(free > floor(reserve) + CREDIT + 4 * MIB, "{free}");
     }
 
     #[test]

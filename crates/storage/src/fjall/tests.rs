@@ -412,7 +412,7 @@ fn a_disk_that_is_almost_full_takes_metadata_and_removals_only() {
     engine.reserve.store(u64::MAX, Ordering::Relaxed);
     let (partition, key) = (partition(), key(1));
     let meta = Mutation::Meta("m", "1".into());
-    let put = Mutation::Put(partition, key.clone(), "1".into());
+    let put = Mutation::Put(partition, key.clone(), vec![1; 3 << 20].into());
     let refused = engine.commit(vec![meta.clone(), put], Sync::Disk);
     assert!(matches!(refused, Err(EngineError::Full)));
     assert_eq!(engine.meta("m").unwrap(), None);

@@ -47,7 +47,7 @@ pub(super) struct GroupCommit<'a> {
     pub(super) view: Arc<View>,
     pub(super) now: Instant,
     pub(super) prepared: Option<PreparedRecord>,
-    entries: FnvHashMap<Key, Box<StagedRecord>>,
+    pub(super) entries: FnvHashMap<Key, Box<StagedRecord>>,
     hints: HashMap<(NodeId, Key), Box<StagedRecord>>,
     tally: HintTally,
     meta: Vec<Mutation>,
@@ -69,7 +69,7 @@ impl<'a> GroupCommit<'a> {
         store.requests.commit(false);
         Self {
             tally: store.hints.clone(),
-            space: store.engine.disk().map_or(Space::Ample, |disk| disk.space),
+            space: store.space_for_commit(),
             store,
             view,
             now,
@@ -407,7 +407,7 @@ impl<'a> GroupCommit<'a> {
         (place, key): (&Destination, &Key),
         entry: &mut StagedRecord,
     ) -> Result<(), Fault> {
-        if self.space == Space::Full && !entry.record.frees_space() {
+        if self.space == Space::Full && !self.store.fits_full_disk(place, key, &mut entry.record) {
             self.store.refused += 1;
             if entry.record.has_rows() {
                 self.store.records.large().forget(key);

@@ -22,7 +22,7 @@ use crate::dynamo::version::{Context, WriterId};
 use crate::metrics::histogram::Histogram;
 use crate::storage::{
     Counts, Disk, Durability, Engine, EngineError, HintTally, Identity, Mutation, OrdinalLease,
-    Sync,
+    RewriteAllowance, Sync,
 };
 
 pub(super) struct Store {
@@ -62,6 +62,7 @@ pub(super) struct Store {
     pub(super) refused: u64,
     /// The result of the last disk check.
     pub(super) disk: Option<Disk>,
+    pub(super) rewrites: RewriteAllowance,
 }
 
 /// How long the engine took.

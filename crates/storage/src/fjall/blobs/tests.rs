@@ -232,7 +232,7 @@ fn p13_on_a_tight_disk_a_merge_rewrites_the_blob_files_that_fit_and_no_others() 
     let engine = store_with_stale_files(&dir, 1.0);
     let reserve = 100 * RECORD;
     let shares = |free| {
-        let both = engine.with(|o| Ok((o.lower_share(free), o.better_share(free, reserve))));
+        let both = engine.with(|o| Ok((o.lower_share(free, false), o.better_share(free, reserve))));
         both.unwrap()
     };
     assert_eq!(shares(reserve + 35 * RECORD), (None, None));
@@ -243,6 +243,19 @@ fn p13_on_a_tight_disk_a_merge_rewrites_the_blob_files_that_fit_and_no_others() 
     merge(&engine);
     let left = engine.with(|opened| Ok(StaleFiles::of(&opened.records)?));
     assert_eq!(left.unwrap().0.len(), 2);
+}
+
+#[test]
+fn p13_rewritten_blob_files_leave_space_for_the_rest_of_their_merge() {
+    let dir = TempDir::new().unwrap();
+    let engine = store_with_stale_files(&dir, 1.0);
+    // A merge by a worker would count as running.
+    engine.reopen(true, Some(1.0)).unwrap();
+    let puts = (200..220).map(|n| Mutation::Put(partition(), key(n), record(n)));
+    engine.commit(puts.collect(), Sync::Os).unwrap();
+    let share = |is_merging| engine.with(|it| Ok(it.lower_share(45 * RECORD, is_merging)));
+    assert_eq!(share(false).unwrap(), Some(0.25));
+    assert_eq!(share(true).unwrap(), None);
 }
 
 #[test]

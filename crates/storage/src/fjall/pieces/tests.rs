@@ -1,11 +1,16 @@
 //! Tests of compaction in pieces, with small tables and a simulated disk size.
 
 use std::collections::BTreeMap;
+use std::os::unix::process::ExitStatusExt;
+use std::path::Path;
+use std::process::Command;
+use std::sync::atomic::AtomicI64;
 use std::thread::yield_now;
 
 use fjall::Readable;
 use quorate_core::dynamo::key::fmix64;
 use quorate_system::limits::MemoryBudget;
+use rustix::process::{Signal, getpid, kill_process};
 use tempfile::TempDir;
 
 use super::*;
@@ -39,8 +44,17 @@ struct TightStore {
     dir: TempDir,
 }
 
-fn open(dir: &TempDir) -> Opened {
-    let mut opened = Opened::open(dir.path(), false, &MemoryBudget::default(), None).unwrap();
+fn tight_room() -> Room {
+    let mut room = Room {
+        free: 0,
+        reserve: u64::MAX,
+    };
+    room.free = room.kept() + SPARE;
+    room
+}
+
+fn open(dir: &Path) -> Opened {
+    let mut opened = Opened::open(dir, false, &MemoryBudget::default(), None).unwrap();
     opened.tuning.table = TABLE;
     opened
 }
@@ -79,19 +93,14 @@ impl TightStore {
 
     fn reopened(mut self) -> Self {
         drop(self.opened);
-        self.opened = open(&self.dir);
+        self.opened = open(self.dir.path());
         self
     }
 
     fn step(&self) -> PieceStep {
-        let mut room = Room {
-            free: 0,
-            reserve: u64::MAX,
-        };
-        room.free = room.kept() + SPARE;
         PieceStep {
             records: self.opened.records.clone(),
-            room,
+            room: tight_room(),
             table: TABLE,
             watermark: 0,
         }
@@ -247,4 +256,53 @@ fn a_level_of_many_tables_is_not_lifted() {
     let store = TightStore::with_levels(&[2000, 1200]);
     assert_eq!(store.step().gather_or_split().unwrap(), PieceStage::Mark);
     assert_eq!(store.opened.records.l0_table_count(), 0);
+}
+
+/// The records that this process still merges before it is killed.
+static RECORDS_UNTIL_KILL: AtomicI64 = AtomicI64::new(i64::MAX);
+
+/// Merges call this for each record.
+pub(in crate::fjall) fn count_down_to_kill() {
+    if RECORDS_UNTIL_KILL.fetch_sub(1, Ordering::Relaxed) <= 0 {
+        kill_process(getpid(), Signal::KILL).unwrap();
+    }
+}
+
+/// The test starts itself as the process that compacts and is killed.
+#[test]
+fn p1_a_kill_within_a_piece_loses_nothing_and_its_files_take_no_space() {
+    const NAME: &str = "p1_a_kill_within_a_piece_loses_nothing_and_its_files_take_no_space";
+    if let Ok([dir, records]) =
+        std::env::var("KILLED_STORE").and_then(|dir| Ok([dir, std::env::var("KILLED_AFTER")?]))
+    {
+        RECORDS_UNTIL_KILL.store(records.parse().unwrap(), Ordering::Relaxed);
+        let (opened, mut state) = (open(dir.as_ref()), Compaction::Wanted);
+        while !matches!(state, Compaction::Idle) {
+            state = state.advance(&opened, tight_room()).unwrap();
+            yield_now();
+        }
+        return;
+    }
+    let mut store = TightStore::with_levels(&[4000, 1000, 400]);
+    // Some records are in blob files, and some of those are removed.
+    store.replace(50, Some(8000));
+    store.opened.records.rotate_memtable_and_wait().unwrap();
+    store.replace(3, None);
+    store.opened.records.rotate_memtable_and_wait().unwrap();
+    for records in [300, 1500, 2500, 3000] {
+        let tables = store.opened.records.path().join("tables");
+        drop(store.opened);
+        let mut child = Command::new(std::env::current_exe().unwrap());
+        child.arg(NAME).env("KILLED_STORE", store.dir.path());
+        let ended = child.env("KILLED_AFTER", records.to_string()).output();
+        let ended = ended.unwrap();
+        assert_eq!(ended.status.signal(), Some(9), "{records}: {ended:?}");
+        let files = || tables.read_dir().unwrap().count();
+        let left_behind = files();
+        store.opened = Opened::for_test(store.dir.path());
+        store.check_contents();
+        assert_eq!(files(), store.opened.records.table_count());
+        assert!(files() < left_behind, "no piece was under way");
+    }
+    store.reopened().compact(Compaction::Wanted);
 }

@@ -1,0 +1,58 @@
+//! Decides which changes a full disk still takes.
+
+use super::store::{Destination, Store};
+use crate::decision::OpenRecord;
+use crate::dynamo::key::Key;
+use crate::storage::Space;
+
+/// The most that a record grows by a new lifetime, or by the bookkeeping of a removal.
+const BOOKKEEPING_BYTES: usize = 512;
+
+impl Store {
+    /// The state of the disk at the beginning of a commit.
+    pub(super) fn space_for_commit(&mut self) -> Space {
+        let disk = self.engine.disk();
+        let disk = disk.inspect(|disk| self.rewrites.observe(*disk));
+        disk.map_or(Space::Ample, |disk| disk.space)
+    }
+
+    /// Whether a changed record frees space. Within an allowance it may also grow a little, if it now
+    /// expires sooner or has fewer entries. A replica sees only the new state, so that decides.
+    pub(super) fn fits_full_disk(
+        &mut self,
+        place: &Destination,
+        key: &Key,
+        record: &mut OpenRecord,
+    ) -> bool {
+        if record.frees_space() {
+            return true;
+        }
+        let (bytes, written) = sizes(record);
+        let holds_less = |stored: &OpenRecord| {
+            stored.is_live() && (end(record) < end(stored) || entries(record) < entries(stored))
+        };
+        bytes <= record.bytes + BOOKKEEPING_BYTES
+            && self.load(place, key).is_ok_and(|it| holds_less(&it.record))
+            && self.rewrites.admits(written as u64)
+    }
+}
+
+/// The size of a record as [`OpenRecord::bytes`] counts it, and the bytes that its commit writes.
+fn sizes(record: &mut OpenRecord) -> (usize, usize) {
+    let Some(split) = record.split() else {
+        let (stored, state) = record.encode();
+        return (state.len(), stored.len());
+    };
+    let rows: usize = split.changed_rows().map(|(_, row)| row.len()).sum();
+    (split.whole_bytes(), split.encode().len() + rows)
+}
+
+/// The last expiry of a record.
+fn end(record: &OpenRecord) -> u64 {
+    record.expiry_times().max().unwrap_or(u64::MAX)
+}
+
+fn entries(record: &OpenRecord) -> usize {
+    let of_rows = record.split().map(|split| split.totals.count());
+    of_rows.unwrap_or(record.head().entries.items.len())
+}
