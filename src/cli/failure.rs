@@ -68,7 +68,7 @@ pub(super) enum CliError {
     Conflict(usize),
     #[error("the key has no entry {0:?}")]
     NoEntry(String),
-    #[error("the key is not a {wanted}: its type is {found}; quorate get KEY prints it whole")]
+    #[error("the key is not a {wanted}: its type is {found}; to print it whole: quorate get KEY")]
     WrongType { wanted: &'static str, found: String },
     /// A command on several keys has failed for some, and has reported each.
     #[error("{count} of {all} keys failed")]

@@ -28,12 +28,17 @@ fn the_commands_that_hints_about_keys_and_files_advise_do_what_they_promise() {
         );
     }
     let conflict = typed(node, "quorate get k");
+    assert!(refusal("quorate get k --one").contains("run quorate get without --one"));
     let clock = conflict
         .lines()
         .find_map(|line| line.strip_prefix("clock: "));
     let merged = [("KEY", "k"), ("VALUE", "3"), ("CLOCK", clock.unwrap())];
     obey(node, &conflict, "quorate put", &merged);
     assert_eq!(values("k"), [json!(3)]);
+
+    let wrong_type = refusal("quorate score list k");
+    let whole = obey(node, &wrong_type, "quorate get", &[("KEY", "k")]);
+    assert!(whole.starts_with("3\n"), "{whole}");
 
     let file = cluster.dir.path().join("file").display().to_string();
     let rows = [

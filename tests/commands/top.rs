@@ -2,6 +2,7 @@
 
 use serde_json::{Value, json};
 
+use crate::support::advice::obey;
 use crate::support::connection::Connection;
 use crate::support::redis::{RedisConnection, start_cluster};
 use crate::support::{Client, Cluster, Node};
@@ -97,6 +98,13 @@ fn without_log_keys_only_hashes_are_shown() {
     let (text, notices) = top(&cluster.nodes[0], &["-o", "table"]);
     assert!(text.contains("2c22194922d1672b  -\n"), "{text}");
     assert!(notices.contains("--log-keys yes"), "{notices}");
+    let owners = obey(
+        &cluster.nodes[0],
+        &notices,
+        "quorate ring",
+        &[("KEY", "foobar")],
+    );
+    assert!(owners.contains("2c22194922d1672b"), "{owners}");
 }
 
 #[test]

@@ -352,7 +352,7 @@ mod tests {
         for part in [
             "epoch 4, staged:\n  forget n2",
             "n1    5           8      3      12    2.0 KiB",
-            "3 partitions move, about 2.0 KiB in about 1 s",
+            "3 partitions move, about 2.0 KiB; the change cannot end",
             "6 partitions left with fewer replicas than the read quorum until they have moved: \
                 1-3, 7, 9-10\n",
             "1 partition without any other replica: LOST: 9",
@@ -364,6 +364,7 @@ mod tests {
         }
         let mut shown = json!({"epoch": 4, "staged": ["leave n2"], "moving": 3, "spared": []});
         let text = told(|streams| plan(&shown, streams));
+        assert!(text.contains("about 0 B in about 1 s"), "{text}");
         assert!(
             text.ends_with("commit --epoch 4 --without none\n"),
             "{text}"

@@ -1,6 +1,6 @@
 //! An operator types the commands that the status, the plan and the refusals advise.
 
-use super::{TIME, members};
+use super::{TIME, members, owned_by};
 use crate::support::advice::{advised, obey, status_with, try_typed, typed};
 use crate::support::keys::{are_there, store};
 use crate::support::{Cluster, eventually};
@@ -93,4 +93,52 @@ fn a_replacement_that_has_joined_by_itself_and_a_lost_majority_have_a_way_out() 
     let saved = obey(&cluster.nodes[1], &status, "quorate export", &[]);
     let records = |text: &str| text.matches("{\"key\"").count();
     assert_eq!((records(&whole), records(&saved)), (50, 50), "{saved}");
+}
+
+#[test]
+#[ignore = "make test-full"]
+fn a_join_with_the_only_zone_and_the_loss_of_most_disks_have_a_way_out() {
+    let mut cluster = Cluster::start(3);
+    let told = store(&cluster, 50);
+    let zone = "quorate cluster zone";
+    cluster
+        .add()
+        .extra
+        .extend(["--zone", "west"].map(str::to_owned));
+    cluster.nodes[3].spawn();
+    let status = status_with(&cluster.nodes[3], zone);
+    obey(
+        &cluster.nodes[0],
+        &status,
+        "quorate cluster revert",
+        &[("NODE", "n4")],
+    );
+    status_with(&cluster.nodes[3], "restart the node to join again");
+    cluster.nodes[3].stop();
+    cluster.nodes[3].spawn();
+    let status = status_with(&cluster.nodes[3], zone);
+    for (node, name) in [("n1", "east"), ("n2", "north"), ("n3", "south")] {
+        obey(
+            &cluster.nodes[0],
+            &status,
+            zone,
+            &[("NODE", node), ("ZONE", name)],
+        );
+    }
+    typed(&cluster.nodes[0], "quorate cluster commit --wait");
+    cluster.wait_ready();
+    assert!(owned_by(&cluster, "n4").len() < 256);
+    are_there(&cluster, &told);
+
+    // Each key keeps at least one of its three owners.
+    for node in &mut cluster.nodes[2..] {
+        node.kill();
+    }
+    for node in &mut cluster.nodes[2..] {
+        std::fs::remove_dir_all(&node.data).unwrap();
+        node.spawn();
+    }
+    let status = status_with(&cluster.nodes[0], "has lost its data directory");
+    let saved = obey(&cluster.nodes[0], &status, "quorate export", &[]);
+    assert_eq!(saved.matches("{\"key\"").count(), 50, "{saved}");
 }
