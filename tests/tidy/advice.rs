@@ -80,7 +80,8 @@ fn refusals(cli: &Command, text: &str) -> Vec<String> {
     let refusals = text.match_indices("quorate ").filter_map(|(at, name)| {
         let before = &text[..at];
         let is_word = !before.ends_with(|c: char| c.is_alphanumeric() || "/_-.".contains(c));
-        is_word.then(|| refusal(cli, before, &text[at + name.len()..]))?
+        let is_bytes = before.ends_with("b\"");
+        (is_word && !is_bytes).then(|| refusal(cli, before, &text[at + name.len()..]))?
     });
     refusals.collect()
 }

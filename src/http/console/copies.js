@@ -54,7 +54,7 @@ function* requests(bytes) {
 }
 
 async function imported(file, tell) {
-  if (file.size > LARGEST) throw new Error("the file exceeds 256 MiB. Use: quorate import");
+  if (file.size > LARGEST) throw new Error("the file exceeds 256 MiB. Use: quorate import FILE");
   const [total, failures] = [{ created: 0, unchanged: 0, merged: 0 }, []];
   let hint;
   for (const { body, before } of requests(new Uint8Array(await file.arrayBuffer()))) {
