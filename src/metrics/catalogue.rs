@@ -163,7 +163,7 @@ catalogue! {
     SITE_LAG Gauge "quorate_site_lag_seconds" ["site"]
         "The site has all writes that this one acknowledged more than this long ago";
     SITE_LAG_KNOWN Gauge "quorate_site_lag_known" ["site"]
-        "0 while the site's lag is unknown; quorate_site_lag_seconds is then this node's uptime";
+        "0 while the site's lag is unknown; the metric of the lag then shows this node's uptime";
     SITE_BACKLOG Gauge "quorate_site_backlog_keys" ["site"]
         "Changed keys that this node has queued for the site";
     SITE_SENT Counter "quorate_site_sent_bytes" ["site"]

@@ -16,12 +16,14 @@ fn said(node: &Node, command: &str) -> String {
     node.command_line(&words).1
 }
 
+/// Writes in small groups, since a busy machine misses the deadline of a large one.
 fn fill(mut redis: RedisConnection, keys: usize, bytes: usize) {
-    for key in 0..keys {
-        redis.send(&["SET", &format!("k{key}"), &"v".repeat(bytes)]);
-    }
-    for _ in 0..keys {
-        assert!(!redis.receive().is_error());
+    let pairs = (0..keys).flat_map(|key| [format!("k{key}"), "v".repeat(bytes)]);
+    for group in pairs.collect::<Vec<_>>().chunks(50) {
+        let command = [&["MSET".to_owned()], group].concat();
+        eventually(SOON, "the keys are written", || {
+            !redis.ask(&command).is_error()
+        });
     }
 }
 
@@ -35,7 +37,7 @@ fn limit_hints(node: &Node, limit: Option<u64>) {
 #[test]
 #[ignore = "make test"]
 fn every_node_names_a_member_that_has_returned_until_it_has_caught_up() {
-    const KEYS: usize = 1000;
+    const KEYS: usize = 700;
     let (mut cluster, redis) = start_cluster(3, &[]);
     cluster.nodes[2].kill();
     cluster

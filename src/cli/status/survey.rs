@@ -129,7 +129,7 @@ fn behind(name: &str, freshness: &Value) -> String {
     });
     let open: Vec<String> = open.collect();
     if !open.is_empty() {
-        reasons.push(format!("has yet to reconcile {}", open.join(", ")));
+        reasons.push(format!("has yet to reconcile up to {}", open.join(", ")));
     }
     format!(
         "{name} {is} behind: it {}. It catches up by itself; stop no other node until then",
@@ -161,12 +161,12 @@ mod tests {
                 json!({"state": "behind", "hints": 7, "unconfirmed": {"n1": 1}}),
                 ready.clone(),
                 "Not all well: 1 of 2 nodes ready|- n2 is behind: it has yet to receive 7 hints, and has \
-                 yet to reconcile 1 partition with n1. It catches up by itself; stop no other node until then",
+                 yet to reconcile up to 1 partition with n1. It catches up by itself; stop no other node until then",
             ),
             (
                 json!({"state": "behind", "unconfirmed": {"n1": 9}}),
                 ready,
-                "Not all well: 1 of 2 nodes ready|- n2 may be behind: it has yet to reconcile 9 ",
+                "Not all well: 1 of 2 nodes ready|- n2 may be behind: it has yet to reconcile up to 9 ",
             ),
             (
                 json!({"state": "unknown"}),

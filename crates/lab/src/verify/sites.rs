@@ -113,14 +113,7 @@ pub(super) async fn run(
     };
     // What the clients have seen is checked even if the sites are stuck.
     if let Err(Error::Site(why)) = result {
-        let stuck = Rest {
-            restless: vec![why],
-            ..Rest::default()
-        };
-        // Sites that differ have a verdict of their own.
-        if recorder.borrow().history.convergence.is_none() {
-            recorder.borrow_mut().record(HistoryLine::Rest(stuck));
-        }
+        record_stuck(&mut recorder.borrow_mut(), why);
         return Ok(());
     }
     result?;
@@ -137,6 +130,16 @@ pub(super) async fn run(
         .collect();
     read_finally(options, &endpoints, None, recorder, streams).await?;
     sites.iter_mut().try_for_each(|site| site.cluster.check())
+}
+
+/// Records why the run has ended early, unless the sites differ, which has a verdict of its own.
+fn record_stuck(recorder: &mut Recorder, why: String) {
+    if recorder.history.convergence.is_none() {
+        recorder.record(HistoryLine::Rest(Rest {
+            restless: vec![why],
+            ..Rest::default()
+        }));
+    }
 }
 
 async fn start(count: usize, options: &VerifyOptions, dir: &Path) -> Result<Vec<Cluster>, Error> {
