@@ -234,7 +234,10 @@ impl Import {
                     &hidden
                 };
                 match self.existing {
-                    _ if has_exactly(shown, values) => (Imported::Unchanged, Vec::new()),
+                    // A further part is never the whole record, which is costly to compare.
+                    _ if !self.is_continued && has_exactly(shown, values) => {
+                        (Imported::Unchanged, Vec::new())
+                    }
                     Existing::Keep => (Imported::Kept, Vec::new()),
                     Existing::Merge if !may_merge(&stored, values, self.is_continued) => {
                         return Err(Failure::Refused(

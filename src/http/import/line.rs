@@ -164,7 +164,8 @@ pub(super) fn may_merge(stored: &State, values: &[NewValue], is_continued: bool)
 pub(super) fn missing<'a>(stored: &State, mut steps: Vec<Step<'a>>) -> Vec<(Step<'a>, Clock)> {
     let members: BTreeSet<&Bytes> = stored.entries.members().collect();
     let is_there = |(name, _): &(Bytes, SlotEdit)| members.contains(name);
-    let values = stored.values();
+    let mut values = stored.values();
+    values.retain(|one| matches!(one.shape, Shape::Plain(_) | Shape::Counter(_)));
     let mut unmatched: Vec<_> = values.iter().map(|one| (of_key(one), one.dot)).collect();
     // Equal values are paired in the order of their lifetimes, the longest first.
     unmatched.sort_by_key(|((.., end), _)| Reverse(*end));
