@@ -392,7 +392,7 @@ async fn p13_a_node_that_registrator_registers_ends_its_own_maintenance_when_con
         .await;
     let memory = agent.memory.lock().unwrap();
     assert_eq!(
-        Vec::from_iter(memory.checks.keys()),
+        memory.checks.keys().collect::<Vec<_>>(),
         ["_service_maintenance:q2"]
     );
 }
