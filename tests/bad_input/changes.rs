@@ -1,5 +1,6 @@
 //! The bodies of PATCH, and counters, sets and maps in answers and imports.
 
+use quorate_core::limits::ENTRIES_MAX;
 use serde_json::{Value, json};
 
 use crate::client::{Answer, Call};
@@ -12,6 +13,7 @@ fn call(key: &str, body: &str) -> Call {
 
 /// Calls that produce the answers that only a change gets.
 pub(crate) fn calls() -> Vec<Call> {
+    let too_many: Vec<String> = (0..=ENTRIES_MAX).map(|n| n.to_string()).collect();
     vec![
         call("n", r#"{"add":9223372036854775807}"#),
         call("n", r#"{"add":1}"#),
@@ -19,7 +21,7 @@ pub(crate) fn calls() -> Vec<Call> {
         call("n", r#"{"add":"1"}"#),
         call("n", r#"{"add":0}"#).header("if-none-match: *"),
         call("n", r#"{"insert":["a"]}"#),
-        call("s", r#"{"insert":["a","b","c","d","e","f"]}"#),
+        call("s", &json!({"insert": too_many}).to_string()),
         call("absent?ttl=1", "{}"),
     ]
 }

@@ -172,3 +172,10 @@ impl Answer {
         self.json()["clock"].as_str().unwrap().to_owned()
     }
 }
+
+/// The values of a key, sorted by their JSON. Their order in an answer depends on the nodes that decided them.
+pub(crate) fn sorted(values: &serde_json::Value) -> serde_json::Value {
+    let mut values = values.as_array().unwrap().clone();
+    values.sort_by_key(ToString::to_string);
+    values.into()
+}

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use quorate::actors::requests::handle::Readiness;
 use quorate::http::api_error::Code;
+use quorate::limits::SIBLINGS_MAX;
 use serde_json::Value;
 
 use crate::client::{Answer, Call, Client};
@@ -293,7 +294,7 @@ fn plain(node: &Node) -> Vec<Call> {
         on("DELETE", "/kv/k").header("idempotency-key: b"),
     ];
     let old = format!("x-quorate-clock: {clock}");
-    for value in 0..7 {
+    for value in 0..=SIBLINGS_MAX {
         calls.push(
             Call::new("PUT", "/kv/many")
                 .body(value.to_string())
@@ -321,6 +322,14 @@ fn plain(node: &Node) -> Vec<Call> {
     }
     calls
 }
+
+/// The failures that a request of any method can meet.
+const COMMON_TROUBLES: [&str; 4] = [
+    "quorum_not_met",
+    "deadline_exceeded",
+    "overloaded",
+    "not_ready",
+];
 
 #[test]
 fn every_answer_in_the_contract_is_given_and_no_other() {
@@ -360,20 +369,13 @@ fn every_answer_in_the_contract_is_given_and_no_other() {
                 .header("content-length: 9")
                 .body("{"),
         );
-        for trouble in [
-            "quorum_not_met",
-            "deadline_exceeded",
-            "overloaded",
-            "not_ready",
-        ] {
-            calls.push(in_trouble(method, trouble, &node));
-        }
+        calls.extend(COMMON_TROUBLES.map(|trouble| in_trouble(method, trouble, &node)));
         if method != "GET" {
             calls.extend(refused_writes(method, &node));
         }
     }
     let mut given: BTreeSet<Row> = calls.iter().map(|c| row(c, &ask(&node, c))).collect();
-    for i in 0..5 {
+    for i in 0..SIBLINGS_MAX {
         put(&node, "/v1/live", &i.to_string(), &clock);
     }
     let crowded = put(&node, "/v1/live", "9", &clock);

@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use crate::client::Call;
+use crate::client::{Call, sorted};
 use crate::node::Node;
 use crate::{ask, get, post};
 
@@ -89,7 +89,7 @@ fn a_bad_line_is_named_and_stops_no_other() {
 fn a_repeated_request_leaves_what_one_would() {
     let rows = [
         ("merge", None, json!([1, 1, 2])),
-        ("merge", Some("2"), json!([2, 1, 1])),
+        ("merge", Some("2"), json!([1, 1, 2])),
         ("merge", Some("0"), json!([0, 1, 1, 2])),
         ("keep", Some("0"), json!([0])),
         ("replace", Some("0"), json!([1, 1, 2])),
@@ -113,7 +113,7 @@ fn a_repeated_request_leaves_what_one_would() {
                     .json(line)
                     .header(&format!("idempotency-key: {id}")),
             );
-            let now = get(&node, "/v1/k").json()["value"].clone();
+            let now = sorted(&get(&node, "/v1/k").json()["value"]);
             assert!(values == "[1]" || now == after, "{mode} {id}: {now}");
         }
     }
@@ -127,8 +127,9 @@ fn values_expire_when_their_line_says() {
     let line = json!({"key": "k", "value": [0, 1, 2, 3], "expires": expires});
     ask(&node, &call("merge").json(line.to_string()));
     let read: Value = get(&node, "/v1/k").json();
-    assert_eq!(read["value"], json!([2, 3]));
-    assert_eq!(read["expires"], json!([future, null]));
+    assert_eq!(sorted(&read["value"]), json!([2, 3]));
+    let pairs = [0, 1].map(|at| json!([read["value"][at], read["expires"][at]]));
+    assert_eq!(sorted(&json!(pairs)), json!([[2, future], [3, null]]));
 }
 
 #[test]
@@ -210,7 +211,8 @@ fn the_lines_of_one_key_are_written_in_their_order() {
             json!([1, count]),
             "{mode}"
         );
-        assert_eq!(get(&node, "/v1/k").json()["value"], after, "{mode}");
+        let now = sorted(&get(&node, "/v1/k").json()["value"]);
+        assert_eq!(now, after, "{mode}");
     }
 }
 

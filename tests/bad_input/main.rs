@@ -1,5 +1,5 @@
-//! Requests to the client listener and its answers. The tests use a real listener, raw sockets, and
-//! one replica in place of the cluster.
+//! Requests to the client listener and its answers. The tests use raw sockets, and the real listener,
+//! coordinators and stores in one process.
 
 #[cfg(test)]
 mod changes;

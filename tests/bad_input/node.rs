@@ -1,28 +1,27 @@
-//! A real client listener in front of a single replica. The replica keeps its records in a map and
-//! uses the product's decision logic.
+//! A real client listener, with the real coordinators and three real stores behind it.
 
-use std::collections::HashMap;
+mod replicas;
+
 use std::net::{SocketAddr, TcpListener};
 use std::sync::Arc;
 use std::sync::mpsc;
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use actix::{Actor, Context as ActorContext, Handler};
+use actix::{Actor, Addr, Context, Handler, ResponseFuture, System};
 use actix_server::{Server, ServerHandle};
 use arc_swap::ArcSwapOption;
+use quorate::actors::requests::admission::Admission;
 use quorate::actors::requests::handle::{NodeHandle, Readiness};
 use quorate::actors::requests::request::{
-    Applied, Failure, List, ListAnswer, Listed, Read, ReadAnswer, Write, WriteAnswer,
+    Applied, Failure, List, ListAnswer, Read, ReadAnswer, Write, WriteAnswer,
 };
 use quorate::connections::Connections;
 use quorate::dynamo::key::Key;
-use quorate::dynamo::node_id::{Incarnation, NodeId};
-use quorate::dynamo::quorum::{Acks, Shortfall};
-use quorate::dynamo::record::{State, TimeAndLimits};
+use quorate::dynamo::node_id::NodeId;
+use quorate::dynamo::quorum::Shortfall;
 use quorate::dynamo::ring::ClusterId;
-use quorate::dynamo::update::{DecideRequest, RefusalKind, decide};
-use quorate::dynamo::version::{Clock, Reason, RequestId, WriterId};
+use quorate::dynamo::version::Clock;
 use quorate::http::access::{Access, Audience};
 use quorate::http::client_api::{self, ClientApi};
 use quorate::http::listener::{HttpListener, listen};
@@ -32,17 +31,6 @@ use quorate::security::tokens::Tokens;
 use quorate::security::watched::Watched;
 use quorate::wire::clock::ClockCodec;
 use tokio::sync::{Semaphore, watch};
-
-const ACKS: Acks = Acks {
-    home: 2,
-    incoming: None,
-    hinted: 0,
-};
-const BOUNDS: TimeAndLimits = TimeAndLimits {
-    values: 5,
-    entries: 5,
-    ..TimeAndLimits::NONE
-};
 
 /// A node that listens until it is dropped.
 pub(crate) struct Node {
@@ -84,7 +72,11 @@ impl Node {
         let of_thread = clocks.clone();
         let run = move || {
             let server = serve(socket, limits, access, of_thread, watched, &started);
-            actix::System::new().block_on(server).unwrap();
+            let system = System::new();
+            system.block_on(server).unwrap();
+            // This ends the threads of the stores.
+            System::current().stop();
+            system.run().unwrap();
         };
         let thread = Some(std::thread::spawn(run));
         let server = server.recv_timeout(Duration::from_secs(10)).unwrap();
@@ -124,9 +116,9 @@ async fn serve(
     readiness: watch::Receiver<Readiness>,
     started: &mpsc::Sender<ServerHandle>,
 ) -> std::io::Result<()> {
-    let replica = OneReplica::default().start();
-    let (read, write) = (replica.clone().recipient(), replica.clone().recipient());
-    let list = replica.recipient();
+    let front = FailingKeys(replicas::start().await).start();
+    let (read, write) = (front.clone().recipient(), front.clone().recipient());
+    let list = front.recipient();
     let for_apps = limits.clone();
     let app = move || {
         let (clocks, readiness) = (clocks.clone(), readiness.clone());
@@ -153,123 +145,44 @@ async fn serve(
     server.await
 }
 
-#[derive(Default)]
-struct OneReplica {
-    records: HashMap<Key, (State, Option<WriterId>)>,
-    ordinals: u64,
-    requests: u128,
+/// Passes requests on to the coordinators. A key that begins with `fail:` gets the failure that it names
+/// instead, so that the listener's answer to each failure can be checked.
+struct FailingKeys(Addr<Admission>);
+
+impl Actor for FailingKeys {
+    type Context = Context<Self>;
 }
 
-impl Actor for OneReplica {
-    type Context = ActorContext<Self>;
-}
-
-impl Handler<Read> for OneReplica {
-    type Result = Result<ReadAnswer, Failure>;
+impl Handler<Read> for FailingKeys {
+    type Result = ResponseFuture<Result<ReadAnswer, Failure>>;
 
     fn handle(&mut self, read: Read, _: &mut Self::Context) -> Self::Result {
-        fail_if_told_to(&read.key)?;
-        let record = self.records.get(&read.key);
-        let state = record.map(|(state, _)| state.clone()).unwrap_or_default();
-        Ok(ReadAnswer::of(state, ACKS))
+        let sent = named_failure(read.key.as_bytes()).map(|()| self.0.send(read));
+        Box::pin(async move { sent?.await.unwrap() })
     }
 }
 
-impl Handler<Write> for OneReplica {
-    type Result = Result<WriteAnswer, Failure>;
+impl Handler<Write> for FailingKeys {
+    type Result = ResponseFuture<Result<WriteAnswer, Failure>>;
 
     fn handle(&mut self, write: Write, _: &mut Self::Context) -> Self::Result {
-        let write = write.operation;
-        fail_if_told_to(&write.key)?;
-        let (record, own_writer) = self.records.entry(write.key.clone()).or_default();
-        self.requests += 1;
-        let anonymous = RequestId {
-            id: self.requests,
-            fingerprint: 0,
-        };
-        let is_retry = write
-            .request
-            .and_then(|r| record.written_by(r.id))
-            .is_some();
-        if !is_retry && !write.condition.holds(record) {
-            return Err(Failure::Refused(
-                RefusalKind::ConditionFailed.of(record.clone()),
-                ACKS,
-            ));
-        }
-        let now = || Clock::of(record);
-        let (seen, request) = (write.clock.clone(), write.request);
-        let (op, seen) = (write.op.clone(), seen.unwrap_or_else(now));
-        let mut to_decide = DecideRequest::new(op, seen, request.unwrap_or(anonymous));
-        to_decide.remember = request.filter(|_| write.remember).map(|_| Reason::Keyed);
-        let ordinals = &mut self.ordinals;
-        let open = || {
-            *ordinals += 1;
-            WriterId {
-                incarnation: Incarnation(0xa),
-                ordinal: *ordinals,
-            }
-        };
-        match decide(record, *own_writer, &to_decide, BOUNDS, open) {
-            Ok(decided) => {
-                *record = decided.state;
-                *own_writer = decided.own_writer;
-                Ok(WriteAnswer {
-                    clock: decided.answer,
-                    siblings: record.values().len(),
-                    state: quorate::wire::state::encode_state(record),
-                    wraps: false,
-                    tag: record.is_live().then(|| record.tag()),
-                    acks: ACKS,
-                    returned: Vec::new(),
-                })
-            }
-            Err(refusal) if refusal.kind == RefusalKind::ConditionFailed => Err(Failure::Refused(
-                RefusalKind::AlreadyExists.of(*refusal.state),
-                ACKS,
-            )),
-            Err(refusal) => Err(Failure::Refused(refusal, ACKS)),
-        }
+        let sent = named_failure(write.operation.key.as_bytes()).map(|()| self.0.send(write));
+        Box::pin(async move { sent?.await.unwrap() })
     }
 }
 
-impl Handler<List> for OneReplica {
-    type Result = Result<ListAnswer, Failure>;
+impl Handler<List> for FailingKeys {
+    type Result = ResponseFuture<Result<ListAnswer, Failure>>;
 
     fn handle(&mut self, list: List, _: &mut Self::Context) -> Self::Result {
-        if let Ok(prefix) = Key::new(list.range.prefix.clone()) {
-            fail_if_told_to(&prefix)?;
-        }
-        let (start, mut page) = (list.range.start(), ListAnswer::default());
-        let live = self.records.iter().filter(|(key, (state, _))| {
-            let is_asked_for = key.as_bytes().starts_with(&list.range.prefix);
-            state.is_live() && is_asked_for && Some(*key) > start.as_ref()
-        });
-        let mut live: Vec<_> = live.collect();
-        live.sort_by_key(|(key, _)| *key);
-        let is_cut = live.len() > list.limit;
-        let listed = live
-            .into_iter()
-            .take(list.limit)
-            .map(|(key, (state, _))| Listed {
-                expiries: Vec::new(),
-                key: key.clone(),
-                siblings: state.live().len(),
-                bytes: 1,
-                state: list.with_values.then(|| state.clone()),
-                types: Vec::new(),
-            });
-        page.keys = listed.collect();
-        let end = page.keys.last().filter(|_| is_cut);
-        page.next = end.map(|end| end.key.as_bytes().clone());
-        Ok(page)
+        let sent = named_failure(&list.range.prefix).map(|()| self.0.send(list));
+        Box::pin(async move { sent?.await.unwrap() })
     }
 }
 
-/// Keys that begin with `fail:` simulate cluster failures.
-fn fail_if_told_to(key: &Key) -> Result<(), Failure> {
+fn named_failure(key: &[u8]) -> Result<(), Failure> {
     let shortfall = Shortfall { needed: 2, got: 1 };
-    match key.as_bytes().as_ref() {
+    match key {
         b"fail:quorum_not_met" => Err(Failure::QuorumNotMet(shortfall, Applied::No)),
         b"fail:quorum_unknown" => Err(Failure::QuorumNotMet(shortfall, Applied::Unknown)),
         b"fail:deadline_exceeded" => Err(Failure::DeadlineExceeded(Applied::Unknown)),
