@@ -9,4 +9,5 @@ mod moving_in;
 mod redis;
 mod releases;
 mod secrets;
+mod sites;
 mod terminals;

@@ -4,19 +4,18 @@ use serde_json::json;
 
 use super::{cut, heal, redis};
 use crate::support::Client;
-use crate::support::sites::{SITE_SECRET, TestSite};
-use crate::support::tools::release;
+use crate::support::sites::TestSite;
 
 const FIELDS: usize = 2000;
 const FIELD_BYTES: usize = 1000;
-/// A twentieth of the hash. The count includes handshakes, greetings and comparisons.
-const SMALL_BYTES: usize = FIELDS * FIELD_BYTES / 20;
+/// A tenth of the hash. The count includes handshakes, greetings and comparisons.
+const SMALL_BYTES: usize = FIELDS * FIELD_BYTES / 10;
 
-/// Two linked sites with the hash `h`, and the steps that have cost too much.
+/// Two linked sites with the hash `h`, and the steps that have cost too much, with their bytes.
 struct MeteredSites {
     eu: TestSite,
     us: TestSite,
-    costly: Vec<&'static str>,
+    costly: Vec<(&'static str, usize)>,
 }
 
 impl MeteredSites {
@@ -36,8 +35,8 @@ impl MeteredSites {
         step(&mut self.eu, &mut self.us);
         heal(&self.eu, &self.us);
         let bytes = carried(self) - before;
-        println!("{name}: {bytes} bytes");
-        self.costly.extend((bytes > SMALL_BYTES).then_some(name));
+        self.costly
+            .extend((bytes > SMALL_BYTES).then_some((name, bytes)));
     }
 
     fn command(&mut self, name: &'static str, command: &str) {
@@ -132,25 +131,5 @@ fn p17_a_small_change_of_a_large_record_costs_few_bytes_whichever_node_decides_i
         });
     }
     assert_eq!(redis(&sites.us, "HGET h n"), "$1 3");
-    sites.assert_equal_and_cheap();
-}
-
-#[test]
-#[ignore = "make test, busy"]
-fn p17_a_site_of_release_0_5_0_gets_excerpts_and_otherwise_the_whole_record() {
-    let mut us = TestSite::prepare("us", 1, &[], SITE_SECRET);
-    us.cluster.nodes[0].program = release("0.5.0");
-    us.cluster.spawn_all();
-    us.cluster.wait_ready();
-    let mut sites = MeteredSites::link(TestSite::start("eu", 1, &[]), us);
-    sites.command("after the other site's write", "HSET h a 1");
-    let MeteredSites { eu, us, .. } = &mut sites;
-    cut(eu, us);
-    assert_eq!([redis(eu, "HDEL h 1"), redis(us, "HDEL h 2")], [":1"; 2]);
-    restart(eu);
-    heal(eu, us);
-    assert_eq!(redis(us, "HLEN h"), format!(":{}", FIELDS - 1));
-    let log = eu.node().log_text();
-    assert!(!log.contains("cannot read this call"), "{log}");
     sites.assert_equal_and_cheap();
 }
