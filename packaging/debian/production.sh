@@ -114,7 +114,7 @@ ip -batch - <<<$'link set lo up\nlink add lan up type bridge\naddress add 10.0.0
 mkdir "$work/operator" && cd "$work/operator"
 exec 3>&2
 trap '[ $? = 0 ] || show_logs >&3 2>&3 || true' EXIT
-for number in 1 2 3; do boot $number; done
+for number in 1 2 3 4; do boot $number; done
 
 cp "$work/first.deb" quorate.deb
 follow Install
@@ -148,7 +148,6 @@ visits=$(redis 10.0.0.2 get visits)
 follow 'Back up'
 check "the backup has the counter" grep -F "[$visits]" <(quorate export --backup "$backup")
 
-boot 4
 ssh 10.0.0.3 systemctl stop quorate
 follow 'Replace a machine'
 check "the new machine serves the counter" eventually prints "$visits" redis 10.0.0.4 get visits
