@@ -133,7 +133,7 @@ pub(in crate::resp) const fn row(
 }
 
 /// The row of a command whose first argument is its only key.
-pub(in crate::resp) const fn on_key(
+pub(super) const fn on_key(
     name: &'static str,
     arity: i32,
     grant: Grant,
