@@ -50,7 +50,10 @@ fn p13_a_node_starts_with_any_free_space_and_its_deletes_free_the_disk() {
         disk.free();
         disk.leave(free * MIB);
         node.spawn();
-        node.wait_ready(START_TIME);
+        eventually(START_TIME, "it is ready", || {
+            assert!(node.is_running(), "it has exited, with {free} MiB");
+            node.is_ready()
+        });
         client = RedisConnection::to(&address);
         let deleted = client.ask(&["DEL", &key.to_string()]).text();
         assert_eq!(deleted, ":1\r\n", "with {free} MiB");
@@ -68,17 +71,22 @@ fn p13_a_node_starts_with_any_free_space_and_its_deletes_free_the_disk() {
 fn p13_journals_stay_bounded_after_hints_are_handed_over() {
     let (mut cluster, addresses) = start_cluster(3, &["--memory", "256MiB"]);
     let (mut client, value) = (RedisConnection::to(&addresses[0]), noise(1, 100_000));
-    let mut write_all = || {
-        for first in (0..170).step_by(10) {
-            assert_eq!(set_all(&mut client, first..first + 10, &value), 0);
+    // The hints fill four memtables, so the table of their removals starts a merge that leaves no table.
+    let mut write_all = |at_once| {
+        for first in (0..190).step_by(at_once) {
+            assert_eq!(set_all(&mut client, first..first + at_once, &value), 0);
         }
     };
     cluster.nodes[2].stop();
-    write_all();
+    write_all(1);
     cluster.nodes[2].spawn();
     cluster.wait_ready();
+    eventually(START_TIME, "the hints are handed over", || {
+        let mut nodes = cluster.nodes.iter();
+        nodes.all(|node| node.status()["hints"]["n3"].is_null())
+    });
     for _ in 0..25 {
-        write_all();
+        write_all(10);
     }
     eventually(START_TIME, "no node has more than two journals", || {
         let journals = |status: serde_json::Value| status["disk_usage"]["journal"].as_u64();
