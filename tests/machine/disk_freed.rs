@@ -114,6 +114,7 @@ fn p13_deletes_work_on_full_disks_and_writes_then_resume() {
     for first in ["", "redis.call('dbsize')"] {
         let script = format!("{first} return redis.call('mget', KEYS[1], '1')[1]");
         let read = filled.client.ask(&["EVAL", &script, "1", "0"]);
+        assert!(!read.is_error(), "{script}: {}", read.text());
         assert!(read.string() == Some(noise(0, VALUE_BYTES).as_bytes()));
     }
     // Each delete shares its commit with writes that are refused, until there is space.
