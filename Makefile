@@ -9,7 +9,7 @@ PROGRAMS = ip:iproute2 nft:nftables faketime:faketime strace:strace curl:curl \
 	prometheus:prometheus promtool:prometheus chromium:chromium openssl:openssl \
 	node:nodejs npm:npm dpkg-shlibdeps:dpkg-dev strip:binutils adduser:adduser \
 	systemd-analyze:systemd man:man-db hostname:hostname php:php-cli sidekiq:ruby-sidekiq \
-	systemd-nspawn:systemd-container pgrep:procps jq:jq zstd:zstd
+	systemd-nspawn:systemd-container pgrep:procps jq:jq zstd:zstd sqlite3:sqlite3
 # The same for what is no program, by a file of it.
 FILES = /usr/lib/$(shell uname -m)-linux-gnu/rsyslog/omelasticsearch.so:rsyslog-elasticsearch \
 	/usr/lib/python3/dist-packages/redis:python3-redis \

@@ -1,9 +1,14 @@
-//! The commands that errors and hints about keys and files advise, typed as they are printed.
+//! The commands that errors and hints about keys, files and data directories advise, typed as they are printed.
 
+use std::time::Duration;
+
+use quorate::storage::{Engine, FjallEngine, META_RING, Mutation, Sync};
 use serde_json::json;
 
-use crate::support::advice::{obey, status_with, try_typed, typed};
-use crate::support::{Client, Cluster};
+use crate::support::advice::{advised, obey, refusal, status_with, typed};
+use crate::support::{Client, Cluster, Node};
+
+const SOON: Duration = Duration::from_mins(1);
 
 #[test]
 #[ignore = "make test"]
@@ -11,11 +16,6 @@ fn the_commands_that_hints_about_keys_and_files_advise_do_what_they_promise() {
     let cluster = Cluster::start(1);
     let node = &cluster.nodes[0];
     let values = |key: &str| Client::new().get(&node.url(key)).values();
-    let refusal = |command: &str| {
-        let (is_done, printed) = try_typed(node, command);
-        assert!(!is_done, "{command}: {printed}");
-        printed
-    };
     let status = status_with(node, "fewer members than replicas");
     assert!(obey(node, &status, "quorate cluster join", &[]).contains("--seeds"));
 
@@ -27,8 +27,11 @@ fn the_commands_that_hints_about_keys_and_files_advise_do_what_they_promise() {
             200
         );
     }
-    let conflict = typed(node, "quorate get k");
-    assert!(refusal("quorate get k --one").contains("run quorate get without --one"));
+    let several = refusal(node, "quorate get k --one");
+    let (get, _) = advised(&several, "quorate get")[0]
+        .split_once(" without --one")
+        .unwrap();
+    let conflict = typed(node, &format!("{get} k"));
     let clock = conflict
         .lines()
         .find_map(|line| line.strip_prefix("clock: "));
@@ -36,7 +39,7 @@ fn the_commands_that_hints_about_keys_and_files_advise_do_what_they_promise() {
     obey(node, &conflict, "quorate put", &merged);
     assert_eq!(values("k"), [json!(3)]);
 
-    let wrong_type = refusal("quorate score list k");
+    let wrong_type = refusal(node, "quorate score list k");
     let whole = obey(node, &wrong_type, "quorate get", &[("KEY", "k")]);
     assert!(whole.starts_with("3\n"), "{whole}");
 
@@ -47,8 +50,87 @@ fn the_commands_that_hints_about_keys_and_files_advise_do_what_they_promise() {
         (r#"echo '[{"key":"c","value":[1]}]'"#, "jq -c", "c"),
     ];
     for (content, advice, key) in rows {
-        let refused = refusal(&format!("{content} > {file} && quorate import {file}"));
+        let refused = refusal(
+            node,
+            &format!("{content} > {file} && quorate import {file}"),
+        );
         obey(node, &refused, advice, &[("FILE", &file)]);
         assert_eq!(values(key), [json!(1)], "{advice}");
     }
+}
+
+/// Starts a node that must refuse to run for this reason. Returns its log from the reason on.
+fn refused_start(node: &mut Node, reason: &str) -> String {
+    node.spawn();
+    assert!(!node.wait_exit(SOON).success());
+    let log = node.log_text();
+    log[log.rfind(reason).expect(reason)..].to_owned()
+}
+
+#[test]
+#[ignore = "make test-full"]
+fn a_data_directory_that_is_refused_serves_again_after_the_advised_command() {
+    let mut cluster = Cluster::start(1);
+    let backup = cluster.dir.path().join("backup").display().to_string();
+    let values = |node: &Node, key: &str| Client::new().get(&node.url(key)).values();
+    let node = &mut cluster.nodes[0];
+    typed(
+        node,
+        &format!("quorate put ours 1 && quorate backup {backup}"),
+    );
+    node.kill();
+
+    // An interrupted restore leaves this marker.
+    std::fs::write(node.data.join("restoring"), "").unwrap();
+    let unfinished = refused_start(node, "has not finished");
+    let (restore, _) = advised(&unfinished, "quorate restore")[0]
+        .split_once(" again")
+        .unwrap();
+    let data = node.data.display();
+    typed(
+        node,
+        &format!("rm -r {data}/* && {restore} {backup} --node n1 --data-dir {data}"),
+    );
+    let engine = FjallEngine::open(&node.data.join("records")).unwrap();
+    let ring = engine.meta(META_RING).unwrap().unwrap();
+    drop(engine);
+    node.spawn();
+    node.wait_ready(SOON);
+    assert_eq!(values(node, "ours"), [1]);
+
+    let node = add_with_own_key(&mut cluster);
+    let foreign = refused_start(node, "belongs to another cluster");
+    rejoin(&mut cluster, &foreign);
+
+    // The node has records, and a ring of this cluster that does not know it.
+    let node = add_with_own_key(&mut cluster);
+    let engine = FjallEngine::open(&node.data.join("records")).unwrap();
+    let change = Mutation::Meta(META_RING, ring);
+    engine.commit(vec![change], Sync::Disk).unwrap();
+    drop(engine);
+    let filled = refused_start(node, "is not a member");
+    rejoin(&mut cluster, &filled);
+}
+
+/// Prepares one more node, which has stored a key as a cluster of its own.
+fn add_with_own_key(cluster: &mut Cluster) -> &mut Node {
+    let node = cluster.add();
+    let seeds = std::mem::replace(&mut node.seeds, vec![node.peer.clone()]);
+    node.spawn();
+    node.wait_ready(SOON);
+    typed(node, "quorate put theirs 1");
+    node.stop();
+    node.seeds = seeds;
+    node
+}
+
+/// Lets the last node join as its log advises, and checks that it has only the cluster's key.
+fn rejoin(cluster: &mut Cluster, log: &str) {
+    let node = cluster.nodes.last_mut().unwrap();
+    let data = node.data.display().to_string();
+    obey(node, log, "quorate cluster rejoin", &[("DIR", &data)]);
+    node.spawn();
+    let urls = ["ours", "theirs"].map(|key| node.url(key));
+    cluster.wait_ready();
+    assert_eq!(urls.map(|url| Client::new().get(&url).status), [200, 404]);
 }

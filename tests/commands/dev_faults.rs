@@ -1,6 +1,7 @@
 //! `quorate dev kill`, `start`, `cut` and `heal` beyond what the tutorial shows: mistakes,
 //! repetitions and unusual clusters.
 
+use crate::support::advice::advised;
 use crate::support::terminal::Terminals;
 
 fn assert_fails(terminals: &mut Terminals, command: &str, message: &str) {
@@ -35,6 +36,13 @@ fn a_secure_cluster_survives_the_kill_of_every_node_and_explains_mistakes() {
         let command = format!("quorate dev start {node}");
         assert_prints(terminals, &command, &format!("{node} is up"));
     }
+
+    let refused = terminals.run("quorate dev cut n1").stderr;
+    assert!(refused.contains("without --secure"), "{refused}");
+    let relay = advised(&refused, "quorate dev --")[0];
+    terminals.restart(&relay.replace("quorate dev", "--nodes 2"));
+    let cut = terminals.run("quorate dev cut n1");
+    assert_eq!(cut.code, 0, "{cut:?}");
 }
 
 #[test]
@@ -42,6 +50,7 @@ fn a_secure_cluster_survives_the_kill_of_every_node_and_explains_mistakes() {
 fn a_node_that_cannot_start_again_says_why() {
     let terminals = &mut Terminals::open("--nodes 2 --relay --dir data");
     assert_fails(terminals, "quorate dev cut n1 n2 --dir data", "two sides");
+    assert_fails(terminals, "quorate dev kill n2", "pass its --dir");
     assert_prints(terminals, "quorate dev --dir data kill n2", "n2 is down");
     assert_prints(terminals, "rm -r data/n2 && touch data/n2", "");
     assert_fails(terminals, "quorate dev start n2 --dir data", "data/n2.log");

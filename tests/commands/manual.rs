@@ -1,6 +1,9 @@
 //! The pages of the manual whose commands need only a shell.
 
+use crate::support::advice::advised;
+use crate::support::eventually;
 use crate::support::manual::{arguments, follow, is_shown};
+use crate::support::sites::LINK_TIME;
 use crate::support::terminal::Terminals;
 
 /// The parts of the tutorial with one cluster, and with two sites.
@@ -34,6 +37,20 @@ fn the_sites_of_the_tutorial_count_through_a_cut_and_stay_linked_after_a_restart
         .map(|command| terminals.run(command).stdout)
         .collect::<Vec<_>>();
     assert_eq!(printed[1], "world", "{printed:?}");
+
+    let steps = [
+        ("quorate dev cut", "us is unreachable"),
+        ("quorate dev heal", "us is linked"),
+    ];
+    for (start, state) in steps {
+        terminals.run(&format!("{} --dir sites", advised(&welcome, start)[0]));
+        eventually(LINK_TIME, state, || {
+            terminals
+                .run("quorate status -o table")
+                .stdout
+                .contains(&format!("{state}, lag"))
+        });
+    }
 }
 
 #[test]

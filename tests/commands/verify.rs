@@ -5,6 +5,7 @@ use std::io::{BufRead, BufReader};
 use std::path::Path;
 use std::process::{Output, Stdio};
 
+use crate::support::advice::advised;
 use crate::support::process::wait_until_gone;
 use crate::support::tools::quorate;
 use crate::support::verify::{count, run, run_until};
@@ -248,6 +249,29 @@ fn p14_counters_sets_maps_and_sessions_keep_every_change_while_nothing_fails() {
         count(said, "changed_keys") >= 12 && count(said, "acked_writes") > 100
     });
     assert!(count(&said, "ordered_keys") > 0, "{said}");
+}
+
+#[test]
+#[ignore = "make test, busy"]
+fn the_command_that_a_violation_prints_repeats_the_run() {
+    let words =
+        "--nodes 1 --nemesis none --workloads w5 --sessions 2 --converge 0 --settle 0.1 --seed 5";
+    let (_, dir) = run_until(words, 1, |said, _| count(said, "acked_writes") > 0);
+    let history = dir.path().join("history-5.jsonl");
+    plant_a_loss(&history);
+    let mut check = quorate();
+    check
+        .args(["verify", "-o", "table", "--check"])
+        .arg(&history);
+    let report = String::from_utf8(check.output().unwrap().stdout).unwrap();
+    let again = advised(&report, "quorate verify").pop().unwrap();
+    let other = tempfile::tempdir().unwrap();
+    run(&again.replace("quorate verify", ""), other.path());
+    let repeated = std::fs::read_to_string(other.path().join("history-5.jsonl")).unwrap();
+    assert_eq!(advised(&repeated, "quorate verify"), [again]);
+    for setting in words.split("--") {
+        assert!(again.to_lowercase().contains(setting.trim()), "{again}");
+    }
 }
 
 /// The process id in the lock file of the node's directory.

@@ -7,6 +7,7 @@ use std::time::Duration;
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
+mod advice;
 mod editing;
 mod explorer;
 mod failures;
@@ -16,6 +17,7 @@ mod pictures;
 mod redis;
 mod sites;
 
+use crate::support::advice::obey;
 use crate::support::browser::Browser;
 use crate::support::tools::this_build;
 use crate::support::wait::stopwatch;
@@ -180,8 +182,8 @@ fn a_change_is_shown_staged_and_under_way(browser: &Browser, cluster: &mut Clust
     browser.wait("document.getElementById('plan').innerText.includes('join n4')");
     browser.wait("document.getElementById('plan').innerText.includes('0 → 192 partitions')");
     operator(cluster, 3, &["limit", "transfers", "1", "1"]);
-    let epoch = operator(cluster, 0, &["plan"])["epoch"].to_string();
-    operator(cluster, 0, &["commit", "--epoch", &epoch]);
+    let plan = browser.text("#plan");
+    obey(&cluster.nodes[0], &plan, "quorate cluster commit", &[]);
     browser.wait("document.querySelectorAll('#members-body tr').length === 4");
     browser.wait(&told("n4 joined the cluster"));
     browser.wait(&told("partitions are moving"));

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use serde_json::json;
 
+use crate::support::advice::{advised, status_with, typed};
 use crate::support::redis::{RedisConnection, start_cluster};
 use crate::support::sites::{LINK_TIME, two_sites};
 use crate::support::{Client, Cluster, Node, eventually};
@@ -74,11 +75,27 @@ fn the_status_of_one_node_shows_the_problem_of_another() {
     cluster.nodes[1].extra.extend(flags);
     cluster.spawn_all();
     cluster.wait_ready();
+    let mut status = String::new();
     eventually(SOON, "the problem of n2 is named", || {
-        let status = said(&cluster.nodes[0], "status");
+        status = said(&cluster.nodes[0], "status");
         assert!(status.starts_with("Not all well"), "{status}");
         status.contains("- n2 reports: ") && status.contains("every request is refused")
     });
+
+    let node = &cluster.nodes[1];
+    let (there, _) = advised(&status, "quorate status on n2")[0]
+        .split_once(" on ")
+        .unwrap();
+    let status = typed(node, &format!("{there} -o table"));
+    let new = advised(&status, "quorate token new")[0];
+    let token = file.with_extension("own").display().to_string();
+    let file = file.display();
+    typed(
+        node,
+        &format!("{new} a --read --write '*' --file {file} > {token}"),
+    );
+    status_with(&cluster.nodes[0], "All well");
+    typed(node, &format!("quorate put k 1 --token-file {token}"));
 }
 
 #[test]

@@ -3,6 +3,7 @@
 //!
 //! Needs root, and what `make tools` installs.
 
+mod advice;
 mod clocks;
 mod manual;
 mod moving_in;

@@ -40,6 +40,13 @@ pub fn typed(node: &Node, command: &str) -> String {
     printed
 }
 
+/// Like `try_typed`, for a command that must fail.
+pub fn refusal(node: &Node, command: &str) -> String {
+    let (is_success, printed) = try_typed(node, command);
+    assert!(!is_success, "{command}\n{printed}");
+    printed
+}
+
 /// Runs the first advised command that begins with these words. `values` replace its placeholders.
 pub fn obey(node: &Node, text: &str, start: &str, values: &[(&str, &str)]) -> String {
     let mut command = advised(text, start)[0].to_owned();
@@ -53,16 +60,33 @@ pub fn obey(node: &Node, text: &str, start: &str, values: &[(&str, &str)]) -> St
     typed(node, &command)
 }
 
+/// Runs the `site rejoin --save` that each of these texts advises, and confirms it.
+pub fn obey_rejoin(node: &Node, texts: &[&str]) {
+    let start = "quorate site rejoin --save";
+    let command = advised(texts[0], start)[0];
+    for text in texts {
+        assert_eq!(advised(text, start)[0], command);
+    }
+    let dir = tempfile::tempdir().unwrap();
+    let file = dir.path().join("saved");
+    let confirmed = format!("{} --yes", file.display());
+    typed(node, &command.replace("FILE", &confirmed));
+    assert!(file.exists());
+}
+
+/// All that a command prints, once that contains this text.
+pub fn printed_with(node: &Node, command: &str, text: &str) -> String {
+    let mut printed = String::new();
+    let what = format!("`{command}` on {} prints {text:?}", node.name);
+    super::eventually(super::READY_TIME, &what, || {
+        printed = try_typed(node, command).1;
+        printed.contains(text)
+    });
+    printed
+}
+
 /// The summary of `quorate status`, once it contains this text.
 pub fn status_with(node: &Node, text: &str) -> String {
-    let mut status = String::new();
-    super::eventually(
-        super::READY_TIME,
-        &format!("the status of {} has {text:?}", node.name),
-        || {
-            status = try_typed(node, "quorate status -o table").1;
-            status.contains(text)
-        },
-    );
+    let status = printed_with(node, "quorate status -o table", text);
     status.split("\n\n").next().unwrap_or_default().to_owned()
 }

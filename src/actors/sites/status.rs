@@ -177,7 +177,7 @@ fn problems(link: &SiteLink, survey: &SiteSurvey, linking: &Linking) -> Vec<Stri
             ))
         }));
         if link.board().link(site, |it| it.has_other_rules) {
-            problems.push(format!("site {site} has other expiry rules for shared keys, and each applies its own; compare `quorate expiry` in both"));
+            problems.push(format!("site {site} has other expiry rules for shared keys, and each applies its own; compare `quorate expiry list` in both"));
         }
         if lead.unsigned_abs() > MOST_LEAD_MS {
             problems.push(format!("the time of site {site} differs by {lead} ms, so values expire at other moments there; check NTP"));
@@ -189,7 +189,7 @@ fn problems(link: &SiteLink, survey: &SiteSurvey, linking: &Linking) -> Vec<Stri
         .iter()
         .filter(|(_, home)| !linking.list.sites.contains(home));
     problems.extend(lost.map(|(prefix, home)| {
-        format!("the home of {prefix:?} was site {home}; choose another with `quorate site home`")
+        format!("the home of {prefix:?} was site {home}; choose another with `quorate site home PREFIX NAME`")
     }));
     problems
 }

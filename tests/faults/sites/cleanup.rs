@@ -7,6 +7,7 @@ use serde_json::json;
 
 use super::refusals::echoed_revision;
 use super::{cut, heal, put, redis, values};
+use crate::support::advice::{obey_rejoin, printed_with};
 use crate::support::sites::{LINK_TIME, TestSite, two_sites};
 use crate::support::tools::this_build;
 use crate::support::{Client, copy_tree, eventually};
@@ -82,10 +83,12 @@ fn p17_nothing_is_cleaned_up_while_a_site_is_away_and_a_renewed_session_stays() 
     assert!(values(&eu, "key1").is_empty() && values(&us, "key1").is_empty());
 }
 
-/// Has `us` rejoin, and checks that it has only what `eu` has.
+/// Has `us` rejoin as both sites advise, and checks that it has only what `eu` has.
 fn rejoin(eu: &TestSite, us: &TestSite, gone: &str) {
     assert_eq!(values(us, gone), ["deleted"]);
-    us.change("rejoin", &json!({}));
+    let [here, there] = [us, eu]
+        .map(|site| printed_with(site.node(), "quorate site status -o table", "rejoin --save"));
+    obey_rejoin(us.node(), &[&here, &there]);
     eventually(LINK_TIME, "the site has copied again", || {
         us.status()["stage"] == "linked" && us.link_to(eu)["state"] == "linked"
     });

@@ -133,7 +133,7 @@ impl DevCluster {
         match &self.network {
             DevNetwork::Direct => {
                 return Err(Error::Usage(
-                    "this cluster's network cannot be cut; restart it with `quorate dev --relay`",
+                    "this cluster's network cannot be cut; restart it with `quorate dev --relay`, without --secure",
                 ));
             }
             DevNetwork::Sites(relay) => return sites::cut(relay, &self.nodes, side),

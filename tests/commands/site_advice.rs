@@ -1,0 +1,147 @@
+//! The commands that the refusals and the status of sites advise, typed as they are printed.
+
+use serde_json::json;
+
+use crate::support::advice::{advised, obey, obey_rejoin, printed_with, refusal, try_typed, typed};
+use crate::support::sites::{LINK_TIME, TestSite, two_sites};
+use crate::support::{Client, Node, eventually};
+
+const STATUS: &str = "quorate site status";
+const ADD: &str = "quorate site add";
+const JOIN: &str = "quorate site join";
+
+/// The status of a site, from this text on.
+fn problem(site: &TestSite, text: &str) -> String {
+    let status = printed_with(site.node(), "quorate site status -o table", text);
+    status[status.find(text).unwrap()..].to_owned()
+}
+
+/// Runs the `site status` that a text advises.
+fn advised_status(node: &Node, text: &str) -> String {
+    typed(node, &format!("{} -o table", advised(text, STATUS)[0]))
+}
+
+/// Checks that a new value gets from one site to the other.
+fn assert_linked(from: &TestSite, to: &TestSite, value: &str) {
+    let url = |site: &TestSite| site.node().url("key");
+    from.wait_stage("linked");
+    to.wait_stage("linked");
+    let written = Client::new().put(&url(from), &json!(value), "latest");
+    assert_eq!(written.status, 200, "{written:?}");
+    eventually(LINK_TIME, value, || {
+        Client::new().get(&url(to)).values() == [value]
+    });
+}
+
+#[test]
+#[ignore = "make test"]
+fn a_wrong_address_and_a_name_in_use_are_corrected_as_advised() {
+    let [eu, mut us, other] = ["eu", "us", "us"].map(|name| TestSite::start(name, 1, &[]));
+    let [at_eu, at_us, at_other] = [&eu, &us, &other].map(|site| site.addresses[0].clone());
+    eu.create(&["key", "lock"]);
+    let joining = [("NAME", "us"), ("HOST:PORT", &*at_eu)];
+    let join = format!("{JOIN} us {at_eu}");
+
+    let unlisted = printed_with(us.node(), &join, "is not among the sites");
+    obey(eu.node(), &unlisted, ADD, &[("ADDRESS", &at_other)]);
+    let no_site = refusal(other.node(), "quorate site home key eu");
+    let creating = [("NAME", "ap"), ("PREFIX", "key")];
+    obey(other.node(), &no_site, "quorate site create", &creating);
+    let misdirected = problem(&eu, "its address belongs to site ap");
+    let correct = [("NAME", "us"), ("HOST:PORT", &*at_us)];
+    obey(eu.node(), &misdirected, ADD, &correct);
+    let absent = problem(&eu, "it has not joined yet");
+    let joined = obey(us.node(), &absent, JOIN, &joining);
+    assert!(advised_status(us.node(), &joined).contains("site us"));
+    assert_linked(&eu, &us, "first");
+    for mistyped in ["forget su --yes", "home lock su", "wait su"] {
+        let (_, unknown) = try_typed(eu.node(), &format!("quorate site {mistyped} -o table"));
+        assert!(advised_status(eu.node(), &unknown).contains("\nus "));
+    }
+
+    let home = "quorate site home lock us -o table";
+    typed(eu.node(), home);
+    let differing = problem(&us, "another list of sites or homes");
+    let has_home = |site: &TestSite| {
+        advised_status(site.node(), &differing).contains("the home of \"lock\" is us")
+    };
+    assert_eq!([&eu, &us].map(has_home), [true, false]);
+    let repeated = typed(us.node(), home);
+    assert!(advised_status(us.node(), &repeated).contains("the home of \"lock\" is us"));
+    assert_linked(&eu, &us, "second");
+
+    let taken = printed_with(other.node(), &join, "another cluster is site us");
+    us.cluster.kill_all();
+    let forget = advised(&taken, "quorate site forget")[0];
+    typed(eu.node(), &format!("{forget} --yes"));
+    let homeless = problem(&eu, "the home of \"lock\" was site us");
+    let home = [("PREFIX", "lock"), ("NAME", "eu")];
+    obey(eu.node(), &homeless, "quorate site home", &home);
+    obey(eu.node(), &taken, ADD, &[("HOST:PORT", &at_other)]);
+    typed(other.node(), &format!("{join} --wait"));
+    assert_linked(&eu, &other, "third");
+    problem(&eu, "All well");
+    typed(eu.node(), "quorate create lock 1");
+}
+
+#[test]
+#[ignore = "make test-full"]
+fn a_forgotten_or_closed_site_and_a_field_that_both_have_set_are_mended_as_advised() {
+    let [eu, us] = two_sites(1, &[], &["key"]);
+    a_field_gets_the_chosen_value(&eu, &us);
+    typed(us.node(), "quorate expiry set key-session/ --default 1h");
+    let differing = problem(&eu, "other expiry rules");
+    let rules = [&eu, &us].map(|site| obey(site.node(), &differing, "quorate expiry", &[]));
+    assert_eq!(rules.map(|it| it.contains("key-session/")), [false, true]);
+
+    eu.change("forget", &json!({"name": "us"}));
+    let unlisted = problem(&us, "it does not list this site");
+    let adding = [("NAME", "us"), ("HOST:PORT", &*us.addresses[0])];
+    obey(eu.node(), &unlisted, ADD, &adding);
+    let here = problem(&us, "it has forgotten this site");
+    let there = problem(&eu, "it was forgotten");
+    obey_rejoin(us.node(), &[&unlisted, &here, &there]);
+    assert_linked(&eu, &us, "after a forget");
+
+    for (site, other) in [(&eu, &us), (&us, &eu)] {
+        site.change("forget", &json!({"name": other.name}));
+    }
+    eu.add(&us);
+    us.add(&eu);
+    obey_rejoin(us.node(), &[&problem(&us, "have forgotten each other")]);
+    assert_linked(&eu, &us, "after two");
+
+    // An interrupted rejoin leaves the site closed.
+    us.change("close", &json!({}));
+    let here = problem(&us, "takes no writes of shared keys");
+    obey_rejoin(us.node(), &[&here]);
+    assert_linked(&us, &eu, "after a close");
+
+    eu.change("forget", &json!({"name": "us"}));
+    eu.add(&us);
+    let join = format!("{JOIN} us {}", eu.addresses[0]);
+    let refusals = [
+        printed_with(us.node(), &join, "is site us already"),
+        printed_with(eu.node(), "quorate site rejoin --yes", "has forgotten us"),
+    ];
+    let [here, there] = (refusals.each_ref()).map(|text| advised(text, "quorate site rejoin")[0]);
+    assert_eq!(here, there);
+    typed(us.node(), &format!("{here} --yes"));
+    assert_linked(&eu, &us, "after a refused join");
+}
+
+fn a_field_gets_the_chosen_value(eu: &TestSite, us: &TestSite) {
+    eu.cut();
+    us.cut();
+    typed(eu.node(), "quorate field set key-map name Ada");
+    typed(us.node(), "quorate field set key-map name Bob");
+    eu.heal();
+    us.heal();
+    us.wait_for(eu);
+    let conflict = typed(eu.node(), "quorate get key-map");
+    let chosen = [("KEY", "key-map"), ("NAME", "name"), ("VALUE", "Ada")];
+    obey(eu.node(), &conflict, "quorate field set", &chosen);
+    let map = Client::new().get(&eu.node().url("key-map")).json();
+    assert_eq!(map["value"], json!([{"name": "Ada"}]));
+    assert_eq!(map.get("conflicts"), None);
+}

@@ -1,0 +1,61 @@
+//! The commands that the console advises, typed as it shows them.
+
+use serde_json::json;
+
+use super::editing::page_of;
+use super::explorer::choose_file;
+use crate::support::advice::{advised, obey, typed};
+use crate::support::browser::Browser;
+use crate::support::{Client, Cluster};
+
+/// The text of the page, once it contains this one.
+fn page_with(browser: &Browser, text: &str) -> String {
+    browser.wait(&format!("document.body.innerText.includes('{text}')"));
+    browser.text("body")
+}
+
+#[test]
+#[ignore = "make test"]
+fn a_file_that_is_too_large_for_the_page_is_imported_as_advised() {
+    let cluster = Cluster::start(1);
+    let (node, browser) = (&cluster.nodes[0], page_of(&cluster));
+    let path = cluster.dir.path().join("lines");
+    let file = path.to_str().unwrap();
+    let values = |key: &str| Client::new().get(&node.url(key)).values();
+    browser.click("#browse");
+
+    let siblings = ["a", "b"].map(|letter| letter.repeat(800_000));
+    let line = json!({"key": "long", "value": siblings}).to_string();
+    std::fs::write(file, &line).unwrap();
+    choose_file(&browser, &line);
+    let page = page_with(&browser, "too long for one request");
+    let import = advised(&page, "quorate import")[0];
+    typed(node, &format!("{import} {file} --timeout 60"));
+    assert_eq!(values("long").len(), 2);
+
+    // The page only looks at the size of such a file.
+    browser.eval("Object.defineProperty(File.prototype, 'size', { value: 2 ** 30 }) && true");
+    let line = json!({"key": "large", "value": [1]}).to_string();
+    std::fs::write(file, &line).unwrap();
+    choose_file(&browser, &line);
+    let page = page_with(&browser, "the file exceeds");
+    obey(node, &page, "quorate import FILE", &[("FILE", file)]);
+    assert_eq!(values("large"), [1]);
+}
+
+#[test]
+#[ignore = "make test-full, busy"]
+fn the_command_that_a_blocked_plan_advises_shows_the_way_out() {
+    let mut cluster = Cluster::start(5);
+    cluster.nodes[2].kill();
+    cluster.nodes[3].kill();
+    for old in ["n3", "n4"] {
+        let new = cluster.add_staged();
+        let replace = format!("quorate cluster replace {old} {new}");
+        typed(&cluster.nodes[0], &replace);
+    }
+    let page = page_with(&page_of(&cluster), "For the way out");
+    let plan = advised(&page, "quorate cluster plan")[0];
+    let plan = typed(&cluster.nodes[0], &format!("{plan} -o table"));
+    assert_eq!(advised(&plan, "quorate cluster forget").len(), 2, "{plan}");
+}
