@@ -6,7 +6,7 @@ use serde_json::json;
 
 use super::disk_full::{Disk, noise};
 use super::disk_short::start_on;
-use crate::support::redis::{RedisConnection, encode};
+use crate::support::redis::{Frame, RedisConnection, encode};
 use crate::support::{Client, Cluster, Node, eventually};
 
 /// Longer than any value that it replaces.
@@ -142,7 +142,7 @@ fn p13_a_full_disk_takes_a_shorter_life_of_any_type_and_still_deletes() {
     let replies = shorter
         .iter()
         .map(|seconds| full.client.ask(&["EXPIRE", "blob", seconds]));
-    assert!(replies.filter(|reply| reply.is_error()).count() > 50);
+    assert!(replies.filter(Frame::is_error).count() > 50);
     full.expect(&[("DEL blob", ":1")]);
 }
 

@@ -158,6 +158,7 @@ impl Opened {
         let unwritten = self.database.write_buffer_size();
         // A fast load leaves more in level 0 and the level below it than their targets. One merge takes
         // all of both, while another worker merges a deeper level or the hints.
+        #[expect(clippy::redundant_closure_for_method_calls, reason = "a private type")]
         let mut levels = version.iter_levels().map(|level| level.size());
         let level_0 = levels.next().unwrap_or(0);
         let mut middle = levels.take(version.level_count() - 2);
