@@ -109,6 +109,15 @@ all_are_healthy() {
 	for node in $nodes; do ssh "$node" quorate health || return; done
 }
 
+# advised START: the first command with this start in the comments of the installed configuration.
+advised() {
+	ssh 10.0.0.1 cat /etc/quorate/quorate.toml | grep -om1 "$1[^#\`]*" | sed 's/ *$//'
+}
+
+unit_property() {
+	ssh 10.0.0.1 systemctl show --value --property "$1" quorate
+}
+
 mount -t tmpfs tmpfs /run
 ip -batch - <<<$'link set lo up\nlink add lan up type bridge\naddress add 10.0.0.9/24 dev lan'
 mkdir "$work/operator" && cd "$work/operator"
@@ -124,6 +133,14 @@ check "quorate health finds the node of each machine" eventually all_are_healthy
 check "the doctor has no complaint" ssh 10.0.0.1 quorate doctor --config /etc/quorate/quorate.toml
 ssh 10.0.0.1 journalctl -u quorate >>"$said"
 ! grep chmod "$said" || fail "the doctor or the log advises another mode"
+ssh 10.0.0.1 "printf '[Service]\\nTimeoutStopSec=120\\n' >/root/override"
+check "the advised editor opens" ssh 10.0.0.1 "SYSTEMD_EDITOR='cp /root/override' script -qec '$(advised 'systemctl edit')' /dev/null" </dev/null
+check "it changes the unit" prints 2min unit_property TimeoutStopUSec
+before=$(unit_property MainPID)
+check "the advised doctor and restart succeed" ssh 10.0.0.1 "$(advised 'quorate doctor') && $(advised 'systemctl restart')"
+check "the node is a new process" test "$before" != "$(unit_property MainPID)"
+check "it is healthy again" eventually all_are_healthy
+check "the advised journal has its log" grep -F 'quorate[' <(ssh 10.0.0.1 "$(advised journalctl)")
 check "a client needs its token" prints 'NOAUTH Authentication required.' redis-cli --tls --cacert ca.pem -h 10.0.0.1 get visits
 
 redis-server --bind 10.0.0.9 --protected-mode no --save '' >redis.log &
