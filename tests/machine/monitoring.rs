@@ -21,7 +21,7 @@ const PATIENCE: Duration = Duration::from_secs(30);
 const JOB: &str = "stores";
 /// Metrics that are not always exposed, for example only while hints are held or reaping is
 /// blocked.
-const SOMETIMES: [&str; 11] = [
+const SOMETIMES: [&str; 12] = [
     "quorate_certificate_expiry_timestamp_seconds",
     "quorate_certificate_expiring",
     "quorate_hints_pending",
@@ -30,6 +30,7 @@ const SOMETIMES: [&str; 11] = [
     "quorate_reaping_blocked_partitions",
     "quorate_site_up",
     "quorate_site_lag_seconds",
+    "quorate_site_lag_known",
     "quorate_site_backlog_keys",
     "quorate_site_sent_bytes_total",
     "process_max_fds",
