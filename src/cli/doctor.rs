@@ -39,6 +39,9 @@ use crate::terminal::{OutputArgs, Streams, cell, list};
 const TIMEOUT: Duration = Duration::from_secs(2);
 /// A lower limit of open files allows too few connections.
 const FEW_FILES: usize = 4096;
+
+/// With this limit of open files, a node has so many client connections that its log does not warn.
+const ENOUGH_FILES: usize = 10_000;
 /// The number of disk writes that are timed.
 const SYNCS: u32 = 8;
 /// A longer sync time is reported as slow.
@@ -219,7 +222,7 @@ fn ports(config: &Config) -> Vec<Finding> {
 fn files(limit: usize) -> Finding {
     if limit < FEW_FILES {
         return Err(format!(
-            "the open file limit is {limit}, which includes connections: raise it to {FEW_FILES} \
+            "the open file limit is {limit}, which includes connections: raise it to {ENOUGH_FILES} \
              or more (LimitNOFILE, or ulimit -n)"
         ));
     }

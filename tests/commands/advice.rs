@@ -57,6 +57,55 @@ fn the_commands_that_hints_about_keys_and_files_advise_do_what_they_promise() {
         obey(node, &refused, advice, &[("FILE", &file)]);
         assert_eq!(values(key), [json!(1)], "{advice}");
     }
+
+    let lines = (0..=1000).map(|n| json!({"key": format!("many{n}"), "value": [1]}).to_string());
+    let lines = lines.collect::<Vec<_>>().join("\n");
+    std::fs::write(&file, &lines).unwrap();
+    let request = ureq::post(node.url("?import=merge")).config();
+    let request = request.http_status_as_error(false).build();
+    let answer = request.content_type("application/x-ndjson").send(&lines);
+    let refused = answer.unwrap().body_mut().read_to_string().unwrap();
+    let import = advised(&refused, "quorate import")[0];
+    typed(node, &format!("{import} {file} --timeout 60"));
+    assert_eq!(values("many1000"), [json!(1)]);
+}
+
+#[test]
+#[ignore = "make test"]
+fn the_advised_commands_write_token_files_that_a_node_accepts() {
+    let mut cluster = Cluster::prepare(1, &["--replicas", "1"]);
+    let dir = cluster.dir.path().display().to_string();
+    let node = &mut cluster.nodes[0];
+    let files =
+        format!("--admin-token-file {dir}/admin-tokens --client-tokens-file {dir}/client-tokens");
+    node.extra.extend(files.split(' ').map(str::to_owned));
+    let configuration = include_str!("../../packaging/debian/quorate.toml");
+    for command in advised(configuration, "quorate token new") {
+        let name = command.split(' ').nth(3).unwrap();
+        let command = command.replace("/etc/quorate", &dir);
+        typed(node, &format!("{command} > {dir}/{name}"));
+    }
+    typed(
+        node,
+        &format!("echo 'cron secret read' >> {dir}/client-tokens"),
+    );
+    let malformed = refused_start(node, "the name must be followed by");
+    let (new, _) = advised(&malformed, "quorate token new")[0]
+        .split_once(" writes")
+        .unwrap();
+    let file = format!("{dir}/client-tokens");
+    typed(
+        node,
+        &format!("sed -i '$d' {file} && {new} cron --read '*' --file {file} > {dir}/cron"),
+    );
+    node.spawn();
+    node.wait_ready(SOON);
+    typed(
+        node,
+        &format!("quorate put cart/1 7 --token-file {dir}/shop"),
+    );
+    assert!(typed(node, &format!("quorate get cart/1 --token-file {dir}/cron")).starts_with('7'));
+    typed(node, &format!("quorate status --token-file {dir}/operator"));
 }
 
 /// Starts a node that must refuse to run for this reason. Returns its log from the reason on.

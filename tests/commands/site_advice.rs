@@ -2,23 +2,21 @@
 
 use serde_json::json;
 
-use crate::support::advice::{advised, obey, obey_rejoin, printed_with, refusal, try_typed, typed};
+use crate::support::advice::{
+    advised, obey, obey_rejoin, printed_with, refusal, shown_by, try_typed, typed,
+};
 use crate::support::sites::{LINK_TIME, TestSite, two_sites};
 use crate::support::{Client, Node, eventually};
 
 const STATUS: &str = "quorate site status";
 const ADD: &str = "quorate site add";
 const JOIN: &str = "quorate site join";
+const REJOIN: &str = "quorate site rejoin";
 
 /// The status of a site, from this text on.
 fn problem(site: &TestSite, text: &str) -> String {
     let status = printed_with(site.node(), "quorate site status -o table", text);
     status[status.find(text).unwrap()..].to_owned()
-}
-
-/// Runs the `site status` that a text advises.
-fn advised_status(node: &Node, text: &str) -> String {
-    typed(node, &format!("{} -o table", advised(text, STATUS)[0]))
 }
 
 /// Checks that a new value gets from one site to the other.
@@ -52,22 +50,22 @@ fn a_wrong_address_and_a_name_in_use_are_corrected_as_advised() {
     obey(eu.node(), &misdirected, ADD, &correct);
     let absent = problem(&eu, "it has not joined yet");
     let joined = obey(us.node(), &absent, JOIN, &joining);
-    assert!(advised_status(us.node(), &joined).contains("site us"));
+    assert!(shown_by(us.node(), &joined, STATUS).contains("site us"));
     assert_linked(&eu, &us, "first");
     for mistyped in ["forget su --yes", "home lock su", "wait su"] {
         let (_, unknown) = try_typed(eu.node(), &format!("quorate site {mistyped} -o table"));
-        assert!(advised_status(eu.node(), &unknown).contains("\nus "));
+        assert!(shown_by(eu.node(), &unknown, STATUS).contains("\nus "));
     }
 
     let home = "quorate site home lock us -o table";
     typed(eu.node(), home);
     let differing = problem(&us, "another list of sites or homes");
     let has_home = |site: &TestSite| {
-        advised_status(site.node(), &differing).contains("the home of \"lock\" is us")
+        shown_by(site.node(), &differing, STATUS).contains("the home of \"lock\" is us")
     };
     assert_eq!([&eu, &us].map(has_home), [true, false]);
     let repeated = typed(us.node(), home);
-    assert!(advised_status(us.node(), &repeated).contains("the home of \"lock\" is us"));
+    assert!(shown_by(us.node(), &repeated, STATUS).contains("the home of \"lock\" is us"));
     assert_linked(&eu, &us, "second");
 
     let taken = printed_with(other.node(), &join, "another cluster is site us");
@@ -116,15 +114,31 @@ fn a_forgotten_or_closed_site_and_a_field_that_both_have_set_are_mended_as_advis
     let here = problem(&us, "takes no writes of shared keys");
     obey_rejoin(us.node(), &[&here]);
     assert_linked(&us, &eu, "after a close");
+    us.change("close", &json!({}));
+    let refused = printed_with(us.node(), "quorate put key 1", "takes no writes");
+    typed(
+        us.node(),
+        &format!("{} --yes", advised(&refused, REJOIN)[0]),
+    );
+    assert_linked(&us, &eu, "after a refused write");
+
+    for (site, other) in [(&eu, &us), (&us, &eu)] {
+        site.change("forget", &json!({"name": other.name}));
+    }
+    eu.add(&us);
+    let join = format!("{JOIN} us {}", eu.addresses[0]);
+    let filled = printed_with(us.node(), &join, "has keys under the shared prefixes");
+    let confirmed = format!("{} --yes", eu.addresses[0]);
+    obey(us.node(), &filled, REJOIN, &[("HOST:PORT", &confirmed)]);
+    assert_linked(&eu, &us, "as a former site");
 
     eu.change("forget", &json!({"name": "us"}));
     eu.add(&us);
-    let join = format!("{JOIN} us {}", eu.addresses[0]);
     let refusals = [
         printed_with(us.node(), &join, "is site us already"),
         printed_with(eu.node(), "quorate site rejoin --yes", "has forgotten us"),
     ];
-    let [here, there] = (refusals.each_ref()).map(|text| advised(text, "quorate site rejoin")[0]);
+    let [here, there] = (refusals.each_ref()).map(|text| advised(text, REJOIN)[0]);
     assert_eq!(here, there);
     typed(us.node(), &format!("{here} --yes"));
     assert_linked(&eu, &us, "after a refused join");
@@ -144,4 +158,54 @@ fn a_field_gets_the_chosen_value(eu: &TestSite, us: &TestSite) {
     let map = Client::new().get(&eu.node().url("key-map")).json();
     assert_eq!(map["value"], json!([{"name": "Ada"}]));
     assert_eq!(map.get("conflicts"), None);
+}
+
+#[test]
+#[ignore = "make test"]
+fn the_reports_that_a_copying_site_points_to_name_its_state_and_its_silent_member() {
+    let mut eu = TestSite::start("eu", 3, &[]);
+    let [us, ap] = ["us", "ap"].map(|name| TestSite::start(name, 1, &[]));
+    eu.create(&["key"]);
+    eu.add(&us);
+    us.cut();
+    let join = format!("{JOIN} us {} -o table", eu.addresses[0]);
+    let joined = printed_with(us.node(), &join, "until the copy is complete");
+    let file = us.cluster.dir.path().join("saved");
+    let save = format!("{REJOIN} --yes --save {}", file.display());
+    for text in [joined, refusal(us.node(), &save)] {
+        assert!(shown_by(us.node(), &text, STATUS).contains("copying"));
+    }
+    let incomplete = us.try_change("close", &json!({})).body;
+    let rejoin = advised(&incomplete, REJOIN)[0];
+    typed(us.node(), &format!("{rejoin} --yes"));
+    us.heal();
+    assert_linked(&eu, &us, "copied");
+
+    us.change("close", &json!({}));
+    let join = format!("{JOIN} ap {}", us.addresses[0]);
+    let refused = printed_with(ap.node(), &join, "suspended, closed or copying");
+    assert!(shown_by(us.node(), &refused, STATUS).contains("takes no writes"));
+
+    eu.cluster.nodes[2].kill();
+    let silent = problem(&eu, "no answer from n3");
+    eventually(LINK_TIME, "the status names n3", || {
+        shown_by(eu.node(), &silent, "quorate status").contains("n3 does not answer")
+    });
+}
+
+#[test]
+#[ignore = "make test-full"]
+fn a_site_that_is_a_minute_behind_points_to_the_status_of_the_other() {
+    let [eu, us] = two_sites(1, &[], &["key"]);
+    us.slow_down(2000);
+    let value = json!("v".repeat(1000));
+    for key in 0..300 {
+        Client::new().put(&eu.node().url(&format!("key{key}")), &value, "latest");
+    }
+    let mut status = String::new();
+    eventually(2 * LINK_TIME, "the lag is named", || {
+        status = typed(eu.node(), "quorate site status -o table");
+        status.contains("check the link's bandwidth")
+    });
+    assert!(shown_by(us.node(), &status, "quorate status").contains("1 of 1 nodes ready"));
 }

@@ -16,7 +16,7 @@ fn page_with(browser: &Browser, text: &str) -> String {
 
 #[test]
 #[ignore = "make test"]
-fn a_file_that_is_too_large_for_the_page_is_imported_as_advised() {
+fn a_file_that_is_too_large_for_the_page_is_imported_and_exported_as_advised() {
     let cluster = Cluster::start(1);
     let (node, browser) = (&cluster.nodes[0], page_of(&cluster));
     let path = cluster.dir.path().join("lines");
@@ -41,6 +41,17 @@ fn a_file_that_is_too_large_for_the_page_is_imported_as_advised() {
     let page = page_with(&browser, "the file exceeds");
     obey(node, &page, "quorate import FILE", &[("FILE", file)]);
     assert_eq!(values("large"), [1]);
+
+    // The export only adds up the lengths of its pages.
+    browser.eval(
+        "(text => Response.prototype.text = function () { \
+           return this.url.includes('values=true') ? { length: 2 ** 30 } : text.call(this) \
+         })(Response.prototype.text) && true",
+    );
+    browser.click("#export");
+    let page = page_with(&browser, "the export exceeds");
+    let exported = obey(node, &page, "quorate export", &[]);
+    assert!(exported.contains(r#"{"key":"large""#));
 }
 
 #[test]

@@ -8,6 +8,7 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use crate::support::advice::shown_by;
 use crate::support::{Client, Cluster, copy_tree, eventually, membership};
 use serde_json::{Value, json};
 
@@ -223,6 +224,10 @@ fn come_back_as_told(cluster: &mut Cluster, whole: &Path) {
     spoil(&file(&cluster.nodes[0].data, ".jnl"), Damage::Flip(999));
     cluster.nodes[0].spawn();
     assert_eq!(cluster.nodes[0].wait_exit(EXIT_TIME).code(), Some(1));
+    let refusal = cluster.nodes[0].log_text();
+    eventually(MEND_TIME, "the other members are ready", || {
+        shown_by(&cluster.nodes[1], &refusal, "quorate status").contains("2 of 3 nodes ready")
+    });
     std::fs::remove_dir_all(&cluster.nodes[0].data).unwrap();
     cluster.nodes[0].spawn();
     cluster.wait_ready();

@@ -10,6 +10,7 @@ use std::thread;
 
 use serde_json::{Value, json};
 
+use crate::support::advice::shown_by;
 use crate::support::keys::{are_there, store};
 use crate::support::sites::{LINK_TIME, TestSite, two_sites};
 use crate::support::{Client, eventually};
@@ -125,6 +126,8 @@ fn p17_sites_copy_serve_alone_and_become_equal_while_members_change() {
         (504, &json!("unknown"))
     );
     assert!(late.body.contains("too few other sites"), "{late:?}");
+    let status = shown_by(eu.node(), &late.body, "quorate site status");
+    assert!(status.starts_with("Not all well"), "{status}");
     // The outbox of a node dies with it.
     (5..50).for_each(|n| put(&eu, &format!("key{n}"), "unsent"));
     (50..80).for_each(|n| put(&us, &format!("key{n}"), "unsent"));

@@ -7,6 +7,7 @@ use std::time::Duration;
 use quorate::clock::{Stamp, stamp};
 use serde_json::json;
 
+use crate::support::advice::shown_by;
 use crate::support::{Client, Cluster, Node, eventually};
 
 const TIME: Duration = Duration::from_secs(30);
@@ -123,6 +124,10 @@ fn p12_two_nodes_whose_clocks_disagree_refuse_only_what_involves_an_expiry() {
         let said = (refused.status, &body["reason"], &body["outcome"]);
         assert_eq!(said, (503, &json!("time_unknown"), &json!("not_applied")));
     }
+    let refused = client.get(&url).body;
+    eventually(TIME, "the advised status shows the clocks", || {
+        shown_by(wrong, &refused, "quorate status").contains("the clock of n2 is")
+    });
     assert_eq!(put(wrong, "permanent").status, 200);
     eventually(TIME, "the other node serves the value", || {
         client.get(&right.url("session")).status == 200

@@ -147,6 +147,10 @@ fn a_file_that_the_node_could_not_read_is_reported_and_used_after_chown() {
 
 /// The findings of `doctor`, run by root, for the arguments of a node.
 fn doctor(node: &Node) -> String {
+    findings_of(node, "quorate doctor")
+}
+
+fn findings_of(node: &Node, doctor: &str) -> String {
     let listeners = format!(
         "--client {} --admin {} --peer {}",
         node.client, node.admin, node.peer
@@ -156,11 +160,7 @@ fn doctor(node: &Node) -> String {
         node.data.display(),
         node.extra.join(" ")
     );
-    try_typed(
-        node,
-        &format!("quorate doctor -o table {listeners} {files}"),
-    )
-    .1
+    try_typed(node, &format!("{doctor} -o table {listeners} {files}")).1
 }
 
 #[test]
@@ -218,6 +218,16 @@ fn a_node_with_its_own_user_still_starts_after_the_advised_chmod() {
     let secret = dir.join("secret").display().to_string();
     obey(node, &doctor(node), "chown", &[("FILE", &secret)]);
     assert!(doctor(node).contains("can read the node's files"));
+
+    // In some containers, root cannot become another user.
+    let program = node.program.display();
+    let limited = format!("setpriv --bounding-set -setuid,-setgid {program} doctor");
+    assert!(findings_of(node, &limited).contains("run quorate doctor as that user"));
+    let findings = findings_of(node, &format!("{} {program} doctor", node.before.join(" ")));
+    assert!(
+        findings.contains("a disk sync takes") && !findings.contains("cannot act"),
+        "{findings}"
+    );
 }
 
 #[test]

@@ -78,7 +78,7 @@ fn the_advised_limit_of_open_files_ends_the_warnings() {
     };
     let log = log_after("ulimit -n 256");
     assert!(log.contains(WARNING), "{log}");
-    let log = log_after(&format!("{} 14000", advised(&log, "ulimit")[0]));
+    let log = log_after(&format!("{} {limit}", advised(&log, "ulimit")[0]));
     assert!(!log.contains(WARNING), "{log}");
 }
 

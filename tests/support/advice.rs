@@ -60,6 +60,12 @@ pub fn obey(node: &Node, text: &str, start: &str, values: &[(&str, &str)]) -> St
     typed(node, &command)
 }
 
+/// The table of the report that a text points to.
+pub fn shown_by(node: &Node, text: &str, report: &str) -> String {
+    assert!(text.contains(report), "no {report:?} in {text}");
+    typed(node, &format!("{report} -o table"))
+}
+
 /// Runs the `site rejoin --save` that each of these texts advises, and confirms it.
 pub fn obey_rejoin(node: &Node, texts: &[&str]) {
     let start = "quorate site rejoin --save";

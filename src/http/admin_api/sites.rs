@@ -96,7 +96,7 @@ async fn join(api: Api, Json(wanted): Json<SiteAtRequest>) -> Answer {
     let is_linked = own.is_some_and(|it| it.others().count() > 0);
     if !is_linked && api.node.sites.holds_any(&invitation.list.shared).await? {
         return Err(refused(format!(
-            "this cluster has keys under the shared prefixes {:?}; export and delete them, and import them after the join. A former site runs `quorate site rejoin` instead",
+            "this cluster has keys under the shared prefixes {:?}; export and delete them, and import them after the join. A former site runs `quorate site rejoin HOST:PORT` instead",
             invitation.list.shared.all()
         )));
     }

@@ -12,11 +12,12 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
+use crate::support::advice::{printed_with, shown_by};
 use crate::support::http::escaped;
 use crate::support::keys::{Told, are_there};
 use crate::support::redis::RedisConnection;
 use crate::support::tools::quorate;
-use crate::support::{Client, Cluster, eventually, free_address};
+use crate::support::{Client, Cluster, Node, eventually, free_address};
 
 /// The number of keys in an archive.
 const KEYS: usize = 120;
@@ -136,6 +137,21 @@ fn a_killed_cluster_of_release_0_4_0_goes_on_with_all_that_it_held() {
 #[ignore = "make test"]
 fn a_killed_cluster_of_release_0_5_0_goes_on_with_all_that_it_held() {
     killed_cluster_goes_on("0.5.0");
+}
+
+#[test]
+#[ignore = "make test"]
+fn the_status_names_the_older_member_that_prevents_a_site() {
+    let (mut cluster, _) = unpacked("cluster-0.3.0");
+    cluster.nodes[..2].iter_mut().for_each(Node::spawn);
+    let node = &cluster.nodes[0];
+    let create = "quorate site create eu --share key";
+    let refused = printed_with(node, create, "must run this release");
+    eventually(Duration::from_mins(1), "n3 is named", || {
+        let status = shown_by(node, &refused, "quorate status");
+        let mut lines = status.lines();
+        lines.any(|line| line.contains("the feature level is") && line.contains("n3"))
+    });
 }
 
 fn killed_cluster_goes_on(release: &str) {

@@ -3,6 +3,7 @@
 use std::path::Path;
 use std::process::Command;
 
+use quorate::dynamo::sites::LinkRefusal;
 use serde_json::json;
 
 use super::refusals::echoed_revision;
@@ -88,7 +89,9 @@ fn rejoin(eu: &TestSite, us: &TestSite, gone: &str) {
     assert_eq!(values(us, gone), ["deleted"]);
     let [here, there] = [us, eu]
         .map(|site| printed_with(site.node(), "quorate site status -o table", "rejoin --save"));
-    obey_rejoin(us.node(), &[&here, &there]);
+    // The site shows this refusal only until it has suspended itself.
+    let outdated = LinkRefusal::Outdated.to_string();
+    obey_rejoin(us.node(), &[&here, &there, &outdated]);
     eventually(LINK_TIME, "the site has copied again", || {
         us.status()["stage"] == "linked" && us.link_to(eu)["state"] == "linked"
     });
