@@ -310,20 +310,6 @@ fn a_struct_has_its_size_and_returns_what_was_packed() {
 #[test]
 fn packing_keeps_to_the_limits_of_a_script() {
     use ScriptLimit::{Memory, Time};
-    // These come first. A script that its time ends leaves a varying amount of garbage in the interpreter.
-    let failing = [
-        r"cmsgpack.unpack(('\145'):rep(9999) .. '1')",
-        r"cmsgpack.unpack(('\1'):rep(9999))",
-        r"for n = 7970, 8001 do cmsgpack.unpack(('\160'):rep(n)) end",
-        "struct.unpack(('i0'):rep(9999), '')",
-        "struct.unpack(('c'):rep(9999), ('a'):rep(9999))",
-        "struct.unpack('!d', '', -1)",
-        "struct.pack('c2147483647', '')",
-    ];
-    for source in failing {
-        let reply = run(&call(source, &[])).unwrap();
-        assert!(reply.starts_with("-ERR"), "{source}: {reply}");
-    }
     let rows = [
         ("local t = {s} t[2] = t t[3] = t cmsgpack.pack(t)", Memory),
         (
@@ -343,5 +329,23 @@ fn packing_keeps_to_the_limits_of_a_script() {
             if limit == Time { SHORT } else { AMPLE },
         );
         assert_eq!(reply, Err(CommandError::ScriptLimit(limit)), "{source}");
+    }
+    let failing = [
+        r"cmsgpack.unpack(('\145'):rep(9999) .. '1')",
+        r"cmsgpack.unpack(('\1'):rep(9999))",
+        r"for n = 7970, 8001 do cmsgpack.unpack(('\160'):rep(n)) end",
+        "struct.unpack(('i0'):rep(9999), '')",
+        "struct.unpack(('c'):rep(9999), ('a'):rep(9999))",
+        "struct.unpack('!d', '', -1)",
+        "struct.pack('c2147483647', '')",
+    ];
+    // The third script needs about as much memory as the store allows, depending on Lua's collector.
+    for source in failing {
+        let mut left = AMPLE;
+        let reply = run_at_length(&call(source, &[]), (1, &mut left), &mut |_| {
+            Returned::Number(7)
+        });
+        let reply = reply.expect(source);
+        assert!(reply.starts_with(b"-ERR"), "{source}: {reply:?}");
     }
 }
