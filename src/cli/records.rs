@@ -12,8 +12,8 @@ use super::endpoints::{EndpointArgs, ask, positive};
 use super::failure::{AnswerExt, CliError};
 use crate::client::connection::segment;
 use crate::client::{Answer, Request};
-use crate::terminal::{OutputArgs, Streams, line, printable, quoted};
-use crate::text::hex;
+use crate::terminal::{OutputArgs, Streams, line, printable};
+use crate::text::{hex, quoted};
 use crate::wire::value::unwrapped;
 
 /// The arguments of `get`.

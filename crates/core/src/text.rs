@@ -106,6 +106,15 @@ pub fn counted(count: impl std::fmt::Display, noun: &str) -> String {
     format!("{count} {noun}{}", if count == "1" { "" } else { "s" })
 }
 
+/// A text as one word of a shell command.
+pub fn quoted(text: &str) -> String {
+    let is_plain = |c: char| c.is_alphanumeric() || "/._-:".contains(c);
+    if text.chars().all(is_plain) {
+        return text.to_owned();
+    }
+    format!("'{}'", text.replace('\'', r"'\''"))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -135,6 +144,18 @@ mod tests {
                 (Err(error), Err(want)) => assert!(error.to_string().contains(want), "{error}"),
                 (got, _) => panic!("{bytes:?}: {got:?}"),
             }
+        }
+    }
+
+    #[test]
+    fn a_word_is_quoted_only_if_a_shell_would_change_it() {
+        let rows = [
+            ("target/release/quorate", "target/release/quorate"),
+            ("my data/ca.pem", "'my data/ca.pem'"),
+            ("ada's/$x", r"'ada'\''s/$x'"),
+        ];
+        for (text, word) in rows {
+            assert_eq!(quoted(text), word);
         }
     }
 }

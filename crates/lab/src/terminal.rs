@@ -243,15 +243,6 @@ pub fn flag(of: &Value, field: &str) -> bool {
     of.get(field) == Some(&Value::Bool(true))
 }
 
-/// A text as one word of a shell command.
-pub fn quoted(text: &str) -> String {
-    let is_plain = |c: char| c.is_alphanumeric() || "/._-:".contains(c);
-    if text.chars().all(is_plain) {
-        return text.to_owned();
-    }
-    format!("'{}'", text.replace('\'', r"'\''"))
-}
-
 /// Warns against taking figures from a program that was built without `--release`.
 pub fn note_slow_build(stderr: &mut dyn Write) -> io::Result<()> {
     if cfg!(debug_assertions) {
@@ -319,17 +310,5 @@ mod tests {
             assert_eq!(cell(Some(&value)), want);
         }
         assert_eq!(cell(None), "-");
-    }
-
-    #[test]
-    fn a_word_is_quoted_only_if_a_shell_would_change_it() {
-        let rows = [
-            ("target/release/quorate", "target/release/quorate"),
-            ("my data/ca.pem", "'my data/ca.pem'"),
-            ("ada's/$x", r"'ada'\''s/$x'"),
-        ];
-        for (text, word) in rows {
-            assert_eq!(quoted(text), word);
-        }
     }
 }

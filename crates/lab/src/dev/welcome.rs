@@ -2,12 +2,14 @@
 //!
 //! The commands can be repeated, and use other keys than the README does.
 
+use quorate_core::text::quoted;
+
 use super::secure::Secure;
 use super::sites::{DevLink, by_site};
 use crate::Error;
 use crate::client::connection::segment;
 use crate::harness::node::NodeProcess;
-use crate::terminal::{Streams, printable, quoted, table, with_head};
+use crate::terminal::{Streams, printable, table, with_head};
 
 pub(super) fn show(
     nodes: &[NodeProcess],

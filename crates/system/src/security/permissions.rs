@@ -4,6 +4,7 @@
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
+use quorate_core::text::quoted;
 use rustix::process::{getegid, geteuid, getgroups};
 
 /// The user that runs a node.
@@ -39,7 +40,7 @@ pub fn restriction(path: &Path) -> Option<String> {
         group: getegid().as_raw(),
         other_groups: other_groups.map(rustix::process::Gid::as_raw).collect(),
     };
-    user.restriction(ownership, &shell_word(path))
+    user.restriction(ownership, &quoted(&path.to_string_lossy()))
 }
 
 impl NodeUser {
@@ -59,18 +60,6 @@ impl NodeUser {
             (false, false) => format!("chown {} {path} && chmod {private} {path}", self.id),
         })
     }
-}
-
-/// The path as one word of a shell command.
-fn shell_word(path: &Path) -> String {
-    let path = path.display().to_string();
-    if path
-        .chars()
-        .all(|c| c.is_alphanumeric() || "/._-".contains(c))
-    {
-        return path;
-    }
-    format!("'{}'", path.replace('\'', r"'\''"))
 }
 
 #[cfg(test)]
