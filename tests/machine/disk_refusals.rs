@@ -137,12 +137,13 @@ fn p13_a_full_disk_takes_a_shorter_life_of_any_type_and_still_deletes() {
         (&format!("SET text {} EX 10", noise(1, 2000)), OOM),
         ("SET new 1 EX 10", OOM),
     ]);
-    // Each rewrites the value, and they must leave space for the removal.
+    // Each rewrites the value, and together they may write 1 MiB.
     let shorter: Vec<_> = (0..100).map(|n| (900 - n).to_string()).collect();
     let replies = shorter
         .iter()
         .map(|seconds| full.client.ask(&["EXPIRE", "blob", seconds]));
-    assert!(replies.filter(Frame::is_error).count() > 50);
+    let refused = replies.filter(Frame::is_error).count();
+    assert!(refused >= 95, "{refused}");
     full.expect(&[("DEL blob", ":1")]);
 }
 

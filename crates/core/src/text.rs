@@ -1,4 +1,4 @@
-//! Text: UTF-8 files, percent-encoding, hexadecimal and plurals.
+//! Text: UTF-8 files, percent-encoding, hexadecimal, plurals and words of a shell.
 
 use std::io;
 use std::path::Path;
