@@ -6,7 +6,7 @@ use crate::support::advice::{
     advised, obey, obey_rejoin, printed_with, refusal, shown_by, try_typed, typed,
 };
 use crate::support::sites::{LINK_TIME, TestSite, two_sites};
-use crate::support::{Client, Node, eventually};
+use crate::support::{Client, eventually};
 
 const STATUS: &str = "quorate site status";
 const ADD: &str = "quorate site add";
