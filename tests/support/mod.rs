@@ -385,8 +385,13 @@ impl Node {
         self.status()["ring"]["moving"].as_u64().expect("a ring")
     }
 
+    /// The node's log. A running node may be within a line, which is left out.
     pub fn log_text(&self) -> String {
-        std::fs::read_to_string(&self.log).unwrap_or_default()
+        let mut text = std::fs::read(&self.log).unwrap_or_default();
+        if self.child.is_some() {
+            text.truncate(text.iter().rposition(|it| *it == b'\n').map_or(0, |at| at + 1));
+        }
+        String::from_utf8_lossy(&text).into_owned()
     }
 
     pub fn is_ready(&self) -> bool {
