@@ -9,27 +9,24 @@ mod serving;
 mod shared;
 mod signals;
 mod sites;
+mod stopping;
 
 use std::io;
-use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
+use std::net::{SocketAddr, TcpListener};
 use std::num::NonZeroUsize;
-use std::os::fd::OwnedFd;
 use std::sync::Arc;
-use std::time::Duration;
 
 use actix::{Actor, Addr, Arbiter};
 use arc_swap::ArcSwapOption;
-use futures_util::future::{join, join_all};
-use slog::{Logger, crit, error, info, warn};
+use slog::{Logger, crit, info, warn};
 use tokio::sync::{mpsc, watch};
-use tokio::time::sleep;
 
 use self::shared::{Shared, named, random_u64};
 use self::signals::Signals;
+use self::stopping::Ending;
 use crate::actors::channels::hub::ChannelHub;
 use crate::actors::handles::cluster_query::ClusterQuery;
 use crate::actors::handles::site_admin::SiteAdmin;
-use crate::actors::handles::watcher;
 use crate::actors::replication::anti_entropy::AntiEntropy;
 use crate::actors::replication::handoff::Handoff;
 use crate::actors::replication::reaper::Reaper;
@@ -39,12 +36,13 @@ use crate::actors::requests::action_log::KeyNames;
 use crate::actors::requests::handle::Readiness;
 use crate::actors::requests::read_counts::ReadCounts;
 use crate::actors::requests::replica_router::Quorums;
-use crate::actors::ring::lifecycle::{self, Lifecycle, MeetHandoff, StoredLifecycle};
+use crate::actors::ring::handover_keeper::HandoverKeeper;
+use crate::actors::ring::lifecycle::{Lifecycle, MeetHandoff, StoredLifecycle};
 use crate::actors::ring::readiness_keeper::ReadinessKeeper;
 use crate::actors::ring::ring_keeper::{RestoreError, RingKeeper};
 use crate::actors::store::key_scanner::KeyScanner;
 use crate::actors::store::local_reader::LocalRecords;
-use crate::actors::store::store_keeper::{self, StoreKeeper, StoreParts};
+use crate::actors::store::store_keeper::{StoreKeeper, StoreParts};
 use crate::actors::view::background::Background;
 use crate::actors::view::cluster_time::ClusterTime;
 use crate::actors::view::health::HealthBoard;
@@ -52,7 +50,7 @@ use crate::actors::view::ring_view::{RingPublisher, RingView, View};
 use crate::actors::view::standing::StandingPublisher;
 use crate::actors::watch::hub::WatchHub;
 use crate::config::{Config, FoundingRule, Listen, Storage};
-use crate::discovery::{Depart, DiscoveryHandle, Retire};
+use crate::discovery::DiscoveryHandle;
 use crate::dynamo::membership::lifecycle::{Expect, Me, Refusal};
 use crate::dynamo::membership::rollback_detection::Boot;
 use crate::dynamo::ring::{ClusterId, Member};
@@ -64,12 +62,6 @@ use crate::storage::{
     Counts, DataDirectory, DirectoryError, Engine, EngineError, FjallEngine, Identity,
     IdentityError, MemoryEngine, is_unused_cluster,
 };
-
-/// The minimum drain time of a node that has left, since balancers do not expect it to exit.
-const LEAVE_DRAIN_TIME: Duration = Duration::from_secs(2);
-
-/// The time for the last accepted connections to reach the workers.
-const HANDOVER_TIME: Duration = Duration::from_millis(100);
 
 /// The exit code after a fatal store error or a panic.
 const EXIT_FATAL: i32 = 70;
@@ -116,9 +108,7 @@ pub async fn run(config: Config, log: Logger, logs: LogControl) -> Result<(), No
         .map(TcpListener::try_clone)
         .collect::<Result<_, _>>()?;
     let mut node = Node::assemble(&config, &log, &logs)?;
-    let (server, watcher) = node.serve(&config, sockets)?;
-    let handle = server.handle();
-    let serving = actix::spawn(server);
+    let serving = node.serve(&config, sockets)?;
     info!(log, "listening"; "event.action" => "started",
         "quorate.address.client" => %config.listen.client,
         "quorate.address.admin" => %config.listen.admin,
@@ -127,32 +117,15 @@ pub async fn run(config: Config, log: Logger, logs: LogControl) -> Result<(), No
         () = signals.end(&logs, &log) => Ok(()),
         refusal = node.refused.recv() => refusal.map_or(Ok(()), |why| Err(NodeError::Refused(why))),
     };
-    let has_left = matches!(&end, Err(NodeError::Refused(why)) if why.is_farewell());
-    info!(log, "draining"; "event.action" => "draining");
-    node.readiness.do_send(lifecycle::Drain);
-    let mut drain_time = config.drain_delay;
-    if has_left {
-        drain_time = drain_time.max(LEAVE_DRAIN_TIME);
-    }
-    tokio::select! {
-        () = node.retire(&log, drain_time) => {}
-        // A second signal skips the drain.
-        () = signals.end(&logs, &log) => {}
-    }
-    join_all(of_clients.into_iter().map(close)).await;
-    node.lifecycle.do_send(lifecycle::Drain);
-    watcher.do_send(watcher::CloseEvents);
-    node.shared.end_watches().await;
-    handle.stop(end.is_ok()).await;
-    if let Ok(Err(failed)) = serving.await {
-        error!(log, "a listener failed"; "error.message" => %failed);
-    }
-    if let Ok(Err(fault)) = node.shared.store.send(store_keeper::CloseStore).await {
-        error!(log, "the store was not closed cleanly"; "error.message" => ?fault);
-    }
-    if let Err(closed) = node.presence.depart.send(Depart).await {
-        error!(log, "discovery has already stopped"; "error.message" => %closed);
-    }
+    let ending = match &end {
+        Ok(()) => Ending::Signal,
+        Err(NodeError::Refused(why)) if why.is_farewell() => Ending::Farewell,
+        Err(_) => Ending::Refusal,
+    };
+    // A second signal skips the delay.
+    let skip = signals.end(&logs, &log);
+    node.retire(ending, config.drain_delay, skip).await;
+    node.stop(ending, serving, of_clients).await;
     let end = match (end, &node.directory) {
         (Err(NodeError::Refused(why)), Some(directory)) if why.is_farewell() => {
             let kept = directory.retire(&why.to_string())?;
@@ -194,22 +167,13 @@ impl Sockets {
     }
 }
 
-/// Refuses new connections, and lets the accepted ones reach the workers. Stopping the server at
-/// once would drop them.
-async fn close(client_socket: TcpListener) {
-    // The standard library can shut down only streams, which are sockets too.
-    let client_socket = TcpStream::from(OwnedFd::from(client_socket));
-    if client_socket.shutdown(Shutdown::Read).is_ok() {
-        sleep(HANDOVER_TIME).await;
-    }
-}
-
 /// The actors that exist once per node.
 struct Node {
     /// Holds the lock on the data directory.
     directory: Option<DataDirectory>,
     shared: Shared,
     lifecycle: Addr<Lifecycle>,
+    handovers: Addr<HandoverKeeper>,
     transfer_source: Addr<TransferSource>,
     entropy: Addr<AntiEntropy>,
     reaper: Addr<Reaper>,
@@ -222,14 +186,6 @@ struct Node {
 }
 
 impl Node {
-    /// Takes the node out of rotation, and keeps serving until load balancers have noticed.
-    async fn retire(&self, log: &Logger, time: Duration) {
-        let (retired, ()) = join(self.presence.retire.send(Retire), sleep(time)).await;
-        if let Err(closed) = retired {
-            error!(log, "discovery has already stopped"; "error.message" => %closed);
-        }
-    }
-
     fn assemble(config: &Config, log: &Logger, logs: &LogControl) -> Result<Self, NodeError> {
         let (directory, engine) = open_store(config, log)?;
         let identity = begin(config, directory.as_ref(), &*engine, log)?;
@@ -269,7 +225,8 @@ impl Node {
             keys: KeyNames::shown_if(config.log_keys),
             control: control.handle(),
         };
-        let lifecycle = shared.start_lifecycle(&control, config, me, past, standing, exit);
+        let (lifecycle, handovers) =
+            shared.start_membership(&control, config, me, past, standing, exit);
         let readiness = shared.start_readiness(&control, ready);
         shared.start_periodic(&control, &background);
         let to = lifecycle.clone().recipient();
@@ -282,23 +239,21 @@ impl Node {
             RetiredPartitions::new(node, quarantine, kept)
         });
         let known = (handoff, retired_partitions.clone());
-        let cluster_query = shared.start(&control, "cluster_query", |node| {
-            ClusterQuery::new(node, known)
-        });
-        let presence = discovery::start(&control, config, &shared, &lifecycle);
+        let query = |node| ClusterQuery::new(node, known);
         shared.send_rings_to([readiness.clone().recipient(), lifecycle.clone().recipient()]);
         Ok(Self {
+            cluster_query: shared.start(&control, "cluster_query", query),
+            presence: discovery::start(&control, config, &shared, &lifecycle),
             transfer_source: shared.start(&background, "transfer_source", TransferSource),
             sites: sites::start(&shared, &control, &lifecycle, &reaper),
             directory,
             shared,
             lifecycle,
+            handovers,
             entropy,
             reaper,
             retired_partitions,
-            cluster_query,
             readiness,
-            presence,
             refused,
         })
     }

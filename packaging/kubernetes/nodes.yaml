@@ -29,8 +29,8 @@ spec:
     spec:
       automountServiceAccountToken: false
       enableServiceLinks: false
-      # Longer than the drain delay and the requests after it, which get 10 s.
-      terminationGracePeriodSeconds: 60
+      # Longer than `preStop`, the drain delay, and the 20 s after it.
+      terminationGracePeriodSeconds: 90
       securityContext:
         runAsNonRoot: true
         runAsUser: 10001
@@ -91,6 +91,10 @@ spec:
             - { name: admin, containerPort: 8081 }
             - { name: peer, containerPort: 8082 }
             - { name: redis, containerPort: 6379 }
+          # When machines are drained in turn, the pod of the previous one may still be catching up.
+          lifecycle:
+            preStop:
+              exec: { command: [quorate, health, --safe-to-stop, --wait=60] }
           # It opens its store before it answers.
           startupProbe:
             httpGet: { path: /livez, port: client }

@@ -175,6 +175,8 @@ class Pod:
     def delete(self):
         """Ends the pod within its time."""
         self.wanted = False
+        if self.is_ready():
+            self.run(self.container["lifecycle"]["preStop"]["exec"]["command"])
         self.process.terminate()
         self.keeper.join(self.spec["terminationGracePeriodSeconds"])
         # Once its node has left, a container ends at each start, and says why.

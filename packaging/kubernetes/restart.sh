@@ -1,7 +1,7 @@
 #!/bin/sh
 # Restarts the pods one after the other, so that they run what `kubectl apply` has set. A pod is
-# deleted only while all pods have been ready for `minReadySeconds`. Arguments are passed on to
-# kubectl, such as `--namespace shop`.
+# deleted only while all pods have been ready for `minReadySeconds`, and the others have caught
+# up. Arguments are passed on to kubectl, such as `--namespace shop`.
 set -eu
 replicas=$(kubectl "$@" get statefulset/quorate -o 'jsonpath={.spec.replicas}')
 number=$replicas
@@ -12,6 +12,8 @@ while true; do
 	}
 	[ "$number" -gt 0 ] || exit 0
 	number=$((number - 1))
+	# Releases up to 0.5.0 lack the flag, and exit with 2.
+	kubectl "$@" exec "quorate-$number" -- quorate health --safe-to-stop --wait=900 || [ $? = 2 ]
 	kubectl "$@" delete pod "quorate-$number"
 	# Until Kubernetes has made the new pod, it may still count the old one as available.
 	until kubectl "$@" get pod "quorate-$number" -o name 2>/dev/null; do sleep 1; done

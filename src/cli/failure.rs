@@ -87,6 +87,8 @@ pub(super) enum CliError {
     Site(String),
     #[error("not ready: {0}")]
     NotServing(String),
+    #[error("not safe to stop: {0}")]
+    UnsafeToStop(String),
     /// The number of problems that `doctor` found.
     #[error("checks that failed: {0}")]
     Problems(usize),
@@ -194,6 +196,7 @@ impl CliError {
             | Self::Log(_)
             | Self::Unreachable(_)
             | Self::NotServing(_)
+            | Self::UnsafeToStop(_)
             | Self::Problems(_)
             | Self::Declined(_)
             | Self::Site(_)

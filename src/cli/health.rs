@@ -2,17 +2,22 @@
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
+use std::time::Duration;
 
 use serde_json::Value;
+use tokio::time::{Instant, sleep};
 
-use super::endpoints::{TimeoutArgs, host_port};
+use super::endpoints::{TimeoutArgs, host_port, seconds};
 use super::failure::{AnswerExt, CliError};
 use crate::client::{Answer, Client, Credentials, HTTPS, Request};
 use crate::config::Settings;
 use crate::security::certificate::pinned;
-use crate::terminal::{Streams, line, printable};
+use crate::terminal::{Streams, flag, joined, line, list, printable};
 
 const PACKAGE_CONFIG: &str = "/etc/quorate/quorate.toml";
+
+/// The pause between two checks with `--wait`.
+const ASK_EVERY: Duration = Duration::from_millis(250);
 
 /// The arguments of `health`.
 #[derive(Debug, clap::Args)]
@@ -31,13 +36,24 @@ pub(super) struct Args {
     /// Check only that the process responds, not that it is READY and reaches a quorum
     #[arg(long)]
     live: bool,
+    /// Check instead that this node can be stopped: every partition keeps a quorum, and no other node
+    /// is away or behind
+    #[arg(long, conflicts_with = "live")]
+    safe_to_stop: bool,
+    /// Repeat the check until it succeeds, for at most this time [default: a day]
+    #[arg(long, value_name = "SECONDS", value_parser = seconds, num_args = 0..=1, default_missing_value = "86400")]
+    wait: Option<Duration>,
     #[command(flatten)]
     timeout: TimeoutArgs,
 }
 
-/// Prints `ready` or `live`, or fails with the reason.
+/// Prints `ready`, `live` or `safe to stop`, or fails with the reason.
 pub(super) async fn run(args: Args, streams: &mut Streams<'_>) -> Result<(), CliError> {
-    let path = if args.live { "/livez" } else { "/readyz" };
+    let (path, state) = match (args.live, args.safe_to_stop) {
+        (true, _) => ("/livez", "live"),
+        (_, true) => ("/safe-to-stop", "safe to stop"),
+        _ => ("/readyz", "ready"),
+    };
     let file = match (&args.client, &args.config) {
         (Some(_), _) => Settings::default(),
         (None, Some(file)) => Settings::read(file)?,
@@ -58,13 +74,41 @@ pub(super) async fn run(args: Args, streams: &mut Streams<'_>) -> Result<(), Cli
         ..Credentials::default()
     };
     let mut client = Client::new(endpoint).with(&credentials);
-    let answer = client.ask(&Request::get(path), args.timeout.timeout).await;
-    let answer = answer.map_err(|broken| CliError::Unreachable(vec![(address, broken)]))?;
-    if !answer.is_success() {
-        return Err(refusal(&answer));
+    let (until, mut told) = (
+        Instant::now() + args.wait.unwrap_or_default(),
+        String::new(),
+    );
+    loop {
+        let (why, may_pass) = match client.ask(&Request::get(path), args.timeout.timeout).await {
+            Err(broken) => (CliError::Unreachable(vec![(address.clone(), broken)]), true),
+            Ok(answer) => match objection(&answer, args.safe_to_stop)? {
+                Some(objection) => objection,
+                None => return Ok(line(streams.data, state.as_bytes())?),
+            },
+        };
+        if !may_pass || Instant::now() >= until {
+            return Err(why);
+        }
+        if told != why.to_string() {
+            told = why.to_string();
+            writeln!(streams.stderr, "waiting: {told}")?;
+        }
+        sleep(ASK_EVERY).await;
     }
-    let state: &[u8] = if args.live { b"live" } else { b"ready" };
-    Ok(line(streams.data, state)?)
+}
+
+/// Why the check has failed, if it has, and whether it may pass later.
+fn objection(answer: &Answer, is_for_stop: bool) -> Result<Option<(CliError, bool)>, CliError> {
+    if is_for_stop && answer.error_body().code == "no_such_resource" {
+        return Err(CliError::NodeTooOld);
+    } else if !answer.is_success() {
+        return Ok(Some((refusal(answer), answer.status == 503)));
+    } else if !is_for_stop {
+        return Ok(None);
+    }
+    let safety: Value = serde_json::from_slice(&answer.body)?;
+    let why = CliError::UnsafeToStop(joined(list(&safety, "reasons"), "; "));
+    Ok((!flag(&safety, "safe")).then(|| (why, flag(&safety, "may_pass"))))
 }
 
 /// Replaces a wildcard address with the loopback address.

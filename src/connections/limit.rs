@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll};
 
+use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::activity::{Activity, SMALL_BUFFERS};
@@ -29,6 +30,7 @@ pub struct Connections {
     is_for_clients: bool,
     /// Whether connections were just closed for their memory.
     is_freeing: AtomicBool,
+    is_closing: watch::Sender<bool>,
 }
 
 /// Ordered by the last known idle time. That may be stale, so it is checked again before an
@@ -65,6 +67,7 @@ impl Connections {
             traffic,
             is_for_clients,
             is_freeing: AtomicBool::new(false),
+            is_closing: watch::Sender::default(),
             start: Instant::now(),
             open: Mutex::default(),
         })
@@ -78,6 +81,20 @@ impl Connections {
     /// The number of open connections, and the limit.
     pub fn count(&self) -> (usize, usize) {
         (self.lock().len(), self.limit)
+    }
+
+    /// Tells every connection to answer what it has read, and then to close.
+    pub fn close_all(&self) {
+        self.is_closing.send_replace(true);
+    }
+
+    /// Returns after [`Self::close_all`], or when the whole `server` stops.
+    pub async fn closing(&self, server: impl Future<Output = ()>) {
+        let mut is_closing = self.is_closing.subscribe();
+        tokio::select! {
+            _ = is_closing.wait_for(|it| *it) => {}
+            () = server => {}
+        }
     }
 
     /// Admits a new connection. `None` if the limit is reached and all connections are busy.

@@ -45,6 +45,7 @@ pub(super) const CLIENT_PATHS: &Table = &[
     ("/kv/", Need::ForKey),
     ("/livez", Need::Nothing),
     ("/readyz", Need::Nothing),
+    ("/safe-to-stop", Need::Nothing),
     ("/openapi.json", Need::Nothing),
 ];
 

@@ -1,6 +1,7 @@
 //! The client API: `/v1/`, `/v1/{key}` and `/kv/{key}`, the probes, and the OpenAPI document.
 
 mod each_key;
+pub mod safe_to_stop;
 #[cfg(test)]
 mod tests;
 mod watching;
@@ -419,11 +420,14 @@ async fn other_paths(
     let refusal = match request.path() {
         "/livez" if is_read => return Ok(line(&json!({"status": "live"}))),
         "/readyz" if is_read => return ready(&api.node),
+        "/safe-to-stop" if is_read => return Box::pin(safe_to_stop::answer(&request)).await,
         "/openapi.json" if is_read => {
             let mut answer = HttpResponse::Ok();
             return Ok(answer.content_type("application/json").body(OPENAPI));
         }
-        "/livez" | "/readyz" | "/openapi.json" => ApiError::method_not_allowed("GET, HEAD"),
+        "/livez" | "/readyz" | "/safe-to-stop" | "/openapi.json" => {
+            ApiError::method_not_allowed("GET, HEAD")
+        }
         _ => ApiError::from(Code::NoSuchResource).with("hint", WRONG_PATH_HINT),
     };
     // Read the body, so that the connection can be reused after the refusal.

@@ -83,7 +83,7 @@ where
                 })
             })
         });
-        let stopping = stopping.clone();
+        let stopping = (stopping.clone(), connections.clone());
         let app = apply_fn_factory(app(), serve::<S::Service, B>);
         let (connections, entrance) = (connections.clone(), entrance.clone());
         // The batches and transfers of other nodes must not wait for clients.
@@ -91,8 +91,8 @@ where
         let timeouts = (limits.head_timeout, limits.exchange_timeout);
         let http = HttpService::build()
             .graceful_shutdown_signal(move || {
-                let stopping = stopping.clone();
-                async move { stopping.notified().await }
+                let (server, connections) = stopping.clone();
+                async move { connections.closing(server.notified()).await }
             })
             .keep_alive(KeepAlive::Timeout(limits.keep_alive))
             .client_request_timeout(limits.head_timeout)

@@ -36,6 +36,7 @@ use crate::actors::peers::prober::{PING_PATH, pong};
 use crate::actors::replication::anti_entropy::{AnswerKeys, AnswerLeaves, AnswerRoots, AnswerSync};
 use crate::actors::replication::reaper::{AnswerReap, AnswerSteady};
 use crate::actors::replication::transfer_source::GivePage;
+use crate::actors::ring::handover_keeper::{AnswerHandover, HANDOVER_PATH};
 use crate::actors::ring::lifecycle::{FoundCluster, Greet};
 use crate::actors::ring::ring_keeper::{Accept, Predict};
 use crate::actors::store::commit_feed::NOTICES_PATH;
@@ -113,6 +114,11 @@ async fn dispatch(node: &PeerHandle, request: &HttpRequest, body: Bytes) -> Answ
             let name: String = decoded(&body)?;
             reply(SentinelBoard::answer(node.sentinel.as_ref(), &name))
         }
+        HANDOVER_PATH => reply(
+            node.handovers
+                .send(AnswerHandover(decoded(&body)?))
+                .await??,
+        ),
         "/peer/v1/found" => reply(node.lifecycle.send(FoundCluster(decoded(&body)?)).await?),
         "/peer/v1/ring/get" => Ok(HttpResponse::Ok().body(node.ring().map_err(conflict)?)),
         "/peer/v1/ring" => {

@@ -25,6 +25,7 @@ labels! {
         Plain "/kv/{key}",
         Livez "/livez",
         Readyz "/readyz",
+        SafeToStop "/safe-to-stop",
         Openapi "/openapi.json",
         Status "/status",
         Ring "/ring",

@@ -62,6 +62,6 @@ impl ClientWorker {
             .with_traffic(self.in_flight.traffic().clone())
             .with_sites(self.sites.keeper.clone().recipient())
             .with_standing(shared.standing.clone())
-            .with_time(shared.health.time().clone())
+            .with_health(shared.health.clone())
     }
 }

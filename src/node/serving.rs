@@ -4,10 +4,11 @@ use std::net::TcpListener;
 use std::sync::Arc;
 
 use actix::{Actor, Addr, Arbiter};
-use actix_server::ServerBuilder;
+use actix_server::{ServerBuilder, ServerHandle};
 use actix_web::{App, web};
 use slog::{Logger, warn};
 use tokio::sync::Semaphore;
+use tokio::task::JoinHandle;
 
 use super::client_worker::ClientWorker;
 use super::memory_monitor::MemoryMonitor;
@@ -25,6 +26,7 @@ use crate::connections::Connections;
 use crate::http::access::{Access, Audience};
 use crate::http::admin_api::AdminApi;
 use crate::http::client_api::ClientApi;
+use crate::http::client_api::safe_to_stop::StopProbe;
 use crate::http::listener::{HttpListener, listen};
 use crate::http::{admin_api, client_api, console_api, peer_api};
 use crate::limits::{Limits, MAX_PEER_MESSAGE_BYTES, open_files, watchers};
@@ -35,8 +37,8 @@ use crate::security::certificate::ServerCertificate;
 use crate::security::entrance::{Entrance, RefusalLog};
 use crate::security::watched::Watched;
 
-/// How long requests in flight may take to finish once the node is told to stop.
-const DRAIN_SECONDS: u64 = 10;
+/// How long requests in flight may take to finish once all listeners are closed. Clients have had two more seconds.
+const DRAIN_SECONDS: u64 = 8;
 
 /// Connections that a worker accepts beyond the limit, so that they can evict idle ones. Further
 /// ones wait in the backlog.
@@ -45,8 +47,27 @@ const SPARE_CONNECTIONS: usize = 4;
 /// A lower limit of client connections is logged as a warning.
 const FEW_CLIENTS: usize = 4096;
 
-/// The listeners, and the source of the console's events.
-type Serving = (actix_server::Server, Addr<Watcher>);
+/// The running listeners.
+pub(super) struct Serving {
+    pub(super) handle: ServerHandle,
+    pub(super) task: JoinHandle<std::io::Result<()>>,
+    /// The connections of HTTP and Redis clients.
+    pub(super) clients: Arc<Connections>,
+    /// The source of the console's events.
+    pub(super) watcher: Addr<Watcher>,
+}
+
+impl Serving {
+    fn run(server: ServerBuilder, clients: Arc<Connections>, watcher: Addr<Watcher>) -> Self {
+        let server = server.run();
+        Self {
+            handle: server.handle(),
+            task: actix::spawn(server),
+            clients,
+            watcher,
+        }
+    }
+}
 
 impl Node {
     /// Starts the listeners, which share the worker threads.
@@ -63,26 +84,18 @@ impl Node {
         let records = self.records(config, &limits, &requests);
         let handle = self.admin_handle(config, in_flight);
         let watcher = self.shared.start_watcher(handle.clone());
-        let admin = AdminApi {
-            node: handle.clone(),
-            limits: limits.clone(),
-            read_quorum: config.read_quorum.get(),
-            write_quorum: config.write_quorum.get(),
-            access: admin_access(config),
-            requests,
-            redis_address: config.advertise_redis.clone(),
-            connections: clients.clone(),
-            watches: self.shared.watches.clone(),
-        };
+        let admin = self.admin_api(config, &limits, handle.clone(), requests, clients.clone());
         let server = redis::listen(server, sockets.redis, config, &admin, worker.clone())?;
         let server = sites::listen(server, sockets.site, &limits, worker.clone())?;
         let client = {
             let (worker, records) = (worker.clone(), records.clone());
             let places = WatchPlaces::at_most(watchers(limits.client_connections));
+            let stop_probe = self.stop_probe(handle.clone());
             move || {
                 let router = worker.shared.router("coordinator");
                 let handle = worker.watches(&router, &places);
-                client_api::app(records(worker.open(router))).app_data(handle)
+                let app = client_api::app(records(worker.open(router)));
+                app.app_data(handle).app_data(stop_probe())
             }
         };
         let admin = {
@@ -100,7 +113,7 @@ impl Node {
             name: "client",
             socket: sockets.client,
             entrance: entrance(config.trust.client_tls.as_ref()),
-            connections: clients,
+            connections: clients.clone(),
             body_bytes: limits.body_bytes(),
             streams: None,
         };
@@ -116,7 +129,39 @@ impl Node {
         let server = listen(server, listener, &limits, admin)?;
         let peers = Connections::sharing(limits.peer_connections, traffic);
         let server = self.listen_to_peers(server, sockets.peer, peers, &limits, handle)?;
-        Ok((server.run(), watcher))
+        Ok(Serving::run(server, clients, watcher))
+    }
+
+    fn admin_api(
+        &self,
+        config: &Config,
+        limits: &Limits,
+        node: AdminHandle,
+        requests: Arc<RequestCounts>,
+        connections: Arc<Connections>,
+    ) -> AdminApi {
+        AdminApi {
+            node,
+            limits: limits.clone(),
+            read_quorum: config.read_quorum.get(),
+            write_quorum: config.write_quorum.get(),
+            access: admin_access(config),
+            requests,
+            redis_address: config.advertise_redis.clone(),
+            connections,
+            watches: self.shared.watches.clone(),
+        }
+    }
+
+    /// Returns a function that builds the probe of one worker.
+    fn stop_probe(&self, node: AdminHandle) -> impl Fn() -> StopProbe + Clone + Send + 'static {
+        let (shared, turn) = (self.shared.clone(), Arc::default());
+        move || StopProbe {
+            node: node.clone(),
+            peers: shared.peers(),
+            quorum: shared.quorums.read.max(shared.quorums.write),
+            turn: Arc::clone(&turn),
+        }
     }
 
     /// Records in memory are outside the budget, so the size of such a node tells nothing.
@@ -235,6 +280,7 @@ impl Node {
             transfer_source: self.transfer_source.clone(),
             ring_keeper: shared.ring_keeper.clone(),
             lifecycle: self.lifecycle.clone(),
+            handovers: self.handovers.clone(),
             entropy: self.entropy.clone(),
             reaper: self.reaper.clone(),
             cluster_query: self.cluster_query.clone(),

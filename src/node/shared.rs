@@ -24,6 +24,7 @@ use crate::actors::requests::action_log::KeyNames;
 use crate::actors::requests::handle::Readiness;
 use crate::actors::requests::read_counts::ReadCounts;
 use crate::actors::requests::replica_router::{Quorums, ReplicaRouter, RouterShared};
+use crate::actors::ring::handover_keeper::HandoverKeeper;
 use crate::actors::ring::lifecycle::{Lifecycle, LifecycleParts, StoredLifecycle};
 use crate::actors::ring::node_context::NodeContext;
 use crate::actors::ring::readiness_keeper::ReadinessKeeper;
@@ -40,6 +41,7 @@ use crate::actors::watch::hub::WatchHub;
 use crate::actors::watch::subscriber::Subscriber;
 use crate::config::Config;
 use crate::discovery::{Consul, Discovery, Seeds};
+use crate::dynamo::handover::HandoverMachine;
 use crate::dynamo::membership::lifecycle::{Me, Refusal};
 use crate::dynamo::node_id::NodeId;
 use crate::http::console_api::ConsoleApi;
@@ -89,7 +91,7 @@ impl Shared {
     }
 
     /// A client for other nodes on the calling thread.
-    fn peers(&self) -> PeerClient {
+    pub(super) fn peers(&self) -> PeerClient {
         PeerClient::new(self.proof.clone()).under(self.view.clone())
     }
 
@@ -109,7 +111,8 @@ impl Shared {
         }
     }
 
-    pub(super) fn start_lifecycle(
+    /// Starts the actors that take this node into the cluster and out of it. No ordered write passes before them.
+    pub(super) fn start_membership(
         &self,
         thread: &Arbiter,
         config: &Config,
@@ -117,7 +120,11 @@ impl Shared {
         past: StoredLifecycle,
         publisher: StandingPublisher,
         exit: mpsc::Sender<Refusal>,
-    ) -> Addr<Lifecycle> {
+    ) -> (Addr<Lifecycle>, Addr<HandoverKeeper>) {
+        let machine = HandoverMachine::new(self.health.handovers().gate.clone());
+        let handovers = self.start(thread, "handover", |node| {
+            HandoverKeeper::new(node, machine)
+        });
         let parts = LifecycleParts {
             seeds: config.seeds.clone(),
             permitted: match config.consul {
@@ -126,11 +133,13 @@ impl Shared {
             },
             dice: random_u64,
             exit,
+            handovers: handovers.clone(),
         };
-        self.start(thread, "lifecycle", move |node| {
+        let lifecycle = self.start(thread, "lifecycle", move |node| {
             let ring = node.view.load().ring.clone();
             Lifecycle::new(node, me, ring, past, publisher, parts)
-        })
+        });
+        (lifecycle, handovers)
     }
 
     pub(super) fn start_readiness(

@@ -20,6 +20,7 @@ use crate::actors::replication::reaper::Reaper;
 use crate::actors::replication::retired_partitions::{self, RetiredPartitions};
 use crate::actors::replication::transfer_source::TransferSource;
 use crate::actors::requests::replica_router::Quorums;
+use crate::actors::ring::handover_keeper::HandoverKeeper;
 use crate::actors::ring::lifecycle::{Lifecycle, LifecycleParts, StoredLifecycle};
 use crate::actors::ring::node_context::NodeContext;
 use crate::actors::ring::ring_keeper::RingKeeper;
@@ -33,6 +34,7 @@ use crate::actors::view::replica::{ReplicaContext, ReplicaWrite};
 use crate::actors::view::ring_view::{InstallRing, RingPublisher, RingView, View};
 use crate::actors::view::standing::StandingPublisher;
 use crate::dynamo::fixture::{id, owned_by};
+use crate::dynamo::handover::HandoverMachine;
 use crate::dynamo::key::Key;
 use crate::dynamo::membership::lifecycle::{Expect, Me, Permission, Refusal};
 use crate::dynamo::record::State;
@@ -73,8 +75,36 @@ pub(crate) struct FakeNode {
     pub(crate) store: Addr<StoreKeeper>,
     pub(crate) ring_keeper: Addr<RingKeeper>,
     lifecycle: Addr<Lifecycle>,
+    handovers: Addr<HandoverKeeper>,
     /// Receives the lifecycle's reason to exit.
     pub(crate) exit: mpsc::Receiver<Refusal>,
+}
+
+fn start_store(
+    over: &Arc<dyn Engine>,
+    records: &LocalRecords,
+    view: &RingView,
+) -> (Identity, Addr<StoreKeeper>) {
+    let mut random = 7;
+    let mut random = move || {
+        random += 1;
+        random
+    };
+    let (identity, _) =
+        Identity::begin(&**over, Durability::Always, Place::default(), &mut random).unwrap();
+    let store = StoreKeeper::start(StoreParts {
+        engine: over.clone(),
+        records: records.clone(),
+        view: view.clone(),
+        health: HealthBoard::default(),
+        identity,
+        hint_bytes: 1 << 20,
+        random: Box::new(random),
+        run_script: |_, _, _| Ok(bytes::Bytes::new()),
+        on_fatal: Box::new(|why| panic!("{why}")),
+        log: quiet(),
+    });
+    (identity, store.unwrap())
 }
 
 impl FakeNode {
@@ -99,29 +129,10 @@ impl FakeNode {
         over: Arc<dyn Engine>,
     ) -> Self {
         let name = first.me.to_string();
-        let mut random = 7;
-        let mut random = move || {
-            random += 1;
-            random
-        };
-        let (identity, _) =
-            Identity::begin(&*over, Durability::Always, Place::default(), &mut random).unwrap();
         let publisher = RingPublisher::new(first);
         let view = publisher.view();
         let records = LocalRecords::new(over.clone(), quiet());
-        let store = StoreKeeper::start(StoreParts {
-            engine: over.clone(),
-            records: records.clone(),
-            view: view.clone(),
-            health: HealthBoard::default(),
-            identity,
-            hint_bytes: 1 << 20,
-            random: Box::new(random),
-            run_script: |_, _, _| Ok(bytes::Bytes::new()),
-            on_fatal: Box::new(|why| panic!("{why}")),
-            log: quiet(),
-        });
-        let store = store.unwrap();
+        let (identity, store) = start_store(&over, &records, &view);
         let keeper = RingKeeper::restore(
             &*over,
             identity.cluster,
@@ -133,7 +144,15 @@ impl FakeNode {
         .unwrap();
         let ring_keeper = keeper.start();
         let (exit, refusals) = mpsc::channel(1);
+        let around = || context((&view, &records), &store, &ring_keeper);
+        // Without a ring it calls no other node, whose calls the tests count.
+        let apart = NodeContext {
+            view: RingPublisher::new(View::without_ring(id(&name))).view(),
+            ..around()
+        };
+        let handovers = HandoverKeeper::new(apart, HandoverMachine::new(Arc::default())).start();
         let parts = LifecycleParts {
+            handovers: handovers.clone(),
             seeds: Vec::new(),
             permitted: Permission::ALL,
             dice: || 4,
@@ -153,8 +172,14 @@ impl FakeNode {
             process_id: 1,
         };
         let past = StoredLifecycle::restore(&*over, own, quiet()).unwrap();
-        let context = context((&view, &records), &store, &ring_keeper);
-        let standing = Lifecycle::new(context, me, None, past, StandingPublisher::default(), parts);
+        let standing = Lifecycle::new(
+            around(),
+            me,
+            None,
+            past,
+            StandingPublisher::default(),
+            parts,
+        );
         Self {
             engine,
             records,
@@ -162,6 +187,7 @@ impl FakeNode {
             store,
             ring_keeper,
             lifecycle: standing.start(),
+            handovers,
             exit: refusals,
         }
     }
@@ -283,6 +309,7 @@ impl FakeNode {
             transfer_source: TransferSource(self.context()).start(),
             ring_keeper: self.ring_keeper.clone(),
             lifecycle: self.lifecycle.clone(),
+            handovers: self.handovers.clone(),
             cluster_query: self.cluster_query(),
             log: quiet(),
         }

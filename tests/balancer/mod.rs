@@ -2,9 +2,11 @@
 //! nginx, under continuous load.
 
 mod changes;
+mod contenders;
 mod edges;
 mod long;
 mod plain;
+mod planned;
 mod redis;
 mod refusals;
 mod render;

@@ -5,6 +5,7 @@ mod backup;
 mod copies;
 mod corruption;
 mod durability;
+mod handover;
 mod hints;
 mod liveness;
 mod recovery;

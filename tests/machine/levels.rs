@@ -36,7 +36,7 @@ fn switch(cluster: &mut Cluster, n: usize, program: &Path) {
 
 fn is_marked(node: &Node) -> bool {
     let format = std::fs::read_to_string(node.data.join("format")).unwrap();
-    format.ends_with("format 4\n")
+    format.ends_with("format 5\n")
 }
 
 fn comes_to(node: &Node, level: &str, held_back_by: &[&str]) {
@@ -90,7 +90,7 @@ fn the_level_rises_after_the_last_upgrade_and_only_then_is_there_no_way_back() {
 
     switch(&mut cluster, 1, &new);
     for node in &cluster.nodes {
-        comes_to(node, "transactions", &[]);
+        comes_to(node, "handover", &[]);
         assert!(is_marked(node) && has_metric(node, "quorate_ring_level 3"));
     }
     assert!(cluster.nodes[2].stop().success());
@@ -99,7 +99,7 @@ fn the_level_rises_after_the_last_upgrade_and_only_then_is_there_no_way_back() {
         let refused = cluster.nodes[2].command().output().unwrap();
         let said = String::from_utf8([refused.stdout, refused.stderr].concat()).unwrap();
         assert!(!refused.status.success(), "{said}");
-        assert!(said.contains("has format 4"), "{said}");
+        assert!(said.contains("has format 5"), "{said}");
     }
     restores_a_backup_from_before_the_upgrade(&mut cluster, &backup);
     are_there(&cluster, &told);
@@ -120,7 +120,7 @@ fn restores_a_backup_from_before_the_upgrade(cluster: &mut Cluster, backup: &Pat
     assert_eq!(cluster.nodes[2].status()["ring"]["epoch"], 1);
 
     switch(cluster, 2, &this_build());
-    comes_to(&cluster.nodes[2], "transactions", &[]);
+    comes_to(&cluster.nodes[2], "handover", &[]);
     assert!(is_marked(&cluster.nodes[2]));
     cluster.wait_ready();
     eventually(TIME, "all three have the counter", || {
@@ -137,7 +137,7 @@ fn a_new_cluster_begins_at_the_level_and_only_this_release_may_join_it() {
         let added = Client::new().patch(&node.url(&node.name), &json!({"add": 1}));
         assert_eq!(added.status, 200, "{added:?}");
         let status = node.status();
-        assert_eq!(status["level"]["name"], "transactions");
+        assert_eq!(status["level"]["name"], "handover");
         assert_eq!(status["ring"]["epoch"], 1);
         assert!(is_marked(node));
     }
@@ -181,7 +181,7 @@ fn lifetimes_of_0_3_hold_during_its_upgrade_and_afterwards() {
         let level = if upgraded < 3 {
             "operations"
         } else {
-            "transactions"
+            "handover"
         };
         for node in &cluster.nodes {
             eventually(TIME, level, || node.status()["level"]["name"] == level);
@@ -284,7 +284,7 @@ fn is_refused_and_upgraded_at_once(old: &Path, has_secret: bool) {
     cluster.spawn_all();
     cluster.wait_ready();
     for node in &cluster.nodes {
-        comes_to(node, "transactions", &[]);
+        comes_to(node, "handover", &[]);
     }
     are_there(&cluster, &told);
 }

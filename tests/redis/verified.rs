@@ -121,3 +121,11 @@ fn redis_clients_are_refused_for_a_cluster_that_is_given_by_its_rest_addresses()
     let (is_ok, _, said) = verify(&words, dir.path());
     assert!(!is_ok && said.contains("omit W12"), "{said}");
 }
+
+#[test]
+#[ignore = "make test-full, alone"]
+fn p19_verify_finds_one_order_and_no_failed_request_through_planned_steps() {
+    let words = "--nodes 4 --nemesis restart,steer,join,leave,replace --sessions 14 --settle 1 \
+        --workloads w1,w10,w11,w12,w15,w16,w17 --seed 81";
+    run_until(words, 90, |report, _| count(report, "exact_audits") > 50);
+}

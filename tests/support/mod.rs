@@ -389,7 +389,11 @@ impl Node {
     pub fn log_text(&self) -> String {
         let mut text = std::fs::read(&self.log).unwrap_or_default();
         if self.child.is_some() {
-            text.truncate(text.iter().rposition(|it| *it == b'\n').map_or(0, |at| at + 1));
+            text.truncate(
+                text.iter()
+                    .rposition(|it| *it == b'\n')
+                    .map_or(0, |at| at + 1),
+            );
         }
         String::from_utf8_lossy(&text).into_owned()
     }

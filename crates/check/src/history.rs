@@ -232,6 +232,9 @@ pub struct RecordedFault {
     /// Whether the fault had an effect.
     #[serde(rename = "bit")]
     pub had_effect: bool,
+    /// Whether it is a planned step in a run without other faults. P14 and P18 then hold throughout (P19).
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub planned: bool,
     /// The role of the node that was killed during a membership change.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub role: Option<MoveRole>,

@@ -12,4 +12,5 @@ pub mod peer_handle;
 pub mod site_admin;
 pub mod site_handle;
 pub mod site_owner;
+pub mod stop_safety;
 pub mod watcher;

@@ -14,6 +14,7 @@ use crate::actors::replication::anti_entropy::AntiEntropy;
 use crate::actors::replication::reaper::Reaper;
 use crate::actors::replication::transfer_source::{GiveDigest, TransferSource};
 use crate::actors::requests::action_log::KeyNames;
+use crate::actors::ring::handover_keeper::HandoverKeeper;
 use crate::actors::ring::lifecycle::{Lifecycle, Unrecognised};
 use crate::actors::ring::ring_keeper::{Flip, RingKeeper};
 use crate::actors::store::key_scanner::KeyScanner;
@@ -62,6 +63,8 @@ pub struct PeerHandle {
     pub ring_keeper: Addr<RingKeeper>,
     /// For everything before a node is a member.
     pub lifecycle: Addr<Lifecycle>,
+    /// For planned steps.
+    pub handovers: Addr<HandoverKeeper>,
     /// For comparisons.
     pub entropy: Addr<AntiEntropy>,
     /// For the removal of tombstones.

@@ -9,7 +9,7 @@ use slog::{Logger, info, warn};
 
 use crate::actors::peers::client::{PeerClient, To};
 use crate::actors::view::health::{Health, HealthBoard, HealthChange};
-use crate::actors::view::ring_view::RingView;
+use crate::actors::view::ring_view::{RingView, View};
 use crate::clock::{Reading, reading, stamp};
 use crate::dynamo::health::Reachability;
 use crate::dynamo::node_id::NodeId;
@@ -94,24 +94,9 @@ impl Prober {
         }
     }
 
-    /// Marks the nodes that the ring says to avoid, and forgets those that it no longer has.
-    fn follow_ring(&self) {
-        let view = self.view.load();
-        let Some(ring) = &view.ring else { return };
-        self.health.forget_others(|id| ring.member(id).is_some());
-        for member in ring.members.iter().filter(|member| member.id != view.me) {
-            let (health, avoided) = (self.health.of(&member.id), ring.is_down(&member.id));
-            if health.is_avoided() != avoided {
-                health.avoid(avoided);
-                info!(self.log, "member marked down or up by an operator";
-                    "quorate.peer" => %member.id, "quorate.avoided" => avoided);
-            }
-        }
-    }
-
     /// Logs changes of health. No other code does, so each is logged once.
     fn review(&mut self) {
-        self.follow_ring();
+        follow_ring(&self.view.load(), &self.health, &self.log);
         self.correct_time();
         for HealthChange { node, before, now } in self.health.review() {
             let latency = self.health.of(&node).latency();
@@ -134,6 +119,20 @@ impl Prober {
                         "event.action" => "peer-preferred");
                 }
             }
+        }
+    }
+}
+
+/// Marks the nodes that the ring says to avoid, and forgets those that it no longer has.
+pub fn follow_ring(view: &View, board: &HealthBoard, log: &Logger) {
+    let Some(ring) = &view.ring else { return };
+    board.forget_others(|id| ring.member(id).is_some());
+    for member in ring.members.iter().filter(|member| member.id != view.me) {
+        let (health, avoided) = (board.of(&member.id), ring.is_down(&member.id));
+        if health.is_avoided() != avoided {
+            health.avoid(avoided);
+            info!(log, "member marked down or up by an operator";
+                "quorate.peer" => %member.id, "quorate.avoided" => avoided);
         }
     }
 }

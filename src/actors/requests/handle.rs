@@ -14,8 +14,10 @@ use crate::actors::requests::request::{
     refused_bytes,
 };
 use crate::actors::view::cluster_time::ClusterTime;
+use crate::actors::view::health::HealthBoard;
 use crate::actors::view::off_worker::off_worker;
 use crate::actors::view::standing::{StandingPublisher, StandingView};
+use crate::dynamo::handover::WriteGate;
 use crate::limits::Traffic;
 use crate::wire::clock::ClockCodec;
 use crate::wire::state::{decode_state_or_excerpt, has_many_entries, size_hint};
@@ -43,7 +45,7 @@ pub struct NodeHandle {
     clocks: Arc<ArcSwapOption<ClockCodec>>,
     readiness: watch::Receiver<Readiness>,
     standing: StandingView,
-    time: ClusterTime,
+    health: HealthBoard,
     started: Instant,
     turns: Option<Arc<Semaphore>>,
     traffic: Arc<Traffic>,
@@ -110,7 +112,7 @@ impl NodeHandle {
             clocks,
             readiness,
             standing: StandingPublisher::default().view(),
-            time: ClusterTime::default(),
+            health: HealthBoard::default(),
             started: Instant::now(),
             turns: None,
             traffic: Arc::default(),
@@ -124,10 +126,10 @@ impl NodeHandle {
         Self { standing, ..self }
     }
 
-    /// Replaces this node's own clock by the cluster's time.
+    /// Replaces this node's own clock by the cluster's time, and an open gate by that of the node.
     #[must_use]
-    pub fn with_time(self, time: ClusterTime) -> Self {
-        Self { time, ..self }
+    pub fn with_health(self, health: HealthBoard) -> Self {
+        Self { health, ..self }
     }
 
     /// Makes each request wait for one of these permits. A caller that sends many requests at once
@@ -186,7 +188,12 @@ impl NodeHandle {
 
     /// The time by which values expire.
     pub fn time(&self) -> &ClusterTime {
-        &self.time
+        self.health.time()
+    }
+
+    /// The gate that a transaction passes before it asks for a lock.
+    pub fn gate(&self) -> &WriteGate {
+        &self.health.handovers().gate
     }
 
     /// Returns when the node is ready, or its time to start has passed.
@@ -208,7 +215,7 @@ impl NodeHandle {
 
     /// Changes a key, and returns what a read would show after that.
     pub async fn change(&self, write: Write) -> Result<ReadAnswer, Failure> {
-        let began = self.time.estimate();
+        let began = self.time().estimate();
         let written = self.write(write).await?;
         off_worker(has_many_entries(&written.state), move || {
             let state = decode_state_or_excerpt(&written.state).or(Err(ABANDONED))?;

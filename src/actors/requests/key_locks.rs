@@ -50,7 +50,8 @@ impl KeyLocks {
     /// Goes on until the transaction has ended; `None` if its commands must run first.
     pub async fn advance(&self) -> Option<Result<(), TransactionFailure>> {
         loop {
-            let step = (self.machine()).step(self.began.elapsed(), self.view.load().epoch());
+            let (now, epoch) = (self.began.elapsed(), self.view.load().epoch());
+            let step = self.machine().step(now, epoch, self.node.gate());
             match step {
                 TransactionStep::Call(calls) => self.send_all(calls).await,
                 TransactionStep::Pause(time) => sleep(time).await,

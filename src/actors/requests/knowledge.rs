@@ -7,6 +7,7 @@ use tokio::time::Instant;
 
 use super::replica_router::ReplicaRouter;
 use crate::dynamo::coordinator::Knowledge;
+use crate::dynamo::handover::WriteGate;
 use crate::dynamo::key::Partition;
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::replica_state::View;
@@ -37,6 +38,10 @@ impl RequestKnowledge {
 impl Knowledge for RequestKnowledge {
     fn view(&self) -> Arc<View> {
         self.router.view()
+    }
+
+    fn gate(&self) -> &WriteGate {
+        &self.router.handovers().gate
     }
 
     fn elapsed(&self) -> Duration {

@@ -17,6 +17,7 @@ use crate::actors::requests::read_counts::{Counted, ReadCounts};
 use crate::actors::requests::request::Options;
 use crate::actors::view::background::Background;
 use crate::actors::view::cluster_time::ClusterTime;
+use crate::actors::view::handover_board::HandoverBoard;
 use crate::actors::view::health::{Health, HealthBoard};
 use crate::actors::view::replica::{DecideReply, ReadReply, Replica, ReplicaDecide, ReplicaRead};
 use crate::actors::view::ring_view::{RingView, View};
@@ -153,6 +154,11 @@ impl ReplicaRouter {
     /// The time by which values expire.
     pub fn time(&self) -> &ClusterTime {
         self.0.shared.health.time()
+    }
+
+    /// The gate of ordered writes, and the owners that they have passed over.
+    pub fn handovers(&self) -> &HandoverBoard {
+        self.0.shared.health.handovers()
     }
 
     /// The replica on a node.

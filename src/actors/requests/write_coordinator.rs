@@ -148,6 +148,9 @@ impl KeyWrite {
                 }
                 WriteCommand::Answer(answer) => self.answer(answer),
                 WriteCommand::Hint(missed) => self.hint(missed),
+                WriteCommand::PassedOver(owner) => {
+                    self.node.router.handovers().note_passed_over(owner);
+                }
             }
         }
         self.commands = commands;

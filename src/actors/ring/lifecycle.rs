@@ -16,8 +16,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use actix::prelude::{
-    Actor, ActorFutureExt, AsyncContext, Context, Handler, Message, Recipient, ResponseFuture,
-    WrapFuture,
+    Actor, ActorFutureExt, Addr, AsyncContext, Context, Handler, Message, Recipient,
+    ResponseFuture, WrapFuture,
 };
 use slog::{Logger, debug, error, info, warn};
 use tokio::sync::mpsc::{self, error::TrySendError};
@@ -25,6 +25,7 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use self::waiting::{WaitLog, ignored_setting};
+use crate::actors::ring::handover_keeper::HandoverKeeper;
 use crate::actors::ring::node_context::NodeContext;
 use crate::actors::ring::proposal::{Ballots, propose};
 use crate::actors::ring::ring_keeper::{RingChanged, Vouched};
@@ -59,6 +60,8 @@ pub struct LifecycleParts {
     pub dice: fn() -> u64,
     /// Receives the reason if this node cannot join.
     pub exit: mpsc::Sender<Refusal>,
+    /// Holds the handover before a new ring.
+    pub handovers: Addr<HandoverKeeper>,
 }
 
 /// Drives the [`LifecycleMachine`].
@@ -334,8 +337,10 @@ impl Lifecycle {
         };
         info!(self.node.log, "proposing a ring change"; "quorate.ring.epoch" => epoch);
         let (node, ballots) = (self.node.clone(), self.ballots.clone());
+        let handovers = self.parts.handovers.clone();
         actix::spawn(async move {
-            me.do_send(ProposalEnded(propose(&node, ring, &ballots, change).await));
+            let end = propose(&node, ring, (&ballots, &handovers), change).await;
+            me.do_send(ProposalEnded(end));
         });
     }
 

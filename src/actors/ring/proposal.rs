@@ -5,19 +5,21 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use actix::{Actor, Context, Handler, Message};
+use actix::{Actor, Addr, Context, Handler, Message};
 use futures_util::future::{join, join_all};
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use serde::de::DeserializeOwned;
 use slog::{debug, error};
 
 use crate::actors::peers::client::To;
+use crate::actors::ring::handover_keeper::{HandOver, HandoverKeeper, PausedWrites};
 use crate::actors::ring::node_context::NodeContext;
 use crate::actors::ring::ring_keeper::{Accept, Predict, RingKeeper};
 use crate::actors::view::ring_view::{InstallRing, KeeperError};
+use crate::dynamo::handover::PlannedStep;
 use crate::dynamo::membership::promise::{Ballot, Loss, Proposer, ProposerStep, Unreachable};
 use crate::dynamo::node_id::NodeId;
-use crate::dynamo::ring::{Change, Member, Ring};
+use crate::dynamo::ring::{Change, Member, Ring, plan};
 use crate::wire::membership::VoteCall;
 use crate::wire::ring::encode_ring;
 
@@ -49,19 +51,19 @@ impl Ballots {
 pub(super) async fn propose(
     node: &NodeContext,
     ring: Arc<Ring>,
-    ballots: &Ballots,
+    (ballots, handovers): (&Ballots, &Addr<HandoverKeeper>),
     change: Change,
 ) -> Result<(), Loss> {
     let ballot = ballots.next(node.me());
     let mut proposer = Proposer::new(ring.clone(), ballot, change).map_err(Loss::CannotFollow)?;
-    let decided = decide(node, &mut proposer).await;
-    let (next, mine) = decided.inspect_err(|loss| ballots.note(loss))?;
+    let decided = decide(node, (&ring, handovers), &mut proposer).await;
+    let (next, mine, paused) = decided.inspect_err(|loss| ballots.note(loss))?;
     for (member, theirs) in proposer.dissent() {
         error!(node.log, "a member computed a different ring"; "quorate.peer" => %member,
             "quorate.ring.refused_hash" => %theirs);
     }
     let current = next.epoch;
-    publish(node, &ring, next).await;
+    publish(node, &ring, next, paused).await;
     if mine {
         Ok(())
     } else {
@@ -69,8 +71,13 @@ pub(super) async fn propose(
     }
 }
 
-/// Returns the decided ring, and whether it is the proposer's own.
-async fn decide(node: &NodeContext, proposer: &mut Proposer) -> Result<(Ring, bool), Loss> {
+/// Returns the decided ring, whether it is the proposer's own, and the writes that wait for it. Their handover
+/// comes between the two phases, since the first one may find another node's proposal.
+async fn decide(
+    node: &NodeContext,
+    (before, handovers): (&Ring, &Addr<HandoverKeeper>),
+    proposer: &mut Proposer,
+) -> Result<(Ring, bool, Option<PausedWrites>), Loss> {
     let mut call = VoteCall {
         epoch: proposer.epoch(),
         ballot: proposer.ballot().clone(),
@@ -81,13 +88,16 @@ async fn decide(node: &NodeContext, proposer: &mut Proposer) -> Result<(Ring, bo
     let ProposerStep::Accept(proposal) = step else {
         return Err(Loss::NoMajority);
     };
+    let next = plan(Some(before), &proposal.change).map_err(Loss::CannotFollow)?;
+    let paused = handovers.send(HandOver(PlannedStep::Ring(next.into())));
+    let paused = paused.await.ok();
     call.proposal = proposal;
     let phase = ("/peer/v1/accept", Accept(call.clone()));
     let step = poll(node, proposer, &call, phase, Proposer::on_accept).await?;
     let ProposerStep::Committed { ring, mine } = step else {
         return Err(Loss::NoMajority);
     };
-    Ok((*ring, mine))
+    Ok((*ring, mine, paused))
 }
 
 /// Runs one phase: counts the acceptors' votes as they arrive, until they decide it. Other nodes
@@ -144,14 +154,18 @@ async fn ask<R: DeserializeOwned>(
 /// Installs the committed ring, and sends it to all old and new members at the same time. Requests
 /// between nodes with different rings are retried. A member that misses the ring gets it with the
 /// next batch or greeting.
-async fn publish(node: &NodeContext, before: &Ring, next: Ring) {
+async fn publish(node: &NodeContext, before: &Ring, next: Ring, paused: Option<PausedWrites>) {
     let body = encode_ring(&next);
     let gone = before
         .members
         .iter()
         .filter(|m| next.member(&m.id).is_none());
     let members: Vec<Member> = next.members.iter().chain(gone).cloned().collect();
-    let own = node.ring_keeper.send(InstallRing(next));
+    let own = async {
+        let installed = node.ring_keeper.send(InstallRing(next)).await;
+        drop(paused);
+        installed
+    };
     let (own, ()) = join(own, send_ring(node, before, &members, body.ok())).await;
     if let Ok(Err(why)) = own {
         error!(node.log, "installing the committed ring failed"; "error.message" => %why);

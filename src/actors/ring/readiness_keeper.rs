@@ -20,9 +20,6 @@ use crate::wire::clock::ClockCodec;
 /// How often readiness is computed. Health checks come once a second.
 const INTERVAL: Duration = Duration::from_millis(200);
 
-/// How long a node that has just started waits for the cluster's time before it is ready without it.
-const TIME_PATIENCE: Duration = Duration::from_secs(2);
-
 /// Publishes readiness and the clock codec.
 pub struct ReadinessKeeper {
     node: NodeContext,
@@ -31,8 +28,6 @@ pub struct ReadinessKeeper {
     clocks: Arc<ArcSwapOption<ClockCodec>>,
     readiness: watch::Sender<Readiness>,
     draining: bool,
-    /// What is left of [`TIME_PATIENCE`].
-    patience: Duration,
     /// The keys of the current clock codec.
     keys: Arc<ClusterKeys>,
 }
@@ -52,31 +47,17 @@ impl ReadinessKeeper {
             clocks,
             readiness,
             draining: false,
-            patience: TIME_PATIENCE,
         }
     }
 
     fn update(&mut self) {
         self.renew_clocks();
-        let mut now = self.readiness();
-        if now == Readiness::Ready && self.awaits_time() {
-            now = Readiness::Pending;
-        }
+        let now = self.readiness();
         let replace = |before: &mut Readiness| std::mem::replace(before, now) != now;
         if self.readiness.send_if_modified(replace) {
             info!(self.node.log, "readiness changed";
                 "event.action" => "readiness-changed", "quorate.readiness" => now.as_str());
         }
-    }
-
-    /// Counts one interval. A node without the time decides no write with a lifetime, and in a new
-    /// cluster no other node would.
-    fn awaits_time(&mut self) -> bool {
-        self.patience = match self.node.health.time().now() {
-            None => self.patience.saturating_sub(INTERVAL),
-            Some(_) => Duration::ZERO,
-        };
-        !self.patience.is_zero()
     }
 
     /// Rebuilds the clock codec when the secrets change. The first secret signs clocks, and all of
@@ -106,10 +87,11 @@ impl ReadinessKeeper {
         }
     }
 
-    /// Whether the rollback check has ended, and no partition needs recovery.
+    /// Whether the rollback check has ended, no partition needs recovery, and the node has taken its partitions back.
     fn is_whole(&self) -> bool {
         let view = self.node.view.load();
-        !view.doubtful && view.recovering().next().is_none()
+        let decides = self.node.health.handovers().gate.decides();
+        decides && !view.doubtful && view.recovering().next().is_none()
     }
 
     /// Whether W nodes are reachable, this one included. They suffice for a default write of any key
@@ -168,11 +150,13 @@ impl Handler<Drain> for ReadinessKeeper {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::actors::ring::handover_keeper::HandoverKeeper;
     use crate::actors::view::cluster_time::ClusterTime;
     use crate::actors::view::health::HealthBoard;
     use crate::actors::view::standing::{Standing, StandingPublisher};
     use crate::clock::reading;
     use crate::dynamo::fixture::id;
+    use crate::dynamo::handover::HandoverMachine;
     use crate::security::secret::Secret;
     use crate::security::watched::Watched;
     use crate::testing::fake_node::{FakeNode, PATIENCE, ring_of};
@@ -187,6 +171,7 @@ mod tests {
             state: NodeState::Ready,
             ..Standing::clone(&standing.view().load())
         });
+        tokio::time::pause();
         for (learns_time, pending) in [(true, 1), (false, 9)] {
             let time = ClusterTime::unknown();
             let context = NodeContext {
@@ -194,21 +179,29 @@ mod tests {
                 health: HealthBoard::new(time.clone()),
                 ..node.context()
             };
+            let machine = HandoverMachine::new(context.health.handovers().gate.clone());
+            let _handovers = HandoverKeeper::new(context.clone(), machine).start();
             let (tell, readiness) = watch::channel(Readiness::New);
             let keys = Watched::fixed(ClusterKeys::plain(vec![Secret::development()]));
             let mut keeper =
                 ReadinessKeeper::new(context, PeerIdentity::new(keys), Arc::default(), tell);
-            let mut next = || {
+            let mut after = async |intervals| {
+                tokio::time::sleep(intervals * INTERVAL).await;
                 keeper.update();
                 *readiness.borrow()
             };
-            for _ in 0..pending {
-                assert_eq!(next(), Readiness::Pending);
-            }
+            assert_eq!(after(pending).await, Readiness::Pending);
             time.correct(learns_time.then_some(0), reading());
-            assert_eq!(next(), Readiness::Ready);
+            // The round waits for the store's thread in real time.
+            tokio::time::sleep(2 * INTERVAL * u32::from(!learns_time)).await;
+            tokio::time::resume();
+            let until = tokio::time::Instant::now() + PATIENCE;
+            while after(1).await != Readiness::Ready {
+                assert!(tokio::time::Instant::now() < until);
+            }
+            tokio::time::pause();
             time.correct(None, reading());
-            assert_eq!(next(), Readiness::Ready);
+            assert_eq!(after(1).await, Readiness::Ready);
         }
     }
 

@@ -10,6 +10,7 @@ use arc_swap::ArcSwap;
 use tokio::time::Instant;
 
 use crate::actors::view::cluster_time::ClusterTime;
+use crate::actors::view::handover_board::HandoverBoard;
 use crate::dynamo::health::{Call, Detector, Reachability, review};
 use crate::dynamo::node_id::NodeId;
 use crate::metrics::calls::{CallCounts, CallKind, CallOutcome};
@@ -34,6 +35,8 @@ pub struct Health {
     /// [`UNKNOWN`] until the node has reported its time.
     clock_lead_ms: AtomicI64,
     calls: CallCounts,
+    /// The failure of a call that began before this may concern an earlier process.
+    returned: Mutex<Instant>,
 }
 
 /// One call to a node. If it is dropped without an outcome, it counts as given up.
@@ -68,6 +71,7 @@ impl Health {
             has_losses: AtomicBool::new(false),
             clock_lead_ms: AtomicI64::new(UNKNOWN),
             calls: CallCounts::default(),
+            returned: Mutex::new(began),
         }
     }
 
@@ -105,6 +109,12 @@ impl Health {
     /// Notes an answer to a light call, and how long it took.
     pub fn answered(&self, took: Duration) {
         self.update(|detector, now| detector.answered(Call::Light, now, took));
+    }
+
+    /// The same in a handover, after which all coordinators must take the node for reachable.
+    pub fn has_returned(&self, took: Duration) {
+        *self.returned.lock().unwrap_or_else(PoisonError::into_inner) = Instant::now();
+        self.answered(took);
     }
 
     /// Notes that no call could be made.
@@ -242,7 +252,10 @@ impl Attempt {
     /// Records a failed or broken connection.
     pub fn failed(mut self) {
         self.outcome = CallOutcome::Failed;
-        self.health.failed();
+        let returned = self.health.returned.lock();
+        if self.started >= *returned.unwrap_or_else(PoisonError::into_inner) {
+            self.health.failed();
+        }
     }
 }
 
@@ -265,6 +278,7 @@ struct HealthTable {
     nodes: ArcSwap<BTreeMap<NodeId, Arc<Health>>>,
     last: Mutex<Last>,
     time: ClusterTime,
+    handovers: HandoverBoard,
 }
 
 /// The result of the last review.
@@ -292,12 +306,18 @@ impl HealthBoard {
                 conditions: BTreeMap::new(),
             }),
             time,
+            handovers: HandoverBoard::default(),
         }))
     }
 
     /// The cluster's time.
     pub fn time(&self) -> &ClusterTime {
         &self.0.time
+    }
+
+    /// The gate of ordered writes, and the owners that they have passed over.
+    pub fn handovers(&self) -> &HandoverBoard {
+        &self.0.handovers
     }
 
     /// Forgets the failures and clocks of former members. A new node may take the name of one.

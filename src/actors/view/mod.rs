@@ -8,6 +8,7 @@ pub mod backup_holds;
 pub mod cluster_time;
 pub mod damage;
 pub mod deferred;
+pub mod handover_board;
 pub mod health;
 pub mod next_expiry;
 pub mod off_worker;

@@ -5,6 +5,7 @@ use serde_json::Value;
 use super::survey;
 use crate::cli::site::SiteSummary;
 use crate::terminal::{cell, flag, list, number, printable};
+use crate::text::counted;
 
 /// The verdict, followed by one line for each problem or change in progress.
 pub(super) fn with_sites(status: &Value, sites: SiteSummary) -> Vec<String> {
@@ -43,6 +44,7 @@ pub(super) fn with_sites(status: &Value, sites: SiteSummary) -> Vec<String> {
     let changing = others.filter(|m| is_well(m) && !is_ready(m));
     let changing = changing.map(|m| format!("{} is {}", cell(m.get("name")), state(m)));
     let more = wrong.into_iter().chain(changing).chain(in_progress(status));
+    let more = more.chain(members.iter().filter_map(|m| without_handover(m, &node)));
     let more = more.chain(unlike_redis(status, &node));
     let more = more.chain(sites.overview).map(|text| format!("- {text}"));
     std::iter::once(verdict).chain(more).collect()
@@ -161,6 +163,17 @@ fn own_problems(status: &Value, node: &str) -> Vec<String> {
     wrong
 }
 
+/// A notice for ten minutes after a failure that may have broken the order of writes.
+fn without_handover(member: &Value, node: &str) -> Option<String> {
+    let (count, name) = (member.get("without_handover")?, cell(member.get("name")));
+    let seconds = Some(number(count, "seconds_ago")).filter(|seconds| *seconds < 600)?;
+    Some(format!(
+        "{} through {node} went past {name} without a handover, the last {seconds} s ago; at such a \
+         failure two clients can both win a lock or a condition",
+        counted(number(count, "writes"), "write")
+    ))
+}
+
 /// The Redis commands that were refused, and the scripts that were not atomic. That is no problem of the cluster,
 /// but may be one of a program.
 fn unlike_redis(status: &Value, node: &str) -> impl Iterator<Item = String> {
@@ -222,10 +235,11 @@ fn in_progress(status: &Value) -> Vec<String> {
     let holders: Vec<String> = holders.map(|name| cell(Some(name))).collect();
     if !holders.is_empty() {
         let level = cell(status.pointer("/level/name"));
-        let lack = if level == "plain" {
-            "PATCH is refused"
-        } else {
-            "lifetimes may not survive a failure"
+        let lack = match &*level {
+            "plain" => "PATCH is refused",
+            "operations" => "lifetimes may not survive a failure",
+            "lifetimes" => "nothing is atomic on several keys",
+            _ => "a restart counts as a failure",
         };
         lines.push(format!(
             "the feature level is {level}, so {lack}; it rises once these nodes run this \

@@ -256,7 +256,10 @@ fn members(page: &mut MetricsPage, node: &AdminHandle) {
         let in_state = members.filter(|m| node.state_of(ring, &m.id) == state);
         page.count(is::MEMBERS, &[&state.to_string()], in_state.count() as u64);
     }
+    let passed_over = node.health.handovers().passed_over();
     for member in &ring.members {
+        let writes = passed_over.get(&member.id).map_or(0, |it| it.writes);
+        page.count(is::WITHOUT_HANDOVER, &[member.id.as_str()], writes);
         if let Some(health) = node.health_of(&member.id) {
             peer(page, member.id.as_str(), &health);
         }

@@ -179,6 +179,10 @@ fn member_json(api: &AdminApi, ring: &Ring, member: &Member) -> Value {
         "clock_lead_ms": health.as_ref().and_then(|health| health.clock_lead()),
         "queued": health.as_ref().map_or(0, |health| health.queued()),
     });
+    if let Some(count) = api.node.health.handovers().passed_over().get(&member.id) {
+        let count = json!({"writes": count.writes, "seconds_ago": count.last.elapsed().as_secs()});
+        extend(&mut shown, json!({"without_handover": count}));
+    }
     if let Some(problem) = standing.problems.get(&member.id) {
         extend(&mut shown, json!({"problem": problem}));
     }

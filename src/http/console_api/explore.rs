@@ -149,6 +149,7 @@ fn why(fault: Fault) -> &'static str {
         Fault::NotReady => "has not fetched the partition yet",
         Fault::Flipped => "has handed the partition over to its new owners",
         Fault::Overloaded | Fault::Postponed | Fault::NoRoom(_) => "is overloaded",
+        Fault::HandedOver => "starts or stops",
         Fault::Locked(_) => "has locked the key for a transaction",
         Fault::Behind => "lacks earlier changes",
         Fault::StorageFull | Fault::HintsFull => "is out of space",

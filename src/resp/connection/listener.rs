@@ -41,7 +41,8 @@ pub fn listen(
             let run = run.clone();
             async move {
                 let id = server.counts.opened();
-                let reason = serve(stream, id, &server, run, stopping.notified()).await;
+                let closing = server.connections.closing(stopping.notified());
+                let reason = serve(stream, id, &server, run, closing).await;
                 server.counts.closed(reason);
                 Ok::<_, io::Error>(())
             }

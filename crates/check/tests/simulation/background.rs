@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use quorate_core::dynamo::handover::PlannedStep;
 use quorate_core::dynamo::key::Partition;
 use quorate_core::dynamo::node_id::NodeId;
 use quorate_core::dynamo::record::{State, sync};
@@ -83,6 +84,12 @@ impl Simulation {
     /// cut off just then, and are read while they still have the ring before.
     fn end_change(&mut self, node: usize) {
         let ring = &RINGS[self.last_ring];
+        if let Some(machine) = &self.nodes[node].handover {
+            if !machine.is_active() {
+                self.plan_step(node, PlannedStep::Ring(ring.clone()));
+            }
+            return;
+        }
         self.nodes[node].install(ring);
         if !self.strikes(70) {
             return;
@@ -105,7 +112,9 @@ impl Simulation {
             .flat_map(|it| it.records.keys())
             .any(|p| p.1.is_some());
         let epochs = self.nodes.iter().map(|it| it.view.epoch());
-        let is_agreed = epochs.clone().all(|epoch| epoch == RINGS[2].epoch)
+        let is_agreed = epochs
+            .clone()
+            .all(|epoch| epoch >= RINGS[2].epoch.max(self.newest_epoch()))
             || epochs.clone().all(|epoch| epoch <= RINGS[0].epoch);
         !has_hints && is_agreed && self.events.is_empty()
     }

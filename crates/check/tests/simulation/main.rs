@@ -18,6 +18,8 @@ mod commands;
 mod deltas;
 mod exchange;
 mod expiry;
+mod handover;
+mod knowledge;
 mod network;
 mod observer;
 mod requests;
@@ -110,6 +112,10 @@ struct Simulation {
     breaks: usize,
     /// The coordinators by their numbers; `None` for those that have ended.
     requests: Vec<Option<Request>>,
+    /// The node of each.
+    request_nodes: Vec<usize>,
+    /// The longest time of a script in milliseconds. Few take more than 2.
+    longest_script: usize,
     /// The node that each write has last asked to decide.
     deciders: BTreeMap<usize, (usize, Address)>,
     /// The clients that still work.
@@ -201,6 +207,8 @@ fn prepare(scenario: Scenario, seed: u64) -> Simulation {
         full: Vec::new(),
         breaks: if seed & 8 == 0 { 3 } else { 12 },
         requests: Vec::new(),
+        request_nodes: Vec::new(),
+        longest_script: 1500,
         deciders: BTreeMap::new(),
         clients: 0,
         scenario,

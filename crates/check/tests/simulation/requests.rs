@@ -2,26 +2,24 @@
 
 use std::cell::Cell;
 use std::rc::Rc;
-use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_core::decision::fixture::MemoryRecord;
 use quorate_core::dynamo::coordinator::{
-    DecideReply, Failure, Knowledge, MissedOwner, ReadAnswer, ReadCommand, ReadEvent, ReadMachine,
+    DecideReply, Failure, MissedOwner, ReadAnswer, ReadCommand, ReadEvent, ReadMachine,
     ReadPurpose, ReadSettings, ReplicaCall, ReplicaTarget, WriteAnswer, WriteCommand, WriteEvent,
     WriteMachine, WriteOperation, WriteSettings,
 };
-use quorate_core::dynamo::key::Partition;
 use quorate_core::dynamo::node_id::NodeId;
 use quorate_core::dynamo::quorum::Fault;
 use quorate_core::dynamo::record::State;
-use quorate_core::dynamo::replica_state::View;
 use quorate_core::dynamo::ring::OwnerSet;
 use quorate_core::dynamo::update::{DecideRequest, WriteOp};
 use quorate_core::dynamo::version::RequestId;
 use quorate_core::wire::state::{decode_state, decode_state_or_excerpt, is_excerpt};
 
 use super::deltas::{SimulatedDelivery, excerpt};
+use super::knowledge::NodeKnowledge;
 use super::network::Outcome;
 use super::store::{Address, DecideCall, EarlyReport};
 use super::{KEYS, NAMES, Simulation, Then};
@@ -52,86 +50,11 @@ struct RequestOrigin {
     deadline: Duration,
 }
 
-/// What a node knows at one moment.
-struct NodeKnowledge {
-    view: Arc<View>,
-    silent_since: [Option<Duration>; NAMES.len()],
-    elapsed: Duration,
-    time: u64,
-    /// Decides the choices that the product makes by latency or by sampling.
-    luck: usize,
-}
-
 pub(super) fn number_of(node: &NodeId) -> usize {
     NAMES
         .iter()
         .position(|name| *name == node.as_str())
         .unwrap()
-}
-
-impl Knowledge for NodeKnowledge {
-    fn view(&self) -> Arc<View> {
-        self.view.clone()
-    }
-
-    fn elapsed(&self) -> Duration {
-        self.elapsed
-    }
-
-    fn cluster_time(&self) -> Option<u64> {
-        Some(self.time)
-    }
-
-    fn reaches(&self, node: &NodeId) -> bool {
-        self.silent_since[number_of(node)].is_none()
-    }
-
-    fn prefers(&self, node: &NodeId) -> bool {
-        self.reaches(node)
-    }
-
-    fn avoids(&self, _: &NodeId) -> bool {
-        false
-    }
-
-    fn has_losses(&self, _: &NodeId) -> bool {
-        false
-    }
-
-    fn holding_level_back(&self) -> NodeId {
-        self.view().me.clone()
-    }
-
-    fn by_preference(&self, nodes: &[NodeId]) -> Vec<NodeId> {
-        let mut order = nodes.to_vec();
-        order.rotate_left(self.luck % nodes.len());
-        order.sort_by_key(|id| (*id != self.view.me, !self.reaches(id)));
-        order
-    }
-
-    fn for_reading(&self, nodes: &[NodeId]) -> Vec<NodeId> {
-        self.by_preference(nodes)
-    }
-
-    fn reads_incoming(&self, view: &View, partition: Partition) -> bool {
-        view.is_flipped(partition)
-    }
-
-    fn asks_all(&self) -> bool {
-        self.luck.is_multiple_of(10)
-    }
-
-    fn may_hedge(&self) -> bool {
-        true
-    }
-
-    fn may_retry(&self) -> bool {
-        self.luck % 7 != 3
-    }
-
-    fn hedge_delay(&self) -> Duration {
-        Duration::from_millis(50)
-    }
 }
 
 impl Simulation {
@@ -142,6 +65,7 @@ impl Simulation {
         time: Duration,
     ) -> RequestOrigin {
         self.requests.push(None);
+        self.request_nodes.push(node);
         RequestOrigin {
             number: self.requests.len() - 1,
             node,
@@ -156,6 +80,7 @@ impl Simulation {
     fn knowledge(&mut self, origin: RequestOrigin) -> NodeKnowledge {
         NodeKnowledge {
             view: self.nodes[origin.node].view.clone(),
+            gate: self.nodes[origin.node].gate.clone(),
             silent_since: self.nodes[origin.node].silent_since,
             elapsed: self.now.saturating_sub(origin.began),
             time: self.cluster_time(origin.node),
@@ -379,6 +304,7 @@ impl Simulation {
                 self.catch_up(way, Box::new(|_, _| {}));
             }
             WriteCommand::Hint(missed) => self.leave_hint(origin, missed),
+            WriteCommand::PassedOver(_) => {}
         }
     }
 

@@ -9,6 +9,7 @@ use quorate_core::decision::{Decider, LargeRecordCache};
 use quorate_core::dynamo::command::CommandError;
 use quorate_core::dynamo::coordinator::DecideReply;
 use quorate_core::dynamo::fixture::{id, member, ring};
+use quorate_core::dynamo::handover::{HandoverMachine, WriteGate};
 use quorate_core::dynamo::key::Partition;
 use quorate_core::dynamo::node_id::{Incarnation, NodeId};
 use quorate_core::dynamo::quorum::Fault;
@@ -109,7 +110,16 @@ pub(super) struct SimulatedNode {
     pub(super) cache: LargeRecordCache,
     /// The keys that it is pulling, and the hints that it is delivering.
     pub(super) under_way: BTreeSet<Place>,
-    busy_until: Duration,
+    pub(super) busy_until: Duration,
+    pub(super) gate: Arc<WriteGate>,
+    /// Only in the runs with planned steps.
+    pub(super) handover: Option<HandoverMachine>,
+    pub(super) next_poll: Duration,
+    /// Whether clients avoid it, and whether it refuses the connections of other nodes too.
+    pub(super) is_stopping: bool,
+    pub(super) is_closed: bool,
+    /// The transactions that it coordinates.
+    pub(super) transactions: usize,
 }
 
 /// Each node's view if all are members, so that a side of a cut can have only fallbacks.
@@ -141,6 +151,12 @@ impl SimulatedNode {
             cache: LargeRecordCache::default(),
             under_way: BTreeSet::new(),
             busy_until: Duration::ZERO,
+            gate: Arc::default(),
+            handover: None,
+            next_poll: Duration::ZERO,
+            is_stopping: false,
+            is_closed: false,
+            transactions: 0,
         }
     }
 
@@ -154,12 +170,22 @@ impl SimulatedNode {
             self.under_way,
             self.busy_until,
         ) = Default::default();
+        (
+            self.gate,
+            self.next_poll,
+            self.is_stopping,
+            self.is_closed,
+            self.transactions,
+        ) = Default::default();
+        self.handover = (self.handover.take()).map(|_| HandoverMachine::new(self.gate.clone()));
     }
 
     pub(super) fn install(&mut self, ring: &Arc<Ring>) {
         if ring.epoch > self.view.epoch() {
             let data_id = member(self.view.me.as_str()).data_id;
-            self.view = Arc::new(self.view.under(ring.clone(), data_id));
+            let mut view = self.view.under(ring.clone(), data_id);
+            (view.parting).extend(self.view.ring.iter().flat_map(|old| ring.parted_since(old)));
+            self.view = Arc::new(view);
         }
     }
 
@@ -301,6 +327,7 @@ impl Simulation {
             match it
                 .view
                 .admit_decision(address.partition(), address.epoch, address.set)
+                .and(it.gate.admit(&it.view, address.set, &call.write))
                 .and(simulation.has_room(node))
             {
                 _ if call.is_abandoned(simulation.now) => Box::new(|_, ()| {}),

@@ -21,14 +21,14 @@ use super::{CALM, CHANGE, FAULTS, FOUNDERS, KEYS, Simulation, Then, prepare, see
 
 const CLIENTS: usize = 24;
 
-type HashOfNumbers = BTreeMap<String, i64>;
+pub(super) type HashOfNumbers = BTreeMap<String, i64>;
 
 /// Makes the effects on both keys from what they hold.
 type TransactionLogic = Box<dyn Fn(&[HashOfNumbers; 2]) -> [Vec<KeyCommand>; 2]>;
 
-struct SimulatedTransaction {
-    node: usize,
-    life: u32,
+pub(super) struct SimulatedTransaction {
+    /// Its node, and that node's life.
+    at: Cell<(usize, u32)>,
     began: Duration,
     machine: RefCell<TransactionMachine>,
     logic: TransactionLogic,
@@ -49,21 +49,21 @@ fn hash_of(state: &State, now: u64) -> HashOfNumbers {
         .collect()
 }
 
-fn field(hash: &HashOfNumbers, name: &str) -> i64 {
+pub(super) fn field(hash: &HashOfNumbers, name: &str) -> i64 {
     hash.get(name).copied().unwrap_or(0)
 }
 
-fn add(name: &str, amount: i64) -> KeyCommand {
+pub(super) fn add(name: &str, amount: i64) -> KeyCommand {
     KeyCommand::Add(Some(name.to_owned().into()), amount)
 }
 
-fn set(name: &'static str, value: i64) -> KeyCommand {
+pub(super) fn set(name: &'static str, value: i64) -> KeyCommand {
     let step = (name.into(), SlotEdit::Put(value.to_string().into()));
     KeyCommand::Edit(Edit::of(ValueType::Map, vec![step]).unwrap())
 }
 
 impl Simulation {
-    fn send_write(
+    pub(super) fn send_write(
         &mut self,
         node: usize,
         write: WriteOperation,
@@ -75,17 +75,16 @@ impl Simulation {
     }
 
     /// Plans a transaction for a random moment within so many milliseconds. A few outlast a lease.
-    fn plan_transaction(
+    pub(super) fn plan_transaction(
         &mut self,
         millis: usize,
         logic: TransactionLogic,
     ) -> Rc<SimulatedTransaction> {
-        let (node, began) = (self.random.below(FOUNDERS), self.up_to(millis));
+        let began = self.up_to(millis);
         let age = (began.as_millis().try_into().unwrap(), self.planned);
         let machine = TransactionMachine::new(age, KEYS.iter().cloned().collect(), 60 * LEASE);
         let planned = Rc::new(SimulatedTransaction {
-            node,
-            life: self.nodes[node].life,
+            at: Cell::default(),
             began,
             machine: machine.into(),
             logic,
@@ -94,6 +93,9 @@ impl Simulation {
         });
         let own = planned.clone();
         self.at(began, |it| {
+            let node = it.node_for_client();
+            own.at.set((node, it.nodes[node].life));
+            it.nodes[node].transactions += 1;
             it.renew(own.clone());
             it.advance(own);
         });
@@ -101,12 +103,13 @@ impl Simulation {
     }
 
     fn goes_on(&self, own: &SimulatedTransaction) -> bool {
-        self.nodes[own.node].life == own.life && own.outcome.borrow().is_none()
+        let (node, life) = own.at.get();
+        self.nodes[node].life == life && own.outcome.borrow().is_none()
     }
 
     fn renew(&mut self, own: Rc<SimulatedTransaction>) {
         if self.goes_on(&own) {
-            let calls = own.machine.borrow().renewals();
+            let calls = own.machine.borrow_mut().renewals();
             self.send_calls(&own, calls, |_, _| {});
             self.at(self.now + RENEWAL_INTERVAL, |it| it.renew(own));
         }
@@ -126,7 +129,7 @@ impl Simulation {
             then(self, own.clone());
         }
         for call in calls {
-            let (node, write, own, open) = (own.node, call.clone(), own.clone(), open.clone());
+            let (node, write, own, open) = (own.node(), call.clone(), own.clone(), open.clone());
             let replied = move |it: &mut Self, outcome| {
                 own.machine.borrow_mut().replied(call, sent, &outcome);
                 if open.replace(open.get() - 1) == 1 {
@@ -141,21 +144,23 @@ impl Simulation {
         if !self.goes_on(&own) {
             return;
         }
-        let (now, epoch) = (
-            self.now.saturating_sub(own.began),
-            self.nodes[own.node].view.epoch(),
-        );
-        let step = own.machine.borrow_mut().step(now, epoch);
+        let (now, node) = (self.now.saturating_sub(own.began), &self.nodes[own.node()]);
+        let step = (own.machine.borrow_mut()).step(now, node.view.epoch(), &node.gate);
         match step {
             TransactionStep::Call(calls) => self.send_calls(&own, calls, Self::advance),
             TransactionStep::Pause(time) => self.at(self.now + time, |it| it.advance(own)),
             TransactionStep::Run => {
-                own.run(self.cluster_time(own.node));
-                let millis = if self.random.below(50) == 0 { 1500 } else { 2 };
+                own.run(self.cluster_time(own.node()));
+                let millis = if self.random.below(50) == 0 {
+                    self.longest_script
+                } else {
+                    2
+                };
                 self.within(millis, |it| it.advance(own));
             }
             TransactionStep::End(outcome) => {
                 own.outcome.replace(Some(outcome));
+                self.nodes[own.node()].transactions -= 1;
                 let calls = own.machine.borrow_mut().release();
                 self.send_calls(&own, calls, |_, _| {});
             }
@@ -163,7 +168,7 @@ impl Simulation {
     }
 
     /// Runs what is planned, with faults for 5 s. Returns both keys after their repair.
-    fn run_transactions(&mut self) -> [HashOfNumbers; 2] {
+    pub(super) fn run_transactions(&mut self) -> [HashOfNumbers; 2] {
         // In the product, the owners without the lock wait for minutes.
         (self.clients, self.cleaning_owners) = (1, 1);
         self.at(5 * LEASE, |it| it.clients = 0);
@@ -182,6 +187,10 @@ impl Simulation {
 }
 
 impl SimulatedTransaction {
+    fn node(&self) -> usize {
+        self.at.get().0
+    }
+
     fn run(&self, now: u64) {
         let mut machine = self.machine.borrow_mut();
         let at = machine.time(now);
@@ -193,7 +202,7 @@ impl SimulatedTransaction {
     }
 
     /// What it has read, if it has succeeded.
-    fn seen(&self, seed: u64) -> [HashOfNumbers; 2] {
+    pub(super) fn seen(&self, seed: u64) -> [HashOfNumbers; 2] {
         let outcome = self.outcome.borrow();
         assert!(matches!(*outcome, Some(Ok(()))), "seed {seed}: {outcome:?}");
         self.read.borrow().clone()

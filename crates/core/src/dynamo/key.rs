@@ -105,6 +105,11 @@ impl KeyHash {
         Self(fmix64(fnv1a64(bytes)))
     }
 
+    /// The hash with this [number](Self::as_u64).
+    pub fn from_u64(number: u64) -> Self {
+        Self(number)
+    }
+
     /// The hash as a number.
     pub fn as_u64(self) -> u64 {
         self.0

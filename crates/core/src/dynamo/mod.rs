@@ -8,6 +8,7 @@ pub mod coordinator;
 pub mod entropy;
 #[cfg(any(test, feature = "fixtures"))]
 pub mod fixture;
+pub mod handover;
 pub mod health;
 pub mod key;
 pub mod listing;

@@ -224,6 +224,26 @@ impl Cluster {
         Ok(self.nodes[node].kill()?)
     }
 
+    /// Takes a member away from the clients, and ends it with SIGTERM. Returns whether it has exited in good order.
+    pub(super) async fn stop(&mut self, node: usize) -> Result<bool, Error> {
+        let client = self.nodes[node].client();
+        self.endpoints.borrow_mut().retain(|it| *it != client);
+        self.down.insert(node);
+        self.nodes[node].signal(Signal::TERM)?;
+        self.until_exited(node, READY_WITHIN).await?;
+        let ended = self.nodes[node].ended()?;
+        self.kill(node)?;
+        Ok(ended.is_some_and(|status| status.success()))
+    }
+
+    /// Starts it again, and gives it back to the clients once all members are ready.
+    pub(super) async fn resume(&mut self, node: usize) -> Result<(), Error> {
+        self.start_node(node)?;
+        self.ready().await?;
+        self.publish_endpoints();
+        Ok(())
+    }
+
     /// Waits for a node to exit by itself. Returns `false` on a timeout.
     pub(super) async fn until_exited(
         &mut self,

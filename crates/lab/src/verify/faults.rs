@@ -10,7 +10,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 use super::final_reads::converge;
 use super::members::MembershipChange;
 use super::move_fault::{inject, link_names, throttle};
-use super::operator::{Operator, are_all_up, describe, status, until_agreed};
+use super::operator::{Operator, are_all_up, describe, status, steer, until_agreed};
 use super::recorder::Recorder;
 use super::schedule::{FaultKind, InjectedFault, ScheduledFault};
 use crate::Error;
@@ -40,6 +40,8 @@ pub(super) struct Faults<'a, 'b> {
     pub(super) streams: &'a mut Streams<'b>,
     /// The kinds of faults that have taken a disk. A further loss must wait for the repair.
     pub(super) disks_lost_by: &'a mut Vec<FaultKind>,
+    /// Whether the run has planned steps alone.
+    pub(super) are_planned: bool,
 }
 
 /// A fault that has begun.
@@ -112,6 +114,7 @@ impl Faults<'_, '_> {
             disturbed: self.cluster.disturbed(),
             operators: Vec::new(),
         };
+        active.record.planned = self.are_planned;
         active.inject(self.cluster).await?;
         Ok(active)
     }
@@ -125,7 +128,7 @@ impl Faults<'_, '_> {
         while let Some(operator) = active.operators.pop().filter(|_| stuck.is_none()) {
             stuck = operator.until_over(self.cluster).await?;
         }
-        active.record.had_effect &= stuck.is_none() && active.repair(self.cluster)?;
+        active.record.had_effect &= stuck.is_none() && active.repair(self.cluster).await?;
         self.recorder.borrow_mut().fault_ends(active.record);
         Ok(stuck)
     }
@@ -194,9 +197,11 @@ async fn has_no_hints(admins: &[(String, String)]) -> bool {
 /// Describes the target of a fault.
 fn target(cluster: &Cluster, fault: &InjectedFault) -> String {
     match fault {
-        InjectedFault::Kill(node) | InjectedFault::Pause(node) | InjectedFault::Wipe(node) => {
-            cluster.name(*node).to_owned()
-        }
+        InjectedFault::Kill(node)
+        | InjectedFault::Pause(node)
+        | InjectedFault::Wipe(node)
+        | InjectedFault::Restart(node)
+        | InjectedFault::Steer(node) => cluster.name(*node).to_owned(),
         InjectedFault::Crash(node, at) => format!("{} at {}", cluster.name(*node), at.name()),
         InjectedFault::Clock(node, days) => format!("{} by {days} days", cluster.name(*node)),
         InjectedFault::RestartStorm => "all nodes".to_owned(),
@@ -224,6 +229,8 @@ impl ActiveFault {
     async fn inject(&mut self, cluster: &mut Cluster) -> Result<(), Error> {
         self.record.had_effect = match &self.fault {
             InjectedFault::Kill(node) => cluster.kill(*node)?,
+            InjectedFault::Restart(node) => cluster.stop(*node).await?,
+            InjectedFault::Steer(node) => steer(cluster, *node, true).await,
             InjectedFault::Crash(node, at) => cluster.crash(*node, *at).await?,
             InjectedFault::Pause(node) => cluster.process(*node).signal(Signal::STOP)?,
             InjectedFault::Wipe(node) => cluster.kill(*node)? && cluster.process(*node).wipe()?,
@@ -267,7 +274,7 @@ impl ActiveFault {
     }
 
     /// Ends the fault. Returns `false` if it had no effect.
-    fn repair(&self, cluster: &mut Cluster) -> Result<bool, Error> {
+    async fn repair(&self, cluster: &mut Cluster) -> Result<bool, Error> {
         match &self.fault {
             InjectedFault::Kill(node)
             | InjectedFault::Crash(node, _)
@@ -275,6 +282,8 @@ impl ActiveFault {
                 cluster.start_node(*node)?;
                 Ok(true)
             }
+            InjectedFault::Restart(node) => cluster.resume(*node).await.map(|()| true),
+            InjectedFault::Steer(node) => Ok(steer(cluster, *node, false).await),
             InjectedFault::Pause(node) => Ok(cluster.process(*node).signal(Signal::CONT)?),
             InjectedFault::Clock(node, _) => {
                 let ran = cluster.kill(*node)?;
@@ -322,6 +331,7 @@ mod tests {
                     is_terminal: false,
                 },
                 disks_lost_by: &mut Vec::new(),
+                are_planned: false,
             };
             let begin = Instant::now();
             tokio::time::advance(Duration::from_secs(late)).await;

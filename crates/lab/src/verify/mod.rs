@@ -206,6 +206,7 @@ async fn with_faults(
             recorder,
             streams,
             disks_lost_by: &mut Vec::new(),
+            are_planned: kinds.iter().all(|kind| kind.is_planned()),
         };
         let stuck = faults.run(&steps, Instant::now()).await;
         over.set(true);

@@ -293,6 +293,17 @@ pub(super) async fn commit(admin: &str, epoch: u64) -> bool {
     send(admin, "POST", "/cluster/commit", &shown).await
 }
 
+/// Marks a member as down, or as up again. Returns whether that succeeded.
+pub(super) async fn steer(cluster: &Cluster, node: usize, is_down: bool) -> bool {
+    let path = if is_down {
+        "/cluster/down"
+    } else {
+        "/cluster/up"
+    };
+    let about = json!({"node": cluster.name(node)});
+    send(&cluster.admin(node), "POST", path, &about).await
+}
+
 /// Sends a request with a body. Returns whether it succeeded.
 pub(super) async fn send(admin: &str, method: &'static str, path: &str, body: &Value) -> bool {
     let request = Request::json(method, path, Some(body));

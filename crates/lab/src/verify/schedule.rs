@@ -38,6 +38,10 @@ pub enum FaultKind {
     Pause,
     /// SIGKILL to one node, which is restarted under its name with an empty data directory
     Wipe,
+    /// SIGTERM to one node, which is started again later
+    Restart,
+    /// One node is marked down, and up again later
+    Steer,
     /// SIGKILL to every node in turn, each restarted immediately
     RestartStorm,
     /// One node runs with its wall clock a day off (needs libfaketime)
@@ -86,6 +90,8 @@ pub(super) enum InjectedFault {
     Crash(usize, CrashPoint),
     Pause(usize),
     Wipe(usize),
+    Restart(usize),
+    Steer(usize),
     RestartStorm,
     /// With the offset in days.
     Clock(usize, i8),
@@ -98,12 +104,12 @@ pub(super) enum InjectedFault {
 }
 
 impl InjectedFault {
-    /// Whether every node and link stays up.
+    /// Whether every node that clients use, and every link, stays up.
     pub(super) fn is_harmless(&self) -> bool {
         if let Self::Change(change, middle) = self {
             middle.is_none() && !matches!(change, MembershipChange::Forget(_))
         } else {
-            matches!(self, Self::Reshape(_))
+            matches!(self, Self::Reshape(_) | Self::Restart(_) | Self::Steer(_))
         }
     }
 }
@@ -128,6 +134,12 @@ impl FaultKind {
     pub fn name(self) -> String {
         let value = self.to_possible_value();
         value.map_or_else(String::new, |v| v.get_name().to_owned())
+    }
+
+    /// Whether it is an operator's step, which P19 covers.
+    pub(super) fn is_planned(self) -> bool {
+        use FaultKind::{Join, Leave, Replace, Reshape, Restart, Steer};
+        matches!(self, Restart | Steer | Join | Leave | Replace | Reshape)
     }
 
     /// Whether it is done to the links between the nodes.
@@ -211,6 +223,8 @@ pub(super) fn schedule(
             | InjectedFault::Crash(node, _)
             | InjectedFault::Pause(node)
             | InjectedFault::Wipe(node)
+            | InjectedFault::Restart(node)
+            | InjectedFault::Steer(node)
             | InjectedFault::Clock(node, _) => Some(node),
             InjectedFault::RestartStorm
             | InjectedFault::Links(..)
@@ -329,6 +343,8 @@ fn single(kind: FaultKind, node: usize, nodes: &[usize], random: &mut Random) ->
     match kind {
         FaultKind::Pause => InjectedFault::Pause(node),
         FaultKind::Wipe => InjectedFault::Wipe(node),
+        FaultKind::Restart => InjectedFault::Restart(node),
+        FaultKind::Steer => InjectedFault::Steer(node),
         FaultKind::RestartStorm => InjectedFault::RestartStorm,
         FaultKind::Clock => InjectedFault::Clock(node, if random.below(2) == 0 { -1 } else { 1 }),
         FaultKind::Partition => {

@@ -78,6 +78,7 @@ mod tests {
             (Level::Plain, false, 2),
             (Level::Lifetimes, true, 3),
             (Level::Transactions, true, 4),
+            (Level::Handover, true, 5),
         ];
         for (level, rises, format) in rows {
             let opened = DataDirectory::open(dir.path(), &id("n1"), 1).unwrap();

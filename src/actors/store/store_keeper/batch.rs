@@ -128,7 +128,11 @@ impl<'a> GroupCommit<'a> {
         remote: bool,
     ) -> Result<PendingReply<DecideReply>, EngineError> {
         let admitted = self.admit(&asked.key, &asked.context, View::admit_decision);
-        let admitted = admitted.and_then(|place| self.admit_in_site(&asked.key).map(|()| place));
+        let gate = &self.store.health.handovers().gate;
+        let admitted = admitted.and_then(|place| {
+            gate.admit(&self.view, asked.context.set, &asked.write)?;
+            self.admit_in_site(&asked.key).map(|()| place)
+        });
         self.decide_admitted(asked, admitted, remote)
     }
 

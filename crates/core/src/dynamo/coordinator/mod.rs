@@ -20,14 +20,21 @@ pub use write::{
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::handover::WriteGate;
 use super::key::Partition;
 use super::node_id::NodeId;
 use super::replica_state::View;
+
+/// How long reachable owners are awaited although fallbacks would meet the quorum. An owner that returns
+/// may be read before it has its hints, so a write must reach the others, and a read must hear them.
+const OWNERS_FIRST: Duration = Duration::from_millis(500);
 
 /// What a coordinator's node knows at the moment of an event.
 pub trait Knowledge {
     /// The ring in force.
     fn view(&self) -> Arc<View>;
+    /// The gate that ordered writes pass.
+    fn gate(&self) -> &WriteGate;
     /// The time since the request began.
     fn elapsed(&self) -> Duration;
     /// The cluster's time in milliseconds since 1970, if it is known.

@@ -17,7 +17,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use self::fallbacks::Fallbacks;
-use super::{Applied, Failure, Knowledge, ReadAnswer};
+use super::{Applied, Failure, Knowledge, OWNERS_FIRST, ReadAnswer};
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::quorum::{Acks, Decision, Fault, ReadQuorum, Shortfall, WriteBack};
 use crate::dynamo::record::State;
@@ -164,6 +164,14 @@ impl ReadMachine {
         needs_owner && !self.quorum.has_owner()
     }
 
+    /// Whether a reachable owner has yet to reply, and may be the only one left with the last write.
+    fn awaits_owner(&self, node: &impl Knowledge) -> bool {
+        let is_owner = |id: &NodeId| self.fallbacks.role(id).is_none() && node.reaches(id);
+        self.settings.purpose != ReadPurpose::Client
+            && node.elapsed() < OWNERS_FIRST
+            && self.awaited.iter().any(is_owner)
+    }
+
     fn placement(&self) -> Option<&Placement> {
         Some(self.view.ring.as_ref()?.placement(self.settings.partition))
     }
@@ -281,6 +289,9 @@ impl<K: Knowledge> ReadStep<'_, K> {
         let Some((place, next)) = next.and_then(|at| Some((at, read.unasked.get(at)?))) else {
             return;
         };
+        if read.fallbacks.role(next).is_some() && read.awaits_owner(node) {
+            return;
+        }
         let is_stuck = || read.awaited.iter().any(|id| !node.prefers(id));
         if node.prefers(next) && is_stuck() || !node.avoids(next) && node.may_hedge() {
             let next = read.unasked.remove(place);

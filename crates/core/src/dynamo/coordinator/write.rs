@@ -3,6 +3,7 @@
 //! | phase | waits for | file |
 //! |---|---|---|
 //! | `Timing` | the cluster's time, if an expiry matters and the time is unknown | this one |
+//! | `Paused` | the end of a handover, if the write is ordered | `paused.rs` |
 //! | `Comparing` | the contexts of other owners, before an unconditional write without a clock | `comparing.rs` |
 //! | `Reading` | or else a quorum read, except for a put with a clock, no condition and no retry | this one |
 //! | `Deciding` | one owner, which applies or refuses the write | `deciding.rs` |
@@ -18,6 +19,7 @@ mod deciding;
 mod locked;
 mod messages;
 mod operation;
+mod paused;
 mod replicating;
 mod slots;
 
@@ -33,6 +35,7 @@ use self::deciding::{Deciders, Deciding};
 use self::replicating::Replication;
 use super::{Applied, Failure, Knowledge, ReadAnswer};
 use crate::dynamo::command::KeyCommand;
+use crate::dynamo::handover::GatePass;
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::quorum::Shortfall;
 use crate::dynamo::record::Condition;
@@ -43,6 +46,10 @@ use crate::dynamo::version::RequestId;
 
 /// The most changes of the ring that one write follows.
 pub const MAX_RING_CHANGES: u32 = 8;
+
+/// The pause of a write that waits for a lock or a handover grows with the wait, within these bounds.
+const SHORTEST_PAUSE: Duration = Duration::from_millis(1);
+const LONGEST_PAUSE: Duration = Duration::from_millis(25);
 
 /// How a write is coordinated.
 #[derive(Debug, Clone, Copy)]
@@ -70,6 +77,7 @@ pub struct WriteMachine {
 enum WritePhase {
     /// With the result of the read, if that came first.
     Timing(Option<Box<ReadAnswer>>),
+    Paused,
     /// With the number of missing replies.
     Comparing(usize),
     /// With the remaining candidates, if an owner has failed to decide.
@@ -100,6 +108,8 @@ struct WriteProgress {
     counted_from: Option<u64>,
     /// Whether it has found its key locked.
     has_waited: bool,
+    /// Holds back a handover until the answer.
+    pass: Option<GatePass>,
 }
 
 /// The handling of one event.
@@ -128,10 +138,19 @@ impl WriteMachine {
             doubt: None,
             counted_from: None,
             has_waited: false,
+            pass: None,
         });
         let write = &mut progress;
         let phase = WriteStep { write, node, out }.begin();
-        Self { progress, phase }
+        let mut machine = Self { progress, phase };
+        machine.return_pass();
+        machine
+    }
+
+    fn return_pass(&mut self) {
+        if matches!(self.phase, WritePhase::Draining(_) | WritePhase::Done) {
+            self.progress.pass = None;
+        }
     }
 
     /// Whether the write has ended. Further events are ignored.
@@ -147,7 +166,7 @@ impl WriteMachine {
         out: &mut Vec<WriteCommand>,
     ) {
         use WritePhase::{
-            Comparing, Deciding, Done, Draining, Locked, Reading, Replicating, Timing,
+            Comparing, Deciding, Done, Draining, Locked, Paused, Reading, Replicating, Timing,
         };
         let write = &mut self.progress;
         let mut step = WriteStep { write, node, out };
@@ -157,25 +176,30 @@ impl WriteMachine {
             }
             (Timing(None), WriteEvent::TimeAwaited) => step.begin(),
             (Timing(Some(found)), WriteEvent::TimeAwaited) => step.after_read(*found, None),
+            (Paused, WriteEvent::Woken) => {
+                step.write.view = node.view();
+                step.pass_gate()
+            }
             (Comparing(missing), event) => step.while_comparing(missing, event),
             (Reading(left), WriteEvent::Read(Ok(found))) => {
                 step.after_read(found, left.map(|it| *it))
             }
             (Reading(_), WriteEvent::Read(Err(failure))) => step.fail(failure),
             (Locked, WriteEvent::Woken) => step.plan(),
-            (Timing(_) | Reading(_) | Locked, WriteEvent::Deadline) => {
+            (Timing(_) | Paused | Reading(_) | Locked, WriteEvent::Deadline) => {
                 step.fail(Failure::DeadlineExceeded(Applied::No))
             }
             (Deciding(deciding), event) => step.while_deciding(deciding, event),
             (Replicating(replication), event) => step.while_replicating(replication, event, false),
             (Draining(replication), event) => step.while_replicating(replication, event, true),
-            (phase @ (Timing(_) | Reading(_) | Locked | Done), _) => phase,
+            (phase @ (Timing(_) | Paused | Reading(_) | Locked | Done), _) => phase,
         };
+        self.return_pass();
     }
 }
 
 impl<K: Knowledge> WriteStep<'_, K> {
-    /// Fixes the value's expiry, and starts the read if the write needs one.
+    /// Fixes the value's expiry, and goes to the gate.
     fn begin(&mut self) -> WritePhase {
         let WriteProgress {
             operation, view, ..
@@ -193,11 +217,18 @@ impl<K: Knowledge> WriteStep<'_, K> {
             };
             self.write.counted_from = operation.fix_expiry(ring, now);
         }
-        if self.write.operation.reads_first() {
-            self.compare().unwrap_or_else(|| self.read(None))
-        } else {
-            self.plan()
+        self.pass_gate()
+    }
+
+    /// Sets the timer for another try, unless half of the time is over. The rest is for the write itself.
+    fn wake_soon(&mut self) -> bool {
+        let now = self.node.elapsed();
+        let has_time = 2 * now < self.write.settings.deadline;
+        if has_time {
+            let pause = (now / 8).clamp(SHORTEST_PAUSE, LONGEST_PAUSE);
+            self.out.push(WriteCommand::Wake(now + pause));
         }
+        has_time
     }
 
     fn await_time(&mut self, found: Option<ReadAnswer>) -> WritePhase {

@@ -46,6 +46,8 @@ pub enum Fault {
     NoRoom(u32),
     /// The locks of transactions do not allow the write.
     Locked(LockRefusal),
+    /// The owner starts or stops, and leaves its decisions to the next one.
+    HandedOver,
     /// Nothing could be sent.
     Unreachable,
     /// The request was sent and the connection broke.

@@ -8,7 +8,7 @@ use crate::dynamo::membership::lifecycle::NodeState;
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::quorum::Fault;
 use crate::dynamo::quorum::{FLIPPED, SERVES, SERVES_NEXT};
-use crate::dynamo::ring::{Departure, Level, OwnerSet, Ring};
+use crate::dynamo::ring::{Departure, Level, Member, OwnerSet, Ring};
 use crate::dynamo::sites::Linking;
 
 impl View {
@@ -30,6 +30,14 @@ impl View {
             ring.member(&self.me).is_none() && how.take(1).any(is_out)
         };
         self.ring.as_ref().filter(|ring| !is_out(ring))
+    }
+
+    /// The nodes that may coordinate requests: the members, those that are about to join, and those that have
+    /// just left. A name may come twice, and the first one counts.
+    pub fn coordinators(&self) -> impl Iterator<Item = &Member> {
+        let rings = self.ring.iter();
+        let known = rings.flat_map(|ring| ring.members.iter().chain(ring.staged_joiners()));
+        known.chain(&self.parting)
     }
 
     /// Whether the node is a former member whose hints may predate reaped tombstones.

@@ -28,11 +28,13 @@ pub enum Level {
     Lifetimes,
     /// The locks of transactions, and the pops of sorted sets.
     Transactions,
+    /// Handovers before planned steps.
+    Handover,
 }
 
 impl Level {
     /// The highest level that this program reads.
-    pub const NEWEST: Self = Self::Transactions;
+    pub const NEWEST: Self = Self::Handover;
 
     /// The level that another node must read at least. Lower ones occur only in stored rings.
     pub const OLDEST_PEER: Self = Self::Operations;
@@ -52,7 +54,8 @@ impl Level {
             0 => Self::Plain,
             1 => Self::Operations,
             2 => Self::Lifetimes,
-            _ => Self::Transactions,
+            3 => Self::Transactions,
+            _ => Self::Handover,
         }
     }
 
@@ -69,6 +72,7 @@ impl std::fmt::Display for Level {
             Self::Operations => "operations",
             Self::Lifetimes => "lifetimes",
             Self::Transactions => "transactions",
+            Self::Handover => "handover",
         })
     }
 }

@@ -1,5 +1,6 @@
 //! The coordinator of one transaction. It works in rounds of calls, and times are durations since it began.
 
+use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem::take;
 use std::time::Duration;
@@ -8,7 +9,8 @@ use super::commit::{CALLS_AT_ONCE, TransactionFailure, TransactionWrites};
 use super::table::LEASE;
 use crate::dynamo::command::{KeyCommand, LockReport, Returned};
 use crate::dynamo::coordinator::{Failure, WriteAnswer, WriteOperation};
-use crate::dynamo::key::Key;
+use crate::dynamo::handover::{GatePass, POLL_INTERVAL, WriteGate};
+use crate::dynamo::key::{Key, Partition};
 use crate::dynamo::quorum::LockRefusal;
 use crate::dynamo::update::{LockCall, LockHolder, LockStep, WriteOp};
 
@@ -83,6 +85,8 @@ pub struct TransactionMachine {
     missing: BTreeSet<Key>,
     grants: BTreeMap<Key, LockGrant>,
     leases: BTreeMap<u64, NodeLease>,
+    /// Keep the deciding owners of its keys, from the first request for a lock to the end of the commit.
+    passes: BTreeMap<Partition, GatePass>,
     is_lost: bool,
     /// What the last round has not locked.
     refused: Vec<(Key, LockRefusal)>,
@@ -105,6 +109,7 @@ impl TransactionMachine {
             missing: keys,
             grants: BTreeMap::new(),
             leases: BTreeMap::new(),
+            passes: BTreeMap::new(),
             is_lost: false,
             refused: Vec::new(),
             failure: None,
@@ -149,8 +154,14 @@ impl TransactionMachine {
         }
     }
 
-    /// The calls that keep its locks. They go out beside its rounds.
-    pub fn renewals(&self) -> Vec<WriteOperation> {
+    /// The calls that keep its locks. They go out beside its rounds. If a handover waits for a long run, they end
+    /// the locks instead, and the run is void.
+    pub fn renewals(&mut self) -> Vec<WriteOperation> {
+        if matches!(self.phase, TransactionPhase::Locking) && self.is_awaited() {
+            self.is_lost = true;
+            self.passes.clear();
+            return self.to_each_node(&LockStep::End);
+        }
         self.to_each_node(&LockStep::Renew)
     }
 
@@ -160,8 +171,13 @@ impl TransactionMachine {
         self.holder.attempt += 1;
         self.missing.extend(take(&mut self.grants).into_keys());
         self.leases.clear();
+        self.passes.clear();
         (self.phase, self.is_lost, self.waits_since) = (TransactionPhase::Locking, false, None);
         calls
+    }
+
+    fn is_awaited(&self) -> bool {
+        self.passes.values().any(GatePass::is_awaited)
     }
 
     fn to_each_node(&self, step: &LockStep) -> Vec<WriteOperation> {
@@ -187,7 +203,7 @@ impl TransactionMachine {
     }
 
     /// The next step, once all calls of the last one have ended. `epoch` is that of the node's ring.
-    pub fn step(&mut self, now: Duration, epoch: u64) -> TransactionStep {
+    pub fn step(&mut self, now: Duration, epoch: u64, gate: &WriteGate) -> TransactionStep {
         // Under another ring, other nodes may decide.
         self.is_lost |= epoch != self.epoch && !self.grants.is_empty();
         self.epoch = epoch;
@@ -200,12 +216,12 @@ impl TransactionMachine {
                 },
             },
             _ if self.is_lost => self.start_again(now),
-            TransactionPhase::Locking => self.lock(now),
+            TransactionPhase::Locking => self.lock(now, gate),
             TransactionPhase::Checking(writes, asked) => {
                 let since = asked.unwrap_or(now.saturating_sub(LEASE / 2));
                 if self.leases.values().all(|lease| lease.renewed >= since) {
                     self.phase = TransactionPhase::Committing(take(writes));
-                    self.step(now, epoch)
+                    self.step(now, epoch, gate)
                 } else if asked.replace(now).is_none() {
                     TransactionStep::Call(self.renewals())
                 } else {
@@ -222,7 +238,10 @@ impl TransactionMachine {
         TransactionStep::Call(self.release())
     }
 
-    fn lock(&mut self, now: Duration) -> TransactionStep {
+    fn lock(&mut self, now: Duration, gate: &WriteGate) -> TransactionStep {
+        if self.grants.is_empty() {
+            self.passes.clear();
+        }
         if let Some(failure) = self.failure.take() {
             self.retries += u32::from(!matches!(failure, Failure::Overloaded));
             if self.retries > RETRIES || now >= self.deadline {
@@ -236,20 +255,41 @@ impl TransactionMachine {
         }
         let most_bytes = COPY_BYTES.min(COPIES_BYTES / self.key_count().max(1));
         let refused = take(&mut self.refused);
-        let call = |key| self.call(key, LockStep::Take { most_bytes }, Vec::new());
-        if self.missing.is_empty() {
-            TransactionStep::Run
+        let keys: Vec<Key> = if self.missing.is_empty() {
+            return TransactionStep::Run;
         } else if refused.is_empty() {
-            TransactionStep::Call(self.missing.iter().take(CALLS_AT_ONCE).map(call).collect())
+            self.missing.iter().take(CALLS_AT_ONCE).cloned().collect()
         } else {
-            TransactionStep::Call(
-                refused
-                    .iter()
-                    .take(PROBED_KEYS)
-                    .map(|it| call(&it.0))
-                    .collect(),
-            )
+            let probed = refused.into_iter().take(PROBED_KEYS);
+            probed.map(|it| it.0).collect()
+        };
+        if !self.pass_gate(&keys, gate) {
+            return self.await_handover(now);
         }
+        let call = |key| self.call(key, LockStep::Take { most_bytes }, Vec::new());
+        TransactionStep::Call(keys.iter().map(call).collect())
+    }
+
+    /// Returns whether it may ask for these locks.
+    fn pass_gate(&mut self, keys: &[Key], gate: &WriteGate) -> bool {
+        for partition in keys.iter().map(|key| key.hash().partition()) {
+            if let Entry::Vacant(place) = self.passes.entry(partition) {
+                let Some(pass) = gate.enter(partition) else {
+                    return false;
+                };
+                place.insert(pass);
+            }
+        }
+        !self.is_awaited()
+    }
+
+    /// It keeps no lock meanwhile, since the handover may wait for a write that needs one.
+    fn await_handover(&mut self, now: Duration) -> TransactionStep {
+        if !self.grants.is_empty() || now >= self.deadline {
+            return self.start_again(now);
+        }
+        self.passes.clear();
+        TransactionStep::Pause(POLL_INTERVAL)
     }
 
     fn wait(&mut self, now: Duration) -> TransactionStep {

@@ -8,6 +8,7 @@ use bytes::Bytes;
 use super::*;
 use crate::dynamo::command::{KeyCommand, LockReport, Returned};
 use crate::dynamo::coordinator::{Applied, DecideReply, Failure, WriteAnswer, WriteOperation};
+use crate::dynamo::handover::WriteGate;
 use crate::dynamo::key::Key;
 use crate::dynamo::quorum::LockRefusal::{self, Later, Lost, Next, NextAfterOlder};
 use crate::dynamo::quorum::{Acks, Fault};
@@ -37,6 +38,7 @@ struct LockingNode {
     table: LockTable,
     now: Duration,
     epoch: u64,
+    gate: WriteGate,
     is_unsettled: bool,
     /// The key whose commit fails.
     full: Option<Key>,
@@ -101,7 +103,7 @@ impl LockingNode {
     fn advance(&mut self, machine: &mut TransactionMachine, millis: u64) -> String {
         let until = self.now + Duration::from_millis(millis);
         while self.now <= until {
-            match machine.step(self.now, self.epoch) {
+            match machine.step(self.now, self.epoch, &self.gate) {
                 TransactionStep::Call(calls) => {
                     for call in calls {
                         let outcome = match &self.full {

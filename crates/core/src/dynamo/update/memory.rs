@@ -5,12 +5,15 @@
 
 use std::time::Duration;
 
+use serde::{Deserialize, Serialize};
+
 use super::decide::{known, replay};
 use super::request_table::RequestTable;
 use super::{DecideRequest, Decided, Moment, WriteConditions, WriteOp, WriteRefusal, decide};
-use crate::dynamo::key::KeyHash;
+use crate::dynamo::key::{KeyHash, Partition};
+use crate::dynamo::node_id::Incarnation;
 use crate::dynamo::record::{State, TimeAndLimits};
-use crate::dynamo::version::{Reason, Remembered, WriterId};
+use crate::dynamo::version::{Dot, Reason, Remembered, RequestId, WriterId};
 
 /// A coordinator confirms the reply to a decision long before this.
 const OVERDUE_AFTER: Duration = Duration::from_secs(1);
@@ -44,6 +47,17 @@ pub struct WriteArrival {
     pub is_remote: bool,
     /// When the latest of the unreachable members was lost, if there is one.
     pub lost_since: Option<Duration>,
+}
+
+/// A remembered write with an `Idempotency-Key`, on its way to the next deciding owner: the hash of its key, the
+/// id and the fingerprint of its request, and its dot. It has no names, since thousands travel at once.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct KeyedWrite(u64, (u128, u64), (Incarnation, u64, u64));
+
+impl KeyedWrite {
+    pub fn partition(&self) -> Partition {
+        KeyHash::from_u64(self.0).partition()
+    }
 }
 
 /// The requests that one node has decided or received lately.
@@ -184,6 +198,36 @@ impl RequestMemory {
             } else {
                 self.resendable.add(place, write);
             }
+        }
+    }
+
+    /// The keyed writes of some partitions, for a handover.
+    pub fn keyed_writes(&self, is_wanted: impl Fn(Partition) -> bool) -> Vec<KeyedWrite> {
+        let all = self.repeatable.iter().filter_map(|(place, write)| {
+            let (RequestId { id, fingerprint }, Dot { writer, n }) = (write.request, write.dot);
+            let dot = (writer.incarnation, writer.ordinal, n);
+            Some(KeyedWrite(
+                (place ^ id).try_into().ok()?,
+                (id, fingerprint),
+                dot,
+            ))
+        });
+        all.filter(|write| is_wanted(write.partition())).collect()
+    }
+
+    /// Remembers the keyed writes of an earlier deciding owner.
+    pub fn take_over(&mut self, earlier: &[KeyedWrite]) {
+        for &KeyedWrite(key, (id, fingerprint), (incarnation, ordinal, n)) in earlier {
+            let writer = WriterId {
+                incarnation,
+                ordinal,
+            };
+            let write = Remembered {
+                dot: Dot { writer, n },
+                reason: Reason::Keyed,
+                request: RequestId { id, fingerprint },
+            };
+            self.repeatable.add(id ^ u128::from(key), write);
         }
     }
 

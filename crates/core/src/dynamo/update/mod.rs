@@ -14,7 +14,7 @@ pub(crate) mod tests;
 
 pub use decide::{AppliedWrite, Decided, decide, is_amnesia, judge, known};
 pub use lock::{LockCall, LockHolder, LockStep};
-pub use memory::{RequestMemory, WriteArrival};
+pub use memory::{KeyedWrite, RequestMemory, WriteArrival};
 pub use refusal::{RefusalKind, WriteRefusal};
 pub use request::{DecideRequest, PriorRead, WriteConditions, WriteKind, WriteOp};
 pub use retries::Moment;

@@ -52,6 +52,8 @@ pub struct DecideRequest {
     pub read: PriorRead,
     /// Whether the reply may hold only an excerpt of a large record.
     pub takes_excerpt: bool,
+    /// Whether an owner that has handed over must decide it, since no other owner does.
+    pub insists: bool,
 }
 
 /// What a coordinator has learned from other owners, so that a stale one decides as a quorum would.
@@ -223,6 +225,7 @@ impl DecideRequest {
             remember: None,
             read: PriorRead::Skipped,
             takes_excerpt: false,
+            insists: false,
         }
     }
 

@@ -41,6 +41,11 @@ impl<T: Copy, const MOST: usize> RequestTable<T, MOST> {
         }
     }
 
+    /// All entries, the oldest first.
+    pub(super) fn iter(&self) -> impl Iterator<Item = (u128, T)> {
+        (self.order.iter()).filter_map(|id| Some((*id, self.of(*id)?)))
+    }
+
     pub(super) fn forget(&mut self, ids: &[u128]) {
         for id in ids {
             self.ids.remove(id);

@@ -206,12 +206,13 @@ fn write_request_to_decide(mut map: MapWriter<'_>, write: &DecideRequest) {
     }
     map.flag("excerpt", write.takes_excerpt);
     map.flag("restores", write.terms.restores);
+    map.flag("insists", write.insists);
 }
 
 fn read_request_to_decide(input: &mut Unpacker<'_>, message: &Bytes) -> Decoded<DecideRequest> {
     let (mut kind, mut seen, mut id, mut fingerprint) = (None, None, None, None);
     let (mut value, mut expires, mut change, mut media) = (None, None, None, None);
-    let (mut exact, mut remember, mut doubtful) = (false, false, false);
+    let (mut exact, mut remember, mut doubtful, mut insists) = (false, false, false, false);
     let (mut terms, mut read, mut takes_excerpt) =
         (WriteConditions::default(), PriorRead::Skipped, false);
     input.map(|input, name| {
@@ -239,6 +240,7 @@ fn read_request_to_decide(input: &mut Unpacker<'_>, message: &Bytes) -> Decoded<
             }
             b"compared" => read = PriorRead::Compared(decode_context(input.bytes()?)?),
             b"excerpt" => takes_excerpt = input.flag()?,
+            b"insists" => insists = input.flag()?,
             b"restores" => terms.restores = input.flag()?,
             _ => input.skip()?,
         }
@@ -265,6 +267,7 @@ fn read_request_to_decide(input: &mut Unpacker<'_>, message: &Bytes) -> Decoded<
         },
         read,
         takes_excerpt,
+        insists,
     })
 }
 

@@ -122,6 +122,8 @@ fn only_members_are_hit_and_only_others_join() {
                 | InjectedFault::Crash(n, _)
                 | InjectedFault::Pause(n)
                 | InjectedFault::Wipe(n)
+                | InjectedFault::Restart(n)
+                | InjectedFault::Steer(n)
                 | InjectedFault::Clock(n, _) => {
                     assert!(inside.contains(n), "{seed}: {step:?}");
                 }

@@ -180,6 +180,7 @@ impl SiteFaults<'_, '_> {
                 recorder: self.recorder,
                 streams: self.streams,
                 disks_lost_by: &mut site.disks_lost_by,
+                are_planned: false,
             };
             let steps = [ScheduledFault {
                 from,

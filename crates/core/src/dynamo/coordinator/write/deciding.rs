@@ -40,6 +40,9 @@ pub(super) struct Deciders {
     slots: OwnerSlots,
     /// The reachable owners, the preferred one last.
     untried: Vec<NodeId>,
+    /// The owners that start or stop, and have left the write to others; and how many were asked again.
+    handed_over: Vec<NodeId>,
+    insisted: usize,
     /// Owners that seem unreachable. They are tried when no fallback is left.
     last_resort: Vec<NodeId>,
     /// Whether an owner was too busy to decide.
@@ -47,11 +50,16 @@ pub(super) struct Deciders {
 }
 
 impl Deciders {
-    /// Picks a reachable owner, then a fallback, then an owner that seems unreachable. A fallback that
-    /// `lacks_value` would decide as if the key were absent, so it does not replace an owner that is merely busy.
+    /// Picks a reachable owner, then one that has handed over, then a fallback, then an owner that seems
+    /// unreachable. A fallback that `lacks_value` would decide as if the key were absent, so it does not replace an
+    /// owner that is merely busy.
     fn next(&mut self, node: &impl Knowledge, lacks_value: bool) -> Option<ReplicaTarget> {
         if let Some(owner) = self.untried.pop() {
             return Some(ReplicaTarget::home(owner));
+        }
+        if let Some(owner) = self.handed_over.get(self.insisted) {
+            self.insisted += 1;
+            return Some(ReplicaTarget::home(owner.clone()));
         }
         let vacant = self.slots.quorum.vacancy().cloned();
         let vacant = vacant.filter(|_| !(lacks_value && self.has_busy_owner));
@@ -94,6 +102,8 @@ impl<K: Knowledge> WriteStep<'_, K> {
         self.ask_next(Deciders {
             slots,
             untried,
+            handed_over: Vec::new(),
+            insisted: 0,
             last_resort,
             has_busy_owner: false,
         })
@@ -121,6 +131,7 @@ impl<K: Knowledge> WriteStep<'_, K> {
             (_, None) => return self.fail(slots.failure(slots.quorum.shortfall(), Applied::No)),
             (_, Some(decider)) => decider,
         };
+        write.insists = candidates.handed_over.contains(&decider.node);
         let now = node.elapsed();
         let left = self.write.settings.deadline.saturating_sub(now);
         // After a silent node no other is asked for a change. The rest of its time is for replication.
@@ -215,6 +226,9 @@ impl<K: Knowledge> WriteStep<'_, K> {
         event: WriteEvent,
     ) -> WritePhase {
         let is_own = deciding.decider.node == self.write.view.me;
+        if matches!(event, WriteEvent::Decided(Ok(_)) | WriteEvent::Syncing(_)) {
+            self.note_passed_over(&deciding);
+        }
         match event {
             WriteEvent::Decided(Err(Fault::Locked(why))) => self.await_unlock(why),
             WriteEvent::Decided(Ok(DecideReply::Applied(applied))) if self.changes_nothing() => {
@@ -259,6 +273,19 @@ impl<K: Knowledge> WriteStep<'_, K> {
             | WriteEvent::Read(_)
             | WriteEvent::Replicated { .. }
             | WriteEvent::Woken => WritePhase::Deciding(deciding),
+        }
+    }
+
+    fn note_passed_over(&mut self, deciding: &Deciding) {
+        let Deciders {
+            slots, handed_over, ..
+        } = &deciding.candidates;
+        let operation = &self.write.operation;
+        let order = slots.ring.deciders(&slots.placement().owners);
+        for owner in order.take_while(|id| **id != deciding.decider.node) {
+            if operation.is_ordered() && !self.changes_nothing() && !handed_over.contains(owner) {
+                self.out.push(WriteCommand::PassedOver(owner.clone()));
+            }
         }
     }
 
@@ -307,7 +334,12 @@ impl<K: Knowledge> WriteStep<'_, K> {
         let is_owner = *deciding.decider.owner() == deciding.decider.node;
         candidates.has_busy_owner |= is_owner && fault.is_busy();
         candidates.slots.find_fallbacks(self.node);
-        candidates.slots.record(&deciding.decider, Err(fault));
+        if fault == Fault::HandedOver && !candidates.handed_over.contains(&deciding.decider.node) {
+            // It still takes the new state, and so counts for the quorum.
+            candidates.handed_over.push(deciding.decider.node);
+        } else {
+            candidates.slots.record(&deciding.decider, Err(fault));
+        }
         if self.write.comparison.is_some() {
             return self.read(Some(candidates));
         }

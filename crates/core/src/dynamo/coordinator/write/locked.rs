@@ -1,27 +1,17 @@
 //! A write whose key a transaction holds, and the calls of a transaction that change nothing.
 
-use std::time::Duration;
-
 use super::{WriteCommand, WritePhase, WriteStep};
 use crate::dynamo::coordinator::{Failure, Knowledge, WriteAnswer};
 use crate::dynamo::quorum::LockRefusal;
 use crate::dynamo::update::AppliedWrite;
 
-/// The pause grows with the wait, within these bounds.
-const SHORTEST_PAUSE: Duration = Duration::from_millis(1);
-const LONGEST_PAUSE: Duration = Duration::from_millis(25);
-
 impl<K: Knowledge> WriteStep<'_, K> {
-    /// Waits here, since a wait at the owner would hold up the batch with the transaction's commit. Half of
-    /// the time is left for the write itself.
+    /// Waits here, since a wait at the owner would hold up the batch with the transaction's commit.
     pub(super) fn await_unlock(&mut self, why: LockRefusal) -> WritePhase {
-        let now = self.node.elapsed();
-        if self.write.operation.lock_step().is_some() || 2 * now >= self.write.settings.deadline {
+        if self.write.operation.lock_step().is_some() || !self.wake_soon() {
             return self.fail(Failure::Locked(why));
         }
         self.write.has_waited = true;
-        let pause = (now / 8).clamp(SHORTEST_PAUSE, LONGEST_PAUSE);
-        self.out.push(WriteCommand::Wake(now + pause));
         WritePhase::Locked
     }
 

@@ -94,6 +94,8 @@ pub enum WriteCommand {
     Answer(Result<WriteAnswer, Failure>),
     /// Store a hint for an owner that has missed the write. No event follows.
     Hint(MissedOwner),
+    /// Note that a later node has decided an ordered write in place of this owner. No event follows.
+    PassedOver(NodeId),
 }
 
 /// An owner that lacks a write. Its hint does not count for the quorum; it brings the owner up to

@@ -6,15 +6,11 @@ use bytes::Bytes;
 
 use super::slots::{OwnerSlots, ReplicaTarget};
 use super::{DecideReply, MissedOwner, WriteCommand, WriteEvent, WritePhase, WriteStep};
-use crate::dynamo::coordinator::{Applied, Failure, Knowledge, WriteAnswer};
+use crate::dynamo::coordinator::{Applied, Failure, Knowledge, OWNERS_FIRST, WriteAnswer};
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::quorum::{Decision, Fault};
 use crate::dynamo::record::{Body, tag_of};
 use crate::dynamo::update::{AppliedWrite, RefusalKind, WriteOp};
-
-/// How long reachable owners are awaited although hints would meet the quorum. An owner that returns
-/// may be read before it has its hints, and the other owners must then have the write.
-const OWNERS_FIRST: Duration = Duration::from_millis(500);
 
 /// What the deciding owner has decided.
 #[derive(Debug)]

@@ -1,0 +1,23 @@
+//! An ordered write at its node's [gate](crate::dynamo::handover::WriteGate).
+
+use super::{WritePhase, WriteStep};
+use crate::dynamo::coordinator::Knowledge;
+
+impl<K: Knowledge> WriteStep<'_, K> {
+    /// Passes the gate, and only then reads. The calls of a transaction use the passes of its machine.
+    /// After half of its time a write goes on without a pass, as it would after a failure.
+    pub(super) fn pass_gate(&mut self) -> WritePhase {
+        let (write, node) = (&mut *self.write, self.node);
+        if write.operation.is_ordered() && write.operation.lock_step().is_none() {
+            write.pass = node.gate().enter(write.operation.key.hash().partition());
+            if write.pass.is_none() && self.wake_soon() {
+                return WritePhase::Paused;
+            }
+        }
+        if self.write.operation.reads_first() {
+            self.compare().unwrap_or_else(|| self.read(None))
+        } else {
+            self.plan()
+        }
+    }
+}

@@ -1,0 +1,111 @@
+//! The rule that says whether a node may be stopped now.
+
+use serde::Serialize;
+
+use super::cluster_query::Answers;
+use super::freshness::Freshness;
+use crate::dynamo::membership::lifecycle::NodeState;
+use crate::dynamo::node_id::NodeId;
+use crate::dynamo::ring::Ring;
+use crate::text::counted;
+use crate::wire::figures::Figures;
+
+/// The answer for one node.
+#[derive(Debug, PartialEq, Eq, Serialize)]
+pub struct StopSafety {
+    pub safe: bool,
+    /// Why it is not safe.
+    pub reasons: Vec<String>,
+    /// Whether waiting may help. It does not if the ring has too few owners.
+    pub may_pass: bool,
+}
+
+impl StopSafety {
+    /// `quorum` is the larger one of R and W. The node's own state does not count, since it is about to stop.
+    pub fn of(me: &NodeId, ring: &Ring, quorum: usize, answers: &Answers<Figures>) -> Self {
+        let judged = answers.iter().zip(Freshness::of_all(answers));
+        let others = judged.filter(|((id, _), _)| id != me);
+        let mut reasons: Vec<String> = others
+            .filter_map(|((id, figures), freshness)| {
+                let is_starting = |it: &&Figures| {
+                    [NodeState::New, NodeState::Pending]
+                        .iter()
+                        .any(|state| state.to_string() == it.state)
+                };
+                match (freshness, figures.as_ref().filter(is_starting)) {
+                    (Freshness::Unknown, _) if ring.is_down(id) => {
+                        Some(format!("{id} is marked down"))
+                    }
+                    (Freshness::Unknown, _) => Some(format!("{id} is away")),
+                    (_, Some(figures)) => Some(format!("{id} is {}", figures.state)),
+                    (Freshness::Behind { .. }, None) => Some(format!("{id} is still catching up")),
+                    (Freshness::Current, None) => None,
+                }
+            })
+            .collect();
+        let short = |is_up: &dyn Fn(&NodeId) -> bool| {
+            let is_short = |owners: &Vec<NodeId>| {
+                let left = owners.iter().filter(|id| *id != me && is_up(id)).count();
+                owners.contains(me) && left < quorum.min(owners.len())
+            };
+            let rows = ring.placements.iter();
+            rows.filter(|row| is_short(&row.owners) || row.incoming.iter().any(is_short))
+                .count()
+        };
+        let now = short(&|id| answers.iter().any(|it| it.0 == *id && it.1.is_some()));
+        if now > 0 {
+            let partitions = counted(now, "partition");
+            reasons.push(format!(
+                "without {me}, {partitions} would lack a quorum of owners"
+            ));
+        }
+        Self {
+            safe: reasons.is_empty(),
+            reasons,
+            may_pass: short(&|_| true) == 0,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::dynamo::fixture::{id, ring};
+    use crate::wire::figures::HintFigures;
+
+    /// The answer of `a`, where it holds a hint for `behind` and gets no answer from `away`.
+    fn judged(names: &[&str], away: &str, behind: &str) -> (String, bool) {
+        let hint = HintFigures {
+            count: 1,
+            ..HintFigures::default()
+        };
+        let figures = Figures {
+            state: "READY".to_owned(),
+            hints: [(behind.to_owned(), hint)].into(),
+            ..Figures::default()
+        };
+        let answer = |name: &&str| (id(name), (*name != away).then(|| figures.clone()));
+        let answers = names.iter().map(answer).collect();
+        let safety = StopSafety::of(&id("a"), &ring(names), 2, &answers);
+        assert_eq!(safety.safe, safety.reasons.is_empty());
+        (safety.reasons.join("; "), safety.may_pass)
+    }
+
+    #[test]
+    fn a_node_may_stop_if_the_others_are_current_and_enough() {
+        const SHORT: &str = "without a, 256 partitions would lack a quorum of owners";
+        let three = ["a", "b", "c"];
+        assert_eq!(judged(&three, "", ""), (String::new(), true));
+        assert_eq!(judged(&three, "", "a"), (String::new(), true));
+        assert_eq!(
+            judged(&three, "", "c"),
+            ("c is still catching up".to_owned(), true)
+        );
+        assert_eq!(
+            judged(&three, "b", ""),
+            (format!("b is away; {SHORT}"), true)
+        );
+        assert_eq!(judged(&three[..2], "", ""), (SHORT.to_owned(), false));
+        assert_eq!(judged(&three[..1], "", ""), (SHORT.to_owned(), false));
+    }
+}

@@ -1,0 +1,313 @@
+//! Drives the [`HandoverMachine`]: it makes its calls, answers those of other nodes, and takes this node's
+//! partitions back after its start.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
+
+use actix::prelude::{
+    Actor, ActorFutureExt, Addr, AsyncContext, Context, Handler, Message, ResponseFuture,
+    WrapFuture,
+};
+use slog::{info, warn};
+use tokio::time::{Instant, timeout};
+
+use crate::actors::peers::client::{PeerClientError, To};
+use crate::actors::peers::prober::follow_ring;
+use crate::actors::ring::node_context::NodeContext;
+use crate::actors::store::store_keeper::{GetKeyedWrites, KeepKeyedWrites};
+use crate::actors::view::deferred::{Deferred, Reply};
+use crate::actors::view::ring_view::InstallRing;
+use crate::actors::view::standing::GoingDown;
+use crate::dynamo::handover::{
+    CallTicket, HandoverCall, HandoverCommand, HandoverMachine, HandoverReply, HandoverReport,
+    HandoverStep, POLL_INTERVAL, PlannedStep,
+};
+use crate::dynamo::health::DEAD_AFTER;
+use crate::dynamo::node_id::NodeId;
+use crate::dynamo::quorum::Fault;
+use crate::dynamo::ring::Member;
+use crate::wire::ring::decode_ring;
+
+/// The path of a [`HandoverCall`].
+pub const HANDOVER_PATH: &str = "/peer/v1/handover";
+
+/// How long a node that has just started waits for the cluster's time before it decides without it.
+const TIME_PATIENCE: Duration = Duration::from_secs(2);
+
+/// How often such a node checks whether it is able to decide.
+const START_INTERVAL: Duration = Duration::from_millis(20);
+
+/// How often the writes without a handover are looked at, and the least time between two warnings about one owner.
+const REVIEW_INTERVAL: Duration = Duration::from_secs(1);
+const WARNING_INTERVAL: Duration = Duration::from_mins(1);
+
+/// See the module.
+pub struct HandoverKeeper {
+    node: NodeContext,
+    machine: HandoverMachine,
+    started: Instant,
+    start: OwnStart,
+    /// The callers of the planned steps, in order. The start has none.
+    callers: VecDeque<Option<Reply<PausedWrites>>>,
+    /// Counts the steps whose round is done.
+    steps_done: u64,
+    is_poll_due: bool,
+    /// For each owner that was passed over: the count in the last warning, and its time.
+    warned: BTreeMap<NodeId, (u64, Instant)>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum OwnStart {
+    /// The node has no ring, or the others have yet to check its store.
+    Unable,
+    /// Since then it lacks only the cluster's time, without which it would refuse some writes of a key.
+    AwaitsTime(Instant),
+    Planned,
+}
+
+/// Holds the round for a step.
+#[derive(Debug, Message)]
+#[rtype(result = "PausedWrites")]
+pub struct HandOver(pub PlannedStep);
+
+/// The writes that a new ring affects wait until this is dropped.
+#[derive(Debug)]
+pub struct PausedWrites(Addr<HandoverKeeper>, u64);
+
+/// A call of this node or of another one.
+#[derive(Debug, Message)]
+#[rtype(result = "Result<HandoverReply, GoingDown>")]
+pub struct AnswerHandover(pub HandoverCall);
+
+#[derive(Message)]
+#[rtype(result = "()")]
+struct ResumeWrites(u64);
+
+impl Drop for PausedWrites {
+    fn drop(&mut self) {
+        self.0.do_send(ResumeWrites(self.1));
+    }
+}
+
+impl HandoverKeeper {
+    /// The machine has closed the node's gate before the first request.
+    pub fn new(node: NodeContext, machine: HandoverMachine) -> Self {
+        Self {
+            node,
+            machine,
+            started: Instant::now(),
+            start: OwnStart::Unable,
+            callers: VecDeque::new(),
+            steps_done: 0,
+            is_poll_due: false,
+            warned: BTreeMap::new(),
+        }
+    }
+
+    fn poll(&mut self, ctx: &mut Context<Self>) {
+        self.plan_start();
+        let (view, health) = (self.node.view.load(), self.node.health.clone());
+        let is_lost = |id: &NodeId| health.of(id).is_lost();
+        for command in self.machine.poll(&view, is_lost, self.started.elapsed()) {
+            match command {
+                HandoverCommand::Call(to, ticket, call) => self.call(to, ticket, call, ctx),
+                HandoverCommand::Done(step, report) => {
+                    self.log_round(&step, &report);
+                    self.steps_done += 1;
+                    if let Some(Some(caller)) = self.callers.pop_front() {
+                        caller.send(PausedWrites(ctx.address(), self.steps_done));
+                    }
+                }
+            }
+        }
+        health.handovers().set_stopped(self.machine.stopped());
+        let pause = match self.start {
+            _ if self.machine.is_active() => POLL_INTERVAL,
+            OwnStart::Unable | OwnStart::AwaitsTime(_) => START_INTERVAL,
+            OwnStart::Planned => return,
+        };
+        if !std::mem::replace(&mut self.is_poll_due, true) {
+            ctx.run_later(pause, |act, ctx| {
+                act.is_poll_due = false;
+                act.poll(ctx);
+            });
+        }
+    }
+
+    fn plan_start(&mut self) {
+        let view = self.node.view.load();
+        if self.start == OwnStart::Unable && view.ring.is_some() && !view.doubtful && !view.stranger
+        {
+            self.start = OwnStart::AwaitsTime(Instant::now());
+        }
+        if let OwnStart::AwaitsTime(since) = self.start
+            && (self.node.health.time().now().is_some() || since.elapsed() >= TIME_PATIENCE)
+        {
+            self.start = OwnStart::Planned;
+            self.machine.plan(PlannedStep::Start);
+            self.callers.push_back(None);
+        }
+    }
+
+    fn call(&self, to: NodeId, ticket: CallTicket, call: HandoverCall, ctx: &mut Context<Self>) {
+        let (node, own) = (self.node.clone(), ctx.address());
+        let calling = async move {
+            let outcome = if to == call.from {
+                let answer = timeout(DEAD_AFTER, own.send(AnswerHandover(call))).await;
+                let answer = answer.ok().and_then(|it| it.ok()?.ok());
+                answer.ok_or(Fault::TimedOut)
+            } else {
+                call_other(&node, &to, &call).await
+            };
+            (to, outcome)
+        };
+        ctx.spawn(
+            calling
+                .into_actor(self)
+                .map(move |(to, outcome), act, ctx| {
+                    // The gate may open now, and the writes must then find the owners of this ring.
+                    let view = act.node.view.load();
+                    follow_ring(&view, &act.node.health, &act.node.log);
+                    let now = act.started.elapsed();
+                    act.machine.replied((&to, ticket), outcome, &view, now);
+                    act.poll(ctx);
+                }),
+        );
+    }
+
+    fn log_round(&self, step: &PlannedStep, report: &HandoverReport) {
+        let step = match step {
+            PlannedStep::Start => "start",
+            PlannedStep::Stop => "stop",
+            PlannedStep::Ring(_) => "ring",
+        };
+        let log = self.node.log.new(slog::o!("quorate.step" => step,
+            "quorate.partitions" => report.partitions,
+            "event.duration" => u64::try_from(report.paused.as_nanos()).unwrap_or(u64::MAX)));
+        if report.partitions == 0 {
+            return;
+        }
+        if report.missed.is_empty() {
+            info!(log, "handover finished"; "event.action" => "handover");
+        }
+        for node in &report.missed {
+            warn!(log, "handover finished without a node; its writes may merge as after a failure";
+                "event.action" => "handover-incomplete", "quorate.peer" => %node);
+        }
+    }
+
+    fn warn_of_passed_over(&mut self) {
+        for (owner, count) in self.node.health.handovers().passed_over() {
+            let is_due = |(writes, at): &(u64, Instant)| {
+                *writes < count.writes && at.elapsed() >= WARNING_INTERVAL
+            };
+            if self.warned.get(&owner).is_none_or(is_due) {
+                warn!(self.node.log, "writes were decided in place of an owner without a handover; \
+                    two clients may both have won a lock or a condition";
+                    "event.action" => "no-handover", "quorate.peer" => %owner,
+                    "quorate.writes" => count.writes);
+                self.warned.insert(owner, (count.writes, Instant::now()));
+            }
+        }
+    }
+}
+
+/// Calls another node, and fetches its ring if that is newer.
+async fn call_other(
+    node: &NodeContext,
+    to: &NodeId,
+    call: &HandoverCall,
+) -> Result<HandoverReply, Fault> {
+    let (view, began) = (node.view.load(), Instant::now());
+    let member = view.coordinators().find(|member| member.id == *to);
+    let member = member.ok_or(Fault::Unreachable)?;
+    let body = rmp_serde::to_vec_named(call).or(Err(Fault::Broken))?;
+    let reply = match post(node, member, HANDOVER_PATH, body).await {
+        Ok(reply) => rmp_serde::from_slice::<HandoverReply>(&reply).or(Err(Fault::Broken))?,
+        // One of the two has just started, and the other does not know its process yet.
+        Err(PeerClientError::Refused { status: 409, .. }) => return Err(Fault::NotReady),
+        Err(error) => return Err(Fault::from(&error)),
+    };
+    if call.step == HandoverStep::Ask {
+        node.health.of(to).has_returned(began.elapsed());
+    }
+    if reply.epoch > node.view.load().epoch()
+        && let Ok(ring) = post(node, member, "/peer/v1/ring/get", Vec::new()).await
+        && let Ok(ring) = decode_ring(&ring)
+    {
+        // The machine asks again until the ring is in force.
+        let _installed = node.ring_keeper.send(InstallRing(ring)).await;
+    }
+    Ok(reply)
+}
+
+async fn post(
+    node: &NodeContext,
+    member: &Member,
+    path: &str,
+    body: Vec<u8>,
+) -> Result<bytes::Bytes, PeerClientError> {
+    let cluster = node.view.load().ring.as_ref().map(|ring| ring.cluster);
+    let (address, to) = (&member.addresses.peer, To::node(cluster, &member.id));
+    node.peers.post(address, path, body, to, DEAD_AFTER).await
+}
+
+impl Actor for HandoverKeeper {
+    type Context = Context<Self>;
+
+    fn started(&mut self, ctx: &mut Self::Context) {
+        self.poll(ctx);
+        ctx.run_interval(REVIEW_INTERVAL, |act, _| act.warn_of_passed_over());
+    }
+}
+
+impl Handler<HandOver> for HandoverKeeper {
+    type Result = Deferred<PausedWrites>;
+
+    fn handle(&mut self, HandOver(step): HandOver, ctx: &mut Context<Self>) -> Self::Result {
+        let (reply, deferred) = Deferred::new();
+        self.machine.plan(step);
+        self.callers.push_back(Some(reply));
+        self.poll(ctx);
+        deferred
+    }
+}
+
+impl Handler<ResumeWrites> for HandoverKeeper {
+    type Result = ();
+
+    fn handle(&mut self, ResumeWrites(step): ResumeWrites, ctx: &mut Context<Self>) {
+        if step == self.steps_done {
+            self.machine.release();
+            self.poll(ctx);
+        }
+    }
+}
+
+impl Handler<AnswerHandover> for HandoverKeeper {
+    type Result = ResponseFuture<Result<HandoverReply, GoingDown>>;
+
+    fn handle(
+        &mut self,
+        AnswerHandover(call): AnswerHandover,
+        ctx: &mut Context<Self>,
+    ) -> Self::Result {
+        let (view, store) = (self.node.view.load(), self.node.store.clone());
+        let mut reply = self.machine.answer(&call, &view, self.started.elapsed());
+        self.poll(ctx);
+        Box::pin(async move {
+            match call.step {
+                HandoverStep::Collect { partitions, .. } => {
+                    let writes = store.send(GetKeyedWrites(partitions)).await;
+                    reply.writes = writes.or(Err(GoingDown))?;
+                }
+                HandoverStep::Keep(writes) => {
+                    let kept = store.send(KeepKeyedWrites(writes)).await;
+                    kept.or(Err(GoingDown))?;
+                }
+                HandoverStep::Ask | HandoverStep::Claim | HandoverStep::Pause(_) => {}
+            }
+            Ok(reply)
+        })
+    }
+}

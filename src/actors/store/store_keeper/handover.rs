@@ -1,0 +1,33 @@
+//! The remembered requests, which follow their partitions to the next deciding owner.
+
+use actix::{Context, Handler, Message};
+
+use super::StoreKeeper;
+use crate::dynamo::handover::PartitionSet;
+use crate::dynamo::update::KeyedWrite;
+
+/// Asks for the remembered writes with an `Idempotency-Key`.
+#[derive(Debug, Message)]
+#[rtype(result = "Vec<KeyedWrite>")]
+pub struct GetKeyedWrites(pub PartitionSet);
+
+/// Adds those of an earlier deciding owner.
+#[derive(Debug, Message)]
+#[rtype(result = "()")]
+pub struct KeepKeyedWrites(pub Vec<KeyedWrite>);
+
+impl Handler<GetKeyedWrites> for StoreKeeper {
+    type Result = Vec<KeyedWrite>;
+
+    fn handle(&mut self, asked: GetKeyedWrites, _: &mut Context<Self>) -> Self::Result {
+        (self.store.requests).keyed_writes(|partition| asked.0.contains(partition))
+    }
+}
+
+impl Handler<KeepKeyedWrites> for StoreKeeper {
+    type Result = ();
+
+    fn handle(&mut self, given: KeepKeyedWrites, _: &mut Context<Self>) {
+        self.store.requests.take_over(&given.0);
+    }
+}

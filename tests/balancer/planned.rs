@@ -1,0 +1,148 @@
+//! Planned steps under clients that compete for their keys (P19).
+
+use std::time::Duration;
+
+use serde_json::Value;
+
+use super::await_rotation;
+use super::contenders::Contenders;
+use crate::support::balancer::Balancer;
+use crate::support::consul::Consul;
+use crate::support::membership::{change, operator};
+use crate::support::{Cluster, Node, free_address};
+
+/// Nodes behind the shipped nginx, which also answer as Sentinels.
+struct Deployment {
+    balancer: Balancer,
+    cluster: Cluster,
+    _consul: Consul,
+}
+
+impl Deployment {
+    /// Runs `act` under load. Of the nodes, `spare` are prepared and not started.
+    fn under_load(nodes: usize, spare: usize, act: impl FnOnce(&mut Self, &Contenders)) -> Self {
+        let consul = Consul::start();
+        let mut cluster = Cluster::prepare_in(&consul, nodes);
+        for _ in 0..spare {
+            cluster.add_in_consul();
+        }
+        let sentinels: Vec<String> = cluster.nodes.iter().map(|_| free_address()).collect();
+        for (node, address) in cluster.nodes.iter_mut().zip(&sentinels) {
+            let flags = ["--redis", address, "--sentinel-name", "m"];
+            node.extra.extend(flags.map(str::to_owned));
+        }
+        cluster.nodes[..nodes].iter_mut().for_each(Node::spawn);
+        cluster.wait_ready();
+        let balancer = Balancer::start("nginx-1.31", &consul);
+        await_rotation(&balancer, &cluster);
+        let address = balancer.address.clone();
+        let mut deployment = Self {
+            balancer,
+            cluster,
+            _consul: consul,
+        };
+        Contenders::during(&address, &sentinels, |load| act(&mut deployment, load));
+        deployment
+    }
+
+    /// Restarts a node as the manual says.
+    fn restart(&mut self, n: usize, load: &Contenders) {
+        let node = &mut self.cluster.nodes[n];
+        let check = [
+            "health",
+            "--safe-to-stop",
+            "--wait=90",
+            "--client",
+            &node.client,
+        ];
+        let (code, out, err) = node.command_line(&check);
+        assert_eq!((code, &*out), (0, "safe to stop\n"), "{err}");
+        assert!(node.stop().success());
+        load.after_rounds(&format!("{} has stopped", node.name));
+        node.spawn();
+        self.settle(load, &format!("n{} has started", n + 1));
+    }
+
+    fn settle(&self, load: &Contenders, step: &str) {
+        self.cluster.wait_ready();
+        await_rotation(&self.balancer, &self.cluster);
+        load.after_rounds(step);
+    }
+
+    /// Asserts that no node has missed a handover, and returns for how long each one has paused writes.
+    fn pauses(&self) -> Vec<Duration> {
+        let mut pauses = Vec::new();
+        for node in &self.cluster.nodes {
+            for line in node.log_text().lines() {
+                let fields: Value = serde_json::from_str(line).unwrap();
+                match fields["event.action"].as_str() {
+                    Some("handover") => pauses.extend(fields["event.duration"].as_u64()),
+                    Some("handover-incomplete" | "no-handover") => panic!("{line}"),
+                    _ => {}
+                }
+            }
+        }
+        pauses.sort_unstable();
+        pauses.into_iter().map(Duration::from_nanos).collect()
+    }
+}
+
+fn restart_in_turn(nodes: usize, restarts: usize) {
+    let deployment = Deployment::under_load(nodes, 0, |deployment, load| {
+        (0..restarts).for_each(|turn| deployment.restart(turn % nodes, load));
+    });
+    let pauses = deployment.pauses();
+    assert!(pauses.len() >= 2 * restarts, "{pauses:?}");
+    let (median, longest) = (pauses[pauses.len() / 2], pauses[pauses.len() - 1]);
+    eprintln!("{nodes} nodes: writes paused for {median:?} in the median, and {longest:?} at most");
+}
+
+#[test]
+#[ignore = "make test, alone"]
+fn p19_a_rolling_restart_loses_no_update_and_fails_no_request() {
+    restart_in_turn(3, 3);
+}
+
+#[test]
+#[ignore = "make test-full, alone"]
+fn p19_fifty_restarts_of_three_nodes_lose_no_update_and_fail_no_request() {
+    restart_in_turn(3, 50);
+}
+
+#[test]
+#[ignore = "make test-full, alone"]
+fn p19_fifty_restarts_of_five_nodes_lose_no_update_and_fail_no_request() {
+    restart_in_turn(5, 50);
+}
+
+#[test]
+#[ignore = "make test-full, alone"]
+fn p19_changes_of_the_ring_lose_no_update_and_fail_no_request() {
+    let deployment = Deployment::under_load(3, 2, |deployment, load| {
+        for verb in ["down", "up"] {
+            operator(&deployment.cluster, &[verb, "n1"]);
+            load.after_rounds(verb);
+        }
+        deployment.cluster.nodes[3].spawn();
+        deployment.settle(load, "n4 has joined");
+
+        let newcomer = &mut deployment.cluster.nodes[4];
+        newcomer
+            .extra
+            .extend(["--auto-commit", "false"].map(str::to_owned));
+        newcomer.spawn();
+        crate::support::eventually(super::SOON, "n5 is staged", || {
+            let plan = operator(&deployment.cluster, &["plan"]);
+            plan.to_string().contains("join n5")
+        });
+        for (n, words) in [&["replace", "n1", "n5"][..], &["leave", "n2"]]
+            .into_iter()
+            .enumerate()
+        {
+            change(&deployment.cluster, words);
+            assert!(deployment.cluster.nodes[n].wait_exit(super::SOON).success());
+            deployment.settle(load, words[0]);
+        }
+    });
+    assert!(deployment.pauses().len() > 5);
+}
