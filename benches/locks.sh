@@ -1,5 +1,6 @@
 #!/usr/bin/env bash
-# Scripts on two keys beside scripts on one, and a script that deletes keys one by one. About a minute.
+# Scripts on two keys beside scripts on one, scripts that share a key, and a script that deletes keys one by one.
+# About two minutes.
 # Needs redis-tools. Fails if a target is missed or a request fails.
 #
 #   benches/locks.sh PROGRAM [DELETED_KEYS [PORT]]
@@ -12,28 +13,45 @@ flush="local n, cursor = 0, '0' repeat
 	for _, key in pairs(page[2]) do redis.call('del', key) n = n + 1 end
 until cursor == '0' return n"
 
-# scripts NAME KEY...: notes the scripts a second of 21 connections to each node.
+# scripts NAME NODES CLIENTS RUNS SCRIPT KEY...: notes the scripts a second. Each of these nodes gets so many clients and runs.
 scripts() {
 	local node runs=() began=$EPOCHREALTIME
-	for node in 3 13 23; do
-		redis-benchmark -p $((port + node)) -c 21 -n 1500 -r 10000 -q eval "$add" $(($# - 1)) "${@:2}" >/dev/null &
+	for node in $(seq 3 10 $((10 * $2))); do
+		redis-benchmark -p $((port + node)) -c "$3" -n "$4" -r 10000 -q eval "$5" $(($# - 5)) "${@:6}" >/dev/null &
 		runs+=($!)
 	done
 	for node in "${runs[@]}"; do wait "$node"; done
-	awk "BEGIN { print 4500 / ($EPOCHREALTIME - $began) }" >>"$work/$1"
+	awk "BEGIN { print $2 * $4 / ($EPOCHREALTIME - $began) }" >>"$work/$1"
 }
 
 start
 for _ in 1 2 3; do
-	scripts one a:__rand_int__
-	scripts two a:__rand_int__ b:__rand_int__
-	scripts same-one a
-	scripts same-two a b
+	scripts one 3 21 1500 "$add" a:__rand_int__
+	scripts two 3 21 1500 "$add" a:__rand_int__ b:__rand_int__
+	scripts same-one 3 21 1500 "$add" a
+	scripts same-two 3 21 1500 "$add" a b
+	scripts pair 3 67 2500 "$add" stock buyer
+	scripts shared 3 67 2500 "$add" stock buyer:__rand_int__
+	scripts shared-by-6 3 2 500 "$add" stock buyer:__rand_int__
+	scripts shared-by-1 1 1 1000 "$add" stock buyer:__rand_int__
+	scripts read 3 67 2500 "redis.call('get', KEYS[1]) return redis.call('incr', KEYS[2])" stock buyer:__rand_int__
+	scripts declared 3 67 2500 "return redis.call('incr', KEYS[2])" stock buyer:__rand_int__
+	scripts eight-by-1 1 1 600 "$add" {a..h}
+	scripts eight-by-6 3 2 300 "$add" {a..h}
 done
 spread "scripts on one of 10000 keys, a second" <"$work/one"
 judge two one 0.5 "  on two, of that"
 spread "scripts on the same key, a second" <"$work/same-one"
 judge same-two same-one 0.5 "  on the same two, of that"
+spread "201 clients on the same two keys, a second" <"$work/pair"
+judge shared pair 0.5 "  on one shared key and one of their own, of that"
+judge read pair 0.5 "  if the shared key is only read"
+judge declared pair 0.5 "  if it is only declared"
+spread "one client on a shared key and one of its own, a second" <"$work/shared-by-1"
+judge shared-by-6 shared-by-1 1 "  six clients, of that"
+judge shared shared-by-6 1 "  201 clients, of six"
+spread "one client on eight keys, a second" <"$work/eight-by-1"
+judge eight-by-6 eight-by-1 1 "  six clients, of that"
 
 seq -f "SET group:%.0f 1" "$records" | redis-cli -p $((port + 3)) --pipe >/dev/null
 began=$EPOCHREALTIME

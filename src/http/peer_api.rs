@@ -40,6 +40,7 @@ use crate::actors::ring::handover_keeper::{AnswerHandover, HANDOVER_PATH};
 use crate::actors::ring::lifecycle::{FoundCluster, Greet};
 use crate::actors::ring::ring_keeper::{Accept, Predict};
 use crate::actors::store::commit_feed::NOTICES_PATH;
+use crate::actors::store::store_keeper::{AwaitRelease, RELEASE_PATH};
 use crate::actors::view::replica::ReplicaKeys;
 use crate::actors::view::ring_view::InstallRing;
 use crate::actors::view::standing::GoingDown;
@@ -114,6 +115,7 @@ async fn dispatch(node: &PeerHandle, request: &HttpRequest, body: Bytes) -> Answ
             let name: String = decoded(&body)?;
             reply(SentinelBoard::answer(node.sentinel.as_ref(), &name))
         }
+        RELEASE_PATH => reply(decoded::<AwaitRelease>(&body)?.at(&node.store).await),
         HANDOVER_PATH => reply(
             node.handovers
                 .send(AnswerHandover(decoded(&body)?))

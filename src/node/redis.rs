@@ -11,6 +11,7 @@ use tokio::sync::Semaphore;
 use super::client_worker::ClientWorker;
 use super::shared::named;
 use crate::actors::channels::sentinel::SentinelBoard;
+use crate::actors::requests::lock_waiter::LockWaiter;
 use crate::config::{Config, Durability};
 use crate::http::admin_api::AdminApi;
 use crate::resp::connection::listener;
@@ -64,6 +65,8 @@ pub(super) fn listen(
     let turns = Arc::new(Semaphore::new(admin.limits.in_flight.div_ceil(2)));
     listener::listen(builder, socket, server, move || {
         let router = worker.shared.router("coordinator");
-        worker.open(router).with_turns(turns.clone())
+        let (peers, store) = (worker.shared.peers(), worker.shared.store.clone());
+        let node = worker.open(router).with_turns(turns.clone());
+        node.with_lock_waiter(LockWaiter { peers, store })
     })
 }

@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep};
 use super::Node;
 use super::serving::Serving;
 use crate::actors::handles::watcher::CloseEvents;
-use crate::actors::ring::handover_keeper::HandOver;
+use crate::actors::ring::handover_keeper::HoldRound;
 use crate::actors::ring::lifecycle::Drain;
 use crate::actors::store::store_keeper::CloseStore;
 use crate::discovery::{Depart, Retire};
@@ -71,7 +71,7 @@ impl Node {
     ) {
         let log = &self.shared.log;
         if ending == Ending::Signal
-            && let Err(closed) = self.handovers.send(HandOver(PlannedStep::Stop)).await
+            && let Err(closed) = self.handovers.send(HoldRound(PlannedStep::Stop)).await
         {
             error!(log, "the handover failed"; "error.message" => %closed);
         }

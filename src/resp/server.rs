@@ -112,6 +112,11 @@ impl RespServer {
         self.view.load().level() >= Level::Transactions
     }
 
+    /// Whether a MULTI is a transaction whose effects become visible in their order.
+    pub(super) fn commits_in_order(&self) -> bool {
+        self.has_strict_order && self.view.load().level() >= Level::Handover
+    }
+
     /// Returns when a connection must end because the node has no quorum. Sentinel clients get no time of
     /// grace: some ask only the first node that accepts their connection.
     pub(super) fn cut_off(&self) -> impl Future<Output = ()> + use<> {

@@ -1,27 +1,27 @@
 //! Runs a script, a MULTI after WATCH, or a command that moves data between keys, as if alone (P18).
 //!
-//! The transactions that name the same keys on one worker have one coordinator. Those that have arrived when it
-//! gets the locks run one after the other, and commit together.
+//! `dynamo/transaction/` decides which of them share a coordinator, their locks and their commit.
 
-mod round;
+mod coordinator;
 
 use std::cell::RefCell;
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use actix::{Actor, ActorContext, ActorFutureExt, AsyncContext, Context, WrapFuture};
+use actix::Actor;
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
 use tokio::time::{Instant, timeout};
 
-use self::round::TransactionRound;
+use self::coordinator::TransactionCoordinator;
 use super::client::WatchedKeys;
 use super::database::{CommandScope, Database, UNKNOWN, record_of};
-use super::workspace::{TOO_MANY_KEYS, Workspace};
+use super::workspace::Workspace;
 use crate::actors::requests::key_locks::KeyLocks;
 use crate::dynamo::command::LuaCall;
 use crate::dynamo::key::Key;
+use crate::dynamo::transaction::{RunStop, TOO_MANY_KEYS, TransactionMachine, TransactionQueues};
 use crate::limits::{TRANSACTION_KEYS, TRANSACTION_TIMEOUT};
 use crate::resp::commands::row::SentCommand;
 use crate::resp::protocol::arguments::{Parsed, fixed};
@@ -51,36 +51,13 @@ struct WaitingTransaction {
     seed: u64,
 }
 
-type TransactionQueue =
-    RefCell<VecDeque<(Rc<WaitingTransaction>, oneshot::Sender<TransactionOutcome>)>>;
-
-/// The keys that transactions name, and their caller, for whom the commit is logged.
-type QueueName = (Rc<BTreeSet<Key>>, Option<Arc<str>>);
+/// The waiting transactions of one caller, for whom their commits are logged.
+type SharedQueues =
+    Rc<RefCell<TransactionQueues<(Rc<WaitingTransaction>, oneshot::Sender<TransactionOutcome>)>>>;
 
 thread_local! {
-    /// The queue of each coordinator on this worker.
-    static QUEUES: RefCell<BTreeMap<QueueName, Rc<TransactionQueue>>> = const { RefCell::new(BTreeMap::new()) };
-}
-
-/// It ends when its queue is empty, whatever has become of the clients.
-struct TransactionCoordinator {
-    name: QueueName,
-    queue: Rc<TransactionQueue>,
-}
-
-impl Actor for TransactionCoordinator {
-    type Context = Context<Self>;
-
-    fn started(&mut self, ctx: &mut Context<Self>) {
-        let (name, queue) = (self.name.clone(), self.queue.clone());
-        let rounds = async move {
-            while let Some(round) = TransactionRound::next(&name.0, &queue) {
-                round.run().await;
-            }
-            QUEUES.with_borrow_mut(|all| all.remove(&name));
-        };
-        ctx.spawn(rounds.into_actor(self).map(|(), _, ctx| ctx.stop()));
-    }
+    /// Those of each caller on this worker.
+    static QUEUES: RefCell<BTreeMap<Option<Arc<str>>, SharedQueues>> = const { RefCell::new(BTreeMap::new()) };
 }
 
 /// The refusal of what must not run command by command.
@@ -88,6 +65,14 @@ pub(super) fn not_atomic(what: &str, why: &str) -> RespReply {
     RespReply::error(format!(
         "UNSUPPORTED this {what} cannot be atomic, since {why}; nothing was applied"
     ))
+}
+
+/// The reply to a whole transaction, one of whose commands has got this refusal.
+pub(super) fn nothing_applied(refusal: &RespReply) -> RespReply {
+    let RespReply::Error(why) = refusal else {
+        return refusal.clone();
+    };
+    RespReply::error(format!("{why} (nothing was applied)"))
 }
 
 fn watched_records(watched: &WatchedKeys) -> impl Iterator<Item = (Key, i64)> {
@@ -114,9 +99,12 @@ impl Database {
                 deadline,
                 seed: self.next_seed(),
             });
-            self.queue_for(keys)
-                .borrow_mut()
-                .push_back((waiting, answer));
+            let caller = self.caller.as_ref().map(|it| it.name.clone());
+            let queues = QUEUES.with_borrow_mut(|all| all.entry(caller).or_default().clone());
+            let new = queues.borrow_mut().push(keys.into(), (waiting, answer));
+            if let Some(id) = new {
+                TransactionCoordinator(queues, id).start();
+            }
         }
         async { answered.await.unwrap_or(Ok(Err(UNKNOWN))) }
     }
@@ -132,23 +120,6 @@ impl Database {
                 named.filter_map(granted).chain(watched).collect()
             }
         }
-    }
-
-    fn queue_for(&self, keys: BTreeSet<Key>) -> Rc<TransactionQueue> {
-        let name: QueueName = (keys.into(), self.caller.as_ref().map(|it| it.name.clone()));
-        let start = |name: &QueueName| {
-            let (name, queue) = (name.clone(), Rc::<TransactionQueue>::default());
-            TransactionCoordinator {
-                name,
-                queue: queue.clone(),
-            }
-            .start();
-            queue
-        };
-        if name.0.is_empty() {
-            return start(&name);
-        }
-        QUEUES.with_borrow_mut(|all| all.entry(name).or_insert_with_key(start).clone())
     }
 
     /// Why these keys cannot be locked.
@@ -169,9 +140,9 @@ impl Database {
             })
     }
 
-    pub(super) fn locks_for(&self, keys: BTreeSet<Key>, deadline: Instant) -> Rc<KeyLocks> {
+    pub(super) fn locks_of(&self, machine: TransactionMachine) -> Rc<KeyLocks> {
         let node = (self.node.clone(), self.server.view.clone());
-        KeyLocks::new(node, self.options(), keys, deadline)
+        KeyLocks::new(node, self.options(), machine)
     }
 
     /// The caller must hold no lock, since those that have a turn may wait for it.
@@ -196,6 +167,9 @@ impl WaitingTransaction {
             }
             TransactionBody::Commands(commands, watched) => (commands, watched),
         };
+        if commands.len() > 1 && database.server.commits_in_order() {
+            workspace.notes().keep_order();
+        }
         for (key, version) in watched_records(watched) {
             if !workspace.has_version(&key, version).await? {
                 return Err(RespReply::NullArray);
@@ -207,6 +181,10 @@ impl WaitingTransaction {
         if let Some((all, before)) = answered {
             all.answered.set(before);
         }
-        Ok(replies)
+        // Redis would not refuse that command, so the others must not apply without it.
+        match replies.iter().find(|it| it.is_unsupported()) {
+            Some(refusal) => Err(workspace.stop(RunStop::Failed(nothing_applied(refusal)))),
+            None => Ok(replies),
+        }
     }
 }

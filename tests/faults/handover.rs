@@ -11,6 +11,7 @@ use crate::support::wait::stopwatch;
 use crate::support::{Client, Cluster, Node, eventually};
 
 const SOON: Duration = Duration::from_secs(40);
+const FAULT_TIME: Duration = Duration::from_millis(1500);
 
 /// The exit code, and all output.
 fn safe_to_stop(node: &Node, more: &[&str]) -> (i32, String) {
@@ -121,49 +122,54 @@ fn writes_without_a_handover_show_in_the_status_the_log_and_a_metric() {
     });
 }
 
-/// The time from a fault of n2 until n1 has written each of some keys again. If `within` is given, the fault
+/// The longest time for which a key is not written through n1, around a fault of n2. If `within` is given, the fault
 /// comes so long after SIGTERM.
 fn outage(fault: Signal, within: Option<Duration>) -> Duration {
     let mut cluster = Cluster::prepare(3, &[]);
     // The distance makes a handover last for some hundred milliseconds.
     let far = |node: &Node| relay_to(node.peer.clone(), Duration::from_millis(40), <_>::default());
     let peers: Vec<String> = cluster.nodes.iter().map(far).collect();
-    let address = start_behind(&mut cluster, &peers).remove(0);
-    let write_all = || {
-        std::thread::scope(|scope| {
-            for key in (0..12).map(|n| format!("k{n}")) {
-                let mut client = RedisConnection::to(&address);
-                let is_written = move || !client.ask(&["SET", &key, "v"]).is_error();
-                scope.spawn(|| eventually(SOON, "the key is written", is_written));
+    let (address, began) = (&start_behind(&mut cluster, &peers)[0], stopwatch());
+    let wait = |until: Duration| eventually(SOON, "time passes", || began.elapsed() > until);
+    let write = |key: u32| {
+        wait(key * Duration::from_millis(7));
+        let (mut client, mut last) = (RedisConnection::to(address), began.elapsed());
+        let mut longest = Duration::ZERO;
+        eventually(SOON, "the key is written again", || {
+            if !client.ask(&["SET", &key.to_string(), "v"]).is_error() {
+                longest = longest.max(began.elapsed().saturating_sub(last));
+                last = began.elapsed();
             }
+            last > 3 * FAULT_TIME
         });
+        longest
     };
-    write_all();
-    if let Some(within) = within {
-        cluster.nodes[1].signal(Signal::TERM);
-        let since = stopwatch();
-        eventually(SOON, "the handover is under way", || {
-            since.elapsed() > within
-        });
-    }
-    cluster.nodes[1].signal(fault);
-    let since = stopwatch();
-    write_all();
-    since.elapsed()
+    std::thread::scope(|scope| {
+        let clients: Vec<_> = (0..24).map(|key| scope.spawn(move || write(key))).collect();
+        wait(FAULT_TIME);
+        if let Some(within) = within {
+            cluster.nodes[1].signal(Signal::TERM);
+            wait(FAULT_TIME + within);
+        }
+        cluster.nodes[1].signal(fault);
+        clients
+            .into_iter()
+            .map(|it| it.join().unwrap())
+            .max()
+            .unwrap()
+    })
 }
 
+/// A write may have waited at the gate before the fault.
 #[test]
 #[ignore = "make test-full, alone"]
 fn p19_a_kill_or_a_freeze_within_a_handover_costs_no_more_than_at_another_time() {
     for fault in [Signal::KILL, Signal::STOP] {
-        let usual = outage(fault, None);
-        for within in [60, 140, 220, 300].map(Duration::from_millis) {
+        let usual = outage(fault, None).max(outage(fault, None));
+        for within in [100, 200, 300, 450].map(Duration::from_millis) {
             let outage = outage(fault, Some(within));
             eprintln!("{fault:?} after {within:?}: {outage:?}, and {usual:?} without a handover");
-            assert!(
-                outage < usual + Duration::from_millis(500),
-                "{fault:?} after {within:?}"
-            );
+            assert!(outage < usual + within + Duration::from_millis(250));
         }
     }
 }

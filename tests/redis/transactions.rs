@@ -1,6 +1,7 @@
 //! Scripts and transactions on several keys, on real nodes (P18).
 
 mod limits;
+mod sharing;
 
 use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
 

@@ -70,13 +70,30 @@ fn p1_p14_scripts_and_sorted_sets_lose_nothing_while_nodes_are_killed() {
 #[ignore = "make test, busy"]
 fn p18_every_audit_of_transfers_is_exact_on_a_healthy_cluster() {
     let words = "--nodes 3 --nemesis none --workloads w17 --sessions 8 --settle 1 --seed 68";
-    run_until(words, 4, |report, _| count(report, "exact_audits") > 50);
+    let (_, dir) = run_until(words, 4, |report, _| {
+        count(report, "exact_audits").min(count(report, "moves")) > 50
+    });
+
+    // The checker must notice a member that is in neither set.
+    let path = dir.path().join("history-68.jsonl");
+    let history = std::fs::read_to_string(&path).unwrap();
+    std::fs::write(
+        &path,
+        history.replace(r#""missing":[]"#, r#""missing":["s1.7"]"#),
+    )
+    .unwrap();
+    let (is_ok, report, _) = verify("-o table --check", &path);
+    assert!(
+        !is_ok && report.contains("in neither set: s1.7"),
+        "{report}"
+    );
 }
 
 fn transfers_survive(faults: &str) {
     let words = format!("{faults} --workloads w17 --sessions 12 --settle 1 --seed 1483");
     run_until(&words, 10, |report, _| {
-        count(report, "acked_writes") > 200 && count(report, "probed_keys") > 50
+        count(report, "acked_writes") > 200
+            && count(report, "probed_keys").min(count(report, "moves")) > 50
     });
 }
 

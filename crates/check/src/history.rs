@@ -65,6 +65,7 @@ pub enum HistoryLine {
     Mirror(MirrorResult),
     Site(SiteRecord),
     LockProbe(LockProbe),
+    Moves(MovesAudit),
     Skipped(SkippedCheck),
 }
 
@@ -304,6 +305,14 @@ pub struct LockProbe {
     pub stall: u64,
 }
 
+/// How often members have moved between this set and another, and those that ended in neither.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MovesAudit {
+    pub key: String,
+    pub moves: usize,
+    pub missing: Vec<String>,
+}
+
 /// What only a run with several sites records. Times are in microseconds.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "event", rename_all = "snake_case")]
@@ -367,6 +376,7 @@ pub struct History {
     pub mirrors: Vec<MirrorResult>,
     pub sites: Vec<SiteRecord>,
     pub lock_probes: Vec<LockProbe>,
+    pub moves: Option<MovesAudit>,
     pub skipped: Vec<SkippedCheck>,
 }
 
@@ -382,6 +392,7 @@ impl History {
             HistoryLine::Mirror(mirror) => self.mirrors.push(mirror),
             HistoryLine::Site(record) => self.sites.push(record),
             HistoryLine::LockProbe(probe) => self.lock_probes.push(probe),
+            HistoryLine::Moves(audit) => self.moves = Some(audit),
             HistoryLine::Skipped(check) => self.skipped.push(check),
         }
     }

@@ -46,7 +46,7 @@ pub enum Workload {
     W15,
     /// Sorted sets whose members Redis clients add, increment and remove
     W16,
-    /// Transfers between accounts, and audits, by Lua scripts on several keys
+    /// Transfers between accounts, and audits, by Lua scripts on several keys; and moves between two sets
     W17,
 }
 

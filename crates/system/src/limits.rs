@@ -13,6 +13,7 @@ pub use allocator::{PageReturner, SizedAllocator};
 pub use memory::{MIN_MEMORY, MemoryBudget, MemoryLimits, MemoryPressure};
 pub use pool::{BytePool, PoolCharge, PoolOverdraft, UNCOUNTED_BYTES};
 use quorate_core::dynamo::key::MAX_KEY_BYTES;
+pub use quorate_core::dynamo::transaction::TRANSACTION_KEYS;
 pub use quorate_core::limits::{
     ENTRIES_BYTES, ENTRIES_MAX, MAX_PEER_MESSAGE_BYTES, MAX_REPLY_BYTES, MAX_TOKEN_BYTES,
     MEDIA_BYTES, SIBLINGS_BYTES, SIBLINGS_MAX, VALUE_BYTES,
@@ -96,9 +97,6 @@ pub const SCRIPT_ALLOWANCE: (Duration, usize) = (Duration::from_secs(1), 16 * 10
 
 /// The same for the scripts of one write on the store's thread. Longer ones run again beside it.
 pub const STORE_SCRIPT_ALLOWANCE: (Duration, usize) = (Duration::from_millis(8), 1024 * 1024);
-
-/// The most keys that a transaction locks, or that a connection watches.
-pub const TRANSACTION_KEYS: usize = 10_000;
 
 /// How long a transaction may wait for its locks, and how long its script may then go on sending commands.
 pub const TRANSACTION_TIMEOUT: Duration = Duration::from_secs(10);

@@ -9,6 +9,7 @@ use arc_swap::ArcSwapOption;
 use tokio::sync::{Semaphore, SemaphorePermit, watch};
 use tokio::time::{Instant, timeout, timeout_at};
 
+use crate::actors::requests::lock_waiter::LockWaiter;
 use crate::actors::requests::request::{
     Applied, AwaitSites, Failure, List, ListAnswer, Read, ReadAnswer, Write, WriteAnswer,
     refused_bytes,
@@ -18,6 +19,8 @@ use crate::actors::view::health::HealthBoard;
 use crate::actors::view::off_worker::off_worker;
 use crate::actors::view::standing::{StandingPublisher, StandingView};
 use crate::dynamo::handover::WriteGate;
+use crate::dynamo::replica_state::View;
+use crate::dynamo::transaction::LockWait;
 use crate::limits::Traffic;
 use crate::wire::clock::ClockCodec;
 use crate::wire::state::{decode_state_or_excerpt, has_many_entries, size_hint};
@@ -50,6 +53,7 @@ pub struct NodeHandle {
     turns: Option<Arc<Semaphore>>,
     traffic: Arc<Traffic>,
     sites: Option<Recipient<AwaitSites>>,
+    lock_waiter: Option<LockWaiter>,
 }
 
 /// Whether the node should be sent requests, and if not, why not.
@@ -117,6 +121,7 @@ impl NodeHandle {
             turns: None,
             traffic: Arc::default(),
             sites: None,
+            lock_waiter: None,
         }
     }
 
@@ -157,6 +162,24 @@ impl NodeHandle {
     pub async fn await_sites(&self, wanted: AwaitSites) -> usize {
         let Some(sites) = &self.sites else { return 0 };
         sites.send(wanted).await.unwrap_or(0)
+    }
+
+    /// Adds the way to the lock tables of all owners.
+    #[must_use]
+    pub fn with_lock_waiter(self, waiter: LockWaiter) -> Self {
+        let lock_waiter = Some(waiter);
+        Self {
+            lock_waiter,
+            ..self
+        }
+    }
+
+    /// Returns whether the key's owner has let the transaction wait.
+    pub(super) async fn await_release(&self, wait: &LockWait, view: &View) -> bool {
+        let Some(waiter) = &self.lock_waiter else {
+            return false;
+        };
+        waiter.wait(wait, view, &self.health).await == Some(true)
     }
 
     /// The node's bytes in flight.

@@ -24,22 +24,32 @@ pub struct KeyLocks {
     began: Instant,
 }
 
+/// The machine of a transaction that begins now, and waits for these keys until the deadline.
+pub fn machine_for(
+    node: &NodeHandle,
+    keys: BTreeSet<Key>,
+    deadline: Instant,
+) -> TransactionMachine {
+    let age = (node.time().estimate(), fastrand::u64(..));
+    TransactionMachine::new(
+        age,
+        keys,
+        deadline.saturating_duration_since(Instant::now()),
+    )
+}
+
 impl KeyLocks {
-    /// It waits for these keys until the deadline.
     pub fn new(
         (node, view): (Rc<NodeHandle>, RingView),
         options: Options,
-        keys: BTreeSet<Key>,
-        deadline: Instant,
+        machine: TransactionMachine,
     ) -> Rc<Self> {
-        let (began, age) = (Instant::now(), (node.time().estimate(), fastrand::u64(..)));
-        let machine = TransactionMachine::new(age, keys, deadline.saturating_duration_since(began));
         Rc::new(Self {
             node,
             view,
             options,
             machine: machine.into(),
-            began,
+            began: Instant::now(),
         })
     }
 
@@ -47,14 +57,23 @@ impl KeyLocks {
         self.machine.borrow_mut()
     }
 
-    /// Goes on until the transaction has ended; `None` if its commands must run first.
-    pub async fn advance(&self) -> Option<Result<(), TransactionFailure>> {
+    /// Goes on until the transaction has ended; `None` if its commands must run first. `prepare` precedes each step.
+    pub async fn advance(
+        &self,
+        prepare: impl Fn(&mut TransactionMachine),
+    ) -> Option<Result<(), TransactionFailure>> {
         loop {
+            prepare(&mut self.machine());
             let (now, epoch) = (self.began.elapsed(), self.view.load().epoch());
             let step = self.machine().step(now, epoch, self.node.gate());
             match step {
                 TransactionStep::Call(calls) => self.send_all(calls).await,
                 TransactionStep::Pause(time) => sleep(time).await,
+                TransactionStep::Await(wait) => {
+                    if !Box::pin(self.node.await_release(&wait, &self.view.load())).await {
+                        sleep(wait.pause).await;
+                    }
+                }
                 TransactionStep::Run => return None,
                 TransactionStep::End(outcome) => return Some(outcome),
             }

@@ -14,6 +14,7 @@ pub mod handle;
 pub mod key_locks;
 mod knowledge;
 pub mod list_coordinator;
+pub mod lock_waiter;
 mod memory;
 pub mod other_sites;
 pub mod read_coordinator;

@@ -68,7 +68,7 @@ enum OwnStart {
 /// Holds the round for a step.
 #[derive(Debug, Message)]
 #[rtype(result = "PausedWrites")]
-pub struct HandOver(pub PlannedStep);
+pub struct HoldRound(pub PlannedStep);
 
 /// The writes that a new ring affects wait until this is dropped.
 #[derive(Debug)]
@@ -228,7 +228,7 @@ async fn call_other(
         Err(PeerClientError::Refused { status: 409, .. }) => return Err(Fault::NotReady),
         Err(error) => return Err(Fault::from(&error)),
     };
-    if call.step == HandoverStep::Ask {
+    if call.step == HandoverStep::Ask && reply.is_done {
         node.health.of(to).has_returned(began.elapsed());
     }
     if reply.epoch > node.view.load().epoch()
@@ -261,10 +261,10 @@ impl Actor for HandoverKeeper {
     }
 }
 
-impl Handler<HandOver> for HandoverKeeper {
+impl Handler<HoldRound> for HandoverKeeper {
     type Result = Deferred<PausedWrites>;
 
-    fn handle(&mut self, HandOver(step): HandOver, ctx: &mut Context<Self>) -> Self::Result {
+    fn handle(&mut self, HoldRound(step): HoldRound, ctx: &mut Context<Self>) -> Self::Result {
         let (reply, deferred) = Deferred::new();
         self.machine.plan(step);
         self.callers.push_back(Some(reply));

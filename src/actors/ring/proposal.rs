@@ -12,7 +12,7 @@ use serde::de::DeserializeOwned;
 use slog::{debug, error};
 
 use crate::actors::peers::client::To;
-use crate::actors::ring::handover_keeper::{HandOver, HandoverKeeper, PausedWrites};
+use crate::actors::ring::handover_keeper::{HandoverKeeper, HoldRound, PausedWrites};
 use crate::actors::ring::node_context::NodeContext;
 use crate::actors::ring::ring_keeper::{Accept, Predict, RingKeeper};
 use crate::actors::view::ring_view::{InstallRing, KeeperError};
@@ -89,7 +89,7 @@ async fn decide(
         return Err(Loss::NoMajority);
     };
     let next = plan(Some(before), &proposal.change).map_err(Loss::CannotFollow)?;
-    let paused = handovers.send(HandOver(PlannedStep::Ring(next.into())));
+    let paused = handovers.send(HoldRound(PlannedStep::Ring(next.into())));
     let paused = paused.await.ok();
     call.proposal = proposal;
     let phase = ("/peer/v1/accept", Accept(call.clone()));

@@ -10,6 +10,7 @@ mod expiry;
 mod full;
 mod handover;
 mod known_digests;
+mod lock_waits;
 mod long;
 mod messages;
 mod outcome;
@@ -33,6 +34,7 @@ pub use digests::{GetCounts, GetDigest, GetLeaves, GetRoots, RebuildDigests};
 pub use discard::{Clear, Discard, DiscardHints, DiscardShared, Removed};
 pub use expiry::RemoveExpired;
 pub use handover::{GetKeyedWrites, KeepKeyedWrites};
+pub use lock_waits::{AwaitRelease, RELEASE_PATH};
 pub use reap::Reap;
 pub use received::ReceivedWrite;
 pub use scripts::RunScript;
@@ -273,6 +275,7 @@ impl StoreKeeper {
                 if let Err(error) = self.commit_group(group) {
                     self.failed(&error);
                 }
+                self.wake_transactions();
             }
         }
     }

@@ -12,6 +12,7 @@ use crate::dynamo::key::longest_key;
 use crate::dynamo::listing::KeyRange;
 use crate::dynamo::listing::sweep::{MAX_SWEPT, RingPosition, RingSweep};
 use crate::dynamo::record::ValueType;
+use crate::dynamo::transaction::RunStop;
 use crate::executor::glob;
 use crate::resp::database::{DATABASES, Database, KEY_BYTES, failure_reply};
 use crate::resp::protocol::arguments::{
@@ -19,7 +20,6 @@ use crate::resp::protocol::arguments::{
 };
 use crate::resp::protocol::failures::in_part;
 use crate::resp::protocol::reply::RespReply;
-use crate::resp::workspace::RunStop;
 use crate::security::tokens::Grant;
 
 #[rustfmt::skip]

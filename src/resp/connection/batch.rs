@@ -19,8 +19,8 @@ pub(super) struct CommandBatch {
     pub(super) caller: Option<Arc<Caller>>,
     pub(super) version: RespVersion,
     pub(super) client: Arc<RespClient>,
-    /// The keys that they need in these versions. That condition gets the first result.
-    pub(super) watched: WatchedKeys,
+    /// If they must run as if alone: the keys that they need in these versions. That condition gets the first result.
+    pub(super) watched: Option<WatchedKeys>,
     pub(super) commands: Vec<SentCommand>,
     /// The places at which a command or a MULTI was appended to an earlier one.
     pub(super) seams: Vec<usize>,
@@ -48,7 +48,7 @@ impl CommandBatch {
             caller,
             version,
             client,
-            watched: WatchedKeys::new(),
+            watched: None,
             bytes: args.iter().map(|arg| size_of::<Bytes>() + arg.len()).sum(),
             returned: command.returned_bytes(&args),
             takes_sample: command.takes_sample(),
@@ -74,8 +74,8 @@ impl CommandBatch {
     /// Whether both fit into one operation on their key, with its arguments and its results.
     pub(super) fn can_join(&self, next: &Self) -> bool {
         self.is_like(next)
-            && self.watched.is_empty()
-            && next.watched.is_empty()
+            && self.watched.is_none()
+            && next.watched.is_none()
             && !((self.takes_sample || next.takes_sample) && (self.may_write || next.may_write))
             && self.bytes + next.bytes <= VALUE_BYTES
             && self.returned + next.returned.max(VALUE_BYTES) <= MAX_REPLY_BYTES

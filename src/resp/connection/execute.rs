@@ -13,6 +13,7 @@ use crate::actors::requests::request::Applied;
 use crate::actors::view::off_worker::{are_many, off_worker};
 use crate::dynamo::command::{KeyCommand, Returned};
 use crate::dynamo::record::LONG_REQUEST_STEPS;
+use crate::dynamo::transaction::RunStop;
 use crate::limits::{REDIS_BUFFER_BYTES, UNCOUNTED_BYTES, VALUE_BYTES};
 use crate::resp::client::{WatchedKeys, only_watched};
 use crate::resp::commands::row::{CommandFlag, CommandRun, RespCommand, SentCommand};
@@ -23,8 +24,8 @@ use crate::resp::protocol::arguments::{
 use crate::resp::protocol::encoder::encoded_bytes;
 use crate::resp::protocol::reply::RespReply;
 use crate::resp::space;
-use crate::resp::transaction::{TransactionBody, not_atomic};
-use crate::resp::workspace::{RunStop, Workspace};
+use crate::resp::transaction::{TransactionBody, not_atomic, nothing_applied};
+use crate::resp::workspace::Workspace;
 use crate::security::tokens::Grant;
 
 /// The commands that wait for each key, with their places among the answers.
@@ -71,8 +72,9 @@ impl Database {
         Box::pin(self.execute_in_stages(commands, seams, None)).await
     }
 
-    /// Runs the commands of a transaction if no watched key has changed. That condition gets the first answer.
-    pub(super) async fn execute_watched(
+    /// Runs the commands of a MULTI as a transaction, if no watched key has changed. That condition gets the first answer.
+    /// Without a watched key they run one by one if they cannot be atomic.
+    pub(super) async fn execute_isolated(
         &self,
         commands: &[SentCommand],
         watched: &WatchedKeys,
@@ -91,6 +93,12 @@ impl Database {
             match self.transact(body).await {
                 Ok(Ok(replies)) => return [RespReply::OK].into_iter().chain(replies).collect(),
                 Ok(Err(error)) => return vec![error],
+                Err(_) if watched.is_empty() => {
+                    return [RespReply::OK]
+                        .into_iter()
+                        .chain(self.execute(commands).await)
+                        .collect();
+                }
                 Err(why) if only.is_none() => {
                     return vec![not_atomic("transaction after WATCH", why)];
                 }
@@ -110,6 +118,7 @@ impl Database {
         let (mut replies, mut queues) = (Vec::with_capacity(commands.len()), KeyQueues::new());
         let own = Cell::new(0);
         let answered = self.collection.as_ref().map_or(&own, |all| &all.answered);
+        let is_watched = watched.is_some();
         if let Some((key, version)) = watched {
             let condition = Translated::ok(KeyCommand::IfVersion(version));
             queues.push(key, OrderKinds::PLAIN, (0, condition));
@@ -151,7 +160,12 @@ impl Database {
                     Err(fixed("ERR this command applies only to a connection"))
                 }
             };
-            replies.push(reply.unwrap_or_else(|error| error));
+            match reply {
+                Err(refusal) if is_watched && refusal.is_unsupported() => {
+                    return vec![nothing_applied(&refusal)];
+                }
+                Ok(reply) | Err(reply) => replies.push(reply),
+            }
         }
         self.drain(&mut queues, seams, &mut replies, answered).await;
         replies

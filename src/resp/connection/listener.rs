@@ -98,10 +98,11 @@ fn runner(node: Rc<NodeHandle>, server: Arc<RespServer>) -> RunBatch {
         };
         Box::pin(async move {
             let (began, server) = (monotonic(), &database.server);
-            let replies = if batch.watched.is_empty() {
-                database.execute_joined(&batch.commands, &batch.seams).await
-            } else {
-                Box::pin(database.execute_watched(&batch.commands, &batch.watched)).await
+            let replies = match &batch.watched {
+                None => database.execute_joined(&batch.commands, &batch.seams).await,
+                Some(watched) => {
+                    Box::pin(database.execute_isolated(&batch.commands, watched)).await
+                }
             };
             let sender = (database.caller.as_ref(), &*database.client);
             let answered = batch.commands.iter().rev().zip(replies.iter().rev());

@@ -13,14 +13,16 @@ use tokio::task::spawn_blocking;
 use tokio::time::Instant;
 
 use super::host::{run_apart, run_briefly, run_locked};
+use crate::actors::requests::key_locks::machine_for;
 use crate::dynamo::command::{CommandError, LuaCall, ScriptLimit};
+use crate::dynamo::transaction::RunStop;
 use crate::limits::{SCRIPT_TIMEOUT, TRANSACTION_TIMEOUT};
 use crate::resp::commands::table::find;
 use crate::resp::database::{CommandScope, Database, UNKNOWN};
 use crate::resp::lua::{CommandSender, Ran, sha1_hex};
 use crate::resp::protocol::arguments::{Parsed, seeds_of};
 use crate::resp::protocol::reply::RespReply;
-use crate::resp::workspace::{RunMode, RunStop, Workspace};
+use crate::resp::workspace::Workspace;
 
 type ScriptRunner = fn(&LuaCall, u64, &mut CommandSender<'_>) -> Ran<Bytes>;
 
@@ -40,7 +42,8 @@ impl Database {
         let now = workspace
             .time()
             .unwrap_or_else(|| self.node.time().estimate());
-        let reply = if workspace.mode > RunMode::Brief {
+        let has_thread = workspace.notes().has_thread;
+        let reply = if has_thread {
             Box::pin(database.run_on_thread(call, run_locked, (now, TRANSACTION_TIMEOUT))).await
         } else {
             let ran = run_briefly(call, now, &mut |args| {
@@ -73,12 +76,13 @@ impl Database {
         let _turn = self.turn_for_long_script().await?;
         let key = call.keys.first().and_then(|key| self.granted_key(key).ok());
         let key = key.filter(|key| self.obstacle_to_locks([key]).is_none());
-        let locks = self.locks_for(
+        let (keys, deadline) = (
             BTreeSet::from_iter(key.clone()),
             Instant::now() + TRANSACTION_TIMEOUT,
         );
+        let locks = self.locks_of(machine_for(&self.node, keys, deadline));
         let running = async {
-            locks.advance().await.transpose()?;
+            locks.advance(|_| {}).await.transpose()?;
             let scope = CommandScope::Apart(key.zip(Some(locks.machine().holder())));
             let database = Self {
                 collection: None,

@@ -18,6 +18,13 @@ pub(super) fn check(history: &History, findings: &mut Findings) -> usize {
     for probe in history.lock_probes.iter().filter(|probe| probe.locked) {
         check_lock(history, probe, findings);
     }
+    if let Some(audit) = history.moves.as_ref().filter(|it| !it.missing.is_empty()) {
+        let text = format!(
+            "moved members are in neither set: {}",
+            audit.missing.join(", ")
+        );
+        findings.note_among(Breach::Lost, &audit.key, Vec::new(), text);
+    }
     let mut transactions: BTreeMap<u64, Vec<&Operation>> = BTreeMap::new();
     for operation in &history.operations {
         if let Some(id) = operation.transaction {

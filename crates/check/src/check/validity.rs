@@ -46,6 +46,8 @@ pub struct RunCounts {
     pub exact_audits: usize,
     /// Keys that were probed for a leftover lock.
     pub probed_keys: usize,
+    /// Acknowledged moves of members that were looked for at the end.
+    pub moves: usize,
     /// Faults that had an effect, by kind.
     pub faults: BTreeMap<String, usize>,
     /// How often the sites were seen to forget a tombstone; absent without sites.
@@ -63,6 +65,7 @@ impl RunCounts {
             clean_ups: (!history.sites.is_empty()).then_some(clean_ups),
             keys: keys.len(),
             probed_keys: history.lock_probes.len(),
+            moves: history.moves.as_ref().map_or(0, |it| it.moves),
             mirrored_keys: mirrors.map(|one| one.keys).sum(),
             ..Self::default()
         };

@@ -223,6 +223,7 @@ fn p19_ids_and_transactions_keep_one_order_through_planned_steps() {
         let transfer = |[a, b]: &[HashOfNumbers; 2]| {
             [field(a, "n") - 1, field(b, "n") + 1].map(|n| vec![set("n", n)])
         };
+        run.may_pad_key();
         let plan = |_| run.plan_transaction(1500, Box::new(transfer));
         let all: Vec<_> = (0..TRANSFERS).map(plan).collect();
         run.longest_script = 2;

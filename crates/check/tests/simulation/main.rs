@@ -23,6 +23,7 @@ mod knowledge;
 mod network;
 mod observer;
 mod requests;
+mod rounds;
 mod seeds;
 mod sites;
 mod store;

@@ -11,7 +11,7 @@ use super::{FOUNDERS, NAMES, Simulation, Then};
 use quorate_check::history::{AllUp, micros};
 
 /// The time allowed for a call of background work.
-const CALL_TIME: Duration = Duration::from_secs(1);
+pub(super) const CALL_TIME: Duration = Duration::from_secs(1);
 
 /// Takes the outcome of a call.
 pub(super) type Outcome<T> = Then<Result<T, Fault>>;

@@ -1,6 +1,7 @@
 //! A node's disk. It runs one operation at a time, and a crash loses the one that it is syncing.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
@@ -16,13 +17,14 @@ use quorate_core::dynamo::quorum::Fault;
 use quorate_core::dynamo::record::State;
 use quorate_core::dynamo::replica_state::View;
 use quorate_core::dynamo::ring::{OwnerSet, Ring};
-use quorate_core::dynamo::transaction::LockTable;
+use quorate_core::dynamo::transaction::{LockTable, TransactionQueues};
 use quorate_core::dynamo::update::{AppliedWrite, DecideRequest, RequestMemory};
 use quorate_core::dynamo::version::{Reason, WriterId};
 use quorate_core::wire::split::RowSizes;
 
 use super::network::Outcome;
 use super::requests::number_of;
+use super::transactions::SimulatedTransaction;
 use super::{FOUNDERS, KEYS, NAMES, RINGS, Simulation, Then};
 
 /// Each node's view at the start.
@@ -106,7 +108,8 @@ pub(super) struct SimulatedNode {
     /// For each node, since when it seems unreachable.
     pub(super) silent_since: [Option<Duration>; NAMES.len()],
     pub(super) requests: RequestMemory,
-    locks: LockTable,
+    pub(super) locks: LockTable<Then<()>>,
+    pub(super) queues: TransactionQueues<Rc<SimulatedTransaction>>,
     pub(super) cache: LargeRecordCache,
     /// The keys that it is pulling, and the hints that it is delivering.
     pub(super) under_way: BTreeSet<Place>,
@@ -148,6 +151,7 @@ impl SimulatedNode {
             silent_since: Default::default(),
             requests: RequestMemory::default(),
             locks: LockTable::new(node as u64),
+            queues: TransactionQueues::default(),
             cache: LargeRecordCache::default(),
             under_way: BTreeSet::new(),
             busy_until: Duration::ZERO,
@@ -176,6 +180,7 @@ impl SimulatedNode {
             self.is_stopping,
             self.is_closed,
             self.transactions,
+            self.queues,
         ) = Default::default();
         self.handover = (self.handover.take()).map(|_| HandoverMachine::new(self.gate.clone()));
     }
@@ -380,6 +385,9 @@ impl Simulation {
             it.locks.decided(key, lock, reply, self.now);
         }
         it.next_ordinal += u64::from(!is_trial && record.own_writer == Some(next_writer));
+        for wake in it.locks.take_woken() {
+            self.at(self.now, |it| wake(it, ()));
+        }
         reply
     }
 

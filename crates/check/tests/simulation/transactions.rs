@@ -3,16 +3,12 @@
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
-use std::time::Duration;
 
-use quorate_core::dynamo::command::{ExpiryCondition, HeldValue, KeyCommand};
+use quorate_core::dynamo::command::{ExpiryCondition, HeldValue, KeyCommand, KeyContent, Returned};
 use quorate_core::dynamo::coordinator::{Applied, Failure, WriteAnswer, WriteOperation};
-use quorate_core::dynamo::record::{Edit, SlotEdit, State, ValueType};
-use quorate_core::dynamo::transaction::{
-    LEASE, RENEWAL_INTERVAL, TransactionFailure, TransactionMachine, TransactionStep,
-};
+use quorate_core::dynamo::record::{Edit, SlotEdit, ValueType};
+use quorate_core::dynamo::transaction::{KeySet, LEASE, TransactionFailure};
 use quorate_core::executor::{content, write_of};
-use quorate_core::wire::state::decode_state;
 
 use super::background::{numbers, partition};
 use super::clients::Scenario;
@@ -26,27 +22,40 @@ pub(super) type HashOfNumbers = BTreeMap<String, i64>;
 /// Makes the effects on both keys from what they hold.
 type TransactionLogic = Box<dyn Fn(&[HashOfNumbers; 2]) -> [Vec<KeyCommand>; 2]>;
 
+/// It reads both keys, and then changes them.
 pub(super) struct SimulatedTransaction {
-    /// Its node, and that node's life.
-    at: Cell<(usize, u32)>,
-    began: Duration,
-    machine: RefCell<TransactionMachine>,
+    /// The keys that it names. It uses the other one too.
+    declared: &'static [usize],
+    /// Whether it needs a thread to wait for an owner.
+    pub(super) is_script: bool,
+    reading: KeyCommand,
     logic: TransactionLogic,
     /// What its last run has read.
     read: RefCell<[HashOfNumbers; 2]>,
     /// `None` for good if its coordinator is lost.
-    outcome: RefCell<Option<Result<(), TransactionFailure>>>,
+    pub(super) outcome: RefCell<Option<Result<(), TransactionFailure>>>,
+    /// Its runs, its calls about large keys, and whether it has shared its commit.
+    runs: Cell<usize>,
+    pub(super) calls: Cell<usize>,
+    pub(super) is_shared: Cell<bool>,
 }
 
-fn hash_of(state: &State, now: u64) -> HashOfNumbers {
-    let Some(HeldValue::Map(fields)) = content(&state.at(now)).map(|it| it.value) else {
+/// The field that makes a key too large to come with its lock.
+const PADDING: &str = "padding";
+
+fn hash_of(content: Option<&KeyContent>) -> HashOfNumbers {
+    let Some(HeldValue::Map(fields)) = content.map(|it| &it.value) else {
         return HashOfNumbers::new();
     };
     let text = |bytes: &[u8]| str::from_utf8(bytes).unwrap().to_owned();
-    fields
-        .iter()
+    let numbers = fields.iter().filter(|(name, _)| *name != PADDING);
+    numbers
         .map(|(name, json)| (text(name), text(json).parse().unwrap()))
         .collect()
+}
+
+fn edit(name: &str, step: SlotEdit) -> KeyCommand {
+    KeyCommand::Edit(Edit::of(ValueType::Map, vec![(name.to_owned().into(), step)]).unwrap())
 }
 
 pub(super) fn field(hash: &HashOfNumbers, name: &str) -> i64 {
@@ -57,9 +66,8 @@ pub(super) fn add(name: &str, amount: i64) -> KeyCommand {
     KeyCommand::Add(Some(name.to_owned().into()), amount)
 }
 
-pub(super) fn set(name: &'static str, value: i64) -> KeyCommand {
-    let step = (name.into(), SlotEdit::Put(value.to_string().into()));
-    KeyCommand::Edit(Edit::of(ValueType::Map, vec![step]).unwrap())
+pub(super) fn set(name: &str, value: i64) -> KeyCommand {
+    edit(name, SlotEdit::Put(value.to_string().into()))
 }
 
 impl Simulation {
@@ -80,90 +88,40 @@ impl Simulation {
         millis: usize,
         logic: TransactionLogic,
     ) -> Rc<SimulatedTransaction> {
-        let began = self.up_to(millis);
-        let age = (began.as_millis().try_into().unwrap(), self.planned);
-        let machine = TransactionMachine::new(age, KEYS.iter().cloned().collect(), 60 * LEASE);
+        let some = KeyCommand::ReadEntries(["hits", "n"].map(Into::into).to_vec());
         let planned = Rc::new(SimulatedTransaction {
-            at: Cell::default(),
-            began,
-            machine: machine.into(),
+            declared: [&[0, 1][..], &[0, 1], &[0], &[1]][self.random.below(4)],
+            is_script: self.random.below(2) == 0,
+            reading: if self.random.below(2) == 0 {
+                some
+            } else {
+                KeyCommand::Read
+            },
             logic,
             read: RefCell::default(),
             outcome: RefCell::default(),
+            runs: Cell::default(),
+            calls: Cell::default(),
+            is_shared: Cell::default(),
         });
         let own = planned.clone();
-        self.at(began, |it| {
-            let node = it.node_for_client();
-            own.at.set((node, it.nodes[node].life));
-            it.nodes[node].transactions += 1;
-            it.renew(own.clone());
-            it.advance(own);
-        });
+        self.within(millis, |it| it.queue_transaction(own));
         planned
     }
 
-    fn goes_on(&self, own: &SimulatedTransaction) -> bool {
-        let (node, life) = own.at.get();
-        self.nodes[node].life == life && own.outcome.borrow().is_none()
-    }
-
-    fn renew(&mut self, own: Rc<SimulatedTransaction>) {
-        if self.goes_on(&own) {
-            let calls = own.machine.borrow_mut().renewals();
-            self.send_calls(&own, calls, |_, _| {});
-            self.at(self.now + RENEWAL_INTERVAL, |it| it.renew(own));
-        }
-    }
-
-    fn send_calls(
-        &mut self,
-        own: &Rc<SimulatedTransaction>,
-        calls: Vec<WriteOperation>,
-        then: fn(&mut Self, Rc<SimulatedTransaction>),
-    ) {
-        let (open, sent) = (
-            Rc::new(Cell::new(calls.len())),
-            self.now.saturating_sub(own.began),
-        );
-        if calls.is_empty() {
-            then(self, own.clone());
-        }
-        for call in calls {
-            let (node, write, own, open) = (own.node(), call.clone(), own.clone(), open.clone());
-            let replied = move |it: &mut Self, outcome| {
-                own.machine.borrow_mut().replied(call, sent, &outcome);
-                if open.replace(open.get() - 1) == 1 {
-                    then(it, own);
-                }
-            };
-            self.send_write(node, write, Box::new(replied));
-        }
-    }
-
-    fn advance(&mut self, own: Rc<SimulatedTransaction>) {
-        if !self.goes_on(&own) {
-            return;
-        }
-        let (now, node) = (self.now.saturating_sub(own.began), &self.nodes[own.node()]);
-        let step = (own.machine.borrow_mut()).step(now, node.view.epoch(), &node.gate);
-        match step {
-            TransactionStep::Call(calls) => self.send_calls(&own, calls, Self::advance),
-            TransactionStep::Pause(time) => self.at(self.now + time, |it| it.advance(own)),
-            TransactionStep::Run => {
-                own.run(self.cluster_time(own.node()));
-                let millis = if self.random.below(50) == 0 {
-                    self.longest_script
-                } else {
-                    2
-                };
-                self.within(millis, |it| it.advance(own));
-            }
-            TransactionStep::End(outcome) => {
-                own.outcome.replace(Some(outcome));
-                self.nodes[own.node()].transactions -= 1;
-                let calls = own.machine.borrow_mut().release();
-                self.send_calls(&own, calls, |_, _| {});
-            }
+    /// In some runs, makes the first key large at a random moment.
+    pub(super) fn may_pad_key(&mut self) {
+        if self.random.below(3) == 0 {
+            let text = format!("\"{}\"", "x".repeat(9000));
+            let write = write_of(
+                KEYS[0].clone(),
+                &[edit(PADDING, SlotEdit::Put(text.into()))],
+                None,
+            );
+            self.within(300, |it| {
+                let node = it.node_for_client();
+                it.send_write(node, write, Box::new(|_, _| {}));
+            });
         }
     }
 
@@ -181,24 +139,31 @@ impl Simulation {
         let ring = self.nodes[1].view.ring.clone().unwrap();
         [0, 1].map(|key| {
             let owner = numbers(&ring.placement(partition(key)).owners)[0];
-            hash_of(&self.nodes[owner].load(&(key, None)).state, 1)
+            hash_of(content(&self.nodes[owner].load(&(key, None)).state.at(1)).as_ref())
         })
     }
 }
 
 impl SimulatedTransaction {
-    fn node(&self) -> usize {
-        self.at.get().0
+    pub(super) fn declared(&self) -> KeySet {
+        Rc::new(self.declared.iter().map(|key| KEYS[*key].clone()).collect())
     }
 
-    fn run(&self, now: u64) {
-        let mut machine = self.machine.borrow_mut();
-        let at = machine.time(now);
-        let state =
-            |key| decode_state(machine.grants()[key].report.state.as_ref().unwrap()).unwrap();
-        let read = KEYS.each_ref().map(|key| hash_of(&state(key), at));
-        machine.write(at, KEYS.iter().cloned().zip((self.logic)(&read)).collect());
-        self.read.replace(read);
+    /// The key and the commands of a step of its run.
+    pub(super) fn step(&self, step: usize) -> Option<(usize, Vec<KeyCommand>)> {
+        self.runs.update(|runs| runs + usize::from(step == 0));
+        if step < KEYS.len() {
+            return Some((step, vec![self.reading.clone()]));
+        }
+        let effects = (self.logic)(&self.read.borrow()).into_iter().enumerate();
+        effects.filter(|it| !it.1.is_empty()).nth(step - KEYS.len())
+    }
+
+    /// Takes the results of a step.
+    pub(super) fn note(&self, key: usize, results: &[Returned]) {
+        if let [Returned::Content(content)] = results {
+            self.read.borrow_mut()[key] = hash_of(content.as_ref());
+        }
     }
 
     /// What it has read, if it has succeeded.
@@ -212,12 +177,14 @@ impl SimulatedTransaction {
 /// Transfers overwrite what they have read, drains move what ordinary writes add, and audits only read.
 #[test]
 fn p18_without_faults_each_transaction_runs_as_if_alone() {
+    let mut met = [0; 3];
     for seed in seeds_of(&[CALM], 100) {
         let (mut run, added) = (
             prepare(Scenario::Commands(ValueType::Map), seed),
             Rc::new(Cell::new(0)),
         );
-        let mut all = Vec::new();
+        let (mut all, millis) = (Vec::new(), [100, 1500][run.random.below(2)]);
+        run.may_pad_key();
         for client in 0..CLIENTS {
             let logic = move |[a, b]: &[HashOfNumbers; 2]| match client % 3 {
                 0 => [
@@ -227,7 +194,7 @@ fn p18_without_faults_each_transaction_runs_as_if_alone() {
                 1 => [vec![set("hits", 0)], vec![add("hits", field(a, "hits"))]],
                 _ => Default::default(),
             };
-            all.push(run.plan_transaction(1500, Box::new(logic)));
+            all.push(run.plan_transaction(millis, Box::new(logic)));
             let added = added.clone();
             let hit = write_of(KEYS[0].clone(), &[add("hits", 1)], None);
             let count = move |_: &mut Simulation, outcome| match outcome {
@@ -249,7 +216,52 @@ fn p18_without_faults_each_transaction_runs_as_if_alone() {
         for [a, b] in all.iter().map(|it| it.seen(seed)) {
             assert_eq!(field(&a, "n"), -field(&b, "n"), "seed {seed}");
         }
+        for own in &all {
+            let cases = [own.runs.get() > 1, own.calls.get() > 0, own.is_shared.get()];
+            met = [0, 1, 2].map(|case| met[case] + usize::from(cases[case]));
+        }
     }
+    assert!(
+        !met.contains(&0),
+        "reruns, large keys and shared commits: {met:?}"
+    );
+}
+
+/// Each moves a field of its own, half of them in the other direction.
+#[test]
+fn p18_a_field_that_moves_during_faults_never_ends_in_neither_key() {
+    let mut failed = 0;
+    for seed in seeds_of(&[FAULTS], 400) {
+        let mut run = prepare(Scenario::Commands(ValueType::Map), seed);
+        let (names, moves) = (
+            (0..CLIENTS).map(|it| it.to_string()),
+            Rc::<RefCell<Vec<_>>>::default(),
+        );
+        for from in 0..2 {
+            let (own, moves): (Vec<_>, _) =
+                (names.clone().skip(from).step_by(2).collect(), moves.clone());
+            let fields: Vec<_> = own.iter().map(|name| set(name, 1)).collect();
+            let begin = move |it: &mut Simulation, outcome: Result<_, _>| {
+                for name in own.into_iter().filter(|_| outcome.is_ok()) {
+                    let mut effects = [vec![edit(&name, SlotEdit::Remove)], vec![set(&name, 1)]];
+                    effects.swap(0, from);
+                    let planned = it.plan_transaction(60, Box::new(move |_| effects.clone()));
+                    moves.borrow_mut().push((name, planned));
+                }
+            };
+            let write = write_of(KEYS[from].clone(), &fields, None);
+            run.send_write(1, write, Box::new(begin));
+        }
+        let [a, b] = run.run_transactions();
+        for (name, own) in moves.take() {
+            assert!(
+                field(&a, &name) + field(&b, &name) > 0,
+                "seed {seed}: {name}"
+            );
+            failed += usize::from(matches!(own.outcome.take(), Some(Err(_))));
+        }
+    }
+    assert!(failed > 0 || seeds_of(&[FAULTS], 400).len() < 400);
 }
 
 /// Each counts in both keys, and gives them a lifetime that often ends during the next one.
@@ -281,6 +293,7 @@ fn p18_under_faults_the_reply_tells_what_was_applied_and_no_key_stays_locked() {
     let mut succeeded = 0;
     for seed in seeds_of(&[FAULTS, CHANGE, FAULTS | CHANGE], 240) {
         let mut run = prepare(Scenario::Commands(ValueType::Map), seed);
+        run.may_pad_key();
         let plan = |client: usize| {
             let logic = move |_: &_| [(); 2].map(|()| vec![add(&client.to_string(), 1)]);
             run.plan_transaction(10 * run.pace, Box::new(logic))

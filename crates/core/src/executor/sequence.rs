@@ -174,6 +174,12 @@ impl<'a, 'b, 's> Sequence<'a, 'b, 's> {
             };
             let returned = match returned {
                 Err(why) if why.declines_write() => return Err(why),
+                // Redis would refuse no command of this transaction after WATCH, so none may apply without it.
+                Err(why @ (CommandError::TooLarge | CommandError::TooMuchReturned))
+                    if matches!(commands, [KeyCommand::IfVersion(_), ..]) =>
+                {
+                    return Err(why);
+                }
                 returned => returned.unwrap_or_else(Returned::Refused),
             };
             bytes += returned.size();

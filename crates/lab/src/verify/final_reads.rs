@@ -140,6 +140,8 @@ pub(super) async fn read_all(
             let why = format!("{endpoint} did not answer it");
             return recorder.borrow_mut().skip("a final list", why);
         };
+        let aside = [redis::PREFIX, redis::ASIDE].concat();
+        listed.retain(|key, _| !key.starts_with(&aside));
         for key in keys {
             listed.entry(key.clone()).or_default();
         }

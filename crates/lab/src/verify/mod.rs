@@ -8,6 +8,7 @@ mod increments;
 mod members;
 mod mirrors;
 mod move_fault;
+mod moves;
 mod operator;
 mod recorder;
 mod redis;
@@ -231,13 +232,17 @@ async fn with_faults(
     cluster.ready().await?;
     if compares {
         writeln!(streams.stderr, "comparing the replicas")?;
-        let keys = recorder.borrow().keys.clone();
+        let mut keys = recorder.borrow().keys.clone();
+        keys.extend(moves::keys(&recorder.borrow().moved));
         let converged = final_reads::converge(&keys, &cluster.admins(), options.converge).await;
         let line = HistoryLine::Convergence(converged);
         recorder.borrow_mut().record(line);
     }
     let endpoints = endpoints.borrow().clone();
     read_finally(options, &endpoints, Some(mirrors), recorder, streams).await?;
+    if let Some(endpoint) = endpoints.first().filter(|_| compares) {
+        moves::audit(endpoint, recorder).await;
+    }
     cluster.check()
 }
 

@@ -25,6 +25,9 @@ use crate::harness::node::redis_beside;
 /// The records of database 0 begin with this.
 pub(super) const PREFIX: &str = "redis/0/";
 
+/// The start of the names of W17's keys that have checks of their own. A list of the run's keys leaves them out.
+pub(super) const ASIDE: &str = "aside-";
+
 /// The padding of a name in a large key. Three such entries are stored in rows.
 const PADDING_BYTES: usize = 1500;
 

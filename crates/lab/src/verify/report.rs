@@ -97,6 +97,9 @@ pub(super) fn text(out: &mut dyn Write, report: &CheckReport, history: &History)
         let audits = counted(n.exact_audits, "audit");
         writeln!(out, "{audits} on a healthy cluster")?;
     }
+    if n.moves > 0 {
+        writeln!(out, "{} between two sets", counted(n.moves, "move"))?;
+    }
     if n.fallback_writes > 0 {
         let writes = counted(n.fallback_writes, "write");
         writeln!(out, "{writes} acknowledged by fallbacks alone")?;

@@ -15,6 +15,7 @@ use serde_json::Value;
 use tokio::time::{Instant, sleep};
 
 use super::VerifyOptions;
+use super::moves::{MovingMember, move_member};
 use super::recorder::{Payload, Recorder, perform};
 use super::redis::{self, RedisCaller};
 use super::transfers::BankTurn;
@@ -109,6 +110,7 @@ struct Session<'a> {
     strict: bool,
     client: Client,
     redis: RedisCaller,
+    moving: MovingMember,
     random: Random,
     seen: HashMap<String, LastRead>,
     writes: u64,
@@ -149,6 +151,7 @@ impl<'a> Sessions<'a> {
             strict: number as usize / workloads.len() % 2 == 1,
             client: Client::new(""),
             redis: RedisCaller::default(),
+            moving: None,
             random: Random::new(seed ^ (u64::from(number) + 1).wrapping_mul(0x9e37_79b9_7f4a_7c15)),
             seen: HashMap::new(),
             writes: 0,
@@ -274,6 +277,10 @@ impl Session<'_> {
 
     async fn bank_turn(&mut self, bank: &str) {
         let endpoint = &self.client.endpoint;
+        if self.random.below(2) == 0 {
+            let through = (&mut self.redis, endpoint.as_str());
+            move_member(&mut self.moving, self.number, through, self.shared.recorder).await;
+        }
         let mut others = self.shared.endpoints.borrow().clone();
         others.retain(|other| other != endpoint);
         let witness = others.get(self.random.below(others.len()));

@@ -16,7 +16,7 @@ use tokio::time::sleep;
 
 use super::answer::ask;
 use super::recorder::Recorder;
-use super::redis::{PREFIX, RedisCaller, Words, observed, script};
+use super::redis::{ASIDE, PREFIX, RedisCaller, Words, observed, script};
 use crate::client::connection::Broken;
 use crate::client::redis::RedisValue;
 use crate::client::{Client, Request};
@@ -157,7 +157,6 @@ impl BankTurn<'_> {
     }
 }
 
-/// It is outside the prefixes that the run lists and watches.
 fn own_key(transaction: u64) -> String {
-    format!("{PREFIX}probe-{transaction}")
+    format!("{PREFIX}{ASIDE}probe-{transaction}")
 }

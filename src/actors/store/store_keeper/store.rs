@@ -10,6 +10,7 @@ use tokio::time::Instant;
 use super::known_digests::KnownDigests;
 use super::scripts::ScriptTime;
 use crate::actors::store::local_reader::LocalRecords;
+use crate::actors::view::deferred::Reply;
 use crate::actors::view::health::HealthBoard;
 use crate::clock::monotonic;
 use crate::dynamo::key::Key;
@@ -39,7 +40,7 @@ pub(super) struct Store {
     /// The size limit of all hints, in bytes.
     pub(super) hint_limit: u64,
     pub(super) requests: RequestMemory,
-    pub(super) locks: LockTable,
+    pub(super) locks: LockTable<Reply<bool>>,
     pub(super) started: Instant,
     pub(super) health: HealthBoard,
     /// Whether records or hints have changed since the boot number last rose.

@@ -204,17 +204,19 @@ impl RespSession {
                 Some(_) | None => batches.push(batch),
             }
         }
-        if !watched.is_empty() {
+        keys.dedup();
+        let is_strict =
+            self.server.commits_in_order() && batches.len() == 1 && !matches!(&*keys, [Some(_)]);
+        if !watched.is_empty() || is_strict {
             let mut batch = batches.pop().unwrap_or_else(|| self.batch_of_nothing(exec));
             let only = only_watched(&watched, self.database, keys.iter().map(Option::as_ref));
-            batch.watched = watched;
+            batch.watched = Some(watched);
             let work = match only {
                 Some((key, _)) => CommandWork::OnKey(key, batch),
                 None => self.alone(vec![batch]),
             };
             return (work, PlannedReply::Watched(replies));
         }
-        keys.dedup();
         let work = match (&*keys, batches.len()) {
             ([], _) => CommandWork::Nothing,
             ([Some(key)], 1) => CommandWork::OnKey(key.clone(), batches.remove(0)),

@@ -40,15 +40,17 @@ impl Decider<'_> {
         mut bounds: TimeAndLimits,
     ) -> Result<DecideReply, Fault> {
         // A value that was alive when the transaction read it is alive for its writes.
-        if let LockStep::Try { at } | LockStep::Commit { at, .. } | LockStep::Resolve { at, .. } =
-            *step
+        if let LockStep::Try { at }
+        | LockStep::Apply { at }
+        | LockStep::Commit { at, .. }
+        | LockStep::Resolve { at, .. } = *step
             && at > 0
         {
             (bounds.now, bounds.written) = (at, at);
         }
         let mut report = LockReport::default();
         let mut reply = match step {
-            LockStep::Take { most_bytes } => {
+            LockStep::Take { most_bytes } | LockStep::TakeFree { most_bytes } => {
                 report = self.describe(editor, write, bounds, *most_bytes)?;
                 unchanged(Vec::new())
             }
@@ -63,9 +65,10 @@ impl Decider<'_> {
             LockStep::Resolve {
                 read: Some(read), ..
             } => self.resolve(editor, write, bounds, read)?,
-            LockStep::Commit { .. } | LockStep::Resolve { .. } | LockStep::Pass => {
-                self.apply(editor, write, bounds)?
-            }
+            LockStep::Commit { .. }
+            | LockStep::Resolve { .. }
+            | LockStep::Apply { .. }
+            | LockStep::Pass => self.apply(editor, write, bounds)?,
             LockStep::Renew | LockStep::End => unchanged(Vec::new()),
         };
         if let DecideReply::Applied(applied) = &mut reply {

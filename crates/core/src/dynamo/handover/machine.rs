@@ -147,7 +147,9 @@ impl HandoverMachine {
             } else if let Some(step) = self.planned.pop_front() {
                 let ring = view.ring.as_deref();
                 if ring.is_some_and(|it| it.level() >= Level::Handover && step.matters(it)) {
-                    let nodes = coordinators(view, &is_lost);
+                    // A proposer may be no member, and then does not learn that a node is back.
+                    let calls_all = matches!(step, PlannedStep::Ring(_));
+                    let nodes = coordinators(view, |id| !calls_all && is_lost(id));
                     self.round = Some(HandoverRound::new(step, nodes, now));
                     continue;
                 }

@@ -1,10 +1,18 @@
 //! The writes of a transaction, and what has become of them.
 
-use crate::dynamo::command::Returned;
+use crate::dynamo::command::{KeyCommand, Returned};
 use crate::dynamo::coordinator::{Applied, Failure, WriteAnswer, WriteOperation};
 
 /// How many calls of a transaction are under way at once.
 pub(super) const CALLS_AT_ONCE: usize = 128;
+
+/// Whether the last of these effects on a key removes something. A new lifetime does not count.
+pub(super) fn is_removal(effects: &[KeyCommand], at: u64) -> bool {
+    let is_renewal =
+        |it: &KeyCommand| matches!(it, KeyCommand::Expire(..) | KeyCommand::ExpireIn(..));
+    let last = effects.iter().rfind(|it| it.removes(at) || !is_renewal(it));
+    last.is_some_and(|it| it.removes(at))
+}
 
 /// How a transaction has failed.
 #[derive(Debug, Clone)]
@@ -21,6 +29,8 @@ pub(super) struct TransactionWrites {
     pub(super) first: Vec<WriteOperation>,
     /// The keys whose last effect removes something. They wait for the others, so a failed move loses nothing.
     pub(super) removals: Vec<WriteOperation>,
+    /// These go one after the other, from the last to the first.
+    pub(super) singly: Vec<WriteOperation>,
     has_applied: bool,
     is_unfit: bool,
     failure: Option<Failure>,
@@ -31,6 +41,8 @@ impl TransactionWrites {
     pub(super) fn next_calls(&mut self) -> Vec<WriteOperation> {
         if self.failure.is_some() || self.is_unfit {
             return Vec::new();
+        } else if self.first.is_empty() && self.removals.is_empty() {
+            return Vec::from_iter(self.singly.pop());
         }
         let due = if self.first.is_empty() {
             &mut self.removals

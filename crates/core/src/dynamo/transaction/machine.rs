@@ -1,12 +1,13 @@
-//! The coordinator of one transaction. It works in rounds of calls, and times are durations since it began.
+//! The locks and the commit of one round of transactions. It works in steps, and times are durations since it began.
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem::take;
 use std::time::Duration;
 
-use super::commit::{CALLS_AT_ONCE, TransactionFailure, TransactionWrites};
+use super::commit::{CALLS_AT_ONCE, TransactionFailure, TransactionWrites, is_removal};
 use super::table::LEASE;
+use super::waiting::{LONGEST_WAIT, LockWait, RefusedKeys};
 use crate::dynamo::command::{KeyCommand, LockReport, Returned};
 use crate::dynamo::coordinator::{Failure, WriteAnswer, WriteOperation};
 use crate::dynamo::handover::{GatePass, POLL_INTERVAL, WriteGate};
@@ -16,18 +17,6 @@ use crate::dynamo::update::{LockCall, LockHolder, LockStep, WriteOp};
 
 /// How often [`TransactionMachine::renewals`] must be sent.
 pub const RENEWAL_INTERVAL: Duration = Duration::from_millis(200);
-
-/// How long a transaction first waits for a key while it holds others. A lost coordinator then delays only its
-/// own keys. It doubles each time, so that slow transactions on each of its keys cannot starve it.
-const FIRST_PATIENCE: Duration = Duration::from_millis(50);
-
-/// The bounds of a pause: for any transaction, for the next one in line, and for the others.
-const SHORTEST_PAUSE: Duration = Duration::from_micros(500);
-const PAUSE_OF_NEXT: Duration = Duration::from_millis(5);
-const LONGEST_PAUSE: Duration = Duration::from_millis(500);
-
-/// How many of its refused keys a waiting transaction asks for.
-const PROBED_KEYS: usize = 4;
 
 /// How often locking starts again after the failure of a node.
 const RETRIES: u32 = 3;
@@ -42,6 +31,7 @@ pub enum TransactionStep {
     /// Send these at once, and report each outcome.
     Call(Vec<WriteOperation>),
     Pause(Duration),
+    Await(LockWait),
     /// All keys are locked. Run the commands from their start, and then add keys or commit.
     Run,
     /// Answer, and then [release](TransactionMachine::release) what is still locked.
@@ -88,14 +78,16 @@ pub struct TransactionMachine {
     /// Keep the deciding owners of its keys, from the first request for a lock to the end of the commit.
     passes: BTreeMap<Partition, GatePass>,
     is_lost: bool,
-    /// What the last round has not locked.
-    refused: Vec<(Key, LockRefusal)>,
+    refused: RefusedKeys,
+    /// The key that it asks for before all others, since another coordinator probably has it.
+    contested: Option<Key>,
+    /// The keys of further transactions that it has yet to ask for; `None` until they are named in this attempt.
+    offered: Option<BTreeSet<Key>>,
+    /// Those of them that are locked.
+    optional: BTreeSet<Key>,
     failure: Option<Failure>,
     retries: u32,
     has_paused: bool,
-    /// Since when it waits with locks, and how long it may.
-    waits_since: Option<Duration>,
-    patience: Duration,
 }
 
 impl TransactionMachine {
@@ -111,12 +103,13 @@ impl TransactionMachine {
             leases: BTreeMap::new(),
             passes: BTreeMap::new(),
             is_lost: false,
-            refused: Vec::new(),
+            refused: RefusedKeys::new(),
+            contested: None,
+            offered: None,
+            optional: BTreeSet::new(),
             failure: None,
             retries: 0,
             has_paused: false,
-            waits_since: None,
-            patience: FIRST_PATIENCE,
         }
     }
 
@@ -128,8 +121,51 @@ impl TransactionMachine {
         &self.grants
     }
 
-    pub fn key_count(&self) -> usize {
-        self.missing.len() + self.grants.len()
+    /// The keys without which it cannot run.
+    pub(super) fn needed(&self) -> impl Iterator<Item = &Key> {
+        let held = self
+            .grants
+            .keys()
+            .filter(|key| !self.optional.contains(key));
+        self.missing.iter().chain(held)
+    }
+
+    /// Whether a transaction with this key would have to wait as long as this one.
+    pub(super) fn blocks(&self, key: &Key) -> bool {
+        match self.asked_alone() {
+            Some(awaited) => awaited == key,
+            None => self.missing.contains(key) || self.grants.contains_key(key),
+        }
+    }
+
+    pub(super) fn ask_first_for(&mut self, contested: Option<Key>) {
+        self.contested = contested;
+    }
+
+    pub(super) fn first_refused(&self) -> Option<&Key> {
+        self.refused.first.as_ref()
+    }
+
+    /// Names keys that it locks too if they are free. It takes them once in each attempt, when it has the contested key.
+    pub(super) fn offer(&mut self, keys: impl FnOnce() -> BTreeSet<Key>) {
+        let is_due =
+            matches!(self.phase, TransactionPhase::Locking) && self.asked_alone().is_none();
+        if is_due && self.offered.is_none() {
+            self.offered = Some(keys());
+        }
+    }
+
+    pub(super) fn has_offered_keys(&self) -> bool {
+        !self.optional.is_empty()
+    }
+
+    /// The key that it must get before it asks for others.
+    fn asked_alone(&self) -> Option<&Key> {
+        let contested = self
+            .contested
+            .as_ref()
+            .filter(|it| self.missing.contains(it));
+        self.refused.awaited().or(contested)
     }
 
     /// The one time of a run: no key has been written later.
@@ -169,10 +205,13 @@ impl TransactionMachine {
     pub fn release(&mut self) -> Vec<WriteOperation> {
         let calls = self.to_each_node(&LockStep::End);
         self.holder.attempt += 1;
-        self.missing.extend(take(&mut self.grants).into_keys());
+        let (held, optional) = (take(&mut self.grants), take(&mut self.optional));
+        self.missing
+            .extend(held.into_keys().filter(|key| !optional.contains(key)));
         self.leases.clear();
         self.passes.clear();
-        (self.phase, self.is_lost, self.waits_since) = (TransactionPhase::Locking, false, None);
+        (self.phase, self.is_lost) = (TransactionPhase::Locking, false);
+        (self.offered, self.refused.since) = (None, None);
         calls
     }
 
@@ -192,14 +231,44 @@ impl TransactionMachine {
         let mut writes = TransactionWrites::default();
         for (key, LockGrant { report, .. }) in &self.grants {
             let (commands, version) = (effects.remove(key).unwrap_or_default(), report.version);
-            let list = match commands.last() {
-                None if report.is_settled => continue,
-                Some(last) if last.removes(at) => &mut writes.removals,
-                Some(_) | None => &mut writes.first,
+            if commands.is_empty() && report.is_settled {
+                continue;
+            }
+            let list = if is_removal(&commands, at) {
+                &mut writes.removals
+            } else {
+                &mut writes.first
             };
             list.push(self.call(key, LockStep::Commit { at, version }, commands));
         }
         self.phase = TransactionPhase::Checking(writes, None);
+    }
+
+    /// The same for effects that become visible one after the other, from the last to the first.
+    pub(super) fn write_backwards(&mut self, at: u64, steps: Vec<(Key, Vec<KeyCommand>)>) {
+        self.write(at, BTreeMap::new());
+        let (mut calls, mut later) = (Vec::new(), BTreeSet::new());
+        // The commands on a key that comes several times rely on its lock, since the first ones change its version.
+        let mut counts = BTreeMap::<Key, usize>::new();
+        for (key, _) in &steps {
+            *counts.entry(key.clone()).or_default() += 1;
+        }
+        for (key, commands) in steps {
+            let only = self
+                .grants
+                .get(&key)
+                .filter(|_| counts.get(&key) == Some(&1));
+            let step = match (only.map(|it| it.report.version), later.insert(key.clone())) {
+                (Some(version), _) => LockStep::Commit { at, version },
+                (None, true) => LockStep::Resolve { at, read: None },
+                (None, false) => LockStep::Apply { at },
+            };
+            calls.push(self.call(&key, step, commands));
+        }
+        if let TransactionPhase::Checking(writes, _) = &mut self.phase {
+            writes.first.retain(|call| !later.contains(&call.key));
+            writes.singly = calls;
+        }
     }
 
     /// The next step, once all calls of the last one have ended. `epoch` is that of the node's ring.
@@ -248,39 +317,52 @@ impl TransactionMachine {
                 return not_applied(failure);
             }
         }
-        if self.refused.is_empty() {
-            self.waits_since = None;
+        if self.refused.keys.is_empty() {
+            self.refused.since = None;
         } else if !take(&mut self.has_paused) {
             return self.wait(now);
         }
-        let most_bytes = COPY_BYTES.min(COPIES_BYTES / self.key_count().max(1));
-        let refused = take(&mut self.refused);
-        let keys: Vec<Key> = if self.missing.is_empty() {
-            return TransactionStep::Run;
-        } else if refused.is_empty() {
-            self.missing.iter().take(CALLS_AT_ONCE).cloned().collect()
-        } else {
-            let probed = refused.into_iter().take(PROBED_KEYS);
-            probed.map(|it| it.0).collect()
+        let keys: Vec<Key> = match self.asked_alone() {
+            Some(key) => vec![key.clone()],
+            None => self.missing.iter().take(CALLS_AT_ONCE).cloned().collect(),
         };
-        if !self.pass_gate(&keys, gate) {
+        self.refused.keys.clear();
+        let mut offered = self.offered.as_mut().map(take).unwrap_or_default();
+        offered.retain(|key| {
+            !self.missing.contains(key)
+                && !self.grants.contains_key(key)
+                && self.pass_gate(key, gate)
+        });
+        if keys.is_empty() && offered.is_empty() {
+            return TransactionStep::Run;
+        } else if !keys.iter().all(|key| self.pass_gate(key, gate)) || self.is_awaited() {
             return self.await_handover(now);
         }
-        let call = |key| self.call(key, LockStep::Take { most_bytes }, Vec::new());
-        TransactionStep::Call(keys.iter().map(call).collect())
+        let most_bytes =
+            COPY_BYTES.min(COPIES_BYTES / (self.missing.len() + self.grants.len()).max(1));
+        let needed = keys.iter().map(|key| (key, LockStep::Take { most_bytes }));
+        let calls = needed.chain(
+            offered
+                .iter()
+                .map(|key| (key, LockStep::TakeFree { most_bytes })),
+        );
+        TransactionStep::Call(
+            calls
+                .map(|(key, step)| self.call(key, step, Vec::new()))
+                .collect(),
+        )
     }
 
-    /// Returns whether it may ask for these locks.
-    fn pass_gate(&mut self, keys: &[Key], gate: &WriteGate) -> bool {
-        for partition in keys.iter().map(|key| key.hash().partition()) {
-            if let Entry::Vacant(place) = self.passes.entry(partition) {
-                let Some(pass) = gate.enter(partition) else {
-                    return false;
-                };
-                place.insert(pass);
-            }
+    /// Returns whether it may ask for this lock.
+    fn pass_gate(&mut self, key: &Key, gate: &WriteGate) -> bool {
+        let partition = key.hash().partition();
+        match self.passes.entry(partition) {
+            Entry::Vacant(place) => gate
+                .enter(partition)
+                .map(|pass| place.insert(pass))
+                .is_some(),
+            Entry::Occupied(_) => true,
         }
-        !self.is_awaited()
     }
 
     /// It keeps no lock meanwhile, since the handover may wait for a write that needs one.
@@ -293,24 +375,32 @@ impl TransactionMachine {
     }
 
     fn wait(&mut self, now: Duration) -> TransactionStep {
-        let all_are = |wanted| self.refused.iter().all(|(_, why)| *why == wanted);
-        let (may_hold, is_behind) = (all_are(LockRefusal::Next), all_are(LockRefusal::Later));
         if now >= self.deadline {
             return not_applied(Failure::Locked(LockRefusal::Later));
         }
-        if !self.grants.is_empty() {
-            let is_overdue = now >= *self.waits_since.get_or_insert(now) + self.patience;
-            self.patience *= if is_overdue { 2 } else { 1 };
-            if is_overdue || !may_hold {
-                return TransactionStep::Call(self.release());
-            }
-        }
-        self.has_paused = true;
-        TransactionStep::Pause(if is_behind {
-            (now / 4).clamp(SHORTEST_PAUSE, LONGEST_PAUSE)
+        self.contested = self
+            .contested
+            .iter()
+            .chain(&self.refused.first)
+            .min()
+            .cloned();
+        let mut longest = LONGEST_WAIT;
+        if self.grants.is_empty() {
+            self.offered = None;
         } else {
-            (now / 32).clamp(SHORTEST_PAUSE, PAUSE_OF_NEXT)
-        })
+            let holds_first = self
+                .contested
+                .iter()
+                .any(|key| self.grants.contains_key(key));
+            longest = self.refused.time_to_hold(now, holds_first);
+        }
+        match self.refused.wait(self.holder.age, now, longest) {
+            Some(wait) if !longest.is_zero() => {
+                self.has_paused = true;
+                TransactionStep::Await(wait)
+            }
+            Some(_) | None => TransactionStep::Call(self.release()),
+        }
     }
 
     /// Takes the outcome of a call that was `sent` at this time.
@@ -326,10 +416,14 @@ impl TransactionMachine {
         let report = outcome.as_ref().ok().and_then(report_of);
         if let Some(lease) = report.and_then(|it| self.leases.get_mut(&it.lease?)) {
             lease.renewed = lease.renewed.max(sent);
-            lease.locks = lease.locks.saturating_sub(call.step.writes().into());
+            lease.locks = lease.locks.saturating_sub(call.step.unlocks_key().into());
         }
         match (&mut self.phase, &call.step, outcome) {
             (_, LockStep::Take { .. }, outcome) => self.taken(asked.key, sent, outcome),
+            (_, LockStep::TakeFree { .. }, Ok(_)) if report.is_some() => {
+                self.optional.insert(asked.key.clone());
+                self.taken(asked.key, sent, outcome);
+            }
             _ if asked.op.commands().is_empty() => {}
             (
                 TransactionPhase::Committing(writes),
@@ -368,9 +462,9 @@ impl TransactionMachine {
                 self.missing.remove(&key);
                 self.grants.insert(key, grant);
             }
-            (Err(Failure::Locked(why)), None) => self.refused.push((key, why)),
+            (Err(Failure::Locked(why)), None) => self.refused.add(key, why),
             (Err(failure), None) => {
-                self.refused.push((key, LockRefusal::Later));
+                self.refused.add(key, LockRefusal::Later);
                 self.failure = Some(failure);
             }
         }

@@ -1,7 +1,15 @@
 //! Transactions on several keys (P18): lock each key at its deciding owner, run on what was read, and commit
 //! the effects as ordinary writes.
 //!
-//! A transaction asks for its keys at once. It never waits with a lock for an older one, so there is no
+//! | file | decides |
+//! |---|---|
+//! | `queue.rs` | which waiting transactions have one coordinator |
+//! | `round.rs` | which of them run and commit together, and when they run again |
+//! | `run.rs` | where each command runs, and which effects are kept |
+//! | `machine.rs`, `commit.rs` | the calls that lock and commit |
+//! | `table.rs` | who gets a lock, at the deciding owner |
+//!
+//! A round asks for its keys at once. It never waits long with a lock for an older one, so there is no
 //! deadlock, and a key is kept for the oldest one that waits, so none starves.
 //!
 //! A commit names the version that was read, and so needs no lock. Writes that wait for a key keep
@@ -9,10 +17,18 @@
 
 mod commit;
 mod machine;
+mod queue;
+mod round;
+mod run;
 mod table;
 #[cfg(test)]
 mod tests;
+mod waiting;
 
 pub use commit::TransactionFailure;
 pub use machine::{LockGrant, RENEWAL_INTERVAL, TransactionMachine, TransactionStep};
+pub use queue::{KeySet, QueueId, TransactionQueues};
+pub use round::{MemberEnd, RoundRefusal, RoundStep, SPLIT_INTERVAL, TransactionRound};
+pub use run::{KeyRoute, RunStop, TOO_MANY_KEYS, TRANSACTION_KEYS, TransactionRun, size_of_all};
 pub use table::{LEASE, LockTable};
+pub use waiting::{LONGEST_WAIT, LockWait};

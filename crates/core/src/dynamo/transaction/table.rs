@@ -26,15 +26,27 @@ const LONGEST_GAP: Duration = Duration::from_millis(50);
 const TABLE_BYTES: usize = 16 << 20;
 const LOCK_BYTES: usize = 320;
 
-/// See the module.
-#[derive(Debug, Default)]
-pub struct LockTable {
+/// How many transactions can wait at the table for one key.
+const WAITERS: usize = 32;
+
+/// See the module. A `W` wakes a transaction that waits.
+#[derive(Debug)]
+pub struct LockTable<W> {
     /// Tells this node's leases from those of others.
     salt: u64,
     keys: HashMap<Key, KeyLock>,
     leases: HashMap<LockHolder, HolderLease>,
     bytes: usize,
     next_sweep: Duration,
+    waiters: HashMap<Key, Vec<WaitingTurn<W>>>,
+    woken: Vec<W>,
+}
+
+#[derive(Debug)]
+struct WaitingTurn<W> {
+    age: (u64, u64),
+    until: Duration,
+    waker: W,
 }
 
 #[derive(Debug, Default)]
@@ -70,8 +82,12 @@ impl KeyLock {
         self.is_free(now) && self.next.is_none_or(|it| it.1 <= now)
     }
 
+    fn is_kept_for_older(&self, than: (u64, u64), now: Duration) -> bool {
+        (self.next).is_some_and(|(age, until)| age < than && now < until)
+    }
+
     fn admit_transaction(&mut self, asker: LockHolder, now: Duration) -> Result<(), LockRefusal> {
-        if (self.next).is_some_and(|(age, until)| age < asker.age && now < until) {
+        if self.is_kept_for_older(asker.age, now) {
             return Err(LockRefusal::Later);
         }
         self.next = Some((asker.age, now + KEPT_FOR));
@@ -104,13 +120,47 @@ fn lock_bytes(key: &Key) -> usize {
     LOCK_BYTES + key.as_bytes().len()
 }
 
-impl LockTable {
+impl<W> LockTable<W> {
     /// `salt` differs between nodes.
     pub fn new(salt: u64) -> Self {
         Self {
             salt: fmix64(salt),
-            ..Self::default()
+            keys: HashMap::default(),
+            leases: HashMap::default(),
+            bytes: 0,
+            next_sweep: Duration::ZERO,
+            waiters: HashMap::default(),
+            woken: Vec::new(),
         }
+    }
+
+    /// Lets a transaction wait for its turn at a key, for so long. Returns the waker if no transaction is before it.
+    pub fn await_release(
+        &mut self,
+        key: &Key,
+        age: (u64, u64),
+        (now, longest): (Duration, Duration),
+        waker: W,
+    ) -> Result<(), W> {
+        let lock = self.keys.get(key);
+        if !lock.is_some_and(|it| it.holder.is_some() || it.is_kept_for_older(age, now)) {
+            return Err(waker);
+        }
+        let (waiters, until) = (
+            self.waiters.entry(key.detached()).or_default(),
+            now + longest,
+        );
+        waiters.retain(|it| now < it.until && it.age != age);
+        if waiters.len() >= WAITERS {
+            return Err(waker);
+        }
+        waiters.push(WaitingTurn { age, until, waker });
+        Ok(())
+    }
+
+    /// The wakers of the transactions whose turn has come.
+    pub fn take_woken(&mut self) -> Vec<W> {
+        std::mem::take(&mut self.woken)
     }
 
     /// Checks that the locks allow a decision. If that succeeds, [`Self::decided`] must follow before the next one.
@@ -150,16 +200,21 @@ impl LockTable {
             .get(&caller)
             .is_some_and(|it| it.keys.is_empty());
         match (step, lock) {
-            (LockStep::Take { .. }, _) if has_ended => Err(LockRefusal::Lost),
+            (step, _) if step.takes() && has_ended => Err(LockRefusal::Lost),
             (LockStep::Take { .. }, Some(lock)) => lock.admit_transaction(caller, now),
-            (LockStep::Take { .. }, None) if self.bytes >= TABLE_BYTES => Err(LockRefusal::Later),
+            (LockStep::TakeFree { .. }, Some(lock)) if !lock.is_idle(now) => {
+                Err(LockRefusal::Later)
+            }
+            (step, None) if step.takes() && self.bytes >= TABLE_BYTES => Err(LockRefusal::Later),
             (
                 LockStep::Commit { .. },
                 Some(KeyLock {
                     holder: Some(_), ..
                 }),
             )
-            | (LockStep::Try { .. } | LockStep::Resolve { .. }, _) => Err(LockRefusal::Lost),
+            | (LockStep::Try { .. } | LockStep::Apply { .. } | LockStep::Resolve { .. }, _) => {
+                Err(LockRefusal::Lost)
+            }
             _ => Ok(()),
         }
     }
@@ -182,7 +237,7 @@ impl LockTable {
         {
             report.lease = Some(lease.name);
         }
-        if call.own_step().is_some_and(LockStep::writes) && lease.keys.remove(key) {
+        if call.step.unlocks_key() && lease.keys.remove(key) {
             self.unlock(key, now);
         }
     }
@@ -215,6 +270,14 @@ impl LockTable {
             return;
         };
         lock.holder = None;
+        if let Some(waiters) = self.waiters.get_mut(key) {
+            waiters.retain(|it| now < it.until);
+            waiters.sort_unstable_by_key(|it| std::cmp::Reverse(it.age));
+            if let Some(oldest) = waiters.pop_if(|it| !lock.is_kept_for_older(it.age, now)) {
+                lock.next = Some((oldest.age, now + KEPT_FOR));
+                self.woken.push(oldest.waker);
+            }
+        }
         if lock.is_idle(now) {
             self.keys.remove(key);
             self.bytes -= lock_bytes(key);
@@ -237,6 +300,8 @@ impl LockTable {
         }
         self.keys.retain(|_, lock| !lock.is_idle(now));
         self.bytes = self.keys.keys().map(lock_bytes).sum();
+        self.waiters
+            .retain(|_, all| all.iter().any(|it| now < it.until));
         self.keys.shrink_to_fit();
         self.leases.shrink_to_fit();
     }

@@ -1,5 +1,7 @@
 //! The rules of the lock table and of the machine, one by one. The simulation runs them together.
 
+mod rounds;
+
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -35,7 +37,7 @@ fn request(read: PriorRead) -> DecideRequest {
 /// The deciding owner of all keys, without their records.
 #[derive(Default)]
 struct LockingNode {
-    table: LockTable,
+    table: LockTable<u64>,
     now: Duration,
     epoch: u64,
     gate: WriteGate,
@@ -43,6 +45,12 @@ struct LockingNode {
     /// The key whose commit fails.
     full: Option<Key>,
     committed: Vec<Key>,
+}
+
+impl Default for LockTable<u64> {
+    fn default() -> Self {
+        Self::new(0)
+    }
 }
 
 impl LockingNode {
@@ -61,6 +69,7 @@ impl LockingNode {
         self.admit(&asked.key, &write)?;
         let report = LockReport {
             is_settled: !self.is_unsettled,
+            state: Some(Bytes::new()),
             ..LockReport::default()
         };
         let returned = vec![Returned::Lock(report.into())];
@@ -115,7 +124,8 @@ impl LockingNode {
                         machine.replied(call, self.now, &outcome);
                     }
                 }
-                TransactionStep::Pause(time) => self.now += time,
+                TransactionStep::Pause(time)
+                | TransactionStep::Await(LockWait { pause: time, .. }) => self.now += time,
                 step @ (TransactionStep::Run | TransactionStep::End(_)) => {
                     return format!("{step:?}");
                 }
@@ -149,6 +159,30 @@ fn p18_a_key_goes_to_one_transaction_at_a_time_and_to_the_oldest_first() {
         [4, 3].map(|age| node.ask(age, "a", TAKE)),
         [Err(Later), Ok(())]
     );
+}
+
+#[test]
+fn a_released_key_wakes_the_oldest_waiter_and_is_kept_for_it() {
+    let mut node = LockingNode::default();
+    let wait = |node: &mut LockingNode, age| {
+        let times = (node.now, LONGEST_WAIT);
+        node.table
+            .await_release(&key("a"), (age, 0), times, age)
+            .is_ok()
+    };
+    assert!(!wait(&mut node, 1));
+    node.ask(2, "a", TAKE).unwrap();
+    assert!(wait(&mut node, 1));
+    node.now = LONGEST_WAIT;
+    assert!(wait(&mut node, 7) && wait(&mut node, 5));
+    for (holder, next) in [(2, 5), (5, 7)] {
+        node.ask(holder, "a", COMMIT).unwrap();
+        assert_eq!(node.table.take_woken(), [next]);
+        assert_eq!(
+            [9, next].map(|age| node.ask(age, "a", TAKE)),
+            [Err(Later), Ok(())]
+        );
+    }
 }
 
 #[test]

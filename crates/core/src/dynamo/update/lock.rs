@@ -25,6 +25,8 @@ pub struct LockCall {
 pub enum LockStep {
     /// Locks the key, and returns its record unless that is larger.
     Take { most_bytes: usize },
+    /// The same if no other transaction holds the key or waits for it. It needs the level `handover`.
+    TakeFree { most_bytes: usize },
     /// Runs commands on the locked key, and stores nothing.
     Try { at: u64 },
     /// Applies commands if the record still has this version, and unlocks the key.
@@ -32,6 +34,8 @@ pub enum LockStep {
     /// The same for a locked record that a merge has changed. With the state that was read, the commands are
     /// concurrent to that merge.
     Resolve { at: u64, read: Option<Bytes> },
+    /// Applies commands to the locked key, which stays locked for further ones. It needs the level `handover`.
+    Apply { at: u64 },
     /// Extends the lease of all the holder's keys at this node.
     Renew,
     /// Unlocks them all.
@@ -45,8 +49,12 @@ impl LockStep {
     pub fn writes(&self) -> bool {
         matches!(
             self,
-            Self::Commit { .. } | Self::Resolve { .. } | Self::Pass
+            Self::Commit { .. } | Self::Resolve { .. } | Self::Apply { .. } | Self::Pass
         )
+    }
+
+    pub fn unlocks_key(&self) -> bool {
+        matches!(self, Self::Commit { .. } | Self::Resolve { .. })
     }
 
     /// Whether its key only leads to a node.
@@ -55,7 +63,7 @@ impl LockStep {
     }
 
     pub fn takes(&self) -> bool {
-        matches!(self, Self::Take { .. })
+        matches!(self, Self::Take { .. } | Self::TakeFree { .. })
     }
 }
 

@@ -1,0 +1,181 @@
+//! The transactions that wait on one worker. Those whose keys overlap stand in one queue, which has one coordinator.
+//!
+//! The locks keep transactions apart, so a wrong queue only costs time. Transactions with equal keys always share
+//! a queue and keep their order, since a pipeline sends them at once.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::rc::Rc;
+
+use crate::dynamo::key::Key;
+
+/// The most keys that a round locks for its further transactions.
+pub(super) const OFFERED_KEYS: usize = 128;
+
+/// How many contested keys are remembered.
+const CONTESTED_KEYS: usize = 64;
+
+/// The keys that a transaction names.
+pub type KeySet = Rc<BTreeSet<Key>>;
+
+/// Names a queue.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct QueueId(u64);
+
+#[derive(Debug)]
+pub(super) struct QueuedTransaction<T> {
+    number: u64,
+    pub(super) keys: KeySet,
+    pub(super) item: T,
+}
+
+#[derive(Debug)]
+struct TransactionQueue<T> {
+    waiting: VecDeque<QueuedTransaction<T>>,
+    /// How many transactions after the first get their keys locked in the next round.
+    width: usize,
+}
+
+/// See the module.
+#[derive(Debug)]
+pub struct TransactionQueues<T> {
+    queues: BTreeMap<QueueId, TransactionQueue<T>>,
+    /// Where a set or a key leads, and the number of the last transaction there that has it.
+    by_set: BTreeMap<KeySet, (QueueId, u64)>,
+    by_key: BTreeMap<Key, (QueueId, u64)>,
+    /// The keys that other coordinators held when a round last asked for them.
+    pub(super) contested: BTreeSet<Key>,
+    count: u64,
+}
+
+impl<T> Default for TransactionQueues<T> {
+    fn default() -> Self {
+        Self {
+            queues: BTreeMap::new(),
+            by_set: BTreeMap::new(),
+            by_key: BTreeMap::new(),
+            contested: BTreeSet::new(),
+            count: 0,
+        }
+    }
+}
+
+impl<T> TransactionQueues<T> {
+    /// Adds a transaction. Returns its queue if that is new, and so needs a coordinator.
+    pub fn push(&mut self, keys: KeySet, item: T) -> Option<QueueId> {
+        let same = self.by_set.get(&keys).filter(|_| !keys.is_empty());
+        let known = same.or_else(|| keys.iter().find_map(|key| self.by_key.get(key)));
+        let known = known.map(|it| it.0);
+        let id = known.unwrap_or_else(|| self.open());
+        self.count += 1;
+        let number = self.count;
+        self.append(id, QueuedTransaction { number, keys, item });
+        known.is_none().then_some(id)
+    }
+
+    fn open(&mut self) -> QueueId {
+        self.count += 1;
+        let (waiting, width) = (VecDeque::new(), OFFERED_KEYS);
+        self.queues
+            .insert(QueueId(self.count), TransactionQueue { waiting, width });
+        QueueId(self.count)
+    }
+
+    fn append(&mut self, id: QueueId, queued: QueuedTransaction<T>) {
+        let latest = (id, queued.number);
+        self.by_set.insert(queued.keys.clone(), latest);
+        for key in &*queued.keys {
+            let known = self.by_key.entry(key.clone()).or_insert(latest);
+            if known.0 == id {
+                *known = latest;
+            }
+        }
+        if let Some(queue) = self.queues.get_mut(&id) {
+            queue.waiting.push_back(queued);
+        }
+    }
+
+    fn forget(&mut self, queued: &QueuedTransaction<T>) {
+        let is_own = |known: Option<&(_, u64)>| known.is_some_and(|it| it.1 == queued.number);
+        if is_own(self.by_set.get(&queued.keys)) {
+            self.by_set.remove(&queued.keys);
+        }
+        for key in &*queued.keys {
+            if is_own(self.by_key.get(key)) {
+                self.by_key.remove(key);
+            }
+        }
+    }
+
+    /// The transactions of a queue from a place on.
+    pub(super) fn from(
+        &self,
+        id: QueueId,
+        place: usize,
+    ) -> impl Iterator<Item = &QueuedTransaction<T>> {
+        let queue = self.queues.get(&id).into_iter();
+        queue.flat_map(move |it| it.waiting.iter().skip(place))
+    }
+
+    /// Removes a queue if it is empty, and returns whether it has.
+    pub(super) fn close(&mut self, id: QueueId) -> bool {
+        let is_empty = self.from(id, 0).next().is_none();
+        if is_empty {
+            self.queues.remove(&id);
+        }
+        is_empty
+    }
+
+    /// The keys of the transactions that may follow the first one.
+    pub(super) fn offer(&self, id: QueueId) -> BTreeSet<Key> {
+        let (mut keys, width) = (
+            BTreeSet::new(),
+            self.queues.get(&id).map_or(0, |it| it.width),
+        );
+        for queued in self.from(id, 1).take(width) {
+            if keys.len() + queued.keys.len() <= OFFERED_KEYS {
+                keys.extend(queued.keys.iter().cloned());
+            }
+        }
+        keys
+    }
+
+    /// Removes the transactions at these ascending places.
+    pub(super) fn remove(&mut self, id: QueueId, places: &[usize], width: usize) -> Vec<T> {
+        let Some(queue) = self.queues.get_mut(&id) else {
+            return Vec::new();
+        };
+        queue.width = width;
+        let places = (0..).zip(places).map(|(gone, place)| place - gone);
+        let removed: Vec<_> = places
+            .filter_map(|place| queue.waiting.remove(place))
+            .collect();
+        for queued in &removed {
+            self.forget(queued);
+        }
+        removed.into_iter().map(|it| it.item).collect()
+    }
+
+    /// Moves the transactions that are not `blocked` by the first one to a new queue, if there are any.
+    pub(super) fn split(&mut self, id: QueueId, blocked: impl Fn(&Key) -> bool) -> Option<QueueId> {
+        let waiting = &mut self.queues.get_mut(&id)?.waiting;
+        let first = waiting.front()?.keys.clone();
+        let is_free = |it: &QueuedTransaction<T>| it.keys != first && !it.keys.iter().any(&blocked);
+        let (free, stay): (VecDeque<_>, _) = waiting.drain(..).partition(is_free);
+        *waiting = stay;
+        let new = (!free.is_empty()).then(|| self.open())?;
+        for key in free.iter().flat_map(|it| &*it.keys) {
+            self.by_key.remove(key);
+        }
+        for queued in free {
+            self.append(new, queued);
+        }
+        Some(new)
+    }
+
+    pub(super) fn note_contested(&mut self, key: &Key) {
+        if self.contested.len() >= CONTESTED_KEYS {
+            self.contested.pop_last();
+        }
+        self.contested.insert(key.detached());
+    }
+}

@@ -1,0 +1,278 @@
+//! One round of a [queue](super::TransactionQueues): which transactions run and commit together, and when they run again.
+//!
+//! The first one of the queue *leads*. It gets what it needs, and runs again with that. The others *follow* if their
+//! keys are free at once. A follower that needs anything more leaves the round, and stays in the queue.
+
+use std::time::Duration;
+
+use super::machine::TransactionMachine;
+use super::queue::{KeySet, OFFERED_KEYS, QueueId, TransactionQueues};
+use super::run::{RunStop, TOO_MANY_KEYS, TRANSACTION_KEYS, TransactionRun};
+use crate::dynamo::key::Key;
+use crate::dynamo::update::LockHolder;
+
+/// How often [`TransactionRound::split`] is due.
+pub const SPLIT_INTERVAL: Duration = Duration::from_millis(40);
+
+/// More keys than this need the turn of a long script, for the memory of their copies.
+const FEW_KEYS: usize = 32;
+
+/// How often a transaction may run again for further keys, and how often without then using them.
+const RERUNS: usize = 128;
+const VAIN_RERUNS: usize = 2;
+
+/// After more reruns than this, it gets a thread to [search](TransactionRun::searches) for its keys.
+const BLIND_RERUNS: usize = 2;
+
+/// The searches of a first run on a thread. Each rerun has four times as many.
+const FIRST_SEARCHES: usize = 16;
+
+/// A run ends when so many followers have left it.
+const LEAVERS: usize = 8;
+
+/// What has become of the transaction that has just run.
+#[derive(Debug, PartialEq, Eq)]
+pub enum MemberEnd<E> {
+    Kept,
+    /// The follower had no effect, and runs in a later round.
+    Left,
+    /// The leader had no effect. [`TransactionRound::provide`] must follow.
+    Stopped(RunStop<E>),
+}
+
+/// What follows when the leader has stopped.
+#[derive(Debug, PartialEq, Eq)]
+pub enum RoundStep<E> {
+    /// Get the missing locks, and run again.
+    RunAgain,
+    /// The same after the release of all locks, since a long run must not hold those of the followers.
+    StartAgain,
+    /// The leader ends without an effect. What it has read must still be committed.
+    Refuse(RoundRefusal<E>),
+}
+
+/// Why a transaction has ended without an effect.
+#[derive(Debug, PartialEq, Eq)]
+pub enum RoundRefusal<E> {
+    /// On its one key it exceeds the memory of a script.
+    Memory,
+    NoOwner,
+    NotAtomic(&'static str),
+    Failed(E),
+}
+
+/// See the module.
+#[derive(Debug)]
+pub struct TransactionRound {
+    queue: QueueId,
+    /// The key that the leader was expected to wait for.
+    contested: Option<Key>,
+    has_thread: bool,
+    is_large: bool,
+    reruns: usize,
+    vain_reruns: usize,
+    /// The first key that the last run has lacked. Under the same locks the next one needs it too, unless it
+    /// takes its names from the time.
+    lacked: Option<(Key, LockHolder)>,
+    /// In the queue: the place of the transaction that has run last, and those of all that are kept.
+    place: usize,
+    members: Vec<usize>,
+    /// The keys of the followers that have left.
+    left: Vec<KeySet>,
+    /// Whether the run had room for more followers than there were.
+    had_room: bool,
+}
+
+impl TransactionRound {
+    /// The next round of a queue with its locks, which `locks_for` makes for the leader. `None` ends the queue.
+    pub fn begin<T>(
+        queue: QueueId,
+        queues: &mut TransactionQueues<T>,
+        locks_for: impl FnOnce(&KeySet, &T) -> TransactionMachine,
+    ) -> Option<(Self, TransactionMachine)> {
+        if queues.close(queue) {
+            return None;
+        }
+        let first = queues.from(queue, 0).next()?;
+        let mut locks = locks_for(&first.keys, &first.item);
+        let contested = queues.contested.intersection(&first.keys).next().cloned();
+        locks.ask_first_for(contested.clone());
+        let round = Self {
+            queue,
+            contested,
+            has_thread: false,
+            is_large: false,
+            reruns: 0,
+            vain_reruns: 0,
+            lacked: None,
+            place: 0,
+            members: vec![0],
+            left: Vec::new(),
+            had_room: false,
+        };
+        Some((round, locks))
+    }
+
+    /// Whether it needs the turn of a long script. It must hold no lock while it waits for one.
+    pub fn needs_turn(&self, locks: &TransactionMachine) -> bool {
+        self.has_thread || self.is_large || locks.needed().nth(FEW_KEYS).is_some()
+    }
+
+    /// Names the keys of the followers. It is due before each step of the locks, from the level `handover` on.
+    pub fn offer<T>(&self, queues: &TransactionQueues<T>, locks: &mut TransactionMachine) {
+        if !self.has_thread && !self.is_large {
+            locks.offer(|| queues.offer(self.queue));
+        }
+    }
+
+    /// Gives a new queue to the transactions that need not wait for a slow or waiting leader.
+    pub fn split<T>(
+        &self,
+        queues: &mut TransactionQueues<T>,
+        locks: &TransactionMachine,
+    ) -> Option<QueueId> {
+        // The places of followers that have run must stay.
+        (self.place == 0).then(|| queues.split(self.queue, |key| locks.blocks(key)))?
+    }
+
+    /// Starts a run with the leader, once all its keys are locked. `now` is this node's time.
+    pub fn begin_run<E>(&mut self, locks: &TransactionMachine, now: u64) -> TransactionRun<E> {
+        (self.place, self.members, self.left) = (0, vec![0], Vec::new());
+        self.had_room = false;
+        let searches = FIRST_SEARCHES << (2 * self.reruns.min(8));
+        let searches = if self.has_thread { searches } else { 0 };
+        TransactionRun::new(locks.time(now), self.has_thread, searches)
+    }
+
+    /// The transaction that is to run.
+    pub fn member<'a, T>(&self, queues: &'a TransactionQueues<T>) -> Option<&'a T> {
+        queues
+            .from(self.queue, self.place)
+            .next()
+            .map(|it| &it.item)
+    }
+
+    /// Takes the end of that transaction.
+    pub fn ran<E, T>(
+        &mut self,
+        run: &mut TransactionRun<E>,
+        queues: &TransactionQueues<T>,
+    ) -> MemberEnd<E> {
+        match (run.keep(), self.place) {
+            (Ok(()), 0) => MemberEnd::Kept,
+            (Err(stop), 0) => MemberEnd::Stopped(stop),
+            (Ok(()), place) => {
+                self.members.push(place);
+                MemberEnd::Kept
+            }
+            (Err(_), place) => {
+                let left = queues.from(self.queue, place).take(1);
+                self.left.extend(left.map(|it| it.keys.clone()));
+                MemberEnd::Left
+            }
+        }
+    }
+
+    /// Goes on to the next follower, and returns whether there is one.
+    pub fn follow<E, T>(
+        &mut self,
+        run: &TransactionRun<E>,
+        queues: &TransactionQueues<T>,
+        locks: &TransactionMachine,
+    ) -> bool {
+        if !run.has_room() || self.left.len() >= LEAVERS {
+            return false;
+        }
+        let skipped = queues.from(self.queue, self.place + 1).position(|it| {
+            it.keys.iter().all(|key| locks.grants().contains_key(key))
+                && !self.left.contains(&it.keys)
+        });
+        self.place += skipped.map_or(0, |skipped| skipped + 1);
+        self.had_room = skipped.is_none();
+        !self.had_room
+    }
+
+    /// Gets the leader what it needs. `obstacle` says why some keys cannot be locked.
+    pub fn provide<E>(
+        &mut self,
+        stop: RunStop<E>,
+        (run, locks): (&TransactionRun<E>, &mut TransactionMachine),
+        obstacle: impl FnOnce(&[Key]) -> Option<&'static str>,
+    ) -> RoundStep<E> {
+        let refusal = match stop {
+            RunStop::NeedsThread => {
+                self.has_thread = true;
+                None
+            }
+            RunStop::NeedsTurn => {
+                self.is_large = true;
+                None
+            }
+            RunStop::NeedsOwnCommit => None,
+            RunStop::NeedsKeys(keys) => {
+                let why = self
+                    .count_rerun(&keys, run, locks)
+                    .or_else(|| obstacle(&keys));
+                locks.add_keys(keys.into_iter().filter(|_| why.is_none()));
+                why.map(RoundRefusal::NotAtomic)
+            }
+            RunStop::TooLarge if self.reruns == 0 && locks.needed().count() == 1 => {
+                Some(RoundRefusal::Memory)
+            }
+            RunStop::TooLarge => Some(RoundRefusal::NotAtomic("its writes exceed 16 MiB")),
+            RunStop::NoOwner => Some(RoundRefusal::NoOwner),
+            RunStop::NotAtomic(why) => Some(RoundRefusal::NotAtomic(why)),
+            RunStop::Failed(error) => Some(RoundRefusal::Failed(error)),
+        };
+        match refusal {
+            Some(refusal) => RoundStep::Refuse(refusal),
+            None if (self.has_thread || self.is_large) && locks.has_offered_keys() => {
+                RoundStep::StartAgain
+            }
+            None => RoundStep::RunAgain,
+        }
+    }
+
+    /// Returns the reason if the leader may not run again with these further keys.
+    fn count_rerun<E>(
+        &mut self,
+        keys: &[Key],
+        run: &TransactionRun<E>,
+        locks: &TransactionMachine,
+    ) -> Option<&'static str> {
+        let was_vain = |(key, holder): &(Key, _)| *holder == locks.holder() && !run.has_used(key);
+        self.vain_reruns += usize::from(self.lacked.as_ref().is_some_and(was_vain));
+        self.reruns += 1;
+        self.has_thread |= self.reruns > BLIND_RERUNS;
+        self.lacked = keys.first().map(|key| (key.clone(), locks.holder()));
+        if self.reruns > RERUNS || self.vain_reruns >= VAIN_RERUNS {
+            return Some("each run of it names further keys, such as by TIME");
+        }
+        (locks.needed().count() + keys.len() > TRANSACTION_KEYS).then_some(TOO_MANY_KEYS)
+    }
+
+    /// Takes the first `count` transactions of the last run out of the queue, for their answers.
+    pub fn end<T>(
+        &self,
+        count: usize,
+        queues: &mut TransactionQueues<T>,
+        locks: &TransactionMachine,
+    ) -> Vec<T> {
+        if let Some(key) = locks.first_refused() {
+            queues.note_contested(key);
+        } else if let Some(key) = &self.contested {
+            queues.contested.remove(key);
+        }
+        // The keys of followers that will not run are not worth their locks.
+        let width = if self.had_room {
+            OFFERED_KEYS
+        } else {
+            2 * (self.members.len() - 1)
+        };
+        queues.remove(
+            self.queue,
+            self.members.get(..count).unwrap_or_default(),
+            width,
+        )
+    }
+}

@@ -1,0 +1,336 @@
+//! One run of transactions on their locked keys. It collects their effects, and says where each command runs.
+//!
+//! A small record comes with its lock, and commands run on a copy. For a larger one, its deciding owner tries each
+//! command after the effects so far. That ends when fetching all of it costs less.
+
+use std::collections::BTreeMap;
+use std::mem::take;
+
+use bytes::Bytes;
+
+use super::commit::is_removal;
+use super::machine::TransactionMachine;
+use crate::dynamo::command::{KeyCommand, LockReport, Returned};
+use crate::dynamo::coordinator::WriteOperation;
+use crate::dynamo::key::Key;
+use crate::dynamo::update::LockStep;
+
+/// The most keys that a transaction locks, or that a connection watches.
+pub const TRANSACTION_KEYS: usize = 10_000;
+
+/// The most bytes of effects and messages in a run.
+const WRITTEN_BYTES: usize = 16 << 20;
+
+/// The records that one run fetches, in all. A copy takes about ten times as much.
+const FETCHED_BYTES: usize = 6 << 20;
+
+/// A trial costs about as much as fetching so many bytes.
+const TRIAL_BYTES: usize = 16 << 10;
+
+/// No further transaction joins a run whose effects have this size.
+const SHARED_BYTES: usize = 32 << 10;
+
+pub const TOO_MANY_KEYS: &str = "it needs more than 10000 keys";
+
+/// Why a transaction has not run to its end. `E` is an error for its client.
+#[derive(Debug, PartialEq, Eq)]
+pub enum RunStop<E> {
+    /// A script is long, or must wait for a reply.
+    NeedsThread,
+    /// It is large, and all turns for such transactions are taken.
+    NeedsTurn,
+    /// It has named these keys, which are not locked.
+    NeedsKeys(Vec<Key>),
+    /// It cannot share a commit with the earlier ones, since a failure could then lose what one of them moves.
+    NeedsOwnCommit,
+    /// Its effects exceed their limit.
+    TooLarge,
+    /// It deletes a key that no owner has told.
+    NoOwner,
+    /// It cannot be atomic, for this reason.
+    NotAtomic(&'static str),
+    Failed(E),
+}
+
+/// Where commands on a key run.
+#[derive(Debug)]
+pub enum KeyRoute {
+    /// On a copy of this record, after the [effects](TransactionRun::effects). Without a record the key is absent.
+    Copy(Option<Bytes>),
+    /// The same with the record that this call returns.
+    Fetch(Box<WriteOperation>),
+    /// In a [trial](TransactionRun::trial).
+    Owner,
+}
+
+#[derive(Debug, Default)]
+struct KeyDraft {
+    effects: Vec<KeyCommand>,
+    /// How many of those belong to transactions that have run to their end.
+    kept: usize,
+    /// Whether any of these transactions adds to the key, and whether any removes from it.
+    kinds: [bool; 2],
+    /// Whether it is the source or the target of a move.
+    is_moved: bool,
+    /// The cost of its trials so far.
+    tried_bytes: usize,
+}
+
+/// See the module.
+#[derive(Debug)]
+pub struct TransactionRun<E> {
+    /// The one time of all commands; 0 if it is unknown.
+    pub at: u64,
+    /// Whether scripts get a thread of their own, on which they can wait for replies.
+    pub has_thread: bool,
+    /// How many more reads of unlocked keys are real. The others find their keys absent.
+    searches: usize,
+    drafts: BTreeMap<Key, KeyDraft>,
+    /// In the order in which they were named.
+    unlocked: Vec<Key>,
+    stop: Option<RunStop<E>>,
+    /// The bytes of effects and messages, and those of fetched records.
+    written: usize,
+    fetched: usize,
+    has_called: bool,
+    /// If the effects must become visible in their order: each key in turn, with the number of its earlier effects.
+    order: Option<Vec<(Key, usize)>>,
+}
+
+pub fn size_of_all(commands: &[KeyCommand]) -> usize {
+    commands.iter().map(KeyCommand::size).sum()
+}
+
+impl<E> TransactionRun<E> {
+    pub(super) fn new(at: u64, has_thread: bool, searches: usize) -> Self {
+        Self {
+            at,
+            has_thread,
+            searches,
+            drafts: BTreeMap::new(),
+            unlocked: Vec::new(),
+            stop: None,
+            written: 0,
+            fetched: 0,
+            has_called: false,
+            order: None,
+        }
+    }
+
+    /// Stops the running transaction. The first reason counts.
+    pub fn stop(&mut self, why: RunStop<E>) {
+        self.stop.get_or_insert(why);
+    }
+
+    pub fn is_stopped(&self) -> bool {
+        self.stop.is_some()
+    }
+
+    /// About how much memory it holds.
+    pub fn bytes(&self) -> usize {
+        self.written + self.fetched
+    }
+
+    pub fn effects(&self, key: &Key) -> &[KeyCommand] {
+        self.drafts.get(key).map_or(&[], |it| &it.effects)
+    }
+
+    pub(super) fn has_used(&self, key: &Key) -> bool {
+        self.drafts.contains_key(key)
+    }
+
+    /// Whether a further transaction may join.
+    pub(super) fn has_room(&self) -> bool {
+        !self.has_thread && !self.has_called && self.order.is_none() && self.written < SHARED_BYTES
+    }
+
+    /// Makes the effects of the transaction that begins visible in their order. It then needs a commit of its own.
+    pub fn keep_order(&mut self) {
+        if self.drafts.values().any(|it| it.kept > 0) {
+            self.stop(RunStop::NeedsOwnCommit);
+        } else {
+            self.order = Some(Vec::new());
+        }
+    }
+
+    /// Adds effects to those of a key.
+    pub fn ran(&mut self, key: &Key, effects: Vec<KeyCommand>) {
+        let earlier = self.effects(key).len();
+        if let Some(order) = self.order.as_mut().filter(|_| !effects.is_empty())
+            && order.last().is_none_or(|last| last.0 != *key)
+        {
+            order.push((key.clone(), earlier));
+        }
+        self.count_written(size_of_all(&effects));
+        self.draft(key).effects.extend(effects);
+    }
+
+    fn draft(&mut self, key: &Key) -> &mut KeyDraft {
+        self.drafts.entry(key.clone()).or_default()
+    }
+
+    /// Notes that a command names a key, and returns whether that is locked. If not, the run is void.
+    fn is_locked(&mut self, key: &Key, locks: &TransactionMachine) -> bool {
+        let is_locked = locks.grants().contains_key(key);
+        if !self.has_used(key) {
+            self.draft(key);
+            self.unlocked.extend((!is_locked).then(|| key.clone()));
+        }
+        if self.unlocked.len() > TRANSACTION_KEYS {
+            self.stop(RunStop::NotAtomic(TOO_MANY_KEYS));
+        }
+        is_locked
+    }
+
+    /// Whether these commands are to run as an ordinary read. A script that fails at an absent key would
+    /// otherwise find only one of its keys in each run.
+    pub fn searches(
+        &mut self,
+        key: &Key,
+        commands: &[KeyCommand],
+        locks: &TransactionMachine,
+    ) -> bool {
+        let searches = self.searches > 0
+            && commands.iter().all(KeyCommand::is_read)
+            && !self.is_locked(key, locks)
+            && !self.is_stopped()
+            && self.effects(key).is_empty();
+        self.searches -= usize::from(searches);
+        searches
+    }
+
+    /// Where these commands run; `None` if the transaction is stopped.
+    pub fn route(
+        &mut self,
+        key: &Key,
+        commands: &[KeyCommand],
+        locks: &TransactionMachine,
+    ) -> Option<KeyRoute> {
+        if self.is_stopped() {
+            return None;
+        } else if !self.is_locked(key, locks) {
+            return (!self.is_stopped()).then_some(KeyRoute::Copy(None));
+        }
+        let grant = locks.grants().get(key)?;
+        if !grant.has_owner && commands.iter().any(|it| it.deletes(self.at)) {
+            self.stop(RunStop::NoOwner);
+            return None;
+        } else if let Some(state) = &grant.report.state {
+            return Some(KeyRoute::Copy(Some(state.clone())));
+        }
+        let bytes = grant.report.bytes;
+        let pays = commands.contains(&KeyCommand::Read) || self.draft(key).tried_bytes >= bytes;
+        // The first record may have any size.
+        if !pays || self.fetched > 0 && self.fetched + bytes > FETCHED_BYTES {
+            return Some(KeyRoute::Owner);
+        }
+        (self.fetched, self.has_called) = (self.fetched + bytes, true);
+        let most_bytes = usize::MAX;
+        let call = locks.call(key, LockStep::Take { most_bytes }, Vec::new());
+        Some(KeyRoute::Fetch(call.into()))
+    }
+
+    /// The call that tries these commands at their key's deciding owner.
+    pub fn trial(
+        &mut self,
+        key: &Key,
+        commands: &[KeyCommand],
+        locks: &TransactionMachine,
+    ) -> WriteOperation {
+        self.has_called = true;
+        let all = [self.effects(key), commands].concat();
+        locks.call(key, LockStep::Try { at: self.at }, all)
+    }
+
+    /// Takes the reply to a trial, and returns the results of its new commands.
+    pub fn tried(
+        &mut self,
+        key: &Key,
+        mut results: Vec<Returned>,
+        mut report: LockReport,
+    ) -> Vec<Returned> {
+        let draft = self.draft(key);
+        let results = results.split_off(draft.effects.len().min(results.len()));
+        let returned: usize = results.iter().map(Returned::size).sum();
+        draft.tried_bytes += TRIAL_BYTES + 8 * size_of_all(&draft.effects) + returned;
+        // An earlier effect may have changed nothing this time, so the trial's list counts.
+        let new = report
+            .effects
+            .split_off(draft.effects.len().min(report.effects.len()));
+        draft.effects = report.effects;
+        self.ran(key, new);
+        results
+    }
+
+    /// Counts effects, or messages that wait for the commit.
+    pub fn count_written(&mut self, bytes: usize) {
+        self.written += bytes;
+        if self.written > WRITTEN_BYTES {
+            self.stop(RunStop::TooLarge);
+        }
+    }
+
+    /// Keeps the effects of the transaction that has just run, or else drops them. The copies are then outdated.
+    pub(super) fn keep(&mut self) -> Result<(), RunStop<E>> {
+        let unlocked = take(&mut self.unlocked);
+        for key in &unlocked {
+            self.drafts.remove(key);
+        }
+        let stop = match self.stop.take() {
+            Some(stop @ (RunStop::NeedsThread | RunStop::NeedsTurn)) => stop,
+            _ if !unlocked.is_empty() => RunStop::NeedsKeys(unlocked),
+            Some(stop) => stop,
+            None if self.share_commit() => return Ok(()),
+            None => RunStop::NeedsOwnCommit,
+        };
+        for draft in self.drafts.values_mut() {
+            draft.effects.truncate(draft.kept);
+        }
+        self.order = None;
+        Err(stop)
+    }
+
+    /// Adds the new effects to the commit, if they fit. A *move* adds to some keys and removes from others. Each key
+    /// is written once, and the removals last. So no other transaction may add to its source, or remove from its target.
+    fn share_commit(&mut self) -> bool {
+        let at = self.at;
+        let kind_of = |draft: &KeyDraft| {
+            let new = draft
+                .effects
+                .get(draft.kept..)
+                .filter(|new| !new.is_empty());
+            new.map(|new| is_removal(new, at))
+        };
+        let drafts = self.drafts.values_mut();
+        let own: Vec<_> = drafts.filter_map(|it| Some((kind_of(it)?, it))).collect();
+        let is_move = own.iter().any(|it| it.0) && own.iter().any(|it| !it.0);
+        let crosses = |(removes, draft): &(bool, &mut KeyDraft)| {
+            let [is_added, is_removed] = draft.kinds;
+            (is_move || draft.is_moved) && if *removes { is_added } else { is_removed }
+        };
+        if own.iter().any(crosses) {
+            return false;
+        }
+        for (removes, draft) in own {
+            let [is_added, is_removed] = draft.kinds;
+            draft.kinds = [is_added || !removes, is_removed || removes];
+            draft.is_moved |= is_move;
+            draft.kept = draft.effects.len();
+        }
+        true
+    }
+
+    /// Hands the kept effects over for their commit.
+    pub fn finish(&mut self, locks: &mut TransactionMachine) {
+        let drafts = take(&mut self.drafts).into_iter();
+        let mut effects: BTreeMap<_, _> = drafts.map(|(key, it)| (key, it.effects)).collect();
+        let Some(order) = self.order.take() else {
+            return locks.write(self.at, effects);
+        };
+        let steps = order.into_iter().rev().filter_map(|(key, earlier)| {
+            let all = effects.get_mut(&key).filter(|all| all.len() > earlier)?;
+            Some((key, all.split_off(earlier)))
+        });
+        locks.write_backwards(self.at, steps.collect());
+    }
+}

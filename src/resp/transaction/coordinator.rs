@@ -1,0 +1,221 @@
+//! Carries out the [rounds](TransactionRound) of one queue: lock, run, commit, publish and answer.
+
+use std::cell::RefCell;
+use std::rc::Rc;
+use std::time::Duration;
+
+use actix::{Actor, ActorContext, ActorFutureExt, AsyncContext, Context, WrapFuture};
+use bytes::Bytes;
+use tokio::time::{Instant, sleep};
+
+use super::{SharedQueues, TransactionOutcome, WaitingTransaction};
+use crate::actors::requests::key_locks::{KeyLocks, machine_for};
+use crate::actors::requests::request::Applied;
+use crate::dynamo::command::{CommandError, ScriptLimit};
+use crate::dynamo::ring::Level;
+use crate::dynamo::transaction::{
+    MemberEnd, QueueId, RoundRefusal, RoundStep, RunStop, SPLIT_INTERVAL, TransactionFailure,
+    TransactionMachine, TransactionRound,
+};
+use crate::resp::protocol::arguments::{Parsed, fixed};
+use crate::resp::protocol::reply::RespReply;
+use crate::resp::space;
+use crate::resp::workspace::{SharedTurn, Workspace, try_turn};
+
+/// No further transaction joins a run that has taken this long.
+const RUN_TIME: Duration = Duration::from_millis(10);
+
+const LATE: RespReply =
+    fixed("TRYAGAIN the transaction has not got all its keys in time, and nothing was applied");
+const NO_OWNER: RespReply =
+    fixed("TRYAGAIN a delete needs one of its key's owners, and nothing was applied");
+
+/// What a transaction leaves for after the commit: its outcome, and its commands that publish.
+type RunResult = (TransactionOutcome, Vec<Vec<Bytes>>);
+
+/// It ends when its queue is empty, whatever has become of the clients.
+pub(super) struct TransactionCoordinator(pub(super) SharedQueues, pub(super) QueueId);
+
+impl Actor for TransactionCoordinator {
+    type Context = Context<Self>;
+
+    fn started(&mut self, ctx: &mut Context<Self>) {
+        let (queues, id) = (self.0.clone(), self.1);
+        let rounds = async move {
+            while let Some(round) = RunningRound::next(&queues, id) {
+                round.run().await;
+            }
+        };
+        ctx.spawn(rounds.into_actor(self).map(|(), _, ctx| ctx.stop()));
+    }
+}
+
+struct RunningRound<'a> {
+    queues: &'a SharedQueues,
+    plan: RefCell<TransactionRound>,
+    leader: Rc<WaitingTransaction>,
+    locks: Rc<KeyLocks>,
+    turn: SharedTurn,
+}
+
+impl<'a> RunningRound<'a> {
+    /// `None` if the queue is empty.
+    fn next(queues: &'a SharedQueues, id: QueueId) -> Option<Self> {
+        let all = &mut *queues.borrow_mut();
+        let (plan, machine) = TransactionRound::begin(id, all, |keys, (leader, _)| {
+            machine_for(&leader.database.node, (**keys).clone(), leader.deadline)
+        })?;
+        let leader = plan.member(all)?.0.clone();
+        Some(Self {
+            queues,
+            plan: plan.into(),
+            locks: leader.database.locks_of(machine),
+            leader,
+            turn: SharedTurn::default(),
+        })
+    }
+
+    /// Answers at least the leader, unless the disks have refused the commit of several.
+    async fn run(self) {
+        let mut results = Vec::new();
+        let work = self
+            .locks
+            .renewed_during(Box::pin(self.run_to_end(&mut results)));
+        let ended = tokio::select! {
+            biased;
+            ended = work => ended,
+            never = self.let_others_pass() => never,
+        };
+        if let Err(error) = ended {
+            let run_again = results.len() > 1 && space::is_refusal(&error, Applied::No);
+            let failed = if run_again { 0 } else { results.len().max(1) };
+            results = vec![(Ok(Err(error)), Vec::new()); failed];
+        }
+        let members = (self.plan.borrow()).end(
+            results.len(),
+            &mut self.queues.borrow_mut(),
+            &self.locks.machine(),
+        );
+        let answers = async {
+            for ((waiting, answer), (outcome, messages)) in members.into_iter().zip(results) {
+                for words in messages {
+                    waiting.database.run_for_script(words).await;
+                }
+                drop(answer.send(outcome));
+            }
+        };
+        tokio::join!(self.locks.release(), answers);
+    }
+
+    async fn let_others_pass<T>(&self) -> T {
+        loop {
+            sleep(SPLIT_INTERVAL).await;
+            let new =
+                (self.plan.borrow()).split(&mut self.queues.borrow_mut(), &self.locks.machine());
+            if let Some(id) = new {
+                TransactionCoordinator(self.queues.clone(), id).start();
+            }
+        }
+    }
+
+    async fn advance(&self) -> Option<Result<(), TransactionFailure>> {
+        let has_level = self.leader.database.server.view.load().level() >= Level::Handover;
+        let offer = |locks: &mut TransactionMachine| {
+            if has_level && !space::is_short() {
+                self.plan.borrow().offer(&self.queues.borrow(), locks);
+            }
+        };
+        self.locks.advance(offer).await
+    }
+
+    /// An error is the answer to all transactions that have a result.
+    async fn run_to_end(&self, results: &mut Vec<RunResult>) -> Parsed<()> {
+        let database = &self.leader.database;
+        database.node.time().wait().await;
+        loop {
+            let needs_turn = self.plan.borrow().needs_turn(&self.locks.machine());
+            if Instant::now() >= self.leader.deadline {
+                return Err(LATE);
+            } else if needs_turn && !try_turn(&self.turn, &database.server) {
+                self.locks.release().await;
+                drop(self.turn.set(database.turn_for_long_script().await?));
+            }
+            self.advance().await.transpose()?;
+            let now = database.node.time().now().unwrap_or(0);
+            let run = self.plan.borrow_mut().begin_run(&self.locks.machine(), now);
+            let (locks, server) = (self.locks.clone(), database.server.clone());
+            let workspace = Rc::new(Workspace::new(locks, server, self.turn.clone(), run));
+            *results = match self.run_members(&workspace).await {
+                Ok(results) => results,
+                Err(stop) => match self.provide(stop, &workspace).await {
+                    Some(outcome) => vec![(outcome, Vec::new())],
+                    None => continue,
+                },
+            };
+            workspace.notes().finish(&mut self.locks.machine());
+            drop(workspace);
+            if let Some(end) = self.advance().await {
+                if let Err(
+                    TransactionFailure::Whole(failure) | TransactionFailure::InPart(Some(failure)),
+                ) = &end
+                {
+                    space::note_failure(failure);
+                }
+                return Ok(end?);
+            }
+            results.clear();
+        }
+    }
+
+    /// Runs the leader and its followers. An error is about the leader.
+    async fn run_members(
+        &self,
+        workspace: &Rc<Workspace>,
+    ) -> Result<Vec<RunResult>, RunStop<RespReply>> {
+        let (until, mut results) = (Instant::now() + RUN_TIME, Vec::new());
+        let member = || Some(self.plan.borrow().member(&self.queues.borrow())?.0.clone());
+        while let Some(waiting) = member() {
+            let replies = waiting.run(workspace).await;
+            let (mut plan, queues) = (self.plan.borrow_mut(), self.queues.borrow());
+            let end = plan.ran(&mut workspace.notes(), &queues);
+            let messages = workspace.end_member(end == MemberEnd::Kept);
+            match end {
+                MemberEnd::Kept => results.push((Ok(replies), messages)),
+                MemberEnd::Left => {}
+                MemberEnd::Stopped(stop) => return Err(stop),
+            }
+            let has_time = !space::is_short() && Instant::now() < until;
+            if !has_time || !plan.follow(&workspace.notes(), &queues, &self.locks.machine()) {
+                break;
+            }
+        }
+        Ok(results)
+    }
+
+    /// Gets what the leader needs to run again, or returns its outcome.
+    async fn provide(
+        &self,
+        stop: RunStop<RespReply>,
+        workspace: &Workspace,
+    ) -> Option<TransactionOutcome> {
+        let next = self.plan.borrow_mut().provide(
+            stop,
+            (&workspace.notes(), &mut self.locks.machine()),
+            |keys| self.leader.database.obstacle_to_locks(keys),
+        );
+        let error = match next {
+            RoundStep::RunAgain => return None,
+            RoundStep::StartAgain => {
+                self.locks.release().await;
+                return None;
+            }
+            RoundStep::Refuse(RoundRefusal::NotAtomic(why)) => return Some(Err(why)),
+            RoundStep::Refuse(RoundRefusal::Memory) => {
+                CommandError::ScriptLimit(ScriptLimit::Memory).into()
+            }
+            RoundStep::Refuse(RoundRefusal::NoOwner) => NO_OWNER,
+            RoundStep::Refuse(RoundRefusal::Failed(error)) => error,
+        };
+        Some(Ok(Err(error)))
+    }
+}
