@@ -240,6 +240,7 @@ impl Node {
         let shared = &self.shared;
         AdminHandle {
             view: shared.view.clone(),
+            readiness: shared.is_ready.clone(),
             standing: shared.standing.clone(),
             health: shared.health.clone(),
             started: monotonic(),

@@ -56,6 +56,19 @@ fn a_node_is_not_safe_to_stop_while_another_is_away_or_behind() {
 
 #[test]
 #[ignore = "make test"]
+fn a_node_is_not_safe_to_stop_while_another_drains() {
+    let cluster = Cluster::start_with(3, &["--drain-delay", "120"]);
+    cluster.nodes[1].signal(Signal::TERM);
+    eventually(SOON, "n2 drains", || !cluster.nodes[1].is_ready());
+    eventually(SOON, "n1 names it", || {
+        let (code, said) = safe_to_stop(&cluster.nodes[0], &[]);
+        assert_eq!(code, 1, "{said}");
+        said.contains("n2 is stopping")
+    });
+}
+
+#[test]
+#[ignore = "make test"]
 fn a_wait_for_a_safe_stop_ends_at_once_if_the_cluster_is_too_small() {
     let cluster = Cluster::start(2);
     let (code, said) = safe_to_stop(&cluster.nodes[0], &["--wait"]);
@@ -114,7 +127,7 @@ fn writes_without_a_handover_show_in_the_status_the_log_and_a_metric() {
     let node = &cluster.nodes[0];
     let (_, status, _) = node.command_line(&["status", "-o", "table"]);
     assert!(
-        status.contains("through n1 went past n2 without a handover"),
+        status.contains("n2 was away without a handover"),
         "{status}"
     );
     eventually(SOON, "the log has a warning", || {

@@ -15,6 +15,7 @@ use crate::actors::replication::retired_partitions::{
 };
 use crate::actors::requests::action_log::KeyNames;
 use crate::actors::requests::admission::InFlight;
+use crate::actors::requests::handle::Readiness;
 use crate::actors::requests::read_counts::{ReadCounts, ReadTotals};
 use crate::actors::ring::lifecycle::{Lifecycle, ProposeChange};
 use crate::actors::store::local_reader::LocalRecords;
@@ -46,6 +47,8 @@ pub struct AdminHandle {
     pub view: RingView,
     /// The node's lifecycle state.
     pub standing: StandingView,
+    /// Whether it should get requests.
+    pub readiness: tokio::sync::watch::Receiver<Readiness>,
     /// The health of the other nodes.
     pub health: HealthBoard,
     /// When the node started.

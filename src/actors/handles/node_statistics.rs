@@ -10,6 +10,7 @@ use crate::actors::handles::admin_handle::AdminHandle;
 use crate::actors::handles::cluster_query::Answers;
 use crate::actors::peers::call::ask;
 use crate::actors::peers::client::PeerClient;
+use crate::actors::requests::handle::Readiness;
 use crate::actors::store::store_keeper::StoreStatus;
 use crate::actors::view::standing::GoingDown;
 use crate::dynamo::node_id::NodeId;
@@ -79,6 +80,7 @@ impl AdminHandle {
                 .collect(),
             unconfirmed,
             troubles,
+            stopping: *self.readiness.borrow() == Readiness::Draining,
         })
     }
 

@@ -37,6 +37,9 @@ impl StopSafety {
                         Some(format!("{id} is marked down"))
                     }
                     (Freshness::Unknown, _) => Some(format!("{id} is away")),
+                    _ if figures.as_ref().is_some_and(|it| it.stopping) => {
+                        Some(format!("{id} is stopping"))
+                    }
                     (_, Some(figures)) => Some(format!("{id} is {}", figures.state)),
                     (Freshness::Behind { .. }, None) => Some(format!("{id} is still catching up")),
                     (Freshness::Current, None) => None,

@@ -168,8 +168,8 @@ fn without_handover(member: &Value, node: &str) -> Option<String> {
     let (count, name) = (member.get("without_handover")?, cell(member.get("name")));
     let seconds = Some(number(count, "seconds_ago")).filter(|seconds| *seconds < 600)?;
     Some(format!(
-        "{} through {node} went past {name} without a handover, the last {seconds} s ago; at such a \
-         failure two clients can both win a lock or a condition",
+        "{name} was away without a handover, so other nodes decided {} through {node}, the last {seconds} s \
+         ago. If your programs use locks or ids, two clients may both have got one",
         counted(number(count, "writes"), "write")
     ))
 }

@@ -49,6 +49,7 @@ pub(super) fn api_of(node: &FakeNode, token: Option<&[u8]>) -> AdminApi {
     let handle = AdminHandle {
         view: node.view.clone(),
         standing: StandingPublisher::default().view(),
+        readiness: tokio::sync::watch::channel(crate::actors::requests::handle::Readiness::Ready).1,
         health: HealthBoard::default(),
         started: crate::clock::monotonic(),
         reads: ReadCounts::default(),

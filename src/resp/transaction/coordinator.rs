@@ -22,7 +22,7 @@ use crate::resp::protocol::reply::RespReply;
 use crate::resp::space;
 use crate::resp::workspace::{SharedTurn, Workspace, try_turn};
 
-/// No further transaction joins a run that has taken this long.
+/// No further transaction joins a run whose followers have taken this long.
 const RUN_TIME: Duration = Duration::from_millis(10);
 
 const LATE: RespReply =
@@ -172,7 +172,7 @@ impl<'a> RunningRound<'a> {
         &self,
         workspace: &Rc<Workspace>,
     ) -> Result<Vec<RunResult>, RunStop<RespReply>> {
-        let (until, mut results) = (Instant::now() + RUN_TIME, Vec::new());
+        let (mut until, mut results) = (None, Vec::new());
         let member = || Some(self.plan.borrow().member(&self.queues.borrow())?.0.clone());
         while let Some(waiting) = member() {
             let replies = waiting.run(workspace).await;
@@ -184,7 +184,8 @@ impl<'a> RunningRound<'a> {
                 MemberEnd::Left => {}
                 MemberEnd::Stopped(stop) => return Err(stop),
             }
-            let has_time = !space::is_short() && Instant::now() < until;
+            let now = Instant::now();
+            let has_time = !space::is_short() && now < *until.get_or_insert(now + RUN_TIME);
             if !has_time || !plan.follow(&workspace.notes(), &queues, &self.locks.machine()) {
                 break;
             }

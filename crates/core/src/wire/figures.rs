@@ -62,6 +62,9 @@ pub struct Figures {
     /// Its own problems, such as a full disk, each in a few words.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub troubles: Vec<String>,
+    /// Whether it has begun to stop. Its state changes only later.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub stopping: bool,
 }
 
 /// One operation.

@@ -67,6 +67,8 @@ pub struct TransactionRound {
     queue: QueueId,
     /// The key that the leader was expected to wait for.
     contested: Option<Key>,
+    /// How many others had its keys when the round began.
+    alike: usize,
     has_thread: bool,
     is_large: bool,
     reruns: usize,
@@ -100,6 +102,11 @@ impl TransactionRound {
         let round = Self {
             queue,
             contested,
+            alike: queues
+                .from(queue, 1)
+                .take(OFFERED_KEYS)
+                .filter(|it| it.keys == first.keys)
+                .count(),
             has_thread: false,
             is_large: false,
             reruns: 0,
@@ -141,7 +148,7 @@ impl TransactionRound {
         self.had_room = false;
         let searches = FIRST_SEARCHES << (2 * self.reruns.min(8));
         let searches = if self.has_thread { searches } else { 0 };
-        TransactionRun::new(locks.time(now), self.has_thread, searches)
+        TransactionRun::new(locks.time(now), self.has_thread, searches, self.alike)
     }
 
     /// The transaction that is to run.
@@ -264,7 +271,9 @@ impl TransactionRound {
             queues.contested.remove(key);
         }
         // The keys of followers that will not run are not worth their locks.
-        let width = if self.had_room {
+        let width = if self.has_thread {
+            0
+        } else if self.had_room {
             OFFERED_KEYS
         } else {
             2 * (self.members.len() - 1)

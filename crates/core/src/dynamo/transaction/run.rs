@@ -81,10 +81,12 @@ struct KeyDraft {
 pub struct TransactionRun<E> {
     /// The one time of all commands; 0 if it is unknown.
     pub at: u64,
-    /// Whether scripts get a thread of their own, on which they can wait for replies.
+    /// Whether the running script gets a thread of its own, on which it can wait for replies. Only a leader does.
     pub has_thread: bool,
     /// How many more reads of unlocked keys are real. The others find their keys absent.
     searches: usize,
+    /// How many transactions wait with the same keys. Each would need trials of its own without a copy.
+    alike: usize,
     drafts: BTreeMap<Key, KeyDraft>,
     /// In the order in which they were named.
     unlocked: Vec<Key>,
@@ -92,7 +94,7 @@ pub struct TransactionRun<E> {
     /// The bytes of effects and messages, and those of fetched records.
     written: usize,
     fetched: usize,
-    has_called: bool,
+    has_tried: bool,
     /// If the effects must become visible in their order: each key in turn, with the number of its earlier effects.
     order: Option<Vec<(Key, usize)>>,
 }
@@ -102,17 +104,18 @@ pub fn size_of_all(commands: &[KeyCommand]) -> usize {
 }
 
 impl<E> TransactionRun<E> {
-    pub(super) fn new(at: u64, has_thread: bool, searches: usize) -> Self {
+    pub(super) fn new(at: u64, has_thread: bool, searches: usize, alike: usize) -> Self {
         Self {
             at,
             has_thread,
             searches,
+            alike,
             drafts: BTreeMap::new(),
             unlocked: Vec::new(),
             stop: None,
             written: 0,
             fetched: 0,
-            has_called: false,
+            has_tried: false,
             order: None,
         }
     }
@@ -141,7 +144,7 @@ impl<E> TransactionRun<E> {
 
     /// Whether a further transaction may join.
     pub(super) fn has_room(&self) -> bool {
-        !self.has_thread && !self.has_called && self.order.is_none() && self.written < SHARED_BYTES
+        !self.has_tried && self.order.is_none() && self.written < SHARED_BYTES
     }
 
     /// Makes the effects of the transaction that begins visible in their order. It then needs a commit of its own.
@@ -219,12 +222,13 @@ impl<E> TransactionRun<E> {
             return Some(KeyRoute::Copy(Some(state.clone())));
         }
         let bytes = grant.report.bytes;
-        let pays = commands.contains(&KeyCommand::Read) || self.draft(key).tried_bytes >= bytes;
+        let trials = self.draft(key).tried_bytes + 4 * TRIAL_BYTES * self.alike;
+        let pays = commands.contains(&KeyCommand::Read) || trials >= bytes;
         // The first record may have any size.
         if !pays || self.fetched > 0 && self.fetched + bytes > FETCHED_BYTES {
             return Some(KeyRoute::Owner);
         }
-        (self.fetched, self.has_called) = (self.fetched + bytes, true);
+        self.fetched += bytes;
         let most_bytes = usize::MAX;
         let call = locks.call(key, LockStep::Take { most_bytes }, Vec::new());
         Some(KeyRoute::Fetch(call.into()))
@@ -237,7 +241,7 @@ impl<E> TransactionRun<E> {
         commands: &[KeyCommand],
         locks: &TransactionMachine,
     ) -> WriteOperation {
-        self.has_called = true;
+        self.has_tried = true;
         let all = [self.effects(key), commands].concat();
         locks.call(key, LockStep::Try { at: self.at }, all)
     }
@@ -280,7 +284,10 @@ impl<E> TransactionRun<E> {
             Some(stop @ (RunStop::NeedsThread | RunStop::NeedsTurn)) => stop,
             _ if !unlocked.is_empty() => RunStop::NeedsKeys(unlocked),
             Some(stop) => stop,
-            None if self.share_commit() => return Ok(()),
+            None if self.share_commit() => {
+                (self.has_thread, self.searches) = (false, 0);
+                return Ok(());
+            }
             None => RunStop::NeedsOwnCommit,
         };
         for draft in self.drafts.values_mut() {

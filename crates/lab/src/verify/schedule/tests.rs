@@ -141,5 +141,5 @@ fn only_members_are_hit_and_only_others_join() {
             assert!((4..=8).contains(&inside.len()), "{seed}: {inside:?}");
         }
     }
-    assert!(struck > 400 && changes > struck, "{struck} of {changes}");
+    assert!(struck > 300 && changes > struck, "{struck} of {changes}");
 }

@@ -116,6 +116,14 @@ fn p18_a_follower_that_needs_more_leaves_without_an_effect_and_keeps_its_order()
 }
 
 #[test]
+fn only_a_leader_gets_a_thread_and_quick_ones_follow_it() {
+    assert_eq!(
+        rounds_of(&["+s !", "+s", "+s !", "+s"]),
+        ["+s !, +s", "+s !, +s"]
+    );
+}
+
+#[test]
 fn a_follower_does_not_wait_for_its_key_and_does_not_claim_it() {
     let ((mut queues, id), mut node) = (
         queue_of(&["+s +a", "+s +b", "+s +c"]),
