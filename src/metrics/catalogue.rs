@@ -143,7 +143,7 @@ catalogue! {
     EPOCH Gauge "quorate_ring_epoch" []
         "Epoch of the current ring; 0 before the node has a ring";
     LEVEL Gauge "quorate_ring_level" []
-        "The feature level of the ring: 0 is plain, 1 is operations, 2 is lifetimes, 3 is transactions";
+        "The feature level of the ring: 0 is plain, 1 is operations, 2 is lifetimes, 3 is transactions, 4 is handover";
     LEVEL_HELD_BACK Gauge "quorate_ring_level_held_back" ["peer"]
         "1 for a member that prevents the feature level from rising";
     PARTITIONS Gauge "quorate_partitions" ["role"]

@@ -91,7 +91,7 @@ fn the_level_rises_after_the_last_upgrade_and_only_then_is_there_no_way_back() {
     switch(&mut cluster, 1, &new);
     for node in &cluster.nodes {
         comes_to(node, "handover", &[]);
-        assert!(is_marked(node) && has_metric(node, "quorate_ring_level 3"));
+        assert!(is_marked(node) && has_metric(node, "quorate_ring_level 4"));
     }
     assert!(cluster.nodes[2].stop().success());
     for program in [release("0.1.0"), release("7710563"), old] {
@@ -112,7 +112,7 @@ fn restores_a_backup_from_before_the_upgrade(cluster: &mut Cluster, backup: &Pat
     copy_tree(backup, &n3.data);
     start_as(n3, &release("0.3.3"));
     comes_to_log(n3, "upgrade the caller to quorate");
-    comes_to_log(&cluster.nodes[0], "the caller uses version 4");
+    comes_to_log(&cluster.nodes[0], "the caller uses version 5");
     let (client, counter) = (Client::new(), cluster.nodes[0].url("visits"));
     assert_eq!(client.patch(&counter, &json!({"add": 7})).status, 200);
     let from_all = format!("{counter}?quorum=3");
