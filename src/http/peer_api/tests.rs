@@ -41,7 +41,7 @@ async fn every_call_shows_the_proof_the_level_and_the_cluster() {
     let proof = proof().proof().unwrap();
     let (ours, other) = ("0000000000000001", "0000000000000002");
     let all = |status| vec![status; PATHS.len()];
-    let (proof, level) = ((PROOF_HEADER, &*proof), (LEVEL_HEADER, "3"));
+    let (proof, level) = ((PROOF_HEADER, &*proof), (LEVEL_HEADER, "4"));
     let later = [proof, (LEVEL_HEADER, "5"), (RING_LEVEL_HEADER, "6")];
     let foreign = [proof, level, (CLUSTER_HEADER, other)];
     let rows: [(&str, Headers<'_>, u16); 8] = [

@@ -96,9 +96,9 @@ fn a_transaction_after_watch_applies_nothing_if_a_limit_refuses_one_of_its_comma
     for (watched, commands) in rows {
         client.ask(&["WATCH", watched]);
         client.ask(&["MULTI"]);
-        commands
-            .iter()
-            .for_each(|command| drop(client.ask(command)));
+        for command in commands {
+            client.ask(command);
+        }
         let reply = client.ask(&["EXEC"]).text();
         assert!(
             reply.starts_with("-UNSUPPORTED "),
@@ -125,7 +125,9 @@ fn p18_with_the_strict_order_a_multi_on_several_keys_is_a_transaction() {
         let keys = if n % 2 == 0 { ["a", "b"] } else { ["b", "a"] };
         for _ in 0..20 {
             client.ask(&["MULTI"]);
-            keys.iter().for_each(|key| drop(client.ask(&["INCR", key])));
+            for key in keys {
+                client.ask(&["INCR", key]);
+            }
             seen.lock().unwrap().push(client.ask(&["EXEC"]));
         }
         0

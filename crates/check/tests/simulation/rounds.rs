@@ -202,10 +202,9 @@ impl Simulation {
             let answer = |has_waited| {
                 let reply = reply.clone();
                 move |it: &mut Self| {
-                    reply
-                        .take()
-                        .into_iter()
-                        .for_each(|reply| reply(it, Ok(has_waited)))
+                    if let Some(reply) = reply.take() {
+                        reply(it, Ok(has_waited));
+                    }
                 }
             };
             let (wake, times) = (answer(true), (it.now, wait.longest));
@@ -337,7 +336,7 @@ impl Simulation {
         round.is_over.set(true);
         let calls = round.locks.borrow_mut().release();
         self.send_calls(round, calls, |it, round| {
-            it.begin_round(round.at.0, round.queue)
+            it.begin_round(round.at.0, round.queue);
         });
     }
 }
