@@ -104,8 +104,8 @@ catalogue! {
     RETRIES_WITHHELD Counter "quorate_retries_withheld" []
         "Times that a write did not ask another node in place of a busy one, since this node was crowded too";
     WITHOUT_HANDOVER Counter "quorate_writes_without_handover" ["peer"]
-        "Ordered writes that another node decided in place of this owner without a handover; only then can two \
-         clients both win a lock or a condition";
+        "Ordered writes that another node decided in place of this owner without a handover, so that two \
+         clients could both win a lock or a condition";
     READS_WRITTEN_BACK Counter "quorate_reads_written_back" []
         "Strict reads that wrote the merged state back before responding";
     HINTS Gauge "quorate_hints_pending" ["peer"]

@@ -398,7 +398,9 @@ fn every_answer_in_the_contract_is_given_and_no_other() {
     // Nor does it run out of memory, which is how a request for many keys is refused as a whole.
     let is_of_memory =
         |row: &Row| row.path == "/v1/" && row.method != "GET" && row.code == "overloaded";
+    // Nor does it have other members to ask. `tests/balancer/planned.rs` asks real nodes.
     let others = documented().into_iter();
+    let others = others.filter(|row| row.path != "/safe-to-stop");
     let others = others.filter(|row| !is_of_watchers(row) && !is_of_memory(row));
     assert_eq!(given, others.collect());
 }
