@@ -132,10 +132,13 @@ deny:
 	@cargo deny --version >/dev/null 2>&1 || cargo install --locked cargo-deny
 	cargo deny --locked check --hide-inclusion-graph $(CHECKS)
 
-# The Debian package, in target/packages.
-packages: release
+# The Debian package and its program, in target/packages. That is profile-guided if the tools for it are installed.
+PACKAGED = target/packages/quorate
+packages: rust
 	@command -v dpkg-shlibdeps >/dev/null || tests/packages.sh dpkg-dev
-	packaging/debian/build.sh target/release/quorate target/packages
+	if packaging/profiled.sh --check; then packaging/profiled.sh $(PACKAGED); \
+		else cargo build --release && install -D target/release/quorate $(PACKAGED); fi
+	packaging/debian/build.sh $(PACKAGED) target/packages
 
 release: rust
 	cargo build --release

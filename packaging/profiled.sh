@@ -1,16 +1,20 @@
 #!/usr/bin/env bash
 # A profile-guided release build. It compiles Quorate's crates with counters, runs a local cluster under
 # load, and compiles them again for what was counted. Needs curl, redis-tools, and the llvm-profdata of
-# rustc's LLVM: `rustup component add llvm-tools`, or PROFDATA=llvm-profdata-22.
+# rustc's LLVM: that of `rustup component add llvm-tools`, that of Debian's llvm-NN, or $PROFDATA.
 #
 #   packaging/profiled.sh OUTPUT [PORT]
+#   packaging/profiled.sh --check          fails, and says what to install, if a tool is missing
 set -euo pipefail
-output=$(realpath -m "$1") base_port=${2:-23000}
+output=$(realpath -m -- "$1") base_port=${2:-23000}
 cd "$(dirname "$0")/.."
-profdata=${PROFDATA:-$(rustc --print target-libdir)/../bin/llvm-profdata}
+llvm=$(rustc -vV | sed -n 's/^LLVM version: \([0-9]*\).*/\1/p')
+profdata=${PROFDATA:-$(command -v "$(rustc --print target-libdir)/../bin/llvm-profdata" || echo "llvm-profdata-$llvm")}
 for tool in "$profdata" redis-benchmark curl; do
-	command -v "$tool" >/dev/null || { echo "$tool is missing; see the head of $0" >&2 && exit 1; }
+	command -v "$tool" >/dev/null && continue
+	echo "A profile-guided build needs $tool: apt install llvm-$llvm redis-tools curl" >&2 && exit 1
 done
+[ "$1" != --check ] || exit 0
 folder=$PWD/target/profiled
 
 # build FLAG: dependencies are those of `cargo build --release`. The wrapper's path is part of the names
@@ -20,7 +24,7 @@ build() {
 	chmod +x "$folder/rustc"
 	# Cargo does not know the flag. The other crates depend on these.
 	touch crates/{core,system}/src/lib.rs crates/lua/src/lib.rs
-	RUSTC_WORKSPACE_WRAPPER=$folder/rustc CARGO_BUILD_BUILD_DIR=$PWD/target \
+	PROFILE_GUIDED=1 RUSTC_WORKSPACE_WRAPPER=$folder/rustc CARGO_BUILD_BUILD_DIR=$PWD/target \
 		cargo build --release --locked --bin quorate --target-dir "$folder"
 }
 
@@ -46,4 +50,4 @@ build "-Cprofile-generate=$folder/counts"
 train
 "$profdata" merge -o "$folder/profile" "$folder/counts"
 build "-Cprofile-use=$folder/profile"
-cp "$folder/release/quorate" "$output"
+install -D "$folder/release/quorate" "$output"

@@ -21,7 +21,7 @@ trap 'rm -rf "$work"' EXIT
 root=$work/debian/quorate
 
 # In Debian's order 0.2.0~rc1 comes before 0.2.0, and 0.2.0-rc1 after it.
-version=$("$binary" --version | sed 's/^quorate //; s/-/~/g')
+version=$("$binary" --version | sed 's/^quorate //; s/ .*//; s/-/~/g')
 arch=$(dpkg --print-architecture)
 maintainer=${MAINTAINER:-The authors of Quorate <quorate@packages.invalid>}
 SOURCE_DATE_EPOCH=${SOURCE_DATE_EPOCH:-$(stat -c %Y "$binary")}

@@ -54,9 +54,15 @@ use crate::terminal::Streams;
 use admin::AdminArgs;
 use failure::CliError;
 
+/// `packaging/profiled.sh` sets the variable.
+const VERSION: &str = match option_env!("PROFILE_GUIDED") {
+    Some(_) => concat!(env!("CARGO_PKG_VERSION"), " (profile-guided)"),
+    None => env!("CARGO_PKG_VERSION"),
+};
+
 /// A leaderless, always-writable key-value store in the manner of Dynamo
 #[derive(Debug, Parser)]
-#[command(name = "quorate", version, max_term_width = 100, after_help = EXIT_CODES)]
+#[command(name = "quorate", version = VERSION, max_term_width = 100, after_help = EXIT_CODES)]
 pub struct Cli {
     #[command(subcommand)]
     verb: Verb,

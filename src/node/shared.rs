@@ -62,6 +62,8 @@ pub(super) struct Shared {
     pub(super) channels: ChannelHub,
     pub(super) sentinel: Option<SentinelBoard>,
     pub(super) traffic: Arc<Traffic>,
+    /// The connections of one worker to other nodes.
+    pub(super) peer_streams: usize,
     pub(super) quorums: Quorums,
     pub(super) records: LocalRecords,
     pub(super) store: Addr<StoreKeeper>,
@@ -226,6 +228,7 @@ impl Shared {
             traffic: self.traffic.clone(),
             view: self.view.clone(),
             client: self.peers(),
+            connections: self.peer_streams,
             ring_keeper: self.ring_keeper.clone().recipient(),
             log: log.clone(),
         };

@@ -12,4 +12,5 @@ mod levels;
 mod monitoring;
 mod owners;
 mod partitions;
+mod slow;
 mod syncs;

@@ -1,16 +1,36 @@
-//! A relay that counts all bytes, and may delay them as a long network path does.
+//! A relay that counts all bytes, and may delay, hold or lose them as a long network path does.
 
 use std::io::{Read, Write};
 use std::net::{Shutdown, TcpListener, TcpStream};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::channel;
+use std::sync::{Arc, RwLock};
 use std::thread::{sleep, spawn};
 use std::time::{Duration, Instant};
 
 use super::free_address;
 
 const ONE_WAY: Duration = Duration::from_millis(150);
+
+/// What all connections of a relay share.
+#[derive(Default)]
+pub struct RelayLink {
+    bytes: Arc<AtomicU64>,
+    cuts: AtomicU64,
+    thawed: RwLock<()>,
+}
+
+impl RelayLink {
+    /// Breaks the open connections, and loses what they carry.
+    pub fn cut(&self) {
+        self.cuts.fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// Holds all bytes until the result is dropped.
+    pub fn freeze(&self) -> impl Sized {
+        self.thawed.write().expect("no panic")
+    }
+}
 
 /// Returns an address at which a node is 150 ms away.
 pub fn far_from(node: String) -> String {
@@ -19,6 +39,15 @@ pub fn far_from(node: String) -> String {
 
 /// Returns the address of a relay that takes so long each way, and adds what it carries to `bytes`.
 pub fn relay_to(node: String, one_way: Duration, bytes: Arc<AtomicU64>) -> String {
+    let link = RelayLink {
+        bytes,
+        ..RelayLink::default()
+    };
+    relay_over(node, one_way, link.into())
+}
+
+/// The same with a link that the test can disturb.
+pub fn relay_over(node: String, one_way: Duration, link: Arc<RelayLink>) -> String {
     let address = free_address();
     let listener = TcpListener::bind(&address).expect("a socket");
     spawn(move || {
@@ -32,28 +61,23 @@ pub fn relay_to(node: String, one_way: Duration, bytes: Arc<AtomicU64>) -> Strin
                 &target,
                 Instant::now() + 2 * one_way,
                 one_way,
-                bytes.clone(),
+                link.clone(),
             );
-            delay(&target, &caller, Instant::now(), one_way, bytes.clone());
+            delay(&target, &caller, Instant::now(), one_way, link.clone());
         }
     });
     address
 }
 
 /// Forwards one direction of a connection.
-fn delay(
-    from: &TcpStream,
-    to: &TcpStream,
-    open: Instant,
-    one_way: Duration,
-    carried: Arc<AtomicU64>,
-) {
+fn delay(from: &TcpStream, to: &TcpStream, open: Instant, one_way: Duration, link: Arc<RelayLink>) {
     let (mut from, mut to) = (
         from.try_clone().expect("a socket"),
         to.try_clone().expect("a socket"),
     );
     to.set_nodelay(true).expect("a socket");
     let (sent, under_way) = channel();
+    let (carried, cuts) = (link.bytes.clone(), link.cuts.load(Ordering::Relaxed));
     spawn(move || {
         let mut bytes = [0; 16 * 1024];
         while let Ok(n @ 1..) = from.read(&mut bytes) {
@@ -65,6 +89,10 @@ fn delay(
     spawn(move || {
         for (due, bytes) in under_way {
             sleep(due.saturating_duration_since(Instant::now()));
+            drop(link.thawed.read());
+            if link.cuts.load(Ordering::Relaxed) != cuts {
+                break;
+            }
             drop(to.write_all(&bytes));
         }
         drop(to.shutdown(Shutdown::Both));

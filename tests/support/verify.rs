@@ -1,6 +1,7 @@
 //! Runs `quorate verify`, and requires the verdict "ok".
 
 use std::path::Path;
+use std::process::Command;
 
 use serde_json::Value;
 use tempfile::TempDir;
@@ -10,7 +11,11 @@ use super::tools::quorate;
 /// Runs with these arguments, saves the history in this directory, and returns the report. Fails
 /// unless the verdict is "ok".
 pub fn run(words: &str, dir: &Path) -> Value {
-    let mut command = quorate();
+    run_as(quorate(), words, dir)
+}
+
+/// The same through a command with an environment of its own.
+pub fn run_as(mut command: Command, words: &str, dir: &Path) -> Value {
     command.arg("verify").args(words.split_whitespace());
     command.args(["-o", "json", "--dir"]).arg(dir);
     let output = command.output().unwrap();

@@ -19,6 +19,7 @@ mod memory;
 mod pages;
 mod place;
 mod rows;
+mod write_behind;
 
 pub use backup::{META_BOOTS, begin_backup, load as load_backup};
 pub use counts::{Counts, Presence};
@@ -38,3 +39,4 @@ pub use memory::MemoryEngine;
 pub use pages::BoundedPage;
 pub use place::Place;
 pub use rows::FoundRecord;
+pub use write_behind::{SyncProgress, WriteBehind};

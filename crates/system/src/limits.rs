@@ -131,9 +131,15 @@ pub const QUARANTINE_SECONDS: u32 = 24 * 60 * 60;
 /// The size limit of a queue of [`MAX_PEER_QUEUE`]. A single larger operation may wait alone.
 pub const MAX_PEER_QUEUE_BYTES: usize = 16 * 1024 * 1024;
 
-/// The most batches of one kind in flight from one worker to one peer. It is reached only if all
+/// The most full batches of one kind in flight from one worker to one peer. It is reached only if all
 /// but the last are stuck.
 pub const MAX_PEER_FLIGHTS: usize = 4;
+
+/// On a slow link, this many small batches may be in flight in place of a full one.
+pub const MAX_PEER_WINDOW: usize = 16;
+
+/// The most streams that one worker keeps open to all peers.
+pub const MAX_PEER_STREAMS: usize = 128;
 
 /// Bytes of log lines that may wait to be written; further lines are dropped and counted.
 pub const LOG_QUEUE_BYTES: usize = 4 * 1024 * 1024;
@@ -248,6 +254,12 @@ impl Limits {
     /// wait, so that these requests alone never overload the node.
     pub fn many_turns(&self) -> usize {
         self.in_flight.div_ceil(4)
+    }
+
+    /// The connections that one worker should open to all peers. Half as many as a node accepts leave room
+    /// for other calls.
+    pub fn peer_streams(&self, workers: usize) -> usize {
+        (self.peer_connections / 2 / workers.max(1)).min(MAX_PEER_STREAMS)
     }
 
     /// Derives the connection limits from the limit of open files. Half are for clients. The rest

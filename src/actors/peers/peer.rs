@@ -1,9 +1,9 @@
-//! One other node, as a replica. Operations that arrive while a batch is in flight are sent
+//! One other node, as a replica. Operations that arrive while no more batches may be in flight are sent
 //! together as the next one: no timer, no added wait when idle, few calls when busy.
 //!
-//! Reads have their own lane, because a batch of writes is answered only after a sync. While batches are
-//! in flight, a periodic check fails operations at their deadline, sends past a stalled batch, and gives
-//! up on a node that does not answer.
+//! A batch has one reply, so what needs no sync has lanes of its own: reads, and on a slow link the
+//! decisions that are answered early. While batches are in flight, a periodic check fails operations at
+//! their deadline, sends past a stalled batch, and gives up on a node that does not answer.
 
 mod exchange;
 mod lane;
@@ -31,12 +31,14 @@ use crate::actors::view::replica::{
 };
 use crate::actors::view::ring_view::{InstallRing, RingView};
 use crate::actors::view::timely::is_belated;
-use crate::dynamo::health::Call;
+use crate::dynamo::health::{Call, FlightWindow};
 use crate::dynamo::listing::KeyReply;
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::quorum::Fault;
-use crate::limits::{MAX_PEER_QUEUE_BYTES, Traffic};
+use crate::limits::{MAX_PEER_QUEUE_BYTES, MAX_PEER_WINDOW, Traffic};
 use crate::wire::peer::Action;
+#[cfg(test)]
+use crate::wire::peer::{Batch, Done};
 
 /// The interval between checks of the batches in flight, and so the precision of their deadlines.
 const CHECK_EVERY: Duration = Duration::from_millis(50);
@@ -53,25 +55,43 @@ pub struct PeerParts {
     pub traffic: Arc<Traffic>,
     /// This thread's client.
     pub client: PeerClient,
+    /// How many batches this thread should have in flight to all nodes, since each takes a connection.
+    pub connections: usize,
     /// Receives newer rings from other nodes.
     pub ring_keeper: Recipient<InstallRing>,
     /// The parent of the peer's logger.
     pub log: Logger,
 }
 
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum LaneKind {
+    Reads,
+    /// Those that are answered before their sync, or need none.
+    Decisions,
+    Writes,
+}
+
+const LANES: [LaneKind; 3] = [LaneKind::Reads, LaneKind::Decisions, LaneKind::Writes];
+
+/// Stands in for the network, which knows no virtual time.
+#[cfg(test)]
+pub(crate) type FakeLink = Rc<dyn Fn(Batch) -> ResponseFuture<Vec<Result<Done, Fault>>>>;
+
 /// A remote replica; see [`crate::actors::view::replica`] for what it understands.
-#[derive(Debug)]
 pub struct Peer {
     id: NodeId,
     parts: Rc<PeerParts>,
     health: Arc<Health>,
     reads: Lane,
+    decisions: Lane,
     writes: Lane,
     flush_is_due: bool,
     check_is_due: bool,
     confirmation_is_due: bool,
     /// What this peer has added to [`Health::queued`].
     shown: usize,
+    #[cfg(test)]
+    pub(crate) link: Option<FakeLink>,
 }
 
 /// Sends the queued operations once the mailbox is empty.
@@ -87,25 +107,40 @@ impl Peer {
             parts: Rc::new(parts),
             health,
             reads: Lane::default(),
+            decisions: Lane::default(),
             writes: Lane::default(),
             flush_is_due: false,
             check_is_due: false,
             confirmation_is_due: false,
             shown: 0,
+            #[cfg(test)]
+            link: None,
         }
     }
 
-    fn lane(&mut self, call: Call) -> &mut Lane {
-        match call {
-            Call::Light => &mut self.reads,
-            Call::Durable => &mut self.writes,
+    fn lane(&mut self, kind: LaneKind) -> &mut Lane {
+        match kind {
+            LaneKind::Reads => &mut self.reads,
+            LaneKind::Decisions => &mut self.decisions,
+            LaneKind::Writes => &mut self.writes,
         }
     }
 
-    fn enqueue(&mut self, call: Call, queued: Queued, ctx: &mut Context<Self>) {
+    fn window(&self, kind: LaneKind) -> FlightWindow {
+        let delays = self.health.delays();
+        let mut window = delays.window(kind == LaneKind::Writes, MAX_PEER_WINDOW);
+        if window.flights > 1 {
+            let members = (self.parts.view.load().ring.as_ref()).map_or(0, |it| it.members.len());
+            let share = self.parts.connections / LANES.len() / members.saturating_sub(1).max(1);
+            window.flights = window.flights.min(share).max(1);
+        }
+        window
+    }
+
+    fn enqueue(&mut self, kind: LaneKind, queued: Queued, ctx: &mut Context<Self>) {
         let is_lost = self.health.is_lost();
         let limit = self.parts.traffic.tightened(MAX_PEER_QUEUE_BYTES);
-        let lane = self.lane(call);
+        let lane = self.lane(kind);
         // The stalled batch will show whether the node is back.
         if is_lost && lane.is_stalled(Instant::now()) {
             queued.reply.answer(Err(Fault::Unreachable));
@@ -118,13 +153,23 @@ impl Peer {
         }
     }
 
-    fn send_next(&mut self, call: Call, ctx: &mut Context<Self>) {
-        while let Some(outgoing) = self.lane(call).next_batch(Instant::now()) {
-            self.send(call, outgoing, ctx);
+    fn send_next(&mut self, kind: LaneKind, ctx: &mut Context<Self>) {
+        if self.lane(kind).is_idle() {
+            return;
+        }
+        let window = self.window(kind);
+        while let Some(outgoing) = self.lane(kind).next_batch(Instant::now(), window) {
+            self.send(kind, outgoing, ctx);
         }
     }
 
-    fn send(&mut self, call: Call, outgoing: OutgoingBatch, ctx: &mut Context<Self>) {
+    fn send(&mut self, kind: LaneKind, outgoing: OutgoingBatch, ctx: &mut Context<Self>) {
+        let call = match kind {
+            LaneKind::Reads => Call::Light,
+            LaneKind::Decisions | LaneKind::Writes => Call::Durable,
+        };
+        #[cfg(test)]
+        let link = self.link.clone();
         let (parts, id, attempt) = (
             self.parts.clone(),
             self.id.clone(),
@@ -132,14 +177,20 @@ impl Peer {
         );
         let (number, batch, deadline) = (outgoing.number, outgoing.batch, outgoing.deadline);
         let sent = async move {
+            #[cfg(test)]
+            if let Some(link) = link {
+                let results = link(batch.clone()).await;
+                attempt.answered();
+                return (batch, results);
+            }
             let results = parts.exchange(&id, &batch, deadline, attempt).await;
             (batch, results)
         };
         let finished = sent
             .into_actor(self)
             .map(move |(batch, results), act, ctx| {
-                act.lane(call).finish_batch(number, &batch, &results);
-                act.send_next(call, ctx);
+                act.lane(kind).finish_batch(number, &batch, &results);
+                act.send_next(kind, ctx);
                 act.publish_depth();
                 act.confirm_later(ctx);
             });
@@ -149,14 +200,17 @@ impl Peer {
 
     /// Confirms replies to decisions in a batch of their own, if no other one leaves in time.
     fn confirm_later(&mut self, ctx: &mut Context<Self>) {
-        if self.writes.has_confirmations() && !self.confirmation_is_due {
+        let has_some = self.decisions.has_confirmations() || self.writes.has_confirmations();
+        if has_some && !self.confirmation_is_due {
             self.confirmation_is_due = true;
             ctx.run_later(CONFIRM_AFTER, |act, ctx| {
                 act.confirmation_is_due = false;
-                if act.writes.has_confirmations() {
-                    let epoch = act.parts.view.load().epoch();
-                    let outgoing = act.writes.confirmation_batch(epoch, Instant::now());
-                    act.send(Call::Durable, outgoing, ctx);
+                let epoch = act.parts.view.load().epoch();
+                for kind in LANES {
+                    if act.lane(kind).has_confirmations() {
+                        let outgoing = act.lane(kind).confirmation_batch(epoch, Instant::now());
+                        act.send(kind, outgoing, ctx);
+                    }
                 }
             });
         }
@@ -182,22 +236,22 @@ impl Peer {
     fn check(&mut self, ctx: &mut Context<Self>) {
         let (now, is_lost) = (Instant::now(), self.health.is_lost());
         let may_be_stopping = is_lost && self.health.has_failed();
-        for call in [Call::Light, Call::Durable] {
-            let lane = self.lane(call);
+        for kind in LANES {
+            let lane = self.lane(kind);
             lane.expire(now);
             if is_lost && lane.is_stalled(now) {
                 lane.give_up(now, may_be_stopping);
             }
-            self.send_next(call, ctx);
+            self.send_next(kind, ctx);
         }
         self.publish_depth();
-        if !self.reads.is_idle() || !self.writes.is_idle() {
+        if LANES.into_iter().any(|kind| !self.lane(kind).is_idle()) {
             self.check_later(ctx);
         }
     }
 
     fn publish_depth(&mut self) {
-        let depth = self.reads.depth() + self.writes.depth();
+        let depth = self.reads.depth() + self.decisions.depth() + self.writes.depth();
         self.health.requeued(self.shown, depth);
         self.shown = depth;
     }
@@ -216,8 +270,9 @@ impl Handler<Flush> for Peer {
 
     fn handle(&mut self, _: Flush, ctx: &mut Self::Context) {
         self.flush_is_due = false;
-        self.send_next(Call::Light, ctx);
-        self.send_next(Call::Durable, ctx);
+        for kind in LANES {
+            self.send_next(kind, ctx);
+        }
         self.publish_depth();
     }
 }
@@ -233,7 +288,7 @@ impl Handler<ReplicaRead> for Peer {
             context: msg.context,
             reply: ReplyTo::Read(reply),
         };
-        self.enqueue(Call::Light, queued, ctx);
+        self.enqueue(LaneKind::Reads, queued, ctx);
         deferred
     }
 }
@@ -249,7 +304,7 @@ impl Handler<ReplicaWrite> for Peer {
             context: msg.context,
             reply: ReplyTo::Write(reply),
         };
-        self.enqueue(Call::Durable, queued, ctx);
+        self.enqueue(LaneKind::Writes, queued, ctx);
         deferred
     }
 }
@@ -259,16 +314,21 @@ impl Handler<ReplicaDecide> for Peer {
 
     fn handle(&mut self, msg: ReplicaDecide, ctx: &mut Self::Context) -> Self::Result {
         let (reply, deferred) = Deferred::new();
+        let stores_nothing = msg.write.lock_step().is_some_and(|step| !step.writes());
+        let ahead = stores_nothing || matches!(msg.ahead, Ahead::Reply);
+        // On a quick link, one batch for both kinds costs less than it makes them wait.
+        let kind = if ahead && self.window(LaneKind::Writes).flights > 1 {
+            LaneKind::Decisions
+        } else {
+            LaneKind::Writes
+        };
         let queued = Queued {
             key: msg.key,
             action: Action::Decide(msg.write),
             context: msg.context,
-            reply: ReplyTo::Decide {
-                reply,
-                ahead: matches!(msg.ahead, Ahead::Reply),
-            },
+            reply: ReplyTo::Decide { reply, ahead },
         };
-        self.enqueue(Call::Durable, queued, ctx);
+        self.enqueue(kind, queued, ctx);
         deferred
     }
 }

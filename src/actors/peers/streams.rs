@@ -16,6 +16,7 @@ use tokio::time::{Instant, timeout};
 
 use crate::actors::peers::frames::{Arrival, BatchCodec, after_sending};
 use crate::dynamo::node_id::NodeId;
+use crate::limits::{MAX_PEER_STREAMS, MAX_PEER_WINDOW};
 
 /// A stream is replaced after this time, before a listener closes it as idle.
 const LIFETIME: Duration = Duration::from_secs(15);
@@ -23,13 +24,12 @@ const LIFETIME: Duration = Duration::from_secs(15);
 const RENEW_AFTER: Duration = Duration::from_secs(10);
 /// The timeout for the upgrade of a connection, and the pause after a failed one.
 const OPEN_TIME: Duration = Duration::from_secs(1);
-/// Half of the connections that a thread may have.
-const MAX_IDLE: usize = 128;
 
 /// The idle streams of one thread.
 #[derive(Default)]
 pub(super) struct StreamPool {
     idle: RefCell<Vec<BatchStream>>,
+    opening: Cell<usize>,
     not_before: Cell<Option<Instant>>,
 }
 
@@ -83,15 +83,21 @@ impl StreamPool {
         }
     }
 
-    /// Opens one more stream, unless another one is being opened or has just failed to.
+    /// Opens one more stream, unless many are being opened, or one has just failed to.
     pub(super) async fn open(&self, node: NodeId, address: String, upgrade: WebsocketsRequest) {
         let opened = Instant::now();
         self.idle.borrow_mut().retain_mut(BatchStream::is_usable);
-        if Some(opened) < self.not_before.get() || self.idle.borrow().len() >= MAX_IDLE {
+        if Some(opened) < self.not_before.get()
+            || self.opening.get() >= MAX_PEER_WINDOW
+            || self.idle.borrow().len() >= MAX_PEER_STREAMS
+        {
             return;
         }
+        self.opening.update(|count| count + 1);
+        let upgraded = timeout(OPEN_TIME, upgrade.connect()).await;
+        self.opening.update(|count| count - 1);
         self.not_before.set(Some(opened + OPEN_TIME));
-        if let Ok(Ok((_, frames))) = timeout(OPEN_TIME, upgrade.connect()).await {
+        if let Ok(Ok((_, frames))) = upgraded {
             self.not_before.set(None);
             self.keep(BatchStream {
                 node,
@@ -121,7 +127,7 @@ impl StreamPool {
 
     fn keep(&self, stream: BatchStream) {
         let mut idle = self.idle.borrow_mut();
-        if idle.len() < MAX_IDLE {
+        if idle.len() < MAX_PEER_STREAMS {
             idle.push(stream);
         }
     }

@@ -224,17 +224,37 @@ impl ReplicaRouter {
     }
 
     /// Sorts nodes in the order to ask them: this node, healthy nodes by latency, slow nodes, and
-    /// unreachable nodes.
+    /// unreachable nodes. Among equals, those in this node's zone come first.
     pub fn by_preference(&self, nodes: &[NodeId]) -> Vec<NodeId> {
-        let me = self.me();
-        ranked(nodes, |id| (id != me, self.fitness(id)))
+        let (me, is_far) = (self.me(), self.in_other_zone(nodes));
+        ranked(nodes, |id| (id != me, self.fitness(id), is_far(id)))
     }
 
     /// The same order for a read. Among equals, each node prefers those that follow it by name: its
     /// reads then share few batches, and all nodes still get the same load.
     pub fn for_reading(&self, nodes: &[NodeId]) -> Vec<NodeId> {
-        let me = self.me();
-        ranked(nodes, |id| (id != me, self.fitness(id), id < me, id))
+        let (me, is_far) = (self.me(), self.in_other_zone(nodes));
+        ranked(nodes, |id| {
+            (id != me, self.fitness(id), is_far(id), id < me, id)
+        })
+    }
+
+    /// Tells which of these nodes are in other zones. Owners are in distinct ones, so an owner need not look.
+    fn in_other_zone(&self, nodes: &[NodeId]) -> impl Fn(&NodeId) -> bool {
+        let ring = (!nodes.contains(self.me())).then(|| self.view().ring.clone());
+        move |node| {
+            let zone = |id| Some(&ring.as_ref()?.as_ref()?.member(id)?.zone);
+            zone(node) != zone(self.me())
+        }
+    }
+
+    /// Whether a write gains by a reply before the sync of another node. A coordinator that is no owner always
+    /// does, since it would wait for two calls and two syncs.
+    pub(super) fn wants_early_reply(&self, decider: &NodeId, key: &Key) -> bool {
+        let is_owner =
+            |ring: &Arc<Ring>| ring.placement(key.hash().partition()).involves(self.me());
+        self.health(decider, Health::delays).favour_early_reply()
+            || !self.view().ring.iter().any(is_owner)
     }
 
     /// Lower is better. The steps are coarse, so that noise does not pin all load on one node.

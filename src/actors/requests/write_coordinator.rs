@@ -248,9 +248,9 @@ impl KeyWrite {
     ) {
         let (router, memory) = (self.node.router.clone(), self.memory.clone());
         let ahead = match is_early {
-            false => Ahead::No,
             true if decider == *router.me() => Ahead::Message(self.await_unsynced()),
-            true => Ahead::Reply,
+            true if router.wants_early_reply(&decider, &self.read.key) => Ahead::Reply,
+            true | false => Ahead::No,
         };
         let asked = ReplicaDecide {
             key: self.read.key.clone(),

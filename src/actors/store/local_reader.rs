@@ -371,6 +371,11 @@ impl LocalRecords {
         }
     }
 
+    /// The same records as this engine shows them.
+    pub(in crate::actors::store) fn through(self, engine: Arc<dyn Engine>) -> Self {
+        Self { engine, ..self }
+    }
+
     pub(in crate::actors::store) fn engine(&self) -> &dyn Engine {
         &*self.engine
     }

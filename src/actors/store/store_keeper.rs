@@ -1,5 +1,5 @@
 //! The only actor that writes to the engine, by group commit: it applies all queued operations in
-//! order, syncs them as one batch, and then answers.
+//! order, syncs them as one batch, and then answers. While a slow disk syncs, it applies the next ones.
 
 mod batch;
 mod deciding;
@@ -9,6 +9,7 @@ mod disk;
 mod expiry;
 mod full;
 mod handover;
+mod identity;
 mod known_digests;
 mod lock_waits;
 mod long;
@@ -24,6 +25,8 @@ mod shrinkage;
 mod staged;
 mod status;
 mod store;
+mod storing;
+mod syncing;
 #[cfg(test)]
 mod tests;
 mod work;
@@ -43,6 +46,7 @@ pub use status::{GetStoreStatus, StoreStatus};
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
+use std::thread::Builder;
 use std::time::Duration;
 
 use actix::{Actor, Addr, Arbiter, AsyncContext, Context, Handler, Message};
@@ -60,10 +64,9 @@ use crate::dynamo::transaction::LockTable;
 use crate::dynamo::update::RequestMemory;
 use crate::storage::{
     Counts, Durability, Engine, EngineError, HintSum, HintTally, Identity, IdentityError,
-    OrdinalLease, RewriteAllowance, stored_digests,
+    OrdinalLease, RewriteAllowance, WriteBehind, stored_digests,
 };
 use crate::wire::peer::Done;
-use batch::GroupCommit;
 pub use messages::{
     Apply, CloseStore, DropHints, HintStatus, NoteCluster, NoteClusterError, RaiseBootNumber,
     Recover, RenewIncarnation, SaveMeta, Settle, StoreOp,
@@ -78,8 +81,8 @@ pub const COMMIT_OPERATIONS: usize = 256;
 /// Most bytes of values and states in one commit, except for a single larger batch.
 pub const COMMIT_BYTES: usize = 1 << 20;
 
-/// A reply before the sync costs one more message between nodes, so it pays only if syncs take this long.
-const SLOW_SYNC: Duration = Duration::from_millis(1);
+/// Syncs on another thread, and replies before them, cost processor time. That pays if no sync is quicker than this.
+const SLOW_SYNC: Duration = Duration::from_micros(500);
 
 /// How often [`Durability::Interval`] syncs.
 pub const SYNC_INTERVAL: Duration = Duration::from_millis(200);
@@ -121,6 +124,12 @@ pub struct StoreKeeper {
     long: Vec<long::LongWrite>,
     /// The result of a long write, which stands first in `pending`.
     prepared: Option<prepared::PreparedRecord>,
+    /// What waits for the disk, each with the number of its batch.
+    unsynced: Vec<(u64, syncing::SyncWaiter)>,
+    /// When the running one of those batches began.
+    syncing_since: Option<Instant>,
+    /// Nothing is decided until this batch has ended.
+    barrier: Option<u64>,
     commit_due: bool,
     is_scanning: bool,
     ended: Option<StoreEnd>,
@@ -141,31 +150,38 @@ enum StoreEnd {
 struct Commit;
 
 impl StoreKeeper {
-    /// Starts the keeper on a thread of its own, because it blocks while the disk works.
+    /// Starts the keeper on a thread of its own, because it may block while the disk works.
     pub fn start(parts: StoreParts) -> Result<Addr<Self>, IdentityError> {
         let lease = OrdinalLease::resume(&*parts.engine)?;
         let counts = Counts::read(&*parts.engine)?;
         let hints = HintTally::read(&*parts.engine)?;
         parts.records.publish_hint_targets(&hints);
+        let engine = Arc::new(WriteBehind::new(parts.engine.clone()));
+        let (syncing, syncer) = (engine.clone(), Builder::new().name("store-sync".into()));
+        (syncer.spawn(move || syncing.run())).map_err(|why| EngineError::Broken(why.into()))?;
         let thread = Arbiter::new();
         // For `top -H`, since this thread is the first to saturate.
         #[cfg(target_os = "linux")]
         thread.spawn_fn(|| {
             let _renamed = rustix::thread::set_name(c"store-keeper");
         });
-        let make = move |_: &mut Context<Self>| Self::new(parts, lease, counts, hints);
+        let make = move |_: &mut Context<Self>| Self::new(parts, engine, (lease, counts, hints));
         Ok(Self::start_in_arbiter(&thread.handle(), make))
     }
 
-    fn new(parts: StoreParts, lease: OrdinalLease, counts: Counts, hints: HintTally) -> Self {
+    fn new(
+        parts: StoreParts,
+        engine: Arc<WriteBehind>,
+        (lease, counts, hints): (OrdinalLease, Counts, HintTally),
+    ) -> Self {
         let mut tree = stored_digests(&*parts.engine, &parts.identity).unwrap_or_default();
         if let Some(linking) = parts.view.load().linking() {
             tree.share(&linking.list.shared);
         }
         let mut keeper = Self {
             store: Store {
-                engine: parts.engine,
-                records: parts.records,
+                records: parts.records.through(engine.clone()),
+                engine,
                 identity: parts.identity,
                 lease,
                 counts,
@@ -186,7 +202,8 @@ impl StoreKeeper {
                 data_commits: 0,
                 syncs: 0,
                 times: Times::default(),
-                slow_sync: SLOW_SYNC,
+                replies_early_from: SLOW_SYNC,
+                syncs_apart_from: SLOW_SYNC,
                 unsynced: false,
                 outdated: false,
                 refused: 0,
@@ -198,6 +215,9 @@ impl StoreKeeper {
             prefetching: BTreeMap::new(),
             long: Vec::new(),
             prepared: None,
+            unsynced: Vec::new(),
+            syncing_since: None,
+            barrier: None,
             commit_due: false,
             is_scanning: false,
             ended: None,
@@ -257,8 +277,12 @@ impl StoreKeeper {
 
     /// Commits all queued work, before an operation that needs a commit of its own.
     fn finish_pending(&mut self) -> Result<(), Fault> {
-        while self.ended.is_none() && !self.pending.is_empty() {
-            self.commit();
+        while self.ended.is_none() && !(self.pending.is_empty() && self.unsynced.is_empty()) {
+            if self.pending.is_empty() {
+                self.settle();
+            } else {
+                self.commit();
+            }
         }
         if self.ended.is_some() {
             return Err(Fault::Broken);
@@ -267,6 +291,9 @@ impl StoreKeeper {
     }
 
     fn commit(&mut self) {
+        if self.awaits_disk() {
+            self.settle();
+        }
         let group = self.take_group();
         match self.ended {
             Some(StoreEnd::Drained) => group.into_iter().for_each(Work::refuse),
@@ -280,35 +307,9 @@ impl StoreKeeper {
         }
     }
 
-    /// On an error the outcome is unknown, and no operation is answered. A refusal for a full disk
-    /// is answered.
-    fn commit_group(&mut self, group: Vec<Work>) -> Result<(), EngineError> {
-        let operations = group.iter().map(Work::operations).sum();
-        let mut batch = GroupCommit::new(
-            &mut self.store,
-            self.view.load(),
-            Instant::now(),
-            operations,
-        );
-        batch.prepared = self.prepared.take();
-        let mut decided = Vec::with_capacity(group.len());
-        for work in group {
-            decided.push(work.decide(&mut batch)?);
-        }
-        batch.drop_prepared();
-        let committed = batch.commit()?;
-        for work in decided {
-            // It goes first, so that the request is remembered before its value is overwritten.
-            if let Some(unconfirmed) = work.answer(committed) {
-                self.pending.push_front(unconfirmed);
-            }
-        }
-        Ok(())
-    }
-
     fn finish(&mut self) -> Result<(), EngineError> {
-        while self.ended.is_none() && !self.pending.is_empty() {
-            self.commit();
+        if self.finish_pending().is_err() {
+            return Ok(());
         }
         self.store.sync()?;
         self.store.save_digests()?;
@@ -331,6 +332,10 @@ impl Actor for StoreKeeper {
 
     fn started(&mut self, ctx: &mut Self::Context) {
         ctx.set_mailbox_capacity(UNBOUNDED);
+        let keeper = ctx.address().downgrade();
+        self.store.engine.on_progress(move || {
+            (keeper.upgrade()).inspect(|keeper| keeper.do_send(syncing::BatchEnded));
+        });
         self.check_disk(ctx);
         ctx.run_interval(DISK_INTERVAL, Self::check_disk);
         if self.store.identity.durability == Durability::Interval {
@@ -372,12 +377,6 @@ impl Handler<Apply> for StoreKeeper {
     }
 }
 
-impl Handler<Settle> for StoreKeeper {
-    type Result = ();
-
-    fn handle(&mut self, _: Settle, _: &mut Context<Self>) {}
-}
-
 impl Handler<Recover> for StoreKeeper {
     type Result = Deferred<Result<(), Fault>>;
 
@@ -403,57 +402,6 @@ impl Handler<DropHints> for StoreKeeper {
     }
 }
 
-impl Handler<NoteCluster> for StoreKeeper {
-    type Result = Result<(), NoteClusterError>;
-
-    fn handle(&mut self, note: NoteCluster, _: &mut Context<Self>) -> Self::Result {
-        match (self.ended, self.store.identity.cluster) {
-            (Some(_), _) => Err(NoteClusterError::Ended),
-            (None, Some(known)) if known == note.cluster => Ok(()),
-            (None, Some(known)) => Err(NoteClusterError::Other(known)),
-            (None, None) => self
-                .store
-                .save_identity(|identity| identity.cluster = Some(note.cluster))
-                .map_err(|error| {
-                    if self.failed(&error) == Fault::StorageFull {
-                        NoteClusterError::Full
-                    } else {
-                        NoteClusterError::Ended
-                    }
-                }),
-        }
-    }
-}
-
-impl Handler<RenewIncarnation> for StoreKeeper {
-    type Result = Result<(), Fault>;
-
-    fn handle(&mut self, renew: RenewIncarnation, _: &mut Context<Self>) -> Self::Result {
-        if self.ended.is_some() {
-            return Err(Fault::Broken);
-        }
-        self.store
-            .renew(renew.boot)
-            .map_err(|error| self.failed(&error))
-    }
-}
-
-impl Handler<RaiseBootNumber> for StoreKeeper {
-    type Result = Result<u64, Fault>;
-
-    fn handle(&mut self, _: RaiseBootNumber, _: &mut Context<Self>) -> Self::Result {
-        if self.ended.is_some() {
-            return Err(Fault::Broken);
-        }
-        if !std::mem::take(&mut self.store.has_written) {
-            return Ok(self.store.identity.boot);
-        }
-        let counted = self.store.save_identity(|identity| identity.boot += 1);
-        counted.map_err(|error| self.failed(&error))?;
-        Ok(self.store.identity.boot)
-    }
-}
-
 impl Handler<CloseStore> for StoreKeeper {
     type Result = Result<(), Fault>;
 
@@ -464,6 +412,7 @@ impl Handler<CloseStore> for StoreKeeper {
             None => {}
         }
         match self.finish() {
+            Ok(()) if self.ended.is_some() => {}
             Ok(()) => info!(self.store.log, "store closed cleanly"),
             // Every acknowledged write is in the journal, with the configured durability. The next
             // start finds no record of a clean shutdown, and assumes a crash.
@@ -488,6 +437,9 @@ impl Handler<Commit> for StoreKeeper {
 
     fn handle(&mut self, _: Commit, ctx: &mut Context<Self>) {
         self.commit_due = false;
+        if self.awaits_disk() {
+            return;
+        }
         self.commit();
         self.schedule_commit(ctx);
         self.schedule_digest_scan(ctx);

@@ -11,7 +11,7 @@ use tokio::time::Instant;
 
 use crate::actors::view::cluster_time::ClusterTime;
 use crate::actors::view::handover_board::HandoverBoard;
-use crate::dynamo::health::{Call, Detector, Reachability, review};
+use crate::dynamo::health::{Call, Delays, Detector, Reachability, review};
 use crate::dynamo::node_id::NodeId;
 use crate::metrics::calls::{CallCounts, CallKind, CallOutcome};
 
@@ -29,6 +29,9 @@ pub struct Health {
     detector: Mutex<Detector>,
     condition: AtomicU8,
     latency_us: AtomicU64,
+    distance_us: AtomicU64,
+    /// The least time of a sync on this node, which all entries share.
+    sync_us: Arc<AtomicU64>,
     queued: AtomicUsize,
     avoided: AtomicBool,
     has_losses: AtomicBool,
@@ -60,12 +63,14 @@ pub struct HealthChange {
 }
 
 impl Health {
-    fn new(began: Instant) -> Self {
+    fn new(began: Instant, sync_us: Arc<AtomicU64>) -> Self {
         Self {
             began,
             detector: Mutex::default(),
             condition: AtomicU8::new(0),
             latency_us: AtomicU64::new(0),
+            distance_us: AtomicU64::new(0),
+            sync_us,
             queued: AtomicUsize::new(0),
             avoided: AtomicBool::new(false),
             has_losses: AtomicBool::new(false),
@@ -199,7 +204,15 @@ impl Health {
 
     /// The smoothed time of recent answers; zero before the first.
     pub fn latency(&self) -> Duration {
-        Duration::from_micros(self.latency_us.load(Ordering::Relaxed))
+        load(&self.latency_us)
+    }
+
+    /// What its link and its disk take at least.
+    pub fn delays(&self) -> Delays {
+        Delays {
+            round_trip: load(&self.distance_us),
+            sync: load(&self.sync_us),
+        }
     }
 
     /// Operations that wait for this node, or for its answer, on all workers.
@@ -235,9 +248,18 @@ impl Health {
         };
         self.condition.store(condition, Ordering::Relaxed);
         let pace = detector.pace(Call::Light).unwrap_or_default();
-        let pace = u64::try_from(pace.as_micros()).unwrap_or(u64::MAX);
-        self.latency_us.store(pace, Ordering::Relaxed);
+        store(&self.latency_us, pace);
+        store(&self.distance_us, detector.distance());
     }
+}
+
+fn load(micros: &AtomicU64) -> Duration {
+    Duration::from_micros(micros.load(Ordering::Relaxed))
+}
+
+fn store(micros: &AtomicU64, time: Duration) {
+    let time = u64::try_from(time.as_micros()).unwrap_or(u64::MAX);
+    micros.store(time, Ordering::Relaxed);
 }
 
 impl Attempt {
@@ -279,6 +301,7 @@ struct HealthTable {
     last: Mutex<Last>,
     time: ClusterTime,
     handovers: HandoverBoard,
+    sync_us: Arc<AtomicU64>,
 }
 
 /// The result of the last review.
@@ -307,6 +330,7 @@ impl HealthBoard {
             }),
             time,
             handovers: HandoverBoard::default(),
+            sync_us: Arc::default(),
         }))
     }
 
@@ -318,6 +342,11 @@ impl HealthBoard {
     /// The gate of ordered writes, and the owners that they have passed over.
     pub fn handovers(&self) -> &HandoverBoard {
         &self.0.handovers
+    }
+
+    /// Publishes the least time of a sync on this node.
+    pub fn note_sync(&self, time: Duration) {
+        store(&self.0.sync_us, time);
     }
 
     /// Forgets the failures and clocks of former members. A new node may take the name of one.
@@ -336,7 +365,7 @@ impl HealthBoard {
         if let Some(known) = self.0.nodes.load().get(node) {
             return known.clone();
         }
-        let fresh = Arc::new(Health::new(self.0.began));
+        let fresh = Arc::new(Health::new(self.0.began, self.0.sync_us.clone()));
         self.0.nodes.rcu(|nodes| {
             let mut nodes = BTreeMap::clone(nodes);
             nodes.entry(node.clone()).or_insert_with(|| fresh.clone());
@@ -379,111 +408,4 @@ impl HealthBoard {
 }
 
 #[cfg(test)]
-mod tests {
-    use tokio::time::{advance, pause};
-
-    use super::*;
-    use crate::metrics::counter::Label;
-
-    const MILLI: Duration = Duration::from_millis(1);
-
-    fn id(name: &str) -> NodeId {
-        NodeId::new(name).unwrap()
-    }
-
-    #[actix::test]
-    async fn one_answer_makes_a_node_reachable_and_a_calm_makes_it_preferred() {
-        pause();
-        let board = HealthBoard::default();
-        let node = board.of(&id("n2"));
-        assert!(node.is_reachable() && node.is_preferred(), "never tried");
-        node.failed();
-        let lost = Instant::now();
-        assert!(!node.is_reachable());
-        advance(MILLI * 8).await;
-        node.failed();
-        assert_eq!(node.lost_since(), Some(lost), "not anew");
-        board.of(&id("n2")).answered(MILLI * 8);
-        assert!(node.is_reachable() && !node.is_preferred());
-        assert_eq!(node.lost_since(), None);
-        assert_eq!(node.latency(), MILLI * 8);
-        advance(Duration::from_secs(3)).await;
-        node.answered(MILLI * 8);
-        assert!(node.is_preferred());
-    }
-
-    #[actix::test]
-    async fn a_silent_node_is_found_out_by_reviews_and_told_of_once() {
-        pause();
-        let board = HealthBoard::default();
-        let (silent, well) = (board.of(&id("b")), board.of(&id("c")));
-        let _out = silent.attempt(Call::Light);
-        well.attempt(Call::Light).answered();
-        let mut told = Vec::new();
-        for _ in 0..20 {
-            advance(MILLI * 100).await;
-            told.extend(board.review());
-        }
-        let b = |before, now| {
-            let node = id("b");
-            HealthChange { node, before, now }
-        };
-        let expected = [
-            b(Reachability::Preferred, Reachability::Slow),
-            b(Reachability::Slow, Reachability::Unreachable),
-        ];
-        assert_eq!(told, expected);
-        assert!(!silent.is_reachable() && well.is_preferred());
-    }
-
-    #[actix::test]
-    async fn p9_a_node_that_takes_the_name_of_a_dead_member_starts_as_reachable() {
-        let board = HealthBoard::default();
-        let (member, former) = (board.of(&id("b")), board.of(&id("c")));
-        for node in [&member, &former] {
-            node.failed();
-            node.note_clock(7);
-        }
-        assert_eq!(board.review().len(), 2);
-        board.forget_others(|node| *node == id("b"));
-        assert_eq!(
-            (member.is_reachable(), member.clock_lead()),
-            (false, Some(7))
-        );
-        assert_eq!((former.is_preferred(), former.clock_lead()), (true, None));
-        assert_eq!(board.review(), []);
-    }
-
-    #[actix::test]
-    async fn who_has_stood_still_itself_blames_nobody() {
-        pause();
-        let board = HealthBoard::default();
-        let _out = board.of(&id("b")).attempt(Call::Light);
-        advance(Duration::from_secs(9)).await;
-        assert_eq!(board.review(), Vec::new());
-    }
-
-    #[actix::test]
-    async fn a_call_that_is_dropped_is_over() {
-        pause();
-        let node = HealthBoard::default().of(&id("b"));
-        drop(node.attempt(Call::Light));
-        advance(Duration::from_secs(9)).await;
-        node.attempt(Call::Durable).answered();
-        assert!(node.is_preferred());
-        node.probe().failed();
-        let counted = [
-            (CallKind::Read, CallOutcome::GivenUp),
-            (CallKind::Write, CallOutcome::Answered),
-            (CallKind::Probe, CallOutcome::Failed),
-        ];
-        for kind in CallKind::ALL {
-            for outcome in CallOutcome::ALL {
-                let expected = u64::from(counted.contains(&(*kind, *outcome)));
-                let is = node.calls().outcomes(*kind, *outcome);
-                assert_eq!(is, expected, "{kind:?} {outcome:?}");
-            }
-        }
-        assert_eq!(node.calls().durations(CallKind::Write).count(), 1);
-    }
-}
+mod tests;

@@ -15,6 +15,7 @@ use crate::dynamo::quorum::Fault;
 use crate::dynamo::record::Wanted;
 use crate::dynamo::ring::OwnerSet;
 use crate::dynamo::update::DecideRequest;
+use crate::dynamo::version::Reason;
 pub use crate::wire::peer::{AppliedWrite, DecideReply};
 use crate::wire::trace::TraceId;
 
@@ -72,6 +73,13 @@ pub struct ReplicaDecide {
     pub context: ReplicaContext,
     /// Whether the coordinator wants the new state before the deciding owner's sync.
     pub ahead: Ahead,
+}
+
+impl ReplicaDecide {
+    /// Whether a coordinator without a reply asks the next owner, although the record does not remember the request.
+    pub fn may_be_abandoned(&self) -> bool {
+        self.write.remember != Some(Reason::Doubtful) && self.write.op.may_be_repeated()
+    }
 }
 
 /// How a coordinator gets a new state while the deciding owner still syncs it. That owner may always sync first.

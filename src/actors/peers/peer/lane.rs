@@ -1,20 +1,25 @@
-//! The queue and the batches in flight for one node. Normally one batch is in flight, since more
-//! would only make batches smaller. A few more may follow a stalled one, or a long operation, which
-//! travels alone. Every operation is answered by its own deadline.
+//! The queue and the batches in flight for one node. On a quick link one batch is in flight, since more
+//! would only make batches smaller. On a slow one, several share the size of one. A few more may follow
+//! a stalled batch, or a long operation, which travels alone.
+//!
+//! Decisions and excerpts wait for the batches with their key, since batches may overtake each other.
+//! Every operation is answered by its own deadline.
 
 use std::collections::VecDeque;
 use std::time::Duration;
 
+use fnv::FnvHashSet;
 use tokio::time::Instant;
 
 use super::load::BatchLoad;
 use crate::actors::view::deferred::Reply;
 use crate::actors::view::replica::{DecideReply, ReadReply, ReplicaContext};
-use crate::dynamo::health::STUCK_AFTER;
-use crate::dynamo::key::Key;
+use crate::dynamo::health::{FlightWindow, STUCK_AFTER};
+use crate::dynamo::key::{Key, KeyHash};
 use crate::dynamo::quorum::Fault;
-use crate::limits::{MAX_BATCH_OPS, MAX_PEER_FLIGHTS, MAX_PEER_QUEUE};
+use crate::limits::{MAX_BATCH_BYTES, MAX_BATCH_OPS, MAX_PEER_FLIGHTS, MAX_PEER_QUEUE};
 use crate::wire::peer::{Action, Batch, Done, Op};
+use crate::wire::state::is_excerpt;
 
 /// After this time in flight, a batch no longer blocks the next one.
 const STALLED_AFTER: Duration = Duration::from_millis(250);
@@ -50,6 +55,8 @@ struct Flight {
     since: Instant,
     /// The key of its only operation, if that is long. Other keys do not wait for it.
     long: Option<Key>,
+    /// The size of its operations.
+    bytes: usize,
     waiting: Vec<AwaitedReply>,
 }
 
@@ -58,6 +65,7 @@ struct Flight {
 struct AwaitedReply {
     /// The place of its result in the reply.
     place: usize,
+    key: KeyHash,
     context: ReplicaContext,
     reply: Option<ReplyTo>,
 }
@@ -78,7 +86,7 @@ pub(super) enum ReplyTo {
     Write(Reply<Result<(), Fault>>),
     Decide {
         reply: Reply<Result<DecideReply, Fault>>,
-        /// Whether it may be answered before the sync.
+        /// Whether it may be answered before the sync, or needs none.
         ahead: bool,
     },
 }
@@ -86,6 +94,15 @@ pub(super) enum ReplyTo {
 /// Whether an operation follows the long ones of its key. A short read need not.
 fn is_ordered(op: &Op) -> bool {
     op.is_long() || !matches!(op.action, Action::Read(_))
+}
+
+/// Whether an operation follows every earlier one of its key. Whole states merge in any order.
+fn builds_on_earlier(op: &Op) -> bool {
+    match &op.action {
+        Action::Read(_) => false,
+        Action::Write(state) => is_excerpt(state),
+        Action::Decide(_) => true,
+    }
 }
 
 impl Lane {
@@ -119,12 +136,16 @@ impl Lane {
 
     /// The next batch, if one may be sent. It holds operations of one epoch whose deadlines have
     /// not passed.
-    pub(super) fn next_batch(&mut self, now: Instant) -> Option<OutgoingBatch> {
-        let lets_pass = |flight: &Flight| flight.long.is_some() || flight.is_stalled(now);
-        if !self.flights.iter().all(lets_pass) || self.flights.len() >= MAX_PEER_FLIGHTS {
+    pub(super) fn next_batch(
+        &mut self,
+        now: Instant,
+        window: FlightWindow,
+    ) -> Option<OutgoingBatch> {
+        let most = self.queue.len().min(MAX_BATCH_OPS);
+        if most == 0 || !self.has_room(now, window) {
             return None;
         }
-        let most = Some(self.queue.len().min(MAX_BATCH_OPS)).filter(|most| *most > 0)?;
+        let mut keys_in_flight = None;
         let mut load = BatchLoad::with_capacity(most);
         let mut waiting = Vec::<AwaitedReply>::with_capacity(most);
         let (mut long, mut held) = (None, Vec::<Queued>::new());
@@ -150,7 +171,11 @@ impl Lane {
                 action,
             };
             let is_long = op.is_long();
+            let hash = op.key.hash();
             let is_held = self.must_wait(&op, now)
+                || builds_on_earlier(&op)
+                    && (keys_in_flight.get_or_insert_with(|| self.keys_in_flight(now)))
+                        .contains(&hash)
                 || is_ordered(&op) && held.iter().any(|it| it.key == op.key);
             let joins = |first: &AwaitedReply| first.context.epoch == context.epoch && !is_long;
             let fits = !is_held && waiting.first().is_none_or(joins);
@@ -158,6 +183,7 @@ impl Lane {
             match if fits { load.take(op) } else { Err(op) } {
                 Ok(place) => waiting.push(AwaitedReply {
                     place,
+                    key: hash,
                     context,
                     reply: Some(reply),
                 }),
@@ -180,6 +206,30 @@ impl Lane {
         let outgoing = self.start_batch(epoch, (load.into_ops(), waiting), now, deadline);
         self.flights.last_mut()?.long = long;
         Some(outgoing)
+    }
+
+    /// The batches that a later one does not simply pass.
+    fn running(&self, now: Instant) -> impl Iterator<Item = &Flight> {
+        (self.flights.iter()).filter(move |it| it.long.is_none() && !it.is_stalled(now))
+    }
+
+    fn keys_in_flight(&self, now: Instant) -> FnvHashSet<KeyHash> {
+        let operations = self.running(now).flat_map(|flight| &flight.waiting);
+        operations.map(|it| it.key).collect()
+    }
+
+    /// Whether one more batch may leave. A late one means that the node is busy or gone, and more would not help.
+    fn has_room(&self, now: Instant, window: FlightWindow) -> bool {
+        let (running, all) = (self.running(now).count(), self.flights.len());
+        let short = || self.flights.iter().filter(|it| it.long.is_none());
+        running == 0 && all < MAX_PEER_FLIGHTS
+            || running < window.flights
+                && all + 1 < window.flights + MAX_PEER_FLIGHTS
+                && self
+                    .running(now)
+                    .all(|it| now < it.since + window.late_after)
+                && short().map(|it| it.waiting.len()).sum::<usize>() < MAX_BATCH_OPS
+                && short().map(|it| it.bytes).sum::<usize>() < MAX_BATCH_BYTES
     }
 
     /// Whether an operation stays in the queue while those of other keys pass it. Long ones leave a flight
@@ -224,6 +274,7 @@ impl Lane {
             number,
             since: now,
             long: None,
+            bytes: ops.iter().map(|op| op.action.size()).sum(),
             waiting,
         });
         OutgoingBatch {
@@ -265,6 +316,7 @@ impl Lane {
             place,
             context,
             reply,
+            ..
         } in waiting
         {
             let (Some(reply), Some(op), Some(result)) =

@@ -2,6 +2,7 @@
 //! it goes on here; every wait is for an event.
 
 mod breaks;
+mod far;
 mod hot;
 mod stalls;
 mod streams;
@@ -18,7 +19,7 @@ use crate::dynamo::record::{Body, State};
 use crate::dynamo::ring::{OwnerSet, Ring};
 use crate::dynamo::update::{DecideRequest, RefusalKind, WriteOp, WriteRefusal};
 use crate::dynamo::version::{Clock, RequestId};
-use crate::limits::{MAX_BATCH_OPS, MAX_PEER_FLIGHTS, MAX_PEER_QUEUE};
+use crate::limits::{MAX_BATCH_OPS, MAX_PEER_FLIGHTS, MAX_PEER_QUEUE, MAX_PEER_STREAMS};
 use crate::testing::fake::{applied, key, state};
 use crate::testing::fake_node::{Call, FakeNode, PATIENCE, Wire, proof, ring_of};
 use crate::wire::peer::{AppliedWrite, Batch, BatchReply, Done};
@@ -26,6 +27,12 @@ use crate::wire::ring::{decode_ring, encode_ring};
 use crate::wire::state::encode_state;
 
 const BATCH: &str = "/peer/v1/batch";
+
+/// The window of a quick link.
+const NEAR: FlightWindow = FlightWindow {
+    flights: 1,
+    late_after: Duration::ZERO,
+};
 
 /// Node `a` with a peer for `b`, which is what the test makes of it.
 struct Bench {
@@ -40,19 +47,24 @@ fn ring_with(b: &str) -> Ring {
     ring_of(&[("a", "127.0.0.1:1"), ("b", b)], &["a", "b"], None)
 }
 
+fn parts_of(node: &FakeNode, connections: usize) -> PeerParts {
+    PeerParts {
+        traffic: Arc::default(),
+        view: node.view.clone(),
+        client: PeerClient::new(proof()),
+        connections,
+        ring_keeper: node.ring_keeper.clone().recipient(),
+        log: crate::testing::fake::quiet(),
+    }
+}
+
 impl Bench {
     async fn new() -> Self {
         let (wire, node) = (Wire::new().await, FakeNode::new("a"));
         node.install(ring_with(&wire.address)).await;
         let board = HealthBoard::default();
         let health = board.of(&id("b"));
-        let parts = PeerParts {
-            traffic: Arc::default(),
-            view: node.view.clone(),
-            client: PeerClient::new(proof()),
-            ring_keeper: node.ring_keeper.clone().recipient(),
-            log: crate::testing::fake::quiet(),
-        };
+        let parts = parts_of(&node, MAX_PEER_STREAMS);
         let peer = Peer::new(id("b"), parts, health.clone()).start();
         Self {
             wire,

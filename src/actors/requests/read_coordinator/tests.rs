@@ -106,6 +106,22 @@ async fn among_equal_owners_the_next_by_name_is_asked_whatever_the_ring_order() 
 }
 
 #[actix::test]
+async fn a_node_that_is_no_owner_asks_the_owner_in_its_zone_first_while_that_is_well() {
+    let (stage, owners) = (three(), ["b", "c", "d"]);
+    let mut ring = crate::dynamo::fixture::owned_by(&owners, None);
+    for (name, zone) in [("a", "z1"), ("b", "z2"), ("c", "z3"), ("d", "z1")] {
+        let member = crate::testing::fake::member(name, "peer:1");
+        ring.members.push_mut(member).zone = zone.into();
+    }
+    stage.publish(ring);
+    for order in [["d", "b", "c"], ["b", "c", "d"]] {
+        assert_eq!(stage.router.for_reading(&owners.map(id)), order.map(id));
+        assert_eq!(stage.router.by_preference(&owners.map(id)), order.map(id));
+        stage.lose(&["d"]);
+    }
+}
+
+#[actix::test]
 async fn an_unreachable_node_is_asked_last() {
     pause();
     let mut stage = three();

@@ -10,9 +10,8 @@ use bytes::Bytes;
 use fnv::{FnvBuildHasher, FnvHashMap};
 use tokio::time::Instant;
 
-use super::digests::DigestUpdate;
 use super::messages::StoreOpRef;
-use super::outcome::{Committed, PendingReply, Stop};
+use super::outcome::{PendingReply, Stop};
 use super::prepared::{PreparedOutcome, PreparedRecord};
 use super::staged::StagedRecord;
 use super::store::{Destination, Store};
@@ -29,17 +28,8 @@ use crate::dynamo::quorum::Fault;
 use crate::dynamo::record::{State, sync};
 use crate::dynamo::ring::OwnerSet;
 use crate::dynamo::version::Reason;
-use crate::storage::{Counts, EngineError, HintTally, Mutation, Space, hint_bytes};
+use crate::storage::{EngineError, HintTally, Mutation, Space, hint_bytes};
 use crate::wire::state::encode_state;
-
-/// The record changes of a batch.
-struct RecordChanges {
-    changes: Vec<Mutation>,
-    digests: Vec<DigestUpdate>,
-    counts: Counts,
-    /// When their values expire.
-    ends: Vec<(Partition, u64)>,
-}
 
 /// A batch that is being built.
 pub(super) struct GroupCommit<'a> {
@@ -48,13 +38,18 @@ pub(super) struct GroupCommit<'a> {
     pub(super) now: Instant,
     pub(super) prepared: Option<PreparedRecord>,
     pub(super) entries: FnvHashMap<Key, Box<StagedRecord>>,
-    hints: HashMap<(NodeId, Key), Box<StagedRecord>>,
-    tally: HintTally,
-    meta: Vec<Mutation>,
+    pub(super) hints: HashMap<(NodeId, Key), Box<StagedRecord>>,
+    pub(super) tally: HintTally,
+    pub(super) meta: Vec<Mutation>,
     /// Send states that are not synced yet, just before the commit.
-    ahead: Vec<Box<dyn FnOnce()>>,
+    pub(super) ahead: Vec<Box<dyn FnOnce()>>,
     /// The state of the disk when the batch began.
-    space: Space,
+    pub(super) space: Space,
+    /// The last unsynced batch whose changes the current work has seen; `u64::MAX` for this one.
+    pub(super) rests_on: u64,
+    /// Whether the coordinator of a decision may give up during its sync. Its request must then be remembered
+    /// before a later decision overwrites its value.
+    pub(super) is_barrier: bool,
 }
 
 impl<'a> GroupCommit<'a> {
@@ -78,11 +73,9 @@ impl<'a> GroupCommit<'a> {
             hints: HashMap::new(),
             meta: Vec::new(),
             ahead: Vec::new(),
+            rests_on: 0,
+            is_barrier: false,
         }
-    }
-
-    pub(super) fn save_meta(&mut self, name: &'static str, value: Bytes) {
-        self.meta.push(Mutation::Meta(name, value));
     }
 
     /// Merges a state into the record, or into a hint: as a fallback, or beside an old copy.
@@ -174,13 +167,16 @@ impl<'a> GroupCommit<'a> {
             }
             self.note_for_sites(key, &reply);
             CrashPoint::Decided.pass();
+            let DecideReply::Applied(applied) = reply else {
+                return reply;
+            };
             let record = self.entries.get(key).filter(|_| is_record);
-            if record.is_some_and(|it| it.record.head().may_send_before_sync())
-                && let DecideReply::Applied(applied) = reply
-            {
-                return self.report_before_sync(&asked.ahead, applied);
-            }
-            reply
+            let may_leave = record.is_some_and(|it| it.record.head().may_send_before_sync())
+                && self.space == Space::Ample
+                && self.store.syncs_next_commit();
+            let ahead = if may_leave { &asked.ahead } else { &Ahead::No };
+            self.is_barrier |= !remote && matches!(ahead, Ahead::No) && asked.may_be_abandoned();
+            self.report_before_sync(ahead, applied)
         }))
     }
 
@@ -193,10 +189,12 @@ impl<'a> GroupCommit<'a> {
             outcome,
             ..
         } = prepared;
-        let depends = entry.record.changed;
-        if depends && let Err(full) = self.check_space((&basis.place, &key), &mut entry) {
+        if entry.record.changed
+            && let Err(full) = self.check_space((&basis.place, &key), &mut entry)
+        {
             return PendingReply::refused(full);
         }
+        let depends = self.note_unsynced(&basis.place, &key, &entry);
         self.put_back(basis.place, &key, entry);
         let result = Ok(match outcome {
             PreparedOutcome::Merged(_) => None,
@@ -208,18 +206,16 @@ impl<'a> GroupCommit<'a> {
         PendingReply { result, depends }
     }
 
-    /// Lets a new state leave before the sync, if its coordinator wants that and the disk allows it.
+    /// Lets a new state leave before the sync, if its coordinator wants that.
     fn report_before_sync(&mut self, ahead: &Ahead, applied: AppliedWrite) -> DecideReply {
-        let store = &*self.store;
-        let is_slow = store.times.last_sync >= store.slow_sync;
-        let is_allowed = self.space == Space::Ample && store.syncs_next_commit();
+        let is_slow = self.store.times.least_sync.get() >= self.store.replies_early_from;
         match ahead {
-            Ahead::Reply if is_slow && is_allowed => return DecideReply::Unsynced(applied),
-            Ahead::Message(coordinator) if is_allowed => {
+            Ahead::Reply if is_slow => return DecideReply::Unsynced(applied),
+            Ahead::Message(coordinator) => {
                 let (coordinator, message) = (coordinator.clone(), applied.clone());
                 self.send_ahead(move || coordinator.send(message));
             }
-            Ahead::No | Ahead::Reply | Ahead::Message(_) => {}
+            Ahead::No | Ahead::Reply => {}
         }
         DecideReply::Applied(applied)
     }
@@ -260,99 +256,6 @@ impl<'a> GroupCommit<'a> {
             }
             Ok(())
         })
-    }
-
-    /// Writes everything as one batch.
-    pub(super) fn commit(mut self) -> Result<Committed, EngineError> {
-        let went_ahead = !self.ahead.is_empty();
-        for send in self.ahead.drain(..) {
-            send();
-            CrashPoint::SentAhead.pass();
-        }
-        let meta = std::mem::take(&mut self.meta);
-        let records = self.records()?;
-        let hints = self.hints();
-        let (tally, now) = (std::mem::take(&mut self.tally), self.now);
-        self.store.has_written |= !records.changes.is_empty() || !hints.is_empty();
-        let synced = !meta.is_empty();
-        let mut changes = records.changes;
-        changes.extend(hints.into_iter().chain(meta.iter().cloned()));
-        let watched = self.store.records.commits().keys_of(&changes);
-        let committed = match (changes.is_empty(), synced) {
-            (true, _) => Ok(()),
-            (false, true) => self.store.commit_synced(changes),
-            (false, false) => self.store.commit(changes),
-        };
-        self.store.requests.commit(committed.is_ok());
-        // Reads find hints by their targets. A failed commit may have been written too.
-        if committed.is_ok() {
-            self.store.note_hints(tally, now);
-        } else {
-            self.store.records.large().forget_all();
-        }
-        self.store.records.commits().publish(watched);
-        match committed {
-            Ok(()) => {
-                self.store.counts = records.counts;
-                for digest in records.digests {
-                    digest.apply(&mut self.store.tree);
-                }
-                for (partition, end) in records.ends {
-                    self.store.records.next_expiry().note(partition, [end]);
-                }
-                Ok(Committed::All)
-            }
-            // Other replicas have dots that this node failed to store. It recovers as after a
-            // crash.
-            Err(full @ EngineError::Full) if went_ahead => {
-                Err(EngineError::Interrupted(full.into()))
-            }
-            Err(EngineError::Full) if synced => match self.store.commit_synced(meta) {
-                Ok(()) => Ok(Committed::OnlyMeta),
-                Err(EngineError::Full) => Ok(Committed::Nothing),
-                Err(other) => Err(other),
-            },
-            Err(EngineError::Full) => Ok(Committed::OnlyMeta),
-            Err(other) => Err(other),
-        }
-    }
-
-    fn records(&mut self) -> Result<RecordChanges, EngineError> {
-        let mut out = RecordChanges {
-            changes: Vec::with_capacity(self.entries.len() + 1),
-            digests: Vec::with_capacity(self.entries.len()),
-            counts: self.store.counts,
-            ends: Vec::new(),
-        };
-        let entries = std::mem::take(&mut self.entries).into_iter();
-        for (key, mut entry) in entries.filter(|(_, entry)| entry.record.changed) {
-            let partition = key.hash().partition();
-            (out.ends).extend(entry.record.expiry_times().map(|end| (partition, end)));
-            #[expect(clippy::redundant_closure_for_method_calls, reason = "its lifetime")]
-            entry.despite_damage(&self.store.records, &key, |it| it.lay_out())?;
-            let (is, new) = entry.store(&key, &mut out.changes, &mut self.store.known_digests);
-            out.counts.shift(entry.was, is);
-            out.digests.push(DigestUpdate::of(&key, &entry, new));
-        }
-        if out.counts != self.store.counts {
-            out.changes.push(out.counts.change());
-        }
-        Ok(out)
-    }
-
-    /// The changed hints, and their sums.
-    fn hints(&mut self) -> Vec<Mutation> {
-        let dirty = self.hints.drain().filter(|(_, entry)| entry.record.changed);
-        let mut changes: Vec<Mutation> = dirty
-            .map(|((target, key), mut entry)| match entry.hint_size {
-                None => Mutation::RemoveHint(target, key),
-                Some(_) => Mutation::PutHint(target, key, entry.record.encode().0),
-            })
-            .collect();
-        if self.tally != self.store.hints {
-            changes.push(self.tally.change());
-        }
-        changes
     }
 
     /// Checks deadline and ring, and returns the operation's destination.
@@ -396,6 +299,14 @@ impl<'a> GroupCommit<'a> {
             Destination::Hint(target) => self.hints.get(&(target.clone(), key.clone())),
         };
         known.is_some_and(|entry| entry.record.changed)
+    }
+
+    /// Lets the answer of the current work wait for the entry's sync. Returns whether it must.
+    fn note_unsynced(&mut self, place: &Destination, key: &Key, entry: &StagedRecord) -> bool {
+        let earlier = || self.store.engine.batch_of(key, place.hint_target());
+        let batch = entry.record.changed.then_some(u64::MAX).or_else(earlier);
+        self.rests_on = self.rests_on.max(batch.unwrap_or(0));
+        batch.is_some()
     }
 
     fn put_back(&mut self, place: Destination, key: &Key, entry: Box<StagedRecord>) {
@@ -482,7 +393,7 @@ impl<'a> GroupCommit<'a> {
             self.store.requests.undo(checkpoint);
             done = Err(Stop::Refuse(full));
         }
-        let depends = entry.record.changed;
+        let depends = done.is_ok() && self.note_unsynced(&place, key, &entry);
         self.put_back(place, key, entry);
         match done {
             Ok(reply) => Ok(PendingReply {

@@ -6,19 +6,20 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use actix::{ActorFutureExt, AsyncContext, Context, Handler, Message, MessageResult, WrapFuture};
+use actix::{ActorFutureExt, AsyncContext, Context, Handler, Message, WrapFuture};
 use bytes::Bytes;
 
 use super::StoreKeeper;
 use super::staged::StagedRecord;
 use super::store::Store;
 use crate::actors::store::local_reader::LocalRecords;
+use crate::actors::view::deferred::Deferred;
 use crate::clock::monotonic;
 use crate::decision::digest_entry;
 use crate::dynamo::key::{Key, Partition};
 use crate::dynamo::merkle::{Digest, DigestEntry, LeafDigests, PartitionDigests, Tree};
 use crate::dynamo::quorum::Fault;
-use crate::storage::{Counts, EngineError, KeySource, Space, digests_change};
+use crate::storage::{Counts, Engine, EngineError, KeySource, Space, digests_change};
 use crate::wire::state::decode_state;
 
 /// The limits of a page of the scan.
@@ -208,42 +209,41 @@ impl Handler<NextPage> for StoreKeeper {
 }
 
 impl Handler<GetRoots> for StoreKeeper {
-    type Result = MessageResult<GetRoots>;
+    type Result = Deferred<Vec<Option<Digest>>>;
 
     fn handle(&mut self, _: GetRoots, _: &mut Context<Self>) -> Self::Result {
-        let root = |partition| self.store.tree.of(partition).map(PartitionDigests::root);
-        MessageResult(Partition::all().map(root).collect())
+        self.show_digests(|tree| {
+            let root = |partition| tree.of(partition).map(PartitionDigests::root);
+            Partition::all().map(root).collect()
+        })
     }
 }
 
 impl Handler<GetDigest> for StoreKeeper {
-    type Result = MessageResult<GetDigest>;
+    type Result = Deferred<Option<(Digest, u64)>>;
 
     fn handle(&mut self, GetDigest(of): GetDigest, _: &mut Context<Self>) -> Self::Result {
-        let known = self.store.tree.of(of);
-        MessageResult(known.map(|known| (known.root(), known.records)))
+        self.show_digests(move |tree| tree.of(of).map(|known| (known.root(), known.records)))
     }
 }
 
 impl Handler<GetCounts> for StoreKeeper {
-    type Result = MessageResult<GetCounts>;
+    type Result = Deferred<Vec<Option<Counts>>>;
 
     fn handle(&mut self, _: GetCounts, _: &mut Context<Self>) -> Self::Result {
-        let counts = |partition| {
-            self.store.tree.of(partition).map(|known| Counts {
-                live: known.values,
-                deleted: known.records.saturating_sub(known.values),
-            })
+        let counts = |known: &PartitionDigests| Counts {
+            live: known.values,
+            deleted: known.records.saturating_sub(known.values),
         };
-        MessageResult(Partition::all().map(counts).collect())
+        self.show_digests(move |tree| Partition::all().map(|it| tree.of(it).map(counts)).collect())
     }
 }
 
 impl Handler<GetLeaves> for StoreKeeper {
-    type Result = MessageResult<GetLeaves>;
+    type Result = Deferred<Option<LeafDigests>>;
 
     fn handle(&mut self, GetLeaves(of): GetLeaves, _: &mut Context<Self>) -> Self::Result {
-        MessageResult(self.store.tree.of(of).map(PartitionDigests::leaves))
+        self.show_digests(move |tree| tree.of(of).map(PartitionDigests::leaves))
     }
 }
 

@@ -53,11 +53,12 @@ pub struct DiscardHints;
 
 impl Store {
     fn discard_hints(&mut self) -> Result<(), EngineError> {
-        for target in self.engine.hint_targets()? {
+        for target in self.records.engine().hint_targets()? {
             let mut after = None;
             loop {
                 let page = self
-                    .engine
+                    .records
+                    .engine()
                     .bounded_hints(&target, after.as_ref(), PAGE)?
                     .entries;
                 after = page.last().map(|(key, _)| key.clone());
@@ -85,7 +86,7 @@ impl Store {
 
     /// Removes one page of a partition, in one commit.
     fn discard_some(&mut self, partition: Partition) -> Result<Removed, EngineError> {
-        let mut page = self.engine.page_of_heads(partition, None, PAGE)?;
+        let mut page = self.records.engine().page_of_heads(partition, None, PAGE)?;
         // A large record ends the page, since each of its rows is removed too.
         let large = page.entries.iter().position(|(_, it)| is_head_record(it));
         let length = large.map_or(page.entries.len(), |at| at + 1);
@@ -105,7 +106,10 @@ impl Store {
     ) -> Result<(), EngineError> {
         let mut after = None;
         loop {
-            let page = self.engine.page_of_heads(partition, after.as_ref(), PAGE)?;
+            let page = self
+                .records
+                .engine()
+                .page_of_heads(partition, after.as_ref(), PAGE)?;
             after = page.next_after();
             let mut shared = page.entries;
             shared.retain(|(key, _)| linking.discards(key.as_bytes()));

@@ -9,7 +9,8 @@ use super::store::Store;
 use crate::dynamo::merkle::Tree;
 use crate::dynamo::quorum::Fault;
 use crate::storage::{
-    Counts, Disk, EngineError, HintTally, Identity, IdentityError, OrdinalLease, Place, Space,
+    Counts, Disk, Engine, EngineError, HintTally, Identity, IdentityError, OrdinalLease, Place,
+    Space,
 };
 
 impl Store {
@@ -80,6 +81,7 @@ impl StoreKeeper {
     }
 
     pub(super) fn check_disk(&mut self, ctx: &mut Context<Self>) {
+        self.settle();
         if self.ended.is_some() {
             return;
         }

@@ -3,7 +3,7 @@
 use super::store::{Destination, Store};
 use crate::decision::OpenRecord;
 use crate::dynamo::key::Key;
-use crate::storage::Space;
+use crate::storage::{Engine, Space};
 
 /// The most that a record grows by a new lifetime, or by the bookkeeping of a removal.
 const BOOKKEEPING_BYTES: usize = 512;

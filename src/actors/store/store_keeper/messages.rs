@@ -71,7 +71,7 @@ pub struct Apply {
     pub confirmed: Vec<u128>,
 }
 
-/// Answered when no commit is running. Writes that began under an earlier ring are then readable.
+/// Answered when all that was decided before has ended. Writes that began under an earlier ring are then readable.
 #[derive(Debug, Clone, Copy, Message)]
 #[rtype(result = "()")]
 pub struct Settle;

@@ -1,12 +1,16 @@
 //! What becomes of an operation, and of its commit.
 
+use bytes::Bytes;
+
+use crate::actors::store::local_reader::LocalRecords;
+use crate::dynamo::key::Partition;
 use crate::dynamo::quorum::Fault;
 use crate::storage::EngineError;
 
 /// An operation's reply, held until its batch is committed.
 pub(super) struct PendingReply<T> {
     pub(super) result: Result<T, Fault>,
-    /// Whether the result depends on a change that only this batch makes durable.
+    /// Whether the result depends on a change that is not durable yet.
     pub(super) depends: bool,
 }
 
@@ -18,6 +22,23 @@ pub(super) enum Committed {
     OnlyMeta,
     /// There was no space for the metadata either.
     Nothing,
+}
+
+/// What others learn of a commit once reads see it.
+pub(super) struct CommitNews {
+    /// The keys for watching nodes.
+    pub(super) watched: Vec<Bytes>,
+    /// When the new values expire.
+    pub(super) ends: Vec<(Partition, u64)>,
+}
+
+impl CommitNews {
+    pub(super) fn publish(self, records: &LocalRecords) {
+        records.commits().publish(self.watched);
+        for (partition, end) in self.ends {
+            records.next_expiry().note(partition, [end]);
+        }
+    }
 }
 
 /// Why an operation has no reply.

@@ -13,6 +13,7 @@ use crate::decision::OpenRecord;
 use crate::dynamo::key::Key;
 use crate::dynamo::node_id::Incarnation;
 use crate::dynamo::update::{DecideRequest, RequestMemory};
+use crate::storage::Engine;
 
 /// What a long write makes of its record.
 pub(super) struct PreparedRecord {
@@ -51,10 +52,7 @@ impl PartialEq for WriteBasis {
 impl Store {
     /// The encoded state of a hint that takes long to decode.
     pub(super) fn long_hint(&self, place: &Destination, key: &Key) -> Option<Bytes> {
-        match place {
-            Destination::Record => None,
-            Destination::Hint(target) => self.records.long_hint(target, key),
-        }
+        self.records.long_hint(place.hint_target()?, key)
     }
 
     pub(super) fn basis(

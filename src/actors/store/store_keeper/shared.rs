@@ -1,9 +1,10 @@
 //! What the store does for the keys that other sites share.
 
-use actix::{Context, Handler, Message, MessageResult};
+use actix::{Context, Handler, Message};
 
 use super::StoreKeeper;
 use super::batch::GroupCommit;
+use crate::actors::view::deferred::Deferred;
 use crate::actors::view::replica::DecideReply;
 use crate::dynamo::key::{Key, Partition};
 use crate::dynamo::merkle::LeafDigests;
@@ -64,14 +65,14 @@ impl GroupCommit<'_> {
 }
 
 impl Handler<GetShared> for StoreKeeper {
-    type Result = MessageResult<GetShared>;
+    type Result = Deferred<Option<LeafDigests>>;
 
     fn handle(&mut self, GetShared(partition): GetShared, ctx: &mut Context<Self>) -> Self::Result {
         let view = self.view.load();
-        MessageResult(view.linking().and_then(|linking| {
+        if let Some(linking) = view.linking() {
             self.store.tree.share(&linking.list.shared);
             self.schedule_digest_scan(ctx);
-            self.store.tree.shared(partition)
-        }))
+        }
+        self.show_digests(move |tree| view.linking().and_then(|_| tree.shared(partition)))
     }
 }

@@ -10,7 +10,7 @@ use super::{COMMIT_OPERATIONS, HintStatus, StoreKeeper};
 use crate::decision::OrderStatus;
 use crate::dynamo::key::Partition;
 use crate::metrics::histogram::Shown;
-use crate::storage::{Disk, DiskUsage, Durability};
+use crate::storage::{Disk, DiskUsage, Durability, Engine};
 
 /// Asks for the status of the store.
 #[derive(Debug, Message)]

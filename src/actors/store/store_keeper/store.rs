@@ -13,6 +13,7 @@ use crate::actors::store::local_reader::LocalRecords;
 use crate::actors::view::deferred::Reply;
 use crate::actors::view::health::HealthBoard;
 use crate::clock::monotonic;
+use crate::dynamo::health::LeastDelay;
 use crate::dynamo::key::Key;
 use crate::dynamo::merkle::Tree;
 use crate::dynamo::node_id::{Incarnation, NodeId};
@@ -23,11 +24,12 @@ use crate::dynamo::version::{Context, WriterId};
 use crate::metrics::histogram::Histogram;
 use crate::storage::{
     Counts, Disk, Durability, Engine, EngineError, HintTally, Identity, Mutation, OrdinalLease,
-    RewriteAllowance, Sync,
+    RewriteAllowance, Space, Sync, WriteBehind,
 };
 
 pub(super) struct Store {
-    pub(super) engine: Arc<dyn Engine>,
+    pub(super) engine: Arc<WriteBehind>,
+    /// They include what is not synced yet.
     pub(super) records: LocalRecords,
     pub(super) identity: Identity,
     pub(super) lease: OrdinalLease,
@@ -53,8 +55,10 @@ pub(super) struct Store {
     pub(super) data_commits: u64,
     pub(super) syncs: u64,
     pub(super) times: Times,
-    /// After a sync this long, other nodes get replies before the next one.
-    pub(super) slow_sync: Duration,
+    /// If all syncs take this long, other nodes get replies before them.
+    pub(super) replies_early_from: Duration,
+    /// If all syncs take this long, another thread waits for them.
+    pub(super) syncs_apart_from: Duration,
     /// Whether something acknowledged may not be on the disk.
     pub(super) unsynced: bool,
     /// Whether the engine may differ from the state derived here. Nothing is written then.
@@ -72,8 +76,8 @@ pub(super) struct Times {
     pub(super) commits: Histogram,
     /// For a sync, or a batch with one.
     pub(super) syncs: Histogram,
-    /// For the last batch with a sync.
-    pub(super) last_sync: Duration,
+    /// For the quickest recent batch with a sync.
+    pub(super) least_sync: LeastDelay,
 }
 
 impl Default for Times {
@@ -82,7 +86,7 @@ impl Default for Times {
         Self {
             commits,
             syncs,
-            last_sync: Duration::ZERO,
+            least_sync: LeastDelay::default(),
         }
     }
 }
@@ -94,6 +98,15 @@ pub(super) enum Destination {
     Record,
     /// Among the hints for this node.
     Hint(NodeId),
+}
+
+impl Destination {
+    pub(super) fn hint_target(&self) -> Option<&NodeId> {
+        match self {
+            Self::Record => None,
+            Self::Hint(target) => Some(target),
+        }
+    }
 }
 
 impl Store {
@@ -126,27 +139,20 @@ impl Store {
 
     /// Commits and syncs changes, whatever the configured durability.
     pub(super) fn commit_synced(&mut self, changes: Vec<Mutation>) -> Result<(), EngineError> {
-        self.commit_to(changes, Sync::Disk)?;
-        self.syncs += 1;
-        Ok(())
+        self.commit_to(changes, Sync::Disk)
     }
 
     fn commit_to(&mut self, changes: Vec<Mutation>, sync: Sync) -> Result<(), EngineError> {
         if self.outdated {
             return Err(EngineError::Full);
         }
+        self.engine.flush()?;
         let (began, is_meta) = (monotonic(), |it: &_| matches!(it, Mutation::Meta(..)));
         let has_data = !changes.iter().all(is_meta);
         match self.engine.commit(changes, sync) {
             Ok(()) => {
-                self.commits += 1;
                 self.data_commits += u64::from(has_data);
-                let took = began.elapsed();
-                self.times.commits.took(took);
-                if sync == Sync::Disk {
-                    self.times.syncs.took(took);
-                    self.times.last_sync = took;
-                }
+                self.note_commit(began.elapsed(), sync);
                 Ok(())
             }
             Err(error) => {
@@ -154,6 +160,29 @@ impl Store {
                 Err(error)
             }
         }
+    }
+
+    /// Counts a batch that the engine has stored.
+    pub(super) fn note_commit(&mut self, took: Duration, sync: Sync) {
+        self.commits += 1;
+        self.times.commits.took(took);
+        if sync == Sync::Disk {
+            self.syncs += 1;
+            self.times.syncs.took(took);
+            self.times.least_sync.note(self.started.elapsed(), took);
+            if self.identity.durability == Durability::Always {
+                self.health.note_sync(self.times.least_sync.get());
+            }
+        }
+    }
+
+    /// Whether another thread syncs the next commit. A disk that has just refused one would fail it again, and
+    /// only a commit that is waited for can be refused as not applied.
+    pub(super) fn syncs_apart(&self) -> bool {
+        self.times.least_sync.get() >= self.syncs_apart_from
+            && self.syncs_next_commit()
+            && self.refused == 0
+            && self.disk.is_none_or(|disk| disk.space == Space::Ample)
     }
 
     pub(super) fn syncs_next_commit(&self) -> bool {

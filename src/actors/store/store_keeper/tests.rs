@@ -1,6 +1,7 @@
 //! What the store keeper promises, with an engine that can be held up and made to fail.
 
 mod ahead;
+mod apart;
 mod cold;
 mod digests;
 mod durability;
@@ -11,6 +12,7 @@ mod long;
 mod order;
 mod retries;
 mod unconfirmed;
+mod waits;
 mod watched;
 
 use std::sync::Arc;

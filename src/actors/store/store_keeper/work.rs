@@ -13,8 +13,7 @@ use crate::crash_point::CrashPoint;
 use crate::dynamo::key::Key;
 use crate::dynamo::quorum::Fault;
 use crate::dynamo::update::LockStep;
-use crate::dynamo::version::Reason;
-use crate::storage::EngineError;
+use crate::storage::{EngineError, Mutation};
 use crate::wire::peer::{Done, request_size};
 use crate::wire::state::size_hint;
 
@@ -130,7 +129,7 @@ impl Work {
             Self::Batch(ops, reply) => decide_batch(&ops, reply, batch)?,
             Self::Meta(SaveMeta(meta), reply) => {
                 for (name, value) in meta {
-                    batch.save_meta(name, value);
+                    batch.meta.push(Mutation::Meta(name, value));
                 }
                 DecidedWork::Meta(reply)
             }
@@ -202,10 +201,7 @@ impl PendingDecision {
     ) -> Option<Work> {
         CrashPoint::DeciderSynced.pass();
         match reply.deliver(self.answer.after(committed)) {
-            Err(Ok(DecideReply::Applied(_)))
-                if self.write.write.remember != Some(Reason::Doubtful)
-                    && self.write.write.op.may_be_repeated() =>
-            {
+            Err(Ok(DecideReply::Applied(_))) if self.write.may_be_abandoned() => {
                 Some(Work::Remember(self.write, self.place))
             }
             Ok(()) | Err(_) => None,
@@ -213,7 +209,7 @@ impl PendingDecision {
     }
 }
 
-/// Decides another node's operations. They are answered before the sync only if all of them may be.
+/// Decides another node's operations. They are answered before the sync only if none of them needs it.
 fn decide_batch(
     ops: &[StoreOp],
     reply: Reply<Replies>,
@@ -221,13 +217,12 @@ fn decide_batch(
 ) -> Result<DecidedWork, EngineError> {
     let answers = ops.iter().map(|op| decide_op(op, batch));
     let answers = answers.collect::<Result<Vec<_>, _>>()?;
-    let results = answers.iter().map(|answer| &answer.result);
-    let is_unsynced =
-        |result: &Result<_, _>| matches!(result, Ok(Done::Decide(DecideReply::Unsynced(_))));
-    if ops.is_empty() || !results.clone().all(is_unsynced) {
+    let is_early =
+        |it: &PendingReply<_>| matches!(it.result, Ok(Done::Decide(DecideReply::Unsynced(_))));
+    if !answers.iter().any(is_early) || answers.iter().any(|it| it.depends && !is_early(it)) {
         return Ok(DecidedWork::Batch(answers, reply));
     }
-    let results = results.cloned().collect();
+    let results = answers.into_iter().map(|answer| answer.result).collect();
     batch.send_ahead(move || reply.send(results));
     Ok(DecidedWork::Nothing)
 }

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use super::LeastDelay;
 use super::pace::Pace;
 use super::{CALM, Call, DEAD_AFTER, LONGEST_CALM, Reachability, SILENT_AFTER, STUCK_AFTER};
 
@@ -21,6 +22,7 @@ pub struct Detector {
     durable: CallHistory,
     /// The network's share of a call. It falls at once with a fast answer, and rises slowly.
     round_trip: Option<Duration>,
+    quickest: LeastDelay,
     /// Whether the last outcome was a connection failure.
     failed: bool,
     /// When it was last slow or unreachable.
@@ -47,6 +49,7 @@ impl Default for Detector {
             light: CallHistory::default(),
             durable: CallHistory::default(),
             round_trip: None,
+            quickest: LeastDelay::default(),
             failed: false,
             troubled: None,
             calm: CALM,
@@ -84,6 +87,7 @@ impl Detector {
     /// Records an answer. It ends the silence of every kind of call.
     pub fn answered(&mut self, call: Call, now: Duration, took: Duration) {
         self.failed = false;
+        self.quickest.note(now, took);
         if call == Call::Light {
             let risen = (self.round_trip).map_or(took, |before| (before * 15 + took) / 16);
             self.round_trip = Some(risen.min(took).min(LONGEST_ROUND_TRIP));
@@ -129,6 +133,11 @@ impl Detector {
             Call::Light => self.light.pace.recent(),
             Call::Durable => self.durable.pace.recent(),
         }
+    }
+
+    /// The time of the quickest recent call, which a busy processor does not raise.
+    pub fn distance(&self) -> Duration {
+        self.quickest.get()
     }
 
     /// Sets the typical latency of the other nodes.

@@ -4,6 +4,7 @@
 //! Times are durations since a common start. This module reads no clock.
 
 mod allowance;
+mod delays;
 mod detector;
 mod hedge;
 mod pace;
@@ -11,6 +12,7 @@ mod retries;
 
 use std::time::Duration;
 
+pub use delays::{Delays, FlightWindow, LeastDelay};
 pub use detector::Detector;
 pub use hedge::Hedge;
 pub use retries::RetryBudget;

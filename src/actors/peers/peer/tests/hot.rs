@@ -46,14 +46,14 @@ async fn a_long_write_travels_alone_and_only_its_own_key_waits_for_it() {
         lane.push(queued, usize::MAX);
     }
     let next = |lane: &mut Lane, name| {
-        let outgoing = lane.next_batch(now).unwrap();
+        let outgoing = lane.next_batch(now, NEAR).unwrap();
         assert!(matches!(&outgoing.batch.ops[..], [op] if op.key == key(name)));
         move |lane: &mut Lane| lane.finish_batch(outgoing.number, &outgoing.batch, &[])
     };
     next(&mut lane, "a")(&mut lane);
     let finish_long = next(&mut lane, "k");
     next(&mut lane, "b")(&mut lane);
-    assert!(lane.next_batch(now).is_none());
+    assert!(lane.next_batch(now, NEAR).is_none());
     finish_long(&mut lane);
     next(&mut lane, "k")(&mut lane);
 }

@@ -127,7 +127,7 @@ async fn a_node_that_is_stopping_has_time_to_finish_its_decisions() {
             reply: ReplyTo::Decide { reply, ahead },
         };
         lane.push(queued, usize::MAX);
-        lane.next_batch(now).unwrap();
+        lane.next_batch(now, NEAR).unwrap();
         lane.give_up(now + MILLI * millis, may_be_stopping);
         assert_eq!(lane.depth(), awaited, "{may_be_stopping}, {millis} ms");
     }

@@ -26,7 +26,7 @@ use crate::dynamo::ring::OwnerSet;
 use crate::dynamo::update::{DecideRequest, WriteOp};
 use crate::dynamo::version::{Clock, Context, Dot, RequestId, WriterId};
 use crate::storage::{
-    Counts, Durability, Engine, HintTally, Identity, OrdinalLease, Place, StartState,
+    Counts, Durability, Engine, HintTally, Identity, OrdinalLease, Place, StartState, WriteBehind,
 };
 use crate::wire::state::{decode_state, encode_state};
 
@@ -36,6 +36,7 @@ pub(super) const HINT_LIMIT: u64 = 1000;
 /// One run of a node's store.
 pub(super) struct Run {
     pub(super) keeper: Addr<StoreKeeper>,
+    pub(super) behind: Arc<WriteBehind>,
     pub(super) records: LocalRecords,
     pub(super) publisher: RingPublisher,
     pub(super) identity: Identity,
@@ -107,16 +108,31 @@ pub(super) fn run_with(
     run_parts(parts(engine, durability), slow_sync)
 }
 
-pub(super) fn run_parts((parts, around): (StoreParts, Around), slow_sync: Duration) -> Run {
+/// The same with other parts.
+pub(super) fn run_parts(parts: (StoreParts, Around), slow_sync: Duration) -> Run {
+    start(parts, [slow_sync, Duration::MAX])
+}
+
+/// Starts a keeper whose batches wait until the test writes them through [`Run::behind`].
+pub(super) fn run_apart(parts: (StoreParts, Around)) -> Run {
+    start(parts, [Duration::ZERO; 2])
+}
+
+fn start((parts, around): (StoreParts, Around), slow_sync: [Duration; 2]) -> Run {
     let engine = Arc::clone(&parts.engine);
     let lease = OrdinalLease::resume(&*engine).unwrap();
     let counts = Counts::read(&*engine).unwrap();
     let hints = HintTally::read(&*engine).unwrap();
     let (records, publisher, identity, found, fatal, health) = around;
-    let mut keeper = StoreKeeper::new(parts, lease, counts, hints);
-    keeper.store.slow_sync = slow_sync;
+    let behind = Arc::new(WriteBehind::new(engine));
+    let mut keeper = StoreKeeper::new(parts, behind.clone(), (lease, counts, hints));
+    [
+        keeper.store.replies_early_from,
+        keeper.store.syncs_apart_from,
+    ] = slow_sync;
     Run {
         keeper: keeper.start(),
+        behind,
         records,
         publisher,
         identity,

@@ -1,0 +1,120 @@
+//! What a link and a disk take while nothing queues, and how a node should use them.
+//!
+//! A busy processor also makes calls slow, but then larger batches help and further ones do not. So only the
+//! quickest recent call and the quickest recent sync count.
+
+use std::time::Duration;
+
+/// A duration counts for one to two such periods.
+const PERIOD: Duration = Duration::from_secs(2);
+/// Fewer durations may all be those of a start.
+const FEWEST_SAMPLES: u8 = 8;
+
+/// A further batch in flight costs both nodes some processor time, so it must save a wait this long.
+const WAIT_PER_FLIGHT: Duration = Duration::from_micros(350);
+/// A batch is late after this many times its least time.
+const LATE_TIMES: u32 = 4;
+
+/// The shortest of the recent durations.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct LeastDelay {
+    /// Those of the current period and of the last one with any.
+    least: [Duration; 2],
+    since: Duration,
+    samples: u8,
+}
+
+impl LeastDelay {
+    pub fn note(&mut self, now: Duration, took: Duration) {
+        let [current, before] = self.least;
+        if self.samples == 0 {
+            (self.least, self.since) = ([took; 2], now);
+        } else if now.saturating_sub(self.since) >= PERIOD {
+            (self.least, self.since) = ([took, current], now);
+        } else {
+            self.least = [current.min(took), before];
+        }
+        self.samples = self.samples.saturating_add(1);
+    }
+
+    /// Zero while it is not known.
+    pub fn get(&self) -> Duration {
+        let [current, before] = self.least;
+        if self.samples < FEWEST_SAMPLES {
+            return Duration::ZERO;
+        }
+        current.min(before)
+    }
+}
+
+/// The least times on the way to another node. Its disk is taken to be like this node's.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Delays {
+    pub round_trip: Duration,
+    pub sync: Duration,
+}
+
+/// How many batches of one kind may be in flight, as long as none of them is late.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct FlightWindow {
+    pub flights: usize,
+    pub late_after: Duration,
+}
+
+impl Delays {
+    /// The window of batches that are answered from memory, or after a sync.
+    pub fn window(self, awaits_sync: bool, most: usize) -> FlightWindow {
+        let time = self.round_trip + self.sync * u32::from(awaits_sync);
+        let flights = usize::try_from(time.as_micros() / WAIT_PER_FLIGHT.as_micros());
+        FlightWindow {
+            flights: flights.unwrap_or(most).min(most).max(1),
+            late_after: time * LATE_TIMES,
+        }
+    }
+
+    /// Whether an owner gains by getting a new state before the deciding owner's sync. That costs it a round
+    /// trip, and saves a sync. Under load a sync takes half as long again, since another one is running.
+    pub fn favour_early_reply(self) -> bool {
+        3 * self.sync >= 2 * self.round_trip
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const fn us(micros: u64) -> Duration {
+        Duration::from_micros(micros)
+    }
+
+    #[test]
+    fn one_quick_call_outweighs_a_busy_second_and_a_lasting_change_is_followed() {
+        let mut delay = LeastDelay::default();
+        let mut after = |tenths: std::ops::Range<u64>, took: fn(u64) -> u64| {
+            tenths.for_each(|at| delay.note(us(100_000 * at), us(took(at))));
+            delay.get()
+        };
+        assert_eq!(after(0..7, |_| 9000), us(0), "too few");
+        assert_eq!(after(7..8, |_| 9000), us(9000));
+        assert_eq!(after(8..9, |_| 100), us(100));
+        assert_eq!(after(9..100, |at| 100 + at % 15 * 1000), us(100));
+        assert_eq!(after(100..141, |_| 5000), us(5000));
+    }
+
+    #[test]
+    fn the_window_grows_with_the_wait_and_an_early_reply_needs_a_slow_disk() {
+        for (round_trip, sync, flights, is_early) in [
+            (100, 200, [1, 1], true),
+            (1000, 1000, [2, 5], true),
+            (1000, 600, [2, 4], false),
+            (100, 5000, [1, 14], true),
+            (50_000, 100, [16, 16], false),
+        ] {
+            let (round_trip, sync) = (us(round_trip), us(sync));
+            let delays = Delays { round_trip, sync };
+            let found = [false, true].map(|syncs| delays.window(syncs, 16).flights);
+            assert_eq!((found, delays.favour_early_reply()), (flights, is_early));
+            assert_eq!(delays.window(true, 0).flights, 1);
+        }
+    }
+}
