@@ -1,12 +1,14 @@
 //! The tools behind `quorate dev`, `quorate bench` and `quorate verify`, which run real nodes, and
 //! the client with which they and all other commands speak to a node.
 //!
+//! The programs in `benches/` start their nodes with its harness.
+//!
 //! No running node uses this crate. Only the JSON of reports and histories must stay compatible.
 
 pub mod bench;
 pub mod client;
 pub mod dev;
-mod harness;
+pub mod harness;
 pub mod terminal;
 pub mod verify;
 

@@ -1,7 +1,7 @@
 //! A cluster of real processes, and the faults that can be injected into it.
 
 pub(super) mod link;
-pub(super) mod node;
+pub mod node;
 pub(super) mod relay;
 pub(super) mod sites;
 
@@ -54,7 +54,7 @@ pub(super) type Endpoints = Rc<RefCell<Vec<String>>>;
 
 /// The nodes, and an optional relay between them. A node is identified by its index. A new node may
 /// reuse the index of one that has left.
-pub(super) struct Cluster {
+pub struct Cluster {
     nodes: Vec<NodeProcess>,
     flags: Vec<String>,
     members: BTreeSet<usize>,
@@ -80,20 +80,11 @@ impl Cluster {
         dir: &Path,
         flags: &[String],
     ) -> Result<Self, Error> {
-        let (nodes, claims) = free_layout(founders + spares, wiring, dir)?;
-        let mut relay = None;
+        let mut cluster = Self::reserve(founders, spares, wiring, dir)?;
+        cluster.flags = flags.to_vec();
         if wiring == Wiring::Relayed {
-            relay = Some(Relay::start(&nodes).await?);
+            cluster.relay = Some(Relay::start(&cluster.nodes).await?);
         }
-        let mut cluster = Self {
-            nodes,
-            flags: flags.to_vec(),
-            members: (0..usize::from(founders)).collect(),
-            down: BTreeSet::new(),
-            relay,
-            endpoints: Endpoints::default(),
-            _claims: claims,
-        };
         for node in cluster.members() {
             cluster.start_node(node)?;
         }
@@ -102,8 +93,22 @@ impl Cluster {
         Ok(cluster)
     }
 
+    /// Reserves ports for the founders and the spare nodes. The caller starts the nodes, and any relay.
+    pub fn reserve(founders: u16, spares: u16, wiring: Wiring, dir: &Path) -> Result<Self, Error> {
+        let (nodes, claims) = free_layout(founders + spares, wiring, dir)?;
+        Ok(Self {
+            nodes,
+            flags: Vec::new(),
+            members: (0..usize::from(founders)).collect(),
+            down: BTreeSet::new(),
+            relay: None,
+            endpoints: Endpoints::default(),
+            _claims: claims,
+        })
+    }
+
     /// Waits until every member serves.
-    pub(super) async fn ready(&mut self) -> Result<(), Error> {
+    pub async fn ready(&mut self) -> Result<(), Error> {
         let deadline = Instant::now() + READY_WITHIN;
         loop {
             self.check()?;
@@ -120,21 +125,21 @@ impl Cluster {
     }
 
     /// The members that are not fully ready, with their reasons.
-    pub(super) async fn not_ready(&self) -> Vec<String> {
+    pub async fn not_ready(&self) -> Vec<String> {
         not_ready(self.member_nodes(), None).await
     }
 
     /// The members, and the nodes that may join.
-    pub(super) fn all_nodes(&self) -> &[NodeProcess] {
+    pub fn all_nodes(&self) -> &[NodeProcess] {
         &self.nodes
     }
 
-    pub(super) fn member_nodes(&self) -> impl Iterator<Item = &NodeProcess> {
+    pub fn member_nodes(&self) -> impl Iterator<Item = &NodeProcess> {
         self.members.iter().map(|node| &self.nodes[*node])
     }
 
     /// Fails if a node has exited unexpectedly.
-    pub(super) fn check(&mut self) -> Result<(), Error> {
+    pub fn check(&mut self) -> Result<(), Error> {
         for (place, node) in self.nodes.iter_mut().enumerate() {
             if let Some(status) = node.ended()?
                 && !self.down.contains(&place)
@@ -172,7 +177,7 @@ impl Cluster {
         self.nodes.iter().position(|node| node.name == name)
     }
 
-    pub(super) fn members(&self) -> Vec<usize> {
+    pub fn members(&self) -> Vec<usize> {
         self.members.iter().copied().collect()
     }
 
@@ -182,12 +187,12 @@ impl Cluster {
     }
 
     /// Starts a node with the members as its seeds.
-    pub(super) fn start_node(&mut self, node: usize) -> Result<(), Error> {
+    pub fn start_node(&mut self, node: usize) -> Result<(), Error> {
         self.start_node_with(node, &[], &[])
     }
 
     /// Starts a node with additional flags and environment variables.
-    pub(super) fn start_node_with(
+    pub fn start_node_with(
         &mut self,
         node: usize,
         flags: &[&str],
@@ -214,12 +219,12 @@ impl Cluster {
         self.publish_endpoints();
     }
 
-    pub(super) fn process(&mut self, node: usize) -> &mut NodeProcess {
+    pub fn process(&mut self, node: usize) -> &mut NodeProcess {
         &mut self.nodes[node]
     }
 
     /// SIGKILL; `false` if it was not running.
-    pub(super) fn kill(&mut self, node: usize) -> Result<bool, Error> {
+    pub fn kill(&mut self, node: usize) -> Result<bool, Error> {
         self.down.insert(node);
         Ok(self.nodes[node].kill()?)
     }

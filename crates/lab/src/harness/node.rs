@@ -1,6 +1,7 @@
 //! One node's process, with its ports and files.
 
 use std::cell::Cell;
+use std::ffi::OsString;
 use std::fs::{self, OpenOptions};
 use std::io;
 use std::net::TcpListener;
@@ -49,7 +50,7 @@ const NOT_INHERITED: [&str; 9] = [
 
 /// Which traffic of a cluster passes through this process.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Wiring {
+pub enum Wiring {
     Direct,
     /// The traffic between its nodes.
     Relayed,
@@ -103,7 +104,7 @@ impl Wiring {
 /// A node's process. It exits when this value is dropped or its standard input closes. If it is
 /// paused then, the kernel resumes its orphaned process group.
 #[derive(Debug)]
-pub(crate) struct NodeProcess {
+pub struct NodeProcess {
     pub name: String,
     /// Clients are served here, operators on the next port, nodes on the one after.
     port: u16,
@@ -112,6 +113,8 @@ pub(crate) struct NodeProcess {
     pub wiring: Wiring,
     pub dir: PathBuf,
     pub log: PathBuf,
+    /// The words of its command before `server`. If there are none, it runs the current program.
+    pub program: Vec<OsString>,
     /// Where the lines of its last start begin.
     log_start: usize,
     process: Option<Child>,
@@ -141,6 +144,7 @@ impl NodeProcess {
                 wiring,
                 dir: dir.join(&name),
                 log: dir.join(format!("{name}.log")),
+                program: Vec::new(),
                 log_start: 0,
                 process: None,
                 pid: Rc::default(),
@@ -150,25 +154,25 @@ impl NodeProcess {
         Ok((0..nodes).map(node).collect())
     }
 
-    pub(crate) fn client(&self) -> String {
+    pub fn client(&self) -> String {
         address(self.port)
     }
 
-    pub(crate) fn admin(&self) -> String {
+    pub fn admin(&self) -> String {
         address(self.port + 1)
     }
 
     /// Where Redis clients are served.
-    pub(crate) fn redis(&self) -> Option<String> {
+    pub fn redis(&self) -> Option<String> {
         self.redis_port.map(address)
     }
 
-    pub(super) fn peer_port(&self) -> u16 {
+    pub fn peer_port(&self) -> u16 {
         self.port + 2
     }
 
     /// Where the other nodes find it.
-    pub(crate) fn seen_port(&self) -> u16 {
+    pub fn seen_port(&self) -> u16 {
         match self.wiring {
             Wiring::Relayed => self.relay_port(),
             Wiring::Direct | Wiring::Site { .. } => self.peer_port(),
@@ -219,6 +223,30 @@ impl NodeProcess {
         flags: &[String],
         variables: &[(&str, String)],
     ) -> Result<(), Error> {
+        let mut command = match self.program.first() {
+            Some(program) => Command::new(program),
+            None => Command::new(std::env::current_exe()?),
+        };
+        command
+            .args(self.program.iter().skip(1))
+            .args(self.arguments(seeds))
+            .arg("--data-dir")
+            .arg(&self.dir)
+            .args(flags);
+        for name in NOT_INHERITED {
+            command.env_remove(name);
+        }
+        for (name, value) in defaults(seeds.len() * self.wiring.clusters()) {
+            if std::env::var_os(name).is_none_or(|value| value.is_empty()) {
+                command.env(name, value);
+            }
+        }
+        command.envs(variables.iter().map(|(name, value)| (name, value)));
+        self.spawn(&mut command)
+    }
+
+    /// Starts any command as this node's process, with its output in the node's log.
+    pub fn spawn(&mut self, command: &mut Command) -> Result<(), Error> {
         if let Some(beside) = self.log.parent() {
             fs::create_dir_all(beside).map_err(Error::file(beside))?;
         }
@@ -231,25 +259,11 @@ impl NodeProcess {
         };
         let (log_start, log, again) = open().map_err(Error::file(&self.log))?;
         self.log_start = usize::try_from(log_start).unwrap_or(usize::MAX);
-        let mut command = Command::new(std::env::current_exe()?);
         command
-            .args(self.arguments(seeds))
-            .arg("--data-dir")
-            .arg(&self.dir)
-            .args(flags)
             .process_group(0)
             .stdin(Stdio::piped())
             .stdout(log)
             .stderr(again);
-        for name in NOT_INHERITED {
-            command.env_remove(name);
-        }
-        for (name, value) in defaults(seeds.len() * self.wiring.clusters()) {
-            if std::env::var_os(name).is_none_or(|value| value.is_empty()) {
-                command.env(name, value);
-            }
-        }
-        command.envs(variables.iter().map(|(name, value)| (name, value)));
         self.pid.set(self.process.insert(command.spawn()?).id());
         Ok(())
     }
@@ -282,7 +296,7 @@ impl NodeProcess {
     }
 
     /// Its process id, or 0 if it was never started.
-    pub(crate) fn pid(&self) -> u32 {
+    pub fn pid(&self) -> u32 {
         self.pid.get()
     }
 
@@ -298,7 +312,7 @@ impl NodeProcess {
     }
 
     /// Sends its process a signal; `false` if there is none.
-    pub(crate) fn signal(&mut self, signal: Signal) -> io::Result<bool> {
+    pub fn signal(&mut self, signal: Signal) -> io::Result<bool> {
         let runs = self.runs()?;
         if let Some(process) = self.process.as_ref().filter(|_| runs) {
             kill_process(Pid::from_child(process), signal)?;
@@ -323,7 +337,7 @@ impl NodeProcess {
     }
 
     /// Removes the data directory; `false` if there was none.
-    pub(crate) fn wipe(&self) -> Result<bool, Error> {
+    pub fn wipe(&self) -> Result<bool, Error> {
         let existed = self.dir.exists();
         fs::remove_dir_all(&self.dir).map_err(Error::file(&self.dir))?;
         Ok(existed)
