@@ -1,7 +1,7 @@
 # The project's commands. `make test` changes nothing in the project; `make fix` does.
 
 .PHONY: test test-full test-quick test-components test-clients test-packages test-redis-more test-largest \
-	lint fix bench faults soak soak-simulation soak-nodes mutants image pictures bench-large deny first-steps check-macos packages tools programs rust release drivers
+	lint fix bench bench-waits faults soak soak-simulation soak-nodes mutants image pictures bench-large deny first-steps check-macos packages tools programs rust release drivers
 
 # What the tests drive beside Quorate itself: the program, and the Debian package it comes in.
 PROGRAMS = ip:iproute2 nft:nftables faketime:faketime strace:strace curl:curl \
@@ -56,26 +56,25 @@ fix: rust
 	cargo clippy --fix --allow-dirty --allow-staged --workspace --test processes
 	cargo fmt --all
 
-# Instruction counts, then a cluster beside Redis, what the machine allows, a release, and etcd if it is installed;
-# about fifteen minutes after the builds. Fails if a target is missed. RELEASE is any commit.
-RELEASE = 7710563
-bench: drivers target/releases/$(RELEASE)
-	{ command -v valgrind && command -v redis-server && command -v redis-benchmark; } >/dev/null || \
-		tests/packages.sh valgrind redis-server redis-tools
-	for bench in instructions redis entries channels; do benches/$$bench.sh target/release/quorate || failed=1; done; \
-		target/release/limits --release target/releases/$(RELEASE)/bin/quorate && \
-		[ -z "$$failed" ]
+# Quorate beside etcd, Valkey and Redis, on loopback and across zones; about five minutes after the builds.
+# Fails only if an operation fails. `target/release/report --help` has the flags for REPORT_FLAGS.
+bench: drivers
+	@benches/install.sh >&2
+	target/release/report stores target/release/quorate $(REPORT_FLAGS)
 
-target/releases/%:
-	cargo install --locked --git file://$(CURDIR) --rev $$(git rev-parse $*) --root $@.new quorate
-	mv $@.new $@
+# For how many round trips and syncs an operation waits; about six minutes after the builds.
+bench-waits: drivers
+	target/release/report waits target/release/quorate $(REPORT_FLAGS)
 
 # With more keys and more nodes; a million records on three nodes, and ten million on one; then each feature.
 bench-large: drivers
-	target/release/limits growth --seconds 15
+	{ command -v valgrind && command -v redis-server && command -v redis-benchmark; } >/dev/null || \
+		tests/packages.sh valgrind redis-server redis-tools
+	benches/growth.sh target/release/quorate
 	benches/everyday.sh target/release/quorate
 	benches/expiring.sh target/release/quorate
-	for bench in large commands overload cores watch many changes transactions locks sites; do benches/$$bench.sh target/release/quorate || failed=1; done; \
+	for bench in large commands overload cores instructions entries channels watch many changes transactions locks sites; do \
+		benches/$$bench.sh target/release/quorate || failed=1; done; \
 		[ -z "$$failed" ]
 
 # What faults cost, and how long repair takes; about ten minutes after the build.

@@ -1,15 +1,13 @@
 //! P10: one node of five is killed, stopped or slowed under load, which goes through the other four
 //! at an even rate. A latency counts from when its operation was due.
 
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::thread::sleep;
 use std::time::Duration;
 
 use rustix::process::Signal;
 
 use super::load::{Load, Second, median};
-use super::machine::MachineTime;
-use super::nodes::{Cluster, Node};
+use super::stolen::MachineTime;
+use super::testbed::Testbed;
 use super::{Outcome, tell};
 
 /// The load: half reads, half writes.
@@ -66,7 +64,7 @@ pub(crate) fn measure() -> Outcome<bool> {
 
 /// Runs the load with one fault in the middle. Returns its timeline.
 fn one(fault: Fault) -> Outcome<Vec<Second>> {
-    let mut cluster = Cluster::start(5)?;
+    let mut cluster = Testbed::start(5)?;
     let endpoints = cluster.endpoints(4);
     let load = Load::start(&endpoints, LOAD)?;
     inflict(fault, &mut cluster, |due| load.wait_until(due))?;
@@ -76,50 +74,40 @@ fn one(fault: Fault) -> Outcome<Vec<Second>> {
 /// Harms the last node from [`BEGIN`] to [`END`]. `wait_until` takes a time since the load began.
 pub(crate) fn inflict(
     fault: Fault,
-    cluster: &mut Cluster,
+    cluster: &mut Testbed,
     wait_until: impl Fn(Duration),
 ) -> Outcome<()> {
-    let at = |second: usize| wait_until(Duration::from_secs(u64::try_from(second).unwrap_or(0)));
-    at(BEGIN);
+    let [begin, end] = [BEGIN, END].map(|second| Duration::from_secs(second as u64));
+    wait_until(begin);
     match fault {
         Fault::Terminated | Fault::Killed => {
             let is_graceful = fault == Fault::Terminated;
-            cluster.last()?.signal(if is_graceful {
+            cluster.last().signal(if is_graceful {
                 Signal::TERM
             } else {
                 Signal::KILL
             })?;
-            at(END);
-            cluster.last()?.kill()?;
-            cluster.start_last()
+            wait_until(end);
+            cluster.kill_last()?;
+            cluster.start_last()?;
         }
         Fault::Stopped => {
-            cluster.last()?.signal(Signal::STOP)?;
-            at(END);
-            cluster.last()?.signal(Signal::CONT)
+            cluster.last().signal(Signal::STOP)?;
+            wait_until(end);
+            cluster.last().signal(Signal::CONT)?;
         }
-        Fault::Slow => slowed(cluster.last()?, || at(END)),
-    }
-}
-
-/// Pauses and resumes the node repeatedly until `over` returns.
-fn slowed(node: &Node, over: impl FnOnce()) -> Outcome<()> {
-    let done = AtomicBool::new(false);
-    std::thread::scope(|scope| {
-        let slowing = scope.spawn(|| {
-            while !done.load(Ordering::Relaxed) {
-                node.signal(Signal::STOP)?;
-                sleep(PAUSED);
-                node.signal(Signal::CONT)?;
-                sleep(RUNNING);
+        Fault::Slow => {
+            let mut due = begin;
+            while due < end {
+                for (signal, time) in [(Signal::STOP, PAUSED), (Signal::CONT, RUNNING)] {
+                    cluster.last().signal(signal)?;
+                    due += time;
+                    wait_until(due);
+                }
             }
-            Ok(())
-        });
-        over();
-        done.store(true, Ordering::Relaxed);
-        let slowed: Outcome<()> = slowing.join().unwrap_or_else(|_| Err("a panic".into()));
-        slowed
-    })
+        }
+    }
+    Ok(())
 }
 
 #[expect(

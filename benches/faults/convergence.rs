@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::Value;
 
-use super::nodes::{Cluster, Node, until};
+use super::testbed::{Testbed, until};
 use super::{Outcome, bench, run, tell};
 
 /// The longest wait. It exceeds every bound.
@@ -19,7 +19,7 @@ pub(crate) fn measure() -> Outcome<bool> {
     tell("| what was missed | keys | equal after, s | bound, s | then sent while idle |")?;
     tell("|---|---|---|---|---|")?;
     let hinted = hinted()?;
-    let mut cluster = Cluster::start(3)?;
+    let mut cluster = Testbed::start(3)?;
     write(&cluster, 3, 100_000, 1024)?;
     settle(&cluster)?;
     let alone = by_comparison(&mut cluster)?;
@@ -28,7 +28,7 @@ pub(crate) fn measure() -> Outcome<bool> {
 }
 
 /// Writes keys through the first `through` nodes.
-fn write(cluster: &Cluster, through: usize, keys: u32, bytes: u32) -> Outcome<()> {
+fn write(cluster: &Testbed, through: usize, keys: u32, bytes: u32) -> Outcome<()> {
     let flags = format!("--op get --seconds 1 --keys {keys} --value-size {bytes}");
     let report = run(bench(&cluster.endpoints(through), &flags)?)?;
     match report["failed"].as_u64() {
@@ -39,20 +39,15 @@ fn write(cluster: &Cluster, through: usize, keys: u32, bytes: u32) -> Outcome<()
 
 /// One of five nodes is away while keys are written; fallbacks keep hints for it.
 fn hinted() -> Outcome<bool> {
-    let mut cluster = Cluster::start(5)?;
-    cluster.last()?.kill()?;
+    let mut cluster = Testbed::start(5)?;
+    cluster.kill_last()?;
     write(&cluster, 4, 10_000, 100)?;
     cluster.start_last()?;
     cluster.wait_ready()?;
     let began = Instant::now();
     until(MAX_WAIT, || {
-        let kept = |node: &Node| Ok(node.asked("/status")?["hints"] != serde_json::json!({}));
-        let kept = cluster
-            .nodes
-            .iter()
-            .map(kept)
-            .collect::<Outcome<Vec<_>>>()?;
-        Ok(!kept.contains(&true))
+        let has_none = |status: &Value| status["hints"] == serde_json::json!({});
+        Ok(cluster.ask_all("/status")?.iter().all(has_none))
     })?;
     settle(&cluster)?;
     row(
@@ -66,8 +61,8 @@ fn hinted() -> Outcome<bool> {
 
 /// One of three nodes is down while 1 % of the keys are rewritten. No fallback exists to hold
 /// hints.
-fn by_comparison(cluster: &mut Cluster) -> Outcome<bool> {
-    cluster.last()?.kill()?;
+fn by_comparison(cluster: &mut Testbed) -> Outcome<bool> {
+    cluster.kill_last()?;
     write(cluster, 2, 1000, 1024)?;
     cluster.start_last()?;
     cluster.wait_ready()?;
@@ -76,9 +71,9 @@ fn by_comparison(cluster: &mut Cluster) -> Outcome<bool> {
 }
 
 /// One of three nodes loses its disk.
-fn wiped(cluster: &mut Cluster) -> Outcome<bool> {
-    cluster.last()?.kill()?;
-    cluster.last()?.wipe()?;
+fn wiped(cluster: &mut Testbed) -> Outcome<bool> {
+    cluster.kill_last()?;
+    cluster.last().wipe()?;
     let began = Instant::now();
     cluster.start_last()?;
     cluster.wait_ready()?;
@@ -88,11 +83,11 @@ fn wiped(cluster: &mut Cluster) -> Outcome<bool> {
 }
 
 /// Waits until all owners of every partition have the same root.
-fn settle(cluster: &Cluster) -> Outcome<Duration> {
+fn settle(cluster: &Testbed) -> Outcome<Duration> {
     until(MAX_WAIT, || {
         let mut of: BTreeMap<String, Value> = BTreeMap::new();
-        for node in &cluster.nodes {
-            let Value::Object(roots) = node.asked("/merkle")?["roots"].take() else {
+        for mut merkle in cluster.ask_all("/merkle")? {
+            let Value::Object(roots) = merkle["roots"].take() else {
                 return Ok(false);
             };
             for (partition, root) in roots {
@@ -107,15 +102,12 @@ fn settle(cluster: &Cluster) -> Outcome<Duration> {
 }
 
 /// Counts anti-entropy messages, apart from the comparison of roots.
-fn exchanges(cluster: &Cluster) -> Outcome<u64> {
-    let of = |node: &Node| {
-        let status = node.asked("/status")?;
-        Ok(status["anti_entropy"]["exchanges"].as_u64().unwrap_or(0))
-    };
-    cluster.nodes.iter().map(of).sum()
+fn exchanges(cluster: &Testbed) -> Outcome<u64> {
+    let of = |status: &Value| status["anti_entropy"]["exchanges"].as_u64();
+    Ok(cluster.ask_all("/status")?.iter().filter_map(of).sum())
 }
 
-fn row(cluster: &Cluster, what: &str, keys: u32, took: Duration, bound: u64) -> Outcome<bool> {
+fn row(cluster: &Testbed, what: &str, keys: u32, took: Duration, bound: u64) -> Outcome<bool> {
     // Lets exchanges that are still in progress finish.
     sleep(Duration::from_secs(3));
     let before = exchanges(cluster)?;

@@ -11,8 +11,8 @@ use serde_json::Value;
 use ureq::Agent;
 
 use super::availability::{BEGIN, DETECTION, END, Fault, inflict};
-use super::machine::MachineTime;
-use super::nodes::Cluster;
+use super::stolen::MachineTime;
+use super::testbed::Testbed;
 use super::{Outcome, tell};
 
 /// The load has the rate, the connections and the length of that for reads and writes.
@@ -56,20 +56,20 @@ pub(crate) fn measure() -> Outcome<bool> {
     ];
     let mut kept = true;
     for (name, fault) in faults {
-        let mut cluster = Cluster::start(5)?;
+        let mut cluster = Testbed::start(5)?;
         let machine = MachineTime::now()?;
         let sent = under_fault(fault, &mut cluster)?;
         let stolen = MachineTime::now()?.stolen_since(machine);
         cluster.wait_ready()?;
-        let node = &cluster.first()?.client;
-        let sums = (0..COUNTERS).map(|counter| sum(node, counter));
+        let node = cluster.first().client();
+        let sums = (0..COUNTERS).map(|counter| sum(&node, counter));
         kept &= row(name, &sent, &sums.collect::<Outcome<Vec<_>>>()?, stolen)?;
     }
     Ok(kept)
 }
 
 /// Runs the load with one fault in the middle.
-fn under_fault(fault: Fault, cluster: &mut Cluster) -> Outcome<Vec<Increment>> {
+fn under_fault(fault: Fault, cluster: &mut Testbed) -> Outcome<Vec<Increment>> {
     let (endpoints, began) = (cluster.endpoints(4), Instant::now());
     scope(|scope| {
         let nodes = endpoints.iter().cycle().take(CONNECTIONS).enumerate();

@@ -15,10 +15,10 @@ mod availability;
 mod convergence;
 mod increments;
 mod load;
-#[path = "../machine.rs"]
-mod machine;
 mod membership;
-mod nodes;
+#[path = "../stolen.rs"]
+mod stolen;
+mod testbed;
 mod witness;
 
 use std::error::Error;

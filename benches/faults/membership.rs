@@ -5,8 +5,8 @@ use std::process::Command;
 use std::time::Duration;
 
 use super::load::{Load, Second, median};
-use super::machine::MachineTime;
-use super::nodes::{Cluster, until};
+use super::stolen::MachineTime;
+use super::testbed::{Testbed, until};
 use super::witness::{Witness, WitnessReport};
 use super::{Outcome, quorate, tell};
 
@@ -35,7 +35,7 @@ struct TimedChange {
 
 /// Measures all four changes. Returns whether the bounds were met.
 pub(crate) fn measure() -> Outcome<bool> {
-    let mut cluster = Cluster::start(5)?;
+    let mut cluster = Testbed::start(5)?;
     let endpoints = cluster.endpoints(4);
     let load = Load::start(&endpoints, LOAD)?;
     let witness = Witness::start(endpoints.clone());
@@ -76,31 +76,31 @@ pub(crate) fn measure() -> Outcome<bool> {
     Ok(kept && acknowledged > 0 && lost.is_empty())
 }
 
-type Change = (&'static str, fn(&mut Cluster) -> Outcome<u64>);
+type Change = (&'static str, fn(&mut Testbed) -> Outcome<u64>);
 
 fn whole(time: Duration) -> usize {
     usize::try_from(time.as_secs()).unwrap_or(usize::MAX)
 }
 
 /// A sixth node joins by itself.
-fn join(cluster: &mut Cluster) -> Outcome<u64> {
+fn join(cluster: &mut Testbed) -> Outcome<u64> {
     cluster.add(&[])?;
     until(OVER_WITHIN, || Ok(moving(cluster)? > 0))?;
     rest(cluster, 6)
 }
 
 /// It leaves again.
-fn leave(cluster: &mut Cluster) -> Outcome<u64> {
+fn leave(cluster: &mut Testbed) -> Outcome<u64> {
     operator(cluster, &["leave", "n6"])?;
     commit(cluster)?;
     rest(cluster, 5)
 }
 
 /// The fifth is replaced by a seventh.
-fn replace(cluster: &mut Cluster) -> Outcome<u64> {
+fn replace(cluster: &mut Testbed) -> Outcome<u64> {
     cluster.add(&["--auto-commit", "false"])?;
     let is_staged = || -> Outcome<bool> {
-        let status = cluster.first()?.asked("/status")?;
+        let status = cluster.status()?;
         Ok(status["ring"]["staged"] == serde_json::json!(["join n7"]))
     };
     until(OVER_WITHIN, is_staged)?;
@@ -110,21 +110,21 @@ fn replace(cluster: &mut Cluster) -> Outcome<u64> {
 }
 
 /// The seventh dies, and is forgotten.
-fn forget(cluster: &mut Cluster) -> Outcome<u64> {
-    cluster.last()?.kill()?;
+fn forget(cluster: &mut Testbed) -> Outcome<u64> {
+    cluster.kill_last()?;
     operator(cluster, &["forget", "n7", "--accept-data-loss"])?;
     commit(cluster)?;
     rest(cluster, 4)
 }
 
-fn commit(cluster: &Cluster) -> Outcome<()> {
+fn commit(cluster: &Testbed) -> Outcome<()> {
     operator(cluster, &["commit"])
 }
 
-fn operator(cluster: &Cluster, words: &[&str]) -> Outcome<()> {
+fn operator(cluster: &Testbed, words: &[&str]) -> Outcome<()> {
     let mut command = Command::new(quorate()?);
     command.arg("cluster").args(words);
-    command.args(["-o", "json", "--admin", &cluster.first()?.admin]);
+    command.args(["-o", "json", "--admin", &cluster.first().admin()]);
     let output = command.output()?;
     if !output.status.success() {
         let said = String::from_utf8_lossy(&output.stderr).into_owned();
@@ -133,16 +133,16 @@ fn operator(cluster: &Cluster, words: &[&str]) -> Outcome<()> {
     Ok(())
 }
 
-fn moving(cluster: &Cluster) -> Outcome<u64> {
-    let status = cluster.first()?.asked("/status")?;
+fn moving(cluster: &Testbed) -> Outcome<u64> {
+    let status = cluster.status()?;
     status["ring"]["moving"].as_u64().ok_or("no ring".into())
 }
 
 /// Waits until no partition moves. Returns how many were moving.
-fn rest(cluster: &Cluster, members: usize) -> Outcome<u64> {
+fn rest(cluster: &Testbed, members: usize) -> Outcome<u64> {
     let partitions = moving(cluster)?;
     until(OVER_WITHIN, || {
-        let status = cluster.first()?.asked("/status")?;
+        let status = cluster.status()?;
         let there = status["members"].as_array().map_or(0, Vec::len);
         Ok(status["ring"]["moving"] == 0 && there == members)
     })?;

@@ -1,0 +1,203 @@
+//! The measured operations in the protocol of each store. Every answer is checked.
+
+use std::time::Duration;
+
+use clap::ValueEnum;
+use quorate_lab::client::connection::{Connection, write_request};
+use quorate_lab::client::redis::{RedisClient, RedisValue, write_command};
+use tokio::time::timeout;
+
+use super::Outcome;
+use super::etcd::EtcdClient;
+use super::stores::StoreKind;
+
+pub(crate) const KEYS: usize = 10_000;
+pub(crate) const VALUE_BYTES: usize = 100;
+const PIPELINE: u32 = 16;
+const TWO_KEYS: &str = "redis.call('INCR',KEYS[1]) return redis.call('INCR',KEYS[2])";
+/// Longer than a node's own deadline, so that the node reports the reason.
+const ANSWER_WITHIN: Duration = Duration::from_secs(30);
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub(crate) enum Op {
+    Set,
+    Incr,
+    Get,
+    /// 16 SETs at once; a latency is that of all 16
+    Pipeline,
+    /// A script that increments two keys
+    Script,
+    /// PUT at /kv/, without a clock
+    HttpPut,
+    /// GET at /kv/
+    HttpGet,
+}
+
+impl Op {
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Self::Set => "SET",
+            Self::Incr => "INCR",
+            Self::Get => "GET",
+            Self::Pipeline => "SET, pipelines of 16",
+            Self::Script => "script on two keys",
+            Self::HttpPut => "HTTP PUT",
+            Self::HttpGet => "HTTP GET",
+        }
+    }
+
+    pub(crate) fn is_http(self) -> bool {
+        matches!(self, Self::HttpPut | Self::HttpGet)
+    }
+
+    pub(crate) fn is_write(self) -> bool {
+        !matches!(self, Self::Get | Self::HttpGet)
+    }
+
+    /// The number of commands in one request.
+    pub(crate) fn commands(self) -> u32 {
+        if self == Self::Pipeline { PIPELINE } else { 1 }
+    }
+}
+
+/// A client of one node, for operations of one protocol. It connects when it has no connection.
+pub(crate) struct StoreClient {
+    kind: StoreKind,
+    address: String,
+    connection: Option<StoreConnection>,
+}
+
+enum StoreConnection {
+    Redis(RedisClient),
+    Http(Connection),
+    Etcd(EtcdClient),
+}
+
+impl StoreClient {
+    pub(crate) fn new(kind: StoreKind, address: String) -> Self {
+        Self {
+            kind,
+            address,
+            connection: None,
+        }
+    }
+
+    /// Succeeds if the node accepts a write, and both replicas of Valkey have synced it.
+    pub(crate) async fn check_ready(&mut self) -> Outcome<()> {
+        self.perform(Op::Set, 0).await?;
+        if let (StoreKind::Valkey, Some(StoreConnection::Redis(redis))) =
+            (self.kind, &mut self.connection)
+        {
+            check_synced(&redis.call(&["WAITAOF", "1", "2", "5000"]).await?.value, 2)?;
+        }
+        Ok(())
+    }
+
+    /// Performs the operation on the key with this number. Any further keys are random.
+    pub(crate) async fn perform(&mut self, op: Op, key: usize) -> Outcome<()> {
+        let answered = timeout(ANSWER_WITHIN, self.exchange(op, key)).await;
+        answered.unwrap_or_else(|_| Err(format!("no answer in {ANSWER_WITHIN:?}").into()))
+    }
+
+    async fn exchange(&mut self, op: Op, key: usize) -> Outcome<()> {
+        let address = &self.address;
+        // The connection is put back only on success, so an error or a timeout drops it.
+        let mut connection = match self.connection.take() {
+            Some(connection) => connection,
+            None if op.is_http() => StoreConnection::Http(Connection::open(address, None).await?),
+            None if self.kind == StoreKind::Etcd => {
+                StoreConnection::Etcd(EtcdClient::connect(address).await?)
+            }
+            None => StoreConnection::Redis(RedisClient::connect(address, None).await?),
+        };
+        match &mut connection {
+            StoreConnection::Redis(client) => {
+                let waits = self.kind == StoreKind::Valkey && op.is_write();
+                redis(client, op, key, waits).await?;
+            }
+            StoreConnection::Http(client) => http(client, op, key).await?,
+            StoreConnection::Etcd(client) if op.is_write() => {
+                client.put(format!("s:{key}").as_bytes(), &value()).await?;
+            }
+            StoreConnection::Etcd(client) => client.get(format!("s:{key}").as_bytes()).await?,
+        }
+        self.connection = Some(connection);
+        Ok(())
+    }
+}
+
+pub(crate) fn random_key() -> usize {
+    fastrand::usize(..KEYS)
+}
+
+/// A JSON string of random letters.
+fn value() -> [u8; VALUE_BYTES] {
+    let mut value = [0; VALUE_BYTES];
+    fastrand::fill(&mut value);
+    value = value.map(|byte| b'a' + (byte & 15));
+    value[0] = b'"';
+    value[VALUE_BYTES - 1] = b'"';
+    value
+}
+
+/// Sends the commands in one write. With `waits`, a `WAITAOF` is the last of them.
+async fn redis(client: &mut RedisClient, op: Op, key: usize, waits: bool) -> Outcome<()> {
+    let mut out = Vec::with_capacity(256);
+    let keys = std::iter::once(key).chain(std::iter::repeat_with(random_key));
+    for (_, key) in (0..op.commands()).zip(keys) {
+        match op {
+            Op::Set | Op::Pipeline | Op::HttpPut => {
+                let key = format!("s:{key}");
+                write_command(&mut out, &[b"SET", key.as_bytes(), &value()]);
+            }
+            Op::Get | Op::HttpGet => write_command(&mut out, &["GET", &format!("s:{key}")]),
+            Op::Incr => write_command(&mut out, &["INCR", &format!("c:{key}")]),
+            Op::Script => {
+                let keys = [format!("a:{key}"), format!("b:{}", random_key())];
+                write_command(&mut out, &["EVAL", TWO_KEYS, "2", &keys[0], &keys[1]]);
+            }
+        }
+    }
+    if waits {
+        write_command(&mut out, &["WAITAOF", "1", "1", "0"]);
+    }
+    client.send(&out).await?;
+    for _ in 0..op.commands() {
+        match (op, client.receive().await?.value) {
+            (Op::Set | Op::Pipeline, RedisValue::Simple(_))
+            | (Op::Incr | Op::Script, RedisValue::Integer(_)) => {}
+            (Op::Get, RedisValue::Bulk(value)) if value.len() == VALUE_BYTES => {}
+            (_, RedisValue::Error(why)) => return Err(why.into()),
+            (_, other) => return Err(format!("unexpected reply {other:?}").into()),
+        }
+    }
+    if waits {
+        check_synced(&client.receive().await?.value, 1)?;
+    }
+    Ok(())
+}
+
+/// Checks that a reply to `WAITAOF` counts the primary and so many replicas.
+fn check_synced(reply: &RedisValue, replicas: i64) -> Outcome<()> {
+    if let RedisValue::Array(counts) = reply
+        && let [RedisValue::Integer(1), RedisValue::Integer(synced)] = counts[..]
+        && synced >= replicas
+    {
+        return Ok(());
+    }
+    Err(format!("unexpected reply to WAITAOF: {reply:?}").into())
+}
+
+async fn http(connection: &mut Connection, op: Op, key: usize) -> Outcome<()> {
+    let value = op.is_write().then(value);
+    let method = if op.is_write() { "PUT" } else { "GET" };
+    let body = value.as_ref().map(|value| &value[..]);
+    let mut out = Vec::with_capacity(256);
+    write_request(&mut out, method, &format!("/kv/h{key}"), "node", "", body);
+    let answer = connection.exchange(&out).await?;
+    if (200..300).contains(&answer.status) {
+        return Ok(());
+    }
+    let body = String::from_utf8_lossy(answer.body);
+    Err(format!("status {}: {body}", answer.status).into())
+}
