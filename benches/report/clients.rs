@@ -88,7 +88,7 @@ impl StoreClient {
         if let (StoreKind::Valkey, Some(StoreConnection::Redis(redis))) =
             (self.kind, &mut self.connection)
         {
-            check_synced(&redis.call(&["WAITAOF", "1", "2", "5000"]).await?.value, 2)?;
+            timeout(ANSWER_WITHIN, wait_for_syncs(redis, 2)).await??;
         }
         Ok(())
     }
@@ -112,8 +112,10 @@ impl StoreClient {
         };
         match &mut connection {
             StoreConnection::Redis(client) => {
-                let waits = self.kind == StoreKind::Valkey && op.is_write();
-                redis(client, op, key, waits).await?;
+                redis(client, op, key).await?;
+                if self.kind == StoreKind::Valkey && op.is_write() {
+                    wait_for_syncs(client, 1).await?;
+                }
             }
             StoreConnection::Http(client) => http(client, op, key).await?,
             StoreConnection::Etcd(client) if op.is_write() => {
@@ -140,8 +142,8 @@ fn value() -> [u8; VALUE_BYTES] {
     value
 }
 
-/// Sends the commands in one write. With `waits`, a `WAITAOF` is the last of them.
-async fn redis(client: &mut RedisClient, op: Op, key: usize, waits: bool) -> Outcome<()> {
+/// Sends the commands in one write.
+async fn redis(client: &mut RedisClient, op: Op, key: usize) -> Outcome<()> {
     let mut out = Vec::with_capacity(256);
     let keys = std::iter::once(key).chain(std::iter::repeat_with(random_key));
     for (_, key) in (0..op.commands()).zip(keys) {
@@ -158,9 +160,6 @@ async fn redis(client: &mut RedisClient, op: Op, key: usize, waits: bool) -> Out
             }
         }
     }
-    if waits {
-        write_command(&mut out, &["WAITAOF", "1", "1", "0"]);
-    }
     client.send(&out).await?;
     for _ in 0..op.commands() {
         match (op, client.receive().await?.value) {
@@ -171,15 +170,17 @@ async fn redis(client: &mut RedisClient, op: Op, key: usize, waits: bool) -> Out
             (_, other) => return Err(format!("unexpected reply {other:?}").into()),
         }
     }
-    if waits {
-        check_synced(&client.receive().await?.value, 1)?;
-    }
     Ok(())
 }
 
-/// Checks that a reply to `WAITAOF` counts the primary and so many replicas.
-fn check_synced(reply: &RedisValue, replicas: i64) -> Outcome<()> {
-    if let RedisValue::Array(counts) = reply
+/// Waits until the primary and so many replicas have synced the writes of this connection.
+///
+/// The command follows the reply to the write. If both are sent together, a lone client waits up to a
+/// second for each write, until the next periodic report of a replica. This way it rarely does.
+async fn wait_for_syncs(client: &mut RedisClient, replicas: i64) -> Outcome<()> {
+    let command = ["WAITAOF", "1", &replicas.to_string(), "0"];
+    let reply = client.call(&command).await?.value;
+    if let RedisValue::Array(counts) = &reply
         && let [RedisValue::Integer(1), RedisValue::Integer(synced)] = counts[..]
         && synced >= replicas
     {
