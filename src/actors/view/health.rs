@@ -30,6 +30,7 @@ pub struct Health {
     condition: AtomicU8,
     latency_us: AtomicU64,
     distance_us: AtomicU64,
+    write_us: AtomicU64,
     /// The least time of a sync on this node, which all entries share.
     sync_us: Arc<AtomicU64>,
     queued: AtomicUsize,
@@ -70,6 +71,7 @@ impl Health {
             condition: AtomicU8::new(0),
             latency_us: AtomicU64::new(0),
             distance_us: AtomicU64::new(0),
+            write_us: AtomicU64::new(0),
             sync_us,
             queued: AtomicUsize::new(0),
             avoided: AtomicBool::new(false),
@@ -212,6 +214,7 @@ impl Health {
         Delays {
             round_trip: load(&self.distance_us),
             sync: load(&self.sync_us),
+            recent_write: load(&self.write_us),
         }
     }
 
@@ -250,6 +253,8 @@ impl Health {
         let pace = detector.pace(Call::Light).unwrap_or_default();
         store(&self.latency_us, pace);
         store(&self.distance_us, detector.distance());
+        let write = detector.pace(Call::Durable).unwrap_or_default();
+        store(&self.write_us, write);
     }
 }
 

@@ -47,11 +47,15 @@ impl LeastDelay {
     }
 }
 
-/// The least times on the way to another node. Its disk is taken to be like this node's.
+/// The times on the way to another node.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Delays {
+    /// That of the quickest recent call.
     pub round_trip: Duration,
+    /// That of the quickest recent sync on this node, whose disk is probably like the other one's.
     pub sync: Duration,
+    /// What batches of writes have taken lately, with all their waits.
+    pub recent_write: Duration,
 }
 
 /// How many batches of one kind may be in flight, as long as none of them is late.
@@ -62,8 +66,11 @@ pub struct FlightWindow {
 }
 
 impl Delays {
-    /// The window of batches that are answered from memory, or after a sync.
+    /// The window of batches that are answered from memory, or after a sync. Writes that take twice as long as
+    /// the link and the disk explain mostly wait for a processor.
     pub fn window(self, awaits_sync: bool, most: usize) -> FlightWindow {
+        let is_crowded = self.recent_write > 2 * self.round_trip + 3 * self.sync;
+        let most = if awaits_sync && is_crowded { 1 } else { most };
         let time = self.round_trip + self.sync * u32::from(awaits_sync);
         let flights = usize::try_from(time.as_micros() / WAIT_PER_FLIGHT.as_micros());
         FlightWindow {
@@ -75,7 +82,7 @@ impl Delays {
     /// Whether an owner gains by getting a new state before the deciding owner's sync. That costs it a round
     /// trip, and saves a sync. Under load a sync takes half as long again, since another one is running.
     pub fn favour_early_reply(self) -> bool {
-        3 * self.sync >= 2 * self.round_trip
+        3 * self.sync >= 2 * self.round_trip || self.recent_write >= 2 * self.round_trip
     }
 }
 
@@ -103,15 +110,22 @@ mod tests {
 
     #[test]
     fn the_window_grows_with_the_wait_and_an_early_reply_needs_a_slow_disk() {
-        for (round_trip, sync, flights, is_early) in [
-            (100, 200, [1, 1], true),
-            (1000, 1000, [2, 5], true),
-            (1000, 600, [2, 4], false),
-            (100, 5000, [1, 14], true),
-            (50_000, 100, [16, 16], false),
+        for (times, flights, is_early) in [
+            ([100, 200, 400], [1, 1], true),
+            ([1000, 1000, 2500], [2, 5], true),
+            ([1000, 600, 1900], [2, 4], false),
+            ([100, 5000, 10_000], [1, 14], true),
+            ([50_000, 100, 51_000], [16, 16], false),
+            // The processors are busy, or only the other disk is slow.
+            ([1000, 1000, 6000], [2, 1], true),
+            ([1000, 100, 50_000], [2, 1], true),
         ] {
-            let (round_trip, sync) = (us(round_trip), us(sync));
-            let delays = Delays { round_trip, sync };
+            let [round_trip, sync, recent_write] = times.map(us);
+            let delays = Delays {
+                round_trip,
+                sync,
+                recent_write,
+            };
             let found = [false, true].map(|syncs| delays.window(syncs, 16).flights);
             assert_eq!((found, delays.favour_early_reply()), (flights, is_early));
             assert_eq!(delays.window(true, 0).flights, 1);
