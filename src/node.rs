@@ -54,7 +54,7 @@ use crate::discovery::DiscoveryHandle;
 use crate::dynamo::membership::lifecycle::{Expect, Me, Refusal};
 use crate::dynamo::membership::rollback_detection::Boot;
 use crate::dynamo::ring::{ClusterId, Member};
-use crate::limits::{Limits, Traffic, lower_thread_priority, open_files};
+use crate::limits::{Traffic, lower_thread_priority, peer_streams};
 use crate::logging::LogControl;
 use crate::security::peers::PeerIdentity;
 use crate::security::permissions::restriction;
@@ -202,7 +202,6 @@ impl Node {
         let ring_keeper = start_ring_keeper(&control, stored, &identity, publisher, &store, log)?;
         let (standing, (exit, refused)) = (StandingPublisher::default(), mpsc::channel(1));
         let (ready, is_ready) = watch::channel(Readiness::New);
-        let workers = config.workers.get();
         let shared = Shared {
             scanner: start_scanner(&records, &view, &health),
             view,
@@ -214,7 +213,7 @@ impl Node {
             channels: ChannelHub::new(config.memory.channels()),
             sentinel: redis::sentinel_board(config),
             traffic: Arc::new(Traffic::new(config.memory)),
-            peer_streams: Limits::within(open_files(), workers).peer_streams(workers),
+            peer_streams: peer_streams(config.workers.get()),
             quorums: quorums(config),
             records,
             store,

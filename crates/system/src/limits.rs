@@ -256,12 +256,6 @@ impl Limits {
         self.in_flight.div_ceil(4)
     }
 
-    /// The connections that one worker should open to all peers. Half as many as a node accepts leave room
-    /// for other calls.
-    pub fn peer_streams(&self, workers: usize) -> usize {
-        (self.peer_connections / 2 / workers.max(1)).min(MAX_PEER_STREAMS)
-    }
-
     /// Derives the connection limits from the limit of open files. Half are for clients. The rest
     /// are for the engine ([`open_tables`]) and for peers.
     pub fn within(open_files: usize, workers: usize) -> Self {
@@ -275,6 +269,12 @@ impl Limits {
             ..all
         }
     }
+}
+
+/// The connections that one worker should open to all peers. Half as many as a node accepts leave room for other calls.
+pub fn peer_streams(workers: usize) -> usize {
+    let accepted = Limits::within(open_files(), workers).peer_connections;
+    (accepted / 2 / workers.max(1)).min(MAX_PEER_STREAMS)
 }
 
 /// The most watchers on a listener with this many connections. They are never evicted, so a quarter
