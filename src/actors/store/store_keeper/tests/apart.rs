@@ -2,7 +2,7 @@
 
 use futures_util::FutureExt;
 use tokio::task::JoinHandle;
-use tokio::time::{advance, pause};
+use tokio::time::advance;
 
 use super::fixture::{Run, parts, run_apart};
 use super::*;
@@ -70,7 +70,7 @@ fn values(run: &Run, name: &str) -> usize {
 
 #[actix::test]
 async fn p2_a_write_is_decided_on_an_unsynced_one_and_is_answered_and_shown_after_its_own_sync() {
-    pause();
+    tokio::time::pause();
     let (engine, run) = started().await;
     let before = engine.counted().0;
     let mut first = ask(&run, remote(put("k", "2", Clock::default()))).await;
@@ -88,7 +88,7 @@ async fn p2_a_write_is_decided_on_an_unsynced_one_and_is_answered_and_shown_afte
 
 #[actix::test]
 async fn p2_a_state_that_is_known_is_acknowledged_only_once_it_is_on_the_disk() {
-    pause();
+    tokio::time::pause();
     let (_, run) = started().await;
     let (synced, unsynced) = (
         run.state("k").unwrap(),
@@ -112,7 +112,7 @@ async fn p2_a_state_that_is_known_is_acknowledged_only_once_it_is_on_the_disk() 
 
 #[actix::test]
 async fn a_lock_is_granted_during_a_sync_unless_its_record_waits_for_that() {
-    pause();
+    tokio::time::pause();
     let (_, run) = started().await;
     put_early(&run, "new").await.unwrap();
     let take = |name| {
@@ -131,7 +131,7 @@ async fn a_lock_is_granted_during_a_sync_unless_its_record_waits_for_that() {
 
 #[actix::test]
 async fn p2_nothing_that_was_decided_on_a_failed_sync_is_answered_stored_or_reused() {
-    pause();
+    tokio::time::pause();
     // A full disk, a broken one, and one that fills up within the batch. The power then fails, or not.
     for (failure, is_cut) in [(1, false), (1, true), (2, true), (3, false), (3, true)] {
         let (engine, mut run) = started().await;
@@ -171,7 +171,7 @@ async fn p2_nothing_that_was_decided_on_a_failed_sync_is_answered_stored_or_reus
 /// A record with so many writers keeps its own after a crash, so the next write gets the lost dot.
 #[actix::test]
 async fn p3_the_retry_of_a_write_that_a_failed_sync_has_lost_is_applied() {
-    pause();
+    tokio::time::pause();
     let (engine, run) = started().await;
     for ordinal in 0..=MAX_WRITERS_UNSYNCED as u64 {
         let _merged = ask(&run, write("k", &written(7, ordinal, 1))).await;
@@ -196,7 +196,7 @@ async fn p3_the_retry_of_a_write_that_a_failed_sync_has_lost_is_applied() {
 
 #[actix::test]
 async fn digests_barriers_and_watchers_learn_of_a_write_only_after_its_sync() {
-    pause();
+    tokio::time::pause();
     let (_, run) = started().await;
     let (feed, keeper) = (run.records.commits().clone(), run.keeper.clone());
     let mut call = NoticeCall {
@@ -224,7 +224,7 @@ async fn digests_barriers_and_watchers_learn_of_a_write_only_after_its_sync() {
 
 #[actix::test]
 async fn p3_no_write_overwrites_one_whose_coordinator_may_still_give_up() {
-    pause();
+    tokio::time::pause();
     for goes_ahead in [true, false] {
         let (_, run) = started().await;
         let mut own = put("k", "2", Clock::default());
@@ -238,7 +238,7 @@ async fn p3_no_write_overwrites_one_whose_coordinator_may_still_give_up() {
 
 #[actix::test]
 async fn decisions_pause_behind_a_stalled_sync_and_behind_a_full_batch() {
-    pause();
+    tokio::time::pause();
     for is_stalled in [true, false] {
         let (_, run) = started().await;
         put_early(&run, "new").await.unwrap();
@@ -262,7 +262,7 @@ async fn decisions_pause_behind_a_stalled_sync_and_behind_a_full_batch() {
 
 #[actix::test]
 async fn a_large_set_is_changed_on_its_unsynced_rows() {
-    pause();
+    tokio::time::pause();
     let (_, run) = started().await;
     let mut asked = Vec::new();
     for members in [0..400, 300..700, 600..900, 899..901, 900..902, 0..1] {

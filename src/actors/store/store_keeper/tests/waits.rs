@@ -5,7 +5,7 @@ use std::rc::Rc;
 
 use futures_util::future::join_all;
 use tokio::sync::oneshot;
-use tokio::time::{pause, sleep};
+use tokio::time::sleep;
 
 use super::fixture::{parts, run_apart};
 use super::*;
@@ -188,7 +188,7 @@ async fn mean_wait(
 async fn a_loaded_cluster_waits_for_few_round_trips_and_syncs() {
     let spare = FakeNode::new("spare");
     let others = spare.peer_handle();
-    pause();
+    tokio::time::pause();
     // The limits for one client, for 24 and for 200. Each has that of a write and that of a read.
     for (names, limits) in [
         (&["a", "b", "c"][..], [[1.4, 1.1], [1.8, 1.1], [2.1, 1.15]]),
