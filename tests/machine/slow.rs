@@ -64,7 +64,9 @@ fn write(client: usize, address: &str, done: &AtomicU64, stop: &AtomicBool) -> C
 fn check(ledgers: &[ClientLedger], address: &str) {
     let mut node = RedisConnection::to(address);
     for keys in ledgers.iter().map(|ledger| &ledger.keys) {
-        keys.iter().for_each(|key| node.send(&["GET", key]));
+        for key in keys {
+            node.send(&["GET", key]);
+        }
         for key in keys {
             assert_eq!(
                 node.receive().string(),
