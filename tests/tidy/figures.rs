@@ -3,6 +3,7 @@
 use super::source::read;
 
 const PERFORMANCE: &str = "docs/performance.md";
+const PLACES: [&str; 2] = ["on loopback", "across zones"];
 
 /// The cells of the first table row under this heading that begins with this text.
 fn row<'a>(text: &'a str, heading: &str, start: &str) -> Vec<&'a str> {
@@ -42,35 +43,48 @@ fn factors(ratios: &[&str]) -> String {
         let word = WORDS.get(digits.parse::<usize>().unwrap().wrapping_sub(1));
         word.map_or(digits, |word| (*word).to_owned())
     };
-    format!("{} to {}", word(factors.first()), word(factors.last()))
+    let mut ends = vec![word(factors.first()), word(factors.last())];
+    ends.dedup();
+    ends.join(" to ")
+}
+
+/// The cells of a load in the table of `make bench`.
+fn measured<'a>(page: &'a str, load: &str) -> [&'a str; 8] {
+    row(page, "## Reads and writes", load).try_into().unwrap()
 }
 
 #[test]
 fn the_table_of_the_readme_has_the_measured_figures() {
-    let readme = read("README.md");
-    let page = read(PERFORMANCE);
-    let loads = [
-        ("PUT", "PUT without a clock, 64 connections"),
-        ("GET", "GET, 64 connections"),
-    ];
-    for (method, load) in loads {
-        let cells = row(&page, "## Reads and writes", load);
-        let [_, rate, _p50, p99, _cpu, etcd] = cells.try_into().unwrap();
-        let measured = vec![to_hundreds(rate), to_two_digits(p99), to_hundreds(etcd)];
-        let shown = row(&readme, "## Figures", method);
-        let shown: Vec<f64> = shown.into_iter().skip(1).map(number).collect();
-        assert_eq!(shown, measured, "README.md and {PERFORMANCE}: {load}");
+    let (readme, page) = (read("README.md"), read(PERFORMANCE));
+    for command in ["`SET`", "`GET`"] {
+        for load in PLACES.map(|place| format!("{command} {place}")) {
+            let [_, rate, _p50, p99, _cpu, ratios @ ..] = measured(&page, &load);
+            let mut rounded = vec![to_hundreds(rate), to_two_digits(p99)];
+            rounded.extend(ratios.map(number));
+            let shown = row(&readme, "## Figures", &load);
+            let shown: Vec<f64> = shown.into_iter().skip(1).map(number).collect();
+            assert_eq!(shown, rounded, "README.md and {PERFORMANCE}: {load}");
+        }
     }
 }
 
 #[test]
 fn the_readme_compares_with_redis_as_measured() {
     let page = read(PERFORMANCE);
-    let of = |start| factors(&row(&page, "## Redis clients", start).split_off(1));
+    let of = |commands: &[&str]| {
+        let mut ratios = Vec::new();
+        for command in commands {
+            for place in PLACES {
+                let [.., redis] = measured(&page, &format!("{command} {place}"));
+                ratios.push(redis);
+            }
+        }
+        factors(&ratios)
+    };
     let claim = format!(
         "{} times the throughput, or {} in a pipeline",
-        of("relative to Redis |"),
-        of("relative to Redis, both in pipelines")
+        of(&["`SET`", "`INCR`", "`GET`"]),
+        of(&["pipelines of 16 `SET`s"])
     );
     let readme = read("README.md");
     assert!(readme.contains(&claim), "README.md must say {claim:?}");
