@@ -30,6 +30,7 @@ use crate::actors::handles::site_admin::SiteAdmin;
 use crate::actors::replication::anti_entropy::AntiEntropy;
 use crate::actors::replication::handoff::Handoff;
 use crate::actors::replication::reaper::Reaper;
+use crate::actors::replication::remover::Remover;
 use crate::actors::replication::retired_partitions::{self, RetiredPartitions};
 use crate::actors::replication::transfer_source::TransferSource;
 use crate::actors::requests::action_log::KeyNames;
@@ -177,6 +178,7 @@ struct Node {
     transfer_source: Addr<TransferSource>,
     entropy: Addr<AntiEntropy>,
     reaper: Addr<Reaper>,
+    remover: Addr<Remover>,
     retired_partitions: Addr<RetiredPartitions>,
     cluster_query: Addr<ClusterQuery>,
     readiness: Addr<ReadinessKeeper>,
@@ -234,11 +236,10 @@ impl Node {
         let handoff = shared.start(&background, "handoff", |node| Handoff::new(node, to));
         lifecycle.do_send(MeetHandoff(handoff.clone().recipient()));
         let entropy = shared.start(&background, "anti_entropy", AntiEntropy::new);
-        let (grace, quarantine) = (config.tombstone_grace, config.quarantine);
-        let reaper = shared.start(&background, "reaper", move |node| Reaper::new(node, grace));
-        let retired_partitions = shared.start(&background, "custodian", move |node| {
-            RetiredPartitions::new(node, quarantine, kept)
-        });
+        let (reaper, remover) = shared.start_removals(&background, config);
+        let quarantine = config.quarantine;
+        let retired = move |node| RetiredPartitions::new(node, quarantine, kept);
+        let retired_partitions = shared.start(&background, "custodian", retired);
         let known = (handoff, retired_partitions.clone());
         let query = |node| ClusterQuery::new(node, known);
         shared.send_rings_to([readiness.clone().recipient(), lifecycle.clone().recipient()]);
@@ -253,6 +254,7 @@ impl Node {
             handovers,
             entropy,
             reaper,
+            remover,
             retired_partitions,
             readiness,
             refused,

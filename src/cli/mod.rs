@@ -6,6 +6,7 @@
 mod admin;
 mod backup;
 mod bench;
+mod cache;
 mod changes;
 mod clock;
 mod cluster;
@@ -34,6 +35,7 @@ mod site;
 mod status;
 mod token;
 mod top;
+mod usage;
 mod value_argument;
 mod verify;
 mod watch;
@@ -77,7 +79,8 @@ const TASKS: [(&str, &[&str]); 6] = [
     (
         "Read and write",
         &[
-            "get", "create", "put", "delete", "keys", "watch", "expiry", "export", "import",
+            "get", "create", "put", "delete", "keys", "watch", "expiry", "cache", "export",
+            "import",
         ],
     ),
     (
@@ -90,6 +93,7 @@ const TASKS: [(&str, &[&str]); 6] = [
             "status",
             "members",
             "top",
+            "usage",
             "ring",
             "cluster",
             "site",
@@ -142,6 +146,8 @@ enum Verb {
     Members(AdminArgs),
     /// Show the cluster's hottest keys and slowest requests of the last minute
     Top(AdminArgs),
+    /// Show the number and size of the keys under a prefix, by the next segment of their names
+    Usage(usage::Args),
     /// Show partition ownership, or the owners of one key
     Ring(ring::Args),
     /// Configure a load balancer
@@ -160,6 +166,9 @@ enum Verb {
     /// Show or set expiry rules for key prefixes
     #[command(subcommand)]
     Expiry(expiry::Verb),
+    /// Give key prefixes a size, beyond which their least recently used keys are evicted
+    #[command(subcommand)]
+    Cache(cache::Verb),
     /// Show or set a node's log level
     LogLevel(log_level::Args),
     /// Inspect clocks
@@ -285,6 +294,8 @@ fn perform(verb: Verb, streams: &mut Streams<'_>) -> Result<(), CliError> {
         Verb::Backup(args) => block_on(backup::run(args, streams)),
         Verb::Restore(args) => restore::run(&args, streams),
         Verb::Expiry(verb) => block_on(expiry::run(verb, streams)),
+        Verb::Cache(verb) => block_on(cache::run(verb, streams)),
+        Verb::Usage(args) => block_on(usage::run(args, streams)),
         Verb::LogLevel(args) => block_on(log_level::run(args, streams)),
         Verb::Clock(verb) => clock::run(&verb, streams),
         Verb::Token(token::Verb::New(args)) => token::new(&args, streams),

@@ -32,6 +32,13 @@ pub(super) struct Args {
         ]
     )]
     increments: Option<u32>,
+    /// Instead of the workloads, overfill caches beside keys that must stay. A missing key is a
+    /// violation unless it is under a cache rule
+    #[arg(
+        long,
+        conflicts_with_all = ["check", "increments", "sites", "endpoints", "workloads", "settle", "history"]
+    )]
+    cache: bool,
     /// Instead of the workloads, run 2 or 3 linked clusters with clients in each. The run goes on
     /// until every fault has happened
     #[arg(
@@ -163,6 +170,7 @@ impl Args {
             history: self.history,
             flags: self.flags,
             increments: self.increments,
+            cache: self.cache,
         })
     }
 

@@ -55,6 +55,8 @@ pub(super) const ADMIN_PATHS: &Table = &[
     ("/kv/", Need::ForKey),
     ("/replica/", Need::ForKey),
     ("/explore", Need::ForKeyInQuery),
+    // Its handler checks the prefix.
+    ("/usage", Need::Has(Grant::Read)),
     ("/metrics", Need::Has(Grant::Metrics)),
     ("/backup", Need::Has(Grant::Backup)),
     ("/backup/", Need::Has(Grant::Backup)),

@@ -10,6 +10,7 @@ mod sites;
 pub(super) mod status;
 #[cfg(test)]
 mod tests;
+mod usage;
 
 use actix_web::body::MessageBody;
 use actix_web::dev::{ServiceFactory, ServiceRequest, ServiceResponse};
@@ -48,6 +49,7 @@ pub fn app(
         .service(resource("/ring/{key}", "GET").get(records::home))
         .service(resource("/replica/{key}", "GET").get(records::replica))
         .service(resource("/merkle", "GET").get(records::merkle))
+        .service(resource("/usage", "GET").get(usage::usage))
         .service(
             log_level
                 .get(settings::log_level)

@@ -329,6 +329,9 @@ impl ClientApi {
                 ApiError::new(Code::DeadlineExceeded, LOCKED, locked.applied())
             }
             Failure::StorageFull(applied) => Code::StorageFull.after(applied),
+            Failure::CacheFull(why) => Code::StorageFull
+                .saying(format!("The write was refused: {why}"))
+                .with("reason", "cache"),
             Failure::MemberTooOld(member) => Code::MemberTooOld
                 .about(&member)
                 .with("member", member.as_str()),

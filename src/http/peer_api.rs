@@ -8,6 +8,7 @@ pub(super) mod stream;
 mod tests;
 
 use std::fmt::Display;
+use std::future::ready;
 use std::time::Duration;
 
 use actix::MailboxError;
@@ -24,7 +25,7 @@ use super::body;
 use crate::actors::channels::feed::FEED_PATH;
 use crate::actors::channels::sentinel::{SENTINEL_PATH, SentinelBoard};
 use crate::actors::handles::admin_handle::AdminHandle;
-use crate::actors::handles::cluster_query::{ClusterQuery, RunQuery};
+use crate::actors::handles::cluster_query::{CACHES_PATH, ClusterQuery, RunQuery, USAGE_PATH};
 use crate::actors::handles::node_statistics;
 use crate::actors::handles::peer_handle::PeerHandle;
 use crate::actors::peers::call::PROCESS_PATH;
@@ -35,6 +36,7 @@ use crate::actors::peers::client::{
 use crate::actors::peers::prober::{PING_PATH, pong};
 use crate::actors::replication::anti_entropy::{AnswerKeys, AnswerLeaves, AnswerRoots, AnswerSync};
 use crate::actors::replication::reaper::{AnswerReap, AnswerSteady};
+use crate::actors::replication::remover::{AnswerCompare, AnswerFlush, AnswerUses};
 use crate::actors::replication::transfer_source::GivePage;
 use crate::actors::ring::handover_keeper::{AnswerHandover, HANDOVER_PATH};
 use crate::actors::ring::lifecycle::{FoundCluster, Greet};
@@ -49,6 +51,7 @@ use crate::dynamo::ring::Level;
 use crate::limits::MAX_PEER_MESSAGE_BYTES;
 use crate::security::peers::{PeerKey, format_process_id};
 use crate::wire::peer::{BATCH_PATH, Batch, FROM_HEADER, KEYS_PATH};
+use crate::wire::removal::{COMPARE_PATH, FLUSH_PATH, USES_PATH};
 use crate::wire::ring::decode_ring;
 use crate::wire::site::{MEMBER_PATH, OWNER_PATH};
 
@@ -90,12 +93,6 @@ async fn serve(request: HttpRequest, payload: web::Payload) -> Result<HttpRespon
 }
 
 async fn dispatch(node: &PeerHandle, request: &HttpRequest, body: Bytes) -> Answer {
-    let queries = &node.cluster_query;
-    let admin = || {
-        request
-            .app_data::<web::Data<AdminHandle>>()
-            .ok_or(GoingDown)
-    };
     match request.path() {
         BATCH_PATH => {
             let batch = admitted_batch(node, request.head(), &body)?;
@@ -140,15 +137,40 @@ async fn dispatch(node: &PeerHandle, request: &HttpRequest, body: Bytes) -> Answ
         "/peer/v1/merkle/sync" => or_fault(node.entropy.send(AnswerSync(decoded(&body)?)).await?),
         "/peer/v1/steady" => or_fault(node.reaper.send(AnswerSteady(decoded(&body)?)).await?),
         "/peer/v1/reap" => or_fault(node.reaper.send(AnswerReap(decoded(&body)?)).await?),
+        COMPARE_PATH => or_fault(node.remover.send(AnswerCompare(decoded(&body)?)).await?),
+        USES_PATH => reply(node.remover.send(AnswerUses(decoded(&body)?)).await?),
+        FLUSH_PATH => or_fault(node.remover.send(AnswerFlush(decoded(&body)?)).await?),
+        _ => answer_query(node, request, &body).await,
+    }
+}
+
+/// Answers a call that serves an operator or another site.
+async fn answer_query(node: &PeerHandle, request: &HttpRequest, body: &[u8]) -> Answer {
+    let queries = &node.cluster_query;
+    let admin = || {
+        request
+            .app_data::<web::Data<AdminHandle>>()
+            .ok_or(GoingDown)
+    };
+    match request.path() {
+        CACHES_PATH => {
+            let pools = RunQuery(|query: ClusterQuery| ready(query.own_caches()));
+            reply(queries.send(pools).await?)
+        }
+        USAGE_PATH => {
+            let wanted = decoded(body)?;
+            let usage = RunQuery(move |query: ClusterQuery| query.own_usage(wanted));
+            or_fault(queries.send(usage).await?)
+        }
         "/peer/v1/transfers" => reply(queries.send(RunQuery(ClusterQuery::own_transfers)).await?),
         "/peer/v1/burden" => reply(queries.send(RunQuery(ClusterQuery::own_burden)).await?),
         "/peer/v1/limit" => {
-            let limits = decoded(&body)?;
+            let limits = decoded(body)?;
             let limit = RunQuery(move |query: ClusterQuery| query.limit_own(limits));
             reply(queries.send(limit).await?)
         }
-        MEMBER_PATH => or_fault(admin()?.sites.answer_member(decoded(&body)?).await?),
-        OWNER_PATH => or_fault(admin()?.sites.answer_as_owner(decoded(&body)?).await?),
+        MEMBER_PATH => or_fault(admin()?.sites.answer_member(decoded(body)?).await?),
+        OWNER_PATH => or_fault(admin()?.sites.answer_as_owner(decoded(body)?).await?),
         // For the console of another node.
         node_statistics::PATH => reply(admin()?.figures().await?),
         node_statistics::TOP_PATH => reply(admin()?.top()),

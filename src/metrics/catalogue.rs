@@ -70,6 +70,10 @@ catalogue! {
          the limit), refused (all busy), handshake, protocol, http, unfinished (incomplete \
          command), unread (unread replies or messages), missed (a subscriber may have missed a message), \
          killed (CLIENT KILL), revoked (a subscriber's token)";
+    REDIS_RECEIVED Counter "quorate_redis_received_bytes" []
+        "Bytes received from Redis clients";
+    REDIS_SENT Counter "quorate_redis_sent_bytes" []
+        "Bytes sent to Redis clients";
     REDIS_UNSUPPORTED Counter "quorate_redis_unsupported_writes" []
         "Redis writes that were refused with UNSUPPORTED; redis.unsupported in the status names them";
     REDIS_SCRIPTS_APART Counter "quorate_redis_scripts_not_atomic" []
@@ -134,6 +138,21 @@ catalogue! {
         "Keys with a value on this node";
     TOMBSTONES Gauge "quorate_tombstones" []
         "Tombstones (deleted keys) stored on this node";
+    HITS Counter "quorate_keyspace_hits" []
+        "Reads of a key that this node coordinated and that found a value";
+    MISSES Counter "quorate_keyspace_misses" []
+        "Reads of a key that this node coordinated and that found no value";
+    EXPIRED Counter "quorate_expired_keys" []
+        "Expired keys that this node has removed; the sum over all nodes counts each key once";
+    EVICTED Counter "quorate_evicted_keys" []
+        "Keys that this node has evicted under a cache rule; the sum over all nodes counts each key once";
+    CACHE_SIZE Gauge "quorate_cache_size_bytes" ["prefix"]
+        "The size that a cache rule sets for the whole cluster, in bytes";
+    CACHE_USED Gauge "quorate_cache_used_bytes" ["prefix"]
+        "Bytes of keys and values under a cache rule in the partitions that this node decides; the sum \
+         over all nodes is the whole cache";
+    CACHE_REFUSING Gauge "quorate_cache_refusing" ["prefix"]
+        "1 while this node refuses the writes under a cache rule";
     REAPED Counter "quorate_tombstones_reaped" []
         "Tombstones removed in sweeps led by this node";
     REAP_CANDIDATES Gauge "quorate_tombstones_candidates" []

@@ -61,6 +61,8 @@ pub struct OperationCounts {
     hinted: Counters,
     durations: Box<[Histogram]>,
     siblings: Histogram,
+    /// The reads that have found a value, and the others.
+    lookups: Counters,
 }
 
 impl Default for OperationCounts {
@@ -71,6 +73,7 @@ impl Default for OperationCounts {
             hinted: Counters::new(operations),
             durations: (0..operations).map(|_| Histogram::of_durations()).collect(),
             siblings: Histogram::new(SIBLINGS),
+            lookups: Counters::new(2),
         }
     }
 }
@@ -96,6 +99,12 @@ impl OperationCounts {
     /// Records the number of siblings that a read returned.
     pub fn showed(&self, siblings: usize) {
         self.siblings.met(siblings as u64);
+        self.lookups.count(usize::from(siblings == 0));
+    }
+
+    /// The numbers of the reads that have found a value, and of those that have found none.
+    pub fn hits_and_misses(&self) -> [u64; 2] {
+        [0, 1].map(|place| self.lookups.at(place))
     }
 
     /// The number of operations with this outcome.

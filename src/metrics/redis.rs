@@ -50,6 +50,10 @@ type MissedBy = (&'static str, Option<Arc<str>>);
 /// The counts of a node, over all its workers.
 #[derive(Debug)]
 pub struct RedisCounts {
+    /// The bytes from clients, without those of TLS.
+    pub received: AtomicU64,
+    /// The bytes to clients, without those of TLS.
+    pub sent: AtomicU64,
     names: Vec<&'static str>,
     /// Two for each name, and two for all other commands: answers, and errors.
     commands: Counters,
@@ -68,6 +72,8 @@ impl RedisCounts {
         Self {
             commands: Counters::new(2 * (names.len() + 1)),
             names,
+            received: AtomicU64::new(0),
+            sent: AtomicU64::new(0),
             opened: AtomicU64::new(0),
             scripts_apart: AtomicU64::new(0),
             not_atomic: Mutex::default(),

@@ -39,6 +39,7 @@ labels! {
         Console "/console/{file}",
         Figures "/figures",
         Top "/top",
+        Usage "/usage",
         Explore "/explore",
         Events "/events",
         Backup "/backup",

@@ -1,9 +1,10 @@
 //! The actors with which one worker thread serves its clients.
 
-use actix::Actor;
+use actix::{Actor, Addr};
 
 use super::shared::{Shared, named, random_u64};
 use crate::actors::handles::site_admin::SiteAdmin;
+use crate::actors::replication::remover::Remover;
 use crate::actors::requests::action_log::ActionLog;
 use crate::actors::requests::admission::{Admission, Deadlines, InFlight};
 use crate::actors::requests::handle::NodeHandle;
@@ -18,6 +19,7 @@ use crate::config::LogActions;
 pub(super) struct ClientWorker {
     pub(super) shared: Shared,
     pub(super) sites: SiteAdmin,
+    pub(super) remover: Addr<Remover>,
     pub(super) in_flight: InFlight,
     pub(super) logs_actions: LogActions,
     pub(super) deadlines: Deadlines,
@@ -61,6 +63,7 @@ impl ClientWorker {
         NodeHandle::new(read, write, admission.recipient(), clocks, is_ready)
             .with_traffic(self.in_flight.traffic().clone())
             .with_sites(self.sites.keeper.clone().recipient())
+            .with_remover(self.remover.clone().recipient())
             .with_standing(shared.standing.clone())
             .with_health(shared.health.clone())
     }

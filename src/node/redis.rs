@@ -42,6 +42,7 @@ pub(super) fn listen(
         tokens: config.trust.clients.clone(),
         connections: admin.connections.clone(),
         counts: admin.node.redis.clone(),
+        in_flight: worker.in_flight.clone(),
         readiness: worker.shared.is_ready.clone(),
         view: worker.shared.view.clone(),
         started: admin.node.started,

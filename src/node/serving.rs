@@ -207,6 +207,7 @@ impl Node {
         ClientWorker {
             shared: self.shared.clone(),
             sites: self.sites.clone(),
+            remover: self.remover.clone(),
             in_flight: in_flight.clone(),
             logs_actions: config.log_actions,
             deadlines: Deadlines {
@@ -284,6 +285,7 @@ impl Node {
             handovers: self.handovers.clone(),
             entropy: self.entropy.clone(),
             reaper: self.reaper.clone(),
+            remover: self.remover.clone(),
             cluster_query: self.cluster_query.clone(),
             log: named(&shared.log, "replica"),
         }

@@ -16,10 +16,13 @@ use crate::actors::handles::watcher::Watcher;
 use crate::actors::peers::client::PeerClient;
 use crate::actors::peers::peer::{Peer, PeerParts};
 use crate::actors::peers::prober::Prober;
+use crate::actors::replication::evictor::Evictor;
 use crate::actors::replication::expiry::Expiry;
 use crate::actors::replication::hint_keeper::HintKeeper;
+use crate::actors::replication::reaper::Reaper;
 use crate::actors::replication::record_repair::RecordRepair;
 use crate::actors::replication::recovery::Recovery;
+use crate::actors::replication::remover::Remover;
 use crate::actors::requests::action_log::KeyNames;
 use crate::actors::requests::handle::Readiness;
 use crate::actors::requests::read_counts::ReadCounts;
@@ -185,6 +188,22 @@ impl Shared {
         self.start(background, "pulse", move |node| {
             Heartbeat::new(node, logs, keys)
         });
+    }
+
+    /// Starts the actors that remove tombstones and keys. Clients wait for the latter, so they have a thread of
+    /// ordinary priority.
+    pub(super) fn start_removals(
+        &self,
+        background: &Arbiter,
+        config: &Config,
+    ) -> (Addr<Reaper>, Addr<Remover>) {
+        let (grace, memory) = (config.tombstone_grace, config.memory);
+        let reaper = move |node| Reaper::new(node, grace).with_memory(memory.tombstones());
+        let removals = Arbiter::new();
+        self.health.caches().set_memory(memory.caches());
+        self.start(&removals, "evictor", Evictor::new);
+        let remover = self.start(&removals, "remover", Remover);
+        (self.start(background, "reaper", reaper), remover)
     }
 
     /// Tells these actors of every new ring.

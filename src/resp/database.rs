@@ -108,6 +108,12 @@ impl Database {
             && !workspace.reads_unlocked(&key, commands)
         {
             self.check_token()?;
+            if let Some(why) = self.node.caches().refusal(&self.server.view.load(), &key)
+                && commands.iter().any(KeyCommand::may_grow)
+            {
+                let refusal = failure_reply(&Failure::CacheFull(why));
+                return Err(workspace.stop(RunStop::Failed(refusal)));
+            }
             return Box::pin(workspace.run(key, commands)).await;
         }
         self.run_on(key, commands).await

@@ -23,10 +23,11 @@ pub use self::slowlog::SlowLog;
 use self::slowlog::{ENTRIES, SLOWER_THAN};
 use crate::actors::channels::hub::ChannelHub;
 use crate::actors::channels::sentinel::SentinelBoard;
+use crate::actors::requests::admission::InFlight;
 use crate::actors::requests::handle::{Readiness, cut_off};
 use crate::actors::view::ring_view::RingView;
 use crate::connections::Connections;
-use crate::dynamo::ring::Level;
+use crate::dynamo::ring::{CacheRule, Level};
 use crate::executor::glob;
 use crate::limits::REDIS_COMMAND_BYTES;
 use crate::metrics::redis::RedisCounts;
@@ -53,6 +54,8 @@ pub struct RespServer {
     pub connections: Arc<Connections>,
     /// Its metrics.
     pub counts: Arc<RedisCounts>,
+    /// The outcomes of the node's requests.
+    pub in_flight: InFlight,
     /// Whether the node serves.
     pub readiness: watch::Receiver<Readiness>,
     /// Tells the homes of keys.
@@ -91,6 +94,7 @@ impl RespServer {
             tokens: None,
             connections,
             counts: Arc::new(RedisCounts::new([])),
+            in_flight: InFlight::at_most(1),
             readiness: watch::channel(Readiness::Ready).1,
             view: RingPublisher::new(View::without_ring(id("a"))).view(),
             started: crate::clock::monotonic(),
@@ -129,16 +133,27 @@ impl RespServer {
         }
     }
 
+    /// The rules under which some key of a database may be evicted.
+    pub(super) fn cache_rules(&self, database: u8) -> Vec<CacheRule> {
+        let (view, prefix) = (self.view.load(), format!("redis/{database}/"));
+        let rings = view.ring.iter();
+        rings
+            .flat_map(|it| it.cache_rules_within(prefix.as_bytes()))
+            .cloned()
+            .collect()
+    }
+
     /// The answer to CONFIG GET: the settings that clients ask for.
-    pub(super) fn config(&self, patterns: &[Bytes]) -> RespReply {
+    pub(super) fn config(&self, database: u8, patterns: &[Bytes]) -> RespReply {
+        let (maxmemory, policy) = eviction_settings(&self.cache_rules(database));
         let settings = [
             ("appendfsync", self.appendfsync.to_owned()),
             ("appendonly", "yes".to_owned()),
             ("cluster-enabled", "no".to_owned()),
             ("databases", DATABASES.to_string()),
             ("maxclients", self.connections.count().1.to_string()),
-            ("maxmemory", "0".to_owned()),
-            ("maxmemory-policy", "noeviction".to_owned()),
+            ("maxmemory", maxmemory.to_string()),
+            ("maxmemory-policy", policy.to_owned()),
             ("notify-keyspace-events", String::new()),
             ("port", self.address.port().to_string()),
             ("proto-max-bulk-len", REDIS_COMMAND_BYTES.to_string()),
@@ -171,4 +186,16 @@ impl RespServer {
         });
         RespReply::Map(shown.collect())
     }
+}
+
+/// `maxmemory` and its policy for some rules. The policy is the most drastic one, since programs ask for it to learn
+/// whether their keys are safe.
+pub(super) fn eviction_settings(rules: &[CacheRule]) -> (u64, &'static str) {
+    let policy = match rules.iter().map(|rule| rule.only_expiring).min() {
+        None => "noeviction",
+        Some(true) => "volatile-lru",
+        Some(false) => "allkeys-lru",
+    };
+    let sizes = rules.iter().filter_map(|rule| rule.size);
+    (sizes.fold(0, u64::saturating_add), policy)
 }

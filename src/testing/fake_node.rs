@@ -17,6 +17,7 @@ use crate::actors::peers::client::PeerClient;
 use crate::actors::replication::anti_entropy::AntiEntropy;
 use crate::actors::replication::handoff::Handoff;
 use crate::actors::replication::reaper::Reaper;
+use crate::actors::replication::remover::Remover;
 use crate::actors::replication::retired_partitions::{self, RetiredPartitions};
 use crate::actors::replication::transfer_source::TransferSource;
 use crate::actors::requests::replica_router::Quorums;
@@ -310,6 +311,7 @@ impl FakeNode {
             ring_keeper: self.ring_keeper.clone(),
             lifecycle: self.lifecycle.clone(),
             handovers: self.handovers.clone(),
+            remover: Remover(self.context()).start(),
             cluster_query: self.cluster_query(),
             log: quiet(),
         }

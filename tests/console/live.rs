@@ -8,7 +8,8 @@ use crate::support::browser::Browser;
 use crate::support::http::escaped;
 use crate::support::{Client, Cluster};
 
-const ROWS: &str = "[...document.querySelectorAll('.names li')].map(e => e.textContent).join('|')";
+const ROWS: &str = "[...document.querySelectorAll('.names li')].map(e => \
+    (e.querySelector('.size') ? e.firstChild : e).textContent).join('|')";
 
 /// The timer of `POLL_MS` in `live.js` never fires, so only a watch can update the list.
 const WITHOUT_POLLING: &str = "{ const real = setTimeout; window.polls = false; \

@@ -304,6 +304,7 @@ fn with_a_token_the_page_asks_for_it_and_holds_no_data_before() {
         ("/console/no.js", 404),
         ("/figures", 401),
         ("/top", 401),
+        ("/usage", 401),
         ("/events", 401),
         ("/explore?key=a", 401),
         ("/metrics", 401),

@@ -58,6 +58,7 @@ fn a_key_of_a_redis_client_is_found_by_its_own_name_and_grouped_at_colons() {
     lists(&browser, ".names button", "12:30");
     browse(&browser, "redis/0/");
     lists(&browser, ".names button", "page/a: user:");
+    lists(&browser, ".names .size", "1 key · 17 B 3 keys · 62 B");
     browse(&browser, "user:");
     lists(&browser, ".names button", "2: 1");
     browser.click(".names button");

@@ -3,8 +3,8 @@
 
 use std::io::{BufRead, Read, Write};
 use std::net::TcpStream;
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
+use std::sync::{Arc, Mutex};
 use std::thread;
 use std::time::Duration;
 
@@ -16,7 +16,8 @@ use super::memory::{
     succeed, until_redis,
 };
 use crate::support::connection::Connection;
-use crate::support::redis::{Frame, encode, start_cluster};
+use crate::support::distance::relay_to;
+use crate::support::redis::{Frame, encode, start_behind, start_cluster};
 use crate::support::watch::{begin, status};
 use crate::support::{Cluster, Node, eventually};
 
@@ -160,6 +161,33 @@ fn a_small_replica_stays_within_its_memory_beside_nodes_with_much_memory_and_man
         assert_within_memory(&cluster.nodes[0], &format!("{method}s of large nodes"));
     }
     await_recovery(&cluster.nodes[0]);
+}
+
+#[test]
+#[ignore = "make test-full, busy"]
+fn nodes_stay_within_their_memory_while_slow_links_have_many_batches_in_flight() {
+    let (mut cluster, value) = (Cluster::prepare(3, &MEMORY), noise());
+    let one_way = Duration::from_millis(25);
+    let far = |node: &Node| relay_to(node.peer.clone(), one_way, Arc::default());
+    let peers = cluster.nodes.iter().map(far).collect::<Vec<_>>();
+    start_behind(&mut cluster, &peers);
+    on_many_threads(192, |client| {
+        let mut connection = Connection::to(&cluster.nodes[client % 3].client);
+        for (n, bytes) in [value.len(), 60_000, 2000, value.len(), 60_000]
+            .into_iter()
+            .enumerate()
+        {
+            succeed(
+                &mut connection,
+                &format!("PUT /kv/{client}-{n}"),
+                &value[..bytes],
+            );
+        }
+    });
+    for node in &cluster.nodes {
+        assert_within_memory(node, "PUTs over slow links");
+        await_recovery(node);
+    }
 }
 
 #[test]

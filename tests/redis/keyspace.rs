@@ -49,6 +49,54 @@ fn sorted(mut keys: Vec<String>) -> Vec<String> {
 
 #[test]
 #[ignore = "make test"]
+fn p1_p7_a_flush_in_batches_reaches_a_quorum_and_also_works_without_an_owner() {
+    let (mut cluster, addresses) = start_cluster(4, &[]);
+    let mut client = RedisConnection::to(&addresses[0]);
+    let keys = (0..6000).map(|n| format!("k{n}")).collect::<Vec<_>>();
+    let fields = (0..3000)
+        .map(|n| format!("f{n} {n}"))
+        .collect::<Vec<_>>()
+        .join(" ");
+    for (command, reply) in [
+        ("SELECT 1", "+OK"),
+        ("SET other 1", "+OK"),
+        ("SELECT 0", "+OK"),
+    ] {
+        assert!(ask(&mut client, command).text().starts_with(reply));
+    }
+    for are_all_up in [true, false] {
+        set_all(&mut client, &keys);
+        for command in [
+            "INCR n",
+            "SADD s a",
+            "SET brief 1 EX 100",
+            &format!("HSET large {fields}"),
+        ] {
+            assert!(!ask(&mut client, command).is_error());
+        }
+        assert_eq!(ask(&mut client, "FLUSHDB").text(), "+OK\r\n");
+        // The node that dies has decided some of the deletes.
+        if are_all_up {
+            assert!(
+                cluster
+                    .running()
+                    .all(|node| node.log_text().contains("\"flushed\""))
+            );
+            cluster.nodes[2].kill();
+        }
+        assert_eq!(ask(&mut client, "DBSIZE").integer(), Some(0));
+        assert_eq!(ask(&mut client, "HINCRBY large f7 1").integer(), Some(1));
+    }
+    cluster.spawn_dead();
+    cluster.wait_in_contact();
+    let mut returned = RedisConnection::to(&addresses[2]);
+    assert_eq!(names(&ask(&mut returned, "KEYS *")), ["large"]);
+    ask(&mut returned, "SELECT 1");
+    assert_eq!(ask(&mut returned, "DBSIZE").integer(), Some(1));
+}
+
+#[test]
+#[ignore = "make test"]
 fn a_scan_goes_on_at_any_node_while_keys_change_and_a_node_dies() {
     let (mut cluster, addresses) = start_cluster(4, &[]);
     let mut nodes: Vec<_> = addresses[..3]

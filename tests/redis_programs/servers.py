@@ -8,11 +8,15 @@ import subprocess
 import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
+from typing import Any
+
+import redis
 
 HOST = "127.0.0.1"
 HERE = Path(__file__).parent
 # Where a node of `quorate dev` listens for Redis clients, above its base port.
 REDIS_OFFSET = 3
+CACHE_BYTES = 256 * 1024
 
 
 def free_port() -> int:
@@ -72,6 +76,32 @@ def cluster(directory: Path, *flags: str) -> Iterator[list[int]]:
                 yield [base + 10 * node + REDIS_OFFSET for node in range(3)]
             finally:
                 process.terminate()
+
+
+@contextlib.contextmanager
+def small_cache(server: str, ports: list[int], *, only_expiring: bool) -> Iterator[None]:
+    """Give database 0 about 256 KiB: by a cache rule, or by `maxmemory` in Redis."""
+    if server == "redis":
+        with redis.Redis(HOST, ports[0]) as client:
+            client.config_set("maxmemory-policy", "volatile-lru" if only_expiring else "allkeys-lru")
+            client.config_set("maxmemory", memory_in_use(client) + 2 * CACHE_BYTES)
+            try:
+                yield
+            finally:
+                client.config_set("maxmemory", 0, "maxmemory-policy", "noeviction")
+        return
+    command = [os.environ["QUORATE"], "cache"]
+    rest = ["redis/0/", "--admin", f"{HOST}:{ports[0] - REDIS_OFFSET + 1}"]
+    only = ["--only-expiring"] if only_expiring else []
+    subprocess.run([*command, "set", *rest, "--size", str(CACHE_BYTES), *only], check=True, timeout=60)
+    try:
+        yield
+    finally:
+        subprocess.run([*command, "remove", *rest], check=True, timeout=60)
+
+
+def memory_in_use(client: Any) -> int:
+    return int(client.info("memory")["used_memory"])
 
 
 def dev(directory: Path, *words: str) -> None:

@@ -10,7 +10,7 @@ from django.contrib.sessions.backends.cache import SessionStore
 from django.core.cache import caches
 from django.test import override_settings
 
-from servers import HOST, run
+from servers import HOST, run, small_cache, wait_until
 
 
 def caches_at(ports: list[int]) -> Any:
@@ -39,6 +39,22 @@ def test_django_cache(ports: list[int]) -> None:
         assert third.get_many(["a", "visits", "cart"]).keys() == {"cart"}
         third.clear()
         assert first.get("cart") is None
+
+
+def test_django_cache_that_is_too_small(server: str, ports: list[int]) -> None:
+    """No write fails, a page is missing or right, and the page that is in use stays."""
+    pages = {f"page{n}": f"{n:x>2000}" for n in range(1500)}
+    with caches_at(ports), small_cache(server, ports, only_expiring=False):
+        first, second, third = caches.all()
+        first.set("home", "hot", None)
+        for name, page in pages.items():
+            assert first.get_or_set(name, page, None) == page
+            # Redis measures use in seconds, and may evict any key of a burst.
+            assert second.get("home") == "hot" or server == "redis"
+        wait_until(lambda: sum(map(third.has_key, pages)) < len(pages) / 3, "most pages are evicted")
+        left = {name: page for name in pages if (page := third.get(name))}
+        assert left
+        assert left.items() <= pages.items()
 
 
 def test_django_sessions_in_the_cache(ports: list[int]) -> None:

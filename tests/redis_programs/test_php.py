@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 import redis
 
-from servers import HERE, HOST, cluster
+from servers import HERE, HOST, cluster, small_cache, wait_until
 
 pytestmark = pytest.mark.full
 
@@ -97,6 +97,28 @@ def test_symfony_invalidates_a_large_tag(ports: list[int]) -> None:
     assert symfony(ports[1], "invalidate", "books")
     assert symfony(ports[2], "count_hits", 0, ITEMS) == 0
     assert symfony(ports[2], "count_hits", ITEMS, 2) == 2
+
+
+def test_symfony_invalidates_a_tag_in_a_cache_that_is_too_small(server: str, ports: list[int]) -> None:
+    """The items have a lifetime, and are evicted. The tag has none, and must stay whole."""
+    items = 2 * ITEMS
+    with small_cache(server, ports, only_expiring=True):
+        for first in range(0, items, 200):
+            assert symfony(ports[0], "save_together", "books", first, 200)
+        wait_until(lambda: len(cached_items(ports[2])) < items, "items are evicted")
+        assert cached_items(ports[2])
+        assert symfony(ports[1], "invalidate", "books")
+        assert not cached_items(ports[2])
+
+
+def cached_items(port: int) -> list[Any]:
+    with redis.Redis(HOST, port) as client:
+        return list(client.scan_iter("shop:item*"))
+
+
+def test_symfony_refuses_a_cache_that_could_evict_its_tags(server: str, ports: list[int]) -> None:
+    with small_cache(server, ports, only_expiring=False), pytest.raises(PhpError, match="allkeys-lru"):
+        symfony(ports[0], "save", "books", 0, 1)
 
 
 @pytest.fixture

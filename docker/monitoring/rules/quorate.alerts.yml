@@ -118,6 +118,14 @@ groups:
           summary: "{{ $labels.instance }} has {{ $value | humanize1024 }}B free on its disk"
           description: "Below quorate_disk_reserve_bytes it refuses writes, but still serves reads. Free some disk space."
 
+      - alert: QuorateCacheRefusesWrites
+        expr: avg_over_time(quorate_cache_refusing[5m]) > 0.25
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} refuses writes to the cache {{ $labels.prefix }}"
+          description: "Run quorate cache list for the reason. Writes under other prefixes still work."
+
       - alert: QuorateMemoryPressure
         expr: avg_over_time(quorate_memory_pressure[10m]) > 0.25
         labels:

@@ -73,6 +73,26 @@ tests:
               summary: "a:1 has 48MiB free on its disk"
               description: "Below quorate_disk_reserve_bytes it refuses writes, but still serves reads. Free some disk space."
 
+  - name: a cache refuses writes once, and then for minutes
+    interval: 15s
+    input_series:
+      - series: 'quorate_cache_refusing{job="quorate",instance="a:1",prefix="redis/"}'
+        values: '0x40 1 0x40 1x40'
+    alert_rule_test:
+      - eval_time: 11m
+        alertname: QuorateCacheRefusesWrites
+      - eval_time: 25m
+        alertname: QuorateCacheRefusesWrites
+        exp_alerts:
+          - exp_labels:
+              severity: warning
+              instance: a:1
+              job: quorate
+              prefix: redis/
+            exp_annotations:
+              summary: "a:1 refuses writes to the cache redis/"
+              description: "Run quorate cache list for the reason. Writes under other prefixes still work."
+
   - name: memory runs short once, and then for minutes
     interval: 15s
     input_series:

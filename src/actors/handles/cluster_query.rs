@@ -1,5 +1,9 @@
 //! Sends an operator's query or setting to all members in parallel.
 
+mod space;
+
+pub use space::{CACHES_PATH, PoolReport, USAGE_PATH};
+
 use std::collections::BTreeMap;
 use std::num::NonZeroU64;
 use std::time::Duration;
@@ -149,13 +153,22 @@ impl ClusterQuery {
         path: &str,
         question: &Q,
     ) -> Answers<A> {
+        self.ask_others_within(path, question, ASK_TIME).await
+    }
+
+    async fn ask_others_within<Q: Serialize, A: DeserializeOwned>(
+        &self,
+        path: &str,
+        question: &Q,
+        time: Duration,
+    ) -> Answers<A> {
         let view = self.node.view.load();
         let Some(ring) = view.ring.as_deref() else {
             return Vec::new();
         };
         let others = ring.members.iter().filter(|member| member.id != view.me);
         let asked = others.map(async |member| {
-            let answer = self.node.ask((ring, &member.id), path, question, ASK_TIME);
+            let answer = self.node.ask((ring, &member.id), path, question, time);
             (member.id.clone(), answer.await.ok())
         });
         join_all(asked).await

@@ -12,6 +12,7 @@ use crate::actors::channels::sentinel::SentinelBoard;
 use crate::actors::handles::cluster_query::ClusterQuery;
 use crate::actors::replication::anti_entropy::AntiEntropy;
 use crate::actors::replication::reaper::Reaper;
+use crate::actors::replication::remover::Remover;
 use crate::actors::replication::transfer_source::{GiveDigest, TransferSource};
 use crate::actors::requests::action_log::KeyNames;
 use crate::actors::ring::handover_keeper::HandoverKeeper;
@@ -69,6 +70,8 @@ pub struct PeerHandle {
     pub entropy: Addr<AntiEntropy>,
     /// For the removal of tombstones.
     pub reaper: Addr<Reaper>,
+    /// For evictions and flushes.
+    pub remover: Addr<Remover>,
     /// For operators' queries of all members.
     pub cluster_query: Addr<ClusterQuery>,
     /// Logs each replica operation with its trace id, at debug level.

@@ -139,7 +139,13 @@ impl Peer {
 
     fn enqueue(&mut self, kind: LaneKind, queued: Queued, ctx: &mut Context<Self>) {
         let is_lost = self.health.is_lost();
-        let limit = self.parts.traffic.tightened(MAX_PEER_QUEUE_BYTES);
+        // Both kinds of writes share one limit, so a slow link takes no more memory than a quick one.
+        let beside = match kind {
+            LaneKind::Reads => 0,
+            LaneKind::Decisions => self.writes.queued_bytes(),
+            LaneKind::Writes => self.decisions.queued_bytes(),
+        };
+        let limit = (self.parts.traffic.tightened(MAX_PEER_QUEUE_BYTES)).saturating_sub(beside);
         let lane = self.lane(kind);
         // The stalled batch will show whether the node is back.
         if is_lost && lane.is_stalled(Instant::now()) {

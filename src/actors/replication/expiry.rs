@@ -9,6 +9,7 @@
 mod shared;
 
 use std::collections::BTreeMap;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use actix::prelude::{Actor, AsyncContext, Context, WrapFuture};
@@ -156,6 +157,9 @@ impl Expiry {
             .records
             .next_expiry()
             .note(partition, first.filter(|_| done.len() < asked));
+        let is_gone = |state| OpenRecord::decode(state).is_ok_and(|it| !it.is_live());
+        let gone = done.iter().filter(|(_, state)| is_gone(state)).count();
+        (self.0.health.caches().expired).fetch_add(gone as u64, Relaxed);
         self.send_to_owners(ring, &done).await;
         Ok(done.len())
     }

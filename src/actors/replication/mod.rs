@@ -1,10 +1,11 @@
 //! Makes replicas converge: hints, anti-entropy, transfers, recovery and repair. Also removes old
-//! tombstones and expired values.
+//! tombstones, expired values, and the keys that a cache evicts or a client flushes.
 //!
 //! Each actor runs by itself and writes through the store keeper, so its pace can change here
 //! alone. What may be removed, and when, is decided in `dynamo`.
 
 pub mod anti_entropy;
+pub mod evictor;
 mod exchange;
 pub mod expiry;
 pub mod handoff;
@@ -12,6 +13,8 @@ pub mod hint_keeper;
 pub mod reaper;
 pub mod record_repair;
 pub mod recovery;
+mod removal;
+pub mod remover;
 pub mod retired_partitions;
 pub mod transfer_receiver;
 pub mod transfer_source;

@@ -57,6 +57,8 @@ pub struct Reaper {
     grace: Duration,
     /// The pause between two sweeps.
     pause: Duration,
+    /// The memory for the tombstones that wait.
+    memory: usize,
     started: Instant,
     steadiness: Steadiness,
     status: ReapingStatus,
@@ -69,10 +71,17 @@ impl Reaper {
             node,
             grace,
             pause: grace / SWEEPS,
+            memory: 0,
             started: Instant::now(),
             steadiness: Steadiness::default(),
             status: ReapingStatus::default(),
         }
+    }
+
+    /// Sets the memory for the tombstones that wait. It decides how many can be reaped in one grace period.
+    #[must_use]
+    pub fn with_memory(self, memory: usize) -> Self {
+        Self { memory, ..self }
     }
 
     /// Sets the pause between sweeps.
@@ -123,7 +132,9 @@ impl Actor for Reaper {
     fn started(&mut self, ctx: &mut Self::Context) {
         self.observe();
         ctx.run_interval(OBSERVE_EVERY, |act, _| act.observe());
-        self.sweep_later(Sweeps::new(self.node.clone(), self.grace), ctx);
+        let mut sweeps = Sweeps::new(self.node.clone(), self.grace);
+        sweeps.capacity = self.memory / size_of::<u64>();
+        self.sweep_later(sweeps, ctx);
     }
 }
 

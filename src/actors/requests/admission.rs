@@ -315,7 +315,9 @@ impl Handler<Read> for Admission {
         } else {
             KeyUse::Read
         };
-        let home = home_of(&self.router.view(), &read.key, usage, &read.options);
+        let view = self.router.view();
+        self.router.note_use(&view, &read.key);
+        let home = home_of(&view, &read.key, usage, &read.options);
         let (began, background) = (request.began, self.background.clone());
         let (deadline, is_local) = (began + self.deadlines.read, home == Ok(None));
         let ends = AnswerTo::new(move |answer| {
@@ -365,8 +367,13 @@ impl Handler<Write> for Admission {
         let (reply, deferred) = Deferred::new();
         let (began, background) = (request.began, self.background.clone());
         let (key, sites) = (&write.operation.key, write.options.sites);
-        let home = home_of(&self.router.view(), key, KeyUse::Write, &write.options);
-        let (deadline, is_local) = (began + self.deadlines.write, home == Ok(None) && sites <= 1);
+        let view = self.router.view();
+        let home = home_of(&view, key, KeyUse::Write, &write.options).map_err(Failure::Site);
+        let home = (self.router.admit_to_cache(&view, &write.operation)).and(home);
+        let (deadline, is_local) = (
+            began + self.deadlines.write,
+            matches!(home, Ok(None)) && sites <= 1,
+        );
         self.next_request = self.next_request.wrapping_add(1);
         let anonymous = RequestId {
             id: self.next_request,
@@ -410,7 +417,7 @@ impl Handler<Write> for Admission {
                 let write = Box::new(KeyWrite::new(router, write, anonymous, deadline, ends));
                 self.writes.push(origin, write);
             }
-            (Err(why), _) => ends.send(Err(Failure::Site(why))),
+            (Err(failure), _) => ends.send(Err(failure)),
         }
         deferred
     }

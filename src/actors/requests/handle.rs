@@ -11,9 +11,10 @@ use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::actors::requests::lock_waiter::LockWaiter;
 use crate::actors::requests::request::{
-    Applied, AwaitSites, Failure, List, ListAnswer, Read, ReadAnswer, Write, WriteAnswer,
-    refused_bytes,
+    Applied, AwaitSites, Failure, FlushAtOwner, List, ListAnswer, Read, ReadAnswer, Write,
+    WriteAnswer, refused_bytes,
 };
+use crate::actors::view::cache_board::CacheBoard;
 use crate::actors::view::cluster_time::ClusterTime;
 use crate::actors::view::health::HealthBoard;
 use crate::actors::view::off_worker::off_worker;
@@ -23,6 +24,7 @@ use crate::dynamo::replica_state::View;
 use crate::dynamo::transaction::LockWait;
 use crate::limits::Traffic;
 use crate::wire::clock::ClockCodec;
+use crate::wire::removal::FlushReply;
 use crate::wire::state::{decode_state_or_excerpt, has_many_entries, size_hint};
 
 /// Other nodes refuse a restarted node until it has greeted them. Requests wait for that up to this
@@ -54,6 +56,7 @@ pub struct NodeHandle {
     traffic: Arc<Traffic>,
     sites: Option<Recipient<AwaitSites>>,
     lock_waiter: Option<LockWaiter>,
+    remover: Option<Recipient<FlushAtOwner>>,
 }
 
 /// Whether the node should be sent requests, and if not, why not.
@@ -122,6 +125,7 @@ impl NodeHandle {
             traffic: Arc::default(),
             sites: None,
             lock_waiter: None,
+            remover: None,
         }
     }
 
@@ -180,6 +184,23 @@ impl NodeHandle {
             return false;
         };
         waiter.wait(wait, view, &self.health).await == Some(true)
+    }
+
+    /// Adds the source of [`Self::flush_at_owner`].
+    #[must_use]
+    pub fn with_remover(self, remover: Recipient<FlushAtOwner>) -> Self {
+        let remover = Some(remover);
+        Self { remover, ..self }
+    }
+
+    /// See [`FlushAtOwner`].
+    pub async fn flush_at_owner(&self, step: FlushAtOwner) -> Option<FlushReply> {
+        self.remover.as_ref()?.send(step).await.ok()?
+    }
+
+    /// The sizes and the use of the caches.
+    pub fn caches(&self) -> &CacheBoard {
+        self.health.caches()
     }
 
     /// The node's bytes in flight.

@@ -22,11 +22,13 @@ use crate::actors::view::health::{Health, HealthBoard};
 use crate::actors::view::replica::{DecideReply, ReadReply, Replica, ReplicaDecide, ReplicaRead};
 use crate::actors::view::ring_view::{RingView, View};
 use crate::actors::view::standing::StandingView;
+use crate::dynamo::coordinator::{Failure, WriteOperation};
 use crate::dynamo::health::{Hedge, Reachability, RetryBudget};
 use crate::dynamo::key::{Key, Partition};
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::quorum::Fault;
 use crate::dynamo::ring::Ring;
+use crate::dynamo::update::WriteKind;
 use crate::limits::BytePool;
 use crate::wire::trace::TraceId;
 
@@ -159,6 +161,27 @@ impl ReplicaRouter {
     /// The gate of ordered writes, and the owners that they have passed over.
     pub fn handovers(&self) -> &HandoverBoard {
         self.0.shared.health.handovers()
+    }
+
+    /// Notes a client's use of a key, for its cache rule.
+    pub(super) fn note_use(&self, view: &View, key: &Key) {
+        let health = &self.0.shared.health;
+        (health.caches()).note_use(view, key, || health.time().estimate());
+    }
+
+    /// Refuses a write that may add to a full cache. A transaction is refused before its commit instead.
+    pub(super) fn admit_to_cache(
+        &self,
+        view: &View,
+        write: &WriteOperation,
+    ) -> Result<(), Failure> {
+        // A whole value carries the time of its use itself.
+        if write.op.kind() == WriteKind::Change {
+            self.note_use(view, &write.key);
+        }
+        let refusal = self.0.shared.health.caches().refusal(view, &write.key);
+        let refusal = refusal.filter(|_| write.lock_step().is_none() && write.op.may_grow());
+        refusal.map_or(Ok(()), |why| Err(Failure::CacheFull(why)))
     }
 
     /// The replica on a node.

@@ -10,12 +10,14 @@ use tokio::time::Instant;
 pub use crate::dynamo::coordinator::{Applied, Failure, ReadAnswer, WriteAnswer, WriteOperation};
 use crate::dynamo::key::Key;
 use crate::dynamo::listing::{KeyRange, Page};
+use crate::dynamo::node_id::NodeId;
 use crate::dynamo::record::{State, Unfit, ValueType, Wanted};
 use crate::dynamo::sites::SiteName;
 use crate::dynamo::update::{RefusalKind, WriteKind};
 use crate::metrics::counter::labels;
 use crate::metrics::operations::{Operation, Outcome};
 use crate::wire::home::{HomeAnswer, HomeCall};
+use crate::wire::removal::{FlushCursor, FlushReply};
 use crate::wire::state::size_hint;
 use crate::wire::trace::TraceId;
 use crate::wire::value::length;
@@ -111,6 +113,16 @@ impl Write {
 pub struct AwaitSites {
     pub sites: usize,
     pub deadline: Instant,
+}
+
+/// Has a member delete the next keys with these prefixes, among those that it decides. Returns `None` if it cannot.
+#[derive(Debug, Clone, Message)]
+#[rtype(result = "Option<FlushReply>")]
+pub struct FlushAtOwner {
+    pub member: NodeId,
+    /// Sorted, and not overlapping.
+    pub prefixes: Vec<Bytes>,
+    pub from: FlushCursor,
 }
 
 /// Runs a request in the key's home.
@@ -245,7 +257,7 @@ impl From<&Failure> for Outcome {
             }
             Failure::Overloaded => Self::Overloaded,
             Failure::NotServing | Failure::TimeUnknown | Failure::Site(_) => Self::NotServing,
-            Failure::StorageFull(_) => Self::StorageFull,
+            Failure::StorageFull(_) | Failure::CacheFull(_) => Self::StorageFull,
             Failure::MemberTooOld(_) => Self::MemberTooOld,
         }
     }

@@ -380,6 +380,12 @@ impl LocalRecords {
         &*self.engine
     }
 
+    /// The bytes that writes may still take on the disk; `None` in memory.
+    pub fn free_bytes(&self) -> Option<u64> {
+        let disk = self.engine.disk()?;
+        Some(disk.free.saturating_sub(disk.reserve))
+    }
+
     /// The damaged records found so far.
     pub fn damage(&self) -> &DamageBoard {
         &self.damage

@@ -69,7 +69,7 @@ use crate::storage::{
 use crate::wire::peer::Done;
 pub use messages::{
     Apply, CloseStore, DropHints, HintStatus, NoteCluster, NoteClusterError, RaiseBootNumber,
-    Recover, RenewIncarnation, SaveMeta, Settle, StoreOp,
+    Recover, RemoveIfUnchanged, RenewIncarnation, SaveMeta, Settle, StoreOp,
 };
 use shrinkage::Shrinkage;
 use store::{Store, Times};
@@ -365,6 +365,15 @@ impl Handler<ReplicaDecide> for StoreKeeper {
 
     fn handle(&mut self, write: ReplicaDecide, ctx: &mut Context<Self>) -> Self::Result {
         self.queue(|reply| Work::Decide(Box::new(write), reply), ctx)
+    }
+}
+
+impl Handler<RemoveIfUnchanged> for StoreKeeper {
+    type Result = Deferred<Result<DecideReply, Fault>>;
+
+    fn handle(&mut self, removal: RemoveIfUnchanged, ctx: &mut Context<Self>) -> Self::Result {
+        let RemoveIfUnchanged(asked, digest) = removal;
+        self.queue(|reply| Work::Remove(Box::new(asked), digest, reply), ctx)
     }
 }
 

@@ -9,6 +9,7 @@ use std::time::Duration;
 use arc_swap::ArcSwap;
 use tokio::time::Instant;
 
+use crate::actors::view::cache_board::CacheBoard;
 use crate::actors::view::cluster_time::ClusterTime;
 use crate::actors::view::handover_board::HandoverBoard;
 use crate::dynamo::health::{Call, Delays, Detector, Reachability, review};
@@ -209,7 +210,7 @@ impl Health {
         load(&self.latency_us)
     }
 
-    /// What its link and its disk take at least.
+    /// The least times of its link and of a sync, and the mean time of its recent writes.
     pub fn delays(&self) -> Delays {
         Delays {
             round_trip: load(&self.distance_us),
@@ -306,6 +307,7 @@ struct HealthTable {
     last: Mutex<Last>,
     time: ClusterTime,
     handovers: HandoverBoard,
+    caches: CacheBoard,
     sync_us: Arc<AtomicU64>,
 }
 
@@ -335,6 +337,7 @@ impl HealthBoard {
             }),
             time,
             handovers: HandoverBoard::default(),
+            caches: CacheBoard::default(),
             sync_us: Arc::default(),
         }))
     }
@@ -347,6 +350,11 @@ impl HealthBoard {
     /// The gate of ordered writes, and the owners that they have passed over.
     pub fn handovers(&self) -> &HandoverBoard {
         &self.0.handovers
+    }
+
+    /// The sizes and the use of the caches.
+    pub fn caches(&self) -> &CacheBoard {
+        &self.0.caches
     }
 
     /// Publishes the least time of a sync on this node.

@@ -5,6 +5,7 @@
 
 pub mod background;
 pub mod backup_holds;
+pub mod cache_board;
 pub mod cluster_time;
 pub mod damage;
 pub mod deferred;

@@ -58,8 +58,8 @@ const NO_PROGRAM: &str = "not seen: the programs' commands, because the server's
     doctor again when the programs have used this server, or compare them with the manual";
 const TRACKING: &str =
     "clients use CLIENT TRACKING, which Quorate lacks: turn off their client-side caches";
-const EVICTION: &str =
-    "Quorate evicts nothing: give every key of a cache a lifetime, or set an expiry rule";
+const EVICTS_BY_RULE: &str = "Quorate evicts only under a cache rule";
+const CACHE_COMMAND: &str = "quorate cache set redis/ --size";
 
 /// Each command that the server has run, with its number of calls.
 fn calls(info: &str) -> Vec<(String, u64)> {
@@ -172,12 +172,41 @@ fn events(survey: &RedisSurvey, live: Option<&LiveCommands>) -> Option<String> {
     is_unseen.then(|| EVENTS_UNSEEN.to_owned())
 }
 
+/// The cache rule that stands for the server's `maxmemory` and its policy, if the server may evict.
+fn cache_advice(info: &str) -> Option<String> {
+    let policy = info
+        .lines()
+        .find_map(|line| line.strip_prefix("maxmemory_policy:"));
+    let policy = printable(policy.filter(|it| *it != "noeviction")?);
+    let size = Some(figure(info, "maxmemory:")).filter(|size| *size > 0)?;
+    let units = [(30, "GiB"), (20, "MiB"), (10, "KiB")];
+    let unit = units
+        .into_iter()
+        .find(|(bits, _)| size.trailing_zeros() >= *bits);
+    let (bits, unit) = unit.unwrap_or((0, ""));
+    let only = if policy.starts_with("volatile") {
+        " --only-expiring"
+    } else {
+        ""
+    };
+    let order = if policy.ends_with("lru") {
+        String::new()
+    } else {
+        format!(", and then the least recently used keys, unlike {policy}")
+    };
+    Some(format!(
+        "{EVICTS_BY_RULE}{order}: {CACHE_COMMAND} {}{unit}{only}",
+        size >> bits
+    ))
+}
+
 fn judge_keys(survey: &RedisSurvey, notes: &mut Vec<String>, findings: &mut Vec<Finding>) {
-    let has = |line: &str| survey.info.lines().any(|one| one == line);
+    let advice = cache_advice(&survey.info);
     if figure(&survey.info, "evicted_keys:") > 0 {
-        findings.push(Err(format!("the server has evicted keys. {EVICTION}")));
-    } else if figure(&survey.info, "maxmemory:") > 0 && !has("maxmemory_policy:noeviction") {
-        notes.push(format!("the server may evict keys. {EVICTION}"));
+        let advice = advice.unwrap_or_else(|| format!("{EVICTS_BY_RULE}: {CACHE_COMMAND} SIZE"));
+        findings.push(Err(format!("the server has evicted keys. {advice}")));
+    } else if let Some(advice) = advice {
+        notes.push(format!("the server may evict keys. {advice}"));
     }
     let (seen, all) = survey.keys;
     findings.push(Ok(format!("keys looked at: {seen} of {all}")));

@@ -2,6 +2,7 @@
 //! epoch.
 
 mod blocked;
+mod cache;
 mod plan;
 #[cfg(test)]
 mod tests;
@@ -48,6 +49,11 @@ pub(super) fn configure(config: &mut web::ServiceConfig) {
         .service(resource("/down", "POST").post(|api, about| steer(api, about, true)))
         .service(resource("/up", "POST").post(|api, about| steer(api, about, false)))
         .service(resource("/expiry", "GET, POST").get(rules).post(expire))
+        .service(
+            resource("/cache", "GET, POST")
+                .get(cache::list)
+                .post(cache::change),
+        )
         .service(resource("/transfers", "GET, PUT").get(transfers).put(limit));
 }
 

@@ -1,5 +1,6 @@
 //! `/metrics`: collects the node's metrics from the components that count them.
 
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use actix_web::HttpResponse;
@@ -36,6 +37,7 @@ pub(super) async fn metrics(api: Api) -> Result<HttpResponse, ApiError> {
     watches(&mut page, &api.watches);
     work(&mut page, &api, &store);
     stored(&mut page, &store);
+    caches(&mut page, node);
     hints(&mut page, &store, api.limits.hint_bytes);
     repair(&mut page, &node.entropy().await?, &node.reaping().await?);
     ring(&mut page, &api);
@@ -85,6 +87,8 @@ fn redis(page: &mut MetricsPage, counts: &RedisCounts) {
     }
     page.count(is::REDIS_SCRIPTS_APART, &[], counts.scripts_apart());
     page.count(is::REDIS_UNSUPPORTED, &[], counts.refused_writes());
+    page.count(is::REDIS_RECEIVED, &[], counts.received.load(Relaxed));
+    page.count(is::REDIS_SENT, &[], counts.sent.load(Relaxed));
     page.count(is::REDIS_CONNECTIONS, &[], counts.open());
     for reason in CloseReason::ALL {
         page.count(
@@ -161,6 +165,23 @@ fn stored(page: &mut MetricsPage, store: &StoreStatus) {
     }
     page.count(is::DAMAGED, &[], store.damaged);
     page.count(is::MENDED, &[], store.mended);
+}
+
+fn caches(page: &mut MetricsPage, node: &AdminHandle) {
+    let (board, [hits, misses]) = (
+        node.health.caches(),
+        node.in_flight.counts().hits_and_misses(),
+    );
+    page.count(is::HITS, &[], hits);
+    page.count(is::MISSES, &[], misses);
+    page.count(is::EXPIRED, &[], board.expired.load(Relaxed));
+    page.count(is::EVICTED, &[], board.evicted.load(Relaxed));
+    for pool in board.pools().iter() {
+        let prefix = [pool.rule.prefix.as_str()];
+        page.count(is::CACHE_SIZE, &prefix, pool.rule.size.unwrap_or(0));
+        page.count(is::CACHE_USED, &prefix, pool.figures().bytes);
+        page.flag(is::CACHE_REFUSING, &prefix, pool.refusal.is_some());
+    }
 }
 
 fn hints(page: &mut MetricsPage, store: &StoreStatus, limit: u64) {

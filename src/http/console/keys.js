@@ -1,12 +1,14 @@
 // The key browser. It groups keys like folders, at slashes or in a Redis database at colons, and follows their changes.
 
-import { escaped, listPages } from "./api.js";
+import { escaped, get, listPages } from "./api.js";
 import { copies } from "./copies.js";
-import { button, byId, bytes, decoded, keyText, make, replace, say, sayFailure, typeName, visible } from "./dom.js";
+import { button, byId, bytes, count, decoded, keyText, make, replace, say, sayFailure, typeName, visible } from "./dom.js";
 import { Live } from "./live.js";
 import { DATABASE, search } from "./redis.js";
 
 const AT_ONCE = 100;
+// The sizes of folders cost every node a scan, so they follow changes at most this often.
+const SIZES_EVERY_MS = 10000;
 
 const delimiter = (prefix) => (DATABASE.test(prefix) ? "%3A" : "%2F");
 
@@ -32,7 +34,7 @@ export class Keys {
   // See `search` in redis.js for `firstMatch`.
   async enter(prefix, firstMatch) {
     this.close();
-    this.listing = { prefix, firstMatch, pages: 1, rows: new Map() };
+    this.listing = { prefix, firstMatch, pages: 1, rows: new Map(), measured: -Infinity };
     this.list = make("ul", { class: "names" });
     this.note = make("p", { class: "note", role: "status" }, "Listing …");
     this.more = button("More", () => {
@@ -94,10 +96,25 @@ export class Keys {
       if (error) throw error;
       listing.firstMatch = null;
       this.show(listing, entries);
+      if (entries.some((one) => one.isFolder)) this.measure(listing);
       if (!hasMore) say(this.note, entries.length === 0 ? "No keys." : "");
       else if (!this.more.isConnected) replace(this.note, this.more);
     } catch (error) {
       if (listing === this.listing) sayFailure(this.note, "The keys cannot be listed: " + error.message);
+    }
+  }
+
+  // Labels the folders with their keys and bytes. Without an answer, such as for a restricted token, they have no label.
+  async measure(listing) {
+    if (performance.now() - listing.measured >= SIZES_EVERY_MS) {
+      listing.measured = performance.now();
+      listing.usage = get(`/usage?limit=1000&delimiter=${delimiter(listing.prefix)}&prefix=${listing.prefix}`).catch(() => null);
+    }
+    const usage = await listing.usage;
+    for (const group of usage?.groups ?? []) {
+      const row = group.prefix === undefined ? undefined : listing.rows.get(escaped(group.prefix));
+      const size = `${usage.sampled ? "about " : ""}${count(group.keys)} ${group.keys === 1 ? "key" : "keys"} · ${bytes(group.bytes)}`;
+      if (row) say(row.lastChild, size);
     }
   }
 
@@ -121,7 +138,7 @@ export class Keys {
   row(prefix, { key, isFolder }) {
     const folder = visible(decoded(folders(prefix).join("")));
     const rest = keyText(key).startsWith(folder) ? keyText(key).slice(folder.length) : keyText(key);
-    if (isFolder) return make("li", {}, this.step(rest, () => this.enter(escaped(key))));
+    if (isFolder) return make("li", {}, this.step(rest, () => this.enter(escaped(key))), make("span", { class: "quiet size" }));
     return make("li", {}, this.step(rest || keyText(key), () => this.open(key)), make("span"));
   }
 }

@@ -46,7 +46,7 @@ fn description(command: &RespCommand) -> RespReply {
     let number = |number: i32| RespReply::Integer(number.into());
     let (first, last, step) = match command.name {
         // Redis names the key of a subcommand in a row of its own.
-        "memory" => (0, 0, 0),
+        "memory" | "object" => (0, 0, 0),
         // It shows the places of shard channels, although they are not keys.
         "spublish" => (1, 1, 1),
         "ssubscribe" | "sunsubscribe" => (1, -1, 1),

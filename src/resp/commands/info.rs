@@ -2,6 +2,7 @@
 
 use std::ffi::CStr;
 use std::fmt::Write;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -19,7 +20,7 @@ use crate::metrics::process::Process;
 use crate::resp::database::{DATABASES, Database, prefix_of};
 use crate::resp::protocol::arguments::{Parsed, is};
 use crate::resp::protocol::reply::{REDIS_VERSION, RespReply};
-use crate::resp::server::{DatabaseLines, RespServer};
+use crate::resp::server::{DatabaseLines, RespServer, eviction_settings};
 use crate::security::tokens::Grant;
 
 #[rustfmt::skip]
@@ -43,7 +44,7 @@ async fn info(db: Database, args: Vec<Bytes>) -> Parsed<RespReply> {
     } else {
         None
     };
-    let mut sections = db.server.sections();
+    let mut sections = db.server.sections(&db);
     sections.retain(|(title, _)| is_usual || is_asked(title));
     if is_complete || is_asked("commandstats") {
         sections.push(("Commandstats", db.server.command_counts()));
@@ -121,7 +122,7 @@ fn operating_system() -> String {
 }
 
 impl RespServer {
-    fn sections(&self) -> Vec<(&'static str, String)> {
+    fn sections(&self, db: &Database) -> Vec<(&'static str, String)> {
         let uptime = monotonic().duration_since(self.started).as_secs();
         let server = format!(
             "redis_version:{REDIS_VERSION}\nquorate_version:{}\nredis_mode:standalone\nos:{}\narch_bits:{}\n\
@@ -135,35 +136,71 @@ impl RespServer {
         );
         let (open, most) = (self.counts.open(), self.connections.count().1);
         let clients = format!("connected_clients:{open}\nmaxclients:{most}\nblocked_clients:0\n");
-        let used = Process::resident().map(|bytes| {
-            let (whole, hundredths) = (bytes >> 20, ((bytes * 100) >> 20) % 100);
-            format!("used_memory:{bytes}\nused_memory_human:{whole}.{hundredths:02}M\nused_memory_rss:{bytes}\n")
-        });
-        let memory = used.unwrap_or_default() + "maxmemory:0\nmaxmemory_policy:noeviction\n";
-        let connections = self.counts.connections();
-        let commands: u64 = self.counts.commands().map(|(_, count)| count).sum();
-        let [channels, patterns, shards] =
-            [Channel, Pattern, Shard].map(|kind| self.channels.own_topics(kind));
-        let is_counted = u8::from(self.key_counts.lock().0.is_some());
-        let stats = format!(
-            "total_connections_received:{connections}\ntotal_commands_processed:{commands}\n\
-             evicted_keys:0\npubsub_channels:{channels}\npubsub_patterns:{patterns}\npubsubshard_channels:{shards}\n\
-             quorate_keys_counted:{is_counted}\n"
-        );
         // Some clients hold their commands back until this is 0.
         let loading = u8::from(*self.readiness.borrow() == Readiness::New);
         vec![
             ("Server", server),
             ("Clients", clients),
-            ("Memory", memory),
+            ("Memory", self.memory(db)),
             ("Persistence", format!("loading:{loading}\n")),
-            ("Stats", stats),
+            ("Stats", self.stats(db)),
             (
                 "Replication",
                 "role:master\nconnected_slaves:0\n".to_owned(),
             ),
             ("Cluster", "cluster_enabled:0\n".to_owned()),
         ]
+    }
+
+    /// Under cache rules `used_memory` is their data, because monitors compare it with `maxmemory`.
+    fn memory(&self, db: &Database) -> String {
+        let (rules, resident) = (self.cache_rules(db.number), Process::resident());
+        let held = |rule| {
+            db.node
+                .caches()
+                .with_pool(rule, |it| it.figures().of_cluster())?
+        };
+        let cached = rules.iter().filter_map(held).map(|it| it.bytes).sum();
+        let used = if rules.is_empty() {
+            resident
+        } else {
+            Some(cached)
+        };
+        let used = used.map(|bytes| {
+            let (whole, hundredths) = (bytes >> 20, ((bytes * 100) >> 20) % 100);
+            format!("used_memory:{bytes}\nused_memory_human:{whole}.{hundredths:02}M\n")
+        });
+        let resident = resident.map(|bytes| format!("used_memory_rss:{bytes}\n"));
+        let (maxmemory, policy) = eviction_settings(&rules);
+        let limits = format!("maxmemory:{maxmemory}\nmaxmemory_policy:{policy}\n");
+        [used, resident, Some(limits)]
+            .into_iter()
+            .flatten()
+            .collect()
+    }
+
+    fn stats(&self, db: &Database) -> String {
+        let connections = self.counts.connections();
+        let commands: u64 = self.counts.commands().map(|(_, count)| count).sum();
+        let (counts, caches) = (&self.counts, db.node.caches());
+        let [received, sent, expired, evicted] = [
+            &counts.received,
+            &counts.sent,
+            &caches.expired,
+            &caches.evicted,
+        ]
+        .map(|it| it.load(Relaxed));
+        let [hits, misses] = self.in_flight.counts().hits_and_misses();
+        let [channels, patterns, shards] =
+            [Channel, Pattern, Shard].map(|kind| self.channels.own_topics(kind));
+        let is_counted = u8::from(self.key_counts.lock().0.is_some());
+        format!(
+            "total_connections_received:{connections}\ntotal_commands_processed:{commands}\n\
+             total_net_input_bytes:{received}\ntotal_net_output_bytes:{sent}\n\
+             expired_keys:{expired}\nevicted_keys:{evicted}\nkeyspace_hits:{hits}\nkeyspace_misses:{misses}\n\
+             pubsub_channels:{channels}\npubsub_patterns:{patterns}\npubsubshard_channels:{shards}\n\
+             quorate_keys_counted:{is_counted}\n"
+        )
     }
 
     /// Times are not measured by command, but parsers expect their fields.

@@ -6,10 +6,10 @@ use super::row::ReplySizeClass::{Little, Value};
 use super::row::{RespCommand, on_key};
 use crate::dynamo::command::{ExpiryCondition, HeldValue, KeyCommand, KeyContent};
 use crate::dynamo::record::EntrySample;
-use crate::executor::text::whole_number;
+use crate::executor::text::{string_of, whole_number};
 use crate::resp::protocol::arguments::{
     KeyArguments, Parsed, SYNTAX, TIME_UNKNOWN, TimeUnit, Translated, count, fixed, integer, is,
-    is_past, shown,
+    is_past, shown, wrong_arity,
 };
 use crate::resp::protocol::reply::RespReply;
 use crate::security::tokens::Grant::{Read, Write};
@@ -27,6 +27,7 @@ pub(super) const ROWS: &[RespCommand] = &[
     on_key("pexpiretime", 2, Read, Value, ttl),
     on_key("type", 2, Read, Value, type_of),
     on_key("memory", -2, Read, Value, memory_usage).after_subcommand(),
+    on_key("object", -2, Read, Value, object_encoding).after_subcommand(),
 ];
 
 const OPTIONS: [&str; 4] = ["nx", "xx", "gt", "lt"];
@@ -142,4 +143,60 @@ fn memory_usage(asked: KeyArguments<'_>) -> Parsed<Translated> {
         command: KeyCommand::ReadSample(sample),
         ..answer
     })
+}
+
+/// `OBJECT ENCODING`: the encoding that Redis 7.0 would choose for the value. A large one is judged by a sample.
+fn object_encoding(asked: KeyArguments<'_>) -> Parsed<Translated> {
+    if !asked.rest.is_empty() {
+        return Err(wrong_arity("object|encoding"));
+    }
+    let answer = Translated::read(|content| {
+        Ok(content.map_or(RespReply::Null, |it| RespReply::word(encoding_of(&it))))
+    });
+    let sample = EntrySample::Draw {
+        count: COMPACT_ENTRIES,
+        seed: 0,
+    };
+    Ok(Translated {
+        command: KeyCommand::ReadSample(sample),
+        ..answer
+    })
+}
+
+/// The default limits of Redis for its compact encodings.
+const COMPACT_ENTRIES: usize = 128;
+const COMPACT_BYTES: usize = 64;
+const INTSET_ENTRIES: usize = 512;
+const EMBEDDED_BYTES: usize = 44;
+
+fn encoding_of(content: &KeyContent) -> &'static str {
+    let is_short = |text: &[u8]| text.len() <= COMPACT_BYTES && content.count() <= COMPACT_ENTRIES;
+    let is_number = |text: &Bytes| whole_number(text).is_some();
+    match &content.value {
+        HeldValue::Plain(stored, media) => match media
+            .as_ref()
+            .map_or_else(|| string_of(stored), |_| stored.clone())
+        {
+            text if is_number(&text) => "int",
+            text if text.len() <= EMBEDDED_BYTES => "embstr",
+            _ => "raw",
+        },
+        HeldValue::Set(members)
+            if content.count() <= INTSET_ENTRIES && members.iter().all(is_number) =>
+        {
+            "intset"
+        }
+        HeldValue::Map(fields)
+            if fields
+                .iter()
+                .all(|(name, json)| is_short(name) && is_short(&string_of(json))) =>
+        {
+            "listpack"
+        }
+        HeldValue::SortedSet(members) if members.iter().all(|(name, _)| is_short(name)) => {
+            "listpack"
+        }
+        HeldValue::Set(_) | HeldValue::Map(_) => "hashtable",
+        HeldValue::SortedSet(_) => "skiplist",
+    }
 }

@@ -1,16 +1,18 @@
 //! The commands on all keys of a database. They reach only the keys that the caller's token does.
 
 use bytes::Bytes;
+use futures_util::future::join_all;
 use futures_util::stream::{self, StreamExt};
 use tokio::task::yield_now;
 
 use super::keys::type_name;
 use super::row::{NO_PLACES, ON_DATA, RespCommand, on_keys};
-use crate::actors::requests::request::{List, ListAnswer, Listed};
+use crate::actors::requests::request::{FlushAtOwner, List, ListAnswer, Listed};
 use crate::dynamo::command::KeyCommand;
 use crate::dynamo::key::longest_key;
 use crate::dynamo::listing::KeyRange;
 use crate::dynamo::listing::sweep::{MAX_SWEPT, RingPosition, RingSweep};
+use crate::dynamo::node_id::NodeId;
 use crate::dynamo::record::ValueType;
 use crate::dynamo::transaction::RunStop;
 use crate::executor::glob;
@@ -21,6 +23,7 @@ use crate::resp::protocol::arguments::{
 use crate::resp::protocol::failures::in_part;
 use crate::resp::protocol::reply::RespReply;
 use crate::security::tokens::Grant;
+use crate::wire::removal::FlushCursor;
 
 #[rustfmt::skip]
 pub(super) const ROWS: &[RespCommand] = &[
@@ -41,6 +44,8 @@ const DRAWN_FROM: usize = 16;
 const PAGE_KEYS: usize = 5000;
 /// How many keys a flush deletes at once.
 const DELETES_AT_ONCE: usize = 128;
+/// With so many keys on a page, a flush has the owners delete them.
+const BATCHED_FROM: usize = 500;
 /// The longest pattern. With the longest key it bounds the time of one match.
 const PATTERN_BYTES: usize = 4096;
 /// Matching lets other connections run after at most about so many steps.
@@ -171,25 +176,64 @@ async fn flush(databases: &[Database], args: &[Bytes]) -> Parsed<RespReply> {
             .try_for_each(|refusal| refusal.map(drop))?;
     }
     let mut has_begun = false;
-    for mut pages in granted.into_iter().flatten() {
-        let db = pages.db;
-        loop {
-            let page = match pages.next().await {
-                Ok(Some(page)) => page,
-                Ok(None) => break,
-                Err(why) => return Err(if has_begun { in_part(&why) } else { why }),
-            };
-            has_begun |= !page.is_empty();
-            let names = page.iter().filter_map(|listed| name_of(db, listed));
-            let deletes = stream::iter(names)
-                .map(async |name| plain(db.one(&name, KeyCommand::Delete).await?));
-            let mut deletes = std::pin::pin!(deletes.buffer_unordered(DELETES_AT_ONCE));
-            while let Some(deleted) = deletes.next().await {
-                deleted.map_err(|why| in_part(&why))?;
-            }
-        }
+    for pages in granted.into_iter().flatten() {
+        let flushed = flush_one(pages, &mut has_begun).await;
+        flushed.map_err(|why| if has_begun { in_part(&why) } else { why })?;
     }
     Ok(RespReply::OK)
+}
+
+/// Deletes the keys of a database. If they are many, their owners first delete most of them in batches.
+async fn flush_one(mut pages: KeyPages<'_>, has_begun: &mut bool) -> Parsed<()> {
+    let (db, mut first) = (pages.db, pages.next.clone());
+    while let Some(page) = pages.next().await? {
+        *has_begun |= !page.is_empty();
+        if let Some(list) = first.take_if(|_| page.len() >= BATCHED_FROM) {
+            let view = db.server.view.load();
+            let members = view.ring.iter().flat_map(|ring| &ring.members);
+            let batches = members.map(|member| flush_at_owner(db, &member.id, &list.within));
+            // Each member must have ended before an error is answered.
+            join_all(batches)
+                .await
+                .into_iter()
+                .collect::<Parsed<()>>()?;
+            pages.next = Some(list);
+        } else {
+            delete_each(db, page.iter().filter_map(|listed| name_of(db, listed))).await?;
+        }
+    }
+    Ok(())
+}
+
+async fn flush_at_owner(db: &Database, member: &NodeId, prefixes: &[Bytes]) -> Parsed<()> {
+    let mut next = Some(FlushCursor::default());
+    while let Some(from) = next {
+        db.check_token()?;
+        let step = FlushAtOwner {
+            member: member.clone(),
+            prefixes: prefixes.to_vec(),
+            from,
+        };
+        let reply = db.node.flush_at_owner(step).await.unwrap_or_default();
+        // A delete that finds a tombstone brings it to a quorum.
+        let unsettled = reply
+            .unsettled
+            .iter()
+            .filter_map(|record| name_in(db, record));
+        delete_each(db, unsettled).await?;
+        next = reply.next;
+    }
+    Ok(())
+}
+
+async fn delete_each(db: &Database, names: impl Iterator<Item = Bytes>) -> Parsed<()> {
+    let deletes =
+        stream::iter(names).map(async |name| plain(db.one(&name, KeyCommand::Delete).await?));
+    let mut deletes = std::pin::pin!(deletes.buffer_unordered(DELETES_AT_ONCE));
+    while let Some(deleted) = deletes.next().await {
+        deleted?;
+    }
+    Ok(())
 }
 
 impl<'a> ScanOptions<'a> {
@@ -278,7 +322,10 @@ pub(super) async fn page_of(db: &Database, list: &List) -> Parsed<ListAnswer> {
 
 /// The key of a record in its database. REST can write one that is too long for any command.
 fn name_of(db: &Database, listed: &Listed) -> Option<Bytes> {
-    let record = listed.key.as_bytes();
+    name_in(db, listed.key.as_bytes())
+}
+
+fn name_in(db: &Database, record: &Bytes) -> Option<Bytes> {
     let name = record.strip_prefix(&db.prefix()[..])?;
     (name.len() <= KEY_BYTES).then(|| record.slice_ref(name))
 }

@@ -9,6 +9,7 @@ use super::row::{NO_PLACES, RespCommand, on_keys};
 use crate::dynamo::command::{CommandError, HeldValue, KeyCommand, Returned};
 use crate::dynamo::key::Key;
 use crate::dynamo::record::{SlotEdit, ValueType};
+use crate::dynamo::ring::SCRIPTS_RECORD;
 use crate::executor::text::{stored_field, string_of};
 use crate::resp::database::{Database, UNKNOWN, authorize};
 use crate::resp::protocol::arguments::{Parsed, SYNTAX, content, count, fixed, is, plain};
@@ -19,8 +20,6 @@ use crate::security::tokens::Grant;
 pub(super) const ROWS: &[RespCommand] = &[
     on_keys!("script", -2, None, NO_PLACES, &[Queued], script),
 ];
-
-const RECORD: &[u8] = b"redis/scripts";
 
 impl Database {
     /// The script with this hash.
@@ -48,7 +47,7 @@ impl Database {
     }
 
     async fn on_scripts(&self, command: KeyCommand) -> Parsed<Returned> {
-        let key = Key::new(RECORD.into()).or(Err(UNKNOWN))?;
+        let key = Key::new(SCRIPTS_RECORD.into()).or(Err(UNKNOWN))?;
         self.run_on(key, &[command]).await?.pop().ok_or(UNKNOWN)
     }
 
@@ -83,7 +82,7 @@ async fn script(db: Database, args: Vec<Bytes>) -> Parsed<RespReply> {
             if modes.len() < 2 && modes.iter().all(|it| is(it, "sync") || is(it, "async")) =>
         {
             if let Some(caller) = &db.caller {
-                authorize(caller, Grant::Write, RECORD)?;
+                authorize(caller, Grant::Write, SCRIPTS_RECORD)?;
             }
             db.on_scripts(KeyCommand::Delete).await?;
             db.server.scripts.forget_all();

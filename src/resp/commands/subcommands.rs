@@ -3,7 +3,7 @@
 use bytes::Bytes;
 
 use super::row::RespCommand;
-use super::table::COMMANDS;
+use super::table::{COMMANDS, ON_KEY_SUBCOMMANDS};
 use crate::resp::protocol::arguments::{Parsed, is, shown, wrong_arity};
 use crate::resp::protocol::reply::RespReply;
 
@@ -67,7 +67,8 @@ pub fn has_command(name: &str) -> bool {
     match name.split_once('|') {
         None => COMMANDS.iter().any(|command| command.name == name),
         Some(words) => {
-            words == ("memory", "usage") || SUBCOMMANDS.iter().any(|row| (row.0, row.1) == words)
+            ON_KEY_SUBCOMMANDS.contains(&words)
+                || SUBCOMMANDS.iter().any(|row| (row.0, row.1) == words)
         }
     }
 }

@@ -54,6 +54,10 @@ const ROWS: &[RespCommand] = &[
     on_connection("exec", 1, &[Immediate]),
 ];
 
+/// The commands whose key follows a subcommand, each with the only one that Quorate has.
+pub(super) const ON_KEY_SUBCOMMANDS: [(&str, &str); 2] =
+    [("memory", "usage"), ("object", "encoding")];
+
 /// Every command, the most frequent ones early. A name is looked up once, and its row is carried along.
 pub static COMMANDS: LazyLock<Vec<RespCommand>> = LazyLock::new(|| {
     let mut all = [
@@ -94,14 +98,16 @@ pub fn find(args: &[Bytes]) -> Result<&'static RespCommand, RespReply> {
     if words != command.arity && (command.arity > 0 || words < -command.arity) {
         return Err(wrong_arity(command.name));
     }
+    let Some((name, only)) = ON_KEY_SUBCOMMANDS.iter().find(|it| it.0 == command.name) else {
+        return Ok(command);
+    };
     match args {
-        [_, word, ..] if command.name == "memory" && !is(word, "usage") => {
-            Err(RespReply::error(format!(
-                "ERR unknown subcommand '{}'. Quorate has only MEMORY USAGE",
-                shown(word)
-            )))
-        }
-        [_, _] if command.name == "memory" => Err(wrong_arity("memory|usage")),
+        [_, word, ..] if !is(word, only) => Err(RespReply::error(format!(
+            "ERR unknown subcommand '{}'. Quorate has only {}",
+            shown(word),
+            format!("{name} {only}").to_uppercase()
+        ))),
+        [_, _] => Err(wrong_arity(&format!("{name}|{only}"))),
         _ => Ok(command),
     }
 }

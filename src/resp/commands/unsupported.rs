@@ -20,7 +20,7 @@ const MISSING: &str = "acl bgrewriteaof bgsave blmove blmpop blpop brpop brpoplp
     fcall_ro function geoadd geodist geohash geopos georadius georadiusbymember geosearch geosearchstore hexpire \
     hexpireat hexpiretime hgetdel hgetex hpersist hpexpire hpexpireat hpexpiretime hpttl hsetex httl lastsave latency \
     lcs lindex linsert llen lmove lmpop lolwut lpop lpos lpush lpushx lrange lrem lset ltrim memory|doctor \
-    memory|stats migrate module monitor move object pfadd pfcount pfmerge psync \
+    memory|stats migrate module monitor move object|freq object|idletime object|refcount pfadd pfcount pfmerge psync \
     readonly readwrite replconf replicaof restore rpop rpoplpush rpush rpushx save \
     script|debug shutdown slaveof sort sort_ro swapdb sync waitaof \
     xack xadd xautoclaim xclaim xdel xgroup xinfo xlen xpending xrange xread xreadgroup xrevrange xsetid xtrim \
@@ -34,8 +34,8 @@ const WRITES: &str = "blmove blmpop blpop brpop brpoplpush bzmpop bzpopmax bzpop
     swapdb xack xadd xautoclaim xclaim xdel xgroup xreadgroup xsetid xtrim zmpop";
 
 /// Those with which it reads. Clients probe with the rest, or 7.0 lacks it too.
-const READS: &str = "dump fcall_ro geodist geohash geopos geosearch lcs lindex llen lpos lrange object pfcount \
-    sort_ro xinfo xlen xpending xrange xread xrevrange";
+const READS: &str = "dump fcall_ro geodist geohash geopos geosearch lcs lindex llen lpos lrange pfcount \
+    object|freq object|idletime object|refcount sort_ro xinfo xlen xpending xrange xread xrevrange";
 
 /// Follows the code in the error of a script that has called a missing command. Its name follows.
 const IN_SCRIPT: &str = "Unknown Redis command called from script: Quorate lacks ";

@@ -195,6 +195,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> RespConnection<S> {
             Poll::Pending => return false,
             Poll::Ready(Ok(())) if !read.filled().is_empty() => {
                 self.input.extend_from_slice(read.filled());
+                (self.session.server().counts.received)
+                    .fetch_add(read.filled().len() as u64, Relaxed);
                 self.needs_input = false;
             }
             // A client that has closed its side may still read.
@@ -352,7 +354,10 @@ impl<S: AsyncRead + AsyncWrite + Unpin> RespConnection<S> {
             self.writing = Writing::Unflushed;
             match ready!(Pin::new(&mut self.stream).poll_write(cx, self.output.first()))? {
                 0 => return Poll::Ready(Err(io::ErrorKind::WriteZero.into())),
-                written => self.output.advance(written),
+                written => {
+                    self.output.advance(written);
+                    (self.session.server().counts.sent).fetch_add(written as u64, Relaxed);
+                }
             }
         }
         if self.writing == Writing::Unflushed {

@@ -29,6 +29,7 @@ pub(in crate::resp) fn failure_reply(failure: &Failure) -> RespReply {
         }
         Failure::Locked(_) => "TRYAGAIN the key is locked by a transaction, and nothing was applied".to_owned(),
         Failure::StorageFull(_) => "OOM the disks of too many replicas are full".to_owned(),
+        Failure::CacheFull(why) => format!("OOM {why}"),
         Failure::MemberTooOld(member) => {
             format!(
                 "ERR this command requires all members to run a newer version; upgrade {member}"

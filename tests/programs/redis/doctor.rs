@@ -88,7 +88,7 @@ fn the_doctor_names_what_programs_would_miss_and_changes_nothing() {
             "change Quorate lacks RPUSH (calls: 2)",
             "change Quorate lacks CLIENT TRACKING",
             "change the server publishes keyspace events",
-            "note   the server may evict keys",
+            "note   the server may evict keys. Quorate evicts only under a cache rule: quorate cache set redis/ --size 1GiB",
             "change an import would skip at least 1: of type list",
             "change an import would skip at least 1: strings over 1 MiB",
             "change an import would skip at least 1: sets over 8 MiB or 100000 members, such as \"wide\"",

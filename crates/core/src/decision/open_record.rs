@@ -2,14 +2,15 @@
 
 use bytes::Bytes;
 
+use crate::dynamo::eviction::{Evictable, KeyWeight};
 use crate::dynamo::key::Key;
 use crate::dynamo::merkle::DigestEntry;
 use crate::dynamo::quorum::Fault;
-use crate::dynamo::record::State;
+use crate::dynamo::record::{Content, Item, State};
 use crate::dynamo::version::{Context, WriterId};
 use crate::wire::record::{encode_record, encode_state_record};
 use crate::wire::split::{RowSizes, SplitState, is_head, state_digest};
-use crate::wire::state::{StateError, decode_state};
+use crate::wire::state::{StateError, decode_state, is_deleted};
 
 /// See the module. The default is that of an absent key.
 #[derive(Debug, Clone, Default)]
@@ -130,6 +131,47 @@ impl OpenRecord {
         of_rows.chain(of_whole.into_iter().flatten())
     }
 
+    /// What it counts for under a cache rule.
+    pub fn weight(&self, key: &[u8]) -> KeyWeight {
+        let (head, split) = (self.head(), self.split());
+        if !self.is_live() {
+            return if head.is_empty() {
+                KeyWeight::Absent
+            } else {
+                tombstone_weight(key)
+            };
+        }
+        let item = |item: &Item| {
+            item.slot.name.len()
+                + match &item.content {
+                    Content::Value(json) => json.len(),
+                    Content::Share(_) => size_of::<i64>(),
+                }
+        };
+        let plain: usize = head.siblings.iter().map(|it| it.body.length()).sum();
+        let items: usize = head.entries.items.iter().map(item).sum();
+        let rows = split.map_or(0, |it| it.totals.bytes);
+        KeyWeight::Live((key.len() + plain + items + rows) as u64)
+    }
+
+    /// Its size and age, if the rule allows its eviction. A large record whose entries differ in their lifetimes
+    /// counts as permanent.
+    pub fn evictable(&self, key: &[u8], only_expiring: bool) -> Option<Evictable> {
+        let KeyWeight::Live(bytes) = self.weight(key) else {
+            return None;
+        };
+        let ends = |state: &State| state.has_expiry() && !state.at(u64::MAX - 1).is_live();
+        let expires = || match self.split() {
+            Some(it) => it.totals.is_uniform(&it.head) && ends(&it.excerpt(Vec::new())),
+            None => ends(self.head()),
+        };
+        let plain = self.head().siblings.iter().map(|it| it.written);
+        let items = self.head().entries.items.iter().map(|it| it.written);
+        let rows = self.split().map(|it| it.totals.latest);
+        let written = plain.chain(items).chain(rows).max().unwrap_or(0);
+        (!only_expiring || expires()).then_some(Evictable { bytes, written })
+    }
+
     /// A damaged record is neither merged nor written to: its values and its context are unknown.
     pub fn check_undamaged(&self) -> Result<(), Fault> {
         if self.damaged {
@@ -216,6 +258,21 @@ impl OpenRecord {
         let digested = known.unwrap_or_else(|| digest_entry(key, state, &encoded));
         ((!state.is_empty()).then_some(record), digested)
     }
+}
+
+/// About what the tombstone of a key takes on a disk.
+fn tombstone_weight(key: &[u8]) -> KeyWeight {
+    const STATE_BYTES: u64 = 128;
+    KeyWeight::Deleted(key.len() as u64 + STATE_BYTES)
+}
+
+/// The weight of a stored state or head, and the record if it has a value. A tombstone is not decoded.
+pub fn weight_of_stored(key: &[u8], stored: &[u8]) -> (KeyWeight, Option<OpenRecord>) {
+    if !is_head(stored) && is_deleted(stored) {
+        return (tombstone_weight(key), None);
+    }
+    let record = OpenRecord::decode(&Bytes::copy_from_slice(stored)).unwrap_or_default();
+    (record.weight(key), Some(record).filter(OpenRecord::is_live))
 }
 
 /// A record's entry in the digests.

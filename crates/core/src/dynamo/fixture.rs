@@ -122,3 +122,12 @@ impl Dice {
         self.roll() % 100 < percent
     }
 }
+
+/// A rule that evicts any key with the prefix, or an exception.
+pub fn cache_rule(prefix: &str, size: Option<u64>) -> super::ring::CacheRule {
+    super::ring::CacheRule {
+        prefix: prefix.to_owned(),
+        size,
+        only_expiring: false,
+    }
+}

@@ -6,6 +6,7 @@
 pub mod command;
 pub mod coordinator;
 pub mod entropy;
+pub mod eviction;
 #[cfg(any(test, feature = "fixtures"))]
 pub mod fixture;
 pub mod handover;
@@ -26,5 +27,6 @@ pub mod sites;
 pub mod time;
 pub mod transaction;
 pub mod update;
+pub mod usage;
 pub mod version;
 pub mod watch;

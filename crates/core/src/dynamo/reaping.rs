@@ -12,7 +12,7 @@
 //! Each owner removes only exactly that state. A partial removal loses nothing: a new value is
 //! decided under a new epoch, which no remaining tombstone covers.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::key::Partition;
@@ -22,8 +22,8 @@ use super::sites::SiteName;
 /// A longer gap between two observations is a stall. Messages from that time may be handled late.
 pub const STALL: Duration = Duration::from_secs(5);
 
-/// The most tombstones tracked per partition: about a million per node.
-pub const MOST_TRACKED: usize = 4096;
+/// The tombstones that any owner may track in a partition. The first owner may track as many as its memory allows.
+pub const LEAST_TRACKED: usize = 4096;
 
 /// The facts that decide whether a node is steady.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -111,8 +111,54 @@ pub fn allowed(
     Ok(())
 }
 
-/// The waiting tombstones of a partition, by [digest](super::merkle::record_digest).
-pub type Tracked = HashMap<u64, TombstoneWait>;
+/// The waiting tombstones of a partition. Those of one sweep share their wait, so each takes only the eight bytes
+/// of its [digest](super::merkle::record_digest).
+#[derive(Debug, Default)]
+pub struct Tracked(Vec<(TombstoneWait, Vec<u64>)>);
+
+impl Tracked {
+    /// The wait of a tombstone, as of the last [`Self::merge`].
+    pub fn get(&self, digest: u64) -> Option<TombstoneWait> {
+        let has_it = |(_, digests): &&(_, Vec<u64>)| digests.binary_search(&digest).is_ok();
+        self.0.iter().find(has_it).map(|(wait, _)| *wait)
+    }
+
+    /// Adds a tombstone.
+    pub fn insert(&mut self, digest: u64, wait: TombstoneWait) {
+        match self.0.iter_mut().find(|(own, _)| *own == wait) {
+            Some((_, digests)) => digests.push(digest),
+            None => self.0.push((wait, vec![digest])),
+        }
+    }
+
+    /// Takes over the waits of a later pass.
+    pub fn merge(&mut self, later: Self) {
+        for (wait, mut digests) in later.0 {
+            digests.sort_unstable();
+            digests.shrink_to_fit();
+            for (_, earlier) in &mut self.0 {
+                earlier.retain(|digest| digests.binary_search(digest).is_err());
+            }
+            self.0.push((wait, digests));
+        }
+        self.0.retain(|(_, digests)| !digests.is_empty());
+    }
+
+    /// The different waits.
+    pub fn waits(&self) -> impl Iterator<Item = TombstoneWait> {
+        self.0.iter().map(|(wait, _)| *wait)
+    }
+
+    /// The number of tombstones.
+    pub fn len(&self) -> usize {
+        self.0.iter().map(|(_, digests)| digests.len()).sum()
+    }
+
+    /// Whether there is none.
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+}
 
 /// What a tombstone waits for, and since when.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -148,13 +194,17 @@ impl Candidates {
     pub fn await_floors(&self) -> bool {
         self.0
             .values()
-            .flat_map(Tracked::values)
-            .any(|wait| *wait == TombstoneWait::Floors)
+            .flat_map(Tracked::waits)
+            .any(|wait| wait == TombstoneWait::Floors)
     }
 
     /// Begins the grace period of those.
     pub fn have_floors(&mut self, now: Duration) {
-        let waits = self.0.values_mut().flat_map(Tracked::values_mut);
+        let waits = self
+            .0
+            .values_mut()
+            .flat_map(|it| &mut it.0)
+            .map(|it| &mut it.0);
         for wait in waits.filter(|wait| **wait == TombstoneWait::Floors) {
             *wait = TombstoneWait::Grace(now);
         }

@@ -178,6 +178,7 @@ impl From<Failure> for HomeAnswer {
             Failure::Overloaded | Failure::Locked(_) => Self::Overloaded,
             Failure::NotServing | Failure::TimeUnknown => Self::NotServing,
             Failure::StorageFull(applied) => Self::StorageFull(applied),
+            Failure::CacheFull(_) => Self::StorageFull(Applied::No),
             Failure::MemberTooOld(member) => Self::MemberTooOld(member),
             Failure::Site(why) => Self::Site(why),
             Failure::SitesLate => Self::SitesLate,

@@ -14,6 +14,7 @@ pub mod pack;
 pub mod peer;
 pub mod reaping;
 pub mod record;
+pub mod removal;
 pub mod request_id;
 pub mod ring;
 pub mod site;

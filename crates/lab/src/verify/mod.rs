@@ -2,6 +2,7 @@
 //! afterwards.
 
 mod answer;
+mod cache;
 mod faults;
 mod final_reads;
 mod increments;
@@ -35,6 +36,7 @@ use quorate_core::text;
 use quorate_core::text::counted;
 use recorder::Recorder;
 pub use schedule::FaultKind;
+use schedule::ScheduledFault;
 use session::Sessions;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::{Instant, sleep};
@@ -74,6 +76,8 @@ pub struct VerifyOptions {
     pub flags: Vec<String>,
     /// Instead of the workloads and faults: this many INCRs, while each node is killed in turn.
     pub increments: Option<u32>,
+    /// Whether the clients use caches instead of the workloads.
+    pub cache: bool,
     /// The command that repeats the run.
     pub command: String,
 }
@@ -125,6 +129,11 @@ async fn run_and_check(
         let checked = increments::run(count.into(), options, &dir, format, streams).await;
         return clean_up(checked, options, &dir, streams);
     }
+    if options.cache {
+        writeln!(streams.stderr, "seed {seed}")?;
+        let checked = cache::run(options, &dir, format, streams).await;
+        return clean_up(checked, options, &dir, streams);
+    }
     let history = || dir.join(format!("history-{seed}.jsonl"));
     let history = options.history.clone().unwrap_or_else(history);
     writeln!(
@@ -171,13 +180,12 @@ fn clean_up(
     checked
 }
 
-/// Runs a cluster of its own, which ends with the run.
-async fn with_faults(
+/// Schedules the faults, and starts a cluster that is fit for them.
+async fn start_for_faults(
     options: &VerifyOptions,
     dir: &Path,
-    recorder: &RefCell<Recorder>,
     streams: &mut Streams<'_>,
-) -> Result<(), Error> {
+) -> Result<(Cluster, Vec<ScheduledFault>), Error> {
     let (kinds, nodes) = (&options.faults, options.nodes);
     let steps = schedule::schedule(kinds, usize::from(nodes), options.seed, options.time);
     let is_missing = |kind: &FaultKind| steps.iter().all(|step| step.kind != *kind);
@@ -194,7 +202,19 @@ async fn with_faults(
     )?;
     let wiring = Wiring::relayed_if(kinds.iter().any(|kind| kind.needs_relay()));
     let spares = schedule::spares(kinds);
-    let mut cluster = Cluster::start(nodes, spares, wiring, dir, &options.flags).await?;
+    let cluster = Cluster::start(nodes, spares, wiring, dir, &options.flags).await?;
+    Ok((cluster, steps))
+}
+
+/// Runs a cluster of its own, which ends with the run.
+async fn with_faults(
+    options: &VerifyOptions,
+    dir: &Path,
+    recorder: &RefCell<Recorder>,
+    streams: &mut Streams<'_>,
+) -> Result<(), Error> {
+    let kinds = &options.faults;
+    let (mut cluster, steps) = start_for_faults(options, dir, streams).await?;
     let (endpoints, over) = (cluster.endpoints(), Cell::new(false));
     let are_up = until_all_up(&cluster).await;
     let first = endpoints.borrow().clone();

@@ -130,6 +130,17 @@ impl MemoryBudget {
         usize::try_from(self.total / 32).unwrap_or(usize::MAX)
     }
 
+    /// The memory for the recent uses of cached keys, and as much again for the names of small caches. Both are
+    /// parts of `other`.
+    pub fn caches(&self) -> usize {
+        usize::try_from((self.total / 64).min(256 * MIB)).unwrap_or(usize::MAX)
+    }
+
+    /// The memory for the tombstones that wait for their grace period. It is a part of `other`.
+    pub fn tombstones(&self) -> usize {
+        usize::try_from(self.total / 32).unwrap_or(usize::MAX)
+    }
+
     /// How many scripts may run beside the store's thread at once.
     pub fn long_scripts(&self) -> usize {
         usize::try_from(self.total / (128 * MIB))

@@ -118,6 +118,11 @@ impl Lane {
         self.queue.push_back(queued);
     }
 
+    /// The bytes of the operations that wait.
+    pub(super) fn queued_bytes(&self) -> usize {
+        self.bytes
+    }
+
     /// Whether a batch has been in flight for too long.
     pub(super) fn is_stalled(&self, now: Instant) -> bool {
         self.flights.iter().any(|flight| flight.is_stalled(now))

@@ -12,6 +12,7 @@ use crate::actors::replication::exchange::{ExchangeError, exchange_states};
 use crate::actors::ring::node_context::NodeContext;
 use crate::actors::store::store_keeper::Reap;
 use crate::actors::view::background::WorkKind;
+use crate::actors::view::cache_board::rule_of;
 use crate::actors::view::ring_view::View;
 use crate::dynamo::key::{Key, Partition};
 use crate::dynamo::node_id::NodeId;
@@ -100,7 +101,10 @@ impl<'a> Agreement<'a> {
         }
         let (node, owners) = (self.node, self.owners());
         for owner in owners.iter().filter(|id| **id != self.view.me) {
-            let bytes = tombstones.iter().map(|(k, s)| k.as_bytes().len() + s.len());
+            let paced = tombstones
+                .iter()
+                .filter(|(key, _)| rule_of(self.view, key).is_none());
+            let bytes = paced.map(|(k, s)| k.as_bytes().len() + s.len());
             let bytes = bytes.sum::<usize>() as u64;
             node.background.turn(WorkKind::Reaping, bytes).await;
             let sent = (tombstones.iter())

@@ -19,10 +19,11 @@ use crate::actors::ring::node_context::NodeContext;
 use crate::actors::sites::link::SiteLink;
 use crate::actors::store::store_keeper::GetCounts;
 use crate::actors::view::background::WorkKind;
+use crate::actors::view::cache_board::rule_of;
 use crate::actors::view::ring_view::View;
-use crate::dynamo::key::Partition;
+use crate::dynamo::key::{Key, Partition};
 use crate::dynamo::merkle::record_digest;
-use crate::dynamo::reaping::{Blocked, Candidates, MOST_TRACKED, TombstoneWait, Tracked};
+use crate::dynamo::reaping::{Blocked, Candidates, LEAST_TRACKED, TombstoneWait, Tracked};
 use crate::dynamo::ring::Ring;
 use crate::wire::split::is_head;
 use crate::wire::state::decode_state;
@@ -30,7 +31,7 @@ use crate::wire::state::decode_state;
 /// Records read at once.
 const PAGE: usize = 256;
 /// Tombstones are collected over pages up to this number, since each removal syncs on every owner.
-const BATCH: usize = 64;
+const BATCH: usize = 256;
 
 /// Partitions that a site sweeps at once, since each takes several round trips to the others.
 const AT_ONCE_IN_SITE: usize = 8;
@@ -46,6 +47,8 @@ pub(super) struct Sweeps {
     round: RefCell<SiteRound>,
     started: Instant,
     reaped: u64,
+    /// The most tombstones that this node tracks as their first owner.
+    pub(super) capacity: usize,
 }
 
 impl Sweeps {
@@ -59,6 +62,7 @@ impl Sweeps {
             candidates: Candidates::default(),
             started: Instant::now(),
             reaped: 0,
+            capacity: 0,
         }
     }
 
@@ -117,6 +121,13 @@ impl Sweeps {
         }
     }
 
+    /// The most tombstones that this node tracks in a partition whose first owner it is.
+    fn most_tracked(&self, view: &View) -> usize {
+        let rows = view.ring.iter().flat_map(|ring| &ring.placements);
+        let first = rows.filter(|row| row.owners.first() == Some(&view.me));
+        (self.capacity / first.count().max(1)).max(LEAST_TRACKED)
+    }
+
     /// Updates the partition's waiting tombstones. Returns how many it has removed, and what stopped it.
     async fn sweep_one(
         &self,
@@ -126,7 +137,7 @@ impl Sweeps {
         waiting: &mut Tracked,
     ) -> (u64, Result<(), ExchangeError>) {
         if let Some(why) = blocked_by_view(view, partition) {
-            waiting.clear();
+            *waiting = Tracked::default();
             return (0, Err(ExchangeError::Blocked(why)));
         }
         if let Some(why) = unsteady_reason(&self.node, ring) {
@@ -137,14 +148,19 @@ impl Sweeps {
             sweeps: self,
             shared: SharedRemoval::new(&self.link, view, &self.round),
             tracked: Tracked::default(),
+            agreed: Vec::new(),
             reaped: 0,
         };
         let swept = pass.run(waiting).await;
         // Tombstones that a failed pass did not reach keep their state.
         if swept.is_ok() {
-            waiting.clear();
+            *waiting = Tracked::default();
         }
-        waiting.extend(pass.tracked);
+        let grace = TombstoneWait::Grace(self.started.elapsed());
+        for digest in pass.agreed {
+            pass.tracked.insert(digest, grace);
+        }
+        waiting.merge(pass.tracked);
         if pass.reaped > 0 {
             info!(self.node.log, "tombstones removed"; "event.action" => "reaped",
                 "quorate.partition" => partition.number(), "quorate.keys.count" => pass.reaped);
@@ -172,6 +188,8 @@ struct TombstonePass<'a> {
     shared: SharedRemoval<'a>,
     /// The tombstones that are still waiting.
     tracked: Tracked,
+    /// The digests of those whose grace period begins at the end of this pass.
+    agreed: Vec<u64>,
     reaped: u64,
 }
 
@@ -179,36 +197,41 @@ impl TombstonePass<'_> {
     /// Scans the partition, and advances each tombstone whose wait is over.
     async fn run(&mut self, before: &Tracked) -> Result<(), ExchangeError> {
         let (node, sweeps, partition) = (self.local.node, self.sweeps, self.local.partition);
-        let (me, now) = (&self.local.view.me, sweeps.started.elapsed());
-        let place = self
-            .local
-            .owners()
-            .iter()
-            .position(|id| id == me)
-            .unwrap_or(0);
-        let turn = sweeps.grace * u32::try_from(place).unwrap_or(u32::MAX);
-        let is_early = |wait: &TombstoneWait| match *wait {
-            TombstoneWait::Turn(since) => now < since + turn,
-            TombstoneWait::Floors | TombstoneWait::Grace(_) => false,
-        };
-        if !before.is_empty() && before.values().all(is_early) {
+        let (view, now) = (self.local.view, sweeps.started.elapsed());
+        let place = self.local.owners().iter().position(|id| *id == view.me);
+        let turn = sweeps.grace * u32::try_from(place.unwrap_or(0)).unwrap_or(u32::MAX);
+        let is_early = |wait| matches!(wait, TombstoneWait::Turn(since) if now < since + turn);
+        if !before.is_empty() && before.waits().all(is_early) {
             // An earlier owner is still in charge, so the scan is skipped.
             return Err(ExchangeError::Blocked(Blocked::Grace));
         }
+        // A later owner finds that most of its tombstones are gone, so they leave room.
+        let mut room = match place {
+            Some(0) => sweeps.most_tracked(view).saturating_sub(before.len()),
+            Some(_) | None => LEAST_TRACKED,
+        };
         let (mut new, mut due) = (Records::new(), Records::new());
         let mut after = None;
         loop {
             let page = node.records.scan_heads(partition, after.as_ref(), PAGE)?;
-            let bytes: usize = page.entries.iter().map(|(_, state)| state.len()).sum();
-            for (key, state) in page.entries.into_iter().filter(|it| !is_head(&it.1)) {
+            let mut cost = 0;
+            for (key, state) in page.entries {
                 let grace = grace_of(&state, sweeps.grace);
+                // The tombstones of a cache must go as fast as they come, however busy the node is.
+                cost += usize::from(grace.is_none() || rule_of(view, &key).is_none()) * state.len();
                 let Some(grace) =
                     grace.and_then(|own| self.shared.grace_of(&key, own, sweeps.grace))
                 else {
                     continue;
                 };
                 let digest = record_digest(key.as_bytes(), &state);
-                let wait = before.get(&digest).copied();
+                let wait = before.get(digest);
+                if place != Some(0) || wait.is_none() && !grace.is_zero() {
+                    let Some(left) = room.checked_sub(1) else {
+                        continue;
+                    };
+                    room = left;
+                }
                 match wait.unwrap_or(TombstoneWait::Turn(now)) {
                     TombstoneWait::Turn(since) if now >= since + turn => {
                         let next = if grace.is_zero() { &mut due } else { &mut new };
@@ -222,11 +245,9 @@ impl TombstonePass<'_> {
                     }
                 }
             }
-            after = page
-                .next_after
-                .filter(|_| self.tracked.len() + new.len() < MOST_TRACKED);
+            after = page.next_after.filter(|_| place == Some(0) || room > 0);
             if after.is_some() {
-                node.background.turn(WorkKind::Reaping, bytes as u64).await;
+                node.background.turn(WorkKind::Reaping, cost as u64).await;
                 if new.len() + due.len() < BATCH {
                     continue;
                 }
@@ -244,12 +265,10 @@ impl TombstonePass<'_> {
         let agreed = self.local.agree(new).await?;
         let (shared, own) = self.shared.split(agreed);
         let confirmed = self.shared.confirm(self.local.partition, shared).await;
-        let grace = TombstoneWait::Grace(self.sweeps.started.elapsed());
-        for (records, wait) in [(own, grace), (confirmed, TombstoneWait::Floors)] {
-            let digests = records
-                .iter()
-                .map(|(key, state)| record_digest(key.as_bytes(), state));
-            self.tracked.extend(digests.map(|digest| (digest, wait)));
+        let digest = |(key, state): &(Key, Bytes)| record_digest(key.as_bytes(), state);
+        self.agreed.extend(own.iter().map(digest));
+        for record in &confirmed {
+            self.tracked.insert(digest(record), TombstoneWait::Floors);
         }
         Ok(())
     }
@@ -271,7 +290,7 @@ impl TombstonePass<'_> {
 
 /// How long all owners must have held a tombstone before it is removed; `None` for other records.
 fn grace_of(state: &Bytes, grace: Duration) -> Option<Duration> {
-    let state = decode_state(state).ok()?;
+    let state = (!is_head(state)).then(|| decode_state(state))?.ok()?;
     if state.has_only_expired() {
         return Some(Duration::ZERO);
     }

@@ -4,6 +4,8 @@ use tokio::task::yield_now;
 
 use super::*;
 use crate::actors::store::store_keeper::GetRoots;
+use crate::dynamo::key::PARTITIONS;
+use crate::dynamo::reaping::LEAST_TRACKED;
 use crate::dynamo::record::{Body, ONLY_EXPIRED, State};
 use crate::storage::{Engine, Mutation, Sync};
 use crate::testing::fake::{key, state};
@@ -92,6 +94,27 @@ async fn p7_a_delete_that_all_owners_hold_is_forgotten_after_the_grace() {
         assert_eq!(node.state(&key("gone")), None);
         assert_eq!(node.state(&key("kept")), Some(state(&[1])));
     }
+}
+
+#[actix::test]
+async fn the_first_owner_tracks_as_many_tombstones_as_its_memory_allows() {
+    let [a, b, _c] = three(&[]).await;
+    let keys = (0..).map(|n| key(&format!("k{n}")));
+    let keys = keys.filter(|it| it.hash().partition().number() == 0);
+    for key in keys.take(LEAST_TRACKED + 300) {
+        for node in [&a, &b] {
+            node.write(&key, &tombstone()).await;
+        }
+    }
+    let mut sweeps = sweeps(&a);
+    sweeps.capacity = usize::from(PARTITIONS) * (LEAST_TRACKED + 200);
+    assert_eq!(sweeps.sweep(STEADY).await.candidates, LEAST_TRACKED + 200);
+    let mut status = ReapingStatus::default();
+    while status.reaped == 0 {
+        status = sweeps.sweep(STEADY).await;
+    }
+    assert_eq!(status.reaped, LEAST_TRACKED as u64 + 200);
+    assert_eq!(sweeps.sweep(STEADY).await.candidates, 100);
 }
 
 #[actix::test]

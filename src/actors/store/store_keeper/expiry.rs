@@ -8,13 +8,11 @@ use bytes::Bytes;
 use tokio::task::spawn_blocking;
 use tokio::time::Instant;
 
-use super::StoreKeeper;
 use super::batch::GroupCommit;
 use super::outcome::PendingReply;
 use super::staged::StagedRecord;
 use super::store::Destination;
-use super::work::Work;
-use crate::actors::view::deferred::Deferred;
+use super::{RemoveIfUnchanged, StoreKeeper};
 use crate::actors::view::replica::{Ahead, DecideReply, ReplicaContext, ReplicaDecide};
 use crate::actors::view::ring_view::View;
 use crate::dynamo::key::Key;
@@ -34,11 +32,6 @@ pub struct RemoveExpired {
     /// The ring and the deadline.
     pub context: ReplicaContext,
 }
-
-/// The removal from a large record, which another thread has made from the record with this digest.
-#[derive(Message)]
-#[rtype(result = "Result<DecideReply, Fault>")]
-struct RemoveFromLarge(ReplicaDecide, u64);
 
 fn may_remove(view: &View, key: &Key, entry: &StagedRecord, confirmed: Option<u64>) -> bool {
     let is_shared = view.linking().is_some_and(|it| it.shares(key.as_bytes()));
@@ -121,7 +114,7 @@ impl StoreKeeper {
             may_remove(&view, &key, &entry, confirmed).then_some(())?;
             let write = entry.edit(&records, &key, |it| it.removal_of_expired(expires, id));
             let (write, ahead) = (write.ok()??.into(), Ahead::No);
-            Some(RemoveFromLarge(
+            Some(RemoveIfUnchanged(
                 ReplicaDecide {
                     key,
                     write,
@@ -165,17 +158,5 @@ impl Handler<RemoveExpired> for StoreKeeper {
             }
             Ok(removed)
         })
-    }
-}
-
-impl Handler<RemoveFromLarge> for StoreKeeper {
-    type Result = Deferred<Result<DecideReply, Fault>>;
-
-    fn handle(
-        &mut self,
-        RemoveFromLarge(asked, digest): RemoveFromLarge,
-        ctx: &mut Context<Self>,
-    ) -> Self::Result {
-        self.queue(|reply| Work::Expire(Box::new(asked), digest, reply), ctx)
     }
 }

@@ -5,7 +5,7 @@ use bytes::Bytes;
 use serde::Serialize;
 
 use super::ReceivedWrite;
-use crate::actors::view::replica::{ReplicaContext, ReplicaDecide};
+use crate::actors::view::replica::{DecideReply, ReplicaContext, ReplicaDecide};
 use crate::dynamo::key::Key;
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::quorum::Fault;
@@ -156,3 +156,8 @@ pub struct HintStatus {
     /// How long this process has held hints for the node without a break. No hint is older.
     pub oldest_seconds: u64,
 }
+
+/// Decides a removal that another thread has made from the record with this digest, unless the record has changed.
+#[derive(Debug, Message)]
+#[rtype(result = "Result<DecideReply, Fault>")]
+pub struct RemoveIfUnchanged(pub ReplicaDecide, pub u64);

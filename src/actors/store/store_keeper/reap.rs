@@ -6,6 +6,9 @@ use bytes::Bytes;
 use super::StoreKeeper;
 use super::digests::DigestUpdate;
 use super::store::{Destination, Store};
+use crate::actors::view::cache_board::CacheChange;
+use crate::actors::view::ring_view::View;
+use crate::dynamo::eviction::KeyWeight;
 use crate::dynamo::key::Key;
 use crate::dynamo::merkle::DigestEntry;
 use crate::dynamo::quorum::Fault;
@@ -19,9 +22,10 @@ use crate::wire::state::encode_state;
 pub struct Reap(pub Vec<(Key, Bytes)>);
 
 impl Store {
-    fn reap(&mut self, records: Vec<(Key, Bytes)>) -> Result<u64, EngineError> {
+    fn reap(&mut self, view: &View, records: Vec<(Key, Bytes)>) -> Result<u64, EngineError> {
         let (mut gone, mut counts) = (0, self.counts);
         let (mut changes, mut digests) = (Vec::new(), Vec::new());
+        let mut cached = Vec::new();
         for (key, state) in records {
             let held = self.load(&Destination::Record, &key)?;
             let absent = held.was == Presence::Absent && !held.record.damaged;
@@ -30,6 +34,10 @@ impl Store {
             if exact {
                 counts.shift(Presence::Deleted, Presence::Absent);
                 digests.push(DigestUpdate::of(&key, &held, DigestEntry::NOTHING));
+                cached.extend(held.cache_change(view, &key).map(|change| CacheChange {
+                    weights: [held.weighed, KeyWeight::Absent],
+                    ..change
+                }));
                 changes.push(Mutation::Remove(key.hash().partition(), key));
             }
         }
@@ -37,6 +45,7 @@ impl Store {
             changes.push(counts.change());
             self.commit_synced(changes)?;
             self.counts = counts;
+            self.health.caches().note_changes(&cached);
             for digest in digests {
                 digest.apply(&mut self.tree);
             }
@@ -50,7 +59,7 @@ impl Handler<Reap> for StoreKeeper {
 
     fn handle(&mut self, Reap(records): Reap, _: &mut Context<Self>) -> Self::Result {
         self.finish_pending()?;
-        let reaped = self.store.reap(records);
+        let reaped = self.store.reap(&self.view.load(), records);
         reaped.map_err(|error| self.failed(&error))
     }
 }

@@ -6,7 +6,10 @@ use super::known_digests::KnownDigests;
 use super::outcome::Stop;
 use super::store::{Destination, Store};
 use crate::actors::store::local_reader::{LocalRecords, Stored};
+use crate::actors::view::cache_board::{CacheChange, rule_of};
+use crate::actors::view::ring_view::View;
 use crate::decision::{OpenRecord, RecordEditor, RowStore};
+use crate::dynamo::eviction::KeyWeight;
 use crate::dynamo::key::Key;
 use crate::dynamo::merkle::DigestEntry;
 use crate::dynamo::quorum::Fault;
@@ -21,6 +24,8 @@ pub(super) struct StagedRecord {
     pub(super) record: OpenRecord,
     /// Its presence before the batch.
     pub(super) was: Presence,
+    /// Its weight before the batch.
+    pub(super) weighed: KeyWeight,
     /// Its entry in the digests before the batch.
     pub(super) digested: DigestEntry,
     /// Whether it could not be read, so that this entry is not known.
@@ -106,6 +111,7 @@ impl StagedRecord {
             return Ok(entry);
         };
         entry.was = presence_of_open(&entry.record);
+        entry.weighed = entry.record.weight(key.as_bytes());
         let (has_value, own_writer) = (entry.was == Presence::Live, stored.own_writer);
         entry.digested = match known.and_then(|it| it.of(key, stored.checksum)) {
             Some(digest) => DigestEntry { digest, has_value },
@@ -178,6 +184,17 @@ impl StagedRecord {
             }
         });
         (presence_of_open(&self.record), digested)
+    }
+
+    /// What its commit changes under a cache rule.
+    pub(super) fn cache_change<'a>(&self, view: &'a View, key: &Key) -> Option<CacheChange<'a>> {
+        let rule = rule_of(view, key)?;
+        Some(CacheChange {
+            rule,
+            key: key.clone(),
+            weights: [self.weighed, self.record.weight(key.as_bytes())],
+            entry: self.record.evictable(key.as_bytes(), rule.only_expiring),
+        })
     }
 
     /// Replaces a damaged record by the state of the other owners.

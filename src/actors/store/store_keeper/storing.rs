@@ -3,17 +3,20 @@
 use super::batch::GroupCommit;
 use super::digests::DigestUpdate;
 use super::outcome::{CommitNews, Committed};
+use crate::actors::view::cache_board::CacheChange;
+use crate::actors::view::ring_view::View;
 use crate::crash_point::CrashPoint;
 use crate::dynamo::key::Partition;
 use crate::storage::{Counts, EngineError, Mutation, Space};
 
 /// The record changes of a batch.
-struct RecordChanges {
+struct RecordChanges<'v> {
     changes: Vec<Mutation>,
     digests: Vec<DigestUpdate>,
     counts: Counts,
     /// When their values expire.
     ends: Vec<(Partition, u64)>,
+    cached: Vec<CacheChange<'v>>,
 }
 
 impl GroupCommit<'_> {
@@ -35,7 +38,8 @@ impl GroupCommit<'_> {
             CrashPoint::SentAhead.pass();
         }
         let meta = std::mem::take(&mut self.meta);
-        let records = self.records()?;
+        let view = self.view.clone();
+        let records = self.records(&view)?;
         let hints = self.hints();
         let (tally, now) = (std::mem::take(&mut self.tally), self.now);
         self.store.has_written |= !records.changes.is_empty() || !hints.is_empty();
@@ -70,6 +74,7 @@ impl GroupCommit<'_> {
         let committed = match committed {
             Ok(()) => {
                 self.store.counts = records.counts;
+                self.store.health.caches().note_changes(&records.cached);
                 for digest in records.digests {
                     digest.apply(&mut self.store.tree);
                 }
@@ -91,12 +96,13 @@ impl GroupCommit<'_> {
         Ok((committed?, news))
     }
 
-    fn records(&mut self) -> Result<RecordChanges, EngineError> {
+    fn records<'v>(&mut self, view: &'v View) -> Result<RecordChanges<'v>, EngineError> {
         let mut out = RecordChanges {
             changes: Vec::with_capacity(self.entries.len() + 1),
             digests: Vec::with_capacity(self.entries.len()),
             counts: self.store.counts,
             ends: Vec::new(),
+            cached: Vec::new(),
         };
         let entries = std::mem::take(&mut self.entries).into_iter();
         for (key, mut entry) in entries.filter(|(_, entry)| entry.record.changed) {
@@ -106,6 +112,7 @@ impl GroupCommit<'_> {
             entry.despite_damage(&self.store.records, &key, |it| it.lay_out())?;
             let (is, new) = entry.store(&key, &mut out.changes, &mut self.store.known_digests);
             out.counts.shift(entry.was, is);
+            out.cached.extend(entry.cache_change(view, &key));
             out.digests.push(DigestUpdate::of(&key, &entry, new));
         }
         if out.counts != self.store.counts {

@@ -23,8 +23,8 @@ type Replies = Vec<Result<Done, Fault>>;
 pub(super) enum Work {
     Write(Box<ReceivedWrite>, Reply<Result<(), Fault>>),
     Decide(Box<ReplicaDecide>, Reply<Result<DecideReply, Fault>>),
-    /// The removal of expired values, if the record still has this digest.
-    Expire(Box<ReplicaDecide>, u64, Reply<Result<DecideReply, Fault>>),
+    /// A removal in the background, if the record still has this digest.
+    Remove(Box<ReplicaDecide>, u64, Reply<Result<DecideReply, Fault>>),
     Batch(Vec<StoreOp>, Reply<Replies>),
     Meta(SaveMeta, Reply<Result<(), Fault>>),
     DropHints(DropHints, Reply<Result<(), Fault>>),
@@ -38,7 +38,7 @@ pub(super) enum Work {
 pub(super) enum DecidedWork {
     Write(PendingReply<()>, Reply<Result<(), Fault>>),
     Decide(Box<PendingDecision>, Reply<Result<DecideReply, Fault>>),
-    Expire(PendingReply<DecideReply>, Reply<Result<DecideReply, Fault>>),
+    Remove(PendingReply<DecideReply>, Reply<Result<DecideReply, Fault>>),
     Batch(Vec<PendingReply<Done>>, Reply<Replies>),
     Meta(Reply<Result<(), Fault>>),
     DropHints(Vec<PendingReply<()>>, Reply<Result<(), Fault>>),
@@ -58,7 +58,7 @@ impl Work {
         match self {
             Self::Write(..)
             | Self::Decide(..)
-            | Self::Expire(..)
+            | Self::Remove(..)
             | Self::Meta(..)
             | Self::Recover(..)
             | Self::Remember(..) => 1,
@@ -71,7 +71,7 @@ impl Work {
     pub(super) fn writes(&self) -> impl Iterator<Item = StoreOpRef<'_>> {
         let (alone, batch): (_, &[StoreOp]) = match self {
             Self::Write(given, _) => (Some(StoreOpRef::Write(given)), &[]),
-            Self::Decide(asked, _) | Self::Expire(asked, ..) => {
+            Self::Decide(asked, _) | Self::Remove(asked, ..) => {
                 (Some(StoreOpRef::Decide(asked)), &[])
             }
             Self::Batch(ops, _) => (None, ops),
@@ -91,7 +91,7 @@ impl Work {
     pub(super) fn bytes(&self) -> usize {
         match self {
             Self::Write(given, _) => given.write.state.len(),
-            Self::Decide(asked, _) | Self::Expire(asked, ..) | Self::Remember(asked, _) => {
+            Self::Decide(asked, _) | Self::Remove(asked, ..) | Self::Remember(asked, _) => {
                 request_size(&asked.write)
             }
             Self::Batch(ops, _) => ops.iter().map(op_bytes).sum(),
@@ -123,8 +123,8 @@ impl Work {
                 };
                 DecidedWork::Decide(Box::new(tried), reply)
             }
-            Self::Expire(asked, digest, reply) => {
-                DecidedWork::Expire(batch.remove_if_unchanged(&asked, digest)?, reply)
+            Self::Remove(asked, digest, reply) => {
+                DecidedWork::Remove(batch.remove_if_unchanged(&asked, digest)?, reply)
             }
             Self::Batch(ops, reply) => decide_batch(&ops, reply, batch)?,
             Self::Meta(SaveMeta(meta), reply) => {
@@ -156,7 +156,7 @@ impl Work {
             | Self::Recover(_, reply) => {
                 reply.send(Err(Fault::Overloaded));
             }
-            Self::Decide(_, reply) | Self::Expire(_, _, reply) => {
+            Self::Decide(_, reply) | Self::Remove(_, _, reply) => {
                 reply.send(Err(Fault::Overloaded));
             }
             Self::Batch(ops, reply) => {
@@ -173,7 +173,7 @@ impl DecidedWork {
         match self {
             Self::Write(answer, reply) => reply.send(answer.after(committed)),
             Self::Decide(tried, reply) => return tried.answer(committed, reply),
-            Self::Expire(answer, reply) => reply.send(answer.after(committed)),
+            Self::Remove(answer, reply) => reply.send(answer.after(committed)),
             Self::Batch(answers, reply) => {
                 CrashPoint::ReplicaSynced.pass();
                 let answers = answers.into_iter().map(|answer| answer.after(committed));

@@ -45,7 +45,7 @@ impl GroupCommit<'_> {
         reply
     }
 
-    /// Decides a removal unless its record has changed, which a renewal may have done.
+    /// Decides a removal unless its record has changed, which a renewal or any other write may have done.
     pub(super) fn remove_if_unchanged(
         &mut self,
         asked: &ReplicaDecide,
@@ -58,7 +58,11 @@ impl GroupCommit<'_> {
                 .then_some(Destination::Record)
                 .ok_or(Fault::Behind)?)
         })?;
-        self.decide_admitted(asked, checked.result, false)
+        // No other owner is ever asked in its place, so later decisions need not wait for its sync.
+        let was_barrier = self.is_barrier;
+        let decided = self.decide_admitted(asked, checked.result, false);
+        self.is_barrier = was_barrier;
+        decided
     }
 
     pub(super) fn merge_received(

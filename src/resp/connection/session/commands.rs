@@ -46,7 +46,9 @@ impl RespSession {
             ("ping" | "echo", [text]) => return self.echo(text),
             ("hello", _) => return self.hello(args),
             ("client", [asked, rest @ ..]) => return self.client(asked, rest),
-            ("config", [_get, patterns @ ..]) => return Ok(self.server.config(patterns)),
+            ("config", [_get, patterns @ ..]) => {
+                return Ok(self.server.config(self.database, patterns));
+            }
             ("slowlog", [asked, rest @ ..]) => {
                 return self
                     .server

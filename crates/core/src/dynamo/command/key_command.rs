@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{BitField, KeyContent};
 use crate::dynamo::record::{
-    Edit, EntrySample, RankQuery, RankSpan, Ranked, Score, SlotEdit, Unfit, ValueType,
+    Edit, EntrySample, RankQuery, RankSpan, Ranked, Score, Unfit, ValueType,
 };
 
 /// One command. Strings are a client's own bytes; names and values of an [`Edit`] are in stored form.
@@ -351,8 +351,20 @@ impl KeyCommand {
 
     /// Whether it deletes its key at `now`, or removes entries by their names.
     pub fn removes(&self, now: u64) -> bool {
-        let is_removal = |edit: &Edit| edit.steps.iter().all(|it| it.1 == SlotEdit::Remove);
-        self.deletes(now) || matches!(self, Self::Edit(edit) if is_removal(edit))
+        self.deletes(now) || matches!(self, Self::Edit(edit) if edit.only_removes())
+    }
+
+    /// Whether it may add to its key. A new lifetime or a removal does not.
+    pub fn may_grow(&self) -> bool {
+        let is_bounded = matches!(
+            self,
+            Self::Expire(..)
+                | Self::ExpireIn(..)
+                | Self::Pop(..)
+                | Self::PopRanks(..)
+                | Self::RemoveSpan(_)
+        );
+        self.writes() && !is_bounded && !self.removes(0)
     }
 
     /// Turns a lifetime into the moment at which it ends if it begins `now`.

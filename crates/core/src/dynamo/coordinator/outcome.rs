@@ -5,6 +5,7 @@ use std::borrow::Cow;
 use bytes::Bytes;
 
 use crate::dynamo::command::Returned;
+use crate::dynamo::eviction::CacheRefusal;
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::quorum::{Acks, LockRefusal, Shortfall};
 use crate::dynamo::record::State;
@@ -88,6 +89,8 @@ pub enum Failure {
     TimeUnknown,
     /// The disks of too many owners are full.
     StorageFull(Applied),
+    /// The key's cache takes no more for now; nothing was sent.
+    CacheFull(CacheRefusal),
     /// The request needs a feature level that this member holds back.
     MemberTooOld(NodeId),
     /// The key is shared with other sites, and this one does not run the request.
@@ -108,7 +111,7 @@ impl Failure {
             Self::Overloaded => "overloaded",
             Self::Site(SiteRefusal::TooFewSites(_) | SiteRefusal::NotShared) => "parameter_invalid",
             Self::NotServing | Self::TimeUnknown | Self::Site(_) => "not_ready",
-            Self::StorageFull(_) => "storage_full",
+            Self::StorageFull(_) | Self::CacheFull(_) => "storage_full",
             Self::MemberTooOld(_) => "member_too_old",
         }
     }
@@ -138,6 +141,7 @@ impl Failure {
             | Self::TimeUnknown
             | Self::Site(_)
             | Self::Locked(_)
+            | Self::CacheFull(_)
             | Self::MemberTooOld(_) => Applied::No,
         }
     }

@@ -92,6 +92,11 @@ impl SlotEdit {
 }
 
 impl Edit {
+    /// Whether each of its steps is a removal.
+    pub fn only_removes(&self) -> bool {
+        self.steps.iter().all(|it| it.1 == SlotEdit::Remove)
+    }
+
     /// An addition to a counter.
     pub fn add(amount: i64) -> Self {
         Self {

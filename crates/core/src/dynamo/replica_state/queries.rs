@@ -85,6 +85,15 @@ impl View {
         !self.is_moving(partition) && self.shares(partition, &self.me)
     }
 
+    /// Whether this node is the first of a partition's deciding owners that it `reaches`, and has all its records.
+    pub fn leads(&self, partition: Partition, reaches: impl Fn(&NodeId) -> bool) -> bool {
+        let is_first = |ring: &Arc<Ring>| {
+            let mut deciders = ring.deciders(&ring.placement(partition).owners);
+            deciders.find(|id| reaches(id)) == Some(&self.me)
+        };
+        self.shares(partition, &self.me) && self.ring.as_ref().is_some_and(is_first)
+    }
+
     /// Whether this node has lost records, or may have.
     pub fn has_losses(&self) -> bool {
         self.stranger || self.doubtful || self.recovering().next().is_some()

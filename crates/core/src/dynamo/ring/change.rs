@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{ClusterId, ExpiryRule, Level, Member, at_least_one};
+use super::{CacheRule, ClusterId, ExpiryRule, Level, Member, at_least_one};
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::sites::Linking;
 
@@ -47,6 +47,10 @@ pub enum Change {
     Raise(Level),
     /// Sets the cluster's part in a list of sites. Nothing moves.
     Link(Box<Linking>),
+    /// Sets the cache rule of a prefix. Nothing moves.
+    Cache(CacheRule),
+    /// Removes the cache rule of this prefix. Nothing moves.
+    Uncache(String),
 }
 
 /// One change of the members, or of a member's share.
@@ -207,6 +211,12 @@ pub enum PlanError {
     TooManyRules,
     /// New owners already serve some partitions, so the cancellation must be forced.
     Flipped,
+    /// The limit of cache rules is reached.
+    TooManyCacheRules,
+    /// Other sites share the prefix of a cache rule.
+    CacheIsShared,
+    /// Some member may not know this kind of change.
+    LevelTooLow,
 }
 
 impl std::error::Error for PlanError {}
@@ -234,6 +244,17 @@ impl std::fmt::Display for PlanError {
             Self::TooManyRules => {
                 f.write_str("the limit of 64 expiry rules is reached; unset one first")
             }
+            Self::TooManyCacheRules => {
+                f.write_str("the limit of 64 cache rules is reached; remove one first")
+            }
+            Self::CacheIsShared => f.write_str(
+                "the sites share this prefix, and shared keys are never evicted; use a prefix \
+                 that is not shared",
+            ),
+            Self::LevelTooLow => f.write_str(
+                "this needs the feature level \"handover\"; upgrade all members, and check the \
+                 level with `quorate status`",
+            ),
             Self::TooMuchStaged => {
                 f.write_str("too many changes are staged; commit or revert them first")
             }

@@ -69,6 +69,13 @@ impl Feed {
                 self.number(seconds.unwrap_or_default());
             }
         }
+        for rule in &state.caches {
+            self.number(u64::MAX - 1);
+            self.text(&rule.prefix);
+            self.count(rule.size.iter().count());
+            self.number(rule.size.unwrap_or_default());
+            self.number(rule.only_expiring.into());
+        }
         let under_way = state.under_way.as_ref();
         let (since, forgot, leaving) =
             under_way.map_or((0, false, &[][..]), |c| (c.since, c.forgot, &c.leaving[..]));

@@ -28,7 +28,7 @@ pub enum Level {
     Lifetimes,
     /// The locks of transactions, and the pops of sorted sets.
     Transactions,
-    /// Handovers before planned steps.
+    /// Handovers before planned steps, cache rules, and the removal of keys in batches.
     Handover,
 }
 

@@ -1,11 +1,11 @@
 //! The ring's state besides the owners: staged changes, the current move, avoided nodes, expiry
-//! rules, former members, the feature level and other sites.
+//! and cache rules, former members, the feature level and other sites.
 
 use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Departure, ExpiryRule, Level, Member, MemberChange, Ring};
+use super::{CacheRule, Departure, ExpiryRule, Level, Member, MemberChange, Ring};
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::sites::Linking;
 
@@ -31,6 +31,9 @@ pub struct MembershipState {
     /// How long values last, by prefix.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub expiry: Vec<ExpiryRule>,
+    /// Which keys may be evicted, sorted by prefix.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub caches: Vec<CacheRule>,
     /// Former members, the latest last.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub departed: Vec<Departed>,

@@ -2,6 +2,7 @@
 //! the next one.
 
 mod balance;
+mod cache;
 mod change;
 mod expiry;
 mod fingerprint;
@@ -15,6 +16,7 @@ mod roster;
 #[cfg(test)]
 mod tests;
 
+pub use cache::{CacheRule, MAX_CACHE_RULES, SCRIPTS_RECORD};
 pub use change::{Change, Departure, MemberChange, PlanError};
 pub use expiry::{ExpiryRule, MAX_EXPIRY_RULES};
 pub use level::Level;

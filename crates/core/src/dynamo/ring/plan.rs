@@ -4,8 +4,8 @@ use super::balance::rebalance;
 use super::membership_state::{Departed, MAX_DEPARTED, MAX_STAGED, UnderWay};
 use super::roster::{Roster, add};
 use super::{
-    Change, ClusterId, Departure, ExpiryRule, Level, MAX_EXPIRY_RULES, Member, MemberChange,
-    MembershipState, Placement, PlanError, Ring,
+    CacheRule, Change, ClusterId, Departure, ExpiryRule, Level, MAX_EXPIRY_RULES, Member,
+    MemberChange, MembershipState, Placement, PlanError, Ring,
 };
 use crate::dynamo::node_id::NodeId;
 
@@ -29,6 +29,8 @@ pub fn plan(previous: Option<&Ring>, change: &Change) -> Result<Ring, PlanError>
         Change::Revert(node) => revert(ring()?, node.as_ref()),
         Change::Steer { node, down } => steer(ring()?, node, *down),
         Change::Expiry(rule) => expire(ring()?, rule),
+        Change::Cache(rule) => cache(ring()?, &rule.prefix, Some(rule)),
+        Change::Uncache(prefix) => cache(ring()?, prefix, None),
         Change::Raise(level) => raise(ring()?, *level),
         Change::Link(linking) => {
             let mut next = next(ring()?);
@@ -264,6 +266,12 @@ fn expire(ring: &Ring, rule: &ExpiryRule) -> Result<Ring, PlanError> {
     if next.membership.expiry == ring.membership.expiry {
         return Err(PlanError::NothingToChange);
     }
+    Ok(next)
+}
+
+fn cache(ring: &Ring, prefix: &str, rule: Option<&CacheRule>) -> Result<Ring, PlanError> {
+    let mut next = next(ring);
+    next.set_cache_rule(prefix, rule)?;
     Ok(next)
 }
 

@@ -99,7 +99,11 @@ impl KeyLock {
     }
 
     fn admit_write(&mut self, write: &DecideRequest, now: Duration) -> Result<(), LockRefusal> {
-        let is_clean_up = write.terms.expired_by.is_some();
+        let is_clean_up = write
+            .terms
+            .expired_by
+            .or(write.terms.removal_stamp)
+            .is_some();
         if self.holder.is_none() {
             if let Some((since, _)) = self.writes_wait.take() {
                 self.gap_until = now + (now.saturating_sub(since) / 4).min(LONGEST_GAP);

@@ -193,6 +193,8 @@ fn p18_a_lock_stops_writes_and_the_clean_up_but_no_write_with_a_clock() {
     assert_eq!(node.admit(&key("a"), &write), Ok(()));
     write.terms.expired_by = Some(1);
     assert_eq!(node.admit(&key("a"), &write), Err(Later));
+    let eviction = crate::dynamo::record::State::default().removal_of_all(0, 1);
+    assert_eq!(node.admit(&key("a"), &eviction), Err(Later));
 }
 
 #[test]

@@ -143,7 +143,7 @@ fn remove(
         .remove(is_gone, read.map(|read| &read.entries));
     let ended = lives.last_expired(at.now).filter(|_| at.has_intervals);
     state.prune_lifetimes(replaced, ended, dot);
-    stamp.unwrap_or(0)
+    stamp.max(write.terms.removal_stamp).unwrap_or(0)
 }
 
 /// Checks that the new value fits beside those that stay. Expired values that are in the way are

@@ -82,6 +82,8 @@ pub struct WriteConditions {
     pub counted_from: Option<u64>,
     /// For the removal of expired values: the moment up to which they go. It never leaves its node.
     pub expired_by: Option<u64>,
+    /// For the removal of a whole key in a batch: the timestamp of its tombstone, or 0. It never leaves its node.
+    pub removal_stamp: Option<u64>,
     /// For a call of a transaction.
     pub lock: Option<Box<LockCall>>,
     /// Whether the wider limits of an import apply. Earlier releases ignore it.
@@ -172,6 +174,16 @@ impl WriteOp {
         };
         let edited = self.change().map_or(0, |change| change.names().count());
         edited + self.commands().iter().map(steps).sum::<usize>() > LONG_REQUEST_STEPS
+    }
+
+    /// Whether it may add to its key, and not only read it or remove from it.
+    pub fn may_grow(&self) -> bool {
+        match self {
+            Self::Create(_) | Self::Put(_) => true,
+            Self::Delete => false,
+            Self::Change(change) => change.edit.as_ref().is_some_and(|it| !it.only_removes()),
+            Self::Commands(commands) => commands.iter().any(KeyCommand::may_grow),
+        }
     }
 
     /// About how many bytes it takes.
@@ -306,5 +318,14 @@ impl State {
         let mut write = DecideRequest::new(op, over.into(), request);
         write.terms.expired_by = Some(now);
         Some(write)
+    }
+
+    /// The delete of all that this state knows. Its tombstone hides concurrent values from before `stamp`, as the
+    /// key's own value did.
+    pub fn removal_of_all(&self, stamp: u64, id: u128) -> DecideRequest {
+        let request = RequestId { id, fingerprint: 0 };
+        let mut write = DecideRequest::new(WriteOp::Delete, self.context.clone().into(), request);
+        write.terms.removal_stamp = Some(stamp);
+        write
     }
 }

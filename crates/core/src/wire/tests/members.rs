@@ -103,6 +103,7 @@ fn rings(frozen: &mut Frozen) {
     ring.members = vec![member("n1"), member("n2")];
     ring.placements[0].incoming = Some(vec![id("n2")]);
     ring.membership = MembershipState {
+        caches: Vec::new(),
         staged: member_changes(),
         under_way: Some(UnderWay {
             since: 4,

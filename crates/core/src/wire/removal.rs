@@ -1,0 +1,50 @@
+//! The messages for removing keys in batches, which evictions and flushes do.
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+/// Where a node tells which keys it has more writes of.
+pub const COMPARE_PATH: &str = "/peer/v1/removal/compare";
+/// Where a node tells when its clients have last used the keys with some hashes.
+pub const USES_PATH: &str = "/peer/v1/removal/uses";
+/// Where a node deletes the next keys of a flush.
+pub const FLUSH_PATH: &str = "/peer/v1/removal/flush";
+
+/// Asks an owner about keys that are to be removed. It answers with the places of those of which it has a write
+/// that the caller lacks.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CompareCall {
+    /// The epoch that the caller knows.
+    pub epoch: u64,
+    /// Each key, with the caller's encoded context.
+    pub keys: Vec<(Bytes, Bytes)>,
+}
+
+/// How far a node has come with a flush.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FlushCursor {
+    /// The partition's number.
+    pub partition: u16,
+    /// The last key of it that is done.
+    pub after: Option<Bytes>,
+}
+
+/// Asks a node to delete some keys of the partitions that it decides.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FlushCall {
+    /// Sorted, and not overlapping.
+    pub prefixes: Vec<Bytes>,
+    pub from: FlushCursor,
+    /// The node deletes only what it has read by this moment of the cluster's time. The flush may be answered
+    /// afterwards.
+    pub until: u64,
+}
+
+/// The result of a [`FlushCall`].
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FlushReply {
+    /// The deleted keys whose tombstones have missed the write quorum.
+    pub unsettled: Vec<Bytes>,
+    /// `None` at the end.
+    pub next: Option<FlushCursor>,
+}

@@ -1,0 +1,111 @@
+//! What takes the cluster's space: the keys under a prefix, and the caches. Each member reports the partitions
+//! that it decides, so every key counts once.
+
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+use tokio::join;
+
+use super::{Answers, ClusterQuery};
+use crate::actors::store::local_reader::LocalRecords;
+use crate::clock::monotonic;
+use crate::decision::weight_of_stored;
+use crate::dynamo::eviction::{CacheFigures, CachePool, CacheRefusal};
+use crate::dynamo::key::Partition;
+use crate::dynamo::quorum::Fault;
+use crate::dynamo::usage::{MAX_GROUPS, UsageQuery, UsageReport};
+use crate::storage::KeySource;
+
+/// Where a node reports its usage.
+pub const USAGE_PATH: &str = "/peer/v1/usage";
+/// Where a node reports its pools.
+pub const CACHES_PATH: &str = "/peer/v1/caches";
+
+/// A member begins no further partition after this time. Those before are then its sample.
+const SAMPLE_TIME: Duration = Duration::from_secs(1);
+/// A partition that is not scanned by then fails the report.
+const SCAN_TIME: Duration = Duration::from_secs(3);
+/// The time for the call, beyond that.
+const CALL_TIME: Duration = Duration::from_millis(500);
+
+/// One member's part of a cache.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PoolReport {
+    pub prefix: String,
+    pub figures: CacheFigures,
+    pub refusal: Option<CacheRefusal>,
+}
+
+impl ClusterQuery {
+    /// This node's part of each cache.
+    pub fn own_caches(&self) -> Vec<PoolReport> {
+        let report = |pool: &CachePool| PoolReport {
+            prefix: pool.rule.prefix.clone(),
+            figures: pool.figures(),
+            refusal: pool.refusal,
+        };
+        self.node
+            .health
+            .caches()
+            .pools()
+            .iter()
+            .map(report)
+            .collect()
+    }
+
+    /// Each member's part of each cache.
+    pub async fn caches(self) -> Answers<Vec<PoolReport>> {
+        let mut all = self.ask_others(CACHES_PATH, &()).await;
+        all.push((self.node.me(), Some(self.own_caches())));
+        all
+    }
+
+    /// What this node's partitions hold, or a sample of them.
+    pub async fn own_usage(self, query: UsageQuery) -> Result<UsageReport, Fault> {
+        let (node, view) = (&self.node, self.node.view.load());
+        let led = Partition::all().filter(|it| view.leads(*it, |id| node.reaches(id)));
+        let led: Vec<_> = led.collect();
+        node.records
+            .in_pool(move |records| scan(records, &led, &query))
+            .await
+    }
+
+    /// What each member's partitions hold.
+    pub async fn usage(self, query: UsageQuery) -> Answers<UsageReport> {
+        let others = self.ask_others_within(USAGE_PATH, &query, SCAN_TIME + CALL_TIME);
+        let (mut all, own) = join!(others, self.clone().own_usage(query.clone()));
+        all.push((self.node.me(), own.ok()));
+        all
+    }
+}
+
+fn scan(
+    records: &LocalRecords,
+    partitions: &[Partition],
+    query: &UsageQuery,
+) -> Result<UsageReport, Fault> {
+    let (began, mut report) = (monotonic(), UsageReport::default());
+    for partition in partitions
+        .iter()
+        .take_while(|_| began.elapsed() < SAMPLE_TIME)
+    {
+        records.visit_heads(
+            &KeySource::Records(*partition),
+            (&query.prefix, None),
+            |key, stored| {
+                report.note(
+                    query,
+                    key,
+                    weight_of_stored(key, stored.unwrap_or_default()).0,
+                );
+                began.elapsed() < SCAN_TIME
+            },
+        )?;
+        (began.elapsed() < SCAN_TIME)
+            .then_some(())
+            .ok_or(Fault::Overloaded)?;
+        report.partitions += 1;
+    }
+    report.keep_largest(MAX_GROUPS);
+    Ok(report)
+}

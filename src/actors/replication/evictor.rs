@@ -1,0 +1,203 @@
+//! Keeps each cache within its size, by the rules of [`crate::dynamo::eviction`].
+//!
+//! Its work is not paced, since a cache that outgrows its size takes the disk from the data that must stay.
+
+mod scans;
+#[cfg(test)]
+mod tests;
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+
+use actix::prelude::{Actor, AsyncContext, Context, WrapFuture};
+use futures_util::future::{join_all, try_join_all};
+use slog::{info, warn};
+use tokio::time::{Instant, sleep, timeout};
+
+use super::removal::BatchRemoval;
+use crate::actors::ring::node_context::NodeContext;
+use crate::actors::view::cache_board::CacheBoard;
+use crate::dynamo::eviction::{CachePool, Evictable, EvictionRound, least_recently_used};
+use crate::dynamo::key::{Key, PARTITIONS, Partition};
+use crate::dynamo::ring::{CacheRule, Ring};
+use crate::dynamo::sites::SharedPrefixes;
+use crate::wire::removal::USES_PATH;
+use scans::RuleScan;
+
+/// Without changes of cached keys, the ring and the members are checked this often.
+const CHECK_EVERY: Duration = Duration::from_millis(250);
+/// The least pause after a turn that had nothing to do.
+const PAUSE: Duration = Duration::from_millis(5);
+/// How long a member may take to tell its uses. Eviction goes on without them.
+const USES_TIME: Duration = Duration::from_millis(500);
+/// One partition is counted anew after this time, and so each in about a day.
+const RECOUNT_EVERY: Duration = Duration::from_mins(5);
+
+/// See the module.
+#[derive(Debug, Clone)]
+pub struct Evictor {
+    node: NodeContext,
+    /// What decides the rule of a key. The counts hold only while it stays the same.
+    rules: (Vec<CacheRule>, Option<SharedPrefixes>),
+    recounted: Instant,
+}
+
+impl Evictor {
+    /// The evictor of a node.
+    pub fn new(node: NodeContext) -> Self {
+        Self {
+            node,
+            rules: Default::default(),
+            recounted: Instant::now(),
+        }
+    }
+
+    fn board(&self) -> &CacheBoard {
+        self.node.health.caches()
+    }
+
+    /// Takes one step for each rule. Returns whether any has made progress.
+    async fn turn(&mut self) -> bool {
+        let Some(ring) = self.node.view.load().ring.clone() else {
+            return false;
+        };
+        let rules = self.follow(&ring);
+        let steps = join_all(rules.iter().map(|rule| self.step(&ring, rule))).await;
+        self.review(&ring);
+        steps.contains(&Some(true))
+    }
+
+    /// Makes the pools match the ring and the reachable members, and returns their rules.
+    fn follow(&mut self, ring: &Ring) -> Vec<CacheRule> {
+        let shared = ring
+            .membership
+            .linking
+            .as_ref()
+            .map(|it| it.list.shared.clone());
+        let rules = (ring.membership.caches.clone(), shared);
+        let sized = rules.0.iter().filter(|it| it.size.is_some());
+        let sized: Vec<_> = sized.cloned().collect();
+        if self.rules != rules {
+            *self.board().pools() = sized.iter().cloned().map(CachePool::new).collect();
+            self.rules = rules;
+        }
+        if sized.is_empty() {
+            return sized;
+        }
+        let is_due = self.recounted.elapsed() >= RECOUNT_EVERY;
+        if is_due {
+            self.recounted = Instant::now();
+        }
+        let doubted = is_due
+            .then(|| Partition::new(fastrand::u16(..PARTITIONS)))
+            .flatten();
+        let removal = BatchRemoval {
+            node: &self.node,
+            ring,
+        };
+        let led: Vec<_> = Partition::all()
+            .filter(|it| removal.is_in_charge(*it))
+            .collect();
+        for pool in self.board().pools().iter_mut() {
+            pool.hold(&led, self.board().memory() / sized.len());
+            doubted.inspect(|partition| pool.doubt(*partition));
+        }
+        sized
+    }
+
+    /// Counts a partition, or else evicts. Returns whether that has changed anything.
+    async fn step(&self, ring: &Arc<Ring>, rule: &CacheRule) -> Option<bool> {
+        let scan = RuleScan {
+            health: self.node.health.clone(),
+            ring: ring.clone(),
+            rule: rule.clone(),
+        };
+        if let Some(partition) = self.board().with_pool(rule, CachePool::begin_count)? {
+            let counted = self
+                .node
+                .records
+                .in_pool(move |records| scan.count(records, partition));
+            return Some(counted.await.is_ok());
+        }
+        let EvictionRound {
+            bytes,
+            mut sample,
+            strips,
+        } = self.board().with_pool(rule, CachePool::next_round)??;
+        let strips = strips.chunks(scans::STRIPS_A_JOB).map(|strips| {
+            let (scan, strips) = (scan.clone(), strips.to_vec());
+            self.node
+                .records
+                .in_pool(move |records| scan.sample(records, &strips))
+        });
+        sample.extend(try_join_all(strips).await.ok()?.into_iter().flatten());
+        let uses = self.last_uses(ring, &sample).await;
+        let victims = least_recently_used(sample, &uses, bytes);
+        let planned = self
+            .node
+            .records
+            .in_pool(move |records| Ok(scan.plan(records, victims)));
+        let removal = BatchRemoval {
+            node: &self.node,
+            ring,
+        };
+        let evicted = removal.run(planned.await.ok()?).await.count;
+        self.board().evicted.fetch_add(evicted, Relaxed);
+        Some(evicted > 0)
+    }
+
+    /// When a client of any member has last used each key.
+    async fn last_uses(&self, ring: &Ring, sample: &[(Key, Evictable)]) -> Vec<u64> {
+        let (node, me) = (&self.node, self.node.me());
+        let hashes: Vec<_> = sample.iter().map(|(key, _)| key.hash().as_u64()).collect();
+        let others = ring.members.iter().map(|member| &member.id);
+        let others = others.filter(|id| **id != me && node.reaches(id) && !hashes.is_empty());
+        let asked =
+            others.map(|id| node.ask::<_, Vec<u64>>((ring, id), USES_PATH, &hashes, USES_TIME));
+        let mut latest = self.board().last_uses(&hashes);
+        for theirs in join_all(asked).await.into_iter().flatten() {
+            for (latest, theirs) in latest.iter_mut().zip(theirs) {
+                *latest = theirs.max(*latest);
+            }
+        }
+        latest
+    }
+
+    /// Decides which caches refuse writes, and logs each change of that.
+    fn review(&self, ring: &Ring) {
+        let (log, free) = (&self.node.log, self.node.records.free_bytes());
+        let replicas = ring.replicas.min(ring.members.len()) as u64;
+        for pool in self.board().pools().iter_mut() {
+            let before = pool.refusal;
+            pool.review(free, replicas);
+            match pool.refusal {
+                now if now == before => {}
+                Some(why) => warn!(log, "a cache refuses writes"; "event.action" => "cache-full",
+                    "quorate.cache.prefix" => &pool.rule.prefix, "error.message" => %why),
+                None => {
+                    info!(log, "a cache accepts writes again"; "event.action" => "cache-writable",
+                        "quorate.cache.prefix" => &pool.rule.prefix);
+                }
+            }
+        }
+        self.board().publish_refusals();
+    }
+}
+
+impl Actor for Evictor {
+    type Context = Context<Self>;
+
+    fn started(&mut self, ctx: &mut Self::Context) {
+        let mut this = self.clone();
+        let evicting = async move {
+            loop {
+                if !this.turn().await {
+                    sleep(PAUSE).await;
+                    drop(timeout(CHECK_EVERY, this.board().changed()).await);
+                }
+            }
+        };
+        ctx.spawn(evicting.into_actor(self));
+    }
+}

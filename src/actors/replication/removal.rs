@@ -1,0 +1,278 @@
+//! Deletes many keys at their deciding owner, with one message to each other owner for each step.
+//!
+//! It keeps the rules of an ordinary delete. It passes the gate of handovers, and makes sure that no other owner of
+//! a quorum knows a newer write. The store then deletes each key that is unchanged and not locked. A key that fails a
+//! step stays as it is, and no hints are left.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::future::join_all;
+
+use crate::actors::peers::client::To;
+use crate::actors::replication::exchange::exchange_states;
+use crate::actors::ring::node_context::{NodeContext, as_owner};
+use crate::actors::store::local_reader::{LocalRecords, Stored};
+use crate::actors::store::store_keeper::RemoveIfUnchanged;
+use crate::actors::view::replica::{Ahead, DecideReply, ReplicaDecide};
+use crate::decision::OpenRecord;
+use crate::dynamo::handover::GatePass;
+use crate::dynamo::key::{Key, Partition};
+use crate::dynamo::node_id::NodeId;
+use crate::dynamo::ring::{OwnerSet, Ring};
+use crate::dynamo::update::DecideRequest;
+use crate::wire::peer::{Action, BATCH_PATH, Batch, BatchReply, Op};
+use crate::wire::removal::{COMPARE_PATH, CompareCall};
+use crate::wire::state::encode_context;
+
+/// The keys of one message, and of about one commit.
+const CHUNK_KEYS: usize = 256;
+/// The states that are fetched in one call.
+const FETCHED_KEYS: usize = 16;
+/// How long each step may take.
+const STEP_TIME: Duration = Duration::from_secs(2);
+
+/// The delete of a record as it was read.
+pub(super) struct PlannedDelete {
+    key: Key,
+    write: DecideRequest,
+    digest: u64,
+}
+
+/// What has become of some planned deletes.
+#[derive(Debug, Default)]
+pub(super) struct RemovedKeys {
+    pub(super) count: u64,
+    /// Those among them whose tombstones have missed the write quorum.
+    pub(super) unsettled: Vec<Key>,
+}
+
+/// The deletes of one node under one ring.
+pub(super) struct BatchRemoval<'a> {
+    pub(super) node: &'a NodeContext,
+    pub(super) ring: &'a Ring,
+}
+
+/// This node's record of a key if that has a value, and its digest. It may wait for the disk.
+pub(super) fn open_record(records: &LocalRecords, key: &Key) -> Option<(OpenRecord, u64)> {
+    let Ok(Stored::Whole(stored)) = records.record(key.hash().partition(), key) else {
+        return None;
+    };
+    let record = OpenRecord::decode(&stored.state)
+        .ok()
+        .filter(OpenRecord::is_live)?;
+    let digest = record.digest_entry(key, &stored.state).digest;
+    Some((record, digest))
+}
+
+impl PlannedDelete {
+    /// See [`crate::dynamo::record::State::removal_of_all`] for `stamp`.
+    pub(super) fn new(key: Key, (record, digest): &(OpenRecord, u64), stamp: u64) -> Self {
+        Self {
+            key,
+            write: record.head().removal_of_all(stamp, fastrand::u128(..)),
+            digest: *digest,
+        }
+    }
+}
+
+impl BatchRemoval<'_> {
+    /// Whether this node decides the partition's writes, and reaches enough owners to delete its keys.
+    pub(super) fn is_in_charge(&self, partition: Partition) -> bool {
+        let (node, owners) = (self.node, self.owners(partition));
+        let reached = owners.iter().filter(|id| node.reaches(id)).count();
+        reached >= self.quorum(partition)
+            && node.view.load().leads(partition, |id| node.reaches(id))
+    }
+
+    fn owners(&self, partition: Partition) -> &[NodeId] {
+        &self.ring.placement(partition).owners
+    }
+
+    /// The owners that must agree, this node included.
+    fn quorum(&self, partition: Partition) -> usize {
+        let quorums = self.node.quorums;
+        (quorums.read.max(quorums.write)).min(self.owners(partition).len())
+    }
+
+    /// Runs the deletes, all chunks at once.
+    pub(super) async fn run(&self, mut planned: Vec<PlannedDelete>) -> RemovedKeys {
+        planned.sort_by_key(|it| it.key.hash().partition());
+        let (mut planned, mut chunks) = (planned.into_iter().peekable(), Vec::new());
+        while planned.peek().is_some() {
+            chunks.push(self.run_chunk(planned.by_ref().take(CHUNK_KEYS).collect()));
+        }
+        let mut all = RemovedKeys::default();
+        for removed in join_all(chunks).await {
+            all.count += removed.count;
+            all.unsettled.extend(removed.unsettled);
+        }
+        all
+    }
+
+    async fn run_chunk(&self, mut planned: Vec<PlannedDelete>) -> RemovedKeys {
+        let passes = self.enter_gate(planned.iter().map(|it| it.key.hash().partition()).collect());
+        planned.retain(|it| passes.contains_key(&it.key.hash().partition()));
+        let agreed = self.compare(planned).await;
+        let decided = join_all(agreed.into_iter().map(|it| self.decide(it))).await;
+        let tombstones: Vec<_> = decided.into_iter().flatten().collect();
+        RemovedKeys {
+            count: tombstones.len() as u64,
+            unsettled: self.replicate(tombstones).await,
+        }
+    }
+
+    /// The passes for those partitions that this node decides. No planned step changes that while they exist.
+    fn enter_gate(&self, partitions: BTreeSet<Partition>) -> BTreeMap<Partition, GatePass> {
+        let gate = &self.node.health.handovers().gate;
+        let pass = |partition| {
+            let pass = gate.enter(partition)?;
+            (gate.decides() && self.is_in_charge(partition)).then_some((partition, pass))
+        };
+        partitions.into_iter().filter_map(pass).collect()
+    }
+
+    /// Each other reachable owner, present or incoming, with the places of its keys.
+    fn by_owner<'k>(&self, keys: impl Iterator<Item = &'k Key>) -> BTreeMap<&NodeId, Vec<usize>> {
+        let (me, mut places) = (self.node.me(), BTreeMap::<_, Vec<_>>::new());
+        for (place, key) in keys.enumerate() {
+            for owner in self.ring.placement(key.hash().partition()).writers() {
+                places.entry(owner).or_default().push(place);
+            }
+        }
+        places.retain(|owner, _| **owner != me && self.node.reaches(owner));
+        places
+    }
+
+    /// Whether this node and these others are a quorum for the key.
+    fn is_quorum(&self, key: &Key, others: &[&NodeId]) -> bool {
+        let partition = key.hash().partition();
+        let owners = self.owners(partition).iter();
+        1 + owners.filter(|id| others.contains(id)).count() >= self.quorum(partition)
+    }
+
+    /// Keeps the deletes that a quorum has checked, and of whose keys no owner has more. This node fetches what it lacks.
+    async fn compare(&self, mut planned: Vec<PlannedDelete>) -> Vec<PlannedDelete> {
+        let by_owner = self.by_owner(planned.iter().map(|it| &it.key));
+        let asked = by_owner.into_iter().map(async |(owner, places)| {
+            let own: Vec<_> = places.iter().filter_map(|at| planned.get(*at)).collect();
+            let sent = |it: &&PlannedDelete| {
+                (
+                    it.key.as_bytes().clone(),
+                    encode_context(&it.write.seen.seen),
+                )
+            };
+            let call = CompareCall {
+                epoch: self.ring.epoch,
+                keys: own.iter().map(sent).collect(),
+            };
+            let newer = self
+                .node
+                .ask((self.ring, owner), COMPARE_PATH, &call, STEP_TIME);
+            let newer: Vec<usize> = newer.await.ok()?;
+            let newer = newer
+                .iter()
+                .filter_map(|at| Some(own.get(*at)?.key.clone()));
+            Some((owner, newer.collect::<BTreeSet<_>>()))
+        });
+        let answers: Vec<_> = join_all(asked).await.into_iter().flatten().collect();
+        let answered: Vec<_> = answers.iter().map(|(owner, _)| *owner).collect();
+        planned.retain(|it| {
+            let is_stale = answers.iter().any(|(_, newer)| newer.contains(&it.key));
+            !is_stale && self.is_quorum(&it.key, &answered)
+        });
+        for (owner, newer) in answers.into_iter().filter(|(_, newer)| !newer.is_empty()) {
+            self.fetch(owner, newer).await;
+        }
+        planned
+    }
+
+    /// Returns the key with its durable tombstone.
+    async fn decide(&self, planned: PlannedDelete) -> Option<(Key, Bytes)> {
+        let asked = ReplicaDecide {
+            key: planned.key.clone(),
+            write: planned.write.into(),
+            context: as_owner(self.ring.epoch, STEP_TIME),
+            ahead: Ahead::No,
+        };
+        let reply = self
+            .node
+            .store
+            .send(RemoveIfUnchanged(asked, planned.digest));
+        let DecideReply::Applied(applied) = reply.await.ok()?.ok()? else {
+            return None;
+        };
+        Some((planned.key, applied.state))
+    }
+
+    /// Returns the keys whose tombstones have missed their quorum.
+    async fn replicate(&self, tombstones: Vec<(Key, Bytes)>) -> Vec<Key> {
+        let by_owner = self.by_owner(tombstones.iter().map(|(key, _)| key));
+        let sent = by_owner.into_iter().map(async |(owner, places)| {
+            let own = places.iter().filter_map(|at| tombstones.get(*at));
+            let taken = self.send(owner, own).await.unwrap_or_default();
+            let taken = places
+                .into_iter()
+                .zip(taken)
+                .filter(|(_, is_taken)| *is_taken);
+            (owner, taken.map(|(place, _)| place).collect::<Vec<_>>())
+        });
+        let taken = join_all(sent).await;
+        let is_unsettled = |(place, key): &(usize, Key)| {
+            let holders = taken
+                .iter()
+                .filter(|(_, places)| places.binary_search(place).is_ok());
+            !self.is_quorum(key, &holders.map(|(owner, _)| *owner).collect::<Vec<_>>())
+        };
+        let keys = tombstones.into_iter().map(|(key, _)| key).enumerate();
+        keys.filter(is_unsettled).map(|(_, key)| key).collect()
+    }
+
+    /// Returns for each tombstone whether the owner has stored it.
+    async fn send(
+        &self,
+        owner: &NodeId,
+        tombstones: impl Iterator<Item = &(Key, Bytes)>,
+    ) -> Option<Vec<bool>> {
+        let op = |(key, state): &(Key, Bytes)| Op {
+            key: key.clone(),
+            set: if self.owners(key.hash().partition()).contains(owner) {
+                OwnerSet::Current
+            } else {
+                OwnerSet::Incoming
+            },
+            left: STEP_TIME,
+            trace: None,
+            room: None,
+            action: Action::Write(state.clone()),
+        };
+        let batch = Batch {
+            epoch: self.ring.epoch,
+            ops: tombstones.map(op).collect(),
+            confirmed: Vec::new(),
+            ahead: false,
+        };
+        let address = &self.ring.member(owner)?.addresses.peer;
+        let to = To::node(Some(self.ring.cluster), owner);
+        let reply = (self.node.peers).post(address, BATCH_PATH, batch.encode(), to, STEP_TIME);
+        let results = BatchReply::decode(&reply.await.ok()?).ok()?.results;
+        Some(results.iter().map(Result::is_ok).collect())
+    }
+
+    /// Merges an owner's states of some keys, a few at a time since they may be large. After a failure,
+    /// anti-entropy does that.
+    async fn fetch(&self, owner: &NodeId, keys: BTreeSet<Key>) -> Option<()> {
+        for keys in Vec::from_iter(keys).chunks(FETCHED_KEYS) {
+            let wanted = keys.iter().map(|key| (key.as_bytes().clone(), None));
+            let states =
+                exchange_states(self.node, (self.ring, owner), wanted.collect(), STEP_TIME);
+            let states = keys.iter().cloned().zip(states.await.ok()?).collect();
+            self.node
+                .merge(self.ring.epoch, states, STEP_TIME)
+                .await
+                .ok()?;
+        }
+        Some(())
+    }
+}

@@ -1,0 +1,207 @@
+//! `quorate cache`: the cache rules for key prefixes.
+
+use std::io::{self, IsTerminal};
+
+use serde_json::{Value, json};
+
+use super::admin::AdminArgs;
+use super::cluster::bytes;
+use super::confirm::confirm;
+use super::failure::CliError;
+use crate::config::ByteSize;
+use crate::dynamo::eviction::CacheRefusal;
+use crate::terminal::{Streams, cell, flag, joined, list, number, table, with_head};
+use crate::text::counted;
+
+const PATH: &str = "/cluster/cache";
+
+/// The subcommands of `quorate cache`.
+#[derive(Debug, clap::Subcommand)]
+pub(super) enum Verb {
+    /// List the cache rules, and what each cache holds
+    List {
+        #[command(flatten)]
+        admin: AdminArgs,
+    },
+    /// Set the size of a key prefix; says first how much will be evicted
+    Set {
+        /// Key prefix; the keys of Redis database 1 begin with redis/1/
+        prefix: String,
+        /// Most bytes of keys and values, such as 2GiB; none exempts the prefix from the rule of a
+        /// shorter one
+        #[arg(long, value_parser = size)]
+        size: CacheSize,
+        /// Evict only keys that have a lifetime, like volatile-lru in Redis
+        #[arg(long)]
+        only_expiring: bool,
+        #[command(flatten)]
+        common: CacheArgs,
+    },
+    /// Remove the rule of a key prefix; the rule of a shorter prefix then applies
+    Remove {
+        /// Key prefix
+        prefix: String,
+        #[command(flatten)]
+        common: CacheArgs,
+    },
+}
+
+/// `None` for an exception.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct CacheSize(Option<u64>);
+
+/// The flags of a change.
+#[derive(Debug, clap::Args)]
+pub(super) struct CacheArgs {
+    /// Show the result without changing anything
+    #[arg(long)]
+    dry_run: bool,
+    /// Do not ask before keys are evicted; only a terminal is asked
+    #[arg(long)]
+    yes: bool,
+    #[command(flatten)]
+    admin: AdminArgs,
+}
+
+fn size(text: &str) -> Result<CacheSize, String> {
+    if text.trim().eq_ignore_ascii_case("none") {
+        return Ok(CacheSize(None));
+    }
+    text.parse().map(|ByteSize(bytes)| CacheSize(Some(bytes)))
+}
+
+/// Shows or changes the rules.
+pub(super) async fn run(verb: Verb, streams: &mut Streams<'_>) -> Result<(), CliError> {
+    let (wanted, common) = match verb {
+        Verb::List { admin } => return admin.print(PATH, show, streams).await,
+        Verb::Set {
+            size: CacheSize(None),
+            only_expiring: true,
+            ..
+        } => {
+            return Err(CliError::Usage(
+                "--only-expiring requires a size other than none",
+            ));
+        }
+        Verb::Set {
+            prefix,
+            size: CacheSize(size),
+            only_expiring,
+            common,
+        } => {
+            let rule = json!({"prefix": prefix, "size": size, "exempt": size.is_none(), "only_expiring": only_expiring});
+            (rule, common)
+        }
+        Verb::Remove { prefix, common } => (json!({"prefix": prefix, "remove": true}), common),
+    };
+    let (admin, mut trial) = (&common.admin, wanted.clone());
+    (trial.as_object_mut()).map(|fields| fields.insert("dry_run".to_owned(), true.into()));
+    let mut answer = admin.send("POST", PATH, Some(&trial), streams).await?;
+    let cache = answer
+        .get("cache")
+        .filter(|it| !it.is_null() && flag(&answer, "changed"));
+    if let Some(cache) = cache {
+        writeln!(streams.stderr, "{}", forecast(cache))?;
+        let is_asked = !common.dry_run && !common.yes && io::stdin().is_terminal();
+        if is_asked && number(cache, "excess_bytes") > 0 {
+            confirm("Evict them?", "the rules were not changed", streams)?;
+        }
+    }
+    if !common.dry_run {
+        answer = admin.send("POST", PATH, Some(&wanted), streams).await?;
+    }
+    let show = |answer: &Value, streams: &mut Streams<'_>| {
+        writeln!(streams.data, "{}", outcome(&wanted, answer))
+    };
+    Ok(admin.output.report(&answer, show, streams)?)
+}
+
+/// Says what a rule covers, and how much of that it evicts at once.
+fn forecast(cache: &Value) -> String {
+    let (prefix, keys) = (
+        cell(cache.get("prefix")),
+        counted(number(cache, "keys"), "key"),
+    );
+    let evicted = match (number(cache, "excess_bytes"), flag(cache, "only_expiring")) {
+        (0, _) => "nothing will be evicted now".to_owned(),
+        (excess, true) => format!(
+            "keys with a lifetime will be evicted, up to {}",
+            bytes(excess)
+        ),
+        (excess, false) => format!("about {} will be evicted", bytes(excess)),
+    };
+    format!(
+        "the cache \"{prefix}\" covers {keys} with {}: {evicted}",
+        bytes(number(cache, "bytes"))
+    )
+}
+
+fn outcome(wanted: &Value, answer: &Value) -> String {
+    let subject = format!(
+        "the cache rule for the prefix \"{}\"",
+        cell(wanted.get("prefix"))
+    );
+    let was = if flag(answer, "dry_run") {
+        "would be"
+    } else {
+        "was"
+    };
+    let rule = match wanted.get("size").and_then(Value::as_u64) {
+        Some(size) => format!("{}, evicts {}", bytes(size), evicts(wanted)),
+        None => "evicts nothing".to_owned(),
+    };
+    match (flag(answer, "changed"), flag(wanted, "remove")) {
+        (true, false) => format!("{subject} {was} set: {rule}"),
+        (true, true) => format!("{subject} {was} removed"),
+        (false, false) => format!("{subject} is unchanged: {rule}"),
+        (false, true) => format!("{subject} does not exist"),
+    }
+}
+
+fn evicts(rule: &Value) -> &'static str {
+    if flag(rule, "shared") {
+        "nothing: sites share it"
+    } else if rule.get("size").is_none_or(Value::is_null) {
+        "nothing"
+    } else if flag(rule, "only_expiring") {
+        "keys with a lifetime"
+    } else {
+        "any key"
+    }
+}
+
+fn show(answer: &Value, streams: &mut Streams<'_>) -> io::Result<()> {
+    let row = |rule: &Value| {
+        let about = if flag(rule, "estimated") { "~" } else { "" };
+        let figure = |name| rule.get(name).and_then(Value::as_u64);
+        let held = |name, shown: fn(u64) -> String| {
+            figure(name).map_or_else(|| "-".to_owned(), |it| about.to_owned() + &shown(it))
+        };
+        vec![
+            cell(rule.get("prefix")),
+            figure("size").map_or_else(|| "none".to_owned(), bytes),
+            held("bytes", bytes),
+            held("keys", |keys| keys.to_string()),
+            held("tombstone_bytes", bytes),
+            evicts(rule).to_owned(),
+        ]
+    };
+    let (rules, head) = (
+        list(answer, "rules"),
+        ["PREFIX", "SIZE", "USED", "KEYS", "TOMBSTONES", "EVICTS"],
+    );
+    table(streams.data, &with_head(&head, rules.iter().map(row)))?;
+    for rule in rules {
+        for refusing in list(rule, "refusing") {
+            let why = refusing.get("reason").cloned().unwrap_or_default();
+            let why = serde_json::from_value::<CacheRefusal>(why)
+                .map_or_else(|_| "it is full".to_owned(), |it| it.to_string());
+            let (node, prefix) = (cell(refusing.get("node")), cell(rule.get("prefix")));
+            writeln!(streams.data, "{node} refuses writes to \"{prefix}\": {why}")?;
+        }
+    }
+    if let silent @ [_, ..] = list(answer, "silent") {
+        writeln!(streams.data, "no answer from {}", joined(silent, ", "))?;
+    }
+    Ok(())
+}

@@ -1,0 +1,136 @@
+//! `/cluster/cache`: the cache rules, and what each cache holds.
+
+use bytes::Bytes;
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use super::plan::{mark_dry_run, next_ring};
+use super::{answered, propose};
+use crate::actors::handles::cluster_query::ClusterQuery;
+use crate::dynamo::eviction::CacheFigures;
+use crate::dynamo::key::{MAX_KEY_BYTES, PARTITIONS};
+use crate::dynamo::ring::{CacheRule, Change, Ring, SCRIPTS_RECORD};
+use crate::dynamo::usage::UsageQuery;
+use crate::http::admin_api::api::{Answer, Api, Json};
+use crate::http::admin_api::status::extend;
+use crate::http::admin_api::usage::survey;
+use crate::http::answer::line;
+use crate::http::api_error::{ApiError, Code};
+
+/// A smaller size is probably a mistake: a missing unit, or the 0 that means no limit in Redis.
+const LEAST_SIZE: u64 = 1024;
+
+pub(super) async fn list(api: Api) -> Answer {
+    let ring = api.ring()?;
+    let answers = api.node.survey(ClusterQuery::caches).await?;
+    let shown = |rule: &CacheRule| {
+        let (mut figures, mut refusing) = (CacheFigures::default(), Vec::new());
+        for (node, pools) in &answers {
+            for pool in pools.iter().flatten().filter(|it| it.prefix == rule.prefix) {
+                figures.add(pool.figures);
+                refusing.extend(pool.refusal.map(|why| json!({"node": node, "reason": why})));
+            }
+        }
+        let (mut shown, all) = (json!(rule), figures.of_cluster());
+        let more = json!({
+            "keys": all.map(|it| it.keys),
+            "bytes": all.map(|it| it.bytes),
+            "tombstone_bytes": all.map(|it| it.tombstone_bytes),
+            "estimated": all.is_some_and(|it| it.partitions != u64::from(PARTITIONS)),
+            "refusing": refusing,
+            "shared": ring.is_shared(rule.prefix.as_bytes()),
+        });
+        extend(&mut shown, more);
+        shown
+    };
+    let rules: Vec<_> = ring.membership.caches.iter().map(shown).collect();
+    Ok(line(
+        &json!({"rules": rules, "silent": answered(&answers, false)}),
+    ))
+}
+
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+#[expect(
+    clippy::struct_excessive_bools,
+    reason = "they are the fields of a request"
+)]
+pub(super) struct WantedCache {
+    prefix: String,
+    size: Option<u64>,
+    #[serde(default)]
+    only_expiring: bool,
+    #[serde(default)]
+    exempt: bool,
+    #[serde(default)]
+    remove: bool,
+    #[serde(default)]
+    dry_run: bool,
+}
+
+impl WantedCache {
+    fn to_change(&self) -> Result<Change, ApiError> {
+        let choices = [self.size.is_some(), self.exempt, self.remove];
+        let why = if self.prefix.len() > MAX_KEY_BYTES {
+            "`prefix` must be at most 1024 bytes"
+        } else if choices.iter().filter(|it| **it).count() != 1 {
+            "give exactly one of `size`, `exempt` and `remove`"
+        } else if self.size.is_some_and(|size| size < LEAST_SIZE) {
+            "`size` must be at least 1024 bytes; in `quorate cache set`, write a unit, as in 512MiB"
+        } else if self.only_expiring && self.size.is_none() {
+            "`only_expiring` requires a `size`"
+        } else if self.remove {
+            return Ok(Change::Uncache(self.prefix.clone()));
+        } else {
+            return Ok(Change::Cache(CacheRule {
+                prefix: self.prefix.clone(),
+                size: self.size,
+                only_expiring: self.only_expiring,
+            }));
+        };
+        Err(Code::FieldInvalid.about(why))
+    }
+}
+
+/// Sets or removes the rule of a prefix. A dry run also tells what the keys' rule would then cover.
+pub(super) async fn change(api: Api, Json(wanted): Json<WantedCache>) -> Answer {
+    let (change, ring) = (wanted.to_change()?, api.ring()?);
+    if !wanted.dry_run {
+        let (ring, changed) = propose(&api, ring, change).await?;
+        return Ok(line(&json!({"epoch": ring.epoch, "changed": changed})));
+    }
+    let next = next_ring(&ring, &change)?;
+    let cache = cache_of(&api, next.as_ref().unwrap_or(&ring), &wanted.prefix).await?;
+    let mut shown = json!({"epoch": ring.epoch, "changed": next.is_some(), "cache": cache});
+    mark_dry_run(&mut shown, true);
+    Ok(line(&shown))
+}
+
+/// The rule for the keys with a prefix, and all that it covers. After the removal of a rule that is the one of a
+/// shorter prefix.
+async fn cache_of(api: &Api, ring: &Ring, prefix: &str) -> Result<Value, ApiError> {
+    let Some(rule) = ring.cache_rule_of(prefix.as_bytes()) else {
+        return Ok(Value::Null);
+    };
+    let longer = ring.membership.caches.iter().map(|it| &it.prefix);
+    let longer = longer.filter(|it| it.len() > rule.prefix.len());
+    let shared = ring
+        .membership
+        .linking
+        .iter()
+        .flat_map(|it| it.list.shared.all());
+    let except = longer.chain(shared).map(|it| Bytes::from(it.clone()));
+    let query = UsageQuery {
+        prefix: rule.prefix.clone().into(),
+        delimiters: "/:".into(),
+        except: except.chain([SCRIPTS_RECORD.into()]).collect(),
+    };
+    let held = survey(api, query).await?.0.total();
+    let excess = held.bytes.saturating_sub(rule.size.unwrap_or(u64::MAX));
+    let mut shown = json!(rule);
+    extend(
+        &mut shown,
+        json!({"keys": held.keys, "bytes": held.bytes, "excess_bytes": excess}),
+    );
+    Ok(shown)
+}
