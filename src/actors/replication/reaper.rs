@@ -1,6 +1,7 @@
 //! Removes tombstones by the rule of [`crate::dynamo::reaping`]. Every owner sweeps its own
 //! tombstones. The first owner in ring order removes them after one grace period, the second after
-//! two, and so on. A later owner therefore removes only what the earlier ones could not.
+//! two, and so on. A later owner therefore removes only what the earlier ones could not. The
+//! tombstones of caches have sweeps of their own.
 
 mod agreement;
 mod answers;
@@ -22,7 +23,7 @@ pub use shared::AnswerSite;
 
 use crate::actors::ring::node_context::NodeContext;
 use crate::dynamo::reaping::{Steadiness, SteadinessCheck};
-use sweep::Sweeps;
+use sweep::{SweepScope, Sweeps};
 
 /// The interval between two checks of this node's steadiness.
 const OBSERVE_EVERY: Duration = Duration::from_millis(500);
@@ -57,11 +58,12 @@ pub struct Reaper {
     grace: Duration,
     /// The pause between two sweeps.
     pause: Duration,
-    /// The memory for the tombstones that wait.
+    /// The memory for the tombstones that wait, in each scope.
     memory: usize,
     started: Instant,
     steadiness: Steadiness,
-    status: ReapingStatus,
+    /// Of the last ordinary sweep, and of that of the caches.
+    status: [ReapingStatus; 2],
 }
 
 impl Reaper {
@@ -74,7 +76,7 @@ impl Reaper {
             memory: 0,
             started: Instant::now(),
             steadiness: Steadiness::default(),
-            status: ReapingStatus::default(),
+            status: Default::default(),
         }
     }
 
@@ -106,7 +108,12 @@ impl Reaper {
             let steady = act.steady();
             let sweep = async move { (sweeps.sweep(steady).await, sweeps) };
             ctx.spawn(sweep.into_actor(act).map(|(status, sweeps), act, ctx| {
-                act.status = status;
+                let [ordinary, caches] = &mut act.status;
+                *if sweeps.scope == SweepScope::Caches {
+                    caches
+                } else {
+                    ordinary
+                } = status;
                 act.sweep_later(sweeps, ctx);
             }));
         });
@@ -132,9 +139,11 @@ impl Actor for Reaper {
     fn started(&mut self, ctx: &mut Self::Context) {
         self.observe();
         ctx.run_interval(OBSERVE_EVERY, |act, _| act.observe());
-        let mut sweeps = Sweeps::new(self.node.clone(), self.grace);
-        sweeps.capacity = self.memory / size_of::<u64>();
-        self.sweep_later(sweeps, ctx);
+        for scope in [SweepScope::Ordinary, SweepScope::Caches] {
+            let mut sweeps = Sweeps::new(self.node.clone(), self.grace);
+            (sweeps.scope, sweeps.capacity) = (scope, self.memory / size_of::<u64>());
+            self.sweep_later(sweeps, ctx);
+        }
     }
 }
 
@@ -142,10 +151,18 @@ impl Handler<GetReapingStatus> for Reaper {
     type Result = MessageResult<GetReapingStatus>;
 
     fn handle(&mut self, _: GetReapingStatus, _: &mut Self::Context) -> Self::Result {
+        let [ordinary, caches] = &self.status;
+        let mut blocked = ordinary.blocked.clone();
+        for (why, partitions) in &caches.blocked {
+            let known = blocked.entry(why.clone()).or_default();
+            *known = (*known).max(*partitions);
+        }
         MessageResult(ReapingStatus {
             grace_seconds: self.grace.as_secs(),
             steady_seconds: self.steady().as_secs(),
-            ..self.status.clone()
+            candidates: ordinary.candidates + caches.candidates,
+            reaped: ordinary.reaped + caches.reaped,
+            blocked,
         })
     }
 }

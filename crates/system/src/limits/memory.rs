@@ -136,7 +136,8 @@ impl MemoryBudget {
         usize::try_from((self.total / 64).min(256 * MIB)).unwrap_or(usize::MAX)
     }
 
-    /// The memory for the tombstones that wait for their grace period. It is a part of `other`.
+    /// The memory for the tombstones that wait for their grace period, and as much again for those of caches. Both
+    /// are parts of `other`.
     pub fn tombstones(&self) -> usize {
         usize::try_from(self.total / 32).unwrap_or(usize::MAX)
     }

@@ -106,7 +106,9 @@ impl<'a> Agreement<'a> {
                 .filter(|(key, _)| rule_of(self.view, key).is_none());
             let bytes = paced.map(|(k, s)| k.as_bytes().len() + s.len());
             let bytes = bytes.sum::<usize>() as u64;
-            node.background.turn(WorkKind::Reaping, bytes).await;
+            if bytes > 0 {
+                node.background.turn(WorkKind::Reaping, bytes).await;
+            }
             let sent = (tombstones.iter())
                 .map(|(key, state)| (key.as_bytes().clone(), Some(state.clone())));
             let to = (self.ring, owner);

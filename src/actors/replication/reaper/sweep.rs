@@ -1,7 +1,7 @@
 //! One sweep: finds the tombstones of each partition, checks that all owners hold them and that
 //! every member allows their removal, and removes them.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::mem::take;
 use std::time::Duration;
@@ -9,6 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::{StreamExt, stream};
 use slog::{debug, info};
+use tokio::task::yield_now;
 use tokio::time::Instant;
 
 use super::agreement::{Agreement, Records, blocked_by_view};
@@ -22,7 +23,9 @@ use crate::actors::view::background::WorkKind;
 use crate::actors::view::cache_board::rule_of;
 use crate::actors::view::ring_view::View;
 use crate::dynamo::key::{Key, Partition};
+use crate::dynamo::listing::KeyRange;
 use crate::dynamo::merkle::record_digest;
+use crate::dynamo::node_id::NodeId;
 use crate::dynamo::reaping::{Blocked, Candidates, LEAST_TRACKED, TombstoneWait, Tracked};
 use crate::dynamo::ring::Ring;
 use crate::wire::split::is_head;
@@ -36,8 +39,51 @@ const BATCH: usize = 256;
 /// Partitions that a site sweeps at once, since each takes several round trips to the others.
 const AT_ONCE_IN_SITE: usize = 8;
 
+/// Each byte of a cache's tombstones pays for the scan of so many other bytes.
+const CREDIT_FACTOR: usize = 8;
+
+/// The tombstones that some sweeps remove.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum SweepScope {
+    /// Those under no cache rule. The work is paced.
+    Ordinary,
+    /// Those under a rule, by their first owner. They must go as fast as they come, however busy the node is, so
+    /// the scan is paced only while it finds few of them.
+    Caches,
+}
+
+/// What the owners do next with a tombstone.
+enum NextStep {
+    Agree,
+    Remove,
+}
+
+impl SweepScope {
+    /// The prefixes to scan. They do not overlap.
+    fn prefixes(self, view: &View) -> Vec<Bytes> {
+        if self == Self::Ordinary {
+            return vec![Bytes::new()];
+        }
+        let rules = view.ring.iter().flat_map(|ring| &ring.membership.caches);
+        let sized = rules.filter(|rule| rule.size.is_some());
+        let mut prefixes: Vec<Bytes> = sized.map(|rule| rule.prefix.clone().into()).collect();
+        prefixes.dedup_by(|later, earlier| later.starts_with(earlier));
+        prefixes
+    }
+
+    fn includes(self, view: &View, owners: &[NodeId]) -> bool {
+        match self {
+            Self::Ordinary => owners.contains(&view.me),
+            Self::Caches => owners.first() == Some(&view.me) && !self.prefixes(view).is_empty(),
+        }
+    }
+}
+
 /// The sweeps of one node.
 pub(super) struct Sweeps {
+    pub(super) scope: SweepScope,
+    /// The bytes that this sweep may still scan without pacing.
+    credit: Cell<usize>,
     node: NodeContext,
     grace: Duration,
     candidates: Candidates,
@@ -54,6 +100,8 @@ pub(super) struct Sweeps {
 impl Sweeps {
     pub(super) fn new(node: NodeContext, grace: Duration) -> Self {
         Self {
+            scope: SweepScope::Ordinary,
+            credit: Cell::new(0),
             link: SiteLink::new(node.clone()),
             list: None,
             round: RefCell::default(),
@@ -69,6 +117,7 @@ impl Sweeps {
     /// Sweeps all partitions of this node. `steady` is the time since its last disturbance.
     pub(super) async fn sweep(&mut self, steady: Duration) -> ReapingStatus {
         let view = self.node.view.load();
+        self.credit.set(0);
         let list = view.linking().map(|it| it.list.fingerprint());
         if std::mem::replace(&mut self.list, list) != list {
             (self.candidates, self.round) = Default::default();
@@ -88,11 +137,11 @@ impl Sweeps {
             self.candidates.forget(partition);
         }
         if let Some(ring) = view.ring.clone() {
-            let owned = |p: &Partition| ring.placement(*p).owners.contains(&view.me);
-            let partitions = full.into_iter().map(|(p, _)| p).filter(owned);
-            let waiting: Vec<_> = partitions
-                .map(|it| (it, self.candidates.forget(it)))
-                .collect();
+            let waiting = full
+                .into_iter()
+                .map(|(it, _)| (it, self.candidates.forget(it)));
+            let mut waiting: Vec<_> = waiting.collect();
+            waiting.retain(|(it, _)| self.scope.includes(&view, &ring.placement(*it).owners));
             let (this, at) = (&*self, (&*view, &*ring));
             let passes = stream::iter(waiting).map(
                 async |(partition, mut tracked): (Partition, Tracked)| {
@@ -118,6 +167,29 @@ impl Sweeps {
             reaped: self.reaped,
             blocked,
             ..ReapingStatus::default()
+        }
+    }
+
+    /// The bytes that the scan of a record is paced for.
+    fn cost_of(&self, bytes: usize, is_cache_tombstone: bool) -> usize {
+        if is_cache_tombstone {
+            let earned = usize::from(self.scope == SweepScope::Caches) * CREDIT_FACTOR * bytes;
+            self.credit.update(|credit| credit + earned);
+            return 0;
+        }
+        let credit = self.credit.replace(self.credit.get().saturating_sub(bytes));
+        bytes.saturating_sub(credit)
+    }
+
+    async fn pace(&self, cost: usize) {
+        match cost {
+            0 => yield_now().await,
+            bytes => {
+                self.node
+                    .background
+                    .turn(WorkKind::Reaping, bytes as u64)
+                    .await
+            }
         }
     }
 
@@ -149,6 +221,9 @@ impl Sweeps {
             shared: SharedRemoval::new(&self.link, view, &self.round),
             tracked: Tracked::default(),
             agreed: Vec::new(),
+            now: self.started.elapsed(),
+            turn: Duration::ZERO,
+            room: LEAST_TRACKED,
             reaped: 0,
         };
         let swept = pass.run(waiting).await;
@@ -167,6 +242,10 @@ impl Sweeps {
             return (pass.reaped, swept);
         }
         let why = pass.shared.blocked.map_or(Blocked::Grace, Blocked::Site);
+        if !ring.membership.caches.is_empty() && waiting.is_empty() && why == Blocked::Grace {
+            // The partition's tombstones are those of the other scope.
+            return (0, swept);
+        }
         (0, swept.and(Err(ExchangeError::Blocked(why))))
     }
 }
@@ -190,64 +269,70 @@ struct TombstonePass<'a> {
     tracked: Tracked,
     /// The digests of those whose grace period begins at the end of this pass.
     agreed: Vec<u64>,
+    now: Duration,
+    /// How long this node leaves a tombstone to the earlier owners.
+    turn: Duration,
+    /// How many more tombstones it may track.
+    room: usize,
     reaped: u64,
 }
 
 impl TombstonePass<'_> {
     /// Scans the partition, and advances each tombstone whose wait is over.
     async fn run(&mut self, before: &Tracked) -> Result<(), ExchangeError> {
-        let (node, sweeps, partition) = (self.local.node, self.sweeps, self.local.partition);
-        let (view, now) = (self.local.view, sweeps.started.elapsed());
+        let (sweeps, view) = (self.sweeps, self.local.view);
         let place = self.local.owners().iter().position(|id| *id == view.me);
-        let turn = sweeps.grace * u32::try_from(place.unwrap_or(0)).unwrap_or(u32::MAX);
-        let is_early = |wait| matches!(wait, TombstoneWait::Turn(since) if now < since + turn);
+        self.turn = sweeps.grace * u32::try_from(place.unwrap_or(0)).unwrap_or(u32::MAX);
+        let is_early =
+            |wait| matches!(wait, TombstoneWait::Turn(since) if self.now < since + self.turn);
         if !before.is_empty() && before.waits().all(is_early) {
             // An earlier owner is still in charge, so the scan is skipped.
             return Err(ExchangeError::Blocked(Blocked::Grace));
         }
         // A later owner finds that most of its tombstones are gone, so they leave room.
-        let mut room = match place {
-            Some(0) => sweeps.most_tracked(view).saturating_sub(before.len()),
-            Some(_) | None => LEAST_TRACKED,
+        if self.turn.is_zero() {
+            self.room = sweeps.most_tracked(view).saturating_sub(before.len());
+        }
+        for prefix in sweeps.scope.prefixes(view) {
+            self.scan(prefix, before).await?;
+        }
+        Ok(())
+    }
+
+    async fn scan(&mut self, prefix: Bytes, before: &Tracked) -> Result<(), ExchangeError> {
+        let (node, sweeps, view) = (self.local.node, self.sweeps, self.local.view);
+        let range = KeyRange {
+            prefix,
+            ..KeyRange::default()
         };
-        let (mut new, mut due) = (Records::new(), Records::new());
-        let mut after = None;
+        let is_within = |key: &Key| key.as_bytes().starts_with(&range.prefix);
+        let (mut new, mut due, mut after) = (Records::new(), Records::new(), range.start());
         loop {
-            let page = node.records.scan_heads(partition, after.as_ref(), PAGE)?;
+            let page = node
+                .records
+                .scan_heads(self.local.partition, after.as_ref(), PAGE)?;
             let mut cost = 0;
-            for (key, state) in page.entries {
-                let grace = grace_of(&state, sweeps.grace);
-                // The tombstones of a cache must go as fast as they come, however busy the node is.
-                cost += usize::from(grace.is_none() || rule_of(view, &key).is_none()) * state.len();
-                let Some(grace) =
+            for (key, state) in page.entries.into_iter().filter(|(key, _)| is_within(key)) {
+                let (grace, is_cached) = (
+                    grace_of(&state, sweeps.grace),
+                    rule_of(view, &key).is_some(),
+                );
+                cost += sweeps.cost_of(state.len(), is_cached && grace.is_some());
+                let grace = grace.filter(|_| is_cached == (sweeps.scope == SweepScope::Caches));
+                if let Some(grace) =
                     grace.and_then(|own| self.shared.grace_of(&key, own, sweeps.grace))
-                else {
-                    continue;
-                };
-                let digest = record_digest(key.as_bytes(), &state);
-                let wait = before.get(digest);
-                if place != Some(0) || wait.is_none() && !grace.is_zero() {
-                    let Some(left) = room.checked_sub(1) else {
-                        continue;
-                    };
-                    room = left;
-                }
-                match wait.unwrap_or(TombstoneWait::Turn(now)) {
-                    TombstoneWait::Turn(since) if now >= since + turn => {
-                        let next = if grace.is_zero() { &mut due } else { &mut new };
-                        next.push((key, state));
-                    }
-                    TombstoneWait::Grace(since) if now >= since + grace => due.push((key, state)),
-                    wait @ (TombstoneWait::Turn(_)
-                    | TombstoneWait::Floors
-                    | TombstoneWait::Grace(_)) => {
-                        self.tracked.insert(digest, wait);
+                {
+                    match self.advance(record_digest(key.as_bytes(), &state), grace, before) {
+                        Some(NextStep::Agree) => new.push((key, state)),
+                        Some(NextStep::Remove) => due.push((key, state)),
+                        None => {}
                     }
                 }
             }
-            after = page.next_after.filter(|_| place == Some(0) || room > 0);
+            after = (page.next_after)
+                .filter(|key| is_within(key) && (self.turn.is_zero() || self.room > 0));
             if after.is_some() {
-                node.background.turn(WorkKind::Reaping, cost as u64).await;
+                sweeps.pace(cost).await;
                 if new.len() + due.len() < BATCH {
                     continue;
                 }
@@ -256,6 +341,28 @@ impl TombstonePass<'_> {
             self.reap(take(&mut due)).await?;
             if after.is_none() {
                 return Ok(());
+            }
+        }
+    }
+
+    /// The step that a tombstone is ready for. Otherwise it goes on waiting, if there is room to track it.
+    fn advance(&mut self, digest: u64, grace: Duration, before: &Tracked) -> Option<NextStep> {
+        let wait = before.get(digest);
+        if !self.turn.is_zero() || wait.is_none() && !grace.is_zero() {
+            self.room = self.room.checked_sub(1)?;
+        }
+        match wait.unwrap_or(TombstoneWait::Turn(self.now)) {
+            TombstoneWait::Turn(since) if self.now >= since + self.turn => {
+                Some(if grace.is_zero() {
+                    NextStep::Remove
+                } else {
+                    NextStep::Agree
+                })
+            }
+            TombstoneWait::Grace(since) if self.now >= since + grace => Some(NextStep::Remove),
+            wait @ (TombstoneWait::Turn(_) | TombstoneWait::Floors | TombstoneWait::Grace(_)) => {
+                self.tracked.insert(digest, wait);
+                None
             }
         }
     }

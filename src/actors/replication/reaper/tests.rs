@@ -4,7 +4,10 @@ use tokio::task::yield_now;
 
 use super::*;
 use crate::actors::store::store_keeper::GetRoots;
+use crate::actors::view::background::WorkKind;
+use crate::dynamo::fixture::cache_rule;
 use crate::dynamo::key::PARTITIONS;
+use crate::dynamo::pacing::LONGEST_PAUSE;
 use crate::dynamo::reaping::LEAST_TRACKED;
 use crate::dynamo::record::{Body, ONLY_EXPIRED, State};
 use crate::storage::{Engine, Mutation, Sync};
@@ -115,6 +118,33 @@ async fn the_first_owner_tracks_as_many_tombstones_as_its_memory_allows() {
     }
     assert_eq!(status.reaped, LEAST_TRACKED as u64 + 200);
     assert_eq!(sweeps.sweep(STEADY).await.candidates, 100);
+}
+
+#[actix::test]
+async fn p13_the_tombstones_of_a_cache_are_reaped_while_paced_work_stands_still() {
+    let nodes = three(&[]).await;
+    let mut ring = (*nodes[0].view.load().ring.clone().unwrap()).clone();
+    ring.epoch += 1;
+    ring.membership.caches = vec![cache_rule("c/", Some(1)), cache_rule("c/kept/", None)];
+    for node in &nodes {
+        node.install(ring.clone()).await;
+    }
+    for node in &nodes[..2] {
+        for name in ["a", "c/1", "c/2", "c/kept/1", "d"] {
+            node.write(&key(name), &tombstone()).await;
+        }
+    }
+    let context = nodes[0].context();
+    context.background.charge(WorkKind::Reaping, 1 << 40);
+    let (mut sweeps, began) = (Sweeps::new(context, GRACE), Instant::now());
+    sweeps.scope = SweepScope::Caches;
+    while sweeps.sweep(STEADY).await.reaped < 2 {
+        assert!(began.elapsed() < PATIENCE);
+    }
+    assert!(began.elapsed() < LONGEST_PAUSE);
+    let left =
+        ["a", "c/1", "c/2", "c/kept/1", "d"].map(|name| nodes[1].state(&key(name)).is_some());
+    assert_eq!(left, [true, false, false, true, true]);
 }
 
 #[actix::test]
