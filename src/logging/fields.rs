@@ -82,6 +82,7 @@ fields! {
     "quorate.avoided" Boolean "whether an operator has marked a node down",
     "quorate.boot" Long "rises with each start, and every few seconds while the node writes",
     "quorate.boot_seen" Long "the number of a start that a peer remembers",
+    "quorate.cache.prefix" Keyword "the prefix of a cache rule",
     "quorate.clock_lead_ms" Long "how far a peer's clock is ahead",
     "quorate.cluster" Keyword "a cluster's id",
     "quorate.complete" Boolean "whether every partition was transferred",

@@ -21,7 +21,10 @@ const PATIENCE: Duration = Duration::from_secs(30);
 const JOB: &str = "stores";
 /// Metrics that are not always exposed, for example only while hints are held or reaping is
 /// blocked.
-const SOMETIMES: [&str; 12] = [
+const SOMETIMES: [&str; 15] = [
+    "quorate_cache_size_bytes",
+    "quorate_cache_used_bytes",
+    "quorate_cache_refusing",
     "quorate_certificate_expiry_timestamp_seconds",
     "quorate_certificate_expiring",
     "quorate_hints_pending",
