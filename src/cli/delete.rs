@@ -138,6 +138,9 @@ impl Args {
         let (mut failed, mut progress) = (FailedKeys::default(), Progress::begin());
         let mut client = ManyClient::new(KeyAction::Delete, &self.at, &self.quorum, &progress)?;
         client.wait_for(self.sites);
+        if self.keys.is_empty() {
+            client.announce_flush(self.prefix.as_deref().unwrap_or_default());
+        }
         let (mut deleted, mut done) = (0, 0);
         let sent = async {
             for chunk in keys.chunks(KEYS_IN_A_REQUEST) {

@@ -11,10 +11,11 @@ use rustls::ClientConfig;
 use tokio::time::{Instant, sleep};
 
 use super::failure::{AnswerExt, CliError};
+use super::local_node;
 use crate::client::connection::Broken;
 use crate::client::{Answer, Client, Credentials, HTTPS, Request};
 use crate::config::is_host_port;
-use crate::security::certificate::trusting;
+use crate::security::certificate::{pinned, trusting};
 use crate::terminal::RetryNotice;
 use crate::text;
 
@@ -82,7 +83,10 @@ impl AuthorityArgs {
             }
         };
         let needs_tls = endpoints.iter().any(|endpoint| endpoint.starts_with(HTTPS));
-        let tls = needs_tls.then(|| self.trusted());
+        // A local certificate that this user cannot read may still be signed by a trusted authority.
+        let own = local_node::certificate_of(endpoints).filter(|_| self.ca_file.is_none());
+        let own = own.and_then(|file| pinned("--config", file).ok());
+        let tls = needs_tls.then(|| own.map_or_else(|| self.trusted(), Ok));
         Ok(Credentials {
             authorization,
             tls: tls.transpose()?,

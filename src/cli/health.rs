@@ -1,6 +1,5 @@
 //! `quorate health`: a health probe for containers and supervisors.
 
-use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -9,12 +8,11 @@ use tokio::time::{Instant, sleep};
 
 use super::endpoints::{TimeoutArgs, host_port, seconds};
 use super::failure::{AnswerExt, CliError};
+use super::local_node::{PACKAGE_CONFIG, connectable};
 use crate::client::{Answer, Client, Credentials, HTTPS, Request};
 use crate::config::Settings;
 use crate::security::certificate::pinned;
 use crate::terminal::{Streams, flag, joined, line, list, printable};
-
-const PACKAGE_CONFIG: &str = "/etc/quorate/quorate.toml";
 
 /// The pause between two checks with `--wait`.
 const ASK_EVERY: Duration = Duration::from_millis(250);
@@ -109,15 +107,6 @@ fn objection(answer: &Answer, is_for_stop: bool) -> Result<Option<(CliError, boo
     let safety: Value = serde_json::from_slice(&answer.body)?;
     let why = CliError::UnsafeToStop(joined(list(&safety, "reasons"), "; "));
     Ok((!flag(&safety, "safe")).then(|| (why, flag(&safety, "may_pass"))))
-}
-
-/// Replaces a wildcard address with the loopback address.
-pub(super) fn connectable(listen: &str) -> String {
-    match listen.parse::<SocketAddr>() {
-        Ok(SocketAddr::V4(at)) if at.ip().is_unspecified() => format!("127.0.0.1:{}", at.port()),
-        Ok(SocketAddr::V6(at)) if at.ip().is_unspecified() => format!("[::1]:{}", at.port()),
-        Ok(_) | Err(_) => listen.to_owned(),
-    }
 }
 
 /// Prefers the node's reason for not being ready to the general error.

@@ -17,6 +17,7 @@ use super::records::{self, QuorumArgs, idempotency_key, one_line, readable};
 use super::writes::SiteCountArgs;
 use crate::client::{Answer, Request};
 use crate::terminal::{Progress, Streams, line, printable};
+use crate::text::percent_encoded;
 use crate::wire::export::KeyName;
 
 /// The keys of one request. This many of the longest keys fit into a body, however they are escaped.
@@ -46,6 +47,8 @@ pub(super) struct ManyClient {
     client: RetryingClient,
     action: KeyAction,
     path: String,
+    /// A header line for the next request only.
+    announcement: String,
 }
 
 /// The keys that have failed, and the exit code for them.
@@ -138,7 +141,16 @@ impl ManyClient {
             client: RetryingClient::new(at, 0, progress.retry_notice())?,
             action,
             path: parts.collect::<Vec<_>>().join("&"),
+            announcement: String::new(),
         })
+    }
+
+    /// Tells the node of the next request that all keys with this prefix are being deleted.
+    pub(super) fn announce_flush(&mut self, prefix: &str) {
+        self.announcement = format!(
+            "x-quorate-flush: prefix={}\r\n",
+            percent_encoded(prefix.as_bytes())
+        );
     }
 
     /// Makes each delete wait for other sites.
@@ -155,7 +167,7 @@ impl ManyClient {
         let mut open: Vec<(usize, &KeyName)> = keys.iter().enumerate().collect();
         while !open.is_empty() {
             let mut request = self.request(open.iter().map(|(_, key)| *key));
-            request.fields.clone_from(&fields);
+            request.fields = fields.clone() + &std::mem::take(&mut self.announcement);
             let answer = self.client.ask(&request).await?;
             if answer.status == 405 {
                 return Err(CliError::NodeTooOld);

@@ -25,12 +25,27 @@ const COLUMNS: [&str; 10] = [
 pub(super) async fn run(admin: AdminArgs, streams: &mut Streams<'_>) -> Result<(), CliError> {
     let status = admin.get("/status", streams).await?;
     let members = list(&status, "members");
-    let show = |_: &Value, streams: &mut Streams<'_>| table(streams.data, &rows(members));
+    let show = |_: &Value, streams: &mut Streams<'_>| {
+        table(streams.data, &rows(members, streams.is_terminal))
+    };
     Ok(admin.output.report(&json!(members), show, streams)?)
 }
 
-fn rows(members: &[Value]) -> Vec<Vec<String>> {
-    let row = |member: &Value| COLUMNS.iter().map(|c| cell(member.get(c))).collect();
+/// A member's state for people. The ring keeps that of a dead member as it was.
+pub(super) fn state_of(member: &Value) -> String {
+    match member.get("reachable") {
+        Some(Value::Bool(false)) => "AWAY".to_owned(),
+        Some(_) | None => cell(member.get("state")),
+    }
+}
+
+/// Scripts read the ring's state from a pipe.
+fn rows(members: &[Value], is_terminal: bool) -> Vec<Vec<String>> {
+    let shown = |member: &Value, column: &str| match column {
+        "state" if is_terminal => state_of(member),
+        _ => cell(member.get(column)),
+    };
+    let row = |member: &Value| COLUMNS.iter().map(|column| shown(member, column)).collect();
     let head = COLUMNS.map(str::to_ascii_uppercase).to_vec();
     once(head).chain(members.iter().map(row)).collect()
 }
@@ -41,9 +56,12 @@ mod tests {
 
     #[test]
     fn members_are_one_row_each_under_a_head() {
-        let rows = rows(&[
-            json!({"name": "n1", "state": "READY", "weight": 2, "reachable": true, "preferred": false}),
-        ]);
+        let rows = rows(
+            &[
+                json!({"name": "n1", "state": "READY", "weight": 2, "reachable": true, "preferred": false}),
+            ],
+            true,
+        );
         assert_eq!(rows[0][..3], ["NAME", "STATE", "ZONE"]);
         let row = ["n1", "READY", "-", "2", "true", "false", "-", "-", "-", "-"];
         assert_eq!(rows[1], row);

@@ -22,6 +22,7 @@ mod health;
 mod import;
 mod keys;
 mod lb;
+mod local_node;
 mod log_level;
 mod many;
 mod members;
@@ -141,7 +142,7 @@ enum Verb {
     /// Exit with 0 if a node is ready to serve
     Health(health::Args),
     /// Show the status of a node and its cluster
-    Status(AdminArgs),
+    Status(status::Args),
     /// List the cluster's members
     Members(AdminArgs),
     /// Show the cluster's hottest keys and slowest requests of the last minute
@@ -198,7 +199,7 @@ impl Cli {
     /// Parses the command line and the environment. Exits on a usage error, or after printing help.
     pub fn read() -> Self {
         let words = with_verb(std::env::args_os().collect());
-        let command = environment::without_empty(by_tasks(Self::command()));
+        let command = environment::without_empty(local_node::as_default(by_tasks(Self::command())));
         let mut matches = command.get_matches_from(words);
         let read = Self::from_arg_matches_mut(&mut matches);
         read.unwrap_or_else(|error| error.format(&mut Self::command()).exit())

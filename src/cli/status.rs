@@ -1,5 +1,6 @@
 //! `quorate status`.
 
+mod nodes;
 mod survey;
 mod verdict;
 
@@ -12,8 +13,21 @@ use super::failure::CliError;
 use super::site::SiteSummary;
 use crate::terminal::{Format, Streams, cell, flag, line, list, number, table};
 
-/// Prints a health summary and the node's status. `quorate members` lists the members.
-pub(super) async fn run(admin: AdminArgs, streams: &mut Streams<'_>) -> Result<(), CliError> {
+/// The arguments of `status`.
+#[derive(Debug, clap::Args)]
+pub(super) struct Args {
+    /// Show every fact of the asked node, as in a pipe, instead of one row for each node
+    #[arg(long)]
+    all: bool,
+    #[command(flatten)]
+    admin: AdminArgs,
+}
+
+/// Prints a health summary. On a terminal a row for each node follows, and otherwise the asked node's status.
+pub(super) async fn run(
+    Args { all, admin }: Args,
+    streams: &mut Streams<'_>,
+) -> Result<(), CliError> {
     let mut status = admin.get("/status", streams).await?;
     survey::complete(&admin, &mut status, streams).await;
     let mut more = sites(&admin, &status, streams).await;
@@ -22,6 +36,16 @@ pub(super) async fn run(admin: AdminArgs, streams: &mut Streams<'_>) -> Result<(
     let summary = verdict::with_sites(&status, more);
     match admin.output.for_reports(streams) {
         Format::Json => line(streams.data, &as_json(&summary, &status)?)?,
+        Format::Table if streams.is_terminal && !all => {
+            let nodes = nodes::rows(&admin, &status, streams).await;
+            writeln!(streams.data, "{}\n", summary.join("\n"))?;
+            table(streams.data, &nodes)?;
+            let node = cell(status.get("node"));
+            writeln!(
+                streams.data,
+                "\nFor all facts of {node}: quorate status --all"
+            )?;
+        }
         Format::Table => {
             writeln!(streams.data, "{}\n", summary.join("\n"))?;
             table(streams.data, &rows(&status))?;

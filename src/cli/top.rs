@@ -7,13 +7,14 @@ use serde_json::Value;
 use crate::terminal::{Streams, cell, joined, list, number, table, with_head};
 
 const KEYS: [&str; 4] = ["READS", "WRITES", "HASH", "KEY"];
-const SLOWEST: [&str; 8] = [
+const SLOWEST: [&str; 9] = [
     "TOOK",
     "AGO",
     "NODE",
     "PROTOCOL",
     "OPERATION",
     "OUTCOME",
+    "WAITED FOR",
     "HASH",
     "KEY",
 ];
@@ -47,9 +48,7 @@ pub(super) fn show(top: &Value, streams: &mut Streams<'_>) -> io::Result<()> {
         streams.data.flush()?;
         writeln!(
             streams.stderr,
-            "A key is shown only if the nodes run with --log-keys yes (quorate dev -- --log-keys yes) \
-             and the token may read it. \
-             `quorate ring KEY` prints the hash of a key."
+            "A key is shown only if the token may read it. `quorate ring KEY` prints the hash of a key."
         )?;
     }
     Ok(())
@@ -57,12 +56,28 @@ pub(super) fn show(top: &Value, streams: &mut Streams<'_>) -> io::Result<()> {
 
 fn column(entry: &Value, title: &str) -> String {
     match title {
-        "TOOK" => {
-            let micros = number(entry, "took_us");
-            format!("{}.{} ms", micros / 1000, micros % 1000 / 100)
-        }
+        "TOOK" => millis(number(entry, "took_us")),
+        "WAITED FOR" => waits(entry),
         "AGO" => format!("{} s", number(entry, "age_ms") / 1000),
         "KEY" => cell(entry.pointer("/key/encoded").or(entry.get("key"))),
         _ => cell(entry.get(title.to_ascii_lowercase())),
     }
+}
+
+fn millis(micros: u64) -> String {
+    format!("{}.{} ms", micros / 1000, micros % 1000 / 100)
+}
+
+/// The waits that have taken a tenth of the request's time or more, and the slowest node.
+fn waits(entry: &Value) -> String {
+    let Some(waits) = entry.get("waits").filter(|it| it.is_object()) else {
+        return cell(None);
+    };
+    let parts = ["admission", "lock", "deciding_owner", "replicas"].into_iter();
+    let parts = parts.map(|part| (part, number(waits, &format!("{part}_us"))));
+    let long = parts.filter(|(_, micros)| 10 * micros >= number(entry, "took_us"));
+    let long = long.map(|(part, micros)| format!("{} {}", part.replace('_', " "), millis(micros)));
+    let node = waits.get("slowest_node").filter(|it| it.is_string());
+    let node = node.map(|it| format!("slowest {}", cell(Some(it))));
+    long.chain(node).collect::<Vec<_>>().join(", ")
 }

@@ -209,7 +209,7 @@ pub struct Settings {
     /// Which client operations to log [default: yes]
     #[arg(long, env = "QUORATE_LOG_ACTIONS", value_enum)]
     pub log_actions: Option<LogActions>,
-    /// Whether the log and `quorate top` show keys as well as their hashes [default: no]
+    /// Whether the log shows keys as well as their hashes [default: no]
     #[arg(long, env = "QUORATE_LOG_KEYS", value_enum)]
     pub log_keys: Option<YesNo>,
     /// Shut down gracefully when standard input closes

@@ -147,9 +147,9 @@ impl Access {
         match self.audience {
             // Offering Basic would make the browser prompt for a password when the console loads
             // data.
-            Audience::Operators => ApiError::unauthorized("Bearer"),
+            Audience::Operators => ApiError::unauthorized("Bearer", "operator token"),
             Audience::Clients | Audience::LocalClients => {
-                ApiError::unauthorized("Bearer, Basic realm=\"quorate\"")
+                ApiError::unauthorized("Bearer, Basic realm=\"quorate\"", "client token")
             }
         }
     }

@@ -181,8 +181,11 @@ impl ApiError {
     }
 
     /// A 401 that lists the accepted authentication schemes.
-    pub(super) fn unauthorized(ways: &'static str) -> Self {
-        let mut error = Self::from(Code::Unauthorized);
+    pub(super) fn unauthorized(ways: &'static str, kind: &str) -> Self {
+        let mut error = Code::Unauthorized.saying(format!(
+            "A valid {kind} is required. Send it in the header \"Authorization: Bearer TOKEN\", or give the \
+             quorate command --token-file FILE"
+        ));
         error.headers.push((header::WWW_AUTHENTICATE, ways.into()));
         error
     }

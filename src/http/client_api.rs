@@ -30,6 +30,7 @@ use crate::actors::requests::handle::{NodeHandle, Readiness};
 use crate::actors::requests::request::{Failure, List, Listed, Read, ReadAnswer, Write};
 use crate::actors::view::off_worker::{are_many, look_at, off_worker};
 use crate::dynamo::key::Key;
+use crate::dynamo::node_id::NodeId;
 use crate::dynamo::quorum::{Acks, Shortfall};
 use crate::dynamo::record::{Condition, State, Wanted};
 use crate::dynamo::sites::SiteRefusal;
@@ -307,10 +308,16 @@ impl ClientApi {
                 RefusalKind::Unfit(why) => ApiError::from(why).with_acks(acks),
                 RefusalKind::RequestReused => Code::IdempotencyKeyReused.into(),
             },
-            Failure::QuorumNotMet(Shortfall { needed, got }, applied) => {
-                let message = format!("Too few replicas responded: {got} of {needed}");
+            Failure::QuorumNotMet(Shortfall { needed, got }, applied, ref silent) => {
+                // The request fails before all others have answered, so `got` varies.
+                let count = failure.silence().map_or_else(
+                    || format!("{got} of {needed}"),
+                    |silence| format!("{needed} needed, and {silence}"),
+                );
+                let message = format!("Too few replicas responded: {count}");
                 let error = ApiError::new(Code::QuorumNotMet, message, applied);
-                error.with("needed", needed).with("got", got)
+                let silent: Vec<_> = silent.iter().map(NodeId::as_str).collect();
+                (error.with("needed", needed).with("got", got)).with("silent", silent)
             }
             Failure::DeadlineExceeded(applied) => Code::DeadlineExceeded.after(applied),
             Failure::Overloaded => Code::Overloaded.into(),

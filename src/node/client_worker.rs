@@ -7,6 +7,7 @@ use crate::actors::handles::site_admin::SiteAdmin;
 use crate::actors::replication::remover::Remover;
 use crate::actors::requests::action_log::ActionLog;
 use crate::actors::requests::admission::{Admission, Deadlines, InFlight};
+use crate::actors::requests::flush_log::FlushLog;
 use crate::actors::requests::handle::NodeHandle;
 use crate::actors::requests::other_sites::OtherSites;
 use crate::actors::requests::replica_router::ReplicaRouter;
@@ -63,7 +64,10 @@ impl ClientWorker {
         NodeHandle::new(read, write, admission.recipient(), clocks, is_ready)
             .with_traffic(self.in_flight.traffic().clone())
             .with_sites(self.sites.keeper.clone().recipient())
-            .with_remover(self.remover.clone().recipient())
+            .with_flushes(
+                self.remover.clone().recipient(),
+                FlushLog(named(&shared.log, "coordinator"), shared.keys),
+            )
             .with_standing(shared.standing.clone())
             .with_health(shared.health.clone())
     }

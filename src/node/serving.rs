@@ -247,7 +247,6 @@ impl Node {
             started: monotonic(),
             reads: shared.reads.clone(),
             in_flight,
-            keys: shared.keys,
             redis: Arc::new(RedisCounts::new(
                 COMMANDS.iter().map(|command| command.name),
             )),

@@ -14,7 +14,7 @@ use super::collection::ReplyCollection;
 use super::server::RespServer;
 use super::workspace::Workspace;
 use crate::actors::requests::handle::NodeHandle;
-use crate::actors::requests::request::{Failure, Options, Protocol, Read, Write};
+use crate::actors::requests::request::{EarlierWaits, Failure, Options, Protocol, Read, Write};
 use crate::actors::view::off_worker::{are_many, off_worker};
 use crate::dynamo::command::{KeyCommand, Returned};
 use crate::dynamo::key::{Key, MAX_KEY_BYTES};
@@ -130,14 +130,16 @@ impl Database {
             // Unlike a read, it cannot be repeated once the size of its result is known.
             collection.add(self.node.traffic().recent_record()).await;
         }
-        let mut until = Instant::now() + PATIENCE;
+        let began = Instant::now();
+        let (mut until, mut waited) = (began + PATIENCE, EarlierWaits::default());
+        waited.queued = Some(began);
         loop {
             self.check_token()?;
             // The last write before a lock may have reached only the deciding owner, so a quorum can miss it.
             let outcome = if only_reads && self.lock_on(&key).is_none() {
-                self.read(key.clone(), commands, until).await
+                self.read(key.clone(), commands, until, waited).await
             } else {
-                self.write(key.clone(), commands).await
+                self.write(key.clone(), commands, waited).await
             };
             let size =
                 |results: &Vec<Returned>| results.iter().map(Returned::size).max().unwrap_or(0);
@@ -151,8 +153,10 @@ impl Database {
                 continue;
             }
             match outcome {
-                Err(Failure::Overloaded | Failure::Locked(_)) if Instant::now() < until => {
+                Err(Failure::Overloaded) if Instant::now() < until => sleep(PAUSE).await,
+                Err(Failure::Locked(_)) if Instant::now() < until => {
                     sleep(PAUSE).await;
+                    (waited.queued, waited.lock) = (None, began.elapsed());
                 }
                 outcome => {
                     let outcome = outcome.inspect_err(super::space::note_failure);
@@ -167,6 +171,7 @@ impl Database {
         key: Key,
         reads: &[KeyCommand],
         until: Instant,
+        waited: EarlierWaits,
     ) -> Result<Vec<Returned>, Failure> {
         // The node holds back only large records, but many small ones make a large answer too.
         let answers = &self.node.traffic().answers;
@@ -178,12 +183,18 @@ impl Database {
             let room = Box::pin(timeout_at(until, answers.reserve(UNCOUNTED_BYTES)));
             room.await.or(Err(Failure::Overloaded))?;
         }
-        let (wanted, options) = (wanted(reads), self.options());
+        let (part, options) = (
+            wanted(reads),
+            Options {
+                waited,
+                ..self.options()
+            },
+        );
         let found = self
             .node
             .read(Read {
                 key,
-                wanted,
+                wanted: part,
                 options,
             })
             .await?;
@@ -194,10 +205,21 @@ impl Database {
         Ok(off_worker(true, move || read(&found.state, &reads)).await)
     }
 
-    async fn write(&self, key: Key, commands: &[KeyCommand]) -> Result<Vec<Returned>, Failure> {
+    async fn write(
+        &self,
+        key: Key,
+        commands: &[KeyCommand],
+        waited: EarlierWaits,
+    ) -> Result<Vec<Returned>, Failure> {
         let home = self.home_of(&key).map(|home| (home, key.detached()));
         let holder = self.lock_on(&key);
-        let (operation, options) = (write_of(key, commands, holder), self.options());
+        let (operation, options) = (
+            write_of(key, commands, holder),
+            Options {
+                waited,
+                ..self.options()
+            },
+        );
         let is_plain = operation.op.commands().is_empty();
         let outcome = self.node.write(Write { operation, options }).await;
         if let Some((home, key)) = home.filter(|_| outcome.is_ok()) {
@@ -308,6 +330,7 @@ impl Database {
             protocol: Protocol::Redis,
             trace: self.trace,
             connection: Some(self.client.id),
+            waited: EarlierWaits::default(),
             user: self.caller.as_ref().map(|caller| caller.name.clone()),
         }
     }

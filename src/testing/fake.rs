@@ -11,7 +11,7 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::actors::requests::read_counts::ReadCounts;
 use crate::actors::requests::replica_router::{Quorums, ReplicaRouter, RouterShared};
-use crate::actors::requests::request::{Options, Protocol, Read, Write};
+use crate::actors::requests::request::{EarlierWaits, Options, Protocol, Read, Write};
 use crate::actors::view::background::tests::background;
 use crate::actors::view::health::HealthBoard;
 use crate::actors::view::replica::{
@@ -309,6 +309,7 @@ pub(crate) fn options() -> Options {
         sites: 1,
         protocol: Protocol::Http,
         connection: None,
+        waited: EarlierWaits::default(),
         trace: TraceId::new("test").unwrap(),
         user: None,
     }

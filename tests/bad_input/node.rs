@@ -183,8 +183,8 @@ impl Handler<List> for FailingKeys {
 fn named_failure(key: &[u8]) -> Result<(), Failure> {
     let shortfall = Shortfall { needed: 2, got: 1 };
     match key {
-        b"fail:quorum_not_met" => Err(Failure::QuorumNotMet(shortfall, Applied::No)),
-        b"fail:quorum_unknown" => Err(Failure::QuorumNotMet(shortfall, Applied::Unknown)),
+        b"fail:quorum_not_met" => Err(Failure::short_of(shortfall, Applied::No)),
+        b"fail:quorum_unknown" => Err(Failure::short_of(shortfall, Applied::Unknown)),
         b"fail:deadline_exceeded" => Err(Failure::DeadlineExceeded(Applied::Unknown)),
         b"fail:overloaded" => Err(Failure::Overloaded),
         b"fail:not_ready" => Err(Failure::NotServing),

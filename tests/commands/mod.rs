@@ -13,6 +13,7 @@ mod import;
 mod logs;
 mod manual;
 mod many;
+mod on_call;
 mod site_advice;
 mod sites;
 mod top;

@@ -1,11 +1,16 @@
 //! `quorate top` and `GET /top`.
 
+use std::time::Duration;
+
+use rustix::process::Signal;
 use serde_json::{Value, json};
 
 use crate::support::advice::obey;
 use crate::support::connection::Connection;
 use crate::support::redis::{RedisConnection, start_cluster};
-use crate::support::{Client, Cluster, Node};
+use crate::support::{Client, Cluster, Node, eventually};
+
+const PATIENCE: Duration = Duration::from_mins(1);
 
 /// With so many requests, a key misses the sample less than once in a billion runs.
 const REQUESTS: usize = 400;
@@ -35,7 +40,7 @@ fn each(report: &Value, list: &str, field: &str) -> Vec<Value> {
 #[test]
 #[ignore = "make test"]
 fn requests_of_both_protocols_and_all_nodes_are_added_up() {
-    let (mut cluster, redis) = start_cluster(3, &["--log-keys", "yes"]);
+    let (mut cluster, redis) = start_cluster(3, &[]);
     let mut client = RedisConnection::to(&redis[2]);
     client.ask(&["INCR", "likes"]);
     let shown = report(&cluster.nodes[0], &[]);
@@ -71,7 +76,7 @@ fn requests_of_both_protocols_and_all_nodes_are_added_up() {
 #[test]
 #[ignore = "make test"]
 fn keys_cannot_control_the_terminal() {
-    let cluster = Cluster::start_with(1, &["--log-keys", "yes"]);
+    let cluster = Cluster::start(1);
     let node = &cluster.nodes[0];
     let (text, _) = top(node, &["-o", "table"]);
     assert_eq!(text.matches(": none\n").count(), 2, "{text}");
@@ -87,30 +92,77 @@ fn keys_cannot_control_the_terminal() {
 
 #[test]
 #[ignore = "make test"]
-fn without_log_keys_only_hashes_are_shown() {
+fn a_slow_request_names_its_key_and_the_node_that_it_waited_for_and_the_log_does_not() {
     let cluster = Cluster::start(3);
-    read_often(&cluster.nodes[0], "foobar");
-    read_often(&cluster.nodes[1], "foobar");
-    let url = format!("http://{}/top", cluster.nodes[0].admin);
-    let answer = Client::new().get(&url);
-    assert_eq!(each(&answer.json(), "keys", "hash"), ["2c22194922d1672b"]);
-    assert!(!answer.body.contains("foobar"), "{answer:?}");
-    let (text, notices) = top(&cluster.nodes[0], &["-o", "table"]);
-    assert!(text.contains("2c22194922d1672b  -\n"), "{text}");
-    assert!(notices.contains("--log-keys yes"), "{notices}");
-    let owners = obey(
-        &cluster.nodes[0],
-        &notices,
-        "quorate ring",
-        &[("KEY", "foobar")],
+    let (first, client) = (&cluster.nodes[0], Client::new());
+    let ring = client
+        .get(&format!("http://{}/ring/foobar", first.admin))
+        .json();
+    let owner = |place: usize| {
+        cluster
+            .nodes
+            .iter()
+            .find(|it| ring["owners"][place] == it.name)
+            .unwrap()
+    };
+    let (decider, last) = (owner(0), owner(2));
+    assert_eq!(client.post(&decider.url("foobar"), &json!(1)).status, 200);
+    last.signal(Signal::STOP);
+    let url = decider.url("foobar?quorum=3");
+    std::thread::scope(|scope| {
+        let read = scope.spawn(|| Client::new().get(&url).status);
+        eventually(PATIENCE, "the read waits", || {
+            read.is_finished() || {
+                let own = client
+                    .get(&format!("http://{}/status", decider.admin))
+                    .json();
+                own["queues"]["client"]["depth"] == 1
+            }
+        });
+        std::thread::sleep(Duration::from_millis(400));
+        last.signal(Signal::CONT);
+    });
+    let mut slow = Value::Null;
+    eventually(PATIENCE, "all have reported", || {
+        let shown = report(first, &[]);
+        let mut reads = shown["slowest"].as_array().unwrap().iter();
+        slow = reads
+            .find(|it| it["operation"] == "get")
+            .cloned()
+            .unwrap_or_default();
+        !slow.is_null()
+    });
+    assert_eq!(
+        [&slow["key"], &slow["waits"]["slowest_node"]],
+        ["foobar", &last.name],
+        "{slow}"
     );
-    assert!(owners.contains("2c22194922d1672b"), "{owners}");
+    let part = |name: &str| slow["waits"][format!("{name}_us")].as_u64().unwrap();
+    let sum: u64 = ["admission", "lock", "deciding_owner", "replicas"]
+        .map(part)
+        .iter()
+        .sum();
+    assert!(
+        part("replicas") > 300_000 && sum.abs_diff(slow["took_us"].as_u64().unwrap()) < 50_000,
+        "{slow}"
+    );
+    let (text, _) = top(first, &["-o", "table"]);
+    assert!(
+        text.contains(&format!(" ms, slowest {}", last.name)),
+        "{text}"
+    );
+    assert!(
+        cluster
+            .nodes
+            .iter()
+            .all(|it| !it.log_text().contains("foobar"))
+    );
 }
 
 #[test]
 #[ignore = "make test"]
 fn a_token_is_shown_only_the_keys_that_it_may_read() {
-    let mut cluster = Cluster::prepare(1, &["--log-keys", "yes"]);
+    let mut cluster = Cluster::prepare(1, &[]);
     let path = |name: &str| cluster.dir.path().join(name).display().to_string();
     let tokens = path("tokens");
     let token = |name: &str, grants: &[&str]| {
@@ -126,7 +178,7 @@ fn a_token_is_shown_only_the_keys_that_it_may_read() {
     let node = &mut cluster.nodes[0];
     node.extra.extend(["--admin-token-file".to_owned(), tokens]);
     node.spawn();
-    node.wait_ready(std::time::Duration::from_mins(1));
+    node.wait_ready(PATIENCE);
 
     // These are among the slowest requests, since there are no others yet.
     for head in [
@@ -148,6 +200,16 @@ fn a_token_is_shown_only_the_keys_that_it_may_read() {
         assert_eq!((keys.len(), keys.contains(&json!("cart/1"))), (2, is_shown));
         assert!(!shown.to_string().contains("secret"), "{shown}");
     }
+    let (_, notices) = top(node, &["--token-file", &writer, "-o", "table"]);
+    let token = format!("cart/1 --token-file {shop}");
+    let owners = obey(node, &notices, "quorate ring", &[("KEY", &token)]);
+    let hashes = each(&report(node, &["--token-file", &writer]), "keys", "hash");
+    assert!(
+        hashes
+            .iter()
+            .any(|it| owners.contains(it.as_str().unwrap())),
+        "{owners}"
+    );
     for flags in [&["top"][..], &["top", "--token-file", &reader]] {
         let (code, out, _) = node.command_line(flags);
         assert_eq!((code, &out[..]), (5, ""));

@@ -12,6 +12,7 @@ mod editing;
 mod explorer;
 mod failures;
 mod live;
+mod on_call;
 mod pages;
 mod pictures;
 mod redis;

@@ -134,7 +134,7 @@ fn a_sorted_set_is_shown_by_its_scores_and_changed() {
 #[test]
 #[ignore = "make test-full, busy"]
 fn hot_keys_and_slow_requests_are_shown_as_text_and_open_their_keys() {
-    let (mut cluster, redis) = start_cluster(3, &["--log-keys", "yes"]);
+    let (mut cluster, redis) = start_cluster(3, &[]);
     let browser = page_of(&cluster);
     lists(&browser, "#hottest, #slowest", "none none");
     let markup = "<img/src=x/onerror=window.owned=1>";

@@ -13,7 +13,6 @@ use crate::actors::replication::reaper::{GetReapingStatus, Reaper, ReapingStatus
 use crate::actors::replication::retired_partitions::{
     GetQuarantineStatus, QuarantineStatus, RetiredPartitions,
 };
-use crate::actors::requests::action_log::KeyNames;
 use crate::actors::requests::admission::InFlight;
 use crate::actors::requests::handle::Readiness;
 use crate::actors::requests::read_counts::{ReadCounts, ReadTotals};
@@ -57,8 +56,6 @@ pub struct AdminHandle {
     pub reads: ReadCounts,
     /// The client requests in flight.
     pub in_flight: InFlight,
-    /// How the sample of these requests names keys.
-    pub keys: KeyNames,
     /// The commands and connections of Redis clients.
     pub redis: Arc<RedisCounts>,
     /// Paces background work.

@@ -62,6 +62,7 @@ impl AdminHandle {
             keys: store.keys,
             tombstones: store.tombstones,
             bytes: store.bytes,
+            free_bytes: store.disk.map(|disk| disk.free),
             hints: hints.collect(),
             hints_delivered: store.hints_delivered,
             siblings: self.in_flight.counts().siblings().steps,
@@ -114,7 +115,7 @@ impl AdminHandle {
 
     /// This node's hottest keys and slowest requests.
     pub fn top(&self) -> TopReport {
-        self.in_flight.sample().report(self.keys, Instant::now())
+        self.in_flight.sample().report(Instant::now())
     }
 
     /// The same of every member; `None` for one that timed out, or whose version has no sample.

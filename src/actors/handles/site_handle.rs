@@ -11,7 +11,7 @@ use futures_util::stream::FuturesUnordered;
 use super::site_owner::SiteOwner;
 use crate::actors::requests::handle::{NodeHandle, Readiness};
 use crate::actors::requests::replica_router::ReplicaRouter;
-use crate::actors::requests::request::{Options, Protocol, Read, Write};
+use crate::actors::requests::request::{EarlierWaits, Options, Protocol, Read, Write};
 use crate::actors::ring::node_context::as_owner;
 use crate::actors::sites::link::SiteLink;
 use crate::actors::sites::members::{store_floors, survey};
@@ -345,6 +345,7 @@ impl SiteHandle {
             sites: call.sites,
             protocol: Protocol::Http,
             connection: None,
+            waited: EarlierWaits::default(),
             trace,
             user: None,
         };

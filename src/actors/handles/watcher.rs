@@ -1,5 +1,5 @@
 //! Produces the console's events by comparing periodic snapshots of the node. No other actor needs
-//! to know of it. A change that is undone between two snapshots is missed.
+//! to know of it. A change that is undone between two snapshots is missed. Flushes wait on a board.
 
 mod snapshot;
 
@@ -97,6 +97,9 @@ impl Watcher {
         };
         for (action, facts) in news {
             self.publish(action, facts);
+        }
+        for facts in self.node.health.flushes().take() {
+            self.publish("flush", facts);
         }
         self.before = Some(now);
     }

@@ -19,6 +19,7 @@ use crate::actors::requests::request::{
     AnswerTo, Failure, List, ListAnswer, Read, ReadAnswer, Write, WriteAnswer, refused_bytes,
 };
 use crate::actors::requests::sample::{RequestSample, SampledRequest};
+use crate::actors::requests::waits::WaitLedger;
 use crate::actors::requests::write_coordinator::KeyWrite;
 use crate::actors::view::background::Background;
 use crate::actors::view::deferred::Deferred;
@@ -118,7 +119,7 @@ impl RequestPermit {
         self,
         request: &SampledRequest,
         answer: &Result<T, Failure>,
-        took: Duration,
+        (took, waits): (Duration, Option<WaitLedger>),
     ) {
         let (counts, operation) = (&self.0.counts, request.operation);
         counts.took(operation, took);
@@ -133,7 +134,7 @@ impl RequestPermit {
             Err(failure) => failure.into(),
         };
         counts.ended(operation, outcome);
-        self.0.sample.ended(request, outcome, took);
+        self.0.sample.ended(request, outcome, took, waits.as_ref());
     }
 }
 
@@ -320,9 +321,9 @@ impl Handler<Read> for Admission {
         let home = home_of(&view, &read.key, usage, &read.options);
         let (began, background) = (request.began, self.background.clone());
         let (deadline, is_local) = (began + self.deadlines.read, home == Ok(None));
-        let ends = AnswerTo::new(move |answer| {
+        let ends = AnswerTo::new(move |answer, waits| {
             let took = began.elapsed();
-            permit.release(&request, &answer, took);
+            permit.release(&request, &answer, (took, waits));
             if is_local && counts_as_served(&answer) {
                 background.read_answered(took);
             }
@@ -379,12 +380,12 @@ impl Handler<Write> for Admission {
             id: self.next_request,
             fingerprint: 0,
         };
-        let mut ends = AnswerTo::new(move |answer| {
+        let mut ends = AnswerTo::new(move |answer, waits| {
             if !is_counted(&answer) {
                 return reply.send(answer);
             }
             let took = began.elapsed();
-            permit.release(&request, &answer, took);
+            permit.release(&request, &answer, (took, waits));
             if is_local && counts_as_served(&answer) {
                 background.write_answered(took);
             }
@@ -448,7 +449,7 @@ impl Handler<List> for Admission {
                         Ok(_held) => listing.run().await,
                         Err(_elapsed) => Err(Failure::Overloaded),
                     };
-                    permit.release(&request, &answer, began.elapsed());
+                    permit.release(&request, &answer, (began.elapsed(), None));
                     answer
                 }
                 Err(failure) => Err(failure),

@@ -9,6 +9,7 @@ use arc_swap::ArcSwapOption;
 use tokio::sync::{Semaphore, SemaphorePermit, watch};
 use tokio::time::{Instant, timeout, timeout_at};
 
+use crate::actors::requests::flush_log::{FlushLog, FlushNotice};
 use crate::actors::requests::lock_waiter::LockWaiter;
 use crate::actors::requests::request::{
     Applied, AwaitSites, Failure, FlushAtOwner, List, ListAnswer, Read, ReadAnswer, Write,
@@ -57,6 +58,7 @@ pub struct NodeHandle {
     sites: Option<Recipient<AwaitSites>>,
     lock_waiter: Option<LockWaiter>,
     remover: Option<Recipient<FlushAtOwner>>,
+    flush_log: Option<FlushLog>,
 }
 
 /// Whether the node should be sent requests, and if not, why not.
@@ -126,6 +128,7 @@ impl NodeHandle {
             sites: None,
             lock_waiter: None,
             remover: None,
+            flush_log: None,
         }
     }
 
@@ -186,11 +189,22 @@ impl NodeHandle {
         waiter.wait(wait, view, &self.health).await == Some(true)
     }
 
-    /// Adds the source of [`Self::flush_at_owner`].
+    /// Adds what [`Self::flush_at_owner`] and [`Self::announce_flush`] need.
     #[must_use]
-    pub fn with_remover(self, remover: Recipient<FlushAtOwner>) -> Self {
-        let remover = Some(remover);
-        Self { remover, ..self }
+    pub fn with_flushes(self, remover: Recipient<FlushAtOwner>, log: FlushLog) -> Self {
+        let (remover, flush_log) = (Some(remover), Some(log));
+        Self {
+            remover,
+            flush_log,
+            ..self
+        }
+    }
+
+    /// Logs a flush before it begins, and makes it an event.
+    pub fn announce_flush(&self, notice: &FlushNotice<'_>) {
+        if let Some(log) = &self.flush_log {
+            log.record(notice, self.health.flushes());
+        }
     }
 
     /// See [`FlushAtOwner`].
@@ -250,7 +264,8 @@ impl NodeHandle {
     }
 
     /// Reads a key.
-    pub async fn read(&self, read: Read) -> Result<ReadAnswer, Failure> {
+    pub async fn read(&self, mut read: Read) -> Result<ReadAnswer, Failure> {
+        read.options.waited.queue();
         let _turn = self.turn().await;
         let ask = || async { self.read.send(read.clone()).await.unwrap_or(Err(ABANDONED)) };
         self.ask_within_memory(ask, |found| size_hint(&found.state))
@@ -270,7 +285,8 @@ impl NodeHandle {
     }
 
     /// Writes a key. A refusal shows the key's values, so a large one is held back as a read is.
-    pub async fn write(&self, write: Write) -> Result<WriteAnswer, Failure> {
+    pub async fn write(&self, mut write: Write) -> Result<WriteAnswer, Failure> {
+        write.options.waited.queue();
         let _turn = if write.operation.holds_lock() {
             None
         } else {
@@ -287,7 +303,8 @@ impl NodeHandle {
     }
 
     /// Lists keys.
-    pub async fn list(&self, asked: List) -> Result<ListAnswer, Failure> {
+    pub async fn list(&self, mut asked: List) -> Result<ListAnswer, Failure> {
+        asked.options.waited.queue();
         let _turn = self.turn().await;
         let ask = || async {
             self.list

@@ -1,8 +1,9 @@
 //! Carries out the steps of a [`TransactionMachine`]. Each of its calls is a write with a coordinator.
 
-use std::cell::{RefCell, RefMut};
+use std::cell::{Cell, RefCell, RefMut};
 use std::collections::BTreeSet;
 use std::rc::Rc;
+use std::time::Duration;
 
 use futures_util::future::join_all;
 use tokio::time::{Instant, sleep};
@@ -22,6 +23,8 @@ pub struct KeyLocks {
     options: Options,
     machine: RefCell<TransactionMachine>,
     began: Instant,
+    /// When it has begun to wait for a lock that it has not got yet.
+    refused: Cell<Option<Duration>>,
 }
 
 /// The machine of a transaction that begins now, and waits for these keys until the deadline.
@@ -50,6 +53,7 @@ impl KeyLocks {
             options,
             machine: machine.into(),
             began: Instant::now(),
+            refused: Cell::new(None),
         })
     }
 
@@ -102,8 +106,17 @@ impl KeyLocks {
 
     /// Sends one call, and tells the machine its outcome.
     pub async fn send(&self, call: WriteOperation) -> Result<WriteAnswer, Failure> {
-        let (operation, options, sent) = (call.clone(), self.options.clone(), self.began.elapsed());
+        let (operation, mut options, sent) =
+            (call.clone(), self.options.clone(), self.began.elapsed());
+        let waits = call
+            .lock_step()
+            .is_some_and(|step| !step.writes() && !step.is_about_lease());
+        let since = waits.then(|| self.refused.take()).flatten().unwrap_or(sent);
+        options.waited.lock = sent.saturating_sub(since);
         let outcome = self.node.write(Write { operation, options }).await;
+        if waits && matches!(outcome, Err(Failure::Locked(_))) {
+            self.refused.set(Some(since));
+        }
         self.machine().replied(call, sent, &outcome);
         outcome
     }

@@ -199,7 +199,10 @@ impl ListCoordinator {
                 Some(_) if self.router.view().epoch() == ring.epoch => {}
                 None if !others.is_empty() => {}
                 // A newer ring may have other owners, so the caller restarts.
-                Some(_) | None => return Err(Failure::QuorumNotMet(shortfall, Applied::No)),
+                Some(_) | None => {
+                    let silent = survey.quorum.failed().to_vec();
+                    return Err(Failure::QuorumNotMet(shortfall, Applied::No, silent));
+                }
             }
             if is_late || asked.is_empty() {
                 asked.extend(

@@ -62,7 +62,7 @@ impl OperationMemory {
     pub(super) fn release<T>(&self, answer: &mut Result<T, Failure>) {
         self.0.is_released.set(true);
         self.0.charge.take();
-        if let Err(failure @ Failure::QuorumNotMet(_, Applied::No)) = answer
+        if let Err(failure @ Failure::QuorumNotMet(_, Applied::No, _)) = answer
             && self.0.was_refused.get()
         {
             *failure = Failure::Overloaded;

@@ -67,17 +67,18 @@ impl OtherSites {
         reply: AnswerTo<WriteAnswer>,
     ) -> AnswerTo<WriteAnswer> {
         let (wait, sites) = (self.wait.clone(), sites - 1);
-        AnswerTo::new(move |answer| {
+        AnswerTo::new(move |answer, waits| {
             if answer.is_err() {
-                return reply.send(answer);
+                return reply.send_with(answer, waits);
             }
             actix::spawn(async move {
                 let reached = wait.send(AwaitSites { sites, deadline }).await.unwrap_or(0);
-                reply.send(if reached >= sites {
+                let answer = if reached >= sites {
                     answer
                 } else {
                     Err(Failure::SitesLate)
-                });
+                };
+                reply.send_with(answer, waits);
             });
         })
     }

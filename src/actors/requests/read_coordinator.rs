@@ -19,6 +19,7 @@ use crate::actors::requests::memory::OperationMemory;
 use crate::actors::requests::read_counts::Counted;
 use crate::actors::requests::replica_router::{ReplicaRouter, RequestLog};
 use crate::actors::requests::request::{AnswerTo, Failure, Read, ReadAnswer};
+use crate::actors::requests::waits::{Awaited, WaitLedger};
 use crate::actors::view::background::WorkKind;
 use crate::actors::view::off_worker::off_worker;
 use crate::actors::view::replica::{ReadReply, ReplicaContext, ReplicaRead};
@@ -59,6 +60,7 @@ pub struct KeyRead {
     /// The commands that are not carried out yet.
     commands: Vec<ReadCommand>,
     calls: PendingCalls<ReadArrival>,
+    pub(super) waits: WaitLedger,
 }
 
 type DecodedReply = Result<Result<State, StateError>, Fault>;
@@ -116,6 +118,11 @@ impl KeyRead {
         Self { now, ..self }
     }
 
+    /// Whether it has not answered yet.
+    pub(super) fn is_awaited(&self) -> bool {
+        self.reply.is_some()
+    }
+
     /// Uses the memory of the write that it is for.
     pub(super) fn sharing(self, memory: OperationMemory) -> Self {
         Self { memory, ..self }
@@ -141,6 +148,7 @@ impl KeyRead {
         Self {
             machine: Box::new(ReadMachine::start(settings, &node, &mut commands)),
             log: node.router.request_log(&read.options),
+            waits: WaitLedger::new(Awaited::Replicas, node.at(Duration::ZERO)),
             node,
             key: read.key,
             wanted: read.wanted,
@@ -157,6 +165,14 @@ impl KeyRead {
     }
 
     fn on(&mut self, event: ReadEvent) {
+        match &event {
+            _ if self.reply.is_none() => {}
+            ReadEvent::Replied(call, outcome) => self.waits.note_call(&call.node, outcome.is_ok()),
+            ReadEvent::WrittenBack(call, outcome) => {
+                self.waits.note_call(&call.node, outcome.is_ok());
+            }
+            ReadEvent::Woken => {}
+        }
         self.machine.handle(event, &self.node, &mut self.commands);
         self.carry_out();
     }
@@ -327,19 +343,23 @@ impl KeyRead {
         if is_for_client || answer.is_err() {
             self.memory.release(&mut answer);
         }
+        if let Err(failure) = &mut answer {
+            (self.waits).explain(failure, (&self.key, self.deadline), &self.node);
+        }
+        let waits = Some(self.waits.hand_over());
         match (answer, self.now) {
-            (Ok(found), Some(now)) => reply.send(Ok(found.without_expired(now))),
+            (Ok(found), Some(now)) => reply.send_with(Ok(found.without_expired(now)), waits),
             (Ok(found), None) if is_for_client && found.state.has_expiry() => {
                 let time = self.node.router.time().clone();
                 if let Some(now) = time.now() {
-                    return reply.send(Ok(found.without_expired(now)));
+                    return reply.send_with(Ok(found.without_expired(now)), waits);
                 }
                 actix::spawn(async move {
                     let now = time.wait().await.ok_or(Failure::TimeUnknown);
-                    reply.send(now.map(|now| found.without_expired(now)));
+                    reply.send_with(now.map(|now| found.without_expired(now)), waits);
                 });
             }
-            (answer, _) => reply.send(answer),
+            (answer, _) => reply.send_with(answer, waits),
         }
     }
 }

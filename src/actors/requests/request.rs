@@ -7,6 +7,8 @@ use bytes::Bytes;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
+pub use super::waits::EarlierWaits;
+use super::waits::WaitLedger;
 pub use crate::dynamo::coordinator::{Applied, Failure, ReadAnswer, WriteAnswer, WriteOperation};
 use crate::dynamo::key::Key;
 use crate::dynamo::listing::{KeyRange, Page};
@@ -49,6 +51,8 @@ pub struct Options {
     pub connection: Option<u64>,
     /// The authenticated user, if any.
     pub user: Option<Arc<str>>,
+    /// For the report of slow requests.
+    pub waited: EarlierWaits,
 }
 
 /// A client's read.
@@ -201,21 +205,28 @@ impl Listed {
 }
 
 /// Takes a coordinator's one answer, on the coordinator's thread.
-pub struct AnswerTo<T>(Box<dyn FnOnce(Result<T, Failure>)>);
+pub struct AnswerTo<T>(Box<TakeAnswer<T>>);
+
+/// It also gets the waits of the coordinator, if one has run on this node.
+type TakeAnswer<T> = dyn FnOnce(Result<T, Failure>, Option<WaitLedger>);
 
 impl<T> AnswerTo<T> {
-    pub(super) fn new(take: impl FnOnce(Result<T, Failure>) + 'static) -> Self {
+    pub(super) fn new(take: impl FnOnce(Result<T, Failure>, Option<WaitLedger>) + 'static) -> Self {
         Self(Box::new(take))
     }
 
     pub(super) fn send(self, answer: Result<T, Failure>) {
-        self.0(answer);
+        self.0(answer, None);
+    }
+
+    pub(super) fn send_with(self, answer: Result<T, Failure>, waits: Option<WaitLedger>) {
+        self.0(answer, waits);
     }
 }
 
 impl<T: 'static> From<oneshot::Sender<Result<T, Failure>>> for AnswerTo<T> {
     fn from(sender: oneshot::Sender<Result<T, Failure>>) -> Self {
-        Self::new(|answer| drop(sender.send(answer)))
+        Self::new(|answer, _| drop(sender.send(answer)))
     }
 }
 

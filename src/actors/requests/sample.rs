@@ -13,12 +13,12 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::time::Instant;
 
-use crate::actors::requests::action_log::KeyNames;
 use crate::actors::requests::request::{Options, Protocol};
+use crate::actors::requests::waits::{Awaited, WaitLedger, WaitSplit};
 use crate::dynamo::key::{KeyHash, fmix64};
 use crate::metrics::counter::Label;
 use crate::metrics::operations::{Operation, Outcome};
-use crate::wire::top::{HotKey, SampledKey, SlowRequest, TopReport};
+use crate::wire::top::{HotKey, SampledKey, SlowRequest, SlowWaits, TopReport};
 use crate::wire::trace::TraceId;
 
 /// One in so many requests is counted for its key.
@@ -40,14 +40,29 @@ pub(super) struct SampledRequest {
     key: Bytes,
     protocol: Protocol,
     trace: TraceId,
+    /// Its waits for the admission and for a lock, before it began.
+    earlier: [Duration; 2],
+}
+
+/// One of the slowest requests.
+#[derive(Debug, Clone)]
+struct KeptRequest {
+    request: SampledRequest,
+    outcome: Outcome,
+    ended: Instant,
+    /// The sum of its waits.
+    took: Duration,
+    split: WaitSplit,
 }
 
 impl SampledRequest {
     /// A request that begins now.
     pub(super) fn new(operation: Operation, key: &Bytes, options: &Options) -> Self {
+        let began = Instant::now();
         Self {
             operation,
-            began: Instant::now(),
+            began,
+            earlier: options.waited.until(began),
             key: key.clone(),
             protocol: options.protocol,
             trace: options.trace,
@@ -69,7 +84,7 @@ pub struct RequestSample {
 struct SamplePeriod {
     keys: HashMap<Bytes, KeyHits>,
     /// The slowest request comes first.
-    slowest: Vec<(Duration, Outcome, SampledRequest)>,
+    slowest: Vec<KeptRequest>,
 }
 
 #[derive(Debug, Default)]
@@ -110,32 +125,53 @@ impl RequestSample {
         }
     }
 
-    /// Keeps a request if it is among the slowest of its period.
-    pub(super) fn ended(&self, request: &SampledRequest, outcome: Outcome, took: Duration) {
-        let period = self.period_at(request.began + took);
+    /// Keeps a request if it is among the slowest of its period. It has run for `ran` since its admission.
+    /// Without a ledger, all that time was a wait for replicas.
+    pub(super) fn ended(
+        &self,
+        request: &SampledRequest,
+        outcome: Outcome,
+        ran: Duration,
+        waits: Option<&WaitLedger>,
+    ) {
+        let (ended, [admission, lock]) = (request.began + ran, request.earlier);
+        let (period, took) = (self.period_at(ended), admission + lock + ran);
         if rank(period, took) <= self.threshold.load(Ordering::Relaxed) {
             return;
         }
-        let kept = SampledRequest {
+        let whole = WaitLedger::new(Awaited::Replicas, request.began);
+        let mut split = waits.unwrap_or(&whole).split_at(ended);
+        split.add(Awaited::Admission, admission);
+        split.add(Awaited::Lock, lock);
+        let request = SampledRequest {
             key: Bytes::copy_from_slice(&request.key),
             ..*request
         };
         let mut periods = self.lock(period);
         let slowest = &mut periods.entry(period).or_default().slowest;
-        let place = slowest.partition_point(|(other, ..)| *other >= took);
-        slowest.insert(place, (took, outcome, kept));
+        let place = slowest.partition_point(|other| other.took >= took);
+        slowest.insert(
+            place,
+            KeptRequest {
+                request,
+                outcome,
+                ended,
+                took,
+                split,
+            },
+        );
         slowest.truncate(TOP_ROWS);
-        if let Some((last, ..)) = slowest.get(TOP_ROWS - 1) {
-            (self.threshold).fetch_max(rank(period, *last), Ordering::Relaxed);
+        if let Some(last) = slowest.get(TOP_ROWS - 1) {
+            (self.threshold).fetch_max(rank(period, last.took), Ordering::Relaxed);
         }
     }
 
     /// The hottest keys and the slowest requests. It has more keys than are shown, because a key's
     /// requests may be spread over the nodes.
-    pub fn report(&self, names: KeyNames, now: Instant) -> TopReport {
+    pub fn report(&self, now: Instant) -> TopReport {
         let sampled = |key: &Bytes| SampledKey {
             hash: KeyHash::of(key).as_u64(),
-            name: (names == KeyNames::Shown).then(|| key.clone()),
+            name: Some(key.clone()),
         };
         // Hashing is left until the lock is released.
         let (mut hits, mut slowest) = (Vec::new(), Vec::new());
@@ -152,17 +188,36 @@ impl RequestSample {
         let mut keys = hottest(hot, COUNTED_KEYS);
         // A key that was counted once may have had only that request.
         keys.retain(|hot| hot.reads + hot.writes > ONE_IN);
-        slowest.sort_by_key(|(took, ..)| Reverse(*took));
+        slowest.sort_by_key(|kept| Reverse(kept.took));
         let slowest = slowest.into_iter().take(TOP_ROWS);
-        let slowest = slowest.map(|(took, outcome, request)| SlowRequest {
-            key: sampled(&request.key),
-            protocol: request.protocol.as_str().to_owned(),
-            operation: request.operation.as_str().to_owned(),
-            outcome: outcome.as_str().to_owned(),
-            trace: request.trace.as_str().to_owned(),
-            took_us: micros(took),
-            age_ms: micros(now.duration_since(request.began + took)) / 1000,
-        });
+        let slowest = slowest.map(
+            |KeptRequest {
+                 request,
+                 outcome,
+                 ended,
+                 took,
+                 split,
+             }| {
+                let [admission_us, lock_us, deciding_owner_us, replicas_us] =
+                    split.parts.map(micros);
+                SlowRequest {
+                    key: sampled(&request.key),
+                    protocol: request.protocol.as_str().to_owned(),
+                    operation: request.operation.as_str().to_owned(),
+                    outcome: outcome.as_str().to_owned(),
+                    trace: request.trace.as_str().to_owned(),
+                    took_us: micros(took),
+                    age_ms: micros(now.duration_since(ended)) / 1000,
+                    waits: Some(SlowWaits {
+                        admission_us,
+                        lock_us,
+                        deciding_owner_us,
+                        replicas_us,
+                        slowest_node: split.slowest.map(|(_, node)| node.to_string()),
+                    }),
+                }
+            },
+        );
         let slowest = slowest.collect();
         TopReport { keys, slowest }
     }

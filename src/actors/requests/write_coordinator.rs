@@ -25,6 +25,7 @@ use crate::actors::requests::memory::OperationMemory;
 use crate::actors::requests::read_coordinator::KeyRead;
 use crate::actors::requests::replica_router::{ReplicaRouter, RequestLog};
 use crate::actors::requests::request::{AnswerTo, Failure, Read, Write, WriteAnswer};
+use crate::actors::requests::waits::{Awaited, WaitLedger};
 use crate::actors::view::replica::{
     Ahead, ReplicaContext, ReplicaDecide, ReplicaRead, UnsyncedNotice,
 };
@@ -59,6 +60,7 @@ pub struct KeyWrite {
     calls: PendingCalls<WriteEvent>,
     /// The quorum reads before it. They may outlast it, to repair replicas.
     reads: Vec<KeyRead>,
+    waits: WaitLedger,
 }
 
 impl KeyWrite {
@@ -95,6 +97,7 @@ impl KeyWrite {
         Self {
             machine: WriteMachine::start(operation, settings, &node, &mut commands),
             log: node.router.request_log(&options),
+            waits: WaitLedger::new(Awaited::Admission, node.at(Duration::ZERO)),
             node,
             read: Read::whole(key, options),
             decider: None,
@@ -131,6 +134,7 @@ impl KeyWrite {
                     until,
                 } => {
                     let context = self.context(&target, epoch, until);
+                    self.waits.begin(Awaited::DecidingOwner, Some(&target.node));
                     self.decider = Some((target.node.clone(), context.set));
                     self.decide_write(target.node, write, is_early, context);
                 }
@@ -200,6 +204,7 @@ impl KeyWrite {
     }
 
     fn compare(&mut self, owner: NodeId, epoch: u64) {
+        self.waits.begin(Awaited::Replicas, Some(&owner));
         let (owner, until) = (
             ReplicaTarget::home(owner),
             self.node.since_start(self.deadline),
@@ -225,6 +230,7 @@ impl KeyWrite {
     }
 
     fn read_first(&mut self, needs_owner: bool, takes_excerpt: bool) {
+        self.waits.begin(Awaited::Replicas, None);
         let ((sender, found), router) = (oneshot::channel(), self.node.router.clone());
         let mut read = self.read.clone();
         if takes_excerpt {
@@ -282,6 +288,7 @@ impl KeyWrite {
     }
 
     fn replicate(&mut self, target: ReplicaTarget, state: Bytes, context: ReplicaContext) {
+        self.waits.begin(Awaited::Replicas, None);
         let (delivery, epoch) = (self.delivery(target.node.clone(), context), context.epoch);
         let event = move |outcome| WriteEvent::Replicated {
             target,
@@ -305,8 +312,28 @@ impl KeyWrite {
                     "quorate.key.hash" => hash, "quorate.siblings" => siblings);
             }
         }
+        if let Err(failure) = &mut answer {
+            (self.waits).explain(failure, (&self.read.key, self.deadline), &self.node);
+        }
         if let Some(reply) = self.reply.take() {
-            reply.send(answer);
+            reply.send_with(answer, Some(self.waits.hand_over()));
+        }
+    }
+
+    fn note_wait(&mut self, event: &WriteEvent) {
+        match (event, &self.decider) {
+            _ if self.reply.is_none() => {}
+            (WriteEvent::Decided(Err(Fault::Locked(_))), _) => self.waits.note_lock(),
+            (WriteEvent::Decided(reply), Some((decider, _))) => {
+                self.waits.note_call(decider, reply.is_ok());
+            }
+            (
+                WriteEvent::Replicated {
+                    target, outcome, ..
+                },
+                _,
+            ) => self.waits.note_call(&target.node, outcome.is_ok()),
+            _ => {}
         }
     }
 }
@@ -338,13 +365,21 @@ impl KeyOperation for KeyWrite {
                 CrashPoint::Answered.pass();
             }
         }
+        self.note_wait(&event);
         self.machine.handle(event, &self.node, &mut self.commands);
         self.carry_out();
     }
 
     fn turn(&mut self, now: Option<Instant>, cx: &mut Context<'_>) -> bool {
         let goes_on = handle_events(self, now, cx);
-        self.reads.retain_mut(|read| read.turn(now, cx));
+        self.reads.retain_mut(|read| {
+            let was_awaited = read.is_awaited();
+            let goes_on = read.turn(now, cx);
+            if was_awaited {
+                self.waits.follow(&read.waits);
+            }
+            goes_on
+        });
         goes_on || !self.reads.is_empty()
     }
 

@@ -11,6 +11,7 @@ use tokio::time::Instant;
 
 use crate::actors::view::cache_board::CacheBoard;
 use crate::actors::view::cluster_time::ClusterTime;
+use crate::actors::view::flush_board::FlushBoard;
 use crate::actors::view::handover_board::HandoverBoard;
 use crate::dynamo::health::{Call, Delays, Detector, Reachability, review};
 use crate::dynamo::node_id::NodeId;
@@ -308,6 +309,7 @@ struct HealthTable {
     time: ClusterTime,
     handovers: HandoverBoard,
     caches: CacheBoard,
+    flushes: FlushBoard,
     sync_us: Arc<AtomicU64>,
 }
 
@@ -338,6 +340,7 @@ impl HealthBoard {
             time,
             handovers: HandoverBoard::default(),
             caches: CacheBoard::default(),
+            flushes: FlushBoard::default(),
             sync_us: Arc::default(),
         }))
     }
@@ -355,6 +358,11 @@ impl HealthBoard {
     /// The sizes and the use of the caches.
     pub fn caches(&self) -> &CacheBoard {
         &self.0.caches
+    }
+
+    /// The flushes that are not events yet.
+    pub fn flushes(&self) -> &FlushBoard {
+        &self.0.flushes
     }
 
     /// Publishes the least time of a sync on this node.

@@ -9,6 +9,7 @@ pub mod cache_board;
 pub mod cluster_time;
 pub mod damage;
 pub mod deferred;
+pub mod flush_board;
 pub mod handover_board;
 pub mod health;
 pub mod next_expiry;

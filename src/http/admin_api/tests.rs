@@ -14,7 +14,6 @@ use crate::actors::handles::admin_handle::AdminHandle;
 use crate::actors::handles::site_admin::SiteAdmin;
 use crate::actors::handles::site_owner::SiteOwner;
 use crate::actors::replication::retired_partitions::{self, RetiredPartitions};
-use crate::actors::requests::action_log::KeyNames;
 use crate::actors::requests::admission::InFlight;
 use crate::actors::requests::read_counts::ReadCounts;
 use crate::actors::sites::keeper::SiteKeeper;
@@ -54,7 +53,6 @@ pub(super) fn api_of(node: &FakeNode, token: Option<&[u8]>) -> AdminApi {
         started: crate::clock::monotonic(),
         reads: ReadCounts::default(),
         in_flight: InFlight::at_most(1024),
-        keys: KeyNames::Hashed,
         redis: Arc::new(crate::metrics::redis::RedisCounts::new([])),
         background: background(),
         store: node.store.clone(),

@@ -11,6 +11,7 @@ use serde_json::Value;
 use tokio::time::{Instant, timeout_at};
 
 use super::{ClientApi, log_refusal};
+use crate::actors::requests::flush_log::FlushNotice;
 use crate::actors::requests::request::Applied;
 use crate::dynamo::key::Key;
 use crate::http::access::caller_of;
@@ -18,9 +19,12 @@ use crate::http::answer::{ACKS, Object};
 use crate::http::api_error::{ApiError, Code};
 use crate::http::many::{self, ManyItem};
 use crate::http::request::KeyRequest;
+use crate::http::request_parts::default_options;
 use crate::http::{body, listing};
 use crate::limits::{MANY_ANSWER_BYTES, MANY_AT_ONCE};
 use crate::security::tokens::Grant;
+use crate::text::percent_decoded;
+use actix_web::http::Method;
 
 /// A result up to this size is kept whole even if the answer is full.
 const SHORT_RESULT_BYTES: usize = 1024;
@@ -37,6 +41,31 @@ struct ManyInProgress<'a> {
     deadline: Instant,
     answer_bytes: Cell<usize>,
     answer_limit: Cell<usize>,
+}
+
+/// Records the flush that a request announces as its first part.
+fn announce_flush(api: &ClientApi, request: &HttpRequest) -> Result<(), ApiError> {
+    let header = request.headers().get("x-quorate-flush");
+    let Some(header) = header.filter(|_| request.method() == Method::PATCH) else {
+        return Ok(());
+    };
+    let prefix = header
+        .to_str()
+        .ok()
+        .and_then(|it| percent_decoded(it.strip_prefix("prefix=")?));
+    let why = "x-quorate-flush must be prefix= and a percent-encoded prefix";
+    let prefix = prefix.ok_or_else(|| Code::HeaderInvalid.about(why))?;
+    api.node.announce_flush(&FlushNotice {
+        command: if prefix.is_empty() {
+            "delete --all"
+        } else {
+            "delete --prefix"
+        },
+        prefix: Key::new(prefix.into()).ok(),
+        from: request.peer_addr(),
+        options: &default_options(request),
+    });
+    Ok(())
 }
 
 /// Answers with one result for each item, within the deadline of one write.
@@ -57,6 +86,7 @@ pub(super) async fn serve(
     let groups = many::parse(request, &body, limits)?;
     api.node.await_start().await;
     api.clocks()?;
+    announce_flush(api, request)?;
     let keys = groups.iter().map(Vec::len).sum();
     let room = api.node.traffic().collect(keys, MANY_ANSWER_BYTES);
     let room = timeout_at(began + limits.write_deadline / 2, room).await;

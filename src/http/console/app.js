@@ -11,6 +11,7 @@ import { Members } from "./members.js";
 import { Ring } from "./ring.js";
 import { Sites } from "./sites.js";
 import { Top } from "./top.js";
+import { verdict } from "./verdict.js";
 
 const EVERY_MS = 1000;
 const COLOURS = 12;
@@ -23,7 +24,7 @@ const colour = (name) => {
   if (!numbers.has(name)) numbers.set(name, numbers.size % COLOURS);
   return numbers.get(name);
 };
-const explorer = new Explorer(colour, () => keys.refresh());
+const explorer = new Explorer(colour, () => keys.refresh(), () => keys.browse());
 const keys = new Keys((key) => explorer.open(key), () => explorer.segment() ?? "");
 const top = new Top(async (key) => {
   await explorer.open(key);
@@ -83,6 +84,7 @@ function show(cluster) {
   members.show(cluster, history, colour, shown.shares);
   changes.look(cluster.ring);
   sites.look(cluster.site);
+  live(...verdict(cluster, cluster.site && byId("sites-problems").textContent && "the sites need attention; see their panel"));
   if (cluster.ring) top.look();
   document.title = away.size > 0 ? `${away.size} away – Quorate` : `Quorate – ${cluster.node}`;
   byId("banner").hidden = cluster.members.length > 0;
@@ -194,7 +196,6 @@ async function turn() {
   try {
     await look();
     document.body.classList.remove("stale");
-    live("good", "live");
     if (opening) {
       opening = false;
       if (byId("key").value !== "") explorer.search();

@@ -27,6 +27,7 @@ const SENTENCES = {
   "damage-mended": (e) => ["good", `${counted(e.count, "damaged record")} restored from other owners`],
   "quorum-not-met": (e) => ["bad", `${counted(e.count, "operation")} missed the quorum`],
   "overloaded": (e) => ["bad", `${counted(e.count, "operation")} refused: too many in flight`],
+  "flush": (e) => ["bad", visible(`${e.command}${e.prefix ? " " + e.prefix : ""} from ${e.address}${e.token ? ", with the token " + e.token : ""}`)],
   "draining": (e) => ["busy", `${e.node} is shutting down`],
 };
 

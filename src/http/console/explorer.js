@@ -23,15 +23,24 @@ function preview({ tombstone, type, text, bytes: size }) {
   return (type ? typeName(type) + " " : "") + visible(text);
 }
 
+// Whether a replica's copy has the values that the read has returned. A copy shows only the beginning of each.
+function holdsResult(replica, { failure, read }) {
+  const held = replica.siblings.filter((one) => !one.tombstone);
+  const isHeld = (value) => held.some((one) =>
+    one.dot === value.dot && one.bytes === value.bytes && one.expires === value.expires && value.text.startsWith(one.text));
+  return !failure && held.length === read.siblings.length && read.siblings.every(isHeld);
+}
+
 export class Explorer {
-  // `changed` is called after each write.
-  constructor(colour, changed) {
+  // `changed` is called after each write, and `browse` for a pattern.
+  constructor(colour, changed, browse) {
     this.colour = colour;
     this.changed = changed;
     this.found = byId("found");
     byId("look").addEventListener("submit", (event) => {
       event.preventDefault();
-      this.search();
+      if (this.segment()?.includes("*")) browse();
+      else this.search();
     });
     const named = new URLSearchParams(location.hash.slice(1)).get("key");
     if (named !== null) byId("key").value = named;
@@ -186,16 +195,16 @@ export class Explorer {
   }
 
   replicas(found) {
-    const dots = new Set(found.replicas.flatMap((replica) => replica.siblings.map((one) => one.dot)));
+    const owners = found.replicas.filter((replica) => replica.why === null && replica.role !== "fallback");
+    const allAgree = new Set(owners.map((replica) => JSON.stringify(replica.siblings))).size <= 1;
     const rows = found.replicas.map((replica) => {
-      const held = new Set(replica.siblings.map((one) => one.dot));
-      const missing = replica.why === null && replica.role !== "fallback"
-        ? [...dots].filter((dot) => !held.has(dot)).length : 0;
-      return make("tr", {},
+      const differs = !allAgree && owners.includes(replica) && !holdsResult(replica, found);
+      const [kind, tone, mark] = replica.why !== null ? ["silent", "bad-text", "copy unknown"] : differs ? ["differs", "busy-text", "differs"] : [];
+      return make("tr", { class: kind },
         make("th", { scope: "row" }, swatch(this.colour(replica.node)), replica.node),
         make("td", {}, { owner: "owner", incoming: "future owner", fallback: "holds a hint" }[replica.role]),
         make("td", {}, this.held(replica)),
-        make("td", {}, missing > 0 ? make("span", { class: "busy-text" }, `lacks ${missing} ${missing === 1 ? "write" : "writes"}`) : null));
+        make("td", { class: tone }, mark));
     });
     return make("table", { class: "replicas" },
       make("caption", {}, "What each replica holds"),

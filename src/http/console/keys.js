@@ -2,11 +2,15 @@
 
 import { escaped, get, listPages } from "./api.js";
 import { copies } from "./copies.js";
-import { button, byId, bytes, count, decoded, keyText, make, replace, say, sayFailure, typeName, visible } from "./dom.js";
+import { ago, button, byId, bytes, count, decoded, keyText, make, replace, say, sayFailure, typeName, visible } from "./dom.js";
 import { Live } from "./live.js";
+import { matches, splitPattern } from "./pattern.js";
 import { DATABASE, search } from "./redis.js";
 
 const AT_ONCE = 100;
+// A pattern, or the search for conflicts, examines about so many keys at most before it offers more.
+const EXAMINED = 10000;
+const EXAMINED_AT_ONCE = 1000;
 // The sizes of folders cost every node a scan, so they follow changes at most this often.
 const SIZES_EVERY_MS = 10000;
 
@@ -24,24 +28,32 @@ export class Keys {
   constructor(open, typed) {
     this.open = open;
     this.place = byId("keys");
-    byId("browse").addEventListener("click", () => {
-      const prefix = typed();
-      if (prefix === this.listing?.prefix) return this.close();
-      return search(prefix, false, (one, firstMatch) => this.enter(one, firstMatch));
-    });
+    this.typed = typed;
+    byId("browse").addEventListener("click", () =>
+      (this.listing && typed() === this.listing.prefix + this.listing.rest ? this.close() : this.browse()));
+    byId("conflicts").addEventListener("change", () =>
+      (this.listing ? this.enter(this.listing.prefix, null, this.listing.rest) : this.browse()));
   }
 
-  // See `search` in redis.js for `firstMatch`.
-  async enter(prefix, firstMatch) {
+  // Lists the typed prefix or pattern.
+  browse() {
+    const [prefix, rest] = splitPattern(this.typed());
+    return search(prefix, false, (one, firstMatch) => this.enter(one, firstMatch, rest));
+  }
+
+  // See `search` in redis.js for `firstMatch`. `rest` is the part of a pattern from its first star on.
+  async enter(prefix, firstMatch, rest = "") {
     this.close();
-    this.listing = { prefix, firstMatch, pages: 1, rows: new Map(), measured: -Infinity };
+    const onlyConflicts = byId("conflicts").checked;
+    const isFiltered = onlyConflicts || rest !== "";
+    this.listing = { prefix, rest, onlyConflicts, isFiltered, firstMatch, pages: 1, rows: new Map(), measured: -Infinity };
     this.list = make("ul", { class: "names" });
     this.note = make("p", { class: "note", role: "status" }, "Listing …");
     this.more = button("More", () => {
       this.listing.pages += 1;
       this.refresh();
     });
-    replace(this.place, this.way(prefix), this.list, this.note, copies(prefix, () => this.refresh()));
+    replace(this.place, this.way(prefix, rest), this.list, this.note, isFiltered ? [] : copies(prefix, () => this.refresh()));
     const listed = this.refresh();
     this.live = new Live(prefix, () => this.refresh());
     await listed;
@@ -62,12 +74,12 @@ export class Keys {
   }
 
   // The breadcrumbs of a prefix.
-  way(prefix) {
+  way(prefix, rest) {
     const parts = folders(prefix);
     const begun = prefix.slice(parts.join("").length);
     const steps = parts.map((part, at) => this.step(visible(decoded(part)), () => this.enter(parts.slice(0, at + 1).join(""))));
     return make("nav", { "aria-label": "Prefix" }, this.step("All keys", () => this.enter("")), steps,
-      begun === "" ? null : this.step(visible(decoded(begun)) + "…", () => this.enter(prefix)));
+      begun + rest === "" ? null : this.step(visible(decoded(begun + rest)) + (rest ? "" : "…"), () => this.enter(prefix, null, rest)));
   }
 
   step(text, onclick) {
@@ -85,20 +97,37 @@ export class Keys {
     return { entries, hasMore: false };
   }
 
+  // The matching keys of all folders.
+  async filtered({ prefix, rest, onlyConflicts, pages }) {
+    const pattern = prefix.replaceAll("*", "%2A") + (rest || "*");
+    const isWanted = (one) => (!onlyConflicts || one.siblings > 1) && matches(escaped(one.key), pattern);
+    const entries = [];
+    let [examined, requests] = [0, 0];
+    for await (const { keys, next } of listPages(prefix, `limit=${EXAMINED_AT_ONCE}`)) {
+      entries.push(...keys.filter(isWanted));
+      [examined, requests] = [examined + keys.length, requests + 1];
+      if (entries.length > pages * AT_ONCE) return { entries: entries.slice(0, pages * AT_ONCE), hasMore: true, examined };
+      if (requests * EXAMINED_AT_ONCE >= pages * EXAMINED) return { entries, hasMore: next !== undefined, examined, isCut: true };
+    }
+    return { entries, hasMore: false, examined };
+  }
+
   async load(listing) {
     try {
-      const { entries, hasMore, error } = await this.pages(listing).catch((error) => ({ error }));
+      const listed = listing.isFiltered ? this.filtered(listing) : this.pages(listing);
+      const { entries, hasMore, examined, isCut, error } = await listed.catch((error) => ({ error }));
       // A token may cover only the keys of a Redis database.
-      const match = (error ? error.status === 403 : entries.length === 0) && await listing.firstMatch;
+      const match = (error ? error.status === 403 : (examined ?? entries.length) === 0) && await listing.firstMatch;
       // The user may have opened another prefix in the meantime.
       if (listing !== this.listing) return;
-      if (match) return this.enter(match);
+      if (match) return this.enter(match, null, listing.rest);
       if (error) throw error;
       listing.firstMatch = null;
       this.show(listing, entries);
       if (entries.some((one) => one.isFolder)) this.measure(listing);
       if (!hasMore) say(this.note, entries.length === 0 ? "No keys." : "");
-      else if (!this.more.isConnected) replace(this.note, this.more);
+      else if (!this.more.isConnected) replace(this.note, this.more, make("span"));
+      if (hasMore) say(this.note.lastChild, isCut ? ` Only the first ${count(examined)} keys have been examined.` : "");
     } catch (error) {
       if (listing === this.listing) sayFailure(this.note, "The keys cannot be listed: " + error.message);
     }
@@ -145,5 +174,11 @@ export class Keys {
 
 function describe(label, one) {
   label.className = one.siblings > 1 ? "busy-text" : "quiet";
-  say(label, one.siblings > 1 ? `${one.siblings} values in conflict` : (one.type ? typeName(one.type) + " · " : "") + bytes(one.bytes));
+  say(label, one.siblings > 1 ? `${one.siblings} values in conflict` : (one.type ? typeName(one.type) + " · " : "") + bytes(one.bytes) + lifetime(one));
+}
+
+// The time until the last value expires, by the browser's clock; empty if one of them never does.
+function lifetime({ expires = [null] }) {
+  const seconds = (Math.max(...expires.map(Date.parse)) - Date.now()) / 1000;
+  return Number.isNaN(seconds) ? "" : ` · ${ago(Math.max(1, seconds))} left`;
 }

@@ -59,7 +59,8 @@ export class Members {
       cell("Hints held", {}, hints(figures)),
       cell("Share", { class: "num" }, share(shares.get(member.name) ?? 0)),
       cell("CPU", { class: "num" }, cpu === null || !figures ? "–" : cpu.toFixed(0) + " %"),
-      cell("Memory", { class: "num" }, figures ? bytes(figures.resident_bytes) : "–"));
+      cell("Memory", { class: "num" }, figures ? bytes(figures.resident_bytes) : "–"),
+      cell("Disk used · free", { class: "num" }, figures ? `${bytes(figures.bytes)} · ${bytes(figures.free_bytes)}` : "–"));
   }
 }
 

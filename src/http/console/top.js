@@ -5,9 +5,18 @@ import { ago, button, byId, count, keyText, make, micros, replace, say, sayFailu
 
 const EVERY_MS = 2000;
 
-const HIDDEN = "A key is shown as its hash unless the nodes run with --log-keys yes and the token may read it.";
+const HIDDEN = "A key is shown as its hash unless the token may read it.";
 
 const figure = (text) => make("td", { class: "num" }, text);
+
+// The waits that have taken a tenth of the request's time or more, and the slowest node.
+function waited({ waits, took_us: took }) {
+  if (!waits) return make("td", { class: "waits" });
+  const long = ["admission", "lock", "deciding_owner", "replicas"].filter((part) => 10 * waits[part + "_us"] >= took);
+  const parts = long.map((part) => `${part.replace("_", " ")} ${micros(waits[part + "_us"])}`);
+  if (waits.slowest_node) parts.push("slowest " + waits.slowest_node);
+  return make("td", { class: "quiet waits" }, parts.join(", "));
+}
 
 export class Top {
   // `open` shows a key in the explorer.
@@ -37,7 +46,7 @@ export class Top {
     this.fill("slowest", slowest, (one) => [
       make("td", { title: "Request ID " + one.trace }, `${one.protocol} ${one.operation}`,
         one.outcome === "done" ? null : make("span", { class: "busy-text" }, " " + one.outcome.replaceAll("_", " "))),
-      make("td", {}, one.node), figure(ago(one.age_ms / 1000)), figure(micros(one.took_us)),
+      make("td", {}, one.node), figure(ago(one.age_ms / 1000)), figure(micros(one.took_us)), waited(one),
     ]);
     if (focused) [...this.panel.querySelectorAll("button")].find((one) => one.dataset.place === focused)?.focus({ preventScroll: true });
     const notes = [

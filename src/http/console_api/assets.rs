@@ -12,7 +12,7 @@ const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; i
 const PAGE: (&str, &str) = ("/", include_str!("../console/index.html"));
 
 /// The files of the page, by their paths.
-const ASSETS: [(&str, &str); 25] = [
+const ASSETS: [(&str, &str); 27] = [
     ("/console/style.css", include_str!("../console/style.css")),
     ("/console/icon.svg", include_str!("../console/icon.svg")),
     ("/console/app.js", include_str!("../console/app.js")),
@@ -33,6 +33,7 @@ const ASSETS: [(&str, &str); 25] = [
     ("/console/live.js", include_str!("../console/live.js")),
     ("/console/members.js", include_str!("../console/members.js")),
     ("/console/pager.js", include_str!("../console/pager.js")),
+    ("/console/pattern.js", include_str!("../console/pattern.js")),
     ("/console/record.js", include_str!("../console/record.js")),
     ("/console/redis.js", include_str!("../console/redis.js")),
     ("/console/ring.js", include_str!("../console/ring.js")),
@@ -40,6 +41,7 @@ const ASSETS: [(&str, &str); 25] = [
     ("/console/top.js", include_str!("../console/top.js")),
     ("/console/types.js", include_str!("../console/types.js")),
     ("/console/values.js", include_str!("../console/values.js")),
+    ("/console/verdict.js", include_str!("../console/verdict.js")),
     ("/console/zones.js", include_str!("../console/zones.js")),
 ];
 

@@ -7,7 +7,7 @@ use tokio::time::Instant;
 
 use crate::actors::requests::replica_inspection::{Holding, Role};
 use crate::actors::requests::replica_router::ReplicaRouter;
-use crate::actors::requests::request::{Options, Protocol, Read};
+use crate::actors::requests::request::{EarlierWaits, Options, Protocol, Read};
 use crate::clock::Stamp;
 use crate::dynamo::key::Key;
 use crate::dynamo::quorum::Fault;
@@ -67,6 +67,7 @@ async fn read(records: &ClientApi, key: &Key, trace: TraceId) -> Result<Value, A
             sites: 1,
             protocol: Protocol::Http,
             connection: None,
+            waited: EarlierWaits::default(),
             trace,
             user: None,
         },

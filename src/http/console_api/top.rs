@@ -50,6 +50,7 @@ pub(super) async fn top(
             "trace": slow.trace,
             "took_us": slow.took_us,
             "age_ms": slow.age_ms,
+            "waits": slow.waits,
         });
         row(&slow.key, fields)
     });

@@ -7,6 +7,7 @@ use tokio::task::yield_now;
 
 use super::keys::type_name;
 use super::row::{NO_PLACES, ON_DATA, RespCommand, on_keys};
+use crate::actors::requests::flush_log::FlushNotice;
 use crate::actors::requests::request::{FlushAtOwner, List, ListAnswer, Listed};
 use crate::dynamo::command::KeyCommand;
 use crate::dynamo::key::longest_key;
@@ -148,7 +149,7 @@ async fn dbsize(db: Database, _: Vec<Bytes>) -> Parsed<RespReply> {
 }
 
 async fn flushdb(db: Database, args: Vec<Bytes>) -> Parsed<RespReply> {
-    flush(&[db], &args).await
+    flush(&format!("FLUSHDB of database {}", db.number), &[db], &args).await
 }
 
 async fn flushall(db: Database, args: Vec<Bytes>) -> Parsed<RespReply> {
@@ -156,11 +157,11 @@ async fn flushall(db: Database, args: Vec<Bytes>) -> Parsed<RespReply> {
         number,
         ..db.clone()
     });
-    flush(&all.collect::<Vec<_>>(), &args).await
+    flush("FLUSHALL", &all.collect::<Vec<_>>(), &args).await
 }
 
 /// Answers when all keys are deleted, with `ASYNC` too: in Redis they are gone at once either way.
-async fn flush(databases: &[Database], args: &[Bytes]) -> Parsed<RespReply> {
+async fn flush(command: &str, databases: &[Database], args: &[Bytes]) -> Parsed<RespReply> {
     match args {
         [_] => {}
         [_, mode] if is(mode, "sync") || is(mode, "async") => {}
@@ -174,6 +175,14 @@ async fn flush(databases: &[Database], args: &[Bytes]) -> Parsed<RespReply> {
         refused
             .into_iter()
             .try_for_each(|refusal| refusal.map(drop))?;
+    }
+    if let Some(db) = databases.first() {
+        db.node.announce_flush(&FlushNotice {
+            command,
+            prefix: None,
+            from: db.client.address,
+            options: &db.options(),
+        });
     }
     let mut has_begun = false;
     for pages in granted.into_iter().flatten() {

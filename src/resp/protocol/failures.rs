@@ -13,9 +13,12 @@ pub(in crate::resp) const UNKNOWN: RespReply =
 /// that was not applied gets them.
 pub(in crate::resp) fn failure_reply(failure: &Failure) -> RespReply {
     let code = failure.code();
+    let silence = failure
+        .silence()
+        .map_or_else(String::new, |it| format!(": {it}"));
     RespReply::error(match failure {
         _ if failure.applied() == Applied::Unknown => {
-            format!("ERR the outcome is unknown: the command may have been applied ({code})")
+            format!("ERR the outcome is unknown: the command may have been applied ({code}){silence}")
         }
         Failure::TimeUnknown => return TIME_UNKNOWN,
         Failure::Site(why @ SiteRefusal::Copying) => format!("LOADING {why}"),
@@ -25,7 +28,7 @@ pub(in crate::resp) fn failure_reply(failure: &Failure) -> RespReply {
             "TRYAGAIN this node has reached its limit of concurrent requests, or of memory for large ones".to_owned()
         }
         Failure::QuorumNotMet(..) | Failure::DeadlineExceeded(_) | Failure::SitesLate => {
-            format!("TRYAGAIN too few replicas answered, and nothing was applied ({code})")
+            format!("TRYAGAIN too few replicas answered, and nothing was applied ({code}){silence}")
         }
         Failure::Locked(_) => "TRYAGAIN the key is locked by a transaction, and nothing was applied".to_owned(),
         Failure::StorageFull(_) => "OOM the disks of too many replicas are full".to_owned(),

@@ -27,6 +27,9 @@ pub struct Figures {
     pub tombstones: u64,
     /// The size of its store.
     pub bytes: u64,
+    /// The free bytes of its disk. Release 0.5.0 reports none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub free_bytes: Option<u64>,
     /// Its hints, by target node.
     pub hints: BTreeMap<String, HintFigures>,
     /// Hints that it has delivered.

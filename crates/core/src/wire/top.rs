@@ -19,7 +19,7 @@ pub struct TopReport {
 #[serde(default)]
 pub struct SampledKey {
     pub hash: u64,
-    /// `None` if the node shows only hashes.
+    /// `None` from a node of 0.5.0 that logs only hashes.
     pub name: Option<Bytes>,
 }
 
@@ -43,8 +43,23 @@ pub struct SlowRequest {
     pub outcome: String,
     /// The id that its log lines have.
     pub trace: String,
-    /// The time from its admission to its answer.
+    /// The time from its arrival to its answer.
     pub took_us: u64,
     /// The time since its answer.
     pub age_ms: u64,
+    /// Release 0.5.0 reports none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub waits: Option<SlowWaits>,
+}
+
+/// The time of a request, by what it has waited for.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct SlowWaits {
+    pub admission_us: u64,
+    pub lock_us: u64,
+    pub deciding_owner_us: u64,
+    pub replicas_us: u64,
+    /// The node of its longest single wait.
+    pub slowest_node: Option<String>,
 }

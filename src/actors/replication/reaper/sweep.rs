@@ -188,7 +188,7 @@ impl Sweeps {
                 self.node
                     .background
                     .turn(WorkKind::Reaping, bytes as u64)
-                    .await
+                    .await;
             }
         }
     }

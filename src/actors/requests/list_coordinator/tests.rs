@@ -207,7 +207,7 @@ async fn too_few_owners_are_no_quorum_and_silent_ones_are_not_waited_for() {
     stage.lose(&["b"]);
     from_c.send(Err(Fault::Unreachable)).unwrap();
     let shortfall = match page.await.unwrap() {
-        Err(Failure::QuorumNotMet(shortfall, Applied::No)) => shortfall,
+        Err(Failure::QuorumNotMet(shortfall, Applied::No, _)) => shortfall,
         other => panic!("another end: {other:?}"),
     };
     assert_eq!(shortfall, Shortfall { needed: 2, got: 1 });

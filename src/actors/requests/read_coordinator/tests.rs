@@ -47,7 +47,7 @@ fn three() -> Stage {
 #[track_caller]
 fn not_met(outcome: Result<ReadAnswer, Failure>) -> (usize, usize) {
     match outcome {
-        Err(Failure::QuorumNotMet(Shortfall { needed, got }, Applied::No)) => (needed, got),
+        Err(Failure::QuorumNotMet(Shortfall { needed, got }, Applied::No, _)) => (needed, got),
         other => panic!("another end: {other:?}"),
     }
 }
@@ -368,7 +368,7 @@ async fn at_the_deadline_a_read_ends_and_nothing_is_left_running() {
     assert!(
         matches!(
             end,
-            Err(Failure::DeadlineExceeded(Applied::No) | Failure::QuorumNotMet(_, Applied::No))
+            Err(Failure::DeadlineExceeded(Applied::No) | Failure::QuorumNotMet(_, Applied::No, _))
         ),
         "{end:?}"
     );

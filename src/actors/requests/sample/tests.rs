@@ -22,11 +22,11 @@ impl SampleFixture {
         self.number += 1;
         self.sample.arrived(&request, self.number);
         let took = Duration::from_micros(took_us);
-        self.sample.ended(&request, Outcome::Done, took);
+        self.sample.ended(&request, Outcome::Done, took, None);
     }
 
     fn report(&self, second: u64) -> TopReport {
-        self.sample.report(KeyNames::Shown, self.at(second))
+        self.sample.report(self.at(second))
     }
 
     fn hottest(&self, second: u64) -> Vec<Bytes> {
@@ -115,7 +115,7 @@ fn the_slowest_requests_are_kept_and_a_faster_one_takes_no_lock() {
     };
     let ends = |took_us| {
         let took = Duration::from_micros(took_us);
-        node.sample.ended(&request, Outcome::Done, took);
+        node.sample.ended(&request, Outcome::Done, took, None);
     };
     (0..TOP_ROWS).for_each(|_| ends(50));
     let has_old_period = || node.sample.periods.lock().unwrap().contains_key(&0);
@@ -127,14 +127,16 @@ fn the_slowest_requests_are_kept_and_a_faster_one_takes_no_lock() {
 }
 
 #[test]
-fn a_node_that_shows_hashes_reports_no_name() {
+fn the_waits_before_the_admission_count_for_the_rank_and_in_their_parts() {
     let mut node = SampleFixture::default();
-    (0..500).for_each(|_| node.send(0, Operation::Get, "foobar", 1));
-    let report = node.sample.report(KeyNames::Hashed, node.at(1));
-    let hashed = SampledKey {
-        hash: 0x2c22_1949_22d1_672b,
-        name: None,
+    (0..TOP_ROWS).for_each(|_| node.send(0, Operation::Get, "k", 500));
+    let request = SampledRequest {
+        earlier: [300, 400].map(Duration::from_micros),
+        ..SampledRequest::new(Operation::Put, &"k".into(), &options())
     };
-    assert_eq!(report.keys[0].key, hashed);
-    assert_eq!(report.slowest[0].key, hashed);
+    (node.sample).ended(&request, Outcome::Done, Duration::from_micros(7), None);
+    let slowest = node.report(1).slowest.remove(0);
+    let waits = slowest.waits.unwrap();
+    let parts = [waits.admission_us, waits.lock_us, waits.replicas_us];
+    assert_eq!((slowest.took_us, parts), (707, [300, 400, 7]));
 }

@@ -49,7 +49,7 @@ fn failure(outcome: Result<WriteAnswer, Failure>) -> Failure {
 
 #[track_caller]
 fn not_met(outcome: Result<WriteAnswer, Failure>) -> (usize, usize, Applied) {
-    let Failure::QuorumNotMet(Shortfall { needed, got }, applied) = failure(outcome) else {
+    let Failure::QuorumNotMet(Shortfall { needed, got }, applied, _) = failure(outcome) else {
         panic!("another failure than a quorum not met")
     };
     (needed, got, applied)
@@ -225,7 +225,7 @@ async fn at_the_deadline_the_outcome_is_unknown_and_nothing_is_left_running() {
     let (_, _, _b) = stage.write().await;
     let (_, _, _c) = stage.write().await;
     // The replicas' deadlines are the write's: both end it, either may be first.
-    let (Failure::DeadlineExceeded(applied) | Failure::QuorumNotMet(_, applied)) =
+    let (Failure::DeadlineExceeded(applied) | Failure::QuorumNotMet(_, applied, _)) =
         failure(outcome.await.unwrap())
     else {
         panic!("another failure than too little time")

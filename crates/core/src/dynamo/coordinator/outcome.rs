@@ -77,8 +77,8 @@ pub enum Applied {
 pub enum Failure {
     /// The key does not allow the write. The refusal has the state that a read would show.
     Refused(WriteRefusal, Acks),
-    /// Too few replicas responded.
-    QuorumNotMet(Shortfall, Applied),
+    /// Too few replicas responded. The owners that are known to have failed are named.
+    QuorumNotMet(Shortfall, Applied, Vec<NodeId>),
     /// The deadline passed.
     DeadlineExceeded(Applied),
     /// This node has as many requests in flight as it allows; nothing was sent.
@@ -102,6 +102,20 @@ pub enum Failure {
 }
 
 impl Failure {
+    /// A missed quorum that names no owner yet.
+    pub fn short_of(shortfall: Shortfall, applied: Applied) -> Self {
+        Self::QuorumNotMet(shortfall, applied, Vec::new())
+    }
+
+    /// The owners for whose answers a quorum has waited in vain, as a phrase.
+    pub fn silence(&self) -> Option<String> {
+        let Self::QuorumNotMet(.., silent) = self else {
+            return None;
+        };
+        let names: Vec<_> = silent.iter().map(NodeId::as_str).collect();
+        (!names.is_empty()).then(|| format!("no answer from {}", names.join(", ")))
+    }
+
     /// The stable error code.
     pub fn code(&self) -> &'static str {
         match self {
@@ -119,7 +133,7 @@ impl Failure {
     /// The same for a call that changes nothing, whatever has become of it.
     #[must_use]
     pub fn without_effect(mut self) -> Self {
-        if let Self::QuorumNotMet(_, applied)
+        if let Self::QuorumNotMet(_, applied, _)
         | Self::DeadlineExceeded(applied)
         | Self::StorageFull(applied) = &mut self
         {
@@ -131,7 +145,7 @@ impl Failure {
     /// Whether the request may still become visible.
     pub fn applied(&self) -> Applied {
         match self {
-            Self::QuorumNotMet(_, applied)
+            Self::QuorumNotMet(_, applied, _)
             | Self::DeadlineExceeded(applied)
             | Self::StorageFull(applied) => *applied,
             Self::SitesLate => Applied::Unknown,

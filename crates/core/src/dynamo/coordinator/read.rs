@@ -436,7 +436,7 @@ impl<K: Knowledge> ReadStep<'_, K> {
             self.ask_needed();
             return self.decide();
         }
-        self.answer(Err(Failure::QuorumNotMet(shortfall, Applied::No)));
+        self.answer(Err(Failure::short_of(shortfall, Applied::No)));
     }
 
     /// Switches to a newer ring, or after a refusal about the ring to the other owner set. Returns

@@ -292,11 +292,11 @@ impl<K: Knowledge> WriteStep<'_, K> {
             failure
         } else if let Failure::StorageFull(_) = failure {
             Failure::StorageFull(Applied::Unknown)
-        } else if let Failure::QuorumNotMet(shortfall, _) = failure {
-            Failure::QuorumNotMet(shortfall, Applied::Unknown)
+        } else if let Failure::QuorumNotMet(shortfall, _, silent) = failure {
+            Failure::QuorumNotMet(shortfall, Applied::Unknown, silent)
         } else {
             let needed = self.write.settings.needed;
-            Failure::QuorumNotMet(Shortfall { needed, got: 0 }, Applied::Unknown)
+            Failure::short_of(Shortfall { needed, got: 0 }, Applied::Unknown)
         };
         self.out.push(WriteCommand::Answer(Err(failure)));
         WritePhase::Done

@@ -97,6 +97,11 @@ impl<'a> ListQuorum<'a> {
         self.failed.push(node);
     }
 
+    /// The nodes that have not answered.
+    pub fn failed(&self) -> &[NodeId] {
+        &self.failed
+    }
+
     /// A partition that too few have answered for, if there is one.
     pub fn shortfall(&self) -> Option<Shortfall> {
         Partition::all().find_map(|partition| self.lacks(partition))

@@ -217,6 +217,7 @@ fn statistics(frozen: &mut Frozen) {
             trace: "trace".into(),
             took_us: 4,
             age_ms: 5,
+            waits: None,
         }],
     };
     frozen.is("top", &top);

@@ -250,7 +250,7 @@ fn home_answers(frozen: &mut Frozen) {
         Failure::Refused(RefusalKind::TooManySiblings.of(empty()), ACKS),
         Failure::Refused(RefusalKind::Unfit(Unfit::Overflow).into(), ACKS),
         Failure::Refused(RefusalKind::RequestReused.into(), Acks::default()),
-        Failure::QuorumNotMet(Shortfall { needed: 2, got: 1 }, Applied::Unknown),
+        Failure::short_of(Shortfall { needed: 2, got: 1 }, Applied::Unknown),
         Failure::DeadlineExceeded(Applied::No),
         Failure::Overloaded,
         Failure::NotServing,

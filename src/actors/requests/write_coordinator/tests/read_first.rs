@@ -223,7 +223,7 @@ async fn a_first_read_that_takes_all_the_time_ends_the_write_unapplied() {
     assert!(
         matches!(
             failed,
-            Failure::DeadlineExceeded(Applied::No) | Failure::QuorumNotMet(_, Applied::No)
+            Failure::DeadlineExceeded(Applied::No) | Failure::QuorumNotMet(_, Applied::No, _)
         ),
         "{failed:?}"
     );
@@ -369,7 +369,7 @@ async fn p6_a_refusal_after_a_decision_that_may_have_happened_leaves_the_outcome
             let (_, _, answer) = stage.decide_write().await;
             answer.send(Ok(refusal.clone())).unwrap();
             let failed = failure(outcome.await.unwrap());
-            let unknown = matches!(failed, Failure::QuorumNotMet(_, Applied::Unknown));
+            let unknown = matches!(failed, Failure::QuorumNotMet(_, Applied::Unknown, _));
             assert_eq!(unknown, expected, "{refusal:?} after {fault:?}: {failed:?}");
             tokio::time::resume();
         }

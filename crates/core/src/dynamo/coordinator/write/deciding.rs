@@ -317,7 +317,7 @@ impl<K: Knowledge> WriteStep<'_, K> {
             self.write.doubt = self.write.doubt.max(Some(deciding.replaces_until));
             if !self.write.operation.op.may_be_repeated() {
                 let shortfall = deciding.candidates.slots.quorum.shortfall();
-                return self.fail(Failure::QuorumNotMet(shortfall, Applied::Unknown));
+                return self.fail(Failure::short_of(shortfall, Applied::Unknown));
             }
         } else if self.follow_ring() {
             // This includes an owner that has left: it does not refuse, it is unreachable.
@@ -328,7 +328,7 @@ impl<K: Knowledge> WriteStep<'_, K> {
         let stays = self.write.has_waited || self.changes_nothing();
         if is_busy && (stays || !self.may_replace(std::slice::from_ref(&deciding.decider.node))) {
             let shortfall = deciding.candidates.slots.quorum.shortfall();
-            return self.fail(Failure::QuorumNotMet(shortfall, Applied::No));
+            return self.fail(Failure::short_of(shortfall, Applied::No));
         }
         let mut candidates = deciding.candidates;
         let is_owner = *deciding.decider.owner() == deciding.decider.node;

@@ -116,7 +116,7 @@ impl OwnerSlots {
         {
             Failure::StorageFull(applied)
         } else {
-            Failure::QuorumNotMet(shortfall, applied)
+            Failure::short_of(shortfall, applied)
         }
     }
 }

@@ -1,0 +1,62 @@
+//! Records who has begun to delete many keys at once, whatever `--log-actions` says.
+
+use std::net::SocketAddr;
+
+use serde_json::json;
+use slog::{Logger, info};
+
+use super::action_log::KeyNames;
+use super::request::Options;
+use crate::actors::view::flush_board::FlushBoard;
+use crate::clock::stamp;
+use crate::dynamo::key::Key;
+
+/// A command that is about to delete all keys of a database or a prefix.
+#[derive(Debug)]
+pub struct FlushNotice<'a> {
+    /// As its user would type it, without a prefix.
+    pub command: &'a str,
+    /// The prefix that its user has named. It may be a whole key, and so is shown like one.
+    pub prefix: Option<Key>,
+    pub from: Option<SocketAddr>,
+    pub options: &'a Options,
+}
+
+/// Writes a log line and posts an event for each flush.
+#[derive(Debug, Clone)]
+pub struct FlushLog(pub Logger, pub KeyNames);
+
+impl FlushLog {
+    pub(super) fn record(&self, notice: &FlushNotice<'_>, board: &FlushBoard) {
+        let (Self(log, names), user) = (self, notice.options.user.as_deref());
+        let address = notice.from.map(|it| it.ip().to_string());
+        let prefix = notice.prefix.as_ref().map(|prefix| names.show(prefix));
+        let known = [
+            ("user.name", user),
+            ("client.ip", address.as_deref()),
+            ("quorate.flush.prefix", prefix.as_deref()),
+        ];
+        info!(log, "a flush begins"; "event.action" => "flush", "quorate.flush.command" => notice.command,
+            "trace.id" => notice.options.trace.as_str(), KnownFields(known));
+        board.post(json!({
+            "at": stamp().to_string(),
+            "command": notice.command,
+            "prefix": prefix,
+            "token": user,
+            "address": address,
+        }));
+    }
+}
+
+/// Log fields of which those without a value are left out.
+struct KnownFields<'a>([(&'static str, Option<&'a str>); 3]);
+
+impl slog::KV for KnownFields<'_> {
+    fn serialize(&self, _: &slog::Record<'_>, out: &mut dyn slog::Serializer) -> slog::Result {
+        let mut known = self
+            .0
+            .iter()
+            .filter_map(|(name, value)| Some((*name, (*value)?)));
+        known.try_for_each(|(name, value)| out.emit_str(name, value))
+    }
+}

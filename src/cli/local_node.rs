@@ -1,0 +1,88 @@
+//! The addresses of this machine's node, from its configuration file. They are the defaults of all commands.
+
+use std::env;
+use std::net::SocketAddr;
+use std::path::PathBuf;
+use std::sync::LazyLock;
+
+use clap::Command;
+
+use crate::client::HTTPS;
+use crate::config::{Settings, is_host_port};
+
+pub(super) const PACKAGE_CONFIG: &str = "/etc/quorate/quorate.toml";
+
+/// One listener of the node.
+struct LocalListener {
+    /// The variable of the flag that names such listeners.
+    variable: &'static str,
+    endpoint: String,
+    certificate: Option<PathBuf>,
+}
+
+/// Empty without a readable file.
+static LISTENERS: LazyLock<Vec<LocalListener>> = LazyLock::new(|| {
+    let file = env::var_os("QUORATE_CONFIG").filter(|name| !name.is_empty());
+    let file = file.map_or_else(|| PACKAGE_CONFIG.into(), PathBuf::from);
+    let settings = Settings::read(&file).unwrap_or_default();
+    let listeners = [
+        (
+            "QUORATE_ENDPOINTS",
+            settings.client,
+            "127.0.0.1:8080",
+            settings.tls_cert,
+        ),
+        (
+            "QUORATE_ADMIN_ENDPOINTS",
+            settings.admin,
+            "127.0.0.1:8081",
+            settings.admin_tls_cert,
+        ),
+    ];
+    let configured = listeners
+        .into_iter()
+        .filter_map(|(variable, listen, usual, certificate)| {
+            let address = listen.or_else(|| certificate.is_some().then(|| usual.to_owned()))?;
+            let scheme = if certificate.is_some() { HTTPS } else { "" };
+            let endpoint = [scheme, &connectable(&address)].concat();
+            is_host_port(&address).then_some(LocalListener {
+                variable,
+                endpoint,
+                certificate,
+            })
+        });
+    configured.collect()
+});
+
+/// Makes the node's addresses the defaults of the command and its subcommands.
+pub(super) fn as_default(command: Command) -> Command {
+    if LISTENERS.is_empty() {
+        return command;
+    }
+    let command = command.mut_args(|arg| {
+        let mut listeners = LISTENERS.iter();
+        match listeners.find(|it| arg.get_env().is_some_and(|name| name == it.variable)) {
+            Some(listener) if !arg.get_default_values().is_empty() => {
+                arg.default_value(listener.endpoint.as_str())
+            }
+            Some(_) | None => arg,
+        }
+    });
+    command.mut_subcommands(as_default)
+}
+
+/// The node's own certificate, if these endpoints are only its listener. It need not name the local address.
+pub(super) fn certificate_of(endpoints: &[String]) -> Option<&'static PathBuf> {
+    let mut listeners = LISTENERS.iter();
+    let listener = listeners.find(|it| endpoints == std::slice::from_ref(&it.endpoint));
+    listener?.certificate.as_ref()
+}
+
+/// Replaces a wildcard address with the loopback address.
+pub(super) fn connectable(listen: &str) -> String {
+    match listen.parse::<SocketAddr>() {
+        Ok(SocketAddr::V4(at)) if at.ip().is_unspecified() => format!("127.0.0.1:{}", at.port()),
+        Ok(SocketAddr::V6(at)) if at.ip().is_unspecified() => format!("[::1]:{}", at.port()),
+        Ok(_) | Err(_) => listen.to_owned(),
+    }
+}
