@@ -215,3 +215,35 @@ fn a_token_is_shown_only_the_keys_that_it_may_read() {
         assert_eq!((code, &out[..]), (5, ""));
     }
 }
+
+#[test]
+#[ignore = "make test, busy"]
+fn a_write_and_a_script_say_that_they_have_waited_for_a_lock() {
+    let (cluster, redis) = start_cluster(1, &[]);
+    let script = |body, last| ["EVAL", body, "2", "held", last];
+    let long = script(
+        "for i = 1, 1e7 do end return redis.call('MSET', KEYS[1], 1, KEYS[2], 1)",
+        "a",
+    );
+    let short = script("return redis.call('MSET', KEYS[1], 2, KEYS[2], 2)", "b");
+    for (command, operation) in [(&["INCR", "held"][..], "change"), (&short, "get")] {
+        let mut client = RedisConnection::to(&redis[0]);
+        std::thread::scope(|scope| {
+            let holder = scope.spawn(|| RedisConnection::to(&redis[0]).ask(&long).is_error());
+            while !holder.is_finished() {
+                assert!(!client.ask(command).is_error());
+            }
+            assert!(!holder.join().unwrap());
+        });
+        let shown = report(&cluster.nodes[0], &[]);
+        let has_waited = |slow: &Value| {
+            let [lock, took] =
+                [&slow["waits"]["lock_us"], &slow["took_us"]].map(|it| it.as_u64().unwrap());
+            slow["operation"] == operation && slow["key"] == "redis/0/held" && 2 * lock > took
+        };
+        assert!(
+            shown["slowest"].as_array().unwrap().iter().any(has_waited),
+            "{shown}"
+        );
+    }
+}
