@@ -8,12 +8,14 @@ use super::admin::AdminArgs;
 use super::cluster::bytes;
 use super::confirm::confirm;
 use super::failure::CliError;
+use super::usage::PREFIX_HINT;
 use crate::config::ByteSize;
 use crate::dynamo::eviction::CacheRefusal;
 use crate::terminal::{Streams, cell, flag, joined, list, number, table, with_head};
 use crate::text::counted;
 
 const PATH: &str = "/cluster/cache";
+const UNCHANGED: &str = "the rules were not changed";
 
 /// The subcommands of `quorate cache`.
 #[derive(Debug, clap::Subcommand)]
@@ -27,7 +29,7 @@ pub(super) enum Verb {
     Set {
         /// Key prefix; the keys of Redis database 1 begin with redis/1/
         prefix: String,
-        /// Most bytes of keys and values, such as 2GiB; none exempts the prefix from the rule of a
+        /// Most bytes of keys and values, such as 2GiB, in units of 1024; none exempts the prefix from the rule of a
         /// shorter one
         #[arg(long, value_parser = size)]
         size: CacheSize,
@@ -56,7 +58,7 @@ pub(super) struct CacheArgs {
     /// Show the result without changing anything
     #[arg(long)]
     dry_run: bool,
-    /// Do not ask before keys are evicted; only a terminal is asked
+    /// Do not ask before keys are evicted; only a terminal is asked, except for the empty prefix
     #[arg(long)]
     yes: bool,
     #[command(flatten)]
@@ -67,7 +69,10 @@ fn size(text: &str) -> Result<CacheSize, String> {
     if text.trim().eq_ignore_ascii_case("none") {
         return Ok(CacheSize(None));
     }
-    text.parse().map(|ByteSize(bytes)| CacheSize(Some(bytes)))
+    match text.parse() {
+        Ok(ByteSize(0)) => Err("for no limit, write none, or use quorate cache remove".to_owned()),
+        parsed => parsed.map(|ByteSize(bytes)| CacheSize(Some(bytes))),
+    }
 }
 
 /// Shows or changes the rules.
@@ -94,6 +99,7 @@ pub(super) async fn run(verb: Verb, streams: &mut Streams<'_>) -> Result<(), Cli
         }
         Verb::Remove { prefix, common } => (json!({"prefix": prefix, "remove": true}), common),
     };
+    let prefix = prefix_of(&wanted);
     let (admin, mut trial) = (&common.admin, wanted.clone());
     (trial.as_object_mut()).map(|fields| fields.insert("dry_run".to_owned(), true.into()));
     let mut answer = admin.send("POST", PATH, Some(&trial), streams).await?;
@@ -103,8 +109,31 @@ pub(super) async fn run(verb: Verb, streams: &mut Streams<'_>) -> Result<(), Cli
     if let Some(cache) = cache {
         writeln!(streams.stderr, "{}", forecast(cache))?;
         let is_asked = !common.dry_run && !common.yes && io::stdin().is_terminal();
-        if is_asked && number(cache, "excess_bytes") > 0 {
-            confirm("Evict them?", "the rules were not changed", streams)?;
+        // An unset variable in a script must not make every key evictable.
+        if prefix.is_empty() && !common.dry_run && !common.yes {
+            confirm(
+                "Let every key of the cluster be evicted?",
+                UNCHANGED,
+                streams,
+            )?;
+        } else if is_asked && number(cache, "excess_bytes") > 0 {
+            confirm("Evict them?", UNCHANGED, streams)?;
+        }
+        if number(cache, "keys") == 0 {
+            writeln!(streams.stderr, "{PREFIX_HINT}")?;
+        }
+    } else if flag(&wanted, "exempt") {
+        let rules = admin.get(PATH, streams).await?;
+        let covers = |rule: &Value| {
+            number(rule, "size") > 0
+                && prefix.starts_with(&prefix_of(rule))
+                && prefix != prefix_of(rule)
+        };
+        if !list(&rules, "rules").iter().any(covers) {
+            writeln!(
+                streams.stderr,
+                "no rule covers this prefix, so the exception has no effect yet. {PREFIX_HINT}"
+            )?;
         }
     }
     if !common.dry_run {
@@ -116,6 +145,13 @@ pub(super) async fn run(verb: Verb, streams: &mut Streams<'_>) -> Result<(), Cli
     Ok(admin.output.report(&answer, show, streams)?)
 }
 
+fn prefix_of(rule: &Value) -> String {
+    rule.get("prefix")
+        .and_then(Value::as_str)
+        .unwrap_or_default()
+        .to_owned()
+}
+
 /// Says what a rule covers, and how much of that it evicts at once.
 fn forecast(cache: &Value) -> String {
     let (prefix, keys) = (
@@ -125,7 +161,7 @@ fn forecast(cache: &Value) -> String {
     let evicted = match (number(cache, "excess_bytes"), flag(cache, "only_expiring")) {
         (0, _) => "nothing will be evicted now".to_owned(),
         (excess, true) => format!(
-            "keys with a lifetime will be evicted, up to {}",
+            "keys with a lifetime will be evicted, up to {}. If too few have one, the cache refuses writes",
             bytes(excess)
         ),
         (excess, false) => format!("about {} will be evicted", bytes(excess)),

@@ -14,6 +14,10 @@ use crate::dynamo::key::PARTITIONS;
 use crate::terminal::{Streams, cell, flag, joined, list, number, table, with_head};
 use crate::text::{counted, percent_encoded};
 
+/// For a prefix that has no keys.
+pub(super) const PREFIX_HINT: &str =
+    "A prefix has no wildcards, and the keys of Redis database 0 begin with redis/0/";
+
 /// The arguments of `usage`.
 #[derive(Debug, clap::Args)]
 pub(super) struct Args {
@@ -34,6 +38,9 @@ pub(super) async fn run(args: Args, streams: &mut Streams<'_>) -> Result<(), Cli
 
 fn show(usage: &Value, streams: &mut Streams<'_>) -> io::Result<()> {
     let part = |name: &str| usage.get(name).unwrap_or(&Value::Null);
+    if number(part("total"), "keys") == 0 {
+        writeln!(streams.stderr, "{PREFIX_HINT}")?;
+    }
     let total = number(part("total"), "bytes").max(1);
     let row = |sum: &Value, name: String| {
         let share = format!("{}%", (200 * number(sum, "bytes") / total).div_ceil(2));

@@ -331,14 +331,25 @@ fn a_rule_is_checked_listed_and_removed_and_the_removal_of_an_exception_says_wha
     let (cluster, addresses) = start_cluster(1, &["--replicas", "1"]);
     let node = &cluster.nodes[0];
     for (size, why) in [
-        ("0", "at least 1024 bytes"),
+        ("0", "for no limit, write none"),
         ("2", "write a unit"),
         ("much", "such as 512MiB"),
     ] {
         let (code, _, said) = node.command_line(&["cache", "set", "a/", "--size", size]);
         assert!(code != 0 && said.contains(why), "{said}");
     }
-    run(node, "cache set redis/0/lock: --size NONE");
+    let (code, _, said) = node.command_line(&["cache", "set", "", "--size", "1GB"]);
+    assert!(code != 0 && said.contains("--yes"), "{said}");
+    for words in [
+        "cache set user:* --size 1GB --dry-run",
+        "cache set redis/0/lock: --size NONE",
+        "usage user: -o table",
+    ] {
+        assert!(
+            run(node, words).1.contains("begin with redis/0/"),
+            "{words}"
+        );
+    }
     let told = run(node, "cache set redis/ --size 10kb -o table").0;
     assert_eq!(
         told,
@@ -383,4 +394,39 @@ fn p2_p7_p19_evicted_counters_and_sets_are_whole_through_restarts_and_a_join() {
 #[ignore = "make test-full, busy"]
 fn p2_p7_only_keys_under_a_rule_go_while_nodes_are_killed_cut_off_and_wiped() {
     verify_cache("--nodes 5 --nemesis kill,partition,wipe,pause", 45);
+}
+
+#[test]
+#[ignore = "make test"]
+fn an_oversized_value_evicts_no_other_and_info_counts_lifetimes_whatever_the_names() {
+    let (cluster, addresses) = start_cluster(1, &["--replicas", "1"]);
+    let (node, mut client) = (&cluster.nodes[0], RedisConnection::to(&addresses[0]));
+    run(node, "cache set redis/ --size 200KiB");
+    pipeline(
+        &mut client,
+        (0..1000).map(|n| format!("SET a{n} 1 EX 3600")),
+    );
+    pipeline(&mut client, (0..1000).map(|n| format!("SET b{n} 1")));
+    assert!(
+        !client
+            .ask(&["SET", "huge", &"x".repeat(300_000)])
+            .is_error()
+    );
+    eventually(SOON, "it is evicted", || {
+        ask(&mut client, "EXISTS huge").integer() == Some(0)
+    });
+    assert_eq!(ask(&mut client, "DBSIZE").integer(), Some(2000));
+    let counts = info(&mut client, "db0");
+    let field = |name| {
+        counts
+            .split(',')
+            .find_map(|it| it.strip_prefix(name))
+            .unwrap()
+            .parse::<u64>()
+            .unwrap()
+    };
+    assert!(
+        (25..75).contains(&(100 * field("expires=") / field("keys="))),
+        "{counts}"
+    );
 }

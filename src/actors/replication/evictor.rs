@@ -121,6 +121,7 @@ impl Evictor {
             return Some(counted.await.is_ok());
         }
         let EvictionRound {
+            oversized,
             bytes,
             mut sample,
             strips,
@@ -133,7 +134,7 @@ impl Evictor {
         });
         sample.extend(try_join_all(strips).await.ok()?.into_iter().flatten());
         let uses = self.last_uses(ring, &sample).await;
-        let victims = least_recently_used(sample, &uses, bytes);
+        let victims = [oversized, least_recently_used(sample, &uses, bytes)].concat();
         let planned = self
             .node
             .records

@@ -16,6 +16,7 @@ use super::several::after_name;
 use crate::actors::channels::TopicKind::{Channel, Pattern, Shard};
 use crate::actors::requests::handle::Readiness;
 use crate::clock::monotonic;
+use crate::dynamo::listing::sweep::{MAX_SWEPT, RingPosition, RingSweep};
 use crate::metrics::process::Process;
 use crate::resp::database::{DATABASES, Database, prefix_of};
 use crate::resp::protocol::arguments::{Parsed, is};
@@ -90,13 +91,22 @@ async fn count_keys(mut db: Database) -> Parsed<DatabaseLines> {
         db.number = number;
         let mut list = list_of(&db, Grant::Read, b"*")?;
         (list.limit, list.with_estimate) = (SAMPLE, true);
-        let (page, now) = (page_of(&db, &list).await?, db.node.time().estimate());
-        let sample = page.keys.len() as u64;
+        let (mut page, now) = (page_of(&db, &list).await?, db.node.time().estimate());
         let keys = page
             .estimate
             .filter(|_| page.next.is_some())
             .unwrap_or(0)
-            .max(sample);
+            .max(page.keys.len() as u64);
+        if page.next.is_some() {
+            // Keys with similar names have similar lifetimes, so the sample is taken in the order of the ring.
+            let sweep = RingSweep {
+                from: RingPosition::default(),
+                enough: SAMPLE,
+            };
+            (list.range.sweep, list.limit, list.with_estimate) = (Some(sweep), MAX_SWEPT, false);
+            page = page_of(&db, &list).await?;
+        }
+        let sample = page.keys.len() as u64;
         let ends = page
             .keys
             .iter()

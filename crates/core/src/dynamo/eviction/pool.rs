@@ -28,6 +28,9 @@ const ROUND_KEYS: u64 = 2048;
 const LEAST_SAMPLE: u64 = 64;
 const LEAST_STRIP: u64 = 16;
 
+/// The most oversized keys that wait for a round. Further ones go in the order of their use.
+const OVERSIZED_KEYS: usize = 64;
+
 /// A pool counts as growing when it is this far above its lowest level. A burst into a small cache is less.
 const GROWTH_BYTES: u64 = 4 << 20;
 
@@ -70,6 +73,8 @@ pub struct CachePool {
     lowest: u64,
     /// The partition that the last sample has ended with.
     sampled: Option<Partition>,
+    /// Keys that alone exceed the share. In the order of their use, they would first push out all others.
+    oversized: Vec<(Key, Evictable)>,
 }
 
 #[derive(Debug, Default)]
@@ -88,8 +93,10 @@ struct PartitionTally {
 }
 
 /// What to evict next.
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Debug, Default, PartialEq, Eq)]
 pub struct EvictionRound {
+    /// Keys that cannot stay, however recently they were used.
+    pub oversized: Vec<(Key, Evictable)>,
     pub bytes: u64,
     /// The part of the sample that comes from memory.
     pub sample: Vec<(Key, Evictable)>,
@@ -132,7 +139,7 @@ impl std::fmt::Display for CacheRefusal {
         f.write_str(match self {
             Self::Overfull => {
                 "the cache holds more than twice its size, because its keys are permanent or are \
-                 written faster than they are evicted; delete keys, or raise the size with \
+                 written faster than they are evicted; delete keys, give them lifetimes, or raise the size with \
                  `quorate cache set`"
             }
             Self::Tombstones => {
@@ -197,6 +204,7 @@ impl CachePool {
             index_limit: 0,
             lowest: u64::MAX,
             sampled: None,
+            oversized: Vec::new(),
         }
     }
 
@@ -208,6 +216,7 @@ impl CachePool {
             let tally = |it: &Partition| (*it, before.remove(it).unwrap_or_default());
             self.tallies = partitions.iter().map(tally).collect();
             self.lowest = u64::MAX;
+            self.oversized.clear();
         }
     }
 
@@ -253,6 +262,12 @@ impl CachePool {
             tally.shift(was, -1);
             tally.shift(is, 1);
             tally.set_index(key, entry, self.index_limit);
+            let is_oversized = |it: &Evictable| self.share().is_some_and(|share| it.bytes > share);
+            if let Some(entry) = entry.filter(is_oversized)
+                && self.oversized.len() < OVERSIZED_KEYS
+            {
+                self.oversized.push((key.detached(), entry));
+            }
         }
     }
 
@@ -289,8 +304,12 @@ impl CachePool {
     fn level(&self) -> Option<(CacheFigures, u64)> {
         let figures =
             Some(self.figures()).filter(|it| it.partitions == self.tallies.len() as u64)?;
-        let share = u128::from(self.rule.size?) * u128::from(figures.partitions);
-        Some((figures, (share / u128::from(PARTITIONS)).try_into().ok()?))
+        Some((figures, self.share()?))
+    }
+
+    fn share(&self) -> Option<u64> {
+        let share = u128::from(self.rule.size?) * self.tallies.len() as u128;
+        (share / u128::from(PARTITIONS)).try_into().ok()
     }
 
     /// Decides whether to refuse writes. The node's disk has `free` bytes, and holds `replicas` times the pool.
@@ -309,6 +328,13 @@ impl CachePool {
     /// The next round, if the pool is known to exceed its share.
     pub fn next_round(&mut self) -> Option<EvictionRound> {
         let (figures, share) = self.level().filter(|(it, share)| it.bytes > *share)?;
+        if !self.oversized.is_empty() {
+            let oversized = std::mem::take(&mut self.oversized);
+            return Some(EvictionRound {
+                oversized,
+                ..EvictionRound::default()
+            });
+        }
         let mean = figures.bytes.checked_div(figures.keys)?.max(1);
         let headroom = (share / HEADROOM_PARTS).min(HEADROOM_KEYS * mean);
         let bytes = (figures.bytes - share + headroom).min(ROUND_KEYS * mean);
@@ -337,6 +363,7 @@ impl CachePool {
             self.sampled = Some(partition);
         }
         Some(EvictionRound {
+            oversized: Vec::new(),
             bytes,
             sample,
             strips,

@@ -88,6 +88,17 @@ fn a_value_above_the_share_of_its_partition_stays_while_the_pool_has_room() {
 }
 
 #[test]
+fn a_value_above_the_share_of_the_pool_goes_first_and_alone() {
+    let mut pool = pool(MIB, 1 << 20);
+    (0..100).for_each(|number| put(&mut pool, number, 1000, 1));
+    put(&mut pool, 100, MIB + 1, 2);
+    let round = pool.next_round().unwrap();
+    assert!(round.sample.is_empty() && round.oversized.len() == 1);
+    delete(&mut pool, &round.oversized[0].0, MIB + 1);
+    assert_eq!((pool.next_round(), pool.figures().keys), (None, 100));
+}
+
+#[test]
 fn keys_that_outgrow_the_index_are_sampled_from_the_disk_until_they_fit_again() {
     let mut pool = pool(1000, 256 * 1000);
     (0..10_000).for_each(|number| put(&mut pool, number, 10, 1));
