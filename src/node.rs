@@ -236,7 +236,7 @@ impl Node {
         let handoff = shared.start(&background, "handoff", |node| Handoff::new(node, to));
         lifecycle.do_send(MeetHandoff(handoff.clone().recipient()));
         let entropy = shared.start(&background, "anti_entropy", AntiEntropy::new);
-        let (reaper, remover) = shared.start_removals(&background, config);
+        let (reaper, remover) = shared.start_removals(config);
         let quarantine = config.quarantine;
         let retired = move |node| RetiredPartitions::new(node, quarantine, kept);
         let retired_partitions = shared.start(&background, "custodian", retired);

@@ -134,7 +134,10 @@ async fn dispatch(node: &PeerHandle, request: &HttpRequest, body: Bytes) -> Answ
             or_fault(node.entropy.send(AnswerLeaves(decoded(&body)?)).await?)
         }
         "/peer/v1/merkle/keys" => or_fault(node.entropy.send(AnswerKeys(decoded(&body)?)).await?),
-        "/peer/v1/merkle/sync" => or_fault(node.entropy.send(AnswerSync(decoded(&body)?)).await?),
+        "/peer/v1/merkle/sync" => match AnswerSync(decoded(&body)?) {
+            call if call.0.has_only_tombstones() => or_fault(node.reaper.send(call).await?),
+            call => or_fault(node.entropy.send(call).await?),
+        },
         "/peer/v1/steady" => or_fault(node.reaper.send(AnswerSteady(decoded(&body)?)).await?),
         "/peer/v1/reap" => or_fault(node.reaper.send(AnswerReap(decoded(&body)?)).await?),
         COMPARE_PATH => or_fault(node.remover.send(AnswerCompare(decoded(&body)?)).await?),

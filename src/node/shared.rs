@@ -190,20 +190,16 @@ impl Shared {
         });
     }
 
-    /// Starts the actors that remove tombstones and keys. Clients wait for the latter, so they have a thread of
-    /// ordinary priority.
-    pub(super) fn start_removals(
-        &self,
-        background: &Arbiter,
-        config: &Config,
-    ) -> (Addr<Reaper>, Addr<Remover>) {
+    /// Starts the actors that remove tombstones and keys. Their threads have ordinary priority, since clients
+    /// wait for a flush, and a cache on a busy node would outrun them otherwise. No eviction waits for the reaper's scans.
+    pub(super) fn start_removals(&self, config: &Config) -> (Addr<Reaper>, Addr<Remover>) {
         let (grace, memory) = (config.tombstone_grace, config.memory);
         let reaper = move |node| Reaper::new(node, grace).with_memory(memory.tombstones());
         let removals = Arbiter::new();
         self.health.caches().set_memory(memory.caches());
         self.start(&removals, "evictor", Evictor::new);
         let remover = self.start(&removals, "remover", Remover);
-        (self.start(background, "reaper", reaper), remover)
+        (self.start(&Arbiter::new(), "reaper", reaper), remover)
     }
 
     /// Tells these actors of every new ring.

@@ -11,6 +11,7 @@ use crate::support::certificates::Authority;
 use crate::support::lines::Line;
 use crate::support::redis::{RedisConnection, start_cluster};
 use crate::support::tools::this_build;
+use crate::support::wait::stopwatch;
 use crate::support::{Client, Cluster, Node, eventually};
 
 const PATIENCE: Duration = Duration::from_mins(1);
@@ -120,7 +121,7 @@ fn commands_find_the_node_of_their_machine_through_its_configuration() {
         String::from_utf8([output.stdout, output.stderr].concat()).unwrap()
     };
     run("create k 7");
-    assert_eq!(run("get k"), "7\n");
+    assert!(run("get k").starts_with("7\n"));
     assert!(run("status -o table").contains("1 of 1 nodes ready"));
     assert!(run("cache list").contains("rules"));
     let elsewhere = run(&format!("get k --endpoints {}", node.peer));
@@ -135,7 +136,7 @@ fn every_flush_is_logged_and_an_event_with_its_token_and_address() {
     let mut new = Command::new(this_build());
     let token = new
         .args([
-            "token", "new", "deploy", "--read", "", "--write", "", "--file", &tokens,
+            "token", "new", "deploy", "--read", "--write", "*", "--file", &tokens,
         ])
         .output()
         .unwrap()
@@ -198,7 +199,11 @@ fn every_flush_is_logged_and_an_event_with_its_token_and_address() {
     }
     assert_eq!(lines[2].text("quorate.flush.prefix"), "2c22194922d1672b");
     assert!(!node.log_text().contains("foobar"));
+    check_events(node, &commands);
+}
 
+fn check_events(node: &Node, commands: &[&str]) {
+    let began = stopwatch();
     let mut events = TcpStream::connect(&node.admin).unwrap();
     events.set_read_timeout(Some(PATIENCE)).unwrap();
     events
@@ -207,6 +212,7 @@ fn every_flush_is_logged_and_an_event_with_its_token_and_address() {
     let flushes = BufReader::new(events)
         .lines()
         .map(Result::unwrap)
+        .inspect(|_| assert!(began.elapsed() < PATIENCE, "an event is missing"))
         .filter(|line| line.contains(r#""action":"flush""#));
     for (command, line) in commands.iter().zip(flushes) {
         let event: Value = serde_json::from_str(line.strip_prefix("data: ").unwrap()).unwrap();

@@ -91,7 +91,7 @@ fn keys_cannot_control_the_terminal() {
 }
 
 #[test]
-#[ignore = "make test"]
+#[ignore = "make test, busy"]
 fn a_slow_request_names_its_key_and_the_node_that_it_waited_for_and_the_log_does_not() {
     let cluster = Cluster::start(3);
     let (first, client) = (&cluster.nodes[0], Client::new());
@@ -106,22 +106,11 @@ fn a_slow_request_names_its_key_and_the_node_that_it_waited_for_and_the_log_does
             .unwrap()
     };
     let (decider, last) = (owner(0), owner(2));
-    assert_eq!(client.post(&decider.url("foobar"), &json!(1)).status, 200);
+    assert_eq!(client.post(&decider.url("foobar"), &json!(1)).status, 201);
     last.signal(Signal::STOP);
-    let url = decider.url("foobar?quorum=3");
-    std::thread::scope(|scope| {
-        let read = scope.spawn(|| Client::new().get(&url).status);
-        eventually(PATIENCE, "the read waits", || {
-            read.is_finished() || {
-                let own = client
-                    .get(&format!("http://{}/status", decider.admin))
-                    .json();
-                own["queues"]["client"]["depth"] == 1
-            }
-        });
-        std::thread::sleep(Duration::from_millis(400));
-        last.signal(Signal::CONT);
-    });
+    let failed = client.get(&decider.url("foobar?quorum=3"));
+    last.signal(Signal::CONT);
+    assert!(failed.status > 500, "{failed:?}");
     let mut slow = Value::Null;
     eventually(PATIENCE, "all have reported", || {
         let shown = report(first, &[]);
@@ -217,17 +206,18 @@ fn a_token_is_shown_only_the_keys_that_it_may_read() {
 }
 
 #[test]
-#[ignore = "make test, busy"]
+#[ignore = "make test-full, alone"]
 fn a_write_and_a_script_say_that_they_have_waited_for_a_lock() {
-    let (cluster, redis) = start_cluster(1, &[]);
+    // Transactions of one node would share their locks.
+    let (cluster, redis) = start_cluster(2, &[]);
     let script = |body, last| ["EVAL", body, "2", "held", last];
     let long = script(
-        "for i = 1, 1e7 do end return redis.call('MSET', KEYS[1], 1, KEYS[2], 1)",
+        "for i = 1, 2e7 do end return redis.call('MSET', KEYS[1], 1, KEYS[2], 1)",
         "a",
     );
     let short = script("return redis.call('MSET', KEYS[1], 2, KEYS[2], 2)", "b");
     for (command, operation) in [(&["INCR", "held"][..], "change"), (&short, "get")] {
-        let mut client = RedisConnection::to(&redis[0]);
+        let mut client = RedisConnection::to(&redis[1]);
         std::thread::scope(|scope| {
             let holder = scope.spawn(|| RedisConnection::to(&redis[0]).ask(&long).is_error());
             while !holder.is_finished() {

@@ -15,6 +15,7 @@ use actix::{ActorFutureExt, WrapFuture};
 use serde::Serialize;
 use tokio::time::Instant;
 
+pub(super) use answers::answer_sync;
 pub use answers::{AnswerKeys, AnswerLeaves, AnswerRoots, AnswerSync};
 
 use crate::actors::ring::node_context::NodeContext;

@@ -104,7 +104,7 @@ impl Reaper {
 
     /// Sweeps after a pause, and then schedules the next sweep.
     fn sweep_later(&self, mut sweeps: Sweeps, ctx: &mut Context<Self>) {
-        ctx.run_later(self.pause, |act, ctx| {
+        ctx.run_later(self.pause.max(sweeps.rest()), |act, ctx| {
             let steady = act.steady();
             let sweep = async move { (sweeps.sweep(steady).await, sweeps) };
             ctx.spawn(sweep.into_actor(act).map(|(status, sweeps), act, ctx| {

@@ -78,6 +78,15 @@ pub struct SyncReply {
 }
 
 impl SyncCall {
+    /// Whether all its states are those of deleted keys, as in the calls of a reaper.
+    pub fn has_only_tombstones(&self) -> bool {
+        let is_tombstone =
+            |state: &Bytes| !super::split::is_head(state) && super::state::is_deleted(state);
+        self.records
+            .iter()
+            .all(|(_, state)| state.as_ref().is_some_and(is_tombstone))
+    }
+
     /// A call with its checksum.
     pub fn new(epoch: u64, records: Vec<(Bytes, Option<Bytes>)>) -> Self {
         let checksum = checksum(parts(&records));

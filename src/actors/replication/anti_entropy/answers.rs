@@ -143,7 +143,10 @@ impl Handler<AnswerSync> for AntiEntropy {
     }
 }
 
-async fn answer_sync(node: NodeContext, call: SyncCall) -> Result<SyncReply, Fault> {
+pub(in crate::actors::replication) async fn answer_sync(
+    node: NodeContext,
+    call: SyncCall,
+) -> Result<SyncReply, Fault> {
     let view = node.view.load();
     // A corrupt message counts as undelivered.
     if !call.is_intact() {

@@ -12,7 +12,6 @@ use crate::actors::replication::exchange::{ExchangeError, exchange_states};
 use crate::actors::ring::node_context::NodeContext;
 use crate::actors::store::store_keeper::Reap;
 use crate::actors::view::background::WorkKind;
-use crate::actors::view::cache_board::rule_of;
 use crate::actors::view::ring_view::View;
 use crate::dynamo::key::{Key, Partition};
 use crate::dynamo::node_id::NodeId;
@@ -38,6 +37,8 @@ pub(super) struct Agreement<'a> {
     grace: Duration,
     /// Whether the members have been asked, and allow removals.
     is_allowed: bool,
+    /// Whether its calls wait for the pace of the background work.
+    pub(super) is_paced: bool,
 }
 
 impl<'a> Agreement<'a> {
@@ -55,6 +56,7 @@ impl<'a> Agreement<'a> {
             steady,
             grace,
             is_allowed: false,
+            is_paced: true,
         }
     }
 
@@ -101,13 +103,12 @@ impl<'a> Agreement<'a> {
         }
         let (node, owners) = (self.node, self.owners());
         for owner in owners.iter().filter(|id| **id != self.view.me) {
-            let paced = tombstones
-                .iter()
-                .filter(|(key, _)| rule_of(self.view, key).is_none());
-            let bytes = paced.map(|(k, s)| k.as_bytes().len() + s.len());
-            let bytes = bytes.sum::<usize>() as u64;
-            if bytes > 0 {
-                node.background.turn(WorkKind::Reaping, bytes).await;
+            let bytes = tombstones.iter().map(|(k, s)| k.as_bytes().len() + s.len());
+            if self.is_paced {
+                (node
+                    .background
+                    .turn(WorkKind::Reaping, bytes.sum::<usize>() as u64))
+                .await;
             }
             let sent = (tombstones.iter())
                 .map(|(key, state)| (key.as_bytes().clone(), Some(state.clone())));

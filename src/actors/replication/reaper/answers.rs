@@ -3,6 +3,7 @@
 use actix::prelude::{Handler, Message, ResponseFuture};
 
 use super::Reaper;
+use crate::actors::replication::anti_entropy::{AnswerSync, answer_sync};
 use crate::actors::ring::node_context::NodeContext;
 use crate::actors::ring::ring_keeper::Forgetting;
 use crate::actors::store::store_keeper::{GetCounts, Reap};
@@ -10,6 +11,7 @@ use crate::actors::view::ring_view::View;
 use crate::dynamo::key::{Key, Partition};
 use crate::dynamo::quorum::Fault;
 use crate::dynamo::replica_state::ReplicaState;
+use crate::wire::entropy::SyncReply;
 use crate::wire::reaping::{ReapCall, ReapReply, SteadyCall, SteadyReply};
 
 /// A member asks whether tombstones may be removed.
@@ -42,6 +44,15 @@ impl Handler<AnswerSteady> for Reaper {
                 leftovers: left.into_iter().map(Partition::number).collect(),
             })
         })
+    }
+}
+
+/// An exchange of tombstones must not wait behind the scans of anti-entropy.
+impl Handler<AnswerSync> for Reaper {
+    type Result = ResponseFuture<Result<SyncReply, Fault>>;
+
+    fn handle(&mut self, AnswerSync(call): AnswerSync, _: &mut Self::Context) -> Self::Result {
+        Box::pin(answer_sync(self.node.clone(), call))
     }
 }
 

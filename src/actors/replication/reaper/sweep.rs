@@ -20,7 +20,6 @@ use crate::actors::ring::node_context::NodeContext;
 use crate::actors::sites::link::SiteLink;
 use crate::actors::store::store_keeper::GetCounts;
 use crate::actors::view::background::WorkKind;
-use crate::actors::view::cache_board::rule_of;
 use crate::actors::view::ring_view::View;
 use crate::dynamo::key::{Key, Partition};
 use crate::dynamo::listing::KeyRange;
@@ -36,18 +35,22 @@ const PAGE: usize = 256;
 /// Tombstones are collected over pages up to this number, since each removal syncs on every owner.
 const BATCH: usize = 256;
 
-/// Partitions that a site sweeps at once, since each takes several round trips to the others.
-const AT_ONCE_IN_SITE: usize = 8;
+/// Partitions that are swept at once for a site or a cache, since each takes several round trips and syncs.
+const AT_ONCE: usize = 8;
 
 /// Each byte of a cache's tombstones pays for the scan of so many other bytes.
 const CREDIT_FACTOR: usize = 8;
 
+/// A sweep is followed by a pause of so many times the duration of its scans, but of at most so many grace periods.
+const REST_FACTOR: u32 = 12;
+const LONGEST_REST_GRACES: u32 = 3;
+
 /// The tombstones that some sweeps remove.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum SweepScope {
-    /// Those under no cache rule. The work is paced.
+    /// Those outside the prefixes of caches. The work is paced.
     Ordinary,
-    /// Those under a rule, by their first owner. They must go as fast as they come, however busy the node is, so
+    /// Those within them, by their first owner. They must go as fast as they come, however busy the node is, so
     /// the scan is paced only while it finds few of them.
     Caches,
 }
@@ -58,23 +61,28 @@ enum NextStep {
     Remove,
 }
 
-impl SweepScope {
-    /// The prefixes to scan. They do not overlap.
-    fn prefixes(self, view: &View) -> Vec<Bytes> {
-        if self == Self::Ordinary {
-            return vec![Bytes::new()];
-        }
-        let rules = view.ring.iter().flat_map(|ring| &ring.membership.caches);
-        let sized = rules.filter(|rule| rule.size.is_some());
-        let mut prefixes: Vec<Bytes> = sized.map(|rule| rule.prefix.clone().into()).collect();
-        prefixes.dedup_by(|later, earlier| later.starts_with(earlier));
-        prefixes
-    }
+/// The prefixes of the caches. They do not overlap.
+fn cache_prefixes(view: &View) -> Vec<Bytes> {
+    let rules = view.ring.iter().flat_map(|ring| &ring.membership.caches);
+    let sized = rules.filter(|rule| rule.size.is_some());
+    let mut prefixes: Vec<Bytes> = sized.map(|rule| rule.prefix.clone().into()).collect();
+    prefixes.dedup_by(|later, earlier| later.starts_with(earlier));
+    prefixes
+}
 
+/// Where a scan goes on that has reached this key, and leaves out these prefixes.
+fn skipping(prefixes: &[Bytes], key: Key) -> Key {
+    let within = prefixes.iter().find(|it| key.as_bytes().starts_with(it));
+    let end = within.and_then(|prefix| Key::new([prefix, &[u8::MAX][..]].concat().into()).ok());
+    end.filter(|end| end.as_bytes() > key.as_bytes())
+        .unwrap_or(key)
+}
+
+impl SweepScope {
     fn includes(self, view: &View, owners: &[NodeId]) -> bool {
         match self {
             Self::Ordinary => owners.contains(&view.me),
-            Self::Caches => owners.first() == Some(&view.me) && !self.prefixes(view).is_empty(),
+            Self::Caches => owners.first() == Some(&view.me) && !cache_prefixes(view).is_empty(),
         }
     }
 }
@@ -84,6 +92,8 @@ pub(super) struct Sweeps {
     pub(super) scope: SweepScope,
     /// The bytes that this sweep may still scan without pacing.
     credit: Cell<usize>,
+    /// How long the last sweep has read from the engine.
+    scanning: Cell<Duration>,
     node: NodeContext,
     grace: Duration,
     candidates: Candidates,
@@ -102,6 +112,7 @@ impl Sweeps {
         Self {
             scope: SweepScope::Ordinary,
             credit: Cell::new(0),
+            scanning: Cell::default(),
             link: SiteLink::new(node.clone()),
             list: None,
             round: RefCell::default(),
@@ -117,7 +128,7 @@ impl Sweeps {
     /// Sweeps all partitions of this node. `steady` is the time since its last disturbance.
     pub(super) async fn sweep(&mut self, steady: Duration) -> ReapingStatus {
         let view = self.node.view.load();
-        self.credit.set(0);
+        (self.credit, self.scanning) = Default::default();
         let list = view.linking().map(|it| it.list.fingerprint());
         if std::mem::replace(&mut self.list, list) != list {
             (self.candidates, self.round) = Default::default();
@@ -149,7 +160,11 @@ impl Sweeps {
                     (partition, tracked, swept)
                 },
             );
-            let at_once = list.map_or(1, |_| AT_ONCE_IN_SITE);
+            let at_once = if list.is_some() || self.scope == SweepScope::Caches {
+                AT_ONCE
+            } else {
+                1
+            };
             for (partition, tracked, (reaped, outcome)) in
                 passes.buffer_unordered(at_once).collect::<Vec<_>>().await
             {
@@ -170,11 +185,16 @@ impl Sweeps {
         }
     }
 
+    /// The least pause before the next sweep. A scan also passes over all that no compaction has dropped yet, which
+    /// in a busy cache is most of its work, and is not paced.
+    pub(super) fn rest(&self) -> Duration {
+        (self.scanning.get() * REST_FACTOR).min(self.grace * LONGEST_REST_GRACES)
+    }
+
     /// The bytes that the scan of a record is paced for.
     fn cost_of(&self, bytes: usize, is_cache_tombstone: bool) -> usize {
         if is_cache_tombstone {
-            let earned = usize::from(self.scope == SweepScope::Caches) * CREDIT_FACTOR * bytes;
-            self.credit.update(|credit| credit + earned);
+            self.credit.update(|credit| credit + CREDIT_FACTOR * bytes);
             return 0;
         }
         let credit = self.credit.replace(self.credit.get().saturating_sub(bytes));
@@ -293,14 +313,23 @@ impl TombstonePass<'_> {
         if self.turn.is_zero() {
             self.room = sweeps.most_tracked(view).saturating_sub(before.len());
         }
-        for prefix in sweeps.scope.prefixes(view) {
-            self.scan(prefix, before).await?;
+        if sweeps.scope == SweepScope::Ordinary {
+            return self.scan(Bytes::new(), &cache_prefixes(view), before).await;
+        }
+        self.local.is_paced = false;
+        for prefix in cache_prefixes(view) {
+            self.scan(prefix, &[], before).await?;
         }
         Ok(())
     }
 
-    async fn scan(&mut self, prefix: Bytes, before: &Tracked) -> Result<(), ExchangeError> {
-        let (node, sweeps, view) = (self.local.node, self.sweeps, self.local.view);
+    async fn scan(
+        &mut self,
+        prefix: Bytes,
+        left_out: &[Bytes],
+        before: &Tracked,
+    ) -> Result<(), ExchangeError> {
+        let (node, sweeps) = (self.local.node, self.sweeps);
         let range = KeyRange {
             prefix,
             ..KeyRange::default()
@@ -308,17 +337,18 @@ impl TombstonePass<'_> {
         let is_within = |key: &Key| key.as_bytes().starts_with(&range.prefix);
         let (mut new, mut due, mut after) = (Records::new(), Records::new(), range.start());
         loop {
+            let began = Instant::now();
             let page = node
                 .records
                 .scan_heads(self.local.partition, after.as_ref(), PAGE)?;
+            sweeps.scanning.update(|time| time + began.elapsed());
             let mut cost = 0;
             for (key, state) in page.entries.into_iter().filter(|(key, _)| is_within(key)) {
-                let (grace, is_cached) = (
-                    grace_of(&state, sweeps.grace),
-                    rule_of(view, &key).is_some(),
-                );
-                cost += sweeps.cost_of(state.len(), is_cached && grace.is_some());
-                let grace = grace.filter(|_| is_cached == (sweeps.scope == SweepScope::Caches));
+                if left_out.iter().any(|it| key.as_bytes().starts_with(it)) {
+                    continue;
+                }
+                let grace = grace_of(&state, sweeps.grace);
+                cost += sweeps.cost_of(state.len(), !self.local.is_paced && grace.is_some());
                 if let Some(grace) =
                     grace.and_then(|own| self.shared.grace_of(&key, own, sweeps.grace))
                 {
@@ -329,7 +359,7 @@ impl TombstonePass<'_> {
                     }
                 }
             }
-            after = (page.next_after)
+            after = (page.next_after.map(|key| skipping(left_out, key)))
                 .filter(|key| is_within(key) && (self.turn.is_zero() || self.room > 0));
             if after.is_some() {
                 sweeps.pace(cost).await;

@@ -138,13 +138,39 @@ async fn p13_the_tombstones_of_a_cache_are_reaped_while_paced_work_stands_still(
     context.background.charge(WorkKind::Reaping, 1 << 40);
     let (mut sweeps, began) = (Sweeps::new(context, GRACE), Instant::now());
     sweeps.scope = SweepScope::Caches;
-    while sweeps.sweep(STEADY).await.reaped < 2 {
+    while sweeps.sweep(STEADY).await.reaped < 3 {
         assert!(began.elapsed() < PATIENCE);
     }
     assert!(began.elapsed() < LONGEST_PAUSE);
     let left =
         ["a", "c/1", "c/2", "c/kept/1", "d"].map(|name| nodes[1].state(&key(name)).is_some());
-    assert_eq!(left, [true, false, false, true, true]);
+    assert_eq!(left, [true, false, false, false, true]);
+}
+
+#[actix::test]
+async fn an_ordinary_sweep_passes_over_a_cache_and_reaps_what_follows_it() {
+    let nodes = three(&[]).await;
+    let mut ring = (*nodes[0].view.load().ring.clone().unwrap()).clone();
+    ring.epoch += 1;
+    ring.membership.caches = vec![cache_rule("c/", Some(1))];
+    let in_one_partition = |prefix: &'static str| {
+        let keys = (0..).map(move |number| key(&format!("{prefix}{number}")));
+        keys.filter(|it| it.hash().partition() == key("a").hash().partition())
+    };
+    let cached: Vec<_> = in_one_partition("c/").take(300).collect();
+    let others = [key("a"), in_one_partition("d").next().unwrap()];
+    for node in &nodes {
+        node.install(ring.clone()).await;
+    }
+    for key in cached.iter().chain(&others) {
+        nodes[0].write(key, &tombstone()).await;
+    }
+    let (mut sweeps, began) = (Sweeps::new(nodes[0].context(), GRACE), Instant::now());
+    while sweeps.sweep(STEADY).await.reaped < 2 {
+        assert!(began.elapsed() < PATIENCE);
+    }
+    assert!(others.iter().all(|key| nodes[0].state(key).is_none()));
+    assert!(cached.iter().all(|key| nodes[0].state(key).is_some()));
 }
 
 #[actix::test]
