@@ -5,6 +5,7 @@ import json
 import os
 import random
 import socket
+import subprocess
 import sys
 import threading
 import time
@@ -16,7 +17,7 @@ from typing import Any
 
 PART = sys.argv[1]
 PORT, KEYS, PROCESS = map(int, sys.argv[2:5])
-DIRECTORY = Path(sys.argv[5])
+DIRECTORY, PROGRAM = map(Path, sys.argv[5:7])
 MIB = 1 << 20
 # The commands of one pipeline.
 DEPTH = 50
@@ -143,15 +144,17 @@ def hits() -> None:
 
 
 def many() -> None:
-    """Fills a cache on one node with that many keys, and then writes a tenth more."""
+    """Fills a cache on one node with that many keys, and then writes a fiftieth more."""
     size = KEYS * (len("redis/0/a:000000000") + 22)
     admin({"prefix": "redis/", "size": size})
+    lines = f"""seq -f '{{"key":"redis/0/a:%09.0f","value":["{"x" * 20}"]}}' {KEYS}"""
     with peak_bytes() as samples:
-        filling, evicting = write("a:", KEYS, 20, 1e9, 1), write("b:", KEYS // 10, 20, 1e9, 1)
+        subprocess.run(f"{lines} | '{PROGRAM}' import --endpoints 127.0.0.1:{PORT} -", shell=True, check=True)
+        evicting = write("b:", KEYS // 50, 20, 1e9, 1)
     status = Path(f"/proc/{PROCESS}/status").read_text().splitlines()
     peak = next(int(line.split()[1]) for line in status if line.startswith("VmHWM"))
     print(
-        f"{admin()['rules'][0]['keys']} keys: {filling:.0f} SETs a second while filling, {evicting:.0f} while evicting;"
+        f"{admin()['rules'][0]['keys']} keys: {evicting:.0f} SETs a second while evicting;"
         f" at most {max(samples) / size:.3f} times the size, and {peak // 1024} MiB of memory"
     )
 

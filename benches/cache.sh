@@ -8,7 +8,8 @@ set -- "$1" "${2:-10000000}" "${@:3}"
 
 for part in ${PARTS:-churn hits many}; do
 	if [ "$part" = many ]; then
-		"$quorate" server --data-dir "$work/$port" --replicas 1 --bootstrap-expect 1 --memory 512MiB --client "127.0.0.1:$port" \
+		"$quorate" server --data-dir "$work/$port" --replicas 1 --bootstrap-expect 1 --memory 512MiB --log-actions no \
+			--client "127.0.0.1:$port" \
 			--admin "127.0.0.1:$((port + 1))" --peer "127.0.0.1:$((port + 2))" --redis "127.0.0.1:$((port + 3))" >/dev/null &
 		dev=$!
 	else
@@ -18,7 +19,7 @@ for part in ${PARTS:-churn hits many}; do
 	redis=$!
 	# A new node raises its feature level within this time.
 	sleep 3
-	python3 "$(dirname "$0")/cache.py" "$part" "$port" "$records" "$dev" "$work/$port"
+	python3 "$(dirname "$0")/cache.py" "$part" "$port" "$records" "$dev" "$work/$port" "$quorate"
 	kill "$dev" "$redis"
 	wait "$dev" "$redis" || true
 	rm -r "${work:?}/$port"
