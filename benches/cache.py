@@ -53,7 +53,7 @@ def admin(body: dict[str, object] | None = None) -> Any:
     data = json.dumps(body).encode() if body else None
     request = urllib.request.Request(f"http://127.0.0.1:{PORT + 1}/cluster/cache", data)
     request.add_header("content-type", "application/json")
-    with urllib.request.urlopen(request, timeout=10) as answer:
+    with urllib.request.urlopen(request, timeout=10) as answer:  # noqa: S310 - The URL is the one above.
         return json.load(answer)
 
 
@@ -134,11 +134,12 @@ def hit_ratio(client: Redis, names: list[str]) -> float:
 def hits() -> None:
     """Compares the hit ratios for a Zipf distribution over 100 000 keys, with room for about a tenth of them."""
     weights = [1 / rank**0.9 for rank in range(1, 100_001)]
-    names = [f"k{rank:06}" for rank in random.Random(84).choices(range(100_000), weights, k=400_000)]
+    dice = random.Random(84)  # noqa: S311 - The workload must repeat.
+    names = [f"k{rank:06}" for rank in dice.choices(range(100_000), weights, k=400_000)]
     redis, ours = Redis(3), Redis()
     redis.run(["CONFIG SET maxmemory 7mb maxmemory-policy allkeys-lru"])
     theirs, held = hit_ratio(redis, names), int(redis.run(["DBSIZE"])[0] or 0)
-    admin({"prefix": "redis/", "size": held * len(f"redis/0/{names[0]}\"{'x' * 500}\"")})
+    admin({"prefix": "redis/", "size": held * len(f'redis/0/{names[0]}"{"x" * 500}"')})
     ratio = hit_ratio(ours, names)
     print(f"hits: Redis {theirs:.1f} % with {held} keys, Quorate {ratio:.1f} % with {admin()['rules'][0]['keys']}")
 
@@ -147,9 +148,10 @@ def many() -> None:
     """Fills a cache on one node with that many keys, and then writes a fiftieth more."""
     size = KEYS * (len("redis/0/a:000000000") + 22)
     admin({"prefix": "redis/", "size": size})
-    lines = f"""seq -f '{{"key":"redis/0/a:%09.0f","value":["{"x" * 20}"]}}' {KEYS}"""
-    with peak_bytes() as samples:
-        subprocess.run(f"{lines} | '{PROGRAM}' import --endpoints 127.0.0.1:{PORT} -", shell=True, check=True)
+    seq = ["seq", "-f", f'{{"key":"redis/0/a:%09.0f","value":["{"x" * 20}"]}}', str(KEYS)]
+    load = [str(PROGRAM), "import", "--endpoints", f"127.0.0.1:{PORT}", "-"]
+    with peak_bytes() as samples, subprocess.Popen(seq, stdout=subprocess.PIPE) as lines:  # noqa: S603
+        subprocess.run(load, stdin=lines.stdout, check=True)  # noqa: S603 - The program is the caller's own.
         evicting = write("b:", KEYS // 50, 20, 1e9, 1)
     status = Path(f"/proc/{PROCESS}/status").read_text().splitlines()
     peak = next(int(line.split()[1]) for line in status if line.startswith("VmHWM"))
