@@ -11,7 +11,6 @@ use crate::support::certificates::Authority;
 use crate::support::lines::Line;
 use crate::support::redis::{RedisConnection, start_cluster};
 use crate::support::tools::this_build;
-use crate::support::wait::stopwatch;
 use crate::support::{Client, Cluster, Node, eventually};
 
 const PATIENCE: Duration = Duration::from_mins(1);
@@ -203,7 +202,7 @@ fn every_flush_is_logged_and_an_event_with_its_token_and_address() {
 }
 
 fn check_events(node: &Node, commands: &[&str]) {
-    let began = stopwatch();
+    let mut keep_alives = 0;
     let mut events = TcpStream::connect(&node.admin).unwrap();
     events.set_read_timeout(Some(PATIENCE)).unwrap();
     events
@@ -212,7 +211,10 @@ fn check_events(node: &Node, commands: &[&str]) {
     let flushes = BufReader::new(events)
         .lines()
         .map(Result::unwrap)
-        .inspect(|_| assert!(began.elapsed() < PATIENCE, "an event is missing"))
+        .inspect(|line| {
+            keep_alives += usize::from(line == ":");
+            assert!(keep_alives < 5, "an event is missing");
+        })
         .filter(|line| line.contains(r#""action":"flush""#));
     for (command, line) in commands.iter().zip(flushes) {
         let event: Value = serde_json::from_str(line.strip_prefix("data: ").unwrap()).unwrap();
