@@ -21,7 +21,7 @@ function problemsOf(member, node) {
 
 let shown = "";
 
-// Lists the problems below the header, and returns the tone and the text of the verdict.
+// Lists the problems at the foot of the window, and returns the tone and the text of the verdict.
 export function verdict({ node, state, replicas, members }, siteProblems) {
   const wrong = [...new Set([
     members.length > 0 && state !== "READY" && `${node} is ${state}`,
