@@ -173,7 +173,8 @@ fn by_keyboard(browser: &Browser) {
             let note = browser.text("#ring-note");
             assert!(note.starts_with("Partition 1: n"), "{note}");
         }
-        if place == "SUMMARY" {
+        // The focus may go round the page more than once.
+        if place == "SUMMARY" && browser.eval("document.activeElement.parentNode.open") == false {
             browser.press("Enter");
         }
     }
