@@ -136,12 +136,10 @@ async fn p13_the_tombstones_of_a_cache_are_reaped_while_paced_work_stands_still(
     }
     let context = nodes[0].context();
     context.background.charge(WorkKind::Reaping, 1 << 40);
-    let (mut sweeps, began) = (Sweeps::new(context, GRACE), Instant::now());
+    let mut sweeps = Sweeps::new(context, GRACE);
     sweeps.scope = SweepScope::Caches;
-    while sweeps.sweep(STEADY).await.reaped < 3 {
-        assert!(began.elapsed() < PATIENCE);
-    }
-    assert!(began.elapsed() < LONGEST_PAUSE);
+    let reaping = async { while sweeps.sweep(STEADY).await.reaped < 3 {} };
+    tokio::time::timeout(LONGEST_PAUSE, reaping).await.unwrap();
     let left =
         ["a", "c/1", "c/2", "c/kept/1", "d"].map(|name| nodes[1].state(&key(name)).is_some());
     assert_eq!(left, [true, false, false, false, true]);
