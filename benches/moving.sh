@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # The pause of a move from Redis to three local nodes, and of the move back: the seconds from the programs' last write
-# to the end of the command. The goal for the import is 5 s, with a million keys and 1000 writes a second. Both Redis
+# to the end of the command. The goal for each is 5 s, with a million keys and 1000 writes a second. Both Redis
 # servers must be equal at the end. Needs redis-server and redis-tools.
 #
 #   [RATE=1000] benches/moving.sh PROGRAM [KEYS [PORT]]
@@ -61,4 +61,6 @@ seq -f "SET key:%012.0f $(printf 'x%.0s' {1..100})" "$records" | redis-cli -p "$
 move import --from "$old" "$old"
 move export --to "$new" $((port + 3)) "$old"
 [ "$(redis-cli -p "$old" debug digest)" = "$(redis-cli -p "$new" debug digest)" ] || { echo "the keys differ" && exit 1; }
-awk '{ exit $1 >= 5 }' "$work/import-pause" || { echo "the import has missed its goal" && exit 1; }
+for verb in import export; do
+	awk '{ exit $1 >= 5 }' "$work/$verb-pause" || { echo "the $verb has missed its goal" && exit 1; }
+done

@@ -36,6 +36,7 @@ put() {
 put 755 "$binary" /usr/bin/quorate
 strip --strip-unneeded "$root/usr/bin/quorate"
 put 644 quorate.service /lib/systemd/system/quorate.service
+put 644 quorate-backup.service /lib/systemd/system/quorate-backup.service
 put 644 quorate.toml /etc/quorate/quorate.toml
 put 644 ../nginx-redis.conf /usr/share/quorate/nginx-redis.conf
 for file in rules/quorate.rules.yml rules/quorate.alerts.yml grafana/dashboards/quorate.json; do

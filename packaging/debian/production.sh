@@ -164,6 +164,11 @@ check "the dashboard is there" test -s monitoring/quorate.json
 visits=$(redis 10.0.0.2 get visits)
 follow 'Back up'
 check "the backup has the counter" grep -F "[$visits]" <(quorate export --backup "$backup")
+scp shop.token root@10.0.0.1:/root/
+moment=$(date -u +%FT%T.%3NZ)
+check "a flush" prints OK redis 10.0.0.2 flushall
+check "the undo" ssh 10.0.0.1 quorate undo /var/lib/quorate-backup --at "$moment" --prefix redis/ --token-file /root/shop.token --yes
+check "the counter is back" prints "$visits" redis 10.0.0.2 get visits
 
 ssh 10.0.0.3 systemctl stop quorate
 follow 'Replace a machine'
@@ -176,5 +181,6 @@ while [ ! -e upgraded ]; do visit || true; done >counts 2>visits.log &
 follow Upgrade
 touch upgraded && wait $!
 check "the upgrade has restarted the last node" test "$before" != "$(ssh 10.0.0.4 systemctl show --property MainPID quorate)"
+check "the backup still follows" eventually ssh 10.0.0.1 quorate backup /var/lib/quorate-backup --status --max-lag 10s
 check "the program has counted meanwhile" test -s counts
 check "no count is lost" test "$(redis 10.0.0.1 get visits)" -ge $((visits + $(wc -l <counts)))

@@ -140,6 +140,10 @@ inside() {
 	check "the unit is valid" systemd-analyze verify $unit
 	check "the unit is enabled" test -L /etc/systemd/system/multi-user.target.wants/quorate.service
 	check "the unit gives few rights" systemd-analyze security --offline=yes --threshold=20 $unit
+	follower=${unit%.service}-backup.service
+	check "the backup's unit is valid" systemd-analyze verify "$follower"
+	check "it gives few rights" systemd-analyze security --offline=yes --threshold=20 "$follower"
+	check "it is not enabled" test ! -e /etc/systemd/system/multi-user.target.wants/quorate-backup.service
 	check "the unit allows any number of starts" test "$(set_in_unit StartLimitIntervalSec)" = 0
 	check "a node that has left stays stopped" stays_stopped_after_leaving
 	check "all examples in the configuration are settings" examples_are_settings

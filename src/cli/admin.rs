@@ -7,8 +7,8 @@ use serde_json::Value;
 
 use super::endpoints::{AuthorityArgs, EndpointArgs, TimeoutArgs, ask, host_port};
 use super::failure::{AnswerExt, CliError};
-use crate::client::{Credentials, Request};
-use crate::terminal::{OutputArgs, Streams};
+use crate::client::{Credentials, HTTPS, Request};
+use crate::terminal::{OutputArgs, Streams, printable};
 
 /// Prints an answer for people.
 pub(super) type Show = fn(&Value, &mut Streams<'_>) -> std::io::Result<()>;
@@ -43,6 +43,15 @@ impl AdminArgs {
         let token = self.token_file.as_deref();
         let credentials = self.authority.credentials(&self.admin, token)?;
         Ok((&self.admin, credentials, self.timeout.timeout))
+    }
+
+    /// The same with further addresses, which get the scheme of the first one.
+    pub(super) fn with_more(&self, addresses: &[String]) -> Self {
+        let is_secure = self.admin.first().is_some_and(|it| it.starts_with(HTTPS));
+        let (mut all, scheme) = (self.clone(), if is_secure { HTTPS } else { "" });
+        let more = addresses.iter().map(|it| [scheme, &printable(it)].concat());
+        all.admin.extend(more.filter(|it| !self.admin.contains(it)));
+        all
     }
 
     /// The same nodes and token for commands on records, which the admin listener serves too.

@@ -1,7 +1,13 @@
 //! `quorate backup`: writes a snapshot of every member to a directory, while the cluster serves.
 
+mod bases;
+mod follow;
 pub(super) mod manifest;
 mod members;
+mod round_files;
+pub(super) mod source;
+mod status;
+mod timeline;
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -20,6 +26,7 @@ use tokio::time::interval;
 use super::admin::AdminArgs;
 use super::cluster::node_name;
 use super::failure::CliError;
+use super::records::duration;
 use crate::clock::stamp;
 use crate::dynamo::node_id::NodeId;
 use crate::storage::create_empty;
@@ -34,11 +41,29 @@ const TICK: Duration = Duration::from_millis(50);
 /// The arguments of `backup`.
 #[derive(Debug, clap::Args)]
 pub(super) struct Args {
-    /// The directory for the backup; it must be new or empty
+    /// The directory for the backup; it must be new or empty, or one of an earlier --follow
     dir: PathBuf,
     /// Leave out these members. Writes that only they hold will be missing
     #[arg(long, value_name = "NAME,…", value_delimiter = ',', value_parser = node_name)]
     without: Vec<NodeId>,
+    /// Go on adding the changed keys until Ctrl-C or SIGTERM, for export --at and quorate undo
+    #[arg(long)]
+    follow: bool,
+    /// How far back it must be possible to go: 12h, 7d
+    #[arg(long, value_name = "TIME", value_parser = duration, default_value = "7d", requires = "follow")]
+    keep: Duration,
+    /// The time between two rounds, at most 30s
+    #[arg(long, value_name = "TIME", value_parser = follow::pace, default_value = "5s", requires = "follow")]
+    every: Duration,
+    /// Follow the keys under cache rules too
+    #[arg(long, requires = "follow")]
+    with_caches: bool,
+    /// Show which times a following backup covers; exit with 1 if it is behind
+    #[arg(long, conflicts_with_all = ["follow", "without"])]
+    status: bool,
+    /// How far it may be behind
+    #[arg(long, value_name = "TIME", value_parser = duration, default_value = "60s", requires = "status")]
+    max_lag: Duration,
     #[command(flatten)]
     admin: AdminArgs,
 }
@@ -52,31 +77,42 @@ struct UnfinishedBackup<'a> {
 
 /// Takes a backup. Nothing is left of one that fails or is interrupted by a signal.
 pub(super) async fn run(args: Args, streams: &mut Streams<'_>) -> Result<(), CliError> {
+    if args.status {
+        return status::run(&args.dir, args.max_lag, args.admin.output, streams);
+    }
     let mut interrupt = signal(SignalKind::interrupt())?;
     let mut terminate = signal(SignalKind::terminate())?;
-    let mut out = UnfinishedBackup {
-        dir: &args.dir,
-        is_new: create_empty(&args.dir)?,
-        files: Vec::new(),
+    let signalled = async {
+        tokio::select! {
+            _ = interrupt.recv() => {}
+            _ = terminate.recv() => {}
+        }
     };
+    if args.follow {
+        return follow::run(&args, signalled, streams.stderr).await;
+    }
     let manifest = tokio::select! {
-        taken = take(&args, &mut out, streams) => taken?,
-        _ = interrupt.recv() => return Err(CliError::Interrupted),
-        _ = terminate.recv() => return Err(CliError::Interrupted),
+        taken = take(&args.dir, &args.admin, &args.without, streams) => taken?,
+        () = signalled => return Err(CliError::Interrupted),
     };
-    (out.is_new, out.files) = (false, Vec::new());
     let nodes = manifest.nodes.iter().map(|node| (node, None));
     let more = json!({"backup": args.dir.to_string_lossy()});
     manifest.report(nodes.collect(), more, args.admin.output, streams)
 }
 
 async fn take(
-    args: &Args,
-    out: &mut UnfinishedBackup<'_>,
+    dir: &Path,
+    admin: &AdminArgs,
+    without: &[NodeId],
     streams: &mut Streams<'_>,
 ) -> Result<Manifest, CliError> {
+    let mut out = UnfinishedBackup {
+        dir,
+        is_new: create_empty(dir)?,
+        files: Vec::new(),
+    };
     let started = stamp();
-    let (roster, snapshots) = snapshots(&args.admin, &args.without).await?;
+    let (roster, snapshots) = snapshots(admin, without).await?;
     let expected = snapshots
         .iter()
         .map(|snapshot| snapshot.head.estimate)
@@ -97,12 +133,13 @@ async fn take(
     progress.end(streams.stderr)?;
     let names = nodes.iter().map(|node| file_name(&node.head.node));
     let mut sums: BTreeMap<String, String> = names.zip(sums).collect();
-    let manifest = Manifest::new(started, roster, nodes, args.without.clone());
+    let manifest = Manifest::new(started, roster, nodes, without.to_vec());
     let text = serde_json::to_string_pretty(&manifest)? + "\n";
     sums.insert(MANIFEST.to_owned(), hex(&Sha256::digest(&text)));
     out.write(MANIFEST, &text)?;
     let lines = sums.iter().map(|(name, sum)| format!("{sum}  {name}\n"));
     out.write(CHECKSUMS, &lines.collect::<Vec<_>>().concat())?;
+    (out.is_new, out.files) = (false, Vec::new());
     Ok(manifest)
 }
 

@@ -5,8 +5,18 @@ use std::io::{self, IsTerminal};
 use super::failure::CliError;
 use crate::terminal::Streams;
 
-/// Asks on the terminal. `unchanged` is the message if the answer is no, or nobody can answer.
+/// Asks on the terminal, with a warning. `unchanged` is the message if the answer is no, or nobody can answer.
 pub(super) fn confirm(
+    question: &str,
+    unchanged: &'static str,
+    streams: &mut Streams<'_>,
+) -> Result<(), CliError> {
+    let question = format!("{question} This cannot be undone.");
+    confirm_reversible(&question, unchanged, streams)
+}
+
+/// The same without the warning.
+pub(super) fn confirm_reversible(
     question: &str,
     unchanged: &'static str,
     streams: &mut Streams<'_>,
@@ -14,7 +24,7 @@ pub(super) fn confirm(
     if !io::stdin().is_terminal() {
         return Err(CliError::Unconfirmed(unchanged));
     }
-    write!(streams.stderr, "{question} This cannot be undone. [y/N] ")?;
+    write!(streams.stderr, "{question} [y/N] ")?;
     streams.stderr.flush()?;
     let mut reply = String::new();
     io::stdin().read_line(&mut reply)?;

@@ -54,8 +54,8 @@ struct ListedName {
     key: KeyName,
 }
 
-/// An unset variable in a script must not delete everything.
-fn prefix(text: &str) -> Result<String, &'static str> {
+/// An unset variable in a script must not change everything.
+pub(super) fn prefix(text: &str) -> Result<String, &'static str> {
     if text.is_empty() {
         return Err("an empty prefix matches every key; if you mean that, use --all");
     }
@@ -139,7 +139,7 @@ impl Args {
         let mut client = ManyClient::new(KeyAction::Delete, &self.at, &self.quorum, &progress)?;
         client.wait_for(self.sites);
         if self.keys.is_empty() {
-            client.announce_flush(self.prefix.as_deref().unwrap_or_default());
+            client.announce_flush(self.prefix.as_deref().unwrap_or_default(), keys.len());
         }
         let (mut deleted, mut done) = (0, 0);
         let sent = async {

@@ -7,13 +7,14 @@ use std::fs::{File, OpenOptions};
 use std::io::{self, BufRead, BufReader, BufWriter, Write};
 use std::path::{Path, PathBuf};
 
-use super::backup::manifest::BackupDirectory;
+use super::backup::source::{BackupSource, past_time};
 use super::endpoints::EndpointArgs;
 use super::failure::CliError;
 use super::import::mirror::{self, MirrorPlan, MoveDirection};
 use super::import::redis_access::{RedisAccess, RedisCertificateArgs};
 use super::pages::{RangeArgs, shown};
 use super::records::{QuorumArgs, one_line};
+use crate::clock::Stamp;
 use crate::terminal::{Progress, Streams, line, printable};
 use crate::text::counted;
 use crate::wire::export::{ExportLine, KeyName};
@@ -27,7 +28,7 @@ const PAGE_KEYS: usize = 5_000;
 const COPIED_AT_ONCE: usize = 256;
 
 /// The arguments that apply only to an export as lines.
-const OF_LINES: [&str; 5] = ["prefix", "exact", "backup", "file", "resume"];
+const OF_LINES: [&str; 6] = ["prefix", "exact", "backup", "time", "file", "resume"];
 
 /// The arguments of `export`.
 #[derive(Debug, clap::Args)]
@@ -40,6 +41,9 @@ pub(super) struct Args {
     /// Read this directory of quorate backup instead of a running cluster
     #[arg(long, value_name = "DIR", conflicts_with_all = ["quorum", "mode"])]
     backup: Option<PathBuf>,
+    /// The keys as they were at this time, from a backup that follows: 10m, or 2027-01-02T03:04:05Z
+    #[arg(long = "at", value_name = "TIME", value_parser = past_time, requires = "backup")]
+    time: Option<Stamp>,
     /// Write to this file, which must be new or empty [default: standard output]
     #[arg(long, short, value_name = "FILE")]
     file: Option<PathBuf>,
@@ -90,7 +94,7 @@ pub(super) async fn run(mut args: Args, streams: &mut Streams<'_>) -> Result<(),
         let redis = RedisAccess::new(url, &args.redis.certificate, &at.authority, at.timeout)?;
         return mirror::run(plan, redis, at, args.range.quorum, streams.stderr).await;
     }
-    let backup = args.backup.as_deref().map(BackupDirectory::open);
+    let backup = (args.backup.as_deref()).map(|dir| BackupSource::open(dir, args.time));
     let backup = backup.transpose()?;
     let (mut after, mut file) = (None, None);
     if let Some(path) = &args.file {
@@ -106,8 +110,24 @@ pub(super) async fn run(mut args: Args, streams: &mut Streams<'_>) -> Result<(),
         return out.finish();
     };
     let after = after.and_then(|key| key.bytes()).unwrap_or_default();
+    backup.describe(&args.range.prefix, out.streams.stderr)?;
     let losses = from_backup::export(&backup, |key| args.wants(key) && *key > *after, &mut out)?;
     out.finish()?;
+    losses.check()
+}
+
+/// Exports a prefix of a backup to a file. Fails if the backup lacks any of its keys.
+pub(super) fn backed_up(
+    backup: &BackupSource,
+    prefix: &str,
+    file: File,
+    streams: &mut Streams<'_>,
+) -> Result<(), CliError> {
+    let mut out = ExportOutput::new(Some(file), streams);
+    backup.describe(prefix, out.streams.stderr)?;
+    let losses = from_backup::export(backup, |key| key.starts_with(prefix.as_bytes()), &mut out)?;
+    out.sync()?;
+    out.progress.end(out.streams.stderr)?;
     losses.check()
 }
 

@@ -41,7 +41,7 @@ use super::endpoints::{EndpointArgs, RetryingClient, positive};
 use super::failure::{AnswerExt, CliError};
 use super::records::{QuorumArgs, idempotency_key};
 use crate::client::Request;
-use crate::limits::IMPORT_AT_ONCE;
+use crate::limits::{IMPORT_AT_ONCE, Limits};
 use crate::terminal::{Progress, Streams, printable};
 use crate::wire::export::{Existing, ImportReport};
 
@@ -318,6 +318,21 @@ async fn send_chunk(
         total.add(report);
     }
     Ok(total)
+}
+
+/// Sends lines of distinct keys that only create, or replace what their `if_match` names.
+pub(super) async fn send_conditional(
+    client: &mut RetryingClient,
+    lines: &[(usize, Vec<u8>)],
+    is_dry_run: bool,
+) -> Result<ImportReport, CliError> {
+    let mode = ImportMode::new(Existing::Keep, is_dry_run);
+    match lines {
+        [line] if line.1.len() > Limits::default().body_bytes() => {
+            send_in_parts(client, line, mode).await
+        }
+        _ => send(client, lines.iter().collect(), mode).await,
+    }
 }
 
 /// Sends lines. Lines with transient errors are retried as long as some succeed.

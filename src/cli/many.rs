@@ -125,6 +125,12 @@ fn escaped(key: &KeyName) -> String {
     printable(text)
 }
 
+/// The header, without its line end, that has a node log the change of so many keys with a prefix.
+pub(super) fn flush_header(prefix: &str, keys: usize) -> String {
+    let prefix = percent_encoded(prefix.as_bytes());
+    format!("x-quorate-flush: prefix={prefix}&keys={keys}")
+}
+
 impl ManyClient {
     pub(super) fn new(
         action: KeyAction,
@@ -146,11 +152,8 @@ impl ManyClient {
     }
 
     /// Tells the node of the next request that all keys with this prefix are being deleted.
-    pub(super) fn announce_flush(&mut self, prefix: &str) {
-        self.announcement = format!(
-            "x-quorate-flush: prefix={}\r\n",
-            percent_encoded(prefix.as_bytes())
-        );
+    pub(super) fn announce_flush(&mut self, prefix: &str, keys: usize) {
+        self.announcement = flush_header(prefix, keys) + "\r\n";
     }
 
     /// Makes each delete wait for other sites.

@@ -7,6 +7,7 @@ mod admin;
 mod backup;
 mod bench;
 mod cache;
+mod change_feed;
 mod changes;
 mod clock;
 mod cluster;
@@ -36,6 +37,7 @@ mod site;
 mod status;
 mod token;
 mod top;
+mod undo;
 mod usage;
 mod value_argument;
 mod verify;
@@ -100,6 +102,7 @@ const TASKS: [(&str, &[&str]); 6] = [
             "site",
             "backup",
             "restore",
+            "undo",
             "health",
             "log-level",
             "lb",
@@ -164,6 +167,8 @@ enum Verb {
     Backup(backup::Args),
     /// Create data directories from a backup, or verify it
     Restore(restore::Args),
+    /// Put the keys of a running cluster back to an earlier time
+    Undo(undo::Args),
     /// Show or set expiry rules for key prefixes
     #[command(subcommand)]
     Expiry(expiry::Verb),
@@ -294,6 +299,7 @@ fn perform(verb: Verb, streams: &mut Streams<'_>) -> Result<(), CliError> {
         Verb::Site(verb) => block_on(site::run(verb, streams)),
         Verb::Backup(args) => block_on(backup::run(args, streams)),
         Verb::Restore(args) => restore::run(&args, streams),
+        Verb::Undo(args) => block_on(undo::run(args, streams)),
         Verb::Expiry(verb) => block_on(expiry::run(verb, streams)),
         Verb::Cache(verb) => block_on(cache::run(verb, streams)),
         Verb::Usage(args) => block_on(usage::run(args, streams)),

@@ -86,6 +86,12 @@ impl RangeArgs {
 }
 
 impl Pages {
+    /// Asks for the tag of each key's values too.
+    pub(super) fn with_etags(mut self) -> Self {
+        self.query += "&etags=true";
+        self
+    }
+
     /// Fetches the next page; `None` after the last one.
     pub(super) async fn next(&mut self) -> Result<Option<Answer>, CliError> {
         if self.is_over {

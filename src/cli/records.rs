@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroU32;
+use std::time::Duration;
 
 use clap::ValueEnum;
 use clap::builder::NonEmptyStringValueParser;
@@ -338,6 +339,11 @@ pub(super) fn ttl(text: &str) -> Result<u64, &'static str> {
     let seconds = seconds.zip(unit).and_then(|(n, unit)| n.checked_mul(unit));
     let seconds = seconds.filter(|seconds| *seconds > 0);
     seconds.ok_or("must be a number of seconds, or a duration such as 30m, 12h or 7d")
+}
+
+/// The same as a duration.
+pub(super) fn duration(text: &str) -> Result<Duration, &'static str> {
+    ttl(text).map(Duration::from_secs)
 }
 
 /// An `Idempotency-Key` header line with a random key.

@@ -4,7 +4,8 @@ use std::path::PathBuf;
 
 use serde_json::{Map, json};
 
-use super::backup::manifest::{BackedUpNode, BackupDirectory, Manifest, show_progress};
+use super::backup::manifest::{BackedUpNode, Manifest, show_progress};
+use super::backup::source::BackupSource;
 use super::cluster::node_name;
 use super::failure::CliError;
 use crate::dynamo::node_id::NodeId;
@@ -38,8 +39,8 @@ pub(super) struct Args {
 
 /// Restores all chosen nodes or none.
 pub(super) fn run(args: &Args, streams: &mut Streams<'_>) -> Result<(), CliError> {
-    let backup = BackupDirectory::open(&args.backup)?;
-    let manifest = &backup.manifest;
+    let source = BackupSource::open(&args.backup, None)?;
+    let (backup, manifest) = (&source.base, &source.base.manifest);
     let nodes = args.nodes(manifest)?;
     let heads: Vec<_> = manifest.nodes.iter().map(|n| n.head.clone()).collect();
     // A missing file or an occupied directory is reported before the long part begins.
@@ -74,6 +75,16 @@ pub(super) fn run(args: &Args, streams: &mut Streams<'_>) -> Result<(), CliError
         more.insert("cluster".to_owned(), cluster.to_string().into());
     }
     progress.end(streams.stderr)?;
+    if args.check {
+        source.read_rounds(|_| Ok(()))?;
+    } else if let Some(time) = source.last_round() {
+        writeln!(
+            streams.stderr,
+            "this is the latest base, without the later changes. To add them when the cluster \
+            runs: quorate undo {} --all --at {time}",
+            args.backup.display()
+        )?;
+    }
     let mut paths = Vec::new();
     for target in targets {
         let finished = target.map(|(restoration, path)| restoration.finish().map(|()| path));

@@ -21,6 +21,7 @@ pub use api::AdminApi;
 pub(super) use api::{Api, resource};
 
 use super::api_error::{ApiError, Code};
+use super::client_api::changes;
 use super::correlation::correlate;
 
 /// The application for one worker of the admin listener.
@@ -61,6 +62,8 @@ pub fn app(
                 .put(settings::limit_background),
         )
         .service(backup.get(backup::roster).post(backup::hold))
+        .service(resource("/backup/changes", "POST").post(changes::for_backup))
+        .service(resource("/backup/states", "POST").post(changes::states_for_backup))
         .service(resource("/backup/{hold}", "GET").get(backup::snapshot))
         .service(web::scope("/cluster").configure(cluster::configure))
         .configure(sites::configure)

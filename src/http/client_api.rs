@@ -1,5 +1,6 @@
 //! The client API: `/v1/`, `/v1/{key}` and `/kv/{key}`, the probes, and the OpenAPI document.
 
+pub(super) mod changes;
 mod each_key;
 pub mod safe_to_stop;
 #[cfg(test)]
@@ -100,7 +101,11 @@ async fn on_key(
     api: Api,
 ) -> Result<HttpResponse, ApiError> {
     if is_for_many_keys(&request) {
-        let answer = Box::pin(each_key::serve(&api, &request, payload)).await;
+        let answer = if changes::are_asked_for(&request) {
+            Box::pin(changes::serve(&api, &request, payload)).await
+        } else {
+            Box::pin(each_key::serve(&api, &request, payload)).await
+        };
         return answer.inspect_err(|error| log_refusal(&api.log, &request, error.code()));
     }
     let asked = request::receive(&request, payload, &api.limits).await;
@@ -128,7 +133,7 @@ impl ClientApi {
                 let found = Box::pin(self.wait(read, time, is_refused, request)).await?;
                 Box::pin(self.answer_read(&key, found, &wanted, request, &clocks)).await
             }
-            KeyRequest::List(list) => self.list(list, clocks).await,
+            KeyRequest::List(list) => self.list(list, listing::has_etags(request), clocks).await,
             KeyRequest::Import(import) => {
                 let refusal = |failure| self.refusal(failure, true, |_| String::new());
                 Ok(line(
@@ -153,6 +158,7 @@ impl ClientApi {
     async fn list(
         &self,
         mut list: List,
+        with_etags: bool,
         clocks: Arc<ClockCodec>,
     ) -> Result<HttpResponse, ApiError> {
         list.without_time = list.without_time && self.node.time().now().is_none();
@@ -163,7 +169,7 @@ impl ClientApi {
         let page = page.map_err(|failure| self.refusal(failure, true, |_| String::new()))?;
         let is_long = are_many(page.keys.iter().map(Listed::entries).sum());
         let mut body = off_worker(is_long, move || {
-            listing::shown(&page, with_prefixes, &clocks)
+            listing::shown(&page, (with_prefixes, with_etags), &clocks)
         })
         .await;
         if let Some(within) = within {

@@ -92,7 +92,7 @@ fn parse(text: &str) -> Option<TagList> {
 }
 
 /// The number of a tag that has the form of a node's tags.
-fn own(tag: &str) -> Option<u64> {
+pub(super) fn own(tag: &str) -> Option<u64> {
     let is_one = tag.len() == 16 && tag.bytes().all(|digit| digit.is_ascii_hexdigit());
     u64::from_str_radix(tag, 16).ok().filter(|_| is_one)
 }

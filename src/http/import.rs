@@ -11,10 +11,13 @@ use actix_web::dev::RequestHead;
 use actix_web::http::Method;
 use actix_web::http::header::CONTENT_TYPE;
 use actix_web::web::Bytes;
+use futures_util::future::Either;
 use futures_util::stream::{self, StreamExt};
 use tokio::time::{Instant, timeout_at};
 
-use self::line::{Making, NewValue, Step, drop_expired, has_exactly, may_merge, missing, record};
+use self::line::{
+    LineContent, Making, NewValue, Step, drop_expired, has_exactly, may_merge, missing, record,
+};
 use super::access::caller_of;
 use super::api_error::{ApiError, Code, excerpt};
 use super::request_parts::{default_options, idempotency_key, parameters};
@@ -22,7 +25,7 @@ use super::{body, listing};
 use crate::actors::requests::handle::NodeHandle;
 use crate::actors::requests::request::{Failure, Options, Read, Write, WriteOperation};
 use crate::dynamo::key::Key;
-use crate::dynamo::record::{Condition, OtherValues, State, ValueChange};
+use crate::dynamo::record::{Body, Condition, OtherValues, State, ValueChange};
 use crate::dynamo::update::{RefusalKind, WriteKind, WriteOp};
 use crate::dynamo::version::Clock;
 use crate::limits::{IMPORT_AT_ONCE, IMPORT_BYTES, IMPORT_LINES, Limits};
@@ -154,7 +157,8 @@ impl Import {
         refusal: impl Fn(Failure) -> ApiError,
     ) -> ImportReport {
         let deadline = Instant::now() + limits.write_deadline;
-        let one = async |key: &Key, turn: u64, mut values: Vec<NewValue>| {
+        let one = async |key: &Key, turn: u64, line: LineContent| {
+            let mut values = line.values;
             if !self.may(Grant::Write, key) {
                 return Err(Code::Forbidden.into());
             }
@@ -168,7 +172,11 @@ impl Import {
                     now.ok_or_else(|| refusal(Failure::TimeUnknown))?,
                 )?;
             }
-            let written = timeout_at(deadline, self.write(node, (key, turn), &values)).await;
+            let writing = match line.if_match {
+                None => Either::Left(self.write(node, (key, turn), &values)),
+                Some(tag) => Either::Right(self.replace(node, (key, turn), &values, tag)),
+            };
+            let written = timeout_at(deadline, writing).await;
             written.or(Err(Code::DeadlineExceeded))?.map_err(|failure| {
                 if failure.code() == RefusalKind::AlreadyExists.code() {
                     return Code::AlreadyExists.saying(NO_MERGE.to_owned());
@@ -179,22 +187,19 @@ impl Import {
         let (mut by_key, mut outcomes) = (HashMap::<Key, Vec<_>>::new(), Vec::new());
         for (number, line) in (1..).zip(&self.lines).filter(|(_, line)| !line.is_empty()) {
             match record(line, limits) {
-                Ok((key, values)) => by_key.entry(key).or_default().push((number, values)),
+                Ok((key, line)) => by_key.entry(key).or_default().push((number, line)),
                 Err(error) => outcomes.push((number, Err(error))),
             }
         }
-        let has_conflict = by_key
-            .values()
-            .flatten()
-            .any(|(_, values)| values.len() > 1);
+        let has_conflict = (by_key.values().flatten()).any(|(_, line)| line.values.len() > 1);
         let mut by_key: Vec<_> = by_key.into_iter().collect();
         // If the deadline ends the request, the first lines are the ones that were written.
         by_key.sort_by_key(|(_, lines)| lines.first().map(|(number, _)| *number));
         let one = &one;
         let written = stream::iter(by_key).map(|(key, lines)| async move {
             let mut outcomes = Vec::new();
-            for (turn, (number, values)) in (0..).zip(lines) {
-                outcomes.push((number, one(&key, turn, values).await));
+            for (turn, (number, line)) in (0..).zip(lines) {
+                outcomes.push((number, one(&key, turn, line).await));
             }
             outcomes
         });
@@ -265,6 +270,54 @@ impl Import {
             node.write(write).await?;
         }
         Ok(imported)
+    }
+
+    /// Replaces the values with this tag, or deletes them if the line has none. A key with other values is kept.
+    async fn replace(
+        &self,
+        node: &NodeHandle,
+        (key, turn): (&Key, u64),
+        values: &[NewValue],
+        tag: u64,
+    ) -> Result<Imported, Failure> {
+        let stored = node.read(Read::whole(key.clone(), self.options.clone()));
+        let (stored, condition) = (stored.await?.state, Condition::Exactly(vec![tag]));
+        if self.may(Grant::Read, key) && has_exactly(&stored, values) {
+            return Ok(Imported::Unchanged);
+        } else if !condition.holds(&stored) {
+            return Ok(Imported::Kept);
+        } else if self.is_dry_run {
+            return Ok(Imported::Replaced);
+        }
+        let clocks = std::iter::once(Clock::of(&stored)).chain(std::iter::repeat(Clock::default()));
+        let steps = ((turn << 32) + 1..).zip(values).zip(clocks);
+        let mut writes = steps.map(|(step, seen)| {
+            let mut write = self.step(key, step, Some(seen));
+            write.operation.restores |= values.len() > 1;
+            write
+        });
+        let mut first = writes.next().unwrap_or_else(|| {
+            let delete = WriteOp::whole(WriteKind::Delete, Body::Tombstone);
+            let operation = WriteOperation::new(key.clone(), delete);
+            let options = self.options.clone();
+            Write { operation, options }
+        });
+        first.operation.condition = condition;
+        match node.write(first).await {
+            Err(Failure::Refused(refusal, _))
+                if matches!(
+                    refusal.kind,
+                    RefusalKind::ConditionFailed | RefusalKind::NotFound(_)
+                ) =>
+            {
+                return Ok(Imported::Kept);
+            }
+            written => written?,
+        };
+        for write in writes {
+            node.write(write).await?;
+        }
+        Ok(Imported::Replaced)
     }
 
     /// Writes the value if the key has none. A dry run only reads whether it has one.

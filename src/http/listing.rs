@@ -12,7 +12,7 @@ use actix_web::web::Bytes;
 use serde_json::{Value, json};
 
 use super::access::caller_of;
-use super::answer::Object;
+use super::answer::{Object, etag};
 use super::api_error::{ApiError, Code, excerpt};
 use super::request_parts::{default_options, parameters, positive};
 use crate::actors::requests::request::{List, ListAnswer, Listed};
@@ -31,12 +31,22 @@ const MAX_LIMIT: usize = 10_000;
 
 /// Whether a list request asks for a stream of changes.
 pub(super) fn is_watch(request: &HttpRequest) -> bool {
+    is_set(request, b"watch")
+}
+
+/// Whether it asks for the tag of each key's values.
+pub(super) fn has_etags(request: &HttpRequest) -> bool {
+    is_set(request, b"etags")
+}
+
+fn is_set(request: &HttpRequest, flag: &[u8]) -> bool {
     let mut given = parameters(request.query_string()).flatten();
-    given.any(|(name, value)| name == b"watch" && value == b"true")
+    given.any(|(name, value)| name == flag && value == b"true")
 }
 
 /// The methods that go with `?many=`.
-pub(super) const MANY_USAGE: &str = "many: use POST with many=read, or PATCH with many=write";
+pub(super) const MANY_USAGE: &str =
+    "many: use POST with many=read or many=changes, or PATCH with many=write";
 
 /// The refusal of a parameter that belongs to another method of this path.
 fn misplaced(usage: &str) -> ApiError {
@@ -69,10 +79,13 @@ pub(super) fn parse(request: &HttpRequest) -> Result<List, ApiError> {
         match &name[..] {
             b"quorum" => list.options.quorum = Some(positive("quorum", &value)?),
             b"mode" if value == b"strict" => list.options.strict = true,
-            b"limit" | b"after" | b"delimiter" | b"estimate" | b"time" if is_watch => {
+            b"limit" | b"after" | b"delimiter" | b"estimate" | b"time" | b"etags" if is_watch => {
                 return Err(invalid("cannot be used with watch=true"));
             }
-            b"watch" if value == b"true" || value == b"false" => {}
+            b"etags" if value == b"true" && !is_set(request, b"values") => {
+                return Err(invalid("needs values=true"));
+            }
+            b"watch" | b"etags" if value == b"true" || value == b"false" => {}
             b"limit" => list.limit = positive("limit", &value)?.min(MAX_LIMIT),
             b"values" if value == b"true" || value == b"false" => {
                 list.with_values = value == b"true";
@@ -88,7 +101,9 @@ pub(super) fn parse(request: &HttpRequest) -> Result<List, ApiError> {
             b"delimiter" if !value.is_empty() => list.range.delimiter = value.into(),
             b"time" => return Err(invalid("must be optional")),
             b"mode" => return Err(invalid("must be strict")),
-            b"watch" | b"values" | b"estimate" => return Err(invalid("must be true or false")),
+            b"watch" | b"values" | b"estimate" | b"etags" => {
+                return Err(invalid("must be true or false"));
+            }
             b"delimiter" => return Err(invalid("must not be empty")),
             b"many" => return Err(misplaced(MANY_USAGE)),
             b"import" => return Err(misplaced("import: use POST, with the lines as the body")),
@@ -99,24 +114,23 @@ pub(super) fn parse(request: &HttpRequest) -> Result<List, ApiError> {
         }
         given.push(name);
     }
-    let asked = &list.range.prefix;
-    list.within = match caller_of(request) {
-        None => vec![asked.clone()],
-        Some(caller) => caller
-            .readable(asked)
-            .into_iter()
-            .map(Bytes::from)
-            .collect(),
-    };
-    if list.within.is_empty() {
-        return Err(Code::Forbidden
-            .saying("The token does not grant read for any key with this prefix".to_owned()));
-    }
-    list.range.base = asked.len();
+    list.within = readable(request, &list.range.prefix)?;
+    list.range.base = list.range.prefix.len();
     if let Some(after) = after {
         list.range.go_on(after);
     }
     Ok(list)
+}
+
+/// The parts of a prefix that the caller may read.
+pub(super) fn readable(request: &HttpRequest, prefix: &[u8]) -> Result<Vec<Bytes>, ApiError> {
+    let caller = caller_of(request);
+    let within = caller.map_or_else(|| vec![prefix.to_vec()], |it| it.readable(prefix));
+    if within.is_empty() {
+        return Err(Code::Forbidden
+            .saying("The token does not grant read for any key with this prefix".to_owned()));
+    }
+    Ok(within.into_iter().map(Bytes::from).collect())
 }
 
 /// The prefixes that a list covers, if its token may not read all keys that it asks for.
@@ -125,9 +139,16 @@ pub(super) fn restriction(list: &List) -> Option<Value> {
     (!is_whole).then(|| list.within.iter().map(|prefix| name(prefix)).collect())
 }
 
-/// Formats a page. It includes prefixes only if the client asked for them.
-pub(super) fn shown(page: &ListAnswer, with_prefixes: bool, clocks: &ClockCodec) -> Object {
-    let keys = page.keys.iter().map(|listed| entry(listed, clocks));
+/// Formats a page. It includes prefixes and tags only if the client asked for them.
+pub(super) fn shown(
+    page: &ListAnswer,
+    (with_prefixes, with_etags): (bool, bool),
+    clocks: &ClockCodec,
+) -> Object {
+    let keys = page.keys.iter().map(|listed| match &listed.state {
+        Some(state) if with_etags => entry(listed, clocks).with("etag", etag(state.tag()).1),
+        Some(_) | None => entry(listed, clocks),
+    });
     let mut body = Object::default().with_all("keys", keys);
     if with_prefixes {
         let prefixes: Vec<Value> = page.prefixes.iter().map(|prefix| name(prefix)).collect();

@@ -53,6 +53,7 @@ use crate::security::peers::{PeerKey, format_process_id};
 use crate::wire::peer::{BATCH_PATH, Batch, FROM_HEADER, KEYS_PATH};
 use crate::wire::removal::{COMPARE_PATH, FLUSH_PATH, USES_PATH};
 use crate::wire::ring::decode_ring;
+use crate::wire::rounds::{COPIES_PATH, LOG_PAGE_PATH};
 use crate::wire::site::{MEMBER_PATH, OWNER_PATH};
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
@@ -156,6 +157,8 @@ async fn answer_query(node: &PeerHandle, request: &HttpRequest, body: &[u8]) -> 
             .ok_or(GoingDown)
     };
     match request.path() {
+        LOG_PAGE_PATH => reply(node.log_page(&decoded(body)?).await?),
+        COPIES_PATH => or_fault(node.records.copies(&node.view, decoded(body)?).await),
         CACHES_PATH => {
             let pools = RunQuery(|query: ClusterQuery| ready(query.own_caches()));
             reply(queries.send(pools).await?)

@@ -19,6 +19,7 @@ use crate::actors::handles::peer_handle::PeerHandle;
 use crate::actors::handles::watcher::Watcher;
 use crate::actors::requests::admission::{Deadlines, InFlight};
 use crate::actors::requests::handle::NodeHandle;
+use crate::actors::watch::rounds::RoundReader;
 use crate::actors::watch::watch_handle::WatchPlaces;
 use crate::clock::monotonic;
 use crate::config::{Config, Storage};
@@ -95,7 +96,8 @@ impl Node {
                 let router = worker.shared.router("coordinator");
                 let handle = worker.watches(&router, &places);
                 let app = client_api::app(records(worker.open(router)));
-                app.app_data(handle).app_data(stop_probe())
+                let rounds = RoundReader(worker.shared.clone().context("coordinator"));
+                app.app_data(handle).app_data(stop_probe()).app_data(rounds)
             }
         };
         let admin = {
@@ -106,6 +108,7 @@ impl Node {
                 let records = records(worker.open(console.router.clone()));
                 admin_api::app(admin.clone())
                     .app_data(worker.watches(&console.router, &places))
+                    .app_data(RoundReader(shared.clone().context("coordinator")))
                     .configure(|config| console_api::configure(config, console, records))
             }
         };

@@ -55,6 +55,7 @@ fn a_bad_line_is_named_and_stops_no_other() {
         ),
         (r#"["k",[1]]"#.to_owned(), "body_invalid"),
         (of("\"k\"", r#"[1],"ttl":60"#), "field_unknown"),
+        (of("\"k\"", r#"[1],"if_match":"*""#), "body_invalid"),
         (of("\"k\"", r#"[1],"value":[2]"#), "body_invalid"),
         (of("\"k\"", r#"[1],"expires":[null,null]"#), "body_invalid"),
         (of("\"k\"", r#"[1,2],"expires":[null]"#), "body_invalid"),

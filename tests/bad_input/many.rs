@@ -63,6 +63,7 @@ pub(crate) fn calls() -> Vec<Call> {
         ]);
     }
     calls.push(Call::new("PATCH", "/v1/").json("{\"add\":1}"));
+    calls.push(writing(&json!([])).header("x-quorate-flush: keys=1"));
     calls
 }
 

@@ -119,3 +119,47 @@ fn racing_requests_keep_the_promises_of_single_calls() {
     }
     assert!(judged >= rows.len(), "too few writes have a known outcome");
 }
+
+#[test]
+#[ignore = "make test"]
+fn the_changed_keys_of_a_prefix_are_named_at_any_node_or_the_answer_says_that_they_are_not() {
+    let (mut cluster, client) = (Cluster::start(3), Client::new());
+    cluster.wait_in_contact();
+    let ask =
+        |node: &Node, body: Value| client.try_post(&node.url("?many=changes"), &body).unwrap();
+    let step = |node: &Node, last: &Value| {
+        ask(node, json!({"prefix": "a", "cursor": last["cursor"]})).json()
+    };
+    let first = step(&cluster.nodes[0], &Value::Null);
+    assert_eq!(
+        [&first["progress"], &first["keys"]],
+        [&json!("gap"), &json!([])]
+    );
+    for key in ["a%FF", "a1", "b"] {
+        assert_eq!(
+            client.post(&cluster.nodes[0].url(key), &json!(1)).status,
+            201
+        );
+    }
+    cluster.nodes[0].kill();
+    let second = step(&cluster.nodes[1], &first);
+    let wanted = json!(["complete", ["a1", {"encoded": "a%FF"}], ["n1"]]);
+    assert_eq!(
+        json!(["progress", "keys", "silent"].map(|it| &second[it])),
+        wanted
+    );
+    cluster.nodes[1].kill();
+    let refusal = step(&cluster.nodes[2], &second);
+    assert_eq!(
+        json!(["code", "silent"].map(|it| &refusal[it])),
+        json!(["quorum_not_met", ["n1", "n2"]])
+    );
+    for (body, code) in [
+        (json!({"cursor": "AAAA"}), "field_invalid"),
+        (json!({"prefix": 1}), "field_invalid"),
+        (json!({"keys": []}), "field_unknown"),
+        (json!([]), "body_invalid"),
+    ] {
+        assert_eq!(ask(&cluster.nodes[2], body).json()["code"], code);
+    }
+}

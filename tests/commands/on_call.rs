@@ -196,7 +196,7 @@ fn every_flush_is_logged_and_an_event_with_its_token_and_address() {
         assert!(line.is("user.name", "deploy") && line.is("client.ip", "127.0.0.1"));
         assert_eq!(line.faults(), Vec::<String>::new());
     }
-    assert_eq!(lines[2].text("quorate.flush.prefix"), "2c22194922d1672b");
+    assert!(lines[2].is("quorate.flush.prefix_hash", "2c22194922d1672b"));
     assert!(!node.log_text().contains("foobar"));
     check_events(node, &commands);
 }

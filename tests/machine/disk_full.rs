@@ -34,7 +34,7 @@ impl Disk {
         disk
     }
 
-    fn resize(&self, size: &str) {
+    pub(super) fn resize(&self, size: &str) {
         self.mount(&format!("remount,size={size}"));
     }
 

@@ -8,6 +8,7 @@ mod disk_freed;
 mod disk_full;
 mod disk_refusals;
 mod disk_short;
+mod following;
 mod levels;
 mod monitoring;
 mod owners;

@@ -31,6 +31,9 @@ fn example(word: &str) -> Option<&'static str> {
     if word.contains("HOST:PORT") || word == "ADDRESS" || word == "{at}" {
         return Some("host:1");
     }
+    if word == "{time}" {
+        return Some("10m");
+    }
     let is_placeholder = word.contains('{') || word.bytes().all(|b| b.is_ascii_uppercase());
     (is_placeholder || word == "-").then_some("1")
 }

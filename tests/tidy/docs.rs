@@ -171,9 +171,16 @@ fn every_flag_that_the_documents_name_exists() {
     for document in documents() {
         let text = read(&document).replace("\\\n", " ");
         for line in text.lines().filter(|l| {
-            !["apt-get ", "cargo ", "docker ", "curl ", "redis-cli"]
-                .iter()
-                .any(|other| l.contains(other))
+            ![
+                "apt-get ",
+                "cargo ",
+                "docker ",
+                "curl ",
+                "redis-cli",
+                "systemctl enable ",
+            ]
+            .iter()
+            .any(|other| l.contains(other))
         }) {
             let named = |verb: &str| line.contains(&format!("quorate {verb}"));
             let narrow = helps.iter().filter(|(verb, _)| named(verb));

@@ -221,6 +221,16 @@ pub fn cell(value: Option<&Value>) -> String {
     }
 }
 
+/// Formats a time in the largest unit of which it has at least two.
+pub fn span(time: Duration) -> String {
+    let units = [(86_400, "d"), (3_600, "h"), (60, "min"), (1, "s")];
+    let seconds = time.as_secs();
+    match units.into_iter().find(|(unit, _)| seconds >= 2 * unit) {
+        Some((unit, name)) => format!("{} {name}", seconds / unit),
+        None => format!("{} ms", time.as_millis()),
+    }
+}
+
 /// A JSON array as a table's cell.
 pub fn joined(items: &[Value], separator: &str) -> String {
     let items: Vec<String> = items.iter().map(|item| cell(Some(item))).collect();

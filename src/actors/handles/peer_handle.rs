@@ -30,7 +30,7 @@ use crate::actors::view::standing::{GoingDown, StandingView};
 use crate::dynamo::key::Partition;
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::quorum::Fault;
-use crate::dynamo::watch::{NoticeCall, Notices};
+use crate::dynamo::watch::{LogPage, NoticeCall, Notices};
 use crate::limits::{MAX_REPLY_BYTES, PoolCharge, Traffic};
 use crate::security::peers::PeerIdentity;
 use crate::wire::peer::{Action, Batch, BatchReply, Done, Op};
@@ -266,6 +266,12 @@ impl PeerHandle {
     pub async fn notices(&self, call: &NoticeCall) -> Result<Notices, GoingDown> {
         let settle = async || self.store.send(Settle).await;
         self.records.commits().poll(call, settle).await
+    }
+
+    /// The next entries of this node's commit log.
+    pub async fn log_page(&self, call: &NoticeCall) -> Result<LogPage, GoingDown> {
+        let settle = async || self.store.send(Settle).await;
+        self.records.commits().page(call, settle).await
     }
 
     /// The ring in force, encoded.

@@ -20,8 +20,7 @@ use crate::actors::ring::node_context::NodeContext;
 use crate::actors::view::cache_board::CacheBoard;
 use crate::dynamo::eviction::{CachePool, Evictable, EvictionRound, least_recently_used};
 use crate::dynamo::key::{Key, PARTITIONS, Partition};
-use crate::dynamo::ring::{CacheRule, Ring};
-use crate::dynamo::sites::SharedPrefixes;
+use crate::dynamo::ring::{CacheRule, CachedKeys, Ring};
 use crate::wire::removal::USES_PATH;
 use scans::RuleScan;
 
@@ -39,7 +38,7 @@ const RECOUNT_EVERY: Duration = Duration::from_mins(5);
 pub struct Evictor {
     node: NodeContext,
     /// What decides the rule of a key. The counts hold only while it stays the same.
-    rules: (Vec<CacheRule>, Option<SharedPrefixes>),
+    rules: CachedKeys,
     recounted: Instant,
 }
 
@@ -48,7 +47,7 @@ impl Evictor {
     pub fn new(node: NodeContext) -> Self {
         Self {
             node,
-            rules: Default::default(),
+            rules: CachedKeys::default(),
             recounted: Instant::now(),
         }
     }
@@ -70,13 +69,8 @@ impl Evictor {
 
     /// Makes the pools match the ring and the reachable members, and returns their rules.
     fn follow(&mut self, ring: &Ring) -> Vec<CacheRule> {
-        let shared = ring
-            .membership
-            .linking
-            .as_ref()
-            .map(|it| it.list.shared.clone());
-        let rules = (ring.membership.caches.clone(), shared);
-        let sized = rules.0.iter().filter(|it| it.size.is_some());
+        let rules = ring.cached_keys();
+        let sized = ring.membership.caches.iter().filter(|it| it.size.is_some());
         let sized: Vec<_> = sized.cloned().collect();
         if self.rules != rules {
             *self.board().pools() = sized.iter().cloned().map(CachePool::new).collect();
@@ -96,9 +90,7 @@ impl Evictor {
             node: &self.node,
             ring,
         };
-        let led: Vec<_> = Partition::all()
-            .filter(|it| removal.is_in_charge(*it))
-            .collect();
+        let led = removal.in_charge_of(Partition::all());
         for pool in self.board().pools().iter_mut() {
             pool.hold(&led, self.board().memory() / sized.len());
             doubted.inspect(|partition| pool.doubt(*partition));

@@ -78,12 +78,22 @@ impl PlannedDelete {
 }
 
 impl BatchRemoval<'_> {
-    /// Whether this node decides the partition's writes, and reaches enough owners to delete its keys.
-    pub(super) fn is_in_charge(&self, partition: Partition) -> bool {
-        let (node, owners) = (self.node, self.owners(partition));
-        let reached = owners.iter().filter(|id| node.reaches(id)).count();
-        reached >= self.quorum(partition)
-            && node.view.load().leads(partition, |id| node.reaches(id))
+    /// The partitions whose writes this node decides, and of which it reaches enough owners to delete keys.
+    pub(super) fn in_charge_of(
+        &self,
+        partitions: impl Iterator<Item = Partition>,
+    ) -> Vec<Partition> {
+        let (view, members) = (
+            self.node.view.load(),
+            self.ring.members.iter().map(|it| &it.id),
+        );
+        let away: Vec<_> = members.filter(|id| !self.node.reaches(id)).collect();
+        let reaches = |id: &NodeId| !away.contains(&id);
+        let is_in_charge = |partition: &Partition| {
+            let reached = self.owners(*partition).iter().filter(|id| reaches(id));
+            view.leads(*partition, reaches) && reached.count() >= self.quorum(*partition)
+        };
+        partitions.filter(is_in_charge).collect()
     }
 
     fn owners(&self, partition: Partition) -> &[NodeId] {
@@ -126,11 +136,11 @@ impl BatchRemoval<'_> {
     /// The passes for those partitions that this node decides. No planned step changes that while they exist.
     fn enter_gate(&self, partitions: BTreeSet<Partition>) -> BTreeMap<Partition, GatePass> {
         let gate = &self.node.health.handovers().gate;
-        let pass = |partition| {
-            let pass = gate.enter(partition)?;
-            (gate.decides() && self.is_in_charge(partition)).then_some((partition, pass))
-        };
-        partitions.into_iter().filter_map(pass).collect()
+        let pass = |partition| Some((partition, gate.enter(partition)?));
+        let mut passes: BTreeMap<_, _> = partitions.into_iter().filter_map(pass).collect();
+        let led = self.in_charge_of(passes.keys().copied().filter(|_| gate.decides()));
+        passes.retain(|partition, _| led.binary_search(partition).is_ok());
+        passes
     }
 
     /// Each other reachable owner, present or incoming, with the places of its keys.

@@ -69,9 +69,11 @@ impl Remover {
             partition.number() >= call.from.partition
                 && view.holds_at_rest(*partition)
                 && owners.all(|id| node.reaches(id))
-                && removal.is_in_charge(*partition)
         };
-        let (partitions, until) = (Partition::all().filter(is_usual).collect(), call.until);
+        let (partitions, until) = (
+            removal.in_charge_of(Partition::all().filter(is_usual)),
+            call.until,
+        );
         let read = move |records: &LocalRecords| next_deletes(records, &view, partitions, &call);
         let (planned, next) = node.records.in_pool(read).await?;
         // The flush may have been answered by now, and its client may have written what was just read.

@@ -11,13 +11,15 @@ use crate::actors::view::flush_board::FlushBoard;
 use crate::clock::stamp;
 use crate::dynamo::key::Key;
 
-/// A command that is about to delete all keys of a database or a prefix.
+/// A command that is about to delete all keys of a database or a prefix, or to put them back in time.
 #[derive(Debug)]
 pub struct FlushNotice<'a> {
     /// As its user would type it, without a prefix.
     pub command: &'a str,
     /// The prefix that its user has named. It may be a whole key, and so is shown like one.
     pub prefix: Option<Key>,
+    /// How many keys it will change, if it has counted them.
+    pub keys: Option<usize>,
     pub from: Option<SocketAddr>,
     pub options: &'a Options,
 }
@@ -31,17 +33,24 @@ impl FlushLog {
         let (Self(log, names), user) = (self, notice.options.user.as_deref());
         let address = notice.from.map(|it| it.ip().to_string());
         let prefix = notice.prefix.as_ref().map(|prefix| names.show(prefix));
+        let (prefix, hash) = match names {
+            KeyNames::Shown => (prefix, None),
+            KeyNames::Hashed => (None, prefix),
+        };
         let known = [
             ("user.name", user),
             ("client.ip", address.as_deref()),
             ("quorate.flush.prefix", prefix.as_deref()),
+            ("quorate.flush.prefix_hash", hash.as_deref()),
         ];
         info!(log, "a flush begins"; "event.action" => "flush", "quorate.flush.command" => notice.command,
-            "trace.id" => notice.options.trace.as_str(), KnownFields(known));
+            "trace.id" => notice.options.trace.as_str(), KnownFields(known, notice.keys));
         board.post(json!({
             "at": stamp().to_string(),
             "command": notice.command,
             "prefix": prefix,
+            "prefix_hash": hash,
+            "keys": notice.keys,
             "token": user,
             "address": address,
         }));
@@ -49,7 +58,7 @@ impl FlushLog {
 }
 
 /// Log fields of which those without a value are left out.
-struct KnownFields<'a>([(&'static str, Option<&'a str>); 3]);
+struct KnownFields<'a>([(&'static str, Option<&'a str>); 4], Option<usize>);
 
 impl slog::KV for KnownFields<'_> {
     fn serialize(&self, _: &slog::Record<'_>, out: &mut dyn slog::Serializer) -> slog::Result {
@@ -57,6 +66,7 @@ impl slog::KV for KnownFields<'_> {
             .0
             .iter()
             .filter_map(|(name, value)| Some((*name, (*value)?)));
-        known.try_for_each(|(name, value)| out.emit_str(name, value))
+        known.try_for_each(|(name, value)| out.emit_str(name, value))?;
+        (self.1).map_or(Ok(()), |keys| out.emit_usize("quorate.keys.count", keys))
     }
 }

@@ -1,4 +1,4 @@
-//! Tells watching nodes which keys this node has committed. The store records its commits only
+//! Tells watching nodes and following backups which keys this node has committed. The store records its commits only
 //! while some node polls for them.
 
 use std::collections::BTreeMap;
@@ -13,7 +13,7 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::actors::view::standing::GoingDown;
 use crate::dynamo::node_id::NodeId;
-use crate::dynamo::watch::{CommitLog, NoticeCall, Notices};
+use crate::dynamo::watch::{CommitLog, LogPage, NoticeCall, Notices};
 use crate::storage::Mutation;
 
 /// The path of a [`NoticeCall`]. Earlier releases answer 404.
@@ -91,18 +91,22 @@ impl CommitFeed {
         call: &NoticeCall,
         settle: impl AsyncFnOnce() -> Result<(), E>,
     ) -> Result<Notices, GoingDown> {
-        let (number, deadline) = (self.begin(&call.from), Instant::now() + POLL_TIME);
+        let (mut number, deadline) = (0, Instant::now() + POLL_TIME);
+        self.state.send_modify(|state| {
+            self.record(state);
+            let calls = state.calls.entry(call.from.clone()).or_default();
+            *calls += 1;
+            number = *calls;
+        });
         let (mut changes, mut after) = (self.state.subscribe(), call.after);
         loop {
-            let (notices, is_at_end, is_latest) = {
+            let (LogPage { notices, is_last }, is_latest) = {
                 let state = changes.borrow_and_update();
                 if state.is_closed {
                     return Err(GoingDown);
                 }
-                let notices = state.log.read(after, &call.interest);
-                let is_at_end = notices.end == state.log.end();
                 let is_latest = state.calls.get(&call.from) == Some(&number);
-                (notices, is_at_end, is_latest)
+                (state.log.page(after, &call.interest), is_latest)
             };
             let Some(keys) = &notices.keys else {
                 settle().await.or(Err(GoingDown))?;
@@ -112,30 +116,37 @@ impl CommitFeed {
                 return Ok(notices);
             }
             after = Some(notices.end);
-            if is_at_end {
+            if is_last {
                 let _changed_or_over = timeout_at(deadline, changes.changed()).await;
             }
         }
     }
 
-    /// Refuses all calls, so that none delays the shutdown.
+    /// Answers without waiting for a commit. `settle` is as for [`Self::poll`].
+    pub async fn page<E>(
+        &self,
+        call: &NoticeCall,
+        settle: impl AsyncFnOnce() -> Result<(), E>,
+    ) -> Result<LogPage, GoingDown> {
+        self.state.send_modify(|state| self.record(state));
+        let page = self.state.borrow().log.page(call.after, &call.interest);
+        if page.notices.keys.is_none() {
+            settle().await.or(Err(GoingDown))?;
+        }
+        Ok(page)
+    }
+
+    /// Refuses all waiting calls, so that none delays the shutdown.
     pub fn close(&self) {
         self.state.send_modify(|state| state.is_closed = true);
     }
 
-    /// Starts the recording if necessary, and returns the number of this call.
-    fn begin(&self, caller: &NodeId) -> u64 {
-        let mut number = 0;
-        self.state.send_modify(|state| {
-            if !self.is_recording.swap(true, Ordering::SeqCst) {
-                state.log.interrupt();
-            }
-            state.last_call = Instant::now();
-            let calls = state.calls.entry(caller.clone()).or_default();
-            *calls += 1;
-            number = *calls;
-        });
-        number
+    /// Starts the recording, or prolongs it.
+    fn record(&self, state: &mut FeedState) {
+        if !self.is_recording.swap(true, Ordering::SeqCst) {
+            state.log.interrupt();
+        }
+        state.last_call = Instant::now();
     }
 }
 

@@ -6,6 +6,7 @@
 pub mod hub;
 pub mod prefix_watch;
 pub mod reader;
+pub mod rounds;
 mod shared_calls;
 pub mod subscriber;
 pub mod watch_handle;

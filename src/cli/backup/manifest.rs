@@ -34,7 +34,7 @@ const FORMAT: u64 = 1;
 pub(in crate::cli) struct Manifest {
     format: u64,
     /// The backup has the writes that were acknowledged before this time.
-    started: String,
+    pub(in crate::cli) started: String,
     cluster: String,
     epoch: u64,
     pub(in crate::cli) nodes: Vec<BackedUpNode>,
@@ -157,7 +157,7 @@ fn show(report: &Value, streams: &mut Streams<'_>) -> io::Result<()> {
 }
 
 impl BackupDirectory {
-    pub(in crate::cli) fn open(path: &Path) -> Result<Self, CliError> {
+    pub(super) fn open(path: &Path) -> Result<Self, CliError> {
         std::fs::read_dir(path).map_err(CliError::file(path))?;
         let (sums_path, manifest_path) = (path.join(CHECKSUMS), path.join(MANIFEST));
         let sums = match std::fs::read(&sums_path) {
@@ -227,7 +227,7 @@ fn check_sum(sums: &str, path: &Path, sum: &[u8]) -> Result<(), CliError> {
     ))
 }
 
-fn unusable(path: &Path, why: impl Display) -> CliError {
+pub(super) fn unusable(path: &Path, why: impl Display) -> CliError {
     CliError::Backup(format!(
         "the backup file {} is unusable: {why}. Use another copy of it, or another backup",
         path.display()

@@ -1,4 +1,5 @@
-//! Exports a backup: merges the records and hints of all nodes, as a read of all replicas would.
+//! Exports a backup: merges the records and hints of all nodes, as a read of all replicas would. The
+//! last state of a key in the rounds replaces them: a merge would bring back a value whose tombstone is gone.
 
 #[cfg(test)]
 mod tests;
@@ -6,12 +7,13 @@ mod tests;
 use std::collections::BTreeSet;
 use std::io;
 
-use bytes::Bytes;
+use bytes::{Buf, Bytes};
 
 use super::ExportOutput;
 use super::sorted_runs::SortedRuns;
 use crate::actors::ring::ring_keeper::stored_view;
 use crate::cli::backup::manifest::{BackedUpNode, BackupDirectory, show_progress};
+use crate::cli::backup::source::BackupSource;
 use crate::cli::failure::CliError;
 use crate::cli::pages::shown;
 use crate::clock::Stamp;
@@ -28,6 +30,10 @@ use crate::wire::value::{conflicts, json};
 
 /// The progress is offered for display after this many keys.
 const PROGRESS_KEYS: usize = 1000;
+
+/// The first byte of a sorted entry: a node's record, or a state from a round.
+const COPY: u8 = 0;
+const LATER_STATE: u8 = 1;
 
 /// What an export lacks.
 pub(super) struct BackupLosses {
@@ -54,10 +60,12 @@ impl BackupLosses {
 
 /// Writes the wanted keys. Nothing is written before all files are verified.
 pub(super) fn export(
-    backup: &BackupDirectory,
+    source: &BackupSource,
     is_wanted: impl Fn(&[u8]) -> bool,
     out: &mut ExportOutput<'_, '_>,
 ) -> Result<BackupLosses, CliError> {
+    let is_wanted = |key: &[u8]| is_wanted(key) && !source.leaves_out(key);
+    let backup = &source.base;
     let nodes = &backup.manifest.nodes;
     backup.manifest.warn_of_left_out(out.streams.stderr)?;
     let views = nodes.iter().map(|node| view_of(backup, node));
@@ -71,15 +79,25 @@ pub(super) fn export(
             done += items.len() as u64;
             let copies = items.into_iter().filter_map(|item| current(view, item));
             for (key, record) in copies.filter(|(key, _)| is_wanted(key)) {
-                runs.push(key, &record).map_err(sorting_error)?;
+                runs.push(key, &[&[COPY], &record[..]].concat())
+                    .map_err(sorting_error)?;
             }
             show_progress(&mut out.progress, done, expected, out.streams)?;
         }
     }
+    source.read_rounds(|states| {
+        for (key, state) in states.into_iter().filter(|(key, _)| is_wanted(key)) {
+            runs.push(key, &[&[LATER_STATE], &state[..]].concat())
+                .map_err(sorting_error)?;
+        }
+        Ok(())
+    })?;
+    // No cluster confirms this machine's clock, so the time of a backup without rounds is unknown.
+    let time = source.time.or(source.last_round()).map_or(0, |time| time.0);
     let is_lost = |partition: &Partition| !views.iter().any(|view| has_whole(view, *partition));
     Ok(BackupLosses {
         partitions: Partition::all().filter(is_lost).collect(),
-        keys: write_merged(runs, out)?,
+        keys: write_merged(runs, time, out)?,
     })
 }
 
@@ -124,18 +142,26 @@ fn has_whole(view: &View, partition: Partition) -> bool {
 }
 
 /// Writes each key that has a value. Returns the number of keys without an intact copy.
-fn write_merged(mut runs: SortedRuns, out: &mut ExportOutput<'_, '_>) -> Result<usize, CliError> {
+fn write_merged(
+    mut runs: SortedRuns,
+    time: u64,
+    out: &mut ExportOutput<'_, '_>,
+) -> Result<usize, CliError> {
     let (mut keys, mut damaged, mut lost) = (0, 0, 0);
     let mut merge = runs.merge().map_err(sorting_error)?;
-    while let Some((key, records)) = merge.next_key().map_err(sorting_error)? {
+    while let Some((key, mut records)) = merge.next_key().map_err(sorting_error)? {
+        if records
+            .last()
+            .is_some_and(|last| last.starts_with(&[LATER_STATE]))
+        {
+            records.drain(..records.len() - 1);
+        }
         let (key, copies) = (KeyName::of(&key), records.len());
-        let decoded = |record| decode_state(&decode_record(record).ok()?.state).ok();
         let states: Vec<State> = records.into_iter().filter_map(decoded).collect();
         let is_damaged = states.len() < copies;
         if let Some(state) = states.into_iter().reduce(|a, b| sync(&a, &b)) {
             damaged += usize::from(is_damaged);
-            // No cluster confirms this machine's clock, so the time is unknown.
-            write_state(key, &state.at(0), out)?;
+            write_state(key, &state.at(time), out)?;
         } else {
             lost += 1;
             out.warn(&format!("{}: every copy is damaged", shown(&key)))?;
@@ -151,6 +177,15 @@ fn write_merged(mut runs: SortedRuns, out: &mut ExportOutput<'_, '_>) -> Result<
         ))?;
     }
     Ok(lost)
+}
+
+/// The state of a sorted entry; `None` if it is damaged.
+fn decoded(mut entry: Bytes) -> Option<State> {
+    match entry.try_get_u8().ok()? {
+        COPY => decode_state(&decode_record(entry).ok()?.state).ok(),
+        _ if entry.is_empty() => Some(State::default()),
+        _ => decode_state(&entry).ok(),
+    }
 }
 
 fn write_state(

@@ -1,5 +1,6 @@
 //! Sorts records by key in a temporary file. A backup consists of a few hundred runs that are each
-//! sorted, so one merge suffices. Memory holds one key and one small buffer for each run.
+//! sorted, and one for each round, so one merge suffices.
+//! Memory holds one key and one small buffer for each run.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
@@ -81,7 +82,7 @@ impl SortedRuns {
 }
 
 impl RunMerge<'_> {
-    /// The next key with all its records; `None` after the last key.
+    /// The next key with all its records, in the order in which they were pushed; `None` after the last key.
     pub(super) fn next_key(&mut self) -> io::Result<Option<(Bytes, Vec<Bytes>)>> {
         let mut records = Vec::new();
         while let Some(Reverse((key, number))) = self.next.pop() {

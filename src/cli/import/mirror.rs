@@ -226,7 +226,8 @@ impl KeyMirror<'_> {
             ..
         } = self.plan;
         let observer = RedisObserver::open(&self.redis, direction).await?;
-        let mut listing = ClusterListing::new(follows && direction == MoveDirection::ToRedis);
+        let is_repeated = follows && direction == MoveDirection::ToRedis;
+        let mut listing = ClusterListing::new(is_repeated, &self.range, &self.progress)?;
         let in_cluster = listing.changes(&self.range, &self.progress).await?;
         let in_redis = self.redis.keys(&observer.databases).await?;
         let (mut due, mut in_target) = match direction {

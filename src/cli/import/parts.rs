@@ -50,7 +50,8 @@ pub(super) async fn send_in_parts(
         if !was_written || !sent.failed.is_empty() {
             report = sent;
         }
-        if !report.failed.is_empty() || existing == Existing::Keep && report.created == 0 {
+        let is_kept = report.kept > 0 || existing == Existing::Keep && report.unchanged > 0;
+        if !report.failed.is_empty() || is_kept {
             break;
         }
         mode.existing = Existing::Merge;
@@ -82,17 +83,19 @@ fn split(record: &ExportLine<'_>, now: u64) -> Option<Vec<Vec<u8>>> {
                         of: large.of,
                         expires: large.expires.clone(),
                     };
-                    lines.push(line(record, vec![value])?);
+                    lines.push(line(record, vec![value], lines.is_empty())?);
                 }
             }
-            whole => lines.push(line(record, whole.to_vec())?),
+            whole => lines.push(line(record, whole.to_vec(), lines.is_empty())?),
         }
     }
     Some(lines)
 }
 
-fn line(record: &ExportLine<'_>, values: Vec<LineValue<'_>>) -> Option<Vec<u8>> {
-    serde_json::to_vec(&ExportLine::new(record.key.clone(), values)).ok()
+fn line(record: &ExportLine<'_>, values: Vec<LineValue<'_>>, is_first: bool) -> Option<Vec<u8>> {
+    let mut part = ExportLine::new(record.key.clone(), values);
+    part.if_match = record.if_match.clone().filter(|_| is_first);
+    serde_json::to_vec(&part).ok()
 }
 
 /// Splits the JSON of a set, a map or a sorted set into smaller ones.

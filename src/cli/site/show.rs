@@ -6,7 +6,9 @@ use std::time::Duration;
 use serde_json::Value;
 
 use crate::cli::cluster::bytes;
-use crate::terminal::{Streams, cell, flag, joined, list, number, printable, table, with_head};
+use crate::terminal::{
+    Streams, cell, flag, joined, list, number, printable, span, table, with_head,
+};
 use crate::text::counted;
 
 pub(super) const NO_SITE: &str = "this cluster is not a site; to make it the first one: quorate \
@@ -164,16 +166,6 @@ pub(super) fn identity(sites: &Value) -> String {
     match text(sites, "stage") {
         "linked" => format!("site {own} shares {shared}"),
         _ => format!("site {own} is {}, and shares {shared}", stage(sites)),
-    }
-}
-
-/// Formats a time in the largest unit of which it has at least two.
-fn span(time: Duration) -> String {
-    let units = [(86_400, "d"), (3_600, "h"), (60, "min"), (1, "s")];
-    let seconds = time.as_secs();
-    match units.into_iter().find(|(unit, _)| seconds >= 2 * unit) {
-        Some((unit, name)) => format!("{} {name}", seconds / unit),
-        None => format!("{} ms", time.as_millis()),
     }
 }
 

@@ -19,16 +19,17 @@ use crate::http::answer::{ACKS, Object};
 use crate::http::api_error::{ApiError, Code};
 use crate::http::many::{self, ManyItem};
 use crate::http::request::KeyRequest;
-use crate::http::request_parts::default_options;
+use crate::http::request_parts::{default_options, parameters, positive};
 use crate::http::{body, listing};
 use crate::limits::{MANY_ANSWER_BYTES, MANY_AT_ONCE};
 use crate::security::tokens::Grant;
-use crate::text::percent_decoded;
 use actix_web::http::Method;
 
 /// A result up to this size is kept whole even if the answer is full.
 const SHORT_RESULT_BYTES: usize = 1024;
 
+const FLUSH_FORM: &str = "x-quorate-flush must have the form prefix=cart%2F&keys=100&undo=true; only \
+    prefix is required";
 const NOT_STARTED: &str = "The time for this request ran out before this key: send it again";
 const AFTER_FAILURE: &str = "Not attempted, because an earlier item with this key has failed";
 
@@ -49,18 +50,26 @@ fn announce_flush(api: &ClientApi, request: &HttpRequest) -> Result<(), ApiError
     let Some(header) = header.filter(|_| request.method() == Method::PATCH) else {
         return Ok(());
     };
-    let prefix = header
-        .to_str()
-        .ok()
-        .and_then(|it| percent_decoded(it.strip_prefix("prefix=")?));
-    let why = "x-quorate-flush must be prefix= and a percent-encoded prefix";
-    let prefix = prefix.ok_or_else(|| Code::HeaderInvalid.about(why))?;
+    let invalid = || Code::HeaderInvalid.about(FLUSH_FORM);
+    let (mut prefix, mut keys, mut is_undo) = (None, None, false);
+    for part in parameters(header.to_str().map_err(|_no_text| invalid())?) {
+        let (name, value) = part.map_err(|_of_query| invalid())?;
+        match (&name[..], &value[..]) {
+            (b"prefix", _) => prefix = Some(value),
+            (b"keys", _) => keys = Some(positive("keys", &value).map_err(|_of_query| invalid())?),
+            (b"undo", b"true") => is_undo = true,
+            _ => return Err(invalid()),
+        }
+    }
+    let prefix = prefix.ok_or_else(invalid)?;
     api.node.announce_flush(&FlushNotice {
-        command: if prefix.is_empty() {
-            "delete --all"
-        } else {
-            "delete --prefix"
+        command: match (is_undo, prefix.is_empty()) {
+            (false, false) => "delete --prefix",
+            (false, true) => "delete --all",
+            (true, false) => "undo --prefix",
+            (true, true) => "undo --all",
         },
+        keys,
         prefix: Key::new(prefix.into()).ok(),
         from: request.peer_addr(),
         options: &default_options(request),

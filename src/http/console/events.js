@@ -27,7 +27,10 @@ const SENTENCES = {
   "damage-mended": (e) => ["good", `${counted(e.count, "damaged record")} restored from other owners`],
   "quorum-not-met": (e) => ["bad", `${counted(e.count, "operation")} missed the quorum`],
   "overloaded": (e) => ["bad", `${counted(e.count, "operation")} refused: too many in flight`],
-  "flush": (e) => ["bad", visible(`${e.command}${e.prefix ? " " + e.prefix : ""} from ${e.address}${e.token ? ", with the token " + e.token : ""}`)],
+  "flush": (e) => ["bad", visible([
+    e.command, e.prefix ?? (e.prefix_hash && `(hash ${e.prefix_hash})`), e.keys && `for ${e.keys} ${e.keys === 1 ? "key" : "keys"}`,
+    `from ${e.address}${e.token ? ", with the token " + e.token : ""}`,
+  ].filter(Boolean).join(" "))],
   "draining": (e) => ["busy", `${e.node} is shutting down`],
 };
 

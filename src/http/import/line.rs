@@ -11,7 +11,7 @@ use crate::dynamo::record::{Body, Edit, Shape, ShownValue, SlotEdit, State, Valu
 use crate::dynamo::version::{Clock, Context};
 use crate::http::api_error::{ApiError, Code, excerpt};
 use crate::http::request_parts::key_of;
-use crate::http::{body, change};
+use crate::http::{body, change, condition};
 use crate::limits::{LONGEST_TTL, Limits};
 use crate::wire::export::{BadLine, ExportLine};
 use crate::wire::value;
@@ -26,6 +26,15 @@ pub(super) struct NewValue {
     of: Option<ValueType>,
     pub(super) expires: Option<u64>,
     pub(super) making: Making,
+}
+
+/// What a line writes to its key.
+#[derive(Debug)]
+pub(super) struct LineContent {
+    /// In the order in which to write them.
+    pub(super) values: Vec<NewValue>,
+    /// The tag of the only values that they may replace.
+    pub(super) if_match: Option<u64>,
 }
 
 /// The write that makes a value.
@@ -51,8 +60,8 @@ pub(super) fn drop_expired(values: &mut Vec<NewValue>, now: u64) -> Result<(), A
     Ok(())
 }
 
-/// The key of a line, and its values in the order in which to write them.
-pub(super) fn record(line: &Bytes, limits: &Limits) -> Result<(Key, Vec<NewValue>), ApiError> {
+/// Parses a line.
+pub(super) fn record(line: &Bytes, limits: &Limits) -> Result<(Key, LineContent), ApiError> {
     // The line and its list of values add two levels of nesting.
     body::check_depth(line, limits.body_depth + 2)?;
     std::str::from_utf8(line).map_err(|_no_text| invalid("save the text as UTF-8"))?;
@@ -83,7 +92,12 @@ pub(super) fn record(line: &Bytes, limits: &Limits) -> Result<(Key, Vec<NewValue
     // A change gives its end to all values that are there, so the plain ones follow. An addition
     // comes first, since only the first write is not repeated in a retry.
     values.sort_by_key(|value| (matches!(value.making, Making::Whole(_)), value.of));
-    Ok((key, values))
+    let tag = |text: String| {
+        let tag = condition::own(text.trim_matches('"'));
+        tag.ok_or_else(|| invalid("`if_match` must be one etag"))
+    };
+    let if_match = record.if_match.map(tag).transpose()?;
+    Ok((key, LineContent { values, if_match }))
 }
 
 fn expiry(text: &str) -> Result<u64, ApiError> {

@@ -154,10 +154,10 @@ fn a_page_shows_its_keys_and_where_the_next_one_begins() {
         ),
     ];
     for (with_prefixes, want) in rows {
-        let body = shown(&page, with_prefixes, &codec()).finish();
+        let body = shown(&page, (with_prefixes, false), &codec()).finish();
         assert_eq!(body, format!("{want}\n"));
     }
-    let empty = shown(&ListAnswer::default(), true, &codec()).finish();
+    let empty = shown(&ListAnswer::default(), (true, false), &codec()).finish();
     assert_eq!(empty, "{\"keys\":[],\"prefixes\":[]}\n");
 }
 
@@ -165,7 +165,7 @@ fn a_page_shows_its_keys_and_where_the_next_one_begins() {
 fn values_are_shown_as_a_get_of_the_key_shows_them() {
     let mut page = page(&[b"k"], None);
     page.keys[0].state = Some(state(&[7]));
-    let body = shown(&page, false, &codec()).finish();
+    let body = shown(&page, (false, false), &codec()).finish();
     let body: Value = serde_json::from_slice(&body).unwrap();
     let key = &body["keys"][0];
     assert_eq!(key["value"], json!(["7"]));
@@ -184,7 +184,7 @@ fn every_key_can_be_given_back_exactly() {
         (b"\xed\xa0\x80", json!({"encoded": "%ED%A0%80"})),
     ];
     for (key, want) in rows {
-        let body = shown(&page(&[key], Some(key)), false, &codec()).finish();
+        let body = shown(&page(&[key], Some(key)), (false, false), &codec()).finish();
         let body: Value = serde_json::from_slice(&body).unwrap();
         assert_eq!((&body["keys"][0]["key"], &body["next"]), (&want, &want));
         // A text is encoded by the client, as any parameter.

@@ -180,6 +180,7 @@ async fn flush(command: &str, databases: &[Database], args: &[Bytes]) -> Parsed<
         db.node.announce_flush(&FlushNotice {
             command,
             prefix: None,
+            keys: None,
             from: db.client.address,
             options: &db.options(),
         });

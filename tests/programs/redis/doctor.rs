@@ -5,8 +5,9 @@ use std::process::Command;
 use rustix::process::Signal;
 
 use super::import::{replicated, run};
-use super::moving::{PATIENCE, Running};
+use super::moving::PATIENCE;
 use crate::support::redis::{RedisConnection, RedisServer};
+use crate::support::running::Running;
 use crate::support::tools::this_build;
 use crate::support::{eventually, free_address};
 

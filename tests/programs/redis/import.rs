@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use rustix::process::Signal;
 
-use super::moving::Running;
 use crate::support::certificates::Authority;
 use crate::support::redis::{RedisConnection, RedisServer, start_cluster};
+use crate::support::running::Running;
 use crate::support::tools::this_build;
 use crate::support::{Client, Cluster, eventually, free_address};
 

@@ -2,44 +2,23 @@
 
 mod losses;
 
-use std::process::{Child, Command};
 use std::time::Duration;
 
-use rustix::process::{Pid, Signal, kill_process};
-use tempfile::NamedTempFile;
+use rustix::process::Signal;
 
 use super::import::{assert_equal, run};
 use crate::support::certificates::Authority;
 use crate::support::redis::{RedisConnection, RedisServer, start_cluster};
-use crate::support::tools::this_build;
-use crate::support::{Cluster, eventually, free_address};
+use crate::support::running::{Running, SAFE};
+use crate::support::{Client, Cluster, eventually, free_address};
 
 pub(super) const PATIENCE: Duration = Duration::from_mins(1);
-const SAFE: &str = "it is safe to switch";
 const KEYS: &str =
     "MSET a 1 b 2 c 3 d 4 e 5 f 6|EXPIRE c 900|HSET h a 1 b 2|SADD s a b|ZADD z 1 a inf b";
 const CHANGES: &str = "INCR a|DEL b|PERSIST c|EXPIRE d 900|RENAME e moved|DEL f|SADD f x|HDEL h a|EXPIRE s 900|\
     ZINCRBY z 0.5 a|SELECT 15|SET a other|SELECT 0";
 
-/// A command in the background. It is killed when it is dropped.
-pub(super) struct Running {
-    child: Child,
-    output: NamedTempFile,
-}
-
 impl Running {
-    pub(super) fn start(args: &str) -> Self {
-        let output = NamedTempFile::new().unwrap();
-        let file = || output.as_file().try_clone().unwrap();
-        let child = Command::new(this_build())
-            .args(args.split(' '))
-            .stdout(file())
-            .stderr(file())
-            .spawn()
-            .unwrap();
-        Self { child, output }
-    }
-
     pub(super) fn moving(cluster: &Cluster, args: &str) -> Self {
         Self::start(&format!(
             "{args} --timeout 60 --endpoints {}",
@@ -47,20 +26,9 @@ impl Running {
         ))
     }
 
-    fn said(&self) -> String {
-        std::fs::read_to_string(&self.output).unwrap()
-    }
-
     #[track_caller]
     fn has_compared(&mut self, times: usize) {
-        eventually(PATIENCE, "all keys are compared", || {
-            assert!(self.child.try_wait().unwrap().is_none(), "{}", self.said());
-            self.said().matches("all keys are compared").count() >= times
-        });
-    }
-
-    pub(super) fn signal(&self, signal: Signal) {
-        kill_process(Pid::from_child(&self.child), signal).unwrap();
+        self.has_said("all keys are compared", times);
     }
 
     /// Lets it learn of these commands only together with the signal to finish.
@@ -69,26 +37,6 @@ impl Running {
         run(connection, commands);
         self.signal(Signal::TERM);
         self.signal(Signal::CONT);
-    }
-
-    #[track_caller]
-    pub(super) fn ends(mut self, code: i32, texts: &[&str]) {
-        eventually(PATIENCE, "the command ends", || {
-            self.child.try_wait().unwrap().is_some()
-        });
-        let said = self.said();
-        assert_eq!(self.child.wait().unwrap().code(), Some(code), "{said}");
-        assert!(code == 0 || !said.contains(SAFE), "{said}");
-        for text in texts {
-            assert!(said.contains(text), "{text}: {said}");
-        }
-    }
-}
-
-impl Drop for Running {
-    fn drop(&mut self) {
-        drop(self.child.kill());
-        drop(self.child.wait());
     }
 }
 
@@ -248,6 +196,51 @@ fn an_export_overwrites_only_when_told_to_and_follows_every_change() {
     export.finish_after(&mut both.node, CHANGES);
     export.ends(0, &[SAFE]);
     both.assert_equal();
+}
+
+#[test]
+#[ignore = "make test"]
+fn an_export_lists_again_only_when_a_node_fails() {
+    let (server, (mut cluster, nodes)) = (RedisServer::start(&[]), start_cluster(3, &[]));
+    cluster.wait_in_contact();
+    let (mut redis, mut node) = (
+        RedisConnection::to(&server.address),
+        RedisConnection::to(&nodes[0]),
+    );
+    run(&mut node, "MSET a 1 b 2 c 3");
+    let mut export = Running::moving(
+        &cluster,
+        &format!("export --to redis://{} --follow", server.address),
+    );
+    export.has_compared(1);
+    let lists = |cluster: &Cluster| {
+        let page = Client::new().get(&format!("http://{}/metrics", cluster.nodes[0].admin));
+        let counts = page.body.lines().filter(|it| {
+            it.starts_with("quorate_coordinator_operations_total") && it.contains("\"list\"")
+        });
+        counts
+            .map(|it| it.rsplit(' ').next().unwrap().parse::<u64>().unwrap())
+            .sum::<u64>()
+    };
+    let mut arrives = |value: &str| {
+        eventually(PATIENCE, "the write", || {
+            !node.ask(&["SET", "a", value]).is_error()
+        });
+        eventually(PATIENCE, "the copy", || {
+            redis.ask(&["GET", "a"]).string() == Some(value.as_bytes())
+        });
+    };
+    let first = lists(&cluster);
+    ["x", "y"].into_iter().for_each(&mut arrives);
+    assert!(first > 0 && lists(&cluster) == first);
+    cluster.nodes[2].kill();
+    ["z", "u"].into_iter().for_each(&mut arrives);
+    let second = lists(&cluster);
+    ["v", "w"].into_iter().for_each(&mut arrives);
+    assert!(second > first && lists(&cluster) == second);
+    export.finish_after(&mut node, "DEL b|INCR c");
+    export.ends(0, &[SAFE]);
+    assert_equal(&server.address, &nodes[0]);
 }
 
 #[test]

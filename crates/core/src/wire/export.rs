@@ -10,12 +10,14 @@ use crate::dynamo::record::ValueType;
 use crate::text::{percent_decoded, percent_encoded};
 
 /// The fields of a line, and those that an entry of a list has besides.
-const FIELDS: [&str; 9] = [
+const FIELDS: [&str; 11] = [
     "key",
     "value",
     "type",
     "types",
     "expires",
+    "if_match",
+    "etag",
     "siblings",
     "bytes",
     "clock",
@@ -74,7 +76,7 @@ pub struct LineValue<'a> {
 pub enum BadLine {
     #[error(r#"expected {{"key":"…","value":[…]}}, see column {0}"#)]
     Shape(usize),
-    #[error("a line has only the fields key, value, type, types and expires")]
+    #[error("a line has only the fields key, value, type, types, expires and if_match")]
     UnknownField(String),
     #[error(
         "`expires` must have one entry for each value, with null for a value that does not expire"
@@ -103,6 +105,12 @@ pub struct ExportLine<'a> {
     /// The expiry time of each value, if any expires.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     expires: Option<Vec<Option<Cow<'a, str>>>>,
+    /// Makes an import replace exactly the values with this tag, and no others.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub if_match: Option<String>,
+    /// In an entry of a list, the tag of its values.
+    #[serde(default, skip_serializing)]
+    pub etag: Option<String>,
     /// In an entry of a list, the fields of its map that have concurrent values.
     #[serde(default, borrow, skip_serializing)]
     pub conflicts: Option<&'a RawValue>,
@@ -125,6 +133,8 @@ impl<'a> ExportLine<'a> {
             only_type: types.first().copied().flatten().filter(|_| !is_conflict),
             types: (is_conflict && types.iter().any(Option::is_some)).then_some(types),
             expires: expires.iter().any(Option::is_some).then_some(expires),
+            if_match: None,
+            etag: None,
             conflicts: None,
         }
     }

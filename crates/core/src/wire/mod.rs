@@ -17,6 +17,7 @@ pub mod record;
 pub mod removal;
 pub mod request_id;
 pub mod ring;
+pub mod rounds;
 pub mod site;
 pub mod split;
 pub mod state;

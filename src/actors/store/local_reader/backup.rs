@@ -1,5 +1,4 @@
-//! Reads a snapshot of the store for a backup, on a thread of its own and only as fast as the
-//! receiver takes it.
+//! Reads for backups. A snapshot is read on a thread of its own, and only as fast as the receiver takes it.
 
 use std::sync::Arc;
 
@@ -9,12 +8,15 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 
 use super::LocalRecords;
 use crate::actors::view::backup_holds::{BackupHolds, HOLD_TIME};
-use crate::dynamo::key::Key;
+use crate::actors::view::ring_view::RingView;
+use crate::dynamo::key::{Key, Partition};
 use crate::dynamo::node_id::NodeId;
+use crate::dynamo::quorum::Fault;
 use crate::limits::{Traffic, lower_thread_priority};
 use crate::storage::{EngineSnapshot, begin_backup};
 use crate::wire::backup::{BLOCK_BYTES, BackupBlock, BackupHead, BackupTotals, StoredItem};
 use crate::wire::record::record_parts;
+use crate::wire::rounds::{CopiesCall, OwnCopies};
 
 /// The most snapshots that are read at once.
 const MAX_SNAPSHOTS: usize = 4;
@@ -22,6 +24,8 @@ const MAX_SNAPSHOTS: usize = 4;
 const KEPT_MEMTABLES: u64 = 3;
 /// Blocks that may wait for the receiver.
 const QUEUED_BLOCKS: usize = 2;
+/// An answer to a [`CopiesCall`] ends with the record that reaches this size.
+const COPIES_BYTES: usize = 1024 * 1024;
 /// The priority of the reading thread. No client waits for it.
 const NICE: i32 = 10;
 
@@ -76,6 +80,33 @@ impl LocalRecords {
     /// The holds of backups on this node.
     pub fn backup_holds(&self) -> &BackupHolds {
         &self.backups.holds
+    }
+
+    /// This node's copies of some keys, for a round of a following backup.
+    pub async fn copies(&self, view: &RingView, call: CopiesCall) -> Result<OwnCopies, Fault> {
+        let (before, view) = (view.load(), view.clone());
+        before.check_epoch(call.epoch)?;
+        let read = move |records: &Self| {
+            let (mut states, mut bytes) = (Vec::new(), 0);
+            for key in call.keys {
+                let state = match records.peek(&Key::new(key).or(Err(Fault::Broken))?) {
+                    Err(Fault::Damaged) => None,
+                    state => Some(state?.unwrap_or_default()),
+                };
+                bytes += state.as_ref().map_or(0, Bytes::len);
+                states.push(state);
+                if bytes >= COPIES_BYTES {
+                    break;
+                }
+            }
+            // A role counts only if the node has had it during the whole read.
+            let after = view.load();
+            after.check_epoch(call.epoch)?;
+            let roles = Partition::all().map(|it| before.roles(it) & after.roles(it));
+            let roles = roles.collect();
+            Ok(OwnCopies { roles, states })
+        };
+        self.run_in(self.long_pool.as_ref(), read).await
     }
 
     /// Takes a snapshot, ends the hold, and returns the encoded blocks of this node's backup. Dropping the

@@ -9,6 +9,7 @@ use serde_json::value::RawValue;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::holding::{KeyHolding, MirrorWrite, MovedKey};
+use crate::cli::change_feed::ChangeFeed;
 use crate::cli::endpoints::RetryingClient;
 use crate::cli::failure::{AnswerExt, CliError};
 use crate::cli::import::redis_key::CopiedKey;
@@ -20,9 +21,12 @@ use crate::limits::Limits;
 use crate::terminal::{Progress, printable};
 use crate::wire::clock::{Hex64, describe};
 use crate::wire::export::{Existing, ExportLine, FailedLine, KeyName};
+use crate::wire::rounds::CursorToken;
 
 /// The most keys in a page of a list.
 const PAGE_KEYS: usize = 5_000;
+
+const CHANGES_PATH: &str = "/v1/?many=changes";
 
 const REPLACE: ImportMode = ImportMode::new(Existing::Replace, false);
 
@@ -30,9 +34,10 @@ const OTHER_CLUSTER: &str = "another Quorate cluster answers at these endpoints 
     start without its data, so the copy has ended. Redis is left as it is: do not switch to this \
     cluster, and do not export it with --overwrite";
 
-/// Finds changes by comparing one list with the next. A watch would cost less, but it cannot tell
-/// when it has reported every change.
+/// Finds the keys that have changed. Where the feed cannot name them all, it compares a list with the last one.
 pub(super) struct ClusterListing {
+    /// `None` if only one list is needed, or the nodes are too old.
+    feed: Option<ChangeFeed>,
     /// A hash of each key's values, clock and lifetime; `None` if only one list is needed.
     known: Option<BTreeMap<MovedKey, u64>>,
     /// Says which keys were listed, if the token may not read all.
@@ -61,15 +66,45 @@ pub(super) struct ClusterSide {
 }
 
 impl ClusterListing {
-    pub(super) fn new(is_repeated: bool) -> Self {
-        Self {
+    pub(super) fn new(
+        is_repeated: bool,
+        range: &RangeArgs,
+        progress: &Progress,
+    ) -> Result<Self, CliError> {
+        let client = RetryingClient::new(&range.at, 0, progress.retry_notice())?;
+        let (prefix, start) = (range.prefix.clone(), CursorToken::default());
+        Ok(Self {
+            feed: is_repeated.then(|| ChangeFeed::start(client, CHANGES_PATH, prefix, start)),
             known: is_repeated.then(BTreeMap::new),
             restriction: None,
-        }
+        })
     }
 
-    /// The keys that are new, changed or gone since the last call.
+    /// The keys that are new, changed or gone since the last call, and maybe others.
     pub(super) async fn changes(
+        &mut self,
+        range: &RangeArgs,
+        progress: &Progress,
+    ) -> Result<BTreeSet<MovedKey>, CliError> {
+        let Some(feed) = &self.feed else {
+            return self.differences(range, progress).await;
+        };
+        match feed.take().await {
+            // The read of a key may have left out the only owner that had its write, and that has named it.
+            Ok(changed) if changed.has_gap || changed.has_lost_a_member => {}
+            Ok(changed) => {
+                let keys = changed.keys.iter();
+                return Ok(keys.filter_map(|key| MovedKey::of_record(key)).collect());
+            }
+            // Older members count as silent. A new attempt tries the feed again.
+            Err(CliError::NodeTooOld | CliError::Refused { status: 503, .. }) => self.feed = None,
+            Err(why) => return Err(why),
+        }
+        self.differences(range, progress).await
+    }
+
+    /// The keys that are new, changed or gone since the last list.
+    async fn differences(
         &mut self,
         range: &RangeArgs,
         progress: &Progress,

@@ -3,6 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::{Level, PlanError, Ring};
+use crate::dynamo::sites::SharedPrefixes;
 
 /// The most rules that a ring may hold.
 pub const MAX_CACHE_RULES: usize = 64;
@@ -22,15 +23,57 @@ pub struct CacheRule {
     pub only_expiring: bool,
 }
 
+/// All that decides the rule of a key.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CachedKeys {
+    rules: Vec<CacheRule>,
+    shared: SharedPrefixes,
+}
+
+impl CachedKeys {
+    /// Whether the key may be evicted, with or without a lifetime.
+    pub fn has(&self, key: &[u8]) -> bool {
+        rule_of(&self.rules, key).is_some_and(|rule| !rule.only_expiring) && !self.shared.has(key)
+    }
+
+    /// The prefixes of those keys.
+    pub fn prefixes(&self) -> impl Iterator<Item = &str> {
+        let prefixes = self.rules.iter().map(|rule| rule.prefix.as_str());
+        prefixes.filter(|prefix| self.has(prefix.as_bytes()))
+    }
+
+    /// Whether only the sizes differ, if anything does.
+    pub fn has_same_keys(&self, other: &Self) -> bool {
+        let scope =
+            |rule: &CacheRule| (rule.prefix.clone(), rule.size.is_some(), rule.only_expiring);
+        self.shared == other.shared
+            && (self.rules.iter().map(scope)).eq(other.rules.iter().map(scope))
+    }
+}
+
+fn rule_of<'a>(rules: &'a [CacheRule], key: &[u8]) -> Option<&'a CacheRule> {
+    // The rules are sorted, so a longer prefix comes later.
+    let rule = (rules.iter()).rfind(|rule| key.starts_with(rule.prefix.as_bytes()))?;
+    (rule.size.is_some() && key != SCRIPTS_RECORD).then_some(rule)
+}
+
 impl Ring {
     /// The rule under which a key may be evicted. The longest matching prefix decides. A key that sites
     /// share has no rule, since each site sees only its own reads.
     pub fn cache_rule_of(&self, key: &[u8]) -> Option<&CacheRule> {
-        // The rules are sorted, so a longer prefix comes later.
-        let mut rules = self.membership.caches.iter().rev();
-        let rule = rules.find(|rule| key.starts_with(rule.prefix.as_bytes()))?;
-        let is_exempt = rule.size.is_none() || key == SCRIPTS_RECORD || self.is_shared(key);
-        (!is_exempt).then_some(rule)
+        rule_of(&self.membership.caches, key).filter(|_| !self.is_shared(key))
+    }
+
+    /// A copy of what [`Self::cache_rule_of`] depends on.
+    pub fn cached_keys(&self) -> CachedKeys {
+        let rules = self.membership.caches.clone();
+        let linking = self
+            .membership
+            .linking
+            .as_ref()
+            .filter(|_| !rules.is_empty());
+        let shared = linking.map(|it| it.list.shared.clone()).unwrap_or_default();
+        CachedKeys { rules, shared }
     }
 
     /// The rules under which some key with this prefix may be evicted.
@@ -79,7 +122,7 @@ mod tests {
     use super::*;
     use crate::dynamo::fixture::{cache_rule, id, ring};
     use crate::dynamo::ring::{Change, plan};
-    use crate::dynamo::sites::{SharedPrefixes, SiteChange};
+    use crate::dynamo::sites::SiteChange;
 
     fn with_rules(rules: &[(&str, Option<u64>)]) -> Ring {
         let first = ring(&["a", "b", "c"]).at_level(Level::Handover);

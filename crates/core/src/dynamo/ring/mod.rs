@@ -16,7 +16,7 @@ mod roster;
 #[cfg(test)]
 mod tests;
 
-pub use cache::{CacheRule, MAX_CACHE_RULES, SCRIPTS_RECORD};
+pub use cache::{CacheRule, CachedKeys, MAX_CACHE_RULES, SCRIPTS_RECORD};
 pub use change::{Change, Departure, MemberChange, PlanError};
 pub use expiry::{ExpiryRule, MAX_EXPIRY_RULES};
 pub use level::Level;

@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::Interest;
+use super::{Interest, LogPage};
 use crate::dynamo::node_id::NodeId;
 
 /// The size limit of a log. A node that falls further behind has missed commits.
@@ -103,6 +103,13 @@ impl CommitLog {
             keys: Some(keys),
             end: self.position(to),
         }
+    }
+
+    /// The same, and whether those are the last entries.
+    pub fn page(&self, after: Option<LogPosition>, interest: &Interest) -> LogPage {
+        let notices = self.read(after, interest);
+        let is_last = notices.end == self.end();
+        LogPage { notices, is_last }
     }
 
     fn position(&self, index: usize) -> LogPosition {

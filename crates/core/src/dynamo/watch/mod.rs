@@ -11,6 +11,7 @@ mod backlog;
 mod commit_log;
 mod interest;
 mod rereads;
+mod round;
 #[cfg(test)]
 mod tests;
 
@@ -18,3 +19,4 @@ pub use backlog::{BACKLOG_KEYS, Backlog, ResetReason, SentStates, fingerprint};
 pub use commit_log::{CommitLog, LogCursor, LogPosition, NoticeCall, Notices};
 pub use interest::{Interest, prefixes_of};
 pub use rereads::{Reread, Rereads, is_provisional};
+pub use round::{LogPage, RoundCursor, RoundProgress, round_quorum};

@@ -1,0 +1,100 @@
+//! The calls by which a client learns which keys have changed, and a following backup reads them.
+
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use super::export::KeyName;
+use crate::dynamo::node_id::NodeId;
+use crate::dynamo::ring::CachedKeys;
+use crate::dynamo::watch::{RoundCursor, RoundProgress};
+
+/// Takes a [`NoticeCall`](crate::dynamo::watch::NoticeCall), and answers with a
+/// [`LogPage`](crate::dynamo::watch::LogPage) at once. Release 0.5 answers 404.
+pub const LOG_PAGE_PATH: &str = "/peer/v1/log";
+/// Takes a [`CopiesCall`], and answers with [`OwnCopies`].
+pub const COPIES_PATH: &str = "/peer/v1/copies";
+
+/// The most keys that a backup asks for at once. Their names fit into the body of a request.
+pub const ROUND_KEYS: usize = 500;
+
+/// A [`RoundCursor`] as text that clients pass back unchanged.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(into = "String", try_from = "String")]
+pub struct CursorToken(pub RoundCursor);
+
+impl From<CursorToken> for String {
+    fn from(CursorToken(cursor): CursorToken) -> Self {
+        // These types always serialize, and a reader would refuse an empty text.
+        URL_SAFE_NO_PAD.encode(rmp_serde::to_vec(&cursor).unwrap_or_default())
+    }
+}
+
+impl TryFrom<String> for CursorToken {
+    type Error = &'static str;
+
+    fn try_from(text: String) -> Result<Self, Self::Error> {
+        let bytes = URL_SAFE_NO_PAD.decode(text).ok();
+        let cursor = bytes.and_then(|bytes| rmp_serde::from_slice(&bytes).ok());
+        cursor
+            .map(Self)
+            .ok_or("the cursor is not one from an answer")
+    }
+}
+
+/// The body of a request for the changed keys.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct ChangesQuery {
+    pub prefix: String,
+    /// That of the last answer.
+    pub cursor: Option<CursorToken>,
+}
+
+/// Its answer.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct ChangesAnswer {
+    pub keys: Vec<KeyName>,
+    pub cursor: CursorToken,
+    pub progress: RoundProgress,
+    /// The members that have not answered.
+    pub silent: Vec<NodeId>,
+    /// Only for a backup.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cluster: Option<FollowedCluster>,
+}
+
+/// What a following backup needs to know about its cluster.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub struct FollowedCluster {
+    pub id: String,
+    /// The admin addresses of the members.
+    pub admins: Vec<String>,
+    pub caches: CachedKeys,
+}
+
+/// Asks an owner for its copies of some keys.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CopiesCall {
+    pub epoch: u64,
+    pub keys: Vec<Bytes>,
+}
+
+/// Its answer.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct OwnCopies {
+    /// The node's roles for each partition, as in a list.
+    pub roles: Bytes,
+    /// The encoded states of the first keys, at least one. An absent record is empty, and a damaged one is `None`.
+    pub states: Vec<Option<Bytes>>,
+}
+
+/// The answer to a backup's list of keys, in MessagePack.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MergedStates {
+    /// The encoded states of the first keys, at least one. An absent record is empty.
+    pub states: Vec<Bytes>,
+    /// The members that have not answered.
+    pub silent: Vec<NodeId>,
+}

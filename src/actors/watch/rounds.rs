@@ -1,0 +1,192 @@
+//! Asks the members which keys have changed, and for their copies of those. The client keeps the cursor, so any
+//! node can take the next step.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::future::join_all;
+
+use crate::actors::requests::request::{Applied, Failure};
+use crate::actors::ring::node_context::NodeContext;
+use crate::actors::store::store_keeper::Settle;
+use crate::dynamo::key::{Key, Partition};
+use crate::dynamo::node_id::NodeId;
+use crate::dynamo::quorum::{Fault, ListQuorum, SERVES, SERVES_NEXT, Shortfall, has_role};
+use crate::dynamo::record::sync;
+use crate::dynamo::ring::Ring;
+use crate::dynamo::watch::{Interest, LogPage, NoticeCall, RoundCursor, round_quorum};
+use crate::wire::export::KeyName;
+use crate::wire::rounds::{
+    COPIES_PATH, ChangesAnswer, CopiesCall, CursorToken, LOG_PAGE_PATH, MergedStates, OwnCopies,
+};
+use crate::wire::state::{decode_state, encode_state};
+
+/// How long a member may take to answer.
+const CALL_TIME: Duration = Duration::from_secs(3);
+
+/// One worker's means to take the steps of rounds.
+#[derive(Debug, Clone)]
+pub struct RoundReader(pub NodeContext);
+
+/// The answer of each member that has given one.
+type MemberAnswers<T> = BTreeMap<NodeId, T>;
+
+fn silent<T>(ring: &Ring, answers: &MemberAnswers<T>) -> Vec<NodeId> {
+    let members = ring.members.iter().map(|member| member.id.clone());
+    members.filter(|id| !answers.contains_key(id)).collect()
+}
+
+impl RoundReader {
+    /// The ring under which this node serves.
+    pub fn ring(&self) -> Result<Arc<Ring>, Failure> {
+        let view = self.0.view.load();
+        let ring = view.ring.clone().filter(|_| view.ring_to_serve().is_some());
+        ring.ok_or(Failure::NotServing)
+    }
+
+    async fn ask_all<T>(
+        &self,
+        ring: &Ring,
+        ask: impl AsyncFn(&NodeId) -> Option<T>,
+    ) -> MemberAnswers<T> {
+        let members = ring.members.iter().filter(|it| self.0.reaches(&it.id));
+        let asked = members.map(async |it| Some((it.id.clone(), ask(&it.id).await?)));
+        join_all(asked).await.into_iter().flatten().collect()
+    }
+
+    /// The next changed keys with one of these prefixes.
+    pub async fn changes(
+        &self,
+        within: &[Bytes],
+        mut cursor: RoundCursor,
+    ) -> Result<ChangesAnswer, Failure> {
+        let (ring, mut interest) = (self.ring()?, Interest::default());
+        for prefix in within {
+            interest.widen(prefix);
+        }
+        let ask = async |member: &NodeId| {
+            let call = NoticeCall {
+                from: self.0.me(),
+                after: cursor.position(member),
+                interest: interest.clone(),
+            };
+            self.log_page(&ring, member, call).await
+        };
+        let (pages, write_quorum) = (self.ask_all(&ring, ask).await, self.0.quorums.write);
+        let silent = silent(&ring, &pages);
+        let Some(progress) = cursor.advance(&ring, write_quorum, &pages) else {
+            let needed = round_quorum(&ring, write_quorum);
+            let got = pages.len().min(needed - 1);
+            let shortfall = Shortfall { needed, got };
+            return Err(Failure::QuorumNotMet(shortfall, Applied::No, silent));
+        };
+        let keys = pages.into_values().filter_map(|page| page.notices.keys);
+        let is_wanted = |key: &Bytes| within.iter().any(|prefix| key.starts_with(prefix));
+        let keys: BTreeSet<Bytes> = keys.flatten().filter(is_wanted).collect();
+        Ok(ChangesAnswer {
+            keys: keys.iter().map(|key| KeyName::of(key)).collect(),
+            cursor: CursorToken(cursor),
+            progress,
+            silent,
+            cluster: None,
+        })
+    }
+
+    async fn log_page(&self, ring: &Ring, member: &NodeId, call: NoticeCall) -> Option<LogPage> {
+        let node = &self.0;
+        if *member == call.from {
+            let settle = async || node.store.send(Settle).timeout(CALL_TIME).await;
+            return node.records.commits().page(&call, settle).await.ok();
+        }
+        let asked = node.ask((ring, member), LOG_PAGE_PATH, &call, CALL_TIME);
+        asked.await.ok()
+    }
+
+    /// Merges the copies of all owners that answer. A quorum would not do: it might leave out the only owner
+    /// that has had a write when its key was named.
+    pub async fn states(&self, keys: Vec<Key>) -> Result<MergedStates, Failure> {
+        let (node, ring) = (&self.0, self.ring()?);
+        let ask = async |member: &NodeId| {
+            let is_its = |key: &&Key| ring.placement(key.hash().partition()).involves(member);
+            let call = CopiesCall {
+                epoch: ring.epoch,
+                keys: (keys.iter().filter(is_its).map(|it| it.as_bytes().clone())).collect(),
+            };
+            if *member == node.me() {
+                return node.records.copies(&node.view, call).await.ok();
+            }
+            let asked = node.ask((&ring, member), COPIES_PATH, &call, CALL_TIME);
+            asked.await.ok()
+        };
+        let answers: MemberAnswers<OwnCopies> = self.ask_all(&ring, ask).await;
+        let (silent, needed) = (
+            silent(&ring, &answers),
+            round_quorum(&ring, node.quorums.write),
+        );
+        let mut quorum = ListQuorum::new(&ring, needed);
+        for (member, copies) in &answers {
+            quorum.add(member.clone(), copies.roles.clone(), false);
+        }
+        if let Some(shortfall) = quorum.shortfall() {
+            return Err(Failure::QuorumNotMet(shortfall, Applied::No, silent));
+        }
+        let merging = node
+            .records
+            .in_pool(move |_| merged(&ring, &keys, answers, needed));
+        match merging.await {
+            Ok(states) => Ok(MergedStates { states, silent }),
+            Err(_damaged) => {
+                let got = needed - 1;
+                let shortfall = Shortfall { needed, got };
+                Err(Failure::QuorumNotMet(shortfall, Applied::No, silent))
+            }
+        }
+    }
+}
+
+/// The states of the first keys, as far as every owner has sent its copies.
+fn merged(
+    ring: &Ring,
+    keys: &[Key],
+    answers: MemberAnswers<OwnCopies>,
+    needed: usize,
+) -> Result<Vec<Bytes>, Fault> {
+    let unread = |(member, it): (_, OwnCopies)| (member, it.roles, it.states.into_iter());
+    let mut answers: Vec<_> = answers.into_iter().map(unread).collect();
+    let mut states = Vec::new();
+    for key in keys {
+        let partition: Partition = key.hash().partition();
+        let (mut copies, mut is_damaged) = (Vec::new(), false);
+        for (member, roles, unread) in &mut answers {
+            if !ring.placement(partition).involves(member) {
+                continue;
+            }
+            let Some(copy) = unread.next() else {
+                return Ok(states);
+            };
+            if has_role(roles, SERVES | SERVES_NEXT, partition) {
+                is_damaged |= copy.is_none();
+                copies.extend(copy);
+            }
+        }
+        // In a move, the intact copies may be those of different sets of owners.
+        if is_damaged && (copies.len() < needed || ring.placement(partition).incoming.is_some()) {
+            return Err(Fault::Damaged);
+        }
+        states.push(merged_state(copies).ok_or(Fault::Damaged)?);
+    }
+    Ok(states)
+}
+
+fn merged_state(mut copies: Vec<Bytes>) -> Option<Bytes> {
+    copies.retain(|copy| !copy.is_empty());
+    copies.dedup();
+    if copies.len() <= 1 {
+        return Some(copies.pop().unwrap_or_default());
+    }
+    let states: Option<Vec<_>> = copies.iter().map(|it| decode_state(it).ok()).collect();
+    let state = states?.into_iter().reduce(|a, b| sync(&a, &b))?;
+    Some(encode_state(&state))
+}

@@ -1,0 +1,282 @@
+//! `quorate backup --follow`: adds the changed keys to a backup, round after round.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::File;
+use std::io::Write;
+use std::time::Duration;
+
+use bytes::Bytes;
+use tokio::time::{Instant, sleep};
+
+use super::Args;
+use super::bases::BaseKeeper;
+use super::round_files::{RoundDirectory, RoundWriter, StatePage, name_at, time_of};
+use super::timeline::Round;
+use crate::cli::change_feed::{ChangeFeed, ChangedKeys};
+use crate::cli::endpoints::RetryingClient;
+use crate::cli::failure::{AnswerExt, CliError};
+use crate::cli::records::duration;
+use crate::client::Request;
+use crate::clock::{Stamp, stamp};
+use crate::dynamo::ring::CachedKeys;
+use crate::terminal::Progress;
+use crate::wire::export::KeyName;
+use crate::wire::rounds::{MergedStates, ROUND_KEYS};
+
+/// A key with a state of this size is copied at most once in this time.
+const LARGE_BYTES: usize = 256 * 1024;
+const LARGE_EVERY: Duration = Duration::from_mins(1);
+/// With more keys than this waiting, as on a full disk, they are dropped for a new base.
+const MOST_DUE: usize = 4_000_000;
+/// The interval of the check whether a base has ended.
+const TICK: Duration = Duration::from_millis(100);
+
+/// The state of the command.
+struct Follower<'a> {
+    args: &'a Args,
+    directory: RoundDirectory,
+    lock: File,
+    /// The id of the cluster; `None` in a new directory, until a node has answered.
+    cluster: Option<String>,
+    /// The admin addresses of its members.
+    admins: Vec<String>,
+    feed: ChangeFeed,
+    reader: RetryingClient,
+    bases: BaseKeeper,
+    writer: Option<RoundWriter>,
+    /// The changed keys that no round has yet.
+    due: BTreeSet<Bytes>,
+    /// When each large key was copied.
+    large: BTreeMap<Bytes, Instant>,
+    /// The latest time in the directory. Later ones exceed it, also if the clock is set back.
+    latest: Stamp,
+    stderr: &'a mut dyn Write,
+}
+
+/// Parses `--every`. Rounds that are further apart would leave gaps.
+pub(super) fn pace(text: &str) -> Result<Duration, &'static str> {
+    let pace = Some(duration(text)?).filter(|pace| pace.as_secs() <= 30);
+    pace.ok_or("must be at most 30s")
+}
+
+/// Follows until the signal. Only a failure that cannot pass ends it earlier.
+pub(super) async fn run(
+    args: &Args,
+    signalled: impl Future<Output = ()>,
+    stderr: &mut dyn Write,
+) -> Result<(), CliError> {
+    let mut follower = Follower::resume(args, stderr)?;
+    tokio::select! {
+        ended = follower.follow() => ended,
+        () = signalled => Ok(()),
+    }
+}
+
+fn client(args: &Args, admins: &[String]) -> Result<RetryingClient, CliError> {
+    let at = args.admin.with_more(admins).for_records();
+    RetryingClient::new(&at, 0, Progress::begin().retry_notice())
+}
+
+impl<'a> Follower<'a> {
+    fn resume(args: &'a Args, stderr: &'a mut dyn Write) -> Result<Self, CliError> {
+        let (directory, reader) = (RoundDirectory(args.dir.clone()), client(args, &[])?);
+        let lock = directory.lock()?;
+        let rounds = directory.timeline()?;
+        let bases = BaseKeeper::resume(directory.clone(), args.keep, &rounds);
+        let last = rounds.0.last().cloned().unwrap_or_default();
+        let postponed = last.postponed.iter().filter_map(KeyName::bytes);
+        Ok(Self {
+            args,
+            cluster: directory.cluster()?,
+            admins: Vec::new(),
+            feed: ChangeFeed::start(
+                client(args, &[])?,
+                "/backup/changes",
+                String::new(),
+                last.cursor,
+            ),
+            reader,
+            bases: bases.map_err(CliError::file(&args.dir))?,
+            writer: None,
+            due: postponed.map(Bytes::from).collect(),
+            large: BTreeMap::new(),
+            latest: time_of(&last.file)
+                .unwrap_or(Stamp(0))
+                .max(Stamp(last.ended)),
+            directory,
+            lock,
+            stderr,
+        })
+    }
+
+    fn now(&mut self) -> Stamp {
+        self.latest = stamp().max(Stamp(self.latest.0 + 1));
+        self.latest
+    }
+
+    /// Says when the backup is complete again, and each new reason why it is not.
+    async fn follow(&mut self) -> Result<(), CliError> {
+        let mut trouble = Some(String::new());
+        loop {
+            let next = Instant::now() + self.args.every;
+            match self.round().await {
+                Ok(Some(time)) if trouble.take().is_some() => {
+                    writeln!(self.stderr, "complete up to {time}, and following")?;
+                }
+                Ok(Some(_)) => {}
+                Ok(None) => trouble = Some(String::new()),
+                Err(
+                    why @ (CliError::Backup(_)
+                    | CliError::NodeTooOld
+                    | CliError::Refused {
+                        status: 401 | 403 | 404,
+                        ..
+                    }),
+                ) => return Err(why),
+                Err(why) if trouble == Some(why.to_string()) => {}
+                Err(why) => {
+                    writeln!(self.stderr, "the backup is falling behind: {why}")?;
+                    trouble = Some(why.to_string());
+                }
+            }
+            while Instant::now() < next && !self.bases.has_result() {
+                sleep(TICK).await;
+            }
+        }
+    }
+
+    /// Returns up to which time the backup is complete, unless it waits for a base.
+    async fn round(&mut self) -> Result<Option<Stamp>, CliError> {
+        let on_disk = CliError::file(&self.args.dir);
+        self.bases.collect(self.stderr).map_err(on_disk)?;
+        self.bases.prune().map_err(on_disk)?;
+        let began = self.now();
+        let mut changed = self.feed.take().await?;
+        self.note(&mut changed).await?;
+        let caches = changed.cluster.caches;
+        if self.bases.is_due(&caches) {
+            let name = self.begin_files()?;
+            writeln!(self.stderr, "taking the base {name}")?;
+            let without = [&self.args.without[..], &changed.silent].concat();
+            let admin = self.args.admin.with_more(&self.admins);
+            self.bases.begin((name, caches.clone()), admin, without)?;
+        } else if self.writer.is_none() {
+            self.begin_files()?;
+        }
+        self.large.retain(|_, at| at.elapsed() < LARGE_EVERY);
+        let due = self.due.iter().cloned();
+        let (postponed, keys): (Vec<_>, Vec<_>) = due.partition(|key| self.large.contains_key(key));
+        let round = Round {
+            began: began.0,
+            base: self.bases.current().map(str::to_owned),
+            cursor: changed.cursor,
+            caches,
+            postponed: postponed.iter().map(|key| KeyName::of(key)).collect(),
+            ..Round::default()
+        };
+        self.copy(&keys, round).await?;
+        self.due = postponed.into_iter().collect();
+        Ok(self.bases.current().map(|_| began))
+    }
+
+    /// Takes note of the changed keys, and of what has changed in the cluster.
+    async fn note(&mut self, changed: &mut ChangedKeys) -> Result<(), CliError> {
+        let (cluster, dir) = (&mut changed.cluster, self.args.dir.display());
+        if self
+            .cluster
+            .as_ref()
+            .is_some_and(|known| *known != cluster.id)
+        {
+            return Err(CliError::Backup(format!(
+                "{dir} is the backup of another cluster: give --follow a new directory"
+            )));
+        }
+        if self.args.with_caches {
+            cluster.caches = CachedKeys::default();
+        }
+        let keys = std::mem::take(&mut changed.keys).into_iter();
+        self.due.extend(keys.filter(|key| !cluster.caches.has(key)));
+        if changed.has_gap || self.due.len() > MOST_DUE {
+            let had_base = self.bases.current().is_some();
+            self.bases.note_gap();
+            self.due.clear();
+            if had_base {
+                let gap =
+                    "changes were missed, so the backup has a gap until a new base is complete";
+                writeln!(self.stderr, "{gap}")?;
+            }
+        }
+        if self.cluster.is_none() {
+            self.directory.dedicate(&self.lock, &cluster.id)?;
+            self.cluster = Some(cluster.id.clone());
+        }
+        if self.admins != cluster.admins {
+            self.admins.clone_from(&cluster.admins);
+            self.reader = client(self.args, &self.admins)?;
+            self.feed.use_client(client(self.args, &self.admins)?).await;
+        }
+        Ok(())
+    }
+
+    /// Makes the next rounds go to new files, and returns their name.
+    fn begin_files(&mut self) -> Result<String, CliError> {
+        let name = name_at(self.now());
+        let created = RoundWriter::create(&self.directory, &name);
+        self.writer = Some(created.map_err(CliError::file(&self.args.dir))?);
+        Ok(name)
+    }
+
+    /// Writes a round with the states of these keys, or nothing.
+    async fn copy(&mut self, keys: &[Bytes], round: Round) -> Result<(), CliError> {
+        let Some(mut writer) = self.writer.take() else {
+            return Ok(());
+        };
+        let copied = self.fill(&mut writer, keys, round).await;
+        // The next round must not follow a part of this one, so it otherwise gets new files.
+        if copied.is_ok() || writer.discard().is_ok() {
+            self.writer = Some(writer);
+        }
+        copied
+    }
+
+    async fn fill(
+        &mut self,
+        writer: &mut RoundWriter,
+        mut keys: &[Bytes],
+        mut round: Round,
+    ) -> Result<(), CliError> {
+        let (on_disk, mut large) = (CliError::file(&self.args.dir), Vec::new());
+        while !keys.is_empty() {
+            let MergedStates { states, silent } =
+                self.read(keys.get(..ROUND_KEYS).unwrap_or(keys)).await?;
+            for member in &silent {
+                round.cursor.0.doubt(member);
+                self.feed.doubt(member).await;
+            }
+            let page: StatePage = keys.iter().cloned().zip(states).collect();
+            keys = keys.get(page.len()..).unwrap_or_default();
+            writer.append(&page).map_err(on_disk)?;
+            large.extend(
+                page.into_iter()
+                    .filter(|(_, it)| it.len() >= LARGE_BYTES)
+                    .map(|(key, _)| key),
+            );
+        }
+        round.ended = self.now().0;
+        writer.seal(round).map_err(on_disk)?;
+        self.large
+            .extend(large.into_iter().map(|key| (key, Instant::now())));
+        Ok(())
+    }
+
+    async fn read(&mut self, keys: &[Bytes]) -> Result<MergedStates, CliError> {
+        let request = Request {
+            body: Some(rmp_serde::to_vec(keys).map_err(std::io::Error::other)?),
+            ..Request::json("POST", "/backup/states", None)
+        };
+        let answer = self.reader.ask(&request).await?.successful()?;
+        let read = rmp_serde::from_slice::<MergedStates>(&answer.body).ok();
+        let why = || CliError::Answer(serde::de::Error::custom("it has no states"));
+        read.filter(|it| !it.states.is_empty()).ok_or_else(why)
+    }
+}

@@ -1,0 +1,287 @@
+//! The files of a following backup.
+//!
+//! ```text
+//! following.json   the format and the cluster; the follower holds a lock on it
+//! NAME/            a base: an ordinary backup. NAME is a time, such as 20270102T063000.000Z
+//! NAME.states      for each round: 4 bytes length | MessagePack of a list of keys with their states | …
+//! NAME.rounds      a checksum and one line of JSON for each round, written after its states are synced
+//! ```
+//!
+//! New files begin with each base, and with each start of the follower. No earlier file is written again.
+
+use std::collections::BTreeSet;
+use std::fs::{self, DirBuilder, File, OpenOptions, TryLockError};
+use std::io::{self, BufRead, BufReader, Read};
+use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt};
+use std::path::{Path, PathBuf};
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use super::manifest::{CHECKSUMS, unusable};
+use super::timeline::{Round, Timeline};
+use crate::cli::failure::CliError;
+use crate::clock::Stamp;
+
+const MARKER: &str = "following.json";
+const FORMAT: u64 = 1;
+const ROUNDS: &str = ".rounds";
+const STATES: &str = ".states";
+
+/// Keys and their encoded states. That of an absent record is empty.
+pub(super) type StatePage = Vec<(Bytes, Bytes)>;
+
+#[derive(Serialize, Deserialize)]
+struct DirectoryMarker {
+    format: u64,
+    cluster: String,
+}
+
+/// The directory of a following backup.
+#[derive(Debug, Clone)]
+pub(super) struct RoundDirectory(pub(super) PathBuf);
+
+/// Appends rounds to a new pair of files.
+pub(super) struct RoundWriter {
+    states: File,
+    rounds: File,
+    /// Their lengths after the last complete round.
+    lengths: (u64, u64),
+    /// The end and the checksum of the states that are written so far.
+    written: (u64, u32),
+}
+
+/// The name of the files that begin at this time.
+pub(super) fn name_at(time: Stamp) -> String {
+    time.to_string().replace(['-', ':'], "")
+}
+
+/// The reverse; `None` for the name of any other file.
+pub(super) fn time_of(name: &str) -> Option<Stamp> {
+    let (mut rest, mut text) = (name, String::new());
+    for (length, separator) in [(4, '-'), (2, '-'), (5, ':'), (2, ':')] {
+        let (part, after) = rest.split_at_checked(length)?;
+        text.extend(part.chars().chain([separator]));
+        rest = after;
+    }
+    let time = (text + rest).parse().ok();
+    time.filter(|time| name_at(*time) == name)
+}
+
+fn private() -> OpenOptions {
+    let mut options = OpenOptions::new();
+    options.read(true).write(true).create(true).mode(0o600);
+    options
+}
+
+impl RoundDirectory {
+    /// `None` if no follower has used this directory.
+    pub(super) fn open(path: &Path) -> Result<Option<Self>, CliError> {
+        let directory = Self(path.to_owned());
+        Ok(directory.cluster()?.map(|_| directory))
+    }
+
+    /// The id of the cluster whose backup this is.
+    pub(super) fn cluster(&self) -> Result<Option<String>, CliError> {
+        let path = self.0.join(MARKER);
+        let text = match fs::read(&path) {
+            Err(_) if !path.exists() && self.0.read_dir().is_ok() => return Ok(None),
+            text => text.map_err(CliError::file(&self.0))?,
+        };
+        match serde_json::from_slice(&text) {
+            Err(_) if text.is_empty() => Ok(None),
+            Ok(DirectoryMarker {
+                format: FORMAT,
+                cluster,
+            }) => Ok(Some(cluster)),
+            Ok(_) => Err(unusable(&path, "it needs a newer version of quorate")),
+            Err(why) => Err(unusable(&path, why)),
+        }
+    }
+
+    /// Creates the directory if need be, and returns the file whose lock keeps other followers out.
+    pub(super) fn lock(&self) -> Result<File, CliError> {
+        let (path, failed) = (self.0.join(MARKER), CliError::file(&self.0));
+        let created = DirBuilder::new()
+            .recursive(true)
+            .mode(0o700)
+            .create(&self.0);
+        created.map_err(failed)?;
+        let mut entries = self.0.read_dir().map_err(failed)?.flatten();
+        if !path.exists() && entries.any(|entry| entry.file_name() != "lost+found") {
+            return Err(CliError::Backup(format!(
+                "{} has other files: give --follow a new or empty directory",
+                self.0.display()
+            )));
+        }
+        let file = private().open(&path).map_err(failed)?;
+        match file.try_lock() {
+            Ok(()) => Ok(file),
+            Err(TryLockError::Error(why)) => Err(failed(why)),
+            Err(TryLockError::WouldBlock) => Err(CliError::Backup(format!(
+                "another quorate backup --follow is writing to {}",
+                self.0.display()
+            ))),
+        }
+    }
+
+    /// Makes a new directory that of this cluster.
+    pub(super) fn dedicate(&self, lock: &File, cluster: &str) -> Result<(), CliError> {
+        let text = serde_json::to_string(&DirectoryMarker {
+            format: FORMAT,
+            cluster: cluster.to_owned(),
+        })?;
+        let written = lock.write_all_at((text + "\n").as_bytes(), 0);
+        (written.and_then(|()| lock.sync_all())).map_err(CliError::file(&self.0))
+    }
+
+    /// The sorted names of its files with this suffix.
+    fn names(&self, suffix: &str) -> io::Result<BTreeSet<String>> {
+        let mut names = BTreeSet::new();
+        for entry in self.0.read_dir()? {
+            let name = entry?.file_name();
+            let name = name.to_str().and_then(|name| name.strip_suffix(suffix));
+            names.extend(name.filter(|it| time_of(it).is_some()).map(str::to_owned));
+        }
+        Ok(names)
+    }
+
+    /// Reads all rounds. One whose base has been removed has none.
+    pub(super) fn timeline(&self) -> Result<Timeline, CliError> {
+        let mut bases = self.names("").map_err(CliError::file(&self.0))?;
+        bases.retain(|name| self.0.join(name).join(CHECKSUMS).exists());
+        let mut all = Vec::new();
+        for name in self.names(ROUNDS).map_err(CliError::file(&self.0))? {
+            let path = self.0.join(format!("{name}{ROUNDS}"));
+            let text = match fs::read(&path) {
+                // The follower has just removed it.
+                Err(why) if why.kind() == io::ErrorKind::NotFound => continue,
+                text => text.map_err(CliError::file(&path))?,
+            };
+            // A last line without its end belongs to a round that was interrupted.
+            let lines = text.split_inclusive(|byte| *byte == b'\n');
+            for line in lines.filter(|line| line.ends_with(b"\n")) {
+                let mut round = Round::decode(line).map_err(|why| unusable(&path, why))?;
+                round.base.take_if(|base| !bases.contains(base));
+                round.file.clone_from(&name);
+                all.push(round);
+            }
+        }
+        Ok(Timeline(all))
+    }
+
+    /// Visits the states of these rounds in their order. They are intact only if this succeeds.
+    pub(super) fn read_states(
+        &self,
+        rounds: &[Round],
+        mut visit: impl FnMut(StatePage) -> Result<(), CliError>,
+    ) -> Result<(), CliError> {
+        for rounds in rounds.chunk_by(|a, b| a.file == b.file) {
+            let name = rounds.first().map_or("", |first| &first.file);
+            let path = self.0.join(format!("{name}{STATES}"));
+            let broken = |why| unusable(&path, why);
+            let mut file = BufReader::new(File::open(&path).map_err(broken)?);
+            let mut start = 0;
+            for round in rounds {
+                let mut unread = (&mut file).take(round.end.saturating_sub(start));
+                let mut crc = 0;
+                while !unread.fill_buf().map_err(broken)?.is_empty() {
+                    visit(read_page(&mut unread, &mut crc).map_err(broken)?)?;
+                }
+                if crc != round.crc || unread.limit() > 0 {
+                    let why = format!("the round of {} is damaged", Stamp(round.began));
+                    return Err(unusable(&path, why));
+                }
+                start = round.end;
+            }
+        }
+        Ok(())
+    }
+
+    /// Removes all that began before this base. The rounds go first, since they claim the times.
+    pub(super) fn remove_before(&self, base: &str) -> io::Result<()> {
+        for suffix in [ROUNDS, STATES] {
+            for name in self.names(suffix)?.iter().filter(|name| ***name < *base) {
+                fs::remove_file(self.0.join(format!("{name}{suffix}")))?;
+            }
+        }
+        self.remove_bases(|name| name < base)
+    }
+
+    pub(super) fn remove_bases(&self, is_unwanted: impl Fn(&str) -> bool) -> io::Result<()> {
+        let names = self.names("")?;
+        let mut unwanted = names.iter().filter(|name| is_unwanted(name));
+        unwanted.try_for_each(|name| fs::remove_dir_all(self.0.join(name)))
+    }
+}
+
+fn read_page(file: &mut impl Read, crc: &mut u32) -> io::Result<StatePage> {
+    let (mut length, mut page) = ([0; 4], Vec::new());
+    file.read_exact(&mut length)?;
+    file.take(u32::from_be_bytes(length).into())
+        .read_to_end(&mut page)?;
+    *crc = crc32c::crc32c_append(*crc, &page);
+    rmp_serde::from_slice(&page).map_err(|_undecodable| io::Error::other("a round is damaged"))
+}
+
+impl RoundWriter {
+    pub(super) fn create(directory: &RoundDirectory, name: &str) -> io::Result<Self> {
+        let create =
+            |suffix| (private().create_new(true)).open(directory.0.join(format!("{name}{suffix}")));
+        let (states, rounds) = (create(STATES)?, create(ROUNDS)?);
+        File::open(&directory.0)?.sync_all()?;
+        Ok(Self {
+            states,
+            rounds,
+            lengths: (0, 0),
+            written: (0, 0),
+        })
+    }
+
+    /// Removes what has been written of a round that failed.
+    pub(super) fn discard(&mut self) -> io::Result<()> {
+        self.written = (self.lengths.0, 0);
+        self.rounds.set_len(self.lengths.1)?;
+        self.states.set_len(self.lengths.0)
+    }
+
+    pub(super) fn append(&mut self, page: &StatePage) -> io::Result<()> {
+        let page = rmp_serde::to_vec(page).map_err(io::Error::other)?;
+        let length = u32::try_from(page.len()).map_err(io::Error::other)?;
+        let ((end, crc), bytes) = (self.written, [&length.to_be_bytes(), &page[..]].concat());
+        self.states.write_all_at(&bytes, end)?;
+        self.written = (end + bytes.len() as u64, crc32c::crc32c_append(crc, &page));
+        Ok(())
+    }
+
+    /// Completes a round with the states that were appended since the last one.
+    pub(super) fn seal(&mut self, mut round: Round) -> io::Result<()> {
+        (round.end, round.crc) = self.written;
+        let line = round.encode()?;
+        self.states.sync_data()?;
+        self.rounds.write_all_at(&line, self.lengths.1)?;
+        self.rounds.sync_data()?;
+        self.lengths = (round.end, self.lengths.1 + line.len() as u64);
+        self.written = (round.end, 0);
+        Ok(())
+    }
+}
+
+impl Round {
+    /// A line: the CRC-32C of the JSON, a space, and the JSON.
+    fn encode(&self) -> io::Result<Vec<u8>> {
+        let json = serde_json::to_string(self)? + "\n";
+        Ok(format!("{:08x} {json}", crc32c::crc32c(json.as_bytes())).into_bytes())
+    }
+
+    fn decode(line: &[u8]) -> io::Result<Self> {
+        let (sum, json) = line.split_at_checked(9).unwrap_or_default();
+        if sum != format!("{:08x} ", crc32c::crc32c(json)).as_bytes() {
+            return Err(io::Error::other("a line is damaged"));
+        }
+        Ok(serde_json::from_slice(json)?)
+    }
+}
+
+#[cfg(test)]
+mod tests;

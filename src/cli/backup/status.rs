@@ -1,0 +1,73 @@
+//! `quorate backup --status`: the times that a following backup covers.
+
+use std::io;
+use std::path::Path;
+use std::time::Duration;
+
+use serde_json::{Value, json};
+
+use super::round_files::RoundDirectory;
+use crate::cli::failure::CliError;
+use crate::clock::{Stamp, stamp};
+use crate::terminal::{OutputArgs, Streams, cell, joined, list, span};
+
+/// Fails if the backup is further behind than `max_lag`.
+pub(super) fn run(
+    dir: &Path,
+    max_lag: Duration,
+    output: OutputArgs,
+    streams: &mut Streams<'_>,
+) -> Result<(), CliError> {
+    let failure = |what: &str| CliError::Backup(format!("{} {what}", dir.display()));
+    let directory = RoundDirectory::open(dir)?;
+    let rounds = directory
+        .ok_or_else(|| failure("is not a directory of quorate backup --follow"))?
+        .timeline()?;
+    let last = rounds.latest().and_then(|place| rounds.0.get(place));
+    let last = last.ok_or_else(|| failure("has no complete round yet"))?;
+    let lag = Duration::from_millis(stamp().0.saturating_sub(last.began));
+    let covered = rounds.covered().into_iter();
+    let covered = covered.map(|it| json!({"from": it.from.to_string(), "to": it.to.to_string()}));
+    let report = json!({
+        "complete_until": Stamp(last.began).to_string(),
+        "lag_seconds": lag.as_secs_f64(),
+        "round_seconds": Duration::from_millis(last.ended - last.began).as_secs_f64(),
+        "covered": covered.collect::<Vec<_>>(),
+        "base": last.base,
+        "caches": last.caches.prefixes().collect::<Vec<_>>(),
+    });
+    output.report(
+        &report,
+        |report, streams| show(report, lag, streams),
+        streams,
+    )?;
+    streams.data.flush()?;
+    if lag > max_lag {
+        return Err(failure(&format!(
+            "is {} behind: check that quorate backup --follow runs, and read its messages",
+            span(lag)
+        )));
+    }
+    Ok(())
+}
+
+fn show(report: &Value, lag: Duration, streams: &mut Streams<'_>) -> io::Result<()> {
+    let (out, mut previous) = (&mut *streams.data, None);
+    let until = cell(report.get("complete_until"));
+    writeln!(out, "complete up to {until}, {} ago", span(lag))?;
+    for times in list(report, "covered") {
+        let [from, to] = ["from", "to"].map(|name| cell(times.get(name)));
+        if let Some(previous) = previous.replace(to.clone()) {
+            writeln!(out, "  gap      {previous} to {from}")?;
+        }
+        writeln!(out, "  covered  {from} to {to}")?;
+    }
+    match list(report, "caches") {
+        [] => Ok(()),
+        caches => writeln!(
+            out,
+            "caches that are not followed: {}",
+            joined(caches, ", ")
+        ),
+    }
+}

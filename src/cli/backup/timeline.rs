@@ -1,0 +1,162 @@
+//! The rounds of a following backup, and the times that they cover.
+
+use serde::{Deserialize, Serialize};
+
+use crate::clock::Stamp;
+use crate::dynamo::ring::CachedKeys;
+use crate::wire::export::KeyName;
+use crate::wire::rounds::CursorToken;
+
+/// A round stands for the times until this many milliseconds after its start.
+const REACH: u64 = 60_000;
+
+/// One line of a file of rounds. Times are milliseconds since 1970.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Round {
+    /// With its base and the rounds between, it has every write that owners had acknowledged by then.
+    pub(super) began: u64,
+    /// It has no write that began later.
+    pub(super) ended: u64,
+    /// `None` after a gap, until a new base is complete. The round then stands for no time.
+    pub(super) base: Option<String>,
+    /// The end of its states in their file, and their CRC-32C.
+    pub(super) end: u64,
+    pub(super) crc: u32,
+    /// Where the next round begins.
+    pub(super) cursor: CursorToken,
+    /// The keys that it leaves out.
+    pub(super) caches: CachedKeys,
+    /// The large keys whose changes wait for a later round.
+    pub(super) postponed: Vec<KeyName>,
+    /// The name of its files.
+    #[serde(skip)]
+    pub(super) file: String,
+}
+
+/// Times without a gap, from the end of one round to that of another.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct CoveredTimes {
+    pub(super) from: Stamp,
+    pub(super) to: Stamp,
+}
+
+/// All rounds in their order.
+#[derive(Debug, Default)]
+pub(super) struct Timeline(pub(super) Vec<Round>);
+
+impl Timeline {
+    /// The place of the last round that has a base.
+    pub(super) fn latest(&self) -> Option<usize> {
+        self.0.iter().rposition(|round| round.base.is_some())
+    }
+
+    /// The times that it covers.
+    pub(super) fn covered(&self) -> Vec<CoveredTimes> {
+        let goes_on = |before: &Round, next: &Round| {
+            before.base.is_some() && next.base.is_some() && next.ended <= before.began + REACH
+        };
+        let times = |rounds: &[Round]| {
+            let (first, last) = rounds.first().zip(rounds.last())?;
+            let (from, to) = (Stamp(first.ended), Stamp(last.ended));
+            first.base.is_some().then_some(CoveredTimes { from, to })
+        };
+        self.0.chunk_by(goes_on).filter_map(times).collect()
+    }
+
+    /// The place of the last round that had ended by then. The error names the nearest times that are covered.
+    pub(super) fn at(&self, time: Stamp) -> Result<usize, String> {
+        let covered = self.covered();
+        let place = self.0.iter().rposition(|round| round.ended <= time.0);
+        let is_running = |last: &Round| {
+            last.base.is_some() && (last.ended..=last.began + REACH).contains(&time.0)
+        };
+        let is_covered = covered.iter().any(|it| (it.from..=it.to).contains(&time))
+            || self.0.last().is_some_and(is_running);
+        place.filter(|_| is_covered).ok_or_else(|| {
+            let before = covered.iter().map(|it| it.to).rfind(|to| *to < time);
+            let after = covered.iter().map(|it| it.from).find(|from| *from > time);
+            let nearest = match (before, after) {
+                (Some(before), Some(after)) => format!("it has a gap from {before} to {after}"),
+                (Some(before), None) => format!("it ends at {before}"),
+                (None, Some(after)) => format!("it begins at {after}"),
+                (None, None) => return "the backup has no complete round yet".to_owned(),
+            };
+            format!("the backup does not cover {time}: {nearest}. Give --at a time that it covers")
+        })
+    }
+
+    /// The round at this place, and all before it since the start of its base.
+    pub(super) fn chain(&self, place: usize) -> &[Round] {
+        let rounds = self.0.get(..=place).unwrap_or_default();
+        let base = rounds.last().and_then(|last| last.base.as_ref());
+        let first = rounds.partition_point(|round| Some(&round.file) < base);
+        rounds.get(first..).unwrap_or_default()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Each round takes a second. The numbers are its start in seconds, its base and its file.
+    fn timeline(rounds: &[(u64, Option<u8>, u8)]) -> Timeline {
+        let round = |(began, base, file): &(u64, Option<u8>, u8)| Round {
+            began: began * 1000,
+            ended: began * 1000 + 1000,
+            base: base.map(|it| it.to_string()),
+            file: file.to_string(),
+            ..Round::default()
+        };
+        Timeline(rounds.iter().map(round).collect())
+    }
+
+    #[test]
+    fn a_time_gets_the_last_round_that_had_ended_unless_it_is_in_a_gap() {
+        let rounds = timeline(&[
+            (0, None, 1),
+            (5, Some(1), 1),
+            (10, Some(1), 1),
+            (20, None, 2),
+            (25, Some(2), 2),
+            (100, Some(2), 3),
+        ]);
+        let rows = [
+            (5_999, Err("it begins at 1970-01-01T00:00:06.000Z")),
+            (6_000, Ok(1)),
+            (10_999, Ok(1)),
+            (11_000, Ok(2)),
+            (11_001, Err("00:00:11.000Z to 1970-01-01T00:00:26.000Z")),
+            (22_000, Err("a gap")),
+            (26_000, Ok(4)),
+            (27_000, Err("00:00:26.000Z to 1970-01-01T00:01:41.000Z")),
+            (160_000, Ok(5)),
+            (160_001, Err("it ends at 1970-01-01T00:01:41.000Z")),
+        ];
+        for (time, wanted) in rows {
+            match (rounds.at(Stamp(time)), wanted) {
+                (Err(said), Err(part)) => assert!(said.contains(part), "{time}: {said}"),
+                (got, _) => assert_eq!(got.ok(), wanted.ok(), "{time}"),
+            }
+        }
+        let waiting = timeline(&[(0, None, 1)]).at(Stamp(2000));
+        assert!(waiting.unwrap_err().contains("no complete round"));
+    }
+
+    #[test]
+    fn a_chain_has_the_rounds_that_ran_while_its_base_was_taken() {
+        let rounds = timeline(&[
+            (0, None, 1),
+            (5, Some(1), 1),
+            (10, Some(1), 2),
+            (15, Some(2), 2),
+        ]);
+        let starts = |place| {
+            rounds
+                .chain(place)
+                .iter()
+                .map(|it| it.began / 1000)
+                .collect::<Vec<_>>()
+        };
+        assert_eq!((starts(2), starts(3)), (vec![0, 5, 10], vec![10, 15]));
+    }
+}

@@ -1,0 +1,97 @@
+//! The keys that have changed since a cursor: `POST /v1/?many=changes`, and the routes of a following backup.
+
+use actix_web::http::Method;
+use actix_web::{HttpRequest, HttpResponse, web};
+use bytes::Bytes;
+
+use super::{Api, ClientApi};
+use crate::actors::requests::request::Failure;
+use crate::actors::watch::rounds::RoundReader;
+use crate::dynamo::key::Key;
+use crate::http::answer::line;
+use crate::http::api_error::{ApiError, Code};
+use crate::http::{body, listing};
+use crate::wire::rounds::{ChangesAnswer, ChangesQuery, FollowedCluster, ROUND_KEYS};
+
+type Answer = Result<HttpResponse, ApiError>;
+
+pub(super) fn are_asked_for(request: &HttpRequest) -> bool {
+    request.method() == Method::POST && request.query_string() == "many=changes"
+}
+
+/// Names the keys that the caller may read.
+pub(super) async fn serve(api: &ClientApi, request: &HttpRequest, payload: web::Payload) -> Answer {
+    let readable = |prefix: &[u8]| listing::readable(request, prefix);
+    Ok(line(&changes(api, request, payload, readable).await?))
+}
+
+/// `/backup/changes`: names all keys.
+pub(in crate::http) async fn for_backup(
+    api: Api,
+    request: HttpRequest,
+    payload: web::Payload,
+) -> Answer {
+    let all = |prefix: &[u8]| Ok(vec![Bytes::copy_from_slice(prefix)]);
+    let mut answer = changes(&api, &request, payload, all).await?;
+    let ring = reader(&request)?.ring().map_err(refusal(&api))?;
+    let admins = ring.members.iter().map(|it| it.addresses.admin.clone());
+    answer.cluster = Some(FollowedCluster {
+        id: ring.cluster.to_string(),
+        admins: admins.collect(),
+        caches: ring.cached_keys(),
+    });
+    Ok(line(&answer))
+}
+
+/// `/backup/states`: takes a list of keys in MessagePack.
+pub(in crate::http) async fn states_for_backup(
+    api: Api,
+    request: HttpRequest,
+    payload: web::Payload,
+) -> Answer {
+    let body = read(&api, &request, payload).await?;
+    let names = rmp_serde::from_slice::<Vec<Bytes>>(&body).ok();
+    let names = names.filter(|names| names.len() <= ROUND_KEYS);
+    let keys = names.and_then(|names| names.into_iter().map(|it| Key::new(it).ok()).collect());
+    let why = || format!("Send a list of at most {ROUND_KEYS} keys in MessagePack");
+    let keys = keys.ok_or_else(|| Code::BodyInvalid.saying(why()))?;
+    let states = reader(&request)?.states(keys).await;
+    let states = rmp_serde::to_vec_named(&states.map_err(refusal(&api))?);
+    Ok(HttpResponse::Ok()
+        .content_type("application/octet-stream")
+        .body(states.unwrap_or_default()))
+}
+
+async fn changes(
+    api: &ClientApi,
+    request: &HttpRequest,
+    payload: web::Payload,
+    within: impl Fn(&[u8]) -> Result<Vec<Bytes>, ApiError>,
+) -> Result<ChangesAnswer, ApiError> {
+    let body = read(api, request, payload).await?;
+    body::check_declared(request.headers())?;
+    body::fields(&body, |name| matches!(name, "prefix" | "cursor"))?;
+    let why = "prefix must be a string, and cursor that of the last answer";
+    let query = serde_json::from_slice(&body).map_err(|_misshapen| Code::FieldInvalid.about(why));
+    let ChangesQuery { prefix, cursor } = query?;
+    let (within, cursor) = (within(prefix.as_bytes())?, cursor.unwrap_or_default().0);
+    let answer = reader(request)?.changes(&within, cursor).await;
+    answer.map_err(refusal(api))
+}
+
+async fn read(
+    api: &ClientApi,
+    request: &HttpRequest,
+    payload: web::Payload,
+) -> Result<Bytes, ApiError> {
+    let (limit, timeout) = (api.limits.body_bytes(), api.limits.body_timeout);
+    body::read(request.headers(), payload, limit, timeout).await
+}
+
+fn reader(request: &HttpRequest) -> Result<&RoundReader, Code> {
+    request.app_data().ok_or(Code::NoSuchResource)
+}
+
+fn refusal(api: &ClientApi) -> impl Fn(Failure) -> ApiError {
+    |failure| api.refusal(failure, true, |_| String::new())
+}
