@@ -43,6 +43,7 @@ pub(super) fn state_of(member: &Value) -> String {
 fn rows(members: &[Value], is_terminal: bool) -> Vec<Vec<String>> {
     let shown = |member: &Value, column: &str| match column {
         "state" if is_terminal => state_of(member),
+        "latency_us" if is_terminal && state_of(member) == "AWAY" => cell(None),
         _ => cell(member.get(column)),
     };
     let row = |member: &Value| COLUMNS.iter().map(|column| shown(member, column)).collect();
@@ -65,5 +66,12 @@ mod tests {
         assert_eq!(rows[0][..3], ["NAME", "STATE", "ZONE"]);
         let row = ["n1", "READY", "-", "2", "true", "false", "-", "-", "-", "-"];
         assert_eq!(rows[1], row);
+    }
+
+    #[test]
+    fn only_a_pipe_gets_the_last_state_and_latency_of_a_dead_member() {
+        let dead = [json!({"state": "READY", "reachable": false, "latency_us": 7})];
+        let shown = |is_terminal| [1, 6].map(|column| rows(&dead, is_terminal)[1][column].clone());
+        assert_eq!([true, false].map(shown), [["AWAY", "-"], ["READY", "7"]]);
     }
 }
