@@ -19,6 +19,8 @@ PART = sys.argv[1]
 PORT, KEYS, PROCESS = map(int, sys.argv[2:5])
 DIRECTORY, PROGRAM = map(Path, sys.argv[5:7])
 MIB = 1 << 20
+# The size of the cache under churn.
+CHURNED = 16 * MIB
 # The commands of one pipeline.
 DEPTH = 50
 
@@ -101,13 +103,17 @@ def table_bytes() -> int:
     return total
 
 
+def full_rate() -> None:
+    """Writes ten times the size of the cache without a rule, as fast as the cluster takes it."""
+    rate = write("page:", 10 * CHURNED // 1000, 1000, 1e9, 3)
+    (DIRECTORY.parent / "capacity").write_text(str(rate))
+    print(f"without a rule: {rate:.0f} SETs of 1 KB a second")
+
+
 def churn() -> None:
-    """Writes thirty times the size of a cache, at half of the rate that the cluster reaches without a rule."""
-    size = 16 * MIB
-    capacity = write("plain:", 40_000, 1000, 1e9, 3)
-    Redis().run(["FLUSHDB"])
+    """Writes thirty times the size of a cache to a new cluster, at half of that rate."""
+    size, capacity = CHURNED, float((DIRECTORY.parent / "capacity").read_text())
     admin({"prefix": "redis/0/page:", "size": size})
-    print(f"without a rule: {capacity:.0f} SETs of 1 KB a second")
     with peak_bytes() as samples:
         for fifth in range(1, 7):
             rate = write(f"page:{fifth}:", 5 * size // 1000, 1000, capacity / 2, 3)
@@ -161,4 +167,4 @@ def many() -> None:
     )
 
 
-{"churn": churn, "hits": hits, "many": many}[PART]()
+{"capacity": full_rate, "churn": churn, "hits": hits, "many": many}[PART]()

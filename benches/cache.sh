@@ -6,7 +6,8 @@
 set -- "$1" "${2:-10000000}" "${@:3}"
 . "$(dirname "$0")/clusters.sh"
 
-for part in ${PARTS:-churn hits many}; do
+parts=${PARTS:-churn hits many}
+for part in ${parts/churn/capacity churn}; do
 	if [ "$part" = many ]; then
 		"$quorate" server --data-dir "$work/$port" --replicas 1 --bootstrap-expect 1 --memory 512MiB --log-actions no \
 			--client "127.0.0.1:$port" \
