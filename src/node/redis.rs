@@ -64,10 +64,12 @@ pub(super) fn listen(
     info!(worker.shared.log, "listening for Redis clients"; "quorate.address.redis" => %server.address);
     // A few pipelines would fill the node. The other half stays free for the REST API.
     let turns = Arc::new(Semaphore::new(admin.limits.in_flight.div_ceil(2)));
+    let in_flight = admin.node.in_flight.clone();
     listener::listen(builder, socket, server, move || {
         let router = worker.shared.router("coordinator");
         let (peers, store) = (worker.shared.peers(), worker.shared.store.clone());
         let node = worker.open(router).with_turns(turns.clone());
+        let node = node.with_sample_of(in_flight.clone());
         node.with_lock_waiter(LockWaiter { peers, store })
     })
 }

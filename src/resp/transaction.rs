@@ -4,7 +4,7 @@
 
 mod coordinator;
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::sync::Arc;
@@ -23,6 +23,7 @@ use crate::dynamo::command::LuaCall;
 use crate::dynamo::key::Key;
 use crate::dynamo::transaction::{RunStop, TOO_MANY_KEYS, TransactionMachine, TransactionQueues};
 use crate::limits::{TRANSACTION_KEYS, TRANSACTION_TIMEOUT};
+use crate::metrics::operations::Outcome;
 use crate::resp::commands::row::SentCommand;
 use crate::resp::protocol::arguments::{Parsed, fixed};
 use crate::resp::protocol::reply::RespReply;
@@ -48,6 +49,8 @@ struct WaitingTransaction {
     database: Database,
     body: TransactionBody,
     deadline: Instant,
+    /// The key for which it waits behind other transactions of this worker, until it first runs.
+    awaited: Cell<Option<Key>>,
     seed: u64,
 }
 
@@ -92,15 +95,16 @@ impl Database {
         if let Some(why) = self.obstacle_to_locks(&keys) {
             drop(answer.send(Err(why)));
         } else {
+            let caller = self.caller.as_ref().map(|it| it.name.clone());
+            let queues = QUEUES.with_borrow_mut(|all| all.entry(caller).or_default().clone());
             let (database, deadline) = (self.clone(), Instant::now() + TRANSACTION_TIMEOUT);
             let waiting = Rc::new(WaitingTransaction {
                 database,
                 body,
                 deadline,
+                awaited: queues.borrow().queued_key(&keys).cloned().into(),
                 seed: self.next_seed(),
             });
-            let caller = self.caller.as_ref().map(|it| it.name.clone());
-            let queues = QUEUES.with_borrow_mut(|all| all.entry(caller).or_default().clone());
             let new = queues.borrow_mut().push(keys.into(), (waiting, answer));
             if let Some(id) = new {
                 TransactionCoordinator(queues, id).start();
@@ -153,7 +157,17 @@ impl Database {
 }
 
 impl WaitingTransaction {
+    /// Shows `quorate top` that it has waited for this key until now.
+    fn note_wait(&self, key: &Key, outcome: Outcome) {
+        let waited =
+            (Instant::now() + TRANSACTION_TIMEOUT).saturating_duration_since(self.deadline);
+        (self.database.node).note_lock_wait(key, self.database.options(), waited, outcome);
+    }
+
     async fn run(&self, workspace: &Rc<Workspace>) -> Parsed<Vec<RespReply>> {
+        if let Some(key) = self.awaited.take() {
+            self.note_wait(&key, Outcome::Done);
+        }
         let scope = Some(Rc::new(CommandScope::Atomic(workspace.clone())));
         let database = Database {
             scope,

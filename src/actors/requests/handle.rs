@@ -9,21 +9,25 @@ use arc_swap::ArcSwapOption;
 use tokio::sync::{Semaphore, SemaphorePermit, watch};
 use tokio::time::{Instant, timeout, timeout_at};
 
+use crate::actors::requests::admission::InFlight;
 use crate::actors::requests::flush_log::{FlushLog, FlushNotice};
 use crate::actors::requests::lock_waiter::LockWaiter;
 use crate::actors::requests::request::{
-    Applied, AwaitSites, Failure, FlushAtOwner, List, ListAnswer, Read, ReadAnswer, Write,
+    Applied, AwaitSites, Failure, FlushAtOwner, List, ListAnswer, Options, Read, ReadAnswer, Write,
     WriteAnswer, refused_bytes,
 };
+use crate::actors::requests::sample::SampledRequest;
 use crate::actors::view::cache_board::CacheBoard;
 use crate::actors::view::cluster_time::ClusterTime;
 use crate::actors::view::health::HealthBoard;
 use crate::actors::view::off_worker::off_worker;
 use crate::actors::view::standing::{StandingPublisher, StandingView};
 use crate::dynamo::handover::WriteGate;
+use crate::dynamo::key::Key;
 use crate::dynamo::replica_state::View;
 use crate::dynamo::transaction::LockWait;
 use crate::limits::Traffic;
+use crate::metrics::operations::{Operation, Outcome};
 use crate::wire::clock::ClockCodec;
 use crate::wire::removal::FlushReply;
 use crate::wire::state::{decode_state_or_excerpt, has_many_entries, size_hint};
@@ -59,6 +63,7 @@ pub struct NodeHandle {
     lock_waiter: Option<LockWaiter>,
     remover: Option<Recipient<FlushAtOwner>>,
     flush_log: Option<FlushLog>,
+    in_flight: Option<InFlight>,
 }
 
 /// Whether the node should be sent requests, and if not, why not.
@@ -129,6 +134,7 @@ impl NodeHandle {
             lock_waiter: None,
             remover: None,
             flush_log: None,
+            in_flight: None,
         }
     }
 
@@ -150,6 +156,28 @@ impl NodeHandle {
     pub fn with_turns(self, turns: Arc<Semaphore>) -> Self {
         let turns = Some(turns);
         Self { turns, ..self }
+    }
+
+    /// Adds the sample for [`Self::note_lock_wait`].
+    #[must_use]
+    pub fn with_sample_of(self, in_flight: InFlight) -> Self {
+        let in_flight = Some(in_flight);
+        Self { in_flight, ..self }
+    }
+
+    /// Offers a transaction's wait for a key to the slowest requests. None of its own requests has shown it.
+    pub fn note_lock_wait(
+        &self,
+        key: &Key,
+        mut options: Options,
+        waited: Duration,
+        outcome: Outcome,
+    ) {
+        options.waited.lock = waited;
+        let request = SampledRequest::new(Operation::Change, key.as_bytes(), &options);
+        if let Some(in_flight) = &self.in_flight {
+            (in_flight.sample()).ended(&request, outcome, Duration::ZERO, None);
+        }
     }
 
     /// Sets the node's bytes in flight.

@@ -23,8 +23,8 @@ pub struct KeyLocks {
     options: Options,
     machine: RefCell<TransactionMachine>,
     began: Instant,
-    /// When it has begun to wait for a lock that it has not got yet.
-    refused: Cell<Option<Duration>>,
+    /// The key whose lock it has not got yet, and when it has begun to wait for it.
+    refused: Cell<Option<(Key, Duration)>>,
 }
 
 /// The machine of a transaction that begins now, and waits for these keys until the deadline.
@@ -99,6 +99,11 @@ impl KeyLocks {
         }
     }
 
+    /// The key whose lock was last refused, unless it has got it since.
+    pub fn take_refused(&self) -> Option<Key> {
+        self.refused.take().map(|(key, _)| key)
+    }
+
     pub async fn release(&self) {
         let calls = self.machine().release();
         self.send_all(calls).await;
@@ -111,11 +116,12 @@ impl KeyLocks {
         let waits = call
             .lock_step()
             .is_some_and(|step| !step.writes() && !step.is_about_lease());
-        let since = waits.then(|| self.refused.take()).flatten().unwrap_or(sent);
+        let refused = waits.then(|| self.refused.take()).flatten();
+        let since = refused.map_or(sent, |(_, since)| since);
         options.waited.lock = sent.saturating_sub(since);
         let outcome = self.node.write(Write { operation, options }).await;
         if waits && matches!(outcome, Err(Failure::Locked(_))) {
-            self.refused.set(Some(since));
+            self.refused.set(Some((call.key.clone(), since)));
         }
         self.machine().replied(call, sent, &outcome);
         outcome

@@ -17,6 +17,7 @@ use crate::dynamo::transaction::{
     MemberEnd, QueueId, RoundRefusal, RoundStep, RunStop, SPLIT_INTERVAL, TransactionFailure,
     TransactionMachine, TransactionRound,
 };
+use crate::metrics::operations::Outcome;
 use crate::resp::protocol::arguments::{Parsed, fixed};
 use crate::resp::protocol::reply::RespReply;
 use crate::resp::space;
@@ -87,6 +88,9 @@ impl<'a> RunningRound<'a> {
             never = self.let_others_pass() => never,
         };
         if let Err(error) = ended {
+            if let Some(key) = self.locks.take_refused().or(self.leader.awaited.take()) {
+                self.leader.note_wait(&key, Outcome::DeadlineExceeded);
+            }
             let run_again = results.len() > 1 && space::is_refusal(&error, Applied::No);
             let failed = if run_again { 0 } else { results.len().max(1) };
             results = vec![(Ok(Err(error)), Vec::new()); failed];

@@ -72,6 +72,11 @@ impl<T> TransactionQueues<T> {
         known.is_none().then_some(id)
     }
 
+    /// The first of these keys that a queued transaction has too.
+    pub fn queued_key<'a>(&self, keys: &'a BTreeSet<Key>) -> Option<&'a Key> {
+        keys.iter().find(|key| self.by_key.contains_key(key))
+    }
+
     fn open(&mut self) -> QueueId {
         self.count += 1;
         let (waiting, width) = (VecDeque::new(), OFFERED_KEYS);
