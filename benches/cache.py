@@ -111,15 +111,15 @@ def full_rate() -> None:
 
 
 def churn() -> None:
-    """Writes thirty times the size of a cache to a new cluster, at half of that rate."""
+    """Writes sixty times the size of a cache to a new cluster, at half of that rate."""
     size, capacity = CHURNED, float((DIRECTORY.parent / "capacity").read_text())
     admin({"prefix": "redis/0/page:", "size": size})
     with peak_bytes() as samples:
-        for fifth in range(1, 7):
-            rate = write(f"page:{fifth}:", 5 * size // 1000, 1000, capacity / 2, 3)
+        for step in range(1, 7):
+            rate = write(f"page:{step}:", 10 * size // 1000, 1000, capacity / 2, 3)
             tombstones = admin()["rules"][0]["tombstone_bytes"] / MIB
             print(
-                f"{5 * fifth} times the size, at {rate:.0f} a second: at most {max(samples) / size:.2f} times the size,"
+                f"{10 * step} times the size, at {rate:.0f} a second: at most {max(samples) / size:.2f} times the size,"
                 f" {tombstones:.0f} MiB of tombstones, {table_bytes() / 3 / MIB:.0f} MiB of tables on each node",
                 flush=True,
             )

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# A cache under churn, its hit ratio beside that of Redis, and a cache of many keys in little memory. About five
+# A cache under churn, its hit ratio beside that of Redis, and a cache of many keys in little memory. About eight
 # minutes for the first two parts, and ten for the third. Needs redis-server and redis-tools.
 #
 #   [PARTS="churn hits many"] benches/cache.sh PROGRAM [KEYS OF THE THIRD PART [PORT]]

@@ -42,7 +42,7 @@ const AT_ONCE: usize = 8;
 const CREDIT_FACTOR: usize = 8;
 
 /// A sweep is followed by a pause of so many times the duration of its scans, but of at most so many grace periods.
-const REST_FACTOR: u32 = 12;
+const REST_FACTOR: u32 = 24;
 const LONGEST_REST_GRACES: u32 = 3;
 
 /// The tombstones that some sweeps remove.
