@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # What a following backup costs three local nodes, how long its rounds take, and the undo of a flush. The goal is 0.9 of
-# the throughput without it. The follower shares the machine. About five minutes.
+# the throughput without it. The follower shares the machine. About seven minutes.
 #
 #   [ROUNDS=3] benches/following.sh PROGRAM [KEYS [PORT]]
 set -- "$1" "${2:-100000}" "${@:3}"
@@ -11,12 +11,11 @@ TIMEFORMAT='  %1R s'
 # shellcheck disable=SC2119 # The cluster has its default settings.
 start
 lines old/ "$records" | "$quorate" import - 2>/dev/null
-load() { measure 15 --op put --keys "$records" --connections 64; }
+# Nodes stop recording their commits 30 s after the last follower. Both loads get that rest.
+load() { sleep 30 && measure 15 --op put --keys "$records" --connections 64; }
 status() { "$quorate" backup "$backup" --status "$@" 2>/dev/null; }
 
 for round in $(seq "${ROUNDS:-3}"); do
-	# Nodes stop recording their commits 30 s after the last follower.
-	[ "$round" = 1 ] || sleep 30
 	load >>"$work/alone"
 	backup=$work/backup$round
 	"$quorate" backup "$backup" --follow 2>"$work/follower" &

@@ -229,15 +229,20 @@ impl RetryingClient {
 
     /// Retries for some seconds until a node answers. A write must carry an `Idempotency-Key`.
     pub(super) async fn ask(&mut self, request: &Request) -> Result<Answer, CliError> {
-        let mut attempts = 1..ATTEMPTS * self.clients.len();
+        let (mut attempts, mut refusal) = (1..ATTEMPTS * self.clients.len(), None::<Answer>);
         loop {
             let Some(client) = self.clients.front_mut() else {
                 return Err(CliError::Unreachable(Vec::new()));
             };
             let failure = match client.ask(request, self.timeout).await {
                 Ok(answer) if !matches!(answer.status, 503 | 504) => return Ok(answer),
-                Ok(answer) => answer.refusal(),
-                Err(broken) => CliError::Unreachable(vec![(client.endpoint.clone(), broken)]),
+                Ok(answer) => refusal.insert(answer).refusal(),
+                Err(broken) => {
+                    // Another node's refusal says more than a dead address, unless the request has been sent since.
+                    refusal.take_if(|_| !matches!(broken, Broken::Connect(_)));
+                    let dead = CliError::Unreachable(vec![(client.endpoint.clone(), broken)]);
+                    refusal.as_ref().map_or(dead, AnswerExt::refusal)
+                }
             };
             let Some(attempt) = attempts.next() else {
                 return Err(failure);
@@ -307,6 +312,25 @@ mod tests {
             let noted = String::from_utf8(stderr).unwrap();
             assert_eq!(noted.lines().count(), notes, "{noted}");
         }
+    }
+
+    #[tokio::test]
+    async fn the_last_error_of_many_attempts_is_a_refusal_rather_than_a_dead_address() {
+        let at = EndpointArgs {
+            endpoints: vec![server(BUSY), nobody()],
+            token_file: None,
+            authority: AuthorityArgs { ca_file: None },
+            timeout: TimeoutArgs { timeout: TIMEOUT },
+        };
+        let notice = crate::terminal::Progress::begin().retry_notice();
+        let failure = RetryingClient::new(&at, 0, notice)
+            .unwrap()
+            .ask(&get())
+            .await;
+        assert!(
+            matches!(failure, Err(CliError::Refused { status: 503, .. })),
+            "{failure:?}"
+        );
     }
 
     #[tokio::test]

@@ -190,6 +190,7 @@ async fn import_once(args: Args, streams: &mut Streams<'_>) -> Result<(), CliErr
             Ok(report) => total.add(report),
             Err(why) => break Some(CliError::to_string(&why)),
         }
+        total.kept_lines.clear();
         for failure in total.failed.drain(..) {
             failed += 1;
             progress.end(streams.stderr)?;
@@ -369,6 +370,11 @@ async fn send(
         let first = report.failed.first();
         let why = first.map(|one| printable(&format!("{} ({})", one.message, one.code)));
         let mut again = Vec::new();
+        for kept in &mut report.kept_lines {
+            *kept = lines
+                .get(kept.wrapping_sub(1))
+                .map_or(0, |(number, _)| *number);
+        }
         report.failed.retain_mut(|failed| {
             let sent = lines.get(failed.line.wrapping_sub(1)).copied();
             failed.line = sent.map_or(0, |(number, _)| *number);

@@ -77,6 +77,12 @@ pub(super) fn run(args: &Args, streams: &mut Streams<'_>) -> Result<(), CliError
     progress.end(streams.stderr)?;
     if args.check {
         source.read_rounds(|_| Ok(()))?;
+        if let Some(time) = source.last_round() {
+            writeln!(
+                streams.stderr,
+                "the rounds from this base up to {time} are intact too"
+            )?;
+        }
     } else if let Some(time) = source.last_round() {
         writeln!(
             streams.stderr,

@@ -1,16 +1,18 @@
 //! `quorate undo`: puts the keys of a running cluster back to their state in a backup.
 
 mod plan;
+mod saved;
 
-use std::fs::{File, OpenOptions};
+use std::collections::BTreeSet;
+use std::fs::File;
 use std::io::{self, BufRead, BufReader, Seek, Write};
-use std::os::unix::fs::OpenOptionsExt;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use futures_util::future::try_join_all;
 use serde_json::json;
 
 use self::plan::{UndoPlan, WantedKeys};
+use self::saved::SavedHead;
 use super::backup::source::{BackupSource, past_time};
 use super::confirm::confirm_reversible;
 use super::endpoints::{EndpointArgs, RetryingClient};
@@ -36,7 +38,7 @@ const UNCHANGED: &str = "nothing was changed";
 pub(super) struct Args {
     /// The directory of a backup, or the file that an earlier undo has saved
     source: PathBuf,
-    /// The time to go back to: 10m, or 2027-01-02T03:04:05Z [default: the end of the backup]
+    /// The time to go back to: 10m, or 2027-01-02T03:04:05Z. Only for a backup that follows
     #[arg(long = "at", value_name = "TIME", value_parser = past_time)]
     time: Option<Stamp>,
     /// Put back the keys with this prefix. Those of Redis clients begin with redis/0/
@@ -72,33 +74,32 @@ pub(super) async fn run(args: Args, streams: &mut Streams<'_>) -> Result<(), Cli
         let question = format!("Put {} back?", counted(plan.count(), "key"));
         confirm_reversible(&question, UNCHANGED, streams)?;
     }
-    let name = || {
-        format!(
-            "quorate-undo-{}.jsonl",
-            stamp().to_string().replace(['-', ':'], "")
-        )
-    };
-    let path = args.save.clone().unwrap_or_else(|| name().into());
-    let count = plan.count();
+    let time = stamp().to_string().replace(['-', ':'], "");
+    let path = (args.save.clone()).unwrap_or_else(|| format!("quorate-undo-{time}.jsonl").into());
+    let (head, shown_path) = (
+        SavedHead {
+            prefix,
+            keys: plan.count(),
+        },
+        path.display(),
+    );
     let (before, after) = plan.into_files()?;
-    save(before, &path).map_err(|why| {
-        let path = path.display();
+    saved::save(&path, head.clone(), &before, &BTreeSet::new()).map_err(|why| {
         CliError::Backup(format!(
-            "cannot save to {path}: {why}; {UNCHANGED}. Name a new file with --save"
+            "cannot save to {shown_path}: {why}; {UNCHANGED}. Name a new file with --save"
         ))
     })?;
     writeln!(
         streams.stderr,
-        "the present values are saved; to return to them: quorate undo {}",
-        path.display()
+        "the present values are saved; to return to them: quorate undo {shown_path}"
     )?;
     let (mut report, mut progress) = (ImportReport::default(), Progress::begin());
     let written = async {
-        announce(&args.at, (&prefix, count), &progress).await?;
+        announce(&args.at, &head, &progress).await?;
         write(
             after,
             &args.at,
-            (&mut report, count),
+            (&mut report, head.keys),
             &mut progress,
             streams.stderr,
         )
@@ -108,23 +109,28 @@ pub(super) async fn run(args: Args, streams: &mut Streams<'_>) -> Result<(), Cli
     progress.end(streams.stderr)?;
     let done = report.created + report.replaced + report.unchanged;
     writeln!(streams.stderr, "{} put back", counted(done, "key"))?;
-    written.map_err(|why| {
-        CliError::Backup(format!(
-            "{why}; run the command again with the same time for the rest"
-        ))
-    })?;
-    match (report.failed.len(), report.kept) {
-        (0, 0) => Ok(()),
-        (0, kept) => Ok(writeln!(
+    if report.kept > 0 {
+        let kept = counted(report.kept, "key");
+        writeln!(
             streams.stderr,
-            "{} changed since the preview, and stayed so; run the command again to see which",
-            counted(kept, "key")
-        )?),
-        (failed, _) => Err(CliError::Backup(format!(
-            "{} failed, as named above",
-            counted(failed, "key")
-        ))),
+            "{kept} changed since the preview, and stayed so, as named above"
+        )?;
+        // A return to the saved values must spare those keys too.
+        let kept = report.kept_lines.iter().copied().collect();
+        saved::save_again(&path, head, &before, &kept).map_err(CliError::file(&path))?;
     }
+    let again = args
+        .time
+        .map(|time| format!(" with --at {time}"))
+        .unwrap_or_default();
+    let why = match (written, report.failed.len()) {
+        (Ok(()), 0) => return Ok(()),
+        (Ok(()), failed) => counted(failed, "key") + " failed, as named above",
+        (Err(why), _) => why.to_string(),
+    };
+    Err(CliError::Backup(format!(
+        "{why}; for the rest, run the command again{again}"
+    )))
 }
 
 impl Args {
@@ -137,8 +143,13 @@ impl Args {
                     "a saved file names its keys: leave out --at, --prefix and --all",
                 ));
             }
-            let wanted = WantedKeys::saved(File::open(path).map_err(failed)?).map_err(failed)?;
-            return self.check_grant(&wanted.prefix).await.map(|()| wanted);
+            let (SavedHead { prefix, .. }, lines) = saved::open(path).map_err(failed)?;
+            self.check_grant(&prefix).await?;
+            return Ok(WantedKeys {
+                lines,
+                prefix,
+                backup: None,
+            });
         }
         let unnamed = CliError::Usage("name the keys with --prefix, or give --all");
         let prefix = self
@@ -147,8 +158,13 @@ impl Args {
             .or(self.all.then(String::new))
             .ok_or(unnamed)?;
         let backup = BackupSource::open(path, self.time)?;
+        if backup.last_round().is_some() && self.time.is_none() {
+            return Err(CliError::Usage(
+                "give --at the time to go back to, such as 10m",
+            ));
+        }
         self.check_grant(&prefix).await?;
-        if backup.last_round().is_none() {
+        if self.time.is_none() {
             writeln!(
                 streams.stderr,
                 "the keys as of {}",
@@ -180,33 +196,21 @@ impl Args {
     }
 }
 
-/// Copies the lines to a new file that only its owner can read, and syncs it.
-fn save(mut lines: File, path: &Path) -> io::Result<()> {
-    let mut file = OpenOptions::new()
-        .write(true)
-        .create_new(true)
-        .mode(0o600)
-        .open(path)?;
-    io::copy(&mut lines, &mut file)?;
-    file.sync_all()?;
-    File::open(path.canonicalize()?.parent().unwrap_or(path))?.sync_all()
-}
-
 /// Has a node log the undo.
 async fn announce(
     at: &EndpointArgs,
-    (prefix, keys): (&str, usize),
+    head: &SavedHead,
     progress: &Progress,
 ) -> Result<(), CliError> {
     let request = Request {
-        fields: flush_header(prefix, keys) + "&undo=true\r\n",
+        fields: flush_header(&head.prefix, head.keys) + "&undo=true\r\n",
         ..Request::json("PATCH", "/v1/?many=write", Some(&json!({"writes": []})))
     };
     let mut client = RetryingClient::new(at, 0, progress.retry_notice())?;
     client.ask(&request).await?.successful().map(drop)
 }
 
-/// Imports the lines, and names the keys that fail.
+/// Imports the lines, and names the keys that fail or are kept. The report numbers the lines from 0.
 async fn write(
     lines: File,
     at: &EndpointArgs,
@@ -222,22 +226,24 @@ async fn write(
         let requests = requests.collect::<io::Result<Vec<_>>>()?;
         let sent = clients.iter_mut().zip(&requests);
         let sent = sent.map(|(client, lines)| send_conditional(client, lines, false));
-        for (report, lines) in try_join_all(sent).await?.into_iter().zip(&requests) {
-            for failed in &report.failed {
-                let line = lines.get(failed.line).map_or(&[][..], |(_, line)| line);
-                let (key, why) = (
-                    serde_json::from_slice::<ExportLine<'_>>(line)?.key,
-                    &failed.message,
-                );
+        for (mut report, lines) in try_join_all(sent).await?.into_iter().zip(&requests) {
+            let failed = report.failed.iter();
+            let failed =
+                failed.map(|it| (it.line, printable(&format!("{} ({})", it.message, it.code))));
+            let kept = report
+                .kept_lines
+                .iter()
+                .map(|place| (*place, "changed since the preview".to_owned()));
+            for (place, why) in failed.chain(kept) {
+                let line = lines.get(place).map_or(&[][..], |(_, line)| line);
+                let key = serde_json::from_slice::<ExportLine<'_>>(line)?.key;
                 progress.end(stderr)?;
-                writeln!(
-                    stderr,
-                    "{}: {} ({})",
-                    shown(&key),
-                    printable(why),
-                    printable(&failed.code)
-                )?;
+                writeln!(stderr, "{}: {why}", shown(&key))?;
             }
+            report
+                .kept_lines
+                .iter_mut()
+                .for_each(|place| *place += done);
             done += lines.len();
             total.add(report);
         }

@@ -405,7 +405,10 @@ fn report(
     };
     for (line, outcome) in outcomes {
         match outcome {
-            Ok(imported) => report.count(imported),
+            Ok(imported) => {
+                report.count(imported);
+                (report.kept_lines).extend((imported == Imported::Kept).then_some(line));
+            }
             Err(error) => report.failed.push(FailedLine {
                 line,
                 code: error.code().as_str().to_owned(),

@@ -300,3 +300,49 @@ fn rounds_go_on_without_a_gap_while_a_node_joins_and_while_one_is_stopped() {
     });
     assert_eq!(backup.status()["covered"].as_array().unwrap().len(), 1);
 }
+
+#[test]
+#[ignore = "make test"]
+fn a_missing_file_fails_the_status_and_the_export_and_makes_the_follower_take_a_new_base() {
+    let cluster = Cluster::start(1);
+    let backup = FollowedBackup::of(&cluster);
+    for n in 0..3 {
+        let _follower = backup.follow("");
+        backup.run(0, &format!("create k{n} 1"));
+        backup.caught_up();
+    }
+    let base = backup.status()["base"].as_str().unwrap().to_owned();
+    let names = backup
+        .dir
+        .read_dir()
+        .unwrap()
+        .map(|it| it.unwrap().file_name().into_string().unwrap());
+    let mut names: Vec<_> = names
+        .filter(|name| *name != base)
+        .chain([format!("{base}/n1.backup")])
+        .collect();
+    names.sort();
+    assert_eq!(names.len(), 8, "{names:?}");
+    // Without its last rounds, a backup only ends earlier.
+    names.remove(5);
+    let aside = cluster.dir.path().join("aside");
+    for name in &names {
+        std::fs::rename(backup.dir.join(name), &aside).unwrap();
+        let said = if name.contains("rounds") {
+            "lacks the rounds"
+        } else {
+            name
+        };
+        for words in [
+            "backup DIR --status --max-lag 1h",
+            "export --backup DIR",
+            "restore DIR --check",
+        ] {
+            backup.refuses(1, words, said);
+        }
+        std::fs::rename(&aside, backup.dir.join(name)).unwrap();
+    }
+    std::fs::remove_file(backup.dir.join(&names[1])).unwrap();
+    assert!(backup.follow("").said().contains("taking the base"));
+    assert_eq!(backup.export("--backup DIR").0.len(), 3);
+}

@@ -75,6 +75,8 @@ fn every_kind_of_value_replaces_every_other_and_the_undo_is_undone() {
     );
     backup.refuses(2, &undo, "nothing was changed: there is no terminal");
     backup.refuses(2, "undo DIR", "--prefix, or give --all");
+    backup.refuses(2, "undo DIR --all", "give --at");
+    backup.refuses(1, &format!("{undo}*"), "no key has the prefix");
     backup.refuses(1, &format!("{undo} -y --save lines"), "nothing was changed");
     assert_eq!(backup.export("").0, changed);
 
@@ -84,7 +86,24 @@ fn every_kind_of_value_replaces_every_other_and_the_undo_is_undone() {
     assert_eq!(undone, before);
     assert!(backup.run(0, &undo).0.contains("nothing differs"));
     backup.refuses(2, "undo saved --all", "a saved file names its keys");
-    backup.refuses(1, "undo lines", "not in the order");
+    backup.refuses(1, "undo lines", "not a file that quorate undo has saved");
+    let saved = std::fs::read_to_string(cluster.dir.path().join("saved")).unwrap();
+    for (text, code, said) in [
+        (&saved[..saved.len() - 5], 1, "line 49 is damaged"),
+        (
+            &saved[..saved.trim_end().rfind('\n').unwrap()],
+            1,
+            "47 of its 48 keys",
+        ),
+        (
+            &format!("\u{feff}{}\r\n", saved.replace('\n', "\r\n")),
+            0,
+            "",
+        ),
+    ] {
+        std::fs::write(cluster.dir.path().join("edited"), text).unwrap();
+        backup.refuses(code, "undo edited --dry-run", said);
+    }
     backup.run(0, "create u/later 1");
     backup.refuses(0, "undo saved -y", "48 keys put back");
     backup.run(0, "delete u/later");
@@ -115,7 +134,10 @@ fn keys_that_change_after_the_preview_stay_as_they_are() {
     );
     backup.refuses(1, "undo monday --all --at 1s", "taken without --follow");
     let mut script = backup.prepared(Command::new("script"));
-    let undo = format!("'{}' undo monday --all", this_build().display());
+    let undo = format!(
+        "'{}' undo monday --all --save saved",
+        this_build().display()
+    );
     let mut undo = Running::of(
         script
             .args(["-qec", &undo, "/dev/null"])
@@ -129,14 +151,21 @@ fn keys_that_change_after_the_preview_stay_as_they_are() {
         .unwrap()
         .write_all(b"y\n")
         .unwrap();
-    undo.ends(0, &["1 key put back", "5 keys changed since the preview"]);
-    let keys = backup
-        .export("")
-        .0
-        .into_iter()
-        .map(|(key, line)| (key, line["value"][0].clone()));
-    let wanted = json!({"gone": 3, "written": 3, "counter": 3, "new": 3, "quiet": 1});
-    assert_eq!(keys.collect::<Value>(), wanted);
+    undo.ends(
+        0,
+        &[
+            "1 key put back",
+            "5 keys changed since the preview",
+            "counter: changed",
+        ],
+    );
+    for quiet in [1, 2] {
+        let keys = backup.export("").0.into_iter();
+        let keys = keys.map(|(key, line)| (key, line["value"][0].clone()));
+        let wanted = json!({"gone": 3, "written": 3, "counter": 3, "new": 3, "quiet": quiet});
+        assert_eq!(keys.collect::<Value>(), wanted);
+        backup.run(0, "undo saved -y");
+    }
 }
 
 #[test]

@@ -10,6 +10,7 @@ use super::round_files::{RoundDirectory, time_of};
 use super::timeline::Timeline;
 use crate::cli::admin::AdminArgs;
 use crate::cli::block_on;
+use crate::cli::failure::CliError;
 use crate::clock::{Stamp, stamp};
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::ring::CachedKeys;
@@ -17,6 +18,8 @@ use crate::terminal::Streams;
 
 /// A base is followed by the next one after this time. An export then reads at most a day of rounds.
 const BASE_EVERY: Duration = Duration::from_hours(24);
+/// The files that the rounds depend on are looked for this often.
+const CHECK_EVERY: Duration = Duration::from_secs(30);
 /// The pause after a failure. It doubles with each further one.
 const FIRST_PAUSE: Duration = Duration::from_secs(1);
 const LONGEST_PAUSE: Duration = Duration::from_mins(10);
@@ -32,12 +35,15 @@ pub(super) struct BaseKeeper {
     taking: Option<BaseInProgress>,
     pause: Duration,
     next_attempt: Instant,
+    next_check: Instant,
 }
 
-struct BaseStart {
-    name: String,
+pub(super) struct BaseStart {
+    pub(super) name: String,
     /// The keys that rounds have left out when it began.
-    caches: CachedKeys,
+    pub(super) caches: CachedKeys,
+    /// The number of the first round since then.
+    pub(super) first: u64,
 }
 
 /// It has a thread of its own, since the sync of its files may take longer than the commit logs reach back.
@@ -53,25 +59,23 @@ fn ago(time: Duration) -> Stamp {
 }
 
 impl BaseKeeper {
-    /// Goes on with the bases of these rounds, and removes all others.
-    pub(super) fn resume(
-        directory: RoundDirectory,
-        keep: Duration,
-        rounds: &Timeline,
-    ) -> io::Result<Self> {
+    /// Goes on with the bases of these rounds.
+    pub(super) fn resume(directory: RoundDirectory, keep: Duration, rounds: &Timeline) -> Self {
         let based = rounds
             .0
             .iter()
             .filter_map(|it| Some((it.base.clone()?, Stamp(it.ended))));
         let mut complete: Vec<_> = based.collect();
         complete.dedup_by(|later, first| later.0 == first.0);
-        directory.remove_bases(|name| complete.iter().all(|(used, _)| used != name))?;
         let chain = rounds.chain(rounds.0.len().saturating_sub(1));
         let current = chain.first().zip(chain.last()).and_then(|(first, last)| {
-            let (name, caches) = (last.base.clone()?, first.caches.clone());
-            Some(BaseStart { name, caches })
+            Some(BaseStart {
+                name: last.base.clone()?,
+                caches: first.caches.clone(),
+                first: last.first,
+            })
         });
-        Ok(Self {
+        Self {
             directory,
             keep,
             complete,
@@ -79,11 +83,35 @@ impl BaseKeeper {
             taking: None,
             pause: FIRST_PAUSE,
             next_attempt: Instant::now(),
-        })
+            next_check: Instant::now(),
+        }
     }
 
-    pub(super) fn current(&self) -> Option<&str> {
-        self.current.as_ref().map(|base| base.name.as_str())
+    pub(super) fn current(&self) -> Option<&BaseStart> {
+        self.current.as_ref()
+    }
+
+    /// Now and then, fails if a file of the current base or of its rounds is missing or cut off.
+    pub(super) fn check_files(&mut self, last_round: u64) -> Result<(), CliError> {
+        let Some(base) = self
+            .current
+            .as_ref()
+            .filter(|_| Instant::now() >= self.next_check)
+        else {
+            return Ok(());
+        };
+        self.next_check = Instant::now() + CHECK_EVERY;
+        let rounds = self.directory.timeline(&base.name)?.0;
+        if rounds
+            .last()
+            .is_none_or(|last| last.number < last_round || last.base.as_ref() != Some(&base.name))
+        {
+            return Err(CliError::Backup(format!(
+                "files of the base {} or of its rounds are missing",
+                base.name
+            )));
+        }
+        self.directory.check(&rounds)
     }
 
     /// No base so far can be continued.
@@ -104,11 +132,11 @@ impl BaseKeeper {
 
     pub(super) fn begin(
         &mut self,
-        (name, caches): (String, CachedKeys),
+        start: BaseStart,
         admin: AdminArgs,
         without: Vec<NodeId>,
     ) -> io::Result<()> {
-        let path = self.directory.0.join(&name);
+        let path = self.directory.0.join(&start.name);
         let thread = thread::Builder::new().name("base".into()).spawn(move || {
             let mut streams = Streams {
                 data: &mut io::sink(),
@@ -123,7 +151,7 @@ impl BaseKeeper {
             block_on(taking).map_err(|why| why.to_string())
         })?;
         self.taking = Some(BaseInProgress {
-            start: BaseStart { name, caches },
+            start,
             thread,
             has_gap: false,
         });

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use tokio::time::{Instant, sleep};
 
 use super::Args;
-use super::bases::BaseKeeper;
+use super::bases::{BaseKeeper, BaseStart};
 use super::round_files::{RoundDirectory, RoundWriter, StatePage, name_at, time_of};
 use super::timeline::Round;
 use crate::cli::change_feed::{ChangeFeed, ChangedKeys};
@@ -18,6 +18,7 @@ use crate::cli::failure::{AnswerExt, CliError};
 use crate::cli::records::duration;
 use crate::client::Request;
 use crate::clock::{Stamp, stamp};
+use crate::dynamo::node_id::NodeId;
 use crate::dynamo::ring::CachedKeys;
 use crate::terminal::Progress;
 use crate::wire::export::KeyName;
@@ -44,6 +45,8 @@ struct Follower<'a> {
     reader: RetryingClient,
     bases: BaseKeeper,
     writer: Option<RoundWriter>,
+    /// That of the last round.
+    number: u64,
     /// The changed keys that no round has yet.
     due: BTreeSet<Bytes>,
     /// When each large key was copied.
@@ -68,7 +71,7 @@ pub(super) async fn run(
     let mut follower = Follower::resume(args, stderr)?;
     tokio::select! {
         ended = follower.follow() => ended,
-        () = signalled => Ok(()),
+        () = signalled => Ok(writeln!(follower.stderr, "stopped; a start within 30 s needs no new base")?),
     }
 }
 
@@ -81,7 +84,10 @@ impl<'a> Follower<'a> {
     fn resume(args: &'a Args, stderr: &'a mut dyn Write) -> Result<Self, CliError> {
         let (directory, reader) = (RoundDirectory(args.dir.clone()), client(args, &[])?);
         let lock = directory.lock()?;
-        let rounds = directory.timeline()?;
+        directory
+            .remove_leftovers()
+            .map_err(CliError::file(&args.dir))?;
+        let rounds = directory.timeline("")?;
         let bases = BaseKeeper::resume(directory.clone(), args.keep, &rounds);
         let last = rounds.0.last().cloned().unwrap_or_default();
         let postponed = last.postponed.iter().filter_map(KeyName::bytes);
@@ -96,7 +102,8 @@ impl<'a> Follower<'a> {
                 last.cursor,
             ),
             reader,
-            bases: bases.map_err(CliError::file(&args.dir))?,
+            bases,
+            number: last.number,
             writer: None,
             due: postponed.map(Bytes::from).collect(),
             large: BTreeMap::new(),
@@ -155,11 +162,7 @@ impl<'a> Follower<'a> {
         self.note(&mut changed).await?;
         let caches = changed.cluster.caches;
         if self.bases.is_due(&caches) {
-            let name = self.begin_files()?;
-            writeln!(self.stderr, "taking the base {name}")?;
-            let without = [&self.args.without[..], &changed.silent].concat();
-            let admin = self.args.admin.with_more(&self.admins);
-            self.bases.begin((name, caches.clone()), admin, without)?;
+            self.begin_base(caches.clone(), &changed.silent)?;
         } else if self.writer.is_none() {
             self.begin_files()?;
         }
@@ -167,16 +170,44 @@ impl<'a> Follower<'a> {
         let due = self.due.iter().cloned();
         let (postponed, keys): (Vec<_>, Vec<_>) = due.partition(|key| self.large.contains_key(key));
         let round = Round {
+            number: self.number + 1,
+            first: self.bases.current().map_or(0, |base| base.first),
             began: began.0,
-            base: self.bases.current().map(str::to_owned),
+            base: self.bases.current().map(|base| base.name.clone()),
             cursor: changed.cursor,
             caches,
             postponed: postponed.iter().map(|key| KeyName::of(key)).collect(),
             ..Round::default()
         };
         self.copy(&keys, round).await?;
-        self.due = postponed.into_iter().collect();
+        (self.due, self.number) = (postponed.into_iter().collect(), self.number + 1);
+        if let Err(why) = self.bases.check_files(self.number) {
+            self.bases.note_gap();
+            writeln!(self.stderr, "the backup needs a new base: {why}")?;
+            let dir = self.args.dir.display();
+            let gone = || CliError::Backup(format!("{dir} was removed or emptied"));
+            self.directory.cluster().ok().flatten().ok_or_else(gone)?;
+        }
         Ok(self.bases.current().map(|_| began))
+    }
+
+    fn begin_base(&mut self, caches: CachedKeys, silent: &[NodeId]) -> Result<(), CliError> {
+        let (name, first) = (self.begin_files()?, self.number + 1);
+        let without = [&self.args.without, silent].concat();
+        let left_out: String = without
+            .iter()
+            .flat_map(|id| [", without ", id.as_str()])
+            .collect();
+        writeln!(self.stderr, "taking the base {name}{left_out}")?;
+        let (start, admin) = (
+            BaseStart {
+                name,
+                caches,
+                first,
+            },
+            self.args.admin.with_more(&self.admins),
+        );
+        Ok(self.bases.begin(start, admin, without)?)
     }
 
     /// Takes note of the changed keys, and of what has changed in the cluster.

@@ -191,6 +191,14 @@ impl BackupDirectory {
         })
     }
 
+    /// Checks that the file of each node has its length, without reading it.
+    pub(super) fn check_lengths(&self) -> Result<(), CliError> {
+        let check = |node: &BackedUpNode| {
+            check_length(&self.path.join(file_name(&node.head.node)), node.bytes)
+        };
+        self.manifest.nodes.iter().try_for_each(check)
+    }
+
     /// Reads a node's items. The file is intact only if the iterator ends without an error.
     pub(in crate::cli) fn items<'a>(
         &'a self,
@@ -211,6 +219,15 @@ impl BackupDirectory {
             items.map(Some).map_err(|why| unusable(&path, why))
         };
         Ok(std::iter::from_fn(move || next().transpose()))
+    }
+}
+
+/// Fails if the file is missing, or shorter than this.
+pub(super) fn check_length(path: &Path, bytes: u64) -> Result<(), CliError> {
+    match path.metadata() {
+        Ok(file) if file.len() >= bytes => Ok(()),
+        Ok(_) => Err(unusable(path, "it is cut off")),
+        Err(why) => Err(unusable(path, why)),
     }
 }
 

@@ -18,7 +18,7 @@ use std::path::{Path, PathBuf};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::manifest::{CHECKSUMS, unusable};
+use super::manifest::{BackupDirectory, CHECKSUMS, check_length, unusable};
 use super::timeline::{Round, Timeline};
 use crate::cli::failure::CliError;
 use crate::clock::Stamp;
@@ -78,7 +78,16 @@ impl RoundDirectory {
     /// `None` if no follower has used this directory.
     pub(super) fn open(path: &Path) -> Result<Option<Self>, CliError> {
         let directory = Self(path.to_owned());
-        Ok(directory.cluster()?.map(|_| directory))
+        if directory.cluster()?.is_some() {
+            return Ok(Some(directory));
+        } else if !directory
+            .names(ROUNDS)
+            .map_err(CliError::file(path))?
+            .is_empty()
+        {
+            return Err(unusable(&path.join(MARKER), "it is missing"));
+        }
+        Ok(None)
     }
 
     /// The id of the cluster whose backup this is.
@@ -146,28 +155,74 @@ impl RoundDirectory {
         Ok(names)
     }
 
-    /// Reads all rounds. One whose base has been removed has none.
-    pub(super) fn timeline(&self) -> Result<Timeline, CliError> {
+    fn is_complete(&self, base: &str) -> bool {
+        self.0.join(base).join(CHECKSUMS).exists()
+    }
+
+    /// Reads the rounds of the files from this name on. One whose base has been removed has none.
+    pub(super) fn timeline(&self, from: &str) -> Result<Timeline, CliError> {
         let mut bases = self.names("").map_err(CliError::file(&self.0))?;
-        bases.retain(|name| self.0.join(name).join(CHECKSUMS).exists());
+        bases.retain(|name| self.is_complete(name));
         let mut all = Vec::new();
-        for name in self.names(ROUNDS).map_err(CliError::file(&self.0))? {
+        for name in self
+            .names(ROUNDS)
+            .map_err(CliError::file(&self.0))?
+            .split_off(from)
+        {
             let path = self.0.join(format!("{name}{ROUNDS}"));
             let text = match fs::read(&path) {
                 // The follower has just removed it.
                 Err(why) if why.kind() == io::ErrorKind::NotFound => continue,
                 text => text.map_err(CliError::file(&path))?,
             };
-            // A last line without its end belongs to a round that was interrupted.
+            // A damaged or unfinished line costs only the rounds that depend on it; see `base_of`.
             let lines = text.split_inclusive(|byte| *byte == b'\n');
-            for line in lines.filter(|line| line.ends_with(b"\n")) {
-                let mut round = Round::decode(line).map_err(|why| unusable(&path, why))?;
+            for mut round in lines.filter_map(Round::decode) {
                 round.base.take_if(|base| !bases.contains(base));
                 round.file.clone_from(&name);
                 all.push(round);
             }
         }
         Ok(Timeline(all))
+    }
+
+    /// Opens the base of a chain of rounds, and checks that none of them is missing. It reads no states.
+    pub(super) fn base_of(&self, rounds: &[Round]) -> Result<BackupDirectory, CliError> {
+        let last = rounds.last().cloned().unwrap_or_default();
+        let base = BackupDirectory::open(&self.0.join(last.base.unwrap_or_default()))?;
+        let mut next = last.first;
+        for round in rounds {
+            // A round that has failed after its line was written leaves its number to the next one.
+            if round.number > next {
+                return Err(CliError::Backup(format!(
+                    "{} lacks the rounds before {}: a file is missing or damaged",
+                    self.0.display(),
+                    Stamp(round.began)
+                )));
+            }
+            next = round.number + 1;
+        }
+        let ends = rounds
+            .chunk_by(|a, b| a.file == b.file)
+            .filter_map(<[Round]>::last);
+        for round in ends {
+            check_length(&self.0.join(format!("{}{STATES}", round.file)), round.end)?;
+        }
+        Ok(base)
+    }
+
+    /// The same for the files of the base too.
+    pub(super) fn check(&self, rounds: &[Round]) -> Result<(), CliError> {
+        self.base_of(rounds)?.check_lengths()
+    }
+
+    /// Removes the bases that were interrupted, and all rounds if no other base is left.
+    pub(super) fn remove_leftovers(&self) -> io::Result<()> {
+        self.remove_bases(|name| !self.is_complete(name))?;
+        if self.names("")?.is_empty() {
+            self.remove_before(&name_at(Stamp(u64::MAX)))?;
+        }
+        Ok(())
     }
 
     /// Visits the states of these rounds in their order. They are intact only if this succeeds.
@@ -274,12 +329,10 @@ impl Round {
         Ok(format!("{:08x} {json}", crc32c::crc32c(json.as_bytes())).into_bytes())
     }
 
-    fn decode(line: &[u8]) -> io::Result<Self> {
-        let (sum, json) = line.split_at_checked(9).unwrap_or_default();
-        if sum != format!("{:08x} ", crc32c::crc32c(json)).as_bytes() {
-            return Err(io::Error::other("a line is damaged"));
-        }
-        Ok(serde_json::from_slice(json)?)
+    fn decode(line: &[u8]) -> Option<Self> {
+        let (sum, json) = line.split_at_checked(9)?;
+        let is_intact = sum == format!("{:08x} ", crc32c::crc32c(json)).as_bytes();
+        serde_json::from_slice(json).ok().filter(|_| is_intact)
     }
 }
 

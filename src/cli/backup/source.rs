@@ -18,6 +18,9 @@ use crate::dynamo::ring::CachedKeys;
 use crate::terminal::{printable, span};
 use crate::text::counted;
 
+/// A round that began more milliseconds than this before the wanted time gets a warning.
+const USUAL_DISTANCE: u64 = 15_000;
+
 /// See the module.
 pub(in crate::cli) struct BackupSource {
     pub(in crate::cli) base: BackupDirectory,
@@ -32,17 +35,9 @@ pub(in crate::cli) struct BackupSource {
 
 /// Parses `--at`.
 pub(in crate::cli) fn past_time(text: &str) -> Result<Stamp, &'static str> {
-    let text = text.trim().to_ascii_uppercase();
-    let (now, back) = (
-        stamp(),
-        text.strip_suffix("AGO").unwrap_or(&text).trim_end(),
-    );
-    // A bare number may have been meant as a timestamp.
-    let seconds = ttl(back)
-        .ok()
-        .filter(|_| back.ends_with(char::is_alphabetic));
-    let ago = seconds.map(|it| Stamp(now.0.saturating_sub(it.saturating_mul(1000))));
-    match ago.or_else(|| text.replacen(' ', "T", 1).parse().ok()) {
+    let (text, now) = (text.trim().to_ascii_uppercase(), stamp());
+    let ago = seconds_back(&text).map(|it| Stamp(now.0.saturating_sub(it.saturating_mul(1000))));
+    match ago.or_else(|| with_zone(&text)) {
         Some(time) if time > now => Err("is in the future"),
         Some(time) => Ok(time),
         None => Err(
@@ -51,18 +46,47 @@ pub(in crate::cli) fn past_time(text: &str) -> Result<Stamp, &'static str> {
     }
 }
 
+/// Each number needs its unit, since a bare one may have been meant as a timestamp.
+fn seconds_back(text: &str) -> Option<u64> {
+    let mut rest = text.strip_suffix("AGO").unwrap_or(text).trim();
+    let mut seconds = (rest == "NOW").then_some(0_u64);
+    while let Some(unit) = rest.find(char::is_alphabetic).filter(|_| rest != "NOW") {
+        let next = rest.get(unit..)?.find(|c: char| c.is_ascii_digit());
+        let (part, after) = rest.split_at(next.map_or(rest.len(), |next| unit + next));
+        (seconds, rest) = (seconds.unwrap_or(0).checked_add(ttl(part).ok()?), after);
+    }
+    seconds.filter(|_| matches!(rest, "" | "NOW"))
+}
+
+/// RFC 3339, also without seconds, with a space, or with a zone as `journalctl` and `date` print it.
+fn with_zone(text: &str) -> Option<Stamp> {
+    let (day, rest) = text.split_once([' ', 'T'])?;
+    let (time, zone) = rest.split_at(rest.find(['Z', 'U', '+', '-'])?);
+    let (time, zone) = (time.trim_end(), zone.replace("UTC", "Z").replace(':', ""));
+    let seconds = if time.len() == "00:00".len() {
+        ":00"
+    } else {
+        ""
+    };
+    let zone = match zone.split_at_checked("+00".len()) {
+        Some((hours, minutes)) => format!("{hours}:{minutes:0>2}"),
+        None => zone,
+    };
+    format!("{day}T{time}{seconds}{zone}").parse().ok()
+}
+
 impl BackupSource {
     /// Without a time, a following backup is read up to its last round.
     pub(in crate::cli) fn open(path: &Path, time: Option<Stamp>) -> Result<Self, CliError> {
-        let (mut base, mut rounds) = (path.to_owned(), Vec::new());
-        if let Some(directory) = RoundDirectory::open(path)? {
-            let all = directory.timeline()?;
-            let none = || format!("{} has no complete round yet", path.display());
-            let place = time.map_or_else(|| all.latest().ok_or_else(none), |time| all.at(time));
-            rounds = all.chain(place.map_err(CliError::Backup)?).to_vec();
-            base.extend(rounds.last().and_then(|last| last.base.as_ref()));
-        }
-        let base = BackupDirectory::open(&base)?;
+        let (base, rounds) = match RoundDirectory::open(path)? {
+            None => (BackupDirectory::open(path)?, Vec::new()),
+            Some(directory) => {
+                let all = directory.timeline("")?;
+                let place = time.map_or_else(|| all.latest(), |time| all.at(time));
+                let rounds = all.chain(place.map_err(CliError::Backup)?);
+                (directory.base_of(rounds)?, rounds.to_vec())
+            }
+        };
         if time.is_some() && rounds.is_empty() {
             return Err(CliError::Backup(format!(
                 "{} was taken without --follow, so it has only the state of {}: leave out --at",
@@ -114,6 +138,14 @@ impl BackupSource {
             Stamp(last.began),
             before.unwrap_or_default()
         )?;
+        if self
+            .time
+            .is_some_and(|time| time.0 > last.began + USUAL_DISTANCE)
+        {
+            let late =
+                "the backup has no later round before that time, so the writes between are missing";
+            writeln!(stderr, "warning: {late}")?;
+        }
         let caches = self.caches.iter().flat_map(CachedKeys::prefixes);
         let caches = caches.filter(|it| it.starts_with(prefix) || prefix.starts_with(it));
         for cache in caches.collect::<BTreeSet<_>>() {
@@ -146,7 +178,7 @@ mod tests {
 
     #[test]
     fn a_time_is_a_duration_back_or_has_its_zone() {
-        for text in ["10m", "10M", " 10 min ago ", "600s"] {
+        for text in ["10m", "10M", " 10 min ago ", "600s", "9m60s", "9m 60s"] {
             let back = stamp().0.abs_diff(past_time(text).unwrap().0);
             assert!((590_000..660_000).contains(&back), "{text}: {back}");
         }
@@ -154,10 +186,16 @@ mod tests {
             "2020-01-02T03:04:05Z",
             "2020-01-02 04:04:05+01:00",
             "2020-01-02t03:04:05z",
+            "2020-01-02T04:04:05+0100",
+            "2020-01-02 03:04:05 UTC",
+            "2020-01-02 01:04:05-02",
         ] {
             assert_eq!(past_time(text), Ok(Stamp(1_577_934_245_000)), "{text}");
         }
+        assert_eq!(past_time("2020-01-02T03:04Z"), Ok(Stamp(1_577_934_240_000)));
+        assert!(stamp() <= past_time("now").unwrap());
         for text in [
+            "1h30",
             "",
             "600",
             "-10m",

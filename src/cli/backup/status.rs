@@ -20,12 +20,14 @@ pub(super) fn run(
 ) -> Result<(), CliError> {
     let failure = |what: &str| CliError::Backup(format!("{} {what}", dir.display()));
     let directory = RoundDirectory::open(dir)?;
-    let rounds = directory
-        .ok_or_else(|| failure("is not a directory of quorate backup --follow"))?
-        .timeline()?;
-    let last = rounds.latest().and_then(|place| rounds.0.get(place));
-    let last = last.ok_or_else(|| failure("has no complete round yet"))?;
-    let lag = Duration::from_millis(stamp().0.saturating_sub(last.began));
+    let directory =
+        directory.ok_or_else(|| failure("is not a directory of quorate backup --follow"))?;
+    let rounds = directory.timeline("")?;
+    let chain = rounds.chain(rounds.latest().map_err(CliError::Backup)?);
+    directory.check(chain)?;
+    let last = chain.last().cloned().unwrap_or_default();
+    // A round from the future stands for no time either.
+    let lag = Duration::from_millis(stamp().0.abs_diff(last.began));
     let covered = rounds.covered().into_iter();
     let covered = covered.map(|it| json!({"from": it.from.to_string(), "to": it.to.to_string()}));
     let report = json!({
@@ -44,7 +46,7 @@ pub(super) fn run(
     streams.data.flush()?;
     if lag > max_lag {
         return Err(failure(&format!(
-            "is {} behind: check that quorate backup --follow runs, and read its messages",
+            "is {} behind: check that quorate backup --follow runs, its messages, and its clock",
             span(lag)
         )));
     }

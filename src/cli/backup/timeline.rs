@@ -10,9 +10,15 @@ use crate::wire::rounds::CursorToken;
 /// A round stands for the times until this many milliseconds after its start.
 const REACH: u64 = 60_000;
 
+const NO_ROUND: &str =
+    "the backup has no complete round: its first base is still being taken, or files are missing";
+
 /// One line of a file of rounds. Times are milliseconds since 1970.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Round {
+    /// One more than that of the round before, and that of the first round since the start of its base.
+    pub(super) number: u64,
+    pub(super) first: u64,
     /// With its base and the rounds between, it has every write that owners had acknowledged by then.
     pub(super) began: u64,
     /// It has no write that began later.
@@ -46,8 +52,9 @@ pub(super) struct Timeline(pub(super) Vec<Round>);
 
 impl Timeline {
     /// The place of the last round that has a base.
-    pub(super) fn latest(&self) -> Option<usize> {
-        self.0.iter().rposition(|round| round.base.is_some())
+    pub(super) fn latest(&self) -> Result<usize, String> {
+        let place = self.0.iter().rposition(|round| round.base.is_some());
+        place.ok_or_else(|| NO_ROUND.to_owned())
     }
 
     /// The times that it covers.
@@ -79,7 +86,7 @@ impl Timeline {
                 (Some(before), Some(after)) => format!("it has a gap from {before} to {after}"),
                 (Some(before), None) => format!("it ends at {before}"),
                 (None, Some(after)) => format!("it begins at {after}"),
-                (None, None) => return "the backup has no complete round yet".to_owned(),
+                (None, None) => return NO_ROUND.to_owned(),
             };
             format!("the backup does not cover {time}: {nearest}. Give --at a time that it covers")
         })

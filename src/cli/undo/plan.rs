@@ -1,8 +1,9 @@
 //! Compares the keys as they shall be with those of the cluster. Both are sorted, so neither is held in memory.
 
 use std::fs::File;
-use std::io::{self, BufRead, BufReader, BufWriter, Seek, Write};
+use std::io::{self, BufWriter, Seek, Write};
 
+use super::saved::keyed_lines;
 use crate::cli::backup::source::BackupSource;
 use crate::cli::endpoints::EndpointArgs;
 use crate::cli::export::nameless_file;
@@ -62,52 +63,8 @@ pub(super) fn lacks_grant(prefix: &str) -> CliError {
     }
 }
 
-/// Each line that is not blank, after its key.
-fn keyed_lines(file: &File) -> impl Iterator<Item = io::Result<(Vec<u8>, String)>> {
-    let lines = BufReader::new(file).lines();
-    let lines = lines.filter(|line| !line.as_ref().is_ok_and(|line| line.trim().is_empty()));
-    lines.map(|line| {
-        let line = line?.trim_start_matches('\u{feff}').to_owned();
-        let key = ExportLine::checked(line.as_bytes())
-            .ok()
-            .and_then(|it| it.key.bytes());
-        let key =
-            key.ok_or_else(|| io::Error::other("it is not a file that quorate undo has saved"))?;
-        Ok((key, line))
-    })
-}
-
 fn text(line: &ExportLine<'_>) -> serde_json::Result<String> {
     Ok(one_line(&serde_json::to_string(line)?) + "\n")
-}
-
-impl WantedKeys {
-    /// Checks a saved file, and finds the common prefix of its keys.
-    pub(super) fn saved(mut lines: File) -> io::Result<Self> {
-        let (mut common, mut last) = (None::<Vec<u8>>, Vec::new());
-        for line in keyed_lines(&lines) {
-            let (key, _) = line?;
-            if key <= last {
-                return Err(io::Error::other(
-                    "its keys are not in the order in which they were saved",
-                ));
-            }
-            let common = common.get_or_insert_with(|| key.clone());
-            common.truncate(common.iter().zip(&key).take_while(|(a, b)| a == b).count());
-            last = key;
-        }
-        let common = common.ok_or_else(|| io::Error::other("the file is empty"))?;
-        let prefix = common
-            .utf8_chunks()
-            .next()
-            .map_or("", |chunk| chunk.valid());
-        lines.rewind()?;
-        Ok(Self {
-            lines,
-            prefix: prefix.to_owned(),
-            backup: None,
-        })
-    }
 }
 
 impl UndoPlan {
@@ -156,6 +113,16 @@ impl UndoPlan {
         }
         lines.try_for_each(|line| plan.add(None, Some(&line?.1)))?;
         progress.end(stderr)?;
+        if wanted.backup.is_some()
+            && plan.count() + plan.equal + plan.expired == 0
+            && !wanted.prefix.is_empty()
+        {
+            return Err(CliError::Backup(format!(
+                "no key has the prefix \"{}\", now or in the backup. It takes no pattern, and the keys \
+                of Redis clients begin with redis/0/",
+                printable(&wanted.prefix)
+            )));
+        }
         Ok(plan)
     }
 

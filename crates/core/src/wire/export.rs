@@ -206,6 +206,9 @@ pub struct ImportReport {
     pub replaced: u64,
     /// It has kept its own.
     pub kept: u64,
+    /// The numbers of those lines.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub kept_lines: Vec<usize>,
     /// The lines that were not written, or only in part.
     pub failed: Vec<FailedLine>,
     /// A warning for people.
@@ -242,6 +245,7 @@ impl ImportReport {
         self.merged += more.merged;
         self.replaced += more.replaced;
         self.kept += more.kept;
+        self.kept_lines.extend(more.kept_lines);
         self.failed.extend(more.failed);
     }
 }

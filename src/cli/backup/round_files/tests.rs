@@ -10,7 +10,7 @@ fn page(key: &'static str) -> StatePage {
 
 fn keys(directory: &RoundDirectory) -> Result<Vec<Bytes>, CliError> {
     let mut keys = Vec::new();
-    directory.read_states(&directory.timeline()?.0, |page| {
+    directory.read_states(&directory.timeline("")?.0, |page| {
         keys.extend(page.into_iter().map(|(key, _)| key));
         Ok(())
     })?;
@@ -49,19 +49,19 @@ fn only_sealed_rounds_are_read_wherever_their_file_is_cut() {
 }
 
 #[test]
-fn no_changed_byte_gives_other_keys() {
+fn no_changed_byte_gives_other_keys_than_those_of_the_rounds_that_are_left() {
     for suffix in [ROUNDS, STATES] {
         let (dir, directory) = written();
         let path = dir.path().join(format!("{NAME}{suffix}"));
         let (whole, mut refused) = (fs::read(&path).unwrap(), 0);
-        // Without its end, the last line is that of an interrupted round.
-        for at in 0..whole.len() - 1 {
+        for at in 0..whole.len() {
             let mut changed = whole.clone();
             changed[at] ^= 1 << (at % 8);
             fs::write(&path, changed).unwrap();
+            let left = directory.timeline("").unwrap().0.len();
             match keys(&directory) {
-                Ok(keys) => assert_eq!(keys.concat(), b"abc", "{suffix} {at}"),
-                Err(why) => refused += usize::from(why.to_string().contains(suffix)),
+                Ok(keys) => assert_eq!(keys.concat(), [&b""[..], b"a", b"abc"][left], "{at}"),
+                Err(_) => refused += 1,
             }
         }
         assert!(refused > 40, "{suffix}: {refused}");
