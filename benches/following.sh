@@ -23,6 +23,7 @@ for round in $(seq "${ROUNDS:-3}"); do
 	until status >/dev/null; do sleep 0.5; done
 	load >>"$work/followed"
 	status | python3 -c 'import json, sys; print(json.load(sys.stdin)["round_seconds"])' >>"$work/rounds"
+	moment=$(date -u +%FT%T.%3NZ)
 	kill "$follower" && wait "$follower"
 	if grep missed "$work/follower"; then exit 1; fi
 done
@@ -31,6 +32,6 @@ spread "seconds of a round under that load" <"$work/rounds"
 
 "$quorate" delete --prefix old/ --yes 2>/dev/null
 echo "the undo of $records deletes"
-time "$quorate" undo "$backup" --prefix old/ --save "$work/saved" --yes >/dev/null 2>"$work/undo"
+time "$quorate" undo "$backup" --at "$moment" --prefix old/ --save "$work/saved" --yes >/dev/null 2>"$work/undo"
 grep -qx "$records keys put back" "$work/undo"
 exit $missed
