@@ -90,8 +90,8 @@ impl BatchRemoval<'_> {
         let away: Vec<_> = members.filter(|id| !self.node.reaches(id)).collect();
         let reaches = |id: &NodeId| !away.contains(&id);
         let is_in_charge = |partition: &Partition| {
-            let reached = self.owners(*partition).iter().filter(|id| reaches(id));
-            view.leads(*partition, reaches) && reached.count() >= self.quorum(*partition)
+            let present = self.owners(*partition).iter().filter(|id| reaches(id));
+            view.leads(*partition, reaches) && present.count() >= self.quorum(*partition)
         };
         partitions.filter(is_in_charge).collect()
     }
