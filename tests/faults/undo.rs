@@ -38,6 +38,28 @@ fn names(prefix: &str, turn: usize) -> [Value; 6] {
     std::array::from_fn(|n| json!({"encoded": format!("u%2F{prefix}%FF{}", (n + turn) % 6)}))
 }
 
+fn only_a_whole_saved_file_is_taken(cluster: &Cluster, backup: &FollowedBackup) {
+    backup.refuses(2, "undo saved --all", "a saved file names its keys");
+    backup.refuses(1, "undo lines", "not a file that quorate undo has saved");
+    let saved = std::fs::read_to_string(cluster.dir.path().join("saved")).unwrap();
+    for (text, code, said) in [
+        (&saved[..saved.len() - 5], 1, "line 49 is damaged"),
+        (
+            &saved[..saved.trim_end().rfind('\n').unwrap()],
+            1,
+            "47 of its 48 keys",
+        ),
+        (
+            &format!("\u{feff}{}\r\n", saved.replace('\n', "\r\n")),
+            0,
+            "",
+        ),
+    ] {
+        std::fs::write(cluster.dir.path().join("edited"), text).unwrap();
+        backup.refuses(code, "undo edited --dry-run", said);
+    }
+}
+
 #[test]
 #[ignore = "make test"]
 fn every_kind_of_value_replaces_every_other_and_the_undo_is_undone() {
@@ -85,25 +107,7 @@ fn every_kind_of_value_replaces_every_other_and_the_undo_is_undone() {
     assert!(undone.remove("v").is_some());
     assert_eq!(undone, before);
     assert!(backup.run(0, &undo).0.contains("nothing differs"));
-    backup.refuses(2, "undo saved --all", "a saved file names its keys");
-    backup.refuses(1, "undo lines", "not a file that quorate undo has saved");
-    let saved = std::fs::read_to_string(cluster.dir.path().join("saved")).unwrap();
-    for (text, code, said) in [
-        (&saved[..saved.len() - 5], 1, "line 49 is damaged"),
-        (
-            &saved[..saved.trim_end().rfind('\n').unwrap()],
-            1,
-            "47 of its 48 keys",
-        ),
-        (
-            &format!("\u{feff}{}\r\n", saved.replace('\n', "\r\n")),
-            0,
-            "",
-        ),
-    ] {
-        std::fs::write(cluster.dir.path().join("edited"), text).unwrap();
-        backup.refuses(code, "undo edited --dry-run", said);
-    }
+    only_a_whole_saved_file_is_taken(&cluster, &backup);
     backup.run(0, "create u/later 1");
     backup.refuses(0, "undo saved -y", "48 keys put back");
     backup.run(0, "delete u/later");

@@ -34,7 +34,11 @@ pub(super) async fn send_in_parts(
         });
         Vec::new()
     };
-    let parts = match ExportLine::checked(line).map(|record| split(&record, stamp().0)) {
+    let record = ExportLine::checked(line);
+    // With `if_match`, a key that equals the first part still needs the others.
+    let only_creates =
+        mode.existing == Existing::Keep && record.as_ref().is_ok_and(|it| it.if_match.is_none());
+    let parts = match record.map(|record| split(&record, stamp().0)) {
         Ok(Some(parts)) if parts.iter().all(|part| part.len() <= IMPORT_BYTES) => parts,
         Ok(_) => refuse(
             "value_too_large",
@@ -43,14 +47,13 @@ pub(super) async fn send_in_parts(
         Err(why @ BadLine::UnknownField(_)) => refuse("field_unknown", why.to_string()),
         Err(why) => refuse("body_invalid", format!("invalid record: {why}")),
     };
-    let existing = mode.existing;
     for part in parts {
         let sent = send(client, vec![&(*number, part)], mode).await?;
         let was_written = report.created + report.replaced + report.merged > 0;
         if !was_written || !sent.failed.is_empty() {
             report = sent;
         }
-        let is_kept = report.kept > 0 || existing == Existing::Keep && report.unchanged > 0;
+        let is_kept = report.kept > 0 || only_creates && report.unchanged > 0;
         if !report.failed.is_empty() || is_kept {
             break;
         }
