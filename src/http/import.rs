@@ -265,9 +265,7 @@ impl Import {
             Err(failure) => return Err(failure),
         };
         for (step, seen) in puts.into_iter().filter(|_| !self.is_dry_run) {
-            let mut write = self.step(key, step, Some(seen));
-            write.operation.restores |= values.len() > 1;
-            node.write(write).await?;
+            node.write(self.put(key, values, step, seen)).await?;
         }
         Ok(imported)
     }
@@ -284,18 +282,15 @@ impl Import {
         let (stored, condition) = (stored.await?.state, Condition::Exactly(vec![tag]));
         if self.may(Grant::Read, key) && has_exactly(&stored, values) {
             return Ok(Imported::Unchanged);
-        } else if !condition.holds(&stored) {
-            return Ok(Imported::Kept);
-        } else if self.is_dry_run {
+        } else if self.is_dry_run && condition.holds(&stored) {
             return Ok(Imported::Replaced);
+        } else if self.is_dry_run {
+            return Ok(Imported::Kept);
         }
+        // The deciding owner checks the tag. It also knows the first write of an attempt that has failed later.
         let clocks = std::iter::once(Clock::of(&stored)).chain(std::iter::repeat(Clock::default()));
         let steps = ((turn << 32) + 1..).zip(values).zip(clocks);
-        let mut writes = steps.map(|(step, seen)| {
-            let mut write = self.step(key, step, Some(seen));
-            write.operation.restores |= values.len() > 1;
-            write
-        });
+        let mut writes = steps.map(|(step, seen)| self.put(key, values, step, seen));
         let mut first = writes.next().unwrap_or_else(|| {
             let delete = WriteOp::whole(WriteKind::Delete, Body::Tombstone);
             let operation = WriteOperation::new(key.clone(), delete);
@@ -318,6 +313,13 @@ impl Import {
             node.write(write).await?;
         }
         Ok(Imported::Replaced)
+    }
+
+    /// The write of one of a line's values. Several of them may exceed the usual limits.
+    fn put(&self, key: &Key, values: &[NewValue], step: Step<'_>, seen: Clock) -> Write {
+        let mut write = self.step(key, step, Some(seen));
+        write.operation.restores |= values.len() > 1;
+        write
     }
 
     /// Writes the value if the key has none. A dry run only reads whether it has one.

@@ -121,6 +121,21 @@ fn a_repeated_request_leaves_what_one_would() {
 }
 
 #[test]
+fn a_conditional_line_that_was_written_in_part_is_completed_by_its_retry_alone() {
+    for (id, outcome, after) in [("a", "replaced", json!([1, 2])), ("b", "kept", json!([1]))] {
+        let node = Node::patient();
+        let created = post(&node, "/v1/k", "0");
+        for (id, values) in [("a", json!([1])), (id, json!([1, 2]))] {
+            let line = json!({"key": "k", "value": values, "if_match": created.header("etag")});
+            let request = call("keep").json(line.to_string());
+            let report = ask(&node, &request.header(&format!("idempotency-key: {id}"))).json();
+            assert!(values == json!([1]) || report[outcome] == 1, "{report}");
+        }
+        assert_eq!(sorted(&get(&node, "/v1/k").json()["value"]), after);
+    }
+}
+
+#[test]
 fn values_expire_when_their_line_says() {
     let node = Node::patient();
     let (past, future) = ("2001-01-01T00:00:00.000Z", "2099-01-01T00:00:00.123Z");
