@@ -242,15 +242,14 @@ fn a_write_and_a_script_say_that_they_have_waited_for_a_lock() {
 #[ignore = "make test"]
 fn a_script_says_that_it_has_waited_behind_another_one_of_its_node() {
     let (cluster, redis) = start_cluster(1, &[]);
-    let body = "for i = 1, ARGV[1] do end return redis.call('MSET', KEYS[1], 1, KEYS[2], 1)";
-    let (mut holder, mut waiter) = (
-        RedisConnection::to(&redis[0]),
-        RedisConnection::to(&redis[0]),
-    );
+    let body = "for i = 1, 1e7 do end return redis.call('MSET', KEYS[1], 1, KEYS[2], 1)";
+    let mut clients = ["a", "b", "c"].map(|own| (RedisConnection::to(&redis[0]), own));
+    // Whichever script comes first, the others wait for it.
+    for (client, own) in &mut clients {
+        client.send(&["EVAL", body, "2", own, "held"]);
+    }
+    assert!((clients.iter_mut()).all(|(client, _)| !client.receive().is_error()));
     eventually(PATIENCE, "the wait is among the slowest requests", || {
-        holder.send(&["EVAL", body, "2", "a", "held", "10000000"]);
-        waiter.ask(&["EVAL", body, "2", "b", "held", "1"]);
-        holder.receive();
         let has_waited = |slow: &Value| {
             slow["operation"] == "change"
                 && slow["key"] == "redis/0/held"
