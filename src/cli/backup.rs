@@ -4,7 +4,7 @@ mod bases;
 mod follow;
 pub(super) mod manifest;
 mod members;
-mod round_files;
+pub(super) mod round_files;
 pub(super) mod source;
 mod status;
 mod timeline;

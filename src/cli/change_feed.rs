@@ -18,6 +18,8 @@ use crate::dynamo::watch::RoundProgress;
 use crate::wire::export::KeyName;
 use crate::wire::rounds::{ChangesAnswer, ChangesQuery, CursorToken, FollowedCluster};
 
+/// The route that a client token may use.
+pub(super) const CHANGES_PATH: &str = "/v1/?many=changes";
 /// The pause between two questions. A log holds the commits of several seconds at any rate.
 const PAUSE: Duration = Duration::from_millis(500);
 
@@ -116,7 +118,7 @@ impl FeedReader {
             found.has_gap |= answer.progress == RoundProgress::Gap;
             found.has_lost_a_member |= answer.silent.iter().any(|id| !found.silent.contains(id));
             (found.silent, found.cursor) = (answer.silent, answer.cursor);
-            found.cluster = answer.cluster.unwrap_or_default();
+            found.cluster = answer.cluster;
             if answer.progress != RoundProgress::Behind {
                 return Ok(());
             }

@@ -12,7 +12,7 @@ use super::endpoints::EndpointArgs;
 use super::failure::CliError;
 use super::import::mirror::{self, MirrorPlan, MoveDirection};
 use super::import::redis_access::{RedisAccess, RedisCertificateArgs};
-use super::pages::{RangeArgs, shown};
+use super::pages::{PAGE_RECORDS, RangeArgs, shown};
 use super::records::{QuorumArgs, one_line};
 use crate::clock::Stamp;
 use crate::terminal::{Progress, Streams, line, printable};
@@ -20,9 +20,6 @@ use crate::text::counted;
 use crate::wire::export::{ExportLine, KeyName};
 
 pub(super) use sorted_runs::nameless_file;
-
-/// The most keys in a page. A node sends fewer if the values are large.
-const PAGE_KEYS: usize = 5_000;
 
 /// The keys that are copied to Redis concurrently.
 const COPIED_AT_ONCE: usize = 256;
@@ -160,7 +157,7 @@ async fn from_cluster(
     out: &mut ExportOutput<'_, '_>,
 ) -> Result<(), CliError> {
     // A key sorts before all others that begin with it.
-    let keys = if exact { 1 } else { PAGE_KEYS };
+    let keys = if exact { 1 } else { PAGE_RECORDS };
     let mut pages = range.pages(keys, true, after, &out.progress)?;
     while let Some(answer) = pages.next().await? {
         let records = pages.entries::<ExportLine<'_>>(&answer)?;

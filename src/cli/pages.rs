@@ -12,6 +12,8 @@ use crate::wire::export::KeyName;
 
 /// The largest page that a node allows.
 pub(super) const PAGE_KEYS: usize = 10_000;
+/// The keys in a page with values. A node sends fewer if the values are large.
+pub(super) const PAGE_RECORDS: usize = 5_000;
 
 /// The key prefix, the quorum and the endpoints of a list.
 #[derive(Debug, clap::Args)]

@@ -8,12 +8,14 @@ use std::fs::File;
 use std::io::{self, BufRead, BufReader, Seek, Write};
 use std::path::PathBuf;
 
-use futures_util::future::try_join_all;
+use futures_util::future::join_all;
 use serde_json::json;
 
 use self::plan::{UndoPlan, WantedKeys};
 use self::saved::SavedHead;
+use super::backup::round_files::name_at;
 use super::backup::source::{BackupSource, past_time};
+use super::change_feed::{CHANGES_PATH, ChangeFeed};
 use super::confirm::confirm_reversible;
 use super::endpoints::{EndpointArgs, RetryingClient};
 use super::export::{backed_up, nameless_file};
@@ -27,6 +29,7 @@ use crate::limits::{IMPORT_AT_ONCE, Limits};
 use crate::terminal::{Progress, Streams, printable};
 use crate::text::counted;
 use crate::wire::export::{ExportLine, ImportReport};
+use crate::wire::rounds::{CursorToken, FollowedCluster};
 
 /// The requests that run at once.
 const REQUESTS: usize = 6;
@@ -74,7 +77,7 @@ pub(super) async fn run(args: Args, streams: &mut Streams<'_>) -> Result<(), Cli
         let question = format!("Put {} back?", counted(plan.count(), "key"));
         confirm_reversible(&question, UNCHANGED, streams)?;
     }
-    let time = stamp().to_string().replace(['-', ':'], "");
+    let time = name_at(stamp());
     let path = (args.save.clone()).unwrap_or_else(|| format!("quorate-undo-{time}.jsonl").into());
     let (head, shown_path) = (
         SavedHead {
@@ -93,19 +96,12 @@ pub(super) async fn run(args: Args, streams: &mut Streams<'_>) -> Result<(), Cli
         streams.stderr,
         "the present values are saved; to return to them: quorate undo {shown_path}"
     )?;
-    let (mut report, mut progress) = (ImportReport::default(), Progress::begin());
+    let (mut sent, mut progress) = (SentLines::default(), Progress::begin());
     let written = async {
         announce(&args.at, &head, &progress).await?;
-        write(
-            after,
-            &args.at,
-            (&mut report, head.keys),
-            &mut progress,
-            streams.stderr,
-        )
-        .await
+        (sent.send(after, head.keys, &args.at, &mut progress, streams.stderr)).await
     };
-    let written = written.await;
+    let (written, report) = (written.await, &sent.report);
     progress.end(streams.stderr)?;
     let done = report.created + report.replaced + report.unchanged;
     writeln!(streams.stderr, "{} put back", counted(done, "key"))?;
@@ -115,9 +111,12 @@ pub(super) async fn run(args: Args, streams: &mut Streams<'_>) -> Result<(), Cli
             streams.stderr,
             "{kept} changed since the preview, and stayed so, as named above"
         )?;
-        // A return to the saved values must spare those keys too.
-        let kept = report.kept_lines.iter().copied().collect();
-        saved::save_again(&path, head, &before, &kept).map_err(CliError::file(&path))?;
+    }
+    // A return to the saved values must spare the keys that this run has not touched.
+    let kept = report.kept_lines.iter().copied();
+    let untouched: BTreeSet<_> = kept.chain(sent.count..head.keys).collect();
+    if !untouched.is_empty() {
+        saved::save_again(&path, head, &before, &untouched).map_err(CliError::file(&path))?;
     }
     let again = args
         .time
@@ -144,10 +143,11 @@ impl Args {
                 ));
             }
             let (SavedHead { prefix, .. }, lines) = saved::open(path).map_err(failed)?;
-            self.check_grant(&prefix).await?;
+            let cluster = self.cluster(&prefix).await?;
             return Ok(WantedKeys {
                 lines,
                 prefix,
+                now: cluster.time_ms.map_or_else(stamp, Stamp),
                 backup: None,
             });
         }
@@ -163,7 +163,14 @@ impl Args {
                 "give --at the time to go back to, such as 10m",
             ));
         }
-        self.check_grant(&prefix).await?;
+        let cluster = self.cluster(&prefix).await?;
+        if cluster.id != backup.base.manifest.cluster {
+            let path = path.display();
+            writeln!(
+                streams.stderr,
+                "warning: {path} is the backup of another cluster"
+            )?;
+        }
         if self.time.is_none() {
             writeln!(
                 streams.stderr,
@@ -178,20 +185,32 @@ impl Args {
         Ok(WantedKeys {
             lines,
             prefix,
+            now: cluster.time_ms.map_or_else(stamp, Stamp),
             backup: Some(backup),
         })
     }
 
-    /// A token may write the first possible key of a prefix only if it may write them all.
-    async fn check_grant(&self, prefix: &str) -> Result<(), CliError> {
+    /// Asks for the cluster's id and time, once it is clear that the token may write all keys with the prefix.
+    async fn cluster(&self, prefix: &str) -> Result<FollowedCluster, CliError> {
+        // A token may write the first possible key of a prefix only if it may write them all.
         let first = if prefix.is_empty() { "\0" } else { prefix };
         let line = json!({"key": first, "value": [], "if_match": "0".repeat(16)}).to_string();
         let mut client = RetryingClient::new(&self.at, 0, Progress::begin().retry_notice())?;
         let report = send_conditional(&mut client, &[(0, line.into_bytes())], true).await?;
         match report.failed.first() {
-            Some(failed) if failed.code == "forbidden" => Err(plan::lacks_grant(prefix)),
-            Some(failed) if failed.code == "field_unknown" => Err(CliError::NodeTooOld),
-            Some(_) | None => Ok(()),
+            Some(failed) if failed.code == "forbidden" => return Err(plan::lacks_grant(prefix)),
+            Some(failed) if failed.code == "field_unknown" => return Err(CliError::NodeTooOld),
+            Some(_) | None => {}
+        }
+        let feed = ChangeFeed::start(
+            client,
+            CHANGES_PATH,
+            prefix.to_owned(),
+            CursorToken::default(),
+        );
+        match feed.take().await {
+            Err(CliError::Refused { status: 403, .. }) => Err(plan::lacks_grant(prefix)),
+            changed => Ok(changed?.cluster),
         }
     }
 }
@@ -210,48 +229,66 @@ async fn announce(
     client.ask(&request).await?.successful().map(drop)
 }
 
-/// Imports the lines, and names the keys that fail or are kept. The report numbers the lines from 0.
-async fn write(
-    lines: File,
-    at: &EndpointArgs,
-    (total, count): (&mut ImportReport, usize),
+/// The lines that were sent to the cluster.
+#[derive(Default)]
+struct SentLines {
+    count: usize,
+    /// It numbers the lines from 0, and lacks those of requests that have failed.
+    report: ImportReport,
+}
+
+impl SentLines {
+    /// Imports these `all` lines until a request fails, and names the keys that fail or are kept.
+    async fn send(
+        &mut self,
+        lines: File,
+        all: usize,
+        at: &EndpointArgs,
+        progress: &mut Progress,
+        stderr: &mut dyn Write,
+    ) -> Result<(), CliError> {
+        let clients = (0..REQUESTS).map(|n| RetryingClient::new(at, n, progress.retry_notice()));
+        let mut clients = clients.collect::<Result<Vec<_>, _>>()?;
+        let mut lines = BufReader::new(lines).split(b'\n').peekable();
+        while lines.peek().is_some() {
+            let requests = clients.iter().map(|_| next_request(&mut lines));
+            let requests = requests.collect::<io::Result<Vec<_>>>()?;
+            let (mut start, mut outcome) = (self.count, Ok(()));
+            self.count += requests.iter().map(Vec::len).sum::<usize>();
+            let sent = clients.iter_mut().zip(&requests);
+            let sent = sent.map(|(client, lines)| send_conditional(client, lines, false));
+            for (report, lines) in join_all(sent).await.into_iter().zip(&requests) {
+                let noted = report.and_then(|mut report| {
+                    name_the_rest(&report, lines, progress, stderr)?;
+                    report.kept_lines.iter_mut().for_each(|it| *it += start);
+                    self.report.add(report);
+                    Ok(())
+                });
+                (start, outcome) = (start + lines.len(), outcome.and(noted));
+            }
+            outcome?;
+            let (done, percent) = (self.count, (self.count * 100 / all) as u64);
+            progress.update(&format!("{done} of {all} keys"), Some(percent), stderr)?;
+        }
+        Ok(())
+    }
+}
+
+/// Names the keys of a request that have failed or were kept.
+fn name_the_rest(
+    report: &ImportReport,
+    lines: &[(usize, Vec<u8>)],
     progress: &mut Progress,
     stderr: &mut dyn Write,
 ) -> Result<(), CliError> {
-    let clients = (0..REQUESTS).map(|n| RetryingClient::new(at, n, progress.retry_notice()));
-    let mut clients = clients.collect::<Result<Vec<_>, _>>()?;
-    let (mut lines, mut done) = (BufReader::new(lines).split(b'\n').peekable(), 0);
-    while lines.peek().is_some() {
-        let requests = clients.iter().map(|_| next_request(&mut lines));
-        let requests = requests.collect::<io::Result<Vec<_>>>()?;
-        let sent = clients.iter_mut().zip(&requests);
-        let sent = sent.map(|(client, lines)| send_conditional(client, lines, false));
-        for (mut report, lines) in try_join_all(sent).await?.into_iter().zip(&requests) {
-            let failed = report.failed.iter();
-            let failed =
-                failed.map(|it| (it.line, printable(&format!("{} ({})", it.message, it.code))));
-            let kept = report
-                .kept_lines
-                .iter()
-                .map(|place| (*place, "changed since the preview".to_owned()));
-            for (place, why) in failed.chain(kept) {
-                let line = lines.get(place).map_or(&[][..], |(_, line)| line);
-                let key = serde_json::from_slice::<ExportLine<'_>>(line)?.key;
-                progress.end(stderr)?;
-                writeln!(stderr, "{}: {why}", shown(&key))?;
-            }
-            report
-                .kept_lines
-                .iter_mut()
-                .for_each(|place| *place += done);
-            done += lines.len();
-            total.add(report);
-        }
-        progress.update(
-            &format!("{done} of {count} keys"),
-            Some((done * 100 / count) as u64),
-            stderr,
-        )?;
+    let failed = report.failed.iter();
+    let failed = failed.map(|it| (it.line, printable(&format!("{} ({})", it.message, it.code))));
+    let kept = report.kept_lines.iter();
+    for (place, why) in failed.chain(kept.map(|it| (*it, "changed since the preview".to_owned()))) {
+        let line = lines.get(place).map_or(&[][..], |(_, line)| line);
+        let key = serde_json::from_slice::<ExportLine<'_>>(line)?.key;
+        progress.end(stderr)?;
+        writeln!(stderr, "{}: {why}", shown(&key))?;
     }
     Ok(())
 }

@@ -117,6 +117,16 @@ async fn on_key(
 }
 
 impl ClientApi {
+    /// Reads a body within the usual limits.
+    async fn body(
+        &self,
+        request: &HttpRequest,
+        payload: web::Payload,
+    ) -> Result<web::Bytes, ApiError> {
+        let (limit, timeout) = (self.limits.body_bytes(), self.limits.body_timeout);
+        body::read(request.headers(), payload, limit, timeout).await
+    }
+
     async fn serve(
         &self,
         asked: KeyRequest,
@@ -447,8 +457,7 @@ async fn other_paths(
         _ => ApiError::from(Code::NoSuchResource).with("hint", WRONG_PATH_HINT),
     };
     // Read the body, so that the connection can be reused after the refusal.
-    let (limit, timeout) = (api.limits.body_bytes(), api.limits.body_timeout);
-    body::read(request.headers(), payload, limit, timeout).await?;
+    api.body(&request, payload).await?;
     Err(refusal)
 }
 

@@ -1,6 +1,7 @@
 //! `quorate backup --follow` under load and faults, against the history that its clients have recorded.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::thread;
 use std::time::Duration;
@@ -9,9 +10,10 @@ use quorate::clock::{Stamp, stamp};
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
+use crate::support::distance::{RelayLink, relay_over};
 use crate::support::following::{Exported, FollowedBackup};
 use crate::support::load::{Stop, paced};
-use crate::support::redis::{RedisConnection, start_cluster};
+use crate::support::redis::{RedisConnection, start_behind, start_cluster};
 use crate::support::{Client, Cluster, eventually};
 
 const PATIENCE: Duration = Duration::from_mins(2);
@@ -151,6 +153,41 @@ fn a_flush_under_load_is_undone_after_faults_and_every_key_fits_the_history() {
 }
 
 #[test]
+#[ignore = "make test-full, busy"]
+fn every_key_fits_the_history_over_slow_links_while_nodes_are_cut_off() {
+    let mut cluster = Cluster::prepare(3, &[]);
+    let links = [(); 3].map(|()| Arc::<RelayLink>::default());
+    let peers =
+        cluster.nodes.iter().zip(&links).map(|(node, link)| {
+            relay_over(node.peer.clone(), Duration::from_millis(20), link.clone())
+        });
+    let peers: Vec<_> = peers.collect();
+    let redis = start_behind(&mut cluster, &peers);
+    cluster.wait_in_contact();
+    let (backup, stop) = (FollowedBackup::of(&cluster), AtomicBool::new(false));
+    let _follower = backup.follow("");
+    let (histories, times) = thread::scope(|scope| {
+        let (stopping, stop, address) = (Stop(&stop), &stop, &redis[2]);
+        let writers = (0..WRITERS).map(|n| scope.spawn(move || write(address, n, stop)));
+        let (writers, mut times): (Vec<_>, _) = (writers.collect(), Vec::new());
+        // In the second cut, the follower's own node reaches no other.
+        for cut_off in [&links[..1], &links[1..]] {
+            let frozen: Vec<_> = cut_off.iter().map(|link| link.freeze()).collect();
+            times.extend([stamp(), backup.caught_up(), backup.caught_up()]);
+            drop(frozen);
+            cluster.wait_in_contact();
+            times.extend([stamp(), backup.caught_up(), backup.caught_up()]);
+        }
+        drop(stopping);
+        let histories = writers.into_iter().flat_map(|it| it.join().unwrap());
+        (histories.collect::<KeyHistories>(), times)
+    });
+    let checked = times.iter().map(|it| check(&backup, &histories, *it).len());
+    assert!(checked.max() > Some(100));
+    assert_eq!(backup.status()["covered"].as_array().unwrap().len(), 1);
+}
+
+#[test]
 #[ignore = "make test"]
 fn a_follower_that_has_missed_changes_claims_no_time_until_it_has_a_new_base() {
     let mut cluster = Cluster::start(1);
@@ -198,7 +235,7 @@ fn a_follower_that_has_missed_changes_claims_no_time_until_it_has_a_new_base() {
         ["complete", "covered", "gap", "covered"]
     );
     follower.signal(Signal::TERM);
-    follower.ends(0, &[]);
+    follower.ends(0, &["stopped; the backup is complete up to"]);
 
     backup.refuses(0, "restore DIR --to restored", "quorate undo");
     let stranger = Cluster::start(1);

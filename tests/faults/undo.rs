@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 use crate::support::following::FollowedBackup;
 use crate::support::lines::Line;
 use crate::support::running::Running;
+use crate::support::sites::two_sites;
 use crate::support::tools::this_build;
 use crate::support::{Client, Cluster, eventually};
 
@@ -124,6 +125,60 @@ fn every_kind_of_value_replaces_every_other_and_the_undo_is_undone() {
     });
 }
 
+/// Starts an undo to the backup `monday` on a terminal, and confirms its question after this step.
+fn undo_after(backup: &FollowedBackup, question: &str, step: impl FnOnce()) -> Running {
+    let mut script = backup.prepared(Command::new("script"));
+    let program = this_build();
+    let undo = format!("'{}' undo monday --all --save saved", program.display());
+    script.args(["-qec", &undo, "/dev/null"]);
+    let mut undo = Running::of(script.stdin(Stdio::piped()));
+    undo.has_said(question, 1);
+    step();
+    let keyboard = undo.child.stdin.as_mut().unwrap();
+    keyboard.write_all(b"y\n").unwrap();
+    undo
+}
+
+#[test]
+#[ignore = "make test"]
+fn an_undo_warns_of_another_cluster_and_saves_no_key_that_it_has_not_sent() {
+    let (cluster, mut other) = (Cluster::start(1), Cluster::start(1));
+    let backup = FollowedBackup::of(&other);
+    let admin = &cluster.nodes[0].admin;
+    backup.run(0, &format!("backup monday --admin {admin}"));
+    backup.run(0, "create k 1");
+    let undo = undo_after(&backup, "Put 1 key back?", || other.kill_all());
+    let said = ["monday is the backup of another cluster", "0 keys put back"];
+    undo.ends(1, &said);
+    other.spawn_all();
+    other.wait_ready();
+    backup.run(0, "put k 2 -c latest");
+    assert!(backup.run(0, "undo saved -y").0.contains("nothing differs"));
+}
+
+#[test]
+#[ignore = "make test-full"]
+fn the_writes_of_another_site_are_followed_and_an_undo_reaches_that_site() {
+    let [eu, us] = two_sites(1, &[], &[""]);
+    let [backup, far] = [&eu, &us].map(|site| FollowedBackup::of(&site.cluster));
+    let _follower = backup.follow("");
+    set(&us.cluster, &far, &every_kind(names("", 0), 1));
+    let (before, _) = far.export("");
+    eventually(PATIENCE, "the backup has the keys", || {
+        backup.export("--backup DIR").0 == before
+    });
+    let time = backup.caught_up();
+    set(&us.cluster, &far, &every_kind(names("", 1), 2));
+    eventually(PATIENCE, "the sites agree", || {
+        backup.export("").0 == far.export("").0
+    });
+    let (_, said) = backup.run(0, &format!("undo DIR --at {time} --all -y"));
+    assert!(!said.contains("warning"), "{said}");
+    eventually(PATIENCE, "the other site has gone back", || {
+        far.export("").0 == before
+    });
+}
+
 #[test]
 #[ignore = "make test"]
 fn keys_that_change_after_the_preview_stay_as_they_are() {
@@ -137,24 +192,11 @@ fn keys_that_change_after_the_preview_stay_as_they_are() {
         "delete gone|put written 2 -c latest|put deleted 2 -c latest|add counter 1|put quiet 2 -c latest|create new 2",
     );
     backup.refuses(1, "undo monday --all --at 1s", "taken without --follow");
-    let mut script = backup.prepared(Command::new("script"));
-    let undo = format!(
-        "'{}' undo monday --all --save saved",
-        this_build().display()
-    );
-    let mut undo = Running::of(
-        script
-            .args(["-qec", &undo, "/dev/null"])
-            .stdin(Stdio::piped()),
-    );
-    undo.has_said("Put 6 keys back? [y/N]", 1);
-    typed("create gone 3|put written 3 -c latest|delete deleted|add counter 1|put new 3 -c latest");
-    undo.child
-        .stdin
-        .as_mut()
-        .unwrap()
-        .write_all(b"y\n")
-        .unwrap();
+    let undo = undo_after(&backup, "Put 6 keys back? [y/N]", || {
+        typed(
+            "create gone 3|put written 3 -c latest|delete deleted|add counter 1|put new 3 -c latest",
+        );
+    });
     undo.ends(
         0,
         &[

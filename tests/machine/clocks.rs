@@ -12,20 +12,25 @@ use crate::support::{Client, Cluster, Node, eventually};
 
 const TIME: Duration = Duration::from_secs(30);
 
-/// Three nodes, of which the first takes the offset of its clock from the returned file.
-fn with_a_wrong_clock(offset: &str) -> (Cluster, PathBuf) {
+/// The value of `LD_PRELOAD` that gives a program a wrong clock.
+pub(super) fn libfaketime() -> String {
     let preload = Command::new("faketime")
         .args(["now", "printenv", "LD_PRELOAD"])
         .output();
     let preload = preload
         .expect("faketime is needed: apt install faketime")
         .stdout;
+    String::from_utf8_lossy(&preload).trim().to_owned()
+}
+
+/// Three nodes, of which the first takes the offset of its clock from the returned file.
+fn with_a_wrong_clock(offset: &str) -> (Cluster, PathBuf) {
     let mut cluster = Cluster::prepare(3, &[]);
     let file = cluster.dir.path().join("offset");
     std::fs::write(&file, offset).expect("the offset");
     cluster.nodes[0].before = vec![
         "env".to_owned(),
-        format!("LD_PRELOAD={}", String::from_utf8_lossy(&preload).trim()),
+        format!("LD_PRELOAD={}", libfaketime()),
         format!("FAKETIME_TIMESTAMP_FILE={}", file.display()),
         "FAKETIME_NO_CACHE=1".to_owned(),
         "FAKETIME_DONT_FAKE_MONOTONIC=1".to_owned(),

@@ -1,11 +1,14 @@
-//! A following backup whose own disk is full.
+//! A following backup whose own disk is full, or whose clock is wrong.
+
+use std::time::Duration;
 
 use quorate::clock::stamp;
 use serde_json::json;
 
+use super::clocks::libfaketime;
 use super::disk_full::Disk;
 use crate::support::following::FollowedBackup;
-use crate::support::{Client, Cluster};
+use crate::support::{Client, Cluster, eventually};
 
 #[test]
 #[ignore = "make test"]
@@ -29,4 +32,28 @@ fn a_follower_with_a_full_disk_says_so_claims_nothing_and_then_catches_up() {
     backup.caught_up();
     assert!(backup.export("--backup DIR").0 == backup.export("").0);
     assert_eq!(follower.said().matches("taking the base").count(), 1);
+}
+
+#[test]
+#[ignore = "make test"]
+fn a_clock_that_is_an_hour_ahead_is_named_and_ends_no_lifetime() {
+    let cluster = Cluster::start(1);
+    let mut backup = FollowedBackup::of(&cluster);
+    backup.variables.extend([
+        ("LD_PRELOAD", libfaketime()),
+        ("FAKETIME", "+3630".to_owned()),
+        ("FAKETIME_DONT_FAKE_MONOTONIC", "1".to_owned()),
+    ]);
+    let mut follower = backup.follow("");
+    follower.has_said("60 min ahead of the cluster's", 1);
+    backup.run(0, "create flushed 1 --ttl 30m");
+    backup.run(0, "create stays 1 --ttl 30m");
+    let (before, _) = backup.export("");
+    eventually(Duration::from_mins(1), "the backup has the keys", || {
+        backup.export("--backup DIR").0 == before
+    });
+    drop(follower);
+    backup.run(0, "delete flushed");
+    backup.refuses(0, "undo DIR --at now --all -y", "60 min ahead");
+    assert_eq!(backup.export("").0, before);
 }

@@ -20,7 +20,8 @@ pub type Exported = BTreeMap<String, Value>;
 pub struct FollowedBackup {
     pub dir: PathBuf,
     folder: PathBuf,
-    addresses: [String; 2],
+    /// The variables of the commands.
+    pub variables: Vec<(&'static str, String)>,
 }
 
 impl FollowedBackup {
@@ -30,14 +31,16 @@ impl FollowedBackup {
         Self {
             dir: folder.join("followed"),
             folder: folder.to_owned(),
-            addresses: [first.admin.clone(), last.client.clone()],
+            variables: vec![
+                ("QUORATE_ADMIN_ENDPOINTS", first.admin.clone()),
+                ("QUORATE_ENDPOINTS", last.client.clone()),
+            ],
         }
     }
 
-    /// Gives a program the addresses, and the cluster's folder as its working directory.
+    /// Gives a program the variables, and the cluster's folder as its working directory.
     pub fn prepared(&self, mut command: Command) -> Command {
-        let names = ["QUORATE_ADMIN_ENDPOINTS", "QUORATE_ENDPOINTS"];
-        command.envs(names.iter().zip(&self.addresses));
+        command.envs(self.variables.iter().cloned());
         command.current_dir(&self.folder).stdin(Stdio::null());
         command
     }

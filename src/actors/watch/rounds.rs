@@ -13,13 +13,14 @@ use crate::actors::ring::node_context::NodeContext;
 use crate::actors::store::store_keeper::Settle;
 use crate::dynamo::key::{Key, Partition};
 use crate::dynamo::node_id::NodeId;
-use crate::dynamo::quorum::{Fault, ListQuorum, SERVES, SERVES_NEXT, Shortfall, has_role};
+use crate::dynamo::quorum::{ListQuorum, SERVES, SERVES_NEXT, Shortfall, has_role};
 use crate::dynamo::record::sync;
 use crate::dynamo::ring::Ring;
 use crate::dynamo::watch::{Interest, LogPage, NoticeCall, RoundCursor, round_quorum};
 use crate::wire::export::KeyName;
 use crate::wire::rounds::{
-    COPIES_PATH, ChangesAnswer, CopiesCall, CursorToken, LOG_PAGE_PATH, MergedStates, OwnCopies,
+    COPIES_PATH, ChangesAnswer, CopiesCall, CursorToken, FollowedCluster, LOG_PAGE_PATH,
+    MergedStates, OwnCopies,
 };
 use crate::wire::state::{decode_state, encode_state};
 
@@ -90,7 +91,11 @@ impl RoundReader {
             cursor: CursorToken(cursor),
             progress,
             silent,
-            cluster: None,
+            cluster: FollowedCluster {
+                id: ring.cluster.to_string(),
+                time_ms: self.0.health.time().now(),
+                ..FollowedCluster::default()
+            },
         })
     }
 
@@ -134,15 +139,9 @@ impl RoundReader {
         }
         let merging = node
             .records
-            .in_pool(move |_| merged(&ring, &keys, answers, needed));
-        match merging.await {
-            Ok(states) => Ok(MergedStates { states, silent }),
-            Err(_damaged) => {
-                let got = needed - 1;
-                let shortfall = Shortfall { needed, got };
-                Err(Failure::QuorumNotMet(shortfall, Applied::No, silent))
-            }
-        }
+            .in_pool(move |_| Ok(merged(&ring, &keys, answers, needed)));
+        let states = merging.await.or(Err(Failure::NotServing))?;
+        Ok(MergedStates { states, silent })
     }
 }
 
@@ -152,7 +151,7 @@ fn merged(
     keys: &[Key],
     answers: MemberAnswers<OwnCopies>,
     needed: usize,
-) -> Result<Vec<Bytes>, Fault> {
+) -> Vec<Option<Bytes>> {
     let unread = |(member, it): (_, OwnCopies)| (member, it.roles, it.states.into_iter());
     let mut answers: Vec<_> = answers.into_iter().map(unread).collect();
     let mut states = Vec::new();
@@ -164,7 +163,7 @@ fn merged(
                 continue;
             }
             let Some(copy) = unread.next() else {
-                return Ok(states);
+                return states;
             };
             if has_role(roles, SERVES | SERVES_NEXT, partition) {
                 is_damaged |= copy.is_none();
@@ -172,12 +171,11 @@ fn merged(
             }
         }
         // In a move, the intact copies may be those of different sets of owners.
-        if is_damaged && (copies.len() < needed || ring.placement(partition).incoming.is_some()) {
-            return Err(Fault::Damaged);
-        }
-        states.push(merged_state(copies).ok_or(Fault::Damaged)?);
+        let are_too_few =
+            is_damaged && (copies.len() < needed || ring.placement(partition).incoming.is_some());
+        states.push(merged_state(copies).filter(|_| !are_too_few));
     }
-    Ok(states)
+    states
 }
 
 fn merged_state(mut copies: Vec<Bytes>) -> Option<Bytes> {
@@ -189,4 +187,35 @@ fn merged_state(mut copies: Vec<Bytes>) -> Option<Bytes> {
     let states: Option<Vec<_>> = copies.iter().map(|it| decode_state(it).ok()).collect();
     let state = states?.into_iter().reduce(|a, b| sync(&a, &b))?;
     Some(encode_state(&state))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::fake::{key, state};
+    use crate::testing::fake_node::ring_of;
+
+    #[test]
+    fn a_key_with_too_few_intact_copies_has_no_state_and_stops_no_other() {
+        let names = ["a", "b", "c"];
+        let ring = ring_of(&names.map(|name| (name, "127.0.0.1:1")), &names, None);
+        let [one, two, both] = [&[1][..], &[2], &[1, 2]].map(|it| Some(encode_state(&state(it))));
+        let absent = Some(Bytes::new());
+        let rows = [
+            ([&one, &None, &two], &both),
+            ([&None, &one, &None], &None),
+            ([&absent, &one, &absent], &one),
+            ([&absent, &absent, &None], &absent),
+        ];
+        let answers = ring.members.iter().enumerate().map(|(n, member)| {
+            let copies = OwnCopies {
+                roles: Partition::all().map(|_| SERVES).collect(),
+                states: rows.iter().map(|(copies, _)| copies[n].clone()).collect(),
+            };
+            (member.id.clone(), copies)
+        });
+        let keys = ["1", "2", "3", "4"].map(key);
+        let states = merged(&ring, &keys, answers.collect(), 2);
+        assert_eq!(states, rows.map(|(_, wanted)| wanted.clone()));
+    }
 }

@@ -45,8 +45,7 @@ struct Follower<'a> {
     reader: RetryingClient,
     bases: BaseKeeper,
     writer: Option<RoundWriter>,
-    /// That of the last round.
-    number: u64,
+    last: Round,
     /// The changed keys that no round has yet.
     due: BTreeSet<Bytes>,
     /// When each large key was copied.
@@ -71,7 +70,7 @@ pub(super) async fn run(
     let mut follower = Follower::resume(args, stderr)?;
     tokio::select! {
         ended = follower.follow() => ended,
-        () = signalled => Ok(writeln!(follower.stderr, "stopped; a start within 30 s needs no new base")?),
+        () = signalled => follower.say_stopped(),
     }
 }
 
@@ -90,7 +89,6 @@ impl<'a> Follower<'a> {
         let rounds = directory.timeline("")?;
         let bases = BaseKeeper::resume(directory.clone(), args.keep, &rounds);
         let last = rounds.0.last().cloned().unwrap_or_default();
-        let postponed = last.postponed.iter().filter_map(KeyName::bytes);
         Ok(Self {
             args,
             cluster: directory.cluster()?,
@@ -99,17 +97,17 @@ impl<'a> Follower<'a> {
                 client(args, &[])?,
                 "/backup/changes",
                 String::new(),
-                last.cursor,
+                last.cursor.clone(),
             ),
             reader,
             bases,
-            number: last.number,
             writer: None,
-            due: postponed.map(Bytes::from).collect(),
+            due: last.keys_left(),
             large: BTreeMap::new(),
             latest: time_of(&last.file)
                 .unwrap_or(Stamp(0))
                 .max(Stamp(last.ended)),
+            last,
             directory,
             lock,
             stderr,
@@ -121,9 +119,17 @@ impl<'a> Follower<'a> {
         self.latest
     }
 
+    fn say_stopped(&mut self) -> Result<(), CliError> {
+        let state = match self.last.base {
+            Some(_) => format!("the backup is complete up to {}", Stamp(self.last.began)),
+            None => "the next start takes a new base".to_owned(),
+        };
+        Ok(writeln!(self.stderr, "stopped; {state}")?)
+    }
+
     /// Says when the backup is complete again, and each new reason why it is not.
     async fn follow(&mut self) -> Result<(), CliError> {
-        let mut trouble = Some(String::new());
+        let (mut trouble, mut has_warned) = (Some(String::new()), [false; 2]);
         loop {
             let next = Instant::now() + self.args.every;
             match self.round().await {
@@ -146,6 +152,14 @@ impl<'a> Follower<'a> {
                     trouble = Some(why.to_string());
                 }
             }
+            let warnings = [self.last.clock_warning(), self.last.damage_warning()];
+            for (warning, has_warned) in warnings.into_iter().zip(&mut has_warned) {
+                if !std::mem::replace(has_warned, warning.is_some())
+                    && let Some(warning) = warning
+                {
+                    writeln!(self.stderr, "warning: {warning}")?;
+                }
+            }
             while Instant::now() < next && !self.bases.has_result() {
                 sleep(TICK).await;
             }
@@ -159,8 +173,13 @@ impl<'a> Follower<'a> {
         self.bases.prune().map_err(on_disk)?;
         let began = self.now();
         let mut changed = self.feed.take().await?;
-        self.note(&mut changed).await?;
-        let caches = changed.cluster.caches;
+        let ahead =
+            (changed.cluster.time_ms).and_then(|time| self.now().0.checked_signed_diff(time));
+        let caches = changed.cluster.caches.take();
+        let caches = caches
+            .filter(|_| !self.args.with_caches)
+            .unwrap_or_default();
+        self.note(&mut changed, &caches).await?;
         if self.bases.is_due(&caches) {
             self.begin_base(caches.clone(), &changed.silent)?;
         } else if self.writer.is_none() {
@@ -170,7 +189,8 @@ impl<'a> Follower<'a> {
         let due = self.due.iter().cloned();
         let (postponed, keys): (Vec<_>, Vec<_>) = due.partition(|key| self.large.contains_key(key));
         let round = Round {
-            number: self.number + 1,
+            number: self.last.number + 1,
+            ahead: ahead.unwrap_or(self.last.ahead),
             first: self.bases.current().map_or(0, |base| base.first),
             began: began.0,
             base: self.bases.current().map(|base| base.name.clone()),
@@ -180,8 +200,7 @@ impl<'a> Follower<'a> {
             ..Round::default()
         };
         self.copy(&keys, round).await?;
-        (self.due, self.number) = (postponed.into_iter().collect(), self.number + 1);
-        if let Err(why) = self.bases.check_files(self.number) {
+        if let Err(why) = self.bases.check_files(self.last.number) {
             self.bases.note_gap();
             writeln!(self.stderr, "the backup needs a new base: {why}")?;
             let dir = self.args.dir.display();
@@ -192,7 +211,7 @@ impl<'a> Follower<'a> {
     }
 
     fn begin_base(&mut self, caches: CachedKeys, silent: &[NodeId]) -> Result<(), CliError> {
-        let (name, first) = (self.begin_files()?, self.number + 1);
+        let (name, first) = (self.begin_files()?, self.last.number + 1);
         let without = [&self.args.without, silent].concat();
         let left_out: String = without
             .iter()
@@ -211,8 +230,12 @@ impl<'a> Follower<'a> {
     }
 
     /// Takes note of the changed keys, and of what has changed in the cluster.
-    async fn note(&mut self, changed: &mut ChangedKeys) -> Result<(), CliError> {
-        let (cluster, dir) = (&mut changed.cluster, self.args.dir.display());
+    async fn note(
+        &mut self,
+        changed: &mut ChangedKeys,
+        caches: &CachedKeys,
+    ) -> Result<(), CliError> {
+        let (cluster, dir) = (&changed.cluster, self.args.dir.display());
         if self
             .cluster
             .as_ref()
@@ -222,11 +245,8 @@ impl<'a> Follower<'a> {
                 "{dir} is the backup of another cluster: give --follow a new directory"
             )));
         }
-        if self.args.with_caches {
-            cluster.caches = CachedKeys::default();
-        }
         let keys = std::mem::take(&mut changed.keys).into_iter();
-        self.due.extend(keys.filter(|key| !cluster.caches.has(key)));
+        self.due.extend(keys.filter(|key| !caches.has(key)));
         if changed.has_gap || self.due.len() > MOST_DUE {
             let had_base = self.bases.current().is_some();
             self.bases.note_gap();
@@ -284,8 +304,14 @@ impl<'a> Follower<'a> {
                 round.cursor.0.doubt(member);
                 self.feed.doubt(member).await;
             }
-            let page: StatePage = keys.iter().cloned().zip(states).collect();
-            keys = keys.get(page.len()..).unwrap_or_default();
+            let (mut page, answered) = (StatePage::new(), states.len());
+            for (key, state) in keys.iter().zip(states) {
+                match state {
+                    Some(state) => page.push((key.clone(), state)),
+                    None => round.damaged.push(KeyName::of(key)),
+                }
+            }
+            keys = keys.get(answered..).unwrap_or_default();
             writer.append(&page).map_err(on_disk)?;
             large.extend(
                 page.into_iter()
@@ -294,7 +320,8 @@ impl<'a> Follower<'a> {
             );
         }
         round.ended = self.now().0;
-        writer.seal(round).map_err(on_disk)?;
+        writer.seal(round.clone()).map_err(on_disk)?;
+        (self.due, self.last) = (round.keys_left(), round);
         self.large
             .extend(large.into_iter().map(|key| (key, Instant::now())));
         Ok(())

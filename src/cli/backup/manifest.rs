@@ -35,7 +35,7 @@ pub(in crate::cli) struct Manifest {
     format: u64,
     /// The backup has the writes that were acknowledged before this time.
     pub(in crate::cli) started: String,
-    cluster: String,
+    pub(in crate::cli) cluster: String,
     epoch: u64,
     pub(in crate::cli) nodes: Vec<BackedUpNode>,
     /// The members that were left out.

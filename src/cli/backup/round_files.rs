@@ -52,7 +52,7 @@ pub(super) struct RoundWriter {
 }
 
 /// The name of the files that begin at this time.
-pub(super) fn name_at(time: Stamp) -> String {
+pub(in crate::cli) fn name_at(time: Stamp) -> String {
     time.to_string().replace(['-', ':'], "")
 }
 

@@ -24,8 +24,8 @@ const USUAL_DISTANCE: u64 = 15_000;
 /// See the module.
 pub(in crate::cli) struct BackupSource {
     pub(in crate::cli) base: BackupDirectory,
-    /// The time at which lifetimes are judged, if the user has given one.
-    pub(in crate::cli) time: Option<Stamp>,
+    /// The time that the user has given.
+    time: Option<Stamp>,
     directory: RoundDirectory,
     /// Empty for an ordinary backup.
     rounds: Vec<Round>,
@@ -110,6 +110,13 @@ impl BackupSource {
         self.rounds.last().map(|last| Stamp(last.ended))
     }
 
+    /// The cluster's time at which lifetimes are judged. Only rounds know it.
+    pub(in crate::cli) fn cluster_time(&self) -> Option<u64> {
+        let last = self.rounds.last()?;
+        let time = self.time.map_or(last.ended, |time| time.0);
+        Some(time.saturating_sub_signed(last.ahead))
+    }
+
     /// Whether the rounds have left out this key, so that its state is unknown.
     pub(in crate::cli) fn leaves_out(&self, key: &[u8]) -> bool {
         self.caches.iter().any(|caches| caches.has(key))
@@ -145,6 +152,13 @@ impl BackupSource {
             let late =
                 "the backup has no later round before that time, so the writes between are missing";
             writeln!(stderr, "warning: {late}")?;
+        }
+        for warning in last
+            .clock_warning()
+            .into_iter()
+            .chain(last.damage_warning())
+        {
+            writeln!(stderr, "warning: {warning}")?;
         }
         let caches = self.caches.iter().flat_map(CachedKeys::prefixes);
         let caches = caches.filter(|it| it.starts_with(prefix) || prefix.starts_with(it));

@@ -36,6 +36,7 @@ pub(super) fn run(
         "round_seconds": Duration::from_millis(last.ended - last.began).as_secs_f64(),
         "covered": covered.collect::<Vec<_>>(),
         "base": last.base,
+        "damaged": last.damaged,
         "caches": last.caches.prefixes().collect::<Vec<_>>(),
     });
     output.report(
@@ -50,7 +51,9 @@ pub(super) fn run(
             span(lag)
         )));
     }
-    Ok(())
+    last.damage_warning()
+        .map(CliError::Backup)
+        .map_or(Ok(()), Err)
 }
 
 fn show(report: &Value, lag: Duration, streams: &mut Streams<'_>) -> io::Result<()> {

@@ -1,14 +1,23 @@
 //! The rounds of a following backup, and the times that they cover.
 
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+use crate::cli::pages::shown;
 use crate::clock::Stamp;
 use crate::dynamo::ring::CachedKeys;
+use crate::terminal::span;
+use crate::text::counted;
 use crate::wire::export::KeyName;
 use crate::wire::rounds::CursorToken;
 
 /// A round stands for the times until this many milliseconds after its start.
 const REACH: u64 = 60_000;
+/// The measured error of a clock includes the time that an answer takes.
+const USUAL_CLOCK_ERROR: Duration = Duration::from_secs(10);
 
 const NO_ROUND: &str =
     "the backup has no complete round: its first base is still being taken, or files are missing";
@@ -34,9 +43,40 @@ pub(super) struct Round {
     pub(super) caches: CachedKeys,
     /// The large keys whose changes wait for a later round.
     pub(super) postponed: Vec<KeyName>,
+    /// The changed keys of which the cluster had too few intact copies. Each later round tries them again.
+    pub(super) damaged: Vec<KeyName>,
+    /// By how many milliseconds its times are ahead of the cluster's.
+    pub(super) ahead: i64,
     /// The name of its files.
     #[serde(skip)]
     pub(super) file: String,
+}
+
+impl Round {
+    /// The keys that the next round must copy, although they may not change again.
+    pub(super) fn keys_left(&self) -> BTreeSet<Bytes> {
+        let keys = self.postponed.iter().chain(&self.damaged);
+        keys.filter_map(KeyName::bytes).map(Bytes::from).collect()
+    }
+
+    pub(super) fn damage_warning(&self) -> Option<String> {
+        let (first, keys) = (shown(self.damaged.first()?), self.damaged.len());
+        Some(format!(
+            "the backup lacks the last changes of {}, such as {first}: too few copies in the cluster are intact",
+            counted(keys, "key")
+        ))
+    }
+
+    pub(super) fn clock_warning(&self) -> Option<String> {
+        let distance = Duration::from_millis(self.ahead.unsigned_abs());
+        let side = if self.ahead > 0 { "ahead of" } else { "behind" };
+        (distance > USUAL_CLOCK_ERROR).then(|| {
+            let distance = span(distance);
+            format!(
+                "the follower's clock, which --at refers to, is {distance} {side} the cluster's"
+            )
+        })
+    }
 }
 
 /// Times without a gap, from the end of one round to that of another.
@@ -147,6 +187,17 @@ mod tests {
         }
         let waiting = timeline(&[(0, None, 1)]).at(Stamp(2000));
         assert!(waiting.unwrap_err().contains("no complete round"));
+    }
+
+    #[test]
+    fn a_damaged_key_is_named_and_stays_due_like_a_postponed_one() {
+        let mut round = Round::default();
+        round.postponed.push(KeyName::of(b"large"));
+        assert_eq!(round.damage_warning(), None);
+        round.damaged.push(KeyName::of(b"lost"));
+        let warning = round.damage_warning().unwrap();
+        assert!(warning.contains("of 1 key, such as lost:"), "{warning}");
+        assert_eq!(Vec::from_iter(round.keys_left()), ["large", "lost"]);
     }
 
     #[test]

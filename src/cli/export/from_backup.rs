@@ -92,8 +92,8 @@ pub(super) fn export(
         }
         Ok(())
     })?;
-    // No cluster confirms this machine's clock, so the time of a backup without rounds is unknown.
-    let time = source.time.or(source.last_round()).map_or(0, |time| time.0);
+    // No cluster confirms this machine's clock, so nothing expires in a backup without rounds.
+    let time = source.cluster_time().unwrap_or(0);
     let is_lost = |partition: &Partition| !views.iter().any(|view| has_whole(view, *partition));
     Ok(BackupLosses {
         partitions: Partition::all().filter(is_lost).collect(),

@@ -8,15 +8,13 @@ use crate::cli::backup::source::BackupSource;
 use crate::cli::endpoints::EndpointArgs;
 use crate::cli::export::nameless_file;
 use crate::cli::failure::CliError;
-use crate::cli::pages::{RangeArgs, shown};
+use crate::cli::pages::{PAGE_RECORDS, RangeArgs, shown};
 use crate::cli::records::{QuorumArgs, one_line};
-use crate::clock::{Stamp, stamp};
+use crate::clock::Stamp;
 use crate::terminal::{Progress, printable, table};
 use crate::text::counted;
 use crate::wire::export::{ExportLine, KeyName, LineValue};
 
-/// The most keys in a page of the cluster's list.
-const PAGE_KEYS: usize = 5_000;
 /// The preview names this many keys of each kind.
 const EXAMPLES: usize = 3;
 
@@ -24,6 +22,8 @@ const EXAMPLES: usize = 3;
 pub(super) struct WantedKeys {
     pub(super) lines: File,
     pub(super) prefix: String,
+    /// The cluster's time at the start. The values that end before it have expired.
+    pub(super) now: Stamp,
     /// With a backup, the other keys with the prefix shall be absent. Without one, they stay.
     pub(super) backup: Option<BackupSource>,
 }
@@ -49,6 +49,7 @@ pub(super) struct UndoPlan {
     equal: usize,
     /// The keys that have expired since, and are absent.
     expired: usize,
+    now: Stamp,
 }
 
 pub(super) fn lacks_grant(prefix: &str) -> CliError {
@@ -81,8 +82,13 @@ impl UndoPlan {
         let mut progress = Progress::begin();
         // Fallbacks would answer for absent owners, without their keys.
         range.quorum.default_to_strict();
-        let mut pages = range.pages(PAGE_KEYS, true, None, &progress)?.with_etags();
-        let (mut plan, mut lines) = (Self::new()?, keyed_lines(&wanted.lines).peekable());
+        let mut pages = range
+            .pages(PAGE_RECORDS, true, None, &progress)?
+            .with_etags();
+        let (mut plan, mut lines) = (
+            Self::new(wanted.now)?,
+            keyed_lines(&wanted.lines).peekable(),
+        );
         while let Some(page) = pages.next().await? {
             let entries = pages.entries::<ExportLine<'_>>(&page)?;
             if pages.restriction.is_some() {
@@ -126,7 +132,7 @@ impl UndoPlan {
         Ok(plan)
     }
 
-    fn new() -> Result<Self, CliError> {
+    fn new(now: Stamp) -> Result<Self, CliError> {
         let dir = std::env::temp_dir();
         let file = || {
             nameless_file(&dir)
@@ -139,6 +145,7 @@ impl UndoPlan {
             steps: Default::default(),
             equal: 0,
             expired: 0,
+            now,
         })
     }
 
@@ -156,11 +163,8 @@ impl UndoPlan {
         else {
             return Ok(());
         };
-        let (had, now) = (
-            wanted.as_ref().map(ExportLine::values).unwrap_or_default(),
-            stamp(),
-        );
-        let is_over = |end: &str| end.parse::<Stamp>().is_ok_and(|end| end <= now);
+        let had = wanted.as_ref().map(ExportLine::values).unwrap_or_default();
+        let is_over = |end: &str| end.parse::<Stamp>().is_ok_and(|end| end <= self.now);
         let lasts = |value: &&LineValue<'_>| !value.expires.as_deref().is_some_and(is_over);
         let lasting: Vec<_> = had.iter().filter(lasts).cloned().collect();
         let step = match (present, lasting.is_empty()) {
@@ -182,7 +186,7 @@ impl UndoPlan {
             self.equal += 1;
             return Ok(());
         }
-        // The cluster's clock decides which values have expired, since that of this machine may be wrong.
+        // The node that writes the line leaves out the values that have expired by then.
         let mut after = ExportLine::new(key.clone(), had);
         after.if_match = present
             .map(|it| it.etag.clone().ok_or(CliError::NodeTooOld))

@@ -11,7 +11,7 @@ use crate::dynamo::key::Key;
 use crate::http::answer::line;
 use crate::http::api_error::{ApiError, Code};
 use crate::http::{body, listing};
-use crate::wire::rounds::{ChangesAnswer, ChangesQuery, FollowedCluster, ROUND_KEYS};
+use crate::wire::rounds::{ChangesAnswer, ChangesQuery, ROUND_KEYS};
 
 type Answer = Result<HttpResponse, ApiError>;
 
@@ -35,11 +35,8 @@ pub(in crate::http) async fn for_backup(
     let mut answer = changes(&api, &request, payload, all).await?;
     let ring = reader(&request)?.ring().map_err(refusal(&api))?;
     let admins = ring.members.iter().map(|it| it.addresses.admin.clone());
-    answer.cluster = Some(FollowedCluster {
-        id: ring.cluster.to_string(),
-        admins: admins.collect(),
-        caches: ring.cached_keys(),
-    });
+    answer.cluster.admins = admins.collect();
+    answer.cluster.caches = Some(ring.cached_keys());
     Ok(line(&answer))
 }
 
@@ -49,7 +46,7 @@ pub(in crate::http) async fn states_for_backup(
     request: HttpRequest,
     payload: web::Payload,
 ) -> Answer {
-    let body = read(&api, &request, payload).await?;
+    let body = api.body(&request, payload).await?;
     let names = rmp_serde::from_slice::<Vec<Bytes>>(&body).ok();
     let names = names.filter(|names| names.len() <= ROUND_KEYS);
     let keys = names.and_then(|names| names.into_iter().map(|it| Key::new(it).ok()).collect());
@@ -68,7 +65,7 @@ async fn changes(
     payload: web::Payload,
     within: impl Fn(&[u8]) -> Result<Vec<Bytes>, ApiError>,
 ) -> Result<ChangesAnswer, ApiError> {
-    let body = read(api, request, payload).await?;
+    let body = api.body(request, payload).await?;
     body::check_declared(request.headers())?;
     body::fields(&body, |name| matches!(name, "prefix" | "cursor"))?;
     let why = "prefix must be a string, and cursor that of the last answer";
@@ -77,15 +74,6 @@ async fn changes(
     let (within, cursor) = (within(prefix.as_bytes())?, cursor.unwrap_or_default().0);
     let answer = reader(request)?.changes(&within, cursor).await;
     answer.map_err(refusal(api))
-}
-
-async fn read(
-    api: &ClientApi,
-    request: &HttpRequest,
-    payload: web::Payload,
-) -> Result<Bytes, ApiError> {
-    let (limit, timeout) = (api.limits.body_bytes(), api.limits.body_timeout);
-    body::read(request.headers(), payload, limit, timeout).await
 }
 
 fn reader(request: &HttpRequest) -> Result<&RoundReader, Code> {

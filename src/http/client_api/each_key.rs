@@ -20,7 +20,7 @@ use crate::http::api_error::{ApiError, Code};
 use crate::http::many::{self, ManyItem};
 use crate::http::request::KeyRequest;
 use crate::http::request_parts::{default_options, parameters, positive};
-use crate::http::{body, listing};
+use crate::http::listing;
 use crate::limits::{MANY_ANSWER_BYTES, MANY_AT_ONCE};
 use crate::security::tokens::Grant;
 use actix_web::http::Method;
@@ -84,13 +84,7 @@ pub(super) async fn serve(
     payload: web::Payload,
 ) -> Result<HttpResponse, ApiError> {
     let limits = &api.limits;
-    let body = body::read(
-        request.headers(),
-        payload,
-        limits.body_bytes(),
-        limits.body_timeout,
-    )
-    .await?;
+    let body = api.body(request, payload).await?;
     let began = Instant::now();
     let groups = many::parse(request, &body, limits)?;
     api.node.await_start().await;

@@ -60,18 +60,20 @@ pub struct ChangesAnswer {
     pub progress: RoundProgress,
     /// The members that have not answered.
     pub silent: Vec<NodeId>,
-    /// Only for a backup.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub cluster: Option<FollowedCluster>,
+    pub cluster: FollowedCluster,
 }
 
-/// What a following backup needs to know about its cluster.
+/// The cluster that has answered.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct FollowedCluster {
     pub id: String,
-    /// The admin addresses of the members.
+    /// The time by which its values expire, if the node knows it.
+    pub time_ms: Option<u64>,
+    /// The admin addresses of the members. Only a backup learns these and the caches.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub admins: Vec<String>,
-    pub caches: CachedKeys,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub caches: Option<CachedKeys>,
 }
 
 /// Asks an owner for its copies of some keys.
@@ -93,8 +95,9 @@ pub struct OwnCopies {
 /// The answer to a backup's list of keys, in MessagePack.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MergedStates {
-    /// The encoded states of the first keys, at least one. An absent record is empty.
-    pub states: Vec<Bytes>,
+    /// The encoded states of the first keys, at least one. An absent record is empty, and one with too few intact
+    /// copies is `None`.
+    pub states: Vec<Option<Bytes>>,
     /// The members that have not answered.
     pub silent: Vec<NodeId>,
 }

@@ -9,24 +9,19 @@ use serde_json::value::RawValue;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::holding::{KeyHolding, MirrorWrite, MovedKey};
-use crate::cli::change_feed::ChangeFeed;
+use crate::cli::change_feed::{CHANGES_PATH, ChangeFeed};
 use crate::cli::endpoints::RetryingClient;
 use crate::cli::failure::{AnswerExt, CliError};
 use crate::cli::import::redis_key::CopiedKey;
 use crate::cli::import::{ImportMode, TRANSIENT, send};
 use crate::cli::many::{KeyAction, ManyClient};
-use crate::cli::pages::RangeArgs;
+use crate::cli::pages::{PAGE_RECORDS, RangeArgs};
 use crate::client::Answer;
 use crate::limits::Limits;
 use crate::terminal::{Progress, printable};
 use crate::wire::clock::{Hex64, describe};
 use crate::wire::export::{Existing, ExportLine, FailedLine, KeyName};
 use crate::wire::rounds::CursorToken;
-
-/// The most keys in a page of a list.
-const PAGE_KEYS: usize = 5_000;
-
-const CHANGES_PATH: &str = "/v1/?many=changes";
 
 const REPLACE: ImportMode = ImportMode::new(Existing::Replace, false);
 
@@ -110,7 +105,7 @@ impl ClusterListing {
         progress: &Progress,
     ) -> Result<BTreeSet<MovedKey>, CliError> {
         let mut earlier = self.known.as_mut().map(std::mem::take).unwrap_or_default();
-        let mut pages = range.pages(PAGE_KEYS, self.known.is_some(), None, progress)?;
+        let mut pages = range.pages(PAGE_RECORDS, self.known.is_some(), None, progress)?;
         let mut changed = BTreeSet::new();
         while let Some(page) = pages.next().await? {
             for entry in pages.entries::<&RawValue>(&page)? {
