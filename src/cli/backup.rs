@@ -90,6 +90,11 @@ pub(super) async fn run(args: Args, streams: &mut Streams<'_>) -> Result<(), Cli
     };
     if args.follow {
         return follow::run(&args, signalled, streams.stderr).await;
+    } else if matches!(round_files::RoundDirectory::open(&args.dir), Ok(Some(_))) {
+        return Err(CliError::Backup(format!(
+            "{} is a following backup: give --status or --follow, or another directory",
+            args.dir.display()
+        )));
     }
     let manifest = tokio::select! {
         taken = take(&args.dir, &args.admin, &args.without, streams) => taken?,

@@ -137,12 +137,12 @@ impl Args {
     async fn wanted(&self, streams: &mut Streams<'_>) -> Result<WantedKeys, CliError> {
         let (path, failed) = (&self.source, CliError::file(&self.source));
         if !path.metadata().map_err(failed)?.is_dir() {
+            let (SavedHead { prefix, .. }, lines) = saved::open(path).map_err(failed)?;
             if self.time.is_some() || self.prefix.is_some() || self.all {
                 return Err(CliError::Usage(
                     "a saved file names its keys: leave out --at, --prefix and --all",
                 ));
             }
-            let (SavedHead { prefix, .. }, lines) = saved::open(path).map_err(failed)?;
             let cluster = self.cluster(&prefix).await?;
             return Ok(WantedKeys {
                 lines,
@@ -192,15 +192,13 @@ impl Args {
 
     /// Asks for the cluster's id and time, once it is clear that the token may write all keys with the prefix.
     async fn cluster(&self, prefix: &str) -> Result<FollowedCluster, CliError> {
-        // A token may write the first possible key of a prefix only if it may write them all.
+        // A token may write the first possible key of a prefix only if it may write them all. The line has no values.
         let first = if prefix.is_empty() { "\0" } else { prefix };
-        let line = json!({"key": first, "value": [], "if_match": "0".repeat(16)}).to_string();
+        let line = json!({"key": first, "value": []}).to_string();
         let mut client = RetryingClient::new(&self.at, 0, Progress::begin().retry_notice())?;
         let report = send_conditional(&mut client, &[(0, line.into_bytes())], true).await?;
-        match report.failed.first() {
-            Some(failed) if failed.code == "forbidden" => return Err(plan::lacks_grant(prefix)),
-            Some(failed) if failed.code == "field_unknown" => return Err(CliError::NodeTooOld),
-            Some(_) | None => {}
+        if report.failed.iter().any(|it| it.code == "forbidden") {
+            return Err(plan::lacks_grant(prefix));
         }
         let feed = ChangeFeed::start(
             client,

@@ -92,7 +92,7 @@ fields! {
     "quorate.disk.reserve" Long "free bytes below which writes are refused",
     "quorate.fault" Keyword "why a replica request failed",
     "quorate.flush.command" Keyword "the command that deletes all keys of a database or a prefix, or puts them back in time",
-    "quorate.flush.prefix" Keyword "the prefix of `delete --prefix` or `undo --prefix`, with `--log-keys yes`",
+    "quorate.flush.prefix" Keyword "the prefix of `delete --prefix` or `undo`, with `--log-keys yes`",
     "quorate.flush.prefix_hash" Keyword "otherwise its hash, which `quorate ring PREFIX` prints too",
     "quorate.found" Keyword "the data directory's state at start",
     "quorate.hints.count" Long "hints delivered",

@@ -41,7 +41,11 @@ fn names(prefix: &str, turn: usize) -> [Value; 6] {
 
 fn only_a_whole_saved_file_is_taken(cluster: &Cluster, backup: &FollowedBackup) {
     backup.refuses(2, "undo saved --all", "a saved file names its keys");
-    backup.refuses(1, "undo lines", "not a file that quorate undo has saved");
+    backup.refuses(
+        1,
+        "undo lines --all",
+        "not a file that quorate undo has saved",
+    );
     let saved = std::fs::read_to_string(cluster.dir.path().join("saved")).unwrap();
     for (text, code, said) in [
         (&saved[..saved.len() - 5], 1, "line 49 is damaged"),
@@ -99,7 +103,14 @@ fn every_kind_of_value_replaces_every_other_and_the_undo_is_undone() {
     backup.refuses(2, &undo, "nothing was changed: there is no terminal");
     backup.refuses(2, "undo DIR", "--prefix, or give --all");
     backup.refuses(2, "undo DIR --all", "give --at");
-    backup.refuses(1, &format!("{undo}*"), "no key has the prefix");
+    backup.refuses(1, &format!("{undo}*"), "try an earlier --at");
+    let base = backup.status()["base"].as_str().unwrap().to_owned();
+    backup.refuses(
+        1,
+        &format!("undo DIR/{base} --all --at 1s"),
+        "is only a base of",
+    );
+    backup.refuses(1, "backup DIR", "give --status or --follow");
     backup.refuses(1, &format!("{undo} -y --save lines"), "nothing was changed");
     assert_eq!(backup.export("").0, changed);
 
@@ -118,7 +129,8 @@ fn every_kind_of_value_replaces_every_other_and_the_undo_is_undone() {
         let lines = cluster.nodes[0].log_text();
         let mut lines = lines.lines().filter_map(|line| Line::parse(line).ok());
         lines.any(|line| {
-            line.is("quorate.flush.command", "undo --prefix")
+            line.is("quorate.flush.command", "undo")
+                && line.is("message", "an undo begins")
                 && line.is("quorate.flush.prefix", "u/")
                 && line.number("quorate.keys.count") == Some(48)
         })
@@ -247,7 +259,7 @@ fn lifetimes_are_judged_at_the_time_and_caches_are_left_alone() {
     );
     let (preview, _) = backup.run(0, &format!("undo DIR --at {time} --all -y"));
     assert!(
-        preview.contains("whose earlier values have expired: again"),
+        preview.contains("expired, and written again: again"),
         "{preview}"
     );
     assert_eq!(

@@ -43,7 +43,13 @@ impl FlushLog {
             ("quorate.flush.prefix", prefix.as_deref()),
             ("quorate.flush.prefix_hash", hash.as_deref()),
         ];
-        info!(log, "a flush begins"; "event.action" => "flush", "quorate.flush.command" => notice.command,
+        // An operator looks for the last flush, and must not take an undo for it.
+        let what = if notice.command == "undo" {
+            "an undo"
+        } else {
+            "a flush"
+        };
+        info!(log, "{what} begins"; "event.action" => "flush", "quorate.flush.command" => notice.command,
             "trace.id" => notice.options.trace.as_str(), KnownFields(known, notice.keys));
         board.post(json!({
             "at": stamp().to_string(),

@@ -88,6 +88,13 @@ impl BackupSource {
             }
         };
         if time.is_some() && rounds.is_empty() {
+            let parent = RoundDirectory::open(&path.join("..")).ok().flatten();
+            if parent.is_some() {
+                return Err(CliError::Backup(format!(
+                    "{} is only a base of a following backup: give the directory above it",
+                    path.display()
+                )));
+            }
             return Err(CliError::Backup(format!(
                 "{} was taken without --follow, so it has only the state of {}: leave out --at",
                 path.display(),

@@ -1,11 +1,13 @@
 //! What the programs of a Redis would miss in Quorate, judged by a survey of that Redis.
 
+use std::time::Duration;
+
 use super::Finding;
 use super::live_commands::{LiveCommands, is_event_channel};
 use crate::cli::import::redis_health::{FIELD_LIFETIMES, figure};
 use crate::cli::import::redis_source::RedisSurvey;
 use crate::resp::commands::subcommands::has_command;
-use crate::terminal::printable;
+use crate::terminal::{printable, span};
 use crate::text::counted;
 
 /// Operators, their tools and replicas send these, so no program depends on them.
@@ -149,7 +151,10 @@ pub(super) fn judge(
     }
     notes.push(format!(
         "not seen: commands before the server's start {} ago, or before its last CONFIG RESETSTAT",
-        counted(figure(&survey.info, "uptime_in_seconds:") / 3600, "hour")
+        span(Duration::from_secs(figure(
+            &survey.info,
+            "uptime_in_seconds:"
+        )))
     ));
     (notes, findings)
 }

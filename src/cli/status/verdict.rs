@@ -91,9 +91,9 @@ fn minority(members: &[Value], down: &[Value], node: &str) -> Option<String> {
     let lost = voters.clone().filter(is_lost).count();
     (lost > 0 && 2 * lost >= voters.count()).then(|| {
         format!(
-            "a change of members needs a majority, and {node} reaches none. If the others are \
-             permanently lost, restore the cluster from a backup, or save what is left: quorate \
-             export --quorum 1"
+            "{node} reaches no majority, so requests may miss their quorum, and the members cannot \
+             change. If the others are permanently lost, restore the cluster from a backup, or \
+             save what is left: quorate export --quorum 1"
         )
     })
 }

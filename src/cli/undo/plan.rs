@@ -124,8 +124,8 @@ impl UndoPlan {
             && !wanted.prefix.is_empty()
         {
             return Err(CliError::Backup(format!(
-                "no key has the prefix \"{}\", now or in the backup. It takes no pattern, and the keys \
-                of Redis clients begin with redis/0/",
+                "no key has the prefix \"{}\", now or at that time: try an earlier --at. A prefix is no \
+                pattern, and the keys of Redis clients begin with redis/",
                 printable(&wanted.prefix)
             )));
         }
@@ -207,10 +207,10 @@ impl UndoPlan {
 
     pub(super) fn show(&self, out: &mut dyn Write) -> io::Result<()> {
         let steps = [
-            ("restore", "that are gone"),
-            ("replace", "that have changed"),
-            ("delete", "that are new"),
-            ("delete", "whose earlier values have expired"),
+            ("restore", "gone"),
+            ("replace", "changed"),
+            ("delete", "absent then"),
+            ("delete", "expired, and written again"),
         ];
         let mut rows = Vec::new();
         for ((verb, which), (count, first)) in steps.into_iter().zip(&self.steps) {
@@ -223,10 +223,7 @@ impl UndoPlan {
             ];
             rows.extend((*count > 0).then(|| row.to_vec()));
         }
-        for (count, which) in [
-            (self.equal, "that are the same"),
-            (self.expired, "that have expired"),
-        ] {
+        for (count, which) in [(self.equal, "unchanged"), (self.expired, "expired")] {
             rows.extend(
                 (count > 0).then(|| vec!["leave".to_owned(), count.to_string(), which.to_owned()]),
             );

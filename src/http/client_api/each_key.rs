@@ -17,10 +17,10 @@ use crate::dynamo::key::Key;
 use crate::http::access::caller_of;
 use crate::http::answer::{ACKS, Object};
 use crate::http::api_error::{ApiError, Code};
+use crate::http::listing;
 use crate::http::many::{self, ManyItem};
 use crate::http::request::KeyRequest;
 use crate::http::request_parts::{default_options, parameters, positive};
-use crate::http::listing;
 use crate::limits::{MANY_ANSWER_BYTES, MANY_AT_ONCE};
 use crate::security::tokens::Grant;
 use actix_web::http::Method;
@@ -66,8 +66,7 @@ fn announce_flush(api: &ClientApi, request: &HttpRequest) -> Result<(), ApiError
         command: match (is_undo, prefix.is_empty()) {
             (false, false) => "delete --prefix",
             (false, true) => "delete --all",
-            (true, false) => "undo --prefix",
-            (true, true) => "undo --all",
+            (true, _) => "undo",
         },
         keys,
         prefix: Key::new(prefix.into()).ok(),

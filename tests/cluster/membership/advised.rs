@@ -88,7 +88,7 @@ fn a_replacement_that_has_joined_by_itself_and_a_lost_majority_have_a_way_out() 
     let whole = typed(node, "quorate export --quorum 3 2>/dev/null");
     cluster.nodes[0].kill();
     cluster.nodes[3].kill();
-    let status = status_with(&cluster.nodes[1], "needs a majority");
+    let status = status_with(&cluster.nodes[1], "reaches no majority");
     assert!(!status.contains("cluster forget"), "{status}");
     let saved = obey(&cluster.nodes[1], &status, "quorate export", &[]);
     let records = |text: &str| text.matches("{\"key\"").count();
