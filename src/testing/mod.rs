@@ -3,3 +3,14 @@
 pub(crate) mod fake;
 pub(crate) mod fake_engine;
 pub(crate) mod fake_node;
+
+/// Checks both directions of a message between nodes against the bytes that a release sends.
+#[track_caller]
+pub(crate) fn is_frozen<T>(value: &T, bytes: &[u8])
+where
+    T: serde::Serialize + serde::de::DeserializeOwned + std::fmt::Debug,
+{
+    assert_eq!(rmp_serde::to_vec_named(value).unwrap(), bytes);
+    let read: T = rmp_serde::from_slice(bytes).unwrap();
+    assert_eq!(format!("{read:?}"), format!("{value:?}"));
+}

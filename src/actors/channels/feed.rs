@@ -213,17 +213,9 @@ impl ChannelFeed {
 
 #[cfg(test)]
 mod tests {
-    use serde::de::DeserializeOwned;
-
     use super::*;
     use crate::actors::channels::naming::{Nomination, SentinelReport};
-
-    #[track_caller]
-    fn is_frozen<T: Serialize + DeserializeOwned + std::fmt::Debug>(value: &T, bytes: &[u8]) {
-        assert_eq!(rmp_serde::to_vec_named(value).unwrap(), bytes);
-        let read: T = rmp_serde::from_slice(bytes).unwrap();
-        assert_eq!(format!("{read:?}"), format!("{value:?}"));
-    }
+    use crate::testing::is_frozen;
 
     #[test]
     fn the_feed_messages_of_0_4_0_are_frozen() {

@@ -6,6 +6,7 @@ mod frozen;
 mod members;
 mod records;
 mod release_0_5;
+mod release_0_6;
 mod sites;
 
 use std::collections::BTreeMap;

@@ -109,3 +109,22 @@ fn scan(
     report.keep_largest(MAX_GROUPS);
     Ok(report)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::is_frozen;
+
+    #[test]
+    fn the_report_of_0_6_0_is_frozen() {
+        let report = PoolReport {
+            prefix: "a".into(),
+            figures: CacheFigures::default(),
+            refusal: None,
+        };
+        let bytes =
+            b"\x83\xa6prefix\xa1a\xa7figures\x84\xaapartitions\x00\xa4keys\x00\xa5bytes\x00\
+            \xaftombstone_bytes\x00\xa7refusal\xc0";
+        is_frozen(&report, bytes);
+    }
+}

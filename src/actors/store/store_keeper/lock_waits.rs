@@ -66,3 +66,17 @@ impl StoreKeeper {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::is_frozen;
+
+    #[test]
+    fn the_call_of_0_6_0_is_frozen() {
+        let (key, age, longest) = ("k".into(), (1, 2), Duration::from_secs(3));
+        let bytes =
+            b"\x83\xa3key\xc4\x01k\xa3age\x92\x01\x02\xa7longest\x82\xa4secs\x03\xa5nanos\x00";
+        is_frozen(&AwaitRelease { key, age, longest }, bytes);
+    }
+}
