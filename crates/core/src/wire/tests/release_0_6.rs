@@ -8,7 +8,7 @@ use super::frozen::Frozen;
 use super::records::NOW;
 use super::sites::envelope;
 use crate::dynamo::eviction::{CacheFigures, CacheRefusal};
-use crate::dynamo::fixture::{id, owned_by};
+use crate::dynamo::fixture::{id, member, owned_by};
 use crate::dynamo::handover::{DeciderMode, HandoverCall, HandoverReply, HandoverStep};
 use crate::dynamo::key::Partition;
 use crate::dynamo::quorum::Fault;
@@ -105,6 +105,7 @@ fn rules(frozen: &mut Frozen) {
         only_expiring: true,
     };
     let mut ring = owned_by(&["n1"], None);
+    ring.members = vec![member("n1")];
     (ring.membership.level, ring.membership.caches) = (Level::Handover, vec![rule.clone()]);
     let encode = |ring: &Ring| encode_ring(ring).unwrap().into();
     frozen.is_encoded("ring", &ring, encode, |bytes| decode_ring(bytes).unwrap());
