@@ -197,16 +197,24 @@ impl Browser {
 
     /// Clicks where an element is, as a mouse does.
     pub fn click(&self, selector: &str) {
-        let selector = json!(selector);
+        let quoted = json!(selector);
         let place = self.eval(&format!(
-            "(() => {{ const e = document.querySelector({selector}); e.scrollIntoView({{block: 'center'}}); \
-             const b = e.getBoundingClientRect(); return [b.x + b.width / 2, b.y + b.height / 2]; }})()"
+            "(() => {{ const e = document.querySelector({quoted}); e.scrollIntoView({{block: 'center'}}); \
+             const b = e.getBoundingClientRect(); window.hasMoved = false; \
+             window.noteMiss ??= (event) => window.hasMoved = window.isMiss(event.target); \
+             window.isMiss = (hit) => !hit.closest({quoted}) && e.getBoundingClientRect().y !== b.y; \
+             addEventListener('click', window.noteMiss, {{capture: true, once: true}}); \
+             return [b.x + b.width / 2, b.y + b.height / 2]; }})()"
         ));
         for kind in ["mousePressed", "mouseReleased"] {
             let parameters = json!({
                 "type": kind, "x": place[0], "y": place[1], "button": "left", "clickCount": 1,
             });
             self.command("Input.dispatchMouseEvent", parameters);
+        }
+        // A live update above the element may have moved it from under the pointer.
+        if self.eval("window.hasMoved === true") == true {
+            self.click(selector);
         }
     }
 
