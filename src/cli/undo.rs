@@ -115,8 +115,14 @@ pub(super) async fn run(args: Args, streams: &mut Streams<'_>) -> Result<(), Cli
     // A return to the saved values must spare the keys that this run has not touched.
     let kept = report.kept_lines.iter().copied();
     let untouched: BTreeSet<_> = kept.chain(sent.count..head.keys).collect();
-    if !untouched.is_empty() {
-        saved::save_again(&path, head, &before, &untouched).map_err(CliError::file(&path))?;
+    let trimmed =
+        (!untouched.is_empty()).then(|| saved::save_again(&path, head, &before, &untouched));
+    if let Some(Err(why)) = trimmed {
+        let keys = counted(untouched.len(), "key");
+        writeln!(
+            streams.stderr,
+            "warning: cannot rewrite {shown_path}: {why}; it still has the old values of {keys} that this undo has left alone"
+        )?;
     }
     let again = args
         .time

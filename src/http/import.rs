@@ -287,7 +287,8 @@ impl Import {
         } else if self.is_dry_run {
             return Ok(Imported::Kept);
         }
-        // The deciding owner checks the tag. It also knows the first write of an attempt that has failed later.
+        // The deciding owner checks the tag, and refuses a clock that does not cover its values.
+        // It also knows the first write of an attempt that has failed later.
         let clocks = std::iter::once(Clock::of(&stored)).chain(std::iter::repeat(Clock::default()));
         let steps = ((turn << 32) + 1..).zip(values).zip(clocks);
         let mut writes = steps.map(|(step, seen)| self.put(key, values, step, seen));

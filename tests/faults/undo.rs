@@ -169,6 +169,18 @@ fn an_undo_warns_of_another_cluster_and_saves_no_key_that_it_has_not_sent() {
 }
 
 #[test]
+#[ignore = "make test"]
+fn an_undo_that_cannot_rewrite_its_saved_file_still_says_how_to_go_on() {
+    let mut cluster = Cluster::start(1);
+    let backup = FollowedBackup::of(&cluster);
+    backup.run(0, "backup monday");
+    backup.run(0, "create k 1");
+    std::fs::create_dir(cluster.dir.path().join("saved.new")).unwrap();
+    let undo = undo_after(&backup, "Put 1 key back?", || cluster.kill_all());
+    undo.ends(1, &["cannot rewrite saved", "run the command again"]);
+}
+
+#[test]
 #[ignore = "make test-full"]
 fn the_writes_of_another_site_are_followed_and_an_undo_reaches_that_site() {
     let [eu, us] = two_sites(1, &[], &[""]);
@@ -204,6 +216,7 @@ fn keys_that_change_after_the_preview_stay_as_they_are() {
         "delete gone|put written 2 -c latest|put deleted 2 -c latest|add counter 1|put quiet 2 -c latest|create new 2",
     );
     backup.refuses(1, "undo monday --all --at 1s", "taken without --follow");
+    backup.refuses(1, "undo monday --prefix none", "try an earlier backup");
     let undo = undo_after(&backup, "Put 6 keys back? [y/N]", || {
         typed(
             "create gone 3|put written 3 -c latest|delete deleted|add counter 1|put new 3 -c latest",

@@ -197,6 +197,12 @@ impl Browser {
 
     /// Clicks where an element is, as a mouse does.
     pub fn click(&self, selector: &str) {
+        let has_hit = (0..10).any(|_| self.aim_and_click(selector));
+        assert!(has_hit, "{selector} moves away from every click");
+    }
+
+    /// Returns false if a live update above the element has moved it from under the pointer.
+    fn aim_and_click(&self, selector: &str) -> bool {
         let quoted = json!(selector);
         let place = self.eval(&format!(
             "(() => {{ const e = document.querySelector({quoted}); e.scrollIntoView({{block: 'center'}}); \
@@ -212,10 +218,7 @@ impl Browser {
             });
             self.command("Input.dispatchMouseEvent", parameters);
         }
-        // A live update above the element may have moved it from under the pointer.
-        if self.eval("window.hasMoved === true") == true {
-            self.click(selector);
-        }
+        self.eval("window.hasMoved === true") != true
     }
 
     /// Types text into the focused element.

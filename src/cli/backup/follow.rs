@@ -124,7 +124,9 @@ impl<'a> Follower<'a> {
             Some(_) => format!("the backup is complete up to {}", Stamp(self.last.began)),
             None => "the next start takes a new base".to_owned(),
         };
-        Ok(writeln!(self.stderr, "stopped; {state}")?)
+        let damage = self.last.damage_warning().map(|it| format!(", but {it}"));
+        let damage = damage.unwrap_or_default();
+        Ok(writeln!(self.stderr, "stopped; {state}{damage}")?)
     }
 
     /// Says when the backup is complete again, and each new reason why it is not.

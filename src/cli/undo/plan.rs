@@ -119,12 +119,13 @@ impl UndoPlan {
         }
         lines.try_for_each(|line| plan.add(None, Some(&line?.1)))?;
         progress.end(stderr)?;
-        if wanted.backup.is_some()
+        if let Some(backup) = &wanted.backup
             && plan.count() + plan.equal + plan.expired == 0
             && !wanted.prefix.is_empty()
         {
+            let earlier = backup.last_round().map_or("backup", |_| "--at");
             return Err(CliError::Backup(format!(
-                "no key has the prefix \"{}\", now or at that time: try an earlier --at. A prefix is no \
+                "no key has the prefix \"{}\", now or at that time: try an earlier {earlier}. A prefix is no \
                 pattern, and the keys of Redis clients begin with redis/",
                 printable(&wanted.prefix)
             )));
