@@ -124,21 +124,24 @@ pub(super) async fn run(args: Args, streams: &mut Streams<'_>) -> Result<(), Cli
             "warning: cannot rewrite {shown_path}: {why}; it still has the old values of {keys} that this undo has left alone"
         )?;
     }
-    let again = args
-        .time
-        .map(|time| format!(" with --at {time}"))
-        .unwrap_or_default();
-    let why = match (written, report.failed.len()) {
-        (Ok(()), 0) => return Ok(()),
-        (Ok(()), failed) => counted(failed, "key") + " failed, as named above",
-        (Err(why), _) => why.to_string(),
-    };
-    Err(CliError::Backup(format!(
-        "{why}; for the rest, run the command again{again}"
-    )))
+    args.outcome(written, report.failed.len())
 }
 
 impl Args {
+    /// Fails with the way to go on, if a request or any key has failed.
+    fn outcome(&self, written: Result<(), CliError>, failed_keys: usize) -> Result<(), CliError> {
+        let why = match (written, failed_keys) {
+            (Ok(()), 0) => return Ok(()),
+            (Ok(()), failed) => counted(failed, "key") + " failed, as named above",
+            (Err(why), _) => why.to_string(),
+        };
+        let again = self.time.map(|time| format!(" with --at {time}"));
+        let again = again.unwrap_or_default();
+        Err(CliError::Backup(format!(
+            "{why}; for the rest, run the command again{again}"
+        )))
+    }
+
     /// Reads the keys as they shall be.
     async fn wanted(&self, streams: &mut Streams<'_>) -> Result<WantedKeys, CliError> {
         let (path, failed) = (&self.source, CliError::file(&self.source));
