@@ -95,16 +95,17 @@ impl Simulation {
         nodes.find(serves).unwrap_or(first)
     }
 
-    /// Whether a client waits for the node's answer.
-    pub(super) fn has_clients(&self, node: usize) -> bool {
+    /// Whether a client waits for the node's answer, or for that to one of the `first` requests of the run.
+    pub(super) fn has_clients(&self, node: usize, first: usize) -> bool {
         let is_open = |it: &_| {
             matches!(
                 it,
                 Some(Request::Read(_, Some(_)) | Request::Write(_, Some(_)))
             )
         };
-        let mut all = self.requests.iter().zip(&self.request_nodes);
-        self.nodes[node].transactions > 0 || all.any(|(it, at)| *at == node && is_open(it))
+        let mut all = self.requests.iter().zip(&self.request_nodes).enumerate();
+        self.nodes[node].transactions > 0
+            || all.any(|(number, (it, at))| (*at == node || number < first) && is_open(it))
     }
 
     fn take_turn(&mut self, mut client: SimulatedClient, uses: [KeyUse; 2]) {

@@ -9,7 +9,7 @@ use quorate_check::check::check;
 use quorate_check::history::RecordedFault;
 use quorate_core::dynamo::command::Returned;
 use quorate_core::dynamo::coordinator::WriteAnswer;
-use quorate_core::dynamo::fixture::id;
+use quorate_core::dynamo::fixture::{id, member};
 use quorate_core::dynamo::handover::{
     CallTicket, HandoverCall, HandoverCommand, HandoverMachine, HandoverStep, POLL_INTERVAL,
     PlannedStep,
@@ -17,7 +17,7 @@ use quorate_core::dynamo::handover::{
 use quorate_core::dynamo::health::DEAD_AFTER;
 use quorate_core::dynamo::node_id::NodeId;
 use quorate_core::dynamo::record::ValueType;
-use quorate_core::dynamo::ring::{Change, Ring, plan};
+use quorate_core::dynamo::ring::{Change, MemberChange, Ring, plan};
 use quorate_core::executor::write_of;
 
 use super::background::partition;
@@ -125,14 +125,19 @@ impl Simulation {
     }
 
     /// Restarts these nodes one after the other. Half of the stops begin beside the start before them.
+    /// Without faults no request outlasts both, since it would miss two of its three owners.
     fn restart_in_turn(&mut self, mut nodes: Vec<usize>) {
         let Some(node) = nodes.pop() else { return };
         let until = self.now + Duration::from_secs(10);
         self.nodes[node].is_stopping = true;
         self.plan_step(node, PlannedStep::Stop);
+        let earlier = self.requests.len() * usize::from(!self.has_faults);
         let may_close = move |it: &Self| {
+            let has_stopped = !it.nodes[node].handover.as_ref().unwrap().is_active();
             let decides = |other: usize| it.nodes[other].gate.decides();
-            (0..NAMES.len()).all(|other| decides(other) == (other != node)) && !it.has_clients(node)
+            has_stopped
+                && (0..NAMES.len()).all(|other| decides(other) == (other != node))
+                && !it.has_clients(node, earlier)
         };
         self.when(may_close, until, move |it| {
             it.nodes[node].is_closed = true;
@@ -150,10 +155,15 @@ impl Simulation {
     }
 
     /// Marks the deciding owner of a key down, and up again. The epochs are far from those of the move.
+    /// The proposer never restarts. It is staged, since the members can call no node that their ring lacks.
     fn steer_around(&mut self, key: usize) {
         let mut ring = Ring::clone(&RINGS[0]);
         let (node, proposer) = (ring.placement(partition(key)).owners[0].clone(), id("n5"));
         ring.epoch += 10;
+        let stage = Change::Stage(MemberChange::Join(member(proposer.as_str())));
+        ring = plan(Some(&ring), &stage).unwrap();
+        let staged = Arc::new(ring.clone());
+        self.nodes.iter_mut().for_each(|it| it.install(&staged));
         for (down, millis) in [(true, 200), (false, 800)] {
             let node = node.clone();
             ring = plan(Some(&ring), &Change::Steer { node, down }).unwrap();
@@ -192,11 +202,11 @@ const LOAD_TIME: Duration = Duration::from_millis(1500);
 /// A run with three restarts, and with a move or a mark beside them.
 fn with_planned_steps(scenario: Scenario, seed: u64) -> Simulation {
     let mut run = prepare(scenario, seed);
-    run.start_with_handovers();
     if seed & CHANGE == 0 && seed & 4 == 0 {
         let key = run.random.below(KEYS.len());
         run.steer_around(key);
     }
+    run.start_with_handovers();
     // The first node leaves in the move.
     let least = usize::from(seed & CHANGE != 0);
     let first = run.random.below(FOUNDERS);

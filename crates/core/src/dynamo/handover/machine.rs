@@ -1,6 +1,6 @@
 //! All that one node does for handovers: events in, commands out. Times are durations since its start.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -15,6 +15,9 @@ use crate::dynamo::node_id::NodeId;
 use crate::dynamo::quorum::Fault;
 use crate::dynamo::replica_state::View;
 use crate::dynamo::ring::Level;
+
+/// For this long after its call a node counts as running. By then a probe has told the failure detector so.
+const CALLER_TIME: Duration = Duration::from_secs(3);
 
 /// What the machine needs done.
 #[derive(Debug)]
@@ -36,6 +39,8 @@ pub struct HandoverMachine {
     planned: VecDeque<PlannedStep>,
     round: Option<HandoverRound>,
     stopped: BTreeSet<NodeId>,
+    /// When each node has last asked whether it may open its gate. A round must not miss one that has just started.
+    asked: BTreeMap<NodeId, Duration>,
     last_ticket: CallTicket,
 }
 
@@ -58,6 +63,7 @@ impl HandoverMachine {
             planned: VecDeque::new(),
             round: None,
             stopped: BTreeSet::new(),
+            asked: BTreeMap::new(),
             last_ticket: CallTicket::default(),
         }
     }
@@ -149,7 +155,9 @@ impl HandoverMachine {
                 if ring.is_some_and(|it| it.level() >= Level::Handover && step.matters(it)) {
                     // A proposer may be no member, and then does not learn that a node is back.
                     let calls_all = matches!(step, PlannedStep::Ring(_));
-                    let nodes = coordinators(view, |id| !calls_all && is_lost(id));
+                    self.asked.retain(|_, at| now < *at + CALLER_TIME);
+                    let is_away = |id: &NodeId| is_lost(id) && !self.asked.contains_key(id);
+                    let nodes = coordinators(view, |id| !calls_all && is_away(id));
                     self.round = Some(HandoverRound::new(step, nodes, now));
                     continue;
                 }
@@ -176,6 +184,9 @@ impl HandoverMachine {
     /// Answers a call. The caller of this method moves the remembered requests from and to the store.
     pub fn answer(&mut self, call: &HandoverCall, view: &View, now: Duration) -> HandoverReply {
         let from = &call.from;
+        if call.step == HandoverStep::Ask {
+            self.asked.insert(from.clone(), now);
+        }
         let is_done = match &call.step {
             HandoverStep::Ask | HandoverStep::Claim => self.lets_pass(call, &view.me, now),
             HandoverStep::Pause(partitions) => {

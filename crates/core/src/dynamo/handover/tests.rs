@@ -20,6 +20,8 @@ struct HandingNode {
     view: View,
     /// What every call to it fails with. It then does nothing.
     fault: Option<Fault>,
+    /// The node that its failure detector takes for lost.
+    lost: Option<NodeId>,
     reports: Vec<HandoverReport>,
 }
 
@@ -55,6 +57,7 @@ impl HandingCluster {
             gate,
             view: View::without_ring(id(name)).under(self.ring.clone(), member(name).data_id),
             fault: None,
+            lost: None,
             reports: Vec::new(),
         };
         self.nodes.insert(id(name), node);
@@ -80,7 +83,8 @@ impl HandingCluster {
         if node.fault.is_some() {
             return;
         }
-        for command in node.machine.poll(&node.view, |_| false, now) {
+        let is_lost = |id: &NodeId| node.lost.as_ref() == Some(id);
+        for command in node.machine.poll(&node.view, is_lost, now) {
             match command {
                 HandoverCommand::Done(_, report) => self.node(name).reports.push(report),
                 HandoverCommand::Call(to, ticket, call) => {
@@ -145,6 +149,29 @@ fn p19_a_node_that_starts_waits_for_a_round_that_has_missed_it_and_decides_after
     cluster.run(100);
     assert!(cluster.enter("c", "a").is_some() && cluster.node("c").gate.decides());
     assert!(cluster.node("c").machine.stopped().contains(&id("a")));
+}
+
+#[test]
+fn p19_a_round_waits_for_a_node_that_has_started_before_the_failure_detector_knows_it() {
+    let mut cluster = HandingCluster::new();
+    cluster.run(5000);
+    cluster.node("a").lost = Some(id("b"));
+    cluster.launch("b");
+    cluster.run(20);
+    let pass = cluster.stop_behind_a_write();
+    assert!(pass.is_awaited() && cluster.node("a").gate.decides());
+}
+
+#[test]
+fn a_round_does_not_call_a_node_that_has_been_lost_for_long() {
+    let mut cluster = HandingCluster::new();
+    cluster.node("b").fault = Some(Fault::TimedOut);
+    cluster.node("a").lost = Some(id("b"));
+    cluster.run(5000);
+    cluster.node("a").machine.plan(PlannedStep::Stop);
+    cluster.run(100);
+    assert!(!cluster.node("a").gate.decides());
+    assert!(cluster.node("a").reports.pop().unwrap().missed.is_empty());
 }
 
 #[test]
