@@ -1,17 +1,17 @@
 //! The locks and the commit of one round of transactions. It works in steps, and times are durations since it began.
 
-use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem::take;
 use std::time::Duration;
 
 use super::commit::{CALLS_AT_ONCE, TransactionFailure, TransactionWrites, is_removal};
+use super::passes::TransactionPasses;
 use super::table::LEASE;
 use super::waiting::{LONGEST_WAIT, LockWait, RefusedKeys};
 use crate::dynamo::command::{KeyCommand, LockReport, Returned};
 use crate::dynamo::coordinator::{Failure, WriteAnswer, WriteOperation};
-use crate::dynamo::handover::{GatePass, POLL_INTERVAL, WriteGate};
-use crate::dynamo::key::{Key, Partition};
+use crate::dynamo::handover::{POLL_INTERVAL, WriteGate};
+use crate::dynamo::key::Key;
 use crate::dynamo::quorum::LockRefusal;
 use crate::dynamo::update::{LockCall, LockHolder, LockStep, WriteOp};
 
@@ -75,8 +75,9 @@ pub struct TransactionMachine {
     missing: BTreeSet<Key>,
     grants: BTreeMap<Key, LockGrant>,
     leases: BTreeMap<u64, NodeLease>,
-    /// Keep the deciding owners of its keys, from the first request for a lock to the end of the commit.
-    passes: BTreeMap<Partition, GatePass>,
+    passes: TransactionPasses,
+    /// Whether its commands run. No request for a further lock is then under way.
+    is_running: bool,
     is_lost: bool,
     refused: RefusedKeys,
     /// The key that it asks for before all others, since another coordinator probably has it.
@@ -101,7 +102,8 @@ impl TransactionMachine {
             missing: keys,
             grants: BTreeMap::new(),
             leases: BTreeMap::new(),
-            passes: BTreeMap::new(),
+            passes: TransactionPasses::default(),
+            is_running: false,
             is_lost: false,
             refused: RefusedKeys::new(),
             contested: None,
@@ -193,30 +195,30 @@ impl TransactionMachine {
     /// The calls that keep its locks. They go out beside its rounds. If a handover waits for a long run, they end
     /// the locks instead, and the run is void.
     pub fn renewals(&mut self) -> Vec<WriteOperation> {
-        if matches!(self.phase, TransactionPhase::Locking) && self.is_awaited() {
+        if self.is_running && self.passes.are_awaited() {
             self.is_lost = true;
-            self.passes.clear();
-            return self.to_each_node(&LockStep::End);
+            return self.end_locks();
         }
         self.to_each_node(&LockStep::Renew)
     }
 
     /// The calls that end this attempt. Another one may follow, with the same age.
     pub fn release(&mut self) -> Vec<WriteOperation> {
-        let calls = self.to_each_node(&LockStep::End);
+        let calls = self.end_locks();
         self.holder.attempt += 1;
         let (held, optional) = (take(&mut self.grants), take(&mut self.optional));
         self.missing
             .extend(held.into_keys().filter(|key| !optional.contains(key)));
         self.leases.clear();
-        self.passes.clear();
         (self.phase, self.is_lost) = (TransactionPhase::Locking, false);
         (self.offered, self.refused.since) = (None, None);
         calls
     }
 
-    fn is_awaited(&self) -> bool {
-        self.passes.values().any(GatePass::is_awaited)
+    fn end_locks(&mut self) -> Vec<WriteOperation> {
+        let calls = self.to_each_node(&LockStep::End);
+        self.passes.leave(&calls);
+        calls
     }
 
     fn to_each_node(&self, step: &LockStep) -> Vec<WriteOperation> {
@@ -241,7 +243,7 @@ impl TransactionMachine {
             };
             list.push(self.call(key, LockStep::Commit { at, version }, commands));
         }
-        self.phase = TransactionPhase::Checking(writes, None);
+        (self.phase, self.is_running) = (TransactionPhase::Checking(writes, None), false);
     }
 
     /// The same for effects that become visible one after the other, from the last to the first.
@@ -275,7 +277,7 @@ impl TransactionMachine {
     pub fn step(&mut self, now: Duration, epoch: u64, gate: &WriteGate) -> TransactionStep {
         // Under another ring, other nodes may decide.
         self.is_lost |= epoch != self.epoch && !self.grants.is_empty();
-        self.epoch = epoch;
+        (self.epoch, self.is_running) = (epoch, false);
         match &mut self.phase {
             TransactionPhase::Committing(writes) => match writes.next_calls() {
                 calls if !calls.is_empty() => TransactionStep::Call(calls),
@@ -309,7 +311,7 @@ impl TransactionMachine {
 
     fn lock(&mut self, now: Duration, gate: &WriteGate) -> TransactionStep {
         if self.grants.is_empty() {
-            self.passes.clear();
+            self.passes.leave(&[]);
         }
         if let Some(failure) = self.failure.take() {
             self.retries += u32::from(!matches!(failure, Failure::Overloaded));
@@ -331,11 +333,13 @@ impl TransactionMachine {
         offered.retain(|key| {
             !self.missing.contains(key)
                 && !self.grants.contains_key(key)
-                && self.pass_gate(key, gate)
+                && self.passes.enter(key, gate)
         });
         if keys.is_empty() && offered.is_empty() {
+            self.is_running = true;
             return TransactionStep::Run;
-        } else if !keys.iter().all(|key| self.pass_gate(key, gate)) || self.is_awaited() {
+        } else if !keys.iter().all(|key| self.passes.enter(key, gate)) || self.passes.are_awaited()
+        {
             return self.await_handover(now);
         }
         let most_bytes =
@@ -353,24 +357,12 @@ impl TransactionMachine {
         )
     }
 
-    /// Returns whether it may ask for this lock.
-    fn pass_gate(&mut self, key: &Key, gate: &WriteGate) -> bool {
-        let partition = key.hash().partition();
-        match self.passes.entry(partition) {
-            Entry::Vacant(place) => gate
-                .enter(partition)
-                .map(|pass| place.insert(pass))
-                .is_some(),
-            Entry::Occupied(_) => true,
-        }
-    }
-
     /// It keeps no lock meanwhile, since the handover may wait for a write that needs one.
     fn await_handover(&mut self, now: Duration) -> TransactionStep {
         if !self.grants.is_empty() || now >= self.deadline {
             return self.start_again(now);
         }
-        self.passes.clear();
+        self.passes.leave(&[]);
         TransactionStep::Pause(POLL_INTERVAL)
     }
 
@@ -410,6 +402,9 @@ impl TransactionMachine {
         sent: Duration,
         outcome: &Result<WriteAnswer, Failure>,
     ) {
+        if asked.lock_step() == Some(&LockStep::End) {
+            self.passes.ended(&asked.key);
+        }
         let Some(call) = asked.lock.as_mut().filter(|it| it.holder == self.holder) else {
             return;
         };

@@ -7,6 +7,7 @@
 //! | `round.rs` | which of them run and commit together, and when they run again |
 //! | `run.rs` | where each command runs, and which effects are kept |
 //! | `machine.rs`, `commit.rs` | the calls that lock and commit |
+//! | `passes.rs` | how long a handover waits for them |
 //! | `table.rs` | who gets a lock, at the deciding owner |
 //!
 //! A round asks for its keys at once. It never waits long with a lock for an older one, so there is no
@@ -17,6 +18,7 @@
 
 mod commit;
 mod machine;
+mod passes;
 mod queue;
 mod round;
 mod run;

@@ -1,8 +1,10 @@
 //! The rules of the lock table and of the machine, one by one. The simulation runs them together.
 
+mod handovers;
 mod rounds;
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -40,7 +42,7 @@ struct LockingNode {
     table: LockTable<u64>,
     now: Duration,
     epoch: u64,
-    gate: WriteGate,
+    gate: Arc<WriteGate>,
     is_unsettled: bool,
     /// The key whose commit fails.
     full: Option<Key>,
