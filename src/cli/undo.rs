@@ -115,16 +115,18 @@ pub(super) async fn run(args: Args, streams: &mut Streams<'_>) -> Result<(), Cli
     // A return to the saved values must spare the keys that this run has not touched.
     let kept = report.kept_lines.iter().copied();
     let untouched: BTreeSet<_> = kept.chain(sent.count..head.keys).collect();
-    let trimmed =
-        (!untouched.is_empty()).then(|| saved::save_again(&path, head, &before, &untouched));
-    if let Some(Err(why)) = trimmed {
+    let outcome = args.outcome(written, report.failed.len());
+    if !untouched.is_empty()
+        && let Err(why) = saved::save_again(&path, head, &before, &untouched)
+    {
         let keys = counted(untouched.len(), "key");
-        writeln!(
-            streams.stderr,
-            "warning: cannot rewrite {shown_path}: {why}; it still has the old values of {keys} that this undo has left alone"
-        )?;
+        let earlier = outcome.err().map(|it| format!("{it}. Also: "));
+        return Err(CliError::Backup(format!(
+            "{}cannot rewrite {shown_path}: {why}; a return to it would also overwrite {keys} that this undo has left alone",
+            earlier.unwrap_or_default()
+        )));
     }
-    args.outcome(written, report.failed.len())
+    outcome
 }
 
 impl Args {

@@ -170,12 +170,16 @@ fn an_undo_warns_of_another_cluster_and_saves_no_key_that_it_has_not_sent() {
 
 #[test]
 #[ignore = "make test"]
-fn an_undo_that_cannot_rewrite_its_saved_file_still_says_how_to_go_on() {
+fn an_undo_that_cannot_rewrite_its_saved_file_fails_and_still_says_how_to_go_on() {
     let mut cluster = Cluster::start(1);
     let backup = FollowedBackup::of(&cluster);
     backup.run(0, "backup monday");
     backup.run(0, "create k 1");
     std::fs::create_dir(cluster.dir.path().join("saved.new")).unwrap();
+    let write = || drop(backup.run(0, "put k 2 -c latest"));
+    let undo = undo_after(&backup, "Put 1 key back?", write);
+    undo.ends(1, &["cannot rewrite saved", "also overwrite 1 key"]);
+    std::fs::remove_file(cluster.dir.path().join("saved")).unwrap();
     let undo = undo_after(&backup, "Put 1 key back?", || cluster.kill_all());
     undo.ends(1, &["cannot rewrite saved", "run the command again"]);
 }
