@@ -179,7 +179,7 @@ fn outage(fault: Signal, within: Option<Duration>) -> Duration {
 fn p19_a_kill_or_a_freeze_within_a_handover_costs_no_more_than_at_another_time() {
     for fault in [Signal::KILL, Signal::STOP] {
         let usual = outage(fault, None).max(outage(fault, None));
-        for within in [100, 200, 300, 450].map(Duration::from_millis) {
+        for within in [100, 170, 230, 300, 450].map(Duration::from_millis) {
             let outage = outage(fault, Some(within));
             eprintln!("{fault:?} after {within:?}: {outage:?}, and {usual:?} without a handover");
             assert!(outage < usual + within + Duration::from_millis(250));

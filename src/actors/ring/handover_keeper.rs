@@ -2,6 +2,7 @@
 //! partitions back after its start.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
 use std::time::Duration;
 
 use actix::prelude::{
@@ -9,20 +10,21 @@ use actix::prelude::{
     WrapFuture,
 };
 use slog::{info, warn};
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::actors::peers::client::{PeerClientError, To};
 use crate::actors::peers::prober::follow_ring;
 use crate::actors::ring::node_context::NodeContext;
 use crate::actors::store::store_keeper::{GetKeyedWrites, KeepKeyedWrites};
 use crate::actors::view::deferred::{Deferred, Reply};
+use crate::actors::view::health::Health;
 use crate::actors::view::ring_view::InstallRing;
 use crate::actors::view::standing::GoingDown;
 use crate::dynamo::handover::{
     CallTicket, HandoverCall, HandoverCommand, HandoverMachine, HandoverReply, HandoverReport,
     HandoverStep, POLL_INTERVAL, PlannedStep,
 };
-use crate::dynamo::health::DEAD_AFTER;
+use crate::dynamo::health::{DEAD_AFTER, SILENT_AFTER};
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::quorum::Fault;
 use crate::dynamo::ring::Member;
@@ -226,6 +228,10 @@ async fn call_other(
         Ok(reply) => rmp_serde::from_slice::<HandoverReply>(&reply).or(Err(Fault::Broken))?,
         // One of the two has just started, and the other does not know its process yet.
         Err(PeerClientError::Refused { status: 409, .. }) => return Err(Fault::NotReady),
+        Err(PeerClientError::TimedOut) if call.step == HandoverStep::Ask => {
+            await_verdict(&node.health.of(to), began.elapsed()).await;
+            return Err(Fault::TimedOut);
+        }
         Err(error) => return Err(Fault::from(&error)),
     };
     if call.step == HandoverStep::Ask && reply.is_done {
@@ -239,6 +245,15 @@ async fn call_other(
         let _installed = node.ring_keeper.send(InstallRing(ring)).await;
     }
     Ok(reply)
+}
+
+/// Keeps the gate closed for a moment longer, until the failure detector has given a silent node up too. The writes
+/// at the gate would otherwise go to that node, and wait a second time.
+async fn await_verdict(health: &Arc<Health>, waited: Duration) {
+    let (_silence, until) = (health.overdue(waited), Instant::now() + SILENT_AFTER);
+    while !health.is_lost() && Instant::now() < until {
+        sleep(POLL_INTERVAL).await;
+    }
 }
 
 async fn post(

@@ -90,21 +90,27 @@ impl Health {
             Call::Light => CallKind::Read,
             Call::Durable => CallKind::Write,
         };
+        self.update(|detector, now| detector.sent(call, now));
         self.attempt_of(call, kind)
     }
 
     /// Records the start of a probe.
     pub fn probe(self: &Arc<Self>) -> Attempt {
+        self.update(|detector, now| detector.sent(Call::Light, now));
+        self.attempt_of(Call::Light, CallKind::Probe)
+    }
+
+    /// Records another call as a probe, once it has had no answer for so long.
+    pub fn overdue(self: &Arc<Self>, waited: Duration) -> Attempt {
+        self.update(|detector, now| detector.overdue(now, waited));
         self.attempt_of(Call::Light, CallKind::Probe)
     }
 
     fn attempt_of(self: &Arc<Self>, call: Call, kind: CallKind) -> Attempt {
-        let started = Instant::now();
-        self.update(|detector, now| detector.sent(call, now));
         Attempt {
             health: Arc::clone(self),
             call,
-            started,
+            started: Instant::now(),
             kind,
             outcome: CallOutcome::GivenUp,
         }

@@ -25,6 +25,8 @@ pub struct Detector {
     quickest: LeastDelay,
     /// Whether the last outcome was a connection failure.
     failed: bool,
+    /// When it has last answered, or its silence was excused.
+    heard: Duration,
     /// When it was last slow or unreachable.
     troubled: Option<Duration>,
     /// How long it must stay healthy to be preferred again.
@@ -51,6 +53,7 @@ impl Default for Detector {
             round_trip: None,
             quickest: LeastDelay::default(),
             failed: false,
+            heard: Duration::ZERO,
             troubled: None,
             calm: CALM,
             condition: Reachability::Preferred,
@@ -66,6 +69,13 @@ impl Detector {
         history.out += 1;
         history.waiting.get_or_insert(now);
         self.judge(now);
+    }
+
+    /// Records the start of a light call afterwards, when it has had no answer for so long.
+    pub fn overdue(&mut self, now: Duration, waited: Duration) {
+        let since = now.saturating_sub(waited).max(self.heard);
+        self.light.waiting = Some(self.light.waiting.unwrap_or(now).min(since));
+        self.sent(Call::Light, now);
     }
 
     /// Records the end of a call. Its outcome is recorded separately.
@@ -86,7 +96,7 @@ impl Detector {
 
     /// Records an answer. It ends the silence of every kind of call.
     pub fn answered(&mut self, call: Call, now: Duration, took: Duration) {
-        self.failed = false;
+        (self.failed, self.heard) = (false, now);
         self.quickest.note(now, took);
         if call == Call::Light {
             let risen = (self.round_trip).map_or(took, |before| (before * 15 + took) / 16);
@@ -107,6 +117,7 @@ impl Detector {
 
     /// Forgets the silence so far, because this node itself was stalled.
     pub fn excuse(&mut self, now: Duration) {
+        self.heard = now;
         for history in [&mut self.light, &mut self.durable] {
             history.waiting = history.waiting.map(|_| now);
         }

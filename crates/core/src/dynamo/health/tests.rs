@@ -10,6 +10,8 @@ const MILLI: Duration = Duration::from_millis(1);
 enum Event {
     /// A call is made.
     Sent(Call),
+    /// A call that was not recorded has had no answer for these milliseconds.
+    Overdue(u32),
     /// A call of these milliseconds is answered.
     Answered(Call, u32),
     /// No connection.
@@ -23,11 +25,12 @@ enum Event {
 }
 
 use Call::{Durable, Light};
-use Event::{Answered, Excused, Failed, GivenUp, Nothing, Sent};
+use Event::{Answered, Excused, Failed, GivenUp, Nothing, Overdue, Sent};
 
 fn happen(node: &mut Detector, now: Duration, event: Event) {
     match event {
         Sent(call) => node.sent(call, now),
+        Overdue(waited) => node.overdue(now, MILLI * waited),
         Answered(call, took) => {
             node.answered(call, now, MILLI * took);
             node.ended(call, now);
@@ -153,6 +156,30 @@ const STORIES: &[(&str, &[Observation])] = &[
             (80_000, Failed, Unreachable),
             (80_010, Answered(Light, 1), Slow),
             (82_000, Nothing, Preferred),
+        ],
+    ),
+    (
+        "an overdue call counts from its start, also beside a later one",
+        &[
+            (1700, Sent(Light), Preferred),
+            (1800, Overdue(800), Unreachable),
+        ],
+    ),
+    (
+        "an overdue call counts only from the last answer to another",
+        &[
+            (1080, Answered(Durable, 80), Preferred),
+            (1800, Overdue(800), Slow),
+            (1880, Nothing, Unreachable),
+        ],
+    ),
+    (
+        "a call that this node's own stall has made overdue proves nothing",
+        &[
+            (1790, Excused, Preferred),
+            (1800, Overdue(800), Preferred),
+            (1810, GivenUp(Light), Preferred),
+            (5000, Nothing, Preferred),
         ],
     ),
 ];
