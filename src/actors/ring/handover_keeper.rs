@@ -326,3 +326,58 @@ impl Handler<AnswerHandover> for HandoverKeeper {
         })
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use tokio::time::interval;
+
+    use super::*;
+    use crate::actors::view::health::HealthBoard;
+    use crate::dynamo::fixture::id;
+    use crate::testing::fake_node::{FakeNode, Wire, ring_of};
+
+    /// Reviews the board as the prober does.
+    fn review_often(board: HealthBoard) {
+        actix::spawn(async move {
+            let mut ticks = interval(Duration::from_millis(10));
+            loop {
+                ticks.tick().await;
+                board.review();
+            }
+        });
+    }
+
+    #[actix::test]
+    async fn p19_a_holder_of_the_gate_that_does_not_answer_counts_as_lost_when_the_call_ends() {
+        let (node, frozen) = (FakeNode::new("a"), Wire::new().await);
+        let members = [("a", "127.0.0.1:1"), ("b", frozen.address.as_str())];
+        node.install(ring_of(&members, &["a", "b"], None)).await;
+        let (context, from, step) = (node.context(), id("a"), HandoverStep::Ask);
+        let outcome = call_other(&context, &id("b"), &HandoverCall { from, step }).await;
+        assert_eq!(outcome.err(), Some(Fault::TimedOut));
+        assert!(context.health.of(&id("b")).is_lost());
+    }
+
+    #[actix::test]
+    async fn p19_the_gate_waits_for_the_verdict_on_a_silent_node_but_not_long() {
+        tokio::time::pause();
+        // When within the call the node has answered another one, and how long the gate then waits, in milliseconds.
+        for (answered, waits, is_lost) in [(0, 0, true), (200, 200, true), (700, 300, false)] {
+            let [answered, waits] = [answered, waits].map(Duration::from_millis);
+            let board = HealthBoard::default();
+            let health = board.of(&id("b"));
+            review_often(board);
+            sleep(answered).await;
+            health.answered(Duration::from_millis(1));
+            sleep(DEAD_AFTER.saturating_sub(answered)).await;
+            let began = Instant::now();
+            await_verdict(&health, DEAD_AFTER).await;
+            assert_eq!(health.is_lost(), is_lost, "{answered:?}");
+            let error = began.elapsed().abs_diff(waits);
+            assert!(
+                error <= Duration::from_millis(20),
+                "{answered:?}: {error:?}"
+            );
+        }
+    }
+}

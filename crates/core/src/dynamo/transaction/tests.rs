@@ -115,17 +115,7 @@ impl LockingNode {
         let until = self.now + Duration::from_millis(millis);
         while self.now <= until {
             match machine.step(self.now, self.epoch, &self.gate) {
-                TransactionStep::Call(calls) => {
-                    for call in calls {
-                        let outcome = match &self.full {
-                            Some(full) if *full == call.key => {
-                                Err(Failure::StorageFull(Applied::No))
-                            }
-                            _ => self.serve(&call).map_err(Failure::Locked),
-                        };
-                        machine.replied(call, self.now, &outcome);
-                    }
-                }
+                TransactionStep::Call(calls) => self.answer(machine, calls),
                 TransactionStep::Pause(time)
                 | TransactionStep::Await(LockWait { pause: time, .. }) => self.now += time,
                 step @ (TransactionStep::Run | TransactionStep::End(_)) => {
@@ -134,6 +124,16 @@ impl LockingNode {
             }
         }
         "waits".to_owned()
+    }
+
+    fn answer(&mut self, machine: &mut TransactionMachine, calls: Vec<WriteOperation>) {
+        for call in calls {
+            let outcome = match &self.full {
+                Some(full) if *full == call.key => Err(Failure::StorageFull(Applied::No)),
+                _ => self.serve(&call).map_err(Failure::Locked),
+            };
+            machine.replied(call, self.now, &outcome);
+        }
     }
 
     /// A transaction that has run with these effects on `a` and `b`.

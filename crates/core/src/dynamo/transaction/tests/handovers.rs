@@ -13,13 +13,6 @@ impl LockingNode {
         let mut handover = HandoverMachine::new(self.gate.clone());
         handover.answer(&call, &view, self.now).is_done
     }
-
-    fn answer(&mut self, machine: &mut TransactionMachine, calls: Vec<WriteOperation>) {
-        for call in calls {
-            let outcome = self.serve(&call).map_err(Failure::Locked);
-            machine.replied(call, self.now, &outcome);
-        }
-    }
 }
 
 #[test]
