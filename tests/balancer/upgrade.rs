@@ -56,9 +56,15 @@ fn an_upgrade_from_0_4_by_plain_restarts_under_verify_fails_no_request() {
 }
 
 #[test]
-#[ignore = "make test, alone"]
+#[ignore = "make test-full, alone"]
 fn an_upgrade_from_0_5_by_plain_restarts_under_verify_fails_no_request() {
     upgrade_under_verify("0.5.0", Upgrade::switch);
+}
+
+#[test]
+#[ignore = "make test, alone"]
+fn an_upgrade_from_0_6_by_plain_restarts_under_verify_fails_no_request() {
+    upgrade_under_verify("0.6.0", Upgrade::switch);
 }
 
 fn upgrade_under_verify(from: &str, upgrade_node: fn(&mut Upgrade, usize, &Path, &Load)) {

@@ -8,9 +8,10 @@
 #   tests/golden/cluster.sh 0.3.0
 #   tests/golden/cluster.sh 0.4.0      also makes backup-RELEASE.tgz; needs redis-cli
 #   tests/golden/cluster.sh 0.5.0      the same
+#   tests/golden/cluster.sh 0.6.0      also makes following-RELEASE.tgz
 set -eu
 cd "$(dirname "$0")/../.."
-release=${1:?usage: $0 0.1.0|7710563|0.3.0|0.4.0|0.5.0}
+release=${1:?usage: $0 0.1.0|7710563|0.3.0|0.4.0|0.5.0|0.6.0}
 net=127.1.78
 . tests/golden/redis.sh
 . tests/golden/nodes.sh
@@ -64,6 +65,27 @@ changed() {
 	call POST 1 "$1-blob" "{\"value\":\"$(seq -s , 2000)\"}"
 }
 
+# Waits until the following backup has all writes so far, and stores a time that gives them as answers/NAME.
+covered() {
+	now=$(date -u +%FT%T.%3NZ)
+	until "$program" backup following --status 2>/dev/null | jq -es --arg now "$now" '.[0].complete_until > $now' >/dev/null; do
+		sleep 0.1
+	done
+	date -u +%FT%T.%3NZ >"answers/$1"
+}
+
+# Makes a following backup with a base, and with rounds that change, delete and add a key.
+follow() {
+	for key in changed deleted; do call POST 1 "followed%2F$key" '{"value":"first"}'; done
+	"$program" backup following --follow --every 1s --admin 127.1.78.1:8081 &
+	echo $! >nfollower.pid
+	covered base
+	for key in changed new; do call PUT 1 "followed%2F$key?clock=latest" '{"value":"second"}'; done
+	curl -sf -X DELETE 127.1.78.1:8080/v1/followed%2Fdeleted
+	covered round
+	end follower TERM
+}
+
 is_first() {
 	[ "$release" = 0.1.0 ]
 }
@@ -107,6 +129,10 @@ done
 write 0 59
 if ! is_first; then
 	if [ "$release" = 7710563 ]; then long_clock; else changed table >/dev/null; fi
+	if since 0.6.0; then
+		"$program" cache set cached/ --size 1GiB --only-expiring --admin 127.1.78.1:8081
+		follow >/dev/null
+	fi
 	"$program" expiry set session/ --default 36000d --admin 127.1.78.1:8081
 	added table >/dev/null
 	if since 0.4.0; then
@@ -144,3 +170,4 @@ end 1 KILL
 end 2 KILL
 pack cluster n1 n2 n3 clock answers
 ! since 0.4.0 || pack backup backup clock answers
+! since 0.6.0 || pack following following answers

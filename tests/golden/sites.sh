@@ -3,10 +3,10 @@
 # linked sites of three nodes. Each site was killed with writes and deletes that the other lacks.
 # tests/cluster/membership/released/sites.rs has the expected contents. Needs redis-cli.
 #
-#   tests/golden/sites.sh 0.4.0|0.5.0
+#   tests/golden/sites.sh 0.4.0|0.5.0|0.6.0
 set -eu
 cd "$(dirname "$0")/../.."
-release=${1:?usage: $0 0.4.0|0.5.0}
+release=${1:?usage: $0 0.4.0|0.5.0|0.6.0}
 . tests/golden/redis.sh
 . tests/golden/nodes.sh
 

@@ -7,7 +7,7 @@ const FIELDS: usize = 500;
 const FIELD_BYTES: usize = 1000;
 
 #[test]
-#[ignore = "make test"]
+#[ignore = "make test-full"]
 fn p17_a_site_of_release_0_5_0_gets_excerpts_and_otherwise_the_whole_record() {
     let mut eu = TestSite::start("eu", 1, &[]);
     let mut us = TestSite::prepare("us", 1, &[], SITE_SECRET);

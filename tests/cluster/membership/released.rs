@@ -1,7 +1,7 @@
 //! Every build must read all data that a release wrote. Each archive, made by
 //! `tests/golden/cluster.sh`, holds the data directories of three nodes of one release. They
 //! contain records and deletes in tables, others only in journals, and hints for `n3`. Since
-//! 0.4.0, a second archive holds a backup of the same cluster.
+//! 0.4.0, a second archive holds a backup of the same cluster, and since 0.6.0 a third one a following backup.
 
 mod redis_keys;
 mod sites;
@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use crate::support::advice::{printed_with, shown_by};
+use crate::support::advice::{printed_with, shown_by, typed};
 use crate::support::http::escaped;
 use crate::support::keys::{Told, are_there};
 use crate::support::redis::RedisConnection;
@@ -141,6 +141,12 @@ fn a_killed_cluster_of_release_0_5_0_goes_on_with_all_that_it_held() {
 
 #[test]
 #[ignore = "make test"]
+fn a_killed_cluster_of_release_0_6_0_goes_on_with_all_that_it_held() {
+    has_the_cache_rule(&killed_cluster_goes_on("0.6.0"));
+}
+
+#[test]
+#[ignore = "make test"]
 fn the_status_names_the_older_member_that_prevents_a_site() {
     let (mut cluster, _) = unpacked("cluster-0.3.0");
     cluster.nodes[..2].iter_mut().for_each(Node::spawn);
@@ -154,10 +160,11 @@ fn the_status_names_the_older_member_that_prevents_a_site() {
     });
 }
 
-fn killed_cluster_goes_on(release: &str) {
+fn killed_cluster_goes_on(release: &str) -> Cluster {
     let (mut cluster, redis) = unpacked(&format!("cluster-{release}"));
     start_with_hints(&mut cluster);
     has_all_that_0_4_0_wrote(&cluster, &redis);
+    cluster
 }
 
 #[test]
@@ -172,7 +179,38 @@ fn a_backup_of_release_0_5_0_is_restored_with_all_that_it_held() {
     backup_is_restored("0.5.0");
 }
 
-fn backup_is_restored(release: &str) {
+#[test]
+#[ignore = "make test"]
+fn a_backup_of_release_0_6_0_is_restored_with_all_that_it_held() {
+    has_the_cache_rule(&backup_is_restored("0.6.0"));
+}
+
+#[test]
+#[ignore = "make test"]
+fn a_following_backup_of_release_0_6_0_has_the_keys_of_each_time() {
+    let (cluster, _) = unpacked("following-0.6.0");
+    let rows = [
+        ("base", json!({"changed": ["first"], "deleted": ["first"]})),
+        ("round", json!({"changed": ["second"], "new": ["second"]})),
+    ];
+    for (time, expected) in rows {
+        let mut export = quorate();
+        export.current_dir(cluster.dir.path());
+        export.args(["export", "--backup", "following", "followed/", "--at"]);
+        let time = stored(&cluster, &format!("answers/{time}"));
+        let output = export.arg(time.trim()).output().expect("the program");
+        assert!(output.status.success(), "{output:?}");
+        let entry = |line: &str| {
+            let line: Value = serde_json::from_str(line).expect("a key");
+            let name = line["key"].as_str().expect("text").replace("followed/", "");
+            (name, line["value"].clone())
+        };
+        let lines = String::from_utf8_lossy(&output.stdout);
+        assert_eq!(Value::Object(lines.lines().map(entry).collect()), expected);
+    }
+}
+
+fn backup_is_restored(release: &str) -> Cluster {
     let (mut cluster, redis) = unpacked(&format!("backup-{release}"));
     for node in &cluster.nodes[..2] {
         let mut restore = quorate();
@@ -191,6 +229,7 @@ fn backup_is_restored(release: &str) {
         cluster.wait_in_contact();
     }
     has_all_that_0_4_0_wrote(&cluster, &redis);
+    cluster
 }
 
 /// The keys of the place `both` were created in tables, and changed in journals.
@@ -213,6 +252,13 @@ fn has_the_expiry_rule(cluster: &Cluster) {
     assert_eq!(client.post(&session, &json!(1)).status, 201);
     let read = client.get(&session);
     assert!(read.json()["expires"][0].is_string(), "no rule: {read:?}");
+}
+
+fn has_the_cache_rule(cluster: &Cluster) {
+    let list = typed(&cluster.nodes[2], "quorate cache list");
+    let list: Value = serde_json::from_str(&list).expect("JSON");
+    let rule = ["prefix", "size", "only_expiring"].map(|field| list["rules"][0][field].clone());
+    assert_eq!(rule, [json!("cached/"), json!(1 << 30), json!(true)]);
 }
 
 fn has_what_0_3_0_added(cluster: &Cluster) {

@@ -23,6 +23,12 @@ fn killed_sites_of_release_0_5_0_exchange_their_unsent_writes_and_deletes() {
     killed_sites_link_again("0.5.0");
 }
 
+#[test]
+#[ignore = "make test"]
+fn killed_sites_of_release_0_6_0_exchange_their_unsent_writes_and_deletes() {
+    killed_sites_link_again("0.6.0");
+}
+
 fn killed_sites_link_again(release: &str) {
     let [eu, us] = ["eu", "us"].map(|name| {
         let mut site = TestSite::prepare(name, 3, &[], SITE_SECRET);
