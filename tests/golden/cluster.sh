@@ -8,7 +8,7 @@
 #   tests/golden/cluster.sh 0.3.0
 #   tests/golden/cluster.sh 0.4.0      also makes backup-RELEASE.tgz; needs redis-cli
 #   tests/golden/cluster.sh 0.5.0      the same
-#   tests/golden/cluster.sh 0.6.0      also makes following-RELEASE.tgz
+#   tests/golden/cluster.sh 0.6.0      also makes following-RELEASE.tgz; needs jq too
 set -eu
 cd "$(dirname "$0")/../.."
 release=${1:?usage: $0 0.1.0|7710563|0.3.0|0.4.0|0.5.0|0.6.0}
