@@ -9,6 +9,7 @@ use super::cluster_time::ClusterTime;
 use super::flush_board::FlushBoard;
 use super::handover_board::HandoverBoard;
 use super::health::HealthBoard;
+use super::term_board::TermBoard;
 
 /// A handle to all boards of one node. Cheap to clone.
 #[derive(Debug, Clone, Default)]
@@ -22,6 +23,7 @@ struct AllBoards {
     caches: CacheBoard,
     flushes: FlushBoard,
     acts: ActBoard,
+    terms: TermBoard,
 }
 
 impl NodeBoards {
@@ -61,5 +63,10 @@ impl NodeBoards {
     /// The acts of clients and operators that have not been published as events yet.
     pub fn acts(&self) -> &ActBoard {
         &self.0.acts
+    }
+
+    /// The holders and promises of the partitions, for strong keys.
+    pub fn terms(&self) -> &TermBoard {
+        &self.0.terms
     }
 }

@@ -20,4 +20,5 @@ pub mod replica;
 pub mod ring_view;
 pub mod site_board;
 pub mod standing;
+pub mod term_board;
 pub mod timely;

@@ -49,6 +49,18 @@ pub fn change_event(change: &Change) -> Option<ClusterEvent> {
             "cache-rule",
             format!("the cache rule for \"{prefix}\" was removed"),
         ),
+        Change::Strong(prefix) => changed(
+            "strong-rule",
+            format!("the strong rule for \"{prefix}\" was set"),
+        ),
+        Change::Unstrong(prefix) => changed(
+            "strong-rule",
+            format!("the strong rule for \"{prefix}\" was removed"),
+        ),
+        Change::SettleStrong => changed(
+            "strong-rule",
+            "the pending changes of strong rules are in force",
+        ),
         Change::Raise(level) => changed("level", format!("the feature level rose to {level}")),
         Change::Found { .. }
         | Change::Join(_)
@@ -128,6 +140,9 @@ pub fn ring_events(before: &Ring, after: &Ring) -> Vec<ClusterEvent> {
     changes.extend(new_in(&new.staged, &old.staged).map(Change::Stage));
     changes.extend(new_in(&new.caches, &old.caches).map(Change::Cache));
     changes.extend(new_in(&new.expiry, &old.expiry).map(Change::Expiry));
+    changes.extend(new_in(&new.strong.prefixes, &old.strong.prefixes).map(Change::Strong));
+    changes.extend(new_in(&old.strong.prefixes, &new.strong.prefixes).map(Change::Unstrong));
+    changes.extend((new.strong.spans != old.strong.spans).then_some(Change::SettleStrong));
     for CacheRule { prefix, .. } in new_in(&old.caches, &new.caches) {
         let is_removed = new.caches.iter().all(|it| it.prefix != prefix);
         changes.extend(is_removed.then_some(Change::Uncache(prefix)));

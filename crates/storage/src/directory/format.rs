@@ -79,6 +79,7 @@ mod tests {
             (Level::Lifetimes, true, 3),
             (Level::Transactions, true, 4),
             (Level::Handover, true, 5),
+            (Level::Strong, true, 6),
         ];
         for (level, rises, format) in rows {
             let opened = DataDirectory::open(dir.path(), &id("n1"), 1).unwrap();

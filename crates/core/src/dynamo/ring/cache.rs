@@ -3,6 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::{Level, PlanError, Ring};
+use super::{Strength, StrongRules};
 use crate::dynamo::sites::SharedPrefixes;
 
 /// The most rules that a ring may hold.
@@ -23,17 +24,21 @@ pub struct CacheRule {
     pub only_expiring: bool,
 }
 
-/// The parts of the ring that determine a key's cache rule: the rules, and the prefixes that sites share.
+/// The parts of the ring that determine a key's cache rule: the rules, the prefixes that sites share, and the
+/// strong rules.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CachedKeys {
     rules: Vec<CacheRule>,
     shared: SharedPrefixes,
+    #[serde(default, skip_serializing_if = "StrongRules::is_empty")]
+    strong: StrongRules,
 }
 
 impl CachedKeys {
     /// Whether the key may be evicted even if it has no lifetime. This is false under a rule with `only_expiring`.
     pub fn has(&self, key: &[u8]) -> bool {
-        rule_of(&self.rules, key).is_some_and(|rule| !rule.only_expiring) && !self.shared.has(key)
+        rule_of(&self.rules, &self.strong, key).is_some_and(|rule| !rule.only_expiring)
+            && !self.shared.has(key)
     }
 
     /// The prefixes of the rules under which keys may be evicted even if they have no lifetime.
@@ -47,21 +52,24 @@ impl CachedKeys {
         let scope =
             |rule: &CacheRule| (rule.prefix.clone(), rule.size.is_some(), rule.only_expiring);
         self.shared == other.shared
+            && self.strong == other.strong
             && (self.rules.iter().map(scope)).eq(other.rules.iter().map(scope))
     }
 }
 
-fn rule_of<'a>(rules: &'a [CacheRule], key: &[u8]) -> Option<&'a CacheRule> {
+fn rule_of<'a>(rules: &'a [CacheRule], strong: &StrongRules, key: &[u8]) -> Option<&'a CacheRule> {
     // The rules are sorted, so a longer prefix comes later.
     let rule = (rules.iter()).rfind(|rule| key.starts_with(rule.prefix.as_bytes()))?;
-    (rule.size.is_some() && key != SCRIPTS_RECORD).then_some(rule)
+    let is_ordinary = strong.strength(rules, key) == Strength::Ordinary;
+    (rule.size.is_some() && key != SCRIPTS_RECORD && is_ordinary).then_some(rule)
 }
 
 impl Ring {
     /// The rule under which a key may be evicted. The longest matching prefix decides. A key that sites
     /// share has no rule, since each site sees only its own reads.
     pub fn cache_rule_of(&self, key: &[u8]) -> Option<&CacheRule> {
-        rule_of(&self.membership.caches, key).filter(|_| !self.is_shared(key))
+        rule_of(&self.membership.caches, &self.membership.strong, key)
+            .filter(|_| !self.is_shared(key))
     }
 
     /// A copy of what [`Self::cache_rule_of`] depends on.
@@ -73,7 +81,12 @@ impl Ring {
             .as_ref()
             .filter(|_| !rules.is_empty());
         let shared = linking.map(|it| it.list.shared.clone()).unwrap_or_default();
-        CachedKeys { rules, shared }
+        let strong = (!rules.is_empty()).then(|| self.membership.strong.clone());
+        CachedKeys {
+            rules,
+            shared,
+            strong: strong.unwrap_or_default(),
+        }
     }
 
     /// The rules under which some key with this prefix may be evicted.
@@ -92,7 +105,7 @@ impl Ring {
         linking.any(|it| it.list.shared.has(prefix))
     }
 
-    /// Sets the rule of a prefix, or removes it.
+    /// Sets the rule of a prefix, or removes it. A rule with a size replaces a strong rule of the same prefix.
     pub(super) fn set_cache_rule(
         &mut self,
         prefix: &str,
@@ -105,6 +118,12 @@ impl Ring {
             return Err(PlanError::LevelTooLow);
         } else if rule.is_some_and(|it| it.size.is_some()) && self.is_shared(prefix.as_bytes()) {
             return Err(PlanError::CacheIsShared);
+        }
+        if rule.is_some_and(|it| it.size.is_some()) {
+            self.membership
+                .strong
+                .prefixes
+                .retain(|other| other != prefix);
         }
         let rules = &mut self.membership.caches;
         rules.retain(|other| other.prefix != prefix);

@@ -51,6 +51,12 @@ pub enum Change {
     Cache(CacheRule),
     /// Removes the cache rule of this prefix. No partition moves.
     Uncache(String),
+    /// Names a prefix as strong. Its keys are strong from the next [`Self::SettleStrong`] on.
+    Strong(String),
+    /// Removes the strong rule of this prefix. Its keys are ordinary from the next [`Self::SettleStrong`] on.
+    Unstrong(String),
+    /// Puts the pending changes of the strong rules in force. The members propose it when the affected replicas are equal.
+    SettleStrong,
 }
 
 /// One change of the members, or of a member's share.
@@ -217,6 +223,12 @@ pub enum PlanError {
     CacheIsShared,
     /// Some member may not know this kind of change.
     LevelTooLow,
+    /// Some member may not know strong rules.
+    LacksStrongLevel,
+    /// The limit of strong rules is reached.
+    TooManyStrongRules,
+    /// Other sites share keys of a strong rule.
+    StrongIsShared,
 }
 
 impl std::error::Error for PlanError {}
@@ -255,6 +267,16 @@ impl std::fmt::Display for PlanError {
                 "this needs the feature level \"handover\"; upgrade all members, and check the \
                  level with `quorate status`",
             ),
+            Self::LacksStrongLevel => f.write_str(
+                "this needs the feature level \"strong\"; upgrade all members, and check the \
+                level with `quorate status`",
+            ),
+            Self::TooManyStrongRules => {
+                f.write_str("the limit of 64 strong rules is reached; remove one first")
+            }
+            Self::StrongIsShared => {
+                f.write_str("the sites share keys of this prefix, and shared keys cannot be strong")
+            }
             Self::TooMuchStaged => {
                 f.write_str("too many changes are staged; commit or revert them first")
             }

@@ -76,6 +76,15 @@ impl Feed {
             self.number(rule.size.unwrap_or_default());
             self.number(rule.only_expiring.into());
         }
+        for prefix in &state.strong.prefixes {
+            self.number(u64::MAX - 2);
+            self.text(prefix);
+        }
+        for span in &state.strong.spans {
+            self.number(u64::MAX - 3);
+            self.text(&span.prefix);
+            self.number(span.since.unwrap_or_default());
+        }
         let under_way = state.under_way.as_ref();
         let (since, forgot, leaving) =
             under_way.map_or((0, false, &[][..]), |c| (c.since, c.forgot, &c.leaving[..]));

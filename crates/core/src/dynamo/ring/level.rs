@@ -30,11 +30,13 @@ pub enum Level {
     Transactions,
     /// Handovers before planned steps, cache rules, and the removal of keys in batches.
     Handover,
+    /// Strong rules, and the terms, stamps and receipts of strong keys.
+    Strong,
 }
 
 impl Level {
     /// The highest level that this program reads.
-    pub const NEWEST: Self = Self::Handover;
+    pub const NEWEST: Self = Self::Strong;
 
     /// The level that another node must read at least. Lower ones occur only in stored rings.
     pub const OLDEST_PEER: Self = Self::Operations;
@@ -55,7 +57,8 @@ impl Level {
             1 => Self::Operations,
             2 => Self::Lifetimes,
             3 => Self::Transactions,
-            _ => Self::Handover,
+            4 => Self::Handover,
+            _ => Self::Strong,
         }
     }
 
@@ -73,6 +76,7 @@ impl std::fmt::Display for Level {
             Self::Lifetimes => "lifetimes",
             Self::Transactions => "transactions",
             Self::Handover => "handover",
+            Self::Strong => "strong",
         })
     }
 }

@@ -1,10 +1,11 @@
-//! The ring's state besides the owners: staged changes, the current move, avoided nodes, expiry
-//! and cache rules, former members, the feature level and other sites.
+//! The ring's state besides the owners: staged changes, the current move, avoided nodes, expiry,
+//! cache and strong rules, former members, the feature level and other sites.
 
 use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
+use super::StrongRules;
 use super::{CacheRule, Departure, ExpiryRule, Level, Member, MemberChange, Ring};
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::sites::Linking;
@@ -34,6 +35,9 @@ pub struct MembershipState {
     /// Which keys may be evicted, sorted by prefix.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub caches: Vec<CacheRule>,
+    /// Which keys are strong.
+    #[serde(skip_serializing_if = "StrongRules::is_empty")]
+    pub strong: StrongRules,
     /// Former members, the latest last.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub departed: Vec<Departed>,

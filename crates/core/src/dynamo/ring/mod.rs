@@ -13,6 +13,7 @@ mod outline;
 mod plan;
 mod quota;
 mod roster;
+mod strong;
 #[cfg(test)]
 mod tests;
 
@@ -24,6 +25,7 @@ pub use membership_state::{Departed, MAX_DEPARTED, MAX_STAGED, MembershipState, 
 pub use moves::Pulls;
 pub use outline::{Load, Outline, left_below};
 pub use plan::plan;
+pub use strong::{MAX_STRONG_RULES, Strength, StrongRules, StrongSpan};
 
 use serde::{Deserialize, Deserializer, Serialize};
 

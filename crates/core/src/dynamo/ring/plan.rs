@@ -4,8 +4,8 @@ use super::balance::rebalance;
 use super::membership_state::{Departed, MAX_DEPARTED, MAX_STAGED, UnderWay};
 use super::roster::{Roster, add};
 use super::{
-    CacheRule, Change, ClusterId, Departure, ExpiryRule, Level, MAX_EXPIRY_RULES, Member,
-    MemberChange, MembershipState, Placement, PlanError, Ring,
+    Change, ClusterId, Departure, ExpiryRule, Level, MAX_EXPIRY_RULES, Member, MemberChange,
+    MembershipState, Placement, PlanError, Ring,
 };
 use crate::dynamo::node_id::NodeId;
 
@@ -29,8 +29,11 @@ pub fn plan(previous: Option<&Ring>, change: &Change) -> Result<Ring, PlanError>
         Change::Revert(node) => revert(ring()?, node.as_ref()),
         Change::Steer { node, down } => steer(ring()?, node, *down),
         Change::Expiry(rule) => expire(ring()?, rule),
-        Change::Cache(rule) => cache(ring()?, &rule.prefix, Some(rule)),
-        Change::Uncache(prefix) => cache(ring()?, prefix, None),
+        Change::Cache(rule) => changed(ring()?, |it| it.set_cache_rule(&rule.prefix, Some(rule))),
+        Change::Uncache(prefix) => changed(ring()?, |it| it.set_cache_rule(prefix, None)),
+        Change::Strong(prefix) => changed(ring()?, |it| it.set_strong_rule(prefix, true)),
+        Change::Unstrong(prefix) => changed(ring()?, |it| it.set_strong_rule(prefix, false)),
+        Change::SettleStrong => changed(ring()?, Ring::settle_strong_rules),
         Change::Raise(level) => raise(ring()?, *level),
         Change::Link(linking) => {
             let mut next = next(ring()?);
@@ -269,9 +272,12 @@ fn expire(ring: &Ring, rule: &ExpiryRule) -> Result<Ring, PlanError> {
     Ok(next)
 }
 
-fn cache(ring: &Ring, prefix: &str, rule: Option<&CacheRule>) -> Result<Ring, PlanError> {
+fn changed(
+    ring: &Ring,
+    change: impl FnOnce(&mut Ring) -> Result<(), PlanError>,
+) -> Result<Ring, PlanError> {
     let mut next = next(ring);
-    next.set_cache_rule(prefix, rule)?;
+    change(&mut next)?;
     Ok(next)
 }
 
