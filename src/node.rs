@@ -34,6 +34,7 @@ use crate::actors::replication::evictor::Evictor;
 use crate::actors::replication::reaper::Reaper;
 use crate::actors::replication::remover::Remover;
 use crate::actors::replication::retired_partitions::{self, RetiredPartitions};
+use crate::actors::replication::term_keeper::TermKeeper;
 use crate::actors::replication::transfer_source::TransferSource;
 use crate::actors::requests::action_log::KeyNames;
 use crate::actors::requests::handle::Readiness;
@@ -159,6 +160,7 @@ struct Node {
     entropy: Addr<AntiEntropy>,
     reaper: Addr<Reaper>,
     remover: Addr<Remover>,
+    terms: Addr<TermKeeper>,
     evictor: Addr<Evictor>,
     retired_partitions: Addr<RetiredPartitions>,
     cluster_query: Addr<ClusterQuery>,
@@ -219,6 +221,7 @@ impl Node {
             shared.start_membership(&control, config, me, past, standing, exit);
         let readiness = shared.start_readiness(&control, ready);
         shared.start_periodic(&control, &background);
+        let terms = shared.start_terms(&background, &lifecycle);
         let handoff = shared.start_handoff(&background, &lifecycle);
         let entropy = shared.start(&background, "anti_entropy", AntiEntropy::new);
         let (reaper, remover, evictor) = shared.start_removals(config, directory.as_ref());
@@ -238,6 +241,7 @@ impl Node {
             entropy,
             reaper,
             remover,
+            terms,
             evictor,
             retired_partitions,
             readiness,

@@ -109,6 +109,8 @@ codes! {
     StorageFull INSUFFICIENT_STORAGE "storage_full" "The disks of too many replicas are full"
     MemberTooOld NOT_IMPLEMENTED "member_too_old"
         "This request requires all members to run a newer version; member to upgrade"
+    NotStrong CONFLICT "not_strong"
+        "The key is not strong; set a rule for its prefix with `quorate strong set`"
     ChangeRefused CONFLICT "change_refused" "The ring change is not allowed"
     RingChanged CONFLICT "ring_changed" "The ring has changed to another epoch"
     PlanChanged CONFLICT "plan_changed"

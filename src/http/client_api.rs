@@ -330,20 +330,26 @@ impl ClientApi {
                 RefusalKind::Unfit(why) => ApiError::from(why).with_acks(acks),
                 RefusalKind::RequestReused => Code::IdempotencyKeyReused.into(),
             },
-            Failure::QuorumNotMet(Shortfall { needed, got }, applied, ref silent) => {
+            Failure::QuorumNotMet(Shortfall { needed, got }, applied, ref silent)
+            | Failure::NoMajority(Shortfall { needed, got }, applied, ref silent) => {
                 // The request fails before all other replicas have answered, so `got` varies. The
                 // message therefore describes the silent replicas instead, if they are known.
                 let count = failure.silence().map_or_else(
                     || format!("{got} of {needed}"),
                     |silence| format!("{needed} needed, and {silence}"),
                 );
-                let message = format!("Too few replicas responded: {count}");
+                let message = if let Failure::NoMajority(..) = failure {
+                    format!("The key is strong, and no majority of its owners responded: {count}")
+                } else {
+                    format!("Too few replicas responded: {count}")
+                };
                 let error = ApiError::new(Code::QuorumNotMet, message, applied);
                 let silent: Vec<_> = silent.iter().map(NodeId::as_str).collect();
                 (error.with("needed", needed).with("got", got)).with("silent", silent)
             }
             Failure::DeadlineExceeded(applied) => Code::DeadlineExceeded.after(applied),
             Failure::Overloaded => Code::Overloaded.into(),
+            Failure::NotStrong => Code::NotStrong.into(),
             Failure::NotServing => ApiError::not_ready(self.node.readiness()),
             Failure::TimeUnknown => Code::NotReady
                 .saying(TIME_UNKNOWN.to_owned())
@@ -424,6 +430,7 @@ fn is_of_operation(code: Code) -> bool {
             | Code::Overloaded
             | Code::NotReady
             | Code::StorageFull
+            | Code::NotStrong
             | Code::MemberTooOld
     )
 }

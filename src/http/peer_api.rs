@@ -37,6 +37,7 @@ use crate::actors::peers::prober::{PING_PATH, pong};
 use crate::actors::replication::anti_entropy::{AnswerKeys, AnswerLeaves, AnswerRoots, AnswerSync};
 use crate::actors::replication::reaper::{AnswerReap, AnswerSteady};
 use crate::actors::replication::remover::{AnswerCompare, AnswerFlush, AnswerUses, KeepUses};
+use crate::actors::replication::term_keeper::{AnswerRelay, AnswerTerms};
 use crate::actors::replication::transfer_source::GivePage;
 use crate::actors::ring::handover_keeper::{AnswerHandover, HANDOVER_PATH};
 use crate::actors::ring::lifecycle::{FoundCluster, Greet};
@@ -56,6 +57,7 @@ use crate::wire::removal::{CACHES_PATH, COMPARE_PATH, FLUSH_PATH, KEEP_USES_PATH
 use crate::wire::ring::decode_ring;
 use crate::wire::rounds::{COPIES_PATH, LOG_PAGE_PATH};
 use crate::wire::site::{MEMBER_PATH, OWNER_PATH};
+use crate::wire::strong::{RELAY_PATH, TERMS_PATH};
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 
@@ -144,6 +146,8 @@ async fn dispatch(node: &PeerHandle, request: &HttpRequest, body: Bytes) -> Answ
         },
         "/peer/v1/steady" => or_fault(node.reaper.send(AnswerSteady(decoded(&body)?)).await?),
         "/peer/v1/reap" => or_fault(node.reaper.send(AnswerReap(decoded(&body)?)).await?),
+        TERMS_PATH => reply(node.terms.send(AnswerTerms(decoded(&body)?)).await?),
+        RELAY_PATH => reply(node.terms.send(AnswerRelay(decoded(&body)?)).await?),
         COMPARE_PATH => or_fault(node.remover.send(AnswerCompare(decoded(&body)?)).await?),
         USES_PATH => reply(node.remover.send(AnswerUses(decoded(&body)?)).await?),
         KEEP_USES_PATH => reply(node.remover.send(KeepUses(decoded(&body)?)).await?),

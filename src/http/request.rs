@@ -84,7 +84,8 @@ pub(super) async fn receive(
     let id = idempotency_key(headers)?;
     let options = Options {
         quorum: query.quorum,
-        strict: query.strict,
+        strict: query.mode == Some(RequestMode::Strict),
+        needs_strong: query.mode == Some(RequestMode::Strong),
         sites: query.sites.unwrap_or(1),
         ..default_options(request)
     };
@@ -238,8 +239,8 @@ pub(super) struct Query {
     quorum: Option<usize>,
     /// `sites`: sites that must hold a write.
     sites: Option<usize>,
-    /// `mode=strict`.
-    strict: bool,
+    /// `mode`.
+    mode: Option<RequestMode>,
     /// `clock`: only for a put or a delete.
     clock: Option<String>,
     /// `ttl`: the value's lifetime in seconds.
@@ -250,6 +251,12 @@ pub(super) struct Query {
     written: Option<bool>,
     /// `entry`, any number of times: the members or fields that a read needs.
     entries: Vec<Bytes>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum RequestMode {
+    Strict,
+    Strong,
 }
 
 impl Query {
@@ -267,8 +274,11 @@ impl Query {
                 b"sites" if kind.is_some() => {
                     query.sites.replace(positive("sites", &value)?).is_some()
                 }
-                b"mode" if value == b"strict" => std::mem::replace(&mut query.strict, true),
-                b"mode" => return Err(Code::ParameterInvalid.about("mode must be strict")),
+                b"mode" if value == b"strict" => query.mode.replace(RequestMode::Strict).is_some(),
+                b"mode" if value == b"strong" => query.mode.replace(RequestMode::Strong).is_some(),
+                b"mode" => {
+                    return Err(Code::ParameterInvalid.about("mode must be strict or strong"));
+                }
                 b"clock" if may_have_clock => {
                     let clock = String::from_utf8(value);
                     let clock = clock

@@ -6,7 +6,7 @@ use actix_web::http::header::{HeaderMap, HeaderName};
 use super::access::caller_of;
 use super::api_error::{ApiError, Code, excerpt};
 use super::correlation::trace_of;
-use crate::actors::requests::request::{EarlierWaits, Options, Protocol};
+use crate::actors::requests::request::Options;
 use crate::dynamo::key::{Key, KeyError};
 use crate::text::percent_decoded;
 use crate::wire::request_id::id_of;
@@ -19,15 +19,8 @@ const IDEMPOTENCY_KEY_BYTES: usize = 128;
 /// The default options of a request, with its correlation id and its user.
 pub(super) fn default_options(request: &HttpRequest) -> Options {
     Options {
-        quorum: None,
-        strict: false,
-        monotonic: false,
-        sites: 1,
-        protocol: Protocol::Http,
-        connection: None,
-        waited: EarlierWaits::default(),
-        trace: trace_of(request),
         user: caller_of(request).map(|caller| caller.name.clone()),
+        ..Options::new(trace_of(request))
     }
 }
 

@@ -281,6 +281,7 @@ impl Node {
             handovers: self.handovers.clone(),
             entropy: self.entropy.clone(),
             reaper: self.reaper.clone(),
+            terms: self.terms.clone(),
             remover: self.remover.clone(),
             cluster_query: self.cluster_query.clone(),
             log: named(&shared.log, "replica"),

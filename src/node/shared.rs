@@ -26,6 +26,8 @@ use crate::actors::replication::record_repair::RecordRepair;
 use crate::actors::replication::recovery::Recovery;
 use crate::actors::replication::remover::Remover;
 use crate::actors::replication::retired_partitions::{QuarantineHistory, RetiredPartitions};
+use crate::actors::replication::rule_settler::RuleSettler;
+use crate::actors::replication::term_keeper::TermKeeper;
 use crate::actors::requests::action_log::KeyNames;
 use crate::actors::requests::handle::Readiness;
 use crate::actors::requests::read_counts::ReadCounts;
@@ -197,7 +199,10 @@ impl Shared {
         }
         self.start(background, "recovery", Recovery::new);
         self.start(background, "mender", RecordRepair);
-        self.start(background, "expiry", Expiry);
+        let shared = self.clone();
+        self.start(background, "expiry", move |node| {
+            Expiry(node, Some(shared.router("expiry")))
+        });
         let shared = self.clone();
         self.start(background, "hint_keeper", move |node| {
             HintKeeper::new(node, shared.router("hint_keeper"))
@@ -230,6 +235,17 @@ impl Shared {
             remover,
             evictor,
         )
+    }
+
+    /// Starts the actors for strong keys. The keeper has its own thread, since a delay there looks like a lost node.
+    pub(super) fn start_terms(
+        &self,
+        background: &ActorThread,
+        lifecycle: &Addr<Lifecycle>,
+    ) -> Addr<TermKeeper> {
+        let lifecycle = lifecycle.clone().recipient();
+        self.start(background, "strong", |node| RuleSettler { node, lifecycle });
+        self.start(&ActorThread::spawn(), "strong", TermKeeper::new)
     }
 
     /// Starts the actor that keeps and removes the records of partitions that this node no longer owns.

@@ -45,6 +45,9 @@ const PAUSE: Duration = Duration::from_millis(10);
 const REVOKED: RespReply =
     fixed("NOPERM the command was stopped: its token was revoked, or has lost a grant");
 
+const STRONG_APART: RespReply =
+    fixed("UNSUPPORTED this script cannot be atomic, so it may not use a strong key");
+
 /// One client's access to one database.
 #[derive(Clone)]
 pub struct Database {
@@ -112,6 +115,11 @@ impl Database {
         {
             self.check_token()?;
             return Box::pin(workspace.run(key, commands)).await;
+        }
+        if matches!(self.scope.as_deref(), Some(CommandScope::Apart(_)))
+            && self.server.view.load().is_strong(&key)
+        {
+            return Err(STRONG_APART);
         }
         self.run_on(key, commands).await
     }
@@ -320,6 +328,7 @@ impl Database {
         Options {
             quorum: None,
             strict: false,
+            needs_strong: false,
             monotonic: true,
             sites: 1,
             protocol: Protocol::Redis,

@@ -35,6 +35,9 @@ const TURN_TIME: Duration = Duration::from_secs(5);
 const CROWDED: RespReply =
     fixed("TRYAGAIN too many long scripts or large transactions are running on this node");
 
+/// Why a transaction cannot be atomic. It must then not run command by command either.
+pub(super) const STRONG_AMONG_SEVERAL: &str = "it uses several keys, and one of them is strong";
+
 /// What a transaction does.
 pub(super) enum TransactionBody {
     Script(Box<LuaCall>),
@@ -96,7 +99,8 @@ impl Database {
         body: TransactionBody,
     ) -> impl Future<Output = TransactionOutcome> + use<> {
         let ((answer, answered), keys) = (oneshot::channel(), self.keys_to_lock(&body));
-        if let Some(why) = self.obstacle_to_locks(&keys) {
+        let obstacle = self.obstacle_to_locks(&keys);
+        if let Some(why) = self.strong_among_several(&keys).or(obstacle) {
             drop(answer.send(Err(why)));
         } else {
             let caller = self.caller.as_ref().map(|it| it.name.clone());
@@ -130,6 +134,15 @@ impl Database {
                 named.filter_map(granted).chain(watched).collect()
             }
         }
+    }
+
+    /// A commit is whole only for one key, so a transaction on a strong key may use no other.
+    fn strong_among_several<'a>(
+        &self,
+        keys: impl IntoIterator<Item = &'a Key, IntoIter: ExactSizeIterator>,
+    ) -> Option<&'static str> {
+        let (mut keys, view) = (keys.into_iter(), self.server.view.load());
+        (keys.len() > 1 && keys.any(|key| view.is_strong(key))).then_some(STRONG_AMONG_SEVERAL)
     }
 
     /// Why these keys cannot be locked.

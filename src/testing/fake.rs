@@ -305,6 +305,7 @@ pub(crate) fn options() -> Options {
     Options {
         quorum: None,
         strict: false,
+        needs_strong: false,
         monotonic: false,
         sites: 1,
         protocol: Protocol::Http,

@@ -21,6 +21,7 @@ use crate::actors::replication::handoff::Handoff;
 use crate::actors::replication::reaper::Reaper;
 use crate::actors::replication::remover::Remover;
 use crate::actors::replication::retired_partitions::{self, RetiredPartitions};
+use crate::actors::replication::term_keeper::TermKeeper;
 use crate::actors::replication::transfer_source::TransferSource;
 use crate::actors::requests::replica_router::Quorums;
 use crate::actors::ring::handover_keeper::HandoverKeeper;
@@ -313,6 +314,7 @@ impl FakeNode {
             lifecycle: self.lifecycle.clone(),
             handovers: self.handovers.clone(),
             remover: Remover(self.context()).start(),
+            terms: TermKeeper::new(self.context()).start(),
             cluster_query: self.cluster_query(),
             log: quiet(),
         }

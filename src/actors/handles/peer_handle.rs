@@ -13,6 +13,7 @@ use crate::actors::handles::cluster_query::ClusterQuery;
 use crate::actors::replication::anti_entropy::AntiEntropy;
 use crate::actors::replication::reaper::Reaper;
 use crate::actors::replication::remover::Remover;
+use crate::actors::replication::term_keeper::TermKeeper;
 use crate::actors::replication::transfer_source::{GiveDigest, TransferSource};
 use crate::actors::requests::action_log::KeyNames;
 use crate::actors::ring::handover_keeper::HandoverKeeper;
@@ -76,6 +77,8 @@ pub struct PeerHandle {
     pub reaper: Addr<Reaper>,
     /// For evictions and flushes.
     pub remover: Addr<Remover>,
+    /// For the terms of strong keys.
+    pub terms: Addr<TermKeeper>,
     /// For operators' queries of all members.
     pub cluster_query: Addr<ClusterQuery>,
     /// Logs each replica operation with its trace id, at debug level.

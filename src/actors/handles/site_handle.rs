@@ -11,7 +11,7 @@ use futures_util::stream::FuturesUnordered;
 use super::site_owner::SiteOwner;
 use crate::actors::requests::handle::{NodeHandle, Readiness};
 use crate::actors::requests::replica_router::ReplicaRouter;
-use crate::actors::requests::request::{EarlierWaits, Options, Protocol, Read, Write};
+use crate::actors::requests::request::{Options, Read, Write};
 use crate::actors::ring::node_context::as_owner;
 use crate::actors::sites::link::SiteLink;
 use crate::actors::sites::members::{store_floors, survey};
@@ -345,11 +345,7 @@ impl SiteHandle {
             strict: call.is_strict,
             monotonic: !call.is_strict && matches!(request, HomeRequest::Read(..)),
             sites: call.sites,
-            protocol: Protocol::Http,
-            connection: None,
-            waited: EarlierWaits::default(),
-            trace,
-            user: None,
+            ..Options::new(trace)
         };
         Ok(SiteAnswer::Home(match request {
             HomeRequest::Read(key, wanted) if linking.shares(key.as_bytes()) => {

@@ -146,6 +146,7 @@ async fn gain_all(
             ring,
             partition,
             report: &report,
+            may_read: &|_| true,
         };
         gain(&transfer, slots, receivers).await
     });

@@ -16,5 +16,8 @@ pub mod recovery;
 mod removal;
 pub mod remover;
 pub mod retired_partitions;
+pub mod rule_settler;
+mod term_ending;
+pub mod term_keeper;
 pub mod transfer_receiver;
 pub mod transfer_source;

@@ -11,6 +11,7 @@ use futures_util::future::join_all;
 use slog::{debug, info};
 use tokio::time::sleep;
 
+use super::term_ending::TermEnding;
 use crate::actors::replication::exchange::send_states;
 use crate::actors::ring::node_context::{NodeContext, as_owner};
 use crate::actors::store::store_keeper::Recover;
@@ -18,7 +19,7 @@ use crate::actors::view::background::WorkKind;
 use crate::dynamo::key::Key;
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::quorum::Fault;
-use crate::dynamo::record::{State, sync};
+use crate::dynamo::record::{State, sync_since};
 use crate::dynamo::ring::Ring;
 use crate::wire::entropy::SyncReply;
 use crate::wire::state::decode_state;
@@ -96,16 +97,24 @@ impl RecordRepair {
             return Ok(RepairOutcome::NotOwned);
         }
         let others = placement.owners.iter().filter(|id| **id != view.me);
-        let others: Vec<&NodeId> = others.collect();
-        let needed = placement.whole_from(ring.replicas, self.0.quorums.write);
+        let mut others: Vec<&NodeId> = others.collect();
+        let needed = placement.whole_from(ring.replicas, ring.least_holders(self.0.quorums.write));
         let needed = needed.min(others.len()).max(1);
+        let since = view.strong_since(key);
+        if since.is_some() {
+            let (mut ending, partition) = (TermEnding::default(), key.hash().partition());
+            ending.advance(&self.0, ring, &[partition]).await;
+            others.retain(|owner| ending.allows(ring, partition, owner));
+        }
         let replies = join_all(others.iter().map(|owner| self.ask(ring, owner, key))).await;
         let states: Vec<State> = replies.into_iter().flatten().collect();
         let got = states.len();
         if got < needed {
             return Err(RepairError::TooFew { got, needed });
         }
-        let state = states.iter().fold(State::default(), |a, b| sync(&a, b));
+        let state = states
+            .iter()
+            .fold(State::default(), |a, b| sync_since(&a, b, since));
         let recover = Recover {
             key: key.clone(),
             state,

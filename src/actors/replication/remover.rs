@@ -21,6 +21,7 @@ use crate::dynamo::eviction::UsePage;
 use crate::dynamo::key::{Key, Partition};
 use crate::dynamo::quorum::Fault;
 use crate::dynamo::ring::Level;
+use crate::dynamo::ring::Strength;
 use crate::dynamo::sites::KeyUse;
 use crate::storage::KeySource;
 use crate::wire::removal::{CompareCall, FLUSH_PATH, FlushCall, FlushCursor, FlushReply};
@@ -134,8 +135,15 @@ fn next_deletes(
     call: &FlushCall,
 ) -> Result<(Vec<PlannedDelete>, Option<FlushCursor>), Fault> {
     let is_at_home = |key: &[u8]| {
-        view.linking()
-            .is_none_or(|it| it.route(key, KeyUse::Write) == Ok(None))
+        // A strong key is deleted by its holder, in the second step of the flush.
+        let is_ordinary = view
+            .ring
+            .iter()
+            .all(|it| it.strength(key) == Strength::Ordinary);
+        is_ordinary
+            && view
+                .linking()
+                .is_none_or(|it| it.route(key, KeyUse::Write) == Ok(None))
     };
     let (mut keys, mut scanned, mut next) = (Vec::new(), 0, None);
     let ranges = partitions

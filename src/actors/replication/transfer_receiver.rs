@@ -34,6 +34,8 @@ pub(crate) struct PartitionTransfer<'a> {
     pub(crate) partition: Partition,
     /// Receives the progress reports.
     pub(crate) report: &'a dyn Fn(TransferProgress),
+    /// Whether another owner's records may be pulled yet.
+    pub(crate) may_read: &'a dyn Fn(&NodeId) -> bool,
 }
 
 /// The progress of a transfer, for operators.
@@ -129,7 +131,7 @@ impl<'a> PartitionTransfer<'a> {
     ) -> Result<bool, TransferError> {
         let (row, view) = (self.row(), self.node.view.load());
         let (mut pulls, mut silent) = (Pulls::default(), Vec::new());
-        let write = self.node.quorums.write;
+        let write = self.ring.least_holders(self.node.quorums.write);
         let is_whole = |pulls| row.is_whole_with(self.ring.replicas, write, pulls);
         if let Some(awaited) = self.still_awaited(passes).await {
             (self.report)(TransferProgress::WaitsFor(format!("{awaited} to answer")));
@@ -142,6 +144,10 @@ impl<'a> PartitionTransfer<'a> {
             if *owner == view.me {
                 pulls.from += 1;
                 pulls.whole += usize::from(!view.is_recovering(self.partition));
+                continue;
+            }
+            if !(self.may_read)(owner) {
+                silent.push(owner.as_str());
                 continue;
             }
             let pass = passes.entry(owner.clone()).or_default();
@@ -192,10 +198,11 @@ impl<'a> PartitionTransfer<'a> {
             from: pulled,
             whole: pulled,
         };
-        if self
-            .row()
-            .is_whole_with(self.ring.replicas, self.node.quorums.write, pulls)
-        {
+        if self.row().is_whole_with(
+            self.ring.replicas,
+            self.ring.least_holders(self.node.quorums.write),
+            pulls,
+        ) {
             return None;
         }
         for owner in &unreachable {

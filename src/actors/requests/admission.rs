@@ -8,6 +8,7 @@ use std::time::Duration;
 use actix::prelude::{Actor, AsyncContext, Context, Handler, Message, ResponseFuture};
 use tokio::time::timeout_at;
 
+use super::strong_coordinator::KeyStrong;
 use crate::actors::requests::action_log::{ActionLog, LoggedOperation};
 use crate::actors::requests::action_sample::SAMPLE_PERIOD;
 use crate::actors::requests::chunk::{ChunkOrigin, OpenChunk};
@@ -209,6 +210,7 @@ pub struct Admission {
     arrivals: u64,
     reads: OpenChunk<KeyRead>,
     writes: OpenChunk<KeyWrite>,
+    strong: OpenChunk<KeyStrong>,
 }
 
 /// Starts the last coordinators once the mailbox is empty.
@@ -237,6 +239,7 @@ impl Admission {
             arrivals: (salt >> 64) as u64,
             reads: OpenChunk::new(),
             writes: OpenChunk::new(),
+            strong: OpenChunk::new(),
         }
     }
 
@@ -248,7 +251,7 @@ impl Admission {
     }
 
     fn start_chunks_later(&self, ctx: &mut Context<Self>) {
-        if self.reads.is_empty() && self.writes.is_empty() {
+        if self.reads.is_empty() && self.writes.is_empty() && self.strong.is_empty() {
             ctx.notify(StartChunks);
         }
     }
@@ -296,6 +299,7 @@ impl Handler<StartChunks> for Admission {
     fn handle(&mut self, _: StartChunks, _: &mut Self::Context) {
         self.reads.start();
         self.writes.start();
+        self.strong.start();
     }
 }
 
@@ -320,7 +324,14 @@ impl Handler<Read> for Admission {
         self.router.note_use(&view, &read.key);
         let home = home_of(&view, &read.key, usage, &read.options);
         let (began, background) = (request.began, self.background.clone());
-        let (deadline, is_local) = (began + self.deadlines.read, home == Ok(None));
+        // A strong read may need a write.
+        let is_strong = view.is_strong(&read.key);
+        let time = if is_strong {
+            self.deadlines.write
+        } else {
+            self.deadlines.read
+        };
+        let (deadline, is_local) = (began + time, home == Ok(None));
         let ends = AnswerTo::new(move |answer, waits| {
             let took = began.elapsed();
             permit.release(&request, &answer, (took, waits));
@@ -344,8 +355,15 @@ impl Handler<Read> for Admission {
             (Ok(_), _) => {
                 self.start_chunks_later(ctx);
                 let (origin, router) = (ChunkOrigin::of(&read.options), self.router.clone());
-                self.reads
-                    .push(origin, Box::new(KeyRead::new(router, read, deadline, ends)));
+                if is_strong {
+                    (self.strong).push(
+                        origin,
+                        Box::new(KeyStrong::read(router, read, deadline, ends)),
+                    );
+                } else {
+                    self.reads
+                        .push(origin, Box::new(KeyRead::new(router, read, deadline, ends)));
+                }
             }
             (Err(why), _) => ends.send(Err(Failure::Site(why))),
         }
@@ -371,6 +389,12 @@ impl Handler<Write> for Admission {
         let view = self.router.view();
         let home = home_of(&view, key, KeyUse::Write, &write.options).map_err(Failure::Site);
         let home = (self.router.admit_to_cache(&view, &write.operation)).and(home);
+        let is_strong = view.is_strong(key);
+        let home = if write.options.needs_strong && !is_strong {
+            Err(Failure::NotStrong)
+        } else {
+            home
+        };
         let (deadline, is_local) = (
             began + self.deadlines.write,
             matches!(home, Ok(None)) && sites <= 1,
@@ -415,8 +439,13 @@ impl Handler<Write> for Admission {
                 }
                 self.start_chunks_later(ctx);
                 let (origin, router) = (ChunkOrigin::of(&write.options), self.router.clone());
-                let write = Box::new(KeyWrite::new(router, write, anonymous, deadline, ends));
-                self.writes.push(origin, write);
+                if is_strong {
+                    let write = KeyStrong::write(router, write, anonymous, deadline, ends);
+                    self.strong.push(origin, Box::new(write));
+                } else {
+                    let write = Box::new(KeyWrite::new(router, write, anonymous, deadline, ends));
+                    self.writes.push(origin, write);
+                }
             }
             (Err(failure), _) => ends.send(Err(failure)),
         }

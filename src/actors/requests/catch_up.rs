@@ -122,11 +122,15 @@ impl ReplicaDelivery {
     async fn transfer(&self) -> Result<(), Fault> {
         let (mut this, memory) = (self.clone(), OperationMemory::default());
         this.context.deadline = Instant::now() + CATCH_UP_TIME;
+        // What the source has may be of any term, so it is sent as a repair. The fenced write follows.
+        if this.context.set == OwnerSet::Strong {
+            this.context.set = OwnerSet::Current;
+        }
         let (source, set) = self.source.as_ref().ok_or(Fault::Behind)?;
         // A fallback answers with its hints for all owners, but merges into that for one.
-        let known = match self.context.set {
+        let known = match this.context.set {
             OwnerSet::Fallback(_) => None,
-            own @ (OwnerSet::Current | OwnerSet::Incoming) => {
+            own @ (OwnerSet::Current | OwnerSet::Incoming | OwnerSet::Strong) => {
                 this.read((&self.to, own), Wanted::Base, &memory).await?
             }
         };

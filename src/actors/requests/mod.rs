@@ -24,5 +24,6 @@ pub mod replica_inspection;
 pub mod replica_router;
 pub mod request;
 pub mod sample;
+mod strong_coordinator;
 pub mod waits;
 pub mod write_coordinator;

@@ -11,6 +11,8 @@ use futures_util::FutureExt;
 use slog::{debug, warn};
 use tokio::time::Instant;
 
+use super::request::Applied;
+use super::strong_coordinator::KeyStrong;
 use crate::actors::requests::calls::PendingCalls;
 use crate::actors::requests::catch_up::ReplicaDelivery;
 use crate::actors::requests::coordinator::KeyOperation;
@@ -52,6 +54,8 @@ pub struct KeyRead {
     latest: Option<(Bytes, State)>,
     memory: OperationMemory,
     purpose: ReadPurpose,
+    /// The client's read, if its key is strong or must be. Another coordinator then takes it over.
+    strong: Option<Box<Read>>,
     /// The time by which values have expired, if it is not the cluster time.
     now: Option<u64>,
     deadline: Instant,
@@ -91,6 +95,19 @@ impl KeyRead {
             ReadPurpose::Client
         };
         Self::with(router, read, (purpose, needed), deadline, reply.into())
+    }
+
+    /// Runs a read outside the admission, and waits for its answer.
+    pub async fn run(
+        router: ReplicaRouter,
+        read: Read,
+        deadline: Instant,
+    ) -> Result<ReadAnswer, Failure> {
+        let (reply, answer) = tokio::sync::oneshot::channel();
+        Self::new(router, read, deadline, reply).start();
+        answer
+            .await
+            .unwrap_or(Err(Failure::DeadlineExceeded(Applied::No)))
     }
 
     /// The read before a write. It asks R owners, and settles for the write's own
@@ -145,8 +162,12 @@ impl KeyRead {
             write_quorum: node.router.write_quorum(None),
             deadline: node.since_start(deadline),
         };
+        let machine = Box::new(ReadMachine::start(settings, &node, &mut commands));
+        let is_strong = read.options.needs_strong || machine.view().is_strong(&read.key);
+        let is_for_write = matches!(purpose, ReadPurpose::Write { .. });
         Self {
-            machine: Box::new(ReadMachine::start(settings, &node, &mut commands)),
+            machine,
+            strong: (is_strong && !is_for_write).then(|| Box::new(read.clone())),
             log: node.router.request_log(&read.options),
             waits: WaitLedger::new(Awaited::Replicas, node.at(Duration::ZERO)),
             node,
@@ -379,6 +400,12 @@ impl KeyOperation for KeyRead {
 
     fn begin(&mut self) {
         let router = &self.node.router;
+        if let Some((read, reply)) =
+            (self.strong.take()).and_then(|it| Some((it, self.reply.take()?)))
+        {
+            KeyStrong::read(router.clone(), *read, self.deadline, reply).start();
+            return;
+        }
         if self.key.is_long() && router.view().level() < Level::Lifetimes {
             return self.answer(Err(Failure::MemberTooOld(router.holding_level_back())));
         }

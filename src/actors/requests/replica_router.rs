@@ -23,6 +23,7 @@ use crate::actors::view::health::Health;
 use crate::actors::view::replica::{DecideReply, ReadReply, Replica, ReplicaDecide, ReplicaRead};
 use crate::actors::view::ring_view::{RingView, View};
 use crate::actors::view::standing::StandingView;
+use crate::actors::view::term_board::TermBoard;
 use crate::dynamo::coordinator::{Failure, WriteOperation};
 use crate::dynamo::health::{Hedge, Reachability, RetryBudget};
 use crate::dynamo::key::{Key, Partition};
@@ -94,6 +95,8 @@ struct RouterState {
     /// Partitions that were read from their incoming owners, and the epoch of the move.
     flipped: RefCell<(u64, BTreeSet<Partition>)>,
     catch_ups: RefCell<CatchUps>,
+    /// For each holder, the requests on strong keys that the next call to it confirms.
+    confirmed: ByNode<RefCell<Vec<u128>>>,
     log: Logger,
 }
 
@@ -140,6 +143,7 @@ impl ReplicaRouter {
             sampling: Cell::new((ASK_ALL_EVERY, Instant::now())),
             flipped: RefCell::default(),
             catch_ups: RefCell::default(),
+            confirmed: ByNode(RefCell::default()),
             log,
         }))
     }
@@ -163,6 +167,20 @@ impl ReplicaRouter {
     /// without a handover.
     pub fn handovers(&self) -> &HandoverBoard {
         self.0.shared.boards.handovers()
+    }
+
+    /// The holders of the partitions.
+    pub(super) fn terms(&self) -> &TermBoard {
+        self.0.shared.boards.terms()
+    }
+
+    /// Gives `job` the ids of the requests that the next call to this holder confirms.
+    pub(super) fn with_confirmed<T>(
+        &self,
+        holder: &NodeId,
+        job: impl FnOnce(&mut Vec<u128>) -> T,
+    ) -> T {
+        (self.0.confirmed).look_at(holder, RefCell::default, |it| job(&mut it.borrow_mut()))
     }
 
     /// Notes a client's use of a key, for its cache rule.

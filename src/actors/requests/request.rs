@@ -39,6 +39,8 @@ pub struct Options {
     pub quorum: Option<usize>,
     /// Owners only, and fresh reads.
     pub strict: bool,
+    /// Whether the request is refused unless its key is strong.
+    pub needs_strong: bool,
     /// While all owners answer, a read never shows less than an earlier one.
     pub monotonic: bool,
     /// How many sites must hold a write before its answer.
@@ -53,6 +55,24 @@ pub struct Options {
     pub user: Option<Arc<str>>,
     /// How long the request waited before its admission. The report of slow requests shows this.
     pub waited: EarlierWaits,
+}
+
+impl Options {
+    /// The default options of an HTTP request without a user, which also suit the node's own requests.
+    pub fn new(trace: TraceId) -> Self {
+        Self {
+            quorum: None,
+            strict: false,
+            needs_strong: false,
+            monotonic: false,
+            sites: 1,
+            protocol: Protocol::Http,
+            trace,
+            connection: None,
+            user: None,
+            waited: EarlierWaits::default(),
+        }
+    }
 }
 
 /// A client's read.
@@ -264,7 +284,7 @@ impl From<&Failure> for Outcome {
                 RefusalKind::Unfit(Unfit::TooManyEntries) => Self::TooManyEntries,
                 RefusalKind::RequestReused => Self::RequestReused,
             },
-            Failure::QuorumNotMet(..) => Self::QuorumNotMet,
+            Failure::QuorumNotMet(..) | Failure::NoMajority(..) => Self::QuorumNotMet,
             Failure::DeadlineExceeded(_) | Failure::SitesLate | Failure::Locked(_) => {
                 Self::DeadlineExceeded
             }
@@ -272,6 +292,7 @@ impl From<&Failure> for Outcome {
             Failure::NotServing | Failure::TimeUnknown | Failure::Site(_) => Self::NotServing,
             Failure::StorageFull(_) | Failure::CacheFull(_) => Self::StorageFull,
             Failure::MemberTooOld(_) => Self::MemberTooOld,
+            Failure::NotStrong => Self::ConditionFailed,
         }
     }
 }

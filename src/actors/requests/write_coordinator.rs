@@ -17,6 +17,8 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use self::hints::MissedWrite;
+use super::request::WriteOperation;
+use super::strong_coordinator::KeyStrong;
 use crate::actors::requests::calls::{CallLimit, PendingCalls};
 use crate::actors::requests::catch_up::ReplicaDelivery;
 use crate::actors::requests::coordinator::{KeyOperation, handle_events};
@@ -157,9 +159,22 @@ impl KeyWrite {
                 WriteCommand::PassedOver(owner) => {
                     self.node.router.handovers().note_passed_over(owner);
                 }
+                WriteCommand::Reroute(operation) => self.reroute(*operation),
             }
         }
         self.commands = commands;
+    }
+
+    fn reroute(&mut self, operation: WriteOperation) {
+        let (router, options) = (self.node.router.clone(), self.read.options.clone());
+        let anonymous = RequestId {
+            id: fastrand::u128(..),
+            fingerprint: 0,
+        };
+        if let Some(reply) = self.reply.take() {
+            let write = Write { operation, options };
+            KeyStrong::write(router, write, anonymous, self.deadline, reply).start();
+        }
     }
 
     fn context(&self, target: &ReplicaTarget, epoch: u64, until: Duration) -> ReplicaContext {

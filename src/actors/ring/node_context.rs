@@ -13,6 +13,7 @@ use tokio::time::Instant;
 
 use crate::actors::peers::call::{AskError, ask};
 use crate::actors::peers::client::PeerClient;
+use crate::actors::peers::client::To;
 use crate::actors::requests::replica_router::Quorums;
 use crate::actors::ring::ring_keeper::{CopyChanged, RingKeeper};
 use crate::actors::store::local_reader::LocalRecords;
@@ -26,7 +27,10 @@ use crate::actors::view::standing::StandingView;
 use crate::dynamo::key::{Key, Partition};
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::replica_state::ReplicaEvent;
+use crate::dynamo::ring::Member;
 use crate::dynamo::ring::{OwnerSet, Ring};
+use crate::dynamo::terms::{TermCall, TermReport};
+use crate::wire::strong::TERMS_PATH;
 
 /// The parts of a node that every background actor needs. Its connections belong to the thread on
 /// which it was made.
@@ -100,6 +104,22 @@ impl NodeContext {
         ask(&self.peers, to, path, question, time).await
     }
 
+    /// Exchanges terms with another node. `None` if it does not answer in time.
+    pub(crate) async fn ask_terms(
+        &self,
+        member: &Member,
+        call: &TermCall,
+        time: Duration,
+    ) -> Option<TermReport> {
+        let cluster = self.view.load().ring.as_ref()?.cluster;
+        let (to, body) = (
+            To::node(Some(cluster), &member.id),
+            rmp_serde::to_vec_named(call).ok()?,
+        );
+        let answer = (self.peers).post(&member.addresses.peer, TERMS_PATH, body, to, time);
+        rmp_serde::from_slice(&answer.await.ok()?).ok()
+    }
+
     /// Merges another owner's states into this node's records.
     pub(crate) async fn merge(
         &self,
@@ -107,7 +127,15 @@ impl NodeContext {
         given: Vec<(Key, Option<Bytes>)>,
         time: Duration,
     ) -> Result<Merged, MergeError> {
-        merge(&self.records, &self.store, given, as_owner(epoch, time)).await
+        let context = as_owner(epoch, time);
+        merge(
+            &self.records,
+            &self.store,
+            &self.view.load(),
+            given,
+            context,
+        )
+        .await
     }
 
     /// Stores an event of this node's replica of a partition.

@@ -20,11 +20,15 @@ use crate::dynamo::handover::PlannedStep;
 use crate::dynamo::membership::promise::{Ballot, Loss, Proposer, ProposerStep, Unreachable};
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::ring::{Change, Member, Ring, plan};
+use crate::dynamo::terms::{RuleProgress, TermCall, TermTable};
 use crate::wire::membership::VoteCall;
 use crate::wire::ring::encode_ring;
 
 /// The timeout of a vote, including the time to store it.
 const PHASE_TIME: Duration = Duration::from_secs(3);
+
+/// How long the members may take to confirm that a change of the strong rules may be put in force.
+const COMPARED_TIME: Duration = Duration::from_millis(500);
 
 /// The highest ballot that this node has used or seen. Clones share it.
 #[derive(Debug, Clone, Default)]
@@ -91,6 +95,12 @@ async fn decide(
     let next = plan(Some(before), &proposal.change).map_err(Loss::CannotFollow)?;
     let paused = handovers.send(HoldRound(PlannedStep::Ring(next.into())));
     let paused = paused.await.ok();
+    if call.proposal == proposal
+        && proposal.change == Change::SettleStrong
+        && !all_have_compared(node, before).await
+    {
+        return Err(Loss::NoMajority);
+    }
     call.proposal = proposal;
     let phase = ("/peer/v1/accept", Accept(call.clone()));
     let step = poll(node, proposer, &call, phase, Proposer::on_accept).await?;
@@ -98,6 +108,28 @@ async fn decide(
         return Err(Loss::NoMajority);
     };
     Ok((*ring, mine, paused))
+}
+
+/// Whether every member still reports that it has compared the keys of the pending rules. This is asked while the gates
+/// are closed, since a takeover up to that moment may have left a write of a dead holder, which would then merge.
+async fn all_have_compared(node: &NodeContext, ring: &Ring) -> bool {
+    let call = TermCall {
+        epoch: ring.epoch,
+        begun: TermTable::clone(&node.boards.terms().begun()),
+        asked: TermTable::default(),
+    };
+    let (me, promises) = (node.me(), node.records.promises().load().promises.clone());
+    let own = node
+        .boards
+        .terms()
+        .settlement()
+        .progress(ring.epoch, &promises);
+    let others = ring.members.iter().filter(|it| it.id != me);
+    let reports = join_all(others.map(|it| node.ask_terms(it, &call, COMPARED_TIME))).await;
+    let mut progress = reports
+        .into_iter()
+        .map(|it| it.filter(|it| it.epoch == ring.epoch).map(|it| it.progress));
+    own == RuleProgress::Compared && progress.all(|it| it == Some(RuleProgress::Compared))
 }
 
 /// Runs one phase: counts the acceptors' votes as they arrive, until they decide it. Other nodes

@@ -6,6 +6,7 @@ mod backup;
 mod hints;
 mod large;
 mod shared;
+mod strong;
 #[cfg(test)]
 mod tests;
 
@@ -29,6 +30,7 @@ use crate::actors::view::next_expiry::NextExpiry;
 use crate::actors::view::replica::{ReadReply, ReplicaRead, UNBOUNDED};
 use crate::actors::view::ring_view::{RingView, View};
 use crate::actors::view::site_board::SiteBoard;
+use crate::actors::view::term_board::PromiseBoard;
 use crate::decision::{LargeRecordCache, check_room};
 use crate::dynamo::key::{Key, Partition};
 use crate::dynamo::node_id::NodeId;
@@ -51,6 +53,7 @@ pub struct LocalRecords {
     next_expiry: NextExpiry,
     commits: CommitFeed,
     sites: SiteBoard,
+    promises: PromiseBoard,
     large: Arc<LargeRecordCache>,
     /// The nodes that hints are kept for. Finding them in the engine would scan all recently
     /// delivered hints.
@@ -101,6 +104,7 @@ impl LocalRecords {
             next_expiry: NextExpiry::default(),
             commits: CommitFeed::default(),
             sites: SiteBoard::default(),
+            promises: PromiseBoard::default(),
             large: Arc::default(),
             hinted: Arc::default(),
             log,
@@ -139,8 +143,21 @@ impl LocalRecords {
         if !matches!(read.wanted, Wanted::Since(_) | Wanted::Base) {
             view.admit_read(partition, read.context.epoch, read.context.set)?;
         }
+        if read.context.set == OwnerSet::Strong {
+            return self.copy_of_strong_key(view, read, may_read_rows);
+        }
+        self.wanted_of(self.held(&read.key, read.context.set)?, read, may_read_rows)
+    }
+
+    /// What a read wants of a stored state or head.
+    fn wanted_of(
+        &self,
+        stored: ReadReply,
+        read: &ReplicaRead,
+        may_read_rows: bool,
+    ) -> Result<ReadReply, Fault> {
         let (key, room) = (&read.key, read.context.room);
-        let state = match self.held(key, read.context.set)? {
+        let state = match stored {
             Some(head) if is_head(&head) => {
                 self.read_large(key, &head, &read.wanted, room, may_read_rows)?
             }

@@ -7,9 +7,10 @@ use bytes::Bytes;
 use crate::actors::store::local_reader::LocalRecords;
 use crate::actors::store::store_keeper::{Apply, StoreKeeper, StoreOp};
 use crate::actors::view::replica::{ReplicaContext, ReplicaWrite};
+use crate::actors::view::ring_view::View;
 use crate::dynamo::key::Key;
 use crate::dynamo::quorum::Fault;
-use crate::dynamo::record::sync;
+use crate::dynamo::record::sync_since;
 use crate::wire::state::{StateError, decode_state, encode_state};
 
 /// Records per batch. This bounds the delay for client writes.
@@ -42,13 +43,14 @@ pub enum MergeError {
 pub(crate) async fn merge(
     records: &LocalRecords,
     store: &Addr<StoreKeeper>,
+    view: &View,
     given: Vec<(Key, Option<Bytes>)>,
     context: ReplicaContext,
 ) -> Result<Merged, MergeError> {
     let (mut merged, mut ops) = (Merged::default(), Vec::new());
     for (key, theirs) in given {
         let ours = records.peek(&key).map_err(MergeError::Refused)?;
-        let (is_new, answer) = compare(ours, theirs.as_ref())?;
+        let (is_new, answer) = compare(ours, theirs.as_ref(), view.strong_since(&key))?;
         merged.states.push(answer);
         if let Some(state) = theirs.filter(|_| is_new) {
             let write = ReplicaWrite {
@@ -82,6 +84,7 @@ pub(crate) async fn merge(
 fn compare(
     ours: Option<Bytes>,
     theirs: Option<&Bytes>,
+    strong_since: Option<u64>,
 ) -> Result<(bool, Option<Bytes>), StateError> {
     let (ours, theirs) = match (ours, theirs) {
         (ours, None) => return Ok((false, ours)),
@@ -92,7 +95,7 @@ fn compare(
     let Some(ours) = ours.map(|bytes| decode_state(&bytes)).transpose()? else {
         return Ok((true, None));
     };
-    let both = sync(&ours, &theirs);
+    let both = sync_since(&ours, &theirs, strong_since);
     let answer = (both != theirs).then(|| encode_state(&both));
     Ok((both != ours, answer))
 }

@@ -27,6 +27,7 @@ mod status;
 mod store;
 mod storing;
 mod syncing;
+mod terms;
 #[cfg(test)]
 mod tests;
 mod work;
@@ -43,6 +44,7 @@ pub use received::ReceivedWrite;
 pub use scripts::RunScript;
 pub use shared::GetShared;
 pub use status::{GetStoreStatus, StoreStatus};
+pub use terms::PromiseTerms;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -159,6 +161,7 @@ impl StoreKeeper {
         let counts = Counts::read(&*parts.engine)?;
         let hints = HintTally::read(&*parts.engine)?;
         parts.records.publish_hint_targets(&hints);
+        terms::load(&*parts.engine, &parts.records)?;
         let engine = Arc::new(WriteBehind::new(parts.engine.clone()));
         let syncing = engine.clone();
         spawn_thread("store-sync", move || syncing.run())

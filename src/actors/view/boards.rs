@@ -65,7 +65,7 @@ impl NodeBoards {
         &self.0.acts
     }
 
-    /// The holders and promises of the partitions, for strong keys.
+    /// The holders of the partitions, for strong keys.
     pub fn terms(&self) -> &TermBoard {
         &self.0.terms
     }

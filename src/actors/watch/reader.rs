@@ -6,11 +6,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use super::shared_calls::SharedCalls;
-use crate::actors::requests::coordinator::KeyOperation;
 use crate::actors::requests::list_coordinator::ListCoordinator;
 use crate::actors::requests::read_coordinator::KeyRead;
 use crate::actors::requests::replica_router::ReplicaRouter;
@@ -94,7 +92,10 @@ impl WatchReader {
         let (this, question) = (self.clone(), Question::new(read.key.clone(), &read.options));
         let call = async move {
             let healthy = this.healthy_owners(&read.key);
-            if healthy > this.router.read_quorum(read.options.quorum) {
+            // A strong read asks a majority, whatever its quorum.
+            if healthy > this.router.read_quorum(read.options.quorum)
+                && !this.router.view().is_strong(&read.key)
+            {
                 let mut wide = read.clone();
                 wide.options.quorum = Some(healthy);
                 if let Ok(found) = this.coordinate(wide, ALL_OWNERS_TIME).await {
@@ -167,9 +168,7 @@ impl WatchReader {
     }
 
     async fn coordinate(&self, read: Read, time: Duration) -> Result<ReadAnswer, Failure> {
-        let (reply, answer) = oneshot::channel();
-        KeyRead::new(self.router.clone(), read, Instant::now() + time, reply).start();
-        let found = answer.await.unwrap_or(Err(ABANDONED))?;
+        let found = KeyRead::run(self.router.clone(), read, Instant::now() + time).await?;
         self.traffic.saw_record(size_hint(&found.state));
         Ok(found)
     }

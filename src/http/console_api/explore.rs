@@ -7,7 +7,7 @@ use tokio::time::Instant;
 
 use crate::actors::requests::replica_inspection::{Holding, Role};
 use crate::actors::requests::replica_router::ReplicaRouter;
-use crate::actors::requests::request::{EarlierWaits, Options, Protocol, Read};
+use crate::actors::requests::request::{Options, Read};
 use crate::clock::Stamp;
 use crate::dynamo::key::Key;
 use crate::dynamo::quorum::Fault;
@@ -58,20 +58,7 @@ pub(super) async fn explore(
 
 async fn read(records: &ClientApi, key: &Key, trace: TraceId) -> Result<Value, ApiError> {
     let clocks = records.clocks()?;
-    let read = Read::whole(
-        key.clone(),
-        Options {
-            quorum: None,
-            strict: false,
-            monotonic: false,
-            sites: 1,
-            protocol: Protocol::Http,
-            connection: None,
-            waited: EarlierWaits::default(),
-            trace,
-            user: None,
-        },
-    );
+    let read = Read::whole(key.clone(), Options::new(trace));
     let began = Instant::now();
     let answer = records.node.read(read).await;
     let took = u64::try_from(began.elapsed().as_micros()).unwrap_or(u64::MAX);
@@ -156,7 +143,8 @@ fn why(fault: Fault) -> &'static str {
         Fault::Overloaded | Fault::Postponed | Fault::NoRoom(_) => "is overloaded",
         Fault::HandedOver => "starts or stops",
         Fault::Locked(_) => "has locked the key for a transaction",
-        Fault::Behind => "lacks earlier changes",
+        Fault::Behind | Fault::Uncompared | Fault::Forgotten(_) => "lacks earlier changes",
+        Fault::Fenced => "has promised a later term",
         Fault::StorageFull | Fault::HintsFull => "is out of space",
         Fault::Damaged => "has a damaged record, which will be repaired",
         Fault::Unreachable | Fault::Broken | Fault::TimedOut => "does not answer",

@@ -9,6 +9,8 @@ use crate::dynamo::transaction::TransactionFailure;
 pub(in crate::resp) const UNKNOWN: RespReply =
     fixed("ERR the outcome is unknown: the command may have been applied");
 
+const NO_MAJORITY: &str = "the key is strong, and no majority of its owners answered";
+
 /// The answer to a failure. Clients repeat `TRYAGAIN` and `LOADING` by themselves, so only a command
 /// that was not applied gets them.
 pub(in crate::resp) fn failure_reply(failure: &Failure) -> RespReply {
@@ -17,7 +19,11 @@ pub(in crate::resp) fn failure_reply(failure: &Failure) -> RespReply {
         .silence()
         .map_or_else(String::new, |it| format!(": {it}"));
     RespReply::error(match failure {
-        _ if failure.applied() == Applied::Unknown => {
+        Failure::NoMajority(_, Applied::Unknown, _) => format!(
+"ERR the outcome is unknown: the command may have been applied ({code}); {NO_MAJORITY}{silence}"
+),
+Failure::NoMajority(..) => format!("TRYAGAIN {NO_MAJORITY}, so nothing was applied ({code}){silence}"),
+_ if failure.applied() == Applied::Unknown => {
             format!("ERR the outcome is unknown: the command may have been applied ({code}){silence}")
         }
         Failure::TimeUnknown => return TIME_UNKNOWN,
@@ -38,7 +44,7 @@ pub(in crate::resp) fn failure_reply(failure: &Failure) -> RespReply {
                 "ERR this command requires all members to run a newer version; upgrade {member}"
             )
         }
-        Failure::Refused(..) => format!("ERR the command was refused ({code})"),
+        Failure::Refused(..) | Failure::NotStrong => format!("ERR the command was refused ({code})"),
     })
 }
 

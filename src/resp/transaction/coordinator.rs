@@ -147,6 +147,10 @@ impl<'a> RunningRound<'a> {
                 drop(self.turn.set(database.turn_for_long_script().await?));
             }
             self.advance().await.transpose()?;
+            if let Some(why) = database.strong_among_several(self.locks.machine().grants().keys()) {
+                *results = vec![(Err(why), Vec::new())];
+                return Ok(());
+            }
             let now = database.node.time().now().unwrap_or(0);
             let run = self.plan.borrow_mut().begin_run(&self.locks.machine(), now);
             let (locks, server) = (self.locks.clone(), database.server.clone());

@@ -1,6 +1,7 @@
 //! Decides a client's write. On a large record it tries the entries that the write names, then whether the
 //! write removes all others, and only then the whole.
 
+mod holder;
 mod transaction;
 
 use std::time::Duration;
@@ -121,7 +122,19 @@ impl Decider<'_> {
         editor: &mut RecordEditor<'_>,
         write: &DecideRequest,
     ) -> Result<DecideReply, Fault> {
+        if let Some(call) = &write.terms.strong {
+            return self.decide_as_holder(editor, write, call);
+        }
         let bounds = self.admit(editor.key, editor.record, write)?;
+        self.carry_out(editor, write, bounds)
+    }
+
+    fn carry_out(
+        &mut self,
+        editor: &mut RecordEditor<'_>,
+        write: &DecideRequest,
+        bounds: TimeAndLimits,
+    ) -> Result<DecideReply, Fault> {
         match write.lock_step() {
             None => self.apply(editor, write, bounds),
             Some(step) => self.serve_transaction(editor, (write, step), bounds),
@@ -161,7 +174,7 @@ impl Decider<'_> {
         Ok(match outcome {
             Ok(new) => DecideReply::Applied(AppliedWrite {
                 wraps,
-                ..new.replace(editor, bounds)
+                ..new.replace(editor, write, bounds)
             }),
             Err(refusal) => refusal.into(),
         })
@@ -185,6 +198,12 @@ impl Decider<'_> {
     ) -> Result<TimeAndLimits, Fault> {
         record.check_undamaged()?;
         let (bounds, view) = (self.bounds(key, record, write)?, self.view);
+        // Only the holder writes a strong key, and it compares by itself.
+        match (view.is_strong(key), &write.terms.strong) {
+            (true, Some(_)) => return Ok(bounds),
+            (false, None) => {}
+            (true, None) | (false, Some(_)) => return Err(Fault::Fenced),
+        }
         let may_vouch =
             || (view.admit_read(key.hash().partition(), view.epoch(), OwnerSet::Current)).is_ok();
         if write.needs_whole_read(&record.head().context, bounds.now)
@@ -252,7 +271,9 @@ impl Decider<'_> {
                 .split()
                 .is_some_and(|split| split.complete_if_emptied(&mut new.state))
         {
-            return Ok(Some(DecideReply::Applied(new.replace(editor, bounds))));
+            return Ok(Some(DecideReply::Applied(
+                new.replace(editor, write, bounds),
+            )));
         }
         self.requests.undo(checkpoint);
         Ok(None)
@@ -278,7 +299,9 @@ impl Decider<'_> {
             return Ok(None);
         };
         let Some(changed) = &new.state.entries.excerpt else {
-            return Ok(Some(DecideReply::Applied(new.replace(editor, bounds))));
+            return Ok(Some(DecideReply::Applied(
+                new.replace(editor, write, bounds),
+            )));
         };
         let before = editor.excerpt(&*changed.names)?.ok_or(Fault::Damaged)?;
         Ok(Some(DecideReply::Applied(
@@ -302,7 +325,8 @@ impl Decider<'_> {
             key: key.hash(),
             bounds,
             now: self.age,
-            is_remote: self.is_remote,
+            // A strong key recognises a lost reply by its receipt.
+            is_remote: self.is_remote && write.terms.strong.is_none(),
             lost_since: self.lost_since,
         };
         let (record, next) = ((state, self.usable(own_writer)), self.next_writer);
@@ -394,6 +418,7 @@ impl Decider<'_> {
         let needs_time = has_expiry
             || write.op.kind() == WriteKind::Change
             || write.terms.replaces_until.is_some()
+            || write.terms.strong.is_some()
             || !record.head().entries.lifetimes.is_empty();
         let now = needs_time.then(|| self.clock.now()).flatten();
         if write.terms.is_too_late(now.unwrap_or(0)) {
@@ -431,12 +456,22 @@ impl Decider<'_> {
 }
 
 impl NewState {
-    /// Stores a whole state.
-    fn replace(self, editor: &mut RecordEditor<'_>, bounds: TimeAndLimits) -> AppliedWrite {
+    /// Stores a whole state. That of a strong key is encoded later, when it has its ledger.
+    fn replace(
+        self,
+        editor: &mut RecordEditor<'_>,
+        write: &DecideRequest,
+        bounds: TimeAndLimits,
+    ) -> AppliedWrite {
         let siblings = self.state.at(bounds.now).value_count();
         editor.set_decided(self.state, self.own_writer);
+        let encoded = write
+            .terms
+            .strong
+            .is_none()
+            .then(|| editor.record.encode().1);
         AppliedWrite {
-            state: editor.record.encode().1,
+            state: encoded.unwrap_or_default(),
             is_excerpt: false,
             answer: self.answer,
             siblings,

@@ -8,11 +8,13 @@ use super::cache::{KeptOrder, LargeRecordCache, OrderSlot};
 use super::open_record::OpenRecord;
 use crate::dynamo::key::Key;
 use crate::dynamo::quorum::Fault;
+use crate::dynamo::record::precedence;
 use crate::dynamo::record::{Ranking, State, decided_names, merge, supersedes, sync};
 use crate::dynamo::update::DecideRequest;
 use crate::dynamo::version::WriterId;
 use crate::executor::RecordRows;
 use crate::wire::split::{RowError, SplitState};
+use std::cmp::Ordering;
 
 /// Where the rows of one record are stored.
 pub trait RowStore {
@@ -34,7 +36,28 @@ pub struct RecordEditor<'a> {
 impl RecordEditor<'_> {
     /// Merges another replica's state or excerpt.
     pub fn merge(&mut self, incoming: &State) -> Result<(), Fault> {
+        self.merge_since(incoming, None)
+    }
+
+    /// Takes a fenced write of a strong key, whose term the caller has compared with its promise.
+    pub fn accept(&mut self, incoming: &State, since: Option<u64>) -> Result<(), Fault> {
+        self.merge_since(incoming, since)?;
+        // A later state of the same term includes the write, and one of a later term may not.
+        if self.record.head().stamp().term != incoming.stamp().term {
+            return Err(Fault::Fenced);
+        }
+        self.record.mark_first_hand();
+        Ok(())
+    }
+
+    /// Like [`Self::merge`], for a key that may be strong since an era.
+    pub fn merge_since(&mut self, incoming: &State, since: Option<u64>) -> Result<(), Fault> {
         self.record.check_undamaged()?;
+        match precedence(incoming, self.record.head(), since) {
+            Some(Ordering::Greater) => return self.yield_to(incoming),
+            Some(Ordering::Less | Ordering::Equal) => return Ok(()),
+            None => {}
+        }
         if incoming.is_excerpt() {
             return self.merge_excerpt(incoming);
         }
@@ -61,6 +84,31 @@ impl RecordEditor<'_> {
         Ok(())
     }
 
+    /// Replaces the record by a state with a higher stamp. The record may have a write of a dead holder that this state
+    /// lacks. An excerpt cannot remove that write, and the record's writer must not give its dot to another one.
+    fn yield_to(&mut self, incoming: &State) -> Result<(), Fault> {
+        let own = &self.record.head().context;
+        let keeps_all = incoming.context.covers_all(own);
+        if let Some(excerpt) = &incoming.entries.excerpt {
+            if !keeps_all || !own.covers_all(&excerpt.base) {
+                return Err(Fault::Behind);
+            }
+            return self.apply_excerpt(incoming);
+        }
+        if self.record.has_rows() && keeps_all {
+            let contexts = (own, &incoming.context);
+            (self.cache.changes()).note_merge(self.key, contexts, &incoming.context);
+        } else if !keeps_all {
+            self.cache.forget(self.key);
+        }
+        if !(self.record.split()).is_some_and(|it| it.is_emptied_by(incoming)) {
+            self.join()?;
+        }
+        let own_writer = self.record.own_writer.filter(|_| keeps_all);
+        self.record.set_state(incoming.clone(), own_writer);
+        Ok(())
+    }
+
     fn merge_excerpt(&mut self, incoming: &State) -> Result<(), Fault> {
         let (known, excerpt) = (&self.record.head().context, incoming.entries.excerpt.iter());
         // These two need no row.
@@ -69,6 +117,11 @@ impl RecordEditor<'_> {
         } else if known.covers_all(&incoming.context) {
             return Ok(());
         }
+        self.apply_excerpt(incoming)
+    }
+
+    fn apply_excerpt(&mut self, incoming: &State) -> Result<(), Fault> {
+        let excerpt = incoming.entries.excerpt.iter();
         if let Some(own) = self.excerpt(excerpt.flat_map(|it| it.names.iter()))? {
             self.replace(&own, &merge(&own, incoming).ok_or(Fault::Behind)?);
         } else {
@@ -153,7 +206,7 @@ impl RecordEditor<'_> {
             return;
         };
         split.replace(before, after);
-        self.record.changed = true;
+        (self.record.changed, self.record.is_first_hand) = (true, false);
         let contexts = (&before.context, &after.context);
         (self.cache.changes()).note(self.key, contexts, &excerpt.names);
     }

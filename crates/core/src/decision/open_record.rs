@@ -7,10 +7,13 @@ use crate::dynamo::key::Key;
 use crate::dynamo::merkle::DigestEntry;
 use crate::dynamo::quorum::Fault;
 use crate::dynamo::record::{Content, Item, State};
+use crate::dynamo::version::Ledger;
 use crate::dynamo::version::{Context, WriterId};
+use crate::wire::record::RecordHeader;
 use crate::wire::record::{encode_record, encode_state_record};
 use crate::wire::split::{RowSizes, SplitState, is_head, state_digest};
 use crate::wire::state::{StateError, decode_state, is_deleted};
+use std::sync::Arc;
 
 /// A record or a hint that a replica has loaded, and may change and store again. The default value stands for an absent
 /// key.
@@ -18,6 +21,8 @@ use crate::wire::state::{StateError, decode_state, is_deleted};
 pub struct OpenRecord {
     form: RecordForm,
     pub own_writer: Option<WriterId>,
+    /// See [`RecordHeader::is_first_hand`]. Every change of the state clears it.
+    pub is_first_hand: bool,
     /// The size of its encoded state as it was loaded.
     pub bytes: usize,
     pub changed: bool,
@@ -211,6 +216,7 @@ impl OpenRecord {
         if self.split().is_some() || state != *self.head() || own_writer != self.own_writer {
             self.make_whole(state);
             (self.own_writer, self.changed) = (own_writer, true);
+            self.is_first_hand = false;
         }
     }
 
@@ -218,7 +224,33 @@ impl OpenRecord {
     pub fn overwrite(&mut self, state: State, own_writer: Option<WriterId>) {
         (self.form, self.own_writer) = (RecordForm::Whole(state, None), own_writer);
         (self.changed, self.damaged) = (true, false);
+        self.is_first_hand = false;
         (self.encoded, self.received) = (None, None);
+    }
+
+    /// Gives the state the ledger that its holder has made for it.
+    pub(super) fn set_ledger(&mut self, ledger: Arc<Ledger>) {
+        match &mut self.form {
+            RecordForm::Whole(state, _) => state.ledger = Some(ledger),
+            RecordForm::Split(split) => split.head.ledger = Some(ledger),
+        }
+        (self.encoded, self.received) = (None, None);
+        self.changed = true;
+    }
+
+    /// Notes that this node accepts the state as a write of its holder.
+    pub(super) fn mark_first_hand(&mut self) {
+        if !self.is_first_hand {
+            (self.is_first_hand, self.changed) = (true, true);
+            self.encoded = None;
+        }
+    }
+
+    fn header(&self) -> RecordHeader {
+        RecordHeader {
+            own_writer: self.own_writer,
+            is_first_hand: self.is_first_hand,
+        }
     }
 
     /// Keeps the bytes and the digest of a received state if that has replaced the record, as it usually does.
@@ -240,8 +272,8 @@ impl OpenRecord {
     /// A whole record as it is stored, and the encoded state in it.
     pub fn encode(&mut self) -> (Bytes, Bytes) {
         let encoded = self.encoded.take().unwrap_or_else(|| match &self.received {
-            Some((state, _)) => (encode_record(state, self.own_writer), state.clone()),
-            None => encode_state_record(self.head(), self.own_writer),
+            Some((state, _)) => (encode_record(state, self.header()), state.clone()),
+            None => encode_state_record(self.head(), self.header()),
         });
         self.encoded.insert(encoded).clone()
     }
@@ -257,7 +289,7 @@ impl OpenRecord {
         (kept..self.stored_rows).for_each(|number| row(number, None));
         if let Some(split) = self.split() {
             (split.changed_rows()).for_each(|(number, it)| row(number, Some(it)));
-            let head = encode_record(&split.encode(), self.own_writer);
+            let head = encode_record(&split.encode(), self.header());
             return (Some(head), digest_entry_of_split(key, split));
         }
         let ((record, encoded), state) = (self.encode(), self.head());

@@ -24,6 +24,7 @@ pub mod record;
 pub mod replica_state;
 pub mod ring;
 pub mod sites;
+pub mod terms;
 pub mod time;
 pub mod transaction;
 pub mod update;

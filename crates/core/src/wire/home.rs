@@ -181,10 +181,11 @@ impl From<Failure> for HomeAnswer {
                 RefusalKind::Unfit(why) => Self::Unfit(why, acks),
                 RefusalKind::RequestReused => Self::RequestReused,
             },
-            Failure::QuorumNotMet(shortfall, applied, _) => Self::QuorumNotMet(shortfall, applied),
+            Failure::QuorumNotMet(shortfall, applied, _)
+            | Failure::NoMajority(shortfall, applied, _) => Self::QuorumNotMet(shortfall, applied),
             Failure::DeadlineExceeded(applied) => Self::DeadlineExceeded(applied),
             Failure::Overloaded | Failure::Locked(_) => Self::Overloaded,
-            Failure::NotServing | Failure::TimeUnknown => Self::NotServing,
+            Failure::NotServing | Failure::TimeUnknown | Failure::NotStrong => Self::NotServing,
             Failure::StorageFull(applied) => Self::StorageFull(applied),
             Failure::CacheFull(_) => Self::StorageFull(Applied::No),
             Failure::MemberTooOld(member) => Self::MemberTooOld(member),

@@ -2,8 +2,10 @@
 //! writer, and the encoded state.
 //!
 //! ```text
-//! 1 byte version | 4 bytes CRC-32C, big-endian | 1 byte 0, or 1 and 16 bytes writer | state
+//! 1 byte version | 4 bytes CRC-32C, big-endian | 1 byte flags | 16 bytes writer, with the flag 1 | state
 //! ```
+//!
+//! The flag 2 marks the copy of a strong key as first-hand.
 
 use bytes::{Buf, BufMut, Bytes};
 
@@ -18,6 +20,7 @@ pub const RECORD_VERSION: u8 = 1;
 const CHECKED_FROM: usize = 5;
 const WITHOUT_ACTOR: u8 = 0;
 const WITH_ACTOR: u8 = 1;
+const FIRST_HAND: u8 = 2;
 const LONGEST_HEADER: usize = CHECKED_FROM + 1 + 16;
 
 /// A stored record.
@@ -29,6 +32,25 @@ pub struct Record {
     pub state: Bytes,
     /// See [`stored_checksum`].
     pub checksum: u32,
+    /// See [`RecordHeader::is_first_hand`].
+    pub is_first_hand: bool,
+}
+
+/// What a node keeps beside a state, and never sends.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct RecordHeader {
+    pub own_writer: Option<WriterId>,
+    /// Whether the state came as a fenced write of its holder, and not by repair, a hint or a transfer.
+    pub is_first_hand: bool,
+}
+
+impl From<Option<WriterId>> for RecordHeader {
+    fn from(own_writer: Option<WriterId>) -> Self {
+        Self {
+            own_writer,
+            is_first_hand: false,
+        }
+    }
 }
 
 /// Why a record cannot be decoded. The store treats each case as damage, and repairs it.
@@ -49,18 +71,18 @@ pub enum RecordError {
 }
 
 /// The record of an encoded state.
-pub fn encode_record(state: &[u8], own_writer: Option<WriterId>) -> Bytes {
+pub fn encode_record(state: &[u8], header: impl Into<RecordHeader>) -> Bytes {
     let mut out = Vec::with_capacity(LONGEST_HEADER + state.len());
-    put_header(&mut out, own_writer);
+    put_header(&mut out, header.into());
     out.extend_from_slice(state);
     seal(out)
 }
 
 /// The record of a state, without a copy between the two encodings. The encoded state is the
 /// second result, a slice of the first.
-pub fn encode_state_record(state: &State, own_writer: Option<WriterId>) -> (Bytes, Bytes) {
+pub fn encode_state_record(state: &State, header: impl Into<RecordHeader>) -> (Bytes, Bytes) {
     let mut out = Vec::with_capacity(LONGEST_HEADER + size_hint(state));
-    put_header(&mut out, own_writer);
+    put_header(&mut out, header.into());
     let header = out.len();
     append_state(&mut out, state);
     let record = seal(out);
@@ -72,11 +94,13 @@ pub fn encode_state_record(state: &State, own_writer: Option<WriterId>) -> (Byte
 pub fn decode_record(mut record: Bytes) -> Result<Record, RecordError> {
     let (own_writer, state) = record_parts(&record)?;
     let checksum = stored_checksum(&record);
+    let is_first_hand = flags_of(&record) & FIRST_HAND > 0;
     record.advance(record.len() - state.len());
     Ok(Record {
         own_writer,
         state: record,
         checksum,
+        is_first_hand,
     })
 }
 
@@ -97,7 +121,7 @@ pub fn record_parts(record: &[u8]) -> Result<(Option<WriterId>, &[u8]), RecordEr
         return Err(RecordError::Checksum);
     }
     let (&flag, rest) = checked.split_first().ok_or(RecordError::Truncated)?;
-    let (own_writer, length) = match flag {
+    let (own_writer, length) = match flag & !FIRST_HAND {
         WITHOUT_ACTOR => (None, 0),
         WITH_ACTOR => (Some(writer_in(rest).ok_or(RecordError::Truncated)?), 16),
         _ => return Err(RecordError::Header),
@@ -107,7 +131,7 @@ pub fn record_parts(record: &[u8]) -> Result<(Option<WriterId>, &[u8]), RecordEr
 
 /// The encoded state of a record that may be damaged.
 pub fn unchecked_state(record: &[u8]) -> &[u8] {
-    let has_writer = record.get(CHECKED_FROM) == Some(&WITH_ACTOR);
+    let has_writer = flags_of(record) & WITH_ACTOR > 0;
     let header = if has_writer {
         LONGEST_HEADER
     } else {
@@ -116,15 +140,20 @@ pub fn unchecked_state(record: &[u8]) -> &[u8] {
     record.get(header..).unwrap_or_default()
 }
 
-fn put_header(out: &mut Vec<u8>, own_writer: Option<WriterId>) {
+fn flags_of(record: &[u8]) -> u8 {
+    record.get(CHECKED_FROM).copied().unwrap_or_default()
+}
+
+fn put_header(out: &mut Vec<u8>, header: RecordHeader) {
+    let hand = if header.is_first_hand { FIRST_HAND } else { 0 };
     out.put_u8(RECORD_VERSION);
     out.put_u32(0);
-    if let Some(writer) = own_writer {
-        out.put_u8(WITH_ACTOR);
+    if let Some(writer) = header.own_writer {
+        out.put_u8(WITH_ACTOR | hand);
         out.put_u64(writer.incarnation.0);
         out.put_u64(writer.ordinal);
     } else {
-        out.put_u8(WITHOUT_ACTOR);
+        out.put_u8(WITHOUT_ACTOR | hand);
     }
 }
 

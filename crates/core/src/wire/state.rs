@@ -5,10 +5,13 @@
 
 mod entries;
 mod excerpt;
+mod ledger;
 mod usual;
 
 pub(super) use entries::{read_item, write_item};
 pub use excerpt::{decode_state_or_excerpt, has_many_entries, is_excerpt};
+pub use ledger::decode_stamp;
+pub(super) use ledger::{stamp_in, stamp_out};
 
 use std::sync::LazyLock;
 
@@ -18,7 +21,9 @@ use memchr::memmem::Finder;
 use super::pack::{Malformed, MapWriter, Unpacker, write_triple};
 use crate::dynamo::node_id::Incarnation;
 use crate::dynamo::record::{Body, Entries, Sibling, State};
+use crate::dynamo::version::Ledger;
 use crate::dynamo::version::{Context, Dot, Reason, Remembered, RequestId, WriterId};
+use std::sync::Arc;
 
 /// No writer writes a record this often; beyond it the sums of the core could overflow.
 const MAX_COUNT: u64 = 1 << 62;
@@ -92,6 +97,9 @@ impl From<Malformed> for ContextEnd {
 /// Appends what [`encode_state`] gives for a whole state. More fields may follow.
 pub(super) fn append_state<'a>(out: &'a mut Vec<u8>, state: &State) -> MapWriter<'a> {
     let mut map = append_parts(out, &state.context, &state.siblings, &state.remembered);
+    if let Some(ledger) = &state.ledger {
+        ledger::write(&mut map, ledger);
+    }
     if !state.entries.is_empty() {
         entries::write(map.map("entries"), &state.entries);
     }
@@ -132,6 +140,7 @@ pub fn size_hint(state: &State) -> usize {
     40 + values.sum::<usize>()
         + 28 * counts
         + 72 * state.remembered.len()
+        + state.ledger.as_ref().map_or(0, |it| 80 + it.receipts.len())
         + entries::size_hint(&state.entries)
 }
 
@@ -193,6 +202,7 @@ struct StateParts {
     cloud: Vec<Dot>,
     siblings: Vec<Sibling>,
     remembered: Vec<Remembered>,
+    ledger: Option<Arc<Ledger>>,
 }
 
 impl StateParts {
@@ -204,6 +214,7 @@ impl StateParts {
             context: context_in(self.vector, self.cloud)?,
             siblings: self.siblings,
             remembered: self.remembered,
+            ledger: self.ledger,
             entries,
         };
         check(&state)?;
@@ -233,6 +244,7 @@ fn read_any(
 ) -> Result<State, StateError> {
     let mut input = Unpacker(bytes);
     let (mut vector, mut siblings) = (None, None);
+    let (mut stamp, mut horizon, mut receipts) = (None, None, None);
     let (mut cloud, mut remembered, mut entries) = (Vec::new(), Vec::new(), Entries::default());
     input.map(|input, name| {
         match name {
@@ -240,16 +252,21 @@ fn read_any(
             b"cloud" => cloud = input.list(read_dot)?,
             b"siblings" => siblings = Some(input.list(|input| read_sibling(input, bytes))?),
             b"remembered" => remembered = input.list(read_remembered)?,
+            b"stamp" => stamp = Some(input.triple()?),
+            b"horizon" => horizon = Some(input.bytes()?),
+            b"receipts" => receipts = Some(input.bytes()?),
             b"entries" => entries = read_entries(input)?,
             _ => input.skip()?,
         }
         Ok::<_, Malformed>(())
     })?;
+    let ledger = stamp.map(|it| ledger::of(bytes, it, horizon, receipts?));
     let parts = StateParts {
         vector: vector.ok_or(Malformed)?,
         cloud,
         siblings: siblings.ok_or(Malformed)?,
         remembered,
+        ledger: ledger.map(|it| it.ok_or(Malformed)).transpose()?,
     };
     parts.checked(entries, input.0)
 }

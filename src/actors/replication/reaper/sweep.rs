@@ -46,6 +46,9 @@ const CREDIT_FACTOR: usize = 8;
 const REST_FACTOR: u32 = 24;
 const LONGEST_REST_GRACES: u32 = 3;
 
+/// The least grace period of a strong key. Its tombstone holds receipts, and must outlast every attempt of their requests.
+const STRONG_GRACE: Duration = Duration::from_mins(2);
+
 /// Which tombstones a sweep removes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum SweepScope {
@@ -434,7 +437,12 @@ fn grace_of(state: &Bytes, grace: Duration) -> Option<Duration> {
     if state.has_only_expired() {
         return Some(Duration::ZERO);
     }
-    (!state.is_live() && !state.is_empty()).then_some(grace)
+    let least = if state.ledger.is_some() {
+        STRONG_GRACE
+    } else {
+        Duration::ZERO
+    };
+    (!state.is_live() && !state.is_empty()).then_some(grace.max(least))
 }
 
 /// The reason as the status shows it.

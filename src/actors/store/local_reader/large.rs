@@ -95,6 +95,12 @@ impl LocalRecords {
             // An excerpt holds each name twice.
             Wanted::Samples(..) if wanted.many_names() > Some(split.totals.count() / 2) => None,
             Wanted::Samples(names, samples) => self.sampled(key, names, samples)?,
+            // That replica may have a write of a dead holder, which only the whole state replaces.
+            Wanted::Since(known)
+                if split.head.ledger.is_some() && !split.head.context.covers_all(known) =>
+            {
+                None
+            }
             Wanted::Since(known) => self.excerpt(key, |SplitState { head, .. }| {
                 let (base, names) = self.large.changes().since(key, known, &head.context)?;
                 Some((base, head.names_to_write(&names)))

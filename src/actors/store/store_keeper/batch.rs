@@ -25,7 +25,7 @@ use crate::decision::check_room;
 use crate::dynamo::key::{Key, Partition};
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::quorum::Fault;
-use crate::dynamo::record::{State, sync};
+use crate::dynamo::record::{State, sync_since};
 use crate::dynamo::ring::OwnerSet;
 use crate::dynamo::version::Reason;
 use crate::storage::{EngineError, HintTally, Mutation, Space, hint_bytes};
@@ -51,6 +51,8 @@ pub(super) struct GroupCommit<'a> {
     /// Whether this batch has a decision whose coordinator may give up during the sync. The store must then remember
     /// that request before a later decision overwrites its value.
     pub(super) is_barrier: bool,
+    /// Whether the batch touches a strong key. It is then synced, whatever the configured durability.
+    pub(super) must_sync: bool,
 }
 
 impl<'a> GroupCommit<'a> {
@@ -76,6 +78,7 @@ impl<'a> GroupCommit<'a> {
             ahead: Vec::new(),
             rests_on: 0,
             is_barrier: false,
+            must_sync: false,
         }
     }
 
@@ -83,10 +86,13 @@ impl<'a> GroupCommit<'a> {
     pub(super) fn write(&mut self, given: &ReceivedWrite) -> Result<PendingReply<()>, EngineError> {
         let write = &given.write;
         let admitted = match self.admit(&write.key, &write.context, View::admit_write) {
-            Err(Fault::NotReady) if self.view.holds_back_writes(write.key.hash().partition()) => {
+            Err(Fault::NotReady)
+                if write.context.set != OwnerSet::Strong
+                    && self.view.holds_back_writes(write.key.hash().partition()) =>
+            {
                 Ok(Destination::Hint(self.view.me.clone()))
             }
-            admitted => admitted,
+            admitted => admitted.and_then(|place| self.check_fence(write).map(|()| place)),
         };
         if let Some(prepared) = self.take_prepared(&admitted, StoreOpRef::Write(given))? {
             return Ok(self.stage(prepared, &write.context).map(drop));
@@ -108,7 +114,11 @@ impl<'a> GroupCommit<'a> {
                 entry.recover(recover.state);
             } else {
                 // Repaired already, or read from the cache: it is written once more.
-                let merged = sync(entry.record.head(), &recover.state);
+                let merged = sync_since(
+                    entry.record.head(),
+                    &recover.state,
+                    batch.view.strong_since(&recover.key),
+                );
                 entry.record.overwrite(merged, entry.record.own_writer);
             }
             Ok(())
@@ -139,6 +149,7 @@ impl<'a> GroupCommit<'a> {
     ) -> Result<PendingReply<DecideReply>, EngineError> {
         let (key, room) = (&asked.key, asked.context.room);
         admitted = admitted.and_then(|place| {
+            self.check_term(asked)?;
             self.store
                 .check_locks(key, &asked.write, self.now)
                 .map(|()| place)

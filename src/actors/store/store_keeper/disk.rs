@@ -22,6 +22,7 @@ impl Store {
         if !self.outdated {
             return Ok(());
         }
+        self.end_terms();
         self.tree = Tree::default();
         let place = Place::last(&*self.engine)?.unwrap_or_default();
         let durability = self.identity.durability;
@@ -43,6 +44,9 @@ impl Store {
 impl StoreKeeper {
     /// Handles an engine error, and returns the fault for the caller. A full disk is not fatal.
     pub(super) fn failed(&mut self, error: &EngineError) -> Fault {
+        if !matches!(error, EngineError::Full) {
+            self.store.end_terms();
+        }
         match error {
             EngineError::Full => Fault::StorageFull,
             EngineError::Interrupted(why) => {

@@ -19,6 +19,7 @@ use super::store::Destination;
 use super::work::Work;
 use crate::actors::store::local_reader::LocalRecords;
 use crate::actors::view::replica::ReplicaDecide;
+use crate::actors::view::ring_view::View;
 use crate::decision::{RecordEditor, check_room};
 use crate::dynamo::key::Key;
 use crate::dynamo::quorum::Fault;
@@ -193,7 +194,7 @@ impl LongJob {
         let mut entry = StagedRecord::load(&records, &basis.place, &key, since_crash, None).ok()?;
         let before = entry.record.outline();
         let outcome = entry.edit(&records, &key, |editor| {
-            let outcome = task.run(editor)?;
+            let outcome = task.run(editor, &basis.view)?;
             match basis.place {
                 _ if !editor.record.changed => {}
                 Destination::Record => editor.lay_out()?,
@@ -216,10 +217,10 @@ impl LongJob {
 }
 
 impl LongTask {
-    fn run(self, editor: &mut RecordEditor<'_>) -> Result<PreparedOutcome, Fault> {
+    fn run(self, editor: &mut RecordEditor<'_>, view: &View) -> Result<PreparedOutcome, Fault> {
         Ok(match self {
             Self::Merge(given) => {
-                given.merge_into(editor)?;
+                given.merge_into(editor, view)?;
                 PreparedOutcome::Merged(Box::new(given))
             }
             Self::Decide(asked, mut requests) => {

@@ -6,10 +6,12 @@
 use std::sync::{Arc, OnceLock};
 
 use crate::actors::view::replica::ReplicaWrite;
+use crate::actors::view::ring_view::View;
 use crate::decision::{RecordEditor, digest_entry};
 use crate::dynamo::merkle::DigestEntry;
 use crate::dynamo::quorum::Fault;
 use crate::dynamo::record::State;
+use crate::dynamo::ring::OwnerSet;
 use crate::wire::state::{
     StateError, decode_canonical, decode_state_or_excerpt, has_many_entries, is_excerpt,
 };
@@ -66,9 +68,18 @@ impl ReceivedWrite {
         Arc::ptr_eq(&self.decoded, &other.decoded)
     }
 
-    pub(super) fn merge_into(&self, editor: &mut RecordEditor<'_>) -> Result<(), Fault> {
+    pub(super) fn merge_into(
+        &self,
+        editor: &mut RecordEditor<'_>,
+        view: &View,
+    ) -> Result<(), Fault> {
         let (state, digested) = self.decoded().as_ref().or(Err(Fault::Unreachable))?;
-        editor.merge(state)?;
+        let since = view.strong_since(&self.write.key);
+        if self.write.context.set == OwnerSet::Strong {
+            editor.accept(state, since)?;
+        } else {
+            editor.merge_since(state, since)?;
+        }
         if let Some(digested) = digested {
             editor
                 .record

@@ -112,6 +112,7 @@ impl StagedRecord {
             (entry.record.damaged, entry.was_damaged) = (true, true);
             return Ok(entry);
         };
+        entry.record.is_first_hand = stored.is_first_hand;
         entry.was = presence_of_open(&entry.record);
         entry.weighed = entry.record.weight(key.as_bytes());
         let (has_value, own_writer) = (entry.was == Presence::Live, stored.own_writer);

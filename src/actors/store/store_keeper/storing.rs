@@ -62,6 +62,7 @@ impl GroupCommit<'_> {
                 Ok(())
             }
             (false, true) => self.store.commit_synced(changes),
+            (false, false) if self.must_sync => self.store.commit_synced(changes),
             (false, false) => self.store.commit(changes),
         };
         self.store.requests.commit(committed.is_ok());

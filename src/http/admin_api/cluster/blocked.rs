@@ -53,7 +53,7 @@ pub(super) fn blocked_move(
             from: answers.clone().count(),
             whole: answers.filter(|burden| burden.recovering == 0).count(),
         };
-        row.is_whole_with(ring.replicas, api.write_quorum, pulls)
+        row.is_whole_with(ring.replicas, ring.least_holders(api.write_quorum), pulls)
             && row.is_handed_over_with(api.read_quorum, pulls.from)
     };
     let (mut partitions, mut owners) = (Vec::new(), BTreeSet::new());

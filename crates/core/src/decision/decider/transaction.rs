@@ -156,6 +156,6 @@ impl Decider<'_> {
         let mut new = new.ok_or(Fault::Damaged)?;
         new.state = sync(editor.record.head(), &new.state);
         new.own_writer = new.own_writer.or(own_writer);
-        Ok(DecideReply::Applied(new.replace(editor, bounds)))
+        Ok(DecideReply::Applied(new.replace(editor, write, bounds)))
     }
 }

@@ -5,12 +5,16 @@
 
 mod outcome;
 mod read;
+mod strong;
 mod write;
 
 pub use outcome::{Applied, Failure, ReadAnswer, WriteAnswer};
 pub use read::{
     MAX_RESTARTS, ReadCommand, ReadEvent, ReadMachine, ReadPurpose, ReadResult, ReadSettings,
     ReplicaCall,
+};
+pub use strong::{
+    CopyHeader, FencedState, StrongCommand, StrongEvent, StrongGoal, StrongKnowledge, StrongMachine,
 };
 pub use write::{
     DecideReply, FOREVER, MAX_RING_CHANGES, MissedOwner, ReplicaTarget, WriteCommand, WriteEvent,

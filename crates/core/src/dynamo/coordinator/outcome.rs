@@ -79,6 +79,10 @@ pub enum Failure {
     Refused(WriteRefusal, Acks),
     /// Too few replicas responded. The owners that are known to have failed are named.
     QuorumNotMet(Shortfall, Applied, Vec<NodeId>),
+    /// The key is strong, and no majority of its owners has answered. The silent ones are named.
+    NoMajority(Shortfall, Applied, Vec<NodeId>),
+    /// The client has asked for a strong key, and this one is not.
+    NotStrong,
     /// The deadline passed.
     DeadlineExceeded(Applied),
     /// This node has as many requests in flight as it allows; nothing was sent.
@@ -109,7 +113,7 @@ impl Failure {
 
     /// A phrase that names the owners that did not answer, if the failure is a missed quorum.
     pub fn silence(&self) -> Option<String> {
-        let Self::QuorumNotMet(.., silent) = self else {
+        let (Self::QuorumNotMet(.., silent) | Self::NoMajority(.., silent)) = self else {
             return None;
         };
         let names: Vec<_> = silent.iter().map(NodeId::as_str).collect();
@@ -120,7 +124,8 @@ impl Failure {
     pub fn code(&self) -> &'static str {
         match self {
             Self::Refused(refusal, _) => refusal.kind.code(),
-            Self::QuorumNotMet(..) => "quorum_not_met",
+            Self::QuorumNotMet(..) | Self::NoMajority(..) => "quorum_not_met",
+            Self::NotStrong => "not_strong",
             Self::DeadlineExceeded(_) | Self::SitesLate | Self::Locked(_) => "deadline_exceeded",
             Self::Overloaded => "overloaded",
             Self::Site(SiteRefusal::TooFewSites(_) | SiteRefusal::NotShared) => "parameter_invalid",
@@ -134,6 +139,7 @@ impl Failure {
     #[must_use]
     pub fn without_effect(mut self) -> Self {
         if let Self::QuorumNotMet(_, applied, _)
+        | Self::NoMajority(_, applied, _)
         | Self::DeadlineExceeded(applied)
         | Self::StorageFull(applied) = &mut self
         {
@@ -146,6 +152,7 @@ impl Failure {
     pub fn applied(&self) -> Applied {
         match self {
             Self::QuorumNotMet(_, applied, _)
+            | Self::NoMajority(_, applied, _)
             | Self::DeadlineExceeded(applied)
             | Self::StorageFull(applied) => *applied,
             Self::SitesLate => Applied::Unknown,
@@ -155,6 +162,7 @@ impl Failure {
             | Self::TimeUnknown
             | Self::Site(_)
             | Self::Locked(_)
+            | Self::NotStrong
             | Self::CacheFull(_)
             | Self::MemberTooOld(_) => Applied::No,
         }

@@ -287,6 +287,16 @@ impl<K: Knowledge> WriteStep<'_, K> {
         true
     }
 
+    /// Gives up a write whose key has become strong. It starts anew there, unless it may have been applied.
+    fn reroute(&mut self) -> WritePhase {
+        if self.write.doubt.is_some() {
+            return self.fail(Failure::NotServing);
+        }
+        self.out
+            .push(WriteCommand::Reroute(self.write.operation.clone().into()));
+        WritePhase::Done
+    }
+
     /// Answers with a failure. After an attempt that may have been applied, its outcome is unknown.
     fn fail(&mut self, failure: Failure) -> WritePhase {
         let failure = if self.write.doubt.is_none() || failure.applied() == Applied::Unknown {

@@ -27,6 +27,12 @@ impl PartitionSet {
         word.is_some_and(|word| word >> (partition.index() % 64) & 1 == 1)
     }
 
+    pub fn insert(&mut self, partition: Partition) {
+        if let Some(word) = self.0.get_mut(partition.index() / 64) {
+            *word |= 1 << (partition.index() % 64);
+        }
+    }
+
     pub fn iter(self) -> impl Iterator<Item = Partition> {
         Partition::all().filter(move |partition| self.contains(*partition))
     }
@@ -36,9 +42,7 @@ impl FromIterator<Partition> for PartitionSet {
     fn from_iter<T: IntoIterator<Item = Partition>>(partitions: T) -> Self {
         let mut set = Self::default();
         for partition in partitions {
-            if let Some(word) = set.0.get_mut(partition.index() / 64) {
-                *word |= 1 << (partition.index() % 64);
-            }
+            set.insert(partition);
         }
         set
     }
@@ -75,10 +79,12 @@ impl WriteGate {
     }
 
     /// Checks that this node may decide a write as an owner. Below the level `handover` it admits every write, since
-    /// earlier releases do not know [`Fault::HandedOver`].
+    /// earlier releases do not know [`Fault::HandedOver`]. A holder decides until another owner has taken its term.
     pub fn admit(&self, view: &View, set: OwnerSet, write: &DecideRequest) -> Result<(), Fault> {
         let is_exempt = || {
-            write.insists || matches!(set, OwnerSet::Fallback(_)) || view.level() < Level::Handover
+            write.insists
+                || matches!(set, OwnerSet::Fallback(_) | OwnerSet::Strong)
+                || view.level() < Level::Handover
         };
         if self.decides() || is_exempt() {
             return Ok(());

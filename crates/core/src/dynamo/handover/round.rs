@@ -78,12 +78,18 @@ pub(super) struct HandoverRound {
     missed: BTreeSet<NodeId>,
 }
 
+/// Whether keys become strong or ordinary. No write may then be under way, since it could not be retried exactly.
+fn changes_strength(before: &Ring, after: &Ring) -> bool {
+    before.membership.strong.spans != after.membership.strong.spans
+}
+
 impl PlannedStep {
     /// Whether this step needs a round. Most new rings need none, since they keep all owners and their order.
     pub(super) fn matters(&self, before: &Ring) -> bool {
         let Self::Ring(after) = self else { return true };
         let mut rows = before.placements.iter().zip(&after.placements);
-        rows.any(|(old, new)| before.deciders(&old.owners).ne(after.deciders(&new.owners)))
+        changes_strength(before, after)
+            || rows.any(|(old, new)| before.deciders(&old.owners).ne(after.deciders(&new.owners)))
     }
 }
 
@@ -209,10 +215,12 @@ impl HandoverRound {
             PlannedStep::Ring(next) => &**next,
             PlannedStep::Start | PlannedStep::Stop => before,
         };
+        let pauses_all = changes_strength(before, after);
         let moves = Partition::all().filter_map(|partition| {
             let [old, new] = [before, after].map(|it| it.deciders(&it.placement(partition).owners));
             let new = { new }.find(|id| decides(id));
-            ({ old }.find(|id| was_deciding(id)) != new).then(|| (partition, new.cloned()))
+            (pauses_all || { old }.find(|id| was_deciding(id)) != new)
+                .then(|| (partition, new.cloned()))
         });
         moves.collect()
     }

@@ -48,6 +48,12 @@ pub enum Fault {
     Locked(LockRefusal),
     /// The owner is starting or stopping, and leaves its decisions to the next owner.
     HandedOver,
+    /// The node does not hold the term, or has promised a higher one.
+    Fenced,
+    /// The holder's record is absent or of an earlier term, so it needs the state of a majority.
+    Uncompared,
+    /// The record may have dropped the request's receipt. It accepts ids from this second of the cluster's time on.
+    Forgotten(u32),
     /// Nothing could be sent.
     Unreachable,
     /// The request was sent and the connection broke.

@@ -242,6 +242,7 @@ impl State {
             context: self.context.clone(),
             siblings: self.siblings.clone(),
             remembered: self.remembered.clone(),
+            ledger: self.ledger.clone(),
             entries: Entries {
                 lifetimes: self.entries.lifetimes.clone(),
                 offsets: self.entries.offsets.clone(),

@@ -11,11 +11,12 @@ pub const ONLY_EXPIRED: u64 = u64::from_be_bytes(*b"expired.");
 
 impl State {
     /// Whether every value that the key ever had was removed because it expired. One that comes back is not
-    /// shown, so its tombstone protects nothing.
+    /// shown, so its tombstone protects nothing. That is not so for a strong key, whose tombstone holds receipts.
     pub fn has_only_expired(&self) -> bool {
         let is_of_expiry =
             |s: &Sibling| s.body == Body::Tombstone && s.request.fingerprint == ONLY_EXPIRED;
-        !self.siblings.is_empty()
+        self.ledger.is_none()
+            && !self.siblings.is_empty()
             && self.siblings.iter().all(is_of_expiry)
             && self.entries.items.is_empty()
     }

@@ -33,5 +33,5 @@ pub use sample::{EntrySample, PositionSpans};
 pub use score::Score;
 pub use shown::{FieldValue, Shape, ShownValue, tag_of};
 pub use state::{Body, Sibling, State};
-pub use sync::{supersedes, sync};
+pub use sync::{precedence, supersedes, sync, sync_since};
 pub use unsynced::MAX_WRITERS_UNSYNCED;

@@ -4,6 +4,8 @@ use bytes::Bytes;
 
 use super::Entries;
 use crate::dynamo::version::{Context, Dot, Reason, Remembered, RequestId, trim};
+use crate::dynamo::version::{Ledger, WriteStamp};
+use std::sync::Arc;
 
 /// The content of a write.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -114,9 +116,16 @@ pub struct State {
     pub remembered: Vec<Remembered>,
     /// Counters, sets, maps and renewals.
     pub entries: Entries,
+    /// The stamp and the receipts, if a holder has written the state. An ordinary write removes them.
+    pub ledger: Option<Arc<Ledger>>,
 }
 
 impl State {
+    /// The state's stamp, whichever rule has left it.
+    pub fn stamp(&self) -> WriteStamp {
+        self.ledger.as_ref().map_or(WriteStamp::NONE, |it| it.stamp)
+    }
+
     /// Whether nothing was ever written.
     pub fn is_empty(&self) -> bool {
         self.context.is_empty()

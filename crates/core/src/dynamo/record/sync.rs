@@ -2,10 +2,40 @@
 
 use super::{Entries, Sibling, State};
 use crate::dynamo::version::Remembered;
+use crate::dynamo::version::WriteStamp;
+use std::cmp::Ordering;
 
 /// Merges two states of one key: a sibling stays if both have it, or if one has it and the other
 /// never saw its dot. Commutative, associative, idempotent.
+///
+/// A state of a strong key is not merged: it [replaces](precedence) the other state, or is replaced.
 pub fn sync(a: &State, b: &State) -> State {
+    sync_since(a, b, None)
+}
+
+/// Which of two states replaces the other; `None` if they are merged. `since` is the era since which their key is
+/// strong, if it is strong and the caller knows that.
+///
+/// The higher stamp wins. Under a rule, a stamp also wins against a state without one, since the first stamp has
+/// covered every acknowledged write. Without a rule, such a state may hold later writes, which must stay.
+pub fn precedence(a: &State, b: &State, since: Option<u64>) -> Option<Ordering> {
+    if a.ledger.is_none() && b.ledger.is_none() {
+        return None;
+    }
+    let counted = since.map(|era| [a, b].map(|it| it.stamp().since(era)));
+    match (counted, &a.ledger, &b.ledger) {
+        (Some([a, b]), ..) if a.max(b) > WriteStamp::NONE => Some(a.cmp(&b)),
+        (_, Some(a), Some(b)) => Some(a.stamp.cmp(&b.stamp)),
+        (_, Some(_), None) => (a.context.covers_all(&b.context)).then_some(Ordering::Greater),
+        (_, None, _) => (b.context.covers_all(&a.context)).then_some(Ordering::Less),
+    }
+}
+
+/// Like [`sync`], for a key that may be strong since an era.
+pub fn sync_since(a: &State, b: &State, since: Option<u64>) -> State {
+    if let Some(order) = precedence(a, b, since) {
+        return if order.is_lt() { b } else { a }.clone();
+    }
     let mut out = State {
         context: a.context.clone(),
         entries: Entries::merged((&a.entries, &a.context), (&b.entries, &b.context)),
@@ -45,7 +75,8 @@ pub fn supersedes(new: &State, old: &State) -> bool {
         {}
         kept.next_if_eq(&r).is_some() || is_evicted(r)
     };
-    new.entries.is_empty()
+    new.ledger.is_none()
+        && new.entries.is_empty()
         && old.entries.is_empty()
         && new.context.covers_all(&old.context)
         && new.siblings.iter().all(stays)

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use super::{ReplicaState, View};
+use crate::dynamo::key::Key;
 use crate::dynamo::key::Partition;
 use crate::dynamo::membership::lifecycle::NodeState;
 use crate::dynamo::node_id::NodeId;
@@ -151,8 +152,18 @@ impl View {
     pub fn stands_for(&self, set: OwnerSet) -> Option<&NodeId> {
         match (set, &self.ring) {
             (OwnerSet::Fallback(number), Some(ring)) => ring.numbered(number).map(|m| &m.id),
-            (OwnerSet::Fallback(_), None) | (OwnerSet::Current | OwnerSet::Incoming, _) => None,
+            (OwnerSet::Fallback(_), None)
+            | (OwnerSet::Current | OwnerSet::Incoming | OwnerSet::Strong, _) => None,
         }
+    }
+
+    /// The era since which a key is strong; `None` if it is not.
+    pub fn strong_since(&self, key: &Key) -> Option<u64> {
+        self.ring.as_ref()?.strong_since(key.as_bytes())
+    }
+
+    pub fn is_strong(&self, key: &Key) -> bool {
+        self.strong_since(key).is_some()
     }
 
     /// The ring's feature level; the first one before there is a ring.

@@ -121,6 +121,8 @@ pub enum OwnerSet {
     Incoming,
     /// Not an owner: a node that stands in for this one, and keeps a hint for it.
     Fallback(MemberNumber),
+    /// A current or incoming owner of a strong key. Its reads show its promise, and its writes are fenced.
+    Strong,
 }
 
 /// A member's index in the list of one epoch. It is meaningless under another epoch.
@@ -226,13 +228,13 @@ impl Ring {
 }
 
 impl Placement {
-    /// The owners in this set; `None` when nothing is incoming, and for a fallback, which owns
-    /// nothing.
+    /// The owners in this set; `None` when nothing is incoming, for a fallback, which owns
+    /// nothing, and for the role that spans both sets.
     pub fn set(&self, set: OwnerSet) -> Option<&[NodeId]> {
         match set {
             OwnerSet::Current => Some(&self.owners),
             OwnerSet::Incoming => self.incoming.as_deref(),
-            OwnerSet::Fallback(_) => None,
+            OwnerSet::Fallback(_) | OwnerSet::Strong => None,
         }
     }
 
@@ -261,6 +263,12 @@ impl Placement {
     pub fn whole_from(&self, replicas: usize, write: usize) -> usize {
         let replicas = replicas.max(1);
         (replicas + 1 - write.clamp(1, replicas)).min(self.owners.len())
+    }
+
+    /// Whether these nodes are a majority of the owners and, while the partition moves, of the incoming owners too.
+    pub fn has_majority(&self, counts: impl Fn(&NodeId) -> bool) -> bool {
+        let mut sets = [&self.owners].into_iter().chain(&self.incoming);
+        sets.all(|set| 2 * set.iter().filter(|id| counts(id)).count() > set.len())
     }
 
     /// Every node that a write goes to: the owners, then the incoming owners.

@@ -69,6 +69,9 @@ impl StrongRules {
     }
 
     pub(super) fn strength(&self, caches: &[CacheRule], key: &[u8]) -> Strength {
+        if self.is_empty() {
+            return Strength::Ordinary;
+        }
         match (self.since(key), self.wanted(caches, key)) {
             (None, None) => Strength::Ordinary,
             (None, Some(_)) => Strength::Starting,
@@ -97,6 +100,13 @@ impl Ring {
     /// Whether P20 holds for a key.
     pub fn is_strong(&self, key: &[u8]) -> bool {
         self.strong_since(key).is_some()
+    }
+
+    /// Whether some key with this prefix is strong.
+    pub fn has_strong_keys_within(&self, prefix: &[u8]) -> bool {
+        let mut spans = self.membership.strong.spans.iter();
+        self.is_strong(prefix)
+            || spans.any(|it| it.since.is_some() && it.prefix.as_bytes().starts_with(prefix))
     }
 
     /// Whether a key is strong, and whether that is about to change. A prefix stands for those of its keys that are

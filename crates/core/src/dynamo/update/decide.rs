@@ -101,6 +101,7 @@ pub fn decide(
         state.siblings.sort_unstable_by_key(|s| s.dot);
     }
     state.entries.sort_lifetimes();
+    state.ledger = None;
     state.context.join(seen);
     state.context.add(dot);
     state.learn(&answer.remembered);
@@ -276,6 +277,7 @@ pub(super) fn replay(
     }
     if let Some(reason) = write.remember {
         state.remember(write.request.id, reason);
+        state.ledger = None;
     }
     let (own, others): (Vec<&Sibling>, Vec<&Sibling>) =
         (state.siblings.iter()).partition(|s| s.request.id == write.request.id);

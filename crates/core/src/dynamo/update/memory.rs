@@ -86,6 +86,8 @@ pub struct RequestMemory {
     first_versions: RequestTable<i64, MAX_VERSIONS>,
     /// The entries of that table that wait for their commit.
     uncommitted_versions: Vec<u128>,
+    /// The requests on strong keys whose receipts the next write of their key drops.
+    confirmed_receipts: RequestTable<(), MAX_REQUESTS>,
 }
 
 impl RequestMemory {
@@ -153,6 +155,9 @@ impl RequestMemory {
             part.unconfirmed.copy(&self.unconfirmed, id);
             part.keyed.copy(&self.keyed, id);
             part.received.copy(&self.received, id);
+        }
+        for receipt in record.ledger.iter().flat_map(|it| it.receipts()) {
+            (part.confirmed_receipts).copy(&self.confirmed_receipts, receipt.id);
         }
         part
     }
@@ -244,6 +249,17 @@ impl RequestMemory {
     /// Notes that the replies to these decisions have reached their coordinators.
     pub fn confirm(&mut self, ids: &[u128]) {
         self.unconfirmed.forget(ids);
+    }
+
+    /// Notes that these requests on strong keys will not be retried.
+    pub fn confirm_receipts(&mut self, ids: &[u128]) {
+        for id in ids {
+            self.confirmed_receipts.add(*id, ());
+        }
+    }
+
+    pub fn is_receipt_confirmed(&self, id: u128) -> bool {
+        self.confirmed_receipts.of(id).is_some()
     }
 
     /// Whether a keyed write was decided or received here within [`LATE_AFTER`].

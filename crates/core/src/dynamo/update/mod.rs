@@ -16,5 +16,5 @@ pub use decide::{AppliedWrite, Decided, decide, is_amnesia, judge, known};
 pub use lock::{LockCall, LockHolder, LockStep};
 pub use memory::{KeyedWrite, RequestMemory, WriteArrival};
 pub use refusal::{RefusalKind, WriteRefusal};
-pub use request::{DecideRequest, PriorRead, WriteConditions, WriteKind, WriteOp};
+pub use request::{DecideRequest, PriorRead, StrongCall, WriteConditions, WriteKind, WriteOp};
 pub use retries::Moment;

@@ -6,12 +6,16 @@
 
 mod clock;
 mod context;
+mod ledger;
 mod remembered;
+mod stamp;
 
 pub use clock::Clock;
 pub use context::Context;
+pub use ledger::{Ledger, Precedent, Receipt, receipt_id};
 pub(super) use remembered::trim;
 pub use remembered::{Reason, Remembered, RequestId};
+pub use stamp::{Term, WriteStamp};
 
 use super::node_id::Incarnation;
 

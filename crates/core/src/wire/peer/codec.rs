@@ -1,6 +1,7 @@
 //! Batches and their replies as bytes. Fields with their default value are left out.
 
 mod change;
+mod strong;
 
 use std::time::Duration;
 
@@ -101,6 +102,7 @@ fn write_op(out: &mut Vec<u8>, op: &Op) {
     match op.set {
         OwnerSet::Current => {}
         OwnerSet::Incoming => map.flag("incoming", true),
+        OwnerSet::Strong => map.flag("strong", true),
         OwnerSet::Fallback(MemberNumber(owner)) => map.number("stands_for", u64::from(owner)),
     }
     let left = u64::try_from(op.left.as_millis()).unwrap_or(u64::MAX);
@@ -127,12 +129,14 @@ fn write_op(out: &mut Vec<u8>, op: &Op) {
 fn read_op(input: &mut Unpacker<'_>, message: &Bytes) -> Decoded<Op> {
     let (mut key, mut left, mut trace, mut room) = (None, None, None, None);
     let (mut incoming, mut stands_for, mut action) = (false, None, Action::Read(Wanted::Whole));
+    let mut strong = false;
     let mut has_allowance = false;
     input.map(|input, name| {
         match name {
             b"allowance" => has_allowance = input.flag()?,
             b"key" => key = Some(input.bytes()?),
             b"incoming" => incoming = input.flag()?,
+            b"strong" => strong = input.flag()?,
             b"stands_for" => stands_for = input.value()?,
             b"left_ms" => left = Some(Duration::from_millis(input.number()?)),
             b"trace" => trace = TraceId::new(input.text()?),
@@ -165,6 +169,7 @@ fn read_op(input: &mut Unpacker<'_>, message: &Bytes) -> Decoded<Op> {
         set: match (stands_for, incoming) {
             (Some(owner), _) => OwnerSet::Fallback(MemberNumber(owner)),
             (None, true) => OwnerSet::Incoming,
+            (None, false) if strong => OwnerSet::Strong,
             (None, false) => OwnerSet::Current,
         },
         left: left.ok_or(Malformed)?,
@@ -211,6 +216,9 @@ fn write_request_to_decide(mut map: MapWriter<'_>, write: &DecideRequest) {
     map.flag("excerpt", write.takes_excerpt);
     map.flag("restores", write.terms.restores);
     map.flag("insists", write.insists);
+    if let Some(call) = &write.terms.strong {
+        strong::write(map.map("strong"), call);
+    }
 }
 
 fn read_request_to_decide(input: &mut Unpacker<'_>, message: &Bytes) -> Decoded<DecideRequest> {
@@ -246,6 +254,7 @@ fn read_request_to_decide(input: &mut Unpacker<'_>, message: &Bytes) -> Decoded<
             b"excerpt" => takes_excerpt = input.flag()?,
             b"insists" => insists = input.flag()?,
             b"restores" => terms.restores = input.flag()?,
+            b"strong" => terms.strong = Some(strong::read(input, message)?.into()),
             _ => input.skip()?,
         }
         Decoded::Ok(())
@@ -283,6 +292,10 @@ fn write_result(out: &mut Vec<u8>, result: &Result<Done, Fault>) {
             map.value("bytes", bytes);
             ("no_room", None)
         }
+        Err(Fault::Forgotten(second)) => {
+            map.value("second", second);
+            ("forgotten", None)
+        }
         Err(Fault::Locked(why)) => {
             map.value("lock", why);
             ("locked", None)
@@ -302,7 +315,9 @@ fn write_result(out: &mut Vec<u8>, result: &Result<Done, Fault>) {
                 map.value("why", why);
                 ("unfit", Some(state))
             }
-            RefusalKind::RequestReused => ("request_reused", None),
+            RefusalKind::RequestReused => {
+                ("request_reused", Some(state).filter(|it| !it.is_empty()))
+            }
         },
     };
     map.text("verdict", verdict);
@@ -322,7 +337,7 @@ fn write_result(out: &mut Vec<u8>, result: &Result<Done, Fault>) {
 }
 
 fn read_result(input: &mut Unpacker<'_>, message: &Bytes) -> Decoded<Result<Done, Fault>> {
-    let (mut verdict, mut state, mut clock, mut bytes) = (None, None, Clock::default(), 0);
+    let (mut verdict, mut state, mut clock, mut number) = (None, None, Clock::default(), 0);
     let (mut siblings, mut wraps, mut why, mut returned) = (0, false, None, Vec::new());
     let mut lock = None;
     input.map(|input, name| {
@@ -331,7 +346,7 @@ fn read_result(input: &mut Unpacker<'_>, message: &Bytes) -> Decoded<Result<Done
             b"state" => state = Some(part_of(message, input.bytes()?)),
             b"clock" => clock = decode_clock(&message.slice_ref(input.bytes()?))?,
             b"siblings" => siblings = input.number()?.try_into().or(Err(Malformed))?,
-            b"bytes" => bytes = input.value()?,
+            b"bytes" | b"second" => number = input.value()?,
             b"lock" => lock = Some(input.value()?),
             b"why" => why = Some(input.value()?),
             b"returned" => returned = input.value()?,
@@ -362,9 +377,13 @@ fn read_result(input: &mut Unpacker<'_>, message: &Bytes) -> Decoded<Result<Done
             let kind = RefusalKind::Unfit(why.ok_or(Malformed)?);
             return Ok(refused(|it| kind.of(it), state));
         }
-        b"request_reused" => Done::Decide(WriteRefusal::from(RefusalKind::RequestReused).into()),
+        b"request_reused" => {
+            let refusal = RefusalKind::RequestReused.into();
+            Done::Decide(DecideReply::Refused(refusal, state.unwrap_or_default()))
+        }
         b"locked" => return Ok(Err(Fault::Locked(lock.ok_or(Malformed)?))),
-        b"no_room" => return Ok(Err(Fault::NoRoom(bytes))),
+        b"no_room" => return Ok(Err(Fault::NoRoom(number))),
+        b"forgotten" => return Ok(Err(Fault::Forgotten(number))),
         fault => {
             let name = StrDeserializer::<NameError>::new(str::from_utf8(fault).unwrap_or(""));
             return Ok(Err(Fault::deserialize(name).or(Err(Malformed))?));

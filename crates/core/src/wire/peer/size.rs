@@ -21,7 +21,7 @@ pub fn request_size(write: &DecideRequest) -> usize {
     {
         return write.op.size() + read.len();
     }
-    write.op.size() + write.read.state().map_or(0, size_hint)
+    write.op.size() + write.brought().map_or(0, size_hint)
 }
 
 impl Op {

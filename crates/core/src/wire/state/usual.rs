@@ -28,8 +28,18 @@ pub(super) fn read(whole: &Bytes) -> Option<(StateParts, Option<&[u8]>)> {
             .list(ExactReader::remote)
             .filter(|it| !it.is_empty())?;
     }
+    let mut of_ledger = 0;
+    if input.literal(b"\xa5stamp").is_some() {
+        let (stamp, mut horizon) = (input.triple()?, None);
+        if input.literal(b"\xa7horizon").is_some() {
+            horizon = Some(input.bytes()?);
+        }
+        input.literal(b"\xa8receipts")?;
+        parts.ledger = Some(super::ledger::of(whole, stamp, horizon, input.bytes()?)?);
+        of_ledger = 2 + u8::from(horizon.is_some());
+    }
     let has_entries = input.literal(b"\xa7entries").is_some();
-    let is_complete = marker == MAP + 2 + u8::from(remembers) + u8::from(has_entries);
+    let is_complete = marker == MAP + 2 + u8::from(remembers) + of_ledger + u8::from(has_entries);
     (is_complete && (has_entries || input.0.is_empty()))
         .then_some((parts, has_entries.then_some(input.0)))
 }

@@ -84,6 +84,9 @@ impl<K: Knowledge> WriteStep<'_, K> {
         let Some(ring) = self.write.view.ring_to_serve().cloned() else {
             return self.fail(Failure::NotServing);
         };
+        if ring.is_strong(self.write.operation.key.as_bytes()) {
+            return self.reroute();
+        }
         let (operation, node) = (&self.write.operation, self.node);
         let mut slots = OwnerSlots::new(ring, self.write, node);
         let owners = &slots.placement().owners;

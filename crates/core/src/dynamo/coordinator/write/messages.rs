@@ -97,6 +97,8 @@ pub enum WriteCommand {
     /// Record that this owner was skipped: a node after it in the order of preference has decided an
     /// ordered write. No event follows.
     PassedOver(NodeId),
+    /// Give the write to the coordinator of strong keys, since its key has become one. This replaces the answer.
+    Reroute(Box<super::WriteOperation>),
 }
 
 /// An owner that lacks a write. Its hint does not count for the quorum; it brings the owner up to

@@ -3,10 +3,13 @@
 
 use crate::dynamo::command::KeyCommand;
 use crate::dynamo::coordinator::Failure;
+use crate::dynamo::coordinator::WriteAnswer;
 use crate::dynamo::key::Key;
 use crate::dynamo::quorum::Acks;
+use crate::dynamo::record::{Body, tag_of};
 use crate::dynamo::record::{Condition, ValueType};
 use crate::dynamo::ring::{Level, Ring};
+use crate::dynamo::update::AppliedWrite;
 use crate::dynamo::update::{
     DecideRequest, LockCall, LockStep, PriorRead, RefusalKind, WriteKind, WriteOp, WriteRefusal,
 };
@@ -76,7 +79,7 @@ impl WriteOperation {
     }
 
     /// Turns a clock that was read from a counter, a set or a map into its condition.
-    pub(super) fn with_clock_as_condition(mut self) -> Self {
+    pub(in crate::dynamo::coordinator) fn with_clock_as_condition(mut self) -> Self {
         if let Some(tag) = self.clock.as_ref().and_then(|clock| clock.tag) {
             (self.clock, self.condition) = (None, self.condition.and_exactly(tag));
         }
@@ -104,7 +107,7 @@ impl WriteOperation {
     }
 
     /// Whether it is decided by a time, or by commands that an earlier release may have to run.
-    pub(super) fn needs_time(&self, ring: &Ring) -> bool {
+    pub(in crate::dynamo::coordinator) fn needs_time(&self, ring: &Ring) -> bool {
         self.expiry(ring, 0).is_some()
             || ring.level() < Level::Lifetimes
                 && self.op.commands().iter().any(KeyCommand::has_time)
@@ -119,7 +122,11 @@ impl WriteOperation {
     }
 
     /// Turns the lifetime into a moment. Returns `now` if the deciding owner may count it anew.
-    pub(super) fn fix_expiry(&mut self, ring: &Ring, now: u64) -> Option<u64> {
+    pub(in crate::dynamo::coordinator) fn fix_expiry(
+        &mut self,
+        ring: &Ring,
+        now: u64,
+    ) -> Option<u64> {
         let expires = self.expiry(ring, now);
         let latest = (self.op.change()).and_then(|_| self.under_rule(ring, now, Some(u64::MAX)));
         let given = match &mut self.op {
@@ -149,7 +156,7 @@ impl WriteOperation {
     }
 
     /// Whether it can be decided on an excerpt of a large record. A tag stands for all entries.
-    pub(super) fn takes_excerpt(&self) -> bool {
+    pub(in crate::dynamo::coordinator) fn takes_excerpt(&self) -> bool {
         self.accepts_excerpt && self.condition == Condition::Any
     }
 
@@ -225,7 +232,7 @@ impl WriteOperation {
 
     /// The write for its deciding owner, after this read at the cluster's time `now`. `anonymous`
     /// identifies it if its client did not.
-    pub(super) fn to_decide(
+    pub(in crate::dynamo::coordinator) fn to_decide(
         &self,
         anonymous: RequestId,
         read: PriorRead,
@@ -253,9 +260,34 @@ impl WriteOperation {
         write
     }
 
+    /// The answer to a write that these replicas hold.
+    pub(in crate::dynamo::coordinator) fn answer(
+        &self,
+        applied: AppliedWrite,
+        anonymous: RequestId,
+        acks: Acks,
+    ) -> WriteAnswer {
+        let is_only_value = applied.siblings == 1 && *self.op.body() != Body::Tombstone;
+        WriteAnswer {
+            clock: applied.answer,
+            siblings: applied.siblings,
+            wraps: applied.wraps,
+            tag: is_only_value.then(|| tag_of([self.request.unwrap_or(anonymous)])),
+            state: applied.state,
+            returned: applied.returned,
+            acks,
+        }
+    }
+
     /// The answer to a refusal. It shows the judged state as a reader sees it at `now`.
-    pub(super) fn refusal(&self, mut refusal: WriteRefusal, acks: Acks, now: u64) -> Failure {
-        if refusal.kind == RefusalKind::ConditionFailed && self.condition == Condition::Any {
+    pub(in crate::dynamo::coordinator) fn refusal(
+        &self,
+        mut refusal: WriteRefusal,
+        acks: Acks,
+        now: u64,
+    ) -> Failure {
+        let is_create = self.op.kind() == WriteKind::Create && self.condition == Condition::Any;
+        if refusal.kind == RefusalKind::ConditionFailed && is_create {
             refusal.kind = RefusalKind::AlreadyExists;
         }
         Failure::Refused(refusal.shown_at(now), acks)

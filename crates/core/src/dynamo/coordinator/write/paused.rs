@@ -2,6 +2,7 @@
 
 use super::{WritePhase, WriteStep};
 use crate::dynamo::coordinator::Knowledge;
+use crate::dynamo::ring::Strength;
 
 impl<K: Knowledge> WriteStep<'_, K> {
     /// Gets a pass at the gate before the write reads anything. The calls of a transaction need no pass of their own,
@@ -10,7 +11,14 @@ impl<K: Knowledge> WriteStep<'_, K> {
     /// After half of its timeout, a write continues without a pass, as it would after a node failure.
     pub(super) fn pass_gate(&mut self) -> WritePhase {
         let (write, node) = (&mut *self.write, self.node);
-        if write.operation.is_ordered() && write.operation.lock_step().is_none() {
+        let key = write.operation.key.as_bytes();
+        let strength = write.view.ring.as_ref().map(|ring| ring.strength(key));
+        if matches!(strength, Some(Strength::Strong | Strength::Ending)) {
+            return self.reroute();
+        }
+        // The epoch that makes a key strong waits for all its writes.
+        let is_ordered = write.operation.is_ordered() || strength == Some(Strength::Starting);
+        if is_ordered && write.operation.lock_step().is_none() {
             write.pass = node.gate().enter(write.operation.key.hash().partition());
             if write.pass.is_none() && self.wake_soon() {
                 return WritePhase::Paused;

@@ -6,10 +6,9 @@ use bytes::Bytes;
 
 use super::slots::{OwnerSlots, ReplicaTarget};
 use super::{DecideReply, MissedOwner, WriteCommand, WriteEvent, WritePhase, WriteStep};
-use crate::dynamo::coordinator::{Applied, Failure, Knowledge, OWNERS_FIRST, WriteAnswer};
+use crate::dynamo::coordinator::{Applied, Failure, Knowledge, OWNERS_FIRST};
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::quorum::{Decision, Fault};
-use crate::dynamo::record::{Body, tag_of};
 use crate::dynamo::update::{AppliedWrite, RefusalKind, WriteOp};
 
 /// What the deciding owner has decided.
@@ -211,6 +210,10 @@ impl<K: Knowledge> WriteStep<'_, K> {
             && self.follow_ring()
             && let Some(ring) = self.write.view.ring.clone()
         {
+            if ring.is_strong(self.write.operation.key.as_bytes()) {
+                // A holder's stamp may replace the state, so no acknowledgement counts any more.
+                return replication.slots.record(target, outcome);
+            }
             // The deciding owner is asked again too, since it must know the new ring.
             replication.slots = OwnerSlots::new(ring, self.write, self.node);
             return self.send_to_all(replication);
@@ -273,17 +276,11 @@ impl<K: Knowledge> WriteStep<'_, K> {
         self.out
             .push(WriteCommand::Answer(match &replication.ruling {
                 Ruling::Refused(failure, ..) => Err(failure.clone()),
-                Ruling::Applied(applied) => Ok(WriteAnswer {
-                    clock: applied.answer.clone(),
-                    siblings: applied.siblings,
-                    wraps: applied.wraps,
-                    tag: (applied.siblings == 1 && *operation.op.body() != Body::Tombstone).then(
-                        || tag_of([operation.request.unwrap_or(self.write.settings.anonymous)]),
-                    ),
-                    state: applied.state.clone(),
-                    returned: applied.returned.clone(),
-                    acks: quorum.acks(),
-                }),
+                Ruling::Applied(applied) => Ok(operation.answer(
+                    applied.clone(),
+                    self.write.settings.anonymous,
+                    quorum.acks(),
+                )),
             }));
         true
     }

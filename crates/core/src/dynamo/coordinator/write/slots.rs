@@ -7,6 +7,7 @@ use crate::dynamo::coordinator::{Applied, Failure, Knowledge};
 use crate::dynamo::key::Partition;
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::quorum::{Fault, Shortfall, WriteQuorum};
+use crate::dynamo::ring::Strength;
 use crate::dynamo::ring::{MemberNumber, OwnerSet, Placement, Ring};
 
 /// A node that is asked to fill an owner's slot in the quorum.
@@ -56,15 +57,24 @@ pub(super) struct OwnerSlots {
 impl OwnerSlots {
     pub(super) fn new(ring: Arc<Ring>, write: &WriteProgress, node: &impl Knowledge) -> Self {
         let partition = write.operation.key.hash().partition();
-        let mut quorum = WriteQuorum::new(ring.placement(partition), write.settings.needed);
-        if write.settings.is_strict {
+        // The first stamp of a key replaces every write that no majority of its owners has.
+        let is_starting = ring.strength(write.operation.key.as_bytes()) == Strength::Starting;
+        let least = if is_starting {
+            ring.replicas / 2 + 1
+        } else {
+            1
+        };
+        let is_strict = write.settings.is_strict || is_starting;
+        let mut quorum =
+            WriteQuorum::new(ring.placement(partition), write.settings.needed.max(least));
+        if is_strict {
             quorum.discount(|owner| node.has_losses(owner));
         }
         Self {
             ring,
             quorum,
             partition,
-            lacks_fallbacks: !write.settings.is_strict,
+            lacks_fallbacks: !is_strict,
         }
     }
 
