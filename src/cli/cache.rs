@@ -5,9 +5,10 @@ use std::io::{self, IsTerminal};
 use serde_json::{Value, json};
 
 use super::admin::AdminArgs;
-use super::confirm::confirm;
+use super::confirm::{confirm, confirm_reversible};
 use super::failure::CliError;
 use super::prefix;
+use super::rules::{RuleArgs, UNCHANGED, prefix_of, siblings};
 use super::usage::{PREFIX_HINT, name_behind};
 use crate::config::ByteSize;
 use crate::dynamo::eviction::CacheRefusal;
@@ -16,7 +17,6 @@ use crate::terminal::{Streams, cell, flag, joined, list, number, table, with_hea
 use crate::text::{bytes, counted};
 
 const PATH: &str = "/cluster/cache";
-const UNCHANGED: &str = "the rules were not changed";
 const LEAVES_BACKUP: &str = "a following backup stops recording the keys of this cache, so quorate undo \
     cannot bring them back, unless the backup runs with --with-caches";
 
@@ -40,33 +40,20 @@ pub(super) enum Verb {
         #[arg(long)]
         only_expiring: bool,
         #[command(flatten)]
-        common: CacheArgs,
+        common: RuleArgs,
     },
     /// Remove the rule of a key prefix; the rule of a shorter prefix then applies
     Remove {
         /// Key prefix
         prefix: String,
         #[command(flatten)]
-        common: CacheArgs,
+        common: RuleArgs,
     },
 }
 
 /// The size of a cache in bytes. `None` exempts the prefix from the rule of a shorter prefix.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct CacheSize(Option<u64>);
-
-/// The flags of the subcommands that change a cache rule.
-#[derive(Debug, clap::Args)]
-pub(super) struct CacheArgs {
-    /// Show the result without changing anything
-    #[arg(long)]
-    dry_run: bool,
-    /// Do not ask before keys are evicted; only a terminal is asked, except for the empty prefix and for redis/1
-    #[arg(long)]
-    yes: bool,
-    #[command(flatten)]
-    admin: AdminArgs,
-}
 
 fn size(text: &str) -> Result<CacheSize, String> {
     if text.trim().eq_ignore_ascii_case("none") {
@@ -103,25 +90,21 @@ pub(super) async fn run(verb: Verb, streams: &mut Streams<'_>) -> Result<(), Cli
         Verb::Remove { prefix, common } => (json!({"prefix": prefix, "remove": true}), common),
     };
     let prefix = prefix_of(&wanted);
-    let (admin, mut trial) = (&common.admin, wanted.clone());
-    (trial.as_object_mut()).map(|fields| fields.insert("dry_run".to_owned(), true.into()));
-    let mut answer = admin.send("POST", PATH, Some(&trial), streams).await?;
+    let admin = &common.admin;
+    let mut answer = common.try_out(PATH, &wanted, streams).await?;
+    let strong = answer.get("strong").cloned();
+    if let Some(strong) = strong.as_ref().filter(|_| flag(&answer, "changed")) {
+        announce_strength(&prefix, strong, &common, streams)?;
+    }
     let cache = answer
         .get("cache")
         .filter(|it| !it.is_null() && flag(&answer, "changed"));
     if let Some(cache) = cache {
-        writeln!(streams.stderr, "{}", forecast(cache))?;
-        if leaves_backup(&wanted) {
-            writeln!(streams.stderr, "{LEAVES_BACKUP}")?;
-        }
-        let question = question(&prefix, cache).filter(|_| !common.dry_run && !common.yes);
-        if let Some(question) = question {
-            confirm(&question, UNCHANGED, streams)?;
-        }
+        announce_eviction(&prefix, cache, leaves_backup(&wanted), &common, streams)?;
         if number(cache, "keys") == 0 {
             writeln!(streams.stderr, "{PREFIX_HINT}")?;
         }
-    } else if flag(&wanted, "exempt") {
+    } else if flag(&wanted, "exempt") && strong.is_none() {
         let rules = admin.get(PATH, streams).await?;
         let covers = |rule: &Value| {
             number(rule, "size") > 0
@@ -137,6 +120,12 @@ pub(super) async fn run(verb: Verb, streams: &mut Streams<'_>) -> Result<(), Cli
     }
     if !common.dry_run {
         answer = admin.send("POST", PATH, Some(&wanted), streams).await?;
+        if let Some(strong) = strong {
+            let listed = common.until_in_force(&answer, streams).await?;
+            if cell(strong.get("state")) == "starting" {
+                writeln!(streams.stderr, "{}", siblings(&listed))?;
+            }
+        }
     }
     let show = |answer: &Value, streams: &mut Streams<'_>| {
         writeln!(streams.data, "{}", outcome(&wanted, answer))
@@ -144,16 +133,54 @@ pub(super) async fn run(verb: Verb, streams: &mut Streams<'_>) -> Result<(), Cli
     Ok(admin.output.report(&answer, show, streams)?)
 }
 
+/// Says that a change of a cache rule makes keys strong or ordinary, and asks before they become ordinary.
+fn announce_strength(
+    prefix: &str,
+    strong: &Value,
+    common: &RuleArgs,
+    streams: &mut Streams<'_>,
+) -> Result<(), CliError> {
+    let rule = cell(strong.get("rule"));
+    let effect = match cell(strong.get("state")).as_str() {
+        "starting" | "strong" => {
+            let news = format!("the keys become strong under the rule for \"{rule}\"");
+            return Ok(writeln!(streams.stderr, "{news}")?);
+        }
+        _ if strong.get("rule").is_none_or(Value::is_null) => return Ok(()),
+        _ if rule == prefix => "replaces",
+        _ => "has a longer prefix than",
+    };
+    writeln!(
+        streams.stderr,
+        "the cache {effect} the strong rule for \"{rule}\", so its keys become ordinary keys, which are not safe for locks and ids"
+    )?;
+    if common.asks() {
+        confirm_reversible("Make these keys ordinary?", UNCHANGED, streams)?;
+    }
+    Ok(())
+}
+
+/// Prints the forecast for a cache, and asks if need be. `prefix` is the prefix whose rule changes.
+pub(super) fn announce_eviction(
+    prefix: &str,
+    cache: &Value,
+    leaves_backup: bool,
+    common: &RuleArgs,
+    streams: &mut Streams<'_>,
+) -> Result<(), CliError> {
+    writeln!(streams.stderr, "{}", forecast(cache))?;
+    if leaves_backup {
+        writeln!(streams.stderr, "{LEAVES_BACKUP}")?;
+    }
+    match question(prefix, cache).filter(|_| common.asks()) {
+        Some(question) => confirm(&question, UNCHANGED, streams),
+        None => Ok(()),
+    }
+}
+
 /// Whether a following backup leaves out the keys of this rule.
 fn leaves_backup(rule: &Value) -> bool {
     number(rule, "size") > 0 && !flag(rule, "only_expiring")
-}
-
-fn prefix_of(rule: &Value) -> String {
-    rule.get("prefix")
-        .and_then(Value::as_str)
-        .unwrap_or_default()
-        .to_owned()
 }
 
 /// The question that the user must confirm before the rule of `prefix` is changed, if any. A script needs `--yes` only

@@ -84,6 +84,14 @@ pub(super) enum CliError {
     Declined(&'static str),
     #[error("{0}: there is no terminal to confirm on, so add --yes")]
     Unconfirmed(&'static str),
+    /// A change of the strong rules has only its first epoch. The text says what it waits for.
+    #[error(
+        "the change is still pending, and waits for {0}. It goes on without this command: repeat the \
+        command to wait again, or reverse it"
+    )]
+    StillPending(String),
+    #[error("another command has reversed the change meanwhile; see quorate strong list")]
+    Reversed,
     /// A command on sites cannot go on.
     #[error("{0}")]
     Site(String),
@@ -205,6 +213,8 @@ impl CliError {
             | Self::NotWell
             | Self::Problems(_)
             | Self::Declined(_)
+            | Self::StillPending(_)
+            | Self::Reversed
             | Self::Site(_)
             | Self::Answer(_)
             | Self::Interrupted

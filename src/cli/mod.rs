@@ -36,9 +36,11 @@ mod ranking;
 mod records;
 mod restore;
 mod ring;
+mod rules;
 mod server;
 mod site;
 mod status;
+mod strong;
 mod token;
 mod top;
 mod typed;
@@ -90,8 +92,8 @@ const TASKS: [(&str, &[&str]); 6] = [
     (
         "Read and write",
         &[
-            "get", "create", "put", "delete", "keys", "watch", "expiry", "cache", "export",
-            "import",
+            "get", "create", "put", "delete", "keys", "watch", "expiry", "cache", "strong",
+            "export", "import",
         ],
     ),
     (
@@ -186,6 +188,9 @@ enum Verb {
     /// Give key prefixes a size, beyond which their least recently used keys are evicted
     #[command(subcommand)]
     Cache(cache::Verb),
+    /// Make key prefixes safe for locks and ids: their keys behave as on one server, or give an error
+    #[command(subcommand)]
+    Strong(strong::Verb),
     /// Show or set a node's log level
     LogLevel(log_level::Args),
     /// Inspect clocks
@@ -319,6 +324,7 @@ fn perform(Cli { verb, warning }: Cli, streams: &mut Streams<'_>) -> Result<(), 
         Verb::Undo(args) => block_on(undo::run(args, streams)),
         Verb::Expiry(verb) => block_on(expiry::run(verb, streams)),
         Verb::Cache(verb) => block_on(cache::run(verb, streams)),
+        Verb::Strong(verb) => block_on(strong::run(verb, streams)),
         Verb::Usage(args) => block_on(usage::run(args, streams)),
         Verb::LogLevel(args) => block_on(log_level::run(args, streams)),
         Verb::Clock(verb) => clock::run(&verb, streams),

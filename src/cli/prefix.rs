@@ -46,6 +46,7 @@ mod tests {
         };
         for words in [
             "cache set P --size 1GB",
+            "strong set P",
             "expiry set P --max 1h",
             "delete --prefix P",
             "undo dir --prefix P",

@@ -157,6 +157,14 @@ catalogue! {
          over all nodes is the whole cache";
     CACHE_REFUSING Gauge "quorate_cache_refusing" ["prefix"]
         "1 while a cache refuses the writes that this node decides";
+    STRONG_RULES Gauge "quorate_strong_rules" ["prefix", "state"]
+        "1 for each strong prefix; its state is strong, or starting or ending while a change is pending";
+    STRONG_HELD Gauge "quorate_strong_partitions_held" []
+        "Partitions whose strong keys this node decides as their holder";
+    STRONG_TAKEOVERS Counter "quorate_strong_takeovers" []
+        "Times that this node has taken a partition over from another holder";
+    STRONG_WITHOUT_MAJORITY Gauge "quorate_strong_partitions_without_majority" []
+        "Partitions of this node for which it reaches no majority of owners, so that their strong keys are unavailable";
     REAPED Counter "quorate_tombstones_reaped" []
         "Tombstones removed in sweeps led by this node";
     REAP_CANDIDATES Gauge "quorate_tombstones_candidates" []
@@ -166,7 +174,8 @@ catalogue! {
     EPOCH Gauge "quorate_ring_epoch" []
         "Epoch of the current ring; 0 before the node has a ring";
     LEVEL Gauge "quorate_ring_level" []
-        "The feature level of the ring: 0 is plain, 1 is operations, 2 is lifetimes, 3 is transactions, 4 is handover";
+        "The feature level of the ring: 0 is plain, 1 is operations, 2 is lifetimes, 3 is transactions, 4 is handover, \
+         5 is strong";
     LEVEL_HELD_BACK Gauge "quorate_ring_level_held_back" ["peer"]
         "1 for a member that prevents the feature level from rising";
     PARTITIONS Gauge "quorate_partitions" ["role"]

@@ -25,7 +25,7 @@ use crate::metrics::operations::Operation;
 use crate::metrics::process::Process;
 use crate::verdict::{Freshness, HealthSurvey, Vitals, symptoms};
 use crate::wire::events::{ClusterEvent, EVENTS_PATH};
-use crate::wire::figures::{Figures, HintFigures, OperationFigures};
+use crate::wire::figures::{Figures, HintFigures, OperationFigures, TermFigures};
 use crate::wire::removal::CACHES_PATH;
 use crate::wire::top::TopReport;
 
@@ -112,9 +112,22 @@ impl AdminHandle {
             troubles: vitals.troubles(store.damaged > store.mended),
             stopping: *self.readiness.borrow() == Readiness::Draining,
             refusing: refusals(self.boards.caches().reports()),
+            strong: self.term_figures(),
             ..Figures::default()
         };
         Ok((figures, vitals))
+    }
+
+    fn term_figures(&self) -> TermFigures {
+        let own = self.boards.terms().figures();
+        TermFigures {
+            held: own.held as u64,
+            takeovers: own.takeovers,
+            without_majority: own.without_majority as u64,
+            silent: own.silent,
+            waiting_for: own.waiting_for,
+            keys_with_siblings: own.keys_with_siblings,
+        }
     }
 
     /// Asks all members for what the verdict needs.
@@ -170,13 +183,19 @@ impl AdminHandle {
         Ok(self.gather(client, ring, PATH, self.figures().await?).await)
     }
 
-    /// The members that answer, but lack writes or may lack some. Figures that such a member reads from its own disk
-    /// can be too low.
-    pub async fn members_behind(&self) -> Result<Vec<NodeId>, GoingDown> {
+    /// The statistics of every member. Unlike [`Self::all_figures`], this also waits for a member that seems to be lost.
+    pub async fn surveyed_figures(&self) -> Result<Answers<Figures>, GoingDown> {
         let others = self.survey(async |it| it.ask_others(PATH, &()).await);
         let (all, own) = tokio::join!(others, timeout(ASK_TIME, self.figures()));
         let mut all = all?;
         all.push((self.view().me.clone(), own.ok().transpose()?));
+        Ok(all)
+    }
+
+    /// The members that answer, but lack writes or may lack some. Figures that such a member reads from its own disk
+    /// can be too low.
+    pub async fn members_behind(&self) -> Result<Vec<NodeId>, GoingDown> {
+        let all = self.surveyed_figures().await?;
         let judged = Freshness::of_all(&all).into_iter().zip(all);
         let behind = judged.filter(|(it, _)| matches!(it, Freshness::Behind { .. }));
         Ok(behind.map(|(_, (id, _))| id).collect())

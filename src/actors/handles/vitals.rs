@@ -13,7 +13,7 @@ use crate::metrics::operations::{Operation, Outcome};
 use crate::storage::Space;
 use crate::verdict::{
     CredentialVitals, DiskParts, DiskVitals, LevelVitals, MemberVitals, RecentCounts, RedisVitals,
-    RingVitals, SkippedOwner, Vitals,
+    RingVitals, SkippedOwner, StrongPrefix, Vitals,
 };
 use crate::wire::figures::Figures;
 use crate::wire::site_status::SitesStatus;
@@ -50,6 +50,7 @@ impl AdminHandle {
                 staged: texts(&ring.membership.staged),
                 down: texts(&ring.membership.down),
                 under_replicated: ring.members.len() < ring.replicas,
+                strong: StrongPrefix::all(ring),
             }),
             level: LevelVitals {
                 name: ring.map(|ring| ring.level().to_string()),

@@ -28,7 +28,8 @@ pub(in crate::cli) fn print(
             writeln!(out, "  - as a result, {}", printable(&consequence.text()))?;
         }
     }
-    (verdict.sites.iter()).try_for_each(|line| writeln!(out, "- {}", printable(line)))
+    let mut overviews = verdict.sites.iter().chain(&verdict.strong);
+    overviews.try_for_each(|line| writeln!(out, "- {}", printable(line)))
 }
 
 /// The headline, and one line for each finding.
@@ -36,7 +37,8 @@ pub(super) fn summary(verdict: &ClusterVerdict) -> Vec<String> {
     let lines = verdict
         .all_findings()
         .map(Finding::text)
-        .chain(verdict.sites.clone());
+        .chain(verdict.sites.clone())
+        .chain(verdict.strong.clone());
     let lines = once(verdict.headline.clone()).chain(lines.map(|line| format!("- {line}")));
     lines.map(|line| printable(&line)).collect()
 }

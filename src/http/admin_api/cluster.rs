@@ -4,6 +4,7 @@
 mod blocked;
 mod cache;
 mod plan;
+mod strong;
 #[cfg(test)]
 mod tests;
 mod wanted;
@@ -56,6 +57,11 @@ pub(super) fn configure(config: &mut web::ServiceConfig) {
             resource("/cache", "GET, POST")
                 .get(cache::list)
                 .post(cache::change),
+        )
+        .service(
+            resource("/strong", "GET, POST")
+                .get(strong::list)
+                .post(strong::change),
         )
         .service(resource("/transfers", "GET, PUT").get(transfers).put(limit));
 }

@@ -26,6 +26,7 @@ use crate::metrics::operations::{Operation, OperationCounts, Outcome};
 use crate::metrics::page::{CONTENT_TYPE, MetricsPage};
 use crate::metrics::process::Process;
 use crate::metrics::redis::{CloseReason, RedisCounts};
+use crate::verdict::StrongPrefix;
 use crate::wire::findings::{ClusterVerdict, Severity};
 use crate::wire::site_status::SitesStatus;
 
@@ -46,6 +47,7 @@ pub(super) async fn metrics(
     work(&mut page, &api, &store);
     stored(&mut page, &store);
     caches(&mut page, node);
+    strong(&mut page, node);
     hints(&mut page, &store, api.limits.hint_bytes);
     repair(&mut page, &node.entropy().await?, &node.reaping().await?);
     ring(&mut page, &api);
@@ -203,6 +205,20 @@ fn caches(page: &mut MetricsPage, node: &AdminHandle) {
         page.count(is::CACHE_USED, &prefix, pool.figures().bytes);
         page.flag(is::CACHE_REFUSING, &prefix, pool.refusal.is_some());
     }
+}
+
+fn strong(page: &mut MetricsPage, node: &AdminHandle) {
+    for rule in node.view().ring.iter().flat_map(|it| StrongPrefix::all(it)) {
+        page.count(is::STRONG_RULES, &[&rule.prefix, rule.state_name()], 1);
+    }
+    let own = node.boards.terms().figures();
+    page.count(is::STRONG_HELD, &[], own.held as u64);
+    page.count(is::STRONG_TAKEOVERS, &[], own.takeovers);
+    page.count(
+        is::STRONG_WITHOUT_MAJORITY,
+        &[],
+        own.without_majority as u64,
+    );
 }
 
 fn hints(page: &mut MetricsPage, store: &StoreStatus, limit: u64) {

@@ -12,6 +12,7 @@ use crate::dynamo::ring::{Member, Ring};
 use crate::http::answer::line;
 use crate::http::api_error::ApiError;
 use crate::limits::SizedAllocator;
+use crate::verdict::StrongPrefix;
 
 pub(super) async fn status(api: Api) -> Result<HttpResponse, ApiError> {
     let node = &api.node;
@@ -27,6 +28,7 @@ pub(super) async fn status(api: Api) -> Result<HttpResponse, ApiError> {
             "waiting_for": awaited(&api, ring),
             "down": names(&ring.membership.down),
             "under_replicated": ring.members.len() < ring.replicas,
+            "strong": StrongPrefix::all(ring),
         });
         extend(shown, of_ring);
     }

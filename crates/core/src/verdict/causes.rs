@@ -71,7 +71,13 @@ const OF_ANY_SUBJECT: [Causation; 6] = [
     // The members on both sides of a cut lack writes, but the finding `Cut` has only one of them as its subject.
     (&[Kind::Behind, Kind::WithoutHandover], &[&[Kind::Cut]]),
     (
-        &[Kind::MoveStuck, Kind::HintsNearLimit, Kind::TombstonesKept],
+        &[
+            Kind::StrongUnavailable,
+            Kind::StrongPending,
+            Kind::MoveStuck,
+            Kind::HintsNearLimit,
+            Kind::TombstonesKept,
+        ],
         &[ABSENT],
     ),
     (&[Kind::CacheTombstones], &[ABSENT, &[Kind::DiskLow]]),

@@ -50,7 +50,7 @@ const COUNTED: Smoothing = Smoothing {
     ..REMEMBERED
 };
 
-const SMOOTHED: [(Kind, Smoothing); 8] = [
+const SMOOTHED: [(Kind, Smoothing); 9] = [
     // One late answer makes the failure detector rate a member as slow for three seconds.
     (
         Kind::Slow,
@@ -71,6 +71,14 @@ const SMOOTHED: [(Kind, Smoothing); 8] = [
         Kind::Mended,
         Smoothing {
             kept: 60 * MINUTE,
+            ..EXACT
+        },
+    ),
+    // Every change of a strong rule is pending for a moment.
+    (
+        Kind::StrongPending,
+        Smoothing {
+            delay: MINUTE,
             ..EXACT
         },
     ),

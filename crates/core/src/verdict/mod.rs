@@ -20,6 +20,7 @@ mod journal;
 mod news;
 mod reports;
 mod sites;
+mod strong;
 mod symptoms;
 #[cfg(test)]
 mod tests;
@@ -33,6 +34,7 @@ pub use inquiry::{BlockedMove, HealthSurvey};
 pub use journal::{EventJournal, timeline};
 pub use news::{change_event, ring_events, site_event, symptom_events};
 pub use sites::{site_link, site_obstacles, site_symptoms};
+pub use strong::{StrongPrefix, awaited_steps};
 pub use symptoms::symptoms;
 pub use vitals::{
     CredentialVitals, DiskParts, DiskVitals, LevelVitals, MemberVitals, RecentCounts, RedisVitals,
@@ -65,5 +67,6 @@ pub fn judge(survey: &HealthSurvey) -> ClusterVerdict {
         nodes,
         findings: causes::nested(findings),
         sites: sites::overview(&survey.asked.sites),
+        strong: strong::overview(survey),
     }
 }

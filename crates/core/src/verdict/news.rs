@@ -260,6 +260,11 @@ mod tests {
         #[rustfmt::skip]
         let steps = [
             (Change::Raise(Level::Handover), "the feature level rose to handover"),
+            (Change::Raise(Level::Strong), "the feature level rose to strong"),
+            (Change::Strong("s/".into()), "the strong rule for \"s/\" was set"),
+            (Change::SettleStrong, "the pending changes of strong rules are in force"),
+            (Change::Unstrong("s/".into()), "the strong rule for \"s/\" was removed"),
+            (Change::SettleStrong, "the pending changes of strong rules are in force"),
             (cache(Some(3 << 20)), "the cache rule for \"p/\" was set: 3.0 MiB, evicts any key"),
             (cache(None), "the cache rule for \"p/\" was set: evicts nothing"),
             (Change::Uncache("p/".into()), "the cache rule for \"p/\" was removed"),

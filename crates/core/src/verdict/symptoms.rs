@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use super::CLUSTER;
 use super::sites::site_symptoms;
+use super::strong::strong_symptoms;
 use super::vitals::{MemberVitals, RecentCounts, Vitals};
 use crate::dynamo::eviction::CacheRefusal;
 use crate::wire::figures::Figures;
@@ -25,6 +26,7 @@ pub fn symptoms(vitals: &Vitals, figures: &Figures) -> Vec<Symptom> {
     found.extend(vitals.members.iter().flat_map(of_member).flatten());
     found.extend(of_replicas(vitals, figures));
     found.extend(of_ring(vitals, figures));
+    found.extend(strong_symptoms(vitals, figures));
     found.extend(of_programs(vitals, figures));
     let recent = vitals.recent.unwrap_or_default();
     found.extend(of_counts(&vitals.node, recent).into_iter().flatten());

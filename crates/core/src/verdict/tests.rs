@@ -2,11 +2,13 @@
 
 mod alerts;
 mod slowness;
+mod strong;
 
 use super::warnings::{LoggedLine, RecentWarnings};
 use super::*;
 use crate::dynamo::eviction::CacheRefusal;
 use crate::dynamo::fixture::id;
+use crate::dynamo::ring::Strength;
 use crate::wire::figures::{Figures, HintFigures};
 use crate::wire::findings::{FindingKind, Symptom};
 
@@ -100,6 +102,12 @@ impl Ward {
 
     fn refuse(&mut self, why: CacheRefusal) {
         self.figures[2].refusing.insert("redis/0/".into(), why);
+    }
+
+    fn strong_rule(&mut self, state: Strength) {
+        let prefix = "lock:".to_owned();
+        let rule = StrongPrefix { prefix, state };
+        self.ring(|ring| ring.strong = vec![rule.clone()]);
     }
 
     /// Makes n2 report writes that were decided in place of n3 without a handover.

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 
 use serde::Deserialize;
 
+use super::strong::StrongPrefix;
 use crate::wire::figures::Figures;
 use crate::wire::findings::Symptom;
 use crate::wire::site_status::SitesStatus;
@@ -57,6 +58,7 @@ pub struct RingVitals {
     pub down: Vec<String>,
     /// Whether the ring has fewer members than a key has replicas.
     pub under_replicated: bool,
+    pub strong: Vec<StrongPrefix>,
 }
 
 #[derive(Debug, Clone, Default, Deserialize)]

@@ -2,7 +2,7 @@
 
 use super::inquiry::Inquiry;
 use super::reports::JointSymptom;
-use super::{CLUSTER, REQUEST_WINDOW};
+use super::{CLUSTER, REQUEST_WINDOW, strong};
 use crate::text::{counted, span};
 use crate::wire::findings::{Finding, FindingKind as Kind, Symptom};
 
@@ -10,7 +10,8 @@ use crate::wire::findings::{Finding, FindingKind as Kind, Symptom};
 const NAMED: usize = 3;
 
 /// The subject of these kinds is a site or a prefix, which may have the name of a member.
-const OF_NO_MEMBER: [Kind; 6] = [
+const OF_NO_MEMBER: [Kind; 7] = [
+    Kind::StrongPending,
     Kind::SiteAway,
     Kind::SiteProblem,
     Kind::SiteLags,
@@ -120,6 +121,8 @@ fn cause(joint: &JointSymptom) -> String {
         Kind::Clock => format!("the clock of {it} is {amount} s {detail} that of {by}"),
         Kind::TooFewMembers => "the cluster has fewer members than replicas per key".to_owned(),
         Kind::NoMajority => format!("{by} reaches no majority"),
+        Kind::StrongUnavailable => format!("strong keys lack a majority of their owners at {by}"),
+        Kind::StrongPending => format!("the strong prefix \"{it}\" {is} still {detail}"),
         Kind::MoveStuck => "partitions are moving, but no data is transferred".to_owned(),
         Kind::OldRing => format!("{it} still has the ring of {detail}"),
         Kind::Behind if *amount > 0 => format!("{it} is behind"),
@@ -200,7 +203,8 @@ fn fixed_advice(kind: Kind) -> Option<&'static str> {
         ),
         (
             Kind::WithoutHandover,
-            "if your programs use locks or ids, two clients may both have got one",
+            "if your programs use locks or ids, two clients may both have got one. Make their keys safe with \
+             quorate strong set PREFIX",
         ),
         (
             Kind::TombstonesKept,
@@ -266,13 +270,16 @@ fn advice(symptom: &Symptom, inquiry: &Inquiry<'_>) -> String {
         Kind::Silent => detail.clone(),
         Kind::Staged => "it waits for a commit".to_owned(),
         Kind::Behind => format!("it {detail}"),
+        Kind::StrongUnavailable => strong::lack_of_majority(&inquiry.figures),
+        Kind::StrongPending => strong::delay(&inquiry.figures),
         Kind::LevelHeldBack => {
             let level = inquiry.survey.asked.level.name.as_deref().unwrap_or("-");
             let lack = match level {
                 "plain" => "PATCH is refused",
                 "operations" => "lifetimes may not survive a failure",
                 "lifetimes" => "nothing is atomic on several keys",
-                _ => "a restart counts as a failure",
+                "transactions" => "a restart counts as a failure",
+                _ => "no prefix can be strong",
             };
             format!(
                 "the feature level is {level}, so {lack}; it rises once those nodes run this release \
@@ -299,6 +306,7 @@ fn command(kind: Kind, member: Option<&str>, inquiry: &Inquiry<'_>) -> String {
         (Kind::Moving | Kind::MoveBlocked | Kind::MoveStuck | Kind::Changing, _) => {
             "quorate cluster transfers"
         }
+        (Kind::StrongUnavailable | Kind::StrongPending, _) => "quorate strong list",
         (Kind::Staged, _) => "quorate cluster plan",
         (Kind::SiteAway | Kind::SiteProblem | Kind::SiteLags | Kind::SiteCleanup, _) => {
             "quorate site status"

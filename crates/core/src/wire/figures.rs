@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::findings::Symptom;
 use crate::dynamo::eviction::CacheRefusal;
+use crate::dynamo::node_id::NodeId;
 
 /// A node's figures at one moment; counters since its start.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -78,6 +79,33 @@ pub struct Figures {
     /// What it has observed to be wrong, and since when. Releases up to 0.6.0 send none.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub symptoms: Option<Vec<Symptom>>,
+    /// Its part in the strong keys.
+    #[serde(skip_serializing_if = "TermFigures::is_empty")]
+    pub strong: TermFigures,
+}
+
+/// A node's part in the strong keys.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct TermFigures {
+    /// The partitions of which it is the holder.
+    pub held: u64,
+    /// How often it has taken a partition over from another holder.
+    pub takeovers: u64,
+    /// Its partitions for which it reaches no majority of owners.
+    pub without_majority: u64,
+    /// The other owners of those partitions that do not count.
+    pub silent: Vec<NodeId>,
+    /// What a pending change of the strong rules waits for.
+    pub waiting_for: Vec<String>,
+    /// How many keys had siblings when keys last became strong, as far as it has heard.
+    pub keys_with_siblings: u64,
+}
+
+impl TermFigures {
+    fn is_empty(&self) -> bool {
+        *self == Self::default()
+    }
 }
 
 /// One operation.

@@ -49,6 +49,8 @@ kinds! {
     SiteLags "site_lags",
     SiteCleanup "site_cleanup",
     NoMajority "no_majority",
+    StrongUnavailable "strong_unavailable",
+    StrongPending "strong_pending",
     MoveBlocked "move_blocked",
     MoveStuck "move_stuck",
     OldRing "old_ring",
@@ -88,7 +90,7 @@ pub enum Severity {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Symptom {
     pub kind: FindingKind,
-    /// The name of a member or a site, the prefix of a cache, or `cluster`.
+    /// The name of a member or a site, the prefix of a rule, or `cluster`.
     pub subject: String,
     pub severity: Severity,
     /// A number whose meaning depends on the kind, such as the failed requests.
@@ -105,7 +107,7 @@ pub struct Symptom {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Finding {
     pub kind: FindingKind,
-    /// The name of a member or a site, the prefix of a cache, or `cluster`.
+    /// The name of a member or a site, the prefix of a rule, or `cluster`.
     pub subject: String,
     /// The subject, if it is a member.
     pub member: Option<String>,
@@ -139,6 +141,9 @@ pub struct ClusterVerdict {
     pub findings: Vec<Finding>,
     /// One line with the state and lag of the other sites, if this cluster is a site.
     pub sites: Option<String>,
+    /// One line with the strong rules and the takeovers, if there is such a rule.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub strong: Option<String>,
 }
 
 /// What a table of the members shows about one of them.

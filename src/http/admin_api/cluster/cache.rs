@@ -101,7 +101,7 @@ impl WantedCache {
 }
 
 /// Sets or removes the rule of a prefix. A dry run also reports the rule that would then apply to the
-/// prefix, and the keys and bytes that this rule would cover.
+/// prefix, the keys and bytes that this rule would cover, and whether they become strong or ordinary.
 pub(super) async fn change(
     api: Api,
     by: ActingOperator,
@@ -113,19 +113,33 @@ pub(super) async fn change(
         return Ok(line(&json!({"epoch": ring.epoch, "changed": changed})));
     }
     let next = next_ring(&ring, &change)?;
-    let cache = cache_of(&api, next.as_ref().unwrap_or(&ring), &wanted.prefix).await?;
+    let after = next.as_ref().unwrap_or(&ring);
+    let cache = cache_of(&api, after, &wanted.prefix).await?;
     let mut shown = json!({"epoch": ring.epoch, "changed": next.is_some(), "cache": cache});
+    let prefix = wanted.prefix.as_bytes();
+    let state = after.strength(prefix);
+    if state.is_pending() || state != ring.strength(prefix) {
+        let rule = (after.strong_rule_of(prefix)).or(ring.strong_rule_of(prefix));
+        extend(
+            &mut shown,
+            json!({"strong": {"rule": rule, "state": state}}),
+        );
+    }
     mark_dry_run(&mut shown, true);
     Ok(line(&shown))
 }
 
 /// The rule that applies to the keys with `prefix`, with figures for all keys that this rule covers. If
-/// the prefix's own rule was removed, the rule of a shorter prefix applies.
-async fn cache_of(api: &Api, ring: &Ring, prefix: &str) -> Result<Value, ApiError> {
+/// the prefix's own rule was removed, the rule of a shorter prefix applies. Pending changes of the strong
+/// rules count as settled.
+pub(super) async fn cache_of(api: &Api, ring: &Ring, prefix: &str) -> Result<Value, ApiError> {
+    let settled = next_ring(ring, &Change::SettleStrong)?;
+    let ring = settled.as_ref().unwrap_or(ring);
     let Some(rule) = ring.cache_rule_of(prefix.as_bytes()) else {
         return Ok(Value::Null);
     };
     let longer = ring.membership.caches.iter().map(|it| &it.prefix);
+    let longer = longer.chain(&ring.membership.strong.prefixes);
     let longer = longer.filter(|it| it.len() > rule.prefix.len());
     let shared = ring
         .membership

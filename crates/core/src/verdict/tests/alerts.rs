@@ -34,6 +34,8 @@ const SITUATIONS: &[Situation] = &[
     (Kind::SiteLags, "SiteLags", |it| link(it, "linked", 60_001)),
     (Kind::SiteCleanup, "SiteAway", |it| { link(it, "copying", 0); it.vitals[0].sites.cleanup.blocked_by.push(id("us")); }),
     (Kind::NoMajority, "ManyNodesDown", |it| it.kill(0)),
+    (Kind::StrongUnavailable, "StrongUnavailable", |it| it.figures[1].strong.without_majority = 7),
+    (Kind::StrongPending, "StrongPending", |it| it.strong_rule(Strength::Starting)),
     (Kind::MoveBlocked, "MoveStuck", |it| { it.kill(2); it.blocked.blocked.push(7); }),
     (Kind::MoveStuck, "MoveStuck", |it| it.ring(|ring| ring.moving = 7)),
     (Kind::OldRing, "RingsDiffer", |it| it.figures[1].epoch = 2),

@@ -104,6 +104,7 @@ fn rings(frozen: &mut Frozen) {
     ring.placements[0].incoming = Some(vec![id("n2")]);
     ring.membership = MembershipState {
         caches: Vec::new(),
+        strong: crate::dynamo::ring::StrongRules::default(),
         staged: member_changes(),
         under_way: Some(UnderWay {
             since: 4,

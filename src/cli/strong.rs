@@ -1,0 +1,176 @@
+//! `quorate strong`: the key prefixes whose keys behave as on one server.
+
+use std::io;
+
+use serde_json::{Value, json};
+
+use super::admin::AdminArgs;
+use super::cache::announce_eviction;
+use super::confirm::confirm_reversible;
+use super::failure::CliError;
+use super::prefix;
+use super::rules::{RuleArgs, STRONG_PATH, UNCHANGED, prefix_of, siblings};
+use crate::terminal::{Streams, cell, flag, joined, list, number, printable, table, with_head};
+
+const TWO_REPLICAS: &str = "warning: each key has 2 replicas, so a strong key is unavailable while either of its \
+    owners is away. With 3 replicas, one may fail";
+
+/// The subcommands of `quorate strong`.
+#[derive(Debug, clap::Subcommand)]
+pub(super) enum Verb {
+    /// List the strong rules, and what a pending change waits for
+    List {
+        #[command(flatten)]
+        admin: AdminArgs,
+    },
+    /// Make the keys of a prefix strong, and wait until all members treat them so
+    Set {
+        /// Key prefix; the keys of Redis database 0 begin with redis/0/
+        prefix: String,
+        #[command(flatten)]
+        common: RuleArgs,
+    },
+    /// Remove the rule of a key prefix; the rule of a shorter prefix then applies
+    Remove {
+        /// Key prefix
+        prefix: String,
+        #[command(flatten)]
+        common: RuleArgs,
+    },
+}
+
+/// Shows or changes the rules.
+pub(super) async fn run(verb: Verb, streams: &mut Streams<'_>) -> Result<(), CliError> {
+    let (prefix, is_removal, common) = match verb {
+        Verb::List { admin } => return admin.print(STRONG_PATH, show, streams).await,
+        Verb::Set { prefix, common } => (prefix, false, common),
+        Verb::Remove { prefix, common } => (prefix, true, common),
+    };
+    let wanted = json!({"prefix": prefix, "remove": is_removal});
+    let mut answer = common.try_out(STRONG_PATH, &wanted, streams).await?;
+    if flag(&answer, "changed") && is_removal {
+        announce_removal(&prefix, &answer, &common, streams)?;
+    } else if flag(&answer, "changed") {
+        announce_rule(&prefix, &answer, &common, streams)?;
+    }
+    if !common.dry_run {
+        let is_starting = cell(answer.get("state")) == "starting";
+        let admin = &common.admin;
+        answer = (admin.send("POST", STRONG_PATH, Some(&wanted), streams)).await?;
+        let listed = common.until_in_force(&answer, streams).await?;
+        if list(&listed, "rules")
+            .iter()
+            .any(|it| prefix_of(it) == prefix)
+            == is_removal
+        {
+            return Err(CliError::Reversed);
+        }
+        if is_starting {
+            writeln!(streams.stderr, "{}", siblings(&listed))?;
+            let count = number(&listed, "keys_with_siblings").into();
+            (answer.as_object_mut()).map(|it| it.insert("keys_with_siblings".to_owned(), count));
+        }
+    }
+    let show = |answer: &Value, streams: &mut Streams<'_>| {
+        writeln!(streams.data, "{}", outcome(&wanted, answer))
+    };
+    Ok(common.admin.output.report(&answer, show, streams)?)
+}
+
+/// Says what a user may not expect of a new rule, and asks if the rule is likely to be a mistake.
+fn announce_rule(
+    prefix: &str,
+    trial: &Value,
+    common: &RuleArgs,
+    streams: &mut Streams<'_>,
+) -> Result<(), CliError> {
+    if number(trial, "replicas") == 2 {
+        writeln!(streams.stderr, "{TWO_REPLICAS}")?;
+    }
+    let caches = list(trial, "caches");
+    for cache in caches.iter().filter_map(Value::as_str) {
+        let effect = if cache == prefix {
+            "is replaced by the strong rule, so its keys are no longer evicted"
+        } else {
+            "has a longer prefix, so its keys stay ordinary and may be evicted"
+        };
+        let cache = printable(cache);
+        writeln!(streams.stderr, "the cache rule for \"{cache}\" {effect}")?;
+    }
+    let question = if prefix.is_empty() {
+        Some("Make every key of the cluster strong?")
+    } else {
+        (!caches.is_empty()).then_some("Set the strong rule?")
+    };
+    match question.filter(|_| common.asks()) {
+        Some(question) => confirm_reversible(question, UNCHANGED, streams),
+        None => Ok(()),
+    }
+}
+
+/// Says which rule of a shorter prefix applies after a removal, if any.
+fn announce_removal(
+    prefix: &str,
+    trial: &Value,
+    common: &RuleArgs,
+    streams: &mut Streams<'_>,
+) -> Result<(), CliError> {
+    if let Some(rule) = trial.get("rule").and_then(Value::as_str).map(printable) {
+        writeln!(
+            streams.stderr,
+            "the keys stay strong under the rule for \"{rule}\""
+        )?;
+    } else if let Some(cache) = trial.get("cache").filter(|it| !it.is_null()) {
+        writeln!(
+            streams.stderr,
+            "the keys become part of a cache, and may then be evicted"
+        )?;
+        announce_eviction(prefix, cache, false, common, streams)?;
+    }
+    Ok(())
+}
+
+fn outcome(wanted: &Value, answer: &Value) -> String {
+    let what = match (
+        flag(answer, "changed"),
+        flag(wanted, "remove"),
+        flag(answer, "dry_run"),
+    ) {
+        (true, false, true) => "would be set",
+        (true, false, false) => "was set, and is in force on all members",
+        (true, true, true) => "would be removed",
+        (true, true, false) => "was removed on all members",
+        (false, false, true) => "is unchanged",
+        (false, false, false) => "is unchanged, and in force on all members",
+        (false, true, _) => "does not exist",
+    };
+    let prefix = cell(wanted.get("prefix"));
+    format!("the strong rule for the prefix \"{prefix}\" {what}")
+}
+
+fn show(answer: &Value, streams: &mut Streams<'_>) -> io::Result<()> {
+    let rules = list(answer, "rules");
+    let row = |rule: &Value| {
+        let state = match cell(rule.get("state")) {
+            state if state == "strong" => state,
+            state => format!("pending: {state}"),
+        };
+        let caches = match list(rule, "caches") {
+            [] => "-".to_owned(),
+            caches => joined(caches, ", "),
+        };
+        vec![cell(rule.get("prefix")), state, caches]
+    };
+    let head = ["PREFIX", "STATE", "EXCEPT THE CACHES"];
+    table(streams.data, &with_head(&head, rules.iter().map(row)))?;
+    for warning in rules
+        .iter()
+        .filter_map(|it| prefix::warning(&prefix_of(it)))
+    {
+        writeln!(streams.stderr, "warning: {warning}")?;
+    }
+    if let awaited @ [_, ..] = list(answer, "waiting_for") {
+        writeln!(streams.data, "waiting for {}", joined(awaited, ", "))?;
+    }
+    Ok(())
+}

@@ -1,0 +1,139 @@
+//! `/cluster/strong`: the strong rules, and what a change of them waits for.
+
+use serde::Deserialize;
+use serde_json::json;
+
+use super::cache::cache_of;
+use super::plan::{mark_dry_run, next_ring};
+use super::{answered, propose};
+use crate::actors::handles::cluster_query::Answers;
+use crate::dynamo::key::MAX_KEY_BYTES;
+use crate::dynamo::ring::{Change, Ring, SCRIPTS_RECORD};
+use crate::http::admin_api::api::{ActingOperator, Answer, Api, Json};
+use crate::http::answer::line;
+use crate::http::api_error::Code;
+use crate::verdict::{StrongPrefix, awaited_steps};
+use crate::wire::figures::Figures;
+
+pub(super) async fn list(api: Api) -> Answer {
+    let ring = api.ring()?;
+    let answers = api.node.surveyed_figures().await?;
+    let waiting_for = awaited(&ring, &answers);
+    let figures = || answers.iter().filter_map(|it| Some(&it.1.as_ref()?.strong));
+    let rules = StrongPrefix::all(&ring).into_iter().map(|it| {
+        json!({"prefix": it.prefix, "state": it.state, "caches": caches_within(&ring, &it.prefix)})
+    });
+    Ok(line(&json!({
+        "epoch": ring.epoch,
+        "rules": rules.collect::<Vec<_>>(),
+        "pending": !waiting_for.is_empty(),
+        "waiting_for": waiting_for,
+        "keys_with_siblings": figures().map(|it| it.keys_with_siblings).max(),
+        "takeovers": figures().map(|it| it.takeovers).sum::<u64>(),
+        "silent": answered(&answers, false),
+    })))
+}
+
+/// What must happen until the rules are known to be in force on all members. A silent member may lack the ring that has
+/// settled them, and a newer ring than this node's may have changed them again.
+fn awaited(ring: &Ring, answers: &Answers<Figures>) -> Vec<String> {
+    let figures = || answers.iter().filter_map(|it| it.1.as_ref());
+    let newest = figures().map(|it| it.epoch).fold(ring.epoch, u64::max);
+    let lagging = answers.iter().filter_map(|(id, figures)| match figures {
+        None => Some(format!("{id} to answer")),
+        Some(it) => (it.epoch < newest).then(|| format!("{id} to get the ring of epoch {newest}")),
+    });
+    let mut steps: Vec<_> = lagging.collect();
+    if !ring.pending_prefixes().is_empty() {
+        steps.extend(awaited_steps(figures()));
+    } else if steps.is_empty() && ring.epoch < newest {
+        steps.push(format!("the asked node to get the ring of epoch {newest}"));
+    }
+    steps
+}
+
+/// The prefixes of the cache rules that evict keys with this prefix, and are not shorter than it.
+fn caches_within<'a>(ring: &'a Ring, prefix: &str) -> Vec<&'a str> {
+    let sized = ring.membership.caches.iter().filter(|it| it.size.is_some());
+    let prefixes = sized.map(|it| it.prefix.as_str());
+    prefixes.filter(|it| it.starts_with(prefix)).collect()
+}
+
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct WantedStrong {
+    prefix: String,
+    #[serde(default)]
+    remove: bool,
+    #[serde(default)]
+    dry_run: bool,
+}
+
+/// Makes the first epoch of a change. A dry run also reports how the change meets the other rules.
+pub(super) async fn change(
+    api: Api,
+    by: ActingOperator,
+    Json(wanted): Json<WantedStrong>,
+) -> Answer {
+    let prefix = &wanted.prefix;
+    if prefix.len() > MAX_KEY_BYTES {
+        return Err(Code::FieldInvalid.about("`prefix` must be at most 1024 bytes"));
+    } else if prefix.as_bytes() == SCRIPTS_RECORD {
+        let why = "`prefix` must not be redis/scripts, since the loaded scripts are never strong";
+        return Err(Code::FieldInvalid.about(why));
+    }
+    let change = if wanted.remove {
+        Change::Unstrong(prefix.clone())
+    } else {
+        Change::Strong(prefix.clone())
+    };
+    let ring = api.ring()?;
+    if !wanted.dry_run {
+        let (ring, changed) = propose(&api, &by, ring, change).await?;
+        return Ok(line(&json!({"epoch": ring.epoch, "changed": changed})));
+    }
+    let next = next_ring(&ring, &change)?;
+    let after = next.as_ref().unwrap_or(&ring);
+    let mut shown = json!({
+        "epoch": ring.epoch,
+        "changed": next.is_some(),
+        "state": after.strength(prefix.as_bytes()),
+        "rule": after.strong_rule_of(prefix.as_bytes()),
+        "replicas": ring.replicas,
+        "caches": caches_within(&ring, prefix),
+        "cache": match &next {
+            Some(next) => cache_of(&api, next, prefix).await?,
+            None => serde_json::Value::Null,
+        },
+    });
+    mark_dry_run(&mut shown, true);
+    Ok(line(&shown))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::dynamo::fixture::{id, ring};
+    use crate::dynamo::ring::plan;
+
+    #[test]
+    fn a_change_is_pending_until_every_member_has_the_ring_that_settled_it() {
+        let first = plan(Some(&ring(&["a", "b"])), &Change::Strong("x".into())).unwrap();
+        let second = plan(Some(&first), &Change::SettleStrong).unwrap();
+        let [old, new] = [first.epoch, second.epoch];
+        let of = |ring: &Ring, own, other: Option<u64>| {
+            let figures = |epoch| Figures {
+                epoch,
+                ..Figures::default()
+            };
+            let answers = vec![(id("a"), Some(figures(own))), (id("b"), other.map(figures))];
+            awaited(ring, &answers).join(", ")
+        };
+        assert_eq!(of(&second, new, Some(new)), "");
+        assert!(of(&first, old, Some(old)).contains("compare the replicas"));
+        assert_eq!(of(&second, new, None), "b to answer");
+        assert!(of(&second, new, Some(old)).starts_with("b to get the ring"));
+        assert!(of(&second, new, Some(new + 1)).starts_with("a to get the ring"));
+        assert!(of(&second, new + 1, Some(new + 1)).starts_with("the asked node"));
+    }
+}
