@@ -51,6 +51,9 @@ pub(super) struct Args {
     /// Keep all later writes: only restore the keys that are gone
     #[arg(long)]
     only_missing: bool,
+    /// Also put strong keys back, although their ids then repeat and their locks return
+    #[arg(long)]
+    with_strong: bool,
     /// Add the rounds to a cluster that was just restored, and delete the keys of the caches that they left out
     #[arg(long, requires = "time", conflicts_with = "only_missing")]
     after_restore: bool,
@@ -111,9 +114,14 @@ async fn carry_out(
             "cannot save to {shown_path}: {why}; {UNCHANGED}. Name a new file with --save"
         ))
     })?;
+    let flag = if wanted.with_strong && !wanted.cluster.strengths.is_empty() {
+        " --with-strong"
+    } else {
+        ""
+    };
     writeln!(
         streams.stderr,
-        "the present values are saved; to return to them: quorate undo {shown_path}"
+        "the present values are saved; to return to them: quorate undo {shown_path}{flag}"
     )?;
     let mut progress = Progress::begin();
     let written = sent.send(after, &head, &mut progress, streams.stderr).await;
@@ -203,9 +211,12 @@ impl Args {
                 (false, false) => UndoScope::Known,
             },
             ignores_rules,
+            // After a restore, the rounds move the strong keys forward in time.
+            with_strong: self.with_strong || self.after_restore,
+            cluster,
         };
         if is_backup {
-            let backup = self.backup(&cluster.id, wanted.now, streams.stderr)?;
+            let backup = self.backup(&wanted.cluster.id, wanted.now, streams.stderr)?;
             backed_up(&backup, &wanted.prefix, wanted.lines.try_clone()?, streams)?;
             wanted.lines.rewind()?;
             wanted.backup = Some(backup);

@@ -16,7 +16,8 @@ use futures_util::stream::{self, StreamExt};
 use tokio::time::{Instant, timeout_at};
 
 use self::line::{
-    LineContent, Making, NewValue, Step, drop_expired, has_exactly, may_merge, missing, record,
+    LineContent, Making, NewValue, Step, are_siblings, drop_expired, has_exactly, may_merge,
+    missing, record, stays_one_value,
 };
 use super::access::caller_of;
 use super::api_error::{ApiError, Code, excerpt};
@@ -24,8 +25,10 @@ use super::request_parts::{default_options, idempotency_key, parameters};
 use super::{body, listing};
 use crate::actors::requests::handle::NodeHandle;
 use crate::actors::requests::request::{Applied, Failure, Options, Read, Write, WriteOperation};
+use crate::actors::watch::rounds::RoundReader;
 use crate::dynamo::key::Key;
 use crate::dynamo::record::{Body, Condition, OtherValues, State, ValueChange};
+use crate::dynamo::ring::{Ring, Strength};
 use crate::dynamo::update::{RefusalKind, WriteKind, WriteOp};
 use crate::dynamo::version::{Clock, RequestId};
 use crate::limits::{IMPORT_AT_ONCE, IMPORT_BYTES, IMPORT_LINES, Limits};
@@ -48,6 +51,10 @@ const LINES: [&str; 3] = [
 const NO_MERGE: &str = "The key holds other values, and counters, maps and sorted sets cannot be merged with them. \
     Import the line with keep or replace";
 
+/// The refusal of a line that would give a strong key siblings.
+const NO_SIBLINGS: &str = "The key is strong, so it can get only one value. Leave one value in the line, and import it \
+    with keep or replace if the key has another one";
+
 /// One request's lines, and how to write them.
 #[derive(Debug)]
 pub(super) struct Import {
@@ -62,6 +69,8 @@ pub(super) struct Import {
     /// The hashed `Idempotency-Key`, or a random number.
     id: u128,
     caller: Option<Arc<Caller>>,
+    /// The ring at the arrival of the request, which tells the strong keys.
+    ring: Option<Arc<Ring>>,
     options: Options,
 }
 
@@ -153,6 +162,7 @@ impl Import {
             id: idempotency_key(headers)?.unwrap_or_else(|| fastrand::u128(..)),
             options: default_options(request),
             caller: caller_of(request),
+            ring: (request.app_data::<RoundReader>()).and_then(|it| it.ring().ok()),
         })
     }
 
@@ -180,6 +190,9 @@ impl Import {
                     now.ok_or_else(|| refusal(Failure::TimeUnknown))?,
                 )?;
             }
+            if self.is_strong(key) && are_siblings(&values) {
+                return Err(Code::TooManySiblings.saying(NO_SIBLINGS.to_owned()));
+            }
             let writing = match line.if_match {
                 None => Either::Left(self.write(node, (key, turn), &values)),
                 Some(tag) => Either::Right(self.replace(node, (key, turn), &values, tag)),
@@ -188,10 +201,8 @@ impl Import {
             written
                 .or(Err(Code::DeadlineExceeded.after(Applied::Unknown)))?
                 .map_err(|failure| {
-                    if failure.code() == RefusalKind::AlreadyExists.code() {
-                        return Code::AlreadyExists.saying(NO_MERGE.to_owned());
-                    }
-                    refusal(failure)
+                    self.reworded(key, &failure)
+                        .unwrap_or_else(|| refusal(failure))
                 })
         };
         let (mut by_key, mut outcomes) = (HashMap::<Key, Vec<_>>::new(), Vec::new());
@@ -201,7 +212,7 @@ impl Import {
                 Err(error) => outcomes.push((number, Err(error))),
             }
         }
-        let has_conflict = (by_key.values().flatten()).any(|(_, line)| line.has_conflict());
+        let has_conflict = (by_key.values().flatten()).any(|(_, line)| are_siblings(&line.values));
         let mut by_key: Vec<_> = by_key.into_iter().collect();
         // If the deadline ends the request, the first lines are the ones that were written.
         by_key.sort_by_key(|(_, lines)| lines.first().map(|(number, _)| *number));
@@ -209,7 +220,8 @@ impl Import {
         let written = stream::iter(by_key).map(|(key, lines)| async move {
             let mut outcomes = Vec::new();
             for (turn, (number, line)) in (0..).zip(lines) {
-                let has_several = line.values.len() > 1;
+                let is_refused_whole = self.is_strong(&key) && are_siblings(&line.values);
+                let has_several = line.values.len() > 1 && !is_refused_whole;
                 let mut outcome = one(&key, turn, line).await;
                 // The values before the refused one may have been written.
                 if let (Err(error), true) = (&mut outcome, has_several) {
@@ -226,6 +238,22 @@ impl Import {
 
     fn may(&self, grant: Grant, key: &Key) -> bool {
         (self.caller.iter()).all(|caller| caller.may(grant, key.as_bytes()))
+    }
+
+    /// Whether the key is strong, or may be so before the line is written.
+    fn is_strong(&self, key: &Key) -> bool {
+        (self.ring.iter()).any(|ring| ring.strength(key.as_bytes()) != Strength::Ordinary)
+    }
+
+    /// The error for a line that cannot be merged with the values of its key.
+    fn reworded(&self, key: &Key, failure: &Failure) -> Option<ApiError> {
+        let why = if self.is_strong(key) {
+            NO_SIBLINGS
+        } else {
+            NO_MERGE
+        };
+        (failure.code() == RefusalKind::AlreadyExists.code())
+            .then(|| Code::AlreadyExists.saying(why.to_owned()))
     }
 
     /// Creates the key with the first value, and adds the others beside it. `turn` is the number of
@@ -254,13 +282,18 @@ impl Import {
                 } else {
                     &hidden
                 };
+                let is_mergeable = || {
+                    may_merge(&stored, values, self.is_continued)
+                        && (!self.is_strong(key)
+                            || stays_one_value(&stored, values, self.is_continued))
+                };
                 match self.existing {
                     // Skip the costly comparison for a continued record: a later part never equals the whole record.
                     _ if !self.is_continued && has_exactly(shown, values) => {
                         (Imported::Unchanged, Vec::new())
                     }
                     Existing::Keep => (Imported::Kept, Vec::new()),
-                    Existing::Merge if !may_merge(&stored, values, self.is_continued) => {
+                    Existing::Merge if !is_mergeable() => {
                         return Err(Failure::Refused(
                             RefusalKind::AlreadyExists.of(hidden),
                             acks,

@@ -16,6 +16,7 @@ use crate::clock::Stamp;
 use crate::terminal::{Progress, printable, table};
 use crate::text::counted;
 use crate::wire::export::{ExportLine, KeyName, LineValue};
+use crate::wire::rounds::FollowedCluster;
 
 /// The preview names this many keys of each kind.
 const EXAMPLES: usize = 3;
@@ -32,6 +33,9 @@ pub(super) struct WantedKeys {
     pub(super) scope: UndoScope,
     /// Whether the cluster can write the lines without applying its expiry rules.
     pub(super) ignores_rules: bool,
+    /// Whether strong keys go back too.
+    pub(super) with_strong: bool,
+    pub(super) cluster: FollowedCluster,
 }
 
 /// Which of the keys that exist now an undo changes.
@@ -57,6 +61,9 @@ enum UndoStep {
     Uncache,
     KeepUnknown,
     KeepLater,
+    KeepStrong,
+    /// No write can give a strong key several values.
+    KeepSiblings,
 }
 
 impl UndoStep {
@@ -70,6 +77,8 @@ impl UndoStep {
             Self::Uncache => ("delete", "in a cache that was not followed"),
             Self::KeepUnknown => ("leave", "state at that time unknown"),
             Self::KeepLater => ("leave", "written since"),
+            Self::KeepStrong => ("leave", "strong"),
+            Self::KeepSiblings => ("leave", "strong, and had several values"),
         }
     }
 
@@ -148,7 +157,7 @@ impl UndoPlan {
                 {
                     match line? {
                         (at, line) if at == key => own = Some(line),
-                        (_, line) => plan.add(None, Some(&line), None)?,
+                        (_, line) => plan.add(wanted, None, Some(&line), None)?,
                     }
                 }
                 let is_left_out = own.is_none() && backup.is_none_or(|it| it.leaves_out(&key));
@@ -158,12 +167,12 @@ impl UndoPlan {
                     UndoScope::OnlyMissing => Some(UndoStep::KeepLater),
                     UndoScope::Known => outdated.contains(&*key).then_some(UndoStep::KeepUnknown),
                 };
-                plan.add(Some(present), own.as_deref(), instead)?;
+                plan.add(wanted, Some(present), own.as_deref(), instead)?;
             }
             let done = counted(plan.count() + plan.equal, "key") + " compared";
             progress.update(&done, pages.percent(), stderr)?;
         }
-        lines.try_for_each(|line| plan.add(None, Some(&line?.1), None))?;
+        lines.try_for_each(|line| plan.add(wanted, None, Some(&line?.1), None))?;
         progress.end(stderr)?;
         if let Some(backup) = &wanted.backup
             && plan.steps.len() + plan.equal + plan.expired == 0
@@ -200,6 +209,7 @@ impl UndoPlan {
     /// given, otherwise the usual step.
     fn add(
         &mut self,
+        keys: &WantedKeys,
         present: Option<&ExportLine<'_>>,
         wanted: Option<&str>,
         instead: Option<UndoStep>,
@@ -232,11 +242,17 @@ impl UndoPlan {
             present.map(ExportLine::values).unwrap_or_default(),
         );
         let before = text(&before)?;
+        let is_strong = keys.cluster.is_strong(&key.bytes().unwrap_or_default());
+        let kept = match (is_strong, keys.with_strong) {
+            (true, false) => Some(UndoStep::KeepStrong),
+            (true, true) => (lasting.len() > 1).then_some(UndoStep::KeepSiblings),
+            (false, _) => None,
+        };
         if before == text(&ExportLine::new(key.clone(), lasting))? {
             self.equal += 1;
             return Ok(());
         }
-        let step = instead.unwrap_or(step);
+        let step = instead.or(kept).unwrap_or(step);
         let (count, first) = self.steps.entry(step).or_default();
         *count += 1;
         first.extend((first.len() < EXAMPLES).then(|| key.clone()));
@@ -292,6 +308,12 @@ impl UndoPlan {
             );
         }
         table(out, &rows)?;
+        if self.steps.contains_key(&UndoStep::KeepStrong) {
+            writeln!(
+                out,
+                "Strong keys are skipped, since their ids would repeat. To put them back too, add --with-strong."
+            )?;
+        }
         if self.steps.is_empty() {
             return writeln!(out, "nothing differs");
         } else if self.count() == 0 {

@@ -75,7 +75,16 @@ async fn changes(
     let ChangesQuery { prefix, cursor } = query?;
     let (within, cursor) = (within(prefix.as_bytes())?, cursor.unwrap_or_default().0);
     let answer = reader(request)?.changes(&within, cursor).await;
-    answer.map_err(refusal(api))
+    let mut answer = answer.map_err(refusal(api))?;
+    let ring = reader(request)?.ring().map_err(refusal(api))?;
+    let overlaps =
+        |rule: &[u8]| (within.iter()).any(|it| it.starts_with(rule) || rule.starts_with(it));
+    for (rule, strength) in ring.strengths() {
+        if ring.has_strong_rules() && overlaps(rule.as_bytes()) {
+            answer.cluster.strengths.push((rule.to_owned(), strength));
+        }
+    }
+    Ok(answer)
 }
 
 fn reader(request: &HttpRequest) -> Result<&RoundReader, Code> {

@@ -46,11 +46,10 @@ pub(super) struct LineContent {
     pub(super) if_match: Option<u64>,
 }
 
-impl LineContent {
-    pub(super) fn has_conflict(&self) -> bool {
-        let mut values = self.values.iter().filter(|it| !it.completes_counter());
-        values.nth(1).is_some()
-    }
+/// Whether the values of a line become a conflict.
+pub(super) fn are_siblings(values: &[NewValue]) -> bool {
+    let mut values = values.iter().filter(|it| !it.completes_counter());
+    values.nth(1).is_some()
 }
 
 /// The write that makes a value.
@@ -187,6 +186,13 @@ pub(super) fn may_merge(stored: &State, values: &[NewValue], is_continued: bool)
         .into_iter()
         .chain(values.iter().map(|value| value.of));
     types.all(|of| matches!(of, None | Some(ValueType::Set)))
+}
+
+/// Whether a merge adds no sibling: it only adds entries, to a set or to a continued record of the same type.
+pub(super) fn stays_one_value(stored: &State, values: &[NewValue], is_continued: bool) -> bool {
+    let adds_entries = |of: ValueType| of == ValueType::Set || is_continued;
+    let fits = |of| stored.types().into_iter().all(|it| it == Some(of));
+    (values.iter()).all(|value| value.of.is_some_and(|of| adds_entries(of) && fits(of)))
 }
 
 /// The values that a record lacks, or would lose too early, each with the clock for its write. That

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::export::KeyName;
 use crate::dynamo::node_id::NodeId;
-use crate::dynamo::ring::CachedKeys;
+use crate::dynamo::ring::{CachedKeys, SCRIPTS_RECORD, Strength};
 use crate::dynamo::watch::{LogPage, Notices, RoundCursor, RoundProgress};
 
 /// Takes a [`NoticeCall`](crate::dynamo::watch::NoticeCall), and answers with a [`LogAnswer`] at once.
@@ -117,6 +117,17 @@ pub struct FollowedCluster {
     pub admins: Vec<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub caches: Option<CachedKeys>,
+    /// The sorted prefixes at which the strength of the asked keys may change. The longest prefix decides.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub strengths: Vec<(String, Strength)>,
+}
+
+impl FollowedCluster {
+    /// Whether one of the asked keys is strong, or is about to be.
+    pub fn is_strong(&self, key: &[u8]) -> bool {
+        let span = (self.strengths.iter()).rfind(|(prefix, _)| key.starts_with(prefix.as_bytes()));
+        span.is_some_and(|(_, it)| *it != Strength::Ordinary) && key != SCRIPTS_RECORD
+    }
 }
 
 /// Asks an owner for its copies of some keys.
