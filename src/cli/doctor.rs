@@ -5,6 +5,7 @@
 mod live_commands;
 mod node_user;
 mod redis_move;
+mod strong_rules;
 
 use std::fs::{self, File};
 use std::io::{self, Write};

@@ -1,11 +1,12 @@
 //! Finds in the lines of `MONITOR` what the statistics of a Redis do not show: the options of
-//! commands, and what scripts do. Findings never contain a key or a value.
+//! commands, and what scripts do. Findings never contain a value, and of keys only the prefixes for strong rules.
 
 use std::collections::BTreeSet;
 
 use sha1::{Digest, Sha1};
 
 use super::CheckResult;
+use super::strong_rules::NeededRules;
 use crate::limits::{SCRIPT_BYTES, TRANSACTION_KEYS, VALUE_BYTES};
 use crate::resp::commands::table::COMMANDS;
 use crate::terminal::printable;
@@ -43,6 +44,7 @@ pub(super) struct LiveCommands {
     /// The commands on keys or channels.
     commands: u64,
     has_locks: bool,
+    rules: NeededRules,
     problems: BTreeSet<String>,
     /// The limits of which a command has used at least half.
     near_limits: BTreeSet<String>,
@@ -81,6 +83,9 @@ impl LiveCommands {
                 .any(|word| word.eq_ignore_ascii_case(option.as_bytes()))
         };
         self.has_locks |= name == "set" && has("NX");
+        if let Some((database, key)) = database(line).zip(args.first()) {
+            self.rules.take(database, &name, key, has("NX"));
+        }
         for (_, option) in LATER_OPTIONS
             .iter()
             .filter(|(of, option)| *of == name && has(option))
@@ -236,12 +241,25 @@ impl LiveCommands {
             |limit| format!("warning: a command has used at least half of the limit of {limit}");
         notes.extend(self.near_limits.iter().map(warning));
         if self.has_locks {
-            notes.push("SET with NX: during a failure two clients can both win, so a lock is not safe then".to_owned());
+            notes.push(
+                "SET with NX: during a failure two clients can both win, unless the key is strong"
+                    .to_owned(),
+            );
         }
+        notes.extend(self.rules.notes());
         if let unread @ 1.. = self.called.difference(&self.sources).count() {
             notes.push(format!("not seen: the source of {}. Search the programs' scripts for coroutine and loadstring", counted(unread, "script")));
         }
     }
+}
+
+/// The number after the opening bracket of a line.
+fn database(line: &[u8]) -> Option<u8> {
+    let word = line
+        .split(|byte| *byte == b' ')
+        .nth(1)?
+        .strip_prefix(b"[")?;
+    str::from_utf8(word).ok()?.parse().ok()
 }
 
 fn lower(word: &[u8]) -> String {

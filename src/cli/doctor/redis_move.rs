@@ -19,7 +19,7 @@ const OF_TOOLS: &str = "auth client dbsize get hello hlen hpttl hscan info pexpi
     scard select sscan strlen time type zcard zscan";
 
 /// Commands, and how they differ.
-const DIFFERENCES: [(&str, &str); 7] = [
+const DIFFERENCES: [(&str, &str); 8] = [
     (
         "eval evalsha eval_ro evalsha_ro",
         "a script is atomic on a healthy cluster, unless it scans, flushes or names more than 10000 keys",
@@ -34,7 +34,11 @@ const DIFFERENCES: [(&str, &str); 7] = [
     ),
     (
         "setnx hsetnx getdel spop zpopmin zpopmax",
-        "during a failure two clients can both win, so a lock or a one-time token is not safe then",
+        "during a failure two clients can both win, unless the key is strong. For locks and one-time tokens: quorate strong set PREFIX",
+    ),
+    (
+        "incr incrby decr decrby",
+        "during a failure two clients can get the same number, unless the key is strong. For ids: quorate strong set PREFIX",
     ),
     (
         "incrbyfloat hincrbyfloat setbit bitfield append setrange",
@@ -141,7 +145,7 @@ pub(super) fn judge(
     match live {
         Some(live) => live.judge(&mut notes, &mut findings),
         None => notes.push(
-            "not seen: the options of commands, and what scripts do. Add --watch 60".to_owned(),
+            "not seen: the options of commands, what scripts do, and which prefixes must be strong. Add --watch 60".to_owned(),
         ),
     }
     if figure(&survey.info, "connected_slaves:") > 0 {

@@ -258,8 +258,18 @@ fn the_doctor_watches_what_scripts_do() {
     let reads = "for\ti=1,ARGV[1]\ndo\tredis.call(\"get\",'ä'..i)end";
     let hash = RedisConnection::to(&redis.address).ask(&["SCRIPT", "LOAD", reads]);
     let hash = String::from_utf8_lossy(hash.string().unwrap());
-    watching(&redis, &format!("EVALSHA {hash} 2 ä1 ä2 130|SET a 1 NX"))
-        .ends(0, &["SET with NX", "not seen: the source of 1 script"]);
+    watching(
+        &redis,
+        &format!("EVALSHA {hash} 2 ä1 ä2 130|SELECT 2|SET lock:a 1 NX"),
+    )
+    .ends(
+        0,
+        &[
+            "SET with NX",
+            "quorate strong set redis/2/lock:",
+            "not seen: the source of 1 script",
+        ],
+    );
     let keys: Vec<_> = (0..10_001).map(|n| n.to_string()).collect();
     let commands = format!(
         "EVAL {reads} 0 10001|EVAL redis.call('scan',0) 0|EVAL redis.call('rpush','q',1) 0|\
