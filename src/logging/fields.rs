@@ -125,7 +125,7 @@ fields! {
     "quorate.result" Keyword "`ok`, or the code of the answer's error",
     "quorate.ring.epoch" Long "the ring's epoch",
     "quorate.ring.hash" Keyword "the ring's hash",
-    "quorate.ring.level" Keyword "a feature level: `plain`, `operations`, `lifetimes`, `transactions` or `handover`",
+    "quorate.ring.level" Keyword "a feature level: `plain`, `operations`, `lifetimes`, `transactions`, `handover` or `strong`",
     "quorate.ring.members" Long "number of members",
     "quorate.ring.reachable" Long "reachable members, including this node",
     "quorate.ring.refused_hash" Keyword "the hash of a ring that was refused",

@@ -171,7 +171,7 @@ impl Upgrade {
     fn reaches_the_level(&self, load: &Load) {
         for node in &self.cluster.nodes {
             eventually(SOON, "the level has risen", || {
-                node.status()["level"]["name"] == "handover"
+                node.status()["level"]["name"] == "strong"
             });
         }
         load.after_requests(100);

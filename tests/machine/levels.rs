@@ -36,7 +36,7 @@ fn switch(cluster: &mut Cluster, n: usize, program: &Path) {
 
 fn is_marked(node: &Node) -> bool {
     let format = std::fs::read_to_string(node.data.join("format")).unwrap();
-    format.ends_with("format 5\n")
+    format.ends_with("format 6\n")
 }
 
 fn comes_to(node: &Node, level: &str, held_back_by: &[&str]) {
@@ -90,8 +90,8 @@ fn the_level_rises_after_the_last_upgrade_and_only_then_is_there_no_way_back() {
 
     switch(&mut cluster, 1, &new);
     for node in &cluster.nodes {
-        comes_to(node, "handover", &[]);
-        assert!(is_marked(node) && has_metric(node, "quorate_ring_level 4"));
+        comes_to(node, "strong", &[]);
+        assert!(is_marked(node) && has_metric(node, "quorate_ring_level 5"));
     }
     assert!(cluster.nodes[2].stop().success());
     for program in [release("0.1.0"), release("7710563"), old] {
@@ -99,7 +99,7 @@ fn the_level_rises_after_the_last_upgrade_and_only_then_is_there_no_way_back() {
         let refused = cluster.nodes[2].command().output().unwrap();
         let said = String::from_utf8([refused.stdout, refused.stderr].concat()).unwrap();
         assert!(!refused.status.success(), "{said}");
-        assert!(said.contains("has format 5"), "{said}");
+        assert!(said.contains("has format 6"), "{said}");
     }
     restores_a_backup_from_before_the_upgrade(&mut cluster, &backup);
     are_there(&cluster, &told);
@@ -112,7 +112,7 @@ fn restores_a_backup_from_before_the_upgrade(cluster: &mut Cluster, backup: &Pat
     copy_tree(backup, &n3.data);
     start_as(n3, &release("0.3.3"));
     comes_to_log(n3, "upgrade the caller to quorate");
-    comes_to_log(&cluster.nodes[0], "the caller uses version 5");
+    comes_to_log(&cluster.nodes[0], "the caller uses version 6");
     let (client, counter) = (Client::new(), cluster.nodes[0].url("visits"));
     assert_eq!(client.patch(&counter, &json!({"add": 7})).status, 200);
     let from_all = format!("{counter}?quorum=3");
@@ -120,7 +120,7 @@ fn restores_a_backup_from_before_the_upgrade(cluster: &mut Cluster, backup: &Pat
     assert_eq!(cluster.nodes[2].status()["ring"]["epoch"], 1);
 
     switch(cluster, 2, &this_build());
-    comes_to(&cluster.nodes[2], "handover", &[]);
+    comes_to(&cluster.nodes[2], "strong", &[]);
     assert!(is_marked(&cluster.nodes[2]));
     cluster.wait_ready();
     eventually(TIME, "all three have the counter", || {
@@ -137,7 +137,7 @@ fn a_new_cluster_begins_at_the_level_and_only_this_release_may_join_it() {
         let added = Client::new().patch(&node.url(&node.name), &json!({"add": 1}));
         assert_eq!(added.status, 200, "{added:?}");
         let status = node.status();
-        assert_eq!(status["level"]["name"], "handover");
+        assert_eq!(status["level"]["name"], "strong");
         assert_eq!(status["ring"]["epoch"], 1);
         assert!(is_marked(node));
     }
@@ -178,11 +178,7 @@ fn lifetimes_of_0_3_hold_during_its_upgrade_and_afterwards() {
     };
     for upgraded in 0..=3 {
         cluster.wait_ready();
-        let level = if upgraded < 3 {
-            "operations"
-        } else {
-            "handover"
-        };
+        let level = if upgraded < 3 { "operations" } else { "strong" };
         for node in &cluster.nodes {
             eventually(TIME, level, || node.status()["level"]["name"] == level);
         }
@@ -284,7 +280,7 @@ fn is_refused_and_upgraded_at_once(old: &Path, has_secret: bool) {
     cluster.spawn_all();
     cluster.wait_ready();
     for node in &cluster.nodes {
-        comes_to(node, "handover", &[]);
+        comes_to(node, "strong", &[]);
     }
     are_there(&cluster, &told);
 }

@@ -26,7 +26,7 @@ fn metered_cluster() -> (Cluster, Vec<String>, Arc<AtomicU64>) {
     let seeds: Vec<_> = cluster.nodes.iter().map(|node| relay(&node.peer)).collect();
     let redis = start_behind(&mut cluster, &seeds);
     eventually(TIME, "all nodes are at the newest level", || {
-        (cluster.nodes.iter()).all(|node| node.status()["level"]["name"] == "handover")
+        (cluster.nodes.iter()).all(|node| node.status()["level"]["name"] == "strong")
     });
     (cluster, redis, bytes)
 }

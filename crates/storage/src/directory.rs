@@ -385,7 +385,7 @@ mod tests {
         let dir = TempDir::new().unwrap();
         drop(open(&dir, "n1").unwrap());
         let rows = [
-            ("quorate data directory, format 6\n", "has format 6"),
+            ("quorate data directory, format 7\n", "has format 7"),
             ("quorate data directory, format x\n", "damaged"),
             ("", "damaged"),
         ];

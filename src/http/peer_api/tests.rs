@@ -41,8 +41,8 @@ async fn every_call_shows_the_proof_the_level_and_the_cluster() {
     let proof = proof().proof().unwrap();
     let (ours, other) = ("0000000000000001", "0000000000000002");
     let all = |status| vec![status; PATHS.len()];
-    let (proof, level) = ((PROOF_HEADER, &*proof), (LEVEL_HEADER, "4"));
-    let later = [proof, (LEVEL_HEADER, "5"), (RING_LEVEL_HEADER, "6")];
+    let (proof, level) = ((PROOF_HEADER, &*proof), (LEVEL_HEADER, "5"));
+    let later = [proof, (LEVEL_HEADER, "6"), (RING_LEVEL_HEADER, "7")];
     let foreign = [proof, level, (CLUSTER_HEADER, other)];
     let rows: [(&str, Headers<'_>, u16); 8] = [
         ("nothing", &[], 401),
@@ -98,7 +98,7 @@ fn each_side_must_read_the_level_of_the_other_and_a_refusal_says_what_to_upgrade
         (Lifetimes, "1", "2", Some("upgrade the caller")),
         (Operations, "2", "3", None),
         (Lifetimes, "3", "3", None),
-        (Lifetimes, "5", "6", Some("upgrade the called node")),
+        (Lifetimes, "6", "7", Some("upgrade the called node")),
     ];
     for (level, reads, ring, part) in rows {
         let call = TestRequest::default().insert_header((LEVEL_HEADER, reads));
