@@ -58,9 +58,10 @@ fn placement(answer: &Value) -> Vec<Vec<String>> {
         };
         vec![name.to_owned(), value]
     };
-    ["partition", "hash", "owners", "fallbacks"]
-        .map(fact)
-        .to_vec()
+    let of_strong_key = ["strength", "holder"].into_iter();
+    let of_strong_key = of_strong_key.filter(|name| answer.get(name).is_some());
+    let names = ["partition", "hash", "owners", "fallbacks"].into_iter();
+    names.chain(of_strong_key).map(fact).collect()
 }
 
 #[cfg(test)]

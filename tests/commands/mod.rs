@@ -17,6 +17,7 @@ mod on_call;
 mod production_tokens;
 mod site_advice;
 mod sites;
+mod strong;
 mod top;
 mod values;
 mod verify;

@@ -21,7 +21,7 @@ const PATIENCE: Duration = Duration::from_secs(30);
 const JOB: &str = "stores";
 /// Metrics that are not always exposed, for example only while hints are held or reaping is
 /// blocked.
-const SOMETIMES: [&str; 16] = [
+const SOMETIMES: [&str; 17] = [
     "quorate_cache_size_bytes",
     "quorate_cache_used_bytes",
     "quorate_cache_refusing",
@@ -37,6 +37,7 @@ const SOMETIMES: [&str; 16] = [
     "quorate_site_lag_known",
     "quorate_site_backlog_keys",
     "quorate_site_sent_bytes_total",
+    "quorate_strong_rules",
     "process_max_fds",
 ];
 

@@ -126,6 +126,24 @@ groups:
           summary: "{{ $labels.instance }} refuses writes to the cache {{ $labels.prefix }}"
           description: "Run quorate cache list for the reason. Writes under other prefixes still work."
 
+      - alert: QuorateStrongUnavailable
+        expr: quorate_strong_partitions_without_majority > 0
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.instance }} reaches no majority for the strong keys of {{ $value }} partitions"
+          description: "Their reads and writes get 503 or TRYAGAIN. Run quorate status for the missing owners."
+
+      - alert: QuorateStrongPending
+        expr: max by (job, prefix, state) (quorate_strong_rules{state!="strong"})
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The strong prefix {{ $labels.prefix }} has been {{ $labels.state }} for 10 minutes"
+          description: "The change needs all members. Run quorate strong list for what it waits for."
+
       - alert: QuorateMemoryPressure
         expr: avg_over_time(quorate_memory_pressure[10m]) > 0.25
         labels:

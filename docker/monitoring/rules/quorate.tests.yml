@@ -93,6 +93,47 @@ tests:
               summary: "a:1 refuses writes to the cache redis/"
               description: "Run quorate cache list for the reason. Writes under other prefixes still work."
 
+  - name: strong keys lack a majority for a moment, and then for minutes
+    interval: 15s
+    input_series:
+      - series: 'quorate_strong_partitions_without_majority{job="quorate",instance="a:1"}'
+        values: '0x7 70 70 0x10 70x20'
+    alert_rule_test:
+      - eval_time: 2m15s
+        alertname: QuorateStrongUnavailable
+      - eval_time: 7m
+        alertname: QuorateStrongUnavailable
+        exp_alerts:
+          - exp_labels:
+              severity: critical
+              instance: a:1
+              job: quorate
+            exp_annotations:
+              summary: "a:1 reaches no majority for the strong keys of 70 partitions"
+              description: "Their reads and writes get 503 or TRYAGAIN. Run quorate status for the missing owners."
+
+  - name: one strong rule is in force, and another stays pending
+    interval: 15s
+    input_series:
+      - series: 'quorate_strong_rules{job="quorate",instance="a:1",prefix="id:",state="strong"}'
+        values: '1x60'
+      - series: 'quorate_strong_rules{job="quorate",instance="a:1",prefix="lock:",state="starting"}'
+        values: '1x60'
+    alert_rule_test:
+      - eval_time: 9m
+        alertname: QuorateStrongPending
+      - eval_time: 11m
+        alertname: QuorateStrongPending
+        exp_alerts:
+          - exp_labels:
+              severity: warning
+              job: quorate
+              prefix: "lock:"
+              state: starting
+            exp_annotations:
+              summary: "The strong prefix lock: has been starting for 10 minutes"
+              description: "The change needs all members. Run quorate strong list for what it waits for."
+
   - name: memory runs short once, and then for minutes
     interval: 15s
     input_series:

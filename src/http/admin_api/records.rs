@@ -6,10 +6,12 @@ use serde_json::value::RawValue;
 use serde_json::{Map, Value, json};
 
 use super::api::{Api, names};
+use super::status::extend;
 use crate::actors::view::standing::GoingDown;
 use crate::clock::Stamp;
 use crate::dynamo::key::Partition;
 use crate::dynamo::record::{Body, Shape, ShownValue, ValueType};
+use crate::dynamo::ring::Strength;
 use crate::dynamo::version::{Dot, WriterId};
 use crate::http::answer::line;
 use crate::http::api_error::{ApiError, Code};
@@ -45,13 +47,18 @@ pub(super) async fn home(request: HttpRequest, api: Api) -> Result<HttpResponse,
     let ring = api.ring()?;
     let partition = key.hash().partition();
     let row = ring.placement(partition);
-    Ok(line(&json!({
+    let mut shown = json!({
         "partition": partition.number(),
         "hash": format!("{:016x}", key.hash().as_u64()),
         "owners": names(&row.owners),
         "incoming": row.incoming.as_deref().map(names),
         "fallbacks": names(&ring.fallbacks(partition)),
-    })))
+    });
+    let strength = ring.strength(key.as_bytes());
+    if strength != Strength::Ordinary {
+        extend(&mut shown, json!({"strength": strength}));
+    }
+    Ok(line(&shown))
 }
 
 #[derive(Serialize)]

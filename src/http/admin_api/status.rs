@@ -28,7 +28,6 @@ pub(super) async fn status(api: Api) -> Result<HttpResponse, ApiError> {
             "waiting_for": awaited(&api, ring),
             "down": names(&ring.membership.down),
             "under_replicated": ring.members.len() < ring.replicas,
-            "strong": StrongPrefix::all(ring),
         });
         extend(shown, of_ring);
     }
@@ -116,6 +115,7 @@ pub(in crate::http) fn node_and_ring(api: &AdminApi, ring: Option<&Ring>) -> Val
             "epoch": ring.epoch,
             "hash": ring.hash().to_string(),
             "moving": ring.moving(),
+            "strong": StrongPrefix::all(ring),
             "staged": ring.membership.staged.iter().map(ToString::to_string).collect::<Vec<_>>(),
         })
     };

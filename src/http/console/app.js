@@ -11,6 +11,7 @@ import { Keys } from "./keys.js";
 import { Members } from "./members.js";
 import { Ring } from "./ring.js";
 import { Sites } from "./sites.js";
+import { showStrong } from "./strong.js";
 import { Top } from "./top.js";
 import { showFindings } from "./verdict.js";
 
@@ -84,6 +85,7 @@ function show(cluster) {
     showFindings(verdict);
     strip(cluster);
     members.show(cluster, history, colour, shown.shares);
+    showStrong(cluster);
   }
   ring.state(verdict, cluster.ring);
   changes.look(cluster.ring);

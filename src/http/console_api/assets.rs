@@ -12,7 +12,7 @@ const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; i
 const PAGE: (&str, &str) = ("/", include_str!("../console/index.html"));
 
 /// The files of the page, by their paths.
-const ASSETS: [(&str, &str); 28] = [
+const ASSETS: [(&str, &str); 29] = [
     ("/console/style.css", include_str!("../console/style.css")),
     ("/console/icon.svg", include_str!("../console/icon.svg")),
     ("/console/app.js", include_str!("../console/app.js")),
@@ -39,6 +39,7 @@ const ASSETS: [(&str, &str); 28] = [
     ("/console/redis.js", include_str!("../console/redis.js")),
     ("/console/ring.js", include_str!("../console/ring.js")),
     ("/console/sites.js", include_str!("../console/sites.js")),
+    ("/console/strong.js", include_str!("../console/strong.js")),
     ("/console/top.js", include_str!("../console/top.js")),
     ("/console/types.js", include_str!("../console/types.js")),
     ("/console/values.js", include_str!("../console/values.js")),
