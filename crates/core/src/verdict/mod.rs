@@ -21,6 +21,7 @@ mod news;
 mod reports;
 mod sites;
 mod strong;
+mod strong_prefix;
 mod symptoms;
 #[cfg(test)]
 mod tests;
@@ -34,7 +35,8 @@ pub use inquiry::{BlockedMove, HealthSurvey};
 pub use journal::{EventJournal, timeline};
 pub use news::{change_event, ring_events, site_event, symptom_events};
 pub use sites::{site_link, site_obstacles, site_symptoms};
-pub use strong::{StrongPrefix, awaited_steps};
+pub use strong::awaited_steps;
+pub use strong_prefix::StrongPrefix;
 pub use symptoms::symptoms;
 pub use vitals::{
     CredentialVitals, DiskParts, DiskVitals, LevelVitals, MemberVitals, RecentCounts, RedisVitals,
@@ -67,6 +69,6 @@ pub fn judge(survey: &HealthSurvey) -> ClusterVerdict {
         nodes,
         findings: causes::nested(findings),
         sites: sites::overview(&survey.asked.sites),
-        strong: strong::overview(survey),
+        strong: strong::overview(&survey.asked, &inquiry.figures),
     }
 }

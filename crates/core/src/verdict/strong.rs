@@ -1,53 +1,13 @@
-//! What operators are shown of the strong rules.
+//! The symptoms of strong prefixes, and their wording.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use serde::{Deserialize, Serialize};
-
 use super::CLUSTER;
-use super::inquiry::HealthSurvey;
 use super::vitals::Vitals;
 use crate::dynamo::node_id::NodeId;
-use crate::dynamo::ring::{Ring, Strength};
 use crate::text::counted;
 use crate::wire::figures::Figures;
 use crate::wire::findings::{FindingKind as Kind, Symptom};
-
-/// A prefix that has a strong rule, or whose keys are about to become strong or ordinary.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct StrongPrefix {
-    pub prefix: String,
-    pub state: Strength,
-}
-
-impl StrongPrefix {
-    /// All such prefixes of a ring, sorted. A prefix without a rule is left out if it only changes with a shorter one.
-    pub fn all(ring: &Ring) -> Vec<Self> {
-        let strengths = ring.strengths();
-        let is_shown = |(prefix, state): &&(&str, Strength)| {
-            let is_shorter = |it: &&(&str, _)| it.0 != *prefix && prefix.starts_with(it.0);
-            let around = strengths.iter().rfind(is_shorter).map(|it| it.1);
-            let has_rule = ring.strong_rule_of(prefix.as_bytes()) == Some(*prefix);
-            has_rule || state.is_pending() && around != Some(*state)
-        };
-        let shown = strengths.iter().filter(is_shown);
-        let shown = shown.map(|(prefix, state)| Self {
-            prefix: (*prefix).to_owned(),
-            state: *state,
-        });
-        shown.collect()
-    }
-
-    /// The state as JSON has it.
-    pub fn state_name(&self) -> &'static str {
-        match self.state {
-            Strength::Ordinary => "ordinary",
-            Strength::Starting => "starting",
-            Strength::Strong => "strong",
-            Strength::Ending => "ending",
-        }
-    }
-}
 
 /// What a pending change of the rules waits for, in the words of the members that have answered.
 pub fn awaited_steps<'a>(figures: impl Iterator<Item = &'a Figures>) -> Vec<String> {
@@ -94,8 +54,8 @@ pub(super) fn delay(figures: &BTreeMap<&str, &Figures>) -> String {
 }
 
 /// One line with the rules and the takeovers; `None` if there is no rule.
-pub(super) fn overview(survey: &HealthSurvey) -> Option<String> {
-    let prefixes = &survey.asked.ring.as_ref()?.strong;
+pub(super) fn overview(asked: &Vitals, figures: &BTreeMap<&str, &Figures>) -> Option<String> {
+    let prefixes = &asked.ring.as_ref()?.strong;
     let shown = prefixes.iter().map(|it| {
         if it.state.is_pending() {
             format!("\"{}\" (pending: {})", it.prefix, it.state_name())
@@ -103,8 +63,7 @@ pub(super) fn overview(survey: &HealthSurvey) -> Option<String> {
             format!("\"{}\"", it.prefix)
         }
     });
-    let figures = survey.answers.iter().filter_map(|it| it.1.as_ref());
-    let takeovers: u64 = figures.map(|it| it.strong.takeovers).sum();
+    let takeovers: u64 = figures.values().map(|it| it.strong.takeovers).sum();
     (!prefixes.is_empty()).then(|| {
         format!(
             "strong prefixes: {}; {} of a partition since the members started",

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use serde::Deserialize;
 
-use super::strong::StrongPrefix;
+use super::strong_prefix::StrongPrefix;
 use crate::wire::figures::Figures;
 use crate::wire::findings::Symptom;
 use crate::wire::site_status::SitesStatus;
