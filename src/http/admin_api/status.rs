@@ -12,6 +12,7 @@ use crate::dynamo::ring::{Member, Ring};
 use crate::http::answer::line;
 use crate::http::api_error::ApiError;
 use crate::limits::SizedAllocator;
+use crate::verdict::StrongPrefix;
 
 pub(super) async fn status(api: Api) -> Result<HttpResponse, ApiError> {
     let node = &api.node;
@@ -114,6 +115,7 @@ pub(in crate::http) fn node_and_ring(api: &AdminApi, ring: Option<&Ring>) -> Val
             "epoch": ring.epoch,
             "hash": ring.hash().to_string(),
             "moving": ring.moving(),
+            "strong": StrongPrefix::all(ring),
             "staged": ring.membership.staged.iter().map(ToString::to_string).collect::<Vec<_>>(),
         })
     };
