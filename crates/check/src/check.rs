@@ -14,6 +14,7 @@ mod model;
 mod order;
 mod parts;
 mod sites;
+mod strong;
 #[cfg(test)]
 mod tests;
 mod transactions;
@@ -25,9 +26,10 @@ use std::collections::BTreeMap;
 use key::KeyHistory;
 use serde::Serialize;
 use sites::SiteHistory;
-pub use validity::{MISSING_READS, RunCounts};
+pub use strong::StrongTally;
+pub use validity::RunCounts;
 use violation::Findings;
-pub use violation::{Breach, Violation};
+pub use violation::{Breach, MISSING_READS, Violation};
 
 use crate::history::InvalidHistory;
 use crate::history::{ClientAction, History, Operation};
@@ -87,8 +89,9 @@ pub fn check(history: &History) -> Result<CheckReport, InvalidHistory> {
     }
     counts.exact_audits = transactions::check(history, &mut findings);
     finals::check_whole(history, &mut findings);
+    let mut void = validity::check(history, &counts);
+    counts.strong = strong::check(history, &mut findings, &mut void);
     let violations = findings.into_violations();
-    let void = validity::check(history, &counts);
     let verdict = match (violations.is_empty(), void.is_empty()) {
         (false, _) => Verdict::Violated,
         (true, false) => Verdict::Void,

@@ -1,9 +1,14 @@
 //! The history of a run: one JSON object per line, sufficient to repeat the check.
 
+pub mod strong;
+#[cfg(test)]
+mod tests;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
+use strong::{CheckedRequest, RuleWindows};
 
 /// A history that cannot be read, or contradicts itself.
 #[derive(Debug, thiserror::Error)]
@@ -50,10 +55,6 @@ impl MoveRole {
 /// One line.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "line", rename_all = "snake_case")]
-#[expect(
-    clippy::large_enum_variant,
-    reason = "nearly every line is an operation"
-)]
 pub enum HistoryLine {
     /// The first line.
     Run(Run),
@@ -67,6 +68,8 @@ pub enum HistoryLine {
     LockProbe(LockProbe),
     Moves(MovesAudit),
     Skipped(SkippedCheck),
+    Strong(CheckedRequest),
+    Rule(RuleWindows),
 }
 
 /// A check that the run could not make.
@@ -242,6 +245,12 @@ pub struct RecordedFault {
     /// How far the change had come.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub moment: Option<ChangeStage>,
+    /// The client addresses of the nodes that it stopped or harmed, or cut off from two or more others.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub failed: Vec<String>,
+    /// Whether it only killed or paused a node, or cut links. P20 then allows no error at the other nodes.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub outage: bool,
 }
 
 /// The result of comparing the replicas after the last fault.
@@ -378,6 +387,8 @@ pub struct History {
     pub lock_probes: Vec<LockProbe>,
     pub moves: Option<MovesAudit>,
     pub skipped: Vec<SkippedCheck>,
+    pub strong: Vec<CheckedRequest>,
+    pub rule: Option<RuleWindows>,
 }
 
 impl History {
@@ -394,6 +405,8 @@ impl History {
             HistoryLine::LockProbe(probe) => self.lock_probes.push(probe),
             HistoryLine::Moves(audit) => self.moves = Some(audit),
             HistoryLine::Skipped(check) => self.skipped.push(check),
+            HistoryLine::Strong(request) => self.strong.push(request),
+            HistoryLine::Rule(rule) => self.rule = Some(rule),
         }
     }
 
@@ -454,47 +467,4 @@ impl ClientAction {
 /// A duration in the unit of histories.
 pub fn micros(time: Duration) -> u64 {
     u64::try_from(time.as_micros()).unwrap_or(u64::MAX)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    const LINES: &str = r#"{"line":"run","seed":7,"command":"quorate verify --seed 7","faults":["kill"]}
-{"line":"op","id":1,"session":2,"endpoint":"127.0.0.1:1","phase":"calm","key":"k","op":"PUT","value":"a","clock":0,"invoked":10,"completed":20,"result":"ok","answer":"200","hinted":1,"token":"eyJ2"}
-{"line":"op","id":2,"session":2,"endpoint":"127.0.0.1:1","phase":"final1","key":"k","op":"GET","strict":true,"invoked":30,"completed":40,"result":"info","answer":"no answer in time"}
-{"line":"op","id":3,"session":2,"endpoint":"127.0.0.1:1","phase":"calm","key":"k","op":"PUT","value":"b","latest":true,"condition":{"values":["a"]},"invoked":21,"completed":22,"result":"fail","answer":"412 condition_failed","values":[]}
-{"line":"op","id":4,"session":2,"endpoint":"127.0.0.1:1","phase":"calm","key":"m","op":"PATCH","adds":["a=x","n+9"],"removes":["a"],"ttl":3,"invoked":23,"completed":24,"result":"ok","answer":"200","values":["a=x","n+9"]}
-{"line":"fault","kind":"kill","target":"n1","from":1,"until":2,"bit":true}
-{"line":"convergence","after":5,"differing":["k"]}
-{"line":"rest","after":6,"restless":["leave n2"]}
-{"line":"all_up","from":0,"until":1}
-{"line":"site","event":"reset","site":"us","from":3,"until":4,"restored":true}
-{"line":"site","event":"clean_up","at":5}"#;
-
-    #[test]
-    fn a_history_is_read_as_it_was_written() {
-        let mut history = History::default();
-        for (n, text) in LINES.lines().enumerate() {
-            history.add_text(n + 1, text).unwrap();
-        }
-        let mut written = vec![HistoryLine::Run(history.run.clone().unwrap())];
-        written.extend(history.operations.iter().cloned().map(HistoryLine::Op));
-        written.extend(history.faults.iter().cloned().map(HistoryLine::Fault));
-        written.extend(history.convergence.clone().map(HistoryLine::Convergence));
-        written.extend(history.rest.clone().map(HistoryLine::Rest));
-        written.extend(history.all_up.iter().copied().map(HistoryLine::AllUp));
-        written.extend(history.sites.iter().cloned().map(HistoryLine::Site));
-        let text = written
-            .iter()
-            .map(|line| serde_json::to_string(line).unwrap());
-        assert_eq!(text.collect::<Vec<_>>().join("\n"), LINES);
-    }
-
-    #[test]
-    fn a_line_that_is_none_is_named_by_its_number() {
-        let mut history = History::default();
-        let refused = history.add_text(3, "{\"line\":\"op\"}").unwrap_err();
-        assert!(refused.to_string().starts_with("line 3 "), "{refused}");
-    }
 }

@@ -4,6 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Serialize;
 
+use super::strong::StrongTally;
+use super::violation::MISSING_READS;
 use crate::history::{
     ClientAction, ClientOutcome, History, Operation, RunPhase, SiteRecord, SkippedCheck,
 };
@@ -13,9 +15,6 @@ const DETERMINATE_IN_FAULTS: usize = 30;
 
 /// The percentage of all operations that must have one.
 const DETERMINATE: usize = 90;
-
-/// The words by which a report says that a run is inconclusive because of its final reads.
-pub const MISSING_READS: &str = "final reads are missing";
 
 /// The statistics of a run.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
@@ -56,6 +55,9 @@ pub struct RunCounts {
     /// How often the sites were seen to forget a tombstone; absent without sites.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub clean_ups: Option<usize>,
+    /// The requests of the clients of strong keys, which the other counts leave out.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub strong: Option<StrongTally>,
 }
 
 impl RunCounts {
@@ -106,7 +108,8 @@ impl RunCounts {
 /// The reasons why the run is inconclusive.
 pub(super) fn check(history: &History, counts: &RunCounts) -> Vec<String> {
     let mut out = Vec::new();
-    if counts.acked_writes == 0 {
+    let has_only_strong_keys = counts.operations == 0 && history.rule.is_some();
+    if counts.acked_writes == 0 && !has_only_strong_keys {
         out.push("no write was acknowledged".to_owned());
     }
     if counts.clean_ups == Some(0) {

@@ -7,6 +7,9 @@ use serde::{Serialize, Serializer};
 
 use crate::history::{ClientAction, Expected, Operation};
 
+/// The words by which a report says that a run is inconclusive because of its final reads.
+pub const MISSING_READS: &str = "final reads are missing";
+
 /// How a promise was broken.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Breach {
@@ -47,6 +50,16 @@ pub enum Breach {
     Torn,
     /// A key that stays locked after its transaction.
     Locked,
+    /// Requests on a strong key that no single server could have answered so.
+    StrongUnordered,
+    /// A counter that lacks an acknowledged increment, or has more than were sent.
+    Miscounted,
+    /// A request on a strong key that failed although its node reached a majority.
+    StrongUnavailable,
+    /// Such requests took too long while another node failed.
+    Slow,
+    /// A change of a strong rule that never ends.
+    RuleStuck,
 }
 
 impl Breach {
@@ -71,6 +84,11 @@ impl Breach {
             Self::Leaked => ("LEAKED", "P17"),
             Self::Torn => ("TORN", "P18"),
             Self::Locked => ("LOCKED", "P18"),
+            Self::StrongUnordered => ("UNORDERED", "P20"),
+            Self::Miscounted => ("MISCOUNTED", "P20"),
+            Self::StrongUnavailable => ("UNAVAILABLE", "P20"),
+            Self::Slow => ("SLOW", "P20"),
+            Self::RuleStuck => ("STUCK", "P20"),
         }
     }
 }
@@ -246,6 +264,6 @@ pub(super) fn shows(operation: &Operation) -> String {
     format!("{} shows {values}", describe(operation))
 }
 
-fn seconds(micros: u64) -> String {
+pub(super) fn seconds(micros: u64) -> String {
     format!("{}.{:03}", micros / 1_000_000, micros / 1000 % 1000)
 }

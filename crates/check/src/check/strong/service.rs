@@ -1,0 +1,115 @@
+//! The second half of P20: while a client's node reaches a majority, the failure of another node delays a request and
+//! causes no error.
+
+use serde::Serialize;
+
+use super::model::describe;
+use crate::check::violation::{Breach, Findings, seconds};
+use crate::history::strong::{CheckedRequest, RuleWindows};
+use crate::history::{ClientOutcome, History, RecordedFault};
+
+/// The longest delay at the 99th percentile, in microseconds.
+const MAX_P99: u64 = 2_000_000;
+
+/// The clients of a failed node may get errors for this many microseconds after its first success.
+const RETURN_TIME: u64 = 2_000_000;
+
+/// The smallest cluster that has a majority without one of its nodes.
+const LEAST_NODES: u16 = 3;
+
+/// The requests under the rule whose node was well, while at most one other node or link had failed.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
+pub struct MajorityService {
+    pub requests: usize,
+    pub errors: usize,
+    /// The requests that ran during a fault. The latencies are theirs.
+    pub in_faults: usize,
+    pub p99_ms: u64,
+    pub max_ms: u64,
+    /// Whether the run had only faults that must cause no error and no long delay.
+    pub promised: bool,
+}
+
+/// A fault, which lasts until each of its nodes has served a request again.
+struct LastingFault<'a> {
+    fault: &'a RecordedFault,
+    until: u64,
+}
+
+impl<'a> LastingFault<'a> {
+    fn of(fault: &'a RecordedFault, history: &History) -> Self {
+        let returned = |node: &String| {
+            let served = history.strong.iter().filter(|it| {
+                it.result == ClientOutcome::Ok && it.invoked >= fault.until && it.endpoint == *node
+            });
+            served.map(|it| it.completed).min()
+        };
+        // A node that has left never serves again.
+        let until = fault.failed.iter().filter_map(returned).max();
+        Self {
+            fault,
+            until: until.unwrap_or(fault.until),
+        }
+    }
+
+    fn overlaps(&self, request: &CheckedRequest, longer: u64) -> bool {
+        self.fault.from <= request.completed && request.invoked <= self.until.saturating_add(longer)
+    }
+
+    /// Whether the request's node may have lacked a majority through this fault alone.
+    fn excuses(&self, request: &CheckedRequest) -> bool {
+        let failed = &self.fault.failed;
+        (failed.len() > 1 || failed.contains(&request.endpoint))
+            && self.overlaps(request, RETURN_TIME)
+    }
+}
+
+/// Measures the service, and notes a violation where it is promised.
+pub(super) fn check(
+    history: &History,
+    rule: &RuleWindows,
+    findings: &mut Findings,
+) -> MajorityService {
+    let faults = history.faults.iter();
+    let faults: Vec<_> = faults.map(|it| LastingFault::of(it, history)).collect();
+    let (mut requests, mut errors, mut latencies) = (0, Vec::new(), Vec::new());
+    for request in history.strong.iter().filter(|it| rule.covers(it)) {
+        let active = faults.iter().filter(|it| it.overlaps(request, 0)).count();
+        if active > 1 || faults.iter().any(|it| it.excuses(request)) {
+            continue;
+        }
+        requests += 1;
+        errors.extend((request.result != ClientOutcome::Ok).then_some(request));
+        latencies.extend((active == 1).then(|| request.completed.saturating_sub(request.invoked)));
+    }
+    latencies.sort_unstable();
+    let rank = (latencies.len() * 99).div_ceil(100).saturating_sub(1);
+    let p99 = latencies.get(rank).copied().unwrap_or(0);
+    let promised = rule.nodes >= LEAST_NODES && history.faults.iter().all(|it| it.outage);
+    if let Some(first) = errors.first().filter(|_| promised) {
+        let text = format!(
+            "{} of {requests} requests failed although their node reached a majority, the first being {}",
+            errors.len(),
+            describe(first)
+        );
+        let ids = errors.iter().map(|it| it.id).collect();
+        findings.note_among(Breach::StrongUnavailable, &first.key, ids, text);
+    }
+    if promised && p99 > MAX_P99 {
+        let text = format!(
+            "while another node failed, the p99 of {} requests was {} s: more than {} s",
+            latencies.len(),
+            seconds(p99),
+            seconds(MAX_P99)
+        );
+        findings.note_whole(Breach::Slow, "", text);
+    }
+    MajorityService {
+        requests,
+        errors: errors.len(),
+        in_faults: latencies.len(),
+        p99_ms: p99 / 1000,
+        max_ms: latencies.last().map_or(0, |max| max / 1000),
+        promised,
+    }
+}
