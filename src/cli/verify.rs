@@ -7,7 +7,7 @@ use clap::builder::ArgPredicate;
 
 use super::endpoints::{AuthorityArgs, host_port, seconds};
 use super::failure::CliError;
-use crate::lab::verify::{self, FaultKind, VerifyOptions, Workload};
+use crate::lab::verify::{self, FaultKind, RulePlan, VerifyOptions, Workload};
 use crate::terminal::{OutputArgs, Streams};
 
 /// The arguments of `verify`.
@@ -39,6 +39,17 @@ pub(super) struct Args {
         conflicts_with_all = ["check", "increments", "sites", "endpoints", "workloads", "settle", "history"]
     )]
     cache: bool,
+    /// Instead of the workloads, use registers, counters, hashes and locks under a strong rule, and
+    /// check that each key behaves as on one server
+    #[arg(
+        long,
+        value_enum,
+        value_name = "RULE",
+        num_args = 0..=1,
+        default_missing_value = "steady",
+        conflicts_with_all = ["check", "increments", "cache", "sites", "endpoints", "workloads"]
+    )]
+    strong: Option<RulePlan>,
     /// Instead of the workloads, run 2 or 3 linked clusters with clients in each. The run goes on
     /// until every fault has happened
     #[arg(
@@ -160,7 +171,7 @@ impl Args {
                 .authority
                 .credentials(&self.endpoints, self.token_file.as_deref())?,
             endpoints: self.endpoints,
-            workloads: self.workloads,
+            workloads: (self.strong).map_or(self.workloads, |_| Vec::new()),
             nodes: self.nodes,
             sites: self.sites.map(usize::from),
             sessions: self.sessions,
@@ -171,6 +182,7 @@ impl Args {
             flags: self.flags,
             increments: self.increments,
             cache: self.cache,
+            strong: self.strong,
             watches: true,
             pause_factor: 1,
             simulator: None,
@@ -209,9 +221,10 @@ impl Args {
             flag("endpoints", self.endpoints.join(","));
         }
         let workloads: Vec<String> = self.workloads.iter().map(|w| format!("{w:?}")).collect();
-        match self.sites {
-            Some(sites) => flag("sites", sites.to_string()),
-            None => flag("workloads", workloads.join(",")),
+        match (self.sites, self.strong) {
+            (Some(sites), _) => flag("sites", sites.to_string()),
+            (None, Some(plan)) => flag("strong", format!("{plan:?}").to_lowercase()),
+            (None, None) => flag("workloads", workloads.join(",")),
         }
         flag("sessions", self.sessions.to_string());
         flag("seconds", self.time().as_secs_f64().to_string());
@@ -248,6 +261,8 @@ mod tests {
         let rows = [
             "quorate verify --seed 7",
             "quorate verify --sites 3 --minutes 10",
+            "quorate verify --strong --nodes 3",
+            "quorate verify --strong changing",
             "quorate verify --nemesis kill,restart-storm,lossy --workloads w3,W5 --minutes 0.5",
             "quorate verify --endpoints 10.0.0.1:1,b:2 --seconds 3 --settle 0.5 --converge 0",
             "quorate verify --nodes 3 --sessions 4 --nemesis none -- --durability os",
@@ -258,6 +273,7 @@ mod tests {
             let again = args(&once);
             assert_eq!(again.command(9), once, "{row}");
             assert_eq!((again.seed, again.time()), (Some(9), first.time()), "{row}");
+            assert_eq!(again.strong, first.strong, "{row}");
             assert_eq!(again.faults().ok(), first.faults().ok(), "{row}");
         }
     }

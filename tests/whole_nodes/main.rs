@@ -28,6 +28,7 @@ mod network;
 mod scheduler;
 mod seeds;
 mod stories;
+mod strong;
 mod system_calls;
 mod workloads;
 mod world;

@@ -9,7 +9,9 @@ use clap::ValueEnum;
 use quorate::client::Credentials;
 use quorate::terminal::{Format, Streams};
 use quorate_lab::Error;
-use quorate_lab::verify::{FaultKind, MISSING_READS, VerifyOptions, Workload, run_and_check};
+use quorate_lab::verify::{
+    FaultKind, MISSING_READS, RulePlan, VerifyOptions, Workload, run_and_check,
+};
 use serde_json::Value;
 
 use crate::network::network;
@@ -113,6 +115,7 @@ pub fn choose(world: &Rc<World>, has_sites: bool) -> VerifyOptions {
         flags: flags.split_whitespace().map(str::to_owned).collect(),
         increments: None,
         cache: false,
+        strong: None,
         command: crate::seeds::command(world.seed),
         watches: fastrand::bool(),
         pause_factor: some_of(&[3, 4, 5], 1)[0],
@@ -123,33 +126,9 @@ pub fn choose(world: &Rc<World>, has_sites: bool) -> VerifyOptions {
 }
 
 /// Runs the clients and the faults, and judges the history and the progress.
-pub async fn run(world: &World, mut options: VerifyOptions) -> SeedOutcome {
-    while options.sites.is_none() && !options.has_time_for_faults() {
-        options.time += Duration::from_secs(1);
-    }
-    let further: Vec<_> = world.workloads.borrow().iter().map(|it| it.name).collect();
-    println!(
-        "{} nodes, sites {:?}, {:?}, {:?}, {further:?}, watches {}, flags {}",
-        options.nodes,
-        options.sites,
-        options.faults,
-        options.workloads,
-        options.watches,
-        options.flags.join(" ")
-    );
-    world.conditions.set(StageConditions {
-        is_ordered: options.faults.iter().all(|it| it.is_planned()),
-        pause_factor: options.pause_factor,
-    });
+pub async fn run(world: &World, options: VerifyOptions) -> SeedOutcome {
     let least_faults = LEAST_FAULTS.min(options.faults.len() as u64);
-    let mut report = Vec::new();
-    let mut streams = Streams {
-        data: &mut report,
-        stderr: &mut io::stdout(),
-        is_terminal: false,
-    };
-    let checked = Box::pin(run_and_check(options, Format::Json, &mut streams)).await;
-    let report: Value = serde_json::from_slice(&report).unwrap_or_default();
+    let (checked, report) = report_of(world, options).await;
     let (counts, mut wrong) = (&report["counts"], world.complaints.take());
     println!("{counts}\nvoid: {}", report["void"]);
     let violations = report["violations"].as_array().into_iter().flatten();
@@ -166,11 +145,44 @@ pub async fn run(world: &World, mut options: VerifyOptions) -> SeedOutcome {
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
     let faults = counts["faults"].as_object().unwrap().values();
     let has_faults = faults.filter_map(Value::as_u64).sum::<u64>() >= least_faults;
-    if checked.is_ok() && has_faults && counts["operations"].as_u64() >= Some(LEAST_REQUESTS) {
+    let requests = [&counts["operations"], &counts["strong"]["requests"]];
+    let requests: u64 = requests.into_iter().filter_map(Value::as_u64).sum();
+    if checked.is_ok() && has_faults && requests >= LEAST_REQUESTS {
         SeedOutcome::Passed
     } else {
         SeedOutcome::Inconclusive
     }
+}
+
+/// Runs the clients and the faults, and returns the checker's result and its report.
+pub async fn report_of(world: &World, mut options: VerifyOptions) -> (Result<(), Error>, Value) {
+    while options.sites.is_none() && !options.has_time_for_faults() {
+        options.time += Duration::from_secs(1);
+    }
+    let further: Vec<_> = world.workloads.borrow().iter().map(|it| it.name).collect();
+    println!(
+        "{} nodes, sites {:?}, {:?}, {:?}, {further:?}, strong {:?}, watches {}, flags {}",
+        options.nodes,
+        options.sites,
+        options.faults,
+        options.workloads,
+        options.strong,
+        options.watches,
+        options.flags.join(" ")
+    );
+    world.conditions.set(StageConditions {
+        is_ordered: options.faults.iter().all(|it| it.is_planned()),
+        pause_factor: options.pause_factor,
+        has_strong_keys: options.strong.is_some(),
+    });
+    let mut report = Vec::new();
+    let mut streams = Streams {
+        data: &mut report,
+        stderr: &mut io::stdout(),
+        is_terminal: false,
+    };
+    let checked = Box::pin(run_and_check(options, Format::Json, &mut streams)).await;
+    (checked, serde_json::from_slice(&report).unwrap_or_default())
 }
 
 /// The options of a run with only these faults and workloads, whose clients meet more often than in other runs.
@@ -194,7 +206,11 @@ pub fn focus(
     options
 }
 
-/// One seed in eight has two sites.
+/// One seed in eight has two sites. One in three of the others has strong keys, and half of those change the rule.
 pub async fn anything(world: Rc<World>) -> SeedOutcome {
-    run(&world, choose(&world, one_in(8))).await
+    let mut options = choose(&world, one_in(8));
+    if options.sites.is_none() && one_in(3) {
+        options.strong = fastrand::choice([RulePlan::Steady, RulePlan::Changing]);
+    }
+    run(&world, options).await
 }

@@ -72,6 +72,7 @@ async fn under_transactions(
     world.conditions.set(StageConditions {
         is_ordered,
         pause_factor: 0,
+        has_strong_keys: false,
     });
     world.clients_begin(cluster.endpoints());
     steps(cluster).await;

@@ -57,6 +57,8 @@ pub struct StageConditions {
     pub is_ordered: bool,
     /// The clients' pauses are this many times as long as usual.
     pub pause_factor: u32,
+    /// Whether the run has strong keys, whose tombstones stay longer.
+    pub has_strong_keys: bool,
 }
 
 /// What a workload knows of its run.

@@ -127,7 +127,7 @@ impl Simulator for World {
                 let complaints = task.await.unwrap();
                 self.complaints.borrow_mut().extend(complaints);
             }
-            let complaints = progress::check(&endpoints).await;
+            let complaints = progress::check(&endpoints, self.conditions.get()).await;
             self.complaints.borrow_mut().extend(complaints);
         })
     }

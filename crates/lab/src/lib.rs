@@ -36,6 +36,9 @@ pub enum Error {
     /// A step of an operator of sites has failed.
     #[error("{0}")]
     Site(String),
+    /// The rule for the clients of strong keys did not come into force.
+    #[error("cannot set the strong rule: {0}")]
+    Rule(String),
     /// A port that a node needs.
     #[error("port {port} for {name} is unavailable: {source}; choose other ports with --base-port")]
     Port {

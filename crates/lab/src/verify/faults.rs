@@ -14,6 +14,7 @@ use super::operator::{Operator, are_all_up, describe, status, steer, until_agree
 use super::recorder::Recorder;
 use super::schedule::{FaultKind, InjectedFault, ScheduledFault};
 use crate::Error;
+use crate::harness::node::NodeProcess;
 use crate::harness::simulator::MachineFault;
 use crate::harness::treatment::Treatment;
 use crate::harness::{Cluster, fake_time};
@@ -117,6 +118,12 @@ impl Faults<'_, '_> {
             operators: Vec::new(),
         };
         active.record.planned = self.are_planned;
+        active.record.outage = active.fault.is_outage();
+        let failed = active.fault.failed_nodes(&self.cluster.members());
+        let nodes = failed
+            .iter()
+            .filter_map(|it| self.cluster.all_nodes().get(*it));
+        active.record.failed = nodes.map(NodeProcess::client).collect();
         active.inject(self.cluster).await?;
         Ok(active)
     }
@@ -184,7 +191,7 @@ impl Faults<'_, '_> {
             }
             sleep(ASK_EVERY).await;
         }
-        let keys = self.recorder.borrow().keys.clone();
+        let keys = self.recorder.borrow().all_keys();
         let left = deadline.saturating_duration_since(Instant::now());
         converge(&keys, &admins, left).await.differing.is_empty()
     }

@@ -17,6 +17,7 @@ mod report;
 mod schedule;
 mod session;
 mod sites;
+mod strong;
 mod support;
 mod transfers;
 
@@ -28,6 +29,7 @@ use std::time::Duration;
 
 pub use cache::CacheClients;
 use faults::Faults;
+use futures_util::future::OptionFuture;
 use mirrors::Mirrors;
 use operator::{OVER_WITHIN, still_moving, until_all_up};
 pub use quorate_check::check::MISSING_READS;
@@ -40,6 +42,8 @@ use recorder::Recorder;
 pub use schedule::FaultKind;
 use schedule::ScheduledFault;
 use session::Sessions;
+pub use strong::RulePlan;
+use strong::StrongClients;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::{Instant, sleep};
 
@@ -81,6 +85,8 @@ pub struct VerifyOptions {
     pub increments: Option<u32>,
     /// Whether the clients use caches instead of the workloads.
     pub cache: bool,
+    /// If clients of strong keys run beside the workloads: what happens to their rule.
+    pub strong: Option<RulePlan>,
     /// The command that repeats the run.
     pub command: String,
     /// Whether a watcher mirrors the keys of each workload.
@@ -271,6 +277,7 @@ async fn with_faults(
     let are_up = until_all_up(&cluster).await;
     let first = endpoints.borrow().clone();
     support::until_changes_are_taken(&first, &options.credentials).await;
+    let strong = StrongClients::prepare(options, &endpoints, recorder).await?;
     recorder.borrow_mut().set_all_up(are_up);
     let mirrors = Mirrors::start(options, &endpoints);
     let failing = async {
@@ -286,7 +293,8 @@ async fn with_faults(
         stuck
     };
     let working = Sessions::run(options, &endpoints, &over, recorder);
-    let both = async { tokio::join!(working, failing).1 };
+    let ordering = OptionFuture::from(strong.as_ref().map(|it| it.work(&over)));
+    let both = async { tokio::join!(working, failing, ordering).1 };
     let stuck = options
         .with_further_clients(&endpoints, Box::pin(both))
         .await;
@@ -307,14 +315,17 @@ async fn with_faults(
     cluster.ready().await?;
     if compares {
         writeln!(streams.stderr, "comparing the replicas")?;
-        let mut keys = recorder.borrow().keys.clone();
+        let mut keys = recorder.borrow().all_keys();
         keys.extend(moves::keys(&recorder.borrow().moved));
         let converged = final_reads::converge(&keys, &cluster.admins(), options.converge).await;
         let line = HistoryLine::Convergence(converged);
         recorder.borrow_mut().record(line);
     }
     let endpoints = endpoints.borrow().clone();
+    OptionFuture::from(strong.as_ref().map(StrongClients::read_all)).await;
     read_finally(options, &endpoints, Some(mirrors), recorder, streams).await?;
+    // A simulation has removed all tombstones by now, so this round shows a deleted value that has returned.
+    OptionFuture::from(strong.map(StrongClients::finish)).await;
     if let Some(endpoint) = endpoints.first().filter(|_| compares) {
         moves::audit(endpoint, recorder).await;
     }
@@ -329,7 +340,7 @@ async fn read_finally(
     recorder: &RefCell<Recorder>,
     streams: &mut Streams<'_>,
 ) -> Result<(), Error> {
-    let keys = recorder.borrow().keys.len();
+    let keys = recorder.borrow().all_keys().len();
     writeln!(
         streams.stderr,
         "reading {} from every node",

@@ -137,9 +137,20 @@ impl Recorder {
         micros(self.begin.elapsed())
     }
 
-    pub(super) fn begins(&mut self, operation: &mut Operation) {
+    /// The keys of all attempted writes, with those of the clients of strong keys.
+    pub(super) fn all_keys(&self) -> BTreeSet<String> {
+        let strong: BTreeSet<&String> = self.history.strong.iter().map(|it| &it.key).collect();
+        self.keys.iter().chain(strong).cloned().collect()
+    }
+
+    /// A number that no other operation has.
+    pub(super) fn next_id(&mut self) -> u64 {
         self.next += 1;
-        operation.id = self.next;
+        self.next
+    }
+
+    pub(super) fn begins(&mut self, operation: &mut Operation) {
+        operation.id = self.next_id();
         operation.invoked = self.now();
         if self.faults > 0 && !operation.is_final() {
             operation.phase = RunPhase::Faults;

@@ -2,7 +2,7 @@
 
 use std::io::{self, Write};
 
-use quorate_check::check::{CheckReport, Verdict};
+use quorate_check::check::{CheckReport, RunCounts, StrongTally, Verdict};
 use quorate_check::history::{History, SkippedCheck};
 use quorate_core::text::counted;
 use serde::Serialize;
@@ -68,21 +68,12 @@ fn convergence_seconds(history: &History) -> Option<f64> {
 /// Prints the report as text.
 pub(super) fn text(out: &mut dyn Write, report: &CheckReport, history: &History) -> io::Result<()> {
     let n = &report.counts;
-    writeln!(
-        out,
-        "{} operations on {}: {} succeeded, {} failed, {} unknown; {} of {} during faults \
-         have a known result\n{} acknowledged writes, {} strict reads, {} final reads",
-        n.operations,
-        counted(n.keys, "key"),
-        n.ok,
-        n.fail,
-        n.info,
-        n.determinate_in_faults,
-        n.in_faults,
-        n.acked_writes,
-        n.strict_reads,
-        n.final_reads
-    )?;
+    if n.operations > 0 || n.strong.is_none() {
+        operations(out, n)?;
+    }
+    if let Some(tally) = &n.strong {
+        strong_requests(out, tally)?;
+    }
     for (keys, how) in [
         (n.ordered_keys, "compared with a single server"),
         (n.changed_keys, "changed with PATCH"),
@@ -135,6 +126,50 @@ pub(super) fn text(out: &mut dyn Write, report: &CheckReport, history: &History)
         )?;
     }
     verdict(out, report, history)
+}
+
+fn operations(out: &mut dyn Write, n: &RunCounts) -> io::Result<()> {
+    writeln!(
+        out,
+        "{} operations on {}: {} succeeded, {} failed, {} unknown; {} of {} during faults \
+         have a known result\n{} acknowledged writes, {} strict reads, {} final reads",
+        n.operations,
+        counted(n.keys, "key"),
+        n.ok,
+        n.fail,
+        n.info,
+        n.determinate_in_faults,
+        n.in_faults,
+        n.acked_writes,
+        n.strict_reads,
+        n.final_reads
+    )
+}
+
+fn strong_requests(out: &mut dyn Write, n: &StrongTally) -> io::Result<()> {
+    writeln!(
+        out,
+        "{} requests on {}: {} failed, {} unknown\n{} answers checked for one order in {}, {} of \
+         them acknowledged writes",
+        n.requests,
+        counted(n.keys, "key"),
+        n.failed,
+        n.unknown,
+        n.ordered,
+        counted(n.windows, "period"),
+        n.acked_writes
+    )?;
+    let served = &n.majority;
+    writeln!(
+        out,
+        "at nodes with a majority: {} in {} requests; {} during faults, with a p99 of {} ms and a \
+         maximum of {} ms",
+        counted(served.errors, "error"),
+        served.requests,
+        served.in_faults,
+        served.p99_ms,
+        served.max_ms
+    )
 }
 
 /// Prints the violations and the verdict.

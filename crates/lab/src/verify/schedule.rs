@@ -132,6 +132,54 @@ impl InjectedFault {
             matches!(self, Self::Reshape(_) | Self::Restart(_) | Self::Steer(_))
         }
     }
+
+    /// Whether it only kills or pauses a node, or cuts links.
+    pub(super) fn is_outage(&self) -> bool {
+        matches!(
+            self,
+            Self::Kill(_)
+                | Self::Crash(..)
+                | Self::Pause(_)
+                | Self::Machine(_, MachineFault::PowerLoss)
+                | Self::Links(_, Treatment::Cut)
+        )
+    }
+
+    /// The members that it may stop or harm, or whose links to two or more others it disturbs.
+    pub(super) fn failed_nodes(&self, members: &[usize]) -> Vec<usize> {
+        #[expect(
+            clippy::wildcard_enum_match_arm,
+            reason = "all others hit one node, or any"
+        )]
+        let has_failed = |node: usize| match self {
+            Self::Links(links, _) => {
+                let is_apart = |other: &&usize| {
+                    links.contains(&(node, **other)) || links.contains(&(**other, node))
+                };
+                members.iter().filter(is_apart).count() > 1
+            }
+            Self::Change(change, None) => change.departing() == Some(node),
+            Self::Reshape(changes) => changes.iter().any(|it| it.departing() == Some(node)),
+            _ => self.node().is_none_or(|hit| hit == node),
+        };
+        let members = members.iter().copied();
+        members.filter(|node| has_failed(*node)).collect()
+    }
+
+    /// The node that it hits, if that is a single one.
+    fn node(&self) -> Option<usize> {
+        match *self {
+            Self::Kill(node)
+            | Self::Crash(node, _)
+            | Self::Pause(node)
+            | Self::Wipe(node)
+            | Self::Restart(node)
+            | Self::Steer(node)
+            | Self::Machine(node, _)
+            | Self::Clock(node, _) => Some(node),
+            Self::RestartStorm | Self::Links(..) | Self::Change(..) | Self::Reshape(_) => None,
+        }
+    }
 }
 
 /// A fault and its time, from the start of the run.
@@ -259,20 +307,7 @@ pub(super) fn schedule(
         let (kind, fault) = next_fault(wanted, kinds, &mut members, &mut random);
         // The wanted kind is scheduled again after a preparing change.
         first.extend((kind != wanted).then_some(wanted));
-        let hit = match fault {
-            InjectedFault::Kill(node)
-            | InjectedFault::Crash(node, _)
-            | InjectedFault::Pause(node)
-            | InjectedFault::Wipe(node)
-            | InjectedFault::Restart(node)
-            | InjectedFault::Steer(node)
-            | InjectedFault::Machine(node, _)
-            | InjectedFault::Clock(node, _) => Some(node),
-            InjectedFault::RestartStorm
-            | InjectedFault::Links(..)
-            | InjectedFault::Change(..)
-            | InjectedFault::Reshape(_) => None,
-        };
+        let hit = fault.node();
         out.push(ScheduledFault {
             from,
             until,

@@ -1,0 +1,188 @@
+//! Sets and removes the strong rule through the admin API, and notes when P20 must hold.
+
+use std::cell::{Cell, RefCell};
+use std::time::Duration;
+
+use clap::ValueEnum;
+use quorate_check::history::strong::{RuleWindow, RuleWindows};
+use quorate_check::random::Random;
+use serde::Deserialize;
+use serde_json::json;
+use tokio::time::{Instant, sleep};
+
+use super::STRONG_PREFIX;
+use crate::client::connection::Broken;
+use crate::client::{Client, Request};
+use crate::harness::Endpoints;
+use crate::harness::node::admin_beside;
+use crate::verify::answer::{ANSWER_TIME, ask, get_json};
+use crate::verify::recorder::Recorder;
+
+const ROUTE: &str = "/cluster/strong";
+
+const ASK_EVERY: Duration = Duration::from_millis(100);
+
+/// How long a change of the rule may take without faults.
+const SETTLED_WITHIN: Duration = Duration::from_mins(2);
+
+/// How long a changing rule is absent, and how long it is in force, in milliseconds.
+const ORDINARY_MS: (usize, usize) = (500, 2_500);
+const STRONG_MS: (usize, usize) = (2_000, 7_000);
+
+/// How long the clients work under a changing rule after its last change.
+const LAST_WINDOW: Duration = Duration::from_secs(2);
+
+/// What happens to the rule during a run.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub enum RulePlan {
+    /// The rule is set before the clients begin, and stays
+    Steady,
+    /// The rule is set under load, and is removed and set again during the faults
+    Changing,
+    /// The keys stay ordinary, so that faults cause violations
+    Never,
+}
+
+/// A member's answer about the strong rules.
+#[derive(Deserialize)]
+struct ShownRules {
+    rules: Vec<ShownRule>,
+    pending: bool,
+    #[serde(default)]
+    waiting_for: Vec<String>,
+}
+
+#[derive(Deserialize)]
+struct ShownRule {
+    prefix: String,
+}
+
+/// Changes the rule as an operator would.
+pub(super) struct RuleOperator<'a> {
+    plan: RulePlan,
+    endpoints: &'a Endpoints,
+    recorder: &'a RefCell<Recorder>,
+    record: RefCell<RuleWindows>,
+    /// Selects the member to ask.
+    turn: Cell<usize>,
+}
+
+impl<'a> RuleOperator<'a> {
+    /// Does what the plan requires before the clients begin. The error says what the rule waits for.
+    pub(super) async fn begin(
+        plan: RulePlan,
+        endpoints: &'a Endpoints,
+        recorder: &'a RefCell<Recorder>,
+    ) -> Result<Self, String> {
+        let operator = Self {
+            plan,
+            endpoints,
+            recorder,
+            record: RefCell::default(),
+            turn: Cell::new(0),
+        };
+        match plan {
+            RulePlan::Steady => operator.set(&|| true).await?,
+            RulePlan::Changing => {}
+            // The checker then holds ordinary keys to P20.
+            RulePlan::Never => operator.open_window(),
+        }
+        Ok(operator)
+    }
+
+    /// Whether the keys are known to be strong.
+    pub(super) fn is_in_force(&self) -> bool {
+        let record = self.record.borrow();
+        self.plan != RulePlan::Never && record.windows.last().is_some_and(|it| it.until.is_none())
+    }
+
+    /// Changes the rule until the run `is_over`, if the plan says so. The last change sets it.
+    pub(super) async fn run(&self, random: Random, is_over: impl Fn() -> bool) {
+        if self.plan == RulePlan::Changing {
+            let changed = self.keep_changing(random, &is_over).await;
+            self.record.borrow_mut().stuck = changed.err();
+        }
+    }
+
+    pub(super) fn into_windows(self) -> RuleWindows {
+        self.record.into_inner()
+    }
+
+    async fn keep_changing(
+        &self,
+        mut random: Random,
+        is_over: &impl Fn() -> bool,
+    ) -> Result<(), String> {
+        loop {
+            sleep(random.millis(ORDINARY_MS)).await;
+            self.set(is_over).await?;
+            let until = Instant::now() + random.millis(STRONG_MS);
+            sleep(LAST_WINDOW).await;
+            while Instant::now() < until && !is_over() {
+                sleep(ASK_EVERY).await;
+            }
+            if is_over() {
+                return Ok(());
+            }
+            if let Some(window) = self.record.borrow_mut().windows.last_mut() {
+                window.until = Some(self.recorder.borrow().now());
+            }
+            self.change(true, is_over).await?;
+        }
+    }
+
+    async fn set(&self, is_over: &impl Fn() -> bool) -> Result<(), String> {
+        self.change(false, is_over).await?;
+        self.open_window();
+        Ok(())
+    }
+
+    fn open_window(&self) {
+        let from = self.recorder.borrow().now();
+        let window = RuleWindow { from, until: None };
+        self.record.borrow_mut().windows.push(window);
+    }
+
+    /// Asks for a change until all members have settled it. Its time runs only once the faults are over.
+    async fn change(&self, remove: bool, is_over: &impl Fn() -> bool) -> Result<(), String> {
+        let body = json!({"prefix": STRONG_PREFIX, "remove": remove});
+        let request = Request::json("POST", ROUTE, Some(&body));
+        let mut deadline = Instant::now() + SETTLED_WITHIN;
+        let mut may_arrive_late = false;
+        let mut why = "no member answers".to_owned();
+        while Instant::now() < deadline {
+            if !is_over() {
+                deadline = Instant::now() + SETTLED_WITHIN;
+            }
+            sleep(ASK_EVERY).await;
+            let admin = self.next_admin();
+            let Some(shown) = get_json::<ShownRules>(&admin, ROUTE).await else {
+                continue;
+            };
+            let has_rule = shown.rules.iter().any(|it| it.prefix == STRONG_PREFIX);
+            if shown.pending {
+                why = format!("it waits for {}", shown.waiting_for.join(", "));
+            } else if has_rule != remove {
+                // A request without an answer must not undo the next change.
+                sleep(ANSWER_TIME * u32::from(may_arrive_late)).await;
+                return Ok(());
+            } else {
+                let answer = ask(&mut Client::new(&admin), &request).await;
+                may_arrive_late |= matches!(answer, Err(Broken::TimedOut));
+                why = answer.map_or_else(
+                    |broken| format!("{admin}: {broken}"),
+                    |it| format!("{admin} answers {}", String::from_utf8_lossy(&it.body)),
+                );
+            }
+        }
+        Err(why)
+    }
+
+    /// The admin address of each member in turn.
+    fn next_admin(&self) -> String {
+        self.turn.update(|turn| turn + 1);
+        let endpoints = self.endpoints.borrow();
+        let endpoint = endpoints.get(self.turn.get() % endpoints.len().max(1));
+        endpoint.and_then(|it| admin_beside(it)).unwrap_or_default()
+    }
+}

@@ -1,0 +1,80 @@
+//! Runs in which only the clients of strong keys work, with chosen faults (P20). `make simulate` has the long ones.
+
+use std::rc::Rc;
+
+use quorate_lab::verify::FaultKind::{
+    ClockJump, Join, Kill, Leave, OldDisk, OneLink, Partition, Pause, Replace, Split, Wipe,
+};
+use quorate_lab::verify::RulePlan::{Changing, Never, Steady};
+use quorate_lab::verify::{FaultKind, RulePlan, VerifyOptions};
+
+use crate::mixed::{focus, report_of, run};
+use crate::seeds::for_seeds;
+use crate::world::World;
+
+fn options(world: &Rc<World>, nodes: u16, faults: &[FaultKind], plan: RulePlan) -> VerifyOptions {
+    VerifyOptions {
+        strong: Some(plan),
+        pause_factor: 2,
+        ..focus(world, nodes, faults, &[])
+    }
+}
+
+/// Odd seeds keep the rule, and even seeds remove it and set it again.
+fn plan_of(world: &World) -> RulePlan {
+    [Changing, Steady][world.seed as usize % 2]
+}
+
+#[test]
+fn p20_keys_keep_one_order_and_other_nodes_serve_while_nodes_are_killed_and_paused() {
+    for_seeds(1..=2, |world| async move {
+        run(&world, options(&world, 3, &[Kill, Pause], plan_of(&world))).await
+    });
+}
+
+#[test]
+fn p20_keys_keep_one_order_while_links_are_cut_and_the_cluster_is_split() {
+    for_seeds(1..=3, |world| async move {
+        let (nodes, fault) =
+            [(3, OneLink), (3, Partition), (5, Partition)][world.seed as usize % 3];
+        let options = options(&world, nodes, &[fault, Split], plan_of(&world));
+        run(&world, options).await
+    });
+}
+
+#[test]
+fn p20_keys_keep_one_order_while_nodes_join_leave_and_are_replaced() {
+    for_seeds(1..=2, |world| async move {
+        let options = options(&world, 4, &[Join, Leave, Replace], plan_of(&world));
+        run(&world, options).await
+    });
+}
+
+#[test]
+fn p20_keys_keep_one_order_while_disks_are_wiped_and_rolled_back() {
+    for_seeds(1..=2, |world| async move {
+        run(
+            &world,
+            options(&world, 3, &[Wipe, OldDisk], plan_of(&world)),
+        )
+        .await
+    });
+}
+
+#[test]
+fn p20_an_expired_lock_stays_so_while_clocks_jump() {
+    for_seeds(1..=2, |world| async move {
+        run(&world, options(&world, 3, &[ClockJump, Kill], Steady)).await
+    });
+}
+
+/// Both sides of a split have a write quorum, so ordinary keys get two orders.
+#[test]
+fn the_same_clients_find_no_order_on_an_ordinary_prefix() {
+    for_seeds(1..=2, |world| async move {
+        let (_, report) = report_of(&world, options(&world, 5, &[Split], Never)).await;
+        let violations = report["violations"].as_array().unwrap();
+        let is_found = violations.iter().any(|it| it["kind"] == "UNORDERED");
+        assert!(is_found, "{report}");
+    });
+}
