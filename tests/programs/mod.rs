@@ -1,5 +1,5 @@
 //! Quorate together with other programs: Redis and its client, the tools of the manual, Consul and
-//! etcd as sources of imports, libfaketime and earlier releases.
+//! etcd as sources of imports, libfaketime, Porcupine and earlier releases.
 //!
 //! Needs root, and what `make tools` installs.
 
@@ -7,6 +7,7 @@ mod advice;
 mod clocks;
 mod manual;
 mod moving_in;
+mod porcupine;
 mod redis;
 mod releases;
 mod secrets;
