@@ -31,6 +31,7 @@ use crate::limits::Traffic;
 use crate::metrics::operations::{Operation, OperationCounts, Outcome};
 use crate::wire::home::{HomeAnswer, HomeRequest};
 use crate::wire::state::size_hint;
+use tokio::time::Instant;
 
 /// Counts the requests in flight on a node, over all its workers, and how they ended.
 #[derive(Debug, Clone)]
@@ -256,6 +257,28 @@ impl Admission {
         }
     }
 
+    fn push_write(
+        &mut self,
+        write: Write,
+        is_strong: bool,
+        deadline: Instant,
+        ends: AnswerTo<WriteAnswer>,
+    ) {
+        self.next_request = self.next_request.wrapping_add(1);
+        let anonymous = RequestId {
+            id: self.next_request,
+            fingerprint: 0,
+        };
+        let (origin, router) = (ChunkOrigin::of(&write.options), self.router.clone());
+        if is_strong {
+            let write = KeyStrong::write(router, write, anonymous, deadline, ends);
+            self.strong.push(origin, Box::new(write));
+        } else {
+            let write = KeyWrite::new(router, write, anonymous, deadline, ends);
+            self.writes.push(origin, Box::new(write));
+        }
+    }
+
     fn take_permit(&mut self, request: &SampledRequest) -> Result<RequestPermit, Failure> {
         self.arrivals = self.arrivals.wrapping_add(1);
         self.in_flight.sample().arrived(request, self.arrivals);
@@ -399,11 +422,7 @@ impl Handler<Write> for Admission {
             began + self.deadlines.write,
             matches!(home, Ok(None)) && sites <= 1,
         );
-        self.next_request = self.next_request.wrapping_add(1);
-        let anonymous = RequestId {
-            id: self.next_request,
-            fingerprint: 0,
-        };
+
         let mut ends = AnswerTo::new(move |answer, waits| {
             if !is_counted(&answer) {
                 return reply.send(answer);
@@ -438,14 +457,7 @@ impl Handler<Write> for Admission {
                     ends = others.after(sites, deadline, ends);
                 }
                 self.start_chunks_later(ctx);
-                let (origin, router) = (ChunkOrigin::of(&write.options), self.router.clone());
-                if is_strong {
-                    let write = KeyStrong::write(router, write, anonymous, deadline, ends);
-                    self.strong.push(origin, Box::new(write));
-                } else {
-                    let write = Box::new(KeyWrite::new(router, write, anonymous, deadline, ends));
-                    self.writes.push(origin, write);
-                }
+                self.push_write(write, is_strong, deadline, ends);
             }
             (Err(failure), _) => ends.send(Err(failure)),
         }

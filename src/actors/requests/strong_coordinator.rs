@@ -152,10 +152,10 @@ impl KeyStrong {
         match &event {
             _ if self.reply.is_none() => {}
             StrongEvent::Looked { owner, outcome, .. } => {
-                self.waits.note_call(owner, outcome.is_ok())
+                self.waits.note_call(owner, outcome.is_ok());
             }
             StrongEvent::Stored { owner, outcome, .. } => {
-                self.waits.note_call(owner, outcome.is_ok())
+                self.waits.note_call(owner, outcome.is_ok());
             }
             StrongEvent::Decided {
                 outcome: Err(Fault::Locked(_)),
@@ -194,7 +194,7 @@ impl KeyStrong {
                 StrongCommand::Confirm(holder, id) => {
                     self.node.router.with_confirmed(&holder, |ids| {
                         ids.extend((ids.len() < MAX_CONFIRMED).then_some(id));
-                    })
+                    });
                 }
                 StrongCommand::AnswerRead(answer) => self.answer_read(Ok(answer)),
                 StrongCommand::AnswerWrite(answer) => self.answer_write(Ok(answer)),
