@@ -270,6 +270,12 @@ impl FakeNode {
         held.map(|bytes| decode_state(&bytes).unwrap())
     }
 
+    /// Whether it has promised a term that nobody holds, as the recovery of another owner asks.
+    pub(crate) fn has_ended_terms(&self, partition: crate::dynamo::key::Partition) -> bool {
+        let promise = self.records.promises().load().promises.of(partition);
+        promise.holder() == crate::dynamo::version::Term::NOBODY
+    }
+
     /// What the engine holds under a name.
     pub(crate) fn meta(&self, name: &'static str) -> Option<Bytes> {
         self.engine.meta(name).unwrap()

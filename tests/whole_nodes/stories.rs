@@ -8,6 +8,7 @@ mod order;
 mod outages;
 mod scripts;
 mod sites;
+mod strong;
 mod transactions;
 
 use std::rc::Rc;

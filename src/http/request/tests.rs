@@ -314,7 +314,7 @@ fn unknown_and_repeated_parameters_are_named() {
 fn a_clock_keeps_its_plus_signs() {
     let query = Query::parse(Some("clock=a+b/c%3D&mode=strict"), Some(WriteKind::Put)).unwrap();
     assert_eq!(query.clock.as_deref(), Some("a+b/c="));
-    assert!(query.strict);
+    assert_eq!(query.mode, Some(RequestMode::Strict));
     assert_eq!(
         Query::parse(Some(""), Some(WriteKind::Put)).unwrap(),
         Query::default()

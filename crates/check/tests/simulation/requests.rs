@@ -303,6 +303,7 @@ impl Simulation {
             }
             WriteCommand::Hint(missed) => self.leave_hint(origin, missed),
             WriteCommand::PassedOver(_) => {}
+            WriteCommand::Reroute(_) => unreachable!("no key of this simulation is strong"),
         }
     }
 

@@ -24,6 +24,7 @@ pub struct MemoryRecord {
     /// What is stored, made whole.
     pub state: State,
     pub own_writer: Option<WriterId>,
+    pub is_first_hand: bool,
     /// How many rows its edits have read.
     pub rows_read: usize,
     /// If it is split.
@@ -62,6 +63,7 @@ impl MemoryRecord {
         if editor.record.changed {
             editor.lay_out().unwrap();
             self.own_writer = record.own_writer;
+            self.is_first_hand = record.is_first_hand;
             let (stored, _) = record.store(key, |number, row| match row {
                 Some(row) => drop(self.rows.insert(number, row)),
                 None => drop(self.rows.remove(&number)),
@@ -106,6 +108,7 @@ impl MemoryRecord {
             None => record.make_whole(self.state.clone()),
         }
         (record.own_writer, record.sizes) = (self.own_writer, sizes);
+        record.is_first_hand = self.is_first_hand;
         if let Some(split) = record.split_mut() {
             split.sizes = sizes;
         }

@@ -1,5 +1,6 @@
 //! The decision on rows against that on the whole record, and what it reads.
 
+mod strong;
 mod transactions;
 
 use std::time::Duration;
@@ -11,7 +12,7 @@ use super::fixture::MemoryRecord;
 use super::*;
 use crate::dynamo::command::{ExpiryCondition, KeyCommand, NewExpiry, Returned, ScoreChange};
 use crate::dynamo::coordinator::DecideReply;
-use crate::dynamo::fixture::{id, owned_by, seeds};
+use crate::dynamo::fixture::{all_strong, id, owned_by, seeds};
 use crate::dynamo::key::Key;
 use crate::dynamo::node_id::Incarnation;
 use crate::dynamo::quorum::Fault;
@@ -66,7 +67,9 @@ impl DecidingNode {
 
     fn decide_request(&mut self, now: u64, write: &DecideRequest) -> Result<DecideReply, Fault> {
         let mut view = View::without_ring(id("a"));
-        view.ring = Some(owned_by(&["a"], None).into());
+        let ring = owned_by(&["a"], None);
+        let is_strong = write.terms.strong.is_some();
+        view.ring = Some(if is_strong { all_strong(ring) } else { ring }.into());
         let mut decider = Decider {
             view: &view,
             clock: &now,

@@ -76,6 +76,14 @@ pub fn owned_by(owners: &[&str], incoming: Option<&[&str]>) -> Ring {
     .at_level(Level::NEWEST)
 }
 
+/// The same ring, in which all keys are strong since its own era.
+pub fn all_strong(mut ring: Ring) -> Ring {
+    let (prefix, since) = (String::new(), Some(ring.era()));
+    ring.membership.strong.prefixes = vec![prefix.clone()];
+    ring.membership.strong.spans = vec![super::ring::StrongSpan { prefix, since }];
+    ring
+}
+
 /// The partitions of which something is so.
 pub fn all(view: &View, is_so: fn(&View, Partition) -> bool) -> Vec<Partition> {
     Partition::all()

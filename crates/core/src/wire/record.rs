@@ -276,7 +276,8 @@ mod tests {
             Ok(Record {
                 own_writer,
                 state,
-                checksum
+                checksum,
+                is_first_hand: false,
             })
         );
     }

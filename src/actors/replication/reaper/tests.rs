@@ -349,3 +349,16 @@ async fn a_tombstone_of_expired_values_alone_waits_for_steady_members_but_not_fo
     assert_eq!(alone.state(&key("expired")), None);
     assert_eq!(alone.state(&key("deleted")), Some(tombstone()));
 }
+
+#[actix::test]
+async fn p20_the_tombstone_of_a_strong_key_outlasts_a_short_grace_even_if_its_value_has_expired() {
+    let [a, b, _c] = three(&[]).await;
+    let mut stamped = tombstone();
+    stamped.siblings[0].request.fingerprint = ONLY_EXPIRED;
+    stamped.ledger = Some(std::sync::Arc::default());
+    for node in [&a, &b] {
+        node.write(&key("gone"), &stamped).await;
+    }
+    let status = sweep_on(&a).await;
+    assert_eq!((status.candidates, status.reaped), (1, 0));
+}

@@ -11,6 +11,7 @@ mod hints;
 mod long;
 mod order;
 mod retries;
+mod terms;
 mod unconfirmed;
 mod waits;
 mod watched;
