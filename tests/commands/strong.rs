@@ -52,7 +52,11 @@ fn a_change_stays_pending_without_a_member_and_can_be_repeated_or_reversed() {
             .contains(r#"quorate_strong_rules{prefix="lock:",state="strong"} 1"#)
     );
     assert_eq!(report(&commands, "ring other").get("strength"), None);
-    assert_eq!(report(&commands, "ring lock:a")["strength"], "strong");
+    commands.run(0, "create lock:b 1");
+    eventually(TIME, "the first owner is named as the holder", || {
+        let home = report(&commands, "ring lock:b");
+        home["strength"] == "strong" && home["holder"] == home["owners"][0]
+    });
 
     cluster.nodes[1].kill();
     cluster.nodes[2].kill();

@@ -56,7 +56,8 @@ pub(super) async fn home(request: HttpRequest, api: Api) -> Result<HttpResponse,
     });
     let strength = ring.strength(key.as_bytes());
     if strength != Strength::Ordinary {
-        extend(&mut shown, json!({"strength": strength}));
+        let holder = api.node.boards.terms().holder(&ring, partition);
+        extend(&mut shown, json!({"strength": strength, "holder": holder}));
     }
     Ok(line(&shown))
 }
