@@ -61,6 +61,14 @@ class Cluster:
         """Run a command of `quorate dev`, such as `cut`."""
         subprocess.run([self._program, "dev", *words, "--dir", str(self.directory)], check=True)
 
+    def admin(self, *words: str) -> None:
+        """Run a command of an operator, such as `expiry set`."""
+        host, port = self.endpoints[0].removeprefix("http://").split(":")
+        subprocess.run([self._program, *words, "--admin", f"{host}:{int(port) + 1}"], check=True)
+
+    def make_strong(self, prefix: str) -> None:
+        self.admin("strong", "set", prefix)
+
     def stop(self) -> None:
         self._process.terminate()
         self._process.wait(timeout=20)

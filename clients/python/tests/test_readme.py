@@ -15,6 +15,7 @@ README = (Path(__file__).parent.parent / "README.md").read_text()
 
 def test_examples(cluster: Cluster, secure: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(secure.directory / "secure")
+    cluster.make_strong("lock/")
     code = "\n".join(re.findall(r"```python\n(.*?)```", README, re.DOTALL))
     for port, plain, with_tls in zip((8080, 8090, 8100), cluster.endpoints, secure.endpoints):
         code = code.replace(f"https://127.0.0.1:{port}", with_tls)

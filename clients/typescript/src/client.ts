@@ -21,11 +21,12 @@ import {
 } from "./changes.js";
 import { checkType, entryParameters, ranked, valueIn, type Ranked, type TypedBody } from "./entries.js";
 import { encoded, keyIn, pathOf, type Key } from "./keys.js";
+import { Lock, type LockOptions } from "./lock.js";
 import { complete, sendMany, several } from "./many.js";
 import { joined, mergedValue, mergeOf, randomId, type Merge, type MergeFunction } from "./merges.js";
 import { Mirror } from "./mirror.js";
 import { Nodes, wait, type CallOptions, type ClientOptions, type Request } from "./nodes.js";
-import { CALL, CHANGE, checked, checkOptions, ENTRY_CHANGE, WRITE } from "./options.js";
+import { CALL, CHANGE, checked, checkOptions, ENTRY_CHANGE, LOCK, WRITE } from "./options.js";
 import { encode, toJson, toStored } from "./values.js";
 import { watch, type WatchEvent } from "./watch.js";
 
@@ -384,6 +385,27 @@ export class Client {
   async mirror<T = any>(prefix: Key = "", options: CallOptions = {}): Promise<Mirror<T>> {
     checkOptions("mirror", options, CALL);
     return Mirror.open((signal) => this.watch<T>(prefix, checked({ ...options, signal })), options.signal);
+  }
+
+  /** Acquires the lock with this strong key. Throws `lock_busy` if others hold it for all of `timeout`. */
+  async lock(key: Key, options: LockOptions): Promise<Lock> {
+    checkOptions("lock", options, LOCK);
+    return Lock.acquire(this.#nodes, key, options);
+  }
+
+  /** Runs `work` while it holds a lock, and then releases the lock. Throws `lock_lost` if the lock has expired. */
+  async withLock<T>(key: Key, options: LockOptions, work: (lock: Lock) => T | Promise<T>): Promise<T> {
+    checkOptions("withLock", options, LOCK);
+    const lock = await this.lock(key, checked(options));
+    let result: T;
+    try {
+      result = await work(lock);
+    } catch (error) {
+      await lock.release().catch(() => {}); // The error of `work` matters more, and the lock expires by itself.
+      throw error;
+    }
+    await lock.release();
+    return result;
   }
 
   /** The keys that begin with `prefix` and have a value, in the order of their bytes. */

@@ -3,6 +3,7 @@ export type { FieldChanges, Members, ScoreChanges } from "./changes.js";
 export * from "./client.js";
 export type { Ranked } from "./entries.js";
 export type { Key } from "./keys.js";
+export type { Lock, LockOptions } from "./lock.js";
 export { BatchError } from "./many.js";
 export { counter, fields, newest, union, type Merge, type MergeFunction } from "./merges.js";
 export type { Mirror } from "./mirror.js";

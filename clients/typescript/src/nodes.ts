@@ -134,7 +134,8 @@ export class Nodes {
   /** Sends one request to one node. */
   send(node: Endpoint, request: Request, options: CallOptions, signal: AbortSignal): Promise<Response> {
     const { method, path, query, body, attempts } = request;
-    const common = { wait: secondsToWait(request), quorum: options.quorum, mode: options.strict && "strict" };
+    const mode = query?.mode ?? (options.strict && "strict");
+    const common = { wait: secondsToWait(request), quorum: options.quorum, mode };
     const sites = this.#sites(request, options);
     // `fetch` follows a 303 with a GET, whose answer would look like that of a change.
     const redirect = method === "PATCH" ? "manual" : "follow";

@@ -7,6 +7,7 @@ export const CALL = ["deadline", "signal", "quorum", "strict", "sites"];
 export const WRITE = [...CALL, "ttl"];
 export const CHANGE = [...WRITE, "ifMatch"];
 export const ENTRY_CHANGE = [...CHANGE, "minimal"];
+export const LOCK = ["ttl", "timeout", "fenceKey", "deadline", "signal"];
 
 /** The calls that work as the callback of `map` or `forEach`. */
 const ON_A_KEY_ALONE = ["read", "delete", "countEntries", "ranking"];

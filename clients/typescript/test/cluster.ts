@@ -1,9 +1,10 @@
-import { spawn } from "node:child_process";
+import { execFile, spawn } from "node:child_process";
 import { mkdtempSync, rmSync } from "node:fs";
 import { connect, createServer, type Server } from "node:net";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { createInterface } from "node:readline";
+import { promisify } from "node:util";
 
 export interface Cluster {
   /** The directory of data; `secure/` has tokens and certificates. */
@@ -46,6 +47,12 @@ export async function startCluster(flags: string[] = [], program = process.env.Q
     pids: nodes.map((node) => Number(node[1])),
     stop,
   };
+}
+
+/** Runs a command of an operator, such as `strong set`, on the cluster with these client addresses. */
+export async function admin([endpoint]: string[], ...words: string[]): Promise<void> {
+  const { hostname, port } = new URL(endpoint!);
+  await promisify(execFile)(process.env.QUORATE!, [...words, "--admin", `${hostname}:${Number(port) + 1}`]);
 }
 
 /**

@@ -2,7 +2,7 @@ import { execFile } from "node:child_process";
 import { readFileSync } from "node:fs";
 import { promisify } from "node:util";
 import { expect, inject, test } from "vitest";
-import { startCluster } from "./cluster.js";
+import { admin, startCluster } from "./cluster.js";
 
 const examples = [...readFileSync("README.md", "utf8").matchAll(/```js\n(.*?)```/gs)].map(([, code]) => code!);
 const [adapters, secure] = examples.splice(-2);
@@ -21,7 +21,10 @@ async function run(code: string, endpoints: string[]) {
   );
 }
 
-test("the examples of the calls", () => run(examples.join(""), inject("endpoints")));
+test("the examples of the calls", async () => {
+  await admin(inject("endpoints"), "strong", "set", "lock/");
+  await run(examples.join(""), inject("endpoints"));
+});
 
 test("the adapters", async () => {
   const given = `import { Client } from "quorate";

@@ -297,7 +297,7 @@ class Call:
         return _entries.value((yield from self._read_entries(key, names, kind)), kind, names)
 
     def _read_entries(self, key: Key, names: list[str] | None, *types: ValueType) -> Steps[Any]:
-        path = f"/v1/{_segment(key)}{self._options.query(_entries.query(names))}"
+        path = f"/v1/{segment(key)}{self._options.query(_entries.query(names))}"
         answer = yield from Exchange("GET", path, self._options.headers, key=key).run(self._nodes, self._ends)
         body = from_json(answer.content)
         _entries.check_type(key, body, types)
@@ -336,7 +336,7 @@ class Call:
     ) -> Steps[dict[Key, Written]]:
         """Write a mapping or pairs, each as `put` does. It is not a transaction: see `read_many` for failures."""
         by_key = mapping(values)
-        fields = ',"method":"PUT","clock":"latest"' + ("" if ttl is None else f',"ttl":{to_json(_whole(ttl))}')
+        fields = ',"method":"PUT","clock":"latest"' + ("" if ttl is None else f',"ttl":{to_json(whole(ttl))}')
         items = {key: f'{fields},"value":{to_stored(value)}' for key, value in by_key.items()}
         results = yield from Batch(self._nodes, self._options, "write", items).results(
             lambda _, result: Written(result["clock"], result.get("siblings", 1), result.get("etag", UnknownTag())),
@@ -361,7 +361,7 @@ class Call:
         if isinstance(etag, UnknownTag):
             raise ValueError("this result has no etag to wait with: `read` the key first")
         headers = {**self._options.headers, **({"if-none-match": etag} if etag else {})}
-        path = f"/kv/{_segment(key)}{self._options.query()}"
+        path = f"/kv/{segment(key)}{self._options.query()}"
         until = time.monotonic() + (math.inf if timeout is None else seconds(timeout))
         while True:
             poll = _Poll("GET", path, headers, key=key, until=until)
@@ -405,8 +405,8 @@ class Call:
         once: bool = False,
     ) -> Steps[httpx.Response]:
         """Send a request, and return the answer unless it is an error."""
-        path = "/v1/" if key is None else ("/v1/" if method == "PATCH" else "/kv/") + _segment(key)
-        path += self._options.query(query, "" if ttl is None else f"ttl={_whole(ttl)}", writes=method != "GET")
+        path = "/v1/" if key is None else ("/v1/" if method == "PATCH" else "/kv/") + segment(key)
+        path += self._options.query(query, "" if ttl is None else f"ttl={whole(ttl)}", writes=method != "GET")
         headers = {**self._options.headers, **(headers or {})}
         if method != "GET":  # with the same name in all attempts, the write is done once
             headers["idempotency-key"] = uuid.uuid4().hex
@@ -419,7 +419,7 @@ class Call:
         return Call(self._nodes, self._options)
 
 
-def _whole(ttl: Duration | str) -> float | str:
+def whole(ttl: Duration | str) -> float | str:
     """A `ttl` in whole seconds, as the nodes take it."""
     ttl = ttl if isinstance(ttl, str) else seconds(ttl)
     return math.ceil(ttl) if isinstance(ttl, float) and math.isfinite(ttl) else ttl
@@ -430,12 +430,12 @@ def seconds(duration: Duration) -> float:
     return duration.total_seconds() if isinstance(duration, timedelta) else duration
 
 
-def _segment(key: Key) -> str:
+def segment(key: Key) -> str:
     """The key as one segment of a path."""
     if not key:
         raise ValueError("a key must not be empty")
-    segment = quote(key, safe="")
-    return segment if segment.strip(".") else segment.replace(".", "%2E")
+    quoted = quote(key, safe="")
+    return quoted if quoted.strip(".") else quoted.replace(".", "%2E")
 
 
 def _conditions(clock: str | None, if_match: str | None) -> dict[str, str]:

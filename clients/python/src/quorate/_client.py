@@ -17,6 +17,7 @@ import httpx
 
 from ._answers import Key, Record
 from ._calls import Call, Duration, Page, seconds
+from ._lock import AsyncLock, Claim, Lock
 from ._mirror import AsyncMirror, Mirror
 from ._nodes import Nodes, Options, Steps
 from ._watch import Event, Watch, Watcher, watch_async
@@ -172,6 +173,14 @@ class Client(_Settings):
         """Load the keys that begin with `prefix` into a local copy, which a thread keeps current."""
         return Mirror(self.watch(prefix))
 
+    def lock(self, key: Key, *, ttl: Duration, timeout: Duration | None = None, fence_key: Key | None = None) -> Lock:
+        """Acquire the lock with this strong key. It expires after `ttl`, unless it is renewed.
+
+        Raise `LockBusy` if others hold it for all of `timeout`. The counter `fence_key` gives the fencing numbers. By
+        default that is the lock's key followed by `/fence`.
+        """
+        return Lock(Claim(self._nodes, self._options, key, ttl=ttl, timeout=timeout, fence_key=fence_key), self._run)
+
     def close(self) -> None:
         """Close the connections. Watches and mirrors have their own, and are closed separately."""
         self._http.close()
@@ -299,6 +308,13 @@ class AsyncClient(_Settings):
     def mirror(self, prefix: Key = "") -> AsyncMirror:
         """Return a local copy of the keys that begin with `prefix`. `await` or `async with` loads it."""
         return AsyncMirror(self.watch(prefix))
+
+    def lock(
+        self, key: Key, *, ttl: Duration, timeout: Duration | None = None, fence_key: Key | None = None
+    ) -> AsyncLock:
+        """Return a lock, as `Client.lock` does. `await` or `async with` acquires it."""
+        claim = Claim(self._nodes, self._options, key, ttl=ttl, timeout=timeout, fence_key=fence_key)
+        return AsyncLock(claim, self._run)
 
     async def aclose(self) -> None:
         """Close the connections of the running event loop."""
