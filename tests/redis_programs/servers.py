@@ -91,13 +91,22 @@ def small_cache(server: str, ports: list[int], *, only_expiring: bool) -> Iterat
                 client.config_set("maxmemory", 0, "maxmemory-policy", "noeviction")
         return
     command = [os.environ["QUORATE"], "cache"]
-    rest = ["redis/0/", "--admin", f"{HOST}:{ports[0] - REDIS_OFFSET + 1}"]
+    rest = ["redis/0/", "--admin", admin_address(ports)]
     only = ["--only-expiring"] if only_expiring else []
     subprocess.run([*command, "set", *rest, "--size", str(CACHE_BYTES), *only], check=True, timeout=60)
     try:
         yield
     finally:
         subprocess.run([*command, "remove", *rest], check=True, timeout=60)
+
+
+def make_strong(ports: list[int], prefix: str) -> None:
+    command = [os.environ["QUORATE"], "strong", "set", prefix, "--admin", admin_address(ports)]
+    subprocess.run(command, check=True, timeout=120)
+
+
+def admin_address(ports: list[int]) -> str:
+    return f"{HOST}:{ports[0] - REDIS_OFFSET + 1}"
 
 
 def memory_in_use(client: Any) -> int:

@@ -1,0 +1,139 @@
+"""Under a strong prefix, redis-py's `Lock` protects a counter through kills, pauses and cut links (P20)."""
+
+import contextlib
+import itertools
+import os
+import random
+import signal
+import threading
+from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+from typing import Any
+
+import pytest
+import redis
+from redis.backoff import NoBackoff
+from redis.retry import Retry
+
+from servers import HOST, cluster, dev, make_strong, wait_until
+
+NODES = range(3)
+CLIENTS_PER_NODE = 3
+# With several locks, a fault is likely to hit the holder of one.
+COUNTERS = [f"safe:{n}" for n in range(4)]
+# Before, during and after a fault, each working node increments each counter at least this often.
+INCREMENTS = 5
+# No lock expires during the test, so a slow machine cannot give it to two clients.
+LIFETIME_SECONDS = 900
+TIMEOUT_SECONDS = 1.5
+RETRY_SECONDS = 0.01
+# A write whose outcome is unknown may take effect after its client has released the lock, so it must not lower the
+# counter. Two clients that hold the lock together still write the same number.
+RAISE_TO = (
+    "if tonumber(ARGV[1]) > tonumber(redis.call('GET', KEYS[1]) or 0) then redis.call('SET', KEYS[1], ARGV[1]) end"
+)
+
+
+class Load:
+    """Clients that take a lock at their own node, read its counter, and write the next number."""
+
+    def __init__(self, ports: list[int]) -> None:
+        once = Retry(NoBackoff(), 0)
+        self.at: list[Any] = [redis.Redis(HOST, port, socket_timeout=TIMEOUT_SECONDS, retry=once) for port in ports]
+        self.written: dict[tuple[int, str], list[int]] = {it: [] for it in itertools.product(NODES, COUNTERS)}
+        self.stopped = threading.Event()
+
+    @contextlib.contextmanager
+    def running(self) -> Iterator[None]:
+        nodes = [*NODES] * CLIENTS_PER_NODE
+        with ThreadPoolExecutor(len(nodes)) as pool:
+            clients = [pool.submit(self.client, f"client{n}:", node) for n, node in enumerate(nodes)]
+            try:
+                yield
+            finally:
+                self.stopped.set()
+                for client in clients:
+                    client.result()
+
+    def client(self, name: str, node: int) -> None:
+        for attempt in itertools.count():
+            if self.stopped.wait(RETRY_SECONDS):
+                return
+            self.try_to_increment(name, attempt, node, random.choice(COUNTERS))
+
+    def try_to_increment(self, name: str, attempt: int, node: int, counter: str) -> None:
+        key, token = f"{counter}:lock", f"{name}{attempt}"
+        try:
+            is_held = self.at[node].lock(key, LIFETIME_SECONDS).acquire(blocking=False, token=token)
+        except redis.RedisError:
+            is_held = False
+        if is_held:
+            number = int(self.anywhere(node, lambda client: client.get(counter)) or 0) + 1
+            self.anywhere(node, lambda client: client.eval(RAISE_TO, 1, counter, number))
+            self.written[node, counter].append(number)
+            self.anywhere(node, lambda client: release(client, key, token))
+            return
+        # An attempt of this client that ended with an error may have taken the lock, even much later.
+        holder = self.anywhere(node + 1, lambda client: client.get(key)) or b""
+        if holder.startswith(name.encode()):
+            self.anywhere(node + 1, lambda client: release(client, key, holder))
+
+    def anywhere(self, first: int, call: Callable[[Any], Any]) -> Any:
+        """Repeat a call at one node after the other, until it succeeds."""
+        nodes, results = itertools.count(first), []
+
+        def succeeds() -> bool:
+            with contextlib.suppress(redis.RedisError):
+                results.append(call(self.at[next(nodes) % len(NODES)]))
+            return bool(results)
+
+        wait_until(succeeds, "a node answers")
+        return results[0]
+
+    def wait_for_progress(self, *nodes: int) -> None:
+        goals = {it: len(numbers) + INCREMENTS for it, numbers in self.written.items() if it[0] in nodes}
+        wait_until(lambda: all(len(self.written[it]) >= goals[it] for it in goals), f"nodes {nodes} make progress")
+
+
+def release(client: Any, key: str, token: str | bytes) -> None:
+    with contextlib.suppress(redis.exceptions.LockNotOwnedError):  # an earlier attempt has released it
+        client.lock(key).do_release(token)
+
+
+@contextlib.contextmanager
+def fault(kind: str, node: int, directory: Path, load: Load) -> Iterator[None]:
+    if kind == "pause":
+        pid = load.at[node].info("server")["process_id"]
+        os.kill(pid, signal.SIGSTOP)
+        try:
+            yield
+        finally:
+            os.kill(pid, signal.SIGCONT)
+    else:
+        name = f"n{node + 1}"
+        dev(directory, kind, name)
+        yield
+        dev(directory, *(["start", name] if kind == "kill" else ["heal"]))
+
+
+KINDS = ["kill", "pause", "cut"]
+SHORT = pytest.param([*zip(KINDS, NODES, strict=True)], id="each fault once")
+LONG = pytest.param([*itertools.product(KINDS, NODES)], id="each fault at each node", marks=pytest.mark.full)
+
+
+@pytest.mark.parametrize("faults", [SHORT, LONG])
+def test_no_increment_is_lost(tmp_path: Path, faults: list[tuple[str, int]]) -> None:
+    with cluster(tmp_path, "--relay") as ports:
+        make_strong(ports, "redis/0/safe:")
+        load = Load(ports)
+        with load.running():
+            load.wait_for_progress(*NODES)
+            for kind, node in faults:
+                with fault(kind, node, tmp_path, load):
+                    load.wait_for_progress(*set(NODES) - {node})
+                load.wait_for_progress(*NODES)
+        for counter in COUNTERS:
+            numbers = sorted(number for node in NODES for number in load.written[node, counter])
+            assert numbers == list(range(1, len(numbers) + 1))
+            assert [int(client.get(counter)) for client in load.at] == [len(numbers)] * len(NODES)
