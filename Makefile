@@ -56,14 +56,15 @@ fix: rust
 	cargo clippy --fix --allow-dirty --allow-staged --workspace --test processes --test whole_nodes
 	cargo fmt --all
 
-# Quorate beside etcd, Valkey and Redis, on loopback and across zones; about five minutes after the builds.
+# Ordinary and strong keys beside etcd, Valkey and Redis, on loopback and across zones; several minutes after the builds.
 # Fails only if an operation fails. `target/release/report --help` has the flags for REPORT_FLAGS.
 bench: drivers
 	@benches/install.sh >&2
 	target/release/report stores target/release/quorate $(REPORT_FLAGS)
 
-# For how many round trips and syncs an operation waits; about six minutes after the builds.
+# For how many round trips and syncs an operation waits, beside etcd; several minutes after the builds.
 bench-waits: drivers
+	@tests/tools.sh etcd >&2
 	target/release/report waits target/release/quorate $(REPORT_FLAGS)
 
 # With more keys and more nodes; a million records on three nodes, and ten million on one; then each feature.

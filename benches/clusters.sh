@@ -24,10 +24,10 @@ lines() {
 		awk -v prefix="$1" '{ printf "{\"key\":\"%s%07d\",\"value\":[\"%s\"]}\n", prefix, NR, $0 }'
 }
 
-# The median of the numbers that it reads, the least and the greatest.
+# The median of the numbers that it reads, the least and the greatest. A second argument is their format.
 spread() {
-	sort -n | awk -v what="$1" '{ n[NR] = $1 }
-		END { printf "%s: %.4g (%.4g-%.4g)\n", what, n[int((NR + 1) / 2)], n[1], n[NR] }'
+	sort -n | awk -v what="$1" -v f="${2:-%.4g}" '{ n[NR] = $1 }
+		END { printf "%s: " f " (" f "-" f ")\n", what, n[int((NR + 1) / 2)], n[1], n[NR] }'
 }
 
 # The CPU seconds so far of the nodes of this `quorate dev`.

@@ -5,6 +5,8 @@
 #
 #   benches/instructions.sh PROGRAM [COMMANDS [PORT]]
 #
+# BASELINE=PROGRAM compares with another program of Quorate instead of redis-server, and prints the ratios.
+# ROUNDS=N counts each command N times, and prints the median with the least and the greatest count.
 # PROFILES=FOLDER keeps the profiles, for `callgrind_annotate`.
 set -- "$1" "${2:-8000}" "${@:3}"
 . "$(dirname "$0")/clusters.sh"
@@ -25,17 +27,32 @@ profile() {
 	sleep 5
 	control -i on
 	for command in set incr get; do
-		# Under valgrind, a busy machine can make the node miss a deadline.
-		for _ in 1 2 3; do
-			load "$command" && control -z && load "$command" && control -d "$command" && break
+		for _ in $(seq "${ROUNDS:-1}"); do
+			# Under valgrind, a busy machine can make the node miss a deadline.
+			for _ in 1 2 3; do
+				load "$command" && control -z && load "$command" && control -d "$command" && break
+			done
+			dump=$((dump + 1))
+			awk -v n="$records" '/^totals:/ { printf "%.0f\n", $2 / n }' "$profiles/$1.$dump" >>"$work/$1-$command"
 		done
-		awk -v what="$1, ${command^^}" -v n="$records" '/^totals:/ { printf "%s: %.0f instructions\n", what, $2 / n }' \
-			"$profiles/$1.$((++dump))"
+		spread "$1, instructions for ${command^^}" %d <"$work/$1-$command"
 	done
 	kill "$server"
 	wait "$server" || true
 }
 
-profile quorate "$quorate" server --data-dir "$work/node" --redis "127.0.0.1:$port" \
-	--client "127.0.0.1:$((port + 1))" --admin "127.0.0.1:$((port + 2))" --peer "127.0.0.1:$((port + 3))"
-profile redis redis-server --bind 127.0.0.1 --port "$port" --dir "$work" --save '' --appendonly yes
+# node NAME PROGRAM: prints the counts of a program of Quorate.
+node() {
+	profile "$1" "$2" server --data-dir "$work/$1-data" --redis "127.0.0.1:$port" \
+		--client "127.0.0.1:$((port + 1))" --admin "127.0.0.1:$((port + 2))" --peer "127.0.0.1:$((port + 3))"
+}
+
+node quorate "$quorate"
+if [ -n "${BASELINE:-}" ]; then
+	node baseline "$BASELINE"
+	for command in set incr get; do
+		ratios "quorate-$command" "baseline-$command" | spread "quorate ÷ baseline, ${command^^}"
+	done
+else
+	profile redis redis-server --bind 127.0.0.1 --port "$port" --dir "$work" --save '' --appendonly yes
+fi

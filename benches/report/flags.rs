@@ -22,13 +22,13 @@ pub(crate) struct ReportFlags {
     pub(crate) program: PathBuf,
     /// Another program of Quorate, which takes turns with the first
     pub(crate) second: Option<PathBuf>,
-    /// The stores to run; Quorate always runs (for waits: quorate)
+    /// The stores to run; Quorate always runs (for waits: quorate,strong,etcd)
     #[arg(
         long,
         value_delimiter = ',',
-        default_value = "quorate,etcd,valkey,redis"
+        default_value = "quorate,strong,etcd,valkey,redis"
     )]
-    #[arg(default_value_if("report", "waits", "quorate"))]
+    #[arg(default_value_if("report", "waits", "quorate,strong,etcd"))]
     pub(crate) stores: Vec<StoreKind>,
     /// Where the nodes run (for waits: zones)
     #[arg(long, value_delimiter = ',', default_value = "loopback,zones")]

@@ -1,4 +1,5 @@
-//! Measures Quorate beside etcd, Valkey and Redis, on loopback and across zones. `make bench` runs it.
+//! Measures Quorate's ordinary and strong keys beside etcd, Valkey and Redis, on loopback and across zones.
+//! `make bench` runs it.
 //!
 //! The speed of a shared machine changes from one second to the next. So all stores run at the same
 //! time, the load visits them in turn, and each ratio is taken within a round.
@@ -115,8 +116,8 @@ fn introduction(flags: &ReportFlags, programs: &[StoreProgram]) -> Outcome<Strin
     let system = output(Command::new("uname").arg("-sr"))?;
     let legend = match flags.report {
         ReportKind::Stores => {
-            "CPU is the time of all nodes for one operation. The last column is Quorate's throughput \
-             divided by the store's:\nthe median of the rounds, with the minimum and the maximum."
+            "CPU is the time of all nodes for one operation. The last two columns are the throughput \
+             of ordinary and of strong keys, divided by the store's:\nthe median of the rounds, with the minimum and the maximum."
         }
         ReportKind::Waits => {
             "The figures are mean latencies, with their multiples of the limit in parentheses.\n\
@@ -162,6 +163,7 @@ async fn sections(
                 stores.push(started.map_err(|why| format!("{name} did not start: {why}"))?);
             }
             sleep(SETTLE).await;
+            stores.iter().try_for_each(RunningStore::set_rule)?;
             fill(flags, &stores, &mut note).await?;
             table(flags, &mut stores, place.wanted, &mut note).await?;
         }
@@ -209,7 +211,7 @@ async fn table(
         }
     }
     tell(&match flags.report {
-        ReportKind::Stores => tables::stores(&mut comparisons),
+        ReportKind::Stores => tables::stores(&comparisons),
         ReportKind::Waits => tables::waits(&comparisons, &flags.clients(), delays),
     })?;
     let stolen = MachineTime::now()?.stolen_since(before);

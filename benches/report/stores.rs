@@ -20,10 +20,14 @@ const INSTALL: &str = "benches/install.sh";
 const READY_WITHIN: Duration = Duration::from_mins(1);
 const ASK_EVERY: Duration = Duration::from_millis(200);
 const ZONES: usize = 3;
+/// The prefix of the keys that the Redis operations use.
+const STRONG_PREFIX: &str = "redis/0/";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
 pub(crate) enum StoreKind {
     Quorate,
+    /// Another cluster of Quorate, whose keys are strong
+    Strong,
     Etcd,
     Valkey,
     Redis,
@@ -46,9 +50,24 @@ pub(crate) struct RunningStore {
 }
 
 impl StoreKind {
+    fn is_quorate(self) -> bool {
+        matches!(self, Self::Quorate | Self::Strong)
+    }
+
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Self::Quorate => "Quorate",
+            Self::Strong => "strong keys",
+            Self::Etcd => "etcd",
+            Self::Valkey => "Valkey",
+            Self::Redis => "Redis",
+        }
+    }
+
     pub(crate) fn offers(self, op: Op) -> bool {
         match self {
             Self::Quorate => true,
+            Self::Strong => matches!(op, Op::Set | Op::Incr | Op::Get),
             Self::Etcd => matches!(op, Op::Set | Op::Get),
             Self::Valkey | Self::Redis => !op.is_http(),
         }
@@ -58,6 +77,9 @@ impl StoreKind {
         match self {
             Self::Quorate => {
                 "N = 3 and R = W = 2. A write is synced on two nodes. Clients use all nodes"
+            }
+            Self::Strong => {
+                "Another cluster like that of Quorate, with its keys under a strong rule"
             }
             Self::Etcd => {
                 "Three members. `Put` and linearizable `Range` over gRPC. Clients use all members"
@@ -79,7 +101,7 @@ impl StoreProgram {
             if tool.exists() { tool } else { name.into() }
         };
         let (path, advice) = match kind {
-            StoreKind::Quorate => (quorate.to_owned(), "cargo build --release"),
+            StoreKind::Quorate | StoreKind::Strong => (quorate.to_owned(), "cargo build --release"),
             StoreKind::Etcd => (installed("etcd"), INSTALL),
             StoreKind::Valkey => (installed("valkey-server"), INSTALL),
             StoreKind::Redis => (installed("redis-server"), INSTALL),
@@ -90,7 +112,7 @@ impl StoreProgram {
         let version = words.find(|word| word.starts_with(|c: char| c.is_ascii_digit()));
         Ok(Self {
             kind,
-            name: format!("{kind:?}").replace("Etcd", "etcd"),
+            name: kind.name().to_owned(),
             path,
             version: version.unwrap_or("unknown").to_owned(),
         })
@@ -99,7 +121,7 @@ impl StoreProgram {
     /// Its row in the table of stores.
     pub(crate) fn describe(&self) -> Vec<String> {
         let mut version = self.version.clone();
-        if self.kind == StoreKind::Quorate {
+        if self.kind.is_quorate() {
             version = format!("{version}, `{}`", self.path.display());
         }
         vec![self.name.clone(), version, self.kind.setup().to_owned()]
@@ -108,14 +130,14 @@ impl StoreProgram {
     /// Starts the store, and waits until it accepts writes. `nodes` applies only to Quorate.
     pub(crate) async fn start(&self, place: &Place, nodes: u16) -> Outcome<RunningStore> {
         let mut cluster = place.reserve(match self.kind {
-            StoreKind::Quorate => nodes,
+            StoreKind::Quorate | StoreKind::Strong => nodes,
             StoreKind::Etcd | StoreKind::Valkey => 3,
             StoreKind::Redis => 1,
         })?;
         for index in cluster.members() {
             let mut command = place.command(&self.path);
             match self.kind {
-                StoreKind::Quorate => {
+                StoreKind::Quorate | StoreKind::Strong => {
                     cluster.process(index).program = place.launch(&self.path);
                     let zone = format!("z{}", index % ZONES);
                     cluster.start_node_with(index, &["--zone", &zone], &[])?;
@@ -174,8 +196,12 @@ impl RunningStore {
     pub(crate) fn addresses(&self, op: Op) -> Vec<String> {
         let nodes = self.cluster.member_nodes();
         match self.program.kind {
-            StoreKind::Quorate if !op.is_http() => nodes.filter_map(NodeProcess::redis).collect(),
-            StoreKind::Quorate | StoreKind::Etcd => nodes.map(NodeProcess::client).collect(),
+            StoreKind::Quorate | StoreKind::Strong if !op.is_http() => {
+                nodes.filter_map(NodeProcess::redis).collect()
+            }
+            StoreKind::Quorate | StoreKind::Strong | StoreKind::Etcd => {
+                nodes.map(NodeProcess::client).collect()
+            }
             StoreKind::Valkey | StoreKind::Redis => {
                 let address = |node: &NodeProcess| format!("{LOOPBACK}:{}", node.peer_port());
                 nodes.take(1).map(address).collect()
@@ -184,7 +210,7 @@ impl RunningStore {
     }
 
     async fn ready(&mut self) -> Outcome<()> {
-        if self.program.kind == StoreKind::Quorate {
+        if self.program.kind.is_quorate() {
             self.cluster.ready().await?;
         }
         let deadline = Instant::now() + READY_WITHIN;
@@ -197,6 +223,17 @@ impl RunningStore {
                 }
                 sleep(ASK_EVERY).await;
             }
+        }
+        Ok(())
+    }
+
+    /// Sets the rule of the store with strong keys, and waits until it is in force. The cluster must have raised its
+    /// feature level.
+    pub(crate) fn set_rule(&self) -> Outcome<()> {
+        if self.program.kind == StoreKind::Strong {
+            let mut command = Command::new(&self.program.path);
+            command.args(["strong", "set", STRONG_PREFIX]);
+            output(command.args(["--admin", &self.cluster.admin(0)]))?;
         }
         Ok(())
     }

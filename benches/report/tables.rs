@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use super::load::{ClientLoad, Measurement};
 use super::place::Delays;
+use super::stores::StoreKind;
 
 /// Stands for a latency if no request was answered in the counted time.
 const NO_ANSWER: &str = "no answer";
@@ -12,6 +13,25 @@ const NO_ANSWER: &str = "no answer";
 pub(crate) struct Comparison {
     pub(crate) load: ClientLoad,
     pub(crate) results: Vec<(String, Measurement)>,
+}
+
+impl Comparison {
+    /// The place of the strong keys among the results.
+    fn strong(&self) -> Option<usize> {
+        let mut names = self.results.iter().map(|(name, _)| name);
+        names.position(|name| name == StoreKind::Strong.name())
+    }
+
+    /// The rate of the store at the place `ours`, divided by that at `theirs`. It is empty for the same store.
+    fn relative(&self, ours: Option<usize>, theirs: usize) -> String {
+        let ours = ours.filter(|ours| *ours != theirs);
+        let both = ours
+            .and_then(|ours| self.results.get(ours))
+            .zip(self.results.get(theirs));
+        both.map_or_else(String::new, |((_, ours), (_, theirs))| {
+            ratio(&ours.rates, &theirs.rates)
+        })
+    }
 }
 
 pub(crate) fn ms(time: Duration) -> f64 {
@@ -48,13 +68,14 @@ fn ratio(ours: &[f64], theirs: &[f64]) -> String {
 }
 
 /// Throughput and latency, with a row for each load and store.
-pub(crate) fn stores(comparisons: &mut [Comparison]) -> String {
-    let head = "operation|clients|store|ops/s|p50 ms|p99 ms|CPU µs|Quorate ÷ store";
+pub(crate) fn stores(comparisons: &[Comparison]) -> String {
+    let head = "operation|clients|store|ops/s|p50 ms|p99 ms|CPU µs|Quorate ÷ store|strong ÷ store";
     let mut rows = vec![head.split('|').map(str::to_owned).collect()];
-    for Comparison { load, results } in comparisons {
-        let mut ours: Option<&[f64]> = None;
-        for (name, result) in results {
-            let mut latency = |percent| match &mut result.latencies[..] {
+    for comparison in comparisons {
+        let Comparison { load, results } = comparison;
+        for (store, (name, result)) in results.iter().enumerate() {
+            let mut latencies = result.latencies.clone();
+            let mut latency = |percent| match &mut latencies[..] {
                 [] => NO_ANSWER.to_owned(),
                 times => format!("{:.2}", ms(percentile(times, percent))),
             };
@@ -66,9 +87,9 @@ pub(crate) fn stores(comparisons: &mut [Comparison]) -> String {
                 latency(50),
                 latency(99),
                 format!("{:.0}", 1000.0 * ms(result.cpu) / result.operations),
-                ours.map_or_else(String::new, |ours| ratio(ours, &result.rates)),
+                comparison.relative(Some(0), store),
+                comparison.relative(comparison.strong(), store),
             ]);
-            ours.get_or_insert(&result.rates);
         }
     }
     markdown(&rows)
@@ -100,9 +121,12 @@ pub(crate) fn waits(comparisons: &[Comparison], clients: &[usize], delays: Delay
         for (store, (name, _)) in first.results.iter().enumerate() {
             let start = [op.name().to_owned(), name.clone(), limit.to_string()];
             rows.push(start.into_iter().chain(means(store).map(shown)).collect());
-            if store > 0 {
-                let start = [op.name(), &format!("Quorate ÷ {name}"), ""].map(str::to_owned);
-                let ratios = means(0).zip(means(store));
+            for (label, ours) in [("Quorate", Some(0)), ("strong", first.strong())] {
+                let Some(ours) = ours.filter(|ours| *ours < store) else {
+                    continue;
+                };
+                let start = [op.name(), &format!("{label} ÷ {name}"), ""].map(str::to_owned);
+                let ratios = means(ours).zip(means(store));
                 let ratios = ratios.map(|(ours, theirs)| format!("{:.2}", ours / theirs));
                 rows.push(start.into_iter().chain(ratios).collect());
             }
