@@ -101,6 +101,9 @@ pub(super) async fn receive(
             }
             read.wanted = Wanted::Entries(query.entries);
         }
+        if read.options.needs_strong && query.wait.is_some() {
+            return Err(Code::ParameterInvalid.about("`mode=strong` works only without `wait`"));
+        }
         return Ok(match query.wait.filter(|time| !time.is_zero()) {
             Some(time) => KeyRequest::Wait(read, wanted, time),
             None => KeyRequest::Read(read, wanted),

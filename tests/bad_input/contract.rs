@@ -312,6 +312,7 @@ fn plain(node: &Node) -> Vec<Call> {
         let troubles = troubles.iter().skip(if method == "GET" { 2 } else { 0 });
         calls.extend(troubles.map(|trouble| on(method, &format!("/kv/fail:{trouble}"))));
         calls.extend(["overloaded", "not_ready"].map(|t| on(method, &format!("/kv/fail:{t}"))));
+        calls.push(on(method, "/kv/k?mode=strong"));
         let cut_off = Call::new(method, "/v1/k")
             .header("content-length: 9")
             .body("{");
@@ -364,6 +365,9 @@ fn every_answer_in_the_contract_is_given_and_no_other() {
     calls.extend(plain(&node).into_iter().chain(many::calls()));
     for method in ["GET", "POST", "PUT", "PATCH", "DELETE"] {
         calls.extend(common_refusals(method));
+        let mut not_strong = in_trouble(method, "none", &node);
+        not_strong.target += "?mode=strong";
+        calls.push(not_strong);
         calls.push(
             Call::new(method, "/v1/k")
                 .header("content-length: 9")

@@ -233,10 +233,13 @@ fn over_http_a_stale_clock_is_refused_and_a_client_can_insist_on_a_strong_key() 
             [put(&with_clock).await.0 / 100, put(&with_clock).await.0],
             [2, 412]
         );
-        assert_eq!(put("/v1/plain?mode=strong").await.0, 409);
+        assert_eq!(put("/v1/plain?mode=strong").await.0, 400);
         assert_eq!(
-            ask(&at, "GET", "/v1/plain?mode=strong", None).await.unwrap().0,
-            409
+            ask(&at, "GET", "/v1/plain?mode=strong", None)
+                .await
+                .unwrap()
+                .0,
+            400
         );
         assert_eq!(ask(&at, "GET", "/v1/plain", None).await.unwrap().0, 404);
     });
