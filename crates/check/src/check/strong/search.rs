@@ -10,7 +10,7 @@
 //! - Positions with fewer unknown writes come first. One that differs only by using more of them is dropped.
 
 use std::cmp::Reverse;
-use std::collections::{BinaryHeap, HashMap, HashSet};
+use std::collections::{BTreeSet, BinaryHeap, HashMap, HashSet};
 
 use super::model::{
     CertainStep, FieldContent, FieldEffect, FieldNeed, KeySteps, KeyTransition, ModelKey,
@@ -20,7 +20,7 @@ use crate::history::strong::CheckedRequest;
 /// The result of a search.
 pub(super) enum OrderFound<'a> {
     Yes,
-    /// The longest valid order leaves this state, and these requests are due then.
+    /// The longest valid order leaves this state, and these requests are due then, or need one of its values later.
     No {
         state: ModelKey,
         next: Vec<&'a CheckedRequest>,
@@ -89,9 +89,14 @@ pub(super) fn search<'a>(steps: &KeySteps<'a>, budget: usize) -> OrderFound<'a> 
         }
     }
     let (_, prefix) = furthest;
+    let held = prefix.state.fields.into_iter().enumerate();
+    let later = held.filter_map(|value| search.last_need.get(&value).copied());
+    let mut next: BTreeSet<usize> = later.filter(|it| *it >= prefix.waiting_from).collect();
+    next.extend(prefix.due);
+    let next = next.into_iter().filter_map(|it| steps.certain.get(it));
     OrderFound::No {
         state: prefix.state,
-        next: search.due(&prefix).map(|(_, it)| it.request).collect(),
+        next: next.map(|it| it.request).collect(),
     }
 }
 

@@ -137,6 +137,12 @@ fn histories_that_no_server_could_give_are_rejected() {
 }
 
 #[test]
+fn a_violation_names_the_write_and_the_later_read_that_contradict_each_other() {
+    let history = history(parsed("set 1; set 2; set 3; get 1"), &[ALWAYS]);
+    assert_eq!(check(&history).unwrap().violations[0].operations, [1, 3]);
+}
+
+#[test]
 fn only_requests_under_the_rule_need_an_order_but_every_increment_counts() {
     let window = |from, until| RuleWindow { from, until };
     let windows = [window(290, Some(590)), window(790, None)];

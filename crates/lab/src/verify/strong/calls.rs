@@ -33,7 +33,7 @@ const IF_EQUAL: &str = "if redis.call('GET', KEYS[1]) ~= ARGV[1] then return 0 e
     redis.call(ARGV[2], KEYS[1], unpack(ARGV, 3)) return 1";
 
 /// A request on one key.
-pub(super) enum KeyCall {
+pub(super) enum ClientCall {
     Redis(RedisCall),
     /// With whether it has `?mode=strong`.
     Http(HttpCall, bool),
@@ -72,7 +72,7 @@ pub(super) enum HttpCall {
 }
 
 /// What a client learns from a request.
-pub(super) struct KeyReply {
+pub(super) struct CallReply {
     pub(super) result: ClientOutcome,
     /// The value that it has written, or the only one that a read showed.
     pub(super) value: Option<i64>,
@@ -111,7 +111,7 @@ impl<'a> StrongCaller<'a> {
     }
 
     /// Sends the request once, and records it.
-    pub(super) async fn perform(&mut self, key: &str, call: KeyCall) -> KeyReply {
+    pub(super) async fn perform(&mut self, key: &str, call: ClientCall) -> CallReply {
         let id = self.recorder.borrow_mut().next_id();
         let mut request = CheckedRequest {
             id,
@@ -123,8 +123,8 @@ impl<'a> StrongCaller<'a> {
             ..CheckedRequest::default()
         };
         let answer = match call {
-            KeyCall::Redis(call) => self.ask_redis(&mut request, call).await,
-            KeyCall::Http(call, requires_rule) => {
+            ClientCall::Redis(call) => self.ask_redis(&mut request, call).await,
+            ClientCall::Http(call, requires_rule) => {
                 let sent = http_request(&mut request, call, requires_rule);
                 let reply = ask(&mut self.http, &sent).await;
                 let answer = ObservedAnswer::of(ClientAction::Patch, reply);
@@ -145,7 +145,7 @@ impl<'a> StrongCaller<'a> {
             Some(&[only]) => Some(only),
             Some(_) | None => request.value,
         };
-        let reply = KeyReply {
+        let reply = CallReply {
             result: request.result,
             value,
             clock: answer.token,

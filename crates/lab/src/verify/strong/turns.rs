@@ -6,7 +6,7 @@ use quorate_check::random::Random;
 use tokio::time::sleep;
 
 use super::STRONG_PREFIX;
-use super::calls::{COUNT_FIELD, HttpCall, KeyCall, KeyReply, RedisCall, StrongCaller};
+use super::calls::{COUNT_FIELD, CallReply, ClientCall, HttpCall, RedisCall, StrongCaller};
 
 /// A key is replaced by a new one after this many turns, on average.
 const TURNS_PER_KEY: usize = 120;
@@ -60,12 +60,12 @@ impl KeyKind {
     }
 
     /// A read of the whole key.
-    pub(super) fn read(self) -> KeyCall {
+    pub(super) fn read(self) -> ClientCall {
         match self {
-            Self::Hash => KeyCall::Redis(RedisCall::GetFields),
-            Self::RedisLock => KeyCall::Redis(RedisCall::Get),
+            Self::Hash => ClientCall::Redis(RedisCall::GetFields),
+            Self::RedisLock => ClientCall::Redis(RedisCall::Get),
             Self::Register | Self::Counter | Self::Total | Self::HttpLock => {
-                KeyCall::Http(HttpCall::Get, false)
+                ClientCall::Http(HttpCall::Get, false)
             }
         }
     }
@@ -106,7 +106,7 @@ pub(super) struct ClientTurn<'a, 'b> {
 }
 
 impl ClientTurn<'_, '_> {
-    pub(super) async fn run(mut self, kind: KeyKind, age: KeyAge) -> Option<KeyReply> {
+    pub(super) async fn run(mut self, kind: KeyKind, age: KeyAge) -> Option<CallReply> {
         let may_delete = matches!(kind, KeyKind::Register | KeyKind::Counter | KeyKind::Hash);
         match (age, kind) {
             (KeyAge::Retired, _) => self.call(kind.read()).await,
@@ -124,21 +124,21 @@ impl ClientTurn<'_, '_> {
         }
     }
 
-    async fn call(&mut self, call: KeyCall) -> Option<KeyReply> {
+    async fn call(&mut self, call: ClientCall) -> Option<CallReply> {
         let reply = self.caller.perform(self.key, call).await;
         (reply.result == ClientOutcome::Ok).then_some(reply)
     }
 
-    async fn redis(&mut self, call: RedisCall) -> Option<KeyReply> {
-        self.call(KeyCall::Redis(call)).await
+    async fn redis(&mut self, call: RedisCall) -> Option<CallReply> {
+        self.call(ClientCall::Redis(call)).await
     }
 
-    async fn http(&mut self, call: HttpCall) -> Option<KeyReply> {
+    async fn http(&mut self, call: HttpCall) -> Option<CallReply> {
         let requires_rule = self.is_strong && self.random.below(4) == 0;
-        self.call(KeyCall::Http(call, requires_rule)).await
+        self.call(ClientCall::Http(call, requires_rule)).await
     }
 
-    async fn delete(&mut self, kind: KeyKind) -> Option<KeyReply> {
+    async fn delete(&mut self, kind: KeyKind) -> Option<CallReply> {
         match (kind, self.random.below(2)) {
             (KeyKind::Hash, _) => self.redis(RedisCall::DeleteFields).await,
             (_, 0) => self.redis(RedisCall::Delete).await,
@@ -146,7 +146,7 @@ impl ClientTurn<'_, '_> {
         }
     }
 
-    async fn use_register(&mut self) -> Option<KeyReply> {
+    async fn use_register(&mut self) -> Option<CallReply> {
         match self.random.below(12) {
             0 | 1 => self.redis(RedisCall::Get).await,
             2 => self.http(HttpCall::Get).await,
@@ -176,7 +176,7 @@ impl ClientTurn<'_, '_> {
         }
     }
 
-    async fn use_counter(&mut self) -> Option<KeyReply> {
+    async fn use_counter(&mut self) -> Option<CallReply> {
         match self.random.below(8) {
             0 => self.redis(RedisCall::Get).await,
             1 => self.http(HttpCall::Get).await,
@@ -185,7 +185,7 @@ impl ClientTurn<'_, '_> {
         }
     }
 
-    async fn use_hash(&mut self) -> Option<KeyReply> {
+    async fn use_hash(&mut self) -> Option<CallReply> {
         let field = self.random.below(COUNT_FIELD);
         let call = match self.random.below(14) {
             0 => return self.http(HttpCall::GetFields).await,
@@ -200,7 +200,7 @@ impl ClientTurn<'_, '_> {
     }
 
     /// Takes the lock, may renew it, and releases it or leaves it to expire.
-    async fn use_redis_lock(&mut self) -> Option<KeyReply> {
+    async fn use_redis_lock(&mut self) -> Option<CallReply> {
         if self.random.below(3) == 0 {
             return self.redis(RedisCall::Get).await;
         }
@@ -218,7 +218,7 @@ impl ClientTurn<'_, '_> {
         }
     }
 
-    async fn use_http_lock(&mut self) -> Option<KeyReply> {
+    async fn use_http_lock(&mut self) -> Option<CallReply> {
         if self.random.below(3) == 0 {
             return self.http(HttpCall::Get).await;
         }
