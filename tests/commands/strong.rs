@@ -129,20 +129,20 @@ fn an_undo_skips_strong_keys_and_neither_it_nor_an_import_makes_siblings() {
             &cluster,
             &[
                 line("plain", value),
-                line("s/id", value),
-                line("s/pair", pair),
+                line("s:id", value),
+                line("s:pair", pair),
             ],
         );
     };
     lines(&json!([1]), &json!([1, 2]));
     commands.run(0, "import lines");
     commands.run(0, "backup DIR");
-    commands.refuses(0, "strong set s/", "found 1 key with siblings");
+    commands.refuses(0, "strong set s:", "found 1 key with siblings");
 
     lines(&json!([5]), &json!([3, 4]));
     commands.refuses(1, "import lines", "The key is strong");
     assert_eq!(
-        (values("s/id"), values("s/pair").len()),
+        (values("s:id"), values("s:pair").len()),
         (vec![json!(1)], 2)
     );
     lines(&json!([5]), &json!([5]));
@@ -150,12 +150,19 @@ fn an_undo_skips_strong_keys_and_neither_it_nor_an_import_makes_siblings() {
 
     let shown = commands.run(0, "undo DIR --all -y --save first").0;
     assert!(
-        shown.contains("strong: s/id, s/pair") && shown.contains("add --with-strong"),
+        shown.contains("strong: s:id, s:pair") && shown.contains("add --with-strong"),
         "{shown}"
     );
-    assert_eq!(["plain", "s/id"].map(values), [[1], [5]]);
+    assert_eq!(["plain", "s:id"].map(values), [[1], [5]]);
     let (shown, said) = commands.run(0, "undo DIR --all -y --with-strong --save second");
-    assert!(shown.contains("had several values: s/pair"), "{shown}");
+    assert!(shown.contains("had several values: s:pair"), "{shown}");
     assert!(said.contains("quorate undo second --with-strong"), "{said}");
-    assert_eq!(["s/id", "s/pair"].map(values), [[1], [5]]);
+    assert_eq!(["s:id", "s:pair"].map(values), [[1], [5]]);
+
+    for (key, member, code) in [("s:set", "a", 0), ("s:set", "b", 0), ("s:id", "c", 1)] {
+        let line = json!({"key": key, "value": [[member]], "type": "set"});
+        import(&cluster, &[line]);
+        commands.run(code, "import lines");
+    }
+    assert_eq!(values("s:set"), [json!(["a", "b"])]);
 }
