@@ -191,7 +191,7 @@ pub(super) fn may_merge(stored: &State, values: &[NewValue], is_continued: bool)
 /// Whether a merge adds no sibling: it only adds entries, to a set or to a continued record of the same type.
 pub(super) fn stays_one_value(stored: &State, values: &[NewValue], is_continued: bool) -> bool {
     let adds_entries = |of: ValueType| of == ValueType::Set || is_continued;
-    let fits = |of| stored.types().into_iter().all(|it| it == Some(of));
+    let fits = |of| (stored.values().iter()).all(|it| it.shape.value_type() == Some(of));
     (values.iter()).all(|value| value.of.is_some_and(|of| adds_entries(of) && fits(of)))
 }
 
