@@ -81,8 +81,8 @@ fn p20_without_a_majority_a_strong_key_gives_an_error_that_names_the_silent_owne
         cluster.kill(1).and(cluster.kill(2)).unwrap();
         sleep(Duration::from_millis(1500)).await;
         let node = &cluster.all_nodes()[0];
-        let path = "/v1/redis%2F0%2Fs?quorum=1";
-        let (code, error) = ask(&node.client(), "PUT", path, Some(&json!(1)))
+        let path = "/v1/redis%2F0%2Fs?quorum=1&clock=latest";
+        let (code, error) = ask(&node.client(), "PUT", path, Some(&json!({"value": 1})))
             .await
             .unwrap();
         assert_eq!(
@@ -225,15 +225,19 @@ fn over_http_a_stale_clock_is_refused_and_a_client_can_insist_on_a_strong_key() 
     for_seeds(1..=1, |world| async move {
         let cluster = start_strong(&world, 3, "", "s").await;
         let at = cluster.all_nodes()[1].client();
-        let put = async |path: &str| ask(&at, "PUT", path, Some(&json!(1))).await.unwrap();
-        let first = put("/v1/s?mode=strong").await.1;
+        let put = async |path: &str| {
+            ask(&at, "PUT", path, Some(&json!({"value": 1})))
+                .await
+                .unwrap()
+        };
+        let first = put("/v1/s?mode=strong&clock=latest").await.1;
         let clock = first["clock"].as_str().unwrap().replace('+', "%2B");
         let with_clock = format!("/v1/s?clock={clock}");
         assert_eq!(
             [put(&with_clock).await.0 / 100, put(&with_clock).await.0],
             [2, 412]
         );
-        assert_eq!(put("/v1/plain?mode=strong").await.0, 400);
+        assert_eq!(put("/v1/plain?mode=strong&clock=latest").await.0, 400);
         assert_eq!(
             ask(&at, "GET", "/v1/plain?mode=strong", None)
                 .await
@@ -255,7 +259,7 @@ fn strong_keys_are_listed_flushed_expired_and_reaped() {
             format!("SET lock 1 PX 500|SET kept 1|SADD large {members}|PEXPIRE large 500|DBSIZE");
         assert_eq!(talk(node, &writes).await, "+OK|+OK|:600|:1|:3|");
         let counts = async |live: u64, deleted: u64| {
-            let store = &status(node).await["store"];
+            let store = status(node).await;
             store["keys"] == live && store["tombstones"] == deleted
         };
         within(30, "unread values expire", async || counts(1, 2).await).await;
