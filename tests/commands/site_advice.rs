@@ -59,7 +59,7 @@ fn a_wrong_address_and_a_name_in_use_are_corrected_as_advised() {
 
     let home = "quorate site home lock us -o table";
     typed(eu.node(), home);
-    let differing = problem(&us, "another list of sites or homes");
+    let differing = problem(&us, "another list of sites, homes or strong prefixes");
     let has_home = |site: &TestSite| {
         shown_by(site.node(), &differing, STATUS).contains("the home of \"lock\" is us")
     };

@@ -9,6 +9,7 @@ mod outages;
 mod scripts;
 mod sites;
 mod strong;
+mod strong_sites;
 mod transactions;
 
 use std::rc::Rc;

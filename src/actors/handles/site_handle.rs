@@ -1,6 +1,6 @@
 //! What other sites may ask of this one. It reaches shared keys and nothing else.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -21,7 +21,7 @@ use crate::dynamo::key::{Key, Partition};
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::quorum::{Decision, Fault, WriteQuorum};
 use crate::dynamo::record::Wanted;
-use crate::dynamo::ring::Ring;
+use crate::dynamo::ring::{Placement, Ring, Strength};
 use crate::dynamo::sites::{Envelope, Invitation, LinkRefusal, Linking, RecordPatch};
 use crate::dynamo::version::Context;
 use crate::wire::home::{HomeCall, HomeRequest};
@@ -104,6 +104,13 @@ impl SiteHandle {
             Ok(()) if !question.keys().iter().all(|key| linking.shares(key)) => {
                 Err(LinkRefusal::NotShared)
             }
+            // The site follows the caller's generation soon.
+            Ok(())
+                if (question.highest_stamp())
+                    .is_some_and(|it| ring.precedes_generation_of(it.term.era)) =>
+            {
+                Ok(SiteAnswer::Later)
+            }
             // One question that fails does not take the link down.
             Ok(()) => match self.dispatch((ring, linking), &envelope, question).await {
                 Err(LinkRefusal::Unavailable) => Ok(SiteAnswer::Later),
@@ -130,7 +137,8 @@ impl SiteHandle {
             SiteQuestion::Progress => {
                 let survey = survey(node, None).await;
                 let is_complete = survey.lag(&caller.from, caller.token).is_some()
-                    && !linking.stage.is_incomplete();
+                    && !linking.stage.is_incomplete()
+                    && !ring.has_pending_shared_keys();
                 let parts = survey.links(&caller.from).map(|(_, link)| link.progress);
                 SiteAnswer::Progress(
                     is_complete,
@@ -167,35 +175,74 @@ impl SiteHandle {
                 return Err(LinkRefusal::Unavailable);
             }
             SiteQuestion::Owner(number, question) => {
-                let owner = self
-                    .owner_of(ring, number)
-                    .ok_or(LinkRefusal::Unavailable)?;
-                self.owner
-                    .ask(node, (ring, &owner), OwnerCall::Partition(number, question))
-                    .await
-                    .or(Err(LinkRefusal::Unavailable))?
+                let answer = self.ask_owners(ring, number, question).await;
+                answer.ok_or(LinkRefusal::Unavailable)?
             }
             SiteQuestion::Home(call) => self.run_at_home(linking, &call).await?,
         })
     }
 
-    fn owner_of(&self, ring: &Ring, partition: u16) -> Option<NodeId> {
-        let owners = self
-            .router
-            .by_preference(&ring.placement(Partition::new(partition)?).owners);
+    /// The owners of a partition that can answer, the best one first.
+    fn able_owners(&self, row: &Placement) -> Vec<NodeId> {
+        let mut owners = self.router.by_preference(&row.owners);
+        owners.retain(|it| self.router.reaches(it) && !self.router.has_losses(it));
+        owners.sort_by_key(|it| self.router.is_full(it));
         owners
-            .into_iter()
-            .filter(|it| self.router.reaches(it) && !self.router.has_losses(it))
-            .min_by_key(|it| self.router.is_full(it))
+    }
+
+    fn owner_of(&self, ring: &Ring, partition: u16) -> Option<NodeId> {
+        let row = ring.placement(Partition::new(partition)?);
+        self.able_owners(row).into_iter().next()
+    }
+
+    /// The owners with which another site's records are compared. Usually one is enough. Before a home of strong keys
+    /// opens, a majority must have each state, and the incoming owners of a move cannot be asked.
+    fn compared_owners(&self, ring: &Ring, partition: u16) -> Option<Vec<NodeId>> {
+        if !(ring.membership.linking.iter()).any(|it| it.opens_strong_keys()) {
+            return Some(vec![self.owner_of(ring, partition)?]);
+        }
+        let row = ring.placement(Partition::new(partition)?);
+        let owners = self.able_owners(row);
+        let majority = owners.get(..=row.owners.len() / 2)?;
+        row.incoming.is_none().then(|| majority.to_vec())
+    }
+
+    /// Passes a question on. An entry of a comparison differs if it does at any owner that is asked.
+    async fn ask_owners(
+        &self,
+        ring: &Ring,
+        partition: u16,
+        question: OwnerQuestion,
+    ) -> Option<SiteAnswer> {
+        let ask = async |owner: &NodeId, question| {
+            let call = OwnerCall::Partition(partition, question);
+            self.owner
+                .ask(&self.link.node, (ring, owner), call)
+                .await
+                .ok()
+        };
+        if !matches!(question, OwnerQuestion::Leaves(_) | OwnerQuestion::Keys(_)) {
+            return ask(&self.owner_of(ring, partition)?, question).await;
+        }
+        let owners = self.compared_owners(ring, partition)?;
+        let mut differing = BTreeSet::new();
+        for answer in join_all(owners.iter().map(|it| ask(it, question.clone()))).await {
+            let SiteAnswer::Differing(places) = answer? else {
+                return None;
+            };
+            differing.extend(places);
+        }
+        Some(SiteAnswer::Differing(differing.into_iter().collect()))
     }
 
     async fn compare_roots(&self, ring: &Ring, roots: Vec<(u16, u64)>) -> SiteAnswer {
         let (mut by_owner, mut differing, mut unknown) =
             (BTreeMap::<_, Vec<_>>::new(), Vec::new(), Vec::new());
         for (partition, root) in roots {
-            match self.owner_of(ring, partition) {
-                Some(owner) => by_owner.entry(owner).or_default().push((partition, root)),
-                None => unknown.push(partition),
+            let owners = self.compared_owners(ring, partition);
+            unknown.extend(owners.is_none().then_some(partition));
+            for owner in owners.into_iter().flatten() {
+                by_owner.entry(owner).or_default().push((partition, root));
             }
         }
         let asked = by_owner.iter().map(|(owner, roots)| {
@@ -299,10 +346,14 @@ impl SiteHandle {
         failed
     }
 
-    /// Whether W owners have merged the state. One that misses it gets it through anti-entropy.
+    /// Whether W owners have merged the state, and of a strong key a majority. One that misses it gets it through anti-entropy.
     async fn merge(&self, ring: &Ring, key: Key, state: Bytes) -> bool {
         let (router, row) = (&self.router, ring.placement(key.hash().partition()));
-        let mut quorum = WriteQuorum::new(row, router.write_quorum(None));
+        let least = match ring.strength(key.as_bytes()) {
+            Strength::Ordinary => 1,
+            Strength::Starting | Strength::Strong | Strength::Ending => ring.replicas / 2 + 1,
+        };
+        let mut quorum = WriteQuorum::new(row, router.write_quorum(None).max(least));
         quorum.discount(|owner| router.has_losses(owner));
         let mut outcomes: FuturesUnordered<_> = (row.writers().cloned())
             .map(|owner| {

@@ -146,8 +146,9 @@ impl SiteOwner {
     }
 }
 
+/// A tombstone with a stamp counts too, since it could replace the value of another site.
 fn has_value(_key: &[u8], state: &[u8]) -> bool {
-    decode_state(&Bytes::copy_from_slice(state)).is_ok_and(|state| state.is_live())
+    decode_state(&Bytes::copy_from_slice(state)).is_ok_and(|it| it.is_live() || it.ledger.is_some())
 }
 
 fn differing(is_equal: impl IntoIterator<Item = bool>) -> SiteAnswer {

@@ -204,7 +204,6 @@ pub struct Admission {
     deadlines: Deadlines,
     background: Background,
     actions: ActionLog,
-    sites: Option<OtherSites>,
     /// Distinguishes the requests that brought no `Idempotency-Key`: random, then counted up.
     next_request: u128,
     /// Numbers the requests for the sample.
@@ -235,7 +234,6 @@ impl Admission {
             deadlines,
             background,
             actions,
-            sites: None,
             next_request: salt,
             arrivals: (salt >> 64) as u64,
             reads: OpenChunk::new(),
@@ -246,8 +244,8 @@ impl Admission {
 
     /// Adds the way to other sites.
     #[must_use]
-    pub fn with_sites(mut self, sites: OtherSites) -> Self {
-        self.sites = Some(sites);
+    pub fn with_sites(self, sites: OtherSites) -> Self {
+        self.router.sites().get_or_init(|| sites);
         self
     }
 
@@ -366,7 +364,7 @@ impl Handler<Read> for Admission {
             }
             reply.send(answer);
         });
-        match (home, &self.sites) {
+        match (home, self.router.sites().get()) {
             (Ok(Some(home)), Some(sites)) => {
                 let request = (
                     home,
@@ -437,7 +435,7 @@ impl Handler<Write> for Admission {
             }
             reply.send(answer);
         });
-        match (home, &self.sites) {
+        match (home, self.router.sites().get()) {
             // A lock never leaves its site. The owners refuse it.
             (Ok(Some(home)), Some(others)) if write.operation.lock.is_none() => {
                 let request = (

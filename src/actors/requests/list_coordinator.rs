@@ -26,6 +26,7 @@ use crate::dynamo::node_id::NodeId;
 use crate::dynamo::quorum::Fault;
 use crate::dynamo::record::Wanted;
 use crate::dynamo::ring::{Level, Ring};
+use crate::dynamo::sites::SiteStage;
 
 /// The remaining nodes are asked this long after the first reply, or after twice this time without
 /// a reply. Hedging cannot help a page that is slow on every node.
@@ -317,6 +318,10 @@ impl ListCoordinator {
             read.wanted = Wanted::Entries(Vec::new());
         }
         let read = KeyRead::new(self.router.clone(), read, self.deadline, reply);
+        // A rejoin exports what its closed site has of the shared keys.
+        let is_saved = (self.router.view().linking())
+            .is_some_and(|it| it.stage == SiteStage::Closed && it.shares(key.as_bytes()));
+        let read = read.of_copies(is_saved);
         read.at(self.list.without_time.then_some(0)).start();
         answer
             .await

@@ -32,7 +32,7 @@ pub(super) fn home_of(
             .then_some(())
             .ok_or(SiteRefusal::TooFewSites(sites))?;
     }
-    linking.map_or(Ok(None), |it| Ok(it.route(key.as_bytes(), usage)?.cloned()))
+    (view.ring.as_ref()).map_or(Ok(None), |it| Ok(it.route(key.as_bytes(), usage)?.cloned()))
 }
 
 impl OtherSites {

@@ -18,6 +18,7 @@ use crate::actors::requests::catch_up::ReplicaDelivery;
 use crate::actors::requests::coordinator::KeyOperation;
 use crate::actors::requests::knowledge::RequestKnowledge;
 use crate::actors::requests::memory::OperationMemory;
+use crate::actors::requests::other_sites::home_of;
 use crate::actors::requests::read_counts::Counted;
 use crate::actors::requests::replica_router::{ReplicaRouter, RequestLog};
 use crate::actors::requests::request::{AnswerTo, Failure, Read, ReadAnswer};
@@ -33,6 +34,8 @@ use crate::dynamo::node_id::NodeId;
 use crate::dynamo::quorum::Fault;
 use crate::dynamo::record::{State, Wanted};
 use crate::dynamo::ring::Level;
+use crate::dynamo::sites::KeyUse;
+use crate::wire::home::{HomeAnswer, HomeRequest};
 use crate::wire::split::encode_briefly;
 use crate::wire::state::{StateError, decode_state_or_excerpt, encode_state, has_many_entries};
 
@@ -133,6 +136,14 @@ impl KeyRead {
     #[must_use]
     pub fn at(self, now: Option<u64>) -> Self {
         Self { now, ..self }
+    }
+
+    /// If `is_wanted`, reads a strong key like an ordinary one. The answer is then what this site's owners have, which
+    /// may be outdated, or be replaced later.
+    #[must_use]
+    pub fn of_copies(mut self, is_wanted: bool) -> Self {
+        self.strong.take_if(|_| is_wanted);
+        self
     }
 
     /// Whether the caller is still waiting for this coordinator's answer.
@@ -403,6 +414,12 @@ impl KeyOperation for KeyRead {
         if let Some((read, reply)) =
             (self.strong.take()).and_then(|it| Some((it, self.reply.take()?)))
         {
+            let home = home_of(&router.view(), &read.key, KeyUse::Read, &read.options);
+            if let (Ok(Some(home)), Some(sites)) = (home, router.sites().get()) {
+                let request = HomeRequest::Read(read.key, read.wanted);
+                let request = (home, request, &read.options);
+                return sites.forward(request, self.deadline, HomeAnswer::of_read, reply);
+            }
             KeyStrong::read(router.clone(), *read, self.deadline, reply).start();
             return;
         }

@@ -1,7 +1,7 @@
 //! The state with which one HTTP worker coordinates requests: the ring snapshot, the address of
 //! every replica, and the default quorums.
 
-use std::cell::{Cell, RefCell, RefMut};
+use std::cell::{Cell, OnceCell, RefCell, RefMut};
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::fmt;
 use std::rc::Rc;
@@ -13,6 +13,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use crate::actors::requests::memory::OperationMemory;
+use crate::actors::requests::other_sites::OtherSites;
 use crate::actors::requests::read_counts::{Counted, ReadCounts};
 use crate::actors::requests::request::Options;
 use crate::actors::view::background::Background;
@@ -97,6 +98,7 @@ struct RouterState {
     catch_ups: RefCell<CatchUps>,
     /// For each holder, the requests on strong keys that the next call to it confirms.
     confirmed: ByNode<RefCell<Vec<u128>>>,
+    sites: OnceCell<OtherSites>,
     log: Logger,
 }
 
@@ -144,8 +146,14 @@ impl ReplicaRouter {
             flipped: RefCell::default(),
             catch_ups: RefCell::default(),
             confirmed: ByNode(RefCell::default()),
+            sites: OnceCell::new(),
             log,
         }))
+    }
+
+    /// The way to other sites. The worker's admission sets it.
+    pub(super) fn sites(&self) -> &OnceCell<OtherSites> {
+        &self.0.sites
     }
 
     /// The ring as it is now.

@@ -67,6 +67,7 @@ pub async fn survey(node: &NodeContext, fence: Option<Fence>) -> SiteSurvey {
     let Some(ring) = view.ring.as_deref() else {
         return survey;
     };
+    survey.write_quorum = ring.least_holders(survey.write_quorum);
     let call = MemberCall {
         epoch: ring.epoch,
         fence,

@@ -13,7 +13,7 @@ use crate::actors::ring::lifecycle::ProposeChange;
 use crate::actors::ring::ring_keeper::Forgetting;
 use crate::actors::store::store_keeper::{DiscardShared, GetStoreStatus};
 use crate::dynamo::key::{Partition, fmix64};
-use crate::dynamo::ring::Change;
+use crate::dynamo::ring::{Change, Level};
 use crate::dynamo::sites::{Fence, Linking, SiteChange, SiteRevision, SiteStage, SiteSurvey};
 use crate::wire::site::{SiteAnswer, SiteQuestion};
 
@@ -101,6 +101,13 @@ impl SiteStages {
         let has_heard = |site| self.link.board().link(site, |link| link.is_up());
         if is_exposed && survey.silent.is_empty() && linking.others().all(has_heard) {
             self.settle(survey, linking).await;
+        }
+        if let Some(generation) = self.later_generation(linking)
+            && view.level() >= Level::Strong
+        {
+            self.propose(survey, linking, SiteChange::Follow(generation))
+                .await;
+            return None;
         }
         match linking.stage {
             SiteStage::Clearing => self.clear(survey, linking).await.and(None),
@@ -200,13 +207,27 @@ impl SiteStages {
         Some(progress)
     }
 
+    /// The generation of another site, if it is later than this one's. Any member may be the only one that has heard it.
+    fn later_generation(&self, linking: &Linking) -> Option<u32> {
+        Some(self.link.board().lock().generation).filter(|it| *it > linking.generation)
+    }
+
     async fn open(&self, survey: &SiteSurvey, linking: &Linking) -> Option<()> {
-        self.is_first(survey).then_some(())?;
+        let ring = self.link.node.view.load().ring.clone()?;
+        // Another site may have the write of a dead holder, which must be replaced before it can merge with a later one.
+        let has_arrived = |site| {
+            let remote = self.link.board().link(site, |link| link.remote);
+            remote.is_some_and(|(_, token)| survey.lag(site, token).is_some())
+        };
+        let has_sent = linking.generation == 0 || linking.others().all(has_arrived);
+        (self.is_first(survey) && has_sent && !ring.has_pending_shared_keys()).then_some(())?;
         let answers = self.progress(linking).await;
         answers
             .iter()
             .all(|it| matches!(it, Some((true, _))))
             .then_some(())?;
+        let is_behind = linking.opens_strong_keys() && self.later_generation(linking).is_some();
+        (!is_behind).then_some(())?;
         self.propose(survey, linking, SiteChange::Open).await;
         Some(())
     }

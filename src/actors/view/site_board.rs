@@ -51,6 +51,8 @@ pub struct SiteKnowledge {
     pub settled: Option<SiteRevision>,
     /// The latest revision of this site that another site has repeated.
     pub echo: Option<SiteRevision>,
+    /// The latest generation of the other sites.
+    pub generation: u32,
     /// The token of the clearing that this node has finished.
     pub cleared: Option<u64>,
     /// The number of its tombstones.
@@ -147,6 +149,9 @@ impl SiteBoard {
         knowledge.floor = knowledge
             .floor
             .max(if is_same_list { envelope.floor } else { 0 });
+        if is_same_list {
+            knowledge.generation = knowledge.generation.max(envelope.generation);
+        }
         knowledge.echo = SiteRevision::latest([knowledge.echo, envelope.echo], linking.token);
         let link = knowledge.links.entry(envelope.from.clone()).or_default();
         // A site that has gone back to release 0.4.0 drops its revision.

@@ -6,9 +6,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use tokio::time::Instant;
+use tokio::sync::oneshot;
+use tokio::time::{Instant, sleep};
 
 use super::shared_calls::SharedCalls;
+use crate::actors::requests::coordinator::KeyOperation;
 use crate::actors::requests::list_coordinator::ListCoordinator;
 use crate::actors::requests::read_coordinator::KeyRead;
 use crate::actors::requests::replica_router::ReplicaRouter;
@@ -17,6 +19,8 @@ use crate::actors::requests::request::{
 };
 use crate::dynamo::key::Key;
 use crate::dynamo::node_id::NodeId;
+use crate::dynamo::record::Wanted;
+use crate::dynamo::sites::KeyUse;
 use crate::dynamo::watch::{Reread, is_provisional};
 use crate::limits::Traffic;
 use crate::wire::state::size_hint;
@@ -28,6 +32,8 @@ const LISTS: usize = 2;
 const ALL_OWNERS_TIME: Duration = Duration::from_millis(250);
 /// The pause before a provisional result is checked.
 pub(super) const RECHECK_TIME: Duration = Duration::from_secs(2);
+/// The pause before a home is asked again for a write that this site has already.
+const HOME_PAUSE: Duration = Duration::from_millis(50);
 /// Bounds on the wait for an expiry. The cluster's time may be corrected meanwhile.
 const EXPIRY_WAIT: (Duration, Duration) = (Duration::from_millis(10), Duration::from_hours(24));
 
@@ -91,10 +97,14 @@ impl WatchReader {
     pub(super) async fn read(&self, read: Read) -> Result<ReadAnswer, Failure> {
         let (this, question) = (self.clone(), Question::new(read.key.clone(), &read.options));
         let call = async move {
+            let view = this.router.view();
+            let home = (view.ring.as_ref()).map(|it| it.route(read.key.as_bytes(), KeyUse::Read));
+            if matches!(home, Some(Ok(Some(_)))) {
+                return Box::pin(this.read_at_home(read)).await;
+            }
             let healthy = this.healthy_owners(&read.key);
             // A strong read asks a majority, whatever its quorum.
-            if healthy > this.router.read_quorum(read.options.quorum)
-                && !this.router.view().is_strong(&read.key)
+            if healthy > this.router.read_quorum(read.options.quorum) && !view.is_strong(&read.key)
             {
                 let mut wide = read.clone();
                 wide.options.quorum = Some(healthy);
@@ -106,6 +116,30 @@ impl WatchReader {
         };
         let answer = self.reads.join(question, call);
         answer.await.unwrap_or(Err(ABANDONED))
+    }
+
+    /// Reads a strong key whose home is another site. The notice comes from this site's copy, which may arrive before
+    /// a majority in the home has the write. No further notice follows, so the read waits for that majority.
+    async fn read_at_home(&self, read: Read) -> Result<ReadAnswer, Failure> {
+        let (reply, copy) = oneshot::channel();
+        let brief = Read {
+            wanted: Wanted::Entries(Vec::new()),
+            ..read.clone()
+        };
+        let until = Instant::now() + self.deadline;
+        let own = KeyRead::new(self.router.clone(), brief, until, reply);
+        own.of_copies(true).start();
+        let copy = copy.await.unwrap_or(Err(ABANDONED))?.state;
+        loop {
+            let found = self.coordinate(read.clone(), self.deadline).await?;
+            let is_current = found.state.context.covers_all(&copy.context)
+                || !found.state.is_live() && !copy.is_live();
+            // The write of a dead holder may never get a majority.
+            if is_current || Instant::now() >= until {
+                return Ok(found);
+            }
+            sleep(HOME_PAUSE).await;
+        }
     }
 
     /// Lists one page.

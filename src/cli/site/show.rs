@@ -124,6 +124,9 @@ pub(super) fn status(sites: &Value, streams: &mut Streams<'_>) -> io::Result<()>
         let (prefix, site) = (cell(home.get("prefix")), cell(home.get("site")));
         writeln!(out, "the home of \"{prefix}\" is {site}")?;
     }
+    for prefix in list(sites, "strong") {
+        writeln!(out, "the keys under \"{}\" are strong", cell(Some(prefix)))?;
+    }
     let cleanup = sites.get("cleanup").unwrap_or(&Value::Null);
     let tombstones = counted(number(cleanup, "tombstones"), "tombstone");
     writeln!(

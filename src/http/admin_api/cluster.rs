@@ -3,7 +3,7 @@
 
 mod blocked;
 mod cache;
-mod plan;
+pub(super) mod plan;
 mod strong;
 #[cfg(test)]
 mod tests;

@@ -5,6 +5,7 @@ use actix_web::web;
 use serde::Deserialize;
 
 use super::api::{ActingOperator, Answer, Api, Json, resource};
+use super::cluster::plan::next_ring;
 use super::cluster::propose_as;
 use crate::dynamo::key::{MAX_KEY_BYTES, fmix64};
 use crate::dynamo::ring::{Change, Level};
@@ -104,7 +105,7 @@ async fn join(api: Api, by: ActingOperator, Json(wanted): Json<SiteAtRequest>) -
     let is_linked = own.is_some_and(|it| it.others().count() > 0);
     if !is_linked && api.node.sites.holds_any(&invitation.list.shared).await? {
         return Err(refused(format!(
-            "this cluster has keys under the shared prefixes {:?}; export and delete them, and import them after the join. A former site runs `quorate site rejoin HOST:PORT` instead",
+            "this cluster has keys under the shared prefixes {:?}; export and delete them, and import them after the join. A deleted key that was strong counts until its tombstone is removed. A former site runs `quorate site rejoin HOST:PORT` instead",
             invitation.list.shared.all()
         )));
     }
@@ -187,6 +188,7 @@ async fn apply(api: Api, by: ActingOperator, change: SiteChange, dry_run: bool) 
     let before = ring.membership.linking.as_deref();
     let event = Some(site_event(&change));
     let mut next = change.after(before).map_err(refused)?;
+    next_ring(&ring, &Change::Link(next.clone().into()))?;
     if before != Some(&next) && !dry_run {
         next.renew(fmix64(ring.hash().0 ^ getrandom::u64().unwrap_or_default()));
         propose_as(&api, &by, ring, Change::Link(next.into()), event).await?;

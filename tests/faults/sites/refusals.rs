@@ -163,6 +163,7 @@ fn envelope(from: &TestSite, to: &TestSite) -> Envelope {
         floor: 0,
         settled: None,
         echo: None,
+        generation: 0,
     }
 }
 

@@ -13,14 +13,14 @@ use crate::seeds::for_seeds;
 use crate::workloads::ask;
 use crate::world::World;
 
-struct StorySite {
+pub(super) struct StorySite {
     world: Rc<World>,
-    cluster: Cluster,
+    pub(super) cluster: Cluster,
     operated: OperatedSite,
 }
 
 /// The sites eu and us, which share database 0.
-async fn two_sites(world: &Rc<World>, nodes: u16) -> [StorySite; 2] {
+pub(super) async fn two_sites(world: &Rc<World>, nodes: u16) -> [StorySite; 2] {
     prepare_secret(&world.dir).unwrap();
     let start = async |place| {
         let wiring = Wiring::Site { place, of: 2 };
@@ -38,16 +38,16 @@ async fn two_sites(world: &Rc<World>, nodes: u16) -> [StorySite; 2] {
 }
 
 impl StorySite {
-    async fn say(&self, commands: &str) -> String {
+    pub(super) async fn say(&self, commands: &str) -> String {
         talk(&self.cluster.all_nodes()[0], commands).await
     }
 
-    async fn change(&self, verb: &str, body: Value) {
+    pub(super) async fn change(&self, verb: &str, body: Value) {
         self.operated.change(verb, &body).await.unwrap();
     }
 
     /// Refuses the calls of the other site, or takes them again. Its own calls still leave.
-    fn refuse_calls(&self, refuses: bool) {
+    pub(super) fn refuse_calls(&self, refuses: bool) {
         for node in self.cluster.member_nodes() {
             let host = self.world.hosts.id(&node.name);
             network(|it| it.refuse_sites(host, refuses));
@@ -55,7 +55,7 @@ impl StorySite {
     }
 
     /// The keys or the tombstones on all its nodes.
-    async fn stored(&self, what: &str) -> u64 {
+    pub(super) async fn stored(&self, what: &str) -> u64 {
         let mut sum = 0;
         for node in self.cluster.member_nodes() {
             sum += status(node).await[what].as_u64().unwrap();

@@ -124,6 +124,7 @@ pub fn site_event(change: &SiteChange) -> ClusterEvent {
         SiteChange::Home(prefix, None) => format!("the home of \"{prefix}\" was removed"),
         SiteChange::Close => "this site was closed for writes of shared keys".to_owned(),
         SiteChange::Open => "the homes of this site were opened".to_owned(),
+        SiteChange::Follow(number) => format!("this site entered the generation {number}"),
         SiteChange::Enter(stage) => format!("this site entered the stage {stage:?}"),
     };
     changed("sites", text)

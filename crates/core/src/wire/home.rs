@@ -77,6 +77,8 @@ pub enum HomeAnswer {
     MemberTooOld(NodeId),
     Site(SiteRefusal),
     SitesLate,
+    /// Only a site that knows strong keys gets this, since their rule is in the list.
+    NoMajority(Shortfall, Applied, Vec<NodeId>),
 }
 
 impl HomeCall {
@@ -181,8 +183,10 @@ impl From<Failure> for HomeAnswer {
                 RefusalKind::Unfit(why) => Self::Unfit(why, acks),
                 RefusalKind::RequestReused => Self::RequestReused,
             },
-            Failure::QuorumNotMet(shortfall, applied, _)
-            | Failure::NoMajority(shortfall, applied, _) => Self::QuorumNotMet(shortfall, applied),
+            Failure::QuorumNotMet(shortfall, applied, _) => Self::QuorumNotMet(shortfall, applied),
+            Failure::NoMajority(shortfall, applied, silent) => {
+                Self::NoMajority(shortfall, applied, silent)
+            }
             Failure::DeadlineExceeded(applied) => Self::DeadlineExceeded(applied),
             Failure::Overloaded | Failure::Locked(_) => Self::Overloaded,
             Failure::NotServing | Failure::TimeUnknown | Failure::NotStrong => Self::NotServing,
@@ -250,6 +254,9 @@ impl HomeAnswer {
             Self::Unfit(why, acks) => bare(RefusalKind::Unfit(why), acks),
             Self::RequestReused => bare(RefusalKind::RequestReused, Acks::default()),
             Self::QuorumNotMet(shortfall, applied) => Failure::short_of(shortfall, applied),
+            Self::NoMajority(shortfall, applied, silent) => {
+                Failure::NoMajority(shortfall, applied, silent)
+            }
             Self::DeadlineExceeded(applied) => Failure::DeadlineExceeded(applied),
             Self::Overloaded => Failure::Overloaded,
             Self::NotServing => Failure::NotServing,

@@ -7,8 +7,10 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::home::{HomeAnswer, HomeCall};
+use super::state::decode_stamp;
 use crate::dynamo::ring::ExpiryRule;
 use crate::dynamo::sites::{Envelope, Fence, LinkRefusal, SiteName};
+use crate::dynamo::version::WriteStamp;
 
 /// Where a site listener takes a [`SiteCall`].
 pub const SITE_PATH: &str = "/site/v1/call";
@@ -148,6 +150,24 @@ impl SiteQuestion {
     /// Whether this question only serves to reduce the bytes sent. Release 0.5.0 cannot read such a question.
     pub fn is_optional(&self) -> bool {
         matches!(self, Self::Contexts(_) | Self::Patch(..))
+    }
+
+    /// The highest stamp of the states that it carries.
+    pub fn highest_stamp(&self) -> Option<WriteStamp> {
+        match self {
+            Self::Merge(states)
+            | Self::Owner(_, OwnerQuestion::Confirm(states) | OwnerQuestion::Forget(states)) => {
+                states.iter().map(|(_, state)| decode_stamp(state)).max()
+            }
+            Self::Patch(_, part, _) => Some(decode_stamp(part)),
+            Self::Hello
+            | Self::Progress
+            | Self::Roots(_)
+            | Self::Floors(_)
+            | Self::Owner(..)
+            | Self::Home(_)
+            | Self::Contexts(_) => None,
+        }
     }
 
     /// The keys that it names, except that of a [`HomeCall`].

@@ -16,6 +16,8 @@ pub struct SitesStatus {
     pub list: Option<String>,
     pub shared: Vec<String>,
     pub homes: Vec<HomeStatus>,
+    /// The prefixes of the shared keys that are strong.
+    pub strong: Vec<String>,
     pub copy: Option<CopyStatus>,
     /// The members of this site that did not answer.
     pub silent: Vec<SiteName>,

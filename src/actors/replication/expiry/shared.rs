@@ -1,5 +1,7 @@
 //! Expired values that other sites share. Each site confirms one by its own time, and only if most of its
 //! owners hold exactly the same record. So a renewal anywhere stops the removal.
+//!
+//! A strong key expires only in its home, whose holder judges it.
 
 use std::collections::BTreeMap;
 
@@ -7,6 +9,8 @@ use super::Expiry;
 use crate::actors::sites::link::SiteLink;
 use crate::dynamo::key::{Key, Partition};
 use crate::dynamo::quorum::Fault;
+use crate::dynamo::ring::Strength;
+use crate::dynamo::sites::KeyUse;
 use crate::wire::site::{OwnerQuestion, SiteAnswer, SiteQuestion};
 
 /// The delay before a site that has not confirmed is asked again, in milliseconds.
@@ -19,6 +23,13 @@ impl Expiry {
         let Some(linking) = view.linking().filter(|it| it.shares(key.as_bytes())) else {
             return true;
         };
+        let strength = (view.ring.as_ref()).map(|ring| ring.strength(key.as_bytes()));
+        if let Some(strength) = strength.filter(|it| *it != Strength::Ordinary) {
+            if strength.is_pending() || !linking.opening.is_empty() {
+                self.retry_later(partition);
+            }
+            return linking.route(key.as_bytes(), KeyUse::Write) == Ok(None);
+        }
         let may_remove = linking.leads() && self.0.records.sites().away(linking).is_none();
         if !may_remove && linking.list.sites.first() == Some(&linking.name) {
             self.retry_later(partition);

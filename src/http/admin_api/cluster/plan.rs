@@ -99,7 +99,10 @@ pub(super) fn mark_dry_run(answer: &mut Value, dry_run: bool) {
 }
 
 /// The ring that a change would produce; `None` if the change is already in effect.
-pub(super) fn next_ring(ring: &Ring, change: &Change) -> Result<Option<Ring>, ApiError> {
+pub(in crate::http::admin_api) fn next_ring(
+    ring: &Ring,
+    change: &Change,
+) -> Result<Option<Ring>, ApiError> {
     match plan(Some(ring), change) {
         Ok(next) => Ok(Some(next)),
         Err(PlanError::NothingToChange) => Ok(None),

@@ -33,6 +33,7 @@ use crate::dynamo::node_id::NodeId;
 use crate::dynamo::quorum::{Acks, Shortfall};
 use crate::dynamo::replica_state::View;
 use crate::dynamo::ring::{Placement, Ring};
+use crate::dynamo::sites::KeyUse;
 use crate::dynamo::update::LockStep;
 use crate::dynamo::version::{RequestId, WriteStamp, receipt_id};
 
@@ -268,7 +269,12 @@ impl<K: StrongKnowledge> StrongStep<'_, K> {
     fn attempt(&mut self) -> StrongPhase {
         let (request, node) = (&mut *self.request, self.node);
         if request.round > 0 {
-            request.view = node.view();
+            let key = &request.operation.key;
+            let before = std::mem::replace(&mut request.view, node.view());
+            // Receipts count only as long as their stamps do.
+            if request.doubts > 0 && before.strong_since(key) != request.view.strong_since(key) {
+                return self.fail(Failure::NotServing);
+            }
         }
         request.round += 1;
         let Some(ring) = request.view.ring_to_serve().cloned() else {
@@ -276,6 +282,11 @@ impl<K: StrongKnowledge> StrongStep<'_, K> {
         };
         if !ring.is_strong(request.operation.key.as_bytes()) {
             return self.reroute();
+        }
+        match ring.route(request.operation.key.as_bytes(), KeyUse::FreshRead) {
+            Ok(None) => {}
+            Ok(Some(_)) => return self.fail(Failure::NotServing),
+            Err(why) => return self.fail(Failure::Site(why)),
         }
         let placement = ring.placement(request.partition());
         if !placement.has_majority(|owner| !node.has_lost(owner)) {

@@ -227,8 +227,12 @@ pub enum PlanError {
     LacksStrongLevel,
     /// The limit of strong rules is reached.
     TooManyStrongRules,
-    /// Other sites share keys of a strong rule.
-    StrongIsShared,
+    /// The shared keys with this prefix would be strong, and have no home.
+    StrongLacksHome(String),
+    /// The keys of this strong rule would be shared, and the list of the sites lacks the rule.
+    SharesStrongKeys(String),
+    /// The cache rule of this prefix would make keys ordinary that are strong in the list of the sites.
+    CacheAmongStrong(String),
 }
 
 impl std::error::Error for PlanError {}
@@ -274,9 +278,23 @@ impl std::fmt::Display for PlanError {
             Self::TooManyStrongRules => {
                 f.write_str("the limit of 64 strong rules is reached; remove one first")
             }
-            Self::StrongIsShared => {
-                f.write_str("the sites share keys of this prefix, and shared keys cannot be strong")
-            }
+            Self::StrongLacksHome(prefix) => write!(
+                f,
+                "shared keys can be strong only with a home, and those with the prefix {prefix:?} \
+                would have none; first run `quorate site home {prefix:?} SITE` in every site, or \
+                end their rule with `quorate strong remove`"
+            ),
+            Self::SharesStrongKeys(prefix) => write!(
+                f,
+                "keys with the strong prefix {prefix:?} would be shared; run `quorate strong \
+                remove {prefix:?}` first, and set the rule again in every site once the keys have \
+                a home"
+            ),
+            Self::CacheAmongStrong(prefix) => write!(
+                f,
+                "the shared keys with the prefix {prefix:?} would be both strong and part of a \
+                cache; remove that rule first with `quorate cache remove`"
+            ),
             Self::TooMuchStaged => {
                 f.write_str("too many changes are staged; commit or revert them first")
             }

@@ -85,6 +85,10 @@ impl Feed {
             self.text(&span.prefix);
             self.number(span.since.unwrap_or_default());
         }
+        if state.generation > 0 {
+            self.number(u64::MAX - 4);
+            self.number(state.generation.into());
+        }
         let under_way = state.under_way.as_ref();
         let (since, forgot, leaving) =
             under_way.map_or((0, false, &[][..]), |c| (c.since, c.forgot, &c.leaving[..]));

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::StrongRules;
 use super::{CacheRule, Departure, ExpiryRule, Level, Member, MemberChange, Ring};
 use crate::dynamo::node_id::NodeId;
-use crate::dynamo::sites::Linking;
+use crate::dynamo::sites::{Linking, is_first_generation};
 
 /// Changes that may be staged at the same time.
 pub const MAX_STAGED: usize = 64;
@@ -51,6 +51,9 @@ pub struct MembershipState {
     /// The cluster's part in a list of sites.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub linking: Option<Box<Linking>>,
+    /// The highest [generation](Linking::generation) that the cluster has had. It outlasts the linking.
+    #[serde(skip_serializing_if = "is_first_generation")]
+    pub generation: u32,
 }
 
 /// A change whose partitions are moving.

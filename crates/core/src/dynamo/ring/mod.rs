@@ -6,6 +6,7 @@ mod cache;
 mod change;
 mod expiry;
 mod fingerprint;
+mod homes;
 mod level;
 mod membership_state;
 mod moves;
@@ -155,7 +156,7 @@ impl Ring {
         for member in &mut self.members {
             member.addresses = Addresses::unknown();
         }
-        self.membership.linking = None;
+        self.unlink();
         self
     }
 

@@ -31,15 +31,11 @@ pub fn plan(previous: Option<&Ring>, change: &Change) -> Result<Ring, PlanError>
         Change::Expiry(rule) => expire(ring()?, rule),
         Change::Cache(rule) => changed(ring()?, |it| it.set_cache_rule(&rule.prefix, Some(rule))),
         Change::Uncache(prefix) => changed(ring()?, |it| it.set_cache_rule(prefix, None)),
-        Change::Strong(prefix) => changed(ring()?, |it| it.set_strong_rule(prefix, true)),
-        Change::Unstrong(prefix) => changed(ring()?, |it| it.set_strong_rule(prefix, false)),
+        Change::Strong(prefix) => changed(ring()?, |it| it.change_strong_rule(prefix, true)),
+        Change::Unstrong(prefix) => changed(ring()?, |it| it.change_strong_rule(prefix, false)),
         Change::SettleStrong => changed(ring()?, Ring::settle_strong_rules),
         Change::Raise(level) => raise(ring()?, *level),
-        Change::Link(linking) => {
-            let mut next = next(ring()?);
-            next.membership.linking = Some(linking.clone());
-            Ok(next)
-        }
+        Change::Link(linking) => changed(ring()?, |it| it.link(linking)),
     }
 }
 

@@ -84,7 +84,7 @@ impl StrongRules {
 impl Ring {
     /// Orders the terms and stamps of different rings. Every term ends with its ring.
     pub fn era(&self) -> u64 {
-        self.epoch
+        self.generation_era() + self.epoch
     }
 
     /// Whether any key is strong, or about to be.
@@ -94,12 +94,13 @@ impl Ring {
 
     /// The era since which a key is strong; `None` if it is not.
     pub fn strong_since(&self, key: &[u8]) -> Option<u64> {
-        self.membership.strong.since(key)
+        let since = self.membership.strong.since(key)?;
+        Some(self.shared_since(key).unwrap_or(since))
     }
 
     /// Whether P20 holds for a key.
     pub fn is_strong(&self, key: &[u8]) -> bool {
-        self.strong_since(key).is_some()
+        self.membership.strong.since(key).is_some()
     }
 
     /// Whether some key with this prefix is strong.
@@ -155,14 +156,11 @@ impl Ring {
     pub(super) fn set_strong_rule(&mut self, prefix: &str, is_set: bool) -> Result<(), PlanError> {
         let place =
             (self.membership.strong.prefixes).binary_search_by(|it| it.as_str().cmp(prefix));
-        let mut linking = self.membership.linking.iter();
-        let is_shared = linking.any(|it| it.list.shared.overlaps(prefix.as_bytes()));
         match place {
             Ok(place) if !is_set => drop(self.membership.strong.prefixes.remove(place)),
             Ok(_) => return Err(PlanError::NothingToChange),
             Err(_) if !is_set => return Err(PlanError::NothingToChange),
             Err(_) if self.level() < Level::Strong => return Err(PlanError::LacksStrongLevel),
-            Err(_) if is_shared => return Err(PlanError::StrongIsShared),
             Err(_) if self.membership.strong.prefixes.len() >= MAX_STRONG_RULES => {
                 return Err(PlanError::TooManyStrongRules);
             }
@@ -184,7 +182,7 @@ impl Ring {
             let since = match strength {
                 Strength::Ordinary | Strength::Ending => None,
                 Strength::Starting => Some(self.era()),
-                Strength::Strong => self.strong_since(prefix.as_bytes()),
+                Strength::Strong => self.membership.strong.since(prefix.as_bytes()),
             };
             if settled.since(prefix.as_bytes()) != since {
                 let prefix = prefix.to_owned();

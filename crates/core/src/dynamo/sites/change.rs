@@ -46,6 +46,8 @@ pub enum SiteChange {
     Close,
     /// Opens the homes that have waited.
     Open,
+    /// Takes the later generation of another site.
+    Follow(u32),
     Enter(SiteStage),
 }
 
@@ -164,7 +166,11 @@ impl SiteChange {
             Self::Rejoin(to) if next.stage.is_incomplete() && to.list == next.list => {}
             Self::Rejoin(to) => return enter(next.name, SiteStage::Clearing, to),
             Self::Home(prefix, site) => set_home(&mut next, prefix, site)?,
-            Self::Open => next.opening.clear(),
+            Self::Open => {
+                next.generation = (next.generation).saturating_add(next.opens_strong_keys().into());
+                next.opening.clear();
+            }
+            Self::Follow(generation) => next.generation = next.generation.max(generation),
             Self::Close if next.stage.is_incomplete() => return Err(SiteChangeError::Incomplete),
             Self::Close => next.stage = SiteStage::Closed,
             Self::Enter(stage) => next.stage = stage,
@@ -188,15 +194,19 @@ fn create(
     }
     let mut list = before.map(|it| it.list.clone()).unwrap_or_default();
     list.homes.retain(|prefix, _| shared.has(prefix.as_bytes()));
+    list.strong = shared.within(list.strong.all());
+    let mut opening = before.map(|it| it.opening.clone()).unwrap_or_default();
+    opening.retain(|prefix| list.homes.get(prefix) == Some(&name));
     (list.sites, list.shared) = (BTreeSet::from([name.clone()]), shared);
     Ok(Linking {
         name,
         stage: SiteStage::Linked,
         list,
         seeds: BTreeMap::new(),
-        opening: BTreeSet::new(),
+        opening,
         start: before.map(|it| it.start.clone()).unwrap_or_default(),
         token: before.map_or(0, |it| it.token),
+        generation: before.map_or(0, |it| it.generation),
     })
 }
 
@@ -216,6 +226,7 @@ fn enter(name: SiteName, stage: SiteStage, to: Invitation) -> Result<Linking, Si
         list,
         seeds,
         token: 0,
+        generation: 0,
     })
 }
 
@@ -249,8 +260,7 @@ fn set_home(
         None => list.homes.remove(&prefix),
     };
     // Without a home of their own, the keys fall to that of a shorter prefix.
-    let mut homes = list.homes.iter().rev();
-    let gaining = homes.find(|(home, _)| prefix.starts_with(home.as_str()));
+    let gaining = list.home_of(prefix.as_bytes());
     let gaining = gaining.filter(|(_, site)| **site == next.name);
     next.opening.extend(gaining.map(|(home, _)| home.clone()));
     next.opening

@@ -15,7 +15,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::{ForgottenSites, Linking, SiteName, SiteStage};
+use super::{ForgottenSites, Linking, SiteName, SiteStage, is_first_generation};
 
 /// More marks than a site uses in a millisecond.
 const MARKS_A_MS: u64 = 64;
@@ -55,6 +55,9 @@ pub struct Envelope {
     /// The latest one that it has heard from the addressee.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub echo: Option<SiteRevision>,
+    /// See [`Linking::generation`].
+    #[serde(default, skip_serializing_if = "is_first_generation")]
+    pub generation: u32,
 }
 
 /// A number that rises while a site's shared keys change, and that all its members have stored. A site that
@@ -87,7 +90,7 @@ pub enum LinkRefusal {
     )]
     Unlisted,
     #[error(
-        "it has another list of sites or homes; compare `quorate site status` in both, and repeat the missing command"
+        "it has another list of sites, homes or strong prefixes; compare `quorate site status` in both, and repeat the missing command"
     )]
     OtherList(ForgottenSites),
     #[error("it has forgotten this site, which must run `quorate site rejoin --save FILE`")]
@@ -187,6 +190,7 @@ impl Fence {
             floor: self.floors.get(to).copied().unwrap_or(0),
             settled: None,
             echo: None,
+            generation: linking.generation,
         }
     }
 

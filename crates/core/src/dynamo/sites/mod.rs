@@ -45,6 +45,9 @@ pub struct SiteList {
     pub shared: SharedPrefixes,
     /// The site that decides all writes under a prefix. The longest prefix applies.
     pub homes: BTreeMap<String, SiteName>,
+    /// The shared keys that are strong, or about to be. It follows from the strong rules of the ring.
+    #[serde(default, skip_serializing_if = "SharedPrefixes::is_empty")]
+    pub strong: SharedPrefixes,
 }
 
 /// How often each name was forgotten. A site that is added again is then in another list than the one
@@ -71,6 +74,19 @@ pub struct Linking {
     pub start: Fence,
     /// Random, and new with every change. Another site that names it has seen that change.
     pub token: u64,
+    /// Orders the stamps of different sites. It rises when a home opens while shared keys are strong, and the other
+    /// sites follow.
+    #[serde(default, skip_serializing_if = "is_first_generation")]
+    pub generation: u32,
+}
+
+/// Whether a generation is left out of messages, as in release 0.6.0.
+#[expect(
+    clippy::trivially_copy_pass_by_ref,
+    reason = "serde passes a reference"
+)]
+pub(super) fn is_first_generation(generation: &u32) -> bool {
+    *generation == 0
 }
 
 /// What a site does with shared keys.
@@ -130,6 +146,18 @@ impl SharedPrefixes {
         &self.0
     }
 
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// The prefixes of the keys that also have one of these prefixes.
+    #[must_use]
+    pub fn within(&self, prefixes: &[String]) -> Self {
+        let inner = prefixes.iter().filter(|it| self.has(it.as_bytes()));
+        let outer = (self.0.iter()).filter(|own| prefixes.iter().any(|it| own.starts_with(it)));
+        Self::new(inner.chain(outer).cloned().collect())
+    }
+
     /// Whether the key is shared.
     pub fn has(&self, key: &[u8]) -> bool {
         self.0.iter().any(|it| key.starts_with(it.as_bytes()))
@@ -149,12 +177,18 @@ impl ForgottenSites {
 }
 
 impl SiteList {
+    /// The prefix that gives a key its home, and that site.
+    pub fn home_of(&self, key: &[u8]) -> Option<(&String, &SiteName)> {
+        (self.homes.iter()).rfind(|(prefix, _)| key.starts_with(prefix.as_bytes()))
+    }
+
     /// Equal lists have equal hashes in every site.
     pub fn fingerprint(&self) -> u64 {
         let mut words: Vec<String> = self.sites.iter().map(|it| format!("s{it}")).collect();
         words.extend(self.forgotten.0.iter().map(|(it, n)| format!("f{it} {n}")));
         words.extend(self.shared.all().iter().map(|it| format!("p{it}")));
         words.extend(self.homes.iter().map(|(it, at)| format!("h{at} {it}")));
+        words.extend(self.strong.all().iter().map(|it| format!("o{it}")));
         let mut hasher = FnvHasher::with_key(self.origin);
         for word in words {
             // No text has this byte.
@@ -222,6 +256,19 @@ impl Linking {
         self.stage == SiteStage::Clearing && self.list.shared.has(key)
     }
 
+    /// Has those homes of this site wait that decide keys with this prefix.
+    pub fn close_homes_of(&mut self, prefix: &str) {
+        let within = (self.list.homes.iter()).filter(|(it, _)| it.starts_with(prefix));
+        let homes = within.chain(self.list.home_of(prefix.as_bytes()));
+        let own = homes.filter(|(_, site)| **site == self.name);
+        self.opening.extend(own.map(|(it, _)| it.clone()));
+    }
+
+    /// Whether a home waits that may have strong keys. A majority of their owners must get every state first.
+    pub fn opens_strong_keys(&self) -> bool {
+        (self.opening.iter()).any(|it| self.list.strong.overlaps(it.as_bytes()))
+    }
+
     /// The other site that runs a request; `None` if this one does.
     pub fn route(&self, key: &[u8], usage: KeyUse) -> Result<Option<&SiteName>, SiteRefusal> {
         if !self.list.shared.has(key) {
@@ -231,8 +278,7 @@ impl Linking {
         } else if self.stage == SiteStage::Closed && usage == KeyUse::Write {
             return Err(SiteRefusal::Closed);
         }
-        let mut homes = self.list.homes.iter().rev();
-        let home = homes.find(|(prefix, _)| key.starts_with(prefix.as_bytes()));
+        let home = self.list.home_of(key);
         let Some((prefix, home)) = home.filter(|_| usage != KeyUse::Read) else {
             return Ok(None);
         };

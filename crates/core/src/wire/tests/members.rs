@@ -123,6 +123,7 @@ fn rings(frozen: &mut Frozen) {
         committed: Some(3),
         level: Level::Lifetimes,
         linking: Some(linking().into()),
+        generation: 0,
     };
     let encode = |ring: &Ring| encode_ring(ring).unwrap().into();
     frozen.is_encoded("ring", &ring, encode, |bytes| decode_ring(bytes).unwrap());

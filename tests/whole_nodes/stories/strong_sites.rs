@@ -1,0 +1,216 @@
+//! Strong keys that two sites share.
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use futures_util::future::join3;
+use serde_json::{Value, json};
+use tokio::time::sleep;
+
+use super::sites::{StorySite, two_sites};
+use super::{RedisTalk, mark, numbered, within};
+use crate::seeds::for_seeds;
+use crate::workloads::ask;
+
+const PREFIX: &str = "redis/0/id:";
+
+fn home(site: Option<&str>) -> Value {
+    json!({"prefix": PREFIX, "site": site})
+}
+
+impl StorySite {
+    /// Sets or removes the rule, and waits until that is in force in this site.
+    async fn make_strong(&self, is_strong: bool) {
+        let (admin, path) = (self.cluster.admin(0), "/cluster/strong");
+        let body = json!({"prefix": PREFIX, "remove": !is_strong});
+        within(30, "the rule is accepted", async || {
+            let answer = ask(&admin, "POST", path, Some(&body)).await;
+            answer.is_some_and(|it| it.0 == 200)
+        })
+        .await;
+        within(60, "the rule is in force", async || {
+            let answer = ask(&admin, "GET", path, None).await;
+            answer.is_some_and(|it| it.1["pending"] == false)
+        })
+        .await;
+    }
+
+    /// Checks that a change is refused, and that the message names this command.
+    async fn refuses(&self, path: &str, body: Value, command: &str) {
+        let answer = ask(&self.cluster.admin(0), "POST", path, Some(&body)).await;
+        let answer = answer.unwrap().1;
+        assert_eq!(answer["code"], "change_refused", "{path}: {answer}");
+        assert!(answer.to_string().contains(command), "{path}: {answer}");
+    }
+
+    /// The status and the values of a plain HTTP read.
+    async fn get(&self, name: &str) -> (u16, Value) {
+        let node = self.cluster.all_nodes()[0].client();
+        let answer = ask(&node, "GET", &format!("/v1/redis%2F0%2Fid:{name}"), None).await;
+        let (status, body) = answer.unwrap_or_default();
+        (status, body["value"].clone())
+    }
+
+    /// Waits until a Redis read of the prefix gets an answer, which needs the open home.
+    async fn until_served(&self) {
+        within(60, "the home serves", async || {
+            self.say("EXISTS id:none").await == ":0|"
+        })
+        .await;
+    }
+}
+
+/// Gives the prefix the home eu, and makes it strong.
+async fn make_strong_at_eu(sites: [&StorySite; 2]) {
+    for site in sites {
+        site.change("home", home(Some("eu"))).await;
+        site.make_strong(true).await;
+    }
+    for site in sites {
+        site.until_served().await;
+    }
+}
+
+/// The ids that the clients of both sites have got.
+#[derive(Default)]
+struct TakenIds {
+    all: RefCell<BTreeSet<u64>>,
+    by_site: [Cell<usize>; 2],
+    is_over: Cell<bool>,
+}
+
+impl TakenIds {
+    async fn take(&self, site: &StorySite, place: usize) {
+        let mut client = RedisTalk::to(&site.cluster.all_nodes()[1]).await;
+        while !self.is_over.get() {
+            let highest = self.all.borrow().last().copied();
+            let reply = client.say("INCR id:next").await;
+            if let Some(id) = reply.strip_prefix(':') {
+                let id: u64 = id.trim_end_matches('|').parse().unwrap();
+                assert!(Some(id) > highest, "{id} follows {highest:?}");
+                assert!(self.all.borrow_mut().insert(id), "{id} is given twice");
+                self.by_site[place].update(|count| count + 1);
+            }
+            sleep(Duration::from_millis(50)).await;
+        }
+    }
+
+    async fn until_more_in(&self, places: &[usize]) {
+        for place in places {
+            let wanted = self.by_site[*place].get() + 5;
+            let has_more = async || self.by_site[*place].get() >= wanted;
+            within(60, "a site gets more ids", has_more).await;
+        }
+    }
+}
+
+#[test]
+fn p20_ids_of_two_sites_stay_unique_through_a_cut_and_a_move_of_the_home() {
+    for_seeds(1..=2, |world| async move {
+        let [eu, us] = &two_sites(&world, 3).await;
+        // The second home has a lower epoch than the first one.
+        for how in ["down", "up"].repeat(8) {
+            mark(&eu.cluster, &eu.cluster.all_nodes()[2].name, how).await;
+        }
+        let members = numbered(400, |n| format!("member{n}"));
+        assert_eq!(us.say(&format!("SADD id:set {members}")).await, ":400|");
+        make_strong_at_eu([eu, us]).await;
+        assert_eq!(us.say("SREM id:set member0").await, ":1|");
+        let ids = TakenIds::default();
+        let steps = async {
+            ids.until_more_in(&[0, 1]).await;
+            eu.refuse_calls(true);
+            us.refuse_calls(true);
+            ids.until_more_in(&[0]).await;
+            assert_eq!(eu.say("SADD id:set cut").await, ":1|");
+            within(30, "us does not serve its copy", async || {
+                us.get("next").await.0 == 503
+            })
+            .await;
+            // The new home lacks the latest ids when it is named.
+            us.change("home", home(Some("us"))).await;
+            ids.until_more_in(&[0]).await;
+            eu.change("home", home(Some("us"))).await;
+            eu.refuse_calls(false);
+            us.refuse_calls(false);
+            ids.until_more_in(&[1, 0]).await;
+            ids.is_over.set(true);
+        };
+        join3(ids.take(eu, 0), ids.take(us, 1), steps).await;
+        assert_eq!(us.say("SADD id:set cut moved").await, ":1|");
+        let last = us.get("next").await;
+        assert_eq!(last.0, 200);
+
+        // Without the rule, a plain read shows the site's own copy.
+        for site in [eu, us] {
+            site.make_strong(false).await;
+        }
+        for site in [us, eu] {
+            site.until_served().await;
+            assert_eq!(site.get("next").await, last);
+        }
+        let set = eu.get("set").await;
+        assert_eq!(set.1[0].as_array().map(Vec::len), Some(401));
+        assert_eq!(us.get("set").await, set);
+    });
+}
+
+#[test]
+fn p20_a_new_home_goes_on_from_what_the_lost_one_has_sent() {
+    for_seeds(1..=1, |world| async move {
+        let [mut eu, us] = two_sites(&world, 1).await;
+        make_strong_at_eu([&eu, &us]).await;
+        assert_eq!(eu.say("INCRBY id:next 7|WAIT 1 0").await, ":7|:1|");
+        eu.cluster.kill(0).unwrap();
+        let forget = json!({"name": "eu"});
+        (us.refuses("/sites/forget", forget.clone(), "quorate site home")).await;
+        us.change("home", home(Some("us"))).await;
+        assert!(us.say("INCR id:next").await.starts_with("-TRYAGAIN"));
+        us.change("forget", forget).await;
+        us.until_served().await;
+        assert_eq!(us.say("INCR id:next").await, ":8|");
+    });
+}
+
+#[test]
+fn a_shared_strong_key_expires_in_its_home_and_its_tombstone_leaves_both_sites() {
+    for_seeds(1..=1, |world| async move {
+        let [eu, us] = &two_sites(&world, 1).await;
+        for site in [eu, us] {
+            // The site that leads the removal of shared values is not their home.
+            site.change("home", home(Some("us"))).await;
+            site.make_strong(true).await;
+        }
+        eu.until_served().await;
+        assert_eq!(us.say("SET id:lock 1 EX 20|WAIT 1 0").await, "+OK|:1|");
+        within(5, "eu has a copy", async || eu.stored("keys").await == 1).await;
+        let has_none = async |what| eu.stored(what).await + us.stored(what).await == 0;
+        within(60, "the lock expires", async || has_none("keys").await).await;
+        let are_gone = async || has_none("tombstones").await;
+        within(600, "the tombstones are forgotten", are_gone).await;
+    });
+}
+
+#[test]
+fn no_command_leaves_a_shared_strong_key_without_a_home() {
+    for_seeds(1..=1, |world| async move {
+        let [mut eu, us] = two_sites(&world, 1).await;
+        let rule = json!({"prefix": PREFIX});
+        (us.refuses("/cluster/strong", rule, "quorate site home")).await;
+        make_strong_at_eu([&eu, &us]).await;
+        (eu.refuses("/sites/home", home(None), "quorate strong remove")).await;
+
+        eu.cluster.kill(0).unwrap();
+        us.change("home", home(Some("us"))).await;
+        us.change("forget", json!({"name": "eu"})).await;
+        let own = json!({"prefix": "redis/1/"});
+        within(30, "a prefix that is not shared is strong", async || {
+            let answer = ask(&us.cluster.admin(0), "POST", "/cluster/strong", Some(&own)).await;
+            answer.is_some_and(|it| it.0 == 200)
+        })
+        .await;
+        let wider = json!({"name": "us", "share": ["redis/"]});
+        (us.refuses("/sites/create", wider, "quorate strong remove")).await;
+    });
+}
