@@ -85,8 +85,8 @@ impl Node {
             move || {
                 let router = worker.shared.router("coordinator");
                 let handle = worker.watches(&router, &places);
-                let app = client_api::app(records(worker.open(router)));
-                let rounds = RoundReader(worker.shared.clone().context("coordinator"));
+                let app = client_api::app(records(worker.open(router.clone())));
+                let rounds = RoundReader(worker.shared.clone().context("coordinator"), router);
                 app.app_data(handle).app_data(stop_probe()).app_data(rounds)
             }
         };
@@ -96,9 +96,11 @@ impl Node {
             move || {
                 let console = shared.console(watcher.clone());
                 let records = records(worker.open(console.router.clone()));
+                let context = shared.clone().context("coordinator");
+                let rounds = RoundReader(context, console.router.clone());
                 admin_api::app(admin.clone())
                     .app_data(worker.watches(&console.router, &places))
-                    .app_data(RoundReader(shared.clone().context("coordinator")))
+                    .app_data(rounds)
                     .configure(|config| console_api::configure(config, console, records))
             }
         };

@@ -2,6 +2,7 @@
 
 mod exports;
 mod refusals;
+mod strong;
 
 use std::path::Path;
 use std::process::Command;

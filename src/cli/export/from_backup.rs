@@ -19,8 +19,9 @@ use crate::cli::failure::CliError;
 use crate::cli::pages::shown;
 use crate::clock::Stamp;
 use crate::dynamo::key::{KeyHash, PARTITIONS, Partition};
-use crate::dynamo::record::{State, sync};
+use crate::dynamo::record::{State, sync_since};
 use crate::dynamo::replica_state::{Records, ReplicaState, View};
+use crate::dynamo::ring::Ring;
 use crate::storage::{MemoryEngine, load_backup};
 use crate::text::counted;
 use crate::wire::backup::StoredItem;
@@ -98,9 +99,11 @@ pub(super) fn export(
     // export of such a backup.
     let time = source.cluster_time().unwrap_or(0);
     let is_lost = |partition: &Partition| !views.iter().any(|view| has_whole(view, *partition));
+    let newest = views.iter().max_by_key(|view| view.epoch());
+    let newest = newest.and_then(|view| view.ring.as_deref());
     Ok(BackupLosses {
         partitions: Partition::all().filter(is_lost).collect(),
-        keys: write_merged(runs, time, out)?,
+        keys: write_merged(runs, newest, time, out)?,
     })
 }
 
@@ -147,6 +150,7 @@ fn has_whole(view: &View, partition: Partition) -> bool {
 /// Writes each key that has a value. Returns the number of keys without an intact copy.
 fn write_merged(
     mut runs: SortedRuns,
+    ring: Option<&Ring>,
     time: u64,
     out: &mut ExportOutput<'_, '_>,
 ) -> Result<usize, CliError> {
@@ -159,10 +163,11 @@ fn write_merged(
         {
             records.drain(..records.len() - 1);
         }
+        let since = ring.and_then(|it| it.strong_since(&key));
         let (key, copies) = (KeyName::of(&key), records.len());
         let states: Vec<State> = records.into_iter().filter_map(decoded).collect();
         let is_damaged = states.len() < copies;
-        if let Some(state) = states.into_iter().reduce(|a, b| sync(&a, &b)) {
+        if let Some(state) = states.into_iter().reduce(|a, b| sync_since(&a, &b, since)) {
             damaged += usize::from(is_damaged);
             write_state(key, &state.at(time), out)?;
         } else {
