@@ -40,9 +40,11 @@ use crate::actors::view::standing::StandingPublisher;
 use crate::dynamo::fixture::{id, owned_by};
 use crate::dynamo::handover::HandoverMachine;
 use crate::dynamo::key::Key;
+use crate::dynamo::key::Partition;
 use crate::dynamo::membership::lifecycle::{Expect, Me, Permission, Refusal};
 use crate::dynamo::record::State;
 use crate::dynamo::ring::{ClusterId, MemberNumber, OwnerSet, Ring};
+use crate::dynamo::version::Term;
 use crate::http::peer_api;
 use crate::security::peers::{ClusterKeys, PeerIdentity};
 use crate::security::secret::Secret;
@@ -270,10 +272,11 @@ impl FakeNode {
         held.map(|bytes| decode_state(&bytes).unwrap())
     }
 
-    /// Whether it has promised a term that nobody holds, as the recovery of another owner asks.
-    pub(crate) fn has_ended_terms(&self, partition: crate::dynamo::key::Partition) -> bool {
-        let promise = self.records.promises().load().promises.of(partition);
-        promise.holder() == crate::dynamo::version::Term::NOBODY
+    /// Whether it has promised a term that nobody holds, and the other nodes have promised at least that one.
+    pub(crate) fn has_ended_terms(&self, partition: Partition, others: [&Self; 2]) -> bool {
+        let promise = |node: &Self| node.records.promises().load().promises.of(partition);
+        let own = promise(self);
+        own.holder() == Term::NOBODY && others.into_iter().all(|it| promise(it) >= own)
     }
 
     /// What the engine holds under a name.

@@ -14,9 +14,9 @@ use crate::actors::replication::reaper::{GetReapingStatus, Reaper, ReapingStatus
 use crate::actors::replication::retired_partitions::{
     GetQuarantineStatus, QuarantineStatus, RetiredPartitions,
 };
-use crate::actors::requests::admission::InFlight;
 use crate::actors::requests::flush_log::KnownFields;
 use crate::actors::requests::handle::Readiness;
+use crate::actors::requests::in_flight::InFlight;
 use crate::actors::requests::read_counts::{ReadCounts, ReadTotals};
 use crate::actors::ring::lifecycle::{Lifecycle, ProposeChange};
 use crate::actors::store::local_reader::LocalRecords;

@@ -25,7 +25,7 @@ use crate::dynamo::node_id::NodeId;
 use crate::dynamo::quorum::Fault;
 use crate::dynamo::ring::{Member, Ring};
 use crate::dynamo::terms::{
-    Candidate, Election, Fitness, RuleProgress, TermCall, TermReport, TermTable,
+    Election, Elector, Fitness, RuleProgress, TermCall, TermReport, TermTable,
 };
 use crate::wire::peer::BATCH_PATH;
 use crate::wire::ring::encode_ring;
@@ -105,12 +105,12 @@ impl TermKeeper {
     }
 
     /// Runs a job with this node as it is now, if its ring has a strong rule.
-    fn as_candidate<T>(&mut self, job: impl FnOnce(&mut Self, Candidate) -> T) -> Option<T> {
+    fn as_elector<T>(&mut self, job: impl FnOnce(&mut Self, Elector) -> T) -> Option<T> {
         let (view, terms) = (
             self.node.view.load(),
             self.node.records.promises().load().clone(),
         );
-        let me = Candidate {
+        let me = Elector {
             view: &view,
             ring: view
                 .ring
@@ -124,7 +124,7 @@ impl TermKeeper {
     }
 
     fn tick(&mut self, ctx: &mut Context<Self>) {
-        let has_rules = self.as_candidate(|this, me| {
+        let has_rules = self.as_elector(|this, me| {
             this.probe_store(ctx);
             this.advance(me, ctx);
             this.publish(me);
@@ -151,7 +151,7 @@ impl TermKeeper {
     }
 
     /// Asks for terms, stores those that are won or have begun, and makes the calls that are due.
-    fn advance(&mut self, me: Candidate, ctx: &mut Context<Self>) {
+    fn advance(&mut self, me: Elector, ctx: &mut Context<Self>) {
         if self.election.review(me, self.node.boards.time().estimate()) {
             self.call_all_soon();
         }
@@ -205,7 +205,7 @@ impl TermKeeper {
         ctx.spawn(stored.map(move |outcome, this, ctx| {
             this.is_storing = false;
             if matches!(outcome, Ok(Ok(()))) {
-                this.as_candidate(|this, me| {
+                this.as_elector(|this, me| {
                     this.announce(me, &won);
                     this.advance(me, ctx);
                 });
@@ -214,7 +214,7 @@ impl TermKeeper {
     }
 
     /// Tells the other nodes of the terms that this node has begun to hold.
-    fn announce(&mut self, me: Candidate, won: &TermTable) {
+    fn announce(&mut self, me: Elector, won: &TermTable) {
         let board = self.node.boards.terms();
         let held: TermTable = won
             .iter()
@@ -266,7 +266,7 @@ impl TermKeeper {
                 pause
             };
             this.calls.insert(id.clone(), Some(Instant::now() + pause));
-            this.as_candidate(|this, me| {
+            this.as_elector(|this, me| {
                 if let Some(report) = &report {
                     (this.node.boards.terms()).note_begun(&report.begun, me.ring.era());
                 }
@@ -279,7 +279,7 @@ impl TermKeeper {
         }));
     }
 
-    fn report(&self, me: Candidate) -> TermReport {
+    fn report(&self, me: Elector) -> TermReport {
         let board = self.node.boards.terms();
         let settlement = board.settlement();
         let involved =
@@ -299,7 +299,7 @@ impl TermKeeper {
     }
 
     /// Posts the figures for operators, and how far all nodes are with a pending rule.
-    fn publish(&self, me: Candidate) {
+    fn publish(&self, me: Elector) {
         let (board, election) = (self.node.boards.terms(), &self.election);
         let mut figures = StrongFigures {
             takeovers: self.takeovers,
@@ -374,7 +374,7 @@ impl Handler<AnswerTerms> for TermKeeper {
     type Result = ResponseActFuture<Self, TermReport>;
 
     fn handle(&mut self, AnswerTerms(call): AnswerTerms, _: &mut Context<Self>) -> Self::Result {
-        let agreed = self.as_candidate(|this, me| {
+        let agreed = self.as_elector(|this, me| {
             (call.epoch == me.ring.epoch).then_some(())?;
             let mut agreed = this.election.agreed(me, &call.asked);
             agreed.raise(&call.begun);
@@ -396,7 +396,7 @@ impl Handler<AnswerTerms> for TermKeeper {
         };
         Box::pin(stored.into_actor(self).map(|(), this, _| {
             let epoch = this.node.view.load().epoch();
-            let report = this.as_candidate(|this, me| this.report(me));
+            let report = this.as_elector(|this, me| this.report(me));
             report.unwrap_or_else(|| TermReport {
                 epoch,
                 ..TermReport::default()

@@ -1,52 +1,32 @@
 //! Admits as many requests as the node allows, and starts a coordinator for each. Every key of a request is
 //! admitted by itself.
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use actix::prelude::{Actor, AsyncContext, Context, Handler, Message, ResponseFuture};
-use tokio::time::timeout_at;
+use tokio::time::{Instant, timeout_at};
 
-use super::strong_coordinator::KeyStrong;
 use crate::actors::requests::action_log::{ActionLog, LoggedOperation};
 use crate::actors::requests::action_sample::SAMPLE_PERIOD;
 use crate::actors::requests::chunk::{ChunkOrigin, OpenChunk};
+use crate::actors::requests::in_flight::{InFlight, RequestPermit};
 use crate::actors::requests::list_coordinator::ListCoordinator;
 use crate::actors::requests::other_sites::{OtherSites, home_of};
 use crate::actors::requests::read_coordinator::KeyRead;
 use crate::actors::requests::replica_router::ReplicaRouter;
 use crate::actors::requests::request::{
-    AnswerTo, Failure, List, ListAnswer, Read, ReadAnswer, Write, WriteAnswer, refused_bytes,
+    AnswerTo, Failure, List, ListAnswer, Read, ReadAnswer, Write, WriteAnswer,
 };
-use crate::actors::requests::sample::{RequestSample, SampledRequest};
-use crate::actors::requests::waits::WaitLedger;
+use crate::actors::requests::sample::SampledRequest;
+use crate::actors::requests::strong_coordinator::KeyStrong;
 use crate::actors::requests::write_coordinator::KeyWrite;
 use crate::actors::view::background::Background;
 use crate::actors::view::deferred::Deferred;
 use crate::actors::view::replica::UNBOUNDED;
 use crate::dynamo::sites::{KeyUse, SiteRefusal};
 use crate::dynamo::version::RequestId;
-use crate::limits::Traffic;
-use crate::metrics::operations::{Operation, OperationCounts, Outcome};
+use crate::metrics::operations::Operation;
 use crate::wire::home::{HomeAnswer, HomeRequest};
-use crate::wire::state::size_hint;
-use tokio::time::Instant;
-
-/// Counts the requests in flight on a node, over all its workers, and how they ended.
-#[derive(Debug, Clone)]
-pub struct InFlight {
-    shared: Arc<InFlightCounts>,
-    limit: usize,
-}
-
-#[derive(Debug)]
-struct InFlightCounts {
-    now: AtomicUsize,
-    counts: OperationCounts,
-    sample: RequestSample,
-    traffic: Arc<Traffic>,
-}
 
 /// How long a client waits at most.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -55,146 +35,6 @@ pub struct Deadlines {
     pub read: Duration,
     /// For a write.
     pub write: Duration,
-}
-
-/// Held by a request until its answer. What follows the answer is bounded by the peers' queues.
-#[derive(Debug)]
-struct RequestPermit(Arc<InFlightCounts>);
-
-impl InFlight {
-    /// Allows `most` concurrent requests.
-    pub fn at_most(limit: usize) -> Self {
-        Self::sharing(limit, Arc::default())
-    }
-
-    /// Allows `limit` concurrent requests, whose records count as this traffic.
-    pub fn sharing(limit: usize, traffic: Arc<Traffic>) -> Self {
-        let shared = Arc::new(InFlightCounts {
-            now: AtomicUsize::new(0),
-            counts: OperationCounts::default(),
-            sample: RequestSample::default(),
-            traffic,
-        });
-        Self { shared, limit }
-    }
-
-    /// The bytes in flight.
-    pub fn traffic(&self) -> &Arc<Traffic> {
-        &self.shared.traffic
-    }
-
-    /// The number of requests in flight.
-    pub fn count(&self) -> usize {
-        self.shared.now.load(Ordering::Relaxed)
-    }
-
-    /// The outcomes of all requests so far.
-    pub fn counts(&self) -> &OperationCounts {
-        &self.shared.counts
-    }
-
-    /// The hottest keys and the slowest requests.
-    pub fn sample(&self) -> &RequestSample {
-        &self.shared.sample
-    }
-
-    /// The limit of concurrent requests.
-    pub fn capacity(&self) -> usize {
-        self.limit
-    }
-
-    fn take(&self) -> Option<RequestPermit> {
-        let (permit, before) = self.take_anyway();
-        (before < self.limit).then_some(permit)
-    }
-
-    /// A permit even beyond the limit, and the number of the others.
-    fn take_anyway(&self) -> (RequestPermit, usize) {
-        let before = self.shared.now.fetch_add(1, Ordering::Relaxed);
-        (RequestPermit(self.shared.clone()), before)
-    }
-}
-
-impl RequestPermit {
-    /// Counts the outcome, and releases the permit.
-    fn release<T: CountedAnswer>(
-        self,
-        request: &SampledRequest,
-        answer: &Result<T, Failure>,
-        (took, waits): (Duration, Option<WaitLedger>),
-    ) {
-        let (counts, operation) = (&self.0.counts, request.operation);
-        counts.took(operation, took);
-        if let Some(bytes) = answer
-            .as_ref()
-            .map_or_else(refused_bytes, |a| Some(a.record_bytes()))
-        {
-            self.0.traffic.saw_record(bytes);
-        }
-        let outcome = match answer {
-            Ok(answer) => answer.count(operation, counts),
-            Err(failure) => failure.into(),
-        };
-        counts.ended(operation, outcome);
-        self.0.sample.ended(request, outcome, took, waits.as_ref());
-    }
-}
-
-/// A successful answer that updates the operation counters.
-trait CountedAnswer {
-    /// The size of its largest record.
-    fn record_bytes(&self) -> usize;
-    /// Counts its details, and returns its outcome.
-    fn count(&self, operation: Operation, counts: &OperationCounts) -> Outcome;
-}
-
-impl CountedAnswer for ReadAnswer {
-    fn record_bytes(&self) -> usize {
-        size_hint(&self.state)
-    }
-
-    fn count(&self, operation: Operation, counts: &OperationCounts) -> Outcome {
-        let siblings = self.state.value_count();
-        counts.showed(siblings);
-        if self.acks.hinted > 0 {
-            counts.hinted(operation);
-        }
-        if siblings > 0 {
-            Outcome::Done
-        } else {
-            Outcome::NotFound
-        }
-    }
-}
-
-impl CountedAnswer for WriteAnswer {
-    fn record_bytes(&self) -> usize {
-        self.state.len()
-    }
-
-    fn count(&self, operation: Operation, counts: &OperationCounts) -> Outcome {
-        if self.acks.hinted > 0 {
-            counts.hinted(operation);
-        }
-        Outcome::Done
-    }
-}
-
-impl CountedAnswer for ListAnswer {
-    fn record_bytes(&self) -> usize {
-        let largest = self.keys.iter().map(|listed| listed.bytes).max();
-        largest.and_then(|bytes| bytes.try_into().ok()).unwrap_or(0)
-    }
-
-    fn count(&self, _: Operation, _: &OperationCounts) -> Outcome {
-        Outcome::Done
-    }
-}
-
-impl Drop for RequestPermit {
-    fn drop(&mut self) {
-        self.0.now.fetch_sub(1, Ordering::Relaxed);
-    }
 }
 
 /// One per worker thread.
@@ -269,7 +109,14 @@ impl Admission {
         };
         let (origin, router) = (ChunkOrigin::of(&write.options), self.router.clone());
         if is_strong {
-            let write = KeyStrong::write(router, write, anonymous, deadline, ends);
+            let write = KeyStrong::write(
+                router,
+                write,
+                anonymous,
+                deadline,
+                ends,
+                KeyWrite::take_over,
+            );
             self.strong.push(origin, Box::new(write));
         } else {
             let write = KeyWrite::new(router, write, anonymous, deadline, ends);
@@ -377,10 +224,8 @@ impl Handler<Read> for Admission {
                 self.start_chunks_later(ctx);
                 let (origin, router) = (ChunkOrigin::of(&read.options), self.router.clone());
                 if is_strong {
-                    (self.strong).push(
-                        origin,
-                        Box::new(KeyStrong::read(router, read, deadline, ends)),
-                    );
+                    let read = KeyStrong::read(router, read, deadline, ends, KeyRead::take_over);
+                    self.strong.push(origin, Box::new(read));
                 } else {
                     self.reads
                         .push(origin, Box::new(KeyRead::new(router, read, deadline, ends)));

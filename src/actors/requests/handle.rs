@@ -9,8 +9,8 @@ use arc_swap::ArcSwapOption;
 use tokio::sync::{Semaphore, SemaphorePermit, watch};
 use tokio::time::{Instant, timeout, timeout_at};
 
-use crate::actors::requests::admission::InFlight;
 use crate::actors::requests::flush_log::{FlushLog, FlushNotice};
+use crate::actors::requests::in_flight::InFlight;
 use crate::actors::requests::lock_waiter::LockWaiter;
 use crate::actors::requests::request::{
     Applied, AwaitSites, Failure, FlushAtOwner, List, ListAnswer, Options, Read, ReadAnswer, Write,

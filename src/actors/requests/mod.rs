@@ -12,6 +12,7 @@ mod chunk;
 pub mod coordinator;
 pub mod flush_log;
 pub mod handle;
+pub mod in_flight;
 pub mod key_locks;
 mod knowledge;
 pub mod list_coordinator;

@@ -100,6 +100,16 @@ impl KeyRead {
         Self::with(router, read, (purpose, needed), deadline, reply.into())
     }
 
+    /// Runs a read whose key has just stopped being strong.
+    pub(super) fn take_over(
+        router: ReplicaRouter,
+        read: Read,
+        deadline: Instant,
+        reply: AnswerTo<ReadAnswer>,
+    ) {
+        Self::new(router, read, deadline, reply).start();
+    }
+
     /// Runs a read outside the admission, and waits for its answer.
     pub async fn run(
         router: ReplicaRouter,
@@ -420,7 +430,7 @@ impl KeyOperation for KeyRead {
                 let request = (home, request, &read.options);
                 return sites.forward(request, self.deadline, HomeAnswer::of_read, reply);
             }
-            KeyStrong::read(router.clone(), *read, self.deadline, reply).start();
+            KeyStrong::read(router.clone(), *read, self.deadline, reply, Self::take_over).start();
             return;
         }
         if self.key.is_long() && router.view().level() < Level::Lifetimes {

@@ -14,13 +14,13 @@ use super::catch_up::ReplicaDelivery;
 use super::coordinator::KeyOperation;
 use super::knowledge::RequestKnowledge;
 use super::memory::OperationMemory;
-use super::read_coordinator::KeyRead;
+
 use super::replica_router::ReplicaRouter;
 use super::request::{
     AnswerTo, Failure, Options, Read, ReadAnswer, Write, WriteAnswer, WriteOperation,
 };
 use super::waits::{Awaited, WaitLedger};
-use super::write_coordinator::KeyWrite;
+
 use crate::actors::view::off_worker::off_worker;
 use crate::actors::view::replica::{
     Ahead, DecideReply, ReadReply, ReplicaContext, ReplicaDecide, ReplicaRead, UnsyncedNotice,
@@ -48,7 +48,6 @@ pub(super) struct KeyStrong {
     node: RequestKnowledge,
     key: Key,
     options: Options,
-    anonymous: RequestId,
     memory: OperationMemory,
     /// Whether a full holder may use its allowance for the write.
     has_allowance: bool,
@@ -60,9 +59,12 @@ pub(super) struct KeyStrong {
     waits: WaitLedger,
 }
 
+/// Starts the coordinator that takes a request over if its key has become ordinary.
+type OrdinaryStart<R, A> = fn(ReplicaRouter, R, Instant, AnswerTo<A>);
+
 enum StrongReply {
-    Read(AnswerTo<ReadAnswer>),
-    Write(AnswerTo<WriteAnswer>),
+    Read(AnswerTo<ReadAnswer>, OrdinaryStart<Read, ReadAnswer>),
+    Write(AnswerTo<WriteAnswer>, OrdinaryStart<Write, WriteAnswer>),
 }
 
 /// The end of a call.
@@ -85,13 +87,11 @@ impl KeyStrong {
         read: Read,
         deadline: Instant,
         reply: AnswerTo<ReadAnswer>,
+        ordinary: OrdinaryStart<Read, ReadAnswer>,
     ) -> Self {
         let mut operation = WriteOperation::new(read.key, WriteOp::Commands(Vec::new()));
         operation.has_allowance = true;
-        let anonymous = RequestId {
-            id: fastrand::u128(..),
-            fingerprint: 0,
-        };
+        let anonymous = random_id();
         let request = (operation, StrongGoal::Read(read.wanted));
         Self::new(
             router,
@@ -99,7 +99,7 @@ impl KeyStrong {
             read.options,
             anonymous,
             deadline,
-            StrongReply::Read(reply),
+            StrongReply::Read(reply, ordinary),
         )
     }
 
@@ -110,6 +110,7 @@ impl KeyStrong {
         anonymous: RequestId,
         deadline: Instant,
         reply: AnswerTo<WriteAnswer>,
+        ordinary: OrdinaryStart<Write, WriteAnswer>,
     ) -> Self {
         let request = (operation, StrongGoal::Write);
         Self::new(
@@ -118,7 +119,7 @@ impl KeyStrong {
             options,
             anonymous,
             deadline,
-            StrongReply::Write(reply),
+            StrongReply::Write(reply, ordinary),
         )
     }
 
@@ -139,7 +140,6 @@ impl KeyStrong {
             waits: WaitLedger::new(Awaited::Replicas, node.at(Duration::ZERO)),
             node,
             options,
-            anonymous,
             memory: OperationMemory::default(),
             deadline,
             reply: Some(reply),
@@ -331,22 +331,22 @@ impl KeyStrong {
 
     fn answer_read(&mut self, mut answer: Result<ReadAnswer, Failure>) {
         self.memory.release(&mut answer);
-        if let Some(StrongReply::Read(reply)) = self.reply.take() {
+        if let Some(StrongReply::Read(reply, _)) = self.reply.take() {
             reply.send_with(answer, Some(self.waits.hand_over()));
         }
     }
 
     fn answer_write(&mut self, mut answer: Result<WriteAnswer, Failure>) {
         self.memory.release(&mut answer);
-        if let Some(StrongReply::Write(reply)) = self.reply.take() {
+        if let Some(StrongReply::Write(reply, _)) = self.reply.take() {
             reply.send_with(answer, Some(self.waits.hand_over()));
         }
     }
 
     fn fail(&mut self, failure: Failure) {
         match self.reply {
-            Some(StrongReply::Read(_)) => self.answer_read(Err(failure)),
-            Some(StrongReply::Write(_)) | None => self.answer_write(Err(failure)),
+            Some(StrongReply::Read(..)) => self.answer_read(Err(failure)),
+            Some(StrongReply::Write(..)) | None => self.answer_write(Err(failure)),
         }
     }
 
@@ -356,19 +356,19 @@ impl KeyStrong {
         }
         let (router, options) = (self.node.router.clone(), self.options.clone());
         match (self.reply.take(), goal) {
-            (Some(StrongReply::Read(reply)), StrongGoal::Read(wanted)) => {
+            (Some(StrongReply::Read(reply, ordinary)), StrongGoal::Read(wanted)) => {
                 let read = Read {
                     key: operation.key,
                     wanted,
                     options,
                 };
-                KeyRead::new(router, read, self.deadline, reply).start();
+                ordinary(router, read, self.deadline, reply);
             }
-            (Some(StrongReply::Write(reply)), _) => {
+            (Some(StrongReply::Write(reply, ordinary)), _) => {
                 let write = Write { operation, options };
-                KeyWrite::new(router, write, self.anonymous, self.deadline, reply).start();
+                ordinary(router, write, self.deadline, reply);
             }
-            (Some(StrongReply::Read(_)) | None, _) => {}
+            (Some(StrongReply::Read(..)) | None, _) => {}
         }
     }
 }
@@ -406,5 +406,13 @@ impl KeyOperation for KeyStrong {
 
     fn is_done(&self) -> bool {
         self.machine.is_done()
+    }
+}
+
+/// Identifies a request that has not come through the admission, or that changes its coordinator.
+pub(super) fn random_id() -> RequestId {
+    RequestId {
+        id: fastrand::u128(..),
+        fingerprint: 0,
     }
 }

@@ -18,7 +18,7 @@ use tokio::time::Instant;
 
 use self::hints::MissedWrite;
 use super::request::WriteOperation;
-use super::strong_coordinator::KeyStrong;
+use super::strong_coordinator::{KeyStrong, random_id};
 use crate::actors::requests::calls::{CallLimit, PendingCalls};
 use crate::actors::requests::catch_up::ReplicaDelivery;
 use crate::actors::requests::coordinator::{KeyOperation, handle_events};
@@ -167,14 +167,29 @@ impl KeyWrite {
 
     fn reroute(&mut self, operation: WriteOperation) {
         let (router, options) = (self.node.router.clone(), self.read.options.clone());
-        let anonymous = RequestId {
-            id: fastrand::u128(..),
-            fingerprint: 0,
-        };
+
         if let Some(reply) = self.reply.take() {
             let write = Write { operation, options };
-            KeyStrong::write(router, write, anonymous, self.deadline, reply).start();
+            KeyStrong::write(
+                router,
+                write,
+                random_id(),
+                self.deadline,
+                reply,
+                Self::take_over,
+            )
+            .start();
         }
+    }
+
+    /// Runs a write whose key has just stopped being strong. No holder has stored it.
+    pub(super) fn take_over(
+        router: ReplicaRouter,
+        write: Write,
+        deadline: Instant,
+        reply: AnswerTo<WriteAnswer>,
+    ) {
+        Self::new(router, write, random_id(), deadline, reply).start();
     }
 
     fn context(&self, target: &ReplicaTarget, epoch: u64, until: Duration) -> ReplicaContext {

@@ -14,7 +14,7 @@ use crate::actors::handles::admin_handle::AdminHandle;
 use crate::actors::handles::site_admin::SiteAdmin;
 use crate::actors::handles::site_owner::SiteOwner;
 use crate::actors::replication::retired_partitions::{self, RetiredPartitions};
-use crate::actors::requests::admission::InFlight;
+use crate::actors::requests::in_flight::InFlight;
 use crate::actors::requests::read_counts::ReadCounts;
 use crate::actors::sites::keeper::SiteKeeper;
 use crate::actors::view::background::tests::background;

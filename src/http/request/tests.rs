@@ -297,7 +297,7 @@ fn unknown_and_repeated_parameters_are_named() {
         ),
         (
             "mode=fast",
-            Code::ParameterInvalid.about("mode must be strict"),
+            Code::ParameterInvalid.about("mode must be strict or strong"),
         ),
         ("Quorum=1", Code::ParameterUnknown.about("Quorum")),
         ("quorum=1&", Code::ParameterUnknown.about("")),

@@ -114,9 +114,8 @@ impl Database {
         let has_several = call.keys.iter().any(|key| Some(key) != call.keys.first());
         let reply = match outcome {
             Ok(replies) => replies.and_then(|mut it| it.pop().ok_or(UNKNOWN)),
-            Err(why) if has_several || why == STRONG_AMONG_SEVERAL => {
-                Err(not_atomic("script on several keys", why))
-            }
+            Err(why @ STRONG_AMONG_SEVERAL) => Err(not_atomic("script", why)),
+            Err(why) if has_several => Err(not_atomic("script on several keys", why)),
             Err(why) => Box::pin(self.run_apart(call, why)).await,
         };
         if has_several && reply.as_ref().is_err_and(RespReply::is_unsupported) {

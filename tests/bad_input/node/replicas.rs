@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use actix::{Actor, Addr};
 use quorate::actors::requests::action_log::ActionLog;
-use quorate::actors::requests::admission::{Admission, Deadlines, InFlight};
+use quorate::actors::requests::admission::{Admission, Deadlines};
+use quorate::actors::requests::in_flight::InFlight;
 use quorate::actors::requests::read_counts::ReadCounts;
 use quorate::actors::requests::replica_router::{Quorums, ReplicaRouter, RouterShared};
 use quorate::actors::ring::ring_keeper::RingKeeper;

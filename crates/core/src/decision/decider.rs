@@ -2,14 +2,16 @@
 //! write removes all others, and only then the whole.
 
 mod holder;
+mod new_state;
 mod transaction;
 
 use std::time::Duration;
 
+use self::new_state::NewState;
 use super::editor::{CommandRows, RecordEditor, RunPurpose};
 use super::open_record::OpenRecord;
 use super::wrapped::wraps;
-use crate::dynamo::command::{KeyCommand, Returned};
+use crate::dynamo::command::KeyCommand;
 use crate::dynamo::coordinator::DecideReply;
 use crate::dynamo::key::Key;
 use crate::dynamo::quorum::Fault;
@@ -29,7 +31,6 @@ use crate::limits::{
     SIBLINGS_BYTES, SIBLINGS_MAX,
 };
 use crate::wire::split::SplitState;
-use crate::wire::state::encode_state;
 
 /// The cluster's time in milliseconds since 1970, as one node knows it.
 pub trait DecisionClock {
@@ -73,16 +74,6 @@ pub struct Decider<'a> {
     /// How large a record the coordinator can take. A write that needs more is refused with that size. It
     /// then comes again, and may take long.
     pub room: Option<usize>,
-}
-
-/// What a write has made of a record, or of an excerpt.
-struct NewState {
-    state: State,
-    own_writer: Option<WriterId>,
-    answer: Clock,
-    returned: Vec<Returned>,
-    /// Those of a trial.
-    effects: Option<Vec<KeyCommand>>,
 }
 
 /// The refusal of a record of this size, unless it fits.
@@ -452,51 +443,6 @@ impl Decider<'_> {
             now: now.unwrap_or(0),
             has_intervals: level >= Level::Lifetimes,
         })
-    }
-}
-
-impl NewState {
-    /// Stores a whole state. That of a strong key is encoded later, when it has its ledger.
-    fn replace(
-        self,
-        editor: &mut RecordEditor<'_>,
-        write: &DecideRequest,
-        bounds: TimeAndLimits,
-    ) -> AppliedWrite {
-        let siblings = self.state.at(bounds.now).value_count();
-        editor.set_decided(self.state, self.own_writer);
-        let encoded = write
-            .terms
-            .strong
-            .is_none()
-            .then(|| editor.record.encode().1);
-        AppliedWrite {
-            state: encoded.unwrap_or_default(),
-            is_excerpt: false,
-            answer: self.answer,
-            siblings,
-            wraps: false,
-            returned: self.returned,
-        }
-    }
-
-    /// Stores what has become of an excerpt.
-    fn change(
-        self,
-        editor: &mut RecordEditor<'_>,
-        before: &State,
-        bounds: TimeAndLimits,
-    ) -> AppliedWrite {
-        editor.replace(before, &self.state);
-        editor.record.own_writer = self.own_writer;
-        AppliedWrite {
-            state: encode_state(&self.state),
-            is_excerpt: true,
-            answer: self.answer,
-            siblings: self.state.at(bounds.now).value_count(),
-            wraps: false,
-            returned: self.returned,
-        }
     }
 }
 

@@ -157,7 +157,6 @@ async fn p20_a_strong_record_is_mended_only_from_owners_that_have_ended_its_term
     assert_eq!(nodes[0].records.peek(&key("k")), Err(Fault::Damaged));
     let _repair = RecordRepair(nodes[0].context()).start();
     until_mended(&nodes[0], 1).await;
-    for node in &nodes {
-        assert!(node.has_ended_terms(key("k").hash().partition()));
-    }
+    let partition = key("k").hash().partition();
+    assert!(nodes[0].has_ended_terms(partition, [&nodes[1], &nodes[2]]));
 }

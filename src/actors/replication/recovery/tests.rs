@@ -319,7 +319,5 @@ async fn p20_a_wiped_node_has_the_other_owners_end_their_terms_before_it_pulls()
     let a = wiped(&ring).await;
     Recovery::new(a.context()).recover_all().await;
     assert!(a.view.load().recovering().next().is_none());
-    for node in [&a, &b, &c] {
-        assert!(Partition::all().all(|it| node.has_ended_terms(it)));
-    }
+    assert!(Partition::all().all(|it| a.has_ended_terms(it, [&b, &c])));
 }

@@ -1,5 +1,7 @@
 //! Tests of the admission, with fake replicas and a paused clock.
 
+use std::sync::Arc;
+
 use tokio::time::{Instant, pause};
 
 use super::*;
@@ -8,6 +10,7 @@ use crate::actors::view::background::tests::background;
 use crate::dynamo::quorum::Fault;
 use crate::dynamo::record::{Body, State};
 use crate::dynamo::update::WriteKind;
+use crate::metrics::operations::Outcome;
 use crate::testing::fake::{Stage, a_read, a_write, applied, held, settle, state};
 use crate::wire::state::encode_state;
 

@@ -45,7 +45,9 @@ fn awaited(ring: &Ring, answers: &Answers<Figures>) -> Vec<String> {
     });
     let mut steps: Vec<_> = lagging.collect();
     if !ring.pending_prefixes().is_empty() {
-        steps.extend(awaited_steps(figures()));
+        let mut reported = awaited_steps(figures());
+        reported.retain(|it| !steps.contains(it));
+        steps.extend(reported);
     } else if steps.is_empty() && ring.epoch < newest {
         steps.push(format!("the asked node to get the ring of epoch {newest}"));
     }

@@ -21,7 +21,7 @@ const PATIENCE: Duration = Duration::from_secs(2);
 
 /// This node at one moment.
 #[derive(Debug, Clone, Copy)]
-pub struct Candidate<'a> {
+pub struct Elector<'a> {
     pub view: &'a View,
     pub ring: &'a Ring,
     pub terms: &'a OwnTerms,
@@ -74,7 +74,7 @@ impl Election {
     }
 
     /// Whether an owner answers, and counts for the majorities of a partition.
-    pub fn counts(&self, me: Candidate, partition: Partition, owner: &NodeId) -> bool {
+    pub fn counts(&self, me: Elector, partition: Partition, owner: &NodeId) -> bool {
         if *owner == me.view.me {
             return me.view.votes_on(partition);
         }
@@ -82,19 +82,19 @@ impl Election {
         !self.silent.contains(owner) && !self.reports.get(owner).is_some_and(abstains)
     }
 
-    pub fn reaches_majority(&self, me: Candidate, partition: Partition) -> bool {
+    pub fn reaches_majority(&self, me: Elector, partition: Partition) -> bool {
         (me.ring.placement(partition)).has_majority(|owner| self.counts(me, partition, owner))
     }
 
     /// See [`TermReport::declines`].
-    pub fn declines(&self, me: Candidate, partition: Partition) -> bool {
+    pub fn declines(&self, me: Elector, partition: Partition) -> bool {
         let since = self.asking_since.get(&partition);
         let is_in_vain = since.is_some_and(|since| me.age >= *since + PATIENCE);
         is_in_vain || !self.reaches_majority(me, partition)
     }
 
     /// The best owner of a partition, unless all decline it.
-    fn best<'a>(&self, me: Candidate<'a>, partition: Partition) -> Option<&'a NodeId> {
+    fn best<'a>(&self, me: Elector<'a>, partition: Partition) -> Option<&'a NodeId> {
         let fitness = |owner: &NodeId| match self.reports.get(owner) {
             _ if !self.counts(me, partition, owner) => None,
             _ if *owner == me.view.me => (!self.declines(me, partition)).then_some(me.fitness),
@@ -107,7 +107,7 @@ impl Election {
     }
 
     /// Those of the terms that another node asks for to which this node agrees.
-    pub fn agreed(&self, me: Candidate, asked: &TermTable) -> TermTable {
+    pub fn agreed(&self, me: Elector, asked: &TermTable) -> TermTable {
         let agrees = |(partition, term): &(Partition, Term)| {
             let node = me.ring.numbered(MemberNumber(term.holder()));
             let is_asker = |best: &NodeId| node.is_some_and(|it| it.id == *best);
@@ -117,14 +117,14 @@ impl Election {
     }
 
     /// The highest promise for a partition that this node knows of.
-    fn highest(&self, me: Candidate, partition: Partition) -> Term {
+    fn highest(&self, me: Elector, partition: Partition) -> Term {
         let others = self.reports.values().filter(|it| it.epoch == me.ring.epoch);
         let others = others.map(|it| it.promises.of(partition));
         others.fold(me.terms.promises.of(partition), Term::max)
     }
 
     /// Updates the terms that this node asks for, and returns whether it asks for a new one. `time` is the cluster's.
-    pub fn review(&mut self, me: Candidate, time: u64) -> bool {
+    pub fn review(&mut self, me: Elector, time: u64) -> bool {
         let (era, number) = (me.ring.era(), me.ring.number_of(&me.view.me));
         let (mut new, mut highest) = (PartitionSet::default(), Term::NONE);
         self.asking_since
@@ -154,7 +154,7 @@ impl Election {
 
     /// The asked terms that enough other owners have promised. This node stores its own promise last, so that asking in
     /// vain does not fence it off from the holder.
-    pub fn won(&self, me: Candidate) -> TermTable {
+    pub fn won(&self, me: Elector) -> TermTable {
         let is_won = |(partition, term): &(Partition, Term)| {
             let has_promised = |owner: &NodeId| {
                 let report = self.reports.get(owner);

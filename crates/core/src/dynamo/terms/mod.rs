@@ -13,6 +13,6 @@ mod table;
 #[cfg(test)]
 mod tests;
 
-pub use election::{Candidate, Election};
+pub use election::{Election, Elector};
 pub use messages::{Fitness, RuleProgress, TermCall, TermReport};
 pub use table::{OwnTerms, TermTable};

@@ -35,9 +35,9 @@ fn candidate<'a>(
     terms: &'a OwnTerms,
     fitness: Fitness,
     age: Duration,
-) -> Candidate<'a> {
+) -> Elector<'a> {
     let ring = view.ring.as_ref().unwrap();
-    Candidate {
+    Elector {
         view,
         ring,
         terms,

@@ -1,0 +1,63 @@
+//! The outcome of a write that is decided, and how it is put into the record.
+
+use crate::decision::editor::RecordEditor;
+use crate::dynamo::command::{KeyCommand, Returned};
+use crate::dynamo::record::{State, TimeAndLimits};
+use crate::dynamo::update::{AppliedWrite, DecideRequest};
+use crate::dynamo::version::{Clock, WriterId};
+use crate::wire::state::encode_state;
+
+/// What a write has made of a record, or of an excerpt.
+pub(super) struct NewState {
+    pub(super) state: State,
+    pub(super) own_writer: Option<WriterId>,
+    pub(super) answer: Clock,
+    pub(super) returned: Vec<Returned>,
+    /// Those of a trial.
+    pub(super) effects: Option<Vec<KeyCommand>>,
+}
+
+impl NewState {
+    /// Stores a whole state. That of a strong key is encoded later, when it has its ledger.
+    pub(super) fn replace(
+        self,
+        editor: &mut RecordEditor<'_>,
+        write: &DecideRequest,
+        bounds: TimeAndLimits,
+    ) -> AppliedWrite {
+        let siblings = self.state.at(bounds.now).value_count();
+        editor.set_decided(self.state, self.own_writer);
+        let encoded = write
+            .terms
+            .strong
+            .is_none()
+            .then(|| editor.record.encode().1);
+        AppliedWrite {
+            state: encoded.unwrap_or_default(),
+            is_excerpt: false,
+            answer: self.answer,
+            siblings,
+            wraps: false,
+            returned: self.returned,
+        }
+    }
+
+    /// Stores what has become of an excerpt.
+    pub(super) fn change(
+        self,
+        editor: &mut RecordEditor<'_>,
+        before: &State,
+        bounds: TimeAndLimits,
+    ) -> AppliedWrite {
+        editor.replace(before, &self.state);
+        editor.record.own_writer = self.own_writer;
+        AppliedWrite {
+            state: encode_state(&self.state),
+            is_excerpt: true,
+            answer: self.answer,
+            siblings: self.state.at(bounds.now).value_count(),
+            wraps: false,
+            returned: self.returned,
+        }
+    }
+}
