@@ -221,8 +221,7 @@ mod tests {
             out.extend_from_slice(&noise);
             let sealed = decode_record(seal(out));
             let whole = match noise.first() {
-                Some(0) => true,
-                Some(1) => noise.len() > 16,
+                Some(0 | 2) => true, Some(1 | 3) => noise.len() > 16,
                 _ => false,
             };
             assert_eq!(sealed.is_ok(), whole);

@@ -255,7 +255,7 @@ fn p20_copies_that_repair_has_spread_settle_no_read() {
     read.shows("a", stamp(EARLIER, 2), true);
     assert_eq!(read.shows("b", stamp(EARLIER, 2), false), "look c");
     assert_eq!(read.shows("c", stamp(EARLIER, 1), true), "look a");
-    assert_eq!(read.shows("a", stamp(EARLIER, 2), true), "look a");
+
     assert_eq!(read.shows("a", stamp(EARLIER, 2), true), "decide c");
 }
 

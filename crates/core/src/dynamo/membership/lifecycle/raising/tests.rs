@@ -11,9 +11,9 @@ use crate::dynamo::ring::{Change, ClusterId, MemberChange, plan};
 
 const NAMES: [&str; 3] = ["n1", "n2", "n3"];
 const OLD: LevelReport = report(0, 0);
-const PREVIOUS: LevelReport = report(3, 3);
-const NEW: LevelReport = report(4, 0);
-const MARKED: LevelReport = report(4, 4);
+const PREVIOUS: LevelReport = report(4, 4);
+const NEW: LevelReport = report(5, 0);
+const MARKED: LevelReport = report(5, 5);
 const MARK: Effect = Effect::MarkDirectory(Level::NEWEST);
 
 const fn report(reads: u8, marked: u8) -> LevelReport {
@@ -127,7 +127,7 @@ fn an_older_node_holds_the_level_back_while_it_is_staged_or_hands_over_its_hints
 fn a_cluster_is_founded_at_the_level_that_all_founders_read() {
     for (third, level) in [
         (NEW, Level::NEWEST),
-        (PREVIOUS, Level::Transactions),
+        (PREVIOUS, Level::Handover),
         (OLD, Level::Plain),
     ] {
         let effects = Upgraded::under(None).hears(&[("n2", NEW), ("n3", third)]);
