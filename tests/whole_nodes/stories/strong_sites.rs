@@ -4,7 +4,7 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use futures_util::future::join3;
+use futures_util::future::{join, join3};
 use serde_json::{Value, json};
 use tokio::time::sleep;
 
@@ -170,6 +170,35 @@ fn p20_a_new_home_goes_on_from_what_the_lost_one_has_sent() {
         us.change("forget", forget).await;
         us.until_served().await;
         assert_eq!(us.say("INCR id:next").await, ":8|");
+    });
+}
+
+#[test]
+fn p20_lists_and_watches_of_another_site_ask_the_home_and_show_its_errors() {
+    for_seeds(1..=1, |world| async move {
+        let [mut eu, us] = two_sites(&world, 3).await;
+        make_strong_at_eu([&eu, &us]).await;
+        let node = us.cluster.all_nodes()[0].client();
+        let watched = ask(&node, "GET", "/v1/redis%2F0%2Fid:next?wait=4", None);
+        let written = async {
+            sleep(Duration::from_millis(500)).await;
+            eu.say("SET id:next first|WAIT 1 0").await
+        };
+        let (watched, written) = join(watched, written).await;
+        assert_eq!((watched.unwrap().0, written.as_str()), (200, "+OK|:1|"));
+
+        // The copy in us stays behind, while the requests of us still reach the home.
+        us.refuse_calls(true);
+        assert_eq!(eu.say("SET id:next second").await, "+OK|");
+        let path = "/v1?prefix=redis%2F0%2Fid:&values=true";
+        let listed = ask(&node, "GET", path, None).await.unwrap().1;
+        assert_eq!(listed["keys"][0]["value"], json!(["second"]), "{listed}");
+
+        eu.cluster.kill(1).and(eu.cluster.kill(2)).unwrap();
+        within(30, "the error of the home arrives", async || {
+            us.say("GET id:next").await.contains("the key is strong")
+        })
+        .await;
     });
 }
 
