@@ -111,13 +111,17 @@ fn credentials(api: &AdminApi) -> Map<String, Value> {
 pub(in crate::http) fn node_and_ring(api: &AdminApi, ring: Option<&Ring>) -> Value {
     let (view, standing) = (api.node.view(), api.node.standing());
     let of_ring = |ring: &Ring| {
-        json!({
+        let mut shown = json!({
             "epoch": ring.epoch,
             "hash": ring.hash().to_string(),
             "moving": ring.moving(),
-            "strong": StrongPrefix::all(ring),
             "staged": ring.membership.staged.iter().map(ToString::to_string).collect::<Vec<_>>(),
-        })
+        });
+        // Without rules, members of different releases show the same ring.
+        if ring.has_strong_rules() {
+            extend(&mut shown, json!({"strong": StrongPrefix::all(ring)}));
+        }
+        shown
     };
     json!({
         "node": view.me.as_str(),
