@@ -43,6 +43,9 @@ const METHODS: Record<string, unknown[]> = {
   records: ["js/"],
 };
 
+/** These methods need options and a strong key, so they have a test of their own. */
+const LOCKS = ["lock", "withLock"];
+
 /** These methods get an index as their options when they are passed to `map`. */
 const CALLBACKS = ["read", "delete", "countEntries", "ranking"];
 
@@ -66,7 +69,14 @@ async function expectRefusal(result: Promise<unknown>, message: string): Promise
 }
 
 test("the table has every method", () => {
-  expect(Object.getOwnPropertyNames(Client.prototype).sort()).toEqual(["constructor", ...Object.keys(METHODS)].sort());
+  const tested = ["constructor", ...Object.keys(METHODS), ...LOCKS];
+  expect(Object.getOwnPropertyNames(Client.prototype).sort()).toEqual(tested.sort());
+});
+
+test.each(LOCKS)("%s refuses wrong options and a wrong key", async (method) => {
+  await expectRefusal(call(method, "js/lock", 60), `The options of \`${method}\` must be an object`);
+  await expectRefusal(call(method, "js/lock"), "A lock needs a `ttl`");
+  await expectRefusal(call(method, 42, { ttl: 60 }), "must be a string or a Uint8Array");
 });
 
 test.each(Object.entries(METHODS))("%s refuses another argument in the place of its options", async (method, first) => {
