@@ -190,7 +190,7 @@ fn p20_lists_and_watches_of_another_site_ask_the_home_and_show_its_errors() {
         // The copy in us stays behind, while the requests of us still reach the home.
         us.refuse_calls(true);
         assert_eq!(eu.say("SET id:next second").await, "+OK|");
-        let path = "/v1?prefix=redis%2F0%2Fid:&values=true";
+        let path = "/v1/?prefix=redis%2F0%2Fid:&values=true";
         let listed = ask(&node, "GET", path, None).await.unwrap().1;
         assert_eq!(listed["keys"][0]["value"], json!(["second"]), "{listed}");
 
