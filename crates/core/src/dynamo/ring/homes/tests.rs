@@ -1,3 +1,5 @@
+//! The rules for strong keys that sites share: their homes, their lists and their generations.
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::*;
