@@ -221,11 +221,13 @@ impl Node {
             shared.start_membership(&control, config, me, past, standing, exit);
         let readiness = shared.start_readiness(&control, ready);
         shared.start_periodic(&control, &background);
-        let terms = shared.start_terms(&background, &lifecycle);
+
         let handoff = shared.start_handoff(&background, &lifecycle);
         let entropy = shared.start(&background, "anti_entropy", AntiEntropy::new);
         let (reaper, remover, evictor) = shared.start_removals(config, directory.as_ref());
         let retired_partitions = shared.start_custodian(&background, config, kept);
+        let sites = sites::start(&shared, &control, &lifecycle, &reaper);
+
         let known = (handoff, retired_partitions.clone());
         let query = |node| ClusterQuery::new(node, known);
         shared.send_rings_to([readiness.clone().recipient(), lifecycle.clone().recipient()]);
@@ -233,7 +235,8 @@ impl Node {
             cluster_query: shared.start(&control, "cluster_query", query),
             presence: discovery::start(&control, config, &shared, &lifecycle),
             transfer_source: shared.start(&background, "transfer_source", TransferSource),
-            sites: sites::start(&shared, &control, &lifecycle, &reaper),
+            terms: shared.start_terms(&background, &lifecycle, &sites.keeper),
+            sites,
             directory,
             shared,
             lifecycle,
@@ -241,7 +244,6 @@ impl Node {
             entropy,
             reaper,
             remover,
-            terms,
             evictor,
             retired_partitions,
             readiness,

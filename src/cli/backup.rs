@@ -116,7 +116,7 @@ async fn take(
         is_new: create_empty(dir)?,
         files: Vec::new(),
     };
-    let (roster, snapshots) = snapshots(admin, without).await?;
+    let (roster, snapshots, may_split) = snapshots(admin, without).await?;
     let expected = snapshots
         .iter()
         .map(|snapshot| snapshot.head.estimate)
@@ -137,7 +137,7 @@ async fn take(
     progress.end(streams.stderr)?;
     let names = nodes.iter().map(|node| file_name(&node.head.node));
     let mut sums: BTreeMap<String, String> = names.zip(sums).collect();
-    let manifest = Manifest::new(asked, roster, nodes, without.to_vec());
+    let manifest = Manifest::new(asked, roster, nodes, without.to_vec(), may_split);
     let text = serde_json::to_string_pretty(&manifest)? + "\n";
     sums.insert(MANIFEST.to_owned(), hex(&Sha256::digest(&text)));
     out.write(MANIFEST, &text)?;

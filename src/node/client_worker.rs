@@ -55,11 +55,9 @@ impl ClientWorker {
         };
         let (in_flight, means) = (self.in_flight.clone(), (shared.background.clone(), actions));
         let admission = Admission::new(router, in_flight, self.deadlines, means, salt);
-        let (home, wait) = (
-            self.sites.keeper.clone().recipient(),
-            self.sites.keeper.clone().recipient(),
-        );
-        let admission = admission.with_sites(OtherSites { home, wait }).start();
+        let admission = admission
+            .with_sites(OtherSites::of(&self.sites.keeper))
+            .start();
         let (read, write) = (admission.clone().recipient(), admission.clone().recipient());
         let (clocks, is_ready) = (shared.clocks.clone(), shared.is_ready.clone());
         NodeHandle::new(read, write, admission.recipient(), clocks, is_ready)

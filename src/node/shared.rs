@@ -21,6 +21,7 @@ use crate::actors::replication::evictor::{Evictor, load_uses};
 use crate::actors::replication::expiry::Expiry;
 use crate::actors::replication::handoff::Handoff;
 use crate::actors::replication::hint_keeper::HintKeeper;
+use crate::actors::replication::intent_sweeper::IntentSweeper;
 use crate::actors::replication::reaper::Reaper;
 use crate::actors::replication::record_repair::RecordRepair;
 use crate::actors::replication::recovery::Recovery;
@@ -30,6 +31,7 @@ use crate::actors::replication::rule_settler::RuleSettler;
 use crate::actors::replication::term_keeper::TermKeeper;
 use crate::actors::requests::action_log::KeyNames;
 use crate::actors::requests::handle::Readiness;
+use crate::actors::requests::other_sites::OtherSites;
 use crate::actors::requests::read_counts::ReadCounts;
 use crate::actors::requests::replica_router::{Quorums, ReplicaRouter, RouterShared};
 use crate::actors::ring::handover_keeper::HandoverKeeper;
@@ -37,6 +39,7 @@ use crate::actors::ring::lifecycle::{Lifecycle, LifecycleParts, MeetHandoff, Sto
 use crate::actors::ring::node_context::NodeContext;
 use crate::actors::ring::readiness_keeper::ReadinessKeeper;
 use crate::actors::ring::ring_keeper::{RingChanged, RingKeeper, Subscribe};
+use crate::actors::sites::keeper::SiteKeeper;
 use crate::actors::store::key_scanner::KeyScanner;
 use crate::actors::store::local_reader::{LocalReader, LocalRecords};
 use crate::actors::store::store_keeper::StoreKeeper;
@@ -242,7 +245,14 @@ impl Shared {
         &self,
         background: &ActorThread,
         lifecycle: &Addr<Lifecycle>,
+        sites: &Addr<SiteKeeper>,
     ) -> Addr<TermKeeper> {
+        let (shared, sites) = (self.clone(), OtherSites::of(sites));
+        self.start(background, "strong", move |node| {
+            let router = shared.router("strong");
+            router.sites().get_or_init(|| sites);
+            IntentSweeper { node, router }
+        });
         let lifecycle = lifecycle.clone().recipient();
         self.start(background, "strong", |node| RuleSettler { node, lifecycle });
         self.start(&ActorThread::spawn(), "strong", TermKeeper::new)

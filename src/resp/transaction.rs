@@ -3,6 +3,7 @@
 //! `dynamo/transaction/` decides which transactions share a coordinator, locks and a commit.
 
 mod coordinator;
+mod strong;
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -34,9 +35,6 @@ const TURN_TIME: Duration = Duration::from_secs(5);
 
 const CROWDED: RespReply =
     fixed("TRYAGAIN too many long scripts or large transactions are running on this node");
-
-/// Why a transaction cannot be atomic. It must then not run command by command either.
-pub(super) const STRONG_AMONG_SEVERAL: &str = "it uses several keys, and one of them is strong";
 
 /// What a transaction does.
 pub(super) enum TransactionBody {
@@ -99,9 +97,10 @@ impl Database {
         body: TransactionBody,
     ) -> impl Future<Output = TransactionOutcome> + use<> {
         let ((answer, answered), keys) = (oneshot::channel(), self.keys_to_lock(&body));
-        let obstacle = self.obstacle_to_locks(&keys);
-        if let Some(why) = self.strong_among_several(&keys).or(obstacle) {
-            drop(answer.send(Err(why)));
+        if let Some(why) = self.obstacle_to_locks(&keys) {
+            // One key needs no lock to be atomic.
+            let several = keys.iter().filter(|_| keys.len() > 1);
+            drop(answer.send(self.not_atomic_on(several, why)));
         } else {
             let caller = self.caller.as_ref().map(|it| it.name.clone());
             let queues = QUEUES
@@ -134,15 +133,6 @@ impl Database {
                 named.filter_map(granted).chain(watched).collect()
             }
         }
-    }
-
-    /// A commit is whole only for one key, so a transaction on a strong key may use no other.
-    fn strong_among_several<'a>(
-        &self,
-        keys: impl IntoIterator<Item = &'a Key, IntoIter: ExactSizeIterator>,
-    ) -> Option<&'static str> {
-        let (mut keys, view) = (keys.into_iter(), self.server.view.load());
-        (keys.len() > 1 && keys.any(|key| view.is_strong(key))).then_some(STRONG_AMONG_SEVERAL)
     }
 
     /// Why these keys cannot be locked.

@@ -29,6 +29,8 @@ pub(super) enum ExchangeError {
     Moving,
     #[error("the digests are not computed yet")]
     NoDigests,
+    #[error("a transaction on strong keys has not ended yet")]
+    Unfinished,
 }
 
 impl From<Fault> for ExchangeError {

@@ -10,6 +10,7 @@ mod exchange;
 pub mod expiry;
 pub mod handoff;
 pub mod hint_keeper;
+pub mod intent_sweeper;
 pub mod reaper;
 pub mod record_repair;
 pub mod recovery;

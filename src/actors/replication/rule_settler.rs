@@ -4,6 +4,8 @@
 //! And once a rule is gone, the write of a dead holder would merge with the state that has replaced it. So each member
 //! first delivers its hints for the affected keys. When all have, each sends its records of those keys to the other
 //! owners. The first member then proposes the epoch. Any other change of the ring makes them all begin again.
+//!
+//! Keys whose rule is ending take no new intents, and their comparison fails until the earlier transactions have ended.
 
 use std::time::Duration;
 
@@ -21,6 +23,7 @@ use crate::actors::view::ring_view::View;
 use crate::dynamo::key::{Key, Partition};
 use crate::dynamo::quorum::Fault;
 use crate::dynamo::ring::{Change, Ring, Strength};
+use crate::dynamo::sites::{KeyUse, SiteRefusal};
 use crate::dynamo::terms::RuleProgress;
 use crate::storage::KeySource;
 use crate::wire::state::decode_without_entries;
@@ -222,6 +225,21 @@ impl RuleSettler {
                 .filter(|(_, theirs)| theirs.is_some());
             let newer = newer.map(|((key, _), theirs)| (key.clone(), theirs));
             node.merge(ring.epoch, newer.collect(), CALL_TIME).await?;
+        }
+        // A closed home can end no intent, so its rule stays until it has opened. Another site has only copies.
+        let is_decided_here = |key: &[u8]| {
+            matches!(
+                ring.route(key, KeyUse::Write),
+                Ok(None) | Err(SiteRefusal::HomeWaits(_))
+            )
+        };
+        let is_open = |(key, _): &(Key, Bytes)| {
+            ring.is_strong(key.as_bytes())
+                && is_decided_here(key.as_bytes())
+                && node.records.oldest_transaction(key).is_some()
+        };
+        if page.iter().any(is_open) {
+            return Err(ExchangeError::Unfinished);
         }
         Ok(())
     }

@@ -1,7 +1,8 @@
 //! Carries out the steps of a [`TransactionMachine`]. Each of its calls is a write with a coordinator.
 
 use std::cell::{Cell, RefCell, RefMut};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::mem::take;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -17,6 +18,23 @@ use crate::dynamo::key::Key;
 use crate::dynamo::transaction::{
     RENEWAL_INTERVAL, TransactionFailure, TransactionMachine, TransactionStep,
 };
+use crate::dynamo::update::{IntentStep, LockStep};
+use crate::threads::PerThread;
+
+/// How many calls are under way at once when a large transaction ends.
+const CALLS_AT_ONCE: usize = 512;
+
+/// How long a verdict that is no longer needed waits for the next intent on its anchor, which removes it at no cost.
+const FORGET_AFTER: Duration = Duration::from_secs(1);
+
+thread_local! {
+    /// For each anchor, the transactions of this worker whose intents are all applied.
+    static FINISHED: PerThread<BTreeMap<Key, Vec<u128>>> = const { PerThread::empty() };
+}
+
+fn with_finished<T>(job: impl FnOnce(&mut BTreeMap<Key, Vec<u128>>) -> T) -> T {
+    FINISHED.with(|it| it.with(BTreeMap::new, job))
+}
 
 /// The locks of one transaction.
 pub struct KeyLocks {
@@ -74,7 +92,7 @@ impl KeyLocks {
             let (now, epoch) = (self.began.elapsed(), self.view.load().epoch());
             let step = self.machine().step(now, epoch, self.node.gate());
             match step {
-                TransactionStep::Call(calls) => self.send_all(calls).await,
+                TransactionStep::Call(calls) => drop(self.send_all(calls).await),
                 TransactionStep::Pause(time) => sleep(time).await,
                 TransactionStep::Await(wait) => {
                     if !Box::pin(self.node.await_release(&wait, &self.view.load())).await {
@@ -107,9 +125,36 @@ impl KeyLocks {
         self.refused.take().map(|(key, _)| key)
     }
 
+    /// Ends the attempt: applies or drops its intents, and unlocks its keys.
     pub async fn release(&self) {
+        let verdict = self.machine().verdict();
         let calls = self.machine().release();
-        self.send_all(calls).await;
+        if self.send_all(calls).await
+            && let Some((anchor, id)) = verdict
+        {
+            self.forget_later(anchor, id);
+        }
+    }
+
+    /// If this fails, the anchor's owners remove the verdict some seconds later.
+    fn forget_later(&self, anchor: Key, id: u128) {
+        let is_planned = with_finished(|all| {
+            let is_planned = all.contains_key(&anchor);
+            all.entry(anchor.clone()).or_default().push(id);
+            is_planned
+        });
+        if is_planned {
+            return;
+        }
+        let (node, options) = (self.node.clone(), self.options.clone());
+        actix::spawn(async move {
+            sleep(FORGET_AFTER).await;
+            if let Some(ids) = with_finished(|all| all.remove(&anchor)).filter(|it| !it.is_empty())
+            {
+                let operation = WriteOperation::of_step(anchor, IntentStep::Forget(ids));
+                drop(node.write(Write { operation, options }).await);
+            }
+        });
     }
 
     /// Sends one call, and tells the machine its outcome.
@@ -118,6 +163,10 @@ impl KeyLocks {
             (call.clone(), self.options.clone(), self.began.elapsed());
         if let Some(lock) = &mut operation.lock {
             lock.script_time = self.node.time().exchange_script_time(0);
+            if let LockStep::Intent(IntentStep::Prepare { finished, .. }) = &mut lock.step {
+                *finished =
+                    with_finished(|all| all.get_mut(&call.key).map(take)).unwrap_or_default();
+            }
         }
         let waits = call
             .lock_step()
@@ -136,12 +185,14 @@ impl KeyLocks {
         outcome
     }
 
-    async fn send_all(&self, calls: Vec<WriteOperation>) {
-        join_all(
-            calls
-                .into_iter()
-                .map(async |call| drop(self.send(call).await)),
-        )
-        .await;
+    /// Returns whether all calls have succeeded.
+    async fn send_all(&self, calls: Vec<WriteOperation>) -> bool {
+        let (mut calls, mut has_failed) = (calls.into_iter(), false);
+        while calls.len() > 0 {
+            let some = calls.by_ref().take(CALLS_AT_ONCE);
+            let failed = join_all(some.map(async |call| self.send(call).await.is_err())).await;
+            has_failed |= failed.contains(&true);
+        }
+        !has_failed
     }
 }

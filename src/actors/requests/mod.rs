@@ -13,6 +13,7 @@ pub mod coordinator;
 pub mod flush_log;
 pub mod handle;
 pub mod in_flight;
+pub mod intents;
 pub mod key_locks;
 mod knowledge;
 pub mod list_coordinator;

@@ -1,7 +1,7 @@
 //! The part of a request that concerns other sites: the way to its key's home, and the wait until they
 //! hold a write.
 
-use actix::Recipient;
+use actix::{Actor, Addr, Context, Handler, Recipient};
 use tokio::time::Instant;
 
 use super::request::{AnswerTo, Applied, AskHome, AwaitSites, Failure, Options, WriteAnswer};
@@ -13,8 +13,8 @@ use crate::wire::home::{HomeAnswer, HomeCall, HomeRequest};
 /// The actor of the links, as requests see it.
 #[derive(Debug, Clone)]
 pub struct OtherSites {
-    pub home: Recipient<AskHome>,
-    pub wait: Recipient<AwaitSites>,
+    home: Recipient<AskHome>,
+    wait: Recipient<AwaitSites>,
 }
 
 /// The other site that runs a request; `None` if this one does.
@@ -36,6 +36,16 @@ pub(super) fn home_of(
 }
 
 impl OtherSites {
+    pub fn of<A>(keeper: &Addr<A>) -> Self
+    where
+        A: Actor<Context = Context<A>> + Handler<AskHome> + Handler<AwaitSites>,
+    {
+        Self {
+            home: keeper.clone().recipient(),
+            wait: keeper.clone().recipient(),
+        }
+    }
+
     /// Has the home run a request, and passes on what `outcome` makes of its answer.
     pub(super) fn forward<T: 'static>(
         &self,

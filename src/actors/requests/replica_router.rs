@@ -152,7 +152,7 @@ impl ReplicaRouter {
     }
 
     /// The way to other sites. The worker's admission sets it.
-    pub(super) fn sites(&self) -> &OnceCell<OtherSites> {
+    pub fn sites(&self) -> &OnceCell<OtherSites> {
         &self.0.sites
     }
 

@@ -15,7 +15,7 @@ use crate::dynamo::listing::{KeyRange, Page};
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::record::{State, Unfit, ValueType, Wanted};
 use crate::dynamo::sites::SiteName;
-use crate::dynamo::update::{RefusalKind, WriteKind};
+use crate::dynamo::update::{IntentStep, LockStep, RefusalKind, WriteKind};
 use crate::metrics::counter::labels;
 use crate::metrics::operations::{Operation, Outcome};
 use crate::wire::home::{HomeAnswer, HomeCall};
@@ -125,6 +125,10 @@ impl Write {
         match self.operation.lock_step() {
             None => |_| true,
             Some(step) if step.is_about_lease() => |_| false,
+            // The commit of a strong key counts once, with its intent.
+            Some(LockStep::Intent(step)) if !matches!(step, IntentStep::Prepare { .. }) => {
+                |answer| !matches!(answer, Ok(_) | Err(Failure::Locked(_)))
+            }
             Some(_) => |answer| !matches!(answer, Err(Failure::Locked(_))),
         }
     }

@@ -12,6 +12,7 @@ use tokio::time::Instant;
 use super::calls::PendingCalls;
 use super::catch_up::ReplicaDelivery;
 use super::coordinator::KeyOperation;
+use super::intents::IntentResolver;
 use super::knowledge::RequestKnowledge;
 use super::memory::OperationMemory;
 
@@ -158,10 +159,10 @@ impl KeyStrong {
                 self.waits.note_call(owner, outcome.is_ok());
             }
             StrongEvent::Decided {
-                outcome: Err(Fault::Locked(_)),
+                outcome: Err(Fault::Locked(_) | Fault::Abandoned),
                 ..
             } => self.waits.note_lock(),
-            StrongEvent::Decided { .. } | StrongEvent::Woken => {}
+            StrongEvent::Decided { .. } | StrongEvent::Resolved(_) | StrongEvent::Woken => {}
         }
         self.machine.handle(event, &self.node, &mut self.commands);
         self.carry_out();
@@ -188,6 +189,7 @@ impl KeyStrong {
                     state,
                     source,
                 } => self.store(round, owners, state, &source),
+                StrongCommand::Resolve => self.resolve(),
                 StrongCommand::Wake(at) => self
                     .calls
                     .add_alarm(self.node.at(at), || StrongArrival::Woken),
@@ -327,6 +329,15 @@ impl KeyStrong {
                 .into()
             }));
         }
+    }
+
+    fn resolve(&mut self) {
+        let time = self.deadline.saturating_duration_since(Instant::now());
+        let (router, key) = (self.node.router.clone(), self.key.clone());
+        self.calls.add(Box::pin(async move {
+            let outcome = IntentResolver { router, time }.end_intent(&key).await;
+            StrongEvent::Resolved(outcome.map(drop)).into()
+        }));
     }
 
     fn answer_read(&mut self, mut answer: Result<ReadAnswer, Failure>) {

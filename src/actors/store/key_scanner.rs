@@ -239,7 +239,7 @@ impl Scan<'_> {
     }
 }
 
-/// The summary of a record, or of the head of a large one. The key is read if it is damaged, or if its
+/// The summary of a record, or of the head of a large one. The key is read if it is damaged or has an intent, or if its
 /// entries differ in type or expiry.
 fn summary(encoded: Option<&[u8]>, now: u64) -> KeyFound {
     let none = KeyFound::default();
@@ -261,7 +261,7 @@ fn summary(encoded: Option<&[u8]>, now: u64) -> KeyFound {
     } else {
         (decode_state(&encoded).ok()).map(|state| (state, xxh3_64(&encoded), None))
     };
-    let Some((state, digest, bytes)) = found else {
+    let Some((state, digest, bytes)) = found.filter(|it| it.0.intent().is_none()) else {
         return KeyFound {
             siblings: 1,
             ..none

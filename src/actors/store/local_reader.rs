@@ -27,6 +27,7 @@ use crate::actors::store::commit_feed::CommitFeed;
 use crate::actors::store::read_pool::ReadPool;
 use crate::actors::view::damage::DamageBoard;
 use crate::actors::view::next_expiry::NextExpiry;
+use crate::actors::view::open_keys::OpenKeys;
 use crate::actors::view::replica::{ReadReply, ReplicaRead, UNBOUNDED};
 use crate::actors::view::ring_view::{RingView, View};
 use crate::actors::view::site_board::SiteBoard;
@@ -51,6 +52,7 @@ pub struct LocalRecords {
     backups: backup::Backups,
     damage: DamageBoard,
     next_expiry: NextExpiry,
+    open_keys: OpenKeys,
     commits: CommitFeed,
     sites: SiteBoard,
     promises: PromiseBoard,
@@ -102,6 +104,7 @@ impl LocalRecords {
             backups: backup::Backups::default(),
             damage: DamageBoard::default(),
             next_expiry: NextExpiry::default(),
+            open_keys: OpenKeys::default(),
             commits: CommitFeed::default(),
             sites: SiteBoard::default(),
             promises: PromiseBoard::default(),

@@ -3,6 +3,9 @@
 //! The snapshots are not simultaneous. A hint could reach its target after the target's snapshot,
 //! and be dropped before the holder's. So a backup first takes a hold on every node, and only then
 //! asks for the snapshots. A node with a hold forgets nothing that it has handed over.
+//!
+//! For strong keys the backup also takes a *pause* on every node, and ends the pauses after the last snapshot. A node with
+//! a pause decides no write of a strong key. The snapshots then show what a crash of all nodes could have left.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -12,22 +15,24 @@ use tokio::time::{Instant, sleep};
 
 /// A hold ends after this time if no snapshot was taken.
 pub const HOLD_TIME: Duration = Duration::from_secs(30);
+/// A pause ends after this time at the latest, so that the writes that wait for it do not fail.
+pub const PAUSE_TIME: Duration = Duration::from_secs(2);
 /// The most holds at once.
 const MAX_HOLDS: usize = 16;
 /// The polling interval of waiting work.
-const PAUSE: Duration = Duration::from_millis(50);
+const POLL: Duration = Duration::from_millis(50);
 
 /// The end of each hold, by its id. The clones share them.
 #[derive(Debug, Clone, Default)]
 pub struct BackupHolds(Arc<Mutex<BTreeMap<u64, Instant>>>);
 
 impl BackupHolds {
-    /// Begins a hold and returns its id; `None` if there are too many. The id is random, so that a
+    /// Begins a hold that lasts at most for `time`, and returns its id; `None` if there are too many. The id is random, so that a
     /// hold is unknown after a restart.
-    pub fn begin(&self) -> Option<u64> {
+    pub fn begin(&self, time: Duration) -> Option<u64> {
         let (mut holds, id) = (self.in_force(), fastrand::u64(..));
         (holds.len() < MAX_HOLDS).then(|| {
-            holds.insert(id, Instant::now() + HOLD_TIME);
+            holds.insert(id, Instant::now() + time);
             id
         })
     }
@@ -40,9 +45,13 @@ impl BackupHolds {
     /// Waits until there is no hold. Call it after the receivers have acknowledged some data, and
     /// before forgetting that data.
     pub async fn released(&self) {
-        while !self.in_force().is_empty() {
-            sleep(PAUSE).await;
+        while self.is_any() {
+            sleep(POLL).await;
         }
+    }
+
+    pub fn is_any(&self) -> bool {
+        !self.in_force().is_empty()
     }
 
     fn in_force(&self) -> MutexGuard<'_, BTreeMap<u64, Instant>> {
@@ -59,7 +68,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn holds_are_limited_in_number_and_time_and_end_once() {
         let (holds, start) = (BackupHolds::default(), Instant::now());
-        let ids: Vec<u64> = std::iter::from_fn(|| holds.begin()).collect();
+        let ids: Vec<u64> = std::iter::from_fn(|| holds.begin(HOLD_TIME)).collect();
         assert_eq!(ids.len(), MAX_HOLDS);
         assert!(holds.end(ids[0]) && !holds.end(ids[0]));
         holds.released().await;

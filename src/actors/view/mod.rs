@@ -16,6 +16,7 @@ pub mod handover_board;
 pub mod health;
 pub mod next_expiry;
 pub mod off_worker;
+pub mod open_keys;
 pub mod replica;
 pub mod ring_view;
 pub mod site_board;

@@ -40,6 +40,9 @@ pub(in crate::cli) struct Manifest {
     pub(in crate::cli) nodes: Vec<BackedUpNode>,
     /// The members that were left out.
     pub(in crate::cli) without: Vec<NodeId>,
+    /// Whether the writes of strong keys were not paused on all members while the snapshots were taken.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    may_split_transactions: bool,
 }
 
 /// The description of one node's file.
@@ -82,6 +85,7 @@ impl Manifest {
         roster: BackupRoster,
         nodes: Vec<BackedUpNode>,
         without: Vec<NodeId>,
+        may_split_transactions: bool,
     ) -> Self {
         Self {
             format: FORMAT,
@@ -90,14 +94,22 @@ impl Manifest {
             epoch: roster.epoch,
             nodes,
             without,
+            may_split_transactions,
         }
     }
 
-    /// Names the members that the backup lacks.
+    /// Names the members that the backup lacks, and says if it may have a part of a transaction.
     pub(in crate::cli) fn warn_of_left_out(&self, stderr: &mut dyn Write) -> io::Result<()> {
         for node in &self.without {
             let lacks = "writes that only left-out members held are missing";
             writeln!(stderr, "{node} is not in this backup: {lacks}")?;
+        }
+        if self.may_split_transactions {
+            let why = "not every member had paused its writes while the snapshots were taken";
+            writeln!(
+                stderr,
+                "this backup may have a part of a transaction on strong keys: {why}"
+            )?;
         }
         Ok(())
     }

@@ -39,6 +39,11 @@ struct HoldAnswer {
     hold: String,
 }
 
+#[derive(Deserialize)]
+struct PauseAnswer {
+    has_lasted: bool,
+}
+
 /// A member's snapshot as it arrives.
 pub(super) struct MemberSnapshot {
     pub(super) head: BackupHead,
@@ -54,11 +59,12 @@ struct SnapshotBody {
 }
 
 /// Opens the snapshots of all members except those named. All of them have the roster's ring, and
-/// none was taken before every member had a hold.
+/// none was taken before every member had a hold. The flag says whether they may have only a part of a
+/// transaction on strong keys.
 pub(super) async fn snapshots(
     admin: &AdminArgs,
     without: &[NodeId],
-) -> Result<(BackupRoster, Vec<MemberSnapshot>), CliError> {
+) -> Result<(BackupRoster, Vec<MemberSnapshot>, bool), CliError> {
     let (given, credentials, timeout) = admin.connection()?;
     let calls = AdminCalls {
         given,
@@ -75,10 +81,12 @@ pub(super) async fn snapshots(
             obstacle = format!("{node} has left, and is still handing over its hints");
             continue;
         }
-        let opened = calls.open(&endpoints).await?;
+        let (opened, were_paused) = calls.open(&endpoints, roster.has_strong_keys).await?;
         let mut heads = opened.iter().map(|snapshot| &snapshot.head);
         let Some(head) = heads.find(|head| head.epoch != roster.epoch) else {
-            return Ok((roster, opened));
+            let may_split =
+                roster.has_strong_keys && (!were_paused || endpoints.len() < roster.members.len());
+            return Ok((roster, opened, may_split));
         };
         let (node, found, wanted) = (&head.node, head.epoch, roster.epoch);
         obstacle = format!("the ring of {node} is at epoch {found}, not {wanted}");
@@ -92,11 +100,11 @@ pub(super) async fn snapshots(
 impl AdminCalls<'_> {
     async fn call<T: DeserializeOwned>(
         &self,
-        method: &'static str,
+        (method, path): (&'static str, &str),
         endpoint: &str,
     ) -> Result<T, CliError> {
         let mut client = Client::new(endpoint).with(&self.credentials);
-        let request = Request::json(method, "/backup", None);
+        let request = Request::json(method, path, None);
         let answer = client.ask(&request, self.timeout).await;
         let answer = answer.map_err(|why| CliError::Unreachable(vec![(endpoint.into(), why)]))?;
         if answer.status == 404 {
@@ -114,7 +122,7 @@ impl AdminCalls<'_> {
         let asked = self
             .given
             .iter()
-            .map(|at| self.call::<BackupRoster>("GET", at));
+            .map(|at| self.call::<BackupRoster>(("GET", "/backup"), at));
         let (mut found, mut failures) = (Vec::new(), Vec::new());
         for (at, answer) in self.given.iter().zip(join_all(asked).await) {
             match answer {
@@ -152,7 +160,7 @@ impl AdminCalls<'_> {
     async fn verify(&self, endpoints: &Endpoints, cluster: &str) -> Result<Vec<NodeId>, CliError> {
         let asked = endpoints
             .values()
-            .map(|at| self.call::<BackupRoster>("GET", at));
+            .map(|at| self.call::<BackupRoster>(("GET", "/backup"), at));
         let (mut parting, mut names, mut reasons) = (Vec::new(), Vec::new(), Vec::new());
         for ((node, at), answer) in endpoints.iter().zip(join_all(asked).await) {
             let why = match answer {
@@ -188,13 +196,29 @@ impl AdminCalls<'_> {
         )))
     }
 
-    /// Takes a hold on every member, and only then their snapshots.
-    async fn open(&self, endpoints: &Endpoints) -> Result<Vec<MemberSnapshot>, CliError> {
+    /// Begins a hold or a pause on every member.
+    async fn begin(&self, endpoints: &Endpoints, path: &str) -> Result<Vec<HoldAnswer>, CliError> {
         let holds = endpoints.iter().map(async |(node, at)| {
-            let answer = self.call::<HoldAnswer>("POST", at).await;
-            answer.map_err(|why| of(node, why))
+            self.call(("POST", path), at)
+                .await
+                .map_err(|why| of(node, why))
         });
-        let holds = try_join_all(holds).await?;
+        try_join_all(holds).await
+    }
+
+    /// Takes a hold on every member, and only then their snapshots. Also returns whether all pauses of strong writes have
+    /// lasted until the last snapshot.
+    async fn open(
+        &self,
+        endpoints: &Endpoints,
+        needs_pause: bool,
+    ) -> Result<(Vec<MemberSnapshot>, bool), CliError> {
+        let holds = self.begin(endpoints, "/backup").await?;
+        let pauses = if needs_pause {
+            self.begin(endpoints, "/backup/pauses").await?
+        } else {
+            Vec::new()
+        };
         let opened = endpoints.iter().zip(holds).map(async |((node, at), held)| {
             let client = Client::new(at).with(&self.credentials);
             let path = format!("/backup/{}", segment(&held.hold));
@@ -206,7 +230,14 @@ impl AdminCalls<'_> {
             })
             .await
         });
-        try_join_all(opened).await
+        let opened = try_join_all(opened).await;
+        let ends = endpoints.values().zip(pauses).map(async |(at, paused)| {
+            let path = format!("/backup/pauses/{}", segment(&paused.hold));
+            let answer = self.call::<PauseAnswer>(("DELETE", &path), at).await;
+            answer.is_ok_and(|it| it.has_lasted)
+        });
+        let have_lasted = !join_all(ends).await.contains(&false);
+        Ok((opened?, have_lasted))
     }
 }
 

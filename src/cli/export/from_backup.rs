@@ -2,6 +2,7 @@
 //! a key, its last state there replaces those records and hints. Merging that state with them would bring back a value
 //! whose tombstone is gone.
 
+mod intents;
 #[cfg(test)]
 mod tests;
 
@@ -74,7 +75,7 @@ pub(super) fn export(
     let views = views.collect::<Result<Vec<_>, _>>()?;
     let mut runs = SortedRuns::new(&std::env::temp_dir()).map_err(sorting_error)?;
     let expected = (nodes.iter().map(|n| n.totals.records + n.totals.hints)).sum();
-    let mut done = 0;
+    let (mut done, mut anchors) = (0, BTreeSet::new());
     for (node, view) in nodes.iter().zip(&views) {
         for items in backup.items(node)? {
             let items = items?;
@@ -82,12 +83,14 @@ pub(super) fn export(
             let copies = items.into_iter().filter_map(|item| current(view, item));
             for (key, record) in copies.filter(|(key, _)| is_wanted(key) && !source.leaves_out(key))
             {
+                anchors.extend(intents::anchor_of(&record));
                 runs.push(key, &[&[COPY], &record[..]].concat())
                     .map_err(sorting_error)?;
             }
             show_progress(&mut out.progress, done, expected, out.streams)?;
         }
     }
+    let committed = intents::committed(backup, &views, &anchors)?;
     source.read_rounds(|states| {
         for (key, state) in states.into_iter().filter(|(key, _)| is_wanted(key)) {
             runs.push(key, &[&[LATER_STATE], &state[..]].concat())
@@ -103,7 +106,7 @@ pub(super) fn export(
     let newest = newest.and_then(|view| view.ring.as_deref());
     Ok(BackupLosses {
         partitions: Partition::all().filter(is_lost).collect(),
-        keys: write_merged(runs, newest, time, out)?,
+        keys: write_merged(runs, (newest, &committed), time, out)?,
     })
 }
 
@@ -150,7 +153,7 @@ fn has_whole(view: &View, partition: Partition) -> bool {
 /// Writes each key that has a value. Returns the number of keys without an intact copy.
 fn write_merged(
     mut runs: SortedRuns,
-    ring: Option<&Ring>,
+    (ring, committed): (Option<&Ring>, &BTreeSet<u128>),
     time: u64,
     out: &mut ExportOutput<'_, '_>,
 ) -> Result<usize, CliError> {
@@ -164,15 +167,16 @@ fn write_merged(
             records.drain(..records.len() - 1);
         }
         let since = ring.and_then(|it| it.strong_since(&key));
-        let (key, copies) = (KeyName::of(&key), records.len());
+        let (name, copies) = (KeyName::of(&key), records.len());
         let states: Vec<State> = records.into_iter().filter_map(decoded).collect();
         let is_damaged = states.len() < copies;
-        if let Some(state) = states.into_iter().reduce(|a, b| sync_since(&a, &b, since)) {
+        let merged = states.into_iter().reduce(|a, b| sync_since(&a, &b, since));
+        if let Some(state) = merged.and_then(|it| intents::ended(&key, it, ring, committed)) {
             damaged += usize::from(is_damaged);
-            write_state(key, &state.at(time), out)?;
+            write_state(name, &state.at(time), out)?;
         } else {
             lost += 1;
-            out.warn(&format!("{}: every copy is damaged", shown(&key)))?;
+            out.warn(&format!("{}: every copy is damaged", shown(&name)))?;
         }
         keys += 1;
         if keys % PROGRESS_KEYS == 0 {

@@ -2,6 +2,7 @@
 
 use std::convert::Infallible;
 use std::future::ready;
+use std::time::Duration;
 
 use actix_web::{HttpRequest, HttpResponse, web};
 use futures_util::stream::{StreamExt, once, unfold};
@@ -12,6 +13,7 @@ use super::api::{Answer, Api};
 use crate::actors::handles::cluster_query::ClusterQuery;
 use crate::actors::requests::handle::{NodeHandle, Readiness};
 use crate::actors::store::local_reader::SnapshotRefusal;
+use crate::actors::view::backup_holds::{BackupHolds, HOLD_TIME, PAUSE_TIME};
 use crate::http::access::caller_of;
 use crate::http::answer::line;
 use crate::http::api_error::{ApiError, Code};
@@ -28,11 +30,28 @@ pub(super) async fn roster(api: Api) -> Answer {
         members: members.collect(),
         parting: api.node.survey(ClusterQuery::still_parting).await?,
         time_ms: api.node.boards.time().now(),
+        has_strong_keys: ring.has_strong_rules(),
     }))
 }
 
 pub(super) async fn hold(api: Api) -> Answer {
-    let hold = api.node.records.backup_holds().begin().ok_or_else(|| {
+    begin(api.node.records.backup_holds(), HOLD_TIME)
+}
+
+/// `/backup/pauses`: pauses the writes of strong keys that this node decides.
+pub(super) async fn pause(api: Api) -> Answer {
+    begin(api.node.records.backup_pauses(), PAUSE_TIME)
+}
+
+/// `/backup/pauses/{hold}`: ends a pause, and says whether it has lasted until now.
+pub(super) async fn end_pause(api: Api, hold: web::Path<String>) -> Answer {
+    let has_lasted =
+        u64::from_str_radix(&hold, 16).is_ok_and(|it| api.node.records.backup_pauses().end(it));
+    Ok(line(&json!({"has_lasted": has_lasted})))
+}
+
+fn begin(holds: &BackupHolds, time: Duration) -> Answer {
+    let hold = holds.begin(time).ok_or_else(|| {
         Code::Overloaded.saying("Too many backups are beginning: try again in 30 s".to_owned())
     })?;
     Ok(line(&json!({"hold": format!("{hold:016x}")})))

@@ -142,7 +142,7 @@ fn why(fault: Fault) -> &'static str {
         Fault::Flipped => "has handed the partition over to its new owners",
         Fault::Overloaded | Fault::Postponed | Fault::NoRoom(_) => "is overloaded",
         Fault::HandedOver => "starts or stops",
-        Fault::Locked(_) => "has locked the key for a transaction",
+        Fault::Locked(_) | Fault::Abandoned => "has locked the key for a transaction",
         Fault::Behind | Fault::Uncompared | Fault::Forgotten(_) => "lacks earlier changes",
         Fault::Fenced => "has promised a later term",
         Fault::StorageFull | Fault::HintsFull => "is out of space",

@@ -24,7 +24,7 @@ use crate::resp::protocol::arguments::{
 use crate::resp::protocol::encoder::encoded_bytes;
 use crate::resp::protocol::reply::RespReply;
 use crate::resp::space;
-use crate::resp::transaction::STRONG_AMONG_SEVERAL;
+
 use crate::resp::transaction::{TransactionBody, not_atomic, nothing_applied};
 use crate::resp::workspace::Workspace;
 use crate::security::tokens::Grant;
@@ -95,7 +95,7 @@ impl Database {
             match self.transact(body).await {
                 Ok(Ok(replies)) => return [RespReply::OK].into_iter().chain(replies).collect(),
                 Ok(Err(error)) => return vec![error],
-                Err(why @ STRONG_AMONG_SEVERAL) => return vec![not_atomic("transaction", why)],
+
                 Err(_) if watched.is_empty() => {
                     return [RespReply::OK]
                         .into_iter()
@@ -209,10 +209,8 @@ impl Database {
         };
         if command.has(CommandFlag::Atomic) && self.scope.is_none() {
             let body = TransactionBody::Commands(commands.to_vec(), WatchedKeys::new());
-            match self.transact(body).await {
-                Ok(replies) => return replies.unwrap_or_else(|error| vec![error]),
-                Err(why @ STRONG_AMONG_SEVERAL) => return vec![not_atomic("command", why)],
-                Err(_) => {}
+            if let Ok(replies) = self.transact(body).await {
+                return replies.unwrap_or_else(|error| vec![error]);
             }
         }
         vec![run(self.clone(), args.clone()).await]

@@ -30,7 +30,7 @@ use crate::resp::database::{Database, UNKNOWN, failure_reply};
 use crate::resp::protocol::arguments::{Parsed, SYNTAX, TIME_UNKNOWN, fixed, script_parts};
 use crate::resp::protocol::encoder::RespVersion;
 use crate::resp::protocol::reply::RespReply;
-use crate::resp::transaction::STRONG_AMONG_SEVERAL;
+
 use crate::resp::transaction::{TransactionBody, TransactionOutcome, not_atomic};
 use crate::security::tokens::Grant;
 use crate::threads::spawn_blocking;
@@ -114,7 +114,7 @@ impl Database {
         let has_several = call.keys.iter().any(|key| Some(key) != call.keys.first());
         let reply = match outcome {
             Ok(replies) => replies.and_then(|mut it| it.pop().ok_or(UNKNOWN)),
-            Err(why @ STRONG_AMONG_SEVERAL) => Err(not_atomic("script", why)),
+
             Err(why) if has_several => Err(not_atomic("script on several keys", why)),
             Err(why) => Box::pin(self.run_apart(call, why)).await,
         };

@@ -26,6 +26,9 @@ use crate::resp::workspace::{SharedTurn, Workspace, try_turn};
 /// No further transaction joins a run whose followers have taken this long.
 const RUN_TIME: Duration = Duration::from_millis(10);
 
+/// The pause of a transaction that waits for the end of a strong rule.
+const RULE_PAUSE: Duration = Duration::from_millis(50);
+
 const LATE: RespReply =
     fixed("TRYAGAIN the transaction has not got all its keys in time, and nothing was applied");
 const NO_OWNER: RespReply =
@@ -147,9 +150,10 @@ impl<'a> RunningRound<'a> {
                 drop(self.turn.set(database.turn_for_long_script().await?));
             }
             self.advance().await.transpose()?;
-            if let Some(why) = database.strong_among_several(self.locks.machine().grants().keys()) {
-                *results = vec![(Err(why), Vec::new())];
-                return Ok(());
+            if database.awaits_end_of_rule(&self.locks.machine()) {
+                self.locks.release().await;
+                sleep(RULE_PAUSE).await;
+                continue;
             }
             let now = database.node.time().now().unwrap_or(0);
             let run = self.plan.borrow_mut().begin_run(&self.locks.machine(), now);
@@ -180,6 +184,7 @@ impl<'a> RunningRound<'a> {
         let member = || Some(self.plan.borrow().member(&self.queues.borrow())?.0.clone());
         while let Some(waiting) = member() {
             let replies = waiting.run(workspace).await;
+            waiting.database.check_strength(workspace);
             waiting.database.check_space(workspace);
             let (mut plan, queues) = (self.plan.borrow_mut(), self.queues.borrow());
             let end = plan.ran(&mut workspace.notes(), &queues);
@@ -217,7 +222,10 @@ impl<'a> RunningRound<'a> {
                 self.locks.release().await;
                 return None;
             }
-            RoundStep::Refuse(RoundRefusal::NotAtomic(why)) => return Some(Err(why)),
+            RoundStep::Refuse(RoundRefusal::NotAtomic(why)) => {
+                let machine = self.locks.machine();
+                return Some(self.leader.database.not_atomic_on(machine.needed(), why));
+            }
             RoundStep::Refuse(RoundRefusal::Memory) => {
                 CommandError::ScriptLimit(ScriptLimit::Memory).into()
             }

@@ -2,6 +2,7 @@
 //! write removes all others, and only then the whole.
 
 mod holder;
+mod intents;
 mod new_state;
 mod transaction;
 

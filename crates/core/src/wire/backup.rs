@@ -43,6 +43,9 @@ pub struct BackupRoster {
     /// The cluster's time, if the node knows it. A node of release 0.6 omits this field.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub time_ms: Option<u64>,
+    /// Whether the backup must pause the writes of strong keys. A node of release 0.6 omits this field.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_strong_keys: bool,
 }
 
 /// Identifies a snapshot.

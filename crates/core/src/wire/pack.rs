@@ -98,6 +98,10 @@ impl<'a> MapWriter<'a> {
         in_memory(rmp_serde::encode::write_named(self.field(name), &value));
     }
 
+    pub(super) fn row(&mut self, name: &'static str, parts: u8) -> RowWriter<'_> {
+        RowWriter::new(self.field(name), parts)
+    }
+
     pub(super) fn map(&mut self, name: &'static str) -> MapWriter<'_> {
         MapWriter::new(self.field(name))
     }

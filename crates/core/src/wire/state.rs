@@ -10,7 +10,7 @@ mod usual;
 
 pub(super) use entries::{read_item, write_item};
 pub use excerpt::{decode_state_or_excerpt, has_many_entries, is_excerpt};
-pub use ledger::decode_stamp;
+pub use ledger::{decode_stamp, may_have_intent};
 pub(super) use ledger::{stamp_in, stamp_out};
 
 use std::sync::LazyLock;
@@ -21,8 +21,8 @@ use memchr::memmem::Finder;
 use super::pack::{Malformed, MapWriter, Unpacker, write_triple};
 use crate::dynamo::node_id::Incarnation;
 use crate::dynamo::record::{Body, Entries, Sibling, State};
-use crate::dynamo::version::Ledger;
 use crate::dynamo::version::{Context, Dot, Reason, Remembered, RequestId, WriterId};
+use crate::dynamo::version::{Ledger, TransactionMarks};
 use std::sync::Arc;
 
 /// No writer writes a record this often; beyond it the sums of the core could overflow.
@@ -140,11 +140,11 @@ pub fn size_hint(state: &State) -> usize {
     40 + values.sum::<usize>()
         + 28 * counts
         + 72 * state.remembered.len()
-        + state.ledger.as_ref().map_or(0, |it| 80 + it.receipts.len())
+        + state.ledger.as_ref().map_or(0, |it| it.size())
         + entries::size_hint(&state.entries)
 }
 
-/// Whether an encoded state holds only a few tombstones, judged by its field names. For a scan over
+/// Whether an encoded state holds only a few tombstones and no intent, judged by its field names. For a scan over
 /// many tombstones, this is much faster than decoding.
 pub fn is_deleted(bytes: &[u8]) -> bool {
     static SIBLINGS: LazyLock<Finder<'static>> = LazyLock::new(|| Finder::new(b"\xa8siblings"));
@@ -165,7 +165,10 @@ pub fn is_deleted(bytes: &[u8]) -> bool {
         }
         left -= 1;
     }
-    siblings > SHORT_LIST && left == SHORT_LIST && ENTRIES.find(list).is_none()
+    siblings > SHORT_LIST
+        && left == SHORT_LIST
+        && ENTRIES.find(list).is_none()
+        && !may_have_intent(list)
 }
 
 /// Decodes the output of [`encode_state`]. Values are slices of the bytes. Unknown fields are
@@ -245,6 +248,7 @@ fn read_any(
     let mut input = Unpacker(bytes);
     let (mut vector, mut siblings) = (None, None);
     let (mut stamp, mut horizon, mut receipts) = (None, None, None);
+    let mut marks = TransactionMarks::default();
     let (mut cloud, mut remembered, mut entries) = (Vec::new(), Vec::new(), Entries::default());
     input.map(|input, name| {
         match name {
@@ -255,12 +259,13 @@ fn read_any(
             b"stamp" => stamp = Some(input.triple()?),
             b"horizon" => horizon = Some(input.bytes()?),
             b"receipts" => receipts = Some(input.bytes()?),
+            b"marks" => marks = ledger::read_marks(input, bytes)?,
             b"entries" => entries = read_entries(input)?,
             _ => input.skip()?,
         }
         Ok::<_, Malformed>(())
     })?;
-    let ledger = stamp.map(|it| ledger::of(bytes, it, horizon, receipts?));
+    let ledger = stamp.map(|it| ledger::of(bytes, it, horizon, receipts?, marks));
     let parts = StateParts {
         vector: vector.ok_or(Malformed)?,
         cloud,

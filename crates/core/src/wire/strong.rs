@@ -1,4 +1,5 @@
-//! The messages about strong keys that are no ordinary states: an owner's copy, a receipt's reply, and a relayed batch.
+//! The messages about strong keys that are no ordinary states: an owner's copy, a receipt's reply, an intent's effects,
+//! and a relayed batch.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -6,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use super::pack::{Malformed, RowWriter, Unpacker};
 use super::peer::{AppliedWrite, decode_clock, encode_clock};
 use super::state::{stamp_in, stamp_out};
+use crate::dynamo::command::KeyCommand;
 use crate::dynamo::coordinator::CopyHeader;
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::version::{Clock, Term};
@@ -78,4 +80,17 @@ pub fn decode_receipt(reply: &[u8]) -> Result<AppliedWrite, Malformed> {
         wraps: input.number()? == 1,
         returned: input.value()?,
     })
+}
+
+/// The effects of a transaction, as its intent holds them.
+pub fn encode_effects(effects: &[KeyCommand]) -> Bytes {
+    let mut out = Vec::new();
+    RowWriter::new(&mut out, 1).value(effects);
+    out.into()
+}
+
+pub fn decode_effects(effects: &[u8]) -> Result<Vec<KeyCommand>, Malformed> {
+    let mut input = Unpacker(effects);
+    input.row()?;
+    input.value()
 }

@@ -118,7 +118,12 @@ async fn a_hint_that_is_refused_or_changes_meanwhile_is_sent_again() {
 #[actix::test]
 async fn a_delivered_hint_stays_until_the_snapshot_of_a_backup_is_taken() {
     let mut scene = Scene::new(&["b", "c", "d"], &[]).await;
-    let hold = scene.node.records.backup_holds().begin().unwrap();
+    let hold = scene
+        .node
+        .records
+        .backup_holds()
+        .begin(crate::actors::view::backup_holds::HOLD_TIME)
+        .unwrap();
     for target in ["b", "c", "d"] {
         scene.keep(target, &state(&[7])).await;
         assert_eq!(scene.told(Ok(())).await.0, target);

@@ -442,7 +442,7 @@ fn grace_of(state: &Bytes, grace: Duration) -> Option<Duration> {
     } else {
         Duration::ZERO
     };
-    (!state.is_live() && !state.is_empty()).then_some(grace.max(least))
+    (!state.is_live() && !state.is_empty() && !state.is_open()).then_some(grace.max(least))
 }
 
 /// The reason as the status shows it.

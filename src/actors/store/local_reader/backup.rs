@@ -34,6 +34,7 @@ const NICE: i32 = 10;
 #[derive(Debug, Clone)]
 pub(super) struct Backups {
     holds: BackupHolds,
+    pauses: BackupHolds,
     permits: Arc<Semaphore>,
 }
 
@@ -41,6 +42,7 @@ impl Default for Backups {
     fn default() -> Self {
         Self {
             holds: BackupHolds::default(),
+            pauses: BackupHolds::default(),
             permits: Arc::new(Semaphore::new(MAX_SNAPSHOTS)),
         }
     }
@@ -81,6 +83,11 @@ impl LocalRecords {
     /// The holds of backups on this node.
     pub fn backup_holds(&self) -> &BackupHolds {
         &self.backups.holds
+    }
+
+    /// The pauses of strong writes on this node.
+    pub fn backup_pauses(&self) -> &BackupHolds {
+        &self.backups.pauses
     }
 
     /// This node's copies of some keys, for a round of a following backup.
@@ -237,7 +244,10 @@ mod tests {
         records: &LocalRecords,
         traffic: &Traffic,
     ) -> Result<mpsc::Receiver<Bytes>, SnapshotRefusal> {
-        let (hold, log) = (records.backup_holds().begin().unwrap(), records.log.clone());
+        let (hold, log) = (
+            records.backup_holds().begin(HOLD_TIME).unwrap(),
+            records.log.clone(),
+        );
         records.back_up(id("n1"), hold, traffic, log).await
     }
 

@@ -1,10 +1,13 @@
 //! Reads of strong keys, which show this node's promise and how its copy has come.
 
 use super::{LocalRecords, Stored};
+use crate::actors::view::open_keys::OpenKeys;
 use crate::actors::view::replica::{ReadReply, ReplicaRead};
 use crate::actors::view::ring_view::View;
 use crate::actors::view::term_board::PromiseBoard;
+use crate::decision::OpenRecord;
 use crate::dynamo::coordinator::CopyHeader;
+use crate::dynamo::key::Key;
 use crate::dynamo::quorum::Fault;
 use crate::dynamo::record::Wanted;
 use crate::dynamo::version::WriteStamp;
@@ -16,6 +19,17 @@ impl LocalRecords {
     /// This node's promises, and the terms that it holds.
     pub fn promises(&self) -> &PromiseBoard {
         &self.promises
+    }
+
+    /// The keys whose records may have an intent or a verdict.
+    pub fn open_keys(&self) -> &OpenKeys {
+        &self.open_keys
+    }
+
+    /// The oldest transaction that has an intent or a verdict in this node's record of a key.
+    pub fn oldest_transaction(&self, key: &Key) -> Option<u128> {
+        let record = OpenRecord::decode(&self.stored(key).ok()??).ok()?;
+        record.head().ledger.as_ref()?.marks.oldest()
     }
 
     /// The promise is read first. Every write of a lower term that this node will ever accept is then in the record.

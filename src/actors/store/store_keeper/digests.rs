@@ -132,6 +132,9 @@ fn read_page(
         if let Ok(key) = Key::new(Bytes::copy_from_slice(key)) {
             let digested = decode_state(&encoded).map_or(DigestEntry::NOTHING, |state| {
                 records.next_expiry().note(partition, state.expiry_times());
+                if state.is_open() {
+                    records.open_keys().note(&key);
+                }
                 digest_entry(&key, &state, &encoded)
             });
             page.marks.insert(key, digested);

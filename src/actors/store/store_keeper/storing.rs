@@ -7,7 +7,7 @@ use super::outcome::{CommitNews, Committed};
 use crate::actors::view::cache_board::CacheChange;
 use crate::actors::view::ring_view::View;
 use crate::crash_point::CrashPoint;
-use crate::dynamo::key::Partition;
+use crate::dynamo::key::{Key, Partition};
 use crate::storage::{Counts, EngineError, Mutation, Space};
 
 /// The record changes of a batch.
@@ -17,6 +17,7 @@ struct RecordChanges<'v> {
     counts: Counts,
     /// When their values expire.
     ends: Vec<(Partition, u64)>,
+    open: Vec<Key>,
     cached: Vec<CacheChange<'v>>,
 }
 
@@ -52,6 +53,7 @@ impl GroupCommit<'_> {
         let mut news = Some(CommitNews {
             watched: self.store.records.commits().keys_of(&changes),
             ends: records.ends,
+            open: records.open,
         });
         let is_apart = may_be_apart && !changes.is_empty() && !synced;
         let committed = match (changes.is_empty(), synced) {
@@ -107,6 +109,7 @@ impl GroupCommit<'_> {
             digests: Vec::with_capacity(self.entries.len()),
             counts: self.store.counts,
             ends: Vec::new(),
+            open: Vec::new(),
             cached: Vec::new(),
         };
         let entries = std::mem::take(&mut self.entries).into_iter();
@@ -119,6 +122,9 @@ impl GroupCommit<'_> {
             out.counts.shift(entry.was, is);
             out.cached.extend(entry.cache_change(view, &key));
             out.digests.push(DigestUpdate::of(&key, &entry, new));
+            if entry.record.head().is_open() {
+                out.open.push(key);
+            }
         }
         if out.counts != self.store.counts {
             out.changes.push(out.counts.change());

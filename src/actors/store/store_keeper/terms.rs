@@ -11,6 +11,7 @@ use crate::dynamo::handover::PartitionSet;
 use crate::dynamo::quorum::Fault;
 use crate::dynamo::ring::OwnerSet;
 use crate::dynamo::terms::{OwnTerms, TermTable};
+use crate::dynamo::update::LockStep;
 use crate::storage::{Engine, EngineError, Mutation};
 use crate::wire::state::decode_stamp;
 
@@ -61,7 +62,8 @@ impl GroupCommit<'_> {
         is_accepted.then_some(()).ok_or(Fault::Fenced)
     }
 
-    /// Checks that this node holds the term in which it is to decide a write of a strong key.
+    /// Checks that this node holds the term in which it is to decide a write of a strong key, and that no backup has
+    /// paused such writes.
     pub(super) fn check_term(&mut self, asked: &ReplicaDecide) -> Result<(), Fault> {
         let Some(call) = &asked.write.terms.strong else {
             return Ok(());
@@ -71,7 +73,13 @@ impl GroupCommit<'_> {
         let era = self.view.ring.as_ref().map_or(0, |ring| ring.era());
         let terms = self.store.records.promises().load();
         let is_held = call.term.era == era && terms.holds(asked.key.hash().partition(), call.term);
-        is_held.then_some(()).ok_or(Fault::Fenced)
+        is_held.then_some(()).ok_or(Fault::Fenced)?;
+        let is_exempt = asked
+            .write
+            .lock_step()
+            .is_some_and(LockStep::is_about_lease);
+        let is_paused = !is_exempt && self.store.records.backup_pauses().is_any();
+        (!is_paused).then_some(()).ok_or(Fault::Overloaded)
     }
 }
 

@@ -1,11 +1,13 @@
 //! What the holder of a strong key does around an ordinary decision. The store has checked that it holds the term.
 //!
 //! 1. Unless the record is of this term, the holder takes the highest state of a majority.
-//! 2. It looks for the request's receipt. Without one, it removes what has expired and decides the write.
+//! 2. It looks for the request's receipt. Without one, it removes what has expired and decides the write. A record
+//!    with an intent does not expire, and takes only the steps in `intents.rs`.
 //! 3. It gives the state a new stamp if the state has changed, if it is of an earlier term, or if the call is a retry.
 //!
 //! The coordinator answers only when a majority has accepted the state in the reply, even if that state is unchanged.
 //! The exception is a reply whose state is of an earlier term or absent, which a majority has already.
+//! A [tentative](LockStep::is_tentative) reply has no state.
 
 use std::sync::Arc;
 
@@ -17,8 +19,12 @@ use crate::dynamo::command::Returned;
 use crate::dynamo::coordinator::DecideReply;
 use crate::dynamo::quorum::{Fault, LockRefusal};
 use crate::dynamo::record::{Body, State, TimeAndLimits, precedence};
-use crate::dynamo::update::{DecideRequest, LockStep, RefusalKind, StrongCall, WriteOp};
-use crate::dynamo::version::{Clock, Ledger, Precedent, Receipt, RequestId, WriteStamp};
+use crate::dynamo::update::{
+    DecideRequest, IntentStep, LockStep, RefusalKind, StrongCall, WriteOp,
+};
+use crate::dynamo::version::{
+    Clock, Ledger, Precedent, Receipt, RequestId, TransactionMarks, WriteStamp,
+};
 use crate::wire::state::{decode_state_or_excerpt, encode_state, size_hint};
 use crate::wire::strong::{decode_receipt, encode_receipt};
 
@@ -75,8 +81,15 @@ impl Decider<'_> {
         let ledger = (head.ledger.clone()).filter(|it| it.stamp.since(since) > WriteStamp::NONE);
         let (before, had_ledger) = (head.context.clone(), head.ledger.is_some());
         let ledger = ledger.unwrap_or_default();
+        // Unlike receipts, the marks of transactions outlast the move of a home.
+        let marks_before = head
+            .ledger
+            .as_ref()
+            .map(|it| it.marks.clone())
+            .unwrap_or_default();
+        let mut marks = marks_before.clone();
         let (mut outcome, receipt) = match ledger.precedent(call.id, call.attempt) {
-            Precedent::None => (self.decide_anew(editor, write, bounds), None),
+            Precedent::None => (self.decide_anew(editor, write, bounds, &mut marks), None),
             Precedent::Applied(reply) => (self.replay(editor, write, reply), Some(reply)),
             Precedent::Overtaken => return Err(Fault::Overloaded),
             Precedent::Forgotten(time) => {
@@ -87,10 +100,12 @@ impl Decider<'_> {
         };
         // Every decision that changes a state removes its ledger.
         let head = editor.record.head();
-        let has_changed = head.context != before || had_ledger && head.ledger.is_none();
+        let has_changed =
+            head.context != before || had_ledger && head.ledger.is_none() || marks != marks_before;
         let is_current = ledger.stamp.term == call.term;
         // A retry replaces a first attempt that only an earlier holder has, and stops one that is still on its way.
-        let must_write = outcome.is_ok() && (call.attempt > 0 || !is_current && !is_settled);
+        let is_due = call.attempt > 0 || write.intent_step() == Some(&IntentStep::Inspect);
+        let must_write = outcome.is_ok() && (is_due || !is_current && !is_settled);
         if has_changed || must_write {
             if editor.record.head().is_empty() {
                 let tombstone = WriteOp::Put(Body::Tombstone);
@@ -104,26 +119,26 @@ impl Decider<'_> {
                         .change()
                         .and_then(|_| shown(editor, &applied.state));
                     applied.returned.extend(shown.map(Returned::Encoded));
-                    let is_read = write.lock_step().is_some_and(|it| !it.writes());
-                    (!is_read).then(|| encode_receipt(applied))
+                    let needs_receipt = write.lock_step().is_none_or(LockStep::needs_receipt);
+                    needs_receipt.then(|| encode_receipt(applied))
                 }
                 Ok(_) | Err(_) => None,
             };
             let reply = receipt.or(reply.as_deref()).unwrap_or_default();
             let is_needed = !reply.is_empty() || call.attempt > 0 && outcome.is_ok();
-            self.stamp(editor, &ledger, call, is_needed.then_some(reply));
+            self.stamp(editor, (&ledger, marks), call, is_needed.then_some(reply));
         }
         if editor.record.head().stamp().term == call.term {
             editor.record.mark_first_hand();
         }
-        with_state(editor, outcome?)
+        with_state(editor, write, outcome?)
     }
 
-    /// Gives the record the next stamp, and a receipt with this reply.
+    /// Gives the record the next stamp, these marks, and a receipt with this reply.
     fn stamp(
         &self,
         editor: &mut RecordEditor<'_>,
-        ledger: &Ledger,
+        (ledger, marks): (&Ledger, TransactionMarks),
         call: &StrongCall,
         reply: Option<&[u8]>,
     ) {
@@ -138,7 +153,7 @@ impl Decider<'_> {
         let own = reply.map(|reply| Receipt { id, attempt, reply });
         let is_confirmed = |id| self.requests.is_receipt_confirmed(id);
         let next = ledger.next(stamp, own, self.clock.estimate(), is_confirmed);
-        editor.record.set_ledger(Arc::new(next));
+        editor.record.set_ledger(Arc::new(Ledger { marks, ..next }));
     }
 
     fn replay(
@@ -163,22 +178,32 @@ impl Decider<'_> {
         editor: &mut RecordEditor<'_>,
         write: &DecideRequest,
         bounds: TimeAndLimits,
+        marks: &mut TransactionMarks,
     ) -> Result<DecideReply, Fault> {
-        self.remove_expired(editor, write, bounds)?;
-        let mut reply = match self.carry_out(editor, write, bounds) {
+        if marks.intent.is_none() {
+            self.remove_expired(editor, write, bounds)?;
+        }
+        let outcome = match write.intent_step() {
+            Some(step) => self.take_step(editor, (write, step), bounds, marks),
+            // The locks have let the request pass, so the intent's transaction no longer holds the key.
+            None if marks.intent.is_some() => Err(Fault::Abandoned),
+            None => self.carry_out(editor, write, bounds),
+        };
+        let mut reply = match outcome {
             // Unlike a fault, a refusal can carry the state that a retry must write.
             Err(Fault::Locked(LockRefusal::Changed)) => {
                 DecideReply::Refused(RefusalKind::ConditionFailed.into(), Bytes::new())
             }
             outcome => outcome?,
         };
+        // A tentative reply has shown the record as it is now.
+        if marks.intent.is_some() || write.lock_step().is_some_and(LockStep::is_tentative) {
+            return Ok(reply);
+        }
         let has_removed = self.remove_expired(editor, write, bounds);
         if let DecideReply::Applied(applied) = &mut reply {
             // A failed removal must not hide that the write is applied.
             applied.is_excerpt &= has_removed == Ok(false);
-            if let Some(Returned::Lock(report)) = applied.returned.last_mut() {
-                report.is_settled = true;
-            }
         }
         Ok(reply)
     }
@@ -217,8 +242,20 @@ fn shown(editor: &RecordEditor<'_>, excerpt: &Bytes) -> Option<Bytes> {
         .map(encode_state)
 }
 
-/// Puts the record's present state into a reply, for the other owners.
-fn with_state(editor: &mut RecordEditor<'_>, reply: DecideReply) -> Result<DecideReply, Fault> {
+/// Puts the record's present state into a reply, for the other owners. A tentative reply gets the version instead.
+fn with_state(
+    editor: &mut RecordEditor<'_>,
+    write: &DecideRequest,
+    mut reply: DecideReply,
+) -> Result<DecideReply, Fault> {
+    if write.lock_step().is_some_and(LockStep::is_tentative) {
+        if let DecideReply::Applied(applied) = &mut reply
+            && let Some(Returned::Lock(report)) = applied.returned.last_mut()
+        {
+            (report.is_strong, report.version) = (true, editor.record.head().strong_version());
+        }
+        return Ok(reply);
+    }
     let mut present = || match editor.record.split() {
         Some(split) => (encode_state(&split.excerpt(Vec::new())), true),
         None => (editor.record.encode().1, false),

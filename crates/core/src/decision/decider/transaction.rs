@@ -1,6 +1,8 @@
 //! What the calls of a transaction do with a record. The [locks](crate::dynamo::transaction::LockTable) have
 //! admitted them.
 
+use std::borrow::Cow;
+
 use bytes::Bytes;
 
 use super::{Decider, NewState, check_room};
@@ -12,24 +14,20 @@ use crate::dynamo::merkle::record_digest;
 use crate::dynamo::quorum::{Fault, LockRefusal};
 use crate::dynamo::record::{TimeAndLimits, sync};
 use crate::dynamo::update::{AppliedWrite, DecideRequest, LockStep};
-use crate::dynamo::version::Clock;
+
 use crate::wire::split::SplitState;
 use crate::wire::state::{decode_state, encode_context, encode_state, size_hint};
 
-fn version_of(record: &OpenRecord) -> u64 {
+fn version_of(record: &OpenRecord, write: &DecideRequest) -> u64 {
+    if write.terms.strong.is_some() {
+        return record.head().strong_version();
+    }
     record_digest(&[], &encode_context(&record.head().context))
 }
 
 /// The reply to a call that leaves nothing to replicate.
-fn unchanged(returned: Vec<Returned>) -> DecideReply {
-    DecideReply::Applied(AppliedWrite {
-        state: Bytes::new(),
-        is_excerpt: false,
-        answer: Clock::default(),
-        siblings: 0,
-        wraps: false,
-        returned,
-    })
+pub(super) fn unchanged(returned: Vec<Returned>) -> DecideReply {
+    DecideReply::Applied(AppliedWrite::unchanged(returned))
 }
 
 impl Decider<'_> {
@@ -59,7 +57,7 @@ impl Decider<'_> {
                 report.effects = tried.effects.unwrap_or_default();
                 unchanged(tried.returned)
             }
-            LockStep::Commit { version, .. } if *version != version_of(editor.record) => {
+            LockStep::Commit { version, .. } if *version != version_of(editor.record, write) => {
                 return Err(Fault::Locked(LockRefusal::Changed));
             }
             LockStep::Resolve {
@@ -70,6 +68,8 @@ impl Decider<'_> {
             | LockStep::Apply { .. }
             | LockStep::Pass => self.apply(editor, write, bounds)?,
             LockStep::Renew | LockStep::End => unchanged(Vec::new()),
+            // The key has ceased to be strong.
+            LockStep::Intent(_) => return Err(Fault::Locked(LockRefusal::Lost)),
         };
         let theirs = write.terms.lock.as_ref().map_or(0, |call| call.script_time);
         report.script_time = self.clock.exchange_script_time(theirs);
@@ -91,19 +91,27 @@ impl Decider<'_> {
             editor.merge(found)?;
         }
         let split = editor.record.split().map(SplitState::whole_bytes);
-        let (bytes, mut state) = (
-            split.unwrap_or_else(|| size_hint(editor.record.head())),
-            None,
-        );
+        let of_ledger = editor
+            .record
+            .head()
+            .ledger
+            .as_ref()
+            .map_or(0, |it| it.size());
+        let bytes = split.unwrap_or_else(|| size_hint(editor.record.head()) - of_ledger);
+        let mut state = None;
         if bytes <= most_bytes {
             check_room(bytes, self.room)?;
-            let whole = editor.joined()?;
-            state = Some(encode_state(whole.as_ref().unwrap_or(editor.record.head())));
+            let joined = editor.joined()?;
+            let mut whole = joined.map_or(Cow::Borrowed(editor.record.head()), Cow::Owned);
+            if whole.ledger.is_some() {
+                whole.to_mut().ledger = None;
+            }
+            state = Some(encode_state(&whole));
         }
         let (head, compared) = (editor.record.head(), write.read.context());
         let compared = compared.filter(|_| write.read.counts_decider());
         Ok(LockReport {
-            version: version_of(editor.record),
+            version: version_of(editor.record, write),
             now: bounds.after(head).now,
             bytes,
             state,

@@ -1,5 +1,7 @@
 //! What holders and other owners do with the record of a strong key. Each test plays the coordinator.
 
+mod intents;
+
 use super::*;
 use crate::dynamo::update::StrongCall;
 use crate::dynamo::version::{Term, WriteStamp, receipt_id};
@@ -56,7 +58,19 @@ impl HolderAttempt {
         holder: &mut DecidingNode,
         command: KeyCommand,
     ) -> Result<(Returned, State), Fault> {
-        let mut write = request(self.now, WriteOp::Commands(vec![command]));
+        let write = request(self.now, WriteOp::Commands(vec![command]));
+        let DecideReply::Applied(mut applied) = self.send(holder, write)? else {
+            panic!("commands are never refused as a whole");
+        };
+        let state = decode_state_or_excerpt(&applied.state).unwrap();
+        Ok((applied.returned.remove(0), state))
+    }
+
+    fn send(
+        self,
+        holder: &mut DecidingNode,
+        mut write: DecideRequest,
+    ) -> Result<DecideReply, Fault> {
         write.request.id = self.request;
         write.terms.strong = Some(Box::new(StrongCall {
             term: Term {
@@ -69,11 +83,7 @@ impl HolderAttempt {
             is_settled: self.is_settled,
             ..StrongCall::default()
         }));
-        let DecideReply::Applied(mut applied) = holder.decide_request(self.now, &write)? else {
-            panic!("commands are never refused as a whole");
-        };
-        let state = decode_state_or_excerpt(&applied.state).unwrap();
-        Ok((applied.returned.remove(0), state))
+        holder.decide_request(self.now, &write)
     }
 
     fn increment(self, holder: &mut DecidingNode) -> (i64, State) {

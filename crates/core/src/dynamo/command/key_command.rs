@@ -189,6 +189,9 @@ pub struct LockReport {
     /// 0.6.0 does not send this field.
     #[serde(default, skip_serializing_if = "crate::wire::is_zero")]
     pub script_time: u64,
+    /// Whether the key is strong. Release 0.6.0 does not send this field.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_strong: bool,
 }
 
 /// Why a command was refused.

@@ -7,6 +7,7 @@
 //! | `Looking` | the copies of a majority: for a read, or for the holder to compare | `looking.rs` |
 //! | `Deciding` | the holder | `writing.rs` |
 //! | `Storing` | a majority that accepts a state as a fenced write | `writing.rs` |
+//! | `Resolving` | the end of an abandoned intent that the holder has met | `writing.rs` |
 //! | `Draining` | the other owners, after the answer | `writing.rs` |
 //!
 //! Fallbacks never count, and no hint is kept. Anti-entropy and later reads bring an owner what it has missed.
@@ -31,10 +32,11 @@ use crate::dynamo::handover::GatePass;
 use crate::dynamo::key::Partition;
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::quorum::{Acks, Shortfall};
+use crate::dynamo::record::Wanted;
 use crate::dynamo::replica_state::View;
 use crate::dynamo::ring::{Placement, Ring};
 use crate::dynamo::sites::KeyUse;
-use crate::dynamo::update::LockStep;
+use crate::dynamo::update::{IntentStep, LockStep};
 use crate::dynamo::version::{RequestId, WriteStamp, receipt_id};
 
 /// The pause before another attempt grows with the wait, within these bounds.
@@ -60,6 +62,7 @@ enum StrongPhase {
     Looking(CopySurvey),
     Deciding(HolderCall),
     Storing(Box<FencedWrite>),
+    Resolving,
     /// With the number of open calls.
     Draining(usize),
     Done,
@@ -101,6 +104,8 @@ struct StrongRequest {
     doubts: u32,
     detail: CopyDetail,
     visit: HolderVisit,
+    /// The first intent that a read has met.
+    met_intent: Option<u128>,
     /// Whether an owner has lacked the base of an excerpt, and could not be caught up.
     sends_whole: bool,
     /// The cluster's time from which a relative lifetime was counted.
@@ -122,12 +127,15 @@ struct StrongStep<'a, K> {
 impl StrongMachine {
     /// Begins a request. Of a read's operation only the key counts, and it must have no commands.
     pub fn start(
-        (operation, goal): (WriteOperation, StrongGoal),
+        (operation, mut goal): (WriteOperation, StrongGoal),
         anonymous: RequestId,
         deadline: Duration,
         node: &impl StrongKnowledge,
         out: &mut Vec<StrongCommand>,
     ) -> Self {
+        if checked_version(&operation).is_some() {
+            goal = StrongGoal::Read(Wanted::Entries(Vec::new()));
+        }
         let mut request = StrongRequest {
             operation: operation.with_clock_as_condition(),
             goal,
@@ -139,6 +147,7 @@ impl StrongMachine {
             doubts: 0,
             detail: CopyDetail::Least,
             visit: HolderVisit::Unneeded,
+            met_intent: None,
             sends_whole: false,
             counted_from: None,
             unanswered: Vec::new(),
@@ -176,8 +185,8 @@ impl StrongMachine {
         node: &impl StrongKnowledge,
         out: &mut Vec<StrongCommand>,
     ) {
-        use StrongEvent::{Decided, Looked, Stored, Woken};
-        use StrongPhase::{Deciding, Done, Draining, Looking, Pausing, Storing};
+        use StrongEvent::{Decided, Looked, Resolved, Stored, Woken};
+        use StrongPhase::{Deciding, Done, Draining, Looking, Pausing, Resolving, Storing};
         let request = &mut self.request;
         match &event {
             Looked { round, .. } | Decided { round, .. } | Stored { round, .. }
@@ -205,7 +214,7 @@ impl StrongMachine {
             {
                 return;
             }
-            Looked { .. } | Decided { .. } | Stored { .. } | Woken => {}
+            Looked { .. } | Decided { .. } | Stored { .. } | Resolved(_) | Woken => {}
         }
         let is_late = matches!(event, Woken) && node.elapsed() >= request.deadline;
         let mut step = StrongStep { request, node, out };
@@ -214,7 +223,9 @@ impl StrongMachine {
             (Draining(open), Stored { .. }) => Draining(open - 1),
             (Draining(_), Woken) if is_late => Done,
             (Draining(open), Woken) => step.waiting(Draining(open), Duration::MAX),
-            (phase @ (Pausing | Looking(_) | Deciding(_) | Storing(_)), Woken) if is_late => {
+            (phase @ (Pausing | Resolving | Looking(_) | Deciding(_) | Storing(_)), Woken)
+                if is_late =>
+            {
                 step.time_out(&phase)
             }
             (Pausing, Woken) => step.attempt(),
@@ -227,7 +238,10 @@ impl StrongMachine {
             }
             (Storing(write), Stored { owner, outcome, .. }) => step.stored(write, &owner, outcome),
             (Storing(write), Woken) => step.count(write),
-            (phase, Looked { .. } | Decided { .. } | Stored { .. } | Woken) => phase,
+            (Resolving, Woken) => step.waiting(Resolving, Duration::MAX),
+            (Resolving, Resolved(Ok(()))) => step.pause(),
+            (Resolving, Resolved(Err(failure))) => step.pause_or_fail(|_| failure.without_effect()),
+            (phase, Looked { .. } | Decided { .. } | Stored { .. } | Resolved(_) | Woken) => phase,
         };
     }
 }
@@ -237,9 +251,13 @@ impl StrongRequest {
         self.operation.key.hash().partition()
     }
 
-    /// Whether a holder could change the key's value for it.
+    /// Whether it matters to its caller whether a holder has stored it.
     fn may_write(&self) -> bool {
-        self.goal == StrongGoal::Write && self.operation.lock_step().is_none_or(LockStep::writes)
+        self.goal == StrongGoal::Write
+            && self
+                .operation
+                .lock_step()
+                .is_none_or(LockStep::needs_receipt)
     }
 
     /// Notes an attempt that a holder may have stored.
@@ -252,6 +270,14 @@ impl StrongRequest {
             self.unanswered.push(owner.clone());
         }
     }
+}
+
+/// The version that a transaction expects, if this is its check of a key. A check runs as a read.
+fn checked_version(operation: &WriteOperation) -> Option<u64> {
+    let IntentStep::Check { version } = operation.lock_step()?.intent_step()? else {
+        return None;
+    };
+    Some(*version)
 }
 
 /// The acknowledgements of these owners.
@@ -352,6 +378,7 @@ impl<K: StrongKnowledge> StrongStep<'_, K> {
             StrongPhase::Deciding(_) => self.request.doubt(),
             StrongPhase::Storing(write) if write.is_applied() => self.request.doubt(),
             StrongPhase::Pausing
+            | StrongPhase::Resolving
             | StrongPhase::Looking(_)
             | StrongPhase::Storing(_)
             | StrongPhase::Draining(_)

@@ -54,6 +54,8 @@ pub enum Fault {
     Uncompared,
     /// The record may have dropped the request's receipt. It accepts ids from this second of the cluster's time on.
     Forgotten(u32),
+    /// The record has the intent of a transaction that no longer holds the key's lock. The caller must end that first.
+    Abandoned,
     /// Nothing could be sent.
     Unreachable,
     /// The request was sent and the connection broke.

@@ -3,8 +3,9 @@
 use bytes::Bytes;
 
 use super::Entries;
+use crate::dynamo::key::fmix64;
 use crate::dynamo::version::{Context, Dot, Reason, Remembered, RequestId, trim};
-use crate::dynamo::version::{Ledger, WriteStamp};
+use crate::dynamo::version::{Intent, Ledger, WriteStamp};
 use std::sync::Arc;
 
 /// The content of a write.
@@ -124,6 +125,28 @@ impl State {
     /// The state's stamp, whichever rule has left it.
     pub fn stamp(&self) -> WriteStamp {
         self.ledger.as_ref().map_or(WriteStamp::NONE, |it| it.stamp)
+    }
+
+    /// The intent of a transaction that may have committed. The values do not show its effects yet.
+    pub fn intent(&self) -> Option<&Intent> {
+        self.ledger.as_ref()?.marks.intent.as_ref()
+    }
+
+    /// Whether a transaction has an intent or a verdict in it.
+    pub fn is_open(&self) -> bool {
+        self.ledger.as_ref().is_some_and(|it| it.is_open())
+    }
+
+    /// The version of a strong key, on which transactions make their steps conditional. It changes with every write of the
+    /// value and with every abort. Unlike the stamp, it outlasts a takeover.
+    pub fn strong_version(&self) -> u64 {
+        let cloud = self.context.cloud().iter().map(|dot| (dot.writer, dot.n));
+        let writes = self.context.vector().iter().copied().chain(cloud);
+        let words = writes.flat_map(|(writer, n)| [writer.incarnation.0, writer.ordinal, n]);
+        let aborts = self.ledger.as_ref().map_or(0, |it| it.marks.aborts);
+        words.fold(fmix64(aborts), |sum, word| {
+            fmix64(sum ^ word).wrapping_add(1)
+        })
     }
 
     /// Whether nothing was ever written.

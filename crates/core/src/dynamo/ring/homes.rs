@@ -91,7 +91,7 @@ impl Ring {
         self.check_homes()
     }
 
-    /// Puts the strong rules into the list of the sites, and closes the homes of the keys whose rule has changed.
+    /// Puts the strong rules into the list of the sites, and closes the homes of the keys that are to become strong.
     fn list_strong_rules(&mut self) {
         let Some(linking) = &mut self.membership.linking else {
             return;
@@ -101,12 +101,31 @@ impl Ring {
         if before == wanted {
             return;
         }
-        for (some, others) in [(&before, &wanted), (&wanted, &before)] {
-            for changed in some.all().iter().filter(|it| !others.has(it.as_bytes())) {
-                linking.close_homes_of(changed);
-            }
+        for added in wanted.all().iter().filter(|it| !before.has(it.as_bytes())) {
+            linking.close_homes_of(added);
         }
         linking.renew(fmix64(linking.token.wrapping_add(1)));
+    }
+
+    /// Closes the homes of the keys that now become ordinary. They have stayed open so far, to end the intents of those keys.
+    pub(super) fn close_ending_homes(&mut self) {
+        let is_ending = |it: &&str| self.strength(it.as_bytes()) == Strength::Ending;
+        let ending: Vec<String> = self
+            .shared_bounds()
+            .filter(is_ending)
+            .map(str::to_owned)
+            .collect();
+        if let Some(linking) = self
+            .membership
+            .linking
+            .as_mut()
+            .filter(|_| !ending.is_empty())
+        {
+            for prefix in &ending {
+                linking.close_homes_of(prefix);
+            }
+            linking.renew(fmix64(linking.token.wrapping_add(1)));
+        }
     }
 
     /// Sets the cluster's part in a list of sites. A cluster that joins takes the strong rules of the list.

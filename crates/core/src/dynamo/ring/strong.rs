@@ -189,6 +189,7 @@ impl Ring {
                 settled.spans.push(StrongSpan { prefix, since });
             }
         }
+        self.close_ending_homes();
         self.membership.strong.spans = settled.spans;
         Ok(())
     }

@@ -1,11 +1,14 @@
 //! The locks and the commit of one round of transactions. It works in steps, and times are durations since it began.
 
+mod writing;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem::take;
 use std::time::Duration;
 
-use super::commit::{CALLS_AT_ONCE, TransactionFailure, TransactionWrites, is_removal};
+use super::commit::{CALLS_AT_ONCE, TransactionFailure, TransactionWrites};
 use super::passes::TransactionPasses;
+use super::strong_commit::StrongCommit;
 use super::table::LEASE;
 use super::waiting::{LONGEST_WAIT, LockWait, RefusedKeys};
 use crate::dynamo::command::{KeyCommand, LockReport, Returned};
@@ -13,7 +16,7 @@ use crate::dynamo::coordinator::{Failure, WriteAnswer, WriteOperation};
 use crate::dynamo::handover::{POLL_INTERVAL, WriteGate};
 use crate::dynamo::key::Key;
 use crate::dynamo::quorum::LockRefusal;
-use crate::dynamo::update::{LockCall, LockHolder, LockStep, WriteOp};
+use crate::dynamo::update::{IntentStep, LockCall, LockHolder, LockStep, WriteOp};
 
 /// How often [`TransactionMachine::renewals`] must be sent.
 pub const RENEWAL_INTERVAL: Duration = Duration::from_millis(200);
@@ -90,6 +93,7 @@ pub struct TransactionMachine {
     /// The keys whose writes need no new space. These writes get [an allowance](WriteOperation::has_allowance), so that
     /// a full disk does not accept some of them and refuse others.
     pub(super) with_allowance: BTreeSet<Key>,
+    strong: StrongCommit,
     failure: Option<Failure>,
     retries: u32,
     has_paused: bool,
@@ -114,6 +118,7 @@ impl TransactionMachine {
             offered: None,
             optional: BTreeSet::new(),
             with_allowance: BTreeSet::new(),
+            strong: StrongCommit::default(),
             failure: None,
             retries: 0,
             has_paused: false,
@@ -129,7 +134,7 @@ impl TransactionMachine {
     }
 
     /// The keys that the leading transaction needs in order to run, whether or not they are locked yet.
-    pub(super) fn needed(&self) -> impl Iterator<Item = &Key> {
+    pub fn needed(&self) -> impl Iterator<Item = &Key> {
         let held = self
             .grants
             .keys()
@@ -223,7 +228,8 @@ impl TransactionMachine {
     }
 
     fn end_locks(&mut self) -> Vec<WriteOperation> {
-        let calls = self.to_each_node(&LockStep::End);
+        let mut calls = self.end_intents();
+        calls.extend(self.to_each_node(&LockStep::End));
         self.passes.leave(&calls);
         calls
     }
@@ -234,67 +240,26 @@ impl TransactionMachine {
             .collect()
     }
 
-    /// Takes the effects of a run at the time `at`. A key that was only read is replicated too if other
-    /// owners lack its state, so that no later read shows less.
-    pub fn write(&mut self, at: u64, mut effects: BTreeMap<Key, Vec<KeyCommand>>) {
-        let mut writes = TransactionWrites::default();
-        for (key, LockGrant { report, .. }) in &self.grants {
-            let (commands, version) = (effects.remove(key).unwrap_or_default(), report.version);
-            if commands.is_empty() && report.is_settled {
-                continue;
-            }
-            let list = if is_removal(&commands, at) {
-                &mut writes.removals
-            } else {
-                &mut writes.first
-            };
-            list.push(self.call(key, LockStep::Commit { at, version }, commands));
-        }
-        (self.phase, self.is_running) = (TransactionPhase::Checking(writes, None), false);
-    }
-
-    /// Like [`Self::write`], for effects that must become visible one after the other. The last of
-    /// `steps` is written first.
-    pub(super) fn write_backwards(&mut self, at: u64, steps: Vec<(Key, Vec<KeyCommand>)>) {
-        self.write(at, BTreeMap::new());
-        let (mut calls, mut later) = (Vec::new(), BTreeSet::new());
-        // If a key occurs in several steps, its first step changes its version. The commands on such a key therefore
-        // rely on the lock instead of the version.
-        let mut counts = BTreeMap::<Key, usize>::new();
-        for (key, _) in &steps {
-            *counts.entry(key.clone()).or_default() += 1;
-        }
-        for (key, commands) in steps {
-            let only = self
-                .grants
-                .get(&key)
-                .filter(|_| counts.get(&key) == Some(&1));
-            let step = match (only.map(|it| it.report.version), later.insert(key.clone())) {
-                (Some(version), _) => LockStep::Commit { at, version },
-                (None, true) => LockStep::Resolve { at, read: None },
-                (None, false) => LockStep::Apply { at },
-            };
-            calls.push(self.call(&key, step, commands));
-        }
-        if let TransactionPhase::Checking(writes, _) = &mut self.phase {
-            writes.first.retain(|call| !later.contains(&call.key));
-            writes.singly = calls;
-        }
-    }
-
     /// The next step, once all calls of the last one have ended. `epoch` is that of the node's ring.
     pub fn step(&mut self, now: Duration, epoch: u64, gate: &WriteGate) -> TransactionStep {
         // Under another ring, other nodes may decide.
         self.is_lost |= epoch != self.epoch && !self.grants.is_empty();
         (self.epoch, self.is_running) = (epoch, false);
         match &mut self.phase {
-            TransactionPhase::Committing(writes) => match writes.next_calls() {
-                calls if !calls.is_empty() => TransactionStep::Call(calls),
-                _ => match writes.outcome() {
+            TransactionPhase::Committing(writes) => {
+                let outcome = match self.strong.next_calls(now) {
+                    Ok(calls) if !calls.is_empty() => return TransactionStep::Call(calls),
+                    Ok(_) => match writes.next_calls() {
+                        calls if !calls.is_empty() => return TransactionStep::Call(calls),
+                        _ => writes.outcome(),
+                    },
+                    Err(failure) => Err(TransactionFailure::Whole(failure)),
+                };
+                match outcome {
                     Err(TransactionFailure::Whole(Failure::Locked(_))) => self.start_again(now),
                     outcome => TransactionStep::End(outcome),
-                },
-            },
+                }
+            }
             _ if self.is_lost => self.start_again(now),
             TransactionPhase::Locking => self.lock(now, gate),
             TransactionPhase::Checking(writes, asked) => {
@@ -412,7 +377,7 @@ impl TransactionMachine {
         sent: Duration,
         outcome: &Result<WriteAnswer, Failure>,
     ) {
-        if asked.lock_step() == Some(&LockStep::End) {
+        if let Some(LockStep::End | LockStep::Intent(IntentStep::End { .. })) = asked.lock_step() {
             self.passes.ended(&asked.key);
         }
         let Some(call) = asked.lock.as_mut().filter(|it| it.holder == self.holder) else {
@@ -423,7 +388,16 @@ impl TransactionMachine {
             lease.renewed = lease.renewed.max(sent);
             lease.locks = lease.locks.saturating_sub(call.step.unlocks_key().into());
         }
+        // A strong key's commit checks the version of its lock, so the run must have seen no other.
+        let (shown, held) = (
+            report.filter(|it| it.is_strong),
+            self.grants.get(&asked.key),
+        );
+        self.is_lost |= shown
+            .zip(held)
+            .is_some_and(|(shown, held)| shown.version != held.report.version);
         match (&mut self.phase, &call.step, outcome) {
+            (_, LockStep::Intent(step), outcome) => self.strong.count(step, outcome.as_ref().err()),
             (_, LockStep::Take { .. }, outcome) => self.taken(asked.key, sent, outcome),
             (_, LockStep::TakeFree { .. }, Ok(_)) if report.is_some() => {
                 self.optional.insert(asked.key.clone());

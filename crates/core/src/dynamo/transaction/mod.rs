@@ -7,6 +7,7 @@
 //! | `round.rs` | which of them run and commit together, and when they run again |
 //! | `run.rs` | where each command runs, and which effects are kept |
 //! | `machine.rs`, `commit.rs` | the calls that lock and commit |
+//! | `strong_commit.rs` | the calls that commit on strong keys (P21) |
 //! | `passes.rs` | how long a handover waits for them |
 //! | `table.rs` | who gets a lock, at the deciding owner |
 //!
@@ -22,6 +23,7 @@ mod passes;
 mod queue;
 mod round;
 mod run;
+mod strong_commit;
 mod table;
 #[cfg(test)]
 mod tests;

@@ -192,6 +192,12 @@ impl<E> TransactionRun<E> {
         self.expects_move = !self.drafts.get(from).is_some_and(|it| it.grows);
     }
 
+    /// The keys that the run has written so far.
+    pub fn written_keys(&self) -> impl Iterator<Item = &Key> {
+        let written = self.drafts.iter().filter(|(_, it)| !it.effects.is_empty());
+        written.map(|(key, _)| key)
+    }
+
     /// The keys for which the running transaction needs space. It needs none for a key that it deletes in the end.
     pub fn growing_keys(&self) -> impl Iterator<Item = &Key> {
         let growing = self.drafts.iter().filter(|(_, it)| it.grows);
@@ -376,13 +382,16 @@ impl<E> TransactionRun<E> {
         locks.with_allowance = modest.map(|(key, _)| key.clone()).collect();
         let drafts = take(&mut self.drafts).into_iter();
         let mut effects: BTreeMap<_, _> = drafts.map(|(key, it)| (key, it.effects)).collect();
-        let Some(order) = self.order.take() else {
+        // The effects on strong keys become visible all at once.
+        let is_strong = |(key, all): (&Key, &Vec<_>)| !all.is_empty() && locks.is_strong(key);
+        let Some(order) = self.order.take().filter(|_| !effects.iter().any(is_strong)) else {
             return locks.write(self.at, effects);
         };
         let steps = order.into_iter().rev().filter_map(|(key, earlier)| {
             let all = effects.get_mut(&key).filter(|all| all.len() > earlier)?;
             Some((key, all.split_off(earlier)))
         });
-        locks.write_backwards(self.at, steps.collect());
+        let steps = steps.collect();
+        locks.write_backwards(self.at, steps, effects);
     }
 }

@@ -8,7 +8,9 @@ use crate::dynamo::command::Returned;
 use crate::dynamo::coordinator::DecideReply;
 use crate::dynamo::key::{Key, fmix64};
 use crate::dynamo::quorum::{Fault, LockRefusal};
-use crate::dynamo::update::{DecideRequest, LockCall, LockHolder, LockStep, PriorRead};
+use crate::dynamo::update::{
+    DecideRequest, IntentStep, LockCall, LockHolder, LockStep, PriorRead, WriteOp,
+};
 
 /// For this long after a call of its holder, no other caller breaks a lock.
 pub const LEASE: Duration = Duration::from_secs(1);
@@ -109,9 +111,12 @@ impl KeyLock {
                 self.gap_until = now + (now.saturating_sub(since) / 4).min(LONGEST_GAP);
             }
             return Ok(());
-        } else if is_clean_up {
+        } else if is_clean_up
+            || write.terms.strong.is_some() && write.op == WriteOp::Commands(Vec::new())
+        {
+            // The read of a strong key may not come again, so the key is not kept for it.
             return Err(LockRefusal::Later);
-        } else if write.read == PriorRead::Skipped {
+        } else if write.read == PriorRead::Skipped && write.terms.strong.is_none() {
             // Its clock says what it replaces.
             return Ok(());
         }
@@ -212,7 +217,7 @@ impl<W> LockTable<W> {
             }
             (step, None) if step.takes() && self.bytes >= TABLE_BYTES => Err(LockRefusal::Later),
             (
-                LockStep::Commit { .. },
+                LockStep::Commit { .. } | LockStep::Intent(IntentStep::Prepare { .. }),
                 Some(KeyLock {
                     holder: Some(_), ..
                 }),
@@ -230,6 +235,12 @@ impl<W> LockTable<W> {
             self.grant(key, call.holder, now);
         } else if call.step == LockStep::End {
             self.end(call.holder, now);
+        } else if call.step == LockStep::Intent(IntentStep::Inspect)
+            && let DecideReply::Applied(applied) = reply
+            && let Some(Returned::Lock(report)) = applied.returned.last_mut()
+        {
+            let holder = self.keys.get(key).and_then(|lock| lock.holder);
+            report.lease = holder.and_then(|it| Some(self.leases.get(&it)?.name));
         }
         let lease = self.leases.get_mut(&call.holder);
         let Some(lease) = lease.filter(|it| !it.keys.is_empty()) else {

@@ -2,6 +2,7 @@
 
 mod handovers;
 mod rounds;
+mod strong;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -47,6 +47,20 @@ pub struct AppliedWrite {
     pub returned: Vec<Returned>,
 }
 
+impl AppliedWrite {
+    /// The report of a call that leaves nothing to replicate.
+    pub fn unchanged(returned: Vec<Returned>) -> Self {
+        Self {
+            state: Bytes::new(),
+            is_excerpt: false,
+            answer: Clock::default(),
+            siblings: 0,
+            wraps: false,
+            returned,
+        }
+    }
+}
+
 /// Applies a write to the deciding owner's record. `own_writer` is this node's writer for the record, if it has
 /// one. Otherwise `new_writer` is called, at most once, for a new one. A new writer is also needed
 /// when `write.seen` knows writes of the old one that the record lacks, since they would cover this

@@ -5,7 +5,9 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 /// One attempt of a transaction. An older transaction sorts first.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(
+    Debug, Clone, Copy, Default, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize,
+)]
 pub struct LockHolder {
     /// When the transaction arrived, and a random number. All its attempts share this.
     pub age: (u64, u64),
@@ -45,19 +47,72 @@ pub enum LockStep {
     End,
     /// An ordinary write that the holder's own lock does not stop.
     Pass,
+    /// A step of the commit on strong keys. It needs the level `strong`.
+    Intent(IntentStep),
+}
+
+/// What the holder of a strong key does for a transaction on several keys (P21). Only `Prepare` respects locks.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum IntentStep {
+    /// Reads the key, and fails unless it has this version and no intent.
+    Check { version: u64 },
+    /// Stores the commands as an intent, if the record still has this version.
+    Prepare {
+        id: u128,
+        anchor: Bytes,
+        at: u64,
+        version: u64,
+        /// Earlier transactions whose verdicts may go with the same write.
+        finished: Vec<u128>,
+    },
+    /// Applies the anchor's intent if it is still there, leaves a verdict that lists the other keys, and unlocks the key.
+    Commit { id: u128, others: Vec<Bytes> },
+    /// Applies or drops the intent if it is still there, and unlocks the key.
+    End { id: u128, applies: bool },
+    /// Reports whether the anchor has the transaction's verdict. If not, the transaction can never commit afterwards.
+    Abort { id: u128 },
+    /// Writes the record anew, so that all owners have it, and reports whether the key is locked.
+    Inspect,
+    /// Removes verdicts.
+    Forget(Vec<u128>),
 }
 
 impl LockStep {
+    /// Whether a repetition could take effect twice, so that it needs a receipt and its outcome can be unknown.
+    pub fn needs_receipt(&self) -> bool {
+        self.intent_step()
+            .map_or(self.writes(), |it| matches!(it, IntentStep::Commit { .. }))
+    }
+
+    pub fn intent_step(&self) -> Option<&IntentStep> {
+        if let Self::Intent(step) = self {
+            return Some(step);
+        }
+        None
+    }
+
+    /// Whether a holder's reply to it is used without a majority. A later step checks the version that it reports.
+    pub fn is_tentative(&self) -> bool {
+        !self.writes() && self.intent_step().is_none()
+    }
     /// Whether it changes its key, so that the new state must be replicated.
     pub fn writes(&self) -> bool {
         matches!(
             self,
             Self::Commit { .. } | Self::Resolve { .. } | Self::Apply { .. } | Self::Pass
-        )
+        ) || self
+            .intent_step()
+            .is_some_and(|it| !matches!(it, IntentStep::Check { .. }))
     }
 
     pub fn unlocks_key(&self) -> bool {
-        matches!(self, Self::Commit { .. } | Self::Resolve { .. })
+        matches!(
+            self,
+            Self::Commit { .. }
+                | Self::Resolve { .. }
+                | Self::Intent(IntentStep::Commit { .. } | IntentStep::End { .. })
+        )
     }
 
     /// Whether its key only leads to a node.

@@ -13,7 +13,7 @@ mod retries;
 pub(crate) mod tests;
 
 pub use decide::{AppliedWrite, Decided, decide, is_amnesia, judge, known};
-pub use lock::{LockCall, LockHolder, LockStep};
+pub use lock::{IntentStep, LockCall, LockHolder, LockStep};
 pub use memory::{KeyedWrite, RequestMemory, WriteArrival};
 pub use refusal::{RefusalKind, WriteRefusal};
 pub use request::{DecideRequest, PriorRead, StrongCall, WriteConditions, WriteKind, WriteOp};

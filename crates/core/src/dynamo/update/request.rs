@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use super::lock::{LockCall, LockStep};
+use super::lock::{IntentStep, LockCall, LockStep};
 use crate::dynamo::command::KeyCommand;
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::record::{
@@ -268,6 +268,10 @@ impl DecideRequest {
     /// See [`LockCall::own_step`].
     pub fn lock_step(&self) -> Option<&LockStep> {
         self.terms.lock.as_ref()?.own_step()
+    }
+
+    pub fn intent_step(&self) -> Option<&IntentStep> {
+        self.lock_step()?.intent_step()
     }
 
     /// The state that it brings from other owners.

@@ -1,4 +1,5 @@
-//! What a strong key's record holds beside its value: its stamp, and the receipts by which a retry is exact.
+//! What a strong key's record holds beside its value: its stamp, the receipts by which a retry is exact, and the marks
+//! of transactions.
 //!
 //! A coordinator that gets no majority repeats its request, perhaps at another holder. The first attempt may have
 //! survived inside a later write of another client, so only the record can know of it. The ledger is no part of the
@@ -6,7 +7,7 @@
 
 use bytes::{BufMut, Bytes};
 
-use super::WriteStamp;
+use super::{TransactionMarks, WriteStamp};
 
 /// How long a receipt stays if its coordinator does not confirm it, in milliseconds. No request is retried that long.
 const RECEIPT_MS: u64 = 30_000;
@@ -20,7 +21,7 @@ const UNIQUE_BITS: u32 = 80;
 /// The id, the attempt and the length of the reply.
 const RECEIPT_HEADER: usize = 16 + 4 + 4;
 
-/// The stamp and the receipts of a state.
+/// The stamp, the receipts and the marks of a state.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
 pub struct Ledger {
     pub stamp: WriteStamp,
@@ -28,6 +29,7 @@ pub struct Ledger {
     pub horizon: u128,
     /// The receipts, packed. Only the holder looks into them, so other nodes need not take them apart.
     pub receipts: Bytes,
+    pub marks: TransactionMarks,
 }
 
 /// What one attempt of a request has done.
@@ -62,6 +64,16 @@ fn time_of(id: u128) -> u64 {
 }
 
 impl Ledger {
+    /// Whether a transaction has an intent or a verdict in the record.
+    pub fn is_open(&self) -> bool {
+        self.marks.oldest().is_some()
+    }
+
+    /// About how many bytes it takes in a record.
+    pub fn size(&self) -> usize {
+        96 + self.receipts.len() + self.marks.size()
+    }
+
     pub fn receipts(&self) -> impl Iterator<Item = Receipt<'_>> {
         let mut rest = &self.receipts[..];
         std::iter::from_fn(move || {
@@ -87,7 +99,7 @@ impl Ledger {
         }
     }
 
-    /// The ledger of the next state, which is made at the cluster's time `now`.
+    /// The ledger of the next state, which is made at the cluster's time `now`. It has no marks yet.
     #[must_use]
     pub fn next(
         &self,
@@ -119,6 +131,7 @@ impl Ledger {
             stamp,
             horizon,
             receipts: packed.into(),
+            marks: TransactionMarks::default(),
         }
     }
 }

@@ -6,12 +6,14 @@
 
 mod clock;
 mod context;
+mod intent;
 mod ledger;
 mod remembered;
 mod stamp;
 
 pub use clock::Clock;
 pub use context::Context;
+pub use intent::{Intent, TransactionMarks, Verdict};
 pub use ledger::{Ledger, Precedent, Receipt, receipt_id};
 pub(super) use remembered::trim;
 pub use remembered::{Reason, Remembered, RequestId};

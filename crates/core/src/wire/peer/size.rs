@@ -5,7 +5,7 @@ use bytes::Bytes;
 use super::{Action, DecideReply, Done, Op};
 use crate::dynamo::command::Returned;
 use crate::dynamo::record::{RankQuery, Wanted};
-use crate::dynamo::update::{DecideRequest, LockStep};
+use crate::dynamo::update::{DecideRequest, IntentStep, LockStep};
 use crate::limits::VALUE_BYTES;
 use crate::wire::state::{has_many_entries, size_hint};
 
@@ -20,6 +20,10 @@ pub fn request_size(write: &DecideRequest) -> usize {
     }) = write.lock_step()
     {
         return write.op.size() + read.len();
+    }
+    if let Some(IntentStep::Commit { others, .. }) = write.intent_step() {
+        return others.iter().map(|key| 4 + key.len()).sum::<usize>()
+            + write.brought().map_or(0, size_hint);
     }
     write.op.size() + write.brought().map_or(0, size_hint)
 }

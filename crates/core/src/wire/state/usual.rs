@@ -6,7 +6,7 @@ use bytes::Bytes;
 
 use super::{StateParts, dot_in, request_in};
 use crate::dynamo::record::{Body, Sibling};
-use crate::dynamo::version::{Reason, Remembered};
+use crate::dynamo::version::{Reason, Remembered, TransactionMarks};
 
 /// The marker of a map, to which its number of fields is added.
 const MAP: u8 = 0x80;
@@ -35,7 +35,13 @@ pub(super) fn read(whole: &Bytes) -> Option<(StateParts, Option<&[u8]>)> {
             horizon = Some(input.bytes()?);
         }
         input.literal(b"\xa8receipts")?;
-        parts.ledger = Some(super::ledger::of(whole, stamp, horizon, input.bytes()?)?);
+        parts.ledger = Some(super::ledger::of(
+            whole,
+            stamp,
+            horizon,
+            input.bytes()?,
+            TransactionMarks::default(),
+        )?);
         of_ledger = 2 + u8::from(horizon.is_some());
     }
     let has_entries = input.literal(b"\xa7entries").is_some();

@@ -43,6 +43,7 @@ fn locks(frozen: &mut Frozen) {
     });
     frozen.batches("lock", calls);
     let report = LockReport {
+        is_strong: false,
         script_time: 0,
         lease: Some(1),
         version: 2,

@@ -5,19 +5,26 @@
 //! Otherwise the read sends the highest state to the owners as a fenced write, if that state's term is still running.
 //! If it is not, or if a value seems to have expired, the holder settles the key and the read begins again.
 
+use std::time::Duration;
+
 use super::{
     CHECK_EVERY, CopyDetail, CopyHeader, HolderVisit, StrongCommand, StrongGoal, StrongKnowledge,
-    StrongPhase, StrongStep, acks_of,
+    StrongPhase, StrongStep, acks_of, checked_version,
 };
-use crate::dynamo::coordinator::ReadAnswer;
+use crate::dynamo::coordinator::{Failure, ReadAnswer};
 use crate::dynamo::node_id::NodeId;
-use crate::dynamo::quorum::{Acks, Fault};
+use crate::dynamo::quorum::{Acks, Fault, LockRefusal};
 use crate::dynamo::record::{State, Wanted, sync};
 use crate::dynamo::ring::{Placement, Ring};
 use crate::dynamo::version::{Term, WriteStamp};
 
+use crate::dynamo::update::{AppliedWrite, IntentStep, LockStep};
+
 /// An owner is slow after this many times the delay of a hedge.
 const SLOW_AFTER: u32 = 2;
+
+/// An intent usually ends within this time. A read that has waited longer asks the holder whether it is abandoned.
+const INTENT_TIME: Duration = Duration::from_millis(50);
 
 #[derive(Debug)]
 enum SurveyPurpose {
@@ -115,11 +122,21 @@ impl<K: StrongKnowledge> StrongStep<'_, K> {
     /// which costs no message. Any other node first tries without a comparison.
     pub(super) fn compare_for(&mut self, ring: &Ring, term: Term, holder: NodeId) -> StrongPhase {
         let me = &self.request.view.me;
+        // These steps follow a write of the same term, or need no record.
+        let is_current = self.request.operation.lock_step().is_some_and(|step| {
+            step.is_about_lease()
+                || matches!(
+                    step,
+                    LockStep::Intent(
+                        IntentStep::Commit { .. } | IntentStep::End { .. } | IntentStep::Forget(_)
+                    )
+                )
+        });
         if self.request.detail > CopyDetail::Least {
             let mut survey = self.survey(ring, SurveyPurpose::Comparison(term, holder.clone()));
             survey.unasked.retain(|id| *id != holder);
             return self.go_on(survey, ring);
-        } else if !ring.placement(self.request.partition()).involves(me) {
+        } else if is_current || !ring.placement(self.request.partition()).involves(me) {
             return self.decide(ring, (term, holder), None);
         }
         let mut survey = CopySurvey {
@@ -283,8 +300,8 @@ impl<K: StrongKnowledge> StrongStep<'_, K> {
         if self.seems_expired(&state) {
             self.visit_holder()
         } else if settled.is_some() {
-            self.answer_read(state, acks_of(placement, |id| holders.contains(id)));
-            StrongPhase::Done
+            let acks = acks_of(placement, |id| holders.contains(id));
+            self.answer_read(state, acks).unwrap_or(StrongPhase::Done)
         } else {
             self.write_back(ring, state, owner, holders)
         }
@@ -307,10 +324,41 @@ impl<K: StrongKnowledge> StrongStep<'_, K> {
         }
     }
 
-    pub(super) fn answer_read(&mut self, mut state: State, acks: Acks) {
+    /// Answers with a state that a majority has. Returns the next phase instead if the read must wait for an intent.
+    pub(super) fn answer_read(&mut self, mut state: State, acks: Acks) -> Option<StrongPhase> {
+        let request = &mut *self.request;
+        if let Some(version) = checked_version(&request.operation) {
+            let is_unchanged = state.strong_version() == version;
+            // The transaction may have read a state that only the holder has.
+            if !is_unchanged && request.visit == HolderVisit::Unneeded {
+                return Some(self.visit_holder());
+            }
+            self.out.push(if is_unchanged && state.intent().is_none() {
+                StrongCommand::AnswerWrite(request.operation.answer(
+                    AppliedWrite::unchanged(Vec::new()),
+                    request.anonymous,
+                    acks,
+                ))
+            } else {
+                StrongCommand::Fail(Failure::Locked(LockRefusal::Lost))
+            });
+            return None;
+        }
+        // An intent that came after the read began lies on a value that the key had during the read.
+        if let Some(intent) = state.intent()
+            && request.visit != HolderVisit::Made
+            && *request.met_intent.get_or_insert(intent.id) == intent.id
+        {
+            return Some(if self.node.elapsed() < INTENT_TIME {
+                self.pause()
+            } else {
+                self.visit_holder()
+            });
+        }
         state.ledger = None;
         self.out
             .push(StrongCommand::AnswerRead(ReadAnswer::of(state, acks)));
+        None
     }
 
     /// Takes the highest state of the copies to the holder. States from before the rule are merged.

@@ -74,6 +74,8 @@ pub enum StrongEvent {
         owner: NodeId,
         outcome: Result<(), Fault>,
     },
+    /// The result of [`StrongCommand::Resolve`].
+    Resolved(Result<(), Failure>),
     /// The result of [`StrongCommand::Wake`].
     Woken,
 }
@@ -102,6 +104,8 @@ pub enum StrongCommand {
         state: FencedState,
         source: NodeId,
     },
+    /// Apply or drop the key's abandoned intent, as its anchor says.
+    Resolve,
     /// Send [`StrongEvent::Woken`] at this time.
     Wake(Duration),
     /// Tell this holder with the next call that the request with this id will not be retried.

@@ -1,8 +1,8 @@
 //! The coordinator on the node `a`, whose owners the tests play. The holder is `c`.
 
-use std::cell::{Cell, RefCell};
+mod intents;
 
-use bytes::Bytes;
+use std::cell::{Cell, RefCell};
 
 use super::*;
 use crate::dynamo::coordinator::{DecideReply, Knowledge};
@@ -12,7 +12,7 @@ use crate::dynamo::key::Key;
 use crate::dynamo::quorum::Fault;
 use crate::dynamo::record::{State, Wanted};
 use crate::dynamo::update::{AppliedWrite, StrongCall, WriteOp};
-use crate::dynamo::version::{Clock, Term};
+use crate::dynamo::version::Term;
 
 const EARLIER: Term = Term {
     era: 5,
@@ -108,6 +108,16 @@ fn stamp(term: Term, count: u64) -> WriteStamp {
 
 impl PlayedRequest {
     fn start(goal: StrongGoal, incoming: Option<&[&str]>, lost: &[&str]) -> Self {
+        let operation =
+            WriteOperation::new(Key::new("k".into()).unwrap(), WriteOp::Commands(Vec::new()));
+        Self::start_with((operation, goal), incoming, lost)
+    }
+
+    fn start_with(
+        request: (WriteOperation, StrongGoal),
+        incoming: Option<&[&str]>,
+        lost: &[&str],
+    ) -> Self {
         let mut ring = all_strong(owned_by(&["a", "b", "c"], incoming));
         ring.members = ["a", "b", "c", "d", "e"].map(member).into();
         let mut view = View::without_ring(id("a"));
@@ -118,16 +128,9 @@ impl PlayedRequest {
             elapsed: Cell::default(),
             lost: RefCell::new(lost.iter().map(|it| id(it)).collect()),
         };
-        let operation =
-            WriteOperation::new(Key::new("k".into()).unwrap(), WriteOp::Commands(Vec::new()));
         let (deadline, mut out) = (Duration::from_secs(4), Vec::new());
-        let machine = StrongMachine::start(
-            (operation, goal),
-            RequestId::default(),
-            deadline,
-            &world,
-            &mut out,
-        );
+        let machine =
+            StrongMachine::start(request, RequestId::default(), deadline, &world, &mut out);
         Self {
             machine,
             world,
@@ -163,6 +166,7 @@ impl PlayedRequest {
                     .iter()
                     .fold("store".to_owned(), |all, it| format!("{all} {it}")),
             ),
+            StrongCommand::Resolve => Some("resolve".to_owned()),
             StrongCommand::Confirm(..) => Some("confirm".to_owned()),
             StrongCommand::AnswerRead(_) | StrongCommand::AnswerWrite(_) => {
                 Some("answer".to_owned())
@@ -212,14 +216,7 @@ impl PlayedRequest {
     }
 
     fn decides(&mut self, outcome: Result<WriteStamp, Fault>) -> String {
-        let reply = DecideReply::Applied(AppliedWrite {
-            state: Bytes::new(),
-            is_excerpt: false,
-            answer: Clock::default(),
-            siblings: 1,
-            wraps: false,
-            returned: Vec::new(),
-        });
+        let reply = DecideReply::Applied(AppliedWrite::unchanged(Vec::new()));
         let outcome = outcome.map(|stamp| (reply, stamp));
         self.handle(|round| StrongEvent::Decided { round, outcome })
     }

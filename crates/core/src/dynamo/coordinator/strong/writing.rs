@@ -1,5 +1,7 @@
 //! The phases in which the holder decides, and a majority accepts its state.
 
+use std::time::Duration;
+
 use super::{
     CHECK_EVERY, CopyDetail, FencedState, HolderVisit, StrongCommand, StrongGoal, StrongKnowledge,
     StrongPhase, StrongStep, acks_of,
@@ -102,7 +104,7 @@ impl<K: StrongKnowledge> StrongStep<'_, K> {
         write.terms.counted_from = request.counted_from;
         let is_settled = compared.as_ref().is_some_and(|(_, is_settled)| *is_settled);
         let may_be_settled =
-            is_settled || operation.lock_step().is_some_and(LockStep::is_about_lease);
+            is_settled || operation.lock_step().is_some_and(LockStep::is_tentative);
         write.terms.strong = Some(Box::new(StrongCall {
             term,
             id: request.id,
@@ -112,7 +114,9 @@ impl<K: StrongKnowledge> StrongStep<'_, K> {
             confirmed: Vec::new(),
             relay_to: (to != holder).then(|| holder.clone()),
         }));
-        let is_early = to == holder && placement.owners.len() > 1 && request.may_write();
+        let writes =
+            request.goal == StrongGoal::Write && operation.lock_step().is_none_or(LockStep::writes);
+        let is_early = to == holder && placement.owners.len() > 1 && writes;
         request.note_call(&holder);
         self.out.push(StrongCommand::Decide {
             round: request.round,
@@ -177,7 +181,7 @@ impl<K: StrongKnowledge> StrongStep<'_, K> {
         if stamp.term != term && !may_be_settled {
             return self.holder_failed(Fault::Broken);
         } else if stamp.term != term {
-            // The holder has changed nothing, and has found that a majority has its state.
+            // The reply is tentative, or the holder has changed nothing and has found that a majority has its state.
             let owners = ring.placement(self.request.partition()).owners.len();
             let home = owners / 2 + 1;
             return self.conclude(
@@ -210,6 +214,15 @@ impl<K: StrongKnowledge> StrongStep<'_, K> {
                 return self.fail(Failure::DeadlineExceeded(Applied::Unknown));
             }
             request.id = receipt_id(u64::from(second) * 1000, request.anonymous.id);
+        } else if fault == Fault::Abandoned {
+            self.out.push(StrongCommand::Resolve);
+            return self.waiting(StrongPhase::Resolving, Duration::MAX);
+        } else if matches!(fault, Fault::Locked(_))
+            && request.goal != StrongGoal::Write
+            && 8 * self.node.elapsed() < 7 * request.deadline
+        {
+            // The transaction's own writes probably settle the key.
+            request.visit = HolderVisit::Unneeded;
         } else if let Fault::Locked(why) = fault
             && may_fail
             && (has_waited || request.operation.lock_step().is_some())
@@ -336,7 +349,11 @@ impl<K: StrongKnowledge> StrongStep<'_, K> {
                 .push(StrongCommand::Confirm(write.source, request.id));
         }
         match write.answer {
-            PendingAnswer::Read(state) => self.answer_read(state, acks),
+            PendingAnswer::Read(state) => {
+                if let Some(next) = self.answer_read(state, acks) {
+                    return next;
+                }
+            }
             _ if request.goal != StrongGoal::Write => {
                 request.visit = HolderVisit::Made;
                 return self.attempt();

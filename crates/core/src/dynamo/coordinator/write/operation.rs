@@ -11,7 +11,8 @@ use crate::dynamo::record::{Condition, ValueType};
 use crate::dynamo::ring::{Level, Ring};
 use crate::dynamo::update::AppliedWrite;
 use crate::dynamo::update::{
-    DecideRequest, LockCall, LockStep, PriorRead, RefusalKind, WriteKind, WriteOp, WriteRefusal,
+    DecideRequest, IntentStep, LockCall, LockHolder, LockStep, PriorRead, RefusalKind, WriteKind,
+    WriteOp, WriteRefusal,
 };
 use crate::dynamo::version::{Clock, Reason, RequestId};
 
@@ -65,6 +66,14 @@ impl WriteOperation {
             restores: false,
             ignores_rules: false,
             has_allowance: false,
+        }
+    }
+
+    /// A step of a strong transaction that needs neither a lock nor new space, and that any node may take.
+    pub fn of_step(key: Key, step: IntentStep) -> Self {
+        Self {
+            lock: Some(LockCall::new(LockHolder::default(), LockStep::Intent(step))),
+            ..Self::new(key, WriteOp::Commands(Vec::new()))
         }
     }
 
@@ -261,7 +270,7 @@ impl WriteOperation {
     }
 
     /// The answer to a write that these replicas hold.
-    pub(in crate::dynamo::coordinator) fn answer(
+    pub(in crate::dynamo) fn answer(
         &self,
         applied: AppliedWrite,
         anonymous: RequestId,
