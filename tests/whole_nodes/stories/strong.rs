@@ -179,7 +179,7 @@ fn p20_no_request_fails_and_no_increment_is_lost_while_the_rule_comes_and_goes()
 }
 
 #[test]
-fn scripts_and_watch_work_on_one_strong_key_and_are_refused_on_several() {
+fn scripts_and_watch_work_on_a_strong_key_and_are_refused_if_they_write_an_ordinary_one_too() {
     for_seeds(1..=1, |world| async move {
         let cluster = start_strong(&world, 4, "", "redis/0/s").await;
         // The script does not declare its key, so it runs as a transaction.
@@ -208,7 +208,7 @@ fn scripts_and_watch_work_on_one_strong_key_and_are_refused_on_several() {
             format!("EVAL {both} 2 plain s"),
             format!("EVAL {both} 1 plain"),
             "RENAME s plain".to_owned(),
-            "WATCH plain|MULTI|DEL s|EXEC".to_owned(),
+            "WATCH s|MULTI|SET plain 1|DEL s|EXEC".to_owned(),
         ] {
             let reply = client.say(&refused).await;
             assert!(

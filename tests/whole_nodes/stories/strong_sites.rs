@@ -4,7 +4,7 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use futures_util::future::{join, join3};
+use futures_util::future::{join, join_all, join3};
 use serde_json::{Value, json};
 use tokio::time::sleep;
 
@@ -153,6 +153,63 @@ fn p20_ids_of_two_sites_stay_unique_through_a_cut_and_a_move_of_the_home() {
         let set = eu.get("set").await;
         assert_eq!(set.1[0].as_array().map(Vec::len), Some(401));
         assert_eq!(us.get("set").await, set);
+    });
+}
+
+/// Each change of the ring meets transactions between their commit and their last write.
+#[test]
+fn p21_transactions_stay_whole_when_the_home_of_some_of_their_keys_moves_and_when_the_rule_ends() {
+    for_seeds(1..=2, |world| async move {
+        let [eu, us] = &two_sites(&world, 3).await;
+        make_strong_at_eu([eu, us]).await;
+        let both = "EVAL \"redis.call('INCR', KEYS[1]) return redis.call('INCR', KEYS[2])\" 2";
+        let (commits, is_over) = (Cell::new(0), Cell::new(false));
+        let count = async |pair: usize| {
+            let mut client = RedisTalk::to(&eu.cluster.all_nodes()[pair % 3]).await;
+            // The anchor is in the one home for some pairs, and in the other for the rest.
+            let script = format!("{both} id:{}{pair} id:m{pair}", ["a", "z"][pair % 2]);
+            while !is_over.get() {
+                if client.say(&script).await.starts_with(':') {
+                    commits.update(|it| it + 1);
+                } else {
+                    sleep(Duration::from_millis(200)).await;
+                }
+            }
+        };
+        let until_more = async || {
+            let wanted = commits.get() + 24;
+            within(60, "transactions commit", async || commits.get() >= wanted).await;
+        };
+        let compare = async || {
+            for pair in 0..12 {
+                let reads = format!("GET id:{}{pair}|GET id:m{pair}", ["a", "z"][pair % 2]);
+                within(60, "both homes serve", async || {
+                    !us.say(&reads).await.contains('-')
+                })
+                .await;
+                let found = us.say(&reads).await;
+                let (first, second) = found.split_at(found.len() / 2);
+                assert_eq!(first, second, "pair {pair}");
+            }
+        };
+        let steps = async {
+            until_more().await;
+            for site in [eu, us] {
+                site.change("home", json!({"prefix": "redis/0/id:m", "site": "us"}))
+                    .await;
+            }
+            compare().await;
+            for site in [us, eu] {
+                site.change("home", json!({"prefix": "redis/0/id:m", "site": "eu"}))
+                    .await;
+            }
+            until_more().await;
+            eu.make_strong(false).await;
+            is_over.set(true);
+            us.make_strong(false).await;
+        };
+        join(join_all((0..12).map(count)), steps).await;
+        compare().await;
     });
 }
 

@@ -10,6 +10,7 @@ use crate::dynamo::key::PARTITIONS;
 use crate::dynamo::pacing::LONGEST_PAUSE;
 use crate::dynamo::reaping::LEAST_TRACKED;
 use crate::dynamo::record::{Body, ONLY_EXPIRED, State};
+use crate::dynamo::version::{Intent, Ledger, Verdict};
 use crate::storage::{Engine, Mutation, Sync};
 use crate::testing::fake::{key, state};
 use crate::testing::fake_node::{FakeNode, PATIENCE, ring_of, socket};
@@ -361,4 +362,30 @@ async fn p20_the_tombstone_of_a_strong_key_outlasts_a_short_grace_even_if_its_va
     }
     let status = sweep_on(&a).await;
     assert_eq!((status.candidates, status.reaped), (1, 0));
+}
+
+#[actix::test]
+async fn p21_a_tombstone_with_an_intent_or_a_verdict_is_not_reaped() {
+    let [a, b, _c] = three(&[]).await;
+    let (mut with_intent, mut with_verdict) = (Ledger::default(), Ledger::default());
+    with_intent.marks.intent = Some(Intent {
+        id: 1,
+        anchor: "verdict".into(),
+        at: 0,
+        effects: "".into(),
+    });
+    with_verdict.marks.verdicts = vec![Verdict {
+        id: 1,
+        others: vec!["intent".into()],
+    }];
+    for (name, ledger) in [("intent", with_intent), ("verdict", with_verdict)] {
+        let state = State {
+            ledger: Some(ledger.into()),
+            ..tombstone()
+        };
+        for node in [&a, &b] {
+            node.write(&key(name), &state).await;
+        }
+    }
+    assert_eq!(sweep_on(&a).await.candidates, 0);
 }

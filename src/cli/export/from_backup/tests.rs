@@ -7,16 +7,18 @@ use sha2::{Digest, Sha256};
 
 use super::*;
 use crate::cli::export::{Args, run};
+use crate::dynamo::command::KeyCommand;
 use crate::dynamo::fixture::sibling;
 use crate::dynamo::fixture::{id, member, ring};
 use crate::dynamo::record::Body;
-use crate::dynamo::version::Context;
+use crate::dynamo::version::{Context, Intent, Ledger, TransactionMarks, Verdict, WriteStamp};
 use crate::storage::META_RING;
 use crate::terminal::Streams;
 use crate::text::hex;
 use crate::wire::backup::{BACKUP_START, BackupBlock, BackupHead, BackupTotals};
 use crate::wire::record::encode_state_record;
 use crate::wire::ring::encode_ring;
+use crate::wire::strong::encode_effects;
 
 const MEMBERS: [&str; 4] = ["n1", "n2", "n3", "n4"];
 
@@ -148,4 +150,60 @@ async fn a_backup_that_lacks_partitions_is_exported_and_fails() {
     let (data, _, error) = exported(vec![vec![record(1, &[])]]).await;
     assert_eq!(data, line("1"));
     assert!(error.unwrap().contains("no whole copy of 64 of 256"));
+}
+
+#[tokio::test]
+async fn p21_an_intent_is_applied_if_the_highest_state_of_its_anchor_has_the_verdict() {
+    let stamped = |key: &'static str, count, marks| {
+        let (stamp, deleted) = (
+            WriteStamp {
+                count,
+                ..WriteStamp::NONE
+            },
+            sibling(1, Body::Tombstone),
+        );
+        let state = State {
+            context: Context::from_parts(Vec::new(), vec![deleted.dot]),
+            siblings: vec![deleted],
+            ledger: Some(
+                Ledger {
+                    stamp,
+                    marks,
+                    ..Ledger::default()
+                }
+                .into(),
+            ),
+            ..State::default()
+        };
+        StoredItem::Hint(id("n1"), key.into(), encode_state_record(&state, None).0)
+    };
+    let (mut prepared, mut committed) = (TransactionMarks::default(), TransactionMarks::default());
+    let effects = encode_effects(&[KeyCommand::Add(None, 5)]);
+    prepared.intent = Some(Intent {
+        id: 7,
+        anchor: "anchor".into(),
+        at: 1,
+        effects,
+    });
+    committed.verdicts = vec![Verdict {
+        id: 7,
+        others: vec!["k".into()],
+    }];
+    for (count_without_verdict, has_committed) in [(1, true), (3, false)] {
+        let items = vec![
+            vec![stamped(
+                "anchor",
+                count_without_verdict,
+                TransactionMarks::default(),
+            )],
+            vec![stamped("anchor", 2, committed.clone())],
+            vec![stamped("k", 1, prepared.clone())],
+        ];
+        let (data, _, error) = exported(items).await;
+        assert_eq!(
+            (data.contains(r#""key":"k","value":[5]"#), error),
+            (has_committed, None),
+            "{data}"
+        );
+    }
 }
