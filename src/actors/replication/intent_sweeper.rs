@@ -3,7 +3,8 @@
 //! Each owner watches its own records, since it may be the only one with the write of a dead holder. The first owner acts
 //! after a few seconds, and each later one waits longer.
 
-use std::collections::BTreeMap;
+use std::cell::{Cell, RefCell};
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use actix::{Actor, AsyncContext, Context, WrapFuture};
@@ -96,15 +97,23 @@ impl IntentSweeper {
             router: self.router.clone(),
             time: CALL_TIME,
         };
-        let due = stream::iter(open.iter().filter(is_due));
-        let ended = due
-            .map(|(key, _)| resolver.end_all(key))
-            .buffer_unordered(KEYS_AT_ONCE);
-        let outcomes: Vec<_> = ended.collect().await;
-        if let Some(failure) = outcomes.iter().find_map(|it| it.as_ref().err()) {
-            debug!(self.node.log, "end of an abandoned transaction postponed"; "error.code" => failure.code());
-        }
-        let keys = outcomes.iter().filter(|it| it.is_ok()).count();
+        // The other keys of a large transaction are left alone once one has shown that it is alive.
+        let (alive, keys) = (RefCell::new(BTreeSet::new()), Cell::new(0));
+        let due = open
+            .iter()
+            .filter(is_due)
+            .filter(|(_, (id, _))| !alive.borrow().contains(id));
+        let end = async |(key, _)| match resolver.end_all(key).await {
+            Ok(Some(id)) => drop(alive.borrow_mut().insert(id)),
+            Ok(None) => keys.update(|count: usize| count + 1),
+            Err(failure) => {
+                debug!(self.node.log, "end of an abandoned transaction postponed"; "error.code" => failure.code());
+            }
+        };
+        stream::iter(due)
+            .for_each_concurrent(KEYS_AT_ONCE, end)
+            .await;
+        let keys = keys.get();
         if keys > 0 {
             info!(self.node.log, "keys of unfinished transactions settled"; "quorate.keys.count" => keys);
         }

@@ -19,7 +19,7 @@ use crate::dynamo::command::Returned;
 use crate::dynamo::key::Key;
 use crate::dynamo::sites::KeyUse;
 use crate::dynamo::update::IntentStep;
-use crate::dynamo::version::{Intent, Verdict};
+use crate::dynamo::version::{Intent, TransactionMarks, Verdict};
 use crate::threads::PerThread;
 use crate::wire::home::{HomeAnswer, HomeRequest};
 use crate::wire::state::decode_state_or_excerpt;
@@ -46,29 +46,30 @@ pub struct IntentResolver {
 }
 
 impl IntentResolver {
-    /// Applies or drops the key's intent, unless its transaction still holds the key's lock. Returns the key's verdicts.
-    pub async fn end_intent(&self, key: &Key) -> Result<Vec<Verdict>, Failure> {
+    /// Applies or drops the key's intent, unless its transaction still holds the key's lock. Returns the marks that are
+    /// left.
+    pub async fn end_intent(&self, key: &Key) -> Result<TransactionMarks, Failure> {
         let Some(found) = self.take(key.as_bytes(), IntentStep::Inspect).await? else {
-            return Ok(Vec::new());
+            return Ok(TransactionMarks::default());
         };
         let state = decode_state_or_excerpt(&found.state).or(Err(NO_ANSWER))?;
         let is_locked =
             matches!(found.returned.last(), Some(Returned::Lock(it)) if it.lease.is_some());
-        if let Some(intent) = state.intent().filter(|_| !is_locked) {
-            let (id, applies) = (intent.id, self.has_committed(intent).await?);
+        let mut marks = state.ledger.map(|it| it.marks.clone()).unwrap_or_default();
+        if let Some(intent) = marks.intent.take_if(|_| !is_locked) {
+            let (id, applies) = (intent.id, self.has_committed(&intent).await?);
             self.take(key.as_bytes(), IntentStep::End { id, applies })
                 .await?;
         }
-        Ok(state
-            .ledger
-            .map(|it| it.marks.verdicts.clone())
-            .unwrap_or_default())
+        Ok(marks)
     }
 
     /// Ends the key's intent and its verdicts. A verdict goes only after a majority has each of its writes, since an
-    /// intent without a verdict is dropped.
-    pub async fn end_all(&self, key: &Key) -> Result<(), Failure> {
-        let verdicts = self.end_intent(key).await?;
+    /// intent without a verdict is dropped. Returns the transaction whose intent stays, since it is alive.
+    pub async fn end_all(&self, key: &Key) -> Result<Option<u128>, Failure> {
+        let TransactionMarks {
+            intent, verdicts, ..
+        } = self.end_intent(key).await?;
         for Verdict { id, others } in &verdicts {
             let step = IntentStep::End {
                 id: *id,
@@ -85,7 +86,7 @@ impl IntentResolver {
             self.take(key.as_bytes(), IntentStep::Forget(finished))
                 .await?;
         }
-        Ok(())
+        Ok(intent.map(|it| it.id))
     }
 
     /// An anchor that is no longer strong had no verdict left when its rule ended.

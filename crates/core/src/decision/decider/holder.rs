@@ -25,6 +25,7 @@ use crate::dynamo::update::{
 use crate::dynamo::version::{
     Clock, Ledger, Precedent, Receipt, RequestId, TransactionMarks, WriteStamp,
 };
+use crate::executor::version;
 use crate::wire::state::{decode_state_or_excerpt, encode_state, size_hint};
 use crate::wire::strong::{decode_receipt, encode_receipt};
 
@@ -108,9 +109,7 @@ impl Decider<'_> {
         let must_write = outcome.is_ok() && (is_due || !is_current && !is_settled);
         if has_changed || must_write {
             if editor.record.head().is_empty() {
-                let tombstone = WriteOp::Put(Body::Tombstone);
-                let write = DecideRequest::new(tombstone, Clock::default(), RequestId::default());
-                self.apply(editor, &write, bounds)?;
+                self.make_tombstone(editor, bounds)?;
             }
             let reply = match &mut outcome {
                 Ok(DecideReply::Applied(applied)) if has_changed && receipt.is_none() => {
@@ -132,6 +131,20 @@ impl Decider<'_> {
             editor.record.mark_first_hand();
         }
         with_state(editor, write, outcome?)
+    }
+
+    /// Gives an absent key a record that can hold a ledger. A client that watches the key sees no change.
+    fn make_tombstone(
+        &mut self,
+        editor: &mut RecordEditor<'_>,
+        bounds: TimeAndLimits,
+    ) -> Result<(), Fault> {
+        let tombstone = WriteOp::Put(Body::Tombstone);
+        let write = DecideRequest::new(tombstone, Clock::default(), RequestId::default());
+        self.apply(editor, &write, bounds)?;
+        let versions = [&State::default(), editor.record.head()].map(version);
+        self.requests.note_restated(editor.key.hash(), versions);
+        Ok(())
     }
 
     /// Gives the record the next stamp, these marks, and a receipt with this reply.
