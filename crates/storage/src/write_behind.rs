@@ -9,11 +9,12 @@
 #[cfg(test)]
 mod tests;
 
+use std::collections::HashMap;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
-use fnv::FnvHashMap;
+use foldhash::fast::FixedState;
 use quorate_core::dynamo::key::{Key, Partition};
 use quorate_core::dynamo::node_id::NodeId;
 use quorate_core::wire::split::is_head_record;
@@ -33,7 +34,7 @@ enum ChangeSlot {
 }
 
 /// The last change of each slot in one batch.
-type Changes = FnvHashMap<ChangeSlot, Mutation>;
+type Changes = HashMap<ChangeSlot, Mutation, FixedState>;
 
 /// An engine that accepts changes at once, and syncs them later in batches. Batches are numbered from 1.
 pub struct WriteBehind {

@@ -82,7 +82,7 @@ fn expire(asked: KeyArguments<'_>) -> Parsed<Translated> {
 
 /// `TTL`, `PTTL`, `EXPIRETIME` and `PEXPIRETIME`.
 fn ttl(asked: KeyArguments<'_>) -> Parsed<Translated> {
-    let (now, unit) = (asked.now.ok_or(TIME_UNKNOWN)?, millis(asked.name));
+    let (now, unit) = ((asked.now)().ok_or(TIME_UNKNOWN)?, millis(asked.name));
     let is_relative = asked.name.ends_with("ttl");
     Ok(Translated::read_entries(&[], move |content| {
         let read_at = content.as_ref().and_then(|content| content.read_at);

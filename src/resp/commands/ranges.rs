@@ -206,7 +206,7 @@ async fn store(db: Database, args: Vec<Bytes>) -> Parsed<RespReply> {
     let [_, to, from, rest @ ..] = &args[..] else {
         return Err(SYNTAX);
     };
-    let (name, now, seed) = ("zrangestore", None, 0);
+    let (name, now, seed) = ("zrangestore", &|| None, 0);
     let found = db
         .one(
             from,

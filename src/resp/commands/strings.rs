@@ -179,7 +179,7 @@ fn getex(asked: KeyArguments<'_>) -> Parsed<Translated> {
         Ok(NewExpiry::In(millis)) => {
             exchange(KeyCommand::ExpireIn(millis, ExpiryCondition::default()))
         }
-        Err(error) if asked.now.is_none() => return Err(error),
+        Err(error) if (asked.now)().is_none() => return Err(error),
         // Redis looks at the number only if the key holds a string.
         Err(error) => Translated::read_entries(&[], |content| {
             string(content.as_ref())?.map_or(Ok(RespReply::Null), |_| Err(error))

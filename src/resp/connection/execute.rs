@@ -228,7 +228,7 @@ impl Database {
         let mut translated = translate(KeyArguments {
             name,
             rest,
-            now: self.workspace().map_or_else(|| time.now(), Workspace::time),
+            now: &|| self.workspace().map_or_else(|| time.now(), Workspace::time),
             seed,
         });
         if translated
@@ -238,10 +238,11 @@ impl Database {
             if let Some(workspace) = self.workspace() {
                 return Err(workspace.stop(RunStop::Failed(TIME_UNKNOWN)));
             }
+            let now = time.wait().await;
             translated = translate(KeyArguments {
                 name,
                 rest,
-                now: time.wait().await,
+                now: &|| now,
                 seed,
             });
         }

@@ -44,8 +44,8 @@ pub(in crate::resp) struct KeyArguments<'a> {
     pub(in crate::resp) name: &'static str,
     /// The arguments after the key.
     pub(in crate::resp) rest: &'a [Bytes],
-    /// The cluster's time, if it is known.
-    pub(in crate::resp) now: Option<u64>,
+    /// Gives the cluster's time, if it is known. Most commands need none, and so read no clock.
+    pub(in crate::resp) now: &'a dyn Fn() -> Option<u64>,
     /// Decides what it draws.
     pub(in crate::resp) seed: u64,
 }
@@ -160,7 +160,7 @@ impl KeyArguments<'_> {
 
     /// The expiry that a number stands for, a hundred years away at most.
     pub(in crate::resp) fn moment(&self, number: i64, unit: TimeUnit) -> Parsed<StatedExpiry> {
-        let now = self.now.ok_or(TIME_UNKNOWN)?;
+        let now = (self.now)().ok_or(TIME_UNKNOWN)?;
         let base = if unit.is_relative { now } else { 0 };
         let moment = number
             .checked_mul(unit.millis)

@@ -197,7 +197,7 @@ fn on_key(
     if Some(key) != call.keys.first() {
         return Err(CommandError::OtherKeys);
     }
-    let (name, now, seed) = (command.name, Some(start.now), seeds.u64(..));
+    let (name, now, seed) = (command.name, &|| Some(start.now), seeds.u64(..));
     let translated = match translate(KeyArguments {
         name,
         rest,

@@ -72,6 +72,9 @@ impl State {
     pub fn value_count(&self) -> usize {
         if self.entries.items.is_empty() {
             return self.live_siblings().count();
+        } else if self.live_siblings().next().is_none() {
+            let has_items = |of: &ValueType| !self.entries.of(*of).is_empty();
+            return ValueType::ALL.into_iter().filter(has_items).count();
         }
         self.values().len()
     }

@@ -249,14 +249,16 @@ fn exceeds(
     survives: impl Fn(&Sibling) -> bool,
     new: &Body,
 ) -> bool {
-    let live = state.live();
-    let before: usize = live.iter().map(|(_, value)| value.len()).sum();
-    let left = live.iter().filter(|(sibling, _)| survives(sibling));
-    let (values, bytes) = left.fold((1, new.length()), |(values, bytes), (_, value)| {
-        (values + 1, bytes + value.len())
-    });
-    values > live.len() && values > bounds.values
-        || values >= live.len() && bytes > before && bytes > bounds.bytes
+    let ((mut live, mut before), (mut values, mut bytes)) = ((0, 0), (1, new.length()));
+    for sibling in state.live_siblings() {
+        let length = sibling.body.value().map_or(0, Bytes::len);
+        (live, before) = (live + 1, before + length);
+        if survives(sibling) {
+            (values, bytes) = (values + 1, bytes + length);
+        }
+    }
+    values > live && values > bounds.values
+        || values >= live && bytes > before && bytes > bounds.bytes
 }
 
 /// Whether an incoming context knows a write of this node that the node itself does not. The store
