@@ -9,7 +9,9 @@ use crate::actors::sites::link::SiteLink;
 use crate::actors::sites::members::{answer_member, survey};
 use crate::actors::view::standing::GoingDown;
 use crate::dynamo::quorum::Fault;
-use crate::dynamo::sites::{Invitation, MemberReport, SharedPrefixes, SiteName, SiteSurvey};
+use crate::dynamo::sites::{
+    Invitation, Linking, MemberReport, SharedPrefixes, SiteName, SiteSurvey,
+};
 use crate::wire::site::{MemberCall, OwnerCall, SiteAnswer};
 use crate::wire::site_status::SitesStatus;
 
@@ -61,6 +63,12 @@ impl SiteAdmin {
     /// See [`SiteLink::is_only_added`].
     pub async fn is_only_added(&self, site: SiteName) -> Result<bool, GoingDown> {
         self.with_link(async move |link| link.is_only_added(&site).await)
+            .await
+    }
+
+    /// See [`SiteLink::objection_to`].
+    pub async fn objection_to(&self, next: Linking) -> Result<Option<String>, GoingDown> {
+        self.with_link(async move |link| link.objection_to(&next).await)
             .await
     }
 

@@ -231,6 +231,22 @@ impl SiteLink {
         !join_all(others.map(agrees)).await.contains(&false)
     }
 
+    /// Why this site may not take the list `next`, which lacks a home. Every other site must answer that the keys without a
+    /// home are not strong there.
+    pub async fn objection_to(&self, next: &Linking) -> Option<String> {
+        let asked = next.others().map(async |site| {
+            match self.first_invitation(&self.addresses(site), false).await {
+                Ok(theirs) => next.list.leaves_homeless(&theirs?.list).map(|prefix| format!(
+                    "the prefix {prefix:?} is still strong in site {site}; first run `quorate strong remove {prefix:?}` in every site"
+                )),
+                Err(why) => Some(format!(
+                    "the keys may still be strong in site {site}; bring it back, or run `quorate site forget {site}` first: {why}"
+                )),
+            }
+        });
+        join_all(asked).await.into_iter().flatten().next()
+    }
+
     /// The invitation of the first of these addresses that answers, with the floors of all listed sites
     /// but `own`. The site at these addresses may be outdated, and only the others would know.
     pub async fn invitation(

@@ -187,8 +187,16 @@ async fn apply(api: Api, by: ActingOperator, change: SiteChange, dry_run: bool) 
     let ring = api.ring()?;
     let before = ring.membership.linking.as_deref();
     let event = Some(site_event(&change));
+    let removes_home = matches!(change, SiteChange::Home(_, None));
     let mut next = change.after(before).map_err(refused)?;
     next_ring(&ring, &Change::Link(next.clone().into()))?;
+    // In the first generation no shared key has been strong, and a home can be removed during a cut.
+    if removes_home
+        && before.is_some_and(|it| it.generation > 0 && *it != next)
+        && let Some(why) = api.node.sites.objection_to(next.clone()).await?
+    {
+        return Err(refused(why));
+    }
     if before != Some(&next) && !dry_run {
         next.renew(fmix64(ring.hash().0 ^ getrandom::u64().unwrap_or_default()));
         propose_as(&api, &by, ring, Change::Link(next.into()), event).await?;

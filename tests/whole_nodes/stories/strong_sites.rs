@@ -300,3 +300,24 @@ fn no_command_leaves_a_shared_strong_key_without_a_home() {
         (us.refuses("/sites/create", wider, "quorate strong remove")).await;
     });
 }
+
+#[test]
+fn p20_a_site_cannot_remove_a_home_while_another_one_may_have_the_rule() {
+    for_seeds(1..=1, |world| async move {
+        let [eu, us] = &two_sites(&world, 1).await;
+        make_strong_at_eu([eu, us]).await;
+        assert_eq!(us.say("INCR id:next").await, ":1|");
+        us.make_strong(false).await;
+        (us.refuses("/sites/home", home(None), "quorate strong remove")).await;
+        eu.refuse_calls(true);
+        (us.refuses("/sites/home", home(None), "quorate site forget eu")).await;
+        assert!(us.say("INCR id:next").await.starts_with("-TRYAGAIN"));
+        eu.refuse_calls(false);
+
+        eu.make_strong(false).await;
+        us.change("home", home(None)).await;
+        assert!(us.say("SET id:own 1").await.starts_with("+OK"));
+        make_strong_at_eu([eu, us]).await;
+        assert_eq!(eu.say("GET id:own|INCR id:next").await, "$1|1|:2|");
+    });
+}

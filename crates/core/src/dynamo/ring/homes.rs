@@ -5,6 +5,7 @@
 //!   states without one, and a site needs no [era](super::StrongSpan::since) to merge its copies.
 //! - **A home opens in a new generation**, which is the high part of its [era](Ring::era). A site stores no stamp of a
 //!   later generation than its own. The new stamps are therefore above all earlier ones, also those of a lost home.
+//! - **A site removes a home only when no other site has a rule for its keys** ([`SiteList::leaves_homeless`]).
 
 use super::{Level, PlanError, Ring, Strength};
 use crate::dynamo::key::fmix64;
@@ -103,6 +104,11 @@ impl Ring {
         }
         for added in wanted.all().iter().filter(|it| !before.has(it.as_bytes())) {
             linking.close_homes_of(added);
+        }
+        if !before.is_empty() {
+            // The home may have opened without this site hearing of it. A generation shows that keys were strong.
+            self.membership.generation = self.membership.generation.max(1);
+            linking.generation = self.membership.generation;
         }
         linking.renew(fmix64(linking.token.wrapping_add(1)));
     }

@@ -182,6 +182,12 @@ impl SiteList {
         (self.homes.iter()).rfind(|(prefix, _)| key.starts_with(prefix.as_bytes()))
     }
 
+    /// A prefix that is strong in another site's list, and has no home in this one. This site would then take writes of
+    /// its keys by itself, which their home later ignores.
+    pub fn leaves_homeless<'a>(&self, other: &'a Self) -> Option<&'a String> {
+        (other.strong.all().iter()).find(|it| self.home_of(it.as_bytes()).is_none())
+    }
+
     /// Equal lists have equal hashes in every site.
     pub fn fingerprint(&self) -> u64 {
         let mut words: Vec<String> = self.sites.iter().map(|it| format!("s{it}")).collect();

@@ -134,3 +134,21 @@ fn a_new_home_begins_above_the_earlier_one_and_counts_only_its_own_stamps() {
     assert_eq!(moved.strong_since(b"own/"), us.strong_since(b"own/"));
     assert!(us.separated(&id("copy")).era() > eu.era());
 }
+
+#[test]
+fn a_site_that_has_removed_a_rule_knows_that_others_may_still_have_it() {
+    let us = site(&ring(&["b"]), [join(&strong_eu())]);
+    let us = plan(Some(&us), &Change::SettleStrong).unwrap();
+    assert_eq!(linking(&us).generation, 0);
+    let us = settled(&us, &Change::Unstrong("s/id".into()));
+    assert_eq!(linking(&us).generation, 1);
+    let homeless = site(&us, [SiteChange::Home("s/id".into(), None)]);
+    for (own, other, is_homeless) in [
+        (&homeless, &strong_eu(), true),
+        (&homeless, &eu(), false),
+        (&us, &strong_eu(), false),
+    ] {
+        let prefix = linking(own).list.leaves_homeless(&linking(other).list);
+        assert_eq!(prefix.is_some(), is_homeless);
+    }
+}
