@@ -58,6 +58,8 @@ pub struct Config {
     pub advertise_redis: Option<String>,
     /// Whether each command of a Redis connection waits for all earlier ones.
     pub redis_strict_order: bool,
+    /// Whether a MULTI without WATCH is atomic only for each ordinary key.
+    pub redis_multi_per_key: bool,
     /// The name by which Sentinel clients ask for a node; only with a Redis listener.
     pub sentinel_name: Option<String>,
     /// Where other sites reach it, if it listens for them.

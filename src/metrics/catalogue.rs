@@ -82,6 +82,8 @@ catalogue! {
         "Redis writes that were refused with UNSUPPORTED; redis.unsupported in the status names them";
     REDIS_SCRIPTS_APART Counter "quorate_redis_scripts_not_atomic" []
         "Scripts that ran command by command, since they declared no key or touched another one";
+    REDIS_MULTIS_APART Counter "quorate_redis_multis_not_atomic" []
+        "Times that a MULTI on several keys could not be a transaction, and ran key by key";
     OPERATIONS Counter "quorate_coordinator_operations" ["operation", "outcome"]
         "Operations coordinated by this node, by type and outcome";
     DURATION Histogram "quorate_coordinator_duration_seconds" ["operation"]

@@ -54,6 +54,8 @@ pub struct RedisCounts {
     pub received: AtomicU64,
     /// The bytes sent to clients, excluding TLS overhead.
     pub sent: AtomicU64,
+    /// How often a MULTI that should have been a transaction has run key by key.
+    pub multis_apart: AtomicU64,
     names: Vec<&'static str>,
     /// Two for each name, and two for all other commands: answers, and errors.
     commands: Counters,
@@ -74,6 +76,7 @@ impl RedisCounts {
             names,
             received: AtomicU64::new(0),
             sent: AtomicU64::new(0),
+            multis_apart: AtomicU64::new(0),
             opened: AtomicU64::new(0),
             scripts_apart: AtomicU64::new(0),
             not_atomic: Mutex::default(),

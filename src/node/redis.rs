@@ -54,6 +54,7 @@ pub(super) fn listen(
         slowlog: SlowLog::default(),
         key_counts: KeyCounts::default(),
         has_strict_order: config.redis_strict_order,
+        isolates_multi: !config.redis_multi_per_key,
         appendfsync: match config.durability {
             Durability::Always => "always",
             Durability::Interval => "everysec",

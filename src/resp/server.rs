@@ -28,6 +28,7 @@ use crate::actors::requests::in_flight::InFlight;
 use crate::actors::view::cluster_time::ClusterTime;
 use crate::actors::view::ring_view::RingView;
 use crate::connections::Connections;
+use crate::dynamo::key::Key;
 use crate::dynamo::ring::{CacheRule, Level};
 use crate::executor::glob;
 use crate::limits::REDIS_COMMAND_BYTES;
@@ -71,6 +72,8 @@ pub struct RespServer {
     pub write_quorum: usize,
     /// Whether each command of a connection waits for all earlier ones.
     pub has_strict_order: bool,
+    /// Whether a MULTI without WATCH that writes several ordinary keys is a transaction.
+    pub isolates_multi: bool,
     /// The subscribers.
     pub channels: ChannelHub,
     /// The master for Sentinel clients, if this node serves them.
@@ -107,6 +110,7 @@ impl RespServer {
             time: ClusterTime::default(),
             write_quorum: 1,
             has_strict_order: false,
+            isolates_multi: true,
             channels: ChannelHub::new(0),
             sentinel: None,
             long_scripts: Arc::new(Semaphore::new(1)),
@@ -126,6 +130,21 @@ impl RespServer {
     /// Whether a MULTI runs as a transaction whose writes become visible in the order of its commands.
     pub(super) fn commits_in_order(&self) -> bool {
         self.has_strict_order && self.view.load().level() >= Level::Handover
+    }
+
+    /// Whether a MULTI that names these keys may run command by command if it cannot be atomic. P21 forbids that if
+    /// one of them is strong.
+    pub(super) fn may_fall_back(&self, mut keys: impl Iterator<Item = Key>) -> bool {
+        let view = self.view.load();
+        let has_rules = view.ring.as_ref().is_some_and(|it| it.has_strong_rules());
+        !(has_rules && keys.any(|key| view.is_strong(&key)))
+    }
+
+    /// Whether some keys of a database are strong.
+    pub(super) fn has_strong_keys(&self, database: u8) -> bool {
+        let view = self.view.load();
+        let ring = view.ring.as_ref().filter(|it| it.has_strong_rules());
+        ring.is_some_and(|it| it.has_strong_keys_within(format!("redis/{database}/").as_bytes()))
     }
 
     /// Returns when a connection must end because the node has no quorum. Sentinel clients get no time of

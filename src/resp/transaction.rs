@@ -1,4 +1,4 @@
-//! Runs a script, a MULTI after WATCH, or a command that moves data between keys, as if alone (P18).
+//! Runs a script, a MULTI, or a command that moves data between keys, as if alone (P18).
 //!
 //! `dynamo/transaction/` decides which transactions share a coordinator, locks and a commit.
 
@@ -23,7 +23,7 @@ use crate::actors::requests::key_locks::KeyLocks;
 use crate::dynamo::command::LuaCall;
 use crate::dynamo::key::Key;
 use crate::dynamo::transaction::{RunStop, TOO_MANY_KEYS, TransactionMachine, TransactionQueues};
-use crate::limits::{TRANSACTION_KEYS, TRANSACTION_TIMEOUT};
+use crate::limits::{DELETED_KEYS, TRANSACTION_KEYS, TRANSACTION_TIMEOUT};
 use crate::metrics::operations::Outcome;
 use crate::resp::commands::row::SentCommand;
 use crate::resp::protocol::arguments::{Parsed, fixed};
@@ -35,6 +35,9 @@ const TURN_TIME: Duration = Duration::from_secs(5);
 
 const CROWDED: RespReply =
     fixed("TRYAGAIN too many long scripts or large transactions are running on this node");
+
+/// What an error calls a transaction that may not run command by command.
+pub(super) const ON_STRONG_KEYS: &str = "transaction on strong keys";
 
 /// What a transaction does.
 pub(super) enum TransactionBody {
@@ -51,6 +54,7 @@ struct WaitingTransaction {
     database: Database,
     body: TransactionBody,
     deadline: Instant,
+    most_keys: usize,
     /// The key for which this transaction is queued behind others of this worker. It is cleared at the first run.
     awaited: Cell<Option<Key>>,
     seed: u64,
@@ -97,7 +101,9 @@ impl Database {
         body: TransactionBody,
     ) -> impl Future<Output = TransactionOutcome> + use<> {
         let ((answer, answered), keys) = (oneshot::channel(), self.keys_to_lock(&body));
-        if let Some(why) = self.obstacle_to_locks(&keys) {
+        let most_keys = self.most_keys(&body, &keys);
+        let too_many = (keys.len() > most_keys).then_some(TOO_MANY_KEYS);
+        if let Some(why) = self.obstacle_to_locks(&keys).or(too_many) {
             // One key needs no lock to be atomic.
             let several = keys.iter().filter(|_| keys.len() > 1);
             drop(answer.send(self.not_atomic_on(several, why)));
@@ -110,6 +116,7 @@ impl Database {
                 database,
                 body,
                 deadline,
+                most_keys,
                 awaited: queues.borrow().queued_key(&keys).cloned().into(),
                 seed: self.next_seed(),
                 runs_alone: Cell::new(false),
@@ -128,11 +135,29 @@ impl Database {
         match body {
             TransactionBody::Script(call) => call.keys.iter().filter_map(granted).collect(),
             TransactionBody::Commands(commands, watched) => {
-                let named = commands.iter().flat_map(|(it, args)| it.keys_of(args));
                 let watched = watched_records(watched).map(|(key, _)| key);
-                named.filter_map(granted).chain(watched).collect()
+                self.keys_named_by(commands).chain(watched).collect()
             }
         }
+    }
+
+    pub(super) fn keys_named_by(&self, commands: &[SentCommand]) -> impl Iterator<Item = Key> {
+        let named = commands.iter().flat_map(|(it, args)| it.all_keys_of(args));
+        named.filter_map(|key| self.granted_key(key).ok())
+    }
+
+    /// The most keys of a transaction. One that can run command by command instead gets no further keys to delete, since
+    /// it would hold their locks for seconds.
+    fn most_keys(&self, body: &TransactionBody, keys: &BTreeSet<Key>) -> usize {
+        let has_fallback = match body {
+            TransactionBody::Script(_) => {
+                keys.len() <= 1 && !self.server.has_strong_keys(self.number)
+            }
+            TransactionBody::Commands(_, watched) => {
+                watched.is_empty() && self.server.may_fall_back(keys.iter().cloned())
+            }
+        };
+        TRANSACTION_KEYS + if has_fallback { 0 } else { DELETED_KEYS }
     }
 
     /// Why these keys cannot be locked.
@@ -143,14 +168,8 @@ impl Database {
         if !self.server.has_locks() {
             return Some("not all members are upgraded");
         }
-        keys.into_iter()
-            .enumerate()
-            .find_map(|(place, key)| match place {
-                TRANSACTION_KEYS.. => Some(TOO_MANY_KEYS),
-                _ => self
-                    .home_of(key)
-                    .map(|_| "another site is the home of one of its keys"),
-            })
+        let is_distant = keys.into_iter().any(|key| self.home_of(key).is_some());
+        is_distant.then_some("another site is the home of one of its keys")
     }
 
     pub(super) fn locks_of(&self, machine: TransactionMachine) -> Rc<KeyLocks> {
@@ -184,6 +203,7 @@ impl WaitingTransaction {
             ..self.database.clone()
         };
         database.check_client()?;
+        workspace.notes().most_keys = self.most_keys;
         let (commands, watched) = match &self.body {
             TransactionBody::Script(call) => {
                 return Ok(vec![database.run_script_in(workspace, call).await]);
@@ -192,6 +212,8 @@ impl WaitingTransaction {
         };
         if commands.len() > 1 && database.server.commits_in_order() {
             workspace.notes().keep_order();
+        } else if commands.len() > 1 {
+            workspace.notes().remove_last();
         }
         for (key, version) in watched_records(watched) {
             if !workspace.has_version(&key, version).await? {

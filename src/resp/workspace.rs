@@ -17,7 +17,7 @@ use crate::dynamo::key::Key;
 use crate::dynamo::record::State;
 use crate::dynamo::transaction::{KeyRoute, RunStop, TransactionRun, size_of_all};
 use crate::executor::{ExecutorHooks, RecordCopy};
-use crate::limits::{PoolCharge, UNCOUNTED_BYTES};
+use crate::limits::{MemoryPressure, PoolCharge, UNCOUNTED_BYTES};
 use crate::resp::protocol::arguments::{Parsed, fixed};
 use crate::resp::protocol::failures::failure_reply;
 use crate::resp::protocol::reply::RespReply;
@@ -33,6 +33,9 @@ const QUICK_BYTES: usize = 32 << 10;
 const STOPPED: RespReply = fixed("ERR stopped");
 const UNREADABLE: RespReply =
     fixed("TRYAGAIN the reply of a key's owner is unreadable, and nothing was applied");
+const NO_ROOM: RespReply = fixed(
+    "TRYAGAIN this node has no memory for a transaction with so many keys now, and nothing was applied",
+);
 
 /// The turn of a long script, which all runs of a transaction share.
 pub(super) type SharedTurn = Rc<OnceCell<OwnedSemaphorePermit>>;
@@ -127,6 +130,10 @@ impl Workspace {
                 self.call(*call).await?.1.state
             }
             KeyRoute::Owner => None,
+            KeyRoute::Deleted(had_value) => {
+                self.check_memory(0)?;
+                return Ok(vec![Returned::Number(had_value.into())]);
+            }
         };
         if fetched.is_none() {
             return self.run_at_owner(&key, commands).await;
@@ -142,6 +149,11 @@ impl Workspace {
         let is_small = bytes < UNCOUNTED_BYTES || bytes < SMALL_RUN_BYTES && !is_tight();
         if !is_small && !try_turn(&self.turn, &self.server) {
             self.stop(RunStop::NeedsTurn);
+        }
+        // So many keys take more memory than a turn allows for.
+        let pressure = || self.server.connections.traffic().pressure();
+        if self.notes().has_many_keys() && pressure() == MemoryPressure::Critical {
+            self.stop(RunStop::Failed(NO_ROOM));
         }
         (!self.is_stopped()).then_some(()).ok_or(STOPPED)
     }
@@ -180,6 +192,8 @@ impl Workspace {
                     size_of_all(effects) + state.as_ref().map_or(0, Bytes::len) > QUICK_BYTES
                 }
             };
+        // A transaction may delete very many keys. Their copies would take much memory, and are quickly rebuilt.
+        let keeps_copy = commands != [KeyCommand::Delete] || self.notes().effects(&key).len() > 1;
         let (view, at) = (self.server.view.load(), self.notes().at);
         let (commands, name) = (commands.to_vec(), key.clone());
         let ran = off_worker(is_long, move || {
@@ -202,7 +216,9 @@ impl Workspace {
         let unreadable = || self.stop(RunStop::Failed(UNREADABLE));
         let (results, effects, copy) = ran.await.ok_or_else(unreadable)?;
         self.notes().ran(&key, effects);
-        self.copies.borrow_mut().insert(key, copy);
+        if keeps_copy {
+            self.copies.borrow_mut().insert(key, copy);
+        }
         self.check_memory(0).map(|()| results)
     }
 }

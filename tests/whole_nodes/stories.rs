@@ -4,6 +4,7 @@
 mod disks;
 mod handovers;
 mod members;
+mod multi;
 mod order;
 mod outages;
 mod scripts;

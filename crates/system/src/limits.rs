@@ -13,7 +13,7 @@ pub use allocator::{PageReturner, SizedAllocator};
 pub use memory::{MIN_MEMORY, MemoryBudget, MemoryLimits, MemoryPressure};
 pub use pool::{BytePool, PoolCharge, PoolOverdraft, UNCOUNTED_BYTES};
 use quorate_core::dynamo::key::MAX_KEY_BYTES;
-pub use quorate_core::dynamo::transaction::TRANSACTION_KEYS;
+pub use quorate_core::dynamo::transaction::{DELETED_KEYS, TRANSACTION_KEYS};
 pub use quorate_core::limits::{
     ENTRIES_BYTES, ENTRIES_MAX, MAX_PEER_MESSAGE_BYTES, MAX_REPLY_BYTES, MAX_TOKEN_BYTES,
     MEDIA_BYTES, SIBLINGS_BYTES, SIBLINGS_MAX, VALUE_BYTES,

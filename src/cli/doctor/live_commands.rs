@@ -7,7 +7,7 @@ use sha1::{Digest, Sha1};
 
 use super::CheckResult;
 use super::strong_rules::NeededRules;
-use crate::limits::{SCRIPT_BYTES, TRANSACTION_KEYS, VALUE_BYTES};
+use crate::limits::{DELETED_KEYS, SCRIPT_BYTES, TRANSACTION_KEYS, VALUE_BYTES};
 use crate::resp::commands::table::COMMANDS;
 use crate::terminal::printable;
 use crate::text::{counted, hex};
@@ -18,6 +18,7 @@ const MAX_PROBLEMS: usize = 100;
 const MAX_NAMES: usize = 10_000;
 
 const SCRIPT_KEYS: &str = "keys in an atomic script";
+const SCRIPT_DELETES: &str = "deleted keys in an atomic script";
 
 /// A script with one of these commands is not atomic.
 const ON_ALL_KEYS: [&str; 6] = ["scan", "keys", "dbsize", "randomkey", "flushdb", "flushall"];
@@ -59,7 +60,9 @@ pub(super) struct LiveCommands {
 struct MonitoredScript {
     hash: String,
     declared: BTreeSet<Vec<u8>>,
-    undeclared: BTreeSet<Vec<u8>>,
+    /// The keys of its commands. If it declares several keys, those of its deletes are in `deleted` instead.
+    used: BTreeSet<Vec<u8>>,
+    deleted: BTreeSet<Vec<u8>>,
 }
 
 /// Whether a channel or a pattern is one of keyspace events.
@@ -158,25 +161,24 @@ impl LiveCommands {
             .take(count.unwrap_or(0))
             .cloned()
             .collect();
-        if declared.len() > TRANSACTION_KEYS {
-            self.add(format!(
-                "script {hash} declares more than {TRANSACTION_KEYS} keys, so Quorate refuses it"
-            ));
-        }
-        self.note_size(declared.len(), TRANSACTION_KEYS, SCRIPT_KEYS);
         if self.called.len() < MAX_NAMES {
             self.called.insert(hash.clone());
         }
         self.script = MonitoredScript {
             hash,
             declared,
-            undeclared: BTreeSet::new(),
+            ..MonitoredScript::default()
         };
     }
 
     fn in_script(&mut self, name: &str, words: &[Vec<u8>]) {
         let (script, shown) = (&mut self.script, name.to_uppercase());
-        let room = TRANSACTION_KEYS.saturating_sub(script.declared.len());
+        let (named, verb, limit, unit) = match name {
+            "del" | "unlink" if script.declared.len() > 1 => {
+                (&mut script.deleted, "deletes", DELETED_KEYS, SCRIPT_DELETES)
+            }
+            _ => (&mut script.used, "names", TRANSACTION_KEYS, SCRIPT_KEYS),
+        };
         let result = if script.declared.len() > 1 {
             "and declares several keys, so Quorate refuses it"
         } else {
@@ -187,21 +189,19 @@ impl LiveCommands {
                 "calls {shown}, which Quorate lacks, so it fails; an atomic script then applies nothing"
             ),
             Some(_) if ON_ALL_KEYS.contains(&name) => format!("calls {shown}, {result}"),
-            Some(_) if script.undeclared.len() > room => return,
+            Some(_) if named.len() > limit => return,
             Some(row) => {
                 let (first, last, step) = row.keys;
                 let is_key = |at: i32| {
                     step > 0 && at >= first && (last < 0 || at <= last) && (at - first) % step == 0
                 };
-                let keys = (0..)
-                    .zip(words)
-                    .filter(|(at, key)| is_key(*at) && !script.declared.contains(*key));
-                script.undeclared.extend(keys.map(|(_, key)| key.clone()));
-                if script.undeclared.len() <= room {
-                    let keys = script.declared.len() + script.undeclared.len();
-                    return self.note_size(keys, TRANSACTION_KEYS, SCRIPT_KEYS);
+                let keys = (0..).zip(words).filter(|(at, _)| is_key(*at));
+                named.extend(keys.map(|(_, key)| key.clone()));
+                let count = named.len();
+                if count <= limit {
+                    return self.note_size(count, limit, unit);
                 }
-                format!("names more than {TRANSACTION_KEYS} keys, {result}")
+                format!("{verb} more than {limit} keys, {result}")
             }
         };
         self.add(format!("script {} {problem}", self.script.hash));

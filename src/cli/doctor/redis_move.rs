@@ -22,11 +22,11 @@ const OF_TOOLS: &str = "auth client dbsize get hello hlen hpttl hscan info pexpi
 const DIFFERENCES: [(&str, &str); 8] = [
     (
         "eval evalsha eval_ro evalsha_ro",
-        "a script is atomic on a healthy cluster, unless it scans, flushes or names more than 10000 keys",
+        "a script is atomic on a healthy cluster, unless it scans, flushes or has too many keys",
     ),
     (
         "exec",
-        "a transaction without WATCH is atomic for each key, not across keys",
+        "a MULTI that writes several keys is atomic on a healthy cluster. One without WATCH that only reads is exact for each key, not across keys",
     ),
     (
         "zadd",

@@ -109,6 +109,11 @@ fn redis(page: &mut MetricsPage, counts: &RedisCounts) {
         page.count(is::REDIS_COMMANDS, &labels, count);
     }
     page.count(is::REDIS_SCRIPTS_APART, &[], counts.scripts_apart());
+    page.count(
+        is::REDIS_MULTIS_APART,
+        &[],
+        counts.multis_apart.load(Relaxed),
+    );
     page.count(is::REDIS_UNSUPPORTED, &[], counts.refused_writes());
     page.count(is::REDIS_RECEIVED, &[], counts.received.load(Relaxed));
     page.count(is::REDIS_SENT, &[], counts.sent.load(Relaxed));

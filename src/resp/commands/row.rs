@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use futures_util::future::LocalBoxFuture;
 
+use crate::executor::text::whole_number;
 use crate::limits::{ENTRIES_BYTES, VALUE_BYTES};
 use crate::resp::database::Database;
 use crate::resp::protocol::arguments::{KeyArguments, Parsed, SYNTAX, Translated, script_parts};
@@ -34,6 +35,8 @@ pub struct RespCommand {
     pub(in crate::resp) run: CommandRun,
     pub(in crate::resp) removes: WordTest,
     on_one_key: Option<Translation>,
+    /// Whether a number and so many further keys follow its name, or its one key with a fixed place.
+    counts_keys: bool,
     returns: ReplySizeClass,
     flags: &'static [CommandFlag],
 }
@@ -127,6 +130,7 @@ pub(in crate::resp) const fn row(
         run,
         removes: |_| false,
         on_one_key: None,
+        counts_keys: false,
         returns,
         flags,
     }
@@ -188,6 +192,14 @@ impl RespCommand {
         }
     }
 
+    /// The same row for a command with the argument `numkeys`.
+    pub(super) const fn counting_keys(self) -> Self {
+        Self {
+            counts_keys: true,
+            ..self
+        }
+    }
+
     pub(in crate::resp) fn has(&self, flag: CommandFlag) -> bool {
         self.flags.contains(&flag)
     }
@@ -220,6 +232,21 @@ impl RespCommand {
             place(first).unwrap_or(0)..=place(last).unwrap_or(args.len().saturating_sub(1));
         let keys = args.get(places).filter(|_| first > 0).unwrap_or_default();
         keys.iter().step_by(place(step).unwrap_or(1).max(1))
+    }
+
+    /// Like [`Self::keys_of`], with the keys that follow `numkeys`.
+    pub(in crate::resp) fn all_keys_of<'a>(
+        &self,
+        args: &'a [Bytes],
+    ) -> impl Iterator<Item = &'a Bytes> {
+        let counted = || {
+            let (number, rest) = args
+                .get(1 + usize::from(self.keys.0 > 0)..)?
+                .split_first()?;
+            rest.get(..usize::try_from(whole_number(number)?).ok()?)
+        };
+        let counted = self.counts_keys.then(counted).flatten();
+        self.keys_of(args).chain(counted.unwrap_or_default())
     }
 
     /// The first key, and the arguments after it.

@@ -34,7 +34,7 @@ pub(super) const ROWS: &[RespCommand] = &[
     on_keys!("sinter", -2, Some(Grant::Read), ALL, ON_DATA, combine).with_one_key(Entries, on_one_key),
     on_keys!("sunion", -2, Some(Grant::Read), ALL, ON_DATA, combine).with_one_key(Entries, on_one_key),
     on_keys!("sdiff", -2, Some(Grant::Read), ALL, ON_DATA, combine).with_one_key(Entries, on_one_key),
-    on_keys!("sintercard", -3, Some(Grant::Read), NO_PLACES, ON_DATA, sintercard),
+    on_keys!("sintercard", -3, Some(Grant::Read), NO_PLACES, ON_DATA, sintercard).counting_keys(),
 ];
 
 pub(super) const TOO_MUCH: RespReply =

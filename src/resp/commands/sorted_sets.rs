@@ -35,13 +35,13 @@ pub(super) const ROWS: &[RespCommand] = &[
     on_key("zcard", 2, Read, Value, get),
     on_key("zscan", -3, Read, Sample, zscan),
     on_key("zrandmember", -2, Read, Sample, zrandmember),
-    on_keys!("zunion", -3, Some(Read), NO_PLACES, ON_DATA, combine),
-    on_keys!("zinter", -3, Some(Read), NO_PLACES, ON_DATA, combine),
-    on_keys!("zintercard", -3, Some(Read), NO_PLACES, ON_DATA, zintercard),
-    on_keys!("zdiff", -3, Some(Read), NO_PLACES, ON_DATA, combine),
-    on_keys!("zunionstore", -4, Some(Write), (1, 1, 1), ATOMIC, combine),
-    on_keys!("zinterstore", -4, Some(Write), (1, 1, 1), ATOMIC, combine),
-    on_keys!("zdiffstore", -4, Some(Write), (1, 1, 1), ATOMIC, combine),
+    on_keys!("zunion", -3, Some(Read), NO_PLACES, ON_DATA, combine).counting_keys(),
+    on_keys!("zinter", -3, Some(Read), NO_PLACES, ON_DATA, combine).counting_keys(),
+    on_keys!("zintercard", -3, Some(Read), NO_PLACES, ON_DATA, zintercard).counting_keys(),
+    on_keys!("zdiff", -3, Some(Read), NO_PLACES, ON_DATA, combine).counting_keys(),
+    on_keys!("zunionstore", -4, Some(Write), (1, 1, 1), ATOMIC, combine).counting_keys(),
+    on_keys!("zinterstore", -4, Some(Write), (1, 1, 1), ATOMIC, combine).counting_keys(),
+    on_keys!("zdiffstore", -4, Some(Write), (1, 1, 1), ATOMIC, combine).counting_keys(),
 ];
 
 const OPTIONS: [&str; 6] = ["nx", "xx", "gt", "lt", "ch", "incr"];

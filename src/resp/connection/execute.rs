@@ -3,6 +3,7 @@
 
 use std::cell::Cell;
 use std::slice::from_ref;
+use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::Bytes;
 use futures_util::stream::{self, StreamExt};
@@ -25,7 +26,7 @@ use crate::resp::protocol::encoder::encoded_bytes;
 use crate::resp::protocol::reply::RespReply;
 use crate::resp::space;
 
-use crate::resp::transaction::{TransactionBody, not_atomic, nothing_applied};
+use crate::resp::transaction::{ON_STRONG_KEYS, TransactionBody, not_atomic, nothing_applied};
 use crate::resp::workspace::Workspace;
 use crate::security::tokens::Grant;
 
@@ -75,7 +76,7 @@ impl Database {
     }
 
     /// Runs the commands of a MULTI as a transaction, if no watched key has changed. The first reply is the result of
-    /// that check. If no key is watched and the commands cannot be atomic, they run one by one.
+    /// that check. If no key is watched or strong, and the commands cannot be atomic or get no locks, they run one by one.
     pub(super) async fn execute_isolated(
         &self,
         commands: &[SentCommand],
@@ -86,26 +87,32 @@ impl Database {
             .map(|(command, args)| command.only_key(args));
         let only = only_watched(watched, self.number, keys);
         // Commands on one key need no lock, since they are one write.
-        if only.is_none()
-            || commands
-                .iter()
-                .any(|it| matches!(it.0.run, CommandRun::Script))
-        {
+        let has_script = (commands.iter()).any(|it| matches!(it.0.run, CommandRun::Script));
+        if only.is_none() || has_script {
             let body = TransactionBody::Commands(commands.to_vec(), watched.clone());
-            match self.transact(body).await {
+            let outcome = self.transact(body).await;
+            let may_fall_back =
+                watched.is_empty() && self.server.may_fall_back(self.keys_named_by(commands));
+            // The strict order needs the locks, and so does a script that may have failed at an undeclared strong key.
+            let needs_locks = self.server.commits_in_order()
+                || has_script && self.server.has_strong_keys(self.number);
+            match outcome {
                 Ok(Ok(replies)) => return [RespReply::OK].into_iter().chain(replies).collect(),
-                Ok(Err(error)) => return vec![error],
-
-                Err(_) if watched.is_empty() => {
+                Ok(Err(error)) if !may_fall_back || needs_locks || !error.is_try_again() => {
+                    return vec![error];
+                }
+                Ok(Err(_)) | Err(_) if may_fall_back => {
+                    self.server.counts.multis_apart.fetch_add(1, Relaxed);
                     return [RespReply::OK]
                         .into_iter()
                         .chain(self.execute(commands).await)
                         .collect();
                 }
+                Err(why) if watched.is_empty() => return vec![not_atomic(ON_STRONG_KEYS, why)],
                 Err(why) if only.is_none() => {
                     return vec![not_atomic("transaction after WATCH", why)];
                 }
-                Err(_) => {}
+                Ok(Err(_)) | Err(_) => {}
             }
         }
         self.execute_in_stages(commands, &[], only).await

@@ -58,20 +58,9 @@ impl OrderKinds {
 impl RespServer {
     /// The kind of a command. This also makes the script of an EVAL known to a later EVALSHA.
     pub(super) fn order_of(&self, command: &RespCommand, args: &[Bytes]) -> OrderKinds {
-        let kind = match (command.run, args.get(1)) {
-            (CommandRun::Script, Some(named)) => {
-                // The command's own run reports any error.
-                let hash = if command.has(CommandFlag::ByHash) {
-                    named.to_ascii_lowercase().into()
-                } else {
-                    self.scripts.remember(named).unwrap_or_default()
-                };
-                if self.scripts.passes(&hash, keeps_to_its_key) {
-                    OrderKinds::SCRIPT
-                } else {
-                    OrderKinds::BARRIER
-                }
-            }
+        let kind = match command.run {
+            CommandRun::Script if self.keeps_to_its_keys(command, args) => OrderKinds::SCRIPT,
+            CommandRun::Script => OrderKinds::BARRIER,
             _ if (command.removes)(args) => OrderKinds::DELETE,
             _ => OrderKinds::PLAIN,
         };
@@ -80,6 +69,20 @@ impl RespServer {
         } else {
             kind
         }
+    }
+
+    /// Whether the script of this command is known to touch only its declared keys.
+    pub(super) fn keeps_to_its_keys(&self, command: &RespCommand, args: &[Bytes]) -> bool {
+        let Some(named) = args.get(1) else {
+            return false;
+        };
+        // The command's own run reports any error.
+        let hash = if command.has(CommandFlag::ByHash) {
+            named.to_ascii_lowercase().into()
+        } else {
+            self.scripts.remember(named).unwrap_or_default()
+        };
+        self.scripts.passes(&hash, keeps_to_its_key)
     }
 }
 

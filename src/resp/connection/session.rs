@@ -3,6 +3,7 @@
 //! state that the commands before it have left.
 
 mod commands;
+mod isolation;
 mod login;
 mod transaction;
 

@@ -90,6 +90,12 @@ impl LuaMachine {
         })
     }
 
+    /// Returns a function that gives the running script more time to compute.
+    pub(in crate::resp) fn time_extender(&self) -> impl Fn(Duration) + use<> {
+        let meter = self.meter.clone();
+        move |time| meter.extend(time)
+    }
+
     /// The function of a script, or the reply that says why it has none.
     pub(in crate::resp) fn compile(&mut self, source: &[u8]) -> Ran<Parsed<Function>> {
         match self.try_compile(source) {

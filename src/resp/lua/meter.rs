@@ -41,6 +41,10 @@ impl ScriptMeter {
         self.random.replace(fastrand::Rng::new());
     }
 
+    pub(super) fn extend(&self, time: Duration) {
+        self.ends.update(|ends| ends + time);
+    }
+
     pub(super) fn left(&self) -> Duration {
         self.ends.get().saturating_sub(thread_time())
     }

@@ -115,6 +115,11 @@ impl RespReply {
         (self.error_text()).is_some_and(|text| text.starts_with(UNSUPPORTED.as_bytes()))
     }
 
+    /// Whether it is the error `TRYAGAIN`, which says that nothing was applied.
+    pub(in crate::resp) fn is_try_again(&self) -> bool {
+        (self.error_text()).is_some_and(|text| text.starts_with(b"TRYAGAIN "))
+    }
+
     /// Replaces the code `ERR` by [`UNSUPPORTED`], if that applies.
     pub(in crate::resp) fn unsupported_if(self, applies: bool) -> Self {
         if let Self::Error(text) = &self

@@ -12,7 +12,7 @@ use crate::actors::view::cluster_time::ScriptStart;
 use crate::dynamo::command::{CommandError, LuaCall, Returned};
 use crate::dynamo::key::MAX_KEY_BYTES;
 use crate::executor::CommandHost;
-use crate::limits::{SCRIPT_ALLOWANCE, STORE_SCRIPT_ALLOWANCE};
+use crate::limits::{DELETED_KEYS, SCRIPT_ALLOWANCE, STORE_SCRIPT_ALLOWANCE};
 use crate::resp::commands::row::{CommandFlag, CommandRun, RespCommand};
 use crate::resp::commands::table::{COMMANDS, find};
 use crate::resp::commands::unsupported::missing_in_script;
@@ -27,6 +27,9 @@ const MISSING_LIBRARY: &[u8] = b"-UNSUPPORTED Script attempted to access";
 
 /// How many deletes of a script that is not atomic are sent together.
 const DELETES_AT_ONCE: usize = 1000;
+
+/// Each delete of an atomic script adds this to its time, since handing a command to the worker counts as computing.
+const DELETE_TIME: Duration = Duration::from_micros(50);
 
 /// Runs a script on its key with little memory, and subtracts what it has computed from the time left.
 ///
@@ -96,8 +99,15 @@ pub(super) fn run_briefly(call: &LuaCall, micros: u64, send: &mut CommandSender<
 /// The same with all that a script may have.
 pub(super) fn run_locked(call: &LuaCall, micros: u64, send: &mut CommandSender<'_>) -> Ran<Bytes> {
     let (mut left, memory) = SCRIPT_ALLOWANCE;
-    let send = &mut |args| on_any_key(call, micros, args, send);
-    all_or_nothing(&mut LuaMachine::new()?, call, (&mut left, memory), send)
+    let (mut machine, mut deletes) = (LuaMachine::new()?, 0..DELETED_KEYS);
+    let extend = machine.time_extender();
+    let send = &mut |args: Vec<Bytes>| {
+        if args.first().is_some_and(|name| is_delete(name)) && deletes.next().is_some() {
+            extend(DELETE_TIME);
+        }
+        on_any_key(call, micros, args, send)
+    };
+    all_or_nothing(&mut machine, call, (&mut left, memory), send)
 }
 
 /// The same for a script that is not atomic. Deletes whose replies it ignores go out together, before its next

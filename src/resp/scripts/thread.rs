@@ -14,7 +14,7 @@ use tokio::time::Instant;
 use super::host::{run_apart, run_briefly, run_locked};
 use crate::actors::requests::key_locks::machine_for;
 use crate::dynamo::command::{CommandError, LuaCall, ScriptLimit};
-use crate::dynamo::transaction::RunStop;
+use crate::dynamo::transaction::{MANY_KEYS_TIME, RunStop};
 use crate::limits::{SCRIPT_TIMEOUT, TRANSACTION_TIMEOUT};
 use crate::resp::commands::table::find;
 use crate::resp::database::{CommandScope, Database, UNKNOWN};
@@ -117,8 +117,12 @@ impl Database {
             })
         });
         let mut database = self.clone();
+        let has_many_keys = || {
+            self.workspace()
+                .is_some_and(|it| it.notes().has_many_keys())
+        };
         while let Some((args, reply)) = commands.recv().await
-            && Instant::now() < until
+            && Instant::now() < until + MANY_KEYS_TIME * has_many_keys().into()
         {
             // Without its channel the script stops, whatever errors it catches.
             self.check_client()?;

@@ -143,7 +143,7 @@ impl<'a> RunningRound<'a> {
         database.node.time().wait().await;
         loop {
             let needs_turn = self.plan.borrow().needs_turn(&self.locks.machine());
-            if Instant::now() >= self.leader.deadline {
+            if Instant::now() >= self.leader.deadline + self.plan.borrow().extra_time {
                 return Err(LATE);
             } else if needs_turn && !try_turn(&self.turn, &database.server) {
                 self.locks.release().await;

@@ -1,6 +1,6 @@
 //! What a transaction may do with strong keys (P21).
 
-use super::{TransactionOutcome, not_atomic};
+use super::{ON_STRONG_KEYS, TransactionOutcome, not_atomic};
 use crate::dynamo::key::Key;
 use crate::dynamo::ring::Strength;
 use crate::dynamo::transaction::{RunStop, TransactionMachine};
@@ -27,7 +27,7 @@ impl Database {
     ) -> TransactionOutcome {
         let view = self.server.view.load();
         if keys.any(|key| view.is_strong(key)) {
-            return Ok(Err(not_atomic("transaction on strong keys", why)));
+            return Ok(Err(not_atomic(ON_STRONG_KEYS, why)));
         }
         Err(why)
     }

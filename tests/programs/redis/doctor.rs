@@ -270,11 +270,10 @@ fn the_doctor_watches_what_scripts_do() {
             "not seen: the source of 1 script",
         ],
     );
-    let keys: Vec<_> = (0..10_001).map(|n| n.to_string()).collect();
+    let deletes = "for\ti=1,100001\tdo\tredis.call('del',i)end";
     let commands = format!(
         "EVAL {reads} 0 10001|EVAL redis.call('scan',0) 0|EVAL redis.call('rpush','q',1) 0|\
-         EVAL coroutine.running() 10001 {}",
-        keys.join(" ")
+         EVAL coroutine.running() 0|EVAL {deletes} 2 a b"
     );
     watching(&redis, &commands).ends(
         1,
@@ -283,7 +282,7 @@ fn the_doctor_watches_what_scripts_do() {
             "calls SCAN, so",
             "calls RPUSH, which",
             "names coroutine",
-            "declares more than 10000",
+            "deletes more than 100000 keys",
         ],
     );
 }

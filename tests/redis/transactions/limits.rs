@@ -38,7 +38,8 @@ fn thousands_of_keys_are_atomic_and_a_script_that_scans_is_named() {
     let fails_at_nil =
         "local sum = 0 for n = 0, 299 do sum = sum + redis.call('get', n) end return sum";
     assert_eq!(ask(fails_at_nil, 2), ":45150|");
-    assert!(ask("return 1", 10_001).contains("more than 10000 keys"));
+    let reads_all = "for n = 1, #KEYS do redis.call('exists', KEYS[n]) end";
+    assert!(ask(reads_all, 10_001).contains("more than 10000 keys"));
     assert!(ask(FLUSH, 2).contains("cannot be atomic, since it scans"));
     assert!(node.metric(APART) < 1.0);
     assert_eq!([ask(FLUSH, 0), ask(FLUSH, 1)], [":2000|", ":0|"]);

@@ -30,7 +30,12 @@ async fn until_in_force(cluster: &Cluster) {
     within(30, "the rule is in force", is_done).await;
 }
 
-async fn start_strong(world: &Rc<World>, nodes: u16, flags: &str, prefix: &str) -> Cluster {
+pub(super) async fn start_strong(
+    world: &Rc<World>,
+    nodes: u16,
+    flags: &str,
+    prefix: &str,
+) -> Cluster {
     let cluster = start(world, nodes, flags).await;
     ask_for_rule(&cluster, prefix, false).await;
     until_in_force(&cluster).await;

@@ -1,12 +1,14 @@
 //! The commands between MULTI and EXEC.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::Bytes;
 
 use super::RespSession;
+use super::isolation::{CHANGES_CONNECTION, MultiIsolation};
 use crate::limits::{REDIS_ARGUMENTS, REDIS_BUFFER_BYTES, REDIS_COMMAND_BYTES};
-use crate::resp::client::{ONE_KEY, only_watched};
+use crate::resp::client::{ONE_KEY, WatchedKeys, only_watched};
 use crate::resp::commands::row::{CommandFlag, CommandRun, RespCommand, SentCommand};
 use crate::resp::connection::batch::CommandBatch;
 use crate::resp::connection::pipeline::{CommandWork, PlannedReply};
@@ -14,6 +16,7 @@ use crate::resp::database::{authorize, prefix_of};
 use crate::resp::protocol::arguments::{Parsed, database_number, fixed};
 use crate::resp::protocol::encoder::encoded_bytes;
 use crate::resp::protocol::reply::{RespReply, UNSUPPORTED};
+use crate::resp::transaction::{ON_STRONG_KEYS, not_atomic};
 use crate::security::tokens::Caller;
 
 const ABORTED: RespReply = fixed("EXECABORT Transaction discarded because of previous errors.");
@@ -154,8 +157,7 @@ impl RespSession {
         }
     }
 
-    /// Answers the queued commands that need no key, and returns the others as work. A transaction on
-    /// one key does not wait for commands on other keys.
+    /// Ends the open transaction, and returns its work unless it is refused.
     pub(super) fn exec(
         &mut self,
         exec: &'static RespCommand,
@@ -170,15 +172,24 @@ impl RespSession {
             }
             None => return (CommandWork::Nothing, PlannedReply::Known(ABORTED)),
         };
-        let watched = match watched {
-            Ok(watched) => watched,
-            Err(why) => {
-                return (
-                    CommandWork::Nothing,
-                    PlannedReply::Known(self.refuse(args, why)),
-                );
-            }
+        let refusal = match (watched, self.isolation_of(&queued.commands)) {
+            (Err(why), _) => why,
+            (_, MultiIsolation::Refused) => not_atomic(ON_STRONG_KEYS, CHANGES_CONNECTION),
+            (Ok(watched), isolation) => return self.work_of(exec, queued, watched, isolation),
         };
+        let reply = PlannedReply::Known(self.refuse(args, refusal));
+        (CommandWork::Nothing, reply)
+    }
+
+    /// Answers the queued commands that need no key, and returns the others as work. A transaction on
+    /// one key does not wait for commands on other keys.
+    fn work_of(
+        &mut self,
+        exec: &'static RespCommand,
+        queued: QueuedCommands,
+        watched: WatchedKeys,
+        isolation: MultiIsolation,
+    ) -> (CommandWork, PlannedReply) {
         self.server.counts.answered(exec.place, false);
         let (mut replies, mut keys, mut answered) = (Vec::new(), Vec::new(), 0);
         let mut batches: Vec<CommandBatch> = Vec::new();
@@ -207,7 +218,7 @@ impl RespSession {
         keys.dedup();
         let is_strict =
             self.server.commits_in_order() && batches.len() == 1 && !matches!(&*keys, [Some(_)]);
-        if !watched.is_empty() || is_strict {
+        if !watched.is_empty() || is_strict || isolation == MultiIsolation::Transaction {
             let mut batch = batches.pop().unwrap_or_else(|| self.batch_of_nothing(exec));
             let only = only_watched(&watched, self.database, keys.iter().map(Option::as_ref));
             batch.watched = Some(watched);
@@ -216,6 +227,9 @@ impl RespSession {
                 None => self.alone(vec![batch]),
             };
             return (work, PlannedReply::Watched(replies));
+        }
+        if isolation == MultiIsolation::FallsBack {
+            self.server.counts.multis_apart.fetch_add(1, Relaxed);
         }
         let work = match (&*keys, batches.len()) {
             ([], _) => CommandWork::Nothing,

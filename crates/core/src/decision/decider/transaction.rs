@@ -25,6 +25,17 @@ fn version_of(record: &OpenRecord, write: &DecideRequest) -> u64 {
     record_digest(&[], &encode_context(&record.head().context))
 }
 
+/// See [`LockReport::lasts_until`].
+fn lasts_until(record: &OpenRecord) -> Option<u64> {
+    if !record.is_live() {
+        return Some(0);
+    }
+    // The tombstone of an expired value may hide the other values.
+    let is_shown = record.head().expired_stamp() == 0;
+    let until = record.expiry_times().min().unwrap_or(u64::MAX);
+    (is_shown && until > 0).then_some(until)
+}
+
 /// The reply to a call that leaves nothing to replicate.
 pub(super) fn unchanged(returned: Vec<Returned>) -> DecideReply {
     DecideReply::Applied(AppliedWrite::unchanged(returned))
@@ -114,6 +125,10 @@ impl Decider<'_> {
             version: version_of(editor.record, write),
             now: bounds.after(head).now,
             bytes,
+            lasts_until: state
+                .is_none()
+                .then(|| lasts_until(editor.record))
+                .flatten(),
             state,
             is_settled: head.context.is_empty()
                 || compared.is_some_and(|it| it.covers_all(&head.context)),

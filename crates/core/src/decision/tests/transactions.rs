@@ -178,3 +178,28 @@ fn a_lock_a_trial_and_a_commit_read_few_rows_of_a_large_record() {
     }
     assert!(node.record.rows_read <= 4, "{}", node.record.rows_read);
 }
+
+#[test]
+fn p18_a_lock_without_its_record_tells_what_a_delete_will_return() {
+    let mut told = 0;
+    for seed in seeds(40) {
+        let mut random = Rng::with_seed(seed);
+        let sizes = if random.bool() { NO_ROWS } else { SMALL_ROWS };
+        let mut node = DecidingNode::new(1, sizes);
+        for now in 1..12 {
+            node.apply(now, WriteOp::Commands(vec![any_command(&mut random)]));
+            let (_, report) = (node.serve(now, LockStep::Take { most_bytes: 0 }, &[])).unwrap();
+            for at in now..now + 5 {
+                let Some(until) = report.lasts_until.filter(|it| *it == 0 || *it > at) else {
+                    continue;
+                };
+                let tried = node.serve(now, LockStep::Try { at }, &[KeyCommand::Delete]);
+                let (returned, report) = tried.unwrap();
+                assert_eq!(returned, [Returned::Number((until > 0).into())], "{seed}");
+                assert_eq!(report.effects.len(), usize::from(until > 0), "{seed}");
+                told += 1;
+            }
+        }
+    }
+    assert!(told > 0);
+}

@@ -192,6 +192,10 @@ pub struct LockReport {
     /// Whether the key is strong. Release 0.6.0 does not send this field.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_strong: bool,
+    /// For a record that is not sent, the time until which it shows a value, or 0 if it has none. `None` if that cannot be
+    /// told without reading the record. Release 0.6.0 does not send this field.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub lasts_until: Option<u64>,
 }
 
 /// Why a command was refused.

@@ -29,6 +29,8 @@ pub(super) struct TransactionWrites {
     pub(super) first: Vec<WriteOperation>,
     /// The keys whose last effect removes something. They wait for the others, so a failed move loses nothing.
     pub(super) removals: Vec<WriteOperation>,
+    /// The time of the run, if those `removals` that only remove [wait for the others](super::TransactionRun::remove_last).
+    pub(super) removes_last: Option<u64>,
     /// Writes that are sent one at a time, starting from the end of the list.
     pub(super) singly: Vec<WriteOperation>,
     has_applied: bool,
@@ -43,6 +45,11 @@ impl TransactionWrites {
             return Vec::new();
         } else if self.first.is_empty() && self.removals.is_empty() {
             return Vec::from_iter(self.singly.pop());
+        }
+        if let Some(at) = self.removes_last.take_if(|_| self.first.is_empty()) {
+            let adds =
+                |call: &mut WriteOperation| !call.op.commands().iter().all(|it| it.removes(at));
+            self.first.extend(self.removals.extract_if(.., adds));
         }
         let due = if self.first.is_empty() {
             &mut self.removals

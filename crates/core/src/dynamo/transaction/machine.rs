@@ -71,7 +71,7 @@ enum TransactionPhase {
 #[derive(Debug)]
 pub struct TransactionMachine {
     holder: LockHolder,
-    deadline: Duration,
+    pub(super) deadline: Duration,
     phase: TransactionPhase,
     /// The epoch of the ring under which it holds its locks.
     epoch: u64,
@@ -94,6 +94,7 @@ pub struct TransactionMachine {
     /// a full disk does not accept some of them and refuse others.
     pub(super) with_allowance: BTreeSet<Key>,
     strong: StrongCommit,
+    pub(super) removes_last: Option<u64>,
     failure: Option<Failure>,
     retries: u32,
     has_paused: bool,
@@ -119,6 +120,7 @@ impl TransactionMachine {
             optional: BTreeSet::new(),
             with_allowance: BTreeSet::new(),
             strong: StrongCommit::default(),
+            removes_last: None,
             failure: None,
             retries: 0,
             has_paused: false,

@@ -18,6 +18,7 @@
 //! towards the limit on requests in flight. The calls of the lock's holder are therefore exempt from that limit.
 
 mod commit;
+mod key_limits;
 mod machine;
 mod passes;
 mod queue;
@@ -30,9 +31,10 @@ mod tests;
 mod waiting;
 
 pub use commit::TransactionFailure;
+pub use key_limits::{DELETED_KEYS, MANY_KEYS_TIME, TOO_MANY_KEYS, TRANSACTION_KEYS};
 pub use machine::{LockGrant, RENEWAL_INTERVAL, TransactionMachine, TransactionStep};
 pub use queue::{KeySet, QueueId, TransactionQueues};
 pub use round::{MemberEnd, RoundRefusal, RoundStep, SPLIT_INTERVAL, TransactionRound};
-pub use run::{KeyRoute, RunStop, TOO_MANY_KEYS, TRANSACTION_KEYS, TransactionRun, size_of_all};
+pub use run::{KeyRoute, RunStop, TransactionRun, size_of_all};
 pub use table::{LEASE, LockTable};
 pub use waiting::{LONGEST_WAIT, LockWait};

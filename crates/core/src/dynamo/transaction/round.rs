@@ -7,9 +7,10 @@
 
 use std::time::Duration;
 
+use super::key_limits::{MANY_KEYS_TIME, TOO_MANY_KEYS, TRANSACTION_KEYS};
 use super::machine::TransactionMachine;
 use super::queue::{KeySet, OFFERED_KEYS, QueueId, TransactionQueues};
-use super::run::{RunStop, TOO_MANY_KEYS, TRANSACTION_KEYS, TransactionRun};
+use super::run::{RunStop, TransactionRun};
 use crate::dynamo::key::Key;
 use crate::dynamo::update::LockHolder;
 
@@ -75,6 +76,8 @@ pub struct TransactionRound {
     alike: usize,
     has_thread: bool,
     is_large: bool,
+    /// How long the leader may wait for its locks beyond its deadline.
+    pub extra_time: Duration,
     reruns: usize,
     vain_reruns: usize,
     /// The first key that the last run needed but had not locked, and the holder of that run's locks. Under the same
@@ -105,7 +108,7 @@ impl TransactionRound {
         let mut locks = locks_for(&first.keys, &first.item);
         let contested = queues.contested.intersection(&first.keys).next().cloned();
         locks.ask_first_for(contested.clone());
-        let round = Self {
+        let mut round = Self {
             queue,
             contested,
             alike: queues
@@ -115,6 +118,7 @@ impl TransactionRound {
                 .count(),
             has_thread: false,
             is_large: false,
+            extra_time: Duration::ZERO,
             reruns: 0,
             vain_reruns: 0,
             lacked: None,
@@ -123,7 +127,16 @@ impl TransactionRound {
             left: Vec::new(),
             had_room: false,
         };
+        round.allow_time(&mut locks);
         Some((round, locks))
+    }
+
+    /// Gives a leader with very many keys the time to lock them.
+    fn allow_time(&mut self, locks: &mut TransactionMachine) {
+        if self.extra_time.is_zero() && locks.needed().nth(TRANSACTION_KEYS).is_some() {
+            self.extra_time = MANY_KEYS_TIME;
+            locks.deadline += MANY_KEYS_TIME;
+        }
     }
 
     /// Whether the round needs one of the turns that limit how many long scripts run at once. The round must hold no
@@ -229,6 +242,7 @@ impl TransactionRound {
                     .count_rerun(&keys, run, locks)
                     .or_else(|| obstacle(&keys));
                 locks.add_keys(keys.into_iter().filter(|_| why.is_none()));
+                self.allow_time(locks);
                 why.map(RoundRefusal::NotAtomic)
             }
             RunStop::TooLarge if self.reruns == 0 && locks.needed().count() == 1 => {
@@ -263,7 +277,8 @@ impl TransactionRound {
         if self.reruns > RERUNS || self.vain_reruns >= VAIN_RERUNS {
             return Some("each run of it names further keys, such as by TIME");
         }
-        (locks.needed().count() + keys.len() > TRANSACTION_KEYS).then_some(TOO_MANY_KEYS)
+        run.exceeds_limits(locks.needed().count() + keys.len())
+            .then_some(TOO_MANY_KEYS)
     }
 
     /// Removes the first `count` transactions of the last run from the queue, and returns them so that the caller can

@@ -10,14 +10,12 @@ use std::mem::take;
 use bytes::Bytes;
 
 use super::commit::is_removal;
+use super::key_limits::{NAMES_BYTES, TOO_MANY_KEYS, TRANSACTION_KEYS};
 use super::machine::TransactionMachine;
 use crate::dynamo::command::{KeyCommand, LockReport, Returned};
 use crate::dynamo::coordinator::WriteOperation;
 use crate::dynamo::key::Key;
 use crate::dynamo::update::LockStep;
-
-/// The most keys that a transaction locks, or that a connection watches.
-pub const TRANSACTION_KEYS: usize = 10_000;
 
 /// The most bytes of effects and messages in a run.
 const WRITTEN_BYTES: usize = 16 << 20;
@@ -31,8 +29,6 @@ const TRIAL_BYTES: usize = 16 << 10;
 
 /// No further transaction joins a run whose effects have this size.
 const SHARED_BYTES: usize = 32 << 10;
-
-pub const TOO_MANY_KEYS: &str = "it needs more than 10000 keys";
 
 /// Why a transaction has not run to its end. `E` is an error for its client.
 #[derive(Debug, PartialEq, Eq)]
@@ -65,6 +61,8 @@ pub enum KeyRoute {
     Fetch(Box<WriteOperation>),
     /// At the key's deciding owner, in a [trial](TransactionRun::trial).
     Owner,
+    /// The command is a delete, and has run. This says whether the key had a value.
+    Deleted(bool),
 }
 
 #[derive(Debug, Default)]
@@ -74,6 +72,8 @@ struct KeyDraft {
     kept: usize,
     /// Whether any completed transaction adds to the key, and whether any removes from it.
     kinds: [bool; 2],
+    /// How often it was named by commands other than a delete.
+    uses: usize,
     /// Whether it is the source or the target of a move.
     is_moved: bool,
     /// Whether the running transaction needs new space for the key. `has_grown` says the same of the earlier ones.
@@ -90,6 +90,13 @@ pub struct TransactionRun<E> {
     pub at: u64,
     /// Whether the running script gets a thread of its own, on which it can wait for replies. Only a leader does.
     pub has_thread: bool,
+    /// The most keys that the running transaction may name. It may only delete those beyond [`TRANSACTION_KEYS`].
+    pub most_keys: usize,
+    /// The time of the run, once [`Self::remove_last`] was called.
+    removes_last: Option<u64>,
+    /// How many keys were named by a command other than a delete, and the size of the names of all keys.
+    needed_keys: usize,
+    name_bytes: usize,
     /// How many more reads of unlocked keys go to the replicas. Later reads of unlocked keys find those keys absent.
     searches: usize,
     /// How many other transactions wait with the same keys. Without a copy of a record, each would need its own trials.
@@ -119,6 +126,10 @@ impl<E> TransactionRun<E> {
         Self {
             at,
             has_thread,
+            most_keys: TRANSACTION_KEYS,
+            removes_last: None,
+            needed_keys: 0,
+            name_bytes: 0,
             searches,
             alike,
             drafts: BTreeMap::new(),
@@ -154,6 +165,18 @@ impl<E> TransactionRun<E> {
         self.drafts.contains_key(key)
     }
 
+    /// Whether it has named more than [`TRANSACTION_KEYS`] keys.
+    pub fn has_many_keys(&self) -> bool {
+        self.drafts.len() > TRANSACTION_KEYS
+    }
+
+    /// Whether the running transaction exceeds a limit on its keys, if it has so many in all.
+    pub(super) fn exceeds_limits(&self, keys: usize) -> bool {
+        keys > self.most_keys
+            || self.needed_keys > TRANSACTION_KEYS
+            || self.name_bytes > NAMES_BYTES
+    }
+
     /// Whether a further transaction may join.
     pub(super) fn has_room(&self) -> bool {
         !self.has_tried && self.order.is_none() && self.written < SHARED_BYTES
@@ -169,6 +192,12 @@ impl<E> TransactionRun<E> {
         }
     }
 
+    /// Requires that the keys which only lose data are written after all other keys. A `MULTI` needs that, because its
+    /// delete may release the lock that protects its other writes.
+    pub fn remove_last(&mut self) {
+        self.removes_last = Some(self.at);
+    }
+
     /// Adds effects to those of a key.
     pub fn ran(&mut self, key: &Key, effects: Vec<KeyCommand>) {
         let earlier = self.effects(key).len();
@@ -182,6 +211,10 @@ impl<E> TransactionRun<E> {
         let draft = self.draft(key);
         for effect in &effects {
             draft.grows = !effect.deletes(at) && (draft.grows || effect.may_grow() && !is_move);
+        }
+        // Most keys get a single effect, and a transaction may have very many keys.
+        if draft.effects.is_empty() {
+            draft.effects.reserve_exact(effects.len());
         }
         draft.effects.extend(effects);
     }
@@ -210,13 +243,24 @@ impl<E> TransactionRun<E> {
 
     /// Records that a command names a key, and returns whether the key is locked. If it is not, the effects of the
     /// running transaction are later dropped.
-    fn is_locked(&mut self, key: &Key, locks: &TransactionMachine) -> bool {
+    fn is_locked(
+        &mut self,
+        key: &Key,
+        commands: &[KeyCommand],
+        locks: &TransactionMachine,
+    ) -> bool {
         let is_locked = locks.grants().contains_key(key);
         if !self.has_used(key) {
-            self.draft(key);
+            self.name_bytes += key.as_bytes().len();
             self.unlocked.extend((!is_locked).then(|| key.clone()));
         }
-        if self.unlocked.len() > TRANSACTION_KEYS {
+        let draft = self.draft(key);
+        if commands != [KeyCommand::Delete] {
+            draft.uses += 1;
+            let is_new = draft.uses == 1;
+            self.needed_keys += usize::from(is_new);
+        }
+        if self.exceeds_limits(self.drafts.len()) {
             self.stop(RunStop::NotAtomic(TOO_MANY_KEYS));
         }
         is_locked
@@ -234,7 +278,7 @@ impl<E> TransactionRun<E> {
     ) -> bool {
         let searches = self.searches > 0
             && commands.iter().all(KeyCommand::is_read)
-            && !self.is_locked(key, locks)
+            && !self.is_locked(key, commands, locks)
             && !self.is_stopped()
             && self.effects(key).is_empty();
         self.searches -= usize::from(searches);
@@ -250,7 +294,7 @@ impl<E> TransactionRun<E> {
     ) -> Option<KeyRoute> {
         if self.is_stopped() {
             return None;
-        } else if !self.is_locked(key, locks) {
+        } else if !self.is_locked(key, commands, locks) {
             return (!self.is_stopped()).then_some(KeyRoute::Copy(None));
         }
         let grant = locks.grants().get(key)?;
@@ -259,6 +303,10 @@ impl<E> TransactionRun<E> {
             return None;
         } else if let Some(state) = &grant.report.state {
             return Some(KeyRoute::Copy(Some(state.clone())));
+        } else if commands == [KeyCommand::Delete]
+            && let Some(had_value) = self.delete_unread(key, &grant.report)
+        {
+            return Some(KeyRoute::Deleted(had_value));
         }
         let bytes = grant.report.bytes;
         let trials = self.draft(key).tried_bytes + 4 * TRIAL_BYTES * self.alike;
@@ -271,6 +319,19 @@ impl<E> TransactionRun<E> {
         let most_bytes = usize::MAX;
         let call = locks.call(key, LockStep::Take { most_bytes }, Vec::new());
         Some(KeyRoute::Fetch(call.into()))
+    }
+
+    /// Deletes a key whose record has not come with its lock, and returns whether it had a value. Returns `None` if only
+    /// a trial can tell. A trial for each of many keys would take too long.
+    fn delete_unread(&mut self, key: &Key, report: &LockReport) -> Option<bool> {
+        match (self.effects(key), report.lasts_until) {
+            ([.., KeyCommand::Delete], _) | ([], Some(0)) => Some(false),
+            ([], Some(until)) if until > self.at => {
+                self.ran(key, vec![KeyCommand::Delete]);
+                Some(true)
+            }
+            _ => None,
+        }
     }
 
     /// The call that tries these commands at their key's deciding owner.
@@ -380,6 +441,7 @@ impl<E> TransactionRun<E> {
         let written = self.drafts.iter().filter(|(_, it)| !it.effects.is_empty());
         let modest = written.filter(|(_, it)| !it.has_grown);
         locks.with_allowance = modest.map(|(key, _)| key.clone()).collect();
+        locks.removes_last = self.removes_last;
         let drafts = take(&mut self.drafts).into_iter();
         let mut effects: BTreeMap<_, _> = drafts.map(|(key, it)| (key, it.effects)).collect();
         // The effects on strong keys become visible all at once.

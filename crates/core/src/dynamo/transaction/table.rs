@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use foldhash::{HashMap, HashSet};
 
+use super::key_limits::{DELETED_KEYS, NAMES_BYTES, TRANSACTION_KEYS};
 use crate::dynamo::command::Returned;
 use crate::dynamo::coordinator::DecideReply;
 use crate::dynamo::key::{Key, fmix64};
@@ -24,8 +25,8 @@ const KEPT_FOR: Duration = Duration::from_millis(150);
 /// After the first waiting write, the others get a quarter of its wait to follow it, up to this.
 const LONGEST_GAP: Duration = Duration::from_millis(50);
 
-/// The memory of all locks, and that of one beside its key.
-const TABLE_BYTES: usize = 16 << 20;
+/// The memory of all locks, and that of one beside its key. The largest transaction fits into the table of one node.
+const TABLE_BYTES: usize = (TRANSACTION_KEYS + DELETED_KEYS) * LOCK_BYTES + NAMES_BYTES;
 const LOCK_BYTES: usize = 320;
 
 /// How many transactions can wait at the table for one key.

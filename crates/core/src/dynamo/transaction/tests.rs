@@ -2,6 +2,7 @@
 
 mod handovers;
 mod rounds;
+mod sizes;
 mod strong;
 
 use std::collections::BTreeMap;
@@ -240,8 +241,8 @@ fn p18_a_late_call_locks_nothing() {
 #[test]
 fn the_table_is_bounded_and_forgets_abandoned_locks() {
     let (mut node, name) = (LockingNode::default(), |n: usize| format!("{n:01000}"));
-    let granted = (0..20_000).take_while(|n| node.ask(1, &name(*n), TAKE).is_ok());
-    assert!((10_000..17_000).contains(&granted.count()));
+    let granted = (0..50_000).take_while(|n| node.ask(1, &name(*n), TAKE).is_ok());
+    assert!((35_000..45_000).contains(&granted.count()));
     node.now = 5 * LEASE;
     assert_eq!(node.ask(2, "a", TAKE), Ok(()));
 }

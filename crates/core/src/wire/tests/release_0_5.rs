@@ -45,6 +45,7 @@ fn locks(frozen: &mut Frozen) {
     let report = LockReport {
         is_strong: false,
         script_time: 0,
+        lasts_until: None,
         lease: Some(1),
         version: 2,
         now: NOW,

@@ -33,6 +33,7 @@ impl TransactionMachine {
             };
             list.push(self.call(key, LockStep::Commit { at, version }, commands));
         }
+        writes.removes_last = self.removes_last;
         if !strong.is_empty() {
             let call = |key: &Key, step, effects| self.call(key, LockStep::Intent(step), effects);
             self.strong =

@@ -278,3 +278,15 @@ fn p18_with_the_strict_order_effects_become_visible_in_turn_under_their_locks() 
         expected.map(|(name, count, is_free)| (key(name), count, is_free))
     );
 }
+
+#[test]
+fn p14_a_multi_releases_a_lock_after_a_key_that_it_adds_to_and_removes_from() {
+    let (mut node, mut locks) = (LockingNode::default(), transaction(1, "a lock z"));
+    node.advance(&mut locks, 0);
+    let mut run = TransactionRun::new(1, false, 0, 0);
+    run.remove_last();
+    perform("+z -z +a -lock", &mut run, &locks);
+    run.finish(&mut locks);
+    node.advance(&mut locks, 0);
+    assert_eq!(node.committed, ["a", "z", "lock"].map(key));
+}
