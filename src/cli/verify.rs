@@ -39,8 +39,8 @@ pub(super) struct Args {
         conflicts_with_all = ["check", "increments", "sites", "endpoints", "workloads", "settle", "history"]
     )]
     cache: bool,
-    /// Instead of the workloads, use registers, counters, hashes and locks under a strong rule, and
-    /// check that each key behaves as on one server
+    /// Instead of the workloads, use registers, counters, hashes, locks and transactions under a
+    /// strong rule, and check that they behave as on one server
     #[arg(
         long,
         value_enum,

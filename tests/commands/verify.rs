@@ -251,21 +251,23 @@ fn p14_counters_sets_maps_and_sessions_keep_every_change_while_nothing_fails() {
     assert!(count(&said, "ordered_keys") > 0, "{said}");
 }
 
-/// The run also fails if a client of another node gets an error, or if their p99 is above 2 s.
+/// The run also fails if a client of another node gets an error, or if their p99 is above 2 s, or 3 s for transactions.
 #[test]
 #[ignore = "make test, alone"]
-fn p20_strong_keys_keep_one_order_and_other_nodes_serve_while_one_is_killed_or_paused() {
+fn p20_p21_strong_keys_keep_one_order_and_other_nodes_serve_while_one_is_killed_or_paused() {
     let dir = tempfile::tempdir().unwrap();
     let words = "--strong --nodes 3 --sessions 12 --seconds 20 --settle 0.1 --seed 397";
     let said = run(words, dir.path());
     let majority = &said["counts"]["strong"]["majority"];
     assert_eq!(majority["promised"], true, "{said}");
     assert!(majority["in_faults"].as_u64() > Some(100), "{said}");
+    let transfers = &said["counts"]["strong"]["transactions"]["transfers"];
+    assert!(transfers.as_u64() > Some(50), "{said}");
 }
 
 #[test]
 #[ignore = "make test-full, busy"]
-fn p20_holds_while_the_rule_is_set_and_removed_during_faults_and_changes_of_members() {
+fn p20_p21_hold_while_the_rule_is_set_and_removed_during_faults_and_changes_of_members() {
     let dir = tempfile::tempdir().unwrap();
     let words = "--strong changing --nemesis kill,pause,partition,wipe,clock,join,leave,replace \
                  --nodes 4 --sessions 16 --seconds 100 --settle 0.1 --seed 1";

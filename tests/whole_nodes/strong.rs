@@ -1,14 +1,17 @@
-//! Runs in which only the clients of strong keys work, with chosen faults (P20). `make simulate` has the long ones.
+//! Runs in which only the clients of strong keys work, with chosen faults (P20, P21). `make simulate` has the long ones.
 
 use std::rc::Rc;
+use std::time::Duration;
 
 use quorate_lab::verify::FaultKind::{
-    ClockJump, Join, Kill, Leave, OldDisk, OneLink, Partition, Pause, Replace, Split, Wipe,
+    ClockJump, Join, Kill, Leave, OldDisk, OneLink, Partition, Pause, PowerLoss, Replace, Split,
+    Wipe,
 };
 use quorate_lab::verify::RulePlan::{Changing, Never, Steady};
 use quorate_lab::verify::{FaultKind, RulePlan, VerifyOptions};
 
 use crate::mixed::{focus, report_of, run};
+use crate::network::network;
 use crate::seeds::for_seeds;
 use crate::world::World;
 
@@ -68,13 +71,30 @@ fn p20_an_expired_lock_stays_so_while_clocks_jump() {
     });
 }
 
+/// On slow links a transaction is nearly always under way, so that each fault meets one.
+#[test]
+fn p21_transactions_stay_whole_and_in_one_order_while_faults_interrupt_them() {
+    for_seeds(1..=3, |world| async move {
+        let faults = [[Kill, Pause], [OneLink, Split], [PowerLoss, Partition]];
+        let faults = faults[world.seed as usize % 3];
+        let options = VerifyOptions {
+            sessions: 6,
+            ..options(&world, 5, &faults, plan_of(&world))
+        };
+        network(|it| [it.delay, it.jitter] = [Duration::from_millis(3); 2]);
+        run(&world, options).await
+    });
+}
+
 /// Both sides of a split have a write quorum, so ordinary keys get two orders.
 #[test]
 fn the_same_clients_find_no_order_on_an_ordinary_prefix() {
     for_seeds(1..=2, |world| async move {
         let (_, report) = report_of(&world, options(&world, 5, &[Split], Never)).await;
         let violations = report["violations"].as_array().unwrap();
-        let is_found = violations.iter().any(|it| it["kind"] == "UNORDERED");
-        assert!(is_found, "{report}");
+        let unordered = violations.iter().filter(|it| it["kind"] == "UNORDERED");
+        let (banks, keys): (Vec<_>, Vec<_>) =
+            unordered.partition(|it| it["key"].to_string().contains("bank"));
+        assert!(!banks.is_empty() && !keys.is_empty(), "{report}");
     });
 }

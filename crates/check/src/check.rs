@@ -26,7 +26,7 @@ use std::collections::BTreeMap;
 use key::KeyHistory;
 use serde::Serialize;
 use sites::SiteHistory;
-pub use strong::StrongTally;
+pub use strong::{MajorityService, StrongTally};
 pub use validity::RunCounts;
 use violation::Findings;
 pub use violation::{Breach, MISSING_READS, Violation};

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use strong::{CheckedRequest, RuleWindows};
+use strong::{CheckedRequest, CheckedTransaction, RuleWindows};
 
 /// A history that cannot be read, or contradicts itself.
 #[derive(Debug, thiserror::Error)]
@@ -69,6 +69,7 @@ pub enum HistoryLine {
     Moves(MovesAudit),
     Skipped(SkippedCheck),
     Strong(CheckedRequest),
+    Transaction(CheckedTransaction),
     Rule(RuleWindows),
 }
 
@@ -388,6 +389,7 @@ pub struct History {
     pub moves: Option<MovesAudit>,
     pub skipped: Vec<SkippedCheck>,
     pub strong: Vec<CheckedRequest>,
+    pub transactions: Vec<CheckedTransaction>,
     pub rule: Option<RuleWindows>,
 }
 
@@ -406,6 +408,7 @@ impl History {
             HistoryLine::Moves(audit) => self.moves = Some(audit),
             HistoryLine::Skipped(check) => self.skipped.push(check),
             HistoryLine::Strong(request) => self.strong.push(request),
+            HistoryLine::Transaction(it) => self.transactions.push(it),
             HistoryLine::Rule(rule) => self.rule = Some(rule),
         }
     }

@@ -6,13 +6,15 @@ mod search;
 mod service;
 #[cfg(test)]
 mod tests;
+mod transactions;
 
 use std::collections::BTreeMap;
 
 use model::{KeySteps, describe};
 use search::{OrderFound, search};
 use serde::Serialize;
-use service::MajorityService;
+pub use service::MajorityService;
+use transactions::BankTally;
 
 use super::violation::{Breach, Findings, MISSING_READS, seconds};
 use crate::history::strong::{CheckedAction, CheckedRequest, RuleWindow, RuleWindows};
@@ -43,6 +45,9 @@ pub struct StrongTally {
     pub acked_writes: usize,
     /// What the clients saw whose node reached a majority.
     pub majority: MajorityService,
+    /// The requests on several keys (P21), which the other counts leave out.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub transactions: Option<BankTally>,
 }
 
 /// Checks the requests on strong keys, if the run had any, and adds the reasons why it is inconclusive to `void`.
@@ -79,7 +84,14 @@ pub(super) fn check(
         windows: rule.windows.len(),
         ordered: count(&is_ordered),
         acked_writes: count(&|it| is_ordered(it) && it.may_have_written()),
-        majority: service::check(history, rule, findings),
+        majority: service::check(
+            history,
+            history.strong.iter(),
+            &service::P20,
+            rule,
+            findings,
+        ),
+        transactions: transactions::check(history, rule, findings, void),
     };
     if let Some(why) = &rule.stuck {
         let text = format!("a change of the rule did not end after the last fault: {why}");

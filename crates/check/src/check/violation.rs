@@ -60,6 +60,12 @@ pub enum Breach {
     Slow,
     /// A change of a strong rule that never ends.
     RuleStuck,
+    /// Transactions on strong keys that no single server could have answered so.
+    BankUnordered,
+    /// A transaction on strong keys that failed although its node reached a majority.
+    BankUnavailable,
+    /// Such transactions took too long while another node failed.
+    BankSlow,
 }
 
 impl Breach {
@@ -89,6 +95,9 @@ impl Breach {
             Self::StrongUnavailable => ("UNAVAILABLE", "P20"),
             Self::Slow => ("SLOW", "P20"),
             Self::RuleStuck => ("STUCK", "P20"),
+            Self::BankUnordered => ("UNORDERED", "P21"),
+            Self::BankUnavailable => ("UNAVAILABLE", "P21"),
+            Self::BankSlow => ("SLOW", "P21"),
         }
     }
 }

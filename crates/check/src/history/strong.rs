@@ -1,6 +1,8 @@
 //! What the clients of strong keys record. A key has numbered fields, and each field holds a number or nothing. A string
 //! or a counter has only field 0.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 
 use super::ClientOutcome;
@@ -41,6 +43,19 @@ pub struct CheckedRequest {
     pub shown: Vec<Vec<i64>>,
     /// The status or the error.
     pub answer: String,
+}
+
+/// One request on the accounts of a bank. Each write adds an entry to its account, which is the id of the request.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CheckedTransaction {
+    /// Its key is the name of the bank, and it has no fields.
+    pub request: CheckedRequest,
+    /// The entries that the answer showed for each account, from before the request's own writes.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub reads: BTreeMap<String, Vec<u64>>,
+    /// The accounts to which it was to add an entry.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub writes: Vec<String>,
 }
 
 /// What a request does to its fields.
@@ -104,6 +119,17 @@ impl RuleWindows {
     /// Whether P20 had to hold for the request.
     pub fn covers(&self, request: &CheckedRequest) -> bool {
         self.windows.iter().any(|window| window.covers(request))
+    }
+}
+
+impl CheckedTransaction {
+    /// The accounts that it has changed, or may have.
+    pub fn written(&self) -> &[String] {
+        if self.request.may_have_written() {
+            &self.writes
+        } else {
+            &[]
+        }
     }
 }
 

@@ -139,7 +139,8 @@ impl Recorder {
 
     /// The keys of all attempted writes, with those of the clients of strong keys.
     pub(super) fn all_keys(&self) -> BTreeSet<String> {
-        let strong: BTreeSet<&String> = self.history.strong.iter().map(|it| &it.key).collect();
+        let mut strong: BTreeSet<&String> = self.history.strong.iter().map(|it| &it.key).collect();
+        strong.extend(self.history.transactions.iter().flat_map(|it| &it.writes));
         self.keys.iter().chain(strong).cloned().collect()
     }
 

@@ -97,6 +97,19 @@ impl RedisCaller {
         connected.map_err(Broken::Connect)
     }
 
+    /// Sends the commands once, in one piece, and returns their replies.
+    pub(super) async fn exchange(
+        &mut self,
+        node: &str,
+        commands: &[Words],
+    ) -> Result<Vec<RedisValue>, NoRedisAnswer> {
+        let mut client = self.take(node).await?;
+        let answers = timeout(ANSWER_TIME, client.pipeline(commands)).await;
+        let answers = answers.map_or(Err(Broken::TimedOut), |it| it.map_err(Broken::Io))?;
+        self.0.insert(node.to_owned(), client);
+        Ok(answers.into_iter().map(|answer| answer.value).collect())
+    }
+
     /// Sends the commands once, by a script or in a MULTI block if there are several, and returns their results.
     pub(super) async fn ask(
         &mut self,
@@ -115,12 +128,7 @@ impl RedisCaller {
             commands.insert(0, vec!["MULTI".to_owned()]);
             commands.push(vec!["EXEC".to_owned()]);
         }
-        let mut client = self.take(node).await?;
-        let answers = timeout(ANSWER_TIME, client.pipeline(&commands)).await;
-        let answers = answers.map_or(Err(Broken::TimedOut), |it| it.map_err(Broken::Io));
-        let last = answers?.pop().map(|answer| answer.value);
-        self.0.insert(node.to_owned(), client);
-        without_errors(match last {
+        without_errors(match self.exchange(node, &commands).await?.pop() {
             Some(RedisValue::Array(results)) if is_block || is_script => results,
             last => Vec::from_iter(last),
         })

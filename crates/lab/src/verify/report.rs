@@ -2,7 +2,7 @@
 
 use std::io::{self, Write};
 
-use quorate_check::check::{CheckReport, RunCounts, StrongTally, Verdict};
+use quorate_check::check::{CheckReport, MajorityService, RunCounts, StrongTally, Verdict};
 use quorate_check::history::{History, SkippedCheck};
 use quorate_core::text::counted;
 use serde::Serialize;
@@ -159,7 +159,25 @@ fn strong_requests(out: &mut dyn Write, n: &StrongTally) -> io::Result<()> {
         counted(n.windows, "period"),
         n.acked_writes
     )?;
-    let served = &n.majority;
+    service(out, &n.majority)?;
+    let Some(n) = &n.transactions else {
+        return Ok(());
+    };
+    writeln!(
+        out,
+        "{} requests on the accounts of {}: {} failed, {} unknown\n{} answers checked for one \
+         order, {} of them transfers",
+        n.requests,
+        counted(n.banks, "bank"),
+        n.failed,
+        n.unknown,
+        n.ordered,
+        n.transfers
+    )?;
+    service(out, &n.majority)
+}
+
+fn service(out: &mut dyn Write, served: &MajorityService) -> io::Result<()> {
     writeln!(
         out,
         "at nodes with a majority: {} in {} requests; {} during faults, with a p99 of {} ms and a \

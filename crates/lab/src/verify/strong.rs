@@ -1,6 +1,8 @@
-//! `verify --strong`: clients on all nodes share a few keys under a strong rule, through Redis and HTTP. Each client
-//! stays with its node, so that the other clients go on while one node hangs. No request is repeated.
+//! `verify --strong`: clients on all nodes share a few keys under a strong rule, through Redis and HTTP. Further
+//! clients send transactions. Each client stays with its node, so that the other clients go on while one node hangs. No
+//! request is repeated.
 
+mod banks;
 mod calls;
 mod rule;
 mod turns;
@@ -9,6 +11,7 @@ use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use banks::{BankCaller, BankPlan};
 use calls::StrongCaller;
 use futures_util::future::join_all;
 use quorate_check::history::{ClientOutcome, HistoryLine, micros};
@@ -20,6 +23,7 @@ use turns::{ClientTurn, KeyKind, SharedKeys};
 
 use super::VerifyOptions;
 use super::recorder::Recorder;
+use super::redis::RedisCaller;
 use super::schedule::FaultKind;
 use crate::Error;
 use crate::harness::Endpoints;
@@ -30,6 +34,9 @@ pub(super) const STRONG_PREFIX: &str = "redis/0/strong-";
 /// The range of a client's pause between turns, in milliseconds.
 const PAUSE_MS: (usize, usize) = (5, 60);
 
+/// The same for a client of the banks, whose requests cost more.
+const TELLER_PAUSE_MS: (usize, usize) = (5, 150);
+
 /// Every second pause ends at a multiple of this many microseconds, so that even a few clients race.
 const BEAT_MICROS: u64 = 40_000;
 
@@ -38,6 +45,9 @@ const AFTER_FAILURE: Duration = Duration::from_millis(200);
 
 /// The attempts of a final read.
 const ATTEMPTS: usize = 5;
+
+/// The clients of the banks are numbered from here.
+const FIRST_TELLER: u32 = 500;
 
 /// Final readers are numbered from here.
 const FIRST_READER: u32 = 2000;
@@ -49,7 +59,9 @@ pub(super) struct StrongClients<'a> {
     recorder: &'a RefCell<Recorder>,
     rule: RuleOperator<'a>,
     keys: RefCell<SharedKeys>,
-    /// The keys for which a final read got no answer.
+    /// The turns that the clients of the banks have begun.
+    bank_turns: Cell<usize>,
+    /// The keys and banks for which a final read got no answer.
     unread: RefCell<BTreeSet<String>>,
 }
 
@@ -70,6 +82,7 @@ impl<'a> StrongClients<'a> {
             recorder,
             rule: rule.map_err(Error::Rule)?,
             keys: RefCell::default(),
+            bank_turns: Cell::new(0),
             unread: RefCell::default(),
         }))
     }
@@ -86,26 +99,70 @@ impl<'a> StrongClients<'a> {
             is_settled.set(true);
         };
         let count = self.options.sessions.max(self.options.nodes.into());
-        let clients = (0..count).map(|it| self.client(it, || is_over() && is_settled.get()));
-        tokio::join!(changing, join_all(clients));
+        let is_done = || is_over() && is_settled.get();
+        let clients = (0..count).map(|it| self.client(it, is_done));
+        let tellers = (FIRST_TELLER..).take((count / 2).max(self.options.nodes.into()) as usize);
+        let tellers = tellers.map(|it| self.teller(it, is_done));
+        tokio::join!(changing, join_all(clients), join_all(tellers));
     }
 
-    async fn client(&self, session: u32, is_over: impl Fn() -> bool) {
+    fn random(&self, session: u32) -> Random {
         let seed = (u64::from(session) + 1).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        let mut random = Random::new(self.options.seed ^ seed);
-        let mut caller = self.caller(session);
+        Random::new(self.options.seed ^ seed)
+    }
+
+    /// Waits for a client's next turn, and returns its node.
+    async fn next_turn(
+        &self,
+        session: u32,
+        pause: Duration,
+        random: &mut Random,
+    ) -> Option<String> {
+        let mut pause = micros(pause * self.options.pause_factor);
+        if random.below(2) == 0 {
+            let now = self.recorder.borrow().now();
+            pause = (now + pause).next_multiple_of(BEAT_MICROS) - now;
+        }
+        sleep(Duration::from_micros(pause)).await;
+        let endpoints = self.endpoints.borrow();
+        endpoints.iter().cycle().nth(session as usize).cloned()
+    }
+
+    /// A client of the banks.
+    async fn teller(&self, session: u32, is_over: impl Fn() -> bool) {
+        let mut caller = self.bank_caller(session);
         while !is_over() {
-            let mut pause = micros(random.millis(PAUSE_MS) * self.options.pause_factor);
-            if random.below(2) == 0 {
-                let now = self.recorder.borrow().now();
-                pause = (now + pause).next_multiple_of(BEAT_MICROS) - now;
-            }
-            sleep(Duration::from_micros(pause)).await;
-            let endpoints = self.endpoints.borrow().clone();
-            let Some(endpoint) = endpoints.iter().cycle().nth(session as usize) else {
+            let pause = caller.random.millis(TELLER_PAUSE_MS);
+            let Some(endpoint) = self.next_turn(session, pause, &mut caller.random).await else {
                 continue;
             };
-            caller.use_node(endpoint);
+            let turn = self.bank_turns.replace(self.bank_turns.get() + 1);
+            let plan = BankPlan::of_turn(turn, self.rule.period(), &mut caller.random);
+            if !caller.perform(&endpoint, &plan).await {
+                sleep(AFTER_FAILURE).await;
+            }
+        }
+    }
+
+    fn bank_caller(&self, session: u32) -> BankCaller<'a> {
+        BankCaller {
+            recorder: self.recorder,
+            session,
+            random: self.random(session),
+            redis: RedisCaller::default(),
+        }
+    }
+
+    /// A client of single keys.
+    async fn client(&self, session: u32, is_over: impl Fn() -> bool) {
+        let mut random = self.random(session);
+        let mut caller = self.caller(session);
+        while !is_over() {
+            let pause = random.millis(PAUSE_MS);
+            let Some(endpoint) = self.next_turn(session, pause, &mut random).await else {
+                continue;
+            };
+            caller.use_node(&endpoint);
             let (kind, key, age) = self.keys.borrow_mut().pick(&mut random);
             let turn = ClientTurn {
                 caller: &mut caller,
@@ -125,7 +182,7 @@ impl<'a> StrongClients<'a> {
         StrongCaller::new(self.recorder, session, has_wrong_clocks)
     }
 
-    /// Reads every key from every node.
+    /// Reads every key from every node, and audits every bank.
     pub(super) async fn read_all(&self) {
         let keys: BTreeMap<String, KeyKind> = self.keys.borrow().all().collect();
         let endpoints = self.endpoints.borrow().clone();
@@ -134,17 +191,30 @@ impl<'a> StrongClients<'a> {
             let mut caller = self.caller(session);
             caller.use_node(endpoint);
             for (key, kind) in &keys {
-                let mut attempts = 1..ATTEMPTS;
-                while caller.perform(key, kind.read()).await.result != ClientOutcome::Ok {
-                    if attempts.next().is_none() {
-                        self.unread.borrow_mut().insert(key.clone());
-                        return;
-                    }
-                    sleep(AFTER_FAILURE).await;
-                }
+                let read =
+                    async || caller.perform(key, kind.read()).await.result == ClientOutcome::Ok;
+                self.until_answered(key, read).await?;
             }
+            let mut caller = self.bank_caller(session);
+            for audit in BankPlan::audits(self.bank_turns.get(), self.rule.period()) {
+                let read = async || caller.perform(endpoint, &audit).await;
+                self.until_answered(&audit.bank(), read).await?;
+            }
+            Some(())
         });
         join_all(readers).await;
+    }
+
+    /// Repeats a final read until it is answered. Otherwise it notes the key, and returns `None`.
+    async fn until_answered(&self, key: &str, mut read: impl AsyncFnMut() -> bool) -> Option<()> {
+        for _ in 0..ATTEMPTS {
+            if read().await {
+                return Some(());
+            }
+            sleep(AFTER_FAILURE).await;
+        }
+        self.unread.borrow_mut().insert(key.to_owned());
+        None
     }
 
     /// Reads every key again, and records when the rule was in force.

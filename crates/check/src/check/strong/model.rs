@@ -295,7 +295,12 @@ pub(super) fn describe(request: &CheckedRequest) -> String {
         ..
     } = request;
     let mut words = vec![command.clone()];
-    words.extend((fields != &[0]).then(|| format!("on the fields {fields:?}")));
+    words.extend(
+        fields
+            .iter()
+            .any(|it| *it > 0)
+            .then(|| format!("on the fields {fields:?}")),
+    );
     words.extend(request.value.map(|value| format!("of {value}")));
     words.extend(request.condition.map(|condition| match condition {
         CheckedCondition::Absent => "if absent".to_owned(),

@@ -1,5 +1,5 @@
 //! The second half of P20: while a client's node reaches a majority, the failure of another node delays a request and
-//! causes no error.
+//! causes no error. P21 says the same of a transaction.
 
 use serde::Serialize;
 
@@ -8,8 +8,26 @@ use crate::check::violation::{Breach, Findings, seconds};
 use crate::history::strong::{CheckedRequest, RuleWindows};
 use crate::history::{ClientOutcome, History, RecordedFault};
 
-/// The longest delay at the 99th percentile, in microseconds.
-const MAX_P99: u64 = 2_000_000;
+/// What is promised for one kind of request.
+pub(super) struct ServicePromise {
+    /// The longest delay at the 99th percentile, in microseconds.
+    max_p99: u64,
+    unavailable: Breach,
+    slow: Breach,
+}
+
+pub(super) const P20: ServicePromise = ServicePromise {
+    max_p99: 2_000_000,
+    unavailable: Breach::StrongUnavailable,
+    slow: Breach::Slow,
+};
+
+/// A transaction may also wait for the keys of one whose coordinator has failed.
+pub(super) const P21: ServicePromise = ServicePromise {
+    max_p99: 3_000_000,
+    unavailable: Breach::BankUnavailable,
+    slow: Breach::BankSlow,
+};
 
 /// The clients of a failed node may get errors for this many microseconds after its first success.
 const RETURN_TIME: u64 = 2_000_000;
@@ -65,15 +83,17 @@ impl<'a> LastingFault<'a> {
 }
 
 /// Measures the service, and notes a violation where it is promised.
-pub(super) fn check(
+pub(super) fn check<'a>(
     history: &History,
+    all: impl Iterator<Item = &'a CheckedRequest>,
+    promise: &ServicePromise,
     rule: &RuleWindows,
     findings: &mut Findings,
 ) -> MajorityService {
     let faults = history.faults.iter();
     let faults: Vec<_> = faults.map(|it| LastingFault::of(it, history)).collect();
     let (mut requests, mut errors, mut latencies) = (0, Vec::new(), Vec::new());
-    for request in history.strong.iter().filter(|it| rule.covers(it)) {
+    for request in all.filter(|it| rule.covers(it)) {
         let active = faults.iter().filter(|it| it.overlaps(request, 0)).count();
         if active > 1 || faults.iter().any(|it| it.excuses(request)) {
             continue;
@@ -93,16 +113,16 @@ pub(super) fn check(
             describe(first)
         );
         let ids = errors.iter().map(|it| it.id).collect();
-        findings.note_among(Breach::StrongUnavailable, &first.key, ids, text);
+        findings.note_among(promise.unavailable, &first.key, ids, text);
     }
-    if promised && p99 > MAX_P99 {
+    if promised && p99 > promise.max_p99 {
         let text = format!(
             "while another node failed, the p99 of {} requests was {} s: more than {} s",
             latencies.len(),
             seconds(p99),
-            seconds(MAX_P99)
+            seconds(promise.max_p99)
         );
-        findings.note_whole(Breach::Slow, "", text);
+        findings.note_whole(promise.slow, "", text);
     }
     MajorityService {
         requests,

@@ -96,6 +96,11 @@ impl<'a> RuleOperator<'a> {
         self.plan != RulePlan::Never && record.windows.last().is_some_and(|it| it.until.is_none())
     }
 
+    /// How often the rule has come into force.
+    pub(super) fn period(&self) -> usize {
+        self.record.borrow().windows.len()
+    }
+
     /// Changes the rule until the run `is_over`, if the plan says so. The last change sets it.
     pub(super) async fn run(&self, random: Random, is_over: impl Fn() -> bool) {
         if self.plan == RulePlan::Changing {
