@@ -15,7 +15,7 @@ use crate::seeds::for_seeds;
 use crate::workloads::{ask, of_admin};
 use crate::world::World;
 
-async fn ask_for_rule(cluster: &Cluster, prefix: &str, remove: bool) {
+pub(super) async fn ask_for_rule(cluster: &Cluster, prefix: &str, remove: bool) {
     let rule = json!({"prefix": prefix, "remove": remove});
     let answer = ask(&cluster.admin(0), "POST", "/cluster/strong", Some(&rule)).await;
     assert_eq!(answer.unwrap().0, 200);
@@ -25,7 +25,7 @@ async fn rules(cluster: &Cluster) -> Value {
     of_admin(&cluster.all_nodes()[0].client(), "/cluster/strong").await
 }
 
-async fn until_in_force(cluster: &Cluster) {
+pub(super) async fn until_in_force(cluster: &Cluster) {
     let is_done = async || rules(cluster).await["pending"] == false;
     within(30, "the rule is in force", is_done).await;
 }
@@ -104,30 +104,59 @@ fn p20_without_a_majority_a_strong_key_gives_an_error_that_names_the_silent_owne
     });
 }
 
+/// Counts to 1 at the owners of the key `id`, cuts them off, and adds 10 at the fallbacks. Returns both groups of nodes.
+async fn leave_hints(cluster: &Cluster) -> (Vec<usize>, Vec<usize>) {
+    let nodes = cluster.all_nodes();
+    let ring = of_admin(&nodes[0].client(), "/ring/redis%2F0%2Fid").await;
+    let names = ring["owners"].as_array().unwrap();
+    let is_owner = |node: &usize| names.contains(&json!(nodes[*node].name));
+    let (owners, others): (Vec<usize>, Vec<usize>) = (0..5).partition(is_owner);
+    let links: Vec<_> = (others.iter())
+        .flat_map(|a| owners.iter().map(|b| (*a, *b)))
+        .collect();
+    assert_eq!(talk(&nodes[owners[0]], "INCR id").await, ":1|");
+    cluster.treat(&both_ways(&links), Treatment::Cut);
+    sleep(Duration::from_secs(3)).await;
+    let added = talk(&nodes[others[0]], "INCRBY id 10").await;
+    assert!(added.starts_with(':'), "{added}");
+    (owners, others)
+}
+
+/// All members answer, but the owners have no room for the hints.
+#[test]
+fn p20_a_pending_rule_waits_until_the_hints_are_delivered() {
+    for_seeds(1..=1, |world| async move {
+        let cluster = start(&world, 5, "").await;
+        let (owners, others) = leave_hints(&cluster).await;
+        let nodes = cluster.all_nodes();
+        let leave_room = |bytes| {
+            for owner in &owners {
+                world.hosts.of(&nodes[*owner].name).disk.state().left = bytes;
+            }
+        };
+        leave_room(Some(0));
+        cluster.treat(&[], Treatment::Cut);
+        sleep(Duration::from_secs(3)).await;
+        ask_for_rule(&cluster, "redis/0/", false).await;
+        sleep(Duration::from_secs(5)).await;
+        let pending = rules(&cluster).await;
+        let awaited = format!("{} to deliver its hints", nodes[others[0]].name);
+        assert!(
+            pending["waiting_for"].to_string().contains(&awaited),
+            "{pending}"
+        );
+        leave_room(None);
+        until_in_force(&cluster).await;
+        assert_eq!(talk(&nodes[0], "GET id").await, "$2|11|");
+    });
+}
+
 #[test]
 fn p20_a_write_that_only_fallbacks_hold_survives_the_setting_of_the_rule() {
     for_seeds(1..=2, |world| async move {
         let cluster = start(&world, 5, "").await;
+        let (owners, others) = leave_hints(&cluster).await;
         let nodes = cluster.all_nodes();
-        let ring = of_admin(&nodes[0].client(), "/ring/redis%2F0%2Fid").await;
-        let is_owner = |node: &usize| {
-            ring["owners"]
-                .as_array()
-                .unwrap()
-                .contains(&json!(nodes[*node].name))
-        };
-        let (owners, others): (Vec<usize>, Vec<usize>) = (0..5).partition(is_owner);
-        let links: Vec<_> = (others.iter())
-            .flat_map(|a| owners.iter().map(|b| (*a, *b)))
-            .collect();
-        assert_eq!(talk(&nodes[owners[0]], "INCR id").await, ":1|");
-        cluster.treat(&both_ways(&links), Treatment::Cut);
-        sleep(Duration::from_secs(3)).await;
-        assert!(
-            talk(&nodes[others[0]], "INCRBY id 10")
-                .await
-                .starts_with(':')
-        );
         let rule = json!({"prefix": "redis/0/"});
         let set = ask(
             &cluster.admin(owners[0]),
