@@ -7,7 +7,7 @@ import pytest
 import redis
 from django.conf import settings
 
-from servers import HOST, cluster, redis_server
+from servers import HERE, HOST, cluster, redis_server, run
 
 settings.configure(SECRET_KEY="for tests")
 django.setup()
@@ -42,3 +42,13 @@ def ports(started: list[int]) -> list[int]:
     with redis.Redis(HOST, started[0]) as client:
         client.flushdb()
     return started
+
+
+@pytest.fixture(scope="session")
+def java() -> list[str]:
+    """The command that runs a class of the folder java/."""
+    target = HERE / "java/target"
+    goals = ["compile", "dependency:build-classpath", f"-Dmdep.outputFile={target / 'classpath'}"]
+    run(["mvn", "--quiet", "--batch-mode", *goals], "java", [])
+    classpath = f"{target / 'classes'}:{(target / 'classpath').read_text()}"
+    return ["java", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-cp", classpath]

@@ -5,19 +5,9 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from limiters import visit
-from servers import HERE, HOST, free_port, run, running
+from servers import HOST, free_port, run, running
 
 pytestmark = pytest.mark.full
-
-
-@pytest.fixture(scope="session")
-def java() -> list[str]:
-    """The command that runs a class of the folder java/."""
-    target = HERE / "java/target"
-    goals = ["compile", "dependency:build-classpath", f"-Dmdep.outputFile={target / 'classpath'}"]
-    run(["mvn", "--quiet", "--batch-mode", *goals], "java", [])
-    classpath = f"{target / 'classes'}:{(target / 'classpath').read_text()}"
-    return ["java", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-cp", classpath]
 
 
 def test_two_spring_cloud_gateways_admit_3_of_60_parallel_requests(ports: list[int], java: list[str]) -> None:

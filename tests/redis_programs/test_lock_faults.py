@@ -1,10 +1,12 @@
-"""Under a strong prefix, redis-py's `Lock` protects a counter through kills, pauses and cut links (P20)."""
+"""Strong locks of redis-py and Redisson protect a counter through kills, pauses and cut links (P20, P21)."""
 
 import contextlib
 import itertools
 import os
 import random
+import re
 import signal
+import subprocess
 import threading
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -16,7 +18,7 @@ import redis
 from redis.backoff import NoBackoff
 from redis.retry import Retry
 
-from servers import HOST, cluster, dev, make_strong, wait_until
+from servers import HOST, cluster, dev, make_strong, redis_server, wait_until
 
 NODES = range(3)
 CLIENTS_PER_NODE = 3
@@ -96,6 +98,38 @@ class Load:
         wait_until(lambda: all(len(self.written[it]) >= goals[it] for it in goals), f"nodes {nodes} make progress")
 
 
+class RedissonLoad(Load):
+    """The same with Redisson's `RLock`. The counters are in the memory of the Java program."""
+
+    def __init__(self, ports: list[int], java: list[str]) -> None:
+        super().__init__(ports)
+        self.command = [*java, "example.LockedCounters", *COUNTERS]
+        self.environment = os.environ | {"SERVERS": ",".join(f"{HOST}:{port}" for port in ports)}
+        # Only an increment whose unlock succeeded counts as progress. These are all increments.
+        self.numbers: dict[str, list[int]] = {it: [] for it in COUNTERS}
+
+    @contextlib.contextmanager
+    def running(self) -> Iterator[None]:
+        with (
+            subprocess.Popen(self.command, env=self.environment, stdout=subprocess.PIPE, text=True) as process,
+            ThreadPoolExecutor(1) as pool,
+        ):
+            reader = pool.submit(self.read, process)
+            try:
+                yield
+            finally:
+                process.kill()
+                reader.result()
+
+    def read(self, process: subprocess.Popen[str]) -> None:
+        for line in process.stdout or []:
+            if line.startswith("wrote ") and line.endswith("\n"):
+                _, node, counter, number, is_released = line.split()
+                self.numbers[counter].append(int(number))
+                if is_released == "true":
+                    self.written[int(node), counter].append(int(number))
+
+
 def release(client: Any, key: str, token: str | bytes) -> None:
     with contextlib.suppress(redis.exceptions.LockNotOwnedError):  # an earlier attempt has released it
         client.lock(key).do_release(token)
@@ -117,6 +151,16 @@ def fault(kind: str, node: int, directory: Path, load: Load) -> Iterator[None]:
         dev(directory, *(["start", name] if kind == "kill" else ["heal"]))
 
 
+def suffer(faults: list[tuple[str, int]], directory: Path, load: Load) -> None:
+    """Run the load through each fault. The other nodes must make progress meanwhile, and all nodes afterwards."""
+    with load.running():
+        load.wait_for_progress(*NODES)
+        for kind, node in faults:
+            with fault(kind, node, directory, load):
+                load.wait_for_progress(*set(NODES) - {node})
+            load.wait_for_progress(*NODES)
+
+
 KINDS = ["kill", "pause", "cut"]
 SHORT = pytest.param([*zip(KINDS, NODES, strict=True)], id="each fault once")
 LONG = pytest.param([*itertools.product(KINDS, NODES)], id="each fault at each node", marks=pytest.mark.full)
@@ -127,13 +171,33 @@ def test_no_increment_is_lost(tmp_path: Path, faults: list[tuple[str, int]]) -> 
     with cluster(tmp_path, "--relay") as ports:
         make_strong(ports, "redis/0/safe:")
         load = Load(ports)
-        with load.running():
-            load.wait_for_progress(*NODES)
-            for kind, node in faults:
-                with fault(kind, node, tmp_path, load):
-                    load.wait_for_progress(*set(NODES) - {node})
-                load.wait_for_progress(*NODES)
+        suffer(faults, tmp_path, load)
         for counter in COUNTERS:
             numbers = sorted(number for node in NODES for number in load.written[node, counter])
             assert numbers == list(range(1, len(numbers) + 1))
             assert [int(client.get(counter)) for client in load.at] == [len(numbers)] * len(NODES)
+
+
+def rules_of_the_doctor(directory: Path, java: list[str]) -> list[str]:
+    """The prefixes that `quorate doctor` advises while Redisson's clients use a Redis."""
+    with redis_server(directory) as ports:
+        load = RedissonLoad(ports, java)
+        with load.running():
+            load.wait_for_progress(*NODES)
+            command = [os.environ["QUORATE"], "doctor", "--from", f"redis://{HOST}:{ports[0]}", "--watch", "2"]
+            report = subprocess.run(command, stdout=subprocess.PIPE, text=True, check=False, timeout=120).stdout
+    return re.findall(r"quorate strong set (redis/[\w/:]+)", report)
+
+
+@pytest.mark.full
+def test_redisson_loses_no_increment_under_the_rules_that_the_doctor_prints(tmp_path: Path, java: list[str]) -> None:
+    rules = rules_of_the_doctor(tmp_path, java)
+    assert rules == ["redis/0/redisson_unlock_latch:", "redis/0/safe:"]
+    directory = tmp_path / "cluster"
+    with cluster(directory, "--relay") as ports:
+        for rule in rules:
+            make_strong(ports, rule)
+        load = RedissonLoad(ports, java)
+        suffer([*itertools.product(KINDS, NODES)], directory, load)
+    for numbers in load.numbers.values():
+        assert len(set(numbers)) == len(numbers)

@@ -112,10 +112,10 @@ impl LiveCommands {
             }
             ("eval" | "eval_ro", [source, rest @ ..]) => {
                 let hash = self.check_source(source);
-                self.begin_script(hash, rest);
+                self.begin_script(hash, database(line), rest);
             }
             ("evalsha" | "evalsha_ro" | "fcall" | "fcall_ro", [hash, rest @ ..]) => {
-                self.begin_script(lower(hash), rest);
+                self.begin_script(lower(hash), database(line), rest);
             }
             ("script", [verb, source]) if lower(verb) == "load" => drop(self.check_source(source)),
             ("watch", keys) if keys.len() > TRANSACTION_KEYS => self.add(format!(
@@ -153,14 +153,13 @@ impl LiveCommands {
         hash
     }
 
-    fn begin_script(&mut self, hash: String, args: &[Vec<u8>]) {
+    fn begin_script(&mut self, hash: String, database: Option<u8>, args: &[Vec<u8>]) {
         let count = args.first().and_then(|count| lower(count).parse().ok());
-        let declared: BTreeSet<_> = args
-            .iter()
-            .skip(1)
-            .take(count.unwrap_or(0))
-            .cloned()
-            .collect();
+        let keys = args.get(1..=count.unwrap_or(0)).unwrap_or_default();
+        if let Some(database) = database {
+            self.rules.take_script(database, keys);
+        }
+        let declared: BTreeSet<_> = keys.iter().cloned().collect();
         if self.called.len() < MAX_NAMES {
             self.called.insert(hash.clone());
         }

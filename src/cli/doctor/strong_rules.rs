@@ -13,6 +13,8 @@ const MAX_RULES: usize = 32;
 /// A longer segment of a key is taken for an id.
 const WORD_BYTES: usize = 24;
 const DELIMITERS: &[u8] = b":/";
+/// Redisson's unlock is a script that writes the lock, which is its first key, and a key with this prefix.
+const REDISSON_LATCH: &str = "redisson_unlock_latch:";
 
 /// The prefixes of the keys of locks and counters.
 #[derive(Default)]
@@ -21,14 +23,29 @@ pub(super) struct NeededRules {
     rules: BTreeMap<(u8, String), (String, u64)>,
     /// The commands for whose keys no rule was derived.
     others: u64,
+    has_redisson: bool,
 }
 
 impl NeededRules {
     /// Notes a command by its lower-case name. `has_nx` says whether it has the option `NX`.
     pub(super) fn take(&mut self, database: u8, name: &str, key: &[u8], has_nx: bool) {
-        if !(ORDERED.contains(&name) || name == "set" && has_nx) {
-            return;
+        if ORDERED.contains(&name) || name == "set" && has_nx {
+            self.cover(database, key);
         }
+    }
+
+    /// Notes the call of a script by its declared keys.
+    pub(super) fn take_script(&mut self, database: u8, keys: &[Vec<u8>]) {
+        if let [lock, others @ ..] = keys
+            && (others.iter()).any(|key| key.starts_with(REDISSON_LATCH.as_bytes()))
+        {
+            self.has_redisson = true;
+            self.cover(database, REDISSON_LATCH.as_bytes());
+            self.cover(database, lock);
+        }
+    }
+
+    fn cover(&mut self, database: u8, key: &[u8]) {
         let words = leading_words(key);
         let group = words.first().map(|first| (database, first.clone()));
         let has_room = |it: &_| self.rules.len() < MAX_RULES || self.rules.contains_key(it);
@@ -61,7 +78,12 @@ impl NeededRules {
                 counted(self.others, "command")
             )
         });
-        rules.chain(others)
+        let redisson = self.has_redisson.then(|| {
+            format!(
+                "Redisson's unlock writes its lock and a key under {REDISSON_LATCH} together. So once that prefix is strong, every lock of Redisson in that database needs a rule"
+            )
+        });
+        rules.chain(others).chain(redisson)
     }
 }
 
@@ -99,9 +121,19 @@ mod tests {
             (3, "INCRBY rate:10.0.0.1:login 2"),
             (3, "GETDEL reset:secret"),
             (3, "GETDEL f81d4fae"),
+            (4, "EVALSHA 9f 2 cart:7 stock:7 redisson_unlock_latch:"),
+            (
+                4,
+                "EVALSHA 3a 3 order:7 redisson_lock__channel:{order:7} redisson_unlock_latch:{order:7}:e1 0",
+            ),
         ] {
+            let from = if words.starts_with("EVAL") {
+                "127.0.0.1:1"
+            } else {
+                "lua"
+            };
             let words = words.replace(' ', "\" \"");
-            live.take(format!("+1.5 [{database} lua] \"{words}\"").as_bytes());
+            live.take(format!("+1.5 [{database} {from}] \"{words}\"").as_bytes());
         }
         live.judge(&mut notes, &mut Vec::new());
         let rules = notes.iter().filter_map(|it| it.split_once("strong set "));
@@ -111,7 +143,9 @@ mod tests {
                 "redis/0/app:lock:",
                 "redis/0/order_id",
                 "redis/3/rate:",
-                "redis/3/reset:"
+                "redis/3/reset:",
+                "redis/4/order:",
+                "redis/4/redisson_unlock_latch:"
             ]
         );
         assert!(
