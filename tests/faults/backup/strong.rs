@@ -1,9 +1,14 @@
 //! Backups of strong keys.
 
-use serde_json::json;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::thread;
+
+use serde_json::{Value, json};
 
 use super::{PATIENCE, destroy, started_from};
 use crate::support::following::FollowedBackup;
+use crate::support::load::Stop;
+use crate::support::redis::{RedisConnection, start_cluster};
 use crate::support::{Client, Cluster, eventually};
 
 /// Adds one to the counter, and returns what a read of the strong key shows then.
@@ -49,4 +54,70 @@ fn p13_strong_keys_go_on_after_a_restore_and_are_in_the_exports() {
     cluster.spawn_all();
     cluster.wait_ready();
     assert_eq!(next_id(&cluster), 2);
+}
+
+const ACCOUNTS: usize = 48;
+
+/// Pays random amounts from one account into three others, without a pause, so that each backup meets open transactions.
+fn keep_transferring(address: &str, stop: &AtomicBool, done: &AtomicUsize) {
+    const PAY: &str = "for at = 2, 4 do redis.call('INCRBY', KEYS[at], ARGV[1]) end \
+        return redis.call('DECRBY', KEYS[1], 3 * ARGV[1])";
+    let mut client = RedisConnection::to(address);
+    while !stop.load(Ordering::Relaxed) {
+        let mut words = ["EVAL", PAY, "4"].map(str::to_owned).to_vec();
+        let accounts = fastrand::choose_multiple(0..ACCOUNTS, 4);
+        words.extend(accounts.iter().map(|it| format!("bank:{it}")));
+        words.push(fastrand::u32(1..1_000_000).to_string());
+        let reply = client.ask(&words);
+        done.fetch_add(reply.integer().map_or(0, |_| 1), Ordering::Relaxed);
+    }
+}
+
+/// The balances in these responses or lines of an export must add up to 0.
+#[track_caller]
+fn assert_balanced(accounts: impl Iterator<Item = Value>, what: &str) {
+    let balances: Vec<i64> = accounts.filter_map(|it| it["value"][0].as_i64()).collect();
+    assert!(balances.len() > ACCOUNTS / 2, "{what}: {balances:?}");
+    assert_eq!(balances.iter().sum::<i64>(), 0, "{what}: {balances:?}");
+}
+
+#[test]
+#[ignore = "make test-full, busy"]
+fn p21_a_backup_during_transfers_is_restored_and_exported_with_the_right_sum() {
+    let (cluster, addresses) = start_cluster(4, &[]);
+    let commands = FollowedBackup::of(&cluster);
+    commands.run(0, "strong set redis/0/bank:");
+    let backups = ["first", "second", "third"];
+    let (stop, done) = (AtomicBool::new(false), AtomicUsize::new(0));
+    thread::scope(|scope| {
+        let _stop = Stop(&stop);
+        for address in addresses.iter().cycle().take(12) {
+            scope.spawn(|| keep_transferring(address, &stop, &done));
+        }
+        for backup in backups {
+            let goal = done.load(Ordering::Relaxed) + 100;
+            eventually(PATIENCE, "the transfers go on", || {
+                done.load(Ordering::Relaxed) > goal
+            });
+            commands.run(0, &format!("backup {backup} --timeout 60"));
+        }
+    });
+    for backup in backups {
+        let (lines, _) = commands.export(&format!("--backup {backup}"));
+        assert_balanced(lines.into_values(), &format!("the export of {backup}"));
+        commands.run(
+            0,
+            &format!("restore {backup} --to {backup}-copy --separate copy"),
+        );
+        let restored = started_from(&cluster.dir.path().join(format!("{backup}-copy")), 4);
+        let client = Client::new();
+        let accounts = (0..ACCOUNTS).map(|number| {
+            let url = restored.nodes[1].url(&format!("redis%2F0%2Fbank:{number}?mode=strong"));
+            eventually(PATIENCE, "the account has a majority", || {
+                [200, 404].contains(&client.get(&url).status)
+            });
+            client.get(&url).json()
+        });
+        assert_balanced(accounts, &format!("the restored {backup}"));
+    }
 }
