@@ -62,7 +62,10 @@ stage_models() {
 		ignored_tests 2 '' --config .cargo/optimised.toml --test model
 }
 
-stage_nodes() { SIMULATED_SEED='' cargo_test --config .cargo/optimised.toml --test whole_nodes -- --test-threads 2; }
+stage_nodes() {
+	! $is_full || set -- --include-ignored --skip new_seeds
+	SIMULATED_SEED='' cargo_test --config .cargo/optimised.toml --test whole_nodes -- --test-threads 2 "$@"
+}
 
 stage_waiting() { BESIDE_OTHER_TESTS=1 processes 5 ''; }
 stage_busy() { BESIDE_OTHER_TESTS=1 processes 2 ', busy'; }

@@ -55,7 +55,10 @@ impl Test<'_> {
         let is_known = self.is_in_gate() || OUTSIDE_GATE.contains(&self.tier);
         let is_lone_unit = self.path.contains("src/") && self.tier.ends_with(", alone");
         let is_long_run = self.path == "tests/whole_nodes/main.rs" && self.tier == "make simulate";
+        let is_long_story =
+            directory(self.path) == Some("whole_nodes") && self.tier == "make test-full";
         let has_stage = self.starts_processes()
+            || is_long_story
             || is_lone_unit
             || is_long_run
             || is_model && !self.tier.contains(',');

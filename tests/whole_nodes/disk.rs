@@ -1,11 +1,12 @@
 //! A disk that outlives its node, and the engine on it. The disk is a list of all commits, so it can lose the latest
 //! ones, or return to any earlier state.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use bytes::Bytes;
+use quorate::decision::OpenRecord;
 use quorate::dynamo::key::{Key, Partition};
 use quorate::dynamo::node_id::NodeId;
 use quorate::node::OpenedStore;
@@ -13,6 +14,7 @@ use quorate::storage::{
     Disk, Engine, EngineError, EngineSnapshot, Entry, KeySource, MemoryEngine, Mutation, Place,
     RowChoice, Space, Sync, Visitor,
 };
+use quorate::wire::record::decode_record;
 
 use crate::scheduler::{scheduler, up_to};
 
@@ -97,6 +99,24 @@ impl DiskState {
     /// The number of commits so far.
     pub fn age(&self) -> usize {
         self.commits.len()
+    }
+
+    /// The keys whose records have the intent or the verdict of a transaction.
+    pub fn open_keys(&self) -> Vec<Key> {
+        let mut records = BTreeMap::new();
+        for change in self.commits.iter().flatten() {
+            if let Mutation::Put(_, key, record) = change {
+                records.insert(key, record);
+            } else if let Mutation::Remove(_, key) = change {
+                records.remove(key);
+            }
+        }
+        records.retain(|_, record| {
+            let state = decode_record(Bytes::clone(record)).unwrap().state;
+            let record = OpenRecord::decode(&state).unwrap();
+            record.head().ledger.as_ref().is_some_and(|it| it.is_open())
+        });
+        records.into_keys().cloned().collect()
     }
 
     /// Keeps the synced commits, and any number of the next ones.

@@ -126,6 +126,18 @@ impl Hosts {
         RefMut::map(self.all.borrow_mut(), |all| &mut all[id])
     }
 
+    /// What the first running node with an intent or a verdict on its disk has.
+    pub fn open_transactions(&self) -> Option<String> {
+        let all = self.all.borrow();
+        all.iter().filter(|it| it.runs()).find_map(|host| {
+            let keys = host.disk.state().open_keys();
+            let (name, count, first) = (&host.name, keys.len(), keys.first()?);
+            Some(format!(
+                "{name} has {count} intents or verdicts, the first in {first:?}"
+            ))
+        })
+    }
+
     /// The machine of the calling thread.
     fn calling(&self) -> HostId {
         let process = Some(scheduler().process());

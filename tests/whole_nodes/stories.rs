@@ -11,6 +11,7 @@ mod scripts;
 mod sites;
 mod strong;
 mod strong_sites;
+mod strong_transactions;
 mod transactions;
 
 use std::rc::Rc;

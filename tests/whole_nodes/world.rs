@@ -17,7 +17,9 @@ use tokio::task::{JoinHandle, spawn_local};
 
 use crate::hosts::Hosts;
 use crate::network::network;
-use crate::workloads::{FurtherWorkload, Stage, StageConditions, StagePhase, progress};
+use crate::workloads::{
+    FurtherWorkload, REPAIR_TIME, Stage, StageConditions, StagePhase, progress, until_right,
+};
 
 pub struct World {
     pub seed: u64,
@@ -127,7 +129,11 @@ impl Simulator for World {
                 let complaints = task.await.unwrap();
                 self.complaints.borrow_mut().extend(complaints);
             }
-            let complaints = progress::check(&endpoints, self.conditions.get()).await;
+            let mut complaints = progress::check(&endpoints, self.conditions.get()).await;
+            if self.conditions.get().has_strong_keys {
+                let open = async || self.hosts.open_transactions();
+                complaints.extend(until_right(REPAIR_TIME, open).await);
+            }
             self.complaints.borrow_mut().extend(complaints);
         })
     }
