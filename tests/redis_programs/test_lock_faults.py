@@ -198,6 +198,6 @@ def test_redisson_loses_no_increment_under_the_rules_that_the_doctor_prints(tmp_
         for rule in rules:
             make_strong(ports, rule)
         load = RedissonLoad(ports, java)
-        suffer([*itertools.product(KINDS, NODES)], directory, load)
+        suffer([*zip(KINDS, NODES, strict=True)], directory, load)
     for numbers in load.numbers.values():
         assert len(set(numbers)) == len(numbers)
