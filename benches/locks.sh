@@ -1,9 +1,10 @@
 #!/usr/bin/env bash
-# Scripts on two keys beside scripts on one, scripts that share a key, and a script that deletes keys one by one.
-# About two minutes.
+# Scripts whose keys the clients of all nodes contest, under an ordinary and a strong prefix. Then scripts on two keys
+# beside scripts on one, scripts that share a key, and a script that deletes keys one by one.
+# About four minutes. With ONLY=contested it ends after the first part, which takes 100 seconds.
 # Needs redis-tools. Fails if a target is missed or a request fails.
 #
-#   benches/locks.sh PROGRAM [DELETED_KEYS [PORT]]
+#   [ONLY=contested] benches/locks.sh PROGRAM [DELETED_KEYS [PORT]]
 set -- "$1" "${2:-20000}" "${@:3}"
 . "$(dirname "$0")/clusters.sh"
 
@@ -24,7 +25,57 @@ scripts() {
 	awk "BEGIN { print $2 * $4 / ($EPOCHREALTIME - $began) }" >>"$work/$1"
 }
 
+# contest NAME CLIENTS SCRIPT ARGUMENTS: notes the scripts a second of so many clients, which are spread over the nodes.
+# In the arguments, @ is the prefix of the load's keys, #: is one of four numbers, and % is one of 10000. Each call draws anew.
+contest() {
+	local client seconds=2.5 runs=()
+	for client in $(seq "$2"); do
+		awk -v line="eval \"$3\" ${4//@/$prefix:$1:}" -v seed="$RANDOM" 'BEGIN { for (srand(seed); ; ) {
+			call = line; gsub(/#:/, int(4 * rand()) ":", call); gsub(/%/, int(10000 * rand()), call); print call } }' |
+			timeout "$seconds" redis-cli -p $((port + 3 + client % 3 * 10)) >"$work/replies-$client" &
+		runs+=($!)
+	done
+	wait "${runs[@]}" || true
+	cat "$work"/replies-* >"$work/replies" && rm "$work"/replies-*
+	if [ ! -s "$work/replies" ] || grep -m 1 '[^0-9]' "$work/replies" >&2; then
+		echo "the load $1 has failed under the $prefix prefix" >&2 && missed=1
+	fi
+	awk "/^[0-9]+\$/ { n++ } END { print n / $seconds }" "$work/replies" >>"$work/$prefix-$1"
+}
+
+contests() {
+	local buy="local n = redis.call('incr', KEYS[1]) redis.call('set', KEYS[2] or ARGV[1], n) return n"
+	local count="for n = 3, #KEYS do redis.call('get', KEYS[n]) end redis.call('incr', KEYS[1]) return redis.call('incr', KEYS[2])"
+	for _ in 1 2 3; do
+		for prefix in ordinary strong; do
+			contest declared 12 "$buy" "2 @stock @buyer:%"
+			contest undeclared 12 "$buy" "1 @stock @buyer:%"
+			for clients in 1 6; do
+				contest "pairs-by-$clients" "$clients" "$count" "4 @key:#:count @team:count @key:#:window @team:window"
+				contest "eight-by-$clients" "$clients" "$count" "8 $(echo @{a..h})"
+			done
+		done
+	done
+}
+
 start
+"$quorate" strong set redis/0/strong: --admin "127.0.0.1:$((port + 1))" >/dev/null
+contests
+spread "12 clients on a shared key and one of their own, a second" <"$work/ordinary-declared"
+judge ordinary-undeclared ordinary-declared 0.7 "  if their own is not declared, of that"
+spread "one client on a shared pair of keys and one of four other pairs, a second" <"$work/ordinary-pairs-by-1"
+judge ordinary-pairs-by-6 ordinary-pairs-by-1 1.3 "  six clients, of that"
+spread "one client on eight keys, of which it writes two, a second" <"$work/ordinary-eight-by-1"
+judge ordinary-eight-by-6 ordinary-eight-by-1 1.3 "  six clients, of that"
+echo "under a strong prefix, of the same load under an ordinary one"
+judge strong-undeclared ordinary-undeclared 0.5 "  12 clients with an undeclared key"
+judge strong-pairs-by-6 ordinary-pairs-by-6 0.5 "  six clients on two pairs"
+judge strong-eight-by-6 ordinary-eight-by-6 0.5 "  six clients on eight keys"
+for load in declared pairs-by-1 eight-by-1; do
+	ratios "strong-$load" "ordinary-$load" | spread "  the baseline $load"
+done
+[ "${ONLY:-}" != contested ] || exit "$missed"
+
 for _ in 1 2 3; do
 	scripts one 3 21 1500 "$add" a:__rand_int__
 	scripts two 3 21 1500 "$add" a:__rand_int__ b:__rand_int__

@@ -8,6 +8,7 @@ mod multi;
 mod order;
 mod outages;
 mod scripts;
+mod shared_keys;
 mod sites;
 mod strong;
 mod strong_sites;

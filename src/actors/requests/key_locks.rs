@@ -1,6 +1,6 @@
 //! Carries out the steps of a [`TransactionMachine`]. Each of its calls is a write with a coordinator.
 
-use std::cell::{Cell, RefCell, RefMut};
+use std::cell::{RefCell, RefMut};
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem::take;
 use std::rc::Rc;
@@ -16,7 +16,7 @@ use crate::decision::DecisionClock;
 use crate::dynamo::command::Returned;
 use crate::dynamo::key::Key;
 use crate::dynamo::transaction::{
-    RENEWAL_INTERVAL, TransactionFailure, TransactionMachine, TransactionStep,
+    LockWait, RENEWAL_INTERVAL, TransactionFailure, TransactionMachine, TransactionStep,
 };
 use crate::dynamo::update::{IntentStep, LockStep};
 use crate::threads::PerThread;
@@ -44,7 +44,7 @@ pub struct KeyLocks {
     machine: RefCell<TransactionMachine>,
     began: Instant,
     /// The key whose lock the transaction has not acquired yet, and the time at which it began to wait for that lock.
-    refused: Cell<Option<(Key, Duration)>>,
+    awaited: RefCell<Option<(Key, Duration)>>,
 }
 
 /// Creates the state machine of a transaction that begins now, and may wait until the deadline to lock these keys.
@@ -73,7 +73,7 @@ impl KeyLocks {
             options,
             machine: machine.into(),
             began: Instant::now(),
-            refused: Cell::new(None),
+            awaited: RefCell::new(None),
         })
     }
 
@@ -94,14 +94,21 @@ impl KeyLocks {
             match step {
                 TransactionStep::Call(calls) => drop(self.send_all(calls).await),
                 TransactionStep::Pause(time) => sleep(time).await,
-                TransactionStep::Await(wait) => {
-                    if !Box::pin(self.node.await_release(&wait, &self.view.load())).await {
-                        sleep(wait.pause).await;
-                    }
-                }
+                TransactionStep::Await(wait) => Box::pin(self.wait(wait, now)).await,
                 TransactionStep::Run => return None,
                 TransactionStep::End(outcome) => return Some(outcome),
             }
+        }
+    }
+
+    async fn wait(&self, wait: LockWait, now: Duration) {
+        let since = self.awaited.take().map_or(now, |(_, since)| since);
+        self.awaited.replace(Some((wait.key.clone(), since)));
+        let has_waited = self.node.await_release(&wait, &self.view.load()).await;
+        if !has_waited && !wait.pause.is_zero() {
+            sleep(wait.pause).await;
+        } else if self.began.elapsed() < now + wait.longest {
+            self.machine().woken(has_waited);
         }
     }
 
@@ -120,9 +127,9 @@ impl KeyLocks {
         }
     }
 
-    /// The key whose lock was last refused, unless the transaction has acquired that lock since.
-    pub fn take_refused(&self) -> Option<Key> {
-        self.refused.take().map(|(key, _)| key)
+    /// The key that the transaction has last waited for, unless it has acquired that lock since.
+    pub fn take_awaited(&self) -> Option<Key> {
+        self.awaited.take().map(|(key, _)| key)
     }
 
     /// Ends the attempt: applies or drops its intents, and unlocks its keys.
@@ -168,15 +175,15 @@ impl KeyLocks {
                     with_finished(|all| all.get_mut(&call.key).map(take)).unwrap_or_default();
             }
         }
-        let waits = call
-            .lock_step()
-            .is_some_and(|step| !step.writes() && !step.is_about_lease());
-        let refused = waits.then(|| self.refused.take()).flatten();
-        let since = refused.map_or(sent, |(_, since)| since);
+        let is_awaited = |(key, _): &mut (Key, Duration)| {
+            *key == call.key && call.lock_step().is_some_and(LockStep::takes)
+        };
+        let awaited = self.awaited.borrow_mut().take_if(is_awaited);
+        let since = awaited.as_ref().map_or(sent, |(_, since)| *since);
         options.waited.lock = sent.saturating_sub(since);
         let outcome = self.node.write(Write { operation, options }).await;
-        if waits && matches!(outcome, Err(Failure::Locked(_))) {
-            self.refused.set(Some((call.key.clone(), since)));
+        if awaited.is_some() && matches!(outcome, Err(Failure::Locked(_))) {
+            self.awaited.replace(awaited);
         }
         if let Ok(Some(Returned::Lock(report))) = outcome.as_ref().map(|it| it.returned.last()) {
             self.node.time().exchange_script_time(report.script_time);

@@ -3,7 +3,8 @@
 //! A script runs in one of the following ways. The local node is the node that received the command.
 //!
 //! - A short script that declares one key and uses no other key runs at the deciding owner, as one write. If the key's
-//!   cache refuses writes, the script runs as a transaction on the local node instead.
+//!   cache refuses writes, or the script's recent calls have used other keys, the script runs as a transaction on the
+//!   local node instead.
 //! - Any other script runs as a transaction on the local node.
 //!
 //! There are two fallbacks for a script that cannot run as a transaction:
@@ -27,6 +28,7 @@ use crate::executor::{ExecutorHooks, RecordCopy, version};
 use crate::limits::SCRIPT_ALLOWANCE;
 use crate::resp::commands::row::{CommandFlag, RespCommand, SentCommand};
 use crate::resp::database::{Database, UNKNOWN, failure_reply};
+use crate::resp::lua::sha1_hex;
 use crate::resp::protocol::arguments::{Parsed, SYNTAX, TIME_UNKNOWN, fixed, script_parts};
 use crate::resp::protocol::encoder::RespVersion;
 use crate::resp::protocol::reply::RespReply;
@@ -132,6 +134,8 @@ impl Database {
     ) -> Parsed<Vec<Returned>> {
         let results = if self.must_judge_scripts(key, commands) {
             vec![Returned::Refused(CommandError::OtherKeys)]
+        } else if let [KeyCommand::Lua(call)] = commands {
+            self.try_at_owner(key, &call.source, commands).await?
         } else {
             self.run_atomically(key, commands).await?
         };
@@ -155,6 +159,23 @@ impl Database {
                 Ok(results)
             }
         }
+    }
+
+    /// Runs the one script in `commands` at its key's owner, unless owners have lately declined it.
+    async fn try_at_owner(
+        &self,
+        key: &[u8],
+        source: &[u8],
+        commands: &[KeyCommand],
+    ) -> Parsed<Vec<Returned>> {
+        let (scripts, hash) = (&self.server.scripts, sha1_hex(source));
+        if scripts.skips_owner(hash.as_bytes()) && self.can_lock(key) {
+            return Ok(vec![Returned::Refused(CommandError::OtherKeys)]);
+        }
+        let results = self.run_atomically(key, commands).await?;
+        let uses_other_keys = declined(&results) == Some(&CommandError::OtherKeys);
+        scripts.note_owner(hash.as_bytes(), uses_other_keys);
+        Ok(results)
     }
 
     /// Whether a full cache would refuse these commands only because their scripts may write. Each script then runs as

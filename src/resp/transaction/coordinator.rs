@@ -12,6 +12,7 @@ use super::{SharedQueues, TransactionOutcome, WaitingTransaction};
 use crate::actors::requests::key_locks::{KeyLocks, machine_for};
 use crate::actors::requests::request::Applied;
 use crate::dynamo::command::{CommandError, ScriptLimit};
+use crate::dynamo::key::Key;
 use crate::dynamo::ring::Level;
 use crate::dynamo::transaction::{
     MemberEnd, QueueId, RoundRefusal, RoundStep, RunStop, SPLIT_INTERVAL, TransactionFailure,
@@ -92,7 +93,7 @@ impl<'a> RunningRound<'a> {
             never = self.let_others_pass() => never,
         };
         if let Err(error) = ended {
-            if let Some(key) = self.locks.take_refused().or(self.leader.awaited.take()) {
+            if let Some(key) = self.locks.take_awaited().or(self.leader.awaited.take()) {
                 self.leader.note_wait(&key, Outcome::DeadlineExceeded);
             }
             let run_again = results.len() > 1 && space::is_refusal(&error, Applied::No);
@@ -201,7 +202,18 @@ impl<'a> RunningRound<'a> {
                 break;
             }
         }
+        (self.plan.borrow_mut()).end_run(&mut workspace.notes(), |key| self.may_lock(key))?;
         Ok(results)
+    }
+
+    /// Whether the round may lock a key that only a follower has named. An ordinary leader must not depend on the
+    /// majority of a strong key, so the key must be of the round's kind.
+    fn may_lock(&self, key: &Key) -> bool {
+        let database = &self.leader.database;
+        let view = database.server.view.load();
+        let is_alike = |own: &Key| view.is_strong(own) == view.is_strong(key);
+        database.obstacle_to_locks([key]).is_none()
+            && self.locks.machine().grants().keys().take(1).all(is_alike)
     }
 
     /// Handles a run that has stopped early. Returns `None` if the leader can run again, and otherwise

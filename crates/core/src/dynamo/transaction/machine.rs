@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use super::commit::{CALLS_AT_ONCE, TransactionFailure, TransactionWrites};
 use super::passes::TransactionPasses;
+use super::queue::ContestedKey;
 use super::strong_commit::StrongCommit;
 use super::table::LEASE;
 use super::waiting::{LONGEST_WAIT, LockWait, RefusedKeys};
@@ -83,7 +84,8 @@ pub struct TransactionMachine {
     is_running: bool,
     is_lost: bool,
     refused: RefusedKeys,
-    /// The key to lock before all others, since another coordinator probably holds its lock.
+    /// The key at which this round takes turns with other coordinators: the last one that it has waited for without
+    /// holding a lock, or else that of an earlier round.
     contested: Option<Key>,
     /// The followers' keys whose locks have not been requested yet. `None` until this attempt has got
     /// them from [`Self::offer`].
@@ -97,7 +99,6 @@ pub struct TransactionMachine {
     pub(super) removes_last: Option<u64>,
     failure: Option<Failure>,
     retries: u32,
-    has_paused: bool,
 }
 
 impl TransactionMachine {
@@ -123,7 +124,6 @@ impl TransactionMachine {
             removes_last: None,
             failure: None,
             retries: 0,
-            has_paused: false,
         }
     }
 
@@ -152,16 +152,30 @@ impl TransactionMachine {
         }
     }
 
-    pub(super) fn ask_first_for(&mut self, contested: Option<Key>) {
-        self.contested = contested;
+    /// Begins with a wait for the contested key if that is busy, since a request would probably be refused.
+    pub(super) fn expect(&mut self, contested: ContestedKey) {
+        if contested.is_busy {
+            (self.refused.keys).push((contested.key.clone(), LockRefusal::Later));
+        }
+        self.contested = Some(contested.key);
     }
 
-    pub(super) fn first_refused(&self) -> Option<&Key> {
-        self.refused.first.as_ref()
+    /// What the next round should [expect](Self::expect).
+    pub(super) fn contested_key(&self) -> Option<ContestedKey> {
+        let is_busy = self.refused.has_met_lock;
+        (self.contested.clone()).map(|key| ContestedKey { key, is_busy })
     }
 
-    /// Offers the followers' keys, which the machine also locks if they are free. The machine calls `keys` once in each
-    /// attempt, after it has locked the contested key.
+    /// Reports that a wait has ended without a timeout or a pause. The key is then probably free, so the next step asks
+    /// for all keys at once. `was_locked` says whether the owner had anything to wait for.
+    pub fn woken(&mut self, was_locked: bool) {
+        self.refused.keys.clear();
+        self.refused.has_waited = false;
+        self.refused.has_met_lock |= was_locked;
+    }
+
+    /// Offers the followers' keys, which the machine also locks if they are free. The machine calls `keys` before a
+    /// request for all missing keys, unless it has asked for the followers' keys already.
     pub(super) fn offer(&mut self, keys: impl FnOnce() -> BTreeSet<Key>) {
         let is_due =
             matches!(self.phase, TransactionPhase::Locking) && self.asked_alone().is_none();
@@ -176,11 +190,7 @@ impl TransactionMachine {
 
     /// The key that must be locked before any other key is requested.
     fn asked_alone(&self) -> Option<&Key> {
-        let contested = self
-            .contested
-            .as_ref()
-            .filter(|it| self.missing.contains(it));
-        self.refused.awaited().or(contested)
+        self.refused.awaited(self.contested.as_ref())
     }
 
     /// The one time of a run: no key has been written later.
@@ -194,6 +204,7 @@ impl TransactionMachine {
     /// Adds keys that a run has named and that are not locked.
     pub fn add_keys(&mut self, keys: impl IntoIterator<Item = Key>) {
         self.missing.extend(keys);
+        self.offered = None;
     }
 
     /// A call on a key.
@@ -226,6 +237,7 @@ impl TransactionMachine {
         self.leases.clear();
         (self.phase, self.is_lost) = (TransactionPhase::Locking, false);
         (self.offered, self.refused.since) = (None, None);
+        self.refused.has_asked_again = false;
         calls
     }
 
@@ -295,14 +307,13 @@ impl TransactionMachine {
                 return not_applied(failure);
             }
         }
-        if self.refused.keys.is_empty() {
-            self.refused.since = None;
-        } else if !take(&mut self.has_paused) {
-            return self.wait(now);
-        }
-        let keys: Vec<Key> = match self.asked_alone() {
-            Some(key) => vec![key.clone()],
-            None => self.missing.iter().take(CALLS_AT_ONCE).cloned().collect(),
+        let keys: Vec<Key> = match self.asked_alone().cloned() {
+            Some(key) if take(&mut self.refused.has_waited) => vec![key],
+            Some(key) => return self.wait(key, now),
+            None => {
+                self.refused.since = None;
+                self.missing.iter().take(CALLS_AT_ONCE).cloned().collect()
+            }
         };
         self.refused.keys.clear();
         let mut offered = self.offered.as_mut().map(take).unwrap_or_default();
@@ -343,33 +354,26 @@ impl TransactionMachine {
         TransactionStep::Pause(POLL_INTERVAL)
     }
 
-    fn wait(&mut self, now: Duration) -> TransactionStep {
+    fn wait(&mut self, key: Key, now: Duration) -> TransactionStep {
         if now >= self.deadline {
             return not_applied(Failure::Locked(LockRefusal::Later));
         }
-        self.contested = self
-            .contested
-            .iter()
-            .chain(&self.refused.first)
-            .min()
-            .cloned();
-        let mut longest = LONGEST_WAIT;
-        if self.grants.is_empty() {
+        let holds_contested = (self.contested.iter()).any(|it| self.grants.contains_key(it));
+        let longest = if self.grants.is_empty() {
+            (self.contested, self.offered) = (Some(key.clone()), None);
+            LONGEST_WAIT
+        } else if holds_contested && self.refused.asks_again() {
+            // The step has no calls, so that the followers' keys can be offered again before the next one.
             self.offered = None;
+            return TransactionStep::Call(Vec::new());
         } else {
-            let holds_first = self
-                .contested
-                .iter()
-                .any(|key| self.grants.contains_key(key));
-            longest = self.refused.time_to_hold(now, holds_first);
+            self.contested.get_or_insert_with(|| key.clone());
+            self.refused.time_to_hold(now)
+        };
+        if longest.is_zero() {
+            return TransactionStep::Call(self.release());
         }
-        match self.refused.wait(self.holder.age, now, longest) {
-            Some(wait) if !longest.is_zero() => {
-                self.has_paused = true;
-                TransactionStep::Await(wait)
-            }
-            Some(_) | None => TransactionStep::Call(self.release()),
-        }
+        TransactionStep::Await(self.refused.wait(key, self.holder.age, now, longest))
     }
 
     /// Takes the outcome of a call that was `sent` at this time.
@@ -445,7 +449,7 @@ impl TransactionMachine {
             }
             (Err(Failure::Locked(why)), None) => self.refused.add(key, why),
             (Err(failure), None) => {
-                self.refused.add(key, LockRefusal::Later);
+                self.refused.add_failed(key);
                 self.failure = Some(failure);
             }
         }

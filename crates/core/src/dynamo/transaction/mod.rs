@@ -8,6 +8,7 @@
 //! | `run.rs` | where each command runs, and which effects are kept |
 //! | `machine.rs`, `commit.rs` | the calls that lock and commit |
 //! | `strong_commit.rs` | the calls that commit on strong keys (P21) |
+//! | `waiting.rs` | how a round waits for a key, and whether it keeps its other locks |
 //! | `passes.rs` | how long a handover waits for them |
 //! | `table.rs` | who gets a lock, at the deciding owner |
 //!

@@ -17,6 +17,14 @@ const CONTESTED_KEYS: usize = 64;
 /// The keys that a transaction names.
 pub type KeySet = Rc<BTreeSet<Key>>;
 
+/// A key at which rounds take turns with those of other coordinators.
+#[derive(Debug, Clone)]
+pub(super) struct ContestedKey {
+    pub(super) key: Key,
+    /// Whether the last such round has met the lock of another coordinator.
+    pub(super) is_busy: bool,
+}
+
 /// Names a queue.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct QueueId(u64);
@@ -44,8 +52,8 @@ pub struct TransactionQueues<T> {
     /// `by_key` holds the same for single keys.
     by_set: BTreeMap<KeySet, (QueueId, u64)>,
     by_key: BTreeMap<Key, (QueueId, u64)>,
-    /// The keys that other coordinators held when a round last asked for them.
-    pub(super) contested: BTreeSet<Key>,
+    /// The contested keys of recent rounds, the latest first.
+    contested: VecDeque<ContestedKey>,
     count: u64,
 }
 
@@ -55,7 +63,7 @@ impl<T> Default for TransactionQueues<T> {
             queues: BTreeMap::new(),
             by_set: BTreeMap::new(),
             by_key: BTreeMap::new(),
-            contested: BTreeSet::new(),
+            contested: VecDeque::new(),
             count: 0,
         }
     }
@@ -132,13 +140,15 @@ impl<T> TransactionQueues<T> {
         is_empty
     }
 
+    /// How many transactions after the first may get their keys locked.
+    pub(super) fn width(&self, id: QueueId) -> usize {
+        self.queues.get(&id).map_or(0, |it| it.width)
+    }
+
     /// The keys of the transactions that may follow the first one.
     pub(super) fn offer(&self, id: QueueId) -> BTreeSet<Key> {
-        let (mut keys, width) = (
-            BTreeSet::new(),
-            self.queues.get(&id).map_or(0, |it| it.width),
-        );
-        for queued in self.from(id, 1).take(width) {
+        let mut keys = BTreeSet::new();
+        for queued in self.from(id, 1).take(self.width(id)) {
             if keys.len() + queued.keys.len() <= OFFERED_KEYS {
                 keys.extend(queued.keys.iter().cloned());
             }
@@ -180,10 +190,15 @@ impl<T> TransactionQueues<T> {
         Some(new)
     }
 
-    pub(super) fn note_contested(&mut self, key: &Key) {
-        if self.contested.len() >= CONTESTED_KEYS {
-            self.contested.pop_last();
-        }
-        self.contested.insert(key.detached());
+    /// The one of these keys that was last contested.
+    pub(super) fn contested_among(&self, keys: &KeySet) -> Option<&ContestedKey> {
+        self.contested.iter().find(|it| keys.contains(&it.key))
+    }
+
+    pub(super) fn note_contested(&mut self, mut latest: ContestedKey) {
+        latest.key = latest.key.detached();
+        self.contested.retain(|it| it.key != latest.key);
+        self.contested.truncate(CONTESTED_KEYS - 1);
+        self.contested.push_front(latest);
     }
 }

@@ -4,7 +4,11 @@
 //! The first transaction of the queue *leads*. If the leader needs more, such as further locks or a thread, the round
 //! provides that and runs the leader again. The other transactions *follow* if their keys can be locked without a wait.
 //! A follower that needs anything more leaves the round, and stays in the queue.
+//!
+//! If the leader names keys that are not locked, its run is void. That run goes on as a *survey* of the followers, so
+//! that the round can lock their undeclared keys together with those of the leader.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use super::key_limits::{MANY_KEYS_TIME, TOO_MANY_KEYS, TRANSACTION_KEYS};
@@ -38,6 +42,7 @@ const LEAVERS: usize = 8;
 /// What has become of the transaction that has just run.
 #[derive(Debug, PartialEq, Eq)]
 pub enum MemberEnd<E> {
+    /// Its effects stay in the run. They count unless [`TransactionRound::end_run`] then reports a stop.
     Kept,
     /// The follower had no effect, and runs in a later round.
     Left,
@@ -70,8 +75,6 @@ pub enum RoundRefusal<E> {
 #[derive(Debug)]
 pub struct TransactionRound {
     queue: QueueId,
-    /// The key that the leader was expected to wait for.
-    contested: Option<Key>,
     /// How many other queued transactions had the same keys as the leader when the round began.
     alike: usize,
     has_thread: bool,
@@ -91,6 +94,11 @@ pub struct TransactionRound {
     left: Vec<KeySet>,
     /// Whether the run had room for more followers than there were.
     had_room: bool,
+    /// The keys that the leader lacks, while the run is a survey.
+    survey: Option<Vec<Key>>,
+    /// The undeclared keys that followers have named in surveys, and the number of followers in the last survey.
+    surveyed_keys: BTreeSet<Key>,
+    surveyed: usize,
 }
 
 impl TransactionRound {
@@ -106,11 +114,11 @@ impl TransactionRound {
         }
         let first = queues.from(queue, 0).next()?;
         let mut locks = locks_for(&first.keys, &first.item);
-        let contested = queues.contested.intersection(&first.keys).next().cloned();
-        locks.ask_first_for(contested.clone());
+        if let Some(contested) = queues.contested_among(&first.keys) {
+            locks.expect(contested.clone());
+        }
         let mut round = Self {
             queue,
-            contested,
             alike: queues
                 .from(queue, 1)
                 .take(OFFERED_KEYS)
@@ -126,6 +134,9 @@ impl TransactionRound {
             members: vec![0],
             left: Vec::new(),
             had_room: false,
+            survey: None,
+            surveyed_keys: BTreeSet::new(),
+            surveyed: 0,
         };
         round.allow_time(&mut locks);
         Some((round, locks))
@@ -148,7 +159,7 @@ impl TransactionRound {
     /// Offers the followers' keys to `locks`. From the level `handover` on, call it before each step of `locks`.
     pub fn offer<T>(&self, queues: &TransactionQueues<T>, locks: &mut TransactionMachine) {
         if !self.has_thread && !self.is_large {
-            locks.offer(|| queues.offer(self.queue));
+            locks.offer(|| &queues.offer(self.queue) | &self.surveyed_keys);
         }
     }
 
@@ -185,6 +196,15 @@ impl TransactionRound {
         run: &mut TransactionRun<E>,
         queues: &TransactionQueues<T>,
     ) -> MemberEnd<E> {
+        if self.survey.is_some() {
+            self.surveyed += 1;
+            let room = OFFERED_KEYS.saturating_sub(self.surveyed_keys.len());
+            (self.surveyed_keys).extend(run.take_unlocked().into_iter().take(room));
+            return MemberEnd::Kept;
+        } else if self.place == 0 && run.lacks_only_keys() && !self.has_thread && !self.is_large {
+            (self.survey, self.surveyed) = (Some(run.take_unlocked()), 0);
+            return MemberEnd::Kept;
+        }
         match (run.keep(), self.place) {
             (Ok(()), 0) => MemberEnd::Kept,
             (Err(stop), 0) => MemberEnd::Stopped(stop),
@@ -207,7 +227,10 @@ impl TransactionRound {
         queues: &TransactionQueues<T>,
         locks: &TransactionMachine,
     ) -> bool {
-        if !run.has_room() || self.left.len() >= LEAVERS {
+        let ends_survey = run.is_stopped()
+            || self.surveyed >= queues.width(self.queue)
+            || self.surveyed_keys.len() >= OFFERED_KEYS;
+        if !run.has_room() || self.left.len() >= LEAVERS || self.survey.is_some() && ends_survey {
             return false;
         }
         let skipped = queues.from(self.queue, self.place + 1).position(|it| {
@@ -217,6 +240,22 @@ impl TransactionRound {
         self.place += skipped.map_or(0, |skipped| skipped + 1);
         self.had_room = skipped.is_none();
         !self.had_room
+    }
+
+    /// Ends a run after its last follower. If the run was a survey, this drops its effects and returns the leader's
+    /// stop, and [`Self::provide`] must follow. `may_lock` says whether the round may lock a follower's key.
+    pub fn end_run<E>(
+        &mut self,
+        run: &mut TransactionRun<E>,
+        may_lock: impl Fn(&Key) -> bool,
+    ) -> Result<(), RunStop<E>> {
+        let Some(lacked) = self.survey.take() else {
+            return Ok(());
+        };
+        run.drop_unkept();
+        self.place = 0;
+        self.surveyed_keys.retain(may_lock);
+        Err(RunStop::NeedsKeys(lacked))
     }
 
     /// Provides what the stopped leader needs, such as a thread or further keys, or refuses the leader. `obstacle`
@@ -289,18 +328,19 @@ impl TransactionRound {
         queues: &mut TransactionQueues<T>,
         locks: &TransactionMachine,
     ) -> Vec<T> {
-        if let Some(key) = locks.first_refused() {
-            queues.note_contested(key);
-        } else if let Some(key) = &self.contested {
-            queues.contested.remove(key);
+        if let Some(contested) = locks.contested_key() {
+            queues.note_contested(contested);
         }
         // The next round locks keys only for as many followers as are likely to run, since other locks would be wasted.
+        let followers = self.members.len() - 1;
         let width = if self.has_thread {
             0
+        } else if followers < self.surveyed {
+            2 * followers + 1
         } else if self.had_room {
             OFFERED_KEYS
         } else {
-            2 * (self.members.len() - 1)
+            2 * followers
         };
         queues.remove(
             self.queue,

@@ -376,6 +376,17 @@ impl<E> TransactionRun<E> {
         }
     }
 
+    /// Whether the transaction that has just run has named unlocked keys, and has nevertheless run to its end.
+    pub(super) fn lacks_only_keys(&self) -> bool {
+        !self.unlocked.is_empty() && !self.is_stopped()
+    }
+
+    /// Returns the unlocked keys that the last transaction was the first to name. Its effects stay visible to the next
+    /// one until [`Self::drop_unkept`].
+    pub(super) fn take_unlocked(&mut self) -> Vec<Key> {
+        take(&mut self.unlocked)
+    }
+
     /// Keeps the effects of the transaction that has just run, or drops them if the transaction was stopped. After a
     /// drop, the caller's copies of the records are outdated.
     pub(super) fn keep(&mut self) -> Result<(), RunStop<E>> {
@@ -394,12 +405,17 @@ impl<E> TransactionRun<E> {
             }
             None => RunStop::NeedsOwnCommit,
         };
+        self.drop_unkept();
+        Err(stop)
+    }
+
+    /// Drops all effects that [`Self::keep`] has not kept.
+    pub(super) fn drop_unkept(&mut self) {
         for draft in self.drafts.values_mut() {
             draft.effects.truncate(draft.kept);
             draft.grows = false;
         }
         self.order = None;
-        Err(stop)
     }
 
     /// Adds the running transaction's effects to the shared commit, and returns whether that was possible.

@@ -57,6 +57,8 @@ struct KeyLock {
     holder: Option<LockHolder>,
     /// The age of the oldest transaction that waits, and until when.
     next: Option<((u64, u64), Duration)>,
+    /// Whether that transaction has been woken, and so is about to ask for the key.
+    is_next_woken: bool,
     /// Since when ordinary writes wait, and when the last one was refused.
     writes_wait: Option<(Duration, Duration)>,
     /// Until when the key is left to them.
@@ -89,11 +91,20 @@ impl KeyLock {
         (self.next).is_some_and(|(age, until)| age < than && now < until)
     }
 
+    /// Whether another transaction holds the key, or will get it before the one of this age.
+    fn is_due_to_other(&self, own: (u64, u64), now: Duration) -> bool {
+        let is_other = |(age, until)| age != own && now < until;
+        self.holder.is_some()
+            || self.is_kept_for_older(own, now)
+            || self.is_next_woken && self.next.is_some_and(is_other)
+    }
+
     fn admit_transaction(&mut self, asker: LockHolder, now: Duration) -> Result<(), LockRefusal> {
         if self.is_kept_for_older(asker.age, now) {
             return Err(LockRefusal::Later);
         }
         self.next = Some((asker.age, now + KEPT_FOR));
+        self.is_next_woken = false;
         match self.holder {
             Some(holder) if holder < asker => Err(LockRefusal::NextAfterOlder),
             None if self.is_free(now) => Ok(()),
@@ -154,7 +165,7 @@ impl<W> LockTable<W> {
         waker: W,
     ) -> Result<(), W> {
         let lock = self.keys.get(key);
-        if !lock.is_some_and(|it| it.holder.is_some() || it.is_kept_for_older(age, now)) {
+        if !lock.is_some_and(|it| it.is_due_to_other(age, now)) {
             return Err(waker);
         }
         let (waiters, until) = (
@@ -292,6 +303,7 @@ impl<W> LockTable<W> {
             waiters.sort_unstable_by_key(|it| std::cmp::Reverse(it.age));
             if let Some(oldest) = waiters.pop_if(|it| !lock.is_kept_for_older(it.age, now)) {
                 lock.next = Some((oldest.age, now + KEPT_FOR));
+                lock.is_next_woken = true;
                 self.woken.push(oldest.waker);
             }
         }

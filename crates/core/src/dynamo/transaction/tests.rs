@@ -189,6 +189,21 @@ fn a_released_key_wakes_the_oldest_waiter_and_is_kept_for_it() {
     }
 }
 
+/// The clocks of nodes differ, so a new round can seem older than one that has waited.
+#[test]
+fn even_an_older_waiter_lets_a_woken_transaction_take_its_turn() {
+    let mut node = LockingNode::default();
+    let times = (node.now, LONGEST_WAIT);
+    node.ask(2, "a", TAKE).unwrap();
+    for (holder, next) in [(2, 5), (5, 1)] {
+        let wait = node.table.await_release(&key("a"), (next, 0), times, next);
+        assert_eq!(wait, Ok(()));
+        node.ask(holder, "a", TAKE).unwrap();
+        node.ask(holder, "a", COMMIT).unwrap();
+        assert_eq!(node.table.take_woken(), [next]);
+    }
+}
+
 #[test]
 fn p18_a_lock_stops_writes_and_the_clean_up_but_no_write_with_a_clock() {
     let (mut node, mut write) = (LockingNode::default(), request(PriorRead::Skipped));

@@ -61,24 +61,27 @@ impl LockingNode {
     /// Runs one round, and returns its transactions.
     fn round(&mut self, queues: &mut Queues, id: QueueId) -> Option<String> {
         let (mut round, mut locks) = self.begin(queues, id)?;
-        'again: loop {
+        loop {
             round.offer(queues, &mut locks);
             assert_eq!(self.advance(&mut locks, 0), "Run");
-            let (mut run, mut kept) = (round.begin_run(&locks, 1), 0);
-            while kept == 0 || round.follow(&run, queues, &locks) {
+            let mut run = round.begin_run(&locks, 1);
+            let mut kept = 0;
+            let ended = loop {
                 perform(round.member(queues).unwrap(), &mut run, &locks);
                 match round.ran(&mut run, queues) {
                     MemberEnd::Kept => kept += 1,
                     MemberEnd::Left => {}
-                    MemberEnd::Stopped(stop) => {
-                        if round.provide(stop, (&run, &mut locks), |_| None)
-                            == RoundStep::StartAgain
-                        {
-                            self.release(&mut locks);
-                        }
-                        continue 'again;
-                    }
+                    MemberEnd::Stopped(stop) => break Err(stop),
                 }
+                if !round.follow(&run, queues, &locks) {
+                    break round.end_run(&mut run, |it| *it != key("distant"));
+                }
+            };
+            if let Err(stop) = ended {
+                if round.provide(stop, (&run, &mut locks), |_| None) == RoundStep::StartAgain {
+                    self.release(&mut locks);
+                }
+                continue;
             }
             run.finish(&mut locks);
             assert_eq!(self.advance(&mut locks, 0), "End(Ok(()))");
@@ -157,26 +160,124 @@ fn the_others_go_on_without_a_leader_that_waits_for_a_key_of_its_own() {
 }
 
 #[test]
-fn a_contested_key_is_asked_for_alone_until_it_is_found_free() {
-    let ((mut queues, id), mut node) = (queue_of(&["a s", "b s", "c s"]), LockingNode::default());
-    node.ask(0, "s", TAKE).unwrap();
-    let asked: Vec<usize> = (0..3)
-        .map(|_| {
-            let (round, mut locks) = node.begin(&mut queues, id).unwrap();
-            let TransactionStep::Call(calls) = locks.step(node.now, 0, &node.gate) else {
-                panic!()
-            };
-            for call in calls.clone() {
-                let outcome = node.serve(&call).map_err(Failure::Locked);
-                locks.replied(call, node.now, &outcome);
+fn p18_followers_with_undeclared_keys_commit_with_their_leader_once_those_are_locked() {
+    let (mut queues, id) = queue_of(&["+s ?x", "+s ?y", "+s ?z"]);
+    let mut node = LockingNode::default();
+    node.ask(8, "z", TAKE).unwrap();
+    assert_eq!(node.round(&mut queues, id).unwrap(), "+s ?x, +s ?y");
+    node.committed.sort();
+    assert_eq!(node.committed, ["s", "x", "y"].map(key));
+}
+
+#[test]
+fn p18_a_survey_locks_no_key_that_the_round_must_not_lock() {
+    let all = ["+s ?x", "+s ?distant"];
+    assert_eq!(rounds_of(&all), all);
+}
+
+/// The round of a refused leader still commits, to replicate what it has read.
+#[test]
+fn p18_a_survey_leaves_no_effect() {
+    let (mut queues, id) = queue_of(&["+s ?x"]);
+    let mut node = LockingNode::default();
+    let (mut round, mut locks) = node.begin(&mut queues, id).unwrap();
+    node.advance(&mut locks, 0);
+    let mut run = round.begin_run(&locks, 1);
+    perform("+s ?x", &mut run, &locks);
+    round.ran(&mut run, &queues);
+    assert!(round.end_run(&mut run, |_| true).is_err());
+    run.finish(&mut locks);
+    assert_eq!(node.advance(&mut locks, 0), "End(Ok(()))");
+    assert!(node.committed.is_empty());
+}
+
+#[test]
+fn a_survey_whose_followers_have_left_makes_the_next_one_short() {
+    let (mut queues, id) = queue_of(&["+s ?x", "+s ?distant", "+s ?y", "+s ?z"]);
+    LockingNode::default().round(&mut queues, id);
+    assert_eq!(queues.width(id), 1);
+}
+
+impl LockingNode {
+    /// Serves one step. Returns the keys that it asks for, or the key that it waits for.
+    fn show_step(&mut self, locks: &mut TransactionMachine) -> String {
+        let name = |key: &Key| String::from_utf8_lossy(key.as_bytes()).into_owned();
+        match locks.step(self.now, 0, &self.gate) {
+            TransactionStep::Await(wait) => format!("wait {}", name(&wait.key)),
+            TransactionStep::Call(calls) => {
+                let show = |call: &WriteOperation| match call.lock_step() {
+                    Some(LockStep::End) => "release".to_owned(),
+                    _ => name(&call.key),
+                };
+                let shown: Vec<String> = calls.iter().map(show).collect();
+                self.answer(locks, calls);
+                shown.join(" ")
             }
-            round.end(1, &mut queues, &locks);
-            node.release(&mut locks);
-            node.now += LEASE;
-            calls.len()
-        })
-        .collect();
-    assert_eq!(asked, [2, 1, 2]);
+            step => format!("{step:?}"),
+        }
+    }
+
+    /// Returns a queue whose first round has had to wait for `s`.
+    fn after_contest(&mut self) -> (Queues, QueueId) {
+        let (mut queues, id) = queue_of(&["a s"; 4]);
+        self.ask(0, "s", TAKE).unwrap();
+        let (round, mut locks) = self.begin(&mut queues, id).unwrap();
+        let steps = [(); 3].map(|()| self.show_step(&mut locks));
+        assert_eq!(steps, ["a s", "release", "wait s"]);
+        self.ask(0, "s", LockStep::End).unwrap();
+        assert_eq!(self.advance(&mut locks, 0), "Run");
+        round.end(1, &mut queues, &locks);
+        self.release(&mut locks);
+        self.now += 2 * LEASE;
+        (queues, id)
+    }
+}
+
+#[test]
+fn a_round_begins_with_a_wait_for_its_contested_key_until_that_is_found_free() {
+    let mut node = LockingNode::default();
+    let (mut queues, id) = node.after_contest();
+    for was_locked in [true, false] {
+        let (round, mut locks) = node.begin(&mut queues, id).unwrap();
+        assert_eq!(node.show_step(&mut locks), "wait s");
+        locks.woken(was_locked);
+        assert_eq!(node.show_step(&mut locks), "a s");
+        round.end(1, &mut queues, &locks);
+        node.release(&mut locks);
+    }
+    let (_, mut locks) = node.begin(&mut queues, id).unwrap();
+    assert_eq!(node.show_step(&mut locks), "a s");
+}
+
+#[test]
+fn a_round_that_waits_with_its_locks_soon_notices_that_an_older_one_has_overtaken_it() {
+    let mut node = LockingNode::default();
+    let mut locks = transaction(5, "a s");
+    node.ask(9, "s", TAKE).unwrap();
+    assert_eq!(node.show_step(&mut locks), "a s");
+    let TransactionStep::Await(wait) = locks.step(node.now, 0, &node.gate) else {
+        panic!("it waits for a younger holder")
+    };
+    assert!(wait.longest < LONGEST_WAIT / 10);
+    node.ask(9, "s", LockStep::End).unwrap();
+    node.ask(1, "s", TAKE).unwrap();
+    let steps = [(); 2].map(|()| node.show_step(&mut locks));
+    assert_eq!(steps, ["s", "release"]);
+}
+
+/// The older round holds `a`. It may be about to release it, or it may be waiting for `s`.
+#[test]
+fn p18_a_round_asks_twice_for_the_key_of_an_older_one_and_then_waits_there_without_locks() {
+    let mut node = LockingNode::default();
+    let (mut queues, id) = node.after_contest();
+    node.ask(1, "a", TAKE).unwrap();
+    let (round, mut locks) = node.begin(&mut queues, id).unwrap();
+    locks.woken(true);
+    let steps = [(); 5].map(|()| node.show_step(&mut locks));
+    assert_eq!(steps, ["a s", "", "a", "release", "wait a"]);
+    round.end(1, &mut queues, &locks);
+    let (_, mut locks) = node.begin(&mut queues, id).unwrap();
+    assert_eq!(node.show_step(&mut locks), "wait a");
 }
 
 #[test]
@@ -222,9 +323,8 @@ fn a_script_that_names_new_keys_in_each_run_is_not_atomic() {
         node.advance(&mut locks, 0);
         let mut run = round.begin_run(&locks, 1);
         perform(text, &mut run, &locks);
-        let MemberEnd::Stopped(stop) = round.ran(&mut run, &queues) else {
-            panic!()
-        };
+        round.ran(&mut run, &queues);
+        let stop = round.end_run(&mut run, |_| true).unwrap_err();
         round.provide(stop, (&run, &mut locks), |_| None)
     });
     let refusal = RoundRefusal::NotAtomic("each run of it names further keys, such as by TIME");
