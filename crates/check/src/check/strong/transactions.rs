@@ -17,8 +17,9 @@ use crate::check::violation::{Breach, Findings};
 use crate::history::strong::{CheckedTransaction, RuleWindow, RuleWindows};
 use crate::history::{ClientOutcome, History};
 
-/// A run with fewer acknowledged transfers under the rule is inconclusive.
-const LEAST_TRANSFERS: usize = 10;
+/// A run with fewer acknowledged transfers under the rule is inconclusive. Faults may leave a changing rule in force for
+/// only two seconds.
+const LEAST_TRANSFERS: usize = 3;
 
 /// The statistics of the clients of the banks.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]

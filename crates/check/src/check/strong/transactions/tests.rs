@@ -140,7 +140,7 @@ fn only_transactions_under_the_rule_must_be_whole_but_every_acknowledged_entry_s
 
 #[test]
 fn a_run_with_few_transfers_is_void() {
-    for (transfers, is_void) in [(9, true), (10, false)] {
+    for (transfers, is_void) in [(2, true), (3, false)] {
         let text = "+a +b; ".repeat(transfers) + "+a; +a +b refused; +a +b unknown";
         let report = check(&history(&text, &[ALWAYS])).unwrap();
         assert_ne!(report.verdict, Verdict::Violated);
