@@ -12,8 +12,8 @@ use futures_util::{StreamExt, stream};
 use slog::{debug, info};
 use tokio::time::{Instant, sleep};
 
-use crate::actors::requests::intents::IntentResolver;
 use crate::actors::requests::replica_router::ReplicaRouter;
+use crate::actors::requests::strong_coordinator::IntentResolver;
 use crate::actors::ring::node_context::NodeContext;
 use crate::dynamo::key::Key;
 use crate::dynamo::ring::{Ring, Strength};

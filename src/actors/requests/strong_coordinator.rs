@@ -1,6 +1,8 @@
 //! What a coordinator does for a read or a write of one strong key. It carries out the commands of a [`StrongMachine`],
 //! and reports their outcomes as events.
 
+mod intents;
+
 use std::future::pending;
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,10 +11,10 @@ use bytes::Bytes;
 use futures_util::FutureExt;
 use tokio::time::Instant;
 
+pub use self::intents::IntentResolver;
 use super::calls::PendingCalls;
 use super::catch_up::ReplicaDelivery;
 use super::coordinator::KeyOperation;
-use super::intents::IntentResolver;
 use super::knowledge::RequestKnowledge;
 use super::memory::OperationMemory;
 

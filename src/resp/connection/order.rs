@@ -58,11 +58,11 @@ impl OrderKinds {
 impl RespServer {
     /// The kind of a command. This also makes the script of an EVAL known to a later EVALSHA.
     pub(super) fn order_of(&self, command: &RespCommand, args: &[Bytes]) -> OrderKinds {
-        let kind = match command.run {
-            CommandRun::Script if self.keeps_to_its_keys(command, args) => OrderKinds::SCRIPT,
-            CommandRun::Script => OrderKinds::BARRIER,
-            _ if (command.removes)(args) => OrderKinds::DELETE,
-            _ => OrderKinds::PLAIN,
+        let kind = match matches!(command.run, CommandRun::Script) {
+            true if self.keeps_to_its_keys(command, args) => OrderKinds::SCRIPT,
+            true => OrderKinds::BARRIER,
+            false if (command.removes)(args) => OrderKinds::DELETE,
+            false => OrderKinds::PLAIN,
         };
         if self.has_strict_order {
             OrderKinds::BARRIER

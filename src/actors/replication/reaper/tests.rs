@@ -10,7 +10,7 @@ use crate::dynamo::key::PARTITIONS;
 use crate::dynamo::pacing::LONGEST_PAUSE;
 use crate::dynamo::reaping::LEAST_TRACKED;
 use crate::dynamo::record::{Body, ONLY_EXPIRED, State};
-use crate::dynamo::version::{Intent, Ledger, Verdict};
+use crate::dynamo::version::{AnchorVerdict, Intent, Ledger};
 use crate::storage::{Engine, Mutation, Sync};
 use crate::testing::fake::{key, state};
 use crate::testing::fake_node::{FakeNode, PATIENCE, ring_of, socket};
@@ -374,7 +374,7 @@ async fn p21_a_tombstone_with_an_intent_or_a_verdict_is_not_reaped() {
         at: 0,
         effects: "".into(),
     });
-    with_verdict.marks.verdicts = vec![Verdict {
+    with_verdict.marks.verdicts = vec![AnchorVerdict {
         id: 1,
         others: vec!["intent".into()],
     }];

@@ -11,7 +11,9 @@ use crate::dynamo::command::KeyCommand;
 use crate::dynamo::fixture::sibling;
 use crate::dynamo::fixture::{id, member, ring};
 use crate::dynamo::record::Body;
-use crate::dynamo::version::{Context, Intent, Ledger, TransactionMarks, Verdict, WriteStamp};
+use crate::dynamo::version::{
+    AnchorVerdict, Context, Intent, Ledger, TransactionMarks, WriteStamp,
+};
 use crate::storage::META_RING;
 use crate::terminal::Streams;
 use crate::text::hex;
@@ -185,7 +187,7 @@ async fn p21_an_intent_is_applied_if_the_highest_state_of_its_anchor_has_the_ver
         at: 1,
         effects,
     });
-    committed.verdicts = vec![Verdict {
+    committed.verdicts = vec![AnchorVerdict {
         id: 7,
         others: vec!["k".into()],
     }];

@@ -10,7 +10,7 @@ use crate::dynamo::quorum::{Fault, LockRefusal};
 use crate::dynamo::record::TimeAndLimits;
 use crate::dynamo::ring::Strength;
 use crate::dynamo::update::{DecideRequest, IntentStep, WriteOp};
-use crate::dynamo::version::{Intent, TransactionMarks, Verdict};
+use crate::dynamo::version::{AnchorVerdict, Intent, TransactionMarks};
 use crate::wire::strong::{decode_effects, encode_effects};
 
 const CHANGED: Fault = Fault::Locked(LockRefusal::Changed);
@@ -58,7 +58,7 @@ impl Decider<'_> {
                 reply = self.apply_intent(editor, write, bounds, &own(*id).ok_or(CHANGED)?)?;
                 marks.intent = None;
                 if !others.is_empty() {
-                    marks.verdicts.push(Verdict {
+                    marks.verdicts.push(AnchorVerdict {
                         id: *id,
                         others: others.clone(),
                     });

@@ -1,7 +1,7 @@
 //! What transactions on several strong keys leave in a record while they commit (P21).
 //!
 //! Each written key first stores an [`Intent`]. One of those keys is the *anchor*, and a single write of the anchor
-//! decides the transaction: it either applies the anchor's intent and leaves a [`Verdict`], or drops that intent.
+//! decides the transaction: it either applies the anchor's intent and leaves a [`AnchorVerdict`], or drops that intent.
 
 use bytes::Bytes;
 
@@ -19,7 +19,7 @@ pub struct Intent {
 
 /// Says that a transaction has committed. It stays in the anchor until the other keys have applied their intents.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-pub struct Verdict {
+pub struct AnchorVerdict {
     pub id: u128,
     pub others: Vec<Bytes>,
 }
@@ -29,7 +29,7 @@ pub struct Verdict {
 pub struct TransactionMarks {
     pub intent: Option<Intent>,
     /// The oldest comes first.
-    pub verdicts: Vec<Verdict>,
+    pub verdicts: Vec<AnchorVerdict>,
     /// How often a transaction was aborted at this anchor. It is part of the key's version, so that a late prepare of an
     /// aborted transaction is refused.
     pub aborts: u64,

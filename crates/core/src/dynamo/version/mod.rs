@@ -13,7 +13,7 @@ mod stamp;
 
 pub use clock::Clock;
 pub use context::Context;
-pub use intent::{Intent, TransactionMarks, Verdict};
+pub use intent::{AnchorVerdict, Intent, TransactionMarks};
 pub use ledger::{Ledger, Precedent, Receipt, receipt_id};
 pub(super) use remembered::trim;
 pub use remembered::{Reason, Remembered, RequestId};

@@ -5,7 +5,7 @@ use std::sync::{Arc, LazyLock};
 use bytes::Bytes;
 use memchr::memmem::Finder;
 
-use crate::dynamo::version::{Intent, Ledger, Term, TransactionMarks, Verdict, WriteStamp};
+use crate::dynamo::version::{AnchorVerdict, Intent, Ledger, Term, TransactionMarks, WriteStamp};
 use crate::wire::pack::{Malformed, MapWriter, RowWriter, Unpacker};
 
 pub(in crate::wire) fn stamp_out(WriteStamp { term, count }: WriteStamp) -> [u64; 3] {
@@ -71,7 +71,7 @@ pub(super) fn read_marks(
             }
             b"verdicts" => {
                 marks.verdicts = input.list(|input| {
-                    Ok::<_, Malformed>(Verdict {
+                    Ok::<_, Malformed>(AnchorVerdict {
                         id: begin(input, 2)?,
                         others: input.list(part)?,
                     })

@@ -213,7 +213,9 @@ impl LockingNode {
                 self.answer(locks, calls);
                 shown.join(" ")
             }
-            step => format!("{step:?}"),
+            step @ (TransactionStep::Pause(_) | TransactionStep::Run | TransactionStep::End(_)) => {
+                format!("{step:?}")
+            }
         }
     }
 

@@ -9,17 +9,18 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-use super::coordinator::KeyOperation;
-use super::other_sites::home_of;
-use super::replica_router::ReplicaRouter;
-use super::request::{AnswerTo, Applied, Failure, Options, Write, WriteAnswer, WriteOperation};
-use super::strong_coordinator::{KeyStrong, random_id};
-use super::write_coordinator::KeyWrite;
+use super::{KeyStrong, random_id};
+use crate::actors::requests::coordinator::KeyOperation;
+use crate::actors::requests::other_sites::home_of;
+use crate::actors::requests::replica_router::ReplicaRouter;
+use crate::actors::requests::request::{
+    AnswerTo, Applied, Failure, Options, Write, WriteAnswer, WriteOperation,
+};
 use crate::dynamo::command::Returned;
 use crate::dynamo::key::Key;
 use crate::dynamo::sites::KeyUse;
 use crate::dynamo::update::IntentStep;
-use crate::dynamo::version::{Intent, TransactionMarks, Verdict};
+use crate::dynamo::version::{AnchorVerdict, Intent, TransactionMarks};
 use crate::threads::PerThread;
 use crate::wire::home::{HomeAnswer, HomeRequest};
 use crate::wire::state::decode_state_or_excerpt;
@@ -70,7 +71,7 @@ impl IntentResolver {
         let TransactionMarks {
             intent, verdicts, ..
         } = self.end_intent(key).await?;
-        for Verdict { id, others } in &verdicts {
+        for AnchorVerdict { id, others } in &verdicts {
             let step = IntentStep::End {
                 id: *id,
                 applies: true,
@@ -120,10 +121,7 @@ impl IntentResolver {
         if !view.is_strong(&key) {
             return Ok(None);
         }
-        let options = Options {
-            needs_strong: true,
-            ..Options::new(TraceId::given_or_new(None))
-        };
+        let options = Options::new(TraceId::given_or_new(None));
         let home = home_of(&view, &key, KeyUse::Write, &options).map_err(Failure::Site)?;
         let (operation, (reply, answer)) = (WriteOperation::of_step(key, step), oneshot::channel());
         let (deadline, reply) = (Instant::now() + self.time, AnswerTo::from(reply));
@@ -132,15 +130,8 @@ impl IntentResolver {
             sites.forward(request, deadline, HomeAnswer::of_write, reply);
         } else {
             let (router, write) = (self.router.clone(), Write { operation, options });
-            KeyStrong::write(
-                router,
-                write,
-                random_id(),
-                deadline,
-                reply,
-                KeyWrite::take_over,
-            )
-            .start();
+            let refuse = |_, _, _, reply: AnswerTo<_>| reply.send(Err(Failure::NotStrong));
+            KeyStrong::write(router, write, random_id(), deadline, reply, refuse).start();
         }
         answer.await.unwrap_or(Err(NO_ANSWER)).map(Some)
     }
