@@ -54,8 +54,8 @@ pub(super) struct StrongCommit {
 }
 
 impl StrongCommit {
-    /// The anchor is preferably the `contested` key, since it is unlocked first. Otherwise it is the key with the most
-    /// effects, which the next round probably writes too.
+    /// The anchor is preferably the `contested` key, or else the key with the most effects. The next round probably writes
+    /// that key too, and so removes the verdict at no cost.
     pub(super) fn new(
         (holder, at): (LockHolder, u64),
         used: StrongEffects,

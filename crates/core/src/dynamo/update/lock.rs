@@ -66,7 +66,8 @@ pub enum IntentStep {
         /// Earlier transactions whose verdicts may go with the same write.
         finished: Vec<u128>,
     },
-    /// Applies the anchor's intent if it is still there, leaves a verdict that lists the other keys, and unlocks the key.
+    /// Applies the anchor's intent if it is still there, and leaves a verdict that lists the other keys. The anchor
+    /// stays locked, since the next transaction would otherwise be woken while the other keys are still locked.
     Commit { id: u128, others: Vec<Bytes> },
     /// Applies or drops the intent if it is still there, and unlocks the key.
     End { id: u128, applies: bool },
@@ -109,9 +110,7 @@ impl LockStep {
     pub fn unlocks_key(&self) -> bool {
         matches!(
             self,
-            Self::Commit { .. }
-                | Self::Resolve { .. }
-                | Self::Intent(IntentStep::Commit { .. } | IntentStep::End { .. })
+            Self::Commit { .. } | Self::Resolve { .. } | Self::Intent(IntentStep::End { .. })
         )
     }
 

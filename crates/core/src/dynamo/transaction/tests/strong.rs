@@ -116,7 +116,7 @@ fn p21_checks_follow_the_intents_and_applies_follow_the_commit() {
         (
             "a b c d",
             "",
-            "Prepare a, Prepare b, Prepare c, Prepare d; Commit a; End(Ok(())); Apply b, Apply c, Apply d",
+            "Prepare a, Prepare b, Prepare c, Prepare d; Commit a; End(Ok(())); Apply b, Apply c, Apply d, Unlock",
         ),
         (
             "b",
