@@ -2,6 +2,7 @@
 //! disk.
 
 use std::collections::BTreeMap;
+use std::ops::Bound;
 use std::sync::{PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use bytes::Bytes;
@@ -107,14 +108,24 @@ impl Engine for MemoryEngine {
         after: Option<&Key>,
         visit: Visitor<'_>,
     ) -> Result<(), EngineError> {
-        let held = self.read();
-        let table = match source {
-            KeySource::Records(_) => &held.records,
-            KeySource::Hints(..) => &held.hints,
+        let Some(((mut start, end), front)) = keys::of_source(source, prefix, after) else {
+            return Ok(());
         };
-        if let Some((range, front)) = keys::of_source(source, prefix, after) {
-            let mut entries = table.range(range);
-            entries.all(|(key, record)| visit(key.split_at(front).1, record));
+        // The lock is free during a visit. A visitor may read, and would otherwise wait behind a writer for ever.
+        let next = |start: Bound<Vec<u8>>| {
+            let held = self.read();
+            let table = match source {
+                KeySource::Records(_) => &held.records,
+                KeySource::Hints(..) => &held.hints,
+            };
+            let mut rest = table.range::<Vec<u8>, _>((start.as_ref(), end.as_ref()));
+            rest.next()
+                .map(|(key, record)| (key.clone(), record.clone()))
+        };
+        while let Some((key, record)) = next(start)
+            && visit(key.split_at(front).1, &record)
+        {
+            start = Bound::Excluded(key);
         }
         Ok(())
     }
@@ -178,5 +189,26 @@ impl Engine for MemoryEngine {
 
     fn bytes(&self) -> u64 {
         self.read().bytes
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_scan_holds_no_lock_during_a_visit() {
+        let (engine, key) = (MemoryEngine::default(), Key::new("k".into()).unwrap());
+        let (partition, mut were_free) = (key.hash().partition(), Vec::new());
+        let put = Mutation::Put(partition, key, "record".into());
+        engine.commit(vec![put], Sync::Disk).unwrap();
+        let visit = &mut |_: &[u8], _: &[u8]| {
+            were_free.push(engine.held.try_write().is_ok());
+            true
+        };
+        engine
+            .scan(&KeySource::Records(partition), b"", None, visit)
+            .unwrap();
+        assert_eq!(were_free, [true]);
     }
 }
