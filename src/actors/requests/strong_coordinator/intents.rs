@@ -19,8 +19,8 @@ use crate::actors::requests::request::{
 use crate::dynamo::command::Returned;
 use crate::dynamo::key::Key;
 use crate::dynamo::sites::KeyUse;
-use crate::dynamo::update::IntentStep;
-use crate::dynamo::version::{AnchorVerdict, Intent, TransactionMarks};
+use crate::dynamo::update::{IntentStep, LockHolder};
+use crate::dynamo::version::{AnchorVerdict, Intent};
 use crate::threads::PerThread;
 use crate::wire::home::{HomeAnswer, HomeRequest};
 use crate::wire::state::decode_state_or_excerpt;
@@ -47,30 +47,32 @@ pub struct IntentResolver {
 }
 
 impl IntentResolver {
-    /// Applies or drops the key's intent, unless its transaction still holds the key's lock. Returns the marks that are
-    /// left.
-    pub async fn end_intent(&self, key: &Key) -> Result<TransactionMarks, Failure> {
+    /// Applies or drops the key's intent. Returns the key's verdicts, and the transaction that is left to its coordinator
+    /// since it still holds the key's lock.
+    pub async fn end_intent(
+        &self,
+        key: &Key,
+    ) -> Result<(Vec<AnchorVerdict>, Option<u128>), Failure> {
         let Some(found) = self.take(key.as_bytes(), IntentStep::Inspect).await? else {
-            return Ok(TransactionMarks::default());
+            return Ok((Vec::new(), None));
         };
         let state = decode_state_or_excerpt(&found.state).or(Err(NO_ANSWER))?;
-        let is_locked =
-            matches!(found.returned.last(), Some(Returned::Lock(it)) if it.lease.is_some());
+        let is_alive = |id: u128| matches!(found.returned.last(), Some(Returned::Lock(it)) if it.lease == Some(LockHolder::transaction_of(id)));
         let mut marks = state.ledger.map(|it| it.marks.clone()).unwrap_or_default();
-        if let Some(intent) = marks.intent.take_if(|_| !is_locked) {
+        if let Some(intent) = marks.intent.take_if(|it| !is_alive(it.id)) {
             let (id, applies) = (intent.id, self.has_committed(&intent).await?);
             self.take(key.as_bytes(), IntentStep::End { id, applies })
                 .await?;
         }
-        Ok(marks)
+        let applying = marks.verdicts.pop_if(|it| is_alive(it.id));
+        let alive = applying.map(|it| it.id).or(marks.intent.map(|it| it.id));
+        Ok((marks.verdicts, alive))
     }
 
     /// Ends the key's intent and its verdicts. A verdict goes only after a majority has each of its writes, since an
-    /// intent without a verdict is dropped. Returns the transaction whose intent stays, since it is alive.
+    /// intent without a verdict is dropped. Returns the transaction that stays, since it is alive.
     pub async fn end_all(&self, key: &Key) -> Result<Option<u128>, Failure> {
-        let TransactionMarks {
-            intent, verdicts, ..
-        } = self.end_intent(key).await?;
+        let (verdicts, alive) = self.end_intent(key).await?;
         for AnchorVerdict { id, others } in &verdicts {
             let step = IntentStep::End {
                 id: *id,
@@ -87,7 +89,7 @@ impl IntentResolver {
             self.take(key.as_bytes(), IntentStep::Forget(finished))
                 .await?;
         }
-        Ok(intent.map(|it| it.id))
+        Ok(alive)
     }
 
     /// An anchor that is no longer strong had no verdict left when its rule ended.

@@ -22,8 +22,8 @@ use crate::dynamo::quorum::LockRefusal;
 use crate::dynamo::update::{IntentStep, LockHolder};
 
 /// A transaction that has taken longer does not commit. A version stays unique only until the key's tombstone is removed,
-/// which takes at least twice this time.
-const LONGEST_COMMIT: Duration = Duration::from_mins(1);
+/// which takes at least two minutes.
+const LONGEST_COMMIT: Duration = Duration::from_secs(100);
 
 /// The strong keys that a run has used, each with the version that it has read and with its effects.
 pub(super) type StrongEffects = BTreeMap<Key, (u64, Vec<KeyCommand>)>;
@@ -62,8 +62,7 @@ impl StrongCommit {
         contested: Option<&Key>,
         call: impl Fn(&Key, IntentStep, Vec<KeyCommand>) -> WriteOperation,
     ) -> Self {
-        let id = u128::from(holder.age.1) << 64
-            | u128::from(holder.age.0 << 20 ^ u64::from(holder.attempt));
+        let id = holder.intent_id();
         let (read, written): (StrongEffects, StrongEffects) = used
             .into_iter()
             .partition(|(_, (_, effects))| effects.is_empty());

@@ -252,7 +252,7 @@ impl<W> LockTable<W> {
             && let Some(Returned::Lock(report)) = applied.returned.last_mut()
         {
             let holder = self.keys.get(key).and_then(|lock| lock.holder);
-            report.lease = holder.and_then(|it| Some(self.leases.get(&it)?.name));
+            report.lease = holder.map(|it| LockHolder::transaction_of(it.intent_id()));
         }
         let lease = self.leases.get_mut(&call.holder);
         let Some(lease) = lease.filter(|it| !it.keys.is_empty()) else {

@@ -73,7 +73,8 @@ pub enum IntentStep {
     End { id: u128, applies: bool },
     /// Reports whether the anchor has the transaction's verdict. If not, the transaction can never commit afterwards.
     Abort { id: u128 },
-    /// Writes the record anew, so that all owners have it, and reports whether the key is locked.
+    /// Writes the record anew, so that all owners have it, and reports the [transaction](LockHolder::transaction_of) that
+    /// holds its lock in place of a lease.
     Inspect,
     /// Removes verdicts.
     Forget(Vec<u128>),
@@ -121,6 +122,18 @@ impl LockStep {
 
     pub fn takes(&self) -> bool {
         matches!(self, Self::Take { .. } | Self::TakeFree { .. })
+    }
+}
+
+impl LockHolder {
+    /// The id of this attempt's intents.
+    pub fn intent_id(self) -> u128 {
+        u128::from(self.age.1) << 64 | u128::from(self.age.0 << 20 ^ u64::from(self.attempt))
+    }
+
+    /// The number that all intents of one transaction share in their ids.
+    pub fn transaction_of(id: u128) -> u64 {
+        (id >> 64) as u64
     }
 }
 
