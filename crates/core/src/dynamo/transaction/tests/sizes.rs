@@ -25,8 +25,9 @@ fn after_run(
         };
         run.route(&key(&format!("{n:<name_bytes$}")), commands, &locks);
     }
-    let MemberEnd::Stopped(stop) = round.ran(&mut run, &queues) else {
-        panic!("its keys are not locked")
+    let stop = match round.ran(&mut run, &queues) {
+        MemberEnd::Stopped(stop) => stop,
+        MemberEnd::Kept | MemberEnd::Left => round.end_run(&mut run, |_| true).unwrap_err(),
     };
     let next = round.provide(stop, (&run, &mut locks), |_| None);
     assert_eq!(locks.deadline, LEASE + round.extra_time);
