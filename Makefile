@@ -74,7 +74,7 @@ bench-large: drivers
 	benches/growth.sh target/release/quorate
 	benches/everyday.sh target/release/quorate
 	benches/expiring.sh target/release/quorate
-	for bench in large commands overload cores instructions entries channels watch many changes transactions locks sites cache; do \
+	for bench in large commands overload cores instructions entries channels watch many changes transactions locks queues sites cache; do \
 		benches/$$bench.sh target/release/quorate || failed=1; done; \
 		[ -z "$$failed" ]
 

@@ -12,6 +12,7 @@ mod parts;
 pub(super) mod redis_access;
 pub(super) mod redis_health;
 mod redis_key;
+mod redis_queue;
 pub(super) mod redis_source;
 mod redis_url;
 mod repeats;

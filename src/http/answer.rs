@@ -13,7 +13,8 @@ use serde_json::Value;
 use crate::clock::Stamp;
 use crate::dynamo::quorum::Acks;
 use crate::dynamo::record::{Entries, Shape, State, ValueType};
-use crate::wire::value::{conflicts, json, write_all};
+use crate::text::write_all;
+use crate::wire::value::{conflicts, json};
 
 /// The header that tells how many replicas have acknowledged an answer.
 pub(super) const ACKS: &str = "x-quorate-acks";
@@ -75,9 +76,7 @@ impl Object {
         self.name("value");
         write_all(&mut self.0, *b"[]", values.iter(), |out, value| {
             let shape = match value.shape {
-                Shape::Set(_) => Shape::Set(&part),
-                Shape::Map(_) => Shape::Map(&part),
-                Shape::SortedSet(_) => Shape::SortedSet(&part),
+                Shape::Entries(of, _) => Shape::Entries(of, &part),
                 whole @ (Shape::Plain(_) | Shape::Counter(_)) => whole,
             };
             out.extend_from_slice(json(shape).trim_ascii());

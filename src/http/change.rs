@@ -74,6 +74,22 @@ pub(super) fn making(of: ValueType, value: &RawValue) -> Result<Edit, ApiError> 
         ValueType::SortedSet => named(of, "a sorted set", value, |name, json| {
             Ok(SlotEdit::Put(score(name, json)?.json()))
         }),
+        ValueType::List | ValueType::Stream => {
+            let read = of
+                .form()
+                .read_json
+                .map_or(Ok(Vec::new()), |read| read(value.get()));
+            let fields = read.map_err(|why| {
+                Code::FieldInvalid.about(format_args!("invalid {}: {why}", of.as_str()))
+            })?;
+            let steps = fields
+                .into_iter()
+                .map(|(name, json)| (name, SlotEdit::Put(json)));
+            Ok(Edit {
+                of,
+                steps: steps.collect(),
+            })
+        }
     }
 }
 

@@ -203,7 +203,7 @@ impl ClientApi {
         let answer = self.node.read(read).await;
         let answer = answer
             .map_err(|failure| self.refusal(failure, true, |clock| clocks.encode(&key, clock)))?;
-        if let (Wanted::Entries(names), true) = (part, answer.state.is_live()) {
+        if let (Wanted::Entries(names), true) = (part, answer.state.shows_value()) {
             let body = Object::default().with_entries(&answer.state, &names);
             let body = body.with_written(listing::has_written(request), &answer.state, &names);
             return Ok(quorum_answer(StatusCode::OK, answer.acks, None).body(body.finish()));
@@ -222,7 +222,7 @@ impl ClientApi {
     ) -> Result<HttpResponse, ApiError> {
         let ((seen, tag), state) = look_at(answer.state, clock_and_tag).await;
         let (clock, acks) = (clocks.encode(key, &seen), answer.acks);
-        if !state.is_live() {
+        if !state.shows_value() {
             return Err(not_found(clock, acks));
         }
         if !wanted.holds(&state) {

@@ -19,9 +19,9 @@ use crate::dynamo::record::Condition;
 use crate::dynamo::update::WriteKind;
 use crate::limits::{Limits, MANY_KEYS};
 use crate::text::percent_encoded;
+use crate::text::write_all;
 use crate::wire::export::KeyName;
 use crate::wire::request_id::id_of;
-use crate::wire::value::write_all;
 
 /// The fields of a write that stand for the method, path, query and headers of a single call.
 const HEAD_FIELDS: [&str; 5] = ["method", "key", "ttl", "if_match", "if_none_match"];

@@ -111,11 +111,7 @@ pub(super) fn only_value(state: &State) -> Option<(HeaderValue, Bytes)> {
 fn shown(shape: Shape<'_>) -> (HeaderValue, Bytes) {
     let (media, bytes) = match shape {
         Shape::Plain(Body::Raw { media, bytes, .. }) => (media.clone(), bytes.clone()),
-        Shape::Plain(_)
-        | Shape::Counter(_)
-        | Shape::Set(_)
-        | Shape::Map(_)
-        | Shape::SortedSet(_) => {
+        Shape::Plain(_) | Shape::Counter(_) | Shape::Entries(..) => {
             let json = value::json(shape);
             let bytes = shape
                 .value_type()

@@ -69,6 +69,8 @@ catalogue! {
         "Redis commands by outcome (ok or error); unsupported commands count as unknown";
     REDIS_CONNECTIONS Gauge "quorate_redis_connections" []
         "Open Redis client connections";
+    REDIS_BLOCKED Gauge "quorate_redis_blocked_clients" []
+        "Redis clients that wait for an element of a list, a sorted set or a stream";
     REDIS_CLOSED Counter "quorate_redis_connections_closed" ["reason"]
         "Closed Redis client connections by reason: client, stopping, no_quorum, evicted (idle at \
          the limit), refused (all busy), handshake, protocol, http, unfinished (incomplete \

@@ -56,6 +56,8 @@ pub struct RedisCounts {
     pub sent: AtomicU64,
     /// How often a MULTI that should have been a transaction has run key by key.
     pub multis_apart: AtomicU64,
+    /// The clients that wait in a blocking command.
+    pub blocked: AtomicU64,
     names: Vec<&'static str>,
     /// Two for each name, and two for all other commands: answers, and errors.
     commands: Counters,
@@ -77,6 +79,7 @@ impl RedisCounts {
             received: AtomicU64::new(0),
             sent: AtomicU64::new(0),
             multis_apart: AtomicU64::new(0),
+            blocked: AtomicU64::new(0),
             opened: AtomicU64::new(0),
             scripts_apart: AtomicU64::new(0),
             not_atomic: Mutex::default(),

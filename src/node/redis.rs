@@ -13,7 +13,9 @@ use crate::config::{Config, Durability};
 use crate::http::admin_api::AdminApi;
 use crate::listeners::Listeners;
 use crate::resp::connection::listener;
-use crate::resp::server::{ClientList, KeyCounts, KnownScripts, RespServer, SlowLog};
+use crate::resp::server::{
+    ClientList, KeyCounts, KnownScripts, RespServer, SlowLog, WaitingLines, WorkedPrefixes,
+};
 use crate::security::entrance::Entrance;
 
 pub(super) fn sentinel_board(config: &Config) -> Option<SentinelBoard> {
@@ -53,6 +55,9 @@ pub(super) fn listen(
         clients: ClientList::default(),
         slowlog: SlowLog::default(),
         key_counts: KeyCounts::default(),
+        pops: Arc::default(),
+        lines: WaitingLines::new(worker.shared.watches.clone()).into(),
+        workers: WorkedPrefixes::default(),
         has_strict_order: config.redis_strict_order,
         isolates_multi: !config.redis_multi_per_key,
         appendfsync: match config.durability {

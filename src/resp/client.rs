@@ -8,6 +8,7 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use futures_util::task::AtomicWaker;
+use tokio::sync::Notify;
 
 use crate::actors::channels::mailbox::Mailbox;
 use crate::clock::monotonic;
@@ -16,6 +17,7 @@ use crate::dynamo::sites::SiteName;
 use crate::resp::protocol::arguments::{Parsed, fixed};
 use crate::resp::protocol::encoder::RespVersion;
 use crate::resp::protocol::reply::RespReply;
+use crate::resp::workers::WorkerMark;
 
 pub(super) const ONE_KEY: RespReply = fixed(
     "UNSUPPORTED until all members are upgraded, Quorate can WATCH only one key, and the transaction may touch no other",
@@ -46,6 +48,10 @@ pub(super) struct RespClient {
     pub(super) has_subscribed: AtomicBool,
     pub(super) is_killed: AtomicBool,
     pub(super) waker: AtomicWaker,
+    /// Ends the wait of a blocked command, once no further command is read.
+    pub(super) closing: Notify,
+    /// Whether the client has closed its side, or can no longer be written to.
+    has_left: AtomicBool,
     state: Mutex<ClientState>,
 }
 
@@ -63,6 +69,8 @@ pub(super) struct ClientState {
     /// A key for each other site that has decided writes of it, and how many further sites are known to
     /// have those.
     pub(super) homes: BTreeMap<SiteName, (Key, usize)>,
+    /// The strong prefixes under which it has tried to take a job.
+    pub(super) worked: Vec<WorkerMark>,
 }
 
 impl ClientState {
@@ -89,6 +97,8 @@ impl RespClient {
             has_subscribed: AtomicBool::new(false),
             is_killed: AtomicBool::new(false),
             waker: AtomicWaker::new(),
+            closing: Notify::new(),
+            has_left: AtomicBool::new(false),
             state: Mutex::default(),
         }
     }
@@ -99,6 +109,14 @@ impl RespClient {
 
     pub(super) fn is_subscriber(&self) -> bool {
         self.has_subscribed.load(Relaxed) && self.mailbox.has_topics()
+    }
+
+    pub(super) fn has_left(&self) -> bool {
+        self.has_left.load(Relaxed)
+    }
+
+    pub(super) fn leave(&self) {
+        self.has_left.store(true, Relaxed);
     }
 
     pub(super) fn kill(&self) {

@@ -71,6 +71,8 @@ pub struct Database {
     /// Whether its writes outside a transaction are accepted even when space is short, within
     /// [an allowance](crate::dynamo::coordinator::WriteOperation::has_allowance).
     pub(super) has_allowance: bool,
+    /// Until when a request on a strong key is retried under its id, if that is longer than usual.
+    pub(super) patient_until: Option<Instant>,
 }
 
 /// See [`Database::scope`].
@@ -110,6 +112,8 @@ impl Database {
     pub(super) async fn run(&self, key: &[u8], commands: &[KeyCommand]) -> Parsed<Vec<Returned>> {
         let writes = commands.iter().any(KeyCommand::writes);
         let key = self.key(key, if writes { Grant::Write } else { Grant::Read })?;
+        let (commands, _open_pop) = self.admit_to_queue(&key, commands)?;
+        let commands = &*commands;
         if let Some(workspace) = self.workspace()
             && !workspace.reads_unlocked(&key, commands)
         {
@@ -189,6 +193,7 @@ impl Database {
             wanted(reads),
             Options {
                 waited,
+                patient_until: self.patient_until,
                 ..self.options()
             },
         );
@@ -219,6 +224,7 @@ impl Database {
             write_of(key, commands, holder),
             Options {
                 waited,
+                patient_until: self.patient_until,
                 ..self.options()
             },
         );
@@ -330,6 +336,7 @@ impl Database {
             strict: false,
             needs_strong: false,
             monotonic: true,
+            patient_until: None,
             sites: 1,
             protocol: Protocol::Redis,
             trace: self.trace,
@@ -375,6 +382,7 @@ mod tests {
             scope: None,
             seeds: None,
             has_allowance: false,
+            patient_until: None,
         };
         let traffic = database.node.traffic();
         let rows = [

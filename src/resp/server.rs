@@ -21,6 +21,9 @@ pub use self::key_counts::KeyCounts;
 pub use self::known_scripts::KnownScripts;
 pub use self::slowlog::SlowLog;
 use self::slowlog::{ENTRIES, SLOWER_THAN};
+pub use super::lines::WaitingLines;
+use super::taken::PopBoard;
+pub use super::workers::WorkedPrefixes;
 use crate::actors::channels::hub::ChannelHub;
 use crate::actors::channels::sentinel::SentinelBoard;
 use crate::actors::requests::handle::{Readiness, cut_off};
@@ -86,6 +89,9 @@ pub struct RespServer {
     pub clients: ClientList,
     pub slowlog: SlowLog,
     pub key_counts: KeyCounts,
+    pub pops: Arc<PopBoard>,
+    pub lines: Arc<WaitingLines>,
+    pub workers: WorkedPrefixes,
 }
 
 impl RespServer {
@@ -93,6 +99,7 @@ impl RespServer {
     #[cfg(test)]
     pub(super) fn for_tests(connections: Arc<Connections>) -> Self {
         use crate::actors::view::ring_view::{RingPublisher, View};
+        use crate::actors::watch::hub::WatchHub;
         use crate::dynamo::fixture::id;
 
         Self {
@@ -119,6 +126,9 @@ impl RespServer {
             clients: ClientList::default(),
             slowlog: SlowLog::default(),
             key_counts: KeyCounts::default(),
+            pops: Arc::default(),
+            lines: WaitingLines::new(WatchHub::default()).into(),
+            workers: WorkedPrefixes::default(),
         }
     }
 

@@ -313,6 +313,7 @@ pub(crate) fn options() -> Options {
         waited: EarlierWaits::default(),
         trace: TraceId::new("test").unwrap(),
         user: None,
+        patient_until: None,
     }
 }
 

@@ -60,7 +60,7 @@ fn operators_see_commands_and_connections() {
         &["incr", "k"],
         &["PING"],
         &["ping"],
-        &["LPUSH", "k"],
+        &["GEOADD", "k"],
     ] {
         client.ask(command);
     }
@@ -74,7 +74,7 @@ fn operators_see_commands_and_connections() {
         let shown = node.metric(&format!("quorate_redis_commands_total{{{labels}}}"));
         assert_eq!(shown.to_string(), count.to_string(), "{labels}");
     }
-    let shown = json!({"address": node.address, "connections": 1, "unsupported": {"lpush": 1}, "not_atomic": {}});
+    let shown = json!({"address": node.address, "connections": 1, "unsupported": {"geoadd": 1}, "not_atomic": {}});
     assert_eq!(node.process().status()["redis"], shown);
     drop(client);
     node.has_closed_one("client");

@@ -38,15 +38,15 @@ fn info_counts_the_keys_of_the_whole_cluster() {
 #[ignore = "make test"]
 fn the_status_and_the_log_name_what_clients_have_missed() {
     let node = RedisNode::start(&[]);
-    talk(&node.address, "lpush q 1|LPUSH q 2|config set a b|s3cret");
+    talk(&node.address, "geoadd q 1|GEOADD q 2|config set a b|s3cret");
     for keys in ["0", "1 q"] {
-        let script = format!("eval \"return redis.call('lindex', 'q', 0)\" {keys}");
-        assert!(talk(&node.address, &script).contains("Quorate lacks lindex"));
+        let script = format!("eval \"return redis.call('geopos', 'q', 0)\" {keys}");
+        assert!(talk(&node.address, &script).contains("Quorate lacks geopos"));
     }
     let process = &node.cluster.nodes[0];
     assert_eq!(
         process.status()["redis"]["unsupported"],
-        serde_json::json!({"lpush": 2, "config|set": 1, "lindex": 2})
+        serde_json::json!({"geoadd": 2, "config|set": 1, "geopos": 2})
     );
     eventually(SOON, "the log line", || {
         process.log_text().contains("config|set")
@@ -54,7 +54,7 @@ fn the_status_and_the_log_name_what_clients_have_missed() {
     assert_eq!(
         process
             .log_text()
-            .matches(r#""quorate.redis.command":"lpush""#)
+            .matches(r#""quorate.redis.command":"geoadd""#)
             .count(),
         1
     );
@@ -71,20 +71,20 @@ fn a_write_that_only_redis_would_apply_is_refused_loudly_and_other_errors_stay()
         last.split(' ').next().unwrap().to_owned()
     };
     let refused = [
-        "rpush q 1",
+        "sort q 1",
         "bzpopmin z 1",
         "function load x",
         "eval \"redis.call('scan', 0)\" 2 a b",
-        "eval \"redis.call('rpush', KEYS[1], 1)\" 1 q",
-        "eval \"redis.call('llen', 'q')\" 0",
+        "eval \"redis.call('sort', KEYS[1], 1)\" 1 q",
+        "eval \"redis.call('dump', 'q')\" 0",
         "eval 'return coroutine.running()' 1 q",
-        "multi|set a 1|rpush q 1|exec",
-        "multi|set a 1|llen q|exec",
+        "multi|set a 1|sort q 1|exec",
+        "multi|set a 1|dump q|exec",
         "watch a|multi|set b 1|dbsize|exec",
         "setrange a 2000000 x",
         "watch a|multi|select 1",
-        "multi|set a 1|llen q",
-        "eval \"error(select(2, pcall(redis.call, 'lpush', KEYS[1], 1)))\" 1 a",
+        "multi|set a 1|dump q",
+        "eval \"error(select(2, pcall(redis.call, 'geoadd', KEYS[1], 1)))\" 1 a",
         "eval \"redis.call('setrange', KEYS[1], 2000000, 'x')\" 1 a",
         &format!("mset a 1 {oversized} 1"),
         &format!("eval 'return 1' 1 {oversized}"),
@@ -98,18 +98,18 @@ fn a_write_that_only_redis_would_apply_is_refused_loudly_and_other_errors_stay()
     }
     let before = node.metric(series);
     let probes =
-        "llen q|hexpire h 1 fields 1 f|client tracking on|config set a b|sentinel masters|nonsense";
+        "dump q|hexpire h 1 fields 1 f|client tracking on|config set a b|sentinel masters|nonsense";
     for line in probes.split('|').chain([&*format!("get {oversized}")]) {
         assert_eq!(last_code(line), "-ERR", "{line}");
     }
-    assert_eq!(last_code("multi|set a|llen q|exec"), "-EXECABORT");
+    assert_eq!(last_code("multi|set a|dump q|exec"), "-EXECABORT");
     assert!(node.metric(series) <= before);
     assert_eq!(talk(&node.address, "dbsize"), ":0|");
 
     let process = &node.cluster.nodes[0];
     let (_, status, _) = process.command_line(&["status"]);
     assert!(
-        status.contains("as unsupported: ") && status.contains("rpush (3)"),
+        status.contains("as unsupported: ") && status.contains("sort (3)"),
         "{status}"
     );
     eventually(SOON, "the log line", || {

@@ -81,7 +81,7 @@ pub fn pick(of: ValueType, mark: &WriteMark, seen: &[String], random: &mut Rando
             vec![(shared, SlotEdit::AddScore(amount))]
         }
         (ValueType::SortedSet, 0..6) => vec![(own, put("1".to_owned()))],
-        (ValueType::Set | ValueType::Map | ValueType::SortedSet, _) => {
+        _ => {
             vec![(known, SlotEdit::Remove)]
         }
     };
@@ -133,7 +133,7 @@ pub fn body(edit: &Edit) -> Value {
     match edit.of {
         ValueType::Counter => fields.remove("").unwrap_or_default(),
         ValueType::Set => json!({"insert": insert, "remove": remove}),
-        ValueType::Map => json!({"fields": fields}),
+        ValueType::Map | ValueType::List | ValueType::Stream => json!({"fields": fields}),
         ValueType::SortedSet => json!({"scores": fields}),
     }
 }

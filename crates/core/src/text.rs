@@ -4,6 +4,7 @@ use std::io;
 use std::path::Path;
 use std::time::Duration;
 
+use bytes::Bytes;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_encode};
 
 /// Reads a text file.
@@ -82,6 +83,57 @@ pub fn hex_digits(number: u64) -> [u8; 16] {
         let digit = (number >> (60 - 4 * at) & 15) as u8;
         digit + if digit < 10 { b'0' } else { b'a' - 10 }
     })
+}
+
+/// Reads what [`hex_digits`] has written.
+pub fn hex_number(digits: &[u8]) -> Option<u64> {
+    u64::from_str_radix(str::from_utf8(digits).ok()?, 16).ok()
+}
+
+/// Reads what [`hex`] has written.
+pub fn hex_bytes(digits: &[u8]) -> Option<Vec<u8>> {
+    let byte = |digits| u8::try_from(hex_number(digits)?).ok();
+    digits.chunks(2).map(byte).collect()
+}
+
+/// Begins a name that is stored in hex digits.
+const MARK: &str = "\u{fffd}";
+
+/// The name to store for a member or a field. JSON can show it, since it is UTF-8.
+pub fn stored_name(name: &[u8]) -> Bytes {
+    if str::from_utf8(name).is_ok_and(|name| !name.starts_with(MARK)) {
+        return Bytes::copy_from_slice(name);
+    }
+    (MARK.to_owned() + &hex(name)).into()
+}
+
+/// The member or field of a stored name.
+pub fn name_of(stored: &Bytes) -> Bytes {
+    let name = stored.strip_prefix(MARK.as_bytes()).and_then(hex_bytes);
+    let name = name.filter(|name| stored_name(name) == stored);
+    name.map_or_else(|| stored.clone(), Bytes::from)
+}
+
+/// Appends bytes as a JSON string. What is not UTF-8 is replaced.
+pub fn write_text(out: &mut Vec<u8>, text: &[u8]) {
+    append_string(out, &String::from_utf8_lossy(text));
+}
+
+/// Writes items between brackets, with commas between them.
+pub fn write_all<T>(
+    out: &mut Vec<u8>,
+    [opening, closing]: [u8; 2],
+    items: impl Iterator<Item = T>,
+    write: impl Fn(&mut Vec<u8>, T),
+) {
+    out.push(opening);
+    for (at, item) in items.enumerate() {
+        if at > 0 {
+            out.push(b',');
+        }
+        write(out, item);
+    }
+    out.push(closing);
 }
 
 const RESERVED: &AsciiSet = &NON_ALPHANUMERIC

@@ -15,7 +15,7 @@ use crate::actors::requests::other_sites::{OtherSites, home_of};
 use crate::actors::requests::read_coordinator::KeyRead;
 use crate::actors::requests::replica_router::ReplicaRouter;
 use crate::actors::requests::request::{
-    AnswerTo, Failure, List, ListAnswer, Read, ReadAnswer, Write, WriteAnswer,
+    AnswerTo, Failure, List, ListAnswer, Options, Read, ReadAnswer, Write, WriteAnswer,
 };
 use crate::actors::requests::sample::SampledRequest;
 use crate::actors::requests::strong_coordinator::KeyStrong;
@@ -199,7 +199,8 @@ impl Handler<Read> for Admission {
         } else {
             self.deadlines.read
         };
-        let (deadline, is_local) = (began + time, home == Ok(None));
+        let deadline = deadline_of(began + time, &read.options, is_strong);
+        let is_local = home == Ok(None);
         let ends = AnswerTo::new(move |answer, waits| {
             let took = began.elapsed();
             permit.release(&request, &answer, (took, waits));
@@ -261,10 +262,8 @@ impl Handler<Write> for Admission {
         } else {
             home
         };
-        let (deadline, is_local) = (
-            began + self.deadlines.write,
-            matches!(home, Ok(None)) && sites <= 1,
-        );
+        let deadline = deadline_of(began + self.deadlines.write, &write.options, is_strong);
+        let is_local = matches!(home, Ok(None)) && sites <= 1;
 
         let mut ends = AnswerTo::new(move |answer, waits| {
             if !is_counted(&answer) {
@@ -342,6 +341,11 @@ impl Handler<List> for Admission {
             answer
         })
     }
+}
+
+fn deadline_of(usual: Instant, options: &Options, is_strong: bool) -> Instant {
+    let later = options.patient_until.filter(|_| is_strong);
+    later.map_or(usual, |later| later.max(usual))
 }
 
 fn refuse<T: 'static>(

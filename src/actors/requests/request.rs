@@ -55,6 +55,8 @@ pub struct Options {
     pub user: Option<Arc<str>>,
     /// How long the request waited before its admission. The report of slow requests shows this.
     pub waited: EarlierWaits,
+    /// A later deadline than the usual one, if the key is strong.
+    pub patient_until: Option<tokio::time::Instant>,
 }
 
 impl Options {
@@ -65,6 +67,7 @@ impl Options {
             strict: false,
             needs_strong: false,
             monotonic: false,
+            patient_until: None,
             sites: 1,
             protocol: Protocol::Http,
             trace,

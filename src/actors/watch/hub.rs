@@ -46,6 +46,8 @@ pub(super) enum Coverage {
 pub(super) enum Topic {
     /// The key under which it is registered.
     Key,
+    /// The same for a line of blocked Redis clients, which is no watcher.
+    Line,
     /// Those with one of these prefixes.
     Within(Vec<Bytes>),
 }
@@ -60,10 +62,10 @@ struct Inbox {
 
 /// Receives the notices for one watcher until it is dropped.
 #[derive(Debug)]
-pub(super) struct WatchRegistration {
+pub struct WatchRegistration {
     hub: WatchHub,
     inbox: Arc<Inbox>,
-    _place: OwnedSemaphorePermit,
+    _place: Option<OwnedSemaphorePermit>,
 }
 
 impl Default for HubState {
@@ -84,7 +86,8 @@ impl WatchHub {
         let watchers = locked(&self.0.watchers);
         let inboxes = || watchers.values().flat_map(BTreeMap::values);
         let waiting = inboxes().filter(|i| matches!(i.topic, Topic::Key)).count();
-        (waiting, inboxes().count() - waiting)
+        let streams = inboxes().filter(|i| matches!(i.topic, Topic::Within(_)));
+        (waiting, streams.count())
     }
 
     /// How many resets were sent for this reason.
@@ -97,7 +100,7 @@ impl WatchHub {
         self.cover(Coverage::Closed);
     }
 
-    /// The sum of [`Self::watchers`], without a lock.
+    /// The number of watchers and lines, without a lock.
     pub(super) fn registered(&self) -> u64 {
         self.0.registered.load(Relaxed)
     }
@@ -106,12 +109,17 @@ impl WatchHub {
         self.0.resets.count(reason as usize);
     }
 
+    /// Receives the notices of one key. The limit on watchers does not apply.
+    pub fn listen(&self, key: &Key) -> WatchRegistration {
+        self.register(key.as_bytes(), Topic::Line, None)
+    }
+
     /// Every later commit is followed by a notice or a reset.
     pub(super) fn register(
         &self,
         name: &[u8],
         topic: Topic,
-        place: OwnedSemaphorePermit,
+        place: impl Into<Option<OwnedSemaphorePermit>>,
     ) -> WatchRegistration {
         let inbox = Arc::new(Inbox {
             name: Bytes::copy_from_slice(name),
@@ -127,7 +135,7 @@ impl WatchHub {
         WatchRegistration {
             hub: self.clone(),
             inbox,
-            _place: place,
+            _place: place.into(),
         }
     }
 
@@ -181,7 +189,7 @@ impl WatchHub {
 impl Inbox {
     fn wants(&self, key: &[u8]) -> bool {
         match &self.topic {
-            Topic::Key => self.name == key,
+            Topic::Key | Topic::Line => self.name == key,
             Topic::Within(prefixes) => prefixes.iter().any(|prefix| key.starts_with(prefix)),
         }
     }
@@ -194,7 +202,7 @@ impl Inbox {
 
 impl WatchRegistration {
     /// Waits until the backlog may have changed.
-    pub(super) async fn changed(&self) {
+    pub async fn changed(&self) {
         self.inbox.changed.notified().await;
     }
 
@@ -209,7 +217,7 @@ impl WatchRegistration {
     }
 
     /// Empties the backlog, before all keys are read.
-    pub(super) fn clear(&self) {
+    pub fn clear(&self) {
         *locked(&self.inbox.backlog) = Backlog::default();
     }
 }

@@ -319,7 +319,7 @@ impl PrefixWatch {
         let found = self.reader.read(read).await?;
         Ok(WatchedChange {
             reread: self.reader.reread(&found, &self.list.options),
-            fingerprint: found.state.is_live().then(|| fingerprint(&found.state)),
+            fingerprint: found.state.shows_value().then(|| fingerprint(&found.state)),
             listed: Listed::of(key.clone(), found.state, self.list.with_values),
         })
     }

@@ -12,7 +12,7 @@ mod holding;
 mod lane;
 mod redis_side;
 
-use std::cell::{Cell, OnceCell};
+use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::io::{self, Write};
 use std::rc::Rc;
@@ -84,6 +84,8 @@ struct KeyMirror<'a> {
     problems: BTreeMap<MovedKey, String>,
     /// The digests of the keys that the target may have if no program writes to it.
     expected: HashSet<u64>,
+    /// The digests of the lists and streams that were copied to Redis.
+    queues: Rc<RefCell<HashSet<u64>>>,
     /// Identifies the data history of the Redis server whose keys were compared. If the history
     /// changes, as in a restart, the server may have lost keys.
     history: Option<String>,
@@ -142,6 +144,7 @@ pub(in crate::cli) async fn run(
         stage,
         problems: BTreeMap::new(),
         expected: HashSet::new(),
+        queues: Rc::default(),
         history: None,
         cluster: Rc::default(),
         restriction: None,

@@ -84,7 +84,11 @@ fn split(record: &ExportLine<'_>, now: u64) -> Option<Vec<Vec<u8>>> {
     // Sibling counters stay together in one line, because they would be summed if they were written one by one.
     for group in values.chunk_by(|a, b| a.of == Some(ValueType::Counter) && a.of == b.of) {
         match group {
-            [large] if large.of.is_some() && large.json.get().len() > ENTRIES_BYTES => {
+            // The names of a list or a stream follow from its whole JSON, so it has no pieces.
+            [large]
+                if large.of.is_some_and(|of| of.form().read_json.is_none())
+                    && large.json.get().len() > ENTRIES_BYTES =>
+            {
                 for piece in pieces(large).ok()? {
                     let value = LineValue {
                         json: serde_json::from_str(&piece).ok()?,

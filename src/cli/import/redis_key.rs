@@ -6,12 +6,13 @@ use bytes::Bytes;
 use serde_json::json;
 use serde_json::value::RawValue;
 
+use super::redis_queue::CopiedQueue;
 use crate::clock::Stamp;
 use crate::dynamo::record::{Score, ValueType};
 use crate::executor::text::{decimal, name_of, stored_field, stored_name, string_of};
 use crate::limits::{ENTRIES_BYTES, ENTRIES_MAX, VALUE_BYTES};
+use crate::text::write_all;
 use crate::wire::export::{KeyName, LineValue};
-use crate::wire::value::write_all;
 
 /// All that a key holds.
 pub(super) struct CopiedKey {
@@ -25,6 +26,7 @@ pub(super) struct CopiedKey {
 #[derive(PartialEq, Eq)]
 pub(super) enum CopiedValue {
     String(Bytes),
+    Queue(CopiedQueue),
     Entries {
         of: ValueType,
         /// The JSON of each field or score, by its stored name. A scan may repeat names, and a node
@@ -42,10 +44,13 @@ impl CopiedKey {
         let name = |stored: String| name_of(&stored.into());
         let mut value = match stored.of {
             None | Some(ValueType::Counter) => CopiedValue::String(text(stored.json)),
+            Some(of @ (ValueType::List | ValueType::Stream)) => {
+                CopiedValue::Queue(CopiedQueue::of_json(of, stored.json.get())?)
+            }
             Some(of) => CopiedValue::empty(of),
         };
         value.extend(match stored.of {
-            None | Some(ValueType::Counter) => Vec::new(),
+            None | Some(ValueType::Counter | ValueType::List | ValueType::Stream) => Vec::new(),
             Some(ValueType::Set) => {
                 let members: Vec<String> = serde_json::from_str(stored.json.get())?;
                 members.into_iter().map(name).collect()
@@ -91,13 +96,13 @@ impl CopiedValue {
         let mut items = items.into_iter();
         while let Some(name) = items.next() {
             let name = stored_name(&name);
-            let value = match of {
-                ValueType::Set | ValueType::Counter => Bytes::new(),
-                ValueType::Map => stored_field(&items.next().unwrap_or_default()),
-                ValueType::SortedSet => {
-                    let score = items.next().and_then(|text| decimal(&text));
-                    score.and_then(Score::new).unwrap_or_default().json()
-                }
+            let value = if *of == ValueType::Map {
+                stored_field(&items.next().unwrap_or_default())
+            } else if *of == ValueType::SortedSet {
+                let score = items.next().and_then(|text| decimal(&text));
+                score.and_then(Score::new).unwrap_or_default().json()
+            } else {
+                Bytes::new()
             };
             *bytes += value.len();
             match entries.insert(name.clone(), value) {
@@ -107,21 +112,24 @@ impl CopiedValue {
         }
     }
 
-    /// The command that creates this key in Redis.
-    pub(super) fn command(&self, key: Bytes) -> Vec<Bytes> {
+    /// The commands that create this key in Redis.
+    pub(super) fn commands(&self, key: Bytes) -> Vec<Vec<Bytes>> {
         let (of, entries) = match self {
-            Self::String(text) => return vec!["SET".into(), key, text.clone()],
+            Self::String(text) => return vec![vec!["SET".into(), key, text.clone()]],
+            Self::Queue(queue) => return queue.commands(&key),
             Self::Entries { of, entries, .. } => (of, entries),
         };
         let pairs = entries
             .iter()
             .map(|(name, json)| [name_of(name), string_of(json)]);
-        let (verb, items): (_, Vec<_>) = match of {
-            ValueType::Map => ("HSET", pairs.flatten().collect()),
-            ValueType::SortedSet => ("ZADD", pairs.flatten().rev().collect()),
-            ValueType::Set | ValueType::Counter => ("SADD", entries.keys().map(name_of).collect()),
+        let (verb, items): (_, Vec<_>) = if *of == ValueType::Map {
+            ("HSET", pairs.flatten().collect())
+        } else if *of == ValueType::SortedSet {
+            ("ZADD", pairs.flatten().rev().collect())
+        } else {
+            ("SADD", entries.keys().map(name_of).collect())
         };
-        [verb.into(), key].into_iter().chain(items).collect()
+        vec![[verb.into(), key].into_iter().chain(items).collect()]
     }
 
     /// Whether a key of Quorate can hold it.
@@ -131,12 +139,12 @@ impl CopiedValue {
 
     /// Whether this value would still fit into a Quorate key if it were `factor` times as large.
     pub(super) fn fits_times(&self, factor: usize) -> bool {
-        match self {
-            Self::String(text) => factor * text.len() <= VALUE_BYTES,
-            Self::Entries { entries, bytes, .. } => {
-                factor * entries.len() <= ENTRIES_MAX && factor * *bytes <= ENTRIES_BYTES
-            }
-        }
+        let (entries, bytes) = match self {
+            Self::String(text) => return factor * text.len() <= VALUE_BYTES,
+            Self::Queue(queue) => queue.size(),
+            Self::Entries { entries, bytes, .. } => (entries.len(), *bytes),
+        };
+        factor * entries <= ENTRIES_MAX && factor * bytes <= ENTRIES_BYTES
     }
 
     /// The line that stores it under this key, until `expires`.
@@ -147,6 +155,10 @@ impl CopiedValue {
             Self::String(text) => {
                 line.extend(stored_field(text));
                 line.push(b']');
+            }
+            Self::Queue(queue) => {
+                line.extend(queue.json());
+                line.extend(format!(r#"],"type":{}"#, json!(queue.value_type())).bytes());
             }
             Self::Entries { of, entries, .. } => {
                 let brackets = if *of == ValueType::Set {

@@ -1,6 +1,7 @@
 //! Reads the keys of a running Redis as lines of an import. It only reads, and
 //! in small steps, so that Redis goes on serving its other clients.
 
+mod lengths;
 mod survey;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -17,11 +18,12 @@ use super::redis_health::{
     advice, check_hello, check_info, database_sizes, field_lifetimes, history,
 };
 use super::redis_key::{CopiedKey, CopiedValue};
+use super::redis_queue::CopiedQueue;
 use super::redis_url::RedisUrl;
 use crate::client::redis::{RedisClient, RedisValue};
 use crate::clock::stamp;
 use crate::dynamo::record::ValueType;
-use crate::limits::{ENTRIES_MAX, LONGEST_TTL, VALUE_BYTES};
+use crate::limits::{ENTRIES_MAX, LONGEST_TTL};
 use crate::resp::database::{DATABASES, KEY_BYTES, prefix_of};
 use crate::terminal::printable;
 
@@ -94,13 +96,10 @@ impl CountedKeys {
 impl SourceKey {
     /// The plural name of this key's type, and the size limits for that type.
     fn limits(&self) -> (&'static str, String) {
-        let entries = |name| format!("8 MiB or {ENTRIES_MAX} {name}");
-        match self.of {
-            None => ("strings", "1 MiB".to_owned()),
-            Some(ValueType::Map) => ("hashes", entries("fields")),
-            Some(ValueType::SortedSet) => ("sorted sets", entries("members")),
-            Some(ValueType::Set | ValueType::Counter) => ("sets", entries("members")),
-        }
+        self.of.map_or(("strings", "1 MiB".to_owned()), |of| {
+            let [keys, entries] = of.form().redis_nouns;
+            (keys, format!("8 MiB or {ENTRIES_MAX} {entries}"))
+        })
     }
 }
 
@@ -271,9 +270,12 @@ impl RedisSource {
             let of = match &string(answer)?[..] {
                 b"none" => continue,
                 b"string" => None,
-                b"hash" => Some(ValueType::Map),
-                b"set" => Some(ValueType::Set),
-                b"zset" => Some(ValueType::SortedSet),
+                known
+                    if let Some(of) = (ValueType::ALL.into_iter())
+                        .find(|of| of.form().redis_name.as_bytes() == known) =>
+                {
+                    Some(of)
+                }
                 other => {
                     let other = printable(&String::from_utf8_lossy(other));
                     self.leave_out(format!("of type {other}"), &name);
@@ -288,27 +290,8 @@ impl RedisSource {
                 keys.push(SourceKey { name, of });
             }
         }
+        let keys = self.without_long_queues(keys).await?;
         self.without_long_strings(keys).await
-    }
-
-    /// A string may have 512 MiB, so it is measured before it is read.
-    async fn without_long_strings(&mut self, keys: Vec<SourceKey>) -> io::Result<Vec<SourceKey>> {
-        let (strings, mut kept): (Vec<_>, Vec<_>) =
-            keys.into_iter().partition(|key| key.of.is_none());
-        let lengths = self
-            .each(strings.iter().map(|key| vec![&b"STRLEN"[..], &key.name]))
-            .await?;
-        for (key, length) in strings.into_iter().zip(lengths) {
-            let exceeds = |most| matches!(length, RedisValue::Integer(bytes) if bytes.unsigned_abs() > most as u64);
-            if exceeds(VALUE_BYTES) {
-                self.too_large(&key);
-                continue;
-            } else if exceeds(VALUE_BYTES / 2 - 1) {
-                self.near_limit(&key);
-            }
-            kept.push(key);
-        }
-        Ok(kept)
     }
 
     async fn values(&mut self, keys: &[SourceKey]) -> io::Result<BTreeMap<Bytes, CopiedKey>> {
@@ -370,6 +353,15 @@ impl RedisSource {
             if matches!(&answer, RedisValue::Error(why) if why.starts_with("WRONGTYPE")) {
                 self.leave_out("changed their type during the import".to_owned(), &key.name);
                 return Ok(None);
+            }
+            if let Some(of) = key.of.filter(|_| key.whole_read().is_some()) {
+                let is_gone = matches!(&answer, RedisValue::Error(why) if why == "ERR no such key")
+                    || answer == RedisValue::Array(Vec::new());
+                let queue =
+                    || CopiedQueue::of_answer(of, &answer).ok_or_else(|| unexpected(&answer));
+                return (!is_gone)
+                    .then(|| queue().map(CopiedValue::Queue))
+                    .transpose();
             }
             let Some(value) = &mut entries else {
                 let text = (answer != RedisValue::Null).then(|| string(answer));
@@ -437,8 +429,19 @@ impl SourceKey {
             None => vec![b"GET", &self.name],
             Some(ValueType::Map) => scan(b"HSCAN"),
             Some(ValueType::SortedSet) => scan(b"ZSCAN"),
-            Some(ValueType::Set | ValueType::Counter) => scan(b"SSCAN"),
+            Some(_) => self.whole_read().unwrap_or_else(|| scan(b"SSCAN")),
         }
+    }
+
+    /// The command that reads a list or a stream.
+    fn whole_read(&self) -> Option<Vec<&[u8]>> {
+        CopiedQueue::read_command(self.of?, &self.name)
+    }
+
+    /// The command that counts the entries.
+    fn count_entries(&self) -> Vec<&[u8]> {
+        let of = self.of.unwrap_or(ValueType::Counter);
+        vec![of.form().redis_count.as_bytes(), &self.name]
     }
 }
 

@@ -118,6 +118,7 @@ fn redis(page: &mut MetricsPage, counts: &RedisCounts) {
     page.count(is::REDIS_RECEIVED, &[], counts.received.load(Relaxed));
     page.count(is::REDIS_SENT, &[], counts.sent.load(Relaxed));
     page.count(is::REDIS_CONNECTIONS, &[], counts.open());
+    page.count(is::REDIS_BLOCKED, &[], counts.blocked.load(Relaxed));
     for reason in CloseReason::ALL {
         page.count(
             is::REDIS_CLOSED,

@@ -64,7 +64,7 @@ impl ClientApi {
         let (watches, headers) = (watches(request)?, request.headers());
         activity_of(request).inspect(|connection| connection.waiting(time));
         let is_awaited = |state: &State| {
-            if state.is_live() {
+            if state.shows_value() {
                 !condition::is_known(headers, state.tag()) || is_refused(state)
             } else {
                 headers.contains_key(IF_NONE_MATCH)

@@ -11,7 +11,7 @@ use crate::actors::requests::request::{Options, Read};
 use crate::clock::Stamp;
 use crate::dynamo::key::Key;
 use crate::dynamo::quorum::Fault;
-use crate::dynamo::record::{Body, Shape, ShownValue, State};
+use crate::dynamo::record::{Body, Shape, ShownValue, State, ValueType};
 use crate::dynamo::version::Clock;
 use crate::http::admin_api::Api;
 use crate::http::admin_api::records::dot;
@@ -118,8 +118,10 @@ fn value_shown(state: &State, value: &ShownValue<'_>, room: &mut usize) -> Value
     let end = text.floor_char_boundary(text.len().min(*room));
     *room -= end;
     let conflicts = match value.shape {
-        Shape::Map(entries) => value::conflicts(entries).filter(|json| json.len() <= *room),
-        Shape::Plain(_) | Shape::Counter(_) | Shape::Set(_) | Shape::SortedSet(_) => None,
+        Shape::Entries(ValueType::Map, entries) => {
+            value::conflicts(entries).filter(|json| json.len() <= *room)
+        }
+        Shape::Plain(_) | Shape::Counter(_) | Shape::Entries(..) => None,
     };
     json!({
         "dot": dot(&value.dot),

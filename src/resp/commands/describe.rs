@@ -46,7 +46,7 @@ fn description(command: &RespCommand) -> RespReply {
     let number = |number: i32| RespReply::Integer(number.into());
     let (first, last, step) = match command.name {
         // Redis names the key of a subcommand in a row of its own.
-        "memory" | "object" => (0, 0, 0),
+        "memory" | "object" | "xgroup" | "xinfo" => (0, 0, 0),
         // It shows the places of shard channels, although they are not keys.
         "spublish" => (1, 1, 1),
         "ssubscribe" | "sunsubscribe" => (1, -1, 1),
@@ -68,12 +68,15 @@ fn description(command: &RespCommand) -> RespReply {
 fn keys(args: &[Bytes]) -> Parsed<RespReply> {
     let command = args.first().and_then(named);
     let command = command.ok_or(fixed("ERR Invalid command specified"))?;
-    if command.keys.0 == 0 && !matches!(command.run, CommandRun::Script) {
+    if command.keys.0 == 0
+        && !matches!(command.run, CommandRun::Script)
+        && command.all_keys_of(args).next().is_none()
+    {
         return Err(fixed("ERR The command has no key arguments"));
     }
     find(args).or(Err(fixed(
         "ERR Invalid number of arguments specified for command",
     )))?;
-    let keys = command.keys_of(args).cloned().map(RespReply::Bulk);
+    let keys = command.all_keys_of(args).cloned().map(RespReply::Bulk);
     Ok(RespReply::Array(keys.collect()))
 }

@@ -49,9 +49,7 @@ fn stored(content: Option<KeyContent>) -> Parsed<StoredFields> {
     match content.map(|content| content.value) {
         None => Ok(Vec::new()),
         Some(HeldValue::Map(fields)) => Ok(fields),
-        Some(HeldValue::Plain(..) | HeldValue::Set(_) | HeldValue::SortedSet(_)) => {
-            Err(CommandError::WrongType.into())
-        }
+        Some(_) => Err(CommandError::WrongType.into()),
     }
 }
 

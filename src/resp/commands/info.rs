@@ -146,7 +146,9 @@ impl RespServer {
             uptime / 86_400,
         );
         let (open, most) = (self.counts.open(), self.connections.count().1);
-        let clients = format!("connected_clients:{open}\nmaxclients:{most}\nblocked_clients:0\n");
+        let blocked = self.counts.blocked.load(Relaxed);
+        let clients =
+            format!("connected_clients:{open}\nmaxclients:{most}\nblocked_clients:{blocked}\n");
         // Some clients hold their commands back until this is 0.
         let loading = u8::from(*self.readiness.borrow() == Readiness::New);
         vec![

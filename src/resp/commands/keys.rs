@@ -5,7 +5,7 @@ use bytes::Bytes;
 use super::row::ReplySizeClass::{Little, Value};
 use super::row::{RespCommand, on_key};
 use crate::dynamo::command::{ExpiryCondition, HeldValue, KeyCommand, KeyContent};
-use crate::dynamo::record::EntrySample;
+use crate::dynamo::record::{EntrySample, ValueType};
 use crate::executor::text::{string_of, whole_number};
 use crate::resp::protocol::arguments::{
     KeyArguments, Parsed, SYNTAX, TIME_UNKNOWN, TimeUnit, Translated, count, fixed, integer, is,
@@ -114,13 +114,8 @@ fn type_of(_: KeyArguments<'_>) -> Parsed<Translated> {
 
 /// The name that Redis has for the type of a key.
 pub(in crate::resp) fn type_name(content: Option<KeyContent>) -> &'static str {
-    match content.map(|content| content.value) {
-        None => "none",
-        Some(HeldValue::Plain(..)) => "string",
-        Some(HeldValue::Set(_)) => "set",
-        Some(HeldValue::Map(_)) => "hash",
-        Some(HeldValue::SortedSet(_)) => "zset",
-    }
+    let of = content.map(|it| it.value.value_type());
+    of.map_or("none", |of| of.map_or("string", |of| of.form().redis_name))
 }
 
 /// `MEMORY USAGE`: about the bytes of the value. As in Redis, a large one is judged by a sample.
@@ -199,5 +194,7 @@ fn encoding_of(content: &KeyContent) -> &'static str {
         }
         HeldValue::Set(_) | HeldValue::Map(_) => "hashtable",
         HeldValue::SortedSet(_) => "skiplist",
+        HeldValue::Ordered(ValueType::List, _) => "quicklist",
+        HeldValue::Ordered(of, _) => of.form().redis_name,
     }
 }

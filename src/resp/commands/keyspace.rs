@@ -14,7 +14,6 @@ use crate::dynamo::key::longest_key;
 use crate::dynamo::listing::KeyRange;
 use crate::dynamo::listing::sweep::{MAX_SWEPT, RingPosition, RingSweep};
 use crate::dynamo::node_id::NodeId;
-use crate::dynamo::record::ValueType;
 use crate::dynamo::transaction::RunStop;
 use crate::executor::glob;
 use crate::resp::database::{DATABASES, Database, KEY_BYTES, failure_reply};
@@ -295,9 +294,6 @@ impl<'a> KeyPages<'a> {
 
 /// The list of the keys that have the grant, and begin as the pattern does.
 pub(super) fn list_of(db: &Database, grant: Grant, pattern: &[u8]) -> Parsed<List> {
-    if let Some(workspace) = db.workspace() {
-        return Err(workspace.stop(RunStop::NotAtomic("it scans or flushes")));
-    }
     if pattern.len() > PATTERN_BYTES {
         let bytes = pattern.len();
         return Err(RespReply::error(format!(
@@ -305,6 +301,14 @@ pub(super) fn list_of(db: &Database, grant: Grant, pattern: &[u8]) -> Parsed<Lis
         )));
     }
     let prefix = [&db.prefix()[..], &glob::literal_prefix(pattern)].concat();
+    // Strong keys have no way to run command by command. Only the list of keys is then not exact.
+    let is_strong = || (db.server.view.load().ring.iter()).any(|it| it.is_strong(&prefix));
+    if let Some(workspace) = db
+        .workspace()
+        .filter(|_| grant == Grant::Write || !is_strong())
+    {
+        return Err(workspace.stop(RunStop::NotAtomic("it scans or flushes")));
+    }
     let mut within = match &db.caller {
         None => vec![prefix],
         Some(caller) if caller.granted(grant, &db.prefix()).is_empty() => {
@@ -364,10 +368,8 @@ async fn matching(db: &Database, keys: Vec<Listed>, pattern: &[u8]) -> Vec<(Byte
 /// What `TYPE` answers. Among concurrent values of several types the latest decides, so it is read.
 async fn type_of(db: &Database, name: &[u8], listed: &Listed) -> Parsed<&'static str> {
     Ok(match listed.types[..] {
-        [] | [Some(ValueType::Counter)] => "string",
-        [Some(ValueType::Set)] => "set",
-        [Some(ValueType::Map)] => "hash",
-        [Some(ValueType::SortedSet)] => "zset",
+        [] => "string",
+        [Some(of)] => of.form().redis_name,
         _ => type_name(content(db.one(name, NO_ENTRIES).await?)?),
     })
 }

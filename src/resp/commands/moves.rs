@@ -8,7 +8,7 @@ use super::row::{ALL, ATOMIC, RespCommand, on_keys};
 use super::sets::members;
 use super::several::{after_name, combined};
 use crate::actors::view::off_worker::{are_many, off_worker};
-use crate::dynamo::command::{HeldValue, KeyCommand, KeyContent};
+use crate::dynamo::command::{HeldValue, KeyCommand, KeyContent, ListCommand};
 use crate::dynamo::record::{Score, SlotEdit, ValueType};
 use crate::executor::text::stored_name;
 use crate::resp::database::Database;
@@ -40,10 +40,15 @@ async fn rename(db: Database, args: Vec<Bytes>) -> Parsed<RespReply> {
     let target = db.key(to, Grant::Write)?;
     let found = content(db.one(from, KeyCommand::Read).await?)?;
     let found = found.ok_or(fixed("ERR no such key"))?;
+    // The taken elements of a list stay under the old name, where they may return.
+    let removal = match found.value.value_type() {
+        Some(ValueType::List) => ListCommand::Trim(1, 0).into(),
+        Some(_) | None => KeyCommand::Delete,
+    };
     let is_moved =
         from != to && restore(&db.for_move(&source, &target), to, found, !only_new).await?;
     if is_moved {
-        let deleted = db.one(from, KeyCommand::Delete).await;
+        let deleted = db.one(from, removal).await;
         deleted.map_err(|error| in_part(&error))?;
     }
     Ok(if only_new {

@@ -212,6 +212,7 @@ async fn store(db: Database, args: Vec<Bytes>) -> Parsed<RespReply> {
             from,
             range(KeyArguments {
                 name,
+                words: &args,
                 rest,
                 now,
                 seed,

@@ -35,8 +35,12 @@ pub struct RespCommand {
     pub(in crate::resp) run: CommandRun,
     pub(in crate::resp) removes: WordTest,
     on_one_key: Option<Translation>,
-    /// Whether a number and so many further keys follow its name, or its one key with a fixed place.
-    counts_keys: bool,
+    /// Finds the keys that have no fixed place.
+    finds_keys: fn(&[Bytes]) -> Option<&[Bytes]>,
+    /// How it runs outside transactions and scripts, if that differs.
+    run_alone: Option<CommandRun>,
+    /// Whether this is the row for that.
+    pub(in crate::resp) is_alone: bool,
     returns: ReplySizeClass,
     flags: &'static [CommandFlag],
 }
@@ -86,6 +90,8 @@ pub(in crate::resp) enum CommandFlag {
     Describes,
     /// It names its script by a hash.
     ByHash,
+    /// It adds a job to a queue.
+    Pushes,
     /// It reads one key and writes another, and so runs as a transaction.
     Atomic,
 }
@@ -130,7 +136,9 @@ pub(in crate::resp) const fn row(
         run,
         removes: |_| false,
         on_one_key: None,
-        counts_keys: false,
+        finds_keys: |_| None,
+        run_alone: None,
+        is_alone: false,
         returns,
         flags,
     }
@@ -151,17 +159,29 @@ pub(super) const fn on_key(
     }
 }
 
-/// A [`row`] for an `async fn(Database, Vec<Bytes>) -> Parsed<RespReply>`, which gets all words.
+/// The keys that follow their number at this place.
+pub(super) fn counted_at<const PLACE: usize>(args: &[Bytes]) -> Option<&[Bytes]> {
+    let (number, rest) = args.get(PLACE..)?.split_first()?;
+    rest.get(..usize::try_from(whole_number(number)?).ok()?)
+}
+
+/// The [`CommandRun`] of an `async fn(Database, Vec<Bytes>) -> Parsed<RespReply>`, which gets all words.
+macro_rules! with_keys {
+    ($run:path) => {
+        $crate::resp::commands::row::CommandRun::Keys(|db, args| {
+            Box::pin(async { $run(db, args).await.unwrap_or_else(|error| error) })
+        })
+    };
+}
+
+/// A [`row`] for such a function.
 macro_rules! on_keys {
     ($name:literal, $arity:literal, $grant:expr, $keys:expr, $flags:expr, $run:path) => {{
-        use $crate::resp::commands::row::{CommandRun, row};
-        let run = CommandRun::Keys(|db, args| {
-            Box::pin(async { $run(db, args).await.unwrap_or_else(|error| error) })
-        });
-        row($name, $arity, $grant, $keys, $flags, run)
+        use $crate::resp::commands::row::{row, with_keys};
+        row($name, $arity, $grant, $keys, $flags, with_keys!($run))
     }};
 }
-pub(in crate::resp) use on_keys;
+pub(in crate::resp) use {on_keys, with_keys};
 
 impl RespCommand {
     /// The same row for a command that removes a key or entries if its words pass this test. It may release a
@@ -194,10 +214,59 @@ impl RespCommand {
 
     /// The same row for a command with the argument `numkeys`.
     pub(super) const fn counting_keys(self) -> Self {
+        if self.keys.0 > 0 {
+            self.finding_keys(counted_at::<2>)
+        } else {
+            self.finding_keys(counted_at::<1>)
+        }
+    }
+
+    /// The same row for a command whose keys only this function can find.
+    pub(super) const fn finding_keys(self, finds_keys: fn(&[Bytes]) -> Option<&[Bytes]>) -> Self {
+        Self { finds_keys, ..self }
+    }
+
+    /// The same row for a command that adds a job to a queue. It waits for the earlier commands of its connection.
+    pub(super) const fn pushing(self) -> Self {
+        let flags = &[
+            CommandFlag::InScripts,
+            CommandFlag::Queued,
+            CommandFlag::Pushes,
+        ];
+        Self { flags, ..self }
+    }
+
+    /// The same row for a pop that runs in another way if it is in no transaction and no script. Only then may it wait,
+    /// or take elements that can return.
+    pub(super) const fn alone(self, run: CommandRun) -> Self {
         Self {
-            counts_keys: true,
+            run_alone: Some(run),
             ..self
         }
+    }
+
+    /// The row for that other way, if there is one.
+    pub(super) fn when_alone(self) -> Self {
+        let flags = if self.has(CommandFlag::Atomic) {
+            ON_DATA
+        } else {
+            self.flags
+        };
+        self.run_alone.map_or(self, |run| Self {
+            run,
+            flags,
+            is_alone: true,
+            ..self
+        })
+    }
+
+    pub(in crate::resp) fn runs_otherwise_alone(&self) -> bool {
+        self.run_alone.is_some()
+    }
+
+    /// Whether it may block its connection.
+    pub(in crate::resp) fn may_wait(&self) -> bool {
+        self.is_alone && matches!(self.run, CommandRun::Keys(_))
     }
 
     pub(in crate::resp) fn has(&self, flag: CommandFlag) -> bool {
@@ -228,25 +297,19 @@ impl RespCommand {
         }
         let (first, last, step) = self.keys;
         let place = |number: i32| usize::try_from(number).ok();
-        let places =
-            place(first).unwrap_or(0)..=place(last).unwrap_or(args.len().saturating_sub(1));
+        let places = place(first).unwrap_or(0)
+            ..=place(last).unwrap_or(args.len().saturating_add_signed(last as isize));
         let keys = args.get(places).filter(|_| first > 0).unwrap_or_default();
         keys.iter().step_by(place(step).unwrap_or(1).max(1))
     }
 
-    /// Like [`Self::keys_of`], with the keys that follow `numkeys`.
+    /// Like [`Self::keys_of`], with the keys that have no fixed place.
     pub(in crate::resp) fn all_keys_of<'a>(
         &self,
         args: &'a [Bytes],
     ) -> impl Iterator<Item = &'a Bytes> {
-        let counted = || {
-            let (number, rest) = args
-                .get(1 + usize::from(self.keys.0 > 0)..)?
-                .split_first()?;
-            rest.get(..usize::try_from(whole_number(number)?).ok()?)
-        };
-        let counted = self.counts_keys.then(counted).flatten();
-        self.keys_of(args).chain(counted.unwrap_or_default())
+        self.keys_of(args)
+            .chain((self.finds_keys)(args).unwrap_or_default())
     }
 
     /// The first key, and the arguments after it.

@@ -31,9 +31,7 @@ pub(in crate::resp) fn members(content: Option<KeyContent>) -> Parsed<BTreeSet<B
     match content.map(|content| content.value) {
         None => Ok(BTreeSet::new()),
         Some(HeldValue::Set(members)) => Ok(members.iter().map(name_of).collect()),
-        Some(HeldValue::Plain(..) | HeldValue::Map(_) | HeldValue::SortedSet(_)) => {
-            Err(CommandError::WrongType.into())
-        }
+        Some(_) => Err(CommandError::WrongType.into()),
     }
 }
 

@@ -54,9 +54,7 @@ fn scores(content: Option<KeyContent>) -> Parsed<BTreeMap<Bytes, Score>> {
             .iter()
             .map(|(name, score)| (name_of(name), *score))
             .collect()),
-        Some(HeldValue::Plain(..) | HeldValue::Set(_) | HeldValue::Map(_)) => {
-            Err(CommandError::WrongType.into())
-        }
+        Some(_) => Err(CommandError::WrongType.into()),
     }
 }
 

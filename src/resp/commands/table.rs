@@ -10,8 +10,8 @@ use super::row::CommandFlag::{
 };
 use super::row::{CommandRun, NO_PLACES, RespCommand, row};
 use super::{
-    bits, channels, hashes, info, keys, keyspace, moves, ranges, script_store, sets, several,
-    sorted_sets, strings, wait, watch,
+    bits, channels, groups, hashes, info, keys, keyspace, lists, moves, pops, ranges, script_store,
+    sets, several, sorted_sets, stream_reads, streams, strings, wait, watch,
 };
 use crate::resp::protocol::arguments::{is, shown, wrong_arity};
 use crate::resp::protocol::reply::RespReply;
@@ -67,8 +67,13 @@ pub static COMMANDS: LazyLock<Vec<RespCommand>> = LazyLock::new(|| {
         several::ROWS,
         ROWS,
         sets::ROWS,
+        lists::ROWS,
+        pops::ROWS,
         sorted_sets::ROWS,
         ranges::ROWS,
+        streams::ROWS,
+        stream_reads::ROWS,
+        groups::ROWS,
         bits::ROWS,
         moves::ROWS,
         keyspace::ROWS,
@@ -84,6 +89,16 @@ pub static COMMANDS: LazyLock<Vec<RespCommand>> = LazyLock::new(|| {
     }
     all
 });
+
+/// The row of a command that is in no transaction and no script.
+pub(in crate::resp) fn when_alone(command: &'static RespCommand) -> &'static RespCommand {
+    static ALONE: LazyLock<Vec<RespCommand>> =
+        LazyLock::new(|| COMMANDS.iter().map(|it| it.when_alone()).collect());
+    let other = command
+        .runs_otherwise_alone()
+        .then(|| ALONE.get(command.place));
+    other.flatten().unwrap_or(command)
+}
 
 /// The command that these words ask for.
 ///
@@ -115,7 +130,7 @@ pub fn find(args: &[Bytes]) -> Result<&'static RespCommand, RespReply> {
 /// Clients match on its first words.
 pub(in crate::resp) fn unknown_command(name: &[u8]) -> RespReply {
     RespReply::error(format!(
-        "ERR unknown command '{}', Quorate has only the common commands on strings, hashes, sets and sorted sets, and no lists, streams or queues",
+        "ERR unknown command '{}', Quorate has only the common commands on strings, hashes, lists, sets, sorted sets and streams",
         shown(name)
     ))
 }

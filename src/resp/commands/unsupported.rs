@@ -14,28 +14,23 @@ use crate::resp::server::RespServer;
 use crate::security::tokens::Caller;
 
 /// The commands of Redis and of its common modules that Quorate lacks.
-const MISSING: &str = "acl bgrewriteaof bgsave blmove blmpop blpop brpop brpoplpush bzmpop bzpopmax bzpopmin \
-    client|caching client|getredir client|no-evict client|no-touch client|pause client|reply client|tracking \
-    client|unblock client|unpause cluster config|resetstat config|rewrite config|set debug dump failover fcall \
-    fcall_ro function geoadd geodist geohash geopos georadius georadiusbymember geosearch geosearchstore hexpire \
-    hexpireat hexpiretime hgetdel hgetex hpersist hpexpire hpexpireat hpexpiretime hpttl hsetex httl lastsave latency \
-    lcs lindex linsert llen lmove lmpop lolwut lpop lpos lpush lpushx lrange lrem lset ltrim memory|doctor \
-    memory|stats migrate module monitor move object|freq object|idletime object|refcount pfadd pfcount pfmerge psync \
-    readonly readwrite replconf replicaof restore rpop rpoplpush rpush rpushx save \
-    script|debug shutdown slaveof sort sort_ro swapdb sync waitaof \
-    xack xadd xautoclaim xclaim xdel xgroup xinfo xlen xpending xrange xread xreadgroup xrevrange xsetid xtrim \
-    zmpop bf.add bf.exists ft.create \
-    ft.search json.del json.get json.set ts.add ts.range";
+const MISSING: &str = "acl bgrewriteaof bgsave client|caching client|getredir client|no-evict client|no-touch \
+    client|pause client|reply client|tracking client|unblock client|unpause cluster \
+    config|resetstat config|rewrite config|set debug dump failover fcall fcall_ro function \
+    geoadd geodist geohash geopos georadius georadiusbymember geosearch geosearchstore hexpire \
+    hexpireat hexpiretime hgetdel hgetex hpersist hpexpire hpexpireat hpexpiretime hpttl hsetex \
+    httl lastsave latency lcs lolwut memory|doctor memory|stats migrate module monitor move \
+    object|freq object|idletime object|refcount pfadd pfcount pfmerge psync readonly readwrite \
+    replconf replicaof restore save script|debug shutdown slaveof sort sort_ro swapdb sync \
+    waitaof bf.add bf.exists ft.create ft.search json.del json.get json.set ts.add ts.range";
 
 /// Those among them with which Redis 7.0 can write.
-const WRITES: &str = "blmove blmpop blpop brpop brpoplpush bzmpop bzpopmax bzpopmin fcall function|delete \
-    function|flush function|load function|restore geoadd georadius georadiusbymember geosearchstore linsert lmove \
-    lmpop lpop lpush lpushx lrem lset ltrim migrate move pfadd pfmerge restore rpop rpoplpush rpush rpushx sort \
-    swapdb xack xadd xautoclaim xclaim xdel xgroup xreadgroup xsetid xtrim zmpop";
+const WRITES: &str = "fcall function|delete function|flush function|load function|restore geoadd georadius \
+    georadiusbymember geosearchstore migrate move pfadd pfmerge restore sort swapdb";
 
 /// Those with which it reads. Clients probe with the rest, or 7.0 lacks it too.
-const READS: &str = "dump fcall_ro geodist geohash geopos geosearch lcs lindex llen lpos lrange pfcount \
-    object|freq object|idletime object|refcount sort_ro xinfo xlen xpending xrange xread xrevrange";
+const READS: &str = "dump fcall_ro geodist geohash geopos geosearch lcs pfcount object|freq object|idletime \
+    object|refcount sort_ro";
 
 /// Follows the code in the error of a script that has called a missing command. Its name follows.
 const IN_SCRIPT: &str = "Unknown Redis command called from script: Quorate lacks ";
@@ -138,7 +133,7 @@ mod tests {
                 &words.split(' ').map(Bytes::from).collect::<Vec<_>>(),
             )
         };
-        assert_eq!(named("LPUSH a b"), Some("lpush"));
+        assert_eq!(named("PFADD a b"), Some("pfadd"));
         assert_eq!(named("Config SET a b"), Some("config|set"));
         assert_eq!([named("config"), named("s3cret")], [None, None]);
         for name in WRITES.split(' ').chain(READS.split(' ')) {

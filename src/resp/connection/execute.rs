@@ -67,7 +67,7 @@ impl Database {
             let reply = async {
                 let (key, translated) = self.translate(command, translate, args).await?;
                 let returned = self.run(&key, from_ref(&translated.command)).await?.pop();
-                self.bounded_answer(translated, returned.ok_or(UNKNOWN)?, &Cell::new(0))
+                self.bounded_answer(&key, translated, returned.ok_or(UNKNOWN)?, &Cell::new(0))
                     .await
             };
             return vec![reply.await.unwrap_or_else(|error| error)];
@@ -234,6 +234,7 @@ impl Database {
         let (name, time, seed) = (command.name, self.node.time(), self.next_seed());
         let mut translated = translate(KeyArguments {
             name,
+            words: args,
             rest,
             now: &|| self.workspace().map_or_else(|| time.now(), Workspace::time),
             seed,
@@ -248,6 +249,7 @@ impl Database {
             let now = time.wait().await;
             translated = translate(KeyArguments {
                 name,
+                words: args,
                 rest,
                 now: &|| now,
                 seed,
@@ -268,19 +270,21 @@ impl Database {
         replies: &mut [RespReply],
         answered: &Cell<usize>,
     ) {
-        let run = async |(key, queue): (Bytes, KeyQueue)| self.run_queue(&key, queue, seams).await;
+        let run =
+            async |(key, queue): (Bytes, KeyQueue)| (self.run_queue(&key, queue, seams).await, key);
         for mut stage in queues.take() {
             // Nearly every call has one key, and then needs no set of futures.
             if stage.len() > 1 {
                 let mut running = stream::iter(stage).map(&run).buffer_unordered(KEYS_AT_ONCE);
-                while let Some(parts) = running.next().await {
+                while let Some((parts, key)) = running.next().await {
                     for done in parts {
-                        self.fill(done, replies, answered).await;
+                        self.fill(&key, done, replies, answered).await;
                     }
                 }
             } else if let Some(only) = stage.pop() {
-                for done in run(only).await {
-                    self.fill(done, replies, answered).await;
+                let (parts, key) = run(only).await;
+                for done in parts {
+                    self.fill(&key, done, replies, answered).await;
                 }
             }
         }
@@ -349,6 +353,7 @@ impl Database {
 
     async fn fill(
         &self,
+        key: &[u8],
         (outcome, queue): QueueOutcome,
         replies: &mut [RespReply],
         answered: &Cell<usize>,
@@ -361,7 +366,10 @@ impl Database {
                 Err(error) => Err(error.clone()),
             };
             if let Some(reply) = replies.get_mut(place) {
-                let answer = async { self.bounded_answer(translated, returned?, answered).await };
+                let answer = async {
+                    self.bounded_answer(key, translated, returned?, answered)
+                        .await
+                };
                 *reply = answer.await.unwrap_or_else(|error| error);
             }
         }
@@ -371,11 +379,16 @@ impl Database {
     /// answer, values are left out.
     async fn bounded_answer(
         &self,
+        key: &[u8],
         translated: Translated,
         returned: Returned,
         answered: &Cell<usize>,
     ) -> Parsed<RespReply> {
-        if answered.get() > REDIS_BUFFER_BYTES && matches!(returned, Returned::Content(Some(_))) {
+        if matches!(returned, Returned::Taken(_)) {
+            return self.holding(key, returned, translated.answer);
+        } else if answered.get() > REDIS_BUFFER_BYTES
+            && matches!(returned, Returned::Content(Some(_)))
+        {
             return Err(RespReply::too_large());
         }
         // Unlike a read, a write cannot be repeated.

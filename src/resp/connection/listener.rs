@@ -19,6 +19,7 @@ use crate::listeners::Listeners;
 use crate::metrics::redis::CloseReason;
 use crate::resp::client::RespClient;
 use crate::resp::database::Database;
+use crate::resp::protocol::encoder::RespVersion;
 use crate::resp::server::RespServer;
 use crate::security::entrance::Entrance;
 use crate::socket::Socket;
@@ -32,14 +33,20 @@ pub fn listen(
 ) {
     let (server, stopping) = (Arc::new(server), listeners.stopping());
     listeners.add(server.address, move || {
-        let run = runner(Rc::new(open()), server.clone());
+        let node = Rc::new(open());
+        actix::spawn(database_of(&node, &server, Arc::default()).settle_pops());
+        let run = runner(node, server.clone());
         let (server, stopping) = (server.clone(), stopping.clone());
         fn_service(move |stream: Socket| {
             let (server, stopping) = (server.clone(), stopping.clone());
             let run = run.clone();
             async move {
                 let id = server.counts.opened();
-                let closing = server.connections.closing(stopping.notified());
+                // Workers note their jobs over other connections, so all stay open until the pops are settled.
+                let closing = async {
+                    server.connections.closing(stopping.notified()).await;
+                    Box::pin(server.pops.drain()).await;
+                };
                 let reason = serve(stream, id, &server, run, closing).await;
                 server.counts.closed(reason);
                 Ok::<_, io::Error>(())
@@ -76,32 +83,55 @@ async fn serve(
         CommandPipeline::new(run),
     );
     let connection = RespConnection::new(stream, permit.activity(), session, pipeline);
-    connection.serve(stopping).await
+    let reason = connection.serve(stopping).await;
+    if server.pops.is_stopping() {
+        Box::pin(server.pops.drain()).await;
+    }
+    reason
+}
+
+fn database_of(
+    node: &Rc<NodeHandle>,
+    server: &Arc<RespServer>,
+    client: Arc<RespClient>,
+) -> Database {
+    Database {
+        node: node.clone(),
+        server: server.clone(),
+        client,
+        number: 0,
+        caller: None,
+        version: RespVersion::Two,
+        collection: None,
+        scope: None,
+        seeds: None,
+        has_allowance: false,
+        patient_until: None,
+        trace: TraceId::given_or_new(None),
+    }
 }
 
 /// Runs batches on the node, counts their commands, and notes the slow ones.
 fn runner(node: Rc<NodeHandle>, server: Arc<RespServer>) -> RunBatch {
     Rc::new(move |batch: CommandBatch| {
         let database = Database {
-            node: node.clone(),
-            server: server.clone(),
             number: batch.database,
             caller: batch.caller,
-            client: batch.client,
             version: batch.version,
             collection: batch.collection,
-            scope: None,
-            seeds: None,
-            has_allowance: false,
-            trace: TraceId::given_or_new(None),
+            ..database_of(&node, &server, batch.client)
         };
         Box::pin(async move {
             let (began, server) = (monotonic(), &database.server);
-            let replies = match &batch.watched {
-                None => database.execute_joined(&batch.commands, &batch.seams).await,
-                Some(watched) => {
-                    Box::pin(database.execute_isolated(&batch.commands, watched)).await
-                }
+            let run = async |db: &Database| match &batch.watched {
+                None => db.execute_joined(&batch.commands, &batch.seams).await,
+                Some(watched) => Box::pin(db.execute_isolated(&batch.commands, watched)).await,
+            };
+            let may_wait = batch.commands.first().is_some_and(|it| it.0.may_wait());
+            let replies = if database.serves_workers(&batch.commands) {
+                Box::pin(database.with_patience(run)).await
+            } else {
+                run(&database).await
             };
             let sender = (database.caller.as_ref(), &*database.client);
             let answered = batch.commands.iter().rev().zip(replies.iter().rev());
@@ -109,7 +139,7 @@ fn runner(node: Rc<NodeHandle>, server: Arc<RespServer>) -> RunBatch {
                 give_way(done).await;
                 server.note_answer((Some(command), words), reply, sender);
             }
-            if let Some((_, first)) = batch.commands.first() {
+            if let Some((_, first)) = batch.commands.first().filter(|_| !may_wait) {
                 server
                     .slowlog
                     .note(first, monotonic().duration_since(began), sender);

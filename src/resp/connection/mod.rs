@@ -1,6 +1,7 @@
 //! Takes a command through one connection: from the socket to its handler, and its answer back to the socket.
 
 mod batch;
+mod confirming;
 mod execute;
 pub mod listener;
 mod metering;

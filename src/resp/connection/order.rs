@@ -25,6 +25,8 @@ impl OrderKinds {
     pub(super) const DELETE: Self = Self(2, 0, 0);
     /// A script that touches only its declared keys.
     pub(super) const SCRIPT: Self = Self(4, 0, 0);
+    /// Adds a job to a queue, whose worker may rely on the earlier commands.
+    pub(super) const PUSH: Self = Self(16, 0, 0);
     /// Waits for all earlier commands, and all later ones wait for it.
     pub(super) const BARRIER: Self = Self(8, 0, 0);
 
@@ -51,6 +53,7 @@ impl OrderKinds {
         earlier != Self::NONE && self.with(earlier).has(Self::BARRIER)
             || differs(Self::DELETE)
             || differs(Self::SCRIPT)
+            || differs(Self::PUSH)
             || (self.1 & earlier.2) | (self.2 & earlier.1) != 0
     }
 }
@@ -62,6 +65,7 @@ impl RespServer {
             true if self.keeps_to_its_keys(command, args) => OrderKinds::SCRIPT,
             true => OrderKinds::BARRIER,
             false if (command.removes)(args) => OrderKinds::DELETE,
+            false if command.has(CommandFlag::Pushes) => OrderKinds::PUSH,
             false => OrderKinds::PLAIN,
         };
         if self.has_strict_order {

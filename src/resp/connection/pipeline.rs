@@ -13,6 +13,7 @@ use std::collections::hash_map::Entry;
 use std::mem::take;
 use std::ops::Range;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::task::Context;
 
 use bytes::Bytes;
@@ -26,6 +27,7 @@ use crate::limits::{REDIS_BUFFER_BYTES, REDIS_KEYS_AT_ONCE, REDIS_PIPELINE};
 use crate::resp::protocol::encoder::{RespVersion, encoded_bytes};
 use crate::resp::protocol::output::RespOutput;
 use crate::resp::protocol::reply::RespReply;
+use crate::resp::taken::TakenElements;
 
 /// An idle connection keeps room for this many commands.
 const KEPT_COMMANDS: usize = 64;
@@ -89,6 +91,12 @@ pub(super) struct CommandPipeline {
     kinds: OrderKinds,
     exclusive: Option<Exclusive>,
     running: RunningWork,
+    /// The elements of the pops whose answers are encoded, and may not have left yet.
+    pub(super) taken: Vec<Arc<TakenElements>>,
+    /// Whether the client has left, so that the elements of further pops must return.
+    pub(super) is_deserted: bool,
+    /// Whether an answer was left out. No later one may be sent.
+    has_hung_up: bool,
 }
 
 impl CommandPipeline {
@@ -103,6 +111,9 @@ impl CommandPipeline {
             kinds: OrderKinds::NONE,
             exclusive: None,
             running: RunningWork::default(),
+            taken: Vec::new(),
+            is_deserted: false,
+            has_hung_up: false,
         }
     }
 
@@ -125,6 +136,10 @@ impl CommandPipeline {
 
     pub(super) fn is_empty(&self) -> bool {
         self.unanswered.is_empty()
+    }
+
+    pub(super) fn has_hung_up(&self) -> bool {
+        self.has_hung_up
     }
 
     pub(super) fn is_running(&self) -> bool {
@@ -210,7 +225,14 @@ impl CommandPipeline {
             && let Some(next) = self.unanswered.pop_front_if(is_known)
             && let PlannedReply::Known(reply) = next.reply
         {
-            out.push(next.version, reply, next.bytes);
+            let is_taken = matches!(reply, RespReply::Taken(..));
+            self.has_hung_up |= matches!(reply, RespReply::HangUp) || is_taken && self.is_deserted;
+            if !self.has_hung_up {
+                if let RespReply::Taken(_, taken) = &reply {
+                    self.taken.push(taken.clone());
+                }
+                out.push(next.version, reply, next.bytes);
+            }
             self.bytes -= next.bytes;
             self.first += 1;
         }
@@ -323,13 +345,20 @@ fn filled(
     last: RespVersion,
     mut result: impl FnMut() -> RespReply,
 ) -> RespReply {
+    let mut hangs_up = false;
     let replies = replies.into_iter().map(|(known, version)| {
         let reply = known.unwrap_or_else(&mut result);
+        hangs_up |= matches!(reply, RespReply::HangUp);
         if version == last {
             reply
         } else {
             RespReply::Encoded(version.encoded(reply))
         }
     });
-    RespReply::Array(replies.collect())
+    let replies: Vec<_> = replies.collect();
+    if hangs_up {
+        RespReply::HangUp
+    } else {
+        RespReply::Array(replies)
+    }
 }

@@ -19,12 +19,12 @@ use super::order::OrderKinds;
 use super::pipeline::{CommandWork, PlannedReply};
 use crate::actors::channels::ChannelTopic;
 use crate::clock::monotonic;
-use crate::resp::client::{ClientState, RespClient};
+use crate::resp::client::RespClient;
 use crate::resp::collection::ReplyCollection;
 use crate::resp::commands::channels::check_topic;
 use crate::resp::commands::row::{CommandFlag, CommandRun, RespCommand};
 use crate::resp::commands::subcommands::check_subcommand;
-use crate::resp::commands::table::{find, unknown_command};
+use crate::resp::commands::table::{find, unknown_command, when_alone};
 use crate::resp::commands::unsupported::{is_missing_write, works_in_redis};
 use crate::resp::protocol::arguments::{Parsed, fixed, is};
 use crate::resp::protocol::encoder::RespVersion;
@@ -39,8 +39,8 @@ pub(super) struct RespSession {
     database: u8,
     login: Option<RespLogin>,
     transaction: Option<Transaction>,
-    /// The name of its latest command.
-    latest: Option<&'static str>,
+    /// Its latest command.
+    latest: Option<&'static RespCommand>,
     has_quit: bool,
 }
 
@@ -68,7 +68,8 @@ impl RespSession {
                 .channels
                 .unsubscribe((self.client.id, mailbox), &mailbox.topics());
         }
-        *self.client.state() = ClientState::default();
+        let state = std::mem::take(&mut *self.client.state());
+        self.server.workers.release(state.worked);
         (self.version, self.database) = Default::default();
         (self.login, self.transaction) = (None, None);
     }
@@ -95,7 +96,7 @@ impl RespSession {
         let mut state = self.client.state();
         (state.database, state.version) = (self.database, self.version);
         state.user = self.caller().map(|caller| caller.name.clone());
-        state.latest = self.latest.map(|name| (name, monotonic()));
+        state.latest = self.latest.map(|it| (it.name, monotonic()));
     }
 
     pub(super) fn server(&self) -> &RespServer {
@@ -104,6 +105,16 @@ impl RespSession {
 
     pub(super) fn version(&self) -> RespVersion {
         self.version
+    }
+
+    /// Whether its latest command is a pop outside a transaction.
+    pub(super) fn has_popped(&self) -> bool {
+        self.latest.is_some_and(|it| it.is_alone)
+    }
+
+    /// Whether its latest command may block.
+    pub(super) fn may_wait(&self) -> bool {
+        self.latest.is_some_and(RespCommand::may_wait)
     }
 
     pub(super) fn has_quit(&self) -> bool {
@@ -125,7 +136,12 @@ impl RespSession {
             Ok(command) => command,
             Err(refusal) => return known(self.refuse(&args, refusal)),
         };
-        self.latest = Some(command.name);
+        let command = if self.transaction.is_none() {
+            when_alone(command)
+        } else {
+            command
+        };
+        self.latest = Some(command);
         if command.name == "client" {
             self.show();
         }
@@ -186,6 +202,7 @@ impl RespSession {
             }
             transaction.check(command, args, self.database, self.caller())?;
             self.check_beside_watch(command, args)?;
+            self.check_stream(command, args)?;
         }
         Ok(command)
     }

@@ -22,6 +22,7 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadBuf};
 use tokio::task::yield_now;
 use tokio::time::{Sleep, sleep, timeout};
 
+use super::confirming::SentPops;
 use super::metering::ConnectionMeter;
 use super::pipeline::{CommandPipeline, CommandWork, PlannedReply};
 use super::session::RespSession;
@@ -80,6 +81,7 @@ pub(super) struct RespConnection<S> {
     alarm: Option<Pin<Box<Sleep>>>,
     /// The next change of the tokens, once it has subscribed.
     reload: Option<LocalBoxFuture<'static, ()>>,
+    pops: SentPops,
 }
 
 impl<S: AsyncRead + AsyncWrite + Unpin> RespConnection<S> {
@@ -106,6 +108,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> RespConnection<S> {
             closing: None,
             alarm: None,
             reload: None,
+            pops: SentPops::default(),
         }
     }
 
@@ -129,7 +132,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> RespConnection<S> {
             self.poll_serve(cx)
         });
         let reason = serving.await;
-        drop(self.session);
+        drop((self.session, self.pipeline, self.pops));
         // An evicted connection has no answers to lose, and its file descriptor is needed.
         if self.writing != Writing::Broken {
             drop(timeout(LINGER, linger(self.stream)).await);
@@ -147,6 +150,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> RespConnection<S> {
                 self.pipeline.poll_work(cx),
                 self.pipeline.encode(&mut self.output),
                 self.write(cx),
+                self.follow_pops(cx),
             ];
             self.check_subscriptions(cx);
             self.meter.update(&self.pipeline);
@@ -173,7 +177,11 @@ impl<S: AsyncRead + AsyncWrite + Unpin> RespConnection<S> {
 
     /// Returns whether anything has happened, as the other steps do.
     fn read(&mut self, cx: &mut Context<'_>) -> bool {
-        if self.closing.is_some() || !self.needs_input || !self.has_room() {
+        // A blocked client's close shows only in a read.
+        let is_blocked = || {
+            self.session.may_wait() && self.pipeline.is_running() && self.input.len() < READ_BYTES
+        };
+        if self.closing.is_some() || !(self.needs_input && self.has_room() || is_blocked()) {
             self.meter.stop_waiting();
             return false;
         }
@@ -200,7 +208,10 @@ impl<S: AsyncRead + AsyncWrite + Unpin> RespConnection<S> {
                 self.needs_input = false;
             }
             // A client that has closed its side may still read.
-            Poll::Ready(_) => self.closing = Some(CloseReason::Client),
+            Poll::Ready(_) => {
+                self.closing = Some(CloseReason::Client);
+                self.note_departure();
+            }
         }
         true
     }
@@ -266,11 +277,41 @@ impl<S: AsyncRead + AsyncWrite + Unpin> RespConnection<S> {
         has_changed
     }
 
+    /// Follows the pops whose answers have left, and ends what a closing connection must not wait for.
+    fn follow_pops(&mut self, cx: &mut Context<'_>) -> bool {
+        if !(self.pipeline.taken.is_empty() && self.pops.is_empty()) {
+            let sent = (self.writing == Writing::Flushed)
+                .then(|| std::mem::take(&mut self.pipeline.taken));
+            let has_input = self.parser.is_within_command() || !self.input.is_empty();
+            self.pops.update(cx, sent.unwrap_or_default(), has_input);
+        }
+        let hangs_up = self.pipeline.has_hung_up() && (self.closing.is_none() || !self.needs_input);
+        if hangs_up {
+            let is_stopping = self.session.server().pops.is_stopping();
+            self.close(if is_stopping {
+                CloseReason::Stopping
+            } else {
+                CloseReason::NoQuorum
+            });
+        } else if self.closing.is_some() && self.session.may_wait() {
+            self.session.client.closing.notify_one();
+        }
+        hangs_up
+    }
+
+    fn note_departure(&mut self) {
+        self.pipeline.is_deserted = true;
+        self.session.client.leave();
+    }
+
     fn accept(&mut self, arguments: Vec<Bytes>) {
         if is_http(&arguments) {
             return self.close(CloseReason::Http);
         }
         let (work, reply) = self.session.accept(arguments);
+        if self.session.has_popped() {
+            self.pops.next_pop();
+        }
         self.push(work, reply);
         if self.session.has_quit() {
             self.close(CloseReason::Client);
@@ -415,6 +456,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> RespConnection<S> {
     fn abandon(&mut self, reason: CloseReason) {
         self.close(reason);
         self.writing = Writing::Broken;
+        self.note_departure();
     }
 }
 

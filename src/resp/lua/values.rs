@@ -72,28 +72,31 @@ pub(super) fn to_lua(lua: &Lua, reply: RespReply, is_resp3: bool) -> mlua::Resul
             lua.create_string(bytes).map(Value::String)
         }
         RespReply::Text(text) => text.into_lua(lua),
-        RespReply::Null | RespReply::NullArray => Ok(if is_resp3 {
-            Value::Nil
-        } else {
-            Value::Boolean(false)
-        }),
+        // A script neither takes elements nor waits, so it gets neither of the last two.
+        RespReply::Null | RespReply::NullArray | RespReply::Taken(..) | RespReply::HangUp => {
+            Ok(if is_resp3 {
+                Value::Nil
+            } else {
+                Value::Boolean(false)
+            })
+        }
         RespReply::Double(score) if is_resp3 => tagged("double", Value::Number(score.get())),
         RespReply::Double(score) => digits(score).into_lua(lua),
         RespReply::Set(items) if is_resp3 => {
             keyed("set", &mut items.into_iter().map(|item| (item, None)))
         }
-        RespReply::Map(pairs) if is_resp3 => keyed(
+        RespReply::Map(pairs) | RespReply::Keyed(pairs) if is_resp3 => keyed(
             "map",
             &mut pairs.into_iter().map(|(name, value)| (name, Some(value))),
         ),
-        RespReply::Pairs(pairs) if is_resp3 => list(
+        RespReply::Map(pairs) | RespReply::Pairs(pairs) if !is_resp3 => {
+            list(&mut pairs.into_iter().flat_map(<[_; 2]>::from))
+        }
+        RespReply::Map(pairs) | RespReply::Pairs(pairs) | RespReply::Keyed(pairs) => list(
             &mut pairs
                 .into_iter()
                 .map(|(name, value)| RespReply::Array(vec![name, value])),
         ),
-        RespReply::Map(pairs) | RespReply::Pairs(pairs) => {
-            list(&mut pairs.into_iter().flat_map(<[_; 2]>::from))
-        }
         RespReply::Array(items)
         | RespReply::Set(items)
         | RespReply::Push(items)

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use super::reply::RespReply;
 use crate::clock::stamp;
 use crate::dynamo::command::{
-    CommandError, ExpiryCondition, KeyCommand, KeyContent, LuaCall, NewExpiry, Returned,
+    CommandError, ExpiryCondition, KeyCommand, KeyContent, LuaCall, NewExpiry, ReplyTree, Returned,
     ScriptLimit,
 };
 use crate::dynamo::record::EntrySample;
@@ -42,6 +42,8 @@ const MAX_DRAWN: usize = 100_000;
 pub(in crate::resp) struct KeyArguments<'a> {
     /// Its name, in lower case.
     pub(in crate::resp) name: &'static str,
+    /// All its words.
+    pub(in crate::resp) words: &'a [Bytes],
     /// The arguments after the key.
     pub(in crate::resp) rest: &'a [Bytes],
     /// Gives the cluster's time, if it is known. Most commands need none, and so read no clock.
@@ -102,8 +104,8 @@ impl Translated {
     }
 
     /// A command that answers its result as it is: a number, or a string.
-    pub(in crate::resp) fn plain(command: KeyCommand) -> Self {
-        Self::new(command, plain)
+    pub(in crate::resp) fn plain(command: impl Into<KeyCommand>) -> Self {
+        Self::new(command.into(), plain)
     }
 
     /// A command that answers `OK`.
@@ -202,9 +204,12 @@ impl From<CommandError> for RespReply {
                 fixed("WRONGTYPE Operation against a key holding the wrong kind of value")
             }
             CommandError::NoNumber => NO_INTEGER,
+            CommandError::NoKey => fixed("ERR no such key"),
+            CommandError::NoGroup => fixed("NOGROUP No such consumer group"),
+            CommandError::Stated(error) => Self::error(error),
             CommandError::Overflow => fixed("ERR increment or decrement would overflow"),
             CommandError::TooLarge => fixed(
-                "UNSUPPORTED value too large: a string has at most 1 MiB, a hash, a set or a sorted set 100000 entries and 8 MiB as JSON",
+                "UNSUPPORTED value too large: a string has at most 1 MiB, any other value 100000 entries and 8 MiB as JSON",
             ),
             CommandError::TooMuchReturned => fixed(
                 "UNSUPPORTED not applied: earlier commands on this key have returned over 16 MiB in total",
@@ -223,6 +228,23 @@ impl From<CommandError> for RespReply {
             CommandError::OtherKeys => fixed(
                 "UNSUPPORTED after WATCH, a script may touch only the watched key here, and only with supported commands",
             ),
+        }
+    }
+}
+
+impl From<ReplyTree> for RespReply {
+    fn from(tree: ReplyTree) -> Self {
+        match tree {
+            ReplyTree::Done => Self::OK,
+            ReplyTree::Nothing => Self::Null,
+            ReplyTree::NoList => Self::NullArray,
+            ReplyTree::Number(number) => Self::Integer(number),
+            ReplyTree::Text(text) => Self::Bulk(text),
+            ReplyTree::List(items) => Self::Array(items.into_iter().map(Self::from).collect()),
+            ReplyTree::Map(items) => {
+                let mut items = items.into_iter().map(Self::from);
+                Self::Map(std::iter::from_fn(|| items.next().zip(items.next())).collect())
+            }
         }
     }
 }
@@ -274,7 +296,8 @@ pub(in crate::resp) fn plain(returned: Returned) -> Parsed<RespReply> {
         Returned::Score(score) => Ok(score.map_or(RespReply::Null, RespReply::Double)),
         Returned::Ranked(ranked) => Ok(count(ranked.count)),
         Returned::Encoded(reply) => Ok(RespReply::Encoded(reply)),
-        Returned::Lock(_) => Ok(RespReply::Null),
+        Returned::Tree(tree) => Ok(tree.into()),
+        Returned::Lock(_) | Returned::Taken(_) => Ok(RespReply::Null),
         Returned::Refused(error) => Err(error.into()),
     }
 }
@@ -290,6 +313,8 @@ pub(in crate::resp) fn content(returned: Returned) -> Parsed<Option<KeyContent>>
         | Returned::Score(_)
         | Returned::Ranked(_)
         | Returned::Lock(_)
+        | Returned::Tree(_)
+        | Returned::Taken(_)
         | Returned::Encoded(_) => Ok(None),
     }
 }

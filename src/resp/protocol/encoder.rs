@@ -50,6 +50,8 @@ impl RespVersion {
             (RespReply::Double(score), Self::Three) => line(b',', &digits(score), out),
             (RespReply::Encoded(bytes), _) => out.extend_from_slice(&bytes),
             (RespReply::Several(items), _) => return items,
+            (RespReply::Taken(reply, _), _) => return vec![*reply],
+            (RespReply::HangUp, _) => return self.begin(RespReply::Null, out),
             (RespReply::Push(items), Self::Three) => return list(b'>', items, out),
             (RespReply::Array(items), _)
             | (RespReply::Set(items) | RespReply::Push(items), Self::Two) => {
@@ -59,11 +61,11 @@ impl RespVersion {
             (RespReply::Map(pairs) | RespReply::Pairs(pairs), Self::Two) => {
                 return list(b'*', flat(pairs), out);
             }
-            (RespReply::Map(pairs), Self::Three) => {
+            (RespReply::Map(pairs) | RespReply::Keyed(pairs), Self::Three) => {
                 head(b'%', pairs.len(), out);
                 return flat(pairs);
             }
-            (RespReply::Pairs(pairs), Self::Three) => {
+            (RespReply::Pairs(pairs), Self::Three) | (RespReply::Keyed(pairs), Self::Two) => {
                 let nested = |(name, value)| RespReply::Array(vec![name, value]);
                 return list(b'*', pairs.into_iter().map(nested).collect(), out);
             }
@@ -95,7 +97,8 @@ fn flat(pairs: Vec<(RespReply, RespReply)>) -> Vec<RespReply> {
 /// An upper bound of an answer's length in either version.
 pub(in crate::resp) fn encoded_bytes(reply: &RespReply) -> usize {
     let content = match reply {
-        RespReply::Integer(_) | RespReply::Null | RespReply::NullArray => 0,
+        RespReply::Integer(_) | RespReply::Null | RespReply::NullArray | RespReply::HangUp => 0,
+        RespReply::Taken(reply, _) => encoded_bytes(reply),
         RespReply::Double(_) => FRAME_BYTES,
         RespReply::Simple(text) => text.len(),
         RespReply::Error(text) => text.len(),
@@ -105,7 +108,7 @@ pub(in crate::resp) fn encoded_bytes(reply: &RespReply) -> usize {
         | RespReply::Set(items)
         | RespReply::Push(items)
         | RespReply::Several(items) => items.iter().map(encoded_bytes).sum(),
-        RespReply::Map(pairs) | RespReply::Pairs(pairs) => {
+        RespReply::Map(pairs) | RespReply::Pairs(pairs) | RespReply::Keyed(pairs) => {
             let both = |(name, value): &_| encoded_bytes(name) + encoded_bytes(value);
             pairs.iter().map(both).sum()
         }

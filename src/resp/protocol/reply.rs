@@ -1,11 +1,13 @@
 //! The answers to Redis clients.
 
 use std::borrow::Cow;
+use std::sync::Arc;
 
 use bytes::Bytes;
 
 use crate::dynamo::record::Score;
 use crate::limits::REDIS_BUFFER_BYTES;
+use crate::resp::taken::TakenElements;
 
 /// The version whose answers are matched. Clients choose their commands by it.
 pub(in crate::resp) const REDIS_VERSION: &str = "7.0.15";
@@ -47,6 +49,12 @@ pub enum RespReply {
     Several(Vec<RespReply>),
     /// An answer that is encoded already.
     Encoded(Bytes),
+    /// Keys with their results: a map in RESP3, and a list of pairs in RESP2.
+    Keyed(Vec<(RespReply, RespReply)>),
+    /// The answer to a pop, with the elements that return unless it is sent.
+    Taken(Box<RespReply>, Arc<TakenElements>),
+    /// No answer. The connection closes after the earlier answers.
+    HangUp,
 }
 
 impl RespReply {
@@ -79,7 +87,7 @@ impl RespReply {
             Self::Array(items) | Self::Set(items) | Self::Push(items) | Self::Several(items) => {
                 items.iter_mut().for_each(Self::detach);
             }
-            Self::Map(pairs) | Self::Pairs(pairs) => {
+            Self::Map(pairs) | Self::Pairs(pairs) | Self::Keyed(pairs) => {
                 for (name, value) in pairs {
                     name.detach();
                     value.detach();
@@ -92,6 +100,8 @@ impl RespReply {
             | Self::Null
             | Self::Double(_)
             | Self::NullArray
+            | Self::Taken(..)
+            | Self::HangUp
             | Self::Encoded(_) => {}
         }
     }
@@ -118,6 +128,24 @@ impl RespReply {
     /// Whether it is the error `TRYAGAIN`, which says that nothing was applied.
     pub(in crate::resp) fn is_try_again(&self) -> bool {
         (self.error_text()).is_some_and(|text| text.starts_with(b"TRYAGAIN "))
+    }
+
+    /// Whether it says that nothing was applied, for a reason that may soon pass.
+    pub(in crate::resp) fn is_passing_refusal(&self) -> bool {
+        self.is_try_again()
+            || self
+                .error_text()
+                .is_some_and(|text| text.starts_with(b"LOADING "))
+    }
+
+    /// Whether it says that a command may have been applied, whole or in part.
+    pub(in crate::resp) fn is_doubt(&self) -> bool {
+        let beginnings = [
+            "ERR the outcome is unknown",
+            "ERR the command may have been applied",
+        ];
+        (self.error_text())
+            .is_some_and(|text| beginnings.iter().any(|it| text.starts_with(it.as_bytes())))
     }
 
     /// Replaces the code `ERR` by [`UNSUPPORTED`], if that applies.

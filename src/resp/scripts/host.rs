@@ -9,7 +9,7 @@ use bytes::Bytes;
 
 use super::keys::{ignores_deletes, is_delete};
 use crate::actors::view::cluster_time::ScriptStart;
-use crate::dynamo::command::{CommandError, LuaCall, Returned};
+use crate::dynamo::command::{CommandError, KeyCommand, LuaCall, Returned};
 use crate::dynamo::key::MAX_KEY_BYTES;
 use crate::executor::CommandHost;
 use crate::limits::{DELETED_KEYS, SCRIPT_ALLOWANCE, STORE_SCRIPT_ALLOWANCE};
@@ -210,6 +210,7 @@ fn on_key(
     let (name, now, seed) = (command.name, &|| Some(start.now), seeds.u64(..));
     let translated = match translate(KeyArguments {
         name,
+        words: args,
         rest,
         now,
         seed,
@@ -225,6 +226,10 @@ fn on_key(
         return Ok(fixed(
             "NOPERM the token does not grant read for the script's key",
         ));
+    }
+    // Only the node that has received the script checks whether a key may have these.
+    if translated.command.pops_list() || matches!(translated.command, KeyCommand::Stream(_)) {
+        return Err(CommandError::OtherKeys);
     }
     let returned = host(&translated.command);
     if let Returned::Refused(why) = &returned

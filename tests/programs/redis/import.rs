@@ -34,6 +34,20 @@ pub(super) fn run(connection: &mut RedisConnection, commands: &str) {
     }
 }
 
+/// The entries of a stream, its groups, and their pending entries.
+fn stream_contents(connection: &mut RedisConnection, key: &[u8]) -> Vec<Vec<u8>> {
+    let groups = connection.ask(&[b"XINFO", &b"GROUPS"[..], key]);
+    let mut all = vec![
+        groups.bytes(),
+        connection.ask(&[b"XRANGE", key, b"-", b"+"]).bytes(),
+    ];
+    for group in &groups.items {
+        let name = group.items[1].string().unwrap();
+        all.push(connection.ask(&[b"XPENDING", key, name]).bytes());
+    }
+    all
+}
+
 /// Every key of the databases 0 and 15, with its type, its end and its value.
 fn contents(address: &str) -> Vec<String> {
     let (mut connection, mut all) = (RedisConnection::to(address), Vec::new());
@@ -55,6 +69,8 @@ fn contents(address: &str) -> Vec<String> {
                 "+zset" => {
                     vec![(connection.ask(&[b"ZRANGE", key, b"0", b"-1", b"WITHSCORES"])).bytes()]
                 }
+                "+list" => vec![connection.ask(&[b"LRANGE", key, b"0", b"-1"]).bytes()],
+                "+stream" => stream_contents(&mut connection, key),
                 _ => vec![ask("GET").bytes()],
             };
             value.sort();
@@ -81,6 +97,8 @@ pub(super) fn assert_equal(redis: &str, node: &str) {
 #[ignore = "make test, busy"]
 fn an_import_and_an_export_copy_any_bytes_with_their_lifetimes() {
     let (redis, (cluster, nodes)) = (RedisServer::start(&[]), start_cluster(3, &[]));
+    let admin = &cluster.nodes[0].admin;
+    Running::start(&format!("strong set redis/0/events --admin {admin}")).ends(0, &[]);
     let mut source = RedisConnection::to(&redis.address);
     let wrapped = br#"{"type":"a/b","base64":"AA=="}"#;
     let texts: [&[u8]; 9] = [
@@ -99,18 +117,21 @@ fn an_import_and_an_export_copy_any_bytes_with_their_lifetimes() {
         source.ask(&[b"HSET", &b"hash\xfe"[..], text, text]);
         source.ask(&[b"SADD", &b"set"[..], text]);
         source.ask(&[b"ZADD", &b"board"[..], b"0.1", text]);
+        source.ask(&[b"RPUSH", &b"list"[..], text, text]);
+        source.ask(&[b"XADD", &b"events"[..], b"*", text, text]);
     }
     source.ask(&[&b"SET"[..], &[b'k'; 1024], &vec![1; 1 << 20]]);
     for n in 0..600 {
         run(
             &mut source,
-            &format!("HSET wide f{n} {n}|SADD many m{n}|ZADD ranks {n}e-3 m{n}"),
+            &format!("HSET wide f{n} {n}|SADD many m{n}|ZADD ranks {n}e-3 m{n}|LPUSH jobs j{n}"),
         );
     }
     (0..250).for_each(|n| run(&mut source, &format!("SET k{n} v")));
     run(
         &mut source,
-        "SELECT 15|SET s 1 EX 900|HSET h a 1 b 2|EXPIRE h 900|SADD m a b|EXPIRE m 900|SADD n a|SET t x|\
+        "XGROUP CREATE events a 0|XGROUP CREATE events b $|XREADGROUP GROUP a ada COUNT 3 STREAMS events >|\
+         XTRIM events MAXLEN 8|EXPIRE jobs 900|SELECT 15|SET s 1 EX 900|HSET h a 1 b 2|EXPIRE h 900|SADD m a b|EXPIRE m 900|SADD n a|SET t x|\
          ZADD z inf a -inf b|EXPIRE z 900",
     );
     let from = ["--from", &format!("redis://{}", redis.address)];
@@ -119,21 +140,21 @@ fn an_import_and_an_export_copy_any_bytes_with_their_lifetimes() {
         assert!(code == 0 && said.contains(report), "{said}");
         assert_equal(&redis.address, &nodes[1]);
     };
-    copy("272 created, 0 unchanged");
-    copy("0 created, 272 unchanged");
+    copy("275 created, 0 unchanged");
+    copy("0 created, 275 unchanged");
     run(
         &mut RedisConnection::to(&nodes[2]),
         "SELECT 15|INCR s|HINCRBY h a 5",
     );
     let back = RedisServer::start(&[]);
     Running::moving(&cluster, &format!("export --to redis://{}", back.address))
-        .ends(0, &["272 writes"]);
+        .ends(0, &["275 writes"]);
     assert_equal(&back.address, &nodes[1]);
     run(
         &mut source,
         "PERSIST s|HDEL h b|PERSIST h|SREM m a|EXPIRE n 900|DEL t|HSET t a b",
     );
-    copy("267 unchanged, 0 merged, 5 replaced");
+    copy("270 unchanged, 0 merged, 5 replaced");
 }
 
 /// It runs alone, because a set of 100 000 members must be written within the deadline of a request.
@@ -153,7 +174,7 @@ fn an_import_counts_what_it_leaves_out() {
         &format!(
             "SET kept 1|RPUSH l1 a|RPUSH l2 a|ZADD z 1 a|XADD x * a b|SET {key} 1|SET long {half}{half}|\
          HSET heavy a {heavy} b {heavy}|SADD wide {members}|SADD full {members}|SREM full 0|\
-         SET far 1 PXAT 9000000000000000|SELECT 17|MSET a 1 b 1"
+         RPUSH backlog {members}|SET far 1 PXAT 9000000000000000|SELECT 17|MSET a 1 b 1"
         ),
     );
     let (code, said) = import(
@@ -163,9 +184,8 @@ fn an_import_counts_what_it_leaves_out() {
     );
     assert_eq!(code, 0, "{said}");
     for line in [
-        "4 created",
-        "2 skipped: of type list",
-        "1 skipped: of type stream, such as \"x\" in database 0",
+        "7 created",
+        "1 skipped: lists over 8 MiB or 100000 elements, such as \"backlog\" in database 0",
         "1 skipped: keys over 1024 bytes",
         "1 skipped: strings over 1 MiB",
         "1 skipped: hashes over 8 MiB",

@@ -13,10 +13,9 @@ use crate::support::running::{Running, SAFE};
 use crate::support::{Client, Cluster, eventually, free_address};
 
 pub(super) const PATIENCE: Duration = Duration::from_mins(1);
-const KEYS: &str =
-    "MSET a 1 b 2 c 3 d 4 e 5 f 6|EXPIRE c 900|HSET h a 1 b 2|SADD s a b|ZADD z 1 a inf b";
+const KEYS: &str = "MSET a 1 b 2 c 3 d 4 e 5 f 6|EXPIRE c 900|HSET h a 1 b 2|SADD s a b|ZADD z 1 a inf b|RPUSH l a b a|RPUSH emptied a";
 const CHANGES: &str = "INCR a|DEL b|PERSIST c|EXPIRE d 900|RENAME e moved|DEL f|SADD f x|HDEL h a|EXPIRE s 900|\
-    ZINCRBY z 0.5 a|SELECT 15|SET a other|SELECT 0";
+    ZINCRBY z 0.5 a|LPOP l|LPUSH l c|RPOP emptied|SELECT 15|SET a other|SELECT 0";
 
 impl Running {
     pub(super) fn moving(cluster: &Cluster, args: &str) -> Self {
@@ -156,17 +155,21 @@ fn an_import_names_every_key_that_is_skipped_or_differs() {
         both.cluster.nodes[0].admin
     ))
     .ends(0, &[]);
+    let long = "x".repeat(1_100_000);
     run(
         &mut both.redis,
-        "MSET a 1 short 1|SET far 1 PXAT 9000000000000000|RPUSH q 1|RPUSH done 1",
+        &format!("MSET a 1 short 1 q {long} done {long}|SET far 1 PXAT 9000000000000000"),
     );
     let import = both.following("import --from redis://HOST");
-    import.finish_after(&mut both.redis, "DEL a done|RPUSH a 1|SELECT 17|SET high 1");
+    import.finish_after(
+        &mut both.redis,
+        &format!("DEL done|SET a {long}|SELECT 17|SET high 1"),
+    );
     import.ends(
         1,
         &[
-            "key \"a\" in database 0: skipped: of type list",
-            "key \"q\" in database 0: skipped: of type list",
+            "key \"a\" in database 0: skipped: strings over 1 MiB",
+            "key \"q\" in database 0: skipped: strings over 1 MiB",
             "key \"short\" in database 0: differs: the copy has another lifetime",
             "key \"high\" in database 17: skipped",
             "4 keys skipped or different",

@@ -142,8 +142,8 @@ fn p18_a_script_that_reaches_an_unsupported_command_applies_nothing() {
         let cluster = start(&world, 3, "").await;
         talk(&cluster.all_nodes()[0], "ZADD due 1 job").await;
         for end in [
-            "redis.call('rpush', 'q', 1)",
-            "pcall(redis.pcall, 'rpush', 'q', 1)",
+            "redis.call('geoadd', 'q', 1)",
+            "pcall(redis.pcall, 'geoadd', 'q', 1)",
             "coroutine.yield()",
             "redis.pcall('select', 1)",
         ] {

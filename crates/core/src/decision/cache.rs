@@ -12,7 +12,7 @@ use bytes::Bytes;
 use serde::Serialize;
 
 use crate::dynamo::key::Key;
-use crate::dynamo::record::{Ranking, RecentChanges, State};
+use crate::dynamo::record::{Ranking, RecentChanges, State, ValueType};
 use crate::dynamo::version::Context;
 use crate::executor::{follow, ranking_of};
 
@@ -95,8 +95,13 @@ impl LargeRecordCache {
 
     /// Sorts a whole sorted set into its slot. Older orders leave until all fit.
     pub fn sort(&self, slot: &OrderSlot, whole: &State) {
+        let of = whole
+            .entries
+            .items
+            .last()
+            .map_or(ValueType::SortedSet, |it| it.slot.of);
         let order = KeptOrder {
-            ranking: ranking_of(whole),
+            ranking: ranking_of(whole, of),
             context: whole.context.clone(),
             doubtful: Vec::new(),
         };

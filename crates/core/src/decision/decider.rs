@@ -342,7 +342,7 @@ impl Decider<'_> {
     ) -> Result<Option<NewState>, Fault> {
         let (key, commands, next) = (editor.key, write.op.commands(), self.next_writer);
         let split = editor.record.split().map(SplitState::without_rows);
-        let may_rank = split.iter().any(|it| it.totals.has_scores())
+        let may_rank = split.iter().any(|it| it.totals.has_order())
             && commands.iter().any(KeyCommand::may_rank);
         let slot = may_rank.then(|| editor.cache.slot(key));
         if let (Some(slot), Ok(())) = (&slot, check_room(editor.record.bytes, self.room)) {

@@ -34,18 +34,33 @@ pub(super) fn holds(state: &State, wanted: Option<ValueType>) -> Result<bool, Co
     }
 }
 
+/// Whether a state as a reader sees it holds nothing but the taken elements of a list.
+pub(super) fn has_only_taken(state: &State) -> bool {
+    let ends_in_list = (state.entries.items.last()).is_some_and(|it| it.slot.of == ValueType::List);
+    ends_in_list && !state.shows_value()
+}
+
 /// What a state as a reader sees it shows.
 pub fn content(state: &State) -> Option<KeyContent> {
     let ShownValue { shape, expires, .. } = latest(state)?;
     let value = match shape {
         Shape::Plain(body) => HeldValue::Plain(body.value()?.clone(), body.media().cloned()),
         Shape::Counter(_) => HeldValue::Plain(json(shape), None),
-        Shape::Set(entries) => HeldValue::Set(entries.members().cloned().collect()),
-        Shape::SortedSet(entries) => {
+        Shape::Entries(
+            of @ (ValueType::List | ValueType::Stream | ValueType::Counter),
+            entries,
+        ) => {
+            let fields = entries.in_order(of).map(|it| (it.0.clone(), it.1.clone()));
+            HeldValue::Ordered(of, fields.collect())
+        }
+        Shape::Entries(ValueType::Set, entries) => {
+            HeldValue::Set(entries.members().cloned().collect())
+        }
+        Shape::Entries(ValueType::SortedSet, entries) => {
             let members = entries.scores().map(|(name, score)| (name.clone(), score));
             HeldValue::SortedSet(members.collect())
         }
-        Shape::Map(entries) => {
+        Shape::Entries(ValueType::Map, entries) => {
             let fields = entries.fields();
             let fields = fields
                 .filter_map(|(name, values)| Some((name.clone(), field_json(*values.last()?))));
@@ -82,8 +97,6 @@ pub fn string(content: Option<&KeyContent>) -> Result<Option<Bytes>, CommandErro
         None => Ok(None),
         Some(HeldValue::Plain(json, None)) => Ok(Some(string_of(json))),
         Some(HeldValue::Plain(bytes, Some(_))) => Ok(Some(bytes.clone())),
-        Some(HeldValue::Set(_) | HeldValue::Map(_) | HeldValue::SortedSet(_)) => {
-            Err(CommandError::WrongType)
-        }
+        Some(_) => Err(CommandError::WrongType),
     }
 }

@@ -5,10 +5,13 @@ mod content;
 pub mod glob;
 #[cfg(test)]
 mod laws;
+mod lists;
+mod ordered;
 mod reads;
 mod restating;
 mod scores;
 mod sequence;
+mod streams;
 #[cfg(test)]
 mod tests;
 pub mod text;
@@ -23,7 +26,7 @@ pub use working_set::RecordRows;
 
 use bytes::Bytes;
 
-use self::content::{field_json, holds, latest, sampled};
+use self::content::{field_json, has_only_taken, holds, latest, sampled};
 use self::text::{decimal, decimal_sum, stored_field, stored_string, string_of, whole_number};
 use crate::dynamo::command::{
     BitField, CommandError, ExpiryCondition, HeldValue, KeyCommand, KeyContent, NewExpiry, Returned,
@@ -153,6 +156,8 @@ impl CommandExecutor<'_> {
             | KeyCommand::RemoveSpan(_)
             | KeyCommand::PopRanks(..)
             | KeyCommand::IfVersion(_)
+            | KeyCommand::List(_)
+            | KeyCommand::Stream(_)
             | KeyCommand::Lua(_) => return Err(CommandError::WrongType),
         }))
     }
@@ -168,9 +173,13 @@ impl CommandExecutor<'_> {
         latest(&self.state.at(self.bounds.now)).map(|value| value.expires.unwrap_or(u64::MAX))
     }
 
-    /// Whether the key seems absent only because its latest value has expired.
-    fn hides_values(&self) -> bool {
+    /// Whether a write of this type finds the key absent, though it holds values that the write must remove. Its latest
+    /// value has expired, or it has only the taken elements of a list.
+    fn hides_values(&self, of: ValueType) -> bool {
         let shown = self.state.at(self.bounds.now);
+        if has_only_taken(&shown) {
+            return of != ValueType::List;
+        }
         shown.expired_stamp() > 0 && shown.is_live() && latest(&shown).is_none()
     }
 
@@ -198,30 +207,18 @@ impl CommandExecutor<'_> {
     fn restore(&mut self, content: &KeyContent) -> Outcome<()> {
         let expires = self.allowed(content.expires.unwrap_or(u64::MAX));
         let put = |name: &Bytes, json: &Bytes| (name.clone(), SlotEdit::Put(json.clone()));
-        let (of, steps) = match &content.value {
+        let steps = match &content.value {
             HeldValue::Plain(value, media) => {
                 let body = Body::of(Some(value.clone()), expires).with_media(media.clone());
                 return self.write(WriteOp::Put(body));
             }
-            HeldValue::Set(members) => (
-                ValueType::Set,
-                members
-                    .iter()
-                    .map(|name| put(name, &Bytes::new()))
-                    .collect(),
-            ),
-            HeldValue::SortedSet(members) => (
-                ValueType::SortedSet,
-                members
-                    .iter()
-                    .map(|(name, score)| put(name, &score.json()))
-                    .collect(),
-            ),
-            HeldValue::Map(fields) => (
-                ValueType::Map,
-                fields.iter().map(|(name, json)| put(name, json)).collect(),
-            ),
+            HeldValue::Set(members) => members.iter().map(|it| put(it, &Bytes::new())).collect(),
+            HeldValue::SortedSet(all) => all.iter().map(|it| put(&it.0, &it.1.json())).collect(),
+            HeldValue::Map(all) | HeldValue::Ordered(_, all) => {
+                all.iter().map(|it| put(&it.0, &it.1)).collect()
+            }
         };
+        let of = content.value.value_type().ok_or(CommandError::WrongType)?;
         let (edit, others) = (Some(Edit { of, steps }), OtherValues::Go);
         self.change(ValueChange {
             edit,
@@ -324,7 +321,7 @@ impl CommandExecutor<'_> {
 
     fn field(&self, name: &Bytes) -> Outcome<Option<Bytes>> {
         self.check_type(Some(ValueType::Map))?;
-        if self.hides_values() {
+        if self.hides_values(ValueType::Map) {
             return Ok(None);
         }
         let (shown, name) = (self.state.at(self.bounds.now), name.clone());
@@ -366,7 +363,7 @@ impl CommandExecutor<'_> {
 
     fn edit(&mut self, edit: &Edit, only_new: bool) -> Outcome<i64> {
         self.check_type(Some(edit.of))?;
-        let (shown, hides) = (self.state.at(self.bounds.now), self.hides_values());
+        let (shown, hides) = (self.state.at(self.bounds.now), self.hides_values(edit.of));
         let is_there = |name: &Bytes| {
             let name = name.clone();
             let slot = ItemSlot { of: edit.of, name };
@@ -391,12 +388,13 @@ impl CommandExecutor<'_> {
 
     /// An edit of an absent key creates it anew, without the values that an expired one hides.
     fn apply(&mut self, edit: Edit) -> Outcome<()> {
+        let hides_values = self.hides_values(edit.of);
         self.change(ValueChange {
             edit: Some(edit),
             expires: (self.rule)(None),
             renews: false,
             latest: self.allowed(u64::MAX),
-            others: if self.hides_values() {
+            others: if hides_values {
                 OtherValues::Go
             } else {
                 OtherValues::Stay

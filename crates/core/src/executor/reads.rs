@@ -34,7 +34,10 @@ pub fn wanted(reads: &[KeyCommand]) -> Wanted {
 
 /// Answers reads from a state as a reader sees it, which has what they have [`wanted`].
 pub fn read(state: &State, reads: &[KeyCommand]) -> Vec<Returned> {
-    let (mut shown, ranking) = (None, LazyCell::new(|| ranking_of(state)));
+    let (mut shown, ranking) = (
+        None,
+        LazyCell::new(|| ranking_of(state, ValueType::SortedSet)),
+    );
     let is_sorted_set = LazyCell::new(|| holds(state, Some(ValueType::SortedSet)));
     let mut answered = state.entries.excerpt.as_ref().map(|it| it.ranked.iter());
     let (too_much, mut bytes) = (Returned::Refused(CommandError::TooMuchReturned), 0);

@@ -5,10 +5,10 @@ use super::content::holds;
 use super::scores::score_of;
 use super::{CommandExecutor, version};
 use crate::dynamo::command::KeyCommand;
-use crate::dynamo::record::{ItemSlot, SlotEdit, ValueType};
+use crate::dynamo::record::{ItemSlot, SlotEdit, ValueType, list};
 
 impl CommandExecutor<'_> {
-    /// Whether a command would leave a set or a sorted set as readers see it now.
+    /// Whether a command would leave a set, a sorted set or a list as readers see it now.
     pub(super) fn restates(&self, command: &KeyCommand) -> bool {
         let shown = |of| {
             let shown = self.state.at(self.bounds.now);
@@ -22,6 +22,14 @@ impl CommandExecutor<'_> {
                 let (of, name) = (edit.of, name.clone());
                 let items = shown.entries.in_slot(&ItemSlot { of, name });
                 *step != SlotEdit::Remove && !items.is_empty()
+            })
+        } else if let KeyCommand::Edit(edit) = command
+            && edit.of == ValueType::List
+        {
+            edit.steps.iter().all(|(name, step)| {
+                let (of, name) = (edit.of, name.clone());
+                let items = self.state.entries.in_slot(&ItemSlot { of, name });
+                *step == SlotEdit::Remove && list::taken_until(items) > 0
             })
         } else if let KeyCommand::Score(change) = command
             && let Some(shown) = shown(ValueType::SortedSet)

@@ -13,10 +13,15 @@ use crate::dynamo::record::{
 };
 use crate::limits::MAX_REPLY_BYTES;
 
-/// The order of the sorted set in a whole state.
-pub fn ranking_of(state: &State) -> Ranking {
-    let (mut ranking, scores) = (Ranking::default(), state.entries.scores());
-    ranking.update(scores.map(|(name, score)| (name_of(name), Some(score))));
+/// The order of the value of this type in a whole state.
+pub fn ranking_of(state: &State, of: ValueType) -> Ranking {
+    let (mut ranking, entries) = (Ranking::default(), &state.entries);
+    let score = |items| Some((of.form().score?)(entries, items));
+    ranking.update(
+        entries
+            .slots(of)
+            .map(|(name, items)| (name_of(name), score(items))),
+    );
     ranking
 }
 
@@ -43,7 +48,13 @@ pub(crate) fn follow<'a>(
     state: &State,
     names: impl IntoIterator<Item = &'a Bytes>,
 ) {
-    ranking.update((names.into_iter()).map(|name| (name_of(name), score_of(state, name))));
+    let score_as = |of: ValueType, name: &Bytes| {
+        let (score, name) = (of.form().score?, name.clone());
+        let items = state.entries.in_slot(&ItemSlot { of, name });
+        (!items.is_empty()).then(|| score(&state.entries, items))
+    };
+    let score = |name| ValueType::ALL.into_iter().find_map(|of| score_as(of, name));
+    ranking.update((names.into_iter()).map(|name| (name_of(name), score(name))));
 }
 
 impl CommandExecutor<'_> {

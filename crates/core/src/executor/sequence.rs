@@ -1,16 +1,17 @@
 //! Runs the commands of one write in order, and those that its scripts send.
 
 mod copy;
+mod fields;
 
 pub use copy::RecordCopy;
 
 use bytes::Bytes;
 
-use super::content::holds;
+use super::content::{has_only_taken, holds};
 use super::scores::follow;
 use super::text::stored_name;
 use super::working_set::{RecordRows, WorkingSet};
-use super::{CommandExecutor, Outcome, popped, ranking_of, removal};
+use super::{CommandExecutor, Outcome, lists, popped, ranking_of, removal, streams};
 use crate::dynamo::command::{CommandError, KeyCommand, LuaCall, Returned, ScriptLimit};
 use crate::dynamo::record::{
     EntrySample, RankQuery, RankSpan, Ranked, Ranking, TimeAndLimits, ValueType,
@@ -20,6 +21,9 @@ use crate::wire::split::SplitState;
 
 /// For fewer commands, splitting a whole record costs more than it saves.
 const MANY_COMMANDS: usize = 3;
+
+/// Upkeep may take a key to so many times its limits, so that the consumers of a full queue can drain it.
+const UPKEEP_FACTOR: usize = 2;
 
 /// Stops the commands of a void run. No client sees it.
 const VOID: CommandError = CommandError::ScriptLimit(ScriptLimit::Memory);
@@ -55,7 +59,7 @@ struct Sequence<'a, 'b, 's> {
     /// long script with their seeds, behind a condition.
     repeats_draws: bool,
     /// The order of a record that came whole, once a command has needed it.
-    ranking: Option<Ranking>,
+    ranking: Option<(ValueType, Ranking)>,
     /// The number of commands that are known to run.
     length: usize,
     effect_bytes: usize,
@@ -202,7 +206,11 @@ impl<'a, 'b, 's> Sequence<'a, 'b, 's> {
 
     fn step(&mut self, command: &KeyCommand) -> Outcome<Returned> {
         if let KeyCommand::Rank(query) = command {
-            return self.rank(query).map(Returned::Ranked);
+            return self.rank(ValueType::SortedSet, query).map(Returned::Ranked);
+        } else if let KeyCommand::List(command) = command {
+            return lists::run(self, command);
+        } else if let KeyCommand::Stream(command) = command {
+            return streams::run(self, command).map(Returned::Tree);
         } else if let KeyCommand::RemoveSpan(span) = command {
             return self
                 .remove_ranked(&RankQuery::all(span.clone()))
@@ -224,13 +232,20 @@ impl<'a, 'b, 's> Sequence<'a, 'b, 's> {
         if self.working.is_none() && names.is_some() && self.length >= MANY_COMMANDS {
             self.working = WorkingSet::of(&self.executor.state, self.bounds);
         }
+        let limits = self.bounds;
+        if matches!(command, KeyCommand::Edit(edit) if edit.adds_no_data()) {
+            self.bounds.entries = limits.entries.saturating_mul(UPKEEP_FACTOR);
+            self.bounds.entry_bytes = limits.entry_bytes.saturating_mul(UPKEEP_FACTOR);
+        }
         let request = self.executor.request.id;
         let on_excerpt = (names.as_deref()).and_then(|names| self.on_excerpt(command, names));
         let on_excerpt = on_excerpt.or_else(|| self.emptying(command, names.as_deref()));
         let returned = on_excerpt.unwrap_or_else(|| {
             self.join()?;
             self.apply(command)
-        })?;
+        });
+        self.bounds = limits;
+        let returned = returned?;
         if self.executor.request.id != request {
             self.written(command, names)?;
         }
@@ -239,7 +254,7 @@ impl<'a, 'b, 's> Sequence<'a, 'b, 's> {
 
     /// Removes the members that a query finds. Returns them, and their number.
     fn remove_ranked(&mut self, query: &RankQuery) -> Outcome<(Ranked, Returned)> {
-        let found = self.rank(query)?;
+        let found = self.rank(ValueType::SortedSet, query)?;
         let names = found.members.iter().map(|(name, _)| stored_name(name));
         let count = self.step(&KeyCommand::Edit(removal(ValueType::SortedSet, names)))?;
         Ok((found, count))
@@ -337,7 +352,7 @@ impl<'a, 'b, 's> Sequence<'a, 'b, 's> {
 
     fn written(&mut self, command: &KeyCommand, names: Option<Vec<&Bytes>>) -> Outcome<()> {
         match (&mut self.ranking, names) {
-            (Some(ranking), Some(names)) => {
+            (Some((_, ranking)), Some(names)) => {
                 follow(ranking, &self.executor.state.at(self.bounds.now), names);
             }
             _ => self.ranking = None,
@@ -356,20 +371,21 @@ impl<'a, 'b, 's> Sequence<'a, 'b, 's> {
             .ok_or(CommandError::ScriptLimit(ScriptLimit::Memory))
     }
 
-    fn rank(&mut self, query: &RankQuery) -> Outcome<Ranked> {
+    fn rank(&mut self, of: ValueType, query: &RankQuery) -> Outcome<Ranked> {
         let now = self.bounds.now;
-        if !holds(&self.executor.state.at(now), Some(ValueType::SortedSet))? {
+        let shown = self.executor.state.at(now);
+        if !holds(&shown, Some(of))? && (of != ValueType::List || !has_only_taken(&shown)) {
             self.ranking = None;
             return Ok(Ranked::default());
         }
-        if let Some(ranking) = &self.ranking {
+        if let Some((_, ranking)) = self.ranking.as_ref().filter(|it| it.0 == of) {
             return Ok(ranking.answer(query));
         }
         if let Some(ranking) = self.working.as_mut().and_then(|it| it.ranking(now)) {
             return Ok(ranking.answer(query));
         }
         self.join()?;
-        let ranking = ranking_of(&self.executor.state.at(now));
-        Ok(self.ranking.insert(ranking).answer(query))
+        let ranking = ranking_of(&self.executor.state.at(now), of);
+        Ok(self.ranking.insert((of, ranking)).1.answer(query))
     }
 }

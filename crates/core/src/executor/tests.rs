@@ -248,7 +248,7 @@ fn p16_no_race_of_two_commands_brings_an_expired_key_back_or_makes_it_permanent(
     let has_first = |state: &State| match content(&state.at(16)).map(|it| it.value) {
         Some(HeldValue::Map(fields)) => fields.iter().any(|(name, _)| name == "user"),
         Some(HeldValue::Plain(number, _)) => number.len() == 3,
-        Some(HeldValue::Set(_) | HeldValue::SortedSet(_)) | None => false,
+        Some(_) | None => false,
     };
     for commands in [&hash[..], &counter, &base] {
         let (start, _) = run(&State::default(), 1, &[commands[0].clone(), expire(9)]);

@@ -1,18 +1,15 @@
 //! The strings of Redis clients, which are any bytes, in stored form and back. REST shows them as a
 //! reader expects: a whole number as a number, other UTF-8 as a string, the rest as bytes.
 
-use std::fmt::Write;
-
 use bytes::Bytes;
 
 use crate::dynamo::record::{Body, Shape};
 use crate::limits::VALUE_BYTES;
 use crate::text::append_string;
+pub use crate::text::{name_of, stored_name};
 use crate::wire::value::{json, unwrapped};
 
 const BYTES: &[u8] = b"application/octet-stream";
-/// Begins a name that is stored in hex digits.
-const MARK: &str = "\u{fffd}";
 
 /// The value to store for a string.
 pub fn stored_string(text: Bytes) -> Body {
@@ -45,27 +42,6 @@ pub fn string_of(json: &Bytes) -> Bytes {
         _ => None,
     };
     text.unwrap_or_else(|| json.clone())
-}
-
-/// The name to store for a member or a field. JSON can show it, since it is UTF-8.
-pub fn stored_name(name: &[u8]) -> Bytes {
-    if str::from_utf8(name).is_ok_and(|name| !name.starts_with(MARK)) {
-        return Bytes::copy_from_slice(name);
-    }
-    let hex = name.iter().fold(MARK.to_owned(), |mut hex, byte| {
-        let _never_fails = write!(hex, "{byte:02x}");
-        hex
-    });
-    hex.into()
-}
-
-/// The member or field of a stored name.
-pub fn name_of(stored: &Bytes) -> Bytes {
-    let byte = |digits: &[u8]| u8::from_str_radix(str::from_utf8(digits).ok()?, 16).ok();
-    let hex = stored.strip_prefix(MARK.as_bytes());
-    let name: Option<Vec<u8>> = hex.and_then(|hex| hex.chunks(2).map(byte).collect());
-    let name = name.filter(|name| stored_name(name) == stored);
-    name.map_or_else(|| stored.clone(), Bytes::from)
 }
 
 /// Parses a 64-bit number in its only form: no plus, no leading zero, no white space.

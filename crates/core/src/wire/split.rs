@@ -22,7 +22,7 @@ use super::state::{
 };
 use crate::dynamo::key::KeyHash;
 use crate::dynamo::merkle::record_digest;
-use crate::dynamo::record::{EntrySample, EntryTotals, Item, LARGE_BYTES, State};
+use crate::dynamo::record::{EntrySample, EntryTotals, Item, LARGE_BYTES, State, ValueType};
 
 /// The serial number, the number of rows, the totals in three numbers and two triples, and the state.
 const HEAD_PARTS: u8 = 8;
@@ -172,17 +172,25 @@ impl SplitState {
         let ([counters, members, fields], scores) = (input.triple()?, input.number()?);
         let (size_in_bytes, recent) = (input.number()?, input.number()?);
         let [digest, oldest, latest] = input.triple()?;
-        let mut shares = None;
+        let mut slots = [0; ValueType::ALL.len()];
+        let (mut shares, mut later, mut taken) = (None, Vec::new(), 0);
         Unpacker(input.0).map(|input, name| match name {
+            b"later_slots" => input.value().map(|it| later = it),
+            b"taken" => input.number().map(|it| taken = size(it)),
             b"shares" => input.value().map(|it| shares = Some(it)),
             _ => input.skip(),
         })?;
+        let counts = [counters, members, fields, scores].into_iter().chain(later);
+        for (slot, count) in slots.iter_mut().zip(counts) {
+            *slot = size(count);
+        }
         Ok(Self {
             sizes: RowSizes::default(),
             shares,
             head: decode_state(&bytes.slice_ref(input.0))?,
             totals: EntryTotals {
-                slots: [counters, members, fields, scores].map(size),
+                slots,
+                taken,
                 bytes: size(size_in_bytes),
                 recent: size(recent),
                 digest,
@@ -200,7 +208,8 @@ impl SplitState {
     /// The head for the next commit, to be stored in the place of an encoded state.
     pub fn encode(&self) -> Vec<u8> {
         let (mut out, totals) = (Vec::with_capacity(96 + size_hint(&self.head)), &self.totals);
-        let [counters, members, fields, scores] = totals.slots.map(|count| count as u64);
+        let [counters, members, fields, scores, later @ ..] =
+            totals.slots.map(|count| count as u64);
         RowWriter::new(&mut out, HEAD_PARTS)
             .number(self.serial + 1)
             .number(self.row_count.into())
@@ -210,6 +219,10 @@ impl SplitState {
             .number(totals.recent as u64)
             .triple([totals.digest, totals.oldest, totals.latest]);
         let mut fields = append_state(&mut out, &self.head);
+        if later.iter().any(|count| *count > 0) {
+            fields.value("later_slots", &later[..]);
+            fields.number("taken", totals.taken as u64);
+        }
         if let Some(shares) = &self.shares {
             fields.value("shares", shares);
         }

@@ -15,6 +15,7 @@ use serde_json::value::RawValue;
 
 use crate::dynamo::record::{Body, Entries, FieldValue, Shape};
 use crate::limits::{MEDIA_BYTES, VALUE_BYTES};
+use crate::text::{write_all, write_text};
 
 /// A value is longer than [`VALUE_BYTES`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -60,30 +61,8 @@ pub fn json(shape: Shape<'_>) -> Bytes {
     match shape {
         Shape::Plain(Body::Raw { media, bytes, .. }) => return wrapped(media, bytes),
         Shape::Plain(body) => return body.value().cloned().unwrap_or_default(),
-        Shape::Counter(sum) => write_field(&mut out, FieldValue::Sum(sum)),
-        Shape::Set(entries) => write_all(&mut out, *b"[]", entries.members(), |out, member| {
-            write_text(out, member);
-        }),
-        Shape::SortedSet(entries) => {
-            write_all(&mut out, *b"{}", entries.scores(), |out, (name, score)| {
-                write_text(out, name);
-                out.push(b':');
-                out.extend_from_slice(&score.json());
-            });
-        }
-        Shape::Map(entries) => write_all(
-            &mut out,
-            *b"{}",
-            entries.fields(),
-            |out, (name, mut values)| {
-                write_text(out, name);
-                out.push(b':');
-                values
-                    .pop()
-                    .into_iter()
-                    .for_each(|latest| write_field(out, latest));
-            },
-        ),
+        Shape::Counter(sum) => FieldValue::Sum(sum).write_json(&mut out),
+        Shape::Entries(of, entries) => (of.form().write_json)(entries, &mut out),
     }
     out.into()
 }
@@ -92,9 +71,7 @@ pub fn json(shape: Shape<'_>) -> Bytes {
 pub fn length(shape: Shape<'_>) -> u64 {
     match shape {
         Shape::Plain(body) => body.length() as u64,
-        Shape::Counter(_) | Shape::Set(_) | Shape::Map(_) | Shape::SortedSet(_) => {
-            json(shape).len() as u64
-        }
+        Shape::Counter(_) | Shape::Entries(..) => json(shape).len() as u64,
     }
 }
 
@@ -109,7 +86,9 @@ pub fn conflicts(entries: &Entries) -> Option<Vec<u8>> {
     write_all(&mut out, *b"{}", fields, |out, (name, values)| {
         write_text(out, name);
         out.push(b':');
-        write_all(out, *b"[]", values.into_iter(), write_field);
+        write_all(out, *b"[]", values.into_iter(), |out, it| {
+            it.write_json(out);
+        });
     });
     Some(out)
 }
@@ -138,33 +117,4 @@ fn wrapped(media: &[u8], bytes: &[u8]) -> Bytes {
     [&head[..], b",\"base64\":\"", base64.as_bytes(), b"\"}"]
         .concat()
         .into()
-}
-
-#[expect(clippy::expect_used, reason = "writing a text to memory cannot fail")]
-fn write_text(out: &mut Vec<u8>, text: &[u8]) {
-    serde_json::to_writer(out, &String::from_utf8_lossy(text)).expect("a text");
-}
-
-fn write_field(out: &mut Vec<u8>, value: FieldValue<'_>) {
-    match value {
-        FieldValue::Json(json) => out.extend_from_slice(json),
-        FieldValue::Sum(sum) => out.extend_from_slice(itoa::Buffer::new().format(sum).as_bytes()),
-    }
-}
-
-/// Writes items between brackets, with commas between them.
-pub fn write_all<T>(
-    out: &mut Vec<u8>,
-    [opening, closing]: [u8; 2],
-    items: impl Iterator<Item = T>,
-    write: impl Fn(&mut Vec<u8>, T),
-) {
-    out.push(opening);
-    for (at, item) in items.enumerate() {
-        if at > 0 {
-            out.push(b',');
-        }
-        write(out, item);
-    }
-    out.push(closing);
 }

@@ -234,6 +234,8 @@ fn commands(
         ValueType::Counter => command("GET", &[]),
         ValueType::Set => command("SMEMBERS", &[]),
         ValueType::Map => command("HGETALL", &[]),
+        ValueType::List => command("LRANGE", &["0", "-1"]),
+        ValueType::Stream => command("XRANGE", &["-", "+"]),
         ValueType::SortedSet => command("ZRANGE", &["0", "-1", "WITHSCORES"]),
     };
     let mut commands = Vec::from_iter(removes.then(|| read.clone()));

@@ -9,7 +9,7 @@ use crate::actors::view::replica::ReadReply;
 use crate::decision::{LargeRecordCache, OrderSlot, check_room};
 use crate::dynamo::key::Key;
 use crate::dynamo::quorum::Fault;
-use crate::dynamo::record::{EntrySample, RankQuery, State, Wanted};
+use crate::dynamo::record::{EntrySample, RankQuery, State, ValueType, Wanted};
 use crate::dynamo::version::Context;
 use crate::executor::ranked;
 use crate::storage::{EngineError, FoundRecord};
@@ -71,7 +71,7 @@ impl LocalRecords {
             Wanted::Entries(_) | Wanted::Ranks(..) | Wanted::Samples(..) if !is_uniform => None,
             Wanted::Entries(names) if names.is_empty() => Some(split.excerpt(Vec::new())),
             _ if !may_read_rows => return Err(Fault::Postponed),
-            Wanted::Ranks(names, queries) if split.totals.has_scores() => {
+            Wanted::Ranks(names, queries) if split.totals.slots_of(ValueType::SortedSet) > 0 => {
                 // The store's thread may need the order, which is locked while they are read.
                 self.fetch_rows(key, &split.rows_for(names));
                 let slot = self.large.slot(key);

@@ -5,7 +5,7 @@ use std::fmt;
 use bytes::Bytes;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use crate::cli::import::redis_key::CopiedKey;
+use crate::cli::import::redis_key::{CopiedKey, CopiedValue};
 use crate::limits::LONGEST_TTL;
 use crate::resp::database::{DATABASES, KEY_BYTES};
 
@@ -77,6 +77,12 @@ impl KeyHolding {
         }
     }
 
+    /// Whether it is a list or a stream.
+    pub(super) fn is_queue(&self) -> bool {
+        self.value()
+            .is_some_and(|it| matches!(it.value, CopiedValue::Queue(_)))
+    }
+
     /// Why it is not copied.
     pub(super) fn obstacle(&self) -> Option<&str> {
         match self {
@@ -108,7 +114,7 @@ impl KeyHolding {
             })
         };
         match (self, wanted) {
-            // A list in Redis never came from Quorate, and may belong to a queue that has stayed there.
+            // What Quorate cannot hold never came from there.
             (Self::Absent | Self::Unsupported(_), None) => None,
             (Self::Absent, Some(_)) => Some("the copy is missing"),
             (Self::Value(held), Some(wanted)) if held.value == wanted.value => {

@@ -1,6 +1,8 @@
 //! Makes a batch of keys equal: reads both sides, writes what differs, and reads that back.
 
-use std::collections::BTreeMap;
+use std::cell::RefCell;
+use std::collections::{BTreeMap, HashSet};
+use std::rc::Rc;
 
 use super::cluster_side::ClusterSide;
 use super::holding::{CLOCK_MARGIN, KeyHolding, MovedKey};
@@ -20,6 +22,7 @@ pub(super) struct MirrorLane {
     pub(super) cluster: ClusterSide,
     /// Whether the source may have lost data, so that no value of the target may be replaced or deleted.
     pub(super) keeps_values: bool,
+    queues: Rc<RefCell<HashSet<u64>>>,
 }
 
 #[derive(Default)]
@@ -47,6 +50,7 @@ impl MirrorLane {
         let has_restarted = mirror.history.as_deref() != Some(history);
         let cluster = mirror.cluster.clone();
         Ok(Self {
+            queues: mirror.queues.clone(),
             direction,
             redis: mirror.redis.connect_again(history).await?,
             cluster: ClusterSide::new(&mirror.range, number, &mirror.progress, cluster)?,
@@ -67,6 +71,18 @@ impl MirrorLane {
         }
         let holdings = self.redis.holdings(keys, checks_fields).await;
         holdings.map_err(access.failed())
+    }
+
+    /// Whether Redis has a list or a stream that never came from Quorate. It may belong to a queue that has stayed there.
+    fn stays_in_redis(&self, key: &MovedKey, source: &KeyHolding, target: &KeyHolding) -> bool {
+        if self.direction == MoveDirection::FromRedis {
+            return false;
+        } else if source.is_queue() {
+            self.queues.borrow_mut().insert(key.digest());
+        }
+        source.value().is_none()
+            && target.is_queue()
+            && !self.queues.borrow().contains(&key.digest())
     }
 
     /// All keys must be of one database.
@@ -96,7 +112,9 @@ impl MirrorLane {
             let (now, mut unequal) = (stamp().0, Vec::new());
             for ((key, source), target) in keys.drain(..).zip(&sources).zip(targets) {
                 batch.note(key, source);
-                if target.difference(source.value(), now, slack).is_some() {
+                if !self.stays_in_redis(key, source, &target)
+                    && target.difference(source.value(), now, slack).is_some()
+                {
                     if self.keeps_values && !target.is_ending(now) {
                         return Err(lost(key));
                     }

@@ -102,7 +102,11 @@ impl RedisAccess {
         let mut commands: Vec<Vec<Bytes>> = Vec::new();
         for (MovedKey { name, .. }, content) in writes {
             commands.extend([vec!["MULTI".into()], vec!["DEL".into(), name.clone()]]);
-            commands.extend(content.map(|key| key.value.command(name.clone())));
+            commands.extend(
+                content
+                    .iter()
+                    .flat_map(|key| key.value.commands(name.clone())),
+            );
             let end = content.and_then(|key| key.expires);
             commands.extend(
                 end.map(|end| vec!["PEXPIREAT".into(), name.clone(), end.to_string().into()]),
@@ -271,7 +275,9 @@ impl RedisSource {
                 entries,
                 ..
             } if !entries.is_empty() => entries.keys().map(name_of).collect(),
-            CopiedValue::Entries { .. } | CopiedValue::String(_) => return Ok(false),
+            CopiedValue::Entries { .. } | CopiedValue::Queue(_) | CopiedValue::String(_) => {
+                return Ok(false);
+            }
         };
         let count = fields.len().to_string();
         let mut command = vec![&b"HPTTL"[..], key, b"FIELDS", count.as_bytes()];

@@ -12,7 +12,7 @@ use tokio::time::Instant;
 use super::{CountedKeys, RedisSource, RedisTally, SourceKey, in_time, string};
 use crate::cli::import::redis_access::RedisAccess;
 use crate::client::redis::RedisValue;
-use crate::dynamo::record::ValueType;
+
 use crate::limits::ENTRIES_MAX;
 use crate::terminal::printable;
 
@@ -142,7 +142,7 @@ impl RedisSource {
             .iter()
             .map(|key| vec![&b"MEMORY"[..], b"USAGE", &key.name]);
         let sizes = self.each(usage).await?;
-        let counts = self.each(keys.iter().map(count_entries)).await?;
+        let counts = self.each(keys.iter().map(SourceKey::count_entries)).await?;
         for ((key, size), count) in keys.iter().zip(sizes).zip(counts) {
             let exceeds =
                 |most| matches!(count, RedisValue::Integer(n) if n.unsigned_abs() > most as u64);
@@ -167,14 +167,4 @@ impl RedisSource {
         }
         Ok(())
     }
-}
-
-/// The command that counts the entries of a key.
-fn count_entries(key: &SourceKey) -> Vec<&[u8]> {
-    let command: &[u8] = match key.of {
-        Some(ValueType::Map) => b"HLEN",
-        Some(ValueType::SortedSet) => b"ZCARD",
-        Some(ValueType::Set | ValueType::Counter) | None => b"SCARD",
-    };
-    vec![command, &key.name]
 }

@@ -79,7 +79,7 @@ impl RespSession {
             on_data().any(|it| is_script(it) && !self.server.keeps_to_its_keys(it.0, &it.1));
         let writes = on_data().any(|it| {
             it.0.grant == Some(Grant::Write)
-                && (is_script(it) || it.0.keys_of(&it.1).next().is_some())
+                && (is_script(it) || it.0.all_keys_of(&it.1).next().is_some())
         });
         self.server.isolates_multi && writes && (has_several || hides_keys)
             || hides_keys && self.server.has_strong_keys(self.database)

@@ -7,15 +7,17 @@ use bytes::Bytes;
 
 use super::RespSession;
 use super::isolation::{CHANGES_CONNECTION, MultiIsolation};
+use crate::dynamo::key::Key;
 use crate::limits::{REDIS_ARGUMENTS, REDIS_BUFFER_BYTES, REDIS_COMMAND_BYTES};
 use crate::resp::client::{ONE_KEY, WatchedKeys, only_watched};
 use crate::resp::commands::row::{CommandFlag, CommandRun, RespCommand, SentCommand};
 use crate::resp::connection::batch::CommandBatch;
 use crate::resp::connection::pipeline::{CommandWork, PlannedReply};
-use crate::resp::database::{authorize, prefix_of};
+use crate::resp::database::{authorize, prefix_of, record_of};
 use crate::resp::protocol::arguments::{Parsed, database_number, fixed};
 use crate::resp::protocol::encoder::encoded_bytes;
 use crate::resp::protocol::reply::{RespReply, UNSUPPORTED};
+use crate::resp::queues::needs_strong_key;
 use crate::resp::transaction::{ON_STRONG_KEYS, not_atomic};
 use crate::security::tokens::Caller;
 
@@ -142,6 +144,22 @@ impl RespSession {
         (only.is_some() || self.server.has_locks())
             .then_some(())
             .ok_or(ONE_KEY)
+    }
+
+    /// Refuses a command on a stream outside a strong prefix when it is queued. If only the EXEC failed, phpredis 6
+    /// would raise no error, and phpredis 5 would hang.
+    pub(super) fn check_stream(&self, command: &RespCommand, args: &[Bytes]) -> Parsed<()> {
+        if !command.name.starts_with('x') {
+            return Ok(());
+        }
+        let view = self.server.view.load();
+        let mut keys = (command.all_keys_of(args))
+            .filter_map(|key| Key::new(record_of(self.database, key)).ok());
+        // A node without a ring does not know the rules yet.
+        if view.ring.is_some() && keys.any(|key| !view.is_strong(&key)) {
+            return Err(needs_strong_key("streams", self.database));
+        }
+        Ok(())
     }
 
     fn batch_of_nothing(&self, exec: &'static RespCommand) -> CommandBatch {

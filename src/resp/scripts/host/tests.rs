@@ -41,7 +41,7 @@ fn run_for(call: &LuaCall, mut left: Duration) -> Ran<String> {
 #[test]
 fn only_a_refusal_that_is_raised_again_gets_its_prefix() {
     let rows = [
-        ("error(redis.pcall('lpush', 'k', 1).err)", "-UNSUPPORTED "),
+        ("error(redis.pcall('geoadd', 'k', 1).err)", "-UNSUPPORTED "),
         ("error('UNSUPPORTED currency')", "-ERR user_script:1: "),
     ];
     for (source, start) in rows {

@@ -30,6 +30,7 @@ const ANYWHERE: &str = "\
     sorted|sorted|sorted|sorted|sorted|sorted|sorted|sorted|sorted|sorted|sorted|sorted|sorted|sorted|sorted|\
     sorted|sorted|sorted|sorted|sorted|sorted|sorted|sorted|sorted|sorted|sorted|sorted|sorted|sorted|sorted|\
     sorted|sorted|sorted|sorted|sorted|sorted|sorted|sorted|sorted|sorted|PUBLISH field value|\
+    listed|listed|listed|listed|listed|listed|listed|listed|listed|listed|listed|listed|listed|listed|listed|\
     connection|connection|server";
 
 /// The members of `NAMES` all have the same score, which ranges of names need.
@@ -49,6 +50,32 @@ const SORTED: &str = "\
     ZRANGESTORE key zset bound bound BYSCORE range-option*|ZPOPMIN zset index?|ZPOPMAX zset index?|\
     ZINTERCARD counted-zsets limit*|ZINTERCARD counted-zsets limit? union-option?";
 
+const LISTED: &str = "\
+    RPUSH list field+|RPUSH list field field field+|LPUSH list field+|LPUSH list value|LPUSHX list field+|RPUSHX list field+|\
+    LPOP list index?|RPOP list index?|LLEN list|LRANGE list index index|LINDEX list index|LSET list index field|\
+    LINSERT list BEFORE field field|LINSERT list AFTER field field|LREM list index field|LTRIM list index index|\
+    LPOS list field find-option*|LMOVE list list side side|RPOPLPUSH list list|LMPOP counted-lists side pop-count?|\
+    ZMPOP counted-zsets MIN pop-count?|ZMPOP counted-zsets MAX pop-count?";
+
+/// Commands that need strong keys. No timeout is long, and every id is stated, so that no reply depends on a clock.
+const QUEUED: &str = "\
+    listed|listed|listed|listed|listed|listed|listed|listed|anywhere|anywhere|\
+    BLPOP list+ 0.001|BRPOP list+ 0.001|BLMOVE list list side side 0.001|BRPOPLPUSH list list 0.001|\
+    BLMPOP 0.001 counted-lists side pop-count?|BZPOPMIN zset+ 0.001|BZPOPMAX zset+ 0.001|BZMPOP 0.001 counted-zsets MIN pop-count?|\
+    ZADD zset score-field+|added|added|added|added|added|added|added|\
+    XADD stream NOMKSTREAM? trim? new-id field-value+|XTRIM stream trim|XDEL stream id+|XLEN stream|\
+    XRANGE stream id-bound id-bound pop-count?|XREVRANGE stream id-bound id-bound pop-count?|XSETID stream id id-option*|\
+    XREAD read-option* STREAMS stream read-id|XREAD read-option* STREAMS stream stream read-id read-id|\
+    XGROUP CREATE stream group 0 MKSTREAM|XGROUP CREATE stream group 0 MKSTREAM|XGROUP CREATE stream group read-id group-option*|\
+    XGROUP SETID stream group read-id group-option?|XGROUP DESTROY stream group|\
+    XGROUP CREATECONSUMER stream group consumer|XGROUP DELCONSUMER stream group consumer|\
+    XREADGROUP GROUP group consumer read-option* NOACK? STREAMS stream group-id|\
+    XREADGROUP GROUP group consumer STREAMS stream >|XREADGROUP GROUP group consumer COUNT 1 STREAMS stream >|\
+    XREADGROUP GROUP group consumer STREAMS stream stream group-id group-id|XACK stream group id+|\
+    XPENDING stream group|XPENDING stream group idle-option? id-bound id-bound index consumer?|\
+    XCLAIM stream group consumer idle id+ claim-option*|XAUTOCLAIM stream group consumer idle id-bound pop-count? JUSTID?|\
+    XINFO STREAM stream|XINFO GROUPS stream|XINFO GROUPS stream|XINFO CONSUMERS stream group";
+
 /// Commands whose check needs further commands, or that end the connection.
 const ALONE: &str = "\
     SCAN 0 scan-option* of-type?|HSCAN hash 0 scan-option*|SSCAN set 0 scan-option*|\
@@ -60,6 +87,41 @@ const PHRASES: &[(&str, &str)] = &[
     ("anywhere", ANYWHERE),
     ("alone", ALONE),
     ("sorted", SORTED),
+    ("listed", LISTED),
+    ("queued", QUEUED),
+    (
+        "list",
+        "list-key|list-key|list-key|list-key|list-key|list-key|key",
+    ),
+    ("side", "LEFT|RIGHT"),
+    ("find-option", "RANK index|COUNT index|MAXLEN index"),
+    ("counted-lists", "1 list|2 list list|2 list+"),
+    ("pop-count", "COUNT 1|COUNT 2|COUNT index"),
+    (
+        "stream",
+        "stream-key|stream-key|stream-key|stream-key|stream-key|stream-key|stream-key|stream-key|stream-key|key",
+    ),
+    (
+        "added",
+        "XADD stream 1-* field-value|XADD stream new-id field-value+",
+    ),
+    ("new-id", "id|1-*|2-*"),
+    (
+        "trim",
+        "MAXLEN index|MAXLEN = 2|MINID id|MAXLEN ~ index|MINID ~ id LIMIT 1000|MAXLEN 1 LIMIT index",
+    ),
+    ("id-bound", "id|-|-|+|+|(1-1|(2|(0-0"),
+    ("id-option", "ENTRIESADDED index|MAXDELETEDID id"),
+    ("read-id", "id|0|$"),
+    ("group-id", ">|>|0|read-id"),
+    ("read-option", "COUNT index|BLOCK 1"),
+    ("group-option", "MKSTREAM|ENTRIESREAD index"),
+    ("idle", "0|0|0|100000"),
+    ("idle-option", "IDLE idle"),
+    (
+        "claim-option",
+        "FORCE|FORCE|JUSTID|IDLE 200000|TIME 5|RETRYCOUNT index|LASTID id",
+    ),
     (
         "zset",
         "zset-key|zset-key|zset-key|zset-key|zset-key|zset-key|key",
@@ -98,7 +160,10 @@ const PHRASES: &[(&str, &str)] = &[
     ("ending", "QUIT|RESET|EXEC|DISCARD"),
     ("in-block", "MULTI|RESET|anywhere|anywhere|anywhere"),
     ("block-end", "EXEC|EXEC|EXEC|EXEC|EXEC|EXEC|DISCARD"),
-    ("key", "string-key|counter-key|hash-key|set-key|zset-key"),
+    (
+        "key",
+        "string-key|counter-key|hash-key|set-key|zset-key|list-key|stream-key",
+    ),
     ("string", "string-key|string-key|counter-key|key"),
     ("counter", "counter-key|counter-key|counter-key|key"),
     ("hash", "hash-key|hash-key|hash-key|hash-key|hash-key|key"),
@@ -144,6 +209,12 @@ const WORDS: &[(&str, &[u8])] = &[
     ("hash-key", b"h|h|h\xff\0\r\n"),
     ("set-key", b"m|m|m\xc3\xa9|[m]*"),
     ("zset-key", b"z|z|z|z2"),
+    ("list-key", b"l|l|l|l2"),
+    ("stream-key", b"x|x|x|x|x|x2"),
+    ("id", b"0|1|1-0|1-1|1-1|1-2|1-3|2|2-1|3-5"),
+    ("bad-timeout", b"x|-1|"),
+    ("group", b"g|g|g|g|g|g\xff/"),
+    ("consumer", b"c|c|streams|\xff"),
     // Their sums are exact, in any order.
     ("score", b"0|1|1|2|-3|2.5|0.125|1e3|1000000007|inf|-inf"),
     ("bound", b"-inf|-inf|+inf|+inf|0|1|(1|2.5|(2.5|(-inf|(inf"),
@@ -191,17 +262,17 @@ pub(super) fn keys() -> impl Iterator<Item = &'static [u8]> {
     rows.flat_map(|(_, keys)| keys.split(|byte| *byte == b'|').skip(1))
 }
 
-/// The same seed gives the same steps.
-pub(super) struct Steps(pub(super) u64);
+/// The same seed gives the same steps. Most of their commands come from the phrase of this name.
+pub(super) struct Steps(pub(super) u64, pub(super) &'static str);
 
 impl Steps {
     pub(super) fn step(&mut self) -> Step {
         Step::Send(match self.below(40) {
             0 => return Step::Expire(self.expand("key").concat()),
             1..5 => vec![self.command("alone")],
-            5..8 => (0..5).map(|_| self.command("anywhere")).collect(),
+            5..8 => (0..5).map(|_| self.command(self.1)).collect(),
             8..12 => self.block(),
-            _ => vec![self.command("anywhere")],
+            _ => vec![self.command(self.1)],
         })
     }
 
@@ -209,7 +280,7 @@ impl Steps {
         let mut block = vec![self.expand("MULTI")];
         for _ in 0..self.below(6) {
             let is_odd = self.below(10) == 0;
-            block.push(self.command(if is_odd { "in-block" } else { "anywhere" }));
+            block.push(self.command(if is_odd { "in-block" } else { self.1 }));
         }
         block.push(self.expand("block-end"));
         block
@@ -218,7 +289,12 @@ impl Steps {
     /// One command in six has an argument too many, too few, or a bad one.
     fn command(&mut self, phrase: &str) -> Args {
         let mut args = self.expand(phrase);
-        let (bad, place) = (self.expand("bad").concat(), 1 + self.below(args.len() - 1));
+        let (mut bad, place) = (self.expand("bad").concat(), 1 + self.below(args.len() - 1));
+        // A number could become a long timeout.
+        let waits = |word: &Vec<u8>| word == b"0.001" || word.eq_ignore_ascii_case(b"block");
+        if args.iter().any(waits) {
+            bad = self.expand("bad-timeout").concat();
+        }
         match self.below(24) {
             0 => args.push(bad),
             1 => args.truncate(place),

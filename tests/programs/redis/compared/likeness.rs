@@ -25,7 +25,9 @@ pub(super) fn is_alike(args: &Args, redis: &Frame, node: &Frame, elapsed: Durati
         return true;
     }
     if redis.is_error() || node.is_error() {
-        return is_same_error(redis, node);
+        // A node shows a name in an error as text, where Redis repeats its bytes.
+        let repeats_bytes = redis.head.starts_with(b"-NOGROUP") && !redis.head.is_ascii();
+        return is_same_error(redis, node) || repeats_bytes && node.head.starts_with(b"-NOGROUP");
     }
     let millis = i64::try_from(elapsed.as_millis()).unwrap() + 1000;
     // `unit` is in milliseconds.
@@ -49,6 +51,7 @@ pub(super) fn is_alike(args: &Args, redis: &Frame, node: &Frame, elapsed: Durati
         ("ttl" | "expiretime", _) => is_near(1000),
         ("pttl" | "pexpiretime", _) => is_near(1),
         ("hello", _) => redis.head == node.head && greeting(redis) == greeting(node),
+        ("xinfo" | "xpending", _) => without_ages(args, redis) == without_ages(args, node),
         // These describe the server itself.
         ("time" | "info" | "memory", _)
         | ("client", Some(b"id"))
@@ -57,6 +60,26 @@ pub(super) fn is_alike(args: &Args, redis: &Frame, node: &Frame, elapsed: Durati
         }
         _ => false,
     }
+}
+
+/// The answer about a stream without the idle times, and without the figures of Redis's tree.
+fn without_ages(args: &Args, answer: &Frame) -> Frame {
+    let mut answer = answer.clone();
+    let is_own = |it: &Frame| {
+        it.string()
+            .is_some_and(|name| name == b"idle" || name.starts_with(b"radix-"))
+    };
+    let mut follows_own = false;
+    answer
+        .items
+        .retain(|item| !std::mem::replace(&mut follows_own, is_own(item)));
+    for item in &mut answer.items {
+        *item = without_ages(args, item);
+        if name(args) == "xpending" && args.len() > 3 && item.items.len() == 4 {
+            item.items.remove(2);
+        }
+    }
+    answer
 }
 
 /// A node has its own words for what it lacks, and for its limits. It repeats an argument as UTF-8.

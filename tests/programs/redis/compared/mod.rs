@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 
 use crate::support::eventually;
 use crate::support::redis::{Frame, RedisConnection, RedisServer, encode, start_cluster};
+use crate::support::running::Running;
 use grammar::{Args, Step, Steps};
 use likeness::{has_same_shape, is_alike, is_choice, is_rounded, name, sorted};
 
@@ -96,9 +97,9 @@ impl Pair {
 }
 
 impl Sequence<'_> {
-    fn run(&mut self, seed: u64) -> Compared {
+    fn run(&mut self, seed: u64, phrase: &'static str) -> Compared {
         self.send(&[words(&[b"FLUSHALL"])])?;
-        let mut steps = Steps(seed);
+        let mut steps = Steps(seed, phrase);
         for step in 0..STEPS {
             self.turn = step % self.pairs.len();
             if step < self.pairs.len() && seed % 2 == 1 {
@@ -117,6 +118,18 @@ impl Sequence<'_> {
                 "+zset\r\n" => {
                     self.send(&[words(&[b"ZRANGE", key, b"0", b"-1", b"WITHSCORES"])])?;
                     b"ZCARD"
+                }
+                "+list\r\n" => {
+                    self.send(&[words(&[b"LRANGE", key, b"0", b"-1"])])?;
+                    b"LLEN"
+                }
+                "+stream\r\n" => {
+                    self.send(&[
+                        words(&[b"XRANGE", key, b"-", b"+"]),
+                        words(&[b"XINFO", b"GROUPS", key]),
+                        words(&[b"XPENDING", key, b"g", b"-", b"+", b"99"]),
+                    ])?;
+                    b"XLEN"
                 }
                 _ => b"GET",
             };
@@ -261,18 +274,15 @@ fn commands(pair: &mut Pair) -> BTreeSet<String> {
     names.collect()
 }
 
-#[test]
-#[ignore = "make test, busy"]
-fn random_commands_get_the_answers_of_redis() {
-    let redis = RedisServer::start(&[]);
-    let (_cluster, nodes) = start_cluster(3, &["--durability", "os"]);
-    let (first, count) = (variable("SEED").unwrap_or(1), variable("SEQUENCES"));
+/// Compares sequences of a phrase, and returns the commands that have succeeded.
+fn compare(redis: &RedisServer, nodes: &[String], phrase: &'static str) -> BTreeSet<String> {
+    let first = variable("SEED").unwrap_or(1);
     let (mut exercised, mut kinds) = (BTreeSet::new(), BTreeMap::new());
-    for seed in first..first + count.unwrap_or(SEQUENCES) {
+    for seed in first..first + variable("SEQUENCES").unwrap_or(SEQUENCES) {
         let pairs = nodes.iter().map(|node| Pair::open(&redis.address, node));
         let mut sequence = Sequence {
             redis: &redis.address,
-            nodes: &nodes,
+            nodes,
             pairs: pairs.collect(),
             turn: 0,
             began: Instant::now(),
@@ -280,7 +290,7 @@ fn random_commands_get_the_answers_of_redis() {
             has_diverged: false,
             exercised: &mut exercised,
         };
-        if let Err(found) = sequence.run(seed)
+        if let Err(found) = sequence.run(seed, phrase)
             && !sequence.has_diverged
             && !is_rounded(&found.args, &found.redis, &found.node)
         {
@@ -296,9 +306,24 @@ fn random_commands_get_the_answers_of_redis() {
     let reports: Vec<String> = kinds.into_values().collect();
     let (found, reports) = (reports.len(), reports.join("\n\n"));
     assert!(found == 0, "{found} kinds of differences:\n\n{reports}");
+    exercised
+}
+
+#[test]
+#[ignore = "make test, busy"]
+fn random_commands_get_the_answers_of_redis() {
+    let redis = RedisServer::start(&[]);
+    let (cluster, nodes) = start_cluster(3, &["--durability", "os"]);
+    let mut exercised = compare(&redis, &nodes, "anywhere");
+    Running::start(&format!(
+        "strong set redis/ --admin {}",
+        cluster.nodes[0].admin
+    ))
+    .ends(0, &[]);
+    exercised.extend(compare(&redis, &nodes, "queued"));
     let mut table = commands(&mut Pair::open(&redis.address, &nodes[0]));
     table.retain(|name| !super::conversations::covers(name) || exercised.contains(name));
-    if count.is_none() {
+    if variable("SEQUENCES").is_none() {
         assert_eq!(exercised, table, "the commands that succeeded, and all");
     }
 }

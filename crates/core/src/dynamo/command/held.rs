@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use crate::dynamo::record::{EntrySample, PositionSpans, Score};
+use crate::dynamo::record::{EntrySample, NamedEntries, PositionSpans, Score, ValueType};
 
 /// The one value that a key shows to a caller that can take just one, in stored form.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -33,6 +33,21 @@ pub enum HeldValue {
     Map(Vec<(Bytes, Bytes)>),
     /// The members, sorted by name, each with its score.
     SortedSet(Vec<(Bytes, Score)>),
+    /// The fields of a list or a stream, sorted, each with its content.
+    Ordered(ValueType, NamedEntries),
+}
+
+impl HeldValue {
+    /// Its type; `None` for a plain value or a counter.
+    pub fn value_type(&self) -> Option<ValueType> {
+        match self {
+            Self::Plain(..) => None,
+            Self::Set(_) => Some(ValueType::Set),
+            Self::Map(_) => Some(ValueType::Map),
+            Self::SortedSet(_) => Some(ValueType::SortedSet),
+            Self::Ordered(of, _) => Some(*of),
+        }
+    }
 }
 
 impl KeyContent {
@@ -49,6 +64,9 @@ impl KeyContent {
             HeldValue::Plain(..) => return self.clone(),
             HeldValue::Set(members) => HeldValue::Set(named(members, names, |name| name)),
             HeldValue::Map(fields) => HeldValue::Map(named(fields, names, |(name, _)| name)),
+            HeldValue::Ordered(of, all) => {
+                HeldValue::Ordered(*of, named(all, names, |(name, _)| name))
+            }
             HeldValue::SortedSet(all) => HeldValue::SortedSet(named(all, names, |(name, _)| name)),
         };
         let part = Self {
@@ -67,7 +85,9 @@ impl KeyContent {
         match &mut self.value {
             HeldValue::Plain(..) => return self,
             HeldValue::Set(members) => members.retain(|name| spans.contain(name)),
-            HeldValue::Map(fields) => fields.retain(|(name, _)| spans.contain(name)),
+            HeldValue::Map(fields) | HeldValue::Ordered(_, fields) => {
+                fields.retain(|(name, _)| spans.contain(name));
+            }
             HeldValue::SortedSet(members) => members.retain(|(name, _)| spans.contain(name)),
         }
         self.omitted = None;
@@ -81,7 +101,9 @@ impl KeyContent {
         match &self.value {
             HeldValue::Plain(..) => {}
             HeldValue::Set(members) => spans.shorten(members.iter().map(|it| &it[..]), most),
-            HeldValue::Map(fields) => spans.shorten(fields.iter().map(|it| &it.0[..]), most),
+            HeldValue::Map(fields) | HeldValue::Ordered(_, fields) => {
+                spans.shorten(fields.iter().map(|it| &it.0[..]), most);
+            }
             HeldValue::SortedSet(all) => spans.shorten(all.iter().map(|it| &it.0[..]), most),
         }
         (self.within(&spans), spans.next_cursor())
@@ -93,7 +115,7 @@ impl KeyContent {
             + match &self.value {
                 HeldValue::Plain(..) => 0,
                 HeldValue::Set(members) => members.len(),
-                HeldValue::Map(fields) => fields.len(),
+                HeldValue::Map(fields) | HeldValue::Ordered(_, fields) => fields.len(),
                 HeldValue::SortedSet(members) => members.len(),
             }
     }
@@ -104,7 +126,7 @@ impl KeyContent {
             HeldValue::Plain(value, _) => value.len(),
             HeldValue::Set(members) => members.iter().map(|member| 4 + member.len()).sum(),
             HeldValue::SortedSet(members) => members.iter().map(|(name, _)| 12 + name.len()).sum(),
-            HeldValue::Map(fields) => fields
+            HeldValue::Map(fields) | HeldValue::Ordered(_, fields) => fields
                 .iter()
                 .map(|(name, json)| 4 + name.len() + json.len())
                 .sum(),

@@ -4,10 +4,9 @@
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::{BitField, KeyContent};
-use crate::dynamo::record::{
-    Edit, EntrySample, RankQuery, RankSpan, Ranked, Score, Unfit, ValueType,
-};
+use super::{BitField, KeyContent, ListCommand, StreamCommand};
+use crate::dynamo::record::{Edit, EntrySample, RankQuery, RankSpan, Score, ValueType};
+use crate::dynamo::ring::Level;
 
 /// One command. Strings are a client's own bytes; names and values of an [`Edit`] are in stored form.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -69,6 +68,8 @@ pub enum KeyCommand {
     IfVersion(i64),
     /// Runs a script, which may send any other command.
     Lua(Box<LuaCall>),
+    List(Box<ListCommand>),
+    Stream(Box<StreamCommand>),
 }
 
 /// See the methods of [`KeyCommand`] that have these names.
@@ -76,7 +77,7 @@ struct CommandProperties {
     effect: CommandEffect,
     reveals: bool,
     has_time: bool,
-    suits_earlier_releases: bool,
+    level: Level,
 }
 
 #[derive(PartialEq, Eq)]
@@ -144,139 +145,68 @@ pub struct ExpiryCondition {
     pub later: Option<bool>,
 }
 
-/// The result of a command.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum Returned {
-    /// A count, a length or a sum.
-    Number(i64),
-    /// A decimal sum.
-    Decimal(Bytes),
-    /// What the key held before the command.
-    Content(Option<KeyContent>),
-    /// The result of each bit field.
-    Numbers(Vec<Option<i64>>),
-    /// A score after an addition, unless a condition has prevented that.
-    Score(Option<Score>),
-    /// The answer to a query.
-    Ranked(Ranked),
-    /// The reply of a script, as its client gets it.
-    Encoded(Bytes),
-    /// The command has changed nothing.
-    Refused(CommandError),
-    /// Follows the results of a transaction's call.
-    Lock(Box<LockReport>),
-}
-
-/// What a deciding owner tells a transaction.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct LockReport {
-    /// Names the lease under which this node holds the transaction's keys.
-    pub lease: Option<u64>,
-    /// Changes with every write of the record.
-    pub version: u64,
-    /// The cluster's time there, or 0.
-    pub now: u64,
-    /// The size of the record.
-    pub bytes: usize,
-    /// The encoded record, if it is small enough.
-    pub state: Option<Bytes>,
-    /// Whether other owners are known to have the same.
-    pub is_settled: bool,
-    /// The writes that the commands of a trial come to.
-    pub effects: Vec<KeyCommand>,
-    /// The latest [time of a script](crate::dynamo::time::next_script_time) that the reporting node knows. Release
-    /// 0.6.0 does not send this field.
-    #[serde(default, skip_serializing_if = "crate::wire::is_zero")]
-    pub script_time: u64,
-    /// Whether the key is strong. Release 0.6.0 does not send this field.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub is_strong: bool,
-    /// For a record that is not sent, the time until which it shows a value, or 0 if it has none. `None` if that cannot be
-    /// told without reading the record. Release 0.6.0 does not send this field.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub lasts_until: Option<u64>,
-}
-
-/// Why a command was refused.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum CommandError {
-    /// The key holds another type.
-    WrongType,
-    /// The string or the field is not a number of the kind that is added.
-    NoNumber,
-    /// The sum is out of range.
-    Overflow,
-    /// The value would be too large.
-    TooLarge,
-    /// The results of the commands so far are too large to return more.
-    TooMuchReturned,
-    /// The key has another version. This and the following ones decline the whole write.
-    Changed,
-    /// A script has exceeded a limit.
-    ScriptLimit(ScriptLimit),
-    /// A script has touched more than its key.
-    OtherKeys,
-    /// A script needs what only Redis has, as this encoded error says. No message holds it, since 0.4.0 lacks it.
-    #[serde(skip)]
-    Unsupported(Bytes),
-}
-
-/// What a script may use only so much of.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum ScriptLimit {
-    /// The time that it computes or waits.
-    Time,
-    /// The memory of its values, its commands and its reply.
-    Memory,
-    /// The nesting of its reply or its patterns.
-    Depth,
-}
-
-impl CommandError {
-    /// Whether it undoes the earlier commands of its write, and stops the later ones.
-    pub fn declines_write(&self) -> bool {
-        matches!(
-            self,
-            Self::Changed | Self::ScriptLimit(_) | Self::OtherKeys | Self::Unsupported(_)
-        )
-    }
-}
-
 impl KeyCommand {
     /// Each command states all of these, so a new one gets no access by default.
     fn properties(&self) -> CommandProperties {
         use CommandEffect::{Checks, Reads, Writes};
-        let (effect, reveals, has_time, suits_earlier_releases) = match self {
-            Self::Read | Self::ReadEntries(_) | Self::ReadSample(_) => (Reads, true, false, true),
-            Self::Rank(_) | Self::Version => (Reads, true, false, false),
-            Self::IfVersion(_) => (Checks, false, false, false),
+        use Level::{Lifetimes, Plain, Transactions};
+        let of_type = |of: ValueType| Level::up_to(of.form().level);
+        let of_content = |it: &KeyContent| it.value.value_type().map_or(Plain, of_type);
+        let checks_if = |only_reads| if only_reads { Checks } else { Writes };
+        let (effect, reveals, has_time, level) = match self {
+            Self::Read | Self::ReadEntries(_) | Self::ReadSample(_) => (Reads, true, false, Plain),
+            Self::Rank(_) | Self::Version => (Reads, true, false, Lifetimes),
+            Self::IfVersion(_) => (Checks, false, false, Lifetimes),
             // Each command of a script is checked by itself.
-            Self::Lua(call) if call.may_write && !call.is_read_only => (Writes, false, true, false),
-            Self::Lua(_) => (Checks, false, true, false),
-            Self::Exchange(command) => (Writes, true, command.has_time(), true),
+            Self::Lua(call) => (
+                checks_if(!call.may_write || call.is_read_only),
+                false,
+                true,
+                Lifetimes,
+            ),
+            Self::Exchange(command) => (Writes, true, command.has_time(), Plain),
             Self::Set { expiry, .. } => {
                 let has_time = matches!(expiry, NewExpiry::At(_) | NewExpiry::In(_));
-                (Writes, false, has_time, true)
+                (Writes, false, has_time, Plain)
             }
-            Self::Expire(expiry, _) => (Writes, false, expiry.is_some(), true),
-            Self::ExpireIn(..) => (Writes, false, true, true),
-            Self::Delete | Self::Splice(..) | Self::Restore(_) | Self::EditIfNew(_) => {
-                (Writes, false, false, true)
+            Self::Expire(expiry, _) => (Writes, false, expiry.is_some(), Plain),
+            Self::ExpireIn(..) => (Writes, false, true, Plain),
+            Self::Delete | Self::Splice(..) => (Writes, false, false, Plain),
+            Self::Restore(content) => (Writes, false, false, of_content(content)),
+            Self::RestoreIfAbsent(content) => {
+                (Writes, false, false, of_content(content).max(Lifetimes))
             }
-            Self::Edit(edit) => (Writes, false, false, edit.of != ValueType::SortedSet),
-            Self::Add(..) | Self::AddDecimal(..) => (Writes, true, false, true),
-            Self::Pop(..) | Self::PopRanks(..) | Self::Bits(_) => (Writes, true, false, false),
-            Self::Score(change) => (Writes, change.adds, false, false),
-            Self::RestoreIfAbsent(_) | Self::RemoveSpan(_) => (Writes, false, false, false),
+            Self::Edit(edit) | Self::EditIfNew(edit) => (Writes, false, false, of_type(edit.of)),
+            Self::Add(..) | Self::AddDecimal(..) => (Writes, true, false, Plain),
+            Self::Pop(..) | Self::Bits(_) => (Writes, true, false, Lifetimes),
+            Self::PopRanks(..) => (Writes, true, false, Transactions),
+            Self::Score(change) => (Writes, change.adds, false, Lifetimes),
+            Self::RemoveSpan(_) => (Writes, false, false, Lifetimes),
+            Self::List(it) => {
+                let reveals = it.only_reads() || it.pops();
+                let has_time = matches!(**it, ListCommand::Take(..));
+                (
+                    checks_if(it.only_reads()),
+                    reveals,
+                    has_time,
+                    of_type(ValueType::List),
+                )
+            }
+            Self::Stream(it) => {
+                let reveals = it.only_reads() || it.delivers();
+                (
+                    checks_if(it.only_reads()),
+                    reveals,
+                    false,
+                    of_type(ValueType::Stream),
+                )
+            }
         };
         CommandProperties {
             effect,
             reveals,
             has_time,
-            suits_earlier_releases,
+            level,
         }
     }
 
@@ -300,9 +230,23 @@ impl KeyCommand {
         self.properties().has_time
     }
 
-    /// Whether release 0.3 can run it, or a read of the whole value in its place.
-    pub fn suits_earlier_releases(&self) -> bool {
-        self.properties().suits_earlier_releases
+    /// The least feature level at which members can run it, or a read of the whole value in its place.
+    pub fn level(&self) -> Level {
+        self.properties().level
+    }
+
+    /// Makes a pop remove its elements at once.
+    pub fn make_final(&mut self) {
+        if let Self::List(command) = self
+            && let ListCommand::Take(end, count) = **command
+        {
+            **command = ListCommand::Pop(end, count);
+        }
+    }
+
+    /// Whether it removes elements from a list to hand them to a client.
+    pub fn pops_list(&self) -> bool {
+        matches!(self, Self::List(command) if command.pops())
     }
 
     /// The members or fields that it needs of a set or a map at `now`; `None` if it needs all. Scripts,
@@ -331,23 +275,26 @@ impl KeyCommand {
             | Self::RemoveSpan(_)
             | Self::Version
             | Self::IfVersion(_)
+            | Self::List(_)
+            | Self::Stream(_)
             | Self::Lua(_) => Vec::new(),
         })
     }
 
-    /// Whether it may need the order of a sorted set.
+    /// Whether it may need the order of its key.
     pub fn may_rank(&self) -> bool {
-        matches!(
-            self,
-            Self::Rank(_) | Self::RemoveSpan(_) | Self::PopRanks(..) | Self::Lua(_)
-        )
+        matches!(self, Self::Rank(_)) || self.finds_entries_as_it_runs()
     }
 
     /// Whether only a run tells which entries it reads or changes.
     pub fn finds_entries_as_it_runs(&self) -> bool {
         matches!(
             self,
-            Self::RemoveSpan(_) | Self::PopRanks(..) | Self::Lua(_)
+            Self::RemoveSpan(_)
+                | Self::PopRanks(..)
+                | Self::Lua(_)
+                | Self::List(_)
+                | Self::Stream(_)
         )
     }
 
@@ -369,6 +316,12 @@ impl KeyCommand {
     pub fn may_grow(&self) -> bool {
         if let Self::Exchange(command) = self {
             return command.may_grow();
+        } else if let Self::List(command) = self {
+            return command.may_grow();
+        } else if let Self::Stream(command) = self {
+            return command.may_grow();
+        } else if let Self::Edit(edit) = self {
+            return !edit.adds_no_data();
         }
         let is_bounded = matches!(
             self,
@@ -406,6 +359,8 @@ impl KeyCommand {
             | Self::PopRanks(..)
             | Self::Version
             | Self::IfVersion(_) => 0,
+            Self::List(command) => command.size(),
+            Self::Stream(command) => command.size(),
             Self::Bits(fields) => 96 * fields.len(),
             Self::Score(change) => change.members.iter().map(|(name, _)| 32 + name.len()).sum(),
             Self::Rank(query) => query.size(),
@@ -424,45 +379,14 @@ impl KeyCommand {
     }
 }
 
-impl Returned {
-    /// How many members or fields it holds.
-    pub fn entries(&self) -> usize {
-        if let Self::Content(Some(content)) = self {
-            content.count() - content.omitted.unwrap_or(0)
-        } else if let Self::Ranked(ranked) = self {
-            ranked.members.len()
-        } else {
-            0
-        }
-    }
-
-    /// About how many bytes it takes.
-    pub fn size(&self) -> usize {
-        match self {
-            Self::Content(Some(content)) => 32 + content.size(),
-            Self::Numbers(numbers) => 32 + 16 * numbers.len(),
-            Self::Ranked(ranked) => ranked.size(),
-            Self::Lock(report) => {
-                let effects: usize = report.effects.iter().map(KeyCommand::size).sum();
-                96 + effects + report.state.as_ref().map_or(0, Bytes::len)
-            }
-            Self::Encoded(reply) => 32 + reply.len(),
-            Self::Content(None)
-            | Self::Number(_)
-            | Self::Decimal(_)
-            | Self::Score(_)
-            | Self::Refused(_) => 32,
-        }
+impl From<ListCommand> for KeyCommand {
+    fn from(command: ListCommand) -> Self {
+        Self::List(command.into())
     }
 }
 
-impl From<Unfit> for CommandError {
-    fn from(why: Unfit) -> Self {
-        match why {
-            Unfit::WrongType { .. } => Self::WrongType,
-            Unfit::NoNumber(_) => Self::NoNumber,
-            Unfit::Overflow => Self::Overflow,
-            Unfit::TooManyEntries => Self::TooLarge,
-        }
+impl From<StreamCommand> for KeyCommand {
+    fn from(command: StreamCommand) -> Self {
+        Self::Stream(command.into())
     }
 }

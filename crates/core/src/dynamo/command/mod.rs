@@ -3,10 +3,14 @@
 mod bits;
 mod held;
 mod key_command;
+mod queues;
+mod returned;
 
 pub use bits::{BitAction, BitField, BitOverflow};
 pub use held::{HeldValue, KeyContent};
-pub use key_command::{
-    CommandError, ExpiryCondition, KeyCommand, LockReport, LuaCall, NewExpiry, Returned,
-    ScoreChange, ScriptLimit,
+pub use key_command::{ExpiryCondition, KeyCommand, LuaCall, NewExpiry, ScoreChange};
+pub use queues::{
+    ClaimTerms, DeliveryTime, GroupCommand, IdRange, KeptEntries, ListCommand, NewId, ReplyTree,
+    Settlement, StreamCommand, StreamTrim, TAKEN_MS, TakenPop,
 };
+pub use returned::{CommandError, LockReport, Returned, ScriptLimit};

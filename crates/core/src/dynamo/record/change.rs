@@ -97,6 +97,15 @@ impl Edit {
         self.steps.iter().all(|it| it.1 == SlotEdit::Remove)
     }
 
+    /// Whether each of its steps is a removal, or [upkeep](super::TypeForm::is_upkeep).
+    pub fn adds_no_data(&self) -> bool {
+        self.steps.iter().all(|(name, step)| match step {
+            SlotEdit::Put(content) => (self.of.form().is_upkeep)(name, content),
+            SlotEdit::Add(_) | SlotEdit::AddScore(_) => false,
+            SlotEdit::Remove => true,
+        })
+    }
+
     /// An addition to a counter.
     pub fn add(amount: i64) -> Self {
         Self {
@@ -136,9 +145,7 @@ impl Edit {
         let fits = |value: &ShownValue<'_>| match value.shape {
             Shape::Plain(body) if self.of == ValueType::Counter => body.plus(0).is_some(),
             Shape::Plain(_) => false,
-            Shape::Counter(_) | Shape::Set(_) | Shape::Map(_) | Shape::SortedSet(_) => {
-                value.shape.value_type() == Some(self.of)
-            }
+            Shape::Counter(_) | Shape::Entries(..) => value.shape.value_type() == Some(self.of),
         };
         match values.last() {
             Some(last) if !values.iter().any(fits) => Err(Unfit::WrongType {

@@ -10,42 +10,11 @@ use std::cmp::{Ordering, Reverse};
 
 use bytes::Bytes;
 
-use super::{Excerpt, Lifetime};
+use super::{Excerpt, Lifetime, ValueType};
 use crate::dynamo::version::{Context, Dot, WriterId};
 
 /// How many of each writer's latest offsets are kept. An older one stays only beside its share.
 pub const MAX_OFFSETS: usize = 16;
-
-/// The type of a value that merges.
-#[derive(
-    Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, serde::Serialize, serde::Deserialize,
-)]
-#[serde(rename_all = "snake_case")]
-pub enum ValueType {
-    /// A sum of additions.
-    Counter,
-    /// A set of strings.
-    Set,
-    /// Named fields, each a value or a counter.
-    Map,
-    /// Strings, each with a score.
-    SortedSet,
-}
-
-impl ValueType {
-    /// Every one, in order.
-    pub const ALL: [Self; 4] = [Self::Counter, Self::Set, Self::Map, Self::SortedSet];
-
-    /// The type as answers show it.
-    pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Counter => "counter",
-            Self::Set => "set",
-            Self::Map => "map",
-            Self::SortedSet => "sorted_set",
-        }
-    }
-}
 
 /// A member of a set, a field of a map, or a counter.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]

@@ -13,7 +13,7 @@ use fnv::FnvHasher;
 use super::change::slot_bytes;
 use super::{
     BEFORE_INTERVALS, Content, Entries, EntrySample, Item, ItemSlot, RankQuery, Ranked, State,
-    TimeAndLimits, UNSTAMPED, ValueType,
+    TimeAndLimits, UNSTAMPED, ValueType, list,
 };
 use crate::dynamo::key::fmix64;
 use crate::dynamo::version::{Context, Dot};
@@ -67,7 +67,9 @@ pub enum Wanted {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct EntryTotals {
     /// The number of slots of each of [`ValueType::ALL`].
-    pub slots: [usize; 4],
+    pub slots: [usize; ValueType::ALL.len()],
+    /// How many of them are taken elements of a list.
+    pub taken: usize,
     /// What they count towards [`TimeAndLimits::entry_bytes`].
     pub bytes: usize,
     /// The number of items that were written since lifetimes are intervals.
@@ -100,6 +102,7 @@ impl EntryTotals {
     fn shift(&mut self, items: &[Item], by: fn(usize, usize) -> usize) {
         for slot in items.chunk_by(|a, b| a.slot == b.slot) {
             self.bytes = by(self.bytes, slot_bytes(slot));
+            self.taken = by(self.taken, (list::taken_until(slot) > 0).into());
             let of = slot.first().map(|item| item.slot.of as usize);
             if let Some(count) = of.and_then(|of| self.slots.get_mut(of)) {
                 *count = by(*count, 1);
@@ -118,9 +121,15 @@ impl EntryTotals {
         self.slots.iter().sum()
     }
 
-    /// Whether some are those of a sorted set.
-    pub fn has_scores(&self) -> bool {
-        self.slots.last() > Some(&0)
+    /// The number of slots of one type.
+    pub fn slots_of(&self, of: ValueType) -> usize {
+        self.slots.get(of as usize).copied().unwrap_or(0)
+    }
+
+    /// Whether some are those of a type that has an order.
+    pub fn has_order(&self) -> bool {
+        let has_order = |of: ValueType| of.form().score.is_some() && self.slots_of(of) > 0;
+        ValueType::ALL.into_iter().any(has_order)
     }
 
     /// About the encoded size of the entries.
@@ -128,7 +137,8 @@ impl EntryTotals {
         self.bytes + ENTRY_BYTES * self.count()
     }
 
-    /// The size of its one value as JSON. It is less if there are sums, conflicts or control characters.
+    /// The size of its one value as JSON. It is less for a list or a stream, and if there are sums, conflicts or control
+    /// characters.
     pub fn json_bytes(&self) -> usize {
         let [_, members, ..] = self.slots;
         self.bytes.saturating_sub(members) + 1
@@ -275,9 +285,11 @@ impl State {
         let shown = items.filter(|item| names.binary_search(&item.slot.name).is_ok());
         let mut items: Vec<Item> = shown.cloned().collect();
         items.sort_unstable_by(Item::order);
-        let shown = items.chunk_by(|a, b| a.slot == b.slot).count();
-        let others = all.count().saturating_sub(shown);
-        items.extend(self.stand_in(all).filter(|_| others > 0));
+        let slots = || items.chunk_by(|a, b| a.slot == b.slot);
+        let others = all.count().saturating_sub(slots().count());
+        let shown_taken = slots().filter(|it| list::taken_until(it) > 0).count();
+        let are_taken = all.taken.saturating_sub(shown_taken) == others;
+        items.extend(self.stand_in(all, are_taken).filter(|_| others > 0));
         let mut out = self.without_items();
         out.entries.items = items;
         out.entries.excerpt = Some(Box::new(Excerpt {
@@ -298,7 +310,8 @@ impl State {
         self
     }
 
-    fn stand_in(&self, all: &EntryTotals) -> Option<Item> {
+    /// It is a taken element if all those are that it stands for.
+    fn stand_in(&self, all: &EntryTotals, are_taken: bool) -> Option<Item> {
         let mut types = ValueType::ALL.into_iter().zip(all.slots);
         let (of, _) = types.rfind(|(_, count)| *count > 0)?;
         let writer = self.context.writers().next()?;
@@ -308,7 +321,11 @@ impl State {
             dot: Dot { writer, n },
             written: all.latest,
             born: all.oldest,
-            content: Content::Value(Bytes::new()),
+            content: Content::Value(if are_taken {
+                list::taken(b"", 1)
+            } else {
+                Bytes::new()
+            }),
         })
     }
 }

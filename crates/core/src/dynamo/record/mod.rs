@@ -1,4 +1,4 @@
-//! The state of a key and its data types: whole values, counters, sets, maps and sorted sets, with their
+//! The state of a key and its data types: whole values, and the types that merge, with their
 //! lifetimes. [`sync`] merges two states, and an [`Excerpt`] is part of a large one.
 
 #[cfg(test)]
@@ -18,13 +18,14 @@ mod score;
 mod shown;
 mod state;
 mod sync;
+mod types;
 mod unsynced;
 
 pub use bounds::TimeAndLimits;
 pub use change::{Edit, OtherValues, SlotEdit, Unfit, ValueChange};
 pub use condition::Condition;
 pub use delta::{RecentChanges, decided_names, merge};
-pub use entries::{Content, CounterShare, Entries, Item, ItemSlot, MAX_OFFSETS, Offset, ValueType};
+pub use entries::{Content, CounterShare, Entries, Item, ItemSlot, MAX_OFFSETS, Offset};
 pub use excerpt::{EntryTotals, Excerpt, LARGE_BYTES, LONG_REQUEST_STEPS, Wanted};
 pub use expiry::{ONLY_EXPIRED, majority_expired};
 pub use lifetime::{BEFORE_INTERVALS, Lifetime, UNSTAMPED};
@@ -34,4 +35,5 @@ pub use score::Score;
 pub use shown::{FieldValue, Shape, ShownValue, tag_of};
 pub use state::{Body, Sibling, State};
 pub use sync::{precedence, supersedes, sync, sync_since};
+pub use types::{NamedEntries, TypeForm, ValueType, latest_content, list, stream};
 pub use unsynced::MAX_WRITERS_UNSYNCED;

@@ -1,4 +1,4 @@
-//! The order of a sorted set, and the queries that it answers.
+//! The order of a sorted set, a list or a stream, and the queries that it answers.
 
 use std::cmp::Ordering;
 use std::collections::BTreeMap;

@@ -31,12 +31,8 @@ pub enum Shape<'a> {
     Plain(&'a Body),
     /// A counter. Only a merge takes it beyond 64 bits.
     Counter(i128),
-    /// A set: see [`Entries::members`].
-    Set(&'a Entries),
-    /// A map: see [`Entries::fields`].
-    Map(&'a Entries),
-    /// A sorted set: see [`Entries::scores`].
-    SortedSet(&'a Entries),
+    /// A value of any other type.
+    Entries(ValueType, &'a Entries),
 }
 
 /// One of the concurrent values of a map's field.
@@ -48,15 +44,23 @@ pub enum FieldValue<'a> {
     Sum(i128),
 }
 
+impl FieldValue<'_> {
+    /// Appends it as JSON.
+    pub fn write_json(self, out: &mut Vec<u8>) {
+        match self {
+            Self::Json(json) => out.extend_from_slice(json),
+            Self::Sum(sum) => out.extend_from_slice(itoa::Buffer::new().format(sum).as_bytes()),
+        }
+    }
+}
+
 impl Shape<'_> {
     /// Its type; `None` for a plain value.
     pub fn value_type(self) -> Option<ValueType> {
         match self {
             Self::Plain(_) => None,
             Self::Counter(_) => Some(ValueType::Counter),
-            Self::Set(_) => Some(ValueType::Set),
-            Self::Map(_) => Some(ValueType::Map),
-            Self::SortedSet(_) => Some(ValueType::SortedSet),
+            Self::Entries(of, _) => Some(of),
         }
     }
 }
@@ -73,8 +77,7 @@ impl State {
         if self.entries.items.is_empty() {
             return self.live_siblings().count();
         } else if self.live_siblings().next().is_none() {
-            let has_items = |of: &ValueType| !self.entries.of(*of).is_empty();
-            return ValueType::ALL.into_iter().filter(has_items).count();
+            return self.entries.shown_types().count();
         }
         self.values().len()
     }
@@ -138,13 +141,12 @@ impl State {
         }
         let has_base = values.iter().any(|one| one.shape.value_type().is_some());
         let counter = added.filter(|_| !has_base).map(Shape::Counter);
-        let shapes = [
-            counter,
-            Some(Shape::Set(entries)),
-            Some(Shape::Map(entries)),
-            Some(Shape::SortedSet(entries)),
-        ];
-        for (of, shape) in ValueType::ALL.into_iter().zip(shapes) {
+        for of in entries.shown_types() {
+            let shape = if of == ValueType::Counter {
+                counter
+            } else {
+                Some(Shape::Entries(of, entries))
+            };
             let writes = entries.of(of).iter().map(|item| (item.written, item.dot));
             if let (Some(shape), Some((written, dot))) = (shape, writes.max()) {
                 values.push(ShownValue {
@@ -170,6 +172,11 @@ impl State {
     }
 
     /// Whether a reader would see a value.
+    pub fn shows_value(&self) -> bool {
+        self.live_siblings().next().is_some() || self.entries.shown_types().next().is_some()
+    }
+
+    /// Whether it holds a value. Unlike a reader, this counts the taken elements of a list, which may return.
     pub fn is_live(&self) -> bool {
         !self.entries.items.is_empty() || self.live_siblings().next().is_some()
     }
@@ -198,6 +205,17 @@ impl State {
 }
 
 impl Entries {
+    /// The types of which a reader sees an entry.
+    fn shown_types(&self) -> impl Iterator<Item = ValueType> {
+        let mut rest = &self.items[..];
+        let types = std::iter::from_fn(move || {
+            let of = rest.first()?.slot.of;
+            rest = rest.get(rest.partition_point(|item| item.slot.of == of)..)?;
+            Some(of)
+        });
+        types.filter(|of| *of != ValueType::List || self.in_order(*of).next().is_some())
+    }
+
     /// The members of the set, sorted.
     pub fn members(&self) -> impl Iterator<Item = &Bytes> {
         self.slots(ValueType::Set).map(|(name, _)| name)
@@ -235,15 +253,12 @@ impl Entries {
     }
 
     /// The sum of the shares among the items; `None` if there are none.
-    fn sum(&self, items: &[Item]) -> Option<i128> {
+    pub(super) fn sum(&self, items: &[Item]) -> Option<i128> {
         let shares = items.iter().filter_map(|item| self.added(item));
         shares.reduce(i128::saturating_add)
     }
 
-    pub(in crate::dynamo) fn slots(
-        &self,
-        of: ValueType,
-    ) -> impl Iterator<Item = (&Bytes, &[Item])> {
+    pub fn slots(&self, of: ValueType) -> impl Iterator<Item = (&Bytes, &[Item])> {
         let slots = self.of(of).chunk_by(|a, b| a.slot == b.slot);
         slots.filter_map(|items| Some((&items.first()?.slot.name, items)))
     }

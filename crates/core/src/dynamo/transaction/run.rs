@@ -343,7 +343,11 @@ impl<E> TransactionRun<E> {
     ) -> WriteOperation {
         self.has_tried = true;
         let all = [self.effects(key), commands].concat();
-        locks.call(key, LockStep::Try { at: self.at }, all)
+        // A trial stores nothing, so a full disk must not refuse it. Its commands may be half of a move.
+        WriteOperation {
+            has_allowance: true,
+            ..locks.call(key, LockStep::Try { at: self.at }, all)
+        }
     }
 
     /// Takes the reply to a trial, and returns the results of its new commands.

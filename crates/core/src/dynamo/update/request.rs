@@ -192,6 +192,8 @@ impl WriteOp {
                 content.count().max(1)
             } else if let KeyCommand::Pop(most, _) | KeyCommand::PopRanks(most, _) = command {
                 (*most).clamp(1, LONG_REQUEST_STEPS + 1)
+            } else if let KeyCommand::List(command) = command {
+                command.steps().clamp(1, LONG_REQUEST_STEPS + 1)
             } else {
                 1
             }

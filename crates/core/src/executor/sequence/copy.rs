@@ -5,7 +5,7 @@ use std::mem::take;
 use super::{ExecutorHooks, MANY_COMMANDS, Sequence};
 use crate::dynamo::command::{KeyCommand, Returned};
 use crate::dynamo::node_id::Incarnation;
-use crate::dynamo::record::{LONG_REQUEST_STEPS, Ranking, State, TimeAndLimits};
+use crate::dynamo::record::{LONG_REQUEST_STEPS, Ranking, State, TimeAndLimits, ValueType};
 use crate::dynamo::version::{RequestId, WriterId};
 use crate::executor::CommandExecutor;
 use crate::executor::working_set::WorkingSet;
@@ -25,7 +25,7 @@ pub struct RecordCopy {
     /// Only an excerpt while the record is split.
     state: State,
     split: Option<Box<SplitState>>,
-    ranking: Option<Ranking>,
+    ranking: Option<(ValueType, Ranking)>,
     bounds: TimeAndLimits,
     request: RequestId,
 }

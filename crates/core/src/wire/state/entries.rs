@@ -101,23 +101,14 @@ pub(super) fn check(entries: &Entries) -> Result<(), StateError> {
 }
 
 fn write_slot<'a>(row: RowWriter<'a>, slot: &ItemSlot, flags: u64) -> RowWriter<'a> {
-    let of = match slot.of {
-        ValueType::Counter => 0,
-        ValueType::Set => 1,
-        ValueType::Map => 2,
-        ValueType::SortedSet => 3,
-    };
-    row.number(of | flags).bytes(&slot.name)
+    row.number(slot.of as u64 | flags).bytes(&slot.name)
 }
 
 fn read_slot(of: u64, input: &mut Unpacker<'_>, whole: &Bytes) -> Result<ItemSlot, Malformed> {
-    let of = match of {
-        0 => ValueType::Counter,
-        1 => ValueType::Set,
-        2 => ValueType::Map,
-        3 => ValueType::SortedSet,
-        _ => return Err(Malformed),
-    };
+    let of = usize::try_from(of)
+        .ok()
+        .and_then(|of| ValueType::ALL.get(of));
+    let of = *of.ok_or(Malformed)?;
     let name = whole.slice_ref(input.bytes()?);
     Ok(ItemSlot { of, name })
 }

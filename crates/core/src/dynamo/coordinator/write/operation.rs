@@ -6,8 +6,8 @@ use crate::dynamo::coordinator::Failure;
 use crate::dynamo::coordinator::WriteAnswer;
 use crate::dynamo::key::Key;
 use crate::dynamo::quorum::Acks;
+use crate::dynamo::record::Condition;
 use crate::dynamo::record::{Body, tag_of};
-use crate::dynamo::record::{Condition, ValueType};
 use crate::dynamo::ring::{Level, Ring};
 use crate::dynamo::update::AppliedWrite;
 use crate::dynamo::update::{
@@ -171,24 +171,19 @@ impl WriteOperation {
 
     /// The least feature level at which members can take part in it.
     pub(super) fn level(&self) -> Level {
-        let mut edits = self.op.change().into_iter().flat_map(|change| &change.edit);
-        let pops = |command: &_| matches!(command, KeyCommand::PopRanks(..));
-        if self.lock.is_some() || self.op.commands().iter().any(pops) {
+        let edits = self.op.change().into_iter().flat_map(|change| &change.edit);
+        let of_edits = edits.map(|edit| Level::up_to(edit.of.form().level));
+        let of_commands = self.op.commands().iter().map(KeyCommand::level);
+        let least = if self.lock.is_some() {
             Level::Transactions
-        } else if edits.any(|edit| edit.of == ValueType::SortedSet)
-            || !self
-                .op
-                .commands()
-                .iter()
-                .all(KeyCommand::suits_earlier_releases)
-            || self.key.is_long()
-        {
+        } else if self.key.is_long() {
             Level::Lifetimes
         } else if self.op.kind() == WriteKind::Change || self.op.body().media().is_some() {
             Level::Operations
         } else {
             Level::Plain
-        }
+        };
+        of_edits.chain(of_commands).fold(least, Level::max)
     }
 
     pub(super) fn is_remembered(&self) -> bool {

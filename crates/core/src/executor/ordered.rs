@@ -1,0 +1,45 @@
+//! What the commands on lists and streams are made of: queries of an order, and reads and edits of named fields.
+//!
+//! Only the edits are effects of a transaction. They name fields and never places, so an effect that is repeated on a
+//! changed key cannot remove an element that no client has seen.
+
+use bytes::Bytes;
+
+use super::Outcome;
+use crate::dynamo::command::KeyCommand;
+use crate::dynamo::record::{Edit, RankQuery, Ranked, SlotEdit, ValueType};
+
+/// A key as a command on a list or a stream sees it.
+pub(super) trait OrderedKey {
+    /// The cluster's time, or else this node's guess of it.
+    fn time(&self) -> u64;
+
+    /// Whether the key has an expiry.
+    fn expires(&self) -> bool;
+
+    /// Fails if the key holds another type.
+    fn query(&mut self, of: ValueType, query: &RankQuery) -> Outcome<Ranked>;
+
+    /// The content of each of these fields. Fails if the key holds another type.
+    fn contents(&mut self, of: ValueType, names: &[Bytes]) -> Outcome<Vec<Option<Bytes>>>;
+
+    fn write(&mut self, command: &KeyCommand) -> Outcome<()>;
+
+    /// Gives fields their contents, or removes them. No name may come twice.
+    fn edit(&mut self, of: ValueType, fields: Vec<(Bytes, Option<Bytes>)>) -> Outcome<()> {
+        let step = |(name, content): (_, Option<_>)| {
+            (name, content.map_or(SlotEdit::Remove, SlotEdit::Put))
+        };
+        let mut steps: Vec<(Bytes, SlotEdit)> = fields.into_iter().map(step).collect();
+        if steps.is_empty() {
+            return Ok(());
+        }
+        steps.sort_unstable_by(|a, b| a.0.cmp(&b.0));
+        self.write(&KeyCommand::Edit(Edit { of, steps }))
+    }
+}
+
+/// The names that a query has found.
+pub(super) fn names_in(found: Ranked) -> Vec<Bytes> {
+    found.members.into_iter().map(|(name, _)| name).collect()
+}

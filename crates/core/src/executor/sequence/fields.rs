@@ -1,0 +1,44 @@
+//! Gives the commands on lists and streams their key. Of a large record they load only the rows that they name.
+
+use bytes::Bytes;
+
+use super::Sequence;
+use crate::dynamo::command::KeyCommand;
+use crate::dynamo::record::{ItemSlot, RankQuery, Ranked, ValueType, latest_content};
+use crate::executor::Outcome;
+use crate::executor::content::holds;
+use crate::executor::ordered::OrderedKey;
+
+impl OrderedKey for Sequence<'_, '_, '_> {
+    fn time(&self) -> u64 {
+        self.bounds.now.max(self.bounds.written)
+    }
+
+    fn expires(&self) -> bool {
+        self.executor.expiry().is_some_and(|it| it < u64::MAX)
+    }
+
+    fn query(&mut self, of: ValueType, query: &RankQuery) -> Outcome<Ranked> {
+        self.rank(of, query)
+    }
+
+    fn contents(&mut self, of: ValueType, names: &[Bytes]) -> Outcome<Vec<Option<Bytes>>> {
+        match self.working.as_mut().and_then(|it| it.excerpt(names)) {
+            Some(excerpt) => self.executor.state = excerpt,
+            None => self.join()?,
+        }
+        let shown = self.executor.state.at(self.bounds.now);
+        holds(&shown, Some(of))?;
+        let is_hidden = self.executor.hides_values(of);
+        let content = |name: &Bytes| {
+            let name = name.clone();
+            let items = shown.entries.in_slot(&ItemSlot { of, name });
+            latest_content(items).filter(|_| !is_hidden).cloned()
+        };
+        Ok(names.iter().map(content).collect())
+    }
+
+    fn write(&mut self, command: &KeyCommand) -> Outcome<()> {
+        self.step(command).map(drop)
+    }
+}

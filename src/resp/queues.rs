@@ -1,0 +1,184 @@
+//! What the keys of job queues need beyond their commands: a strong rule, the settling of pops, and patience (P22).
+
+use std::borrow::Cow;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use tokio::time::{Instant, sleep};
+
+use super::commands::row::SentCommand;
+use super::database::{Database, record_of};
+use super::protocol::arguments::{Parsed, fixed};
+use super::protocol::reply::RespReply;
+use super::taken::OpenPop;
+use crate::dynamo::command::{KeyCommand, ListCommand, Returned, Settlement, TAKEN_MS};
+use crate::dynamo::key::Key;
+use crate::security::tokens::Grant;
+
+/// The pops that are confirmed within this time share one write.
+const SETTLE_PAUSE: Duration = Duration::from_millis(10);
+
+/// The pause before a refused write of a queue is sent again.
+const RETRY_PAUSE: Duration = Duration::from_millis(100);
+
+/// How long the commands of a queue's workers are retried, before their connection is closed.
+const WORKER_PATIENCE: Duration = Duration::from_secs(10);
+
+const NO_HOME: RespReply = fixed(
+    "UNSUPPORTED sites share this list, so each of them would pop the same element; give its prefix a home with `quorate site home`",
+);
+
+impl Database {
+    /// Refuses a key that is not strong. `feature` says what needs that.
+    pub(super) fn require_strong(&self, key: &Key, feature: &str) -> Parsed<()> {
+        if self.server.view.load().is_strong(key) {
+            return Ok(());
+        }
+        Err(needs_strong_key(feature, self.number))
+    }
+
+    /// Checks that a key may have these commands on lists and streams. A pop of an ordinary key becomes final.
+    pub(super) fn admit_to_queue<'a>(
+        &self,
+        key: &Key,
+        commands: &'a [KeyCommand],
+    ) -> Parsed<(Cow<'a, [KeyCommand]>, Option<OpenPop>)> {
+        if commands
+            .iter()
+            .any(|it| matches!(it, KeyCommand::Stream(_)))
+        {
+            self.require_strong(key, "streams")?;
+        }
+        let mut commands = Cow::Borrowed(commands);
+        if !commands.iter().any(KeyCommand::pops_list) {
+            return Ok((commands, None));
+        }
+        let view = self.server.view.load();
+        let mut lists = view.linking().into_iter().map(|it| &it.list);
+        if lists.any(|it| it.shared.has(key.as_bytes()) && it.home_of(key.as_bytes()).is_none()) {
+            return Err(NO_HOME);
+        }
+        if !view.is_strong(key) {
+            commands
+                .to_mut()
+                .iter_mut()
+                .for_each(KeyCommand::make_final);
+            return Ok((commands, None));
+        }
+        self.note_worker(key.as_bytes());
+        if self.scope.is_some() {
+            return Ok((commands, None));
+        }
+        let open = self.server.pops.open().ok_or(RespReply::HangUp)?;
+        Ok((commands, Some(open)))
+    }
+
+    /// Notes that this client takes jobs from a record, if that is strong.
+    fn note_worker(&self, record: &[u8]) {
+        let view = self.server.view.load();
+        if let Some(prefix) = view.ring.as_ref().and_then(|it| it.strong_rule_of(record)) {
+            self.server
+                .workers
+                .note(prefix, &mut self.client.state().worked);
+        }
+    }
+
+    /// Makes the reply to a result. If that has taken elements, the reply holds them until it has been sent.
+    pub(super) fn holding(
+        &self,
+        key: &[u8],
+        returned: Returned,
+        answer: impl FnOnce(Returned) -> Parsed<RespReply>,
+    ) -> Parsed<RespReply> {
+        let Returned::Taken(pop) = returned else {
+            return answer(returned);
+        };
+        let taken = self
+            .server
+            .pops
+            .hold(self.key(key, Grant::Write)?, pop.undo);
+        let reply = answer(Returned::Tree(pop.elements))?;
+        Ok(RespReply::Taken(reply.into(), Arc::new(taken)))
+    }
+
+    /// Writes the settlements of this node's pops, for as long as the node runs.
+    pub(super) async fn settle_pops(self) {
+        loop {
+            self.server.pops.await_due().await;
+            sleep(SETTLE_PAUSE).await;
+            for (key, due) in self.server.pops.take_due() {
+                actix::spawn(self.clone().settle(key, due));
+            }
+        }
+    }
+
+    /// It gives up when the elements are overdue, and so return by themselves.
+    async fn settle(self, key: Key, due: Vec<(Settlement, OpenPop)>) {
+        let (settlements, _open): (Vec<_>, Vec<_>) = due.into_iter().unzip();
+        let command = [ListCommand::Settle(settlements).into()];
+        let until = Instant::now() + Duration::from_millis(TAKEN_MS);
+        while self.run_on(key.clone(), &command).await.is_err() && Instant::now() < until {
+            sleep(RETRY_PAUSE).await;
+        }
+    }
+
+    /// Whether these commands use a prefix from which a client of this node has lately taken jobs, or now tries to.
+    pub(super) fn serves_workers(&self, commands: &[SentCommand]) -> bool {
+        for (command, args) in commands.iter().filter(|it| it.0.is_alone) {
+            let keys = command.all_keys_of(args).take(1);
+            keys.for_each(|key| self.note_worker(&record_of(self.number, key)));
+        }
+        if self.server.workers.is_empty() {
+            return false;
+        }
+        let view = self.server.view.load();
+        let is_worked = |key: &Bytes| {
+            let record = record_of(self.number, key);
+            let rule = view.ring.as_ref().and_then(|it| it.strong_rule_of(&record));
+            rule.is_some_and(|prefix| self.server.workers.has(prefix))
+        };
+        let mut keys = commands.iter().flat_map(|(it, args)| it.all_keys_of(args));
+        keys.any(is_worked) || is_worked(&Bytes::new())
+    }
+
+    pub(super) fn with_new_patience(self) -> Self {
+        let patient_until = Some(Instant::now() + WORKER_PATIENCE);
+        Self {
+            patient_until,
+            ..self
+        }
+    }
+
+    /// Runs the commands of a queue's workers, which an error would end. What is refused for a passing reason runs
+    /// again. If that does not help, or an outcome stays unknown, the connection is closed. Workers survive that.
+    pub(super) async fn with_patience(
+        &self,
+        run: impl AsyncFn(&Self) -> Vec<RespReply>,
+    ) -> Vec<RespReply> {
+        let patient = self.clone().with_new_patience();
+        let mut replies = run(&patient).await;
+        while replies.iter().all(RespReply::is_passing_refusal)
+            && Some(Instant::now()) < patient.patient_until
+            && !self.client.has_left()
+            && !self.server.pops.is_stopping()
+        {
+            sleep(RETRY_PAUSE).await;
+            replies = run(&patient).await;
+        }
+        for reply in replies
+            .iter_mut()
+            .filter(|it| it.is_passing_refusal() || it.is_doubt())
+        {
+            *reply = RespReply::HangUp;
+        }
+        replies
+    }
+}
+
+/// The refusal of a feature for a key of this database that is not strong.
+pub(super) fn needs_strong_key(feature: &str, database: u8) -> RespReply {
+    RespReply::error(format!(
+        "UNSUPPORTED {feature} need a strong key: run `quorate strong set redis/{database}/`, or name a longer prefix that covers all keys of the queue"
+    ))
+}

@@ -1,0 +1,317 @@
+//! The rules of pops that can be returned, and of pops that wait (P22).
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use quorate_lab::harness::Cluster;
+
+use rustix::process::Signal;
+use tokio::time::{Instant, sleep, timeout};
+
+use super::strong::start_strong;
+use super::{RedisTalk, first_owner, numbered, talk};
+use crate::seeds::for_seeds;
+use crate::workloads::words;
+use crate::world::World;
+
+/// A little longer than an element stays taken.
+const OVERDUE: Duration = Duration::from_secs(16);
+
+/// Long enough for a write, and far shorter than any timer of a queue.
+const MOMENT: Duration = Duration::from_millis(200);
+
+/// Three nodes with the strong list `q`, and a worker whose node is not the list's holder.
+struct WorkedList {
+    cluster: Cluster,
+    holder: usize,
+    own: usize,
+    third: usize,
+    worker: RedisTalk,
+}
+
+impl WorkedList {
+    async fn with(world: &Rc<World>, elements: &str) -> Self {
+        let cluster = start_strong(world, 3, "", "redis/0/").await;
+        let holder = first_owner(&cluster, "q").await;
+        let (own, third) = ((holder + 1) % 3, (holder + 2) % 3);
+        let mut worker = RedisTalk::to(&cluster.all_nodes()[own]).await;
+        worker.say(&format!("RPUSH q {elements}")).await;
+        Self {
+            cluster,
+            holder,
+            own,
+            third,
+            worker,
+        }
+    }
+
+    /// The replies that a client of the third node gets.
+    async fn seen(&self, commands: &str) -> String {
+        talk(&self.cluster.all_nodes()[self.third], commands).await
+    }
+
+    fn slow_down_disks(&self, world: &World, sync_time: Duration) {
+        for node in self.cluster.all_nodes() {
+            world.hosts.of(&node.name).disk.state().sync_time = sync_time;
+        }
+    }
+}
+
+#[test]
+fn p22_an_element_returns_to_its_place_after_15_s_if_the_node_of_its_client_dies() {
+    for_seeds(1..=1, |world| async move {
+        let mut list = WorkedList::with(&world, "a b c d").await;
+        // The second pop was sent before the first reply, so it confirms nothing.
+        assert_eq!(list.worker.say("LPOP q|LPOP q").await, "$1|a|$1|b|");
+        sleep(MOMENT).await;
+        list.cluster.kill(list.own).unwrap();
+        sleep(Duration::from_secs(13)).await;
+        assert_eq!(list.seen("LPOP q|LLEN q").await, "$1|c|:1|");
+        sleep(Duration::from_secs(3)).await;
+        assert_eq!(list.seen("LPOP q 9").await, "*3|$1|a|$1|b|$1|d|");
+    });
+}
+
+#[test]
+fn p22_the_next_pop_a_close_or_a_second_confirms_a_pop() {
+    for_seeds(1..=3, |world| async move {
+        let mut list = WorkedList::with(&world, "a").await;
+        assert_eq!(list.worker.say("LPOP q").await, "$1|a|");
+        match world.seed % 3 {
+            0 => assert_eq!(list.worker.say("LPOP other").await, "$-1|"),
+            1 => list.worker = RedisTalk::to(&list.cluster.all_nodes()[list.own]).await,
+            _ => sleep(Duration::from_secs(1)).await,
+        }
+        sleep(MOMENT).await;
+        list.cluster.kill(list.own).unwrap();
+        sleep(OVERDUE).await;
+        assert_eq!(list.seen("LPOP q").await, "$-1|");
+    });
+}
+
+#[test]
+fn p22_a_node_that_stops_in_good_order_doubles_no_element() {
+    for_seeds(1..=2, |world| async move {
+        let mut list = WorkedList::with(&world, "a").await;
+        assert_eq!(list.worker.say("LPOP q").await, "$1|a|");
+        assert!(list.cluster.stop(list.own).await.unwrap());
+        sleep(OVERDUE).await;
+        assert_eq!(list.seen("LPOP q").await, "$-1|");
+    });
+}
+
+#[test]
+fn p22_an_element_returns_at_once_if_its_client_has_left_before_the_reply() {
+    for_seeds(1..=2, |world| async move {
+        let mut list = WorkedList::with(&world, "a b").await;
+        list.slow_down_disks(&world, MOMENT / 2);
+        let pop = ["LPOP q", "BLPOP q 0"][usize::from(world.seed == 1)];
+        timeout(MOMENT / 8, list.worker.say(pop)).await.unwrap_err();
+        list.worker = RedisTalk::to(&list.cluster.all_nodes()[list.own]).await;
+        sleep(Duration::from_secs(2)).await;
+        assert_eq!(list.seen("LRANGE q 0 -1").await, "*2|$1|a|$1|b|");
+    });
+}
+
+/// The first client's node hangs until the element has gone to a second client, whose node then dies.
+#[test]
+fn p22_a_late_confirmation_leaves_the_mark_of_a_later_pop_alone() {
+    for_seeds(1..=1, |world| async move {
+        let mut list = WorkedList::with(&world, "a").await;
+        assert_eq!(list.worker.say("LPOP q").await, "$1|a|");
+        list.cluster.process(list.own).signal(Signal::STOP).unwrap();
+        sleep(OVERDUE).await;
+        let mut second = RedisTalk::to(&list.cluster.all_nodes()[list.third]).await;
+        assert_eq!(second.say("LPOP q").await, "$1|a|");
+        list.cluster.kill(list.third).unwrap();
+        list.cluster.process(list.own).signal(Signal::CONT).unwrap();
+        sleep(OVERDUE).await;
+        let holder = &list.cluster.all_nodes()[list.holder];
+        assert_eq!(talk(holder, "LPOP q").await, "$1|a|");
+    });
+}
+
+/// The long list is stored in rows, of which a command reads only some.
+#[test]
+fn p22_no_command_sees_a_taken_element() {
+    for_seeds(1..=2, |world| async move {
+        let length = [3, 3000][usize::from(world.seed == 1)];
+        let mut list = WorkedList::with(&world, &numbered(length, |n| format!("e{n}"))).await;
+        list.worker.say("EXPIRE q 100").await;
+        let popped = list.worker.strings(&format!("LPOP q {}", length - 1)).await;
+        assert_eq!(popped.len(), length - 1);
+        list.cluster.kill(list.own).unwrap();
+        assert_eq!(
+            list.seen("LLEN q|LPOS q e0|LREM q 0 e1|TYPE q").await,
+            ":1|$-1|:0|+list|"
+        );
+        let mut second = RedisTalk::to(&list.cluster.all_nodes()[list.third]).await;
+        assert_eq!(second.strings("RPOP q").await, [format!("e{}", length - 1)]);
+        let reads = "LLEN q|EXISTS q|TYPE q|TTL q|KEYS *|DBSIZE|LRANGE q 0 -1|RPUSHX q a|GET q";
+        assert_eq!(list.seen(reads).await, ":0|:0|+none|:-2|*0|:0|*0|:0|$-1|");
+        assert_eq!(list.seen("RPUSH q new|TTL q").await, ":1|:-1|");
+        sleep(OVERDUE).await;
+        assert_eq!(list.seen("LPOP q").await, "$2|e0|");
+    });
+}
+
+#[test]
+fn p22_a_push_wakes_a_blocked_client_of_another_node_at_once() {
+    const WAITS: [(&str, &str, &str); 6] = [
+        ("BLPOP x l 0", "RPUSH l a", "*2|$1|l|$1|a|"),
+        ("BRPOPLPUSH m done 0", "RPUSH m a", "$1|a|"),
+        ("BZPOPMIN z 0", "ZADD z 1 a", "*3|$1|z|$1|a|$1|1|"),
+        (
+            "BLMPOP 0 1 e LEFT",
+            "EVAL redis.call('rpush','e','a') 0",
+            "*2|$1|e|*1|$1|a|",
+        ),
+        (
+            "XREAD BLOCK 0 STREAMS s $",
+            "XADD s 1 a b",
+            "*1|*2|$1|s|*1|*2|$3|1-0|*2|$1|a|$1|b|",
+        ),
+        (
+            "XREADGROUP GROUP g c BLOCK 0 STREAMS s >",
+            "XADD s 2 a b",
+            "*1|*2|$1|s|*1|*2|$3|2-0|*2|$1|a|$1|b|",
+        ),
+    ];
+    for_seeds(1..=1, |world| async move {
+        let list = WorkedList::with(&world, "a").await;
+        let mut worker = RedisTalk::to(&list.cluster.all_nodes()[list.own]).await;
+        for (wait, push, reply) in WAITS {
+            if wait.starts_with("XREADGROUP") {
+                assert_eq!(list.seen("XGROUP CREATE s g $").await, "+OK|");
+            }
+            let pushing = async {
+                sleep(Duration::from_millis(1300)).await;
+                list.seen(push).await;
+            };
+            let waiting = timeout(Duration::from_millis(1300) + MOMENT, worker.say(wait));
+            assert_eq!(
+                tokio::join!(waiting, pushing).0.as_deref(),
+                Ok(reply),
+                "{wait}"
+            );
+        }
+    });
+}
+
+#[test]
+fn p22_a_blocked_client_gets_an_overdue_element_without_any_push() {
+    for_seeds(1..=1, |world| async move {
+        let mut list = WorkedList::with(&world, "a").await;
+        assert_eq!(list.worker.say("LPOP q").await, "$1|a|");
+        list.cluster.kill(list.own).unwrap();
+        let mut second = RedisTalk::to(&list.cluster.all_nodes()[list.third]).await;
+        // A takeover or another write must not be what wakes it.
+        sleep(Duration::from_secs(12)).await;
+        assert_eq!(second.say("BLPOP q 5").await, "*2|$1|q|$1|a|");
+    });
+}
+
+#[test]
+fn p22_a_blocked_client_that_has_left_moves_nothing() {
+    for_seeds(1..=1, |world| async move {
+        let mut list = WorkedList::with(&world, "a").await;
+        let wait = list.worker.say("BRPOPLPUSH empty done 0");
+        timeout(MOMENT, wait).await.unwrap_err();
+        list.worker = RedisTalk::to(&list.cluster.all_nodes()[list.own]).await;
+        sleep(MOMENT).await;
+        assert_eq!(list.seen("RPUSH empty job").await, ":1|");
+        sleep(OVERDUE).await;
+        assert_eq!(list.seen("LLEN empty|LLEN done").await, ":1|:0|");
+    });
+}
+
+#[test]
+fn p22_a_timeout_ends_in_time_and_what_is_taken_too_late_returns() {
+    for_seeds(1..=1, |world| async move {
+        let mut list = WorkedList::with(&world, "a").await;
+        list.slow_down_disks(&world, Duration::from_millis(700));
+        let began = Instant::now();
+        assert_eq!(list.worker.say("BLPOP q 0.001").await, "*-1|");
+        assert!(began.elapsed() < Duration::from_millis(500));
+        list.slow_down_disks(&world, Duration::from_millis(1));
+        sleep(Duration::from_secs(4)).await;
+        assert_eq!(list.seen("LRANGE q 0 -1").await, "*1|$1|a|");
+    });
+}
+
+#[test]
+fn p22_without_a_majority_a_worker_waits_and_is_then_closed_without_an_error() {
+    for_seeds(1..=1, |world| async move {
+        let mut list = WorkedList::with(&world, "a").await;
+        assert_eq!(list.worker.say("LPOP empty").await, "$-1|");
+        // Celery notes its task over a second connection.
+        let mut second = RedisTalk::to(&list.cluster.all_nodes()[list.own]).await;
+        let signal_others = |cluster: &mut Cluster, signal| {
+            for node in [list.holder, list.third] {
+                cluster.process(node).signal(signal).unwrap();
+            }
+        };
+        signal_others(&mut list.cluster, Signal::STOP);
+        let healing = async {
+            sleep(Duration::from_secs(7)).await;
+            signal_others(&mut list.cluster, Signal::CONT);
+        };
+        assert_eq!(tokio::join!(second.say("INCR noted"), healing).0, ":1|");
+        signal_others(&mut list.cluster, Signal::STOP);
+        second.0.call(&words("INCR noted")).await.unwrap_err();
+    });
+}
+
+#[test]
+fn p22_on_full_disks_a_push_is_refused_and_the_queue_drains() {
+    for_seeds(1..=1, |world| async move {
+        let mut list = WorkedList::with(&world, "a b c").await;
+        list.seen("XADD s 1 f v|XGROUP CREATE s g 0").await;
+        // A move to so large a list is tried at the list's owner.
+        list.seen(&format!("RPUSH busy {}", "x".repeat(100_000)))
+            .await;
+        for node in list.cluster.all_nodes() {
+            // This is within the reserve.
+            world.hosts.of(&node.name).disk.state().left = Some(24 << 20);
+        }
+        sleep(Duration::from_secs(3)).await;
+        for push in ["RPUSH q d", "XADD s 2 f v"] {
+            assert!(list.seen(push).await.starts_with("-OOM"), "{push}");
+        }
+        for (command, reply) in [
+            ("LPOP q", "$1|a|"),
+            ("BLMOVE q busy LEFT LEFT 1", "$1|b|"),
+            ("LREM busy 1 b", ":1|"),
+            ("LTRIM q 1 0", "+OK|"),
+            (
+                "XREADGROUP GROUP g c STREAMS s >",
+                "*1|*2|$1|s|*1|*2|$3|1-0|*2|$1|f|$1|v|",
+            ),
+            ("XACK s g 1", ":1|"),
+            ("XTRIM s MAXLEN 0", ":1|"),
+        ] {
+            assert_eq!(list.worker.say(command).await, reply, "{command}");
+        }
+        sleep(OVERDUE).await;
+        assert_eq!(list.seen("LPOP q").await, "$-1|");
+    });
+}
+
+#[test]
+fn p22_streams_and_waits_outside_a_strong_prefix_are_refused_with_the_rule_to_set() {
+    for_seeds(1..=1, |world| async move {
+        let mut list = WorkedList::with(&world, "a").await;
+        let plain = "SELECT 1|RPUSH l a b|LPOP l|LMOVE l m LEFT LEFT";
+        assert_eq!(list.worker.say(plain).await, "+OK|:2|$1|a|$1|b|");
+        for command in [
+            "BLPOP m 1",
+            "BZPOPMIN z 1",
+            "XADD s * a b",
+            "XREAD STREAMS s 0",
+        ] {
+            let reply = list.worker.say(command).await;
+            let names_rule = reply.contains("`quorate strong set redis/1/`");
+            assert!(reply.starts_with("-UNSUPPORTED") && names_rule, "{reply}");
+        }
+    });
+}
