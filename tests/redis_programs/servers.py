@@ -3,6 +3,7 @@
 import contextlib
 import os
 import random
+import signal
 import socket
 import subprocess
 import time
@@ -14,6 +15,8 @@ import redis
 
 HOST = "127.0.0.1"
 HERE = Path(__file__).parent
+ROOT = HERE.parent.parent
+TOOLS = ROOT / "target/tools/bin"
 # Where a node of `quorate dev` listens for Redis clients, above its base port.
 REDIS_OFFSET = 3
 CACHE_BYTES = 256 * 1024
@@ -116,6 +119,43 @@ def memory_in_use(client: Any) -> int:
 def dev(directory: Path, *words: str) -> None:
     """Run a subcommand of `quorate dev`, such as `kill n1`, on the cluster in this directory."""
     subprocess.run([os.environ["QUORATE"], "dev", *words, "--dir", str(directory)], check=True, timeout=120)
+
+
+@contextlib.contextmanager
+def fault(kind: str, node: int, directory: Path, ports: list[int]) -> Iterator[None]:
+    """Kill, pause or cut off a node, and repair that afterwards."""
+    if kind == "pause":
+        pid = process_id(ports[node])
+        os.kill(pid, signal.SIGSTOP)
+        try:
+            yield
+        finally:
+            os.kill(pid, signal.SIGCONT)
+    else:
+        name = f"n{node + 1}"
+        dev(directory, kind, name)
+        yield
+        dev(directory, *(["start", name] if kind == "kill" else ["heal"]))
+
+
+def process_id(port: int) -> int:
+    client: Any = redis.Redis(HOST, port)
+    with client:
+        return int(client.info("server")["process_id"])
+
+
+@contextlib.contextmanager
+def nginx(name: str, ports: list[int], directory: Path) -> Iterator[int]:
+    """Run nginx with a file of packaging/ in front of these nodes, and yield its port."""
+    assert (TOOLS / "nginx-stream").exists(), "this test needs nginx: run `make tools`"
+    port = free_port()
+    text = (ROOT / "packaging" / name).read_text().replace(":6380", f":{port}")
+    for number, node in enumerate(ports, 1):
+        text = text.replace(f"node{number}:6379", f"{HOST}:{node}")
+    file = directory / f"nginx-{port}.conf"
+    file.write_text(f"load_module {TOOLS}/nginx-stream; daemon off; pid nginx-{port}.pid; events {{}}\n{text}")
+    with running([str(TOOLS / "nginx-1.22"), "-p", str(directory), "-c", str(file), "-e", f"{file}.log"], [port]):
+        yield port
 
 
 @contextlib.contextmanager

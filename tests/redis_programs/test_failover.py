@@ -6,12 +6,10 @@ from pathlib import Path
 import pytest
 
 from failover import sentinels
-from servers import HERE, HOST, free_port, running
+from servers import cluster, fault, nginx, process_id, wait_until
 
 PYTHON = [sys.executable, "failover_client.py"]
 CLIENTS = {"redis-py": PYTHON, "ioredis": ["node", "node/failover.js"]}
-ROOT = HERE.parent.parent
-TOOLS = ROOT / "target/tools/bin"
 
 
 @pytest.fixture(autouse=True)
@@ -27,12 +25,13 @@ def test_sentinel_mode(tmp_path: Path, *, secure: bool) -> None:
 
 
 def test_nginx(tmp_path: Path) -> None:
-    assert (TOOLS / "nginx-stream").exists(), "this test needs nginx: run `make tools`"
-    with sentinels(tmp_path, secure=False) as nodes:
-        port, file = free_port(), tmp_path / "nginx.conf"
-        text = (ROOT / "packaging/nginx-redis.conf").read_text().replace(":6380", f":{port}")
-        for number, node in enumerate(nodes.ports, 1):
-            text = text.replace(f"node{number}:6379", f"{HOST}:{node}")
-        file.write_text(f"load_module {TOOLS}/nginx-stream; daemon off; pid nginx.pid; events {{}}\n{text}")
-        with running([str(TOOLS / "nginx-1.22"), "-p", str(tmp_path), "-c", str(file), "-e", "stderr"], [port]):
-            nodes.survive(["kill", "cut", "pause"], {"nginx": [*PYTHON, str(port)]})
+    with sentinels(tmp_path, secure=False) as nodes, nginx("nginx-redis.conf", nodes.ports, tmp_path) as port:
+        nodes.survive(["kill", "cut", "pause"], {"nginx": [*PYTHON, str(port)]})
+
+
+def test_nginx_for_queues_prefers_the_first_node_that_runs(tmp_path: Path) -> None:
+    with cluster(tmp_path) as ports, nginx("nginx-redis-queues.conf", ports, tmp_path) as port:
+        assert {process_id(port) for _ in range(10)} == {process_id(ports[0])}
+        with fault("kill", 0, tmp_path, ports):
+            assert {process_id(port) for _ in range(10)} == {process_id(ports[1])}
+        wait_until(lambda: process_id(port) == process_id(ports[0]), "nginx returns to the first node")

@@ -5,7 +5,6 @@ import itertools
 import os
 import random
 import re
-import signal
 import subprocess
 import threading
 from collections.abc import Callable, Iterator
@@ -18,7 +17,7 @@ import redis
 from redis.backoff import NoBackoff
 from redis.retry import Retry
 
-from servers import HOST, cluster, dev, make_strong, redis_server, wait_until
+from servers import HOST, cluster, fault, make_strong, redis_server, wait_until
 
 NODES = range(3)
 CLIENTS_PER_NODE = 3
@@ -41,6 +40,7 @@ class Load:
     """Clients that take a lock at their own node, read its counter, and write the next number."""
 
     def __init__(self, ports: list[int]) -> None:
+        self.ports = ports
         once = Retry(NoBackoff(), 0)
         self.at: list[Any] = [redis.Redis(HOST, port, socket_timeout=TIMEOUT_SECONDS, retry=once) for port in ports]
         self.written: dict[tuple[int, str], list[int]] = {it: [] for it in itertools.product(NODES, COUNTERS)}
@@ -135,28 +135,12 @@ def release(client: Any, key: str, token: str | bytes) -> None:
         client.lock(key).do_release(token)
 
 
-@contextlib.contextmanager
-def fault(kind: str, node: int, directory: Path, load: Load) -> Iterator[None]:
-    if kind == "pause":
-        pid = load.at[node].info("server")["process_id"]
-        os.kill(pid, signal.SIGSTOP)
-        try:
-            yield
-        finally:
-            os.kill(pid, signal.SIGCONT)
-    else:
-        name = f"n{node + 1}"
-        dev(directory, kind, name)
-        yield
-        dev(directory, *(["start", name] if kind == "kill" else ["heal"]))
-
-
 def suffer(faults: list[tuple[str, int]], directory: Path, load: Load) -> None:
     """Run the load through each fault. The other nodes must make progress meanwhile, and all nodes afterwards."""
     with load.running():
         load.wait_for_progress(*NODES)
         for kind, node in faults:
-            with fault(kind, node, directory, load):
+            with fault(kind, node, directory, load.ports):
                 load.wait_for_progress(*set(NODES) - {node})
             load.wait_for_progress(*NODES)
 

@@ -65,29 +65,17 @@ def test_laravels_funnel_limits_parallel_clients(ports: list[int]) -> None:
         assert max(map(max, inside)) == 2
 
 
-def test_laravels_queue_works_or_raises(server: str, ports: list[int]) -> None:
-    if server == "redis":
-        assert laravel(ports[0], "push", "welcome")
-        assert laravel(ports[1], "pop") == "welcome"
-    else:
-        with pytest.raises(PhpError, match=r"RedisException: UNSUPPORTED .*rpush"):
-            laravel(ports[0], "push", "welcome")
-        with pytest.raises(PhpError, match=r"RedisException: UNSUPPORTED .*lpop"):
-            laravel(ports[1], "pop")
+def test_laravels_queue_needs_no_strong_rule_unless_it_blocks(ports: list[int]) -> None:
+    assert laravel(ports[0], "push", "welcome")
+    assert [laravel(port, "pop") for port in ports[1:]] == ["welcome", None]
 
 
-def test_laravels_worker_loses_no_delayed_job(server: str, ports: list[int]) -> None:
+def test_laravels_worker_loses_no_delayed_job(ports: list[int]) -> None:
     """Its script removes the due jobs with ZREMRANGEBYRANK before it sends RPUSH."""
     jobs = {"welcome", "reminder"}
     for job in jobs:
         assert laravel(ports[0], "later", job)
-    if server == "redis":
-        assert {laravel(ports[1], "pop") for _ in jobs} == jobs
-    else:
-        with pytest.raises(PhpError, match=r"RedisException: UNSUPPORTED .*rpush"):
-            laravel(ports[1], "pop")
-        with redis.Redis(HOST, ports[2]) as client:
-            assert {json.loads(job)["job"] for job, _ in client.zscan_iter("shop-queues:default:delayed")} == jobs
+    assert {laravel(ports[1], "pop") for _ in jobs} == jobs
 
 
 def test_symfony_invalidates_a_large_tag(ports: list[int]) -> None:

@@ -1,14 +1,17 @@
-"""Job queues would run jobs twice on Quorate, so they must fail with a clear error. With Redis they work."""
+"""Without a strong rule, a program that blocks or uses streams gets an error that names the command for the rule."""
 
 import os
 import re
 import subprocess
 import sys
+from typing import Any
 
 import pytest
 import redis
 
 from servers import HERE, HOST
+
+ADVICE = "UNSUPPORTED .*quorate strong set redis/0/"
 
 
 def test_celery(server: str, ports: list[int]) -> None:
@@ -19,14 +22,13 @@ def test_celery(server: str, ports: list[int]) -> None:
         assert worker.stdout
         for line in worker.stdout:
             log += line
-            if line.endswith(" ready.\n"):
+            if line.endswith(" ready.\n") and server == "redis":
                 worker.terminate()
     if server == "redis":
         assert " ready.\n" in log, log
     else:
-        assert " ready.\n" not in log, log
         assert worker.returncode == 1, log
-        assert re.search("ResponseError: .*unknown command", log), log
+        assert re.search(f"ResponseError.*{ADVICE}", log), log
 
 
 def test_bullmq(server: str, ports: list[int]) -> None:
@@ -36,7 +38,7 @@ def test_bullmq(server: str, ports: list[int]) -> None:
         assert (result.returncode, result.stdout) == (0, "welcome\n"), result.stderr
     else:
         assert (result.returncode, result.stdout) == (1, ""), result.stderr
-        assert re.search("UNSUPPORTED .*(xadd|lpush)", result.stderr, re.IGNORECASE), result.stderr
+        assert re.search(ADVICE, result.stderr), result.stderr
         # The script stores the job before it reaches that command. Only the queue's settings are written apart from it.
         with redis.Redis(HOST, ports[1]) as client:
             assert set(client.scan_iter()) <= {b"bull:mail:meta"}
@@ -45,12 +47,14 @@ def test_bullmq(server: str, ports: list[int]) -> None:
 @pytest.mark.parametrize(
     "call",
     [
-        "$redis->rPush('queue', 'job')",
-        """$redis->eval("return redis.call('rpush', KEYS[1], 'job')", ['queue'], 1)""",
-        """$redis->eval("redis.call('incr', KEYS[1]) return redis.call('rpush', KEYS[2], 1)", ['n', 'queue'], 2)""",
-        "$redis->multi()->incr('n')->rPush('queue', 'job')->exec()",
-        "$redis->multi()->incr('n')->lLen('queue')->exec()",
-        "$redis->watch('w') && $redis->multi()->incr('n')->rPush('queue', 'job')->exec()",
+        "$redis->geoAdd('places', 1, 2, 'shop')",
+        """$redis->eval("return redis.call('geoadd', KEYS[1], 1, 2, 'shop')", ['places'], 1)""",
+        """$redis->eval("redis.call('incr', 'n') return redis.call('geoadd', 'at', 1, 2, 'shop')", ['n', 'at'], 2)""",
+        "$redis->multi()->incr('n')->geoAdd('places', 1, 2, 'shop')->exec()",
+        "$redis->multi()->incr('n')->geoPos('places', 'shop')->exec()",
+        "$redis->watch('w') && $redis->multi()->incr('n')->geoAdd('places', 1, 2, 'shop')->exec()",
+        "$redis->xAdd('events', '*', ['job' => 'welcome'])",
+        "$redis->multi()->incr('n')->xAdd('events', '*', ['job' => 'welcome'])->exec()",
         "$redis->set('page', str_repeat('x', 2000000))",
     ],
 )
@@ -67,33 +71,26 @@ def test_phpredis_raises_for_a_write_that_is_not_stored(server: str, ports: list
 def test_sidekiq(server: str, ports: list[int]) -> None:
     """A worker sends only INFO before it starts, so no reply can stop it and spare other clients."""
     jobs, env = str(HERE / "jobs.rb"), os.environ | {"REDIS_URL": f"redis://{HOST}:{ports[0]}"}
-    now, later = (
-        subprocess.run(["ruby", jobs, time], env=env, capture_output=True, text=True, check=False, timeout=60)
-        for time in ("now", "later")
-    )
-    assert later.returncode == 0, later.stderr
-    if server == "redis":
-        assert now.returncode == 0, now.stderr
-        expected = ["welcome now", "welcome later"]
-    else:
-        assert now.returncode == 1, now.stderr
-        assert re.search("UNSUPPORTED unknown command 'lpush', Quorate has .* no lists, streams or queues", now.stderr)
-        expected = [
-            "Error fetching job: UNSUPPORTED unknown command 'brpop', Quorate",
-            "ERROR: UNSUPPORTED unknown command 'lpush'",
-        ]
+    for time in ("now", "later"):
+        subprocess.run(["ruby", jobs, time], env=env, check=True, timeout=60)
+
+    def is_done(log: str) -> bool:
+        if server == "redis":
+            return "welcome now" in log and "welcome later" in log
+        return bool(re.search(f"Error fetching job: {ADVICE}", log))
 
     command, log = ["timeout", "60", "sidekiq", "--require", jobs, "--concurrency", "1"], ""
     with subprocess.Popen(command, env=env, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True) as worker:
         assert worker.stdout
         for line in worker.stdout:
             log += line
-            if all(text in log for text in expected):
+            if is_done(log):
                 break
         worker.terminate()
         log += worker.stdout.read()
-    assert all(text in log for text in expected), log
+    assert is_done(log), log
     assert ("welcome" in log) == (server == "redis"), log
-    # On Quorate the scheduled job is lost, as the manual warns.
-    with redis.Redis(HOST, ports[0]) as client:
-        assert client.zcard("schedule") == 0
+    # The jobs wait for the rule.
+    client: Any = redis.Redis(HOST, ports[0])
+    with client:
+        assert client.llen("queue:default") + client.zcard("schedule") == (0 if server == "redis" else 2)

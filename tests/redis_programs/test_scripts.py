@@ -63,18 +63,28 @@ def test_one_of_three_parallel_scripts_deletes_all_1000_declared_keys(at: list[A
     assert at[1].keys() == []
 
 
-@pytest.mark.parametrize("enqueue", ["'rpush', KEYS[2]", "'xadd', KEYS[2], '*', 'job'"], ids=["list", "stream"])
-def test_a_script_that_enqueues_a_delayed_job_does_not_lose_it(server: str, at: list[Any], enqueue: str) -> None:
+@pytest.mark.parametrize(
+    ("enqueue", "refusal"),
+    [
+        ("'rpush', KEYS[2]", None),
+        ("'xadd', KEYS[2], '*', 'job'", "quorate strong set redis/0/"),
+        ("'geoadd', KEYS[2], 1, 2", "geoadd"),
+    ],
+    ids=["list", "stream", "unknown"],
+)
+def test_a_script_that_enqueues_a_delayed_job_does_not_lose_it(
+    server: str, at: list[Any], enqueue: str, refusal: str | None
+) -> None:
     script = f"""
         local job = redis.call('zrange', KEYS[1], 0, 0)[1]
         redis.call('zremrangebyrank', KEYS[1], 0, 0)
         return redis.call({enqueue}, job)
     """
     at[0].zadd("delayed", {"welcome": 1})
-    if server == "redis":
+    if server == "redis" or refusal is None:
         assert at[1].eval(script, 2, "delayed", "ready")
         assert at[2].keys() == ["ready"]
     else:
-        with pytest.raises(redis.ResponseError, match=r"^UNSUPPORTED .*(rpush|xadd)"):
+        with pytest.raises(redis.ResponseError, match=f"^UNSUPPORTED .*{refusal}"):
             at[1].eval(script, 2, "delayed", "ready")
         assert at[2].zrange("delayed", 0, -1) == ["welcome"]

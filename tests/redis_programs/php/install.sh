@@ -26,7 +26,8 @@ private_apt() {
 }
 private_apt update
 private_apt install --download-only --no-install-recommends "php$php-cli" "php$php-mbstring" "php$php-redis=6.*" \
-  'php-illuminate-cache=13.*' 'php-illuminate-queue=13.*' 'php-illuminate-redis=13.*' 'php-symfony-cache=7.4.*'
+  'php-illuminate-cache=13.*' 'php-illuminate-events=13.*' 'php-illuminate-queue=13.*' 'php-illuminate-redis=13.*' \
+  'php-symfony-cache=7.4.*' 'php-symfony-event-dispatcher=7.4.*' 'php-symfony-redis-messenger=7.4.*'
 
 rm -rf "$into/installed" "$into/unpacked"
 for package in "$work"/cache/archives/*.deb; do

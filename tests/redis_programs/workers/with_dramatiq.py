@@ -1,0 +1,18 @@
+import dramatiq
+from dramatiq.brokers.redis import RedisBroker
+from dramatiq.results import Results
+from dramatiq.results.backends.redis import RedisBackend
+
+import workers
+
+# With the defaults, the messages of a dead worker return after a minute, and one command in 1000 looks for them.
+broker = RedisBroker(url=workers.URL, heartbeat_timeout=20_000, maintenance_chance=50_000)
+broker.add_middleware(Results(backend=RedisBackend(url=workers.URL), result_ttl=3_600_000))
+dramatiq.set_broker(broker)
+square = dramatiq.actor(store_results=True, min_backoff=1000, max_backoff=1000)(workers.square)
+
+if __name__ == "__main__":
+    workers.produce(
+        lambda number, delay: square.send_with_options(args=(number,), delay=1000 * delay or None).message_id,
+        lambda job: square.message(0).copy(message_id=job).get_result(block=True),
+    )
