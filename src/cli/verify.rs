@@ -50,6 +50,13 @@ pub(super) struct Args {
         conflicts_with_all = ["check", "increments", "cache", "sites", "endpoints", "workloads"]
     )]
     strong: Option<RulePlan>,
+    /// Instead of the workloads, pass unique jobs through two lists and a consumer group under a
+    /// strong rule, and check that none is lost or doubled
+    #[arg(
+        long,
+        conflicts_with_all = ["check", "increments", "cache", "sites", "endpoints", "workloads"]
+    )]
+    queues: bool,
     /// Instead of the workloads, run 2 or 3 linked clusters with clients in each. The run goes on
     /// until every fault has happened
     #[arg(
@@ -171,7 +178,11 @@ impl Args {
                 .authority
                 .credentials(&self.endpoints, self.token_file.as_deref())?,
             endpoints: self.endpoints,
-            workloads: (self.strong).map_or(self.workloads, |_| Vec::new()),
+            workloads: if self.strong.is_some() || self.queues {
+                Vec::new()
+            } else {
+                self.workloads
+            },
             nodes: self.nodes,
             sites: self.sites.map(usize::from),
             sessions: self.sessions,
@@ -183,6 +194,7 @@ impl Args {
             increments: self.increments,
             cache: self.cache,
             strong: self.strong,
+            queues: self.queues.then_some(RulePlan::Steady),
             watches: true,
             pause_factor: 1,
             simulator: None,
@@ -224,6 +236,7 @@ impl Args {
         match (self.sites, self.strong) {
             (Some(sites), _) => flag("sites", sites.to_string()),
             (None, Some(plan)) => flag("strong", format!("{plan:?}").to_lowercase()),
+            (None, None) if self.queues => {}
             (None, None) => flag("workloads", workloads.join(",")),
         }
         flag("sessions", self.sessions.to_string());
@@ -231,6 +244,7 @@ impl Args {
         flag("converge", self.converge.as_secs_f64().to_string());
         flag("settle", self.settle.as_secs_f64().to_string());
         flag("seed", seed.to_string());
+        words.extend(self.queues.then(|| "--queues".to_owned()));
         if !self.flags.is_empty() {
             words.push(format!("-- {}", self.flags.join(" ")));
         }
@@ -263,6 +277,8 @@ mod tests {
             "quorate verify --sites 3 --minutes 10",
             "quorate verify --strong --nodes 3",
             "quorate verify --strong changing",
+            "quorate verify --queues",
+            "quorate verify --queues --strong",
             "quorate verify --nemesis kill,restart-storm,lossy --workloads w3,W5 --minutes 0.5",
             "quorate verify --endpoints 10.0.0.1:1,b:2 --seconds 3 --settle 0.5 --converge 0",
             "quorate verify --nodes 3 --sessions 4 --nemesis none -- --durability os",
@@ -274,6 +290,7 @@ mod tests {
             assert_eq!(again.command(9), once, "{row}");
             assert_eq!((again.seed, again.time()), (Some(9), first.time()), "{row}");
             assert_eq!(again.strong, first.strong, "{row}");
+            assert_eq!(again.queues, first.queues, "{row}");
             assert_eq!(again.faults().ok(), first.faults().ok(), "{row}");
         }
     }

@@ -277,6 +277,20 @@ fn p20_p21_hold_while_the_rule_is_set_and_removed_during_faults_and_changes_of_m
 }
 
 #[test]
+#[ignore = "make test-full, alone"]
+fn p22_queues_lose_and_double_no_job_while_nodes_are_killed_and_paused() {
+    let dir = tempfile::tempdir().unwrap();
+    let said = run(
+        "--queues --nodes 3 --seconds 20 --settle 0.1 --seed 397",
+        dir.path(),
+    );
+    let queues = &said["counts"]["queues"];
+    assert_eq!(queues["majority"]["promised"], true, "{said}");
+    assert!(queues["pushed"].as_u64() > Some(100), "{said}");
+    assert!(queues["claimed"].as_u64() > Some(0), "{said}");
+}
+
+#[test]
 #[ignore = "make test, busy"]
 fn the_command_that_a_violation_prints_repeats_the_run() {
     let words =

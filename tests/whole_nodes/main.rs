@@ -25,6 +25,7 @@ mod hosts;
 mod machine;
 mod mixed;
 mod network;
+mod queues;
 mod scheduler;
 mod seeds;
 mod stories;
@@ -52,17 +53,37 @@ fn the_promises_hold_under_any_features_and_faults() {
     for_seeds(1..=20, mixed::anything);
 }
 
-/// Runs new seeds for `MINUTES`, from `FIRST_SEED` or from a random one.
+#[test]
+fn p22_queues_keep_their_jobs_beside_any_features_and_faults() {
+    for_seeds(1..=3, mixed::anything_with_queues);
+}
+
+/// Every fifth seed has queues.
 #[test]
 #[ignore = "make simulate"]
 fn new_seeds() {
+    for_seeds(further_seeds(), |world| async move {
+        if world.seed.is_multiple_of(5) {
+            mixed::anything_with_queues(world).await
+        } else {
+            mixed::anything(world).await
+        }
+    });
+}
+
+/// Only the clients of queues work, so that more seeds fit into the time.
+#[test]
+#[ignore = "make simulate"]
+fn new_seeds_of_queues() {
+    for_seeds(further_seeds(), queues::under_any_faults);
+}
+
+/// New seeds for `MINUTES`, from `FIRST_SEED` or from a random one.
+fn further_seeds() -> impl Iterator<Item = u64> {
     let number = |name| env::var(name).ok().and_then(|it| it.parse::<f64>().ok());
     let first = number("FIRST_SEED").map_or_else(|| fastrand::u64(..1 << 40), |it| it as u64);
     let until = monotonic() + Duration::from_secs_f64(60.0 * number("MINUTES").unwrap_or(1.0));
-    for_seeds(
-        (first..).take_while(|_| monotonic() < until),
-        mixed::anything,
-    );
+    (first..).take_while(move |_| monotonic() < until)
 }
 
 /// The output ends with a fingerprint of every step of every thread, and of the size of every message.

@@ -116,6 +116,7 @@ pub fn choose(world: &Rc<World>, has_sites: bool) -> VerifyOptions {
         increments: None,
         cache: false,
         strong: None,
+        queues: None,
         command: crate::seeds::command(world.seed),
         watches: fastrand::bool(),
         pause_factor: some_of(&[3, 4, 5], 1)[0],
@@ -127,6 +128,11 @@ pub fn choose(world: &Rc<World>, has_sites: bool) -> VerifyOptions {
 
 /// Runs the clients and the faults, and judges the history and the progress.
 pub async fn run(world: &World, options: VerifyOptions) -> SeedOutcome {
+    run_and_count(world, options).await.0
+}
+
+/// Also returns the counts of the checker's report.
+pub async fn run_and_count(world: &World, options: VerifyOptions) -> (SeedOutcome, Value) {
     let least_faults = LEAST_FAULTS.min(options.faults.len() as u64);
     let (checked, report) = report_of(world, options).await;
     let (counts, mut wrong) = (&report["counts"], world.complaints.take());
@@ -145,13 +151,18 @@ pub async fn run(world: &World, options: VerifyOptions) -> SeedOutcome {
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
     let faults = counts["faults"].as_object().unwrap().values();
     let has_faults = faults.filter_map(Value::as_u64).sum::<u64>() >= least_faults;
-    let requests = [&counts["operations"], &counts["strong"]["requests"]];
+    let requests = [
+        &counts["operations"],
+        &counts["strong"]["requests"],
+        &counts["queues"]["requests"],
+    ];
     let requests: u64 = requests.into_iter().filter_map(Value::as_u64).sum();
-    if checked.is_ok() && has_faults && requests >= LEAST_REQUESTS {
+    let outcome = if checked.is_ok() && has_faults && requests >= LEAST_REQUESTS {
         SeedOutcome::Passed
     } else {
         SeedOutcome::Inconclusive
-    }
+    };
+    (outcome, counts.clone())
 }
 
 /// Runs the clients and the faults, and returns the checker's result and its report.
@@ -161,19 +172,20 @@ pub async fn report_of(world: &World, mut options: VerifyOptions) -> (Result<(),
     }
     let further: Vec<_> = world.workloads.borrow().iter().map(|it| it.name).collect();
     println!(
-        "{} nodes, sites {:?}, {:?}, {:?}, {further:?}, strong {:?}, watches {}, flags {}",
+        "{} nodes, sites {:?}, {:?}, {:?}, {further:?}, strong {:?}, queues {:?}, watches {}, flags {}",
         options.nodes,
         options.sites,
         options.faults,
         options.workloads,
         options.strong,
+        options.queues,
         options.watches,
         options.flags.join(" ")
     );
     world.conditions.set(StageConditions {
         is_ordered: options.faults.iter().all(|it| it.is_planned()),
         pause_factor: options.pause_factor,
-        has_strong_keys: options.strong.is_some(),
+        has_strong_keys: options.strong.or(options.queues).is_some(),
     });
     let mut report = Vec::new();
     let mut streams = Streams {
@@ -212,5 +224,16 @@ pub async fn anything(world: Rc<World>) -> SeedOutcome {
     if options.sites.is_none() && one_in(3) {
         options.strong = fastrand::choice([RulePlan::Steady, RulePlan::Changing]);
     }
+    run(&world, options).await
+}
+
+/// One cluster with queues beside its other features. One seed in three also has the clients of strong keys.
+pub async fn anything_with_queues(world: Rc<World>) -> SeedOutcome {
+    let plan = fastrand::choice([RulePlan::Steady, RulePlan::Changing]);
+    let options = VerifyOptions {
+        strong: plan.filter(|_| one_in(3)),
+        queues: Some(RulePlan::Steady),
+        ..choose(&world, false)
+    };
     run(&world, options).await
 }

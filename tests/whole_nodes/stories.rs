@@ -7,6 +7,7 @@ mod members;
 mod multi;
 mod order;
 mod outages;
+mod queue_reports;
 mod queues;
 mod scripts;
 mod shared_keys;

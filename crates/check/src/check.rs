@@ -26,6 +26,7 @@ use std::collections::BTreeMap;
 use key::KeyHistory;
 use serde::Serialize;
 use sites::SiteHistory;
+pub use strong::queues::QueueTally;
 pub use strong::{MajorityService, StrongTally};
 pub use validity::RunCounts;
 use violation::Findings;
@@ -91,6 +92,7 @@ pub fn check(history: &History) -> Result<CheckReport, InvalidHistory> {
     finals::check_whole(history, &mut findings);
     let mut void = validity::check(history, &counts);
     counts.strong = strong::check(history, &mut findings, &mut void);
+    counts.queues = strong::queues::check(history, &mut findings, &mut void);
     let violations = findings.into_violations();
     let verdict = match (violations.is_empty(), void.is_empty()) {
         (false, _) => Verdict::Violated,

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use strong::{CheckedRequest, CheckedTransaction, RuleWindows};
+use strong::{CheckedRequest, CheckedTransaction, QueueRequest, RuleWindows};
 
 /// A history that cannot be read, or contradicts itself.
 #[derive(Debug, thiserror::Error)]
@@ -71,6 +71,7 @@ pub enum HistoryLine {
     Strong(CheckedRequest),
     Transaction(CheckedTransaction),
     Rule(RuleWindows),
+    Queue(QueueRequest),
 }
 
 /// A check that the run could not make.
@@ -391,6 +392,7 @@ pub struct History {
     pub strong: Vec<CheckedRequest>,
     pub transactions: Vec<CheckedTransaction>,
     pub rule: Option<RuleWindows>,
+    pub queues: Vec<QueueRequest>,
 }
 
 impl History {
@@ -410,6 +412,7 @@ impl History {
             HistoryLine::Strong(request) => self.strong.push(request),
             HistoryLine::Transaction(it) => self.transactions.push(it),
             HistoryLine::Rule(rule) => self.rule = Some(rule),
+            HistoryLine::Queue(request) => self.queues.push(request),
         }
     }
 

@@ -39,6 +39,9 @@ pub enum Error {
     /// The rule for the clients of strong keys did not come into force.
     #[error("cannot set the strong rule: {0}")]
     Rule(String),
+    /// The clients of queues have no consumer group.
+    #[error("cannot create the consumer group: {0}")]
+    Group(String),
     /// A port that a node needs.
     #[error("port {port} for {name} is unavailable: {source}; choose other ports with --base-port")]
     Port {

@@ -2,6 +2,7 @@
 //! failed never does, and one with an unknown outcome does at most once, possibly later.
 
 mod model;
+pub(super) mod queues;
 mod search;
 mod service;
 #[cfg(test)]

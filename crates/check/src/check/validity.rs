@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::Serialize;
 
 use super::strong::StrongTally;
+use super::strong::queues::QueueTally;
 use super::violation::MISSING_READS;
 use crate::history::{
     ClientAction, ClientOutcome, History, Operation, RunPhase, SiteRecord, SkippedCheck,
@@ -58,6 +59,9 @@ pub struct RunCounts {
     /// The requests of the clients of strong keys, which the other counts leave out.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub strong: Option<StrongTally>,
+    /// The same for the clients of queues.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub queues: Option<QueueTally>,
 }
 
 impl RunCounts {
@@ -108,7 +112,8 @@ impl RunCounts {
 /// The reasons why the run is inconclusive.
 pub(super) fn check(history: &History, counts: &RunCounts) -> Vec<String> {
     let mut out = Vec::new();
-    let has_only_strong_keys = counts.operations == 0 && history.rule.is_some();
+    let has_strong_keys = history.rule.is_some() || !history.queues.is_empty();
+    let has_only_strong_keys = counts.operations == 0 && has_strong_keys;
     if counts.acked_writes == 0 && !has_only_strong_keys {
         out.push("no write was acknowledged".to_owned());
     }
@@ -153,7 +158,7 @@ pub(super) fn check(history: &History, counts: &RunCounts) -> Vec<String> {
     out
 }
 
-fn is_below(part: usize, whole: usize, percent: usize) -> bool {
+pub(super) fn is_below(part: usize, whole: usize, percent: usize) -> bool {
     part * 100 < whole * percent
 }
 

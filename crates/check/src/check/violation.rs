@@ -66,6 +66,18 @@ pub enum Breach {
     BankUnavailable,
     /// Such transactions took too long while another node failed.
     BankSlow,
+    /// An element of a queue that no client has received, or that is gone without an acknowledgement.
+    QueueLost,
+    /// An element that was never pushed, or whose push was refused.
+    QueuePhantom,
+    /// An element that was received again, although P22 gives no reason for that.
+    QueueDoubled,
+    /// An element that was delivered before one that was pushed earlier.
+    QueueUnordered,
+    /// A request on a queue that failed although its node reached a majority, or a worker that got `TRYAGAIN`.
+    QueueUnavailable,
+    /// Requests on a queue took too long while another node failed.
+    QueueSlow,
 }
 
 impl Breach {
@@ -98,6 +110,12 @@ impl Breach {
             Self::BankUnordered => ("UNORDERED", "P21"),
             Self::BankUnavailable => ("UNAVAILABLE", "P21"),
             Self::BankSlow => ("SLOW", "P21"),
+            Self::QueueLost => ("LOST", "P22"),
+            Self::QueuePhantom => ("PHANTOM", "P22"),
+            Self::QueueDoubled => ("DOUBLED", "P22"),
+            Self::QueueUnordered => ("UNORDERED", "P22"),
+            Self::QueueUnavailable => ("UNAVAILABLE", "P22"),
+            Self::QueueSlow => ("SLOW", "P22"),
         }
     }
 }

@@ -10,6 +10,12 @@ use super::ClientOutcome;
 /// The most fields of a key.
 pub const FIELDS: usize = 5;
 
+/// The most elements that a worker pops at once.
+pub const MOST_POPPED: usize = 2;
+
+/// The `answer` of a request whose client has stopped waiting, and closed its connection.
+pub const GAVE_UP: &str = "the client gave up";
+
 /// One request on one key. Times are microseconds since the run began.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CheckedRequest {
@@ -56,6 +62,33 @@ pub struct CheckedTransaction {
     /// The accounts to which it was to add an entry.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub writes: Vec<String>,
+}
+
+/// One request on a job queue. Its elements are numbers, and each is pushed once.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct QueueRequest {
+    /// Its key is the name of the queue. It is `refused` if it is an acknowledgement that found nothing.
+    pub request: CheckedRequest,
+    pub step: QueueStep,
+    /// The elements that it pushes or acknowledges, or those in its answer.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub elements: Vec<u64>,
+}
+
+/// What a request does to its queue.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum QueueStep {
+    Push,
+    /// Takes elements that need no acknowledgement.
+    Pop,
+    /// Takes new elements, which the queue keeps until they are acknowledged.
+    Deliver,
+    /// Takes elements that were delivered and not acknowledged.
+    Claim,
+    Acknowledge,
+    /// The last request of a run. It shows all that the queue still keeps.
+    Audit,
 }
 
 /// What a request does to its fields.

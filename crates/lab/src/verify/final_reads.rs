@@ -16,7 +16,7 @@ use super::VerifyOptions;
 use super::answer::{ListedPage, ask_json};
 use super::recorder::{Payload, Recorder, perform};
 use super::redis::{self, RedisCaller};
-use super::strong::STRONG_PREFIX;
+use super::strong::{QUEUE_PREFIX, STRONG_PREFIX};
 use crate::client::connection::segment;
 use crate::client::{Client, Request};
 
@@ -145,7 +145,8 @@ pub(super) async fn read_all(
         };
         let aside = [redis::PREFIX, redis::ASIDE].concat();
         let is_further = |key: &str| options.simulator.iter().any(|it| it.is_further_key(key));
-        let is_aside = |key: &str| key.starts_with(&aside) || key.starts_with(STRONG_PREFIX);
+        let aside = [&aside, STRONG_PREFIX, QUEUE_PREFIX];
+        let is_aside = |key: &str| aside.iter().any(|it| key.starts_with(it));
         listed.retain(|key, _| !is_further(key) && !is_aside(key));
         for key in keys {
             listed.entry(key.clone()).or_default();

@@ -29,7 +29,7 @@ use std::time::Duration;
 
 pub use cache::CacheClients;
 use faults::Faults;
-use futures_util::future::OptionFuture;
+use futures_util::future::{OptionFuture, join};
 use mirrors::Mirrors;
 use operator::{OVER_WITHIN, still_moving, until_all_up};
 pub use quorate_check::check::MISSING_READS;
@@ -43,7 +43,7 @@ pub use schedule::FaultKind;
 use schedule::ScheduledFault;
 use session::Sessions;
 pub use strong::RulePlan;
-use strong::StrongClients;
+use strong::{ClientSetting, QueueClients, StrongClients};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::{Instant, sleep};
 
@@ -87,6 +87,8 @@ pub struct VerifyOptions {
     pub cache: bool,
     /// If clients of strong keys run beside the workloads: what happens to their rule.
     pub strong: Option<RulePlan>,
+    /// The same for the clients of queues. Their rule never changes.
+    pub queues: Option<RulePlan>,
     /// The command that repeats the run.
     pub command: String,
     /// Whether a watcher mirrors the keys of each workload.
@@ -277,7 +279,13 @@ async fn with_faults(
     let are_up = until_all_up(&cluster).await;
     let first = endpoints.borrow().clone();
     support::until_changes_are_taken(&first, &options.credentials).await;
-    let strong = StrongClients::prepare(options, &endpoints, recorder).await?;
+    let setting = ClientSetting {
+        options,
+        endpoints: &endpoints,
+        recorder,
+    };
+    let queues = QueueClients::prepare(setting).await?;
+    let strong = StrongClients::prepare(setting).await?;
     recorder.borrow_mut().set_all_up(are_up);
     let mirrors = Mirrors::start(options, &endpoints);
     let failing = async {
@@ -294,7 +302,8 @@ async fn with_faults(
     };
     let working = Sessions::run(options, &endpoints, &over, recorder);
     let ordering = OptionFuture::from(strong.as_ref().map(|it| it.work(&over)));
-    let both = async { tokio::join!(working, failing, ordering).1 };
+    let queueing = OptionFuture::from(queues.as_ref().map(|it| it.work(&over)));
+    let both = async { tokio::join!(working, failing, join(ordering, queueing)).1 };
     let stuck = options
         .with_further_clients(&endpoints, Box::pin(both))
         .await;
@@ -304,12 +313,7 @@ async fn with_faults(
     let compares = stuck.is_none() && !options.converge.is_zero();
     if kinds.iter().any(|kind| kind.changes_members()) {
         writeln!(streams.stderr, "waiting for partition transfers to finish")?;
-        let began = Instant::now();
-        let within = stuck.as_ref().map_or(OVER_WITHIN, |_| Duration::ZERO);
-        let mut restless = still_moving(&cluster, within).await;
-        restless.extend(stuck);
-        let after = micros(began.elapsed());
-        let rest = HistoryLine::Rest(Rest { after, restless });
+        let rest = HistoryLine::Rest(until_at_rest(&cluster, stuck).await);
         recorder.borrow_mut().record(rest);
     }
     cluster.ready().await?;
@@ -321,6 +325,10 @@ async fn with_faults(
         let line = HistoryLine::Convergence(converged);
         recorder.borrow_mut().record(line);
     }
+    if let Some(queues) = queues {
+        writeln!(streams.stderr, "draining the queues")?;
+        queues.finish().await;
+    }
     let endpoints = endpoints.borrow().clone();
     OptionFuture::from(strong.as_ref().map(StrongClients::read_all)).await;
     read_finally(options, &endpoints, Some(mirrors), recorder, streams).await?;
@@ -330,6 +338,16 @@ async fn with_faults(
         moves::audit(endpoint, recorder).await;
     }
     cluster.check()
+}
+
+/// Waits until no partition moves, unless a change is `stuck` already.
+async fn until_at_rest(cluster: &Cluster, stuck: Option<String>) -> Rest {
+    let began = Instant::now();
+    let within = stuck.as_ref().map_or(OVER_WITHIN, |_| Duration::ZERO);
+    let mut restless = still_moving(cluster, within).await;
+    restless.extend(stuck);
+    let after = micros(began.elapsed());
+    Rest { after, restless }
 }
 
 /// Reads everything from every node, and again later. The mirrors must then show the same.

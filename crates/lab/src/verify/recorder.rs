@@ -141,6 +141,7 @@ impl Recorder {
     pub(super) fn all_keys(&self) -> BTreeSet<String> {
         let mut strong: BTreeSet<&String> = self.history.strong.iter().map(|it| &it.key).collect();
         strong.extend(self.history.transactions.iter().flat_map(|it| &it.writes));
+        strong.extend(self.history.queues.iter().map(|it| &it.request.key));
         self.keys.iter().chain(strong).cloned().collect()
     }
 

@@ -183,7 +183,7 @@ pub(super) fn script(verb: &str, commands: &[Words], declares_keys: bool) -> Wor
 }
 
 /// Only TRYAGAIN and LOADING say that a command was not applied.
-fn without_errors(results: Vec<RedisValue>) -> Result<Vec<RedisValue>, NoRedisAnswer> {
+pub(super) fn without_errors(results: Vec<RedisValue>) -> Result<Vec<RedisValue>, NoRedisAnswer> {
     let text = results.iter().find_map(|result| {
         let RedisValue::Error(text) = result else {
             return None;

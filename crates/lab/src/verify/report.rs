@@ -2,7 +2,9 @@
 
 use std::io::{self, Write};
 
-use quorate_check::check::{CheckReport, MajorityService, RunCounts, StrongTally, Verdict};
+use quorate_check::check::{
+    CheckReport, MajorityService, QueueTally, RunCounts, StrongTally, Verdict,
+};
 use quorate_check::history::{History, SkippedCheck};
 use quorate_core::text::counted;
 use serde::Serialize;
@@ -68,11 +70,14 @@ fn convergence_seconds(history: &History) -> Option<f64> {
 /// Prints the report as text.
 pub(super) fn text(out: &mut dyn Write, report: &CheckReport, history: &History) -> io::Result<()> {
     let n = &report.counts;
-    if n.operations > 0 || n.strong.is_none() {
+    if n.operations > 0 || n.strong.is_none() && n.queues.is_none() {
         operations(out, n)?;
     }
     if let Some(tally) = &n.strong {
         strong_requests(out, tally)?;
+    }
+    if let Some(tally) = &n.queues {
+        queue_requests(out, tally)?;
     }
     for (keys, how) in [
         (n.ordered_keys, "compared with a single server"),
@@ -173,6 +178,22 @@ fn strong_requests(out: &mut dyn Write, n: &StrongTally) -> io::Result<()> {
         n.unknown,
         n.ordered,
         n.transfers
+    )?;
+    service(out, &n.majority)
+}
+
+fn queue_requests(out: &mut dyn Write, n: &QueueTally) -> io::Result<()> {
+    writeln!(
+        out,
+        "{} requests on queues: {} failed, {} unknown\n{} pushed: {} claimed, {} popped again after a \
+         failure, {} dropped by clients that gave up",
+        n.requests,
+        n.failed,
+        n.unknown,
+        counted(n.pushed, "element"),
+        n.claimed,
+        n.returned,
+        n.dropped
     )?;
     service(out, &n.majority)
 }

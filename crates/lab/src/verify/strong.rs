@@ -4,7 +4,9 @@
 
 mod banks;
 mod calls;
+mod queues;
 mod rule;
+mod setting;
 mod turns;
 
 use std::cell::{Cell, RefCell};
@@ -14,19 +16,18 @@ use std::time::Duration;
 use banks::{BankCaller, BankPlan};
 use calls::StrongCaller;
 use futures_util::future::join_all;
-use quorate_check::history::{ClientOutcome, HistoryLine, micros};
+pub(super) use queues::{QUEUE_PREFIX, QueueClients};
+use quorate_check::history::{ClientOutcome, HistoryLine};
 use quorate_check::random::Random;
 use rule::RuleOperator;
 pub use rule::RulePlan;
+pub(super) use setting::ClientSetting;
 use tokio::time::{Instant, sleep};
 use turns::{ClientTurn, KeyKind, SharedKeys};
 
-use super::VerifyOptions;
-use super::recorder::Recorder;
 use super::redis::RedisCaller;
 use super::schedule::FaultKind;
 use crate::Error;
-use crate::harness::Endpoints;
 
 /// The prefix of the rule, and of all keys of these clients.
 pub(super) const STRONG_PREFIX: &str = "redis/0/strong-";
@@ -36,9 +37,6 @@ const PAUSE_MS: (usize, usize) = (5, 60);
 
 /// The same for a client of the banks, whose requests cost more.
 const TELLER_PAUSE_MS: (usize, usize) = (5, 150);
-
-/// Every second pause ends at a multiple of this many microseconds, so that even a few clients race.
-const BEAT_MICROS: u64 = 40_000;
 
 /// The pause after a request without an answer.
 const AFTER_FAILURE: Duration = Duration::from_millis(200);
@@ -54,9 +52,7 @@ const FIRST_READER: u32 = 2000;
 
 /// The clients of strong keys, and the operator of their rule.
 pub(super) struct StrongClients<'a> {
-    options: &'a VerifyOptions,
-    endpoints: &'a Endpoints,
-    recorder: &'a RefCell<Recorder>,
+    run: ClientSetting<'a>,
     rule: RuleOperator<'a>,
     keys: RefCell<SharedKeys>,
     /// The turns that the clients of the banks have begun.
@@ -67,19 +63,13 @@ pub(super) struct StrongClients<'a> {
 
 impl<'a> StrongClients<'a> {
     /// Sets the rule if it must be in force from the start. Returns `None` for a run without these clients.
-    pub(super) async fn prepare(
-        options: &'a VerifyOptions,
-        endpoints: &'a Endpoints,
-        recorder: &'a RefCell<Recorder>,
-    ) -> Result<Option<Self>, Error> {
-        let Some(plan) = options.strong else {
+    pub(super) async fn prepare(run: ClientSetting<'a>) -> Result<Option<Self>, Error> {
+        let Some(plan) = run.options.strong else {
             return Ok(None);
         };
-        let rule = RuleOperator::begin(plan, endpoints, recorder).await;
+        let rule = RuleOperator::begin(STRONG_PREFIX, plan, run).await;
         Ok(Some(Self {
-            options,
-            endpoints,
-            recorder,
+            run,
             rule: rule.map_err(Error::Rule)?,
             keys: RefCell::default(),
             bank_turns: Cell::new(0),
@@ -89,43 +79,22 @@ impl<'a> StrongClients<'a> {
 
     /// Works until the time is up, the last fault is over, and the rule has had its last change.
     pub(super) async fn work(&self, faults_over: &Cell<bool>) {
-        let end = Instant::now() + self.options.time;
+        let end = Instant::now() + self.run.options.time;
         let is_over = || faults_over.get() && Instant::now() >= end;
         let is_settled = Cell::new(false);
         let changing = async {
             self.rule
-                .run(Random::new(!self.options.seed), is_over)
+                .run(Random::new(!self.run.options.seed), is_over)
                 .await;
             is_settled.set(true);
         };
-        let count = self.options.sessions.max(self.options.nodes.into());
+        let count = self.run.options.sessions.max(self.run.options.nodes.into());
         let is_done = || is_over() && is_settled.get();
         let clients = (0..count).map(|it| self.client(it, is_done));
-        let tellers = (FIRST_TELLER..).take((count / 2).max(self.options.nodes.into()) as usize);
+        let tellers =
+            (FIRST_TELLER..).take((count / 2).max(self.run.options.nodes.into()) as usize);
         let tellers = tellers.map(|it| self.teller(it, is_done));
         tokio::join!(changing, join_all(clients), join_all(tellers));
-    }
-
-    fn random(&self, session: u32) -> Random {
-        let seed = (u64::from(session) + 1).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        Random::new(self.options.seed ^ seed)
-    }
-
-    /// Waits for a client's next turn, and returns its node.
-    async fn next_turn(
-        &self,
-        session: u32,
-        pause: Duration,
-        random: &mut Random,
-    ) -> Option<String> {
-        let mut pause = micros(pause * self.options.pause_factor);
-        if random.below(2) == 0 {
-            let now = self.recorder.borrow().now();
-            pause = (now + pause).next_multiple_of(BEAT_MICROS) - now;
-        }
-        sleep(Duration::from_micros(pause)).await;
-        let endpoints = self.endpoints.borrow();
-        endpoints.iter().cycle().nth(session as usize).cloned()
     }
 
     /// A client of the banks.
@@ -133,7 +102,8 @@ impl<'a> StrongClients<'a> {
         let mut caller = self.bank_caller(session);
         while !is_over() {
             let pause = caller.random.millis(TELLER_PAUSE_MS);
-            let Some(endpoint) = self.next_turn(session, pause, &mut caller.random).await else {
+            let Some(endpoint) = self.run.next_turn(session, pause, &mut caller.random).await
+            else {
                 continue;
             };
             let turn = self.bank_turns.replace(self.bank_turns.get() + 1);
@@ -146,20 +116,20 @@ impl<'a> StrongClients<'a> {
 
     fn bank_caller(&self, session: u32) -> BankCaller<'a> {
         BankCaller {
-            recorder: self.recorder,
+            recorder: self.run.recorder,
             session,
-            random: self.random(session),
+            random: self.run.random(session),
             redis: RedisCaller::default(),
         }
     }
 
     /// A client of single keys.
     async fn client(&self, session: u32, is_over: impl Fn() -> bool) {
-        let mut random = self.random(session);
+        let mut random = self.run.random(session);
         let mut caller = self.caller(session);
         while !is_over() {
             let pause = random.millis(PAUSE_MS);
-            let Some(endpoint) = self.next_turn(session, pause, &mut random).await else {
+            let Some(endpoint) = self.run.next_turn(session, pause, &mut random).await else {
                 continue;
             };
             caller.use_node(&endpoint);
@@ -178,14 +148,14 @@ impl<'a> StrongClients<'a> {
 
     fn caller(&self, session: u32) -> StrongCaller<'a> {
         let is_of_clock = |it: &FaultKind| matches!(it, FaultKind::Clock | FaultKind::ClockJump);
-        let has_wrong_clocks = self.options.faults.iter().any(is_of_clock);
-        StrongCaller::new(self.recorder, session, has_wrong_clocks)
+        let has_wrong_clocks = self.run.options.faults.iter().any(is_of_clock);
+        StrongCaller::new(self.run.recorder, session, has_wrong_clocks)
     }
 
     /// Reads every key from every node, and audits every bank.
     pub(super) async fn read_all(&self) {
         let keys: BTreeMap<String, KeyKind> = self.keys.borrow().all().collect();
-        let endpoints = self.endpoints.borrow().clone();
+        let endpoints = self.run.endpoints.borrow().clone();
         let readers = (FIRST_READER..).zip(&endpoints);
         let readers = readers.map(async |(session, endpoint)| {
             let mut caller = self.caller(session);
@@ -221,8 +191,11 @@ impl<'a> StrongClients<'a> {
     pub(super) async fn finish(self) {
         self.read_all().await;
         let mut rule = self.rule.into_windows();
-        rule.nodes = self.options.nodes;
+        rule.nodes = self.run.options.nodes;
         rule.unread = Vec::from_iter(self.unread.take());
-        self.recorder.borrow_mut().record(HistoryLine::Rule(rule));
+        self.run
+            .recorder
+            .borrow_mut()
+            .record(HistoryLine::Rule(rule));
     }
 }

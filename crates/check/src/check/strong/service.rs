@@ -1,5 +1,5 @@
 //! The second half of P20: while a client's node reaches a majority, the failure of another node delays a request and
-//! causes no error. P21 says the same of a transaction.
+//! causes no error. P21 and P22 say the same of transactions and queues.
 
 use serde::Serialize;
 
@@ -27,6 +27,13 @@ pub(super) const P21: ServicePromise = ServicePromise {
     max_p99: 3_000_000,
     unavailable: Breach::BankUnavailable,
     slow: Breach::BankSlow,
+};
+
+/// A move between lists is a transaction.
+pub(super) const P22: ServicePromise = ServicePromise {
+    max_p99: P21.max_p99,
+    unavailable: Breach::QueueUnavailable,
+    slow: Breach::QueueSlow,
 };
 
 /// The clients of a failed node may get errors for this many microseconds after its first success.
@@ -57,7 +64,8 @@ struct LastingFault<'a> {
 impl<'a> LastingFault<'a> {
     fn of(fault: &'a RecordedFault, history: &History) -> Self {
         let returned = |node: &String| {
-            let served = history.strong.iter().filter(|it| {
+            let of_queues = history.queues.iter().map(|it| &it.request);
+            let served = history.strong.iter().chain(of_queues).filter(|it| {
                 it.result == ClientOutcome::Ok && it.invoked >= fault.until && it.endpoint == *node
             });
             served.map(|it| it.completed).min()
@@ -80,6 +88,24 @@ impl<'a> LastingFault<'a> {
         (failed.len() > 1 || failed.contains(&request.endpoint))
             && self.overlaps(request, RETURN_TIME)
     }
+}
+
+/// Whether the request's node may have failed, or lacked a majority, while the request ran. Planned steps cause neither.
+/// Unless all faults of the run are outages, any other fault may: a node that has lost its disk has no vote, for example.
+pub(super) fn may_have_failed(history: &History, request: &CheckedRequest) -> bool {
+    let faults = history.faults.iter().filter(|it| !it.planned);
+    let faults = faults.map(|it| LastingFault::of(it, history));
+    let near: Vec<_> = faults
+        .filter(|it| it.overlaps(request, RETURN_TIME))
+        .collect();
+    let are_outages = history.faults.iter().all(|it| it.outage);
+    let is_beside_another = |one: &LastingFault<'_>| {
+        let meets =
+            |it: &&LastingFault<'_>| it.fault.from <= one.until && one.fault.from <= it.until;
+        near.iter().filter(meets).count() > 1
+    };
+    near.iter()
+        .any(|it| !are_outages || it.excuses(request) || is_beside_another(it))
 }
 
 /// Measures the service, and notes a violation where it is promised.

@@ -10,7 +10,7 @@ use serde::Deserialize;
 use serde_json::json;
 use tokio::time::{Instant, sleep};
 
-use super::STRONG_PREFIX;
+use super::setting::ClientSetting;
 use crate::client::connection::Broken;
 use crate::client::{Client, Request};
 use crate::harness::Endpoints;
@@ -59,6 +59,7 @@ struct ShownRule {
 
 /// Changes the rule as an operator would.
 pub(super) struct RuleOperator<'a> {
+    prefix: &'static str,
     plan: RulePlan,
     endpoints: &'a Endpoints,
     recorder: &'a RefCell<Recorder>,
@@ -70,14 +71,15 @@ pub(super) struct RuleOperator<'a> {
 impl<'a> RuleOperator<'a> {
     /// Does what the plan requires before the clients begin. The error says what the rule waits for.
     pub(super) async fn begin(
+        prefix: &'static str,
         plan: RulePlan,
-        endpoints: &'a Endpoints,
-        recorder: &'a RefCell<Recorder>,
+        run: ClientSetting<'a>,
     ) -> Result<Self, String> {
         let operator = Self {
+            prefix,
             plan,
-            endpoints,
-            recorder,
+            endpoints: run.endpoints,
+            recorder: run.recorder,
             record: RefCell::default(),
             turn: Cell::new(0),
         };
@@ -150,7 +152,7 @@ impl<'a> RuleOperator<'a> {
 
     /// Asks for a change until all members have settled it. Its time runs only once the faults are over.
     async fn change(&self, remove: bool, is_over: &impl Fn() -> bool) -> Result<(), String> {
-        let body = json!({"prefix": STRONG_PREFIX, "remove": remove});
+        let body = json!({"prefix": self.prefix, "remove": remove});
         let request = Request::json("POST", ROUTE, Some(&body));
         let mut deadline = Instant::now() + SETTLED_WITHIN;
         let mut may_arrive_late = false;
@@ -164,7 +166,7 @@ impl<'a> RuleOperator<'a> {
             let Some(shown) = get_json::<ShownRules>(&admin, ROUTE).await else {
                 continue;
             };
-            let has_rule = shown.rules.iter().any(|it| it.prefix == STRONG_PREFIX);
+            let has_rule = shown.rules.iter().any(|it| it.prefix == self.prefix);
             if shown.pending {
                 why = format!("it waits for {}", shown.waiting_for.join(", "));
             } else if has_rule != remove {
