@@ -27,6 +27,9 @@ const COPIED_AT_ONCE: usize = 256;
 /// The arguments that apply only to an export as lines.
 const OF_LINES: [&str; 6] = ["prefix", "exact", "backup", "time", "file", "resume"];
 
+const STRONG_NEEDS_MAJORITY: &str = "Strong keys need a majority even with --quorum 1. To rescue them, run \
+    `quorate backup DIR --without NAMES` with the names of the lost nodes, and then `quorate export --backup DIR`";
+
 /// The arguments of `export`.
 #[derive(Debug, clap::Args)]
 pub(super) struct Args {
@@ -105,7 +108,14 @@ pub(super) async fn run(mut args: Args, streams: &mut Streams<'_>) -> Result<(),
     let Some(backup) = backup else {
         // Fallbacks would answer for absent owners, without their keys.
         args.range.quorum.default_to_strict();
-        from_cluster(&args.range, args.exact, after, &mut out).await?;
+        let exported = from_cluster(&args.range, args.exact, after, &mut out).await;
+        if let Err(CliError::Refused { code, .. }) = &exported
+            && code == "quorum_not_met"
+            && args.range.quorum.is_one()
+        {
+            out.warn(STRONG_NEEDS_MAJORITY)?;
+        }
+        exported?;
         return out.finish();
     };
     let after = after.and_then(|key| key.bytes()).unwrap_or_default();

@@ -6,7 +6,7 @@ use crate::dynamo::key::{FURTHER_DATABASES, further_databases};
 
 /// The names of the arguments that take a key prefix. The prefixes of `token new` are checked
 /// separately, in the same way as those in the token file.
-const ARGUMENTS: [&str; 2] = ["prefix", "share"];
+const ARGUMENTS: [&str; 3] = ["prefix", "share", "strong"];
 
 /// The warning about a prefix, if it deserves one.
 pub(super) fn warning(prefix: &str) -> Option<String> {
@@ -55,6 +55,7 @@ mod tests {
             "import file --prefix P",
             "watch P",
             "usage P",
+            "dev --strong P",
             "site create east --share a/ --share P",
             "site home P east",
         ] {

@@ -175,6 +175,10 @@ impl QuorumArgs {
         mode: None,
     };
 
+    pub(super) fn is_one(&self) -> bool {
+        self.quorum == Some(NonZeroU32::MIN)
+    }
+
     /// Counts only owners, unless the user has chosen a quorum.
     pub(super) fn default_to_strict(&mut self) {
         if self.quorum.is_none() {

@@ -11,6 +11,7 @@ use super::failure::CliError;
 use super::prefix;
 use super::rules::{RuleArgs, STRONG_PATH, UNCHANGED, prefix_of, siblings};
 use crate::terminal::{Streams, cell, flag, joined, list, number, printable, table, with_head};
+use crate::text::quoted;
 
 const TWO_REPLICAS: &str = "warning: each key has 2 replicas, so a strong key is unavailable while either of its \
     owners is away. With 3 replicas, one may fail";
@@ -86,6 +87,14 @@ fn announce_rule(
 ) -> Result<(), CliError> {
     if number(trial, "replicas") == 2 {
         writeln!(streams.stderr, "{TWO_REPLICAS}")?;
+    }
+    // Prefixes of HTTP keys usually end with a slash.
+    if !prefix.ends_with('/') && !prefix.starts_with("redis/") && !"redis/".starts_with(prefix) {
+        let for_redis = quoted(&printable(&format!("redis/0/{prefix}")));
+        writeln!(
+            streams.stderr,
+            "this rule covers no key of a Redis client; for those of database 0: quorate strong set {for_redis}"
+        )?;
     }
     let caches = list(trial, "caches");
     for cache in caches.iter().filter_map(Value::as_str) {

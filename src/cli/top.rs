@@ -1,12 +1,14 @@
 //! `quorate top`.
 
 use std::io;
+use std::time::Duration;
 
 use serde_json::Value;
 
-use crate::terminal::{Streams, cell, joined, list, number, table, with_head};
+use crate::terminal::{Streams, cell, joined, list, number, span, table, with_head};
 
 const KEYS: [&str; 4] = ["READS", "WRITES", "HASH", "KEY"];
+const QUEUES: [&str; 6] = ["COMMANDS", "LENGTH", "OLDEST", "WAITING", "HASH", "KEY"];
 const SLOWEST: [&str; 9] = [
     "TOOK",
     "AGO",
@@ -19,7 +21,7 @@ const SLOWEST: [&str; 9] = [
     "KEY",
 ];
 
-/// Prints the hottest keys and the slowest requests.
+/// Prints the hottest keys, the slowest requests, and the busiest queues if there are any.
 pub(super) fn show(top: &Value, streams: &mut Streams<'_>) -> io::Result<()> {
     let (keys, slowest) = (list(top, "keys"), list(top, "slowest"));
     let sections = [
@@ -30,7 +32,12 @@ pub(super) fn show(top: &Value, streams: &mut Streams<'_>) -> io::Result<()> {
         ),
         ("\nSlowest requests of the last minute", &SLOWEST, slowest),
     ];
-    for (title, head, entries) in sections {
+    let queues = list(top, "queues");
+    let of_queues = ("\nBusiest queues of the last minute", &QUEUES[..], queues);
+    for (title, head, entries) in sections
+        .into_iter()
+        .chain((!queues.is_empty()).then_some(of_queues))
+    {
         if entries.is_empty() {
             writeln!(streams.data, "{title}: none")?;
             continue;
@@ -44,7 +51,7 @@ pub(super) fn show(top: &Value, streams: &mut Streams<'_>) -> io::Result<()> {
         writeln!(streams.data, "\nno answer from {}", joined(silent, ", "))?;
     }
     let is_hidden = |entry: &Value| entry.get("key").is_none_or(Value::is_null);
-    if keys.iter().chain(slowest).any(is_hidden) {
+    if keys.iter().chain(slowest).chain(queues).any(is_hidden) {
         streams.data.flush()?;
         writeln!(
             streams.stderr,
@@ -59,6 +66,8 @@ fn column(entry: &Value, title: &str) -> String {
         "TOOK" => millis(number(entry, "took_us")),
         "WAITED FOR" => waits(entry),
         "AGO" => format!("{} s", number(entry, "age_ms") / 1000),
+        "OLDEST" => (entry.get("oldest_ms").and_then(Value::as_u64))
+            .map_or_else(|| cell(None), |age| span(Duration::from_millis(age))),
         "KEY" => cell(entry.pointer("/key/encoded").or(entry.get("key"))),
         _ => cell(entry.get(title.to_ascii_lowercase())),
     }

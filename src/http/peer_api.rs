@@ -58,6 +58,7 @@ use crate::wire::ring::decode_ring;
 use crate::wire::rounds::{COPIES_PATH, LOG_PAGE_PATH};
 use crate::wire::site::{MEMBER_PATH, OWNER_PATH};
 use crate::wire::strong::{RELAY_PATH, TERMS_PATH};
+use crate::wire::top::CLIENTS_PATH;
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 
@@ -187,6 +188,7 @@ async fn answer_query(node: &PeerHandle, request: &HttpRequest, body: &[u8]) -> 
         node_statistics::PATH => reply(admin()?.figures().await?),
         node_statistics::HISTORY_PATH => reply(admin()?.history()),
         node_statistics::TOP_PATH => reply(admin()?.top()),
+        CLIENTS_PATH => reply(node.boards.clients().named()),
         EVENTS_PATH => reply(watcher()?.send(GetEvents).await?),
         KEEP_EVENTS_PATH => reply(watcher()?.send(KeepEvents(decoded(body)?)).await?),
         _ => Err(CallRefusal(

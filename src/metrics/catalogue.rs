@@ -71,6 +71,8 @@ catalogue! {
         "Open Redis client connections";
     REDIS_BLOCKED Gauge "quorate_redis_blocked_clients" []
         "Redis clients that wait for an element of a list, a sorted set or a stream";
+    KEYS_NEAR_LIMIT Gauge "quorate_keys_near_limit" []
+        "Keys on this node that were written in the last hour and have at least half of the entries or bytes that a key may have; at most 16";
     REDIS_CLOSED Counter "quorate_redis_connections_closed" ["reason"]
         "Closed Redis client connections by reason: client, stopping, no_quorum, evicted (idle at \
          the limit), refused (all busy), handshake, protocol, http, unfinished (incomplete \

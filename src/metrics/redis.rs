@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use super::counter::{Counters, Label, labels};
 
@@ -47,6 +47,24 @@ const NAMED_SCRIPTS: usize = 32;
 /// A command, and the name of the token that has sent it.
 type MissedBy = (&'static str, Option<Arc<str>>);
 
+/// What a refused command was.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum MissedKind {
+    /// A missing command that does not write. Clients probe with those.
+    Probe,
+    Write,
+    /// A script or a MULTI that cannot be atomic.
+    Transaction,
+}
+
+/// The refused commands.
+#[derive(Debug, Default)]
+struct MissedCommands {
+    unsupported: BTreeMap<&'static str, u64>,
+    transactions: BTreeMap<&'static str, u64>,
+    callers: BTreeSet<MissedBy>,
+}
+
 /// The counts of a node, over all its workers.
 #[derive(Debug)]
 pub struct RedisCounts {
@@ -66,7 +84,7 @@ pub struct RedisCounts {
     scripts_apart: AtomicU64,
     not_atomic: Mutex<BTreeMap<String, u64>>,
     refused_writes: AtomicU64,
-    missed: Mutex<(BTreeMap<&'static str, u64>, BTreeSet<MissedBy>)>,
+    missed: Mutex<MissedCommands>,
 }
 
 impl RedisCounts {
@@ -138,11 +156,20 @@ impl RedisCounts {
 
     /// Counts a command that Quorate lacks or does not support in its form. Returns whether it is this
     /// caller's first of that name.
-    pub fn missed(&self, by: MissedBy, is_write: bool) -> bool {
-        self.refused_writes.fetch_add(is_write.into(), Relaxed);
-        let (counts, callers) = &mut *self.missed.lock().unwrap_or_else(PoisonError::into_inner);
+    pub fn missed(&self, by: MissedBy, kind: MissedKind) -> bool {
+        self.refused_writes
+            .fetch_add((kind != MissedKind::Probe).into(), Relaxed);
+        let all = &mut *self.all_missed();
+        let counts = match kind {
+            MissedKind::Probe | MissedKind::Write => &mut all.unsupported,
+            MissedKind::Transaction => &mut all.transactions,
+        };
         *counts.entry(by.0).or_default() += 1;
-        callers.insert(by)
+        all.callers.insert(by)
+    }
+
+    fn all_missed(&self) -> MutexGuard<'_, MissedCommands> {
+        self.missed.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// The writes among those.
@@ -150,13 +177,18 @@ impl RedisCounts {
         self.refused_writes.load(Relaxed)
     }
 
-    /// How often each such command has come.
+    /// How often each such command has come, apart from transactions.
     pub fn unsupported(&self) -> BTreeMap<&'static str, u64> {
-        self.missed
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .0
-            .clone()
+        self.all_missed().unsupported.clone()
+    }
+
+    /// How often each command has been refused as a transaction that cannot be atomic.
+    pub fn refused_transactions(&self) -> BTreeMap<String, u64> {
+        let all = self.all_missed();
+        all.transactions
+            .iter()
+            .map(|(name, count)| ((*name).to_owned(), *count))
+            .collect()
     }
 
     /// Counts a new connection, and returns its number, from 1.

@@ -66,6 +66,12 @@ pub(super) fn listen(
             Durability::Os => "no",
         },
     };
+    let server = Arc::new(server);
+    admin
+        .node
+        .boards
+        .clients()
+        .post(Arc::<RespServer>::downgrade(&server));
     info!(worker.shared.log, "listening for Redis clients"; "quorate.address.redis" => %server.address);
     // A few pipelines would fill the node. The other half stays free for the REST API.
     let turns = Arc::new(Semaphore::new(admin.limits.in_flight.div_ceil(2)));

@@ -15,6 +15,7 @@ use super::{Machine, Node, NodeError, redis, sites};
 use crate::actors::handles::admin_handle::AdminHandle;
 use crate::actors::handles::peer_handle::PeerHandle;
 use crate::actors::handles::watcher::Watcher;
+use crate::actors::requests::action_log::KeyNames;
 use crate::actors::requests::admission::Deadlines;
 use crate::actors::requests::handle::NodeHandle;
 use crate::actors::requests::in_flight::InFlight;
@@ -249,6 +250,8 @@ impl Node {
             redis: Arc::new(RedisCounts::new(
                 COMMANDS.iter().map(|command| command.name),
             )),
+            // Without tokens, every operator may read all keys.
+            key_names: KeyNames::shown_if(config.log_keys || config.trust.operators.is_none()),
             background: shared.background.clone(),
             store: shared.store.clone(),
             records: shared.records.clone(),

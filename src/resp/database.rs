@@ -45,8 +45,9 @@ const PAUSE: Duration = Duration::from_millis(10);
 const REVOKED: RespReply =
     fixed("NOPERM the command was stopped: its token was revoked, or has lost a grant");
 
-const STRONG_APART: RespReply =
-    fixed("UNSUPPORTED this script cannot be atomic, so it may not use a strong key");
+const STRONG_APART: RespReply = fixed(
+    "UNSUPPORTED this script cannot be atomic, and was stopped at a strong key. Its earlier writes stay. The node's log says why it is not atomic.",
+);
 
 /// One client's access to one database.
 #[derive(Clone)]

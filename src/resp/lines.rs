@@ -69,6 +69,19 @@ impl WaitingLines {
         Some(line)
     }
 
+    /// The key of each line that has clients, with their number.
+    pub(super) fn waiting(&self) -> Vec<(Bytes, u64)> {
+        let lines = self.lock();
+        // The map and the line's task have it too.
+        let all = lines
+            .iter()
+            .map(|(name, line)| (name, Arc::strong_count(line).saturating_sub(2)));
+        let waited = all.filter(|(_, clients)| *clients > 0);
+        waited
+            .map(|(name, clients)| (name.0.as_bytes().clone(), clients as u64))
+            .collect()
+    }
+
     /// Wakes a line until it has no clients.
     async fn tend(
         self: Arc<Self>,

@@ -50,6 +50,14 @@ impl Database {
         {
             self.require_strong(key, "streams")?;
         }
+        let is_on_queue =
+            |it: &&KeyCommand| matches!(it, KeyCommand::List(_) | KeyCommand::Stream(_));
+        if let count @ 1.. = commands.iter().filter(is_on_queue).count() {
+            self.server
+                .in_flight
+                .sample()
+                .note_queue(key.as_bytes(), count);
+        }
         let mut commands = Cow::Borrowed(commands);
         if !commands.iter().any(KeyCommand::pops_list) {
             return Ok((commands, None));
@@ -60,6 +68,7 @@ impl Database {
             return Err(NO_HOME);
         }
         if !view.is_strong(key) {
+            self.node.noted_keys().note_pop(key);
             commands
                 .to_mut()
                 .iter_mut()

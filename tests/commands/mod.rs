@@ -15,6 +15,7 @@ mod manual;
 mod many;
 mod on_call;
 mod production_tokens;
+mod queues;
 mod site_advice;
 mod sites;
 mod strong;

@@ -32,6 +32,8 @@ fn a_change_stays_pending_without_a_member_and_can_be_repeated_or_reversed() {
     commands.run(0, "import lines");
     cluster.nodes[2].kill();
     commands.refuses(1, "strong set lock: --wait 0.5", "waits for n3 to answer");
+    let hint = commands.run(0, "strong set job: --dry-run").1;
+    assert!(hint.contains("quorate strong set redis/0/job:"), "{hint}");
     commands.refuses(1, "strong set other: --wait 0.1", "still pending");
     commands.refuses(1, "strong remove other: --wait 0.1", "still pending");
     assert_eq!(rules(&commands), "lock: starting");
@@ -63,6 +65,16 @@ fn a_change_stays_pending_without_a_member_and_can_be_repeated_or_reversed() {
     eventually(TIME, "the verdict names the strong keys", || {
         commands.run(0, "status").0.contains("strong_unavailable")
     });
+    let rescue = format!(
+        "export --quorum 1 --timeout 2 --endpoints {}",
+        cluster.nodes[0].client
+    );
+    commands.refuses(4, &rescue, "quorate backup DIR --without");
+    commands.refuses(
+        1,
+        "strong remove lock:",
+        "start those that `quorate status` names",
+    );
     cluster.spawn_dead();
     cluster.wait_ready();
     commands.run(0, "strong remove lock:");
@@ -155,6 +167,7 @@ fn an_undo_skips_strong_keys_and_neither_it_nor_an_import_makes_siblings() {
     );
     assert_eq!(["plain", "s:id"].map(values), [[1], [5]]);
     let (shown, said) = commands.run(0, "undo DIR --all -y --with-strong --save second");
+    assert!(shown.contains("stop the workers"), "{shown}");
     assert!(shown.contains("had several values: s:pair"), "{shown}");
     assert!(said.contains("quorate undo second --with-strong"), "{said}");
     assert_eq!(["s:id", "s:pair"].map(values), [[1], [5]]);

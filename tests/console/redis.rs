@@ -6,6 +6,7 @@ use super::editing::{create, fill, lists, page_of, shows, write};
 use super::explorer::look_for;
 use super::open;
 use crate::support::browser::Browser;
+use crate::support::following::FollowedBackup;
 use crate::support::redis::{RedisConnection, start_cluster};
 use crate::support::{Client, Cluster};
 
@@ -135,6 +136,35 @@ fn a_sorted_set_is_shown_by_its_scores_and_changed() {
 
 #[test]
 #[ignore = "make test-full, busy"]
+fn lists_and_streams_are_shown_and_are_among_the_busiest_queues() {
+    let (cluster, redis) = start_cluster(1, &[]);
+    FollowedBackup::of(&cluster).run(0, "strong set redis/0/");
+    let commands = [
+        "RPUSH jobs mail <b>",
+        "LPUSH jobs first",
+        "XADD events 1-1 job mail",
+        "XGROUP CREATE events <i> 0",
+        "XREADGROUP GROUP <i> ada STREAMS events >",
+    ];
+    send(&mut RedisConnection::to(&redis[0]), &commands);
+    let browser = page_of(&cluster);
+    look_for(&browser, "jobs");
+    lists(&browser, "#found h3", "redis/0/jobs list");
+    lists(&browser, ".entries code", r#"0 "first" 1 "mail" 2 "<b>""#);
+    look_for(&browser, "events");
+    lists(&browser, ".entries code", r#"1-1 ["job","mail"]"#);
+    let group = "Group <i>: 1 consumer, 1 pending, has read up to 1-1";
+    lists(&browser, ".group", group);
+    lists(
+        &browser,
+        "#queues th, #queues td:nth-of-type(1)",
+        "redis/0/events 1 redis/0/jobs 3",
+    );
+    assert_eq!(browser.complaints(), Vec::<String>::new());
+}
+
+#[test]
+#[ignore = "make test-full, busy"]
 fn hot_keys_and_slow_requests_are_shown_as_text_and_open_their_keys() {
     let (mut cluster, redis) = start_cluster(3, &[]);
     let browser = page_of(&cluster);
@@ -173,18 +203,10 @@ fn the_unsupported_commands_of_all_nodes_are_shown() {
     let notices = "#findings > .notice[data-kind=redis_unsupported]";
     lists(&browser, notices, "");
     for address in &redis {
-        assert!(
-            RedisConnection::to(address)
-                .ask(&["RPUSH", "q", "1"])
-                .is_error()
-        );
+        assert!(RedisConnection::to(address).ask(&["SORT", "q"]).is_error());
     }
     for name in ["n1", "n2", "n3"] {
-        shows(
-            &browser,
-            &format!("{notices}[data-subject={name}]"),
-            "rpush",
-        );
+        shows(&browser, &format!("{notices}[data-subject={name}]"), "sort");
     }
     shows(&browser, "#live.good", "All well");
 }

@@ -176,7 +176,7 @@ fn a_transaction_that_never_ends_is_refused_at_its_limit_and_applies_nothing() {
                 client
                     .ask(&["EXEC"])
                     .text()
-                    .starts_with("-UNSUPPORTED EXECABORT")
+                    .starts_with("-UNSUPPORTED Transaction discarded")
             );
             assert_eq!(client.ask(&["EXISTS", "k"]).integer(), Some(0));
         }

@@ -75,3 +75,11 @@ def test_entries_are_read_only_from_their_type(client: Client) -> None:
     client.change_scores("typed/both", set={"a": 2})
     client.put("typed/both", {"a": 1}, clock="none")
     assert client.get_scores("typed/both", "a") == {"a": 2}
+
+
+def test_a_list_is_read_and_not_updated(client: Client, cluster: Cluster) -> None:
+    line = {"key": "jobs", "type": "list", "value": [["b", "a", "b"]]}
+    assert httpx.post(f"{cluster.endpoints[0]}/v1/?import=replace", json=line).json()["created"] == 1
+    assert (client.get("jobs"), client.read("jobs").type) == (["b", "a", "b"], "list")
+    with pytest.raises(QuorateError, match=r"holds a list.*use a Redis client"):
+        client.update("jobs", lambda _: [])

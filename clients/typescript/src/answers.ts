@@ -3,7 +3,7 @@ import type { Request } from "./nodes.js";
 import { decode, fromJson, fromStored } from "./values.js";
 
 /** The kinds of values that the server changes and merges. */
-export type ValueType = "counter" | "set" | "map" | "sorted_set";
+export type ValueType = "counter" | "set" | "map" | "sorted_set" | "list" | "stream";
 
 /** What a key holds. */
 export interface Found<T = any> {

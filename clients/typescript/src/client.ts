@@ -84,6 +84,8 @@ const CALLS = {
   set: "`insert` and `remove`",
   map: "`changeFields`",
   sorted_set: "`changeScores`",
+  list: "a Redis client",
+  stream: "a Redis client",
 };
 
 export class Client {

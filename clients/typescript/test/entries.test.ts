@@ -62,3 +62,12 @@ test("entries are read only from their type", async () => {
   await client.put(both, { a: 1 }, { clock: "none" });
   expect(await client.getScores(both, "a")).toEqual({ a: 2 });
 });
+
+test("a list is read and not updated", async () => {
+  const key = "entries/jobs";
+  const body = JSON.stringify({ key, type: "list", value: [["b", "a", "b"]] });
+  const headers = { "content-type": "application/json" };
+  await fetch(`${endpoints[0]}/v1/?import=replace`, { method: "POST", headers, body });
+  expect(await client.read(key)).toMatchObject({ values: [["b", "a", "b"]], type: "list" });
+  await expect(client.update(key, () => [], (a) => a)).rejects.toThrow("use a Redis client");
+});

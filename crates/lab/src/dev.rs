@@ -4,6 +4,7 @@ mod control;
 mod faults;
 mod secure;
 mod sites;
+mod strong;
 mod welcome;
 
 use std::net::TcpListener;
@@ -26,7 +27,7 @@ use super::harness::node::{NodeProcess, Wiring};
 use super::harness::not_ready;
 use super::harness::relay::Relay;
 use crate::client::Credentials;
-use crate::terminal::{Streams, note_slow_build};
+use crate::terminal::{Streams, note_slow_build, printable};
 
 /// How long the nodes may take until they all serve.
 const READY_WITHIN: Duration = Duration::from_mins(2);
@@ -64,6 +65,10 @@ pub struct DevOptions {
     /// Route the traffic between nodes through this process, so that `quorate dev cut` can block it
     #[arg(long, conflicts_with = "secure")]
     relay: bool,
+    /// Start with a strong rule for this key prefix, such as redis/0/ for job queues; may be repeated. The rule stays
+    /// in the cluster's data
+    #[arg(long, value_name = "PREFIX", conflicts_with = "sites")]
+    strong: Vec<String>,
     #[command(flatten)]
     sites: DevSiteOptions,
     /// Additional flags of `quorate server`, for every node
@@ -76,7 +81,7 @@ impl DevOptions {
     fn describes_a_cluster(&self) -> bool {
         let is_default = (self.nodes, self.base_port) == (NODES, BASE_PORT);
         let is_plain = !self.secure && !self.relay && self.sites.count.is_none();
-        !is_default || !is_plain || !self.flags.is_empty()
+        !is_default || !is_plain || !self.flags.is_empty() || !self.strong.is_empty()
     }
 
     /// The nodes of the cluster, or those of one site after the other.
@@ -164,10 +169,21 @@ pub async fn run(options: DevOptions, streams: &mut Streams<'_>) -> Result<(), E
         if !until_ready(&mut cluster.nodes, credentials, &mut events, streams).await? {
             return Ok(());
         }
+        let prepared = async {
+            strong::set_rules(&options.strong, &cluster.nodes, credentials).await?;
+            options.sites.link(&cluster.nodes).await
+        };
         let linked = tokio::select! {
-            linked = options.sites.link(&cluster.nodes) => linked?,
+            linked = prepared => linked?,
             () = events.stop() => return Ok(()),
         };
+        for prefix in &options.strong {
+            writeln!(
+                streams.stderr,
+                "the keys under \"{}\" are strong",
+                printable(prefix)
+            )?;
+        }
         let socket = open_socket(&dir, streams)?;
         welcome::show(&cluster.nodes, secure.as_ref(), linked.as_ref(), streams)?;
         supervise(&mut cluster, socket, &mut events, streams).await

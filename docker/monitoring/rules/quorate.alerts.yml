@@ -196,6 +196,15 @@ groups:
           summary: "{{ $labels.instance }} refuses writes of a Redis client as unsupported"
           description: "They are not applied, and never will be. quorate status names the commands, and the log their callers."
 
+      - alert: QuorateKeyNearLimit
+        expr: max(quorate_keys_near_limit) > 0
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: "A key has reached half of its size limit"
+          description: "A full key refuses new entries. quorate status names the keys, and quorate top shows whether a queue has workers."
+
       - alert: QuorateReloadFails
         expr: quorate_credentials_reload_failed == 1
         for: 1m

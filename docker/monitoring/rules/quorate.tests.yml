@@ -465,6 +465,25 @@ tests:
       - eval_time: 25m
         alertname: QuorateRedisUnsupported
 
+  - name: a queue grows and drains
+    interval: 15s
+    input_series:
+      - series: 'quorate_keys_near_limit{instance="a:1"}'
+        values: '0x20 1x20 0x20'
+    alert_rule_test:
+      - eval_time: 4m
+        alertname: QuorateKeyNearLimit
+      - eval_time: 8m
+        alertname: QuorateKeyNearLimit
+        exp_alerts:
+          - exp_labels:
+              severity: warning
+            exp_annotations:
+              summary: "A key has reached half of its size limit"
+              description: "A full key refuses new entries. quorate status names the keys, and quorate top shows whether a queue has workers."
+      - eval_time: 13m
+        alertname: QuorateKeyNearLimit
+
   - name: a slow percentile
     interval: 15s
     input_series:

@@ -14,6 +14,7 @@ use crate::actors::replication::reaper::{GetReapingStatus, Reaper, ReapingStatus
 use crate::actors::replication::retired_partitions::{
     GetQuarantineStatus, QuarantineStatus, RetiredPartitions,
 };
+use crate::actors::requests::action_log::KeyNames;
 use crate::actors::requests::flush_log::KnownFields;
 use crate::actors::requests::handle::Readiness;
 use crate::actors::requests::in_flight::InFlight;
@@ -66,6 +67,8 @@ pub struct AdminHandle {
     pub in_flight: InFlight,
     /// The commands and connections of Redis clients.
     pub redis: Arc<RedisCounts>,
+    /// How findings name keys.
+    pub key_names: KeyNames,
     /// Paces background work.
     pub background: Background,
     /// The store keeper.

@@ -12,9 +12,10 @@ use crate::actors::handles::admin_handle::AdminHandle;
 use crate::actors::handles::cluster_query::Answers;
 use crate::actors::handles::past_figures::PastFigures;
 use crate::actors::handles::rate_history::StepCounts;
-use crate::actors::peers::call::ask;
+use crate::actors::peers::call::{SURVEY_TIME, ask, ask_reachable};
 use crate::actors::peers::client::PeerClient;
 use crate::actors::requests::handle::Readiness;
+use crate::actors::requests::sample::with_waiting;
 use crate::actors::view::standing::GoingDown;
 use crate::clock::millis;
 use crate::dynamo::eviction::{CacheRefusal, PoolReport};
@@ -35,8 +36,6 @@ pub const PATH: &str = "/peer/v1/figures";
 pub const TOP_PATH: &str = "/peer/v1/top";
 /// The path at which a node serves its operations of the last hour.
 pub const HISTORY_PATH: &str = "/peer/v1/history";
-/// The timeout for each member. The console polls once a second.
-const ASK_TIME: Duration = Duration::from_millis(800);
 
 impl AdminHandle {
     /// This node's own statistics.
@@ -133,7 +132,7 @@ impl AdminHandle {
     /// Asks all members for what the verdict needs.
     pub async fn health_survey(&self, client: &PeerClient) -> Result<HealthSurvey, GoingDown> {
         // Refreshes the status of the sites. If a member answers too late, the verdict uses the last known status.
-        let _renewed_or_late = timeout(ASK_TIME, self.sites.status(true)).await;
+        let _renewed_or_late = timeout(SURVEY_TIME, self.sites.status(true)).await;
         let (own, asked) = self.observe().await?;
         let own = with_process(own);
         let view = self.view();
@@ -149,7 +148,7 @@ impl AdminHandle {
             let asked = answers.iter_mut().map(async |(id, figures)| {
                 // Only a member of an earlier release leaves its caches out of its figures.
                 if let Some(figures) = figures.as_mut().filter(|it| it.symptoms.is_none()) {
-                    let pools = ask(client, (ring, &*id), CACHES_PATH, &(), ASK_TIME).await;
+                    let pools = ask(client, (ring, &*id), CACHES_PATH, &(), SURVEY_TIME).await;
                     figures.refusing = refusals(pools.unwrap_or_default());
                 }
             });
@@ -186,7 +185,7 @@ impl AdminHandle {
     /// The statistics of every member. Unlike [`Self::all_figures`], this also waits for a member that seems to be lost.
     pub async fn surveyed_figures(&self) -> Result<Answers<Figures>, GoingDown> {
         let others = self.survey(async |it| it.ask_others(PATH, &()).await);
-        let (all, own) = tokio::join!(others, timeout(ASK_TIME, self.figures()));
+        let (all, own) = tokio::join!(others, timeout(SURVEY_TIME, self.figures()));
         let mut all = all?;
         all.push((self.view().me.clone(), own.ok().transpose()?));
         Ok(all)
@@ -201,9 +200,10 @@ impl AdminHandle {
         Ok(behind.map(|(_, (id, _))| id).collect())
     }
 
-    /// This node's hottest keys and slowest requests.
+    /// This node's hottest keys, slowest requests and busiest queues.
     pub fn top(&self) -> TopReport {
-        self.in_flight.sample().report(Instant::now())
+        let waiting = self.boards.clients().waiting();
+        with_waiting(self.in_flight.sample().report(Instant::now()), waiting)
     }
 
     /// The same of every member; `None` for one that timed out, or whose version has no sample.
@@ -233,16 +233,7 @@ impl AdminHandle {
         own: T,
     ) -> Answers<T> {
         let me = &self.view().me;
-        let others = ring.members.iter().filter(|member| member.id != *me);
-        let asked = others.map(|member| async move {
-            // An unreachable member would delay every refresh of the console.
-            if self.boards.health().of(&member.id).is_lost() {
-                return (member.id.clone(), None);
-            }
-            let answer = ask(client, (ring, &member.id), path, &(), ASK_TIME).await;
-            (member.id.clone(), answer.ok())
-        });
-        let mut all = join_all(asked).await;
+        let mut all = ask_reachable((client, self.boards.health()), (ring, me), path).await;
         all.push((me.clone(), Some(own)));
         let place = |id: &NodeId| ring.members.iter().position(|member| member.id == *id);
         all.sort_by_key(|(id, _)| place(id));

@@ -1,10 +1,14 @@
 //! Collects the facts from which the [verdict](crate::verdict) derives this node's symptoms.
 
+use std::collections::BTreeMap;
+
 use super::admin_handle::AdminHandle;
 use crate::actors::replication::anti_entropy::EntropyStatus;
 use crate::actors::store::store_keeper::StoreStatus;
 use crate::actors::view::background::WorkKind;
+use crate::actors::view::ring_view::View;
 use crate::clock::millis;
+use crate::dynamo::key::Key;
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::ring::Ring;
 use crate::metrics::counter::Label;
@@ -17,6 +21,9 @@ use crate::verdict::{
 };
 use crate::wire::figures::Figures;
 use crate::wire::site_status::SitesStatus;
+
+/// The most characters of a key in a finding.
+const NAME_CHARACTERS: usize = 100;
 
 impl AdminHandle {
     pub(super) fn vitals(
@@ -75,14 +82,36 @@ impl AdminHandle {
             }),
             memory_pressure: self.traffic.pressure().as_str().to_owned(),
             credentials: files.collect(),
-            redis: Some(RedisVitals {
-                not_atomic: self.redis.not_atomic(),
-            }),
+            redis: Some(self.redis_vitals(&view)),
+            near_limit: self.named(self.boards.keys().near_limit()),
             hint_limit: Some(self.hint_bytes),
             sites,
             recent: None,
             warnings: self.logs.warnings().with(|it, now| it.symptoms(now, node)),
         }
+    }
+
+    fn redis_vitals(&self, view: &View) -> RedisVitals {
+        let mut popped = self.boards.keys().popped();
+        popped.retain(|(key, _)| !view.is_strong(key));
+        RedisVitals {
+            not_atomic: self.redis.not_atomic(),
+            refused_transactions: self.redis.refused_transactions(),
+            popped_lists: self.named(popped),
+        }
+    }
+
+    fn named(&self, keys: Vec<(Key, u64)>) -> BTreeMap<String, u64> {
+        let name = |key| {
+            self.key_names
+                .show(&key)
+                .escape_debug()
+                .take(NAME_CHARACTERS)
+                .collect()
+        };
+        keys.into_iter()
+            .map(|(key, number)| (name(key), number))
+            .collect()
     }
 
     fn member_vitals(&self, ring: &Ring, id: &NodeId, entropy: &EntropyStatus) -> MemberVitals {

@@ -2,10 +2,12 @@
 
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use crate::actors::peers::client::{PeerClient, PeerClientError, To};
+use crate::actors::view::health::HealthBoard;
 use crate::dynamo::membership::lifecycle::Answerer;
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::ring::{ClusterId, Member, Ring};
@@ -15,6 +17,9 @@ use crate::security::peers::format_process_id;
 pub const PROCESS_PATH: &str = "/peer/v1/life";
 /// The timeout of that call. It must fit within the timeout of a greeting.
 const PROCESS_TIME: Duration = Duration::from_millis(500);
+
+/// The timeout for each member in [`ask_reachable`]. The console polls once a second.
+pub const SURVEY_TIME: Duration = Duration::from_millis(800);
 
 /// Why a call failed.
 #[derive(Debug, thiserror::Error)]
@@ -44,6 +49,24 @@ pub(crate) async fn ask<Q: Serialize, A: DeserializeOwned>(
     let answer = client.post(&member.addresses.peer, path, body, to, time);
     let answer = answer.await?;
     rmp_serde::from_slice(&answer).or(Err(AskError::Damaged))
+}
+
+/// Asks all other members at once. A member has no answer if it is too slow, or does not know the call. One that seems
+/// to be lost is not asked, since it would delay every such call.
+pub(crate) async fn ask_reachable<A: DeserializeOwned>(
+    (client, health): (&PeerClient, &HealthBoard),
+    (ring, me): (&Ring, &NodeId),
+    path: &str,
+) -> Vec<(NodeId, Option<A>)> {
+    let others = ring.members.iter().filter(|member| member.id != *me);
+    let asked = others.map(|member| async move {
+        if health.of(&member.id).is_lost() {
+            return (member.id.clone(), None);
+        }
+        let answer = ask(client, (ring, &member.id), path, &(), SURVEY_TIME).await;
+        (member.id.clone(), answer.ok())
+    });
+    join_all(asked).await
 }
 
 /// Checks whether the expected process answers at a member's known address.

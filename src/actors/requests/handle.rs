@@ -9,6 +9,7 @@ use arc_swap::ArcSwapOption;
 use tokio::sync::{Semaphore, SemaphorePermit, watch};
 use tokio::time::{Instant, timeout, timeout_at};
 
+use crate::actors::peers::call::ask_reachable;
 use crate::actors::requests::flush_log::{FlushLog, FlushNotice};
 use crate::actors::requests::in_flight::InFlight;
 use crate::actors::requests::lock_waiter::LockWaiter;
@@ -20,11 +21,13 @@ use crate::actors::requests::sample::SampledRequest;
 use crate::actors::view::boards::NodeBoards;
 use crate::actors::view::cache_board::CacheBoard;
 use crate::actors::view::cluster_time::ClusterTime;
+use crate::actors::view::key_board::KeyBoard;
 use crate::actors::view::off_worker::off_worker;
 use crate::actors::view::standing::{StandingPublisher, StandingView};
 use crate::clock::Stamp;
 use crate::dynamo::handover::WriteGate;
 use crate::dynamo::key::Key;
+use crate::dynamo::node_id::NodeId;
 use crate::dynamo::replica_state::View;
 use crate::dynamo::transaction::LockWait;
 use crate::limits::Traffic;
@@ -32,6 +35,7 @@ use crate::metrics::operations::{Operation, Outcome};
 use crate::wire::clock::ClockCodec;
 use crate::wire::removal::FlushReply;
 use crate::wire::state::{decode_state_or_excerpt, has_many_entries, size_hint};
+use crate::wire::top::{CLIENTS_PATH, NamedClient};
 
 /// Other nodes refuse a restarted node until it has greeted them. Requests wait for that up to this
 /// time after the start, which is within the margin of P6.
@@ -210,6 +214,24 @@ impl NodeHandle {
             lock_waiter,
             ..self
         }
+    }
+
+    /// The Redis clients that have a name, of each other member that answers.
+    pub async fn named_clients(&self, view: &View) -> Vec<(NodeId, Option<Vec<NamedClient>>)> {
+        let (Some(waiter), Some(ring)) = (&self.lock_waiter, &view.ring) else {
+            return Vec::new();
+        };
+        ask_reachable(
+            (&waiter.peers, self.boards.health()),
+            (ring, &view.me),
+            CLIENTS_PATH,
+        )
+        .await
+    }
+
+    /// The keys that an operator should look at.
+    pub fn noted_keys(&self) -> &KeyBoard {
+        self.boards.keys()
     }
 
     /// Waits at the key's deciding owner for the release of a lock. Returns whether the transaction has waited there.

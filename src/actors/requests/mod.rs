@@ -19,6 +19,7 @@ pub mod list_coordinator;
 pub mod lock_waiter;
 mod memory;
 pub mod other_sites;
+pub mod queue_length;
 pub mod read_coordinator;
 pub mod read_counts;
 pub mod replica_inspection;

@@ -1,5 +1,5 @@
 //! A bounded sample of the requests that this node has coordinated in the last minute: the hottest
-//! keys and the slowest requests.
+//! keys, the slowest requests and the busiest queues.
 //!
 //! Most requests take no lock and allocate nothing here. One in [`ONE_IN`] is counted for its key,
 //! and a request is kept only if it is among the slowest of its period.
@@ -18,7 +18,7 @@ use crate::actors::requests::waits::{Awaited, WaitLedger, WaitSplit};
 use crate::dynamo::key::{KeyHash, fmix64};
 use crate::metrics::counter::Label;
 use crate::metrics::operations::{Operation, Outcome};
-use crate::wire::top::{HotKey, SampledKey, SlowRequest, SlowWaits, TopReport};
+use crate::wire::top::{BusyQueue, HotKey, SampledKey, SlowRequest, SlowWaits, TopReport};
 use crate::wire::trace::TraceId;
 
 /// One in so many requests is counted for its key.
@@ -83,6 +83,8 @@ pub struct RequestSample {
 #[derive(Debug, Default)]
 struct SamplePeriod {
     keys: HashMap<Bytes, KeyHits>,
+    /// Every command on a list or a stream counts here as a write.
+    queues: HashMap<Bytes, KeyHits>,
     /// The slowest request comes first.
     slowest: Vec<KeptRequest>,
 }
@@ -121,7 +123,23 @@ impl RequestSample {
         if fmix64(number).is_multiple_of(ONE_IN) && request.operation != Operation::List {
             let period = self.period_at(request.began);
             let mut periods = self.lock(period);
-            periods.entry(period).or_default().count(request);
+            let keys = &mut periods.entry(period).or_default().keys;
+            if let Some(hits) = place_of(keys, &request.key) {
+                if request.operation == Operation::Get {
+                    hits.reads += 1;
+                } else {
+                    hits.writes += 1;
+                }
+            }
+        }
+    }
+
+    /// Counts commands on a list or a stream.
+    pub fn note_queue(&self, key: &[u8], commands: usize) {
+        let period = self.period_at(Instant::now());
+        let mut periods = self.lock(period);
+        if let Some(hits) = place_of(&mut periods.entry(period).or_default().queues, key) {
+            hits.writes += commands as u64;
         }
     }
 
@@ -175,10 +193,16 @@ impl RequestSample {
         };
         // Hashing is left until the lock is released.
         let (mut hits, mut slowest) = (Vec::new(), Vec::new());
+        let mut queues = Vec::new();
         for period in self.lock(self.period_at(now)).values() {
             let keys = period.keys.iter();
             hits.extend(keys.map(|(key, hits)| (key.clone(), hits.reads, hits.writes)));
             slowest.extend_from_slice(&period.slowest);
+            queues.extend(period.queues.iter().map(|(key, hits)| BusyQueue {
+                key: key.clone(),
+                commands: hits.writes,
+                waiting: 0,
+            }));
         }
         let hot = hits.into_iter().map(|(key, reads, writes)| HotKey {
             key: sampled(&key),
@@ -219,7 +243,11 @@ impl RequestSample {
             },
         );
         let slowest = slowest.collect();
-        TopReport { keys, slowest }
+        TopReport {
+            keys,
+            slowest,
+            queues,
+        }
     }
 
     fn period_at(&self, moment: Instant) -> u64 {
@@ -234,30 +262,47 @@ impl RequestSample {
     }
 }
 
-impl SamplePeriod {
-    /// The algorithm of Misra and Gries: a key that finds no place lowers the weight of all others.
-    fn count(&mut self, request: &SampledRequest) {
-        let has_room = self.keys.len() < COUNTED_KEYS;
-        let hits = match self.keys.get_mut(&request.key) {
-            Some(hits) => hits,
-            None if has_room => {
-                let key = Bytes::copy_from_slice(&request.key);
-                self.keys.entry(key).or_default()
-            }
-            None => {
-                return self.keys.retain(|_, hits| {
-                    hits.weight -= 1;
-                    hits.weight > 0
-                });
-            }
-        };
-        hits.weight += 1;
-        if request.operation == Operation::Get {
-            hits.reads += 1;
-        } else {
-            hits.writes += 1;
+/// The algorithm of Misra and Gries: a key that finds no place lowers the weight of all others.
+fn place_of<'a>(keys: &'a mut HashMap<Bytes, KeyHits>, key: &[u8]) -> Option<&'a mut KeyHits> {
+    if !keys.contains_key(key) {
+        if keys.len() >= COUNTED_KEYS {
+            keys.retain(|_, hits| {
+                hits.weight -= 1;
+                hits.weight > 0
+            });
+            return None;
         }
+        keys.insert(Bytes::copy_from_slice(key), KeyHits::default());
     }
+    let hits = keys.get_mut(key)?;
+    hits.weight += 1;
+    Some(hits)
+}
+
+/// Adds the clients that wait for each key to a node's report.
+pub fn with_waiting(report: TopReport, waiting: Vec<(Bytes, u64)>) -> TopReport {
+    let waiting = waiting.into_iter().map(|(key, waiting)| BusyQueue {
+        key,
+        commands: 0,
+        waiting,
+    });
+    let queues = busiest(report.queues.into_iter().chain(waiting), COUNTED_KEYS);
+    TopReport { queues, ..report }
+}
+
+/// Adds up the entries of each queue, and returns at most `most` queues, the busiest first.
+pub fn busiest(entries: impl Iterator<Item = BusyQueue>, most: usize) -> Vec<BusyQueue> {
+    let mut sums = BTreeMap::<Bytes, BusyQueue>::new();
+    for entry in entries {
+        let sum = sums.entry(entry.key.clone()).or_default();
+        sum.commands += entry.commands;
+        sum.waiting += entry.waiting;
+        sum.key = entry.key;
+    }
+    let mut queues: Vec<BusyQueue> = sums.into_values().collect();
+    queues.sort_by_key(|it| Reverse((it.commands, it.waiting)));
+    queues.truncate(most);
+    queues
 }
 
 /// Adds up the entries of each key, and returns at most `most` keys, the hottest first.

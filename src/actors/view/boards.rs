@@ -5,10 +5,12 @@ use std::sync::Arc;
 
 use super::act_board::ActBoard;
 use super::cache_board::CacheBoard;
+use super::client_board::ClientBoard;
 use super::cluster_time::ClusterTime;
 use super::flush_board::FlushBoard;
 use super::handover_board::HandoverBoard;
 use super::health::HealthBoard;
+use super::key_board::KeyBoard;
 use super::term_board::TermBoard;
 
 /// A handle to all boards of one node. Cheap to clone.
@@ -24,6 +26,8 @@ struct AllBoards {
     flushes: FlushBoard,
     acts: ActBoard,
     terms: TermBoard,
+    keys: KeyBoard,
+    clients: ClientBoard,
 }
 
 impl NodeBoards {
@@ -68,5 +72,15 @@ impl NodeBoards {
     /// The holders of the partitions, for strong keys.
     pub fn terms(&self) -> &TermBoard {
         &self.0.terms
+    }
+
+    /// The keys that an operator should look at.
+    pub fn keys(&self) -> &KeyBoard {
+        &self.0.keys
+    }
+
+    /// The Redis clients of this node.
+    pub fn clients(&self) -> &ClientBoard {
+        &self.0.clients
     }
 }

@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use sha1::{Digest, Sha1};
 
 use super::CheckResult;
+use super::queue_rules::QueueRules;
 use super::strong_rules::NeededRules;
 use crate::limits::{DELETED_KEYS, SCRIPT_BYTES, TRANSACTION_KEYS, VALUE_BYTES};
 use crate::resp::commands::table::COMMANDS;
@@ -20,8 +21,8 @@ const MAX_NAMES: usize = 10_000;
 const SCRIPT_KEYS: &str = "keys in an atomic script";
 const SCRIPT_DELETES: &str = "deleted keys in an atomic script";
 
-/// A script with one of these commands is not atomic.
-const ON_ALL_KEYS: [&str; 6] = ["scan", "keys", "dbsize", "randomkey", "flushdb", "flushall"];
+/// A script with one of these commands is not atomic on ordinary keys.
+const ON_ALL_KEYS: [&str; 4] = ["scan", "keys", "dbsize", "randomkey"];
 /// What the scripts of Redis have, and those of Quorate lack.
 const MISSING_IN_LUA: [&str; 2] = ["coroutine.", "loadstring"];
 /// The options that came after Redis 7.0. Each follows at least two arguments.
@@ -42,6 +43,7 @@ pub(super) struct LiveCommands {
     /// Whether a client has subscribed to keyspace events.
     pub(super) has_events: bool,
     pub(super) patterns: BTreeSet<Vec<u8>>,
+    pub(super) queues: QueueRules,
     /// The commands on keys or channels.
     commands: u64,
     has_locks: bool,
@@ -88,6 +90,7 @@ impl LiveCommands {
         self.has_locks |= name == "set" && has("NX");
         if let Some((database, key)) = database(line).zip(args.first()) {
             self.rules.take(database, &name, key, has("NX"));
+            self.queues.take_command(database, &name, args);
         }
         for (_, option) in LATER_OPTIONS
             .iter()
@@ -187,7 +190,10 @@ impl LiveCommands {
             None => format!(
                 "calls {shown}, which Quorate lacks, so it fails; an atomic script then applies nothing"
             ),
-            Some(_) if ON_ALL_KEYS.contains(&name) => format!("calls {shown}, {result}"),
+            Some(_) if name.starts_with("flush") => format!("calls {shown}, {result}"),
+            Some(_) if ON_ALL_KEYS.contains(&name) => {
+                format!("calls {shown}, {result}, unless it scans only strong keys")
+            }
             Some(_) if named.len() > limit => return,
             Some(row) => {
                 let (first, last, step) = row.keys;

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use super::CheckResult;
 use super::live_commands::{LiveCommands, is_event_channel};
+use super::queue_rules::{ON_STRONG_KEYS, QueueRules};
 use crate::cli::import::redis_health::{FIELD_LIFETIMES, figure};
 use crate::cli::import::redis_source::RedisSurvey;
 use crate::resp::commands::subcommands::has_command;
@@ -15,8 +16,8 @@ const OF_OPERATORS: &str = "acl bgrewriteaof bgsave cluster command config debug
     memory module monitor psync replconf replicaof role save shutdown slaveof slowlog sync";
 
 /// The doctor, an import and monitoring send these too, so they do not show that a program has run.
-const OF_TOOLS: &str = "auth client dbsize get hello hlen hpttl hscan info pexpiretime ping pttl pubsub quit scan \
-    scard select sscan strlen time type zcard zscan";
+const OF_TOOLS: &str = "auth client dbsize get hello hlen hpttl hscan info llen lrange pexpiretime ping pttl pubsub \
+    quit scan scard select sscan strlen time type xinfo xlen xpending xrange zcard zscan";
 
 /// Commands, and how they differ.
 const DIFFERENCES: [(&str, &str); 8] = [
@@ -29,8 +30,8 @@ const DIFFERENCES: [(&str, &str); 8] = [
         "a MULTI that writes several keys is atomic on a healthy cluster. One without WATCH that only reads is exact for each key, not across keys",
     ),
     (
-        "zadd",
-        "the delayed jobs of a queue are plain ZADDs, which Quorate accepts, and they never run: keep job queues in Redis",
+        "lpop rpop lmpop lmove rpoplpush",
+        "during a failure an element can be popped twice or lost, unless the key is strong. For job queues: quorate strong set PREFIX",
     ),
     (
         "setnx hsetnx getdel spop zpopmin zpopmax",
@@ -64,6 +65,10 @@ const NO_PROGRAM: &str = "not seen: the programs' commands, because the server's
     doctor again when the programs have used this server, or compare them with the manual";
 const TRACKING: &str =
     "clients use CLIENT TRACKING, which Quorate lacks: turn off their client-side caches";
+const QUEUE_UNSEEN: &str = "Quorate refuses these commands unless their keys are strong. Add --watch 60 to find \
+    the prefixes, and then run quorate strong set PREFIX";
+const NO_CACHE_IN_QUEUES: &str = "set no cache rule within the prefix of a queue, since one eviction would take a whole \
+    queue. A rule for redis/ leaves strong keys alone, so a cache needs a prefix or a database apart from the queues";
 const EVICTS_BY_RULE: &str = "Quorate evicts only under a cache rule";
 const CACHE_COMMAND: &str = "quorate cache set redis/ --size";
 
@@ -95,6 +100,7 @@ fn shown(name: &str) -> String {
 pub(super) fn judge(
     survey: &RedisSurvey,
     live: Option<&LiveCommands>,
+    queues: &QueueRules,
 ) -> (Vec<String>, Vec<CheckResult>) {
     let (used, mut missing): (Vec<_>, Vec<_>) = calls(&survey.info)
         .into_iter()
@@ -141,13 +147,22 @@ pub(super) fn judge(
         findings.extend((figure(&survey.info, start) > 0).then(|| Err(text.to_owned())));
     }
     findings.extend(events(survey, live).map(Err));
-    judge_keys(survey, &mut notes, &mut findings);
+    findings.extend(queues.advice().map(Err));
+    let unseen = named(&used, ON_STRONG_KEYS).filter(|_| queues.is_empty());
+    findings.extend(unseen.map(|names| Err(format!("{names}: {QUEUE_UNSEEN}"))));
+    judge_keys(survey, !queues.is_empty(), &mut notes, &mut findings);
     match live {
         Some(live) => live.judge(&mut notes, &mut findings),
         None => notes.push(
             "not seen: the options of commands, what scripts do, and which prefixes must be strong. Add --watch 60".to_owned(),
         ),
     }
+    note_unseen(survey, &mut notes);
+    (notes, findings)
+}
+
+/// Notes the commands that the server's statistics lack.
+fn note_unseen(survey: &RedisSurvey, notes: &mut Vec<String>) {
     if figure(&survey.info, "connected_slaves:") > 0 {
         notes.push(
             "not seen: what programs read from the replicas. Run the doctor there too".to_owned(),
@@ -160,7 +175,6 @@ pub(super) fn judge(
             "uptime_in_seconds:"
         )))
     ));
-    (notes, findings)
 }
 
 /// The problem with keyspace events, unless it is known that no program uses them.
@@ -209,9 +223,18 @@ fn cache_advice(info: &str) -> Option<String> {
     ))
 }
 
-fn judge_keys(survey: &RedisSurvey, notes: &mut Vec<String>, findings: &mut Vec<CheckResult>) {
+fn judge_keys(
+    survey: &RedisSurvey,
+    has_queues: bool,
+    notes: &mut Vec<String>,
+    findings: &mut Vec<CheckResult>,
+) {
     let advice = cache_advice(&survey.info);
-    if figure(&survey.info, "evicted_keys:") > 0 {
+    let has_evicted = figure(&survey.info, "evicted_keys:") > 0;
+    if has_queues && (has_evicted || advice.is_some()) {
+        notes.push(NO_CACHE_IN_QUEUES.to_owned());
+    }
+    if has_evicted {
         let advice = advice.unwrap_or_else(|| format!("{EVICTS_BY_RULE}: {CACHE_COMMAND} SIZE"));
         findings.push(Err(format!("the server has evicted keys. {advice}")));
     } else if let Some(advice) = advice {

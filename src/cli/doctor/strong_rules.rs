@@ -9,7 +9,7 @@ const ORDERED: [&str; 7] = [
     "setnx", "hsetnx", "getdel", "incr", "incrby", "decr", "decrby",
 ];
 /// The most rules that are remembered, and listed.
-const MAX_RULES: usize = 32;
+pub(super) const MAX_RULES: usize = 32;
 /// A longer segment of a key is taken for an id.
 const WORD_BYTES: usize = 24;
 const DELIMITERS: &[u8] = b":/";
@@ -89,7 +89,7 @@ impl NeededRules {
 
 /// The first segments of a key that look like words and not like ids, each with its delimiter. The last segment is
 /// left out unless it is the only one, so that a rule covers similar keys and shows no token.
-fn leading_words(key: &[u8]) -> Vec<String> {
+pub(super) fn leading_words(key: &[u8]) -> Vec<String> {
     let is_word = |segment: &&[u8]| {
         let is_letter = |it: &u8| it.is_ascii_alphabetic() || b"_-.{}".contains(it);
         segment.len() <= WORD_BYTES

@@ -100,6 +100,7 @@ pub(super) struct UndoPlan {
     /// For each [`UndoStep`], the number of keys and the names of the first few.
     steps: BTreeMap<UndoStep, (usize, Vec<KeyName>)>,
     equal: usize,
+    writes_strong: bool,
     /// The number of keys that are absent now, and whose earlier values have expired in the meantime.
     expired: usize,
     now: Stamp,
@@ -200,6 +201,7 @@ impl UndoPlan {
             after: file()?,
             steps: BTreeMap::new(),
             equal: 0,
+            writes_strong: false,
             expired: 0,
             now,
         })
@@ -259,6 +261,7 @@ impl UndoPlan {
         if !step.writes() {
             return Ok(());
         }
+        self.writes_strong |= is_strong;
         // The node that writes the line leaves out the values that have expired by then.
         let mut after = ExportLine::new(key.clone(), had);
         after.if_match = present
@@ -312,6 +315,12 @@ impl UndoPlan {
             writeln!(
                 out,
                 "Strong keys are skipped, since their ids would repeat. To put them back too, add --with-strong."
+            )?;
+        }
+        if self.writes_strong {
+            writeln!(
+                out,
+                "This changes strong keys. If they hold job queues, stop the workers first: finished jobs run again, and new ones are deleted."
             )?;
         }
         if self.steps.is_empty() {

@@ -441,7 +441,9 @@ pub(super) async fn propose_as(
         Err(loss) if !is_made => {
             // Another member may still complete the change, and would not know who has asked for it.
             record(" (only asked for; the members did not agree in time)");
-            let message = format!("The members did not agree: {loss}");
+            let message = format!(
+                "The members did not agree: {loss}. A change needs a majority of the members: start those that `quorate status` names, and repeat the command"
+            );
             Err(ApiError::new(Code::NotAgreed, message, Applied::Unknown))
         }
         Ok(_) | Err(_) => {

@@ -46,6 +46,11 @@ pub(super) async fn metrics(
     watches(&mut page, &api.watches);
     work(&mut page, &api, &store);
     stored(&mut page, &store);
+    page.count(
+        is::KEYS_NEAR_LIMIT,
+        &[],
+        node.boards.keys().near_limit().len() as u64,
+    );
     caches(&mut page, node);
     strong(&mut page, node);
     hints(&mut page, &store, api.limits.hint_bytes);

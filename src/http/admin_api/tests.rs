@@ -56,6 +56,7 @@ pub(super) fn api_of(node: &FakeNode, token: Option<&[u8]>) -> AdminApi {
         reads: ReadCounts::default(),
         in_flight: InFlight::at_most(1024),
         redis: Arc::new(crate::metrics::redis::RedisCounts::new([])),
+        key_names: crate::actors::requests::action_log::KeyNames::Hashed,
         background: background(),
         store: node.store.clone(),
         records: node.records.clone(),

@@ -1,4 +1,4 @@
-// Lists the entries of a set, a map or a sorted set in pages, with a filter.
+// Lists the entries of a set, a map, a sorted set, a list or a stream in pages, with a filter.
 
 import { clipped, counted, make, replace, say } from "./dom.js";
 import { fields, items, paged, readable } from "./values.js";
@@ -35,10 +35,25 @@ function mapFields(one) {
   return all.sort((a, b) => !a.concurrent - !b.concurrent);
 }
 
+const streamPart = ({ text }, name) => new Map(fields(text)).get(name);
+
+const streamEntries = (one) => items(streamPart(one, "entries")).map((entry) => {
+  const parts = new Map(fields(entry));
+  return { name: JSON.parse(parts.get("id")), value: parts.get("fields") };
+});
+
+// One line for each consumer group of a stream.
+const groups = (one) => Object.entries(JSON.parse(streamPart(one, "groups"))).map(([name, group]) =>
+  make("p", { class: "note group" }, "Group ", make("bdi", {}, clipped(label(name), CHARACTERS_SHOWN)),
+    `: ${counted(Object.keys(group.consumers).length, "consumer")}, ${group.pending.length} pending, has read up to ${group.last_id}`));
+
+// The names in a list or a stream are only positions, so their filter also searches the values.
 export const COLLECTIONS = {
   set: { noun: "member", parse: (one) => JSON.parse(one.text).map((name) => ({ name })) },
   map: { noun: "field", parse: mapFields },
   sorted_set: { noun: "member", parse: ranking },
+  list: { noun: "element", parse: (one) => items(one.text).map((value, at) => ({ name: String(at), value })), searchesValues: true },
+  stream: { noun: "message", parse: streamEntries, searchesValues: true, footer: groups },
 };
 
 // A name or a value in a row. A long one opens in pages, in the form that `expand` returns.
@@ -57,7 +72,7 @@ function cell(kind, text, expand, findPager) {
 
 // `actions` returns the buttons of an entry, and `choice` the button beside one of its concurrent values.
 export function entries(record, one, { actions, choice } = {}) {
-  const { noun, parse } = COLLECTIONS[one.type];
+  const { noun, parse, searchesValues, footer } = COLLECTIONS[one.type];
   const [all, pager] = [parse(one), record.pager(one.type)];
   const [list, total] = [make("ul", { class: "entries " + one.type }), make("span", { class: "quiet total", role: "status" })];
   const row = ({ rank, name, value, concurrent }) => make("li", {},
@@ -70,12 +85,12 @@ export function entries(record, one, { actions, choice } = {}) {
       concurrent.flatMap((text, at) => [cell("value", text, readable, () => record.pager(`conflict ${at} ${name}`)), choice?.(name, text)])));
   const fill = (page) => {
     const wanted = pager.filter.value;
-    const matching = wanted === "" ? all : all.filter(({ name }) => label(name).includes(wanted));
+    const matching = wanted === "" ? all : all.filter(({ name, value }) => label(name).includes(wanted) || (searchesValues && value.includes(wanted)));
     say(total, (wanted === "" ? "" : `${matching.length} of `) + counted(all.length, noun));
     pager.show(matching, PER_PAGE, (shown) => replace(list, shown.map(row)), page);
   };
   pager.filter.oninput = () => fill(1);
   pager.filter.hidden = all.length <= PER_PAGE && pager.filter.value === "";
   fill();
-  return [make("div", { class: "line paging" }, total, pager.filter, pager.controls), list];
+  return [make("div", { class: "line paging" }, total, pager.filter, pager.controls), list, ...(footer?.(one) ?? [])];
 }

@@ -1,4 +1,4 @@
-// The panel of the hottest keys and the slowest requests of all members.
+// The panel of the hottest keys, the slowest requests and the busiest queues of all members.
 
 import { escaped, get } from "./api.js";
 import { ago, button, byId, count, keyText, make, micros, replace, say, sayFailure } from "./dom.js";
@@ -40,7 +40,7 @@ export class Top {
     this.next = performance.now() + EVERY_MS;
   }
 
-  show({ keys, slowest, silent }) {
+  show({ keys, slowest, silent, queues = [] }) {
     const focused = this.panel.contains(document.activeElement) ? document.activeElement.dataset.place : null;
     this.fill("hottest", keys, (one) => [figure(count(one.reads)), figure(count(one.writes))]);
     this.fill("slowest", slowest, (one) => [
@@ -48,10 +48,15 @@ export class Top {
         one.outcome === "done" ? null : make("span", { class: "busy-text" }, " " + one.outcome.replaceAll("_", " "))),
       make("td", {}, one.node), figure(ago(one.age_ms / 1000)), figure(micros(one.took_us)), waited(one),
     ]);
+    byId("queues").parentElement.hidden = queues.length === 0;
+    this.fill("queues", queues, (one) => [
+      figure(one.length === null ? "–" : count(one.length)), figure(one.oldest_ms === null ? "–" : ago(one.oldest_ms / 1000)),
+      figure(count(one.waiting)), figure(count(one.commands)),
+    ]);
     if (focused) [...this.panel.querySelectorAll("button")].find((one) => one.dataset.place === focused)?.focus({ preventScroll: true });
     const notes = [
       silent.length > 0 ? `These lists do not include ${silent.join(", ")}.` : "",
-      [...keys, ...slowest].some((one) => one.key === null) ? HIDDEN : "",
+      [...keys, ...slowest, ...queues].some((one) => one.key === null) ? HIDDEN : "",
     ];
     say(byId("top-note"), notes.join(" ").trim());
   }

@@ -1,4 +1,4 @@
-// Shows a counter, a set, a map or a sorted set, with the controls that change it.
+// Shows a value that is not plain, with the controls that change it.
 
 import { button, clipped, controls, make, textField, visible } from "./dom.js";
 import { entries, label } from "./entries.js";
@@ -84,4 +84,7 @@ function sortedSet(record, one) {
   ];
 }
 
-export const changeable = (record, one) => make("div", { class: "typed" }, { counter, set, map, sorted_set: sortedSet }[one.type](record, one));
+// Only Redis clients change lists and streams.
+const VIEWS = { counter, set, map, sorted_set: sortedSet, list: entries, stream: entries };
+
+export const changeable = (record, one) => make("div", { class: "typed" }, VIEWS[one.type](record, one));

@@ -2,6 +2,7 @@
 
 mod bits;
 pub(super) mod channels;
+mod client_list;
 pub(super) mod describe;
 mod groups;
 mod hashes;

@@ -1,17 +1,17 @@
 //! All commands. A file of handlers has their rows. Those of scripts and of the connection stand here, since
 //! their handlers look up commands themselves.
 
-use std::sync::LazyLock;
+use std::sync::{LazyLock, OnceLock};
 
 use bytes::Bytes;
 
 use super::row::CommandFlag::{
     self, BeforeAuth, BesideWatch, ByHash, Describes, Immediate, Queued, WhileSubscribed,
 };
-use super::row::{CommandRun, NO_PLACES, RespCommand, row};
+use super::row::{CommandRun, NO_PLACES, RespCommand, row, with_keys};
 use super::{
-    bits, channels, groups, hashes, info, keys, keyspace, lists, moves, pops, ranges, script_store,
-    sets, several, sorted_sets, stream_reads, streams, strings, wait, watch,
+    bits, channels, client_list, groups, hashes, info, keys, keyspace, lists, moves, pops, ranges,
+    script_store, sets, several, sorted_sets, stream_reads, streams, strings, wait, watch,
 };
 use crate::resp::protocol::arguments::{is, shown, wrong_arity};
 use crate::resp::protocol::reply::RespReply;
@@ -91,9 +91,20 @@ pub static COMMANDS: LazyLock<Vec<RespCommand>> = LazyLock::new(|| {
 });
 
 /// The row of a command that is in no transaction and no script.
-pub(in crate::resp) fn when_alone(command: &'static RespCommand) -> &'static RespCommand {
+pub(in crate::resp) fn when_alone(
+    command: &'static RespCommand,
+    args: &[Bytes],
+) -> &'static RespCommand {
+    static CLIENT_LIST: OnceLock<RespCommand> = OnceLock::new();
     static ALONE: LazyLock<Vec<RespCommand>> =
         LazyLock::new(|| COMMANDS.iter().map(|it| it.when_alone()).collect());
+    if command.name == "client" && args.get(1).is_some_and(|word| is(word, "list")) {
+        return CLIENT_LIST.get_or_init(|| {
+            let mut row = *command;
+            row.run = with_keys!(client_list::list_clients);
+            row
+        });
+    }
     let other = command
         .runs_otherwise_alone()
         .then(|| ALONE.get(command.place));

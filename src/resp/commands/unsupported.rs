@@ -7,6 +7,7 @@ use bytes::Bytes;
 use slog::{o, warn};
 
 use super::row::RespCommand;
+use crate::metrics::redis::MissedKind;
 use crate::resp::client::RespClient;
 use crate::resp::protocol::arguments::is;
 use crate::resp::protocol::reply::RespReply;
@@ -98,7 +99,14 @@ impl RespServer {
             return;
         };
         let user = caller.map(|caller| caller.name.clone());
-        if !self.counts.missed((name, user.clone()), is_unsupported) {
+        let is_transaction =
+            missing.is_none() && String::from_utf8_lossy(error).contains("cannot be atomic");
+        let refused = match (is_transaction, is_unsupported) {
+            (true, _) => MissedKind::Transaction,
+            (false, true) => MissedKind::Write,
+            (false, false) => MissedKind::Probe,
+        };
+        if !self.counts.missed((name, user.clone()), refused) {
             return;
         }
         let ip = client.address.map(|it| it.ip().to_string());

@@ -28,10 +28,10 @@ use crate::wire::trace::TraceId;
 /// Adds the listener. `open` is called once for each worker, on its thread.
 pub fn listen(
     listeners: &mut Listeners,
-    server: RespServer,
+    server: Arc<RespServer>,
     open: impl Fn() -> NodeHandle + Send + 'static,
 ) {
-    let (server, stopping) = (Arc::new(server), listeners.stopping());
+    let stopping = listeners.stopping();
     listeners.add(server.address, move || {
         let node = Rc::new(open());
         actix::spawn(database_of(&node, &server, Arc::default()).settle_pops());

@@ -137,7 +137,7 @@ impl RespSession {
             Err(refusal) => return known(self.refuse(&args, refusal)),
         };
         let command = if self.transaction.is_none() {
-            when_alone(command)
+            when_alone(command, &args)
         } else {
             command
         };

@@ -1,4 +1,5 @@
-//! CLIENT LIST and CLIENT KILL, for the connections of this node.
+//! CLIENT LIST and CLIENT KILL, for the connections of this node. The list also has the named clients of other nodes,
+//! since job queues find their workers there.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -8,13 +9,19 @@ use bytes::Bytes;
 
 use super::RespServer;
 use crate::actors::channels::TopicKind::{Channel, Pattern, Shard};
+use crate::actors::view::client_board::ClientSource;
 use crate::clock::monotonic;
+use crate::dynamo::node_id::NodeId;
 use crate::executor::text::whole_number;
 use crate::resp::client::RespClient;
 use crate::resp::protocol::arguments::{Parsed, SYNTAX, count, fixed, is, shown};
 use crate::resp::protocol::encoder::RespVersion;
 use crate::resp::protocol::reply::RespReply;
 use crate::security::tokens::{Caller, Grant};
+use crate::wire::top::NamedClient;
+
+/// The most named clients that a node reports to another one.
+const MOST_NAMED: usize = 10_000;
 
 /// The open connections.
 #[derive(Debug, Default)]
@@ -43,10 +50,10 @@ pub(super) fn address(address: Option<SocketAddr>) -> String {
 }
 
 /// Whether a client has the type that a word names. No client is a replica.
-fn is_of_type(client: &RespClient, word: &[u8]) -> Parsed<bool> {
+fn is_of_type(is_subscriber: bool, word: &[u8]) -> Parsed<bool> {
     match &word.to_ascii_lowercase()[..] {
-        b"normal" => Ok(!client.is_subscriber()),
-        b"pubsub" => Ok(client.is_subscriber()),
+        b"normal" => Ok(!is_subscriber),
+        b"pubsub" => Ok(is_subscriber),
         b"master" | b"replica" | b"slave" => Ok(false),
         _ => Err(RespReply::error(format!(
             "ERR Unknown client type '{}'",
@@ -55,18 +62,59 @@ fn is_of_type(client: &RespClient, word: &[u8]) -> Parsed<bool> {
     }
 }
 
+impl ClientSource for RespServer {
+    fn named(&self) -> Vec<NamedClient> {
+        let mut all: Vec<_> = self.clients.lock().values().cloned().collect();
+        all.retain(|client| client.state().name.is_some());
+        let named = all.iter().take(MOST_NAMED).map(|client| {
+            let user = client.state().user.as_deref().map(str::to_owned);
+            NamedClient {
+                user,
+                is_subscriber: client.is_subscriber(),
+                fields: self.fields_of(client),
+            }
+        });
+        named.collect()
+    }
+
+    fn waiting(&self) -> Vec<(Bytes, u64)> {
+        self.lines.waiting()
+    }
+}
+
 impl RespServer {
+    /// The lines of CLIENT LIST for the named clients of another node. Their id is 0, since each node counts its own ids,
+    /// and CLIENT KILL would close the wrong connection.
+    pub(in crate::resp) fn describe_remote(
+        (node, clients): (&NodeId, &[NamedClient]),
+        caller: Option<&Caller>,
+        kind: Option<&Bytes>,
+    ) -> String {
+        let is_asked = |it: &&NamedClient| {
+            oversees(caller, Grant::Read, it.user.as_deref())
+                && kind.is_none_or(|kind| is_of_type(it.is_subscriber, kind) == Ok(true))
+        };
+        let lines = clients
+            .iter()
+            .filter(is_asked)
+            .map(|it| format!("id=0 {} node={node}\n", it.fields));
+        lines.collect::<Vec<_>>().concat()
+    }
+
     /// A connection as CLIENT LIST shows it. Figures that have no meaning here are 0, since parsers expect them.
     pub(in crate::resp) fn describe(&self, client: &RespClient) -> String {
+        format!("id={} {}\n", client.id, self.fields_of(client))
+    }
+
+    fn fields_of(&self, client: &RespClient) -> String {
         let [channels, patterns, shards] =
             [Channel, Pattern, Shard].map(|kind| client.mailbox.count(kind));
         let (state, now) = (client.state(), monotonic());
         let (command, at) = state.latest.unwrap_or(("NULL", client.opened));
         format!(
-            "id={} addr={} laddr={} fd=0 name={} age={} idle={} flags={} db={} sub={channels} psub={patterns} ssub={shards} \
+            "addr={} laddr={} fd=0 name={} age={} idle={} flags={} db={} sub={channels} psub={patterns} ssub={shards} \
              multi=-1 qbuf=0 qbuf-free=0 argv-mem=0 multi-mem=0 rbs=0 rbp=0 obl=0 oll=0 omem=0 tot-mem=0 events=r \
-             cmd={command} user={} redir=-1 resp={}\n",
-            client.id,
+             cmd={command} user={} redir=-1 resp={}",
             address(client.address),
             self.address,
             String::from_utf8_lossy(state.name.as_deref().unwrap_or_default()),
@@ -87,7 +135,7 @@ impl RespServer {
         &self,
         caller: Option<&Caller>,
         args: &[Bytes],
-    ) -> Parsed<RespReply> {
+    ) -> Parsed<String> {
         let (mut text, ids) = (
             String::new(),
             args.iter()
@@ -98,7 +146,7 @@ impl RespServer {
         for client in self.clients.within(caller, Grant::Read) {
             let is_asked = match args {
                 [] => true,
-                [word, kind] if is(word, "type") => is_of_type(&client, kind)?,
+                [word, kind] if is(word, "type") => is_of_type(client.is_subscriber(), kind)?,
                 [word, _, ..] if is(word, "id") => ids
                     .as_ref()
                     .ok_or(fixed("ERR Invalid client ID"))?
@@ -107,7 +155,7 @@ impl RespServer {
             };
             text.extend(is_asked.then(|| self.describe(&client)));
         }
-        Ok(RespReply::Text(text))
+        Ok(text)
     }
 
     pub(in crate::resp) fn kill_clients(
@@ -135,8 +183,8 @@ impl RespServer {
                     all.retain(|client| client.id == id.cast_unsigned());
                 }
                 b"type" => {
-                    is_of_type(&RespClient::default(), value)?;
-                    all.retain(|client| is_of_type(client, value) == Ok(true));
+                    is_of_type(false, value)?;
+                    all.retain(|client| is_of_type(client.is_subscriber(), value) == Ok(true));
                 }
                 b"addr" => all.retain(|client| address(client.address) == *value),
                 b"laddr" => all.retain(|_| self.address.to_string() == *value),
@@ -151,5 +199,27 @@ impl RespServer {
             client.kill();
         }
         Ok(count(all.len()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::dynamo::fixture::id;
+
+    #[test]
+    fn a_token_for_one_prefix_sees_only_its_own_clients_on_other_nodes() {
+        let client = |user: &str| NamedClient {
+            user: Some(user.to_owned()),
+            is_subscriber: false,
+            fields: format!("name={user}"),
+        };
+        let clients = [client("shop"), client("mail")];
+        let seen = |prefix: &str| {
+            let caller = Caller::new("shop", &[b't'; 32], vec![Grant::Read], vec![prefix.into()]);
+            RespServer::describe_remote((&id("n2"), &clients), Some(&caller.unwrap()), None)
+        };
+        assert_eq!(seen("redis/0/"), "id=0 name=shop node=n2\n");
+        assert_eq!(seen("redis/").lines().count(), 2);
     }
 }

@@ -58,7 +58,6 @@ fn the_doctor_names_what_programs_would_miss_and_changes_nothing() {
         &[
             "ok     keys looked at: 3 of 3",
             "note   EVAL: a script is atomic on a healthy cluster",
-            "note   ZADD: the delayed jobs",
             "note   not seen: the options",
             "note   CONFIG SET: Quorate has its own",
         ],
@@ -69,7 +68,7 @@ fn the_doctor_names_what_programs_would_miss_and_changes_nothing() {
     run(
         &mut source,
         &format!(
-            "RPUSH \x1b[2Jjobs a|RPUSH \x1b[2Jjobs b|CLIENT TRACKING off|SADD wide {members}|SADD full {members}|SREM full 0|\
+            "PFADD \x1b[2Jseen a|PFADD \x1b[2Jseen b|CLIENT TRACKING off|SADD wide {members}|SADD full {members}|SREM full 0|\
          SET long {heavy}|CONFIG SET notify-keyspace-events Ex maxmemory 1gb maxmemory-policy allkeys-lru|\
          SELECT 3|HSET heavy a {heavy} b {heavy}|SELECT 17|SET a 1"
         ),
@@ -86,11 +85,10 @@ fn the_doctor_names_what_programs_would_miss_and_changes_nothing() {
     assert_lines(
         &said,
         &[
-            "change Quorate lacks RPUSH (calls: 2)",
+            "change Quorate lacks PFADD (calls: 2)",
             "change Quorate lacks CLIENT TRACKING",
             "change the server publishes keyspace events",
             "note   the server may evict keys. Quorate evicts only under a cache rule: quorate cache set redis/ --size 1GiB",
-            "change an import would skip at least 1: of type list",
             "change an import would skip at least 1: strings over 1 MiB",
             "change an import would skip at least 1: sets over 8 MiB or 100000 members, such as \"wide\"",
             "change an import would skip at least 1: hashes over 8 MiB or 100000 fields, such as \"heavy\" in database 3",
@@ -272,7 +270,7 @@ fn the_doctor_watches_what_scripts_do() {
     );
     let deletes = "for\ti=1,100001\tdo\tredis.call('del',i)end";
     let commands = format!(
-        "EVAL {reads} 0 10001|EVAL redis.call('scan',0) 0|EVAL redis.call('rpush','q',1) 0|\
+        "EVAL {reads} 0 10001|EVAL redis.call('scan',0) 0|EVAL redis.call('sort','q') 0|\
          EVAL coroutine.running() 0|EVAL {deletes} 2 a b"
     );
     watching(&redis, &commands).ends(
@@ -280,9 +278,39 @@ fn the_doctor_watches_what_scripts_do() {
         &[
             &format!("script {hash} names more than 10000 keys"),
             "calls SCAN, so",
-            "calls RPUSH, which",
+            "calls SORT, which",
             "names coroutine",
             "deletes more than 100000 keys",
+        ],
+    );
+}
+
+#[test]
+#[ignore = "make test"]
+fn the_doctor_prints_the_rules_of_queues_and_warns_of_caches_within_them() {
+    let redis = RedisServer::start(&["--maxmemory", "1gb", "--maxmemory-policy", "allkeys-lru"]);
+    let (url, mut client) = (
+        format!("redis://{}", redis.address),
+        RedisConnection::to(&redis.address),
+    );
+    run(&mut client, "RPUSH log a b|LPOP log");
+    says(&url, 0, "LPOP: during a failure");
+    run(&mut client, "BLPOP log 1");
+    says(&url, 1, "BLPOP: Quorate refuses these commands");
+    let rule = "for blocking pops: quorate strong set redis/0/work:";
+    watching(&redis, "RPUSH work:7 a|BRPOP work:7 1").ends(1, &[rule]);
+    run(
+        &mut client,
+        "SADD _kombu.binding.celery a|SELECT 1|HSET bull:mail:meta a 1|XADD feed:7 * a 1",
+    );
+    let start = "change a strong rule is required for";
+    assert_lines(
+        &doctor(&url).1,
+        &[
+            &format!("{start} Celery: quorate strong set redis/0/"),
+            &format!("{start} BullMQ: quorate strong set redis/1/bull:"),
+            &format!("{start} streams: quorate strong set redis/1/feed:"),
+            "note   set no cache rule within the prefix of a queue",
         ],
     );
 }

@@ -16,7 +16,7 @@ Key = Union[str, bytes]
 
 Outcome = Literal["not_applied", "unknown"]
 
-ValueType = Literal["counter", "set", "map", "sorted_set"]
+ValueType = Literal["counter", "set", "map", "sorted_set", "list", "stream"]
 
 _UNFIT_CHANGE = ("wrong_type", "overflow", "too_many_entries")
 """Refusals with the status of a conflict that another attempt does not resolve."""

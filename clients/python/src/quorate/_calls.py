@@ -39,6 +39,8 @@ _CALLS = {
     "set": "`insert` and `remove`",
     "map": "`change_fields`",
     "sorted_set": "`change_scores`",
+    "list": "a Redis client",
+    "stream": "a Redis client",
 }
 
 

@@ -13,7 +13,7 @@ use crate::dynamo::command::{
     TAKEN_MS, TakenPop,
 };
 use crate::dynamo::record::list::{
-    ListEnd, name_between, pushed_names, score_of, split_taken, taken,
+    ListEnd, name_between, pushed_at, pushed_names, score_of, split_taken, taken,
 };
 use crate::dynamo::record::{RankQuery, RankSpan, Ranked, ValueType};
 
@@ -40,6 +40,7 @@ pub(super) fn run(key: &mut dyn OrderedKey, command: &ListCommand) -> Outcome<Re
     list.length = list.query(ListEnd::Left, 0..0)?.count;
     Ok(Returned::Tree(match command {
         ListCommand::Length => ReplyTree::count(list.length),
+        ListCommand::Summary => list.summary()?,
         ListCommand::Range(from, to) => {
             let names = list.names(ListEnd::Left, list.span(*from, *to))?;
             texts(&list.contents(&names)?)
@@ -145,6 +146,23 @@ impl OpenList<'_> {
     /// The names at some places, which are counted from one end.
     fn names(&mut self, from: ListEnd, places: Range<usize>) -> Outcome<Vec<Bytes>> {
         self.query(from, places).map(names_in)
+    }
+
+    fn summary(&mut self) -> Outcome<ReplyTree> {
+        let ends = [
+            self.names(ListEnd::Left, 0..1)?,
+            self.names(ListEnd::Right, 0..1)?,
+        ];
+        let oldest = ends
+            .iter()
+            .flatten()
+            .filter_map(|name| pushed_at(name))
+            .min();
+        let parts = [
+            ReplyTree::count(self.length),
+            ReplyTree::count(oldest.unwrap_or(0)),
+        ];
+        Ok(ReplyTree::List(parts.into()))
     }
 
     fn contents(&mut self, names: &[Bytes]) -> Outcome<Vec<Bytes>> {

@@ -172,8 +172,28 @@ fn of_programs(vitals: &Vitals, figures: &Figures) -> Vec<Symptom> {
             CacheRefusal::Tombstones => Some(Symptom::new(Kind::CacheTombstones, prefix)),
         });
     let unsupported = listed(Kind::RedisUnsupported, &figures.unsupported);
-    let scripts = (vitals.redis.as_ref()).and_then(|it| listed(Kind::NotAtomic, &it.not_atomic));
-    caches.chain(unsupported).chain(scripts).collect()
+    let of_redis = vitals.redis.iter().flat_map(|it| {
+        [
+            listed(Kind::NotAtomic, &it.not_atomic),
+            listed(Kind::TransactionsRefused, &it.refused_transactions),
+            listed(Kind::PoppedLists, &it.popped_lists),
+        ]
+    });
+    let shares = vitals
+        .near_limit
+        .iter()
+        .map(|(key, percent)| format!("{key} ({percent} %)"));
+    let near_limit = vitals.near_limit.values().max().map(|percent| {
+        let symptom = Symptom::new(Kind::KeyNearLimit, CLUSTER)
+            .rated(Notice)
+            .counting(*percent);
+        symptom.saying(shares.collect::<Vec<_>>().join(", "))
+    });
+    caches
+        .chain(unsupported)
+        .chain(of_redis.flatten())
+        .chain(near_limit)
+        .collect()
 }
 
 fn of_counts(node: &str, recent: RecentCounts) -> [Option<Symptom>; 4] {

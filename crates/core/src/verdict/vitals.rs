@@ -36,6 +36,8 @@ pub struct Vitals {
     /// The files of secrets, tokens and certificates, by their setting.
     pub credentials: BTreeMap<String, CredentialVitals>,
     pub redis: Option<RedisVitals>,
+    /// The keys that have half of a size limit or more, each with its share in percent.
+    pub near_limit: BTreeMap<String, u64>,
     /// The bytes that its hints may take.
     #[serde(skip)]
     pub hint_limit: Option<u64>,
@@ -128,6 +130,10 @@ pub struct CredentialVitals {
 pub struct RedisVitals {
     /// The runs of each script that was not atomic, by its hash.
     pub not_atomic: BTreeMap<String, u64>,
+    /// How often each command was refused as a transaction that cannot be atomic.
+    pub refused_transactions: BTreeMap<String, u64>,
+    /// The pops of each list that is not strong.
+    pub popped_lists: BTreeMap<String, u64>,
 }
 
 /// Counters of a node, or their increase within some time.

@@ -75,6 +75,16 @@ fn names(all: &[String]) -> String {
     }
 }
 
+/// The count covers only the last window. Once the symptom has ended, it would understate the total, so the text then
+/// has no number.
+fn operations(joint: &JointSymptom) -> String {
+    if joint.gravest.ended_ms_ago.is_some() {
+        return "operations".to_owned();
+    }
+    let count = counted(joint.total, "operation");
+    format!("in the last {}, {count}", span(REQUEST_WINDOW))
+}
+
 fn cause(joint: &JointSymptom) -> String {
     let Symptom {
         subject: it,
@@ -89,14 +99,7 @@ fn cause(joint: &JointSymptom) -> String {
     } else {
         ["is", "refuses"]
     };
-    // The count covers only the last window. Once the symptom has ended, it would understate the total, so the text
-    // then has no number.
-    let recent = format!(
-        "in the last {}, {}",
-        span(REQUEST_WINDOW),
-        counted(joint.total, "operation")
-    );
-    let operations = if is_over { "operations" } else { &recent };
+    let operations = operations(joint);
     match joint.gravest.kind {
         Kind::Refused
         | Kind::MoveBlocked
@@ -144,6 +147,9 @@ fn cause(joint: &JointSymptom) -> String {
         Kind::LevelHeldBack => format!("the feature level is held back by {detail}"),
         Kind::RedisUnsupported => format!("{it} has refused Redis commands as unsupported"),
         Kind::NotAtomic => format!("{it} has run scripts that are not atomic"),
+        Kind::TransactionsRefused => format!("{it} has refused transactions that cannot be atomic"),
+        Kind::PoppedLists => format!("clients of {it} pop lists that are not strong"),
+        Kind::KeyNearLimit => "keys have reached half of their size limit".to_owned(),
         Kind::Logged if by == *it => format!("{by} logged the warning \"{detail}\""),
         Kind::Logged => format!("{by} logged the warning \"{detail}\" about {it}"),
         Kind::Other => format!("a later release on {by} reports something about {it}"),
@@ -272,24 +278,34 @@ fn advice(symptom: &Symptom, inquiry: &Inquiry<'_>) -> String {
         Kind::Behind => format!("it {detail}"),
         Kind::StrongUnavailable => strong::lack_of_majority(&inquiry.figures),
         Kind::StrongPending => strong::delay(&inquiry.figures),
-        Kind::LevelHeldBack => {
-            let level = inquiry.survey.asked.level.name.as_deref().unwrap_or("-");
-            let lack = match level {
-                "plain" => "PATCH is refused",
-                "operations" => "lifetimes may not survive a failure",
-                "lifetimes" => "nothing is atomic on several keys",
-                "transactions" => "a restart counts as a failure",
-                _ => "no prefix can be strong",
-            };
-            format!(
-                "the feature level is {level}, so {lack}; it rises once those nodes run this release \
-                 and are reachable"
-            )
-        }
+        Kind::LevelHeldBack => lack_of_level(inquiry),
         Kind::RedisUnsupported => format!("{detail}; its log names the callers"),
-        Kind::NotAtomic => format!("{detail}; its log names the reasons"),
+        Kind::NotAtomic | Kind::TransactionsRefused => {
+            format!("{detail}; its log names the reasons")
+        }
+        Kind::PoppedLists => format!(
+            "{detail}; a failure can lose or double their elements, so give a job queue a strong rule"
+        ),
+        Kind::KeyNearLimit => format!(
+            "{detail}; a full key refuses new entries, so add workers to a queue, or trim or split the key"
+        ),
         _ => String::new(),
     }
+}
+
+fn lack_of_level(inquiry: &Inquiry<'_>) -> String {
+    let level = inquiry.survey.asked.level.name.as_deref().unwrap_or("-");
+    let lack = match level {
+        "plain" => "PATCH is refused",
+        "operations" => "lifetimes may not survive a failure",
+        "lifetimes" => "nothing is atomic on several keys",
+        "transactions" => "a restart counts as a failure",
+        _ => "no prefix can be strong",
+    };
+    format!(
+        "the feature level is {level}, so {lack}; it rises once those nodes run this release \
+         and are reachable"
+    )
 }
 
 /// The command that a finding advises. If a kind has no more specific command, it is `quorate events`, which shows the
@@ -299,9 +315,12 @@ fn command(kind: Kind, member: Option<&str>, inquiry: &Inquiry<'_>) -> String {
         (Kind::MarkedDown, Some(name)) if inquiry.may_be_marked_up(name) => {
             return format!("quorate cluster up {name}");
         }
-        (Kind::DiskFull | Kind::DiskLow, _) => "quorate usage",
+        (Kind::DiskFull | Kind::DiskLow | Kind::KeyNearLimit, _) => "quorate usage",
         (Kind::CacheFull | Kind::CacheTombstones, _) => "quorate cache list",
-        (Kind::Slow | Kind::Memory | Kind::Overloaded | Kind::RequestsSlow, _) => "quorate top",
+        (
+            Kind::Slow | Kind::Memory | Kind::Overloaded | Kind::RequestsSlow | Kind::PoppedLists,
+            _,
+        ) => "quorate top",
         (Kind::Cut | Kind::TooFewMembers | Kind::NoMajority, _) => "quorate members",
         (Kind::Moving | Kind::MoveBlocked | Kind::MoveStuck | Kind::Changing, _) => {
             "quorate cluster transfers"

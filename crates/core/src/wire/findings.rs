@@ -70,6 +70,9 @@ kinds! {
     LevelHeldBack "level_held_back",
     RedisUnsupported "redis_unsupported",
     NotAtomic "not_atomic",
+    TransactionsRefused "transactions_refused",
+    PoppedLists "popped_lists",
+    KeyNearLimit "key_near_limit",
     Logged "logged",
 }
 

@@ -1,4 +1,4 @@
-//! A node's hottest keys and slowest requests. All fields are optional, since other versions omit or
+//! A node's hottest keys, slowest requests, busiest queues and named clients. All fields are optional, since other versions omit or
 //! add some.
 
 use bytes::Bytes;
@@ -12,6 +12,31 @@ pub struct TopReport {
     pub keys: Vec<HotKey>,
     /// The slowest request comes first.
     pub slowest: Vec<SlowRequest>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub queues: Vec<BusyQueue>,
+}
+
+/// A list or a stream that Redis clients have used, or a key for which they wait.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct BusyQueue {
+    pub key: Bytes,
+    pub commands: u64,
+    pub waiting: u64,
+}
+
+/// The path at which a node lists its Redis clients that have a name.
+pub const CLIENTS_PATH: &str = "/peer/v1/clients";
+
+/// A Redis client that has a name.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct NamedClient {
+    /// The name of its token.
+    pub user: Option<String>,
+    pub is_subscriber: bool,
+    /// Its line of `CLIENT LIST`, from the address on.
+    pub fields: String,
 }
 
 /// A key, or the prefix of a list.

@@ -118,6 +118,8 @@ impl GroupCommit<'_> {
             (out.ends).extend(entry.record.expiry_times().map(|end| (partition, end)));
             #[expect(clippy::redundant_closure_for_method_calls, reason = "its lifetime")]
             entry.despite_damage(&self.store.records, &key, |it| it.lay_out())?;
+            let totals = entry.record.split().map(|it| &it.totals);
+            self.store.boards.keys().note_write(&key, totals);
             let (is, new) = entry.store(&key, &mut out.changes, &mut self.store.known_digests);
             out.counts.shift(entry.was, is);
             out.cached.extend(entry.cache_change(view, &key));

@@ -12,7 +12,7 @@ use tokio::time::Instant;
 use super::{CountedKeys, RedisSource, RedisTally, SourceKey, in_time, string};
 use crate::cli::import::redis_access::RedisAccess;
 use crate::client::redis::RedisValue;
-
+use crate::dynamo::record::ValueType;
 use crate::limits::ENTRIES_MAX;
 use crate::terminal::printable;
 
@@ -41,10 +41,11 @@ pub(in crate::cli) struct RedisSurvey {
     pub(in crate::cli) notes: Vec<&'static str>,
 }
 
-/// Sends only commands that read.
+/// Sends only commands that read. `see` gets the database, the name and the type of each key of the sample.
 pub(in crate::cli) async fn survey(
     access: &RedisAccess,
     reads_all: bool,
+    mut see: impl FnMut(u8, &[u8], Option<ValueType>),
 ) -> io::Result<RedisSurvey> {
     let (counting, tally) = watch::channel(RedisTally::default());
     let mut source = RedisSource::open(access, counting).await?;
@@ -64,6 +65,7 @@ pub(in crate::cli) async fn survey(
         let is_late = || !reads_all && Instant::now() >= until;
         loop {
             let (next, keys) = source.next_keys(database).await?;
+            keys.iter().for_each(|key| see(database, &key.name, key.of));
             source.measure(keys, is_late).await?;
             source.cursor = next.filter(|_| reads_all || tally.borrow().seen < most && !is_late());
             if source.cursor.is_none() {

@@ -132,7 +132,7 @@ impl RespSession {
     fn client(&self, asked: &[u8], args: &[Bytes]) -> Parsed<RespReply> {
         let (server, caller) = (&self.server, self.caller().map(AsRef::as_ref));
         match args {
-            _ if is(asked, "list") => server.list_clients(caller, args),
+            _ if is(asked, "list") => server.list_clients(caller, args).map(RespReply::Text),
             _ if is(asked, "kill") => server.kill_clients((caller, self.client.id), args),
             _ if is(asked, "info") => Ok(RespReply::Text(server.describe(&self.client))),
             [name] => self.set_name(name).map(|()| RespReply::OK),

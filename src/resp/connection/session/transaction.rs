@@ -107,11 +107,9 @@ pub(super) fn discarded(cause: &RespReply) -> RespReply {
     let why = String::from_utf8_lossy(cause.error_text().unwrap_or_default());
     let (code, why) = match why.strip_prefix(UNSUPPORTED) {
         Some(why) => (UNSUPPORTED, why),
-        None => ("", why.strip_prefix("ERR ").unwrap_or(&why)),
+        None => ("EXECABORT ", why.strip_prefix("ERR ").unwrap_or(&why)),
     };
-    RespReply::error(format!(
-        "{code}EXECABORT Transaction discarded because of: {why}"
-    ))
+    RespReply::error(format!("{code}Transaction discarded because of: {why}"))
 }
 
 fn bytes(args: &[Bytes]) -> usize {

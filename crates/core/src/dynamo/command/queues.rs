@@ -14,6 +14,8 @@ pub const TAKEN_MS: u64 = 15_000;
 #[serde(rename_all = "snake_case")]
 pub enum ListCommand {
     Length,
+    /// Returns the length, and the time at which the older of its two ends was pushed, or 0 if that is unknown.
+    Summary,
     /// Returns the elements from one index to another, both included.
     Range(i64, i64),
     /// Returns the indexes of at most `count` matches, from match number `rank` on, among the first `within` elements.
@@ -211,7 +213,10 @@ fn size_of_words<'a>(words: impl IntoIterator<Item = &'a Bytes>) -> usize {
 
 impl ListCommand {
     pub(super) fn only_reads(&self) -> bool {
-        matches!(self, Self::Length | Self::Range(..) | Self::Find { .. })
+        matches!(
+            self,
+            Self::Length | Self::Summary | Self::Range(..) | Self::Find { .. }
+        )
     }
 
     pub fn pops(&self) -> bool {
@@ -227,7 +232,12 @@ impl ListCommand {
 
     pub(super) fn size(&self) -> usize {
         match self {
-            Self::Length | Self::Range(..) | Self::Pop(..) | Self::Take(..) | Self::Trim(..) => 0,
+            Self::Length
+            | Self::Summary
+            | Self::Range(..)
+            | Self::Pop(..)
+            | Self::Take(..)
+            | Self::Trim(..) => 0,
             Self::Find { value, .. } | Self::Set(_, value) | Self::Remove(_, value) => value.len(),
             Self::Push { values, .. } => size_of_words(values),
             Self::Insert { pivot, value, .. } => pivot.len() + value.len(),
@@ -242,6 +252,7 @@ impl ListCommand {
             Self::Pop(_, count) | Self::Take(_, count) => *count,
             Self::Settle(all) => all.iter().map(|it| it.names.len()).sum(),
             Self::Length
+            | Self::Summary
             | Self::Range(..)
             | Self::Find { .. }
             | Self::Insert { .. }

@@ -55,6 +55,9 @@ const SITUATIONS: &[Situation] = &[
     (Kind::LevelHeldBack, "", |it| it.vitals[0].level.held_back_by.push("n3".into())),
     (Kind::RedisUnsupported, "RedisUnsupported", |it| it.figures[2].unsupported = [("lpush".into(), 1)].into()),
     (Kind::NotAtomic, "", |it| it.vitals[2].redis.get_or_insert_default().not_atomic = [("a1".into(), 1)].into()),
+    (Kind::TransactionsRefused, "RedisUnsupported", |it| it.vitals[2].redis.get_or_insert_default().refused_transactions = [("eval".into(), 1)].into()),
+    (Kind::PoppedLists, "", |it| it.vitals[2].redis.get_or_insert_default().popped_lists = [("jobs".into(), 1)].into()),
+    (Kind::KeyNearLimit, "KeyNearLimit", |it| it.vitals[2].near_limit = [("jobs".into(), 50)].into()),
     (Kind::Logged, "", |it| {
         let mut warnings = RecentWarnings::default();
         warnings.note(0, logged("compaction failed", None));

@@ -221,6 +221,7 @@ fn statistics(frozen: &mut Frozen) {
             age_ms: 5,
             waits: None,
         }],
+        queues: Vec::new(),
     };
     frozen.is("top", &top);
     let steps = [

@@ -82,6 +82,11 @@ pub fn pushed_names(
     })
 }
 
+/// The time at which the element with this name was pushed. That of an imported element is near 0.
+pub fn pushed_at(name: &[u8]) -> Option<u64> {
+    number_in(name).map(|number| number.abs_diff(MIDDLE) >> MILLISECOND_BITS)
+}
+
 /// A name that sorts between two others. `None` if it would be too long.
 pub fn name_between(low: &[u8], high: &[u8], tag: u64) -> Option<Bytes> {
     let (mut lows, mut highs) = (low.chunks(PAIR_BYTES), high.chunks(PAIR_BYTES));
