@@ -22,8 +22,10 @@ LARGE, PORT = map(int, sys.argv[4:6])
 SIZES = (100, LARGE)
 # A large key may take so many times as long as a small one.
 BOUND = 3
-ADD = {"hash": "HSET", "set": "SADD", "board": "ZADD"}
-COUNT = {"hash": "HLEN", "set": "SCARD", "board": "ZCARD"}
+ADD = {"hash": "HSET", "set": "SADD", "board": "ZADD", "delayed": "ZADD", "list": "RPUSH", "stream": "XADD"}
+COUNT = {"hash": "HLEN", "set": "SCARD", "board": "ZCARD", "delayed": "ZCARD", "list": "LLEN", "stream": "XLEN"}
+STRONG = ("delayed", "list", "stream")
+FILL_STREAM = "for n = ARGV[1] + 1, ARGV[2] do redis.call('XADD', KEYS[1], n, 'n', n) end"
 # Errors that a line of commands.txt is meant to get.
 EXPECTED = ("WRONGTYPE", "ERR AUTH", "ERR unknown command 'SENTINEL'")
 
@@ -71,11 +73,17 @@ class Redis:
         if isinstance(count, int) and count > size * 0.8:
             return
         self.ask("DEL", key)
+        if kind == "stream":
+            # Its group and its pending entries need room too.
+            for first in range(0, size * 9 // 10, 90):
+                self.ask("EVAL", FILL_STREAM, 1, key, first, first + 90)
+            self.ask("XGROUP", "CREATE", key, "g", 0)
+            return
         # Some room is left for new entries.
         for first in range(0, size - 10, 5000):
             words: list[object] = []
             for n in range(first, min(first + 5000, size - 10)):
-                words += {"hash": [n, 1], "set": [n], "board": [n * 7919 % 1000, n]}[kind]
+                words += {"HSET": [n, 1], "ZADD": [n * 7919 % 1000, n]}.get(ADD[kind], [n])
             self.ask(ADD[kind], key, *words)
 
 
@@ -157,6 +165,8 @@ def time_line(prepare: Callable[[int], Callable[[], object]], size: int) -> floa
 def commands() -> bool:
     """Each line of commands.txt, alone and, if it stays on one key, in a script."""
     nodes, other, group, met = {size: Redis(1 + SIZES.index(size)) for size in SIZES}, Redis(), "", True
+    for database, prefix in itertools.product((1, 2), STRONG):
+        quorate("strong", "set", f"redis/{database}/{prefix}")
     for line in Path(__file__).with_suffix(".txt").read_text().splitlines():
         if line.startswith("["):
             group = line[1 : line.index("]")]

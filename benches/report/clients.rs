@@ -14,6 +14,7 @@ use super::stores::StoreKind;
 pub(crate) const KEYS: usize = 10_000;
 pub(crate) const VALUE_BYTES: usize = 100;
 const PIPELINE: u32 = 16;
+const JOBS: &str = "jobs";
 const TWO_KEYS: &str = "redis.call('INCR',KEYS[1]) return redis.call('INCR',KEYS[2])";
 /// Longer than a node's own deadline, so that the node reports the reason.
 const ANSWER_WITHIN: Duration = Duration::from_secs(30);
@@ -27,6 +28,8 @@ pub(crate) enum Op {
     Pipeline,
     /// A script that increments two keys
     Script,
+    /// LPUSH and then RPOP, on one list that all clients share
+    Job,
     /// PUT at /kv/, without a clock
     HttpPut,
     /// GET at /kv/
@@ -41,6 +44,7 @@ impl Op {
             Self::Get => "GET",
             Self::Pipeline => "SET, pipelines of 16",
             Self::Script => "script on two keys",
+            Self::Job => "job: LPUSH, RPOP",
             Self::HttpPut => "HTTP PUT",
             Self::HttpGet => "HTTP GET",
         }
@@ -112,9 +116,16 @@ impl StoreClient {
         };
         match &mut connection {
             StoreConnection::Redis(client) => {
+                let waits = self.kind == StoreKind::Valkey && op.is_write();
                 redis(client, op, key).await?;
-                if self.kind == StoreKind::Valkey && op.is_write() {
+                if waits {
                     wait_for_syncs(client, 1).await?;
+                }
+                if op == Op::Job {
+                    pop_job(client).await?;
+                    if waits {
+                        wait_for_syncs(client, 1).await?;
+                    }
                 }
             }
             StoreConnection::Http(client) => http(client, op, key).await?,
@@ -154,6 +165,7 @@ async fn redis(client: &mut RedisClient, op: Op, key: usize) -> Outcome<()> {
             }
             Op::Get | Op::HttpGet => write_command(&mut out, &["GET", &format!("s:{key}")]),
             Op::Incr => write_command(&mut out, &["INCR", &format!("c:{key}")]),
+            Op::Job => write_command(&mut out, &[b"LPUSH", JOBS.as_bytes(), &value()]),
             Op::Script => {
                 let keys = [format!("a:{key}"), format!("b:{}", random_key())];
                 write_command(&mut out, &["EVAL", TWO_KEYS, "2", &keys[0], &keys[1]]);
@@ -164,13 +176,22 @@ async fn redis(client: &mut RedisClient, op: Op, key: usize) -> Outcome<()> {
     for _ in 0..op.commands() {
         match (op, client.receive().await?.value) {
             (Op::Set | Op::Pipeline, RedisValue::Simple(_))
-            | (Op::Incr | Op::Script, RedisValue::Integer(_)) => {}
+            | (Op::Incr | Op::Script | Op::Job, RedisValue::Integer(_)) => {}
             (Op::Get, RedisValue::Bulk(value)) if value.len() == VALUE_BYTES => {}
             (_, RedisValue::Error(why)) => return Err(why.into()),
             (_, other) => return Err(format!("unexpected reply {other:?}").into()),
         }
     }
     Ok(())
+}
+
+/// Every client pushes before it pops, so the list is never empty here.
+async fn pop_job(client: &mut RedisClient) -> Outcome<()> {
+    let reply = client.call(&["RPOP", JOBS]).await?.value;
+    let is_job = matches!(&reply, RedisValue::Bulk(job) if job.len() == VALUE_BYTES);
+    is_job
+        .then_some(())
+        .ok_or_else(|| format!("unexpected reply {reply:?}").into())
 }
 
 /// Waits until the primary and `replicas` replicas have synced the writes of this connection.

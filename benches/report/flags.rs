@@ -49,7 +49,7 @@ pub(crate) struct ReportFlags {
     pub(crate) nodes: Vec<u16>,
     /// The operations (for waits: set,incr,get,script,http-put,http-get)
     #[arg(long, value_delimiter = ',')]
-    #[arg(default_value = "set,incr,get,pipeline,http-put,http-get")]
+    #[arg(default_value = "set,incr,get,pipeline,job,http-put,http-get")]
     #[arg(default_value_if("report", "waits", "set,incr,get,script,http-put,http-get"))]
     pub(crate) ops: Vec<Op>,
     /// The numbers of clients, each with one request at a time (for waits: 1,24,200)

@@ -67,7 +67,7 @@ impl StoreKind {
     pub(crate) fn offers(self, op: Op) -> bool {
         match self {
             Self::Quorate => true,
-            Self::Strong => matches!(op, Op::Set | Op::Incr | Op::Get),
+            Self::Strong => matches!(op, Op::Set | Op::Incr | Op::Get | Op::Job),
             Self::Etcd => matches!(op, Op::Set | Op::Get),
             Self::Valkey | Self::Redis => !op.is_http(),
         }

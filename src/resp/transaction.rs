@@ -27,6 +27,7 @@ use crate::limits::{DELETED_KEYS, TRANSACTION_KEYS, TRANSACTION_TIMEOUT};
 use crate::metrics::operations::Outcome;
 use crate::resp::commands::row::SentCommand;
 use crate::resp::protocol::arguments::{Parsed, fixed};
+pub(super) use crate::resp::protocol::failures::not_atomic;
 use crate::resp::protocol::reply::RespReply;
 use crate::threads::PerThread;
 
@@ -70,13 +71,6 @@ type SharedQueues =
 thread_local! {
     /// The queues of each caller on this worker.
     static QUEUES: PerThread<BTreeMap<Option<Arc<str>>, SharedQueues>> = const { PerThread::empty() };
-}
-
-/// The refusal of what must not run command by command.
-pub(super) fn not_atomic(what: &str, why: &str) -> RespReply {
-    RespReply::error(format!(
-        "UNSUPPORTED this {what} cannot be atomic, since {why}; nothing was applied"
-    ))
 }
 
 /// Builds the reply to a whole transaction after one of its commands was refused with `refusal`.
@@ -127,6 +121,17 @@ impl Database {
             }
         }
         async { answered.await.unwrap_or(Ok(Err(UNKNOWN))) }
+    }
+
+    /// Runs one command that moves data between keys.
+    pub(super) async fn move_atomically(&self, command: SentCommand) -> Parsed<RespReply> {
+        let outcome = self
+            .transact(TransactionBody::Commands(vec![command], WatchedKeys::new()))
+            .await;
+        outcome
+            .map_err(|why| not_atomic("move", why))??
+            .pop()
+            .ok_or(UNKNOWN)
     }
 
     /// A key that the client may not use is refused when a command names it.

@@ -16,7 +16,7 @@ use crate::dynamo::coordinator::WriteOperation;
 use crate::dynamo::key::Key;
 use crate::dynamo::record::State;
 use crate::dynamo::transaction::{KeyRoute, RunStop, TransactionRun, size_of_all};
-use crate::executor::{ExecutorHooks, RecordCopy};
+use crate::executor::{ExecutorHooks, RecordCopy, run_on_ends};
 use crate::limits::{MemoryPressure, PoolCharge, UNCOUNTED_BYTES};
 use crate::resp::protocol::arguments::{Parsed, fixed};
 use crate::resp::protocol::failures::failure_reply;
@@ -122,6 +122,10 @@ impl Workspace {
 
     /// Runs commands on a key, after its effects so far.
     pub(super) async fn run(&self, key: Key, commands: &[KeyCommand]) -> Parsed<Vec<Returned>> {
+        if let Some((results, effects)) = self.run_on_ends(&key, commands) {
+            self.notes().ran(&key, effects);
+            return self.check_memory(0).map(|()| results);
+        }
         let route = self.notes().route(&key, commands, &self.locks.machine());
         let fetched = match route.ok_or(STOPPED)? {
             KeyRoute::Copy(state) => return self.run_on_copy(key, state, commands).await,
@@ -139,6 +143,16 @@ impl Workspace {
             return self.run_at_owner(&key, commands).await;
         }
         self.run_on_copy(key, fetched, commands).await
+    }
+
+    fn run_on_ends(
+        &self,
+        key: &Key,
+        commands: &[KeyCommand],
+    ) -> Option<(Vec<Returned>, Vec<KeyCommand>)> {
+        let (mut run, locks) = (self.notes(), self.locks.machine());
+        let ends = run.ends(key, commands, &locks)?;
+        run_on_ends(ends, (run.effects(key), commands), run.at)
     }
 
     /// Counts what the run holds with so many more bytes. It never waits, since it holds locks.

@@ -181,3 +181,26 @@ fn the_list_of_clients_has_the_named_ones_of_all_nodes_that_answer() {
         "{listed}"
     );
 }
+
+#[test]
+#[ignore = "make test"]
+fn p22_a_queue_and_its_waiting_worker_outlast_the_kill_of_another_node() {
+    let (cluster, redis) = start_cluster(3, &[]);
+    FollowedBackup::of(&cluster).run(0, "strong set redis/0/");
+    let [mut lost, mut worker, mut other] = [0, 1, 2].map(|node| RedisConnection::to(&redis[node]));
+    // The killed node holds some of so many keys.
+    let keys = || (0..12).map(|number| format!("jobs:{number}"));
+    for key in keys() {
+        ask(&mut lost, &format!("RPUSH {key} a b"));
+    }
+    worker.send_raw(b"BLPOP done 0\r\n");
+    cluster.nodes[0].signal(rustix::process::Signal::KILL);
+    for key in keys() {
+        assert_eq!(ask(&mut other, &format!("LPOP {key}")), "a");
+        assert_eq!(
+            ask(&mut other, &format!("LMOVE {key} done LEFT RIGHT")),
+            "b"
+        );
+    }
+    assert_eq!(worker.receive().raw, b"*2\r\n$4\r\ndone\r\n$1\r\nb\r\n");
+}

@@ -25,7 +25,6 @@ from servers import HERE, HOST
 FEED_SECONDS = 15
 BURST = 10
 LONGEST_PAUSE_SECONDS = 0.3
-MOST_WAITING = 100
 # The time for which no job may finish. Asynq needs two minutes to recover a job.
 PATIENCE_SECONDS = 180
 
@@ -41,6 +40,8 @@ class Program:
     reconnects: bool = True
     # Whether it moves a delayed job with a final pop and a separate push, between which P22 allows a loss.
     pops_delayed_jobs: bool = False
+    # The producer pauses while so many jobs have not run.
+    most_waiting: int = 100
 
 
 def is_delayed(number: int) -> bool:
@@ -129,9 +130,8 @@ class JobLoad:
         while len(self.ids) < jobs or not self.is_enough.is_set():
             if self.is_stopped.wait(min(FEED_SECONDS * BURST / jobs, LONGEST_PAUSE_SECONDS)):
                 return
-            if len(self.missing()) < MOST_WAITING:
-                for _ in range(BURST):
-                    self.add(len(self.ids))
+            for _ in range(min(BURST, self.program.most_waiting - len(self.missing()))):
+                self.add(len(self.ids))
 
     def add(self, number: int) -> None:
         if fails_once(number):

@@ -39,4 +39,5 @@ if ! cmp -s requirements.txt "$venv/installed"; then
   cp requirements.txt "$venv/installed"
 fi
 "$venv/bin/mypy" --cache-dir "$venv/mypy" --no-error-summary
-exec timeout -k 15 900 "$venv/bin/pytest" "$@"
+case " $* " in *" --without-redis "*) seconds=900 ;; *) seconds=7200 ;; esac
+exec timeout -k 15 "$seconds" "$venv/bin/pytest" "$@"

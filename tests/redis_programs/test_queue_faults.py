@@ -4,7 +4,9 @@ The variable JOBS sets the least number of jobs of the slow tests. pytest shows 
 """
 
 import contextlib
+import dataclasses
 import os
+import re
 import signal
 import subprocess
 import sys
@@ -15,7 +17,20 @@ import pytest
 import redis
 
 from queue_load import JobLoad, Program
-from servers import HERE, HOST, REDIS_OFFSET, cluster, dev, fault, make_strong, nginx, process_id, redis_server, run
+from servers import (
+    HERE,
+    HOST,
+    REDIS_OFFSET,
+    admin_address,
+    cluster,
+    dev,
+    fault,
+    make_strong,
+    nginx,
+    process_id,
+    redis_server,
+    run,
+)
 
 JOBS = int(os.environ.get("JOBS", "5000"))
 CACHE = Path(os.environ["CACHE"])
@@ -134,21 +149,73 @@ def test_redis_runs_each_job_once(program: Program, tmp_path: Path) -> None:
     assert load.doubled() == []
 
 
+def restart_each_node(load: JobLoad, ports: list[int], jobs: int, directory: Path) -> None:
+    for node, port in enumerate(ports):
+        load.wait_for_runs(max(jobs * (node + 1) // 4, len(load.runs()) + 20))
+        stop(port, load)
+        dev(directory, "start", f"n{node + 1}")
+    load.is_enough.set()
+    # An element that a node has failed to remove would return within this time.
+    load.go_on_for(OUTAGE_SECONDS)
+    with redis.Redis(HOST, ports[2]) as store:
+        load.finish(store)
+    assert load.doubled() == [], load
+
+
 @pytest.mark.full
 def test_a_rolling_restart_neither_loses_nor_doubles_a_job(program: Program, tmp_path: Path) -> None:
     with under_load(program, JOBS, tmp_path) as (load, ports):
-        for node, port in enumerate(ports):
-            load.wait_for_runs(max(JOBS * (node + 1) // 4, len(load.runs()) + 20))
-            stop(port, load)
-            dev(tmp_path, "start", f"n{node + 1}")
-        load.is_enough.set()
-        # An element that a node has failed to remove would return within this time.
-        load.go_on_for(OUTAGE_SECONDS)
-        with redis.Redis(HOST, ports[2]) as store:
-            load.finish(store)
-        assert load.doubled() == [], load
+        restart_each_node(load, ports, JOBS, tmp_path)
 
 
 @pytest.mark.full
 def test_kills_a_pause_and_a_cut_lose_no_job(program: Program, tmp_path: Path) -> None:
     suffer(program, JOBS, [("kill", 0), ("kill", 1), ("kill", 2), ("pause", 0), ("cut", 1)], tmp_path)
+
+
+@pytest.mark.full
+def test_sidekiq_runs_the_jobs_that_are_added_or_retried_during_a_kill(tmp_path: Path) -> None:
+    """sidekiq/sidekiq#2999. The killed node is the producer's, so P22 allows no loss."""
+    suffer(dataclasses.replace(PROGRAMS["sidekiq"], pops_delayed_jobs=False), 500, [("kill", 2)], tmp_path)
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("program", ["sidekiq", "bullmq"], indirect=True)
+def test_a_rolling_restart_in_sentinel_mode_sends_no_error(
+    program: Program, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """sidekiq/sidekiq#4940 and taskforcesh/bullmq#648."""
+    with cluster(tmp_path, "--strong", "redis/0/", "--", "--drain-delay", "0", "--sentinel-name", "mymaster") as ports:
+        monkeypatch.setenv("SENTINEL_PORTS", " ".join(map(str, ports)))
+        load = JobLoad(program, ports, tmp_path / "jobs")
+        with load.running(500):
+            restart_each_node(load, ports, 500, tmp_path)
+    for worker in load.workers:
+        assert worker.exits == 0
+        assert re.findall(".*(?:ReplyError|CommandError).*", worker.log.read_text()) == []
+
+
+@pytest.mark.full
+def test_celery_consumes_again_after_two_kills_within_seconds(tmp_path: Path) -> None:
+    """celery/celery#8030 and #10096. The first worker loses its node twice."""
+    suffer(PROGRAMS["celery"], 60, [("kill", 0), ("kill", 1)], tmp_path)
+
+
+@pytest.mark.full
+def test_fifty_workers_of_rq_lose_none_of_few_jobs_when_the_holder_is_killed(tmp_path: Path) -> None:
+    """rq/rq#580 and #2061. The clients use the two other nodes."""
+    pool = dataclasses.replace(PROGRAMS["rq"], worker=python("rq.cli worker-pool --num-workers 25"), most_waiting=3)
+    with cluster(tmp_path, "--strong", "redis/0/") as ports:
+        ring = [os.environ["QUORATE"], "ring", "redis/0/rq:queue:default", "--admin", admin_address(ports)]
+        [number] = re.findall(r"holder +n(\d)", subprocess.check_output(ring, text=True, timeout=60))
+        holder = int(number) - 1
+        others = [port for port in ports if port != ports[holder]]
+        load = JobLoad(pool, others * 2, tmp_path / "jobs")
+        with load.running(90), redis.Redis(HOST, others[0]) as store:
+            load.supervise(lambda: store.scard("rq:workers") == 50, "all workers have started")
+            load.wait_for_runs(len(load.runs()) + 20)
+            with fault("kill", holder, tmp_path, ports):
+                load.wait_for_runs(len(load.runs()) + 20)
+            load.finish(store)
+            assert store.zcard("rq:failed:default") == 0
+    assert load.doubled() == [], load

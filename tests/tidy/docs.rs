@@ -174,6 +174,7 @@ fn every_flag_that_the_documents_name_exists() {
             ![
                 "apt-get ",
                 "cargo ",
+                "celery ",
                 "docker ",
                 "curl ",
                 "redis-cli",

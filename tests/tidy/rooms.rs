@@ -23,7 +23,7 @@ const ASYNC: [&str; 7] = [
 const ROOMS: &[Room] = &[
     Room {
         name: "dynamo",
-        may: &[],
+        may: &["text"],
         never: &[],
     },
     Room {
@@ -149,8 +149,16 @@ const ACTOR_ROOMS: [&str; 10] = [
     "handles",
 ];
 
-/// The only crates that the pure core may use.
-const DYNAMO_CRATES: [&str; 5] = ["bytes", "fnv", "foldhash", "serde", "thiserror"];
+/// The only crates that the pure core may use. The file of each type of value has its JSON form.
+const DYNAMO_CRATES: [&str; 7] = [
+    "bytes",
+    "fnv",
+    "foldhash",
+    "itoa",
+    "serde",
+    "serde_json",
+    "thiserror",
+];
 
 /// Names that would give the pure core access to a clock, files, threads or randomness.
 const IMPURE: [&str; 8] = [

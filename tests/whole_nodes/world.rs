@@ -129,7 +129,9 @@ impl Simulator for World {
                 let complaints = task.await.unwrap();
                 self.complaints.borrow_mut().extend(complaints);
             }
-            if std::env::var("QUICK").is_ok() { return; } // TEMP
+            if std::env::var("QUICK").is_ok() {
+                return;
+            } // TEMP
             let mut complaints = progress::check(&endpoints, self.conditions.get()).await;
             if self.conditions.get().has_strong_keys {
                 let open = async || self.hosts.open_transactions();

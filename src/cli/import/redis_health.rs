@@ -2,7 +2,9 @@
 
 use std::io;
 
+use super::redis_url::RedisUrl;
 use crate::client::redis::RedisValue;
+use crate::terminal::printable;
 
 const SENTINEL: &str = "it is a Sentinel, which has no data: use the address of the \
     primary, which the command SENTINEL MASTERS shows";
@@ -26,6 +28,21 @@ const UNFIT: [(&str, &str); 5] = [
     ("loading:1", LOADING),
     ("async_loading:1", LOADING),
 ];
+
+/// An import does without `INFO` if the URL names a database.
+pub(super) fn check_refused_info(why: &str, url: &RedisUrl) -> io::Result<()> {
+    if why.starts_with("NOAUTH") {
+        return Err(io::Error::other(
+            "it requires a password: set REDISCLI_AUTH, or use redis://USER:PASSWORD@HOST",
+        ));
+    }
+    url.database.map(drop).ok_or_else(|| {
+        io::Error::other(format!(
+            "it does not list its databases ({}): specify one, as in redis://HOST/0",
+            printable(why.trim_end())
+        ))
+    })
+}
 
 /// Refuses a server by its answer to `INFO`.
 pub(super) fn check_info(info: &str) -> io::Result<()> {

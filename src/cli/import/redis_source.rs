@@ -15,11 +15,11 @@ use tokio::time::timeout;
 pub(in crate::cli) use self::survey::{RedisSurvey, monitor, survey};
 use super::redis_access::RedisAccess;
 use super::redis_health::{
-    advice, check_hello, check_info, database_sizes, field_lifetimes, history,
+    advice, check_hello, check_info, check_refused_info, database_sizes, field_lifetimes, history,
 };
 use super::redis_key::{CopiedKey, CopiedValue};
 use super::redis_queue::CopiedQueue;
-use super::redis_url::RedisUrl;
+
 use crate::client::redis::{RedisClient, RedisValue};
 use crate::clock::stamp;
 use crate::dynamo::record::ValueType;
@@ -443,21 +443,6 @@ impl SourceKey {
         let of = self.of.unwrap_or(ValueType::Counter);
         vec![of.form().redis_count.as_bytes(), &self.name]
     }
-}
-
-/// An import does without `INFO` if the URL names a database.
-fn check_refused_info(why: &str, url: &RedisUrl) -> io::Result<()> {
-    if why.starts_with("NOAUTH") {
-        return Err(io::Error::other(
-            "it requires a password: set REDISCLI_AUTH, or use redis://USER:PASSWORD@HOST",
-        ));
-    }
-    url.database.map(drop).ok_or_else(|| {
-        io::Error::other(format!(
-            "it does not list its databases ({}): specify one, as in redis://HOST/0",
-            printable(why.trim_end())
-        ))
-    })
 }
 
 pub(super) async fn in_time<T>(

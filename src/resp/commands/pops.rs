@@ -13,11 +13,11 @@ use super::row::{ATOMIC, NO_PLACES, ON_DATA, RespCommand, counted_at, on_keys, w
 use crate::dynamo::command::{KeyCommand, ListCommand, Returned};
 use crate::dynamo::record::list::ListEnd;
 use crate::executor::text::{decimal, whole_number};
-use crate::resp::client::WatchedKeys;
+
 use crate::resp::database::{Database, KEYS_AT_ONCE, UNKNOWN};
 use crate::resp::protocol::arguments::{NO_ENTRIES, Parsed, SYNTAX, content, fixed, is, plain};
+use crate::resp::protocol::failures::not_atomic;
 use crate::resp::protocol::reply::RespReply;
-use crate::resp::transaction::{TransactionBody, not_atomic};
 use crate::resp::waiting::{BlockedCommand, QueueTry, WaitKind};
 use crate::security::tokens::Grant::{Read, Write};
 
@@ -278,14 +278,10 @@ async fn move_now(db: Database, args: Vec<Bytes>) -> Parsed<RespReply> {
 async fn move_alone(db: Database, args: Vec<Bytes>) -> Parsed<RespReply> {
     let (_, _, timeout) = parse_move(&args)?;
     let attempt = &|db: Database, _| -> QueueTry {
-        let body = TransactionBody::Commands(vec![(&MOVE, args.clone())], WatchedKeys::new());
+        let command = (&MOVE, args.clone());
         Box::pin(async move {
             let _open = db.server.pops.open().ok_or(RespReply::HangUp)?;
-            let replies = db
-                .transact(body)
-                .await
-                .map_err(|why| not_atomic("move", why))?;
-            match replies?.pop().ok_or(UNKNOWN)? {
+            match db.move_atomically(command).await? {
                 error if error.is_error() => Err(error),
                 reply => Ok(Some(reply).filter(|it| *it != RespReply::Null)),
             }

@@ -297,7 +297,7 @@ pub(in crate::resp) fn plain(returned: Returned) -> Parsed<RespReply> {
         Returned::Ranked(ranked) => Ok(count(ranked.count)),
         Returned::Encoded(reply) => Ok(RespReply::Encoded(reply)),
         Returned::Tree(tree) => Ok(tree.into()),
-        Returned::Lock(_) | Returned::Taken(_) => Ok(RespReply::Null),
+        Returned::Lock(_) | Returned::Taken(_) | Returned::Ends(_) => Ok(RespReply::Null),
         Returned::Refused(error) => Err(error.into()),
     }
 }
@@ -315,6 +315,7 @@ pub(in crate::resp) fn content(returned: Returned) -> Parsed<Option<KeyContent>>
         | Returned::Lock(_)
         | Returned::Tree(_)
         | Returned::Taken(_)
+        | Returned::Ends(_)
         | Returned::Encoded(_) => Ok(None),
     }
 }

@@ -11,6 +11,13 @@ pub(in crate::resp) const UNKNOWN: RespReply =
 
 const NO_MAJORITY: &str = "the key is strong, and no majority of its owners answered";
 
+/// The refusal of what must not run command by command.
+pub(in crate::resp) fn not_atomic(what: &str, why: &str) -> RespReply {
+    RespReply::error(format!(
+        "UNSUPPORTED this {what} cannot be atomic, since {why}; nothing was applied"
+    ))
+}
+
 /// The answer to a failure. Clients repeat `TRYAGAIN` and `LOADING` by themselves, so only a command
 /// that was not applied gets them.
 pub(in crate::resp) fn failure_reply(failure: &Failure) -> RespReply {

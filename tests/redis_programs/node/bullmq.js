@@ -4,8 +4,9 @@ import { createInterface } from "node:readline";
 import { setTimeout } from "node:timers/promises";
 import { Queue, Worker } from "bullmq";
 
-const { REDIS_URL, JOBS_DIRECTORY } = process.env;
-const connection = { url: REDIS_URL };
+const { REDIS_URL, SENTINEL_PORTS, JOBS_DIRECTORY } = process.env;
+const sentinels = SENTINEL_PORTS?.split(" ").map((port) => ({ host: "127.0.0.1", port: Number(port) }));
+const connection = sentinels ? { name: "mymaster", sentinels } : { url: REDIS_URL };
 const report = (error) => process.stderr.write(`${error}\n`);
 
 async function square({ data: number }) {

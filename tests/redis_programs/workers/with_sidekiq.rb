@@ -7,6 +7,11 @@ Redis.silence_deprecations = true
 # Workers otherwise look for scheduled jobs only after ten seconds.
 Sidekiq.options[:poll_interval_average] = 1
 
+if (ports = ENV["SENTINEL_PORTS"])
+  sentinels = ports.split.map { |port| { host: "127.0.0.1", port: port.to_i } }
+  Sidekiq.redis = { url: "redis://mymaster", sentinels: sentinels }
+end
+
 class Square
   include Sidekiq::Job
   sidekiq_retry_in { 1 }

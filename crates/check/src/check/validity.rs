@@ -158,7 +158,7 @@ pub(super) fn check(history: &History, counts: &RunCounts) -> Vec<String> {
     out
 }
 
-pub(super) fn is_below(part: usize, whole: usize, percent: usize) -> bool {
+fn is_below(part: usize, whole: usize, percent: usize) -> bool {
     part * 100 < whole * percent
 }
 

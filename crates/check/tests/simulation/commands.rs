@@ -54,7 +54,11 @@ impl Simulation {
         // A read in front makes it a transaction.
         let read = match of {
             ValueType::SortedSet => KeyCommand::Rank(RankQuery::all(RankSpan::Ranks(0, 0))),
-            ValueType::Counter | ValueType::Set | ValueType::Map => KeyCommand::Version,
+            ValueType::Counter
+            | ValueType::Set
+            | ValueType::Map
+            | ValueType::List
+            | ValueType::Stream => KeyCommand::Version,
         };
         let mut commands = Vec::from_iter((self.random.below(2) == 0).then_some(read));
         if turn == NextOperation::Delete {

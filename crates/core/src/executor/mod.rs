@@ -2,6 +2,7 @@
 //! that REST has too, so they merge by the same rules. It is pure, like `dynamo`.
 
 mod content;
+mod ends;
 pub mod glob;
 #[cfg(test)]
 mod laws;
@@ -18,6 +19,7 @@ pub mod text;
 mod working_set;
 
 pub use content::{content, string};
+pub use ends::{END_BYTES, run_on_ends};
 pub use reads::{read, version, wanted};
 pub(crate) use scores::follow;
 pub use scores::{ranked, ranking_of};
@@ -158,6 +160,7 @@ impl CommandExecutor<'_> {
             | KeyCommand::IfVersion(_)
             | KeyCommand::List(_)
             | KeyCommand::Stream(_)
+            | KeyCommand::ReadEnds(_)
             | KeyCommand::Lua(_) => return Err(CommandError::WrongType),
         }))
     }

@@ -11,7 +11,7 @@ use super::content::{has_only_taken, holds};
 use super::scores::follow;
 use super::text::stored_name;
 use super::working_set::{RecordRows, WorkingSet};
-use super::{CommandExecutor, Outcome, lists, popped, ranking_of, removal, streams};
+use super::{CommandExecutor, Outcome, ends, lists, popped, ranking_of, removal, streams};
 use crate::dynamo::command::{CommandError, KeyCommand, LuaCall, Returned, ScriptLimit};
 use crate::dynamo::record::{
     EntrySample, RankQuery, RankSpan, Ranked, Ranking, TimeAndLimits, ValueType,
@@ -211,6 +211,8 @@ impl<'a, 'b, 's> Sequence<'a, 'b, 's> {
             return lists::run(self, command);
         } else if let KeyCommand::Stream(command) = command {
             return streams::run(self, command).map(Returned::Tree);
+        } else if let KeyCommand::ReadEnds(of) = *command {
+            return ends::read(self, of).map(|it| Returned::Ends(it.into()));
         } else if let KeyCommand::RemoveSpan(span) = command {
             return self
                 .remove_ranked(&RankQuery::all(span.clone()))

@@ -65,7 +65,9 @@ pub(in crate::cli) async fn survey(
         let is_late = || !reads_all && Instant::now() >= until;
         loop {
             let (next, keys) = source.next_keys(database).await?;
-            keys.iter().for_each(|key| see(database, &key.name, key.of));
+            for key in &keys {
+                see(database, &key.name, key.of);
+            }
             source.measure(keys, is_late).await?;
             source.cursor = next.filter(|_| reads_all || tally.borrow().seen < most && !is_late());
             if source.cursor.is_none() {

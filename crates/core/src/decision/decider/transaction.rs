@@ -8,12 +8,13 @@ use bytes::Bytes;
 use super::{Decider, NewState, check_room};
 use crate::decision::editor::{RecordEditor, RunPurpose};
 use crate::decision::open_record::OpenRecord;
-use crate::dynamo::command::{LockReport, Returned};
+use crate::dynamo::command::{KeyCommand, LockReport, RecordEnds, Returned};
 use crate::dynamo::coordinator::DecideReply;
 use crate::dynamo::merkle::record_digest;
 use crate::dynamo::quorum::{Fault, LockRefusal};
-use crate::dynamo::record::{TimeAndLimits, sync};
-use crate::dynamo::update::{AppliedWrite, DecideRequest, LockStep};
+use crate::dynamo::record::{EntryTotals, TimeAndLimits, ValueType, sync};
+use crate::dynamo::update::{AppliedWrite, DecideRequest, LockStep, WriteOp};
+use crate::executor::END_BYTES;
 
 use crate::wire::split::SplitState;
 use crate::wire::state::{decode_state, encode_context, encode_state, size_hint};
@@ -92,7 +93,7 @@ impl Decider<'_> {
 
     /// Learns what a quorum knows, and reports the record.
     fn describe(
-        &self,
+        &mut self,
         editor: &mut RecordEditor<'_>,
         write: &DecideRequest,
         bounds: TimeAndLimits,
@@ -119,6 +120,10 @@ impl Decider<'_> {
             }
             state = Some(encode_state(&whole));
         }
+        let sends_ends = state.is_none() && most_bytes >= 2 * END_BYTES;
+        let ends = sends_ends
+            .then(|| self.read_ends(editor, write, bounds))
+            .flatten();
         let (head, compared) = (editor.record.head(), write.read.context());
         let compared = compared.filter(|_| write.read.counts_decider());
         Ok(LockReport {
@@ -130,10 +135,42 @@ impl Decider<'_> {
                 .then(|| lasts_until(editor.record))
                 .flatten(),
             state,
+            ends,
             is_settled: head.context.is_empty()
                 || compared.is_some_and(|it| it.covers_all(&head.context)),
             ..LockReport::default()
         })
+    }
+
+    /// The ends of a list or a stream. A key that expires has none, and neither has one whose limits a run could reach.
+    fn read_ends(
+        &mut self,
+        editor: &mut RecordEditor<'_>,
+        write: &DecideRequest,
+        bounds: TimeAndLimits,
+    ) -> Option<Box<RecordEnds>> {
+        let record = &*editor.record;
+        let totals = record.split().map_or_else(
+            || EntryTotals::of(&record.head().entries.items),
+            |it| it.totals,
+        );
+        let of = [ValueType::List, ValueType::Stream]
+            .into_iter()
+            .find(|of| totals.slots_of(*of) > 0)?;
+        let has_room =
+            totals.count() < bounds.entries / 10 * 9 && totals.bytes < bounds.entry_bytes / 10 * 9;
+        if !has_room || lasts_until(record) != Some(u64::MAX) {
+            return None;
+        }
+        let read = DecideRequest {
+            op: WriteOp::Commands(vec![KeyCommand::ReadEnds(of)]),
+            ..write.clone()
+        };
+        let mut ran = self.run(editor, &read, bounds, RunPurpose::Trial).ok()??;
+        let Returned::Ends(ends) = ran.returned.pop()? else {
+            return None;
+        };
+        Some(ends)
     }
 
     fn try_commands(

@@ -7,7 +7,7 @@ use crate::dynamo::update::{LockCall, LockHolder, LockStep};
 use crate::executor::{ExecutorHooks, RecordCopy, content};
 
 impl DecidingNode {
-    fn serve(
+    pub(super) fn serve(
         &mut self,
         now: u64,
         step: LockStep,

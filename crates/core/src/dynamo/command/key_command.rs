@@ -70,6 +70,8 @@ pub enum KeyCommand {
     Lua(Box<LuaCall>),
     List(Box<ListCommand>),
     Stream(Box<StreamCommand>),
+    /// Reads the ends of a list or a stream. Only an owner runs it, for the lock of a transaction.
+    ReadEnds(ValueType),
 }
 
 /// See the methods of [`KeyCommand`] that have these names.
@@ -157,6 +159,7 @@ impl KeyCommand {
             Self::Read | Self::ReadEntries(_) | Self::ReadSample(_) => (Reads, true, false, Plain),
             Self::Rank(_) | Self::Version => (Reads, true, false, Lifetimes),
             Self::IfVersion(_) => (Checks, false, false, Lifetimes),
+            Self::ReadEnds(of) => (Checks, true, false, of_type(*of)),
             // Each command of a script is checked by itself.
             Self::Lua(call) => (
                 checks_if(!call.may_write || call.is_read_only),
@@ -277,6 +280,7 @@ impl KeyCommand {
             | Self::IfVersion(_)
             | Self::List(_)
             | Self::Stream(_)
+            | Self::ReadEnds(_)
             | Self::Lua(_) => Vec::new(),
         })
     }
@@ -295,6 +299,7 @@ impl KeyCommand {
                 | Self::Lua(_)
                 | Self::List(_)
                 | Self::Stream(_)
+                | Self::ReadEnds(_)
         )
     }
 
@@ -358,6 +363,7 @@ impl KeyCommand {
             | Self::Pop(..)
             | Self::PopRanks(..)
             | Self::Version
+            | Self::ReadEnds(_)
             | Self::IfVersion(_) => 0,
             Self::List(command) => command.size(),
             Self::Stream(command) => command.size(),

@@ -10,7 +10,7 @@ pub use bits::{BitAction, BitField, BitOverflow};
 pub use held::{HeldValue, KeyContent};
 pub use key_command::{ExpiryCondition, KeyCommand, LuaCall, NewExpiry, ScoreChange};
 pub use queues::{
-    ClaimTerms, DeliveryTime, GroupCommand, IdRange, KeptEntries, ListCommand, NewId, ReplyTree,
-    Settlement, StreamCommand, StreamTrim, TAKEN_MS, TakenPop,
+    ClaimTerms, DeliveryTime, GroupCommand, IdRange, KeptEntries, ListCommand, NewId, RecordEnds,
+    ReplyTree, Settlement, StreamCommand, StreamTrim, TAKEN_MS, TakenPop,
 };
 pub use returned::{CommandError, LockReport, Returned, ScriptLimit};

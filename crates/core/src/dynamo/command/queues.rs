@@ -5,6 +5,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::dynamo::record::list::ListEnd;
 use crate::dynamo::record::stream::StreamId;
+use crate::dynamo::record::{Score, ValueType};
 
 /// How long a popped element stays taken unless its client confirms it, in milliseconds.
 pub const TAKEN_MS: u64 = 15_000;
@@ -67,6 +68,28 @@ pub struct TakenPop {
     pub elements: ReplyTree,
     /// Returns them to the list.
     pub undo: Settlement,
+}
+
+/// The first and the last entries of a long list or stream, as its owner sends them with a lock.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RecordEnds {
+    pub of: ValueType,
+    /// The names of those entries and of a stream's head. A content is `None` if it was not sent.
+    pub known: Vec<(Bytes, Option<Bytes>)>,
+    /// The innermost name of each end, and the number of entries between those two.
+    pub gap: [Bytes; 2],
+    pub hidden: usize,
+    /// The score of the taken element that is overdue first.
+    pub returns: Option<Score>,
+}
+
+impl RecordEnds {
+    pub(super) fn size(&self) -> usize {
+        let size = |(name, content): &(Bytes, Option<Bytes>)| {
+            name.len() + content.as_ref().map_or(0, Bytes::len)
+        };
+        self.known.iter().map(size).sum()
+    }
 }
 
 /// A command on a stream.

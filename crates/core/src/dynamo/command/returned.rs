@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 
 use super::held::KeyContent;
 use super::key_command::KeyCommand;
-use super::queues::{ReplyTree, TakenPop};
+use super::queues::{RecordEnds, ReplyTree, TakenPop};
 use crate::dynamo::record::{Ranked, Score, Unfit};
 
 /// The result of a command.
@@ -34,6 +34,7 @@ pub enum Returned {
     Tree(ReplyTree),
     /// The same for a pop whose elements may return.
     Taken(Box<TakenPop>),
+    Ends(Box<RecordEnds>),
 }
 
 /// What a deciding owner tells a transaction.
@@ -64,6 +65,9 @@ pub struct LockReport {
     /// told without reading the record. Release 0.6.0 does not send this field.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lasts_until: Option<u64>,
+    /// The ends of a list or a stream that is not sent. Release 0.6.0 has no such keys.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ends: Option<Box<RecordEnds>>,
 }
 
 /// Why a command was refused.
@@ -141,9 +145,11 @@ impl Returned {
             Self::Ranked(ranked) => ranked.size(),
             Self::Tree(tree) => 16 + tree.size(),
             Self::Taken(pop) => pop.elements.size() + 64 * pop.undo.names.len(),
+            Self::Ends(ends) => ends.size(),
             Self::Lock(report) => {
                 let effects: usize = report.effects.iter().map(KeyCommand::size).sum();
-                96 + effects + report.state.as_ref().map_or(0, Bytes::len)
+                let ends = report.ends.as_ref().map_or(0, |it| it.size());
+                96 + effects + ends + report.state.as_ref().map_or(0, Bytes::len)
             }
             Self::Encoded(reply) => 32 + reply.len(),
             Self::Content(None)

@@ -2,7 +2,8 @@
 //!
 //! A small record arrives with its lock, and commands run on a copy of it. For a larger record, the deciding owner runs
 //! each command as a *trial*: it applies the effects so far and then the command, and stores nothing. Once fetching the
-//! whole record costs less than the trials, the run fetches the record.
+//! whole record costs less than the trials, the run fetches the record. A long list or stream arrives with its ends, and
+//! commands that need only those run without a trial.
 
 use std::collections::BTreeMap;
 use std::mem::take;
@@ -12,7 +13,7 @@ use bytes::Bytes;
 use super::commit::is_removal;
 use super::key_limits::{NAMES_BYTES, TOO_MANY_KEYS, TRANSACTION_KEYS};
 use super::machine::TransactionMachine;
-use crate::dynamo::command::{KeyCommand, LockReport, Returned};
+use crate::dynamo::command::{KeyCommand, LockReport, RecordEnds, Returned};
 use crate::dynamo::coordinator::WriteOperation;
 use crate::dynamo::key::Key;
 use crate::dynamo::update::LockStep;
@@ -66,6 +67,7 @@ pub enum KeyRoute {
 }
 
 #[derive(Debug, Default)]
+#[expect(clippy::struct_excessive_bools, reason = "they are independent")]
 struct KeyDraft {
     effects: Vec<KeyCommand>,
     /// How many of `effects` belong to transactions that have run to their end.
@@ -74,6 +76,8 @@ struct KeyDraft {
     kinds: [bool; 2],
     /// How often it was named by commands other than a delete.
     uses: usize,
+    /// Whether it is strong. Its effects then apply together with all others of the run.
+    is_strong: bool,
     /// Whether it is the source or the target of a move.
     is_moved: bool,
     /// Whether the running transaction needs new space for the key. `has_grown` says the same of the earlier ones.
@@ -254,6 +258,7 @@ impl<E> TransactionRun<E> {
             self.name_bytes += key.as_bytes().len();
             self.unlocked.extend((!is_locked).then(|| key.clone()));
         }
+        self.draft(key).is_strong = locks.is_strong(key);
         let draft = self.draft(key);
         if commands != [KeyCommand::Delete] {
             draft.uses += 1;
@@ -283,6 +288,17 @@ impl<E> TransactionRun<E> {
             && self.effects(key).is_empty();
         self.searches -= usize::from(searches);
         searches
+    }
+
+    /// The ends of a key's list or stream, if the caller may try these commands on them before it asks for a route.
+    pub fn ends<'a>(
+        &mut self,
+        key: &Key,
+        commands: &[KeyCommand],
+        locks: &'a TransactionMachine,
+    ) -> Option<&'a RecordEnds> {
+        let ends = locks.grants().get(key)?.report.ends.as_deref()?;
+        (self.is_locked(key, commands, locks) && !self.is_stopped() && self.at > 0).then_some(ends)
     }
 
     /// Where these commands run; `None` if the transaction is stopped.
@@ -441,7 +457,9 @@ impl<E> TransactionRun<E> {
         let is_move = own.iter().any(|it| it.0) && own.iter().any(|it| !it.0);
         let crosses = |(removes, draft): &(bool, &mut KeyDraft)| {
             let [is_added, is_removed] = draft.kinds;
-            (is_move || draft.is_moved) && if *removes { is_added } else { is_removed }
+            !draft.is_strong
+                && (is_move || draft.is_moved)
+                && if *removes { is_added } else { is_removed }
         };
         if own.iter().any(crosses) {
             return false;

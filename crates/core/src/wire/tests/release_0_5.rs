@@ -46,6 +46,7 @@ fn locks(frozen: &mut Frozen) {
         is_strong: false,
         script_time: 0,
         lasts_until: None,
+        ends: None,
         lease: Some(1),
         version: 2,
         now: NOW,
