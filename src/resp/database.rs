@@ -126,6 +126,11 @@ impl Database {
         {
             return Err(STRONG_APART);
         }
+        if let [command] = commands
+            && command.may_join()
+        {
+            return Ok(vec![Box::pin(self.run_joined(key, command)).await?]);
+        }
         self.run_on(key, commands).await
     }
 

@@ -6,6 +6,7 @@ mod collection;
 pub mod commands;
 pub mod connection;
 pub mod database;
+mod joining;
 mod lines;
 mod lua;
 pub mod protocol;

@@ -125,9 +125,12 @@ impl Database {
     /// It gives up when the elements are overdue, and so return by themselves.
     async fn settle(self, key: Key, due: Vec<(Settlement, OpenPop)>) {
         let (settlements, _open): (Vec<_>, Vec<_>) = due.into_iter().unzip();
-        let command = [ListCommand::Settle(settlements).into()];
+        let (db, command) = (
+            self.with_new_patience(),
+            ListCommand::Settle(settlements).into(),
+        );
         let until = Instant::now() + Duration::from_millis(TAKEN_MS);
-        while self.run_on(key.clone(), &command).await.is_err() && Instant::now() < until {
+        while db.run_joined(key.clone(), &command).await.is_err() && Instant::now() < until {
             sleep(RETRY_PAUSE).await;
         }
     }
@@ -149,6 +152,12 @@ impl Database {
         };
         let mut keys = commands.iter().flat_map(|(it, args)| it.all_keys_of(args));
         keys.any(is_worked) || is_worked(&Bytes::new())
+    }
+
+    /// Whether a worker's command has used up a noticeable part of the time for which it is retried.
+    pub(super) fn has_waited(&self) -> bool {
+        self.patient_until
+            .is_some_and(|until| until + RETRY_PAUSE <= Instant::now() + WORKER_PATIENCE)
     }
 
     pub(super) fn with_new_patience(self) -> Self {

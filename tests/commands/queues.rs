@@ -196,11 +196,11 @@ fn p22_a_queue_and_its_waiting_worker_outlast_the_kill_of_another_node() {
     worker.send_raw(b"BLPOP done 0\r\n");
     cluster.nodes[0].signal(rustix::process::Signal::KILL);
     for key in keys() {
-        assert_eq!(ask(&mut other, &format!("LPOP {key}")), "a");
+        assert_eq!(ask(&mut other, &format!("LPOP {key}")), "$1\r\na\r\n");
         assert_eq!(
             ask(&mut other, &format!("LMOVE {key} done LEFT RIGHT")),
-            "b"
+            "$1\r\nb\r\n"
         );
     }
-    assert_eq!(worker.receive().raw, b"*2\r\n$4\r\ndone\r\n$1\r\nb\r\n");
+    assert_eq!(worker.receive().bytes(), b"*2\r\n$4\r\ndone\r\n$1\r\nb\r\n");
 }

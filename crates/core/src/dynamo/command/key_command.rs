@@ -252,6 +252,14 @@ impl KeyCommand {
         matches!(self, Self::List(command) if command.pops())
     }
 
+    /// Whether it may share a write with the commands of other clients. That holds for a push, an append, a returnable pop
+    /// and its settlement, since none of them can decline a write or return much.
+    pub fn may_join(&self) -> bool {
+        use ListCommand::{Push, Settle, Take};
+        matches!(self, Self::List(it) if matches!(**it, Push { .. } | Take(_, 1) | Settle(_)))
+            || matches!(self, Self::Stream(it) if matches!(**it, StreamCommand::Add { .. }))
+    }
+
     /// The members or fields that it needs of a set or a map at `now`; `None` if it needs all. Scripts,
     /// samples, draws and the removal of a span find theirs as they run.
     pub fn entries(&self, now: u64) -> Option<Vec<&Bytes>> {
