@@ -1,4 +1,4 @@
-"""The loads of queues.sh. Its arguments are the cluster's first port, the size of the backlog, and the name of a load."""
+"""The loads of queues.sh. Its arguments are the first port, the size of the backlog, and the name of a load."""
 
 import asyncio
 import itertools
@@ -17,8 +17,8 @@ ADD = f"""local id = redis.call('incr', KEYS[3]) redis.call('hset', 'bull:' .. i
     redis.call('lpush', KEYS[1], id) redis.call('zadd', KEYS[7], 0, 0) {EVENT} return id"""
 TAKE = f"""local id = redis.call('rpoplpush', KEYS[1], KEYS[2]) redis.call('set', 'bull:' .. id .. ':lock', ARGV[1])
     redis.call('hincrby', 'bull:' .. id, 'attempts', 1) {EVENT} return id"""
-FINISH = f"""local id = ARGV[1] redis.call('lrem', KEYS[2], -1, id) redis.call('del', 'bull:' .. id .. ':lock', 'bull:' .. id)
-    redis.call('incr', KEYS[4]) {EVENT} return id"""
+FINISH = f"""local id = ARGV[1] redis.call('lrem', KEYS[2], -1, id) redis.call('incr', KEYS[4])
+    redis.call('del', 'bull:' .. id .. ':lock', 'bull:' .. id) {EVENT} return id"""
 
 
 class Connection:

@@ -297,7 +297,7 @@ fn the_import_that_is_advised_for_a_redis_without_tracking_works() {
         1,
         &["stop the programs, and run the import without --follow"],
     );
-    both.command(import).ends(0, &["9 created"]);
+    both.command(import).ends(0, &["11 created"]);
     both.assert_equal();
 }
 

@@ -165,6 +165,7 @@ impl Sequence<'_> {
         }
         let check = |holds| require(holds, args, redis, node);
         match name.as_str() {
+            "exec" if is_refused_whole(&pair.queued, redis, node) => self.has_diverged = true,
             _ if redis.is_error() || node.is_error() => {}
             "multi" => pair.queued.clear(),
             "exec" => {
@@ -246,6 +247,15 @@ impl Sequence<'_> {
         }
         Ok(())
     }
+}
+
+/// Whether a node has refused a transaction for a reason that the manual names, while Redis has applied some of it.
+fn is_refused_whole(queued: &[Args], redis: &Frame, node: &Frame) -> bool {
+    let changes_connection = |args: &Args| matches!(&*name(args), "select" | "hello" | "auth");
+    let is_too_large = |it: &Frame| it.text().starts_with("-ERR string exceeds");
+    let said = node.text();
+    said.contains("on strong keys cannot be atomic") && queued.iter().any(changes_connection)
+        || said.starts_with("-UNSUPPORTED value too large") && redis.items.iter().any(is_too_large)
 }
 
 fn has_past_date(sent: &[String]) -> bool {

@@ -49,7 +49,7 @@ fn an_export_does_not_delete_the_key_of_another_program_after_a_broken_connectio
         1,
         &["a program has written key \"theirs\" in database 0 to Redis"],
     );
-    assert_eq!(keys(&mut both.redis), 10);
+    assert_eq!(keys(&mut both.redis), 12);
 
     let advised = both.following("export --to redis://HOST --overwrite");
     advised.signal(Signal::TERM);
@@ -66,7 +66,7 @@ fn an_import_keeps_its_copy_when_redis_comes_back_empty() {
     both.crash_redis(&import);
     import.signal(Signal::TERM);
     import.ends(1, &[RESTARTED, "run the import again with --overwrite"]);
-    assert_eq!(keys(&mut both.node), 9);
+    assert_eq!(keys(&mut both.node), 11);
 
     let advised = both.following("import --from redis://HOST --overwrite");
     advised.signal(Signal::TERM);
@@ -122,7 +122,7 @@ fn a_move_ends_when_the_cluster_comes_back_without_its_data() {
         both.wipe_node(&command);
         command.signal(Signal::TERM);
         command.ends(1, &["another Quorate cluster answers"]);
-        assert_eq!(keys(&mut both.redis), 9);
+        assert_eq!(keys(&mut both.redis), 11);
     }
 }
 

@@ -54,7 +54,7 @@ impl Decider<'_> {
                     effects: encode_effects(write.op.commands()),
                 });
             }
-            IntentStep::Commit { id, others } => {
+            IntentStep::Commit { id, others, .. } => {
                 reply = self.apply_intent(editor, write, bounds, &own(*id).ok_or(CHANGED)?)?;
                 marks.intent = None;
                 if !others.is_empty() {

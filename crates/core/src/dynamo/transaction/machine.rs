@@ -87,6 +87,8 @@ pub struct TransactionMachine {
     /// The key at which this round takes turns with other coordinators: the last one that it has waited for without
     /// holding a lock, or else that of an earlier round.
     contested: Option<Key>,
+    /// The key that the leader shares with the next transaction, if there is exactly one.
+    pub(super) only_shared: Option<Key>,
     /// The followers' keys whose locks have not been requested yet. `None` until this attempt has got
     /// them from [`Self::offer`].
     offered: Option<BTreeSet<Key>>,
@@ -117,6 +119,7 @@ impl TransactionMachine {
             is_lost: false,
             refused: RefusedKeys::new(),
             contested: None,
+            only_shared: None,
             offered: None,
             optional: BTreeSet::new(),
             with_allowance: BTreeSet::new(),

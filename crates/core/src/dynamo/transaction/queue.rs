@@ -156,6 +156,13 @@ impl<T> TransactionQueues<T> {
         keys
     }
 
+    /// The key that the first two transactions share, if there is exactly one.
+    pub(super) fn only_shared(&self, id: QueueId) -> Option<&Key> {
+        let mut waiting = self.from(id, 0);
+        let mut shared = waiting.next()?.keys.intersection(&waiting.next()?.keys);
+        shared.next().filter(|_| shared.next().is_none())
+    }
+
     /// Removes and returns the transactions at the positions `places`, which must be in ascending order. `width` is the
     /// number of followers whose keys the next round may lock.
     pub(super) fn remove(&mut self, id: QueueId, places: &[usize], width: usize) -> Vec<T> {

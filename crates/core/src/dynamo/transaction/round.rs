@@ -160,6 +160,7 @@ impl TransactionRound {
     pub fn offer<T>(&self, queues: &TransactionQueues<T>, locks: &mut TransactionMachine) {
         if !self.has_thread && !self.is_large {
             locks.offer(|| &queues.offer(self.queue) | &self.surveyed_keys);
+            locks.only_shared = queues.only_shared(self.queue).cloned();
         }
     }
 

@@ -55,11 +55,12 @@ pub(super) struct StrongCommit {
 
 impl StrongCommit {
     /// The anchor is preferably the `contested` key, or else the key with the most effects. The next round probably writes
-    /// that key too, and so removes the verdict at no cost.
+    /// that key too, and so removes the verdict at no cost. If waiting transactions share only the anchor, its commit
+    /// unlocks it.
     pub(super) fn new(
         (holder, at): (LockHolder, u64),
         used: StrongEffects,
-        contested: Option<&Key>,
+        [contested, only_shared]: [Option<&Key>; 2],
         call: impl Fn(&Key, IntentStep, Vec<KeyCommand>) -> WriteOperation,
     ) -> Self {
         let id = holder.intent_id();
@@ -82,7 +83,16 @@ impl StrongCommit {
         if let Some(anchor) = &anchor {
             let others = written.keys().filter(|key| *key != anchor);
             let others = others.map(|key| key.as_bytes().clone()).collect();
-            decision = Some(call(anchor, IntentStep::Commit { id, others }, Vec::new()));
+            let unlocks = only_shared == Some(anchor);
+            decision = Some(call(
+                anchor,
+                IntentStep::Commit {
+                    id,
+                    others,
+                    unlocks,
+                },
+                Vec::new(),
+            ));
             first.extend(written.into_iter().map(|(key, (version, effects))| {
                 let (anchor, finished) = (anchor.as_bytes().clone(), Vec::new());
                 call(

@@ -66,9 +66,13 @@ pub enum IntentStep {
         /// Earlier transactions whose verdicts may go with the same write.
         finished: Vec<u128>,
     },
-    /// Applies the anchor's intent if it is still there, and leaves a verdict that lists the other keys. The anchor
-    /// stays locked, since the next transaction would otherwise be woken while the other keys are still locked.
-    Commit { id: u128, others: Vec<Bytes> },
+    /// Applies the anchor's intent if it is still there, and leaves a verdict that lists the other keys. It
+    /// unlocks the anchor only if the next transaction is unlikely to need the other keys, which are still locked.
+    Commit {
+        id: u128,
+        others: Vec<Bytes>,
+        unlocks: bool,
+    },
     /// Applies or drops the intent if it is still there, and unlocks the key.
     End { id: u128, applies: bool },
     /// Reports whether the anchor has the transaction's verdict. If not, the transaction can never commit afterwards.
@@ -111,7 +115,9 @@ impl LockStep {
     pub fn unlocks_key(&self) -> bool {
         matches!(
             self,
-            Self::Commit { .. } | Self::Resolve { .. } | Self::Intent(IntentStep::End { .. })
+            Self::Commit { .. }
+                | Self::Resolve { .. }
+                | Self::Intent(IntentStep::End { .. } | IntentStep::Commit { unlocks: true, .. })
         )
     }
 

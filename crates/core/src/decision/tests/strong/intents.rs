@@ -14,6 +14,7 @@ const ABORT: IntentStep = IntentStep::Abort { id: ID };
 
 fn commit() -> IntentStep {
     IntentStep::Commit {
+        unlocks: false,
         id: ID,
         others: vec!["other".into()],
     }

@@ -36,8 +36,12 @@ impl TransactionMachine {
         writes.removes_last = self.removes_last;
         if !strong.is_empty() {
             let call = |key: &Key, step, effects| self.call(key, LockStep::Intent(step), effects);
-            self.strong =
-                StrongCommit::new((self.holder, at), strong, self.contested.as_ref(), call);
+            self.strong = StrongCommit::new(
+                (self.holder, at),
+                strong,
+                [self.contested.as_ref(), self.only_shared.as_ref()],
+                call,
+            );
         }
         (self.phase, self.is_running) = (TransactionPhase::Checking(writes, None), false);
     }

@@ -106,6 +106,19 @@ impl PlayedCommit {
 const AGAIN: &str = "Take a, Take b, Take c, Take d; Run";
 
 #[test]
+fn the_commit_unlocks_an_anchor_that_is_the_only_shared_key() {
+    for (shared, end) in [
+        ("a", "Apply b, Apply c, Apply d"),
+        ("b", "Apply b, Apply c, Apply d, Unlock"),
+    ] {
+        let mut commit = PlayedCommit::locked();
+        commit.machine.only_shared = Some(key(shared));
+        let steps = commit.ran("a b c d", "").steps();
+        assert!(steps.ends_with(end), "{steps}");
+    }
+}
+
+#[test]
 fn p21_checks_follow_the_intents_and_applies_follow_the_commit() {
     for (written, read, steps) in [
         (
