@@ -166,7 +166,7 @@ def commands() -> bool:
     """Each line of commands.txt, alone and, if it stays on one key, in a script."""
     nodes, other, group, met = {size: Redis(1 + SIZES.index(size)) for size in SIZES}, Redis(), "", True
     for database, prefix in itertools.product((1, 2), STRONG):
-        quorate("strong", "set", f"redis/{database}/{prefix}")
+        quorate("strong", "set", f"redis/{database}/{prefix}", "--admin", f"127.0.0.1:{PORT + 1}")
     for line in Path(__file__).with_suffix(".txt").read_text().splitlines():
         if line.startswith("["):
             group = line[1 : line.index("]")]

@@ -66,13 +66,14 @@ PROGRAMS = {
     "rq": Program(
         python("workers.with_rq"),
         python("rq.cli worker --with-scheduler --maintenance-interval 10 --worker-ttl 30"),
-        unfinished=["rq:queue:default*", "rq:wip:default", "rq:scheduled:default"],
+        unfinished=["rq:queue:default", "rq:queue:default:intermediate", "rq:wip:default", "rq:scheduled:default"],
         reconnects=False,
     ),
     "laravel": Program(
         *both_roles(CACHE / "redis-php/php", "php/laravel_queue.php"),
         unfinished=["queues:default", "queues:default:delayed", "queues:default:reserved"],
         has_results=False,
+        reconnects=False,
     ),
     "dramatiq": Program(
         python("workers.with_dramatiq"),

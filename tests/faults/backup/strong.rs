@@ -121,3 +121,35 @@ fn p21_a_backup_during_transfers_is_restored_and_exported_with_the_right_sum() {
         assert_balanced(accounts, &format!("the restored {backup}"));
     }
 }
+
+#[test]
+#[ignore = "make test"]
+fn p22_lists_and_streams_outlast_a_restore_and_an_import_of_their_export() {
+    let (mut cluster, redis) = start_cluster(1, &[]);
+    let commands = FollowedBackup::of(&cluster);
+    let ask = |all: &str| {
+        let mut client = RedisConnection::to(&redis[0]);
+        let one = |it: &str| client.ask(&it.split(' ').collect::<Vec<_>>()).text();
+        all.split('|').map(one).collect::<String>()
+    };
+    let shown =
+        || ask("LRANGE long 0 -1|LRANGE short 0 -1|XRANGE s - +|XINFO GROUPS s|XPENDING s g");
+    commands.run(0, "strong set redis/0/");
+    let filled = ask(&format!(
+        "RPUSH long{}|LPUSH short b a|XADD s 1 n 1|XADD s 2 n 2|XGROUP CREATE s g 0|XREADGROUP GROUP g c COUNT 1 STREAMS s >",
+        " a b".repeat(500)
+    ));
+    assert!(!filled.contains("\n-"), "{filled}");
+    let before = shown();
+    commands.run(0, "backup taken --timeout 60");
+    std::fs::write(commands.folder.join("lines"), commands.run(0, "export").0).unwrap();
+    assert_eq!(ask("DEL long short s"), ":3\r\n");
+    commands.run(0, "import lines");
+    assert_eq!(shown(), before);
+
+    destroy(&mut cluster.nodes);
+    commands.run(0, "restore taken --to .");
+    cluster.spawn_all();
+    cluster.wait_ready();
+    assert_eq!(shown(), before);
+}

@@ -353,3 +353,25 @@ fn every_command_presents_a_client_certificate_and_takes_the_urls_of_valkey() {
     import.ends(0, &[SAFE]);
     both.assert_equal();
 }
+
+#[test]
+#[ignore = "make test"]
+fn an_export_follows_a_stream_with_its_group() {
+    let mut both = BothStores::start(&[]);
+    let admin = &both.cluster.nodes[0].admin;
+    Running::start(&format!("strong set redis/0/ --admin {admin}")).ends(0, &[]);
+    run(
+        &mut both.node,
+        "XADD s 1 n 1|XADD s 2 n 2|XGROUP CREATE s g 0",
+    );
+    let export = both.following("export --to redis://HOST");
+    export.finish_after(
+        &mut both.node,
+        "XADD s 3 n 3|XREADGROUP GROUP g c COUNT 2 STREAMS s >|XACK s g 1",
+    );
+    export.ends(0, &[SAFE]);
+    for read in ["XRANGE s - +", "XPENDING s g", "XINFO GROUPS s"] {
+        let words: Vec<_> = read.split(' ').collect();
+        assert_eq!(both.redis.ask(&words).text(), both.node.ask(&words).text());
+    }
+}

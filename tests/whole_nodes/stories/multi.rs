@@ -59,6 +59,16 @@ fn p18_concurrent_multis_leave_two_keys_equal_unless_they_run_per_key() {
             unequal += u32::from(first != talk(node, &format!("GET b{pair}")).await);
         }
         assert_eq!(unequal == 0, is_isolated, "{unequal}");
+        let count = ["EVAL \"return redis.call('incr', 'count')\" 0"; 4].join("|");
+        let gaps = in_parallel(&cluster, async |_, mut client| {
+            let replies = client.say(&format!("MULTI|{count}|EXEC")).await;
+            let sums = replies
+                .split('|')
+                .filter_map(|it| it.strip_prefix(':')?.parse().ok());
+            let sums: Vec<i64> = sums.collect();
+            sums[3] - sums[0] - 3
+        });
+        assert_eq!(gaps.await == 0, is_isolated);
         assert_eq!(fallbacks(node).await, 0);
     });
 }

@@ -92,11 +92,25 @@ fn p22_the_next_pop_a_close_or_a_second_confirms_a_pop() {
 #[test]
 fn p22_a_node_that_stops_in_good_order_doubles_no_element() {
     for_seeds(1..=2, |world| async move {
-        let mut list = WorkedList::with(&world, "a").await;
-        assert_eq!(list.worker.say("LPOP q").await, "$1|a|");
-        assert!(list.cluster.stop(list.own).await.unwrap());
+        let mut list = WorkedList::with(&world, &numbered(99, |it| format!("{it:02}"))).await;
+        // The worker can note each job that it has got, and only a pop finds the connection closed.
+        let work = async {
+            let mut popped = 0;
+            while list.worker.0.pipeline(&[words("LPOP q")]).await.is_ok() {
+                popped += 1;
+                sleep(2 * MOMENT).await;
+                assert_eq!(list.worker.say("SET noted 1").await, "+OK|");
+            }
+            popped
+        };
+        let stop = async {
+            sleep(MOMENT).await;
+            list.cluster.stop(list.own).await.unwrap()
+        };
+        let (popped, has_stopped) = tokio::join!(work, stop);
+        assert!(has_stopped);
         sleep(OVERDUE).await;
-        assert_eq!(list.seen("LPOP q").await, "$-1|");
+        assert_eq!(list.seen("LPOP q").await, format!("$2|{popped:02}|"));
     });
 }
 

@@ -187,7 +187,12 @@ fn p18_a_lock_without_its_record_tells_what_a_delete_will_return() {
         let sizes = if random.bool() { NO_ROWS } else { SMALL_ROWS };
         let mut node = DecidingNode::new(1, sizes);
         for now in 1..12 {
-            node.apply(now, WriteOp::Commands(vec![any_command(&mut random)]));
+            let command = if now % 4 == 0 {
+                expire_in(3)
+            } else {
+                any_command(&mut random)
+            };
+            node.apply(now, WriteOp::Commands(vec![command]));
             let (_, report) = (node.serve(now, LockStep::Take { most_bytes: 0 }, &[])).unwrap();
             for at in now..now + 5 {
                 let Some(until) = report.lasts_until.filter(|it| *it == 0 || *it > at) else {
