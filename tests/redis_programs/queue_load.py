@@ -27,6 +27,8 @@ BURST = 10
 LONGEST_PAUSE_SECONDS = 0.3
 # The time for which no job may finish. Asynq needs two minutes to recover a job.
 PATIENCE_SECONDS = 180
+# The time in which the workers finish the jobs that wait.
+IDLE_SECONDS = 15
 
 
 @dataclass(frozen=True)
@@ -40,6 +42,8 @@ class Program:
     reconnects: bool = True
     # Whether it moves a delayed job with a final pop and a separate push, between which P22 allows a loss.
     pops_delayed_jobs: bool = False
+    # Whether a worker forgets some jobs when its connection breaks, which then return only after that worker has ended.
+    strands_jobs: bool = False
     # The producer pauses while so many jobs have not run.
     most_waiting: int = 100
 
@@ -177,13 +181,23 @@ class JobLoad:
             missing = self.missing()
             return len(missing) <= may_lose and all(is_delayed(it) or fails_once(it) for it in missing)
 
+        def has_work(stream: bytes) -> bool:
+            # An entry that was acknowledged stays if the worker's connection broke before it could delete it.
+            [group] = store.xinfo_groups(stream)
+            return bool(group["pending"] or store.xrange(stream, b"(" + group["last-delivered-id"], count=1))
+
         def unfinished() -> list[bytes]:
             keys = [key for pattern in self.program.unfinished for key in store.keys(pattern)]
-            return [key for key in keys if store.type(key) != b"stream" or store.xlen(key)]
+            return [key for key in keys if store.type(key) != b"stream" or has_work(key)]
 
         self.is_enough.set()
         self.supervise(self.feeder.done, "all jobs are added")
         self.feeder.result()
+        if self.program.strands_jobs:
+            self.go_on_for(IDLE_SECONDS)
+            for worker in self.workers:
+                worker.kill()
+                worker.process = worker.start()
         self.supervise(have_run, "all jobs have run")
         self.supervise(lambda: not unfinished(), "the queue is empty")
         if self.program.has_results:

@@ -79,6 +79,7 @@ PROGRAMS = {
         python("workers.with_dramatiq"),
         python("dramatiq workers.with_dramatiq --processes 1 --threads 4"),
         unfinished=["dramatiq:default*.msgs"],
+        strands_jobs=True,
     ),
     "messenger": Program(
         *both_roles(CACHE / "redis-php/php", "php/messenger.php"),

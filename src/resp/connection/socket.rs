@@ -82,6 +82,8 @@ pub(super) struct RespConnection<S> {
     /// The next change of the tokens, once it has subscribed.
     reload: Option<LocalBoxFuture<'static, ()>>,
     pops: SentPops,
+    /// Whether the client has ever sent a pop.
+    has_popped: bool,
 }
 
 impl<S: AsyncRead + AsyncWrite + Unpin> RespConnection<S> {
@@ -109,6 +111,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> RespConnection<S> {
             alarm: None,
             reload: None,
             pops: SentPops::default(),
+            has_popped: false,
         }
     }
 
@@ -177,11 +180,17 @@ impl<S: AsyncRead + AsyncWrite + Unpin> RespConnection<S> {
 
     /// Returns whether anything has happened, as the other steps do.
     fn read(&mut self, cx: &mut Context<'_>) -> bool {
-        // A blocked client's close shows only in a read.
-        let is_blocked = || {
-            self.session.may_wait() && self.pipeline.is_running() && self.input.len() < READ_BYTES
+        // The close of a client that waits or pops shows only in a read, also if the node is closing the connection.
+        let is_watched = (self.has_popped || self.session.may_wait())
+            && self.pipeline.is_running()
+            && self.input.len() < READ_BYTES;
+        let may_read = match self.closing {
+            None => is_watched || self.needs_input && self.has_room(),
+            Some(reason) => {
+                is_watched && reason != CloseReason::Client && !self.pipeline.is_deserted
+            }
         };
-        if self.closing.is_some() || !(self.needs_input && self.has_room() || is_blocked()) {
+        if !may_read {
             self.meter.stop_waiting();
             return false;
         }
@@ -201,6 +210,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> RespConnection<S> {
         let mut read = ReadBuf::uninit(&mut space);
         match Pin::new(&mut self.stream).poll_read(cx, &mut read) {
             Poll::Pending => return false,
+            Poll::Ready(Ok(())) if !read.filled().is_empty() && self.closing.is_some() => {}
             Poll::Ready(Ok(())) if !read.filled().is_empty() => {
                 self.input.extend_from_slice(read.filled());
                 (self.session.server().counts.received)
@@ -209,7 +219,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> RespConnection<S> {
             }
             // A client that has closed its side may still read.
             Poll::Ready(_) => {
-                self.closing = Some(CloseReason::Client);
+                self.closing.get_or_insert(CloseReason::Client);
                 self.note_departure();
             }
         }
@@ -310,6 +320,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> RespConnection<S> {
         }
         let (work, reply) = self.session.accept(arguments);
         if self.session.has_popped() {
+            self.has_popped = true;
             self.pops.next_pop();
         }
         self.push(work, reply);

@@ -142,7 +142,11 @@ fn p22_lists_and_streams_outlast_a_restore_and_an_import_of_their_export() {
     assert!(!filled.contains("\n-"), "{filled}");
     let before = shown();
     commands.run(0, "backup taken --timeout 60");
-    std::fs::write(commands.folder.join("lines"), commands.run(0, "export").0).unwrap();
+    std::fs::write(
+        cluster.dir.path().join("lines"),
+        commands.run(0, "export").0,
+    )
+    .unwrap();
     assert_eq!(ask("DEL long short s"), ":3\r\n");
     commands.run(0, "import lines");
     assert_eq!(shown(), before);

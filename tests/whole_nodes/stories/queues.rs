@@ -127,6 +127,26 @@ fn p22_an_element_returns_at_once_if_its_client_has_left_before_the_reply() {
     });
 }
 
+/// The node has no majority for some seconds, so it is closing the connection when the client leaves.
+#[test]
+fn p22_an_element_returns_if_its_client_has_left_a_connection_that_was_closing() {
+    for_seeds(1..=1, |world| async move {
+        let mut list = WorkedList::with(&world, "a").await;
+        for node in [list.holder, list.third] {
+            list.cluster.process(node).signal(Signal::STOP).unwrap();
+        }
+        timeout(Duration::from_secs(7), list.worker.say("LPOP q"))
+            .await
+            .unwrap_err();
+        list.worker = RedisTalk::to(&list.cluster.all_nodes()[list.own]).await;
+        for node in [list.holder, list.third] {
+            list.cluster.process(node).signal(Signal::CONT).unwrap();
+        }
+        sleep(OVERDUE).await;
+        assert_eq!(list.seen("LPOP q").await, "$1|a|");
+    });
+}
+
 /// The first client's node hangs until the element has gone to a second client, whose node then dies.
 #[test]
 fn p22_a_late_confirmation_leaves_the_mark_of_a_later_pop_alone() {
