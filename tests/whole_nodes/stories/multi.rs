@@ -16,7 +16,7 @@ use crate::seeds::for_seeds;
 /// How often a MULTI has run key by key on this node, although it should have been a transaction.
 async fn fallbacks(node: &NodeProcess) -> u64 {
     let (request, time) = (Request::get("/metrics"), Duration::from_secs(5));
-    let page = Client::new(&node.admin()).ask(&request, time).await;
+    let page = Client::new(node.admin()).ask(&request, time).await;
     let page = String::from_utf8(page.unwrap().body).unwrap();
     let name = "quorate_redis_multis_not_atomic_total ";
     let count = page.lines().find_map(|line| line.strip_prefix(name));

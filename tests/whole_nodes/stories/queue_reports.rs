@@ -130,7 +130,7 @@ fn p22_full_disks_refuse_a_push_and_let_the_workers_drain_the_queue() {
         assert!(refusal.starts_with("-OOM"), "{refusal}");
         for number in 0..30 {
             let job = job(number);
-            let (take, mut replies) = match number % 3 {
+            let (take, head) = match number % 3 {
                 0 => ("RPOP jobs".to_owned(), String::new()),
                 1 => ("BRPOP jobs 1".to_owned(), "*2|$4|jobs|".to_owned()),
                 _ => (
@@ -138,7 +138,7 @@ fn p22_full_disks_refuse_a_push_and_let_the_workers_drain_the_queue() {
                     String::new(),
                 ),
             };
-            replies += &format!("$1000|{job}|{}", ":1|".repeat(number % 3 / 2));
+            let replies = format!("{head}$1000|{job}|{}", ":1|".repeat(number % 3 / 2));
             assert_eq!(client.say(&take).await, replies, "job {number}");
         }
         sleep(RETURN_TIME).await;

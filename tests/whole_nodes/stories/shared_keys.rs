@@ -41,7 +41,7 @@ async fn rate(cluster: &Cluster, clients: usize, script: impl Fn(usize) -> Strin
     };
     let replies = join_all(clients.into_iter().map(run)).await.concat();
     assert_eq!(BTreeSet::from_iter(replies).len(), SCRIPTS);
-    SCRIPTS as f64 / began.elapsed().as_secs_f64()
+    f64::from(u32::try_from(SCRIPTS).unwrap()) / began.elapsed().as_secs_f64()
 }
 
 /// In the first load the keys that only some scripts share sort before those that all share.
