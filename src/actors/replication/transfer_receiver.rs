@@ -217,8 +217,11 @@ impl<'a> PartitionTransfer<'a> {
         Some(names.join(", "))
     }
 
-    /// Pulls from one owner until this node has all its records. Returns whether that owner is
-    /// intact.
+    /// Pulls from one owner until this node has all the records that the owner had when the call began. Returns whether
+    /// that owner is intact.
+    ///
+    /// The first pass may continue an earlier one. The second is always whole, and so it is the last: a key that is
+    /// written all the time would be missing in every further pass too.
     async fn pull_from(
         &self,
         owner: &NodeId,
@@ -231,6 +234,7 @@ impl<'a> PartitionTransfer<'a> {
             total: theirs.records,
             done: pass.seen,
         });
+        let mut is_second = false;
         loop {
             if self.agrees(&theirs).await? {
                 pass.is_through = true;
@@ -245,7 +249,7 @@ impl<'a> PartitionTransfer<'a> {
             theirs = digest().await?;
             // This node may have more than the owner, from another owner or from a write. The
             // digests then differ although nothing is missing here.
-            if missing == 0 {
+            if missing == 0 || std::mem::replace(&mut is_second, true) {
                 pass.is_through = true;
                 return Ok(is_of_whole);
             }

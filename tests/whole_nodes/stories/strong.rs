@@ -1,8 +1,11 @@
 //! Strong keys beside the other features (P20). `tests/whole_nodes/strong.rs` checks their order under random faults.
 
+use std::cell::Cell;
 use std::rc::Rc;
 use std::time::Duration;
 
+use futures_util::future::join_all;
+use quorate::client::redis::RedisValue;
 use quorate_lab::harness::Cluster;
 use quorate_lab::harness::simulator::MachineFault::FullDisk;
 use quorate_lab::harness::treatment::Treatment;
@@ -11,8 +14,9 @@ use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
 use super::{RedisTalk, first_owner, in_parallel, numbered, start, status, talk, within};
+use crate::network::network;
 use crate::seeds::for_seeds;
-use crate::workloads::{ask, of_admin};
+use crate::workloads::{ask, ask_redis, of_admin};
 use crate::world::World;
 
 pub(super) async fn ask_for_rule(cluster: &Cluster, prefix: &str, remove: bool) {
@@ -323,5 +327,35 @@ fn p13_strong_keys_are_written_beside_one_full_disk_and_deleted_beside_two() {
             client.say("GET k").await + &client.say("DEL k").await,
             "$1|2|:1|"
         );
+    });
+}
+
+/// A recovering owner takes no write of a strong key, so each of its pulls finds a newer state.
+#[test]
+fn p20_a_node_recovers_its_lost_disk_while_a_strong_key_is_written_all_the_time() {
+    for_seeds(1..=2, |world| async move {
+        let mut cluster = start_strong(&world, 3, "", "redis/0/").await;
+        network(|it| it.delay = Duration::from_millis(2));
+        let (at, count) = (cluster.all_nodes()[0].client(), Cell::new(0));
+        let write = async |_| {
+            while let Some([RedisValue::Integer(new)]) =
+                ask_redis(&at, &["INCR id"]).await.as_deref()
+            {
+                count.update(|it| it.max(*new));
+            }
+        };
+        let recovery = async {
+            sleep(Duration::from_millis(200)).await;
+            cluster.kill(2).unwrap();
+            cluster.process(2).wipe().unwrap();
+            cluster.resume(2).await.unwrap();
+        };
+        tokio::select! {
+            _ = join_all((0..4).map(write)) => panic!("the writers have got errors"),
+            () = recovery => {}
+        }
+        cluster.kill(0).unwrap();
+        let mut client = RedisTalk::to(&cluster.all_nodes()[2]).await;
+        assert!(client.number("GET id").await >= count.get());
     });
 }
