@@ -341,6 +341,7 @@ impl Database {
             quorum: None,
             strict: false,
             needs_strong: false,
+            is_admitted: false,
             monotonic: true,
             patient_until: None,
             sites: 1,

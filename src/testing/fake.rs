@@ -26,7 +26,9 @@ use crate::dynamo::key::{Key, Partition};
 use crate::dynamo::listing::KeyReply;
 use crate::dynamo::node_id::{Incarnation, NodeId};
 use crate::dynamo::quorum::{Acks, Fault};
-use crate::dynamo::record::{Body, Edit, Sibling, State, TimeAndLimits, ValueChange};
+use crate::dynamo::record::{
+    Body, Content, Edit, Item, ItemSlot, Sibling, State, TimeAndLimits, ValueChange, ValueType,
+};
 use crate::dynamo::replica_state::ReplicaEvent;
 use crate::dynamo::ring::{Addresses, Member, Ring};
 use crate::dynamo::update::{Decided, WriteKind, WriteOp, decide};
@@ -306,6 +308,7 @@ pub(crate) fn options() -> Options {
         quorum: None,
         strict: false,
         needs_strong: false,
+        is_admitted: false,
         monotonic: false,
         sites: 1,
         protocol: Protocol::Http,
@@ -418,4 +421,24 @@ pub(crate) fn member(name: &str, peer: &str) -> Member {
             peer: peer.to_owned(),
         },
     }
+}
+
+/// A set of so many members, each from a write of its own.
+pub(crate) fn large_set(members: u64) -> State {
+    let (mut set, mut dot) = (State::default(), state(&[1]).siblings[0].dot);
+    for n in 1..=members {
+        dot.n = n;
+        set.context.add(dot);
+        set.entries.items.push(Item {
+            slot: ItemSlot {
+                of: ValueType::Set,
+                name: format!("{n:04}").into(),
+            },
+            dot,
+            written: 9,
+            born: 9,
+            content: Content::Value(Bytes::new()),
+        });
+    }
+    set
 }

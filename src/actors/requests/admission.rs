@@ -245,7 +245,8 @@ impl Handler<Write> for Admission {
         let (action, is_counted) = (self.actions.write(&write), write.is_counted());
         let key = write.operation.key.as_bytes();
         let request = SampledRequest::new(write.counted_as(), key, &write.options);
-        let granted = (write.operation.holds_lock()).then(|| self.in_flight.take_anyway().0);
+        let is_admitted = write.options.is_admitted || write.operation.holds_lock();
+        let granted = is_admitted.then(|| self.in_flight.take_anyway().0);
         let permit = match granted.map_or_else(|| self.take_permit(&request), Ok) {
             Ok(permit) => permit,
             Err(failure) => return refuse(action, LoggedOperation::write_ends, failure),

@@ -181,6 +181,7 @@ impl KeyLocks {
         let awaited = self.awaited.borrow_mut().take_if(is_awaited);
         let since = awaited.as_ref().map_or(sent, |(_, since)| *since);
         options.waited.lock = sent.saturating_sub(since);
+        options.is_admitted = !self.machine().grants().is_empty();
         let outcome = self.node.write(Write { operation, options }).await;
         if awaited.is_some() && matches!(outcome, Err(Failure::Locked(_))) {
             self.awaited.replace(awaited);

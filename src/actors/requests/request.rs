@@ -34,6 +34,7 @@ labels! {
 
 /// The options of one request.
 #[derive(Debug, Clone)]
+#[expect(clippy::struct_excessive_bools, reason = "each is a switch of its own")]
 pub struct Options {
     /// Replaces R or W for this request; clamped to the number of owners.
     pub quorum: Option<usize>,
@@ -57,6 +58,8 @@ pub struct Options {
     pub waited: EarlierWaits,
     /// A later deadline than the usual one, if the key is strong.
     pub patient_until: Option<tokio::time::Instant>,
+    /// Whether the write belongs to a transaction that has a lock. The limit on requests in flight does not refuse it.
+    pub is_admitted: bool,
 }
 
 impl Options {
@@ -68,6 +71,7 @@ impl Options {
             needs_strong: false,
             monotonic: false,
             patient_until: None,
+            is_admitted: false,
             sites: 1,
             protocol: Protocol::Http,
             trace,

@@ -15,12 +15,12 @@ use crate::actors::view::site_board::SiteEntrance;
 use crate::dynamo::coordinator::{Applied, Failure};
 use crate::dynamo::fixture::id;
 use crate::dynamo::membership::promise::Loss;
-use crate::dynamo::record::{Content, EntryTotals, Item, ItemSlot, State, ValueType};
+use crate::dynamo::record::{EntryTotals, State};
 use crate::dynamo::ring::Change;
 use crate::dynamo::sites::{
     Envelope, LinkRefusal, Linking, SharedPrefixes, SiteChange, SiteRefusal, SiteStage,
 };
-use crate::testing::fake::{key, state};
+use crate::testing::fake::{key, large_set, state};
 use crate::testing::fake_node::{Call, FakeNode, PATIENCE, Wire, proof, ring_of};
 use crate::wire::home::{HomeAnswer, HomeCall};
 use crate::wire::site::{OwnerQuestion, SITE_PATH, SiteAnswer, SiteCall, SiteQuestion, SiteReply};
@@ -206,26 +206,6 @@ async fn p17_a_shared_change_is_sent_until_it_is_merged_and_only_then_counts_for
         };
         assert_eq!(site.keeper.send(wait).await.unwrap(), reached);
     }
-}
-
-/// A set of so many members, each from a write of its own.
-fn large_set(members: u64) -> State {
-    let (mut set, mut dot) = (State::default(), state(&[1]).siblings[0].dot);
-    for n in 1..=members {
-        dot.n = n;
-        set.context.add(dot);
-        set.entries.items.push(Item {
-            slot: ItemSlot {
-                of: ValueType::Set,
-                name: format!("{n:04}").into(),
-            },
-            dot,
-            written: 9,
-            born: 9,
-            content: Content::Value(Bytes::new()),
-        });
-    }
-    set
 }
 
 /// A site that has just added the last member to a set of 301 members, and has no guessed base for that set.

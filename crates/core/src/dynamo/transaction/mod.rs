@@ -16,7 +16,8 @@
 //! there is no deadlock. A released key is reserved for the oldest waiting transaction, so no transaction starves.
 //!
 //! A commit names the version that was read, and so needs no lock. Writes that wait for a locked key still count
-//! towards the limit on requests in flight. The calls of the lock's holder are therefore exempt from that limit.
+//! towards the limit on requests in flight. The calls of the lock's holder are therefore exempt from that limit, also
+//! those for further locks. Otherwise a transaction would need a free place for each of its keys at the same moment.
 
 mod commit;
 mod key_limits;
