@@ -11,13 +11,13 @@ use crate::actors::replication::reaper::{AnswerSite, Reaper};
 use crate::actors::ring::node_context::NodeContext;
 use crate::actors::store::local_reader::LocalRecords;
 use crate::actors::store::store_keeper::GetShared;
+use crate::decision::OpenRecord;
 use crate::dynamo::key::{Key, Partition};
 use crate::dynamo::merkle::{Leaf, LeafDigests};
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::quorum::Fault;
 use crate::dynamo::ring::Ring;
 use crate::wire::site::{KeyStates, OWNER_PATH, OwnerCall, OwnerQuestion, SiteAnswer};
-use crate::wire::state::decode_state;
 
 /// How long an owner may take. It is less than the other site waits.
 const OWNER_TIME: Duration = Duration::from_secs(4);
@@ -147,8 +147,9 @@ impl SiteOwner {
 }
 
 /// A tombstone with a stamp counts too, since it could replace the value of another site.
-fn has_value(_key: &[u8], state: &[u8]) -> bool {
-    decode_state(&Bytes::copy_from_slice(state)).is_ok_and(|it| it.is_live() || it.ledger.is_some())
+fn has_value(_key: &[u8], stored: &[u8]) -> bool {
+    let record = OpenRecord::decode(&Bytes::copy_from_slice(stored));
+    record.is_ok_and(|it| it.is_live() || it.head().ledger.is_some())
 }
 
 fn differing(is_equal: impl IntoIterator<Item = bool>) -> SiteAnswer {

@@ -134,7 +134,9 @@ pub(crate) async fn digest(
     }
     let (mut digest, mut count, mut after, mut bytes) = (Digest::default(), 0, None, 0);
     loop {
-        let page = node.records.scan(partition, after.as_ref(), DIGEST_PAGE)?;
+        let page = node
+            .records
+            .scan_heads(partition, after.as_ref(), DIGEST_PAGE)?;
         for (key, state) in &page.entries {
             digest.toggle(record_digest_entry(key, state).digest);
             count += 1;

@@ -49,7 +49,7 @@ fn holds(view: &View, partition: Partition) -> bool {
     view.shares(partition, &view.me)
 }
 
-/// The keys with a record in some leaves of a partition, and their record digests.
+/// The keys with a record in some leaves of a partition, and their record digests. It reads no row of a large record.
 pub(super) fn keys_of(
     records: &LocalRecords,
     partition: Partition,
@@ -58,7 +58,7 @@ pub(super) fn keys_of(
     let leaves: BTreeSet<Leaf> = leaves.iter().copied().collect();
     let (mut keys, mut after) = (Vec::new(), None);
     loop {
-        let page = records.scan(partition, after.as_ref(), PAGE)?;
+        let page = records.scan_heads(partition, after.as_ref(), PAGE)?;
         for (key, state) in page.entries {
             if leaves.contains(&Leaf::of(key.hash())) {
                 let mark = record_digest_entry(&key, &state);

@@ -9,7 +9,7 @@ use crate::dynamo::entropy::HOT_ROUNDS;
 use crate::dynamo::key::Key;
 use crate::dynamo::record::{Body, State};
 use crate::storage::{Engine, Mutation, Sync};
-use crate::testing::fake::{key, state};
+use crate::testing::fake::{key, large_set, state};
 use crate::testing::fake_node::{FakeNode, Wire, ring_of, socket};
 use crate::wire::entropy::{RootsCall, RootsReply};
 use crate::wire::record::encode_record;
@@ -155,6 +155,32 @@ async fn digests_that_say_something_else_than_the_records_are_built_anew() {
     }
     built(&b).await;
     assert_eq!(rounds.round().await.pairs[0].partitions_differing, 0);
+}
+
+/// A read of the large set's rows would notice that one is missing.
+#[actix::test]
+async fn comparing_the_keys_of_a_leaf_reads_no_row_of_a_large_record() {
+    let (a, b) = two().await;
+    let (large, partition) = (key("large"), key("large").hash().partition());
+    let name = |n: u32| Key::new(Bytes::from(format!("key{n}"))).unwrap();
+    let is_beside = |it: &Key| it.hash().partition() == partition;
+    let small = (0..u32::MAX).map(name).find(is_beside).unwrap();
+    for node in [&a, &b] {
+        node.write(&large, &large_set(300)).await;
+        let lost = Mutation::Row(partition, large.clone(), 1, None);
+        node.engine.commit(vec![lost], Sync::Disk).unwrap();
+    }
+    b.write(&small, &state(&[1])).await;
+    let mut rounds = rounds(&a);
+    for _ in 0..ROUNDS {
+        rounds.round().await;
+    }
+    assert_eq!(a.state(&small), Some(state(&[1])));
+    let of_sites = a
+        .records
+        .keys_under((partition, "l"), (None, 9), |_, _| true);
+    assert_eq!(of_sites, Ok(vec![large]));
+    assert_eq!([a, b].map(|it| it.records.damage().found()), [0, 0]);
 }
 
 #[actix::test]

@@ -36,7 +36,7 @@ impl LocalRecords {
     }
 
     /// At most `limit` wanted keys of a partition that have a prefix, after the given key. `wanted` also
-    /// gets the encoded state.
+    /// gets the encoded state, or the head of a large record.
     pub fn keys_under(
         &self,
         (partition, prefix): (Partition, &str),
@@ -44,7 +44,7 @@ impl LocalRecords {
         wanted: impl Fn(&[u8], &[u8]) -> bool,
     ) -> Result<Vec<Key>, Fault> {
         let mut keys = Vec::new();
-        self.visit(
+        self.visit_heads(
             &KeySource::Records(partition),
             (prefix.as_bytes(), after),
             |key, state| {

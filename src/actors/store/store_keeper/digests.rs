@@ -15,7 +15,7 @@ use super::store::Store;
 use crate::actors::store::local_reader::LocalRecords;
 use crate::actors::view::deferred::Deferred;
 use crate::clock::monotonic;
-use crate::decision::digest_entry;
+use crate::decision::{OpenRecord, digest_entry};
 use crate::dynamo::key::{Key, Partition};
 use crate::dynamo::merkle::{Digest, DigestEntry, LeafDigests, PartitionDigests, Tree};
 use crate::dynamo::quorum::Fault;
@@ -150,12 +150,9 @@ fn read_page(
     Ok(page)
 }
 
-/// The digest entry of a key with this encoded state; [`DigestEntry::NOTHING`] if it is unreadable.
-pub(crate) fn record_digest_entry(key: &Key, state: &Bytes) -> DigestEntry {
-    match decode_state(state) {
-        Ok(decoded) => digest_entry(key, &decoded, state),
-        Err(_unreadable) => DigestEntry::NOTHING,
-    }
+/// The digest entry of a key with this encoded state or head; [`DigestEntry::NOTHING`] if it is unreadable.
+pub(crate) fn record_digest_entry(key: &Key, stored: &Bytes) -> DigestEntry {
+    OpenRecord::decode(stored).map_or(DigestEntry::NOTHING, |it| it.digest_entry(key, stored))
 }
 
 impl StoreKeeper {
