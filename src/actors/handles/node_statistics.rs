@@ -52,7 +52,7 @@ impl AdminHandle {
         // The time is read under the lock, so that concurrent calls note it in order.
         let now = millis(self.started.elapsed());
         past.episodes.allow_for_stall(now);
-        vitals.recent = Some(past.episodes.increase(now, self.totals(&figures)));
+        vitals.recent = Some(past.episodes.increase(now, self.totals(&figures, &vitals)));
         figures.symptoms = Some(past.episodes.update(now, symptoms(&vitals, &figures)));
         past.rates.note(&figures);
         Ok((figures, vitals))

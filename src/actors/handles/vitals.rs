@@ -84,6 +84,7 @@ impl AdminHandle {
             credentials: files.collect(),
             redis: Some(self.redis_vitals(&view)),
             near_limit: self.named(self.boards.keys().near_limit()),
+            displaced_orders: store.orders.displaced,
             hint_limit: Some(self.hint_bytes),
             sites,
             recent: None,
@@ -134,7 +135,7 @@ impl AdminHandle {
     }
 
     /// The counters since the node's start.
-    pub(super) fn totals(&self, figures: &Figures) -> RecentCounts {
+    pub(super) fn totals(&self, figures: &Figures, vitals: &Vitals) -> RecentCounts {
         let operations = || figures.operations.values();
         let quick_steps = MICROS.partition_point(|bound| *bound <= RecentCounts::SLOW_MICROS);
         let shed = |it: &Operation| self.in_flight.counts().outcomes(*it, Outcome::Overloaded);
@@ -148,6 +149,7 @@ impl AdminHandle {
                 .sum(),
             mended: figures.damaged.1,
             transferred: transferred.copied().unwrap_or(0),
+            displaced: vitals.displaced_orders,
         }
     }
 }

@@ -27,6 +27,7 @@ pub struct LargeRecordCache {
     orders: Mutex<Vec<(Key, Arc<OrderSlot>)>>,
     limit_bytes: usize,
     sorts: AtomicU64,
+    displaced: AtomicU64,
 }
 
 /// The place of one key's order.
@@ -56,6 +57,8 @@ pub struct OrderStatus {
     pub limit_bytes: usize,
     /// How often a whole set was sorted since the start.
     pub sorts: u64,
+    /// How many orders were dropped since the start, to make room for others.
+    pub displaced: u64,
 }
 
 fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -120,7 +123,8 @@ impl LargeRecordCache {
             taken += bytes;
             bytes > 0 && taken > self.limit_bytes
         };
-        let _freed_after_the_lock: Vec<_> = orders.extract_if(.., is_surplus).collect();
+        let freed_after_the_lock: Vec<_> = orders.extract_if(.., is_surplus).collect();
+        (self.displaced).fetch_add(freed_after_the_lock.len() as u64, Relaxed);
         orders.reverse();
         drop(orders);
     }
@@ -149,6 +153,7 @@ impl LargeRecordCache {
             bytes: sizes.iter().sum(),
             limit_bytes: self.limit_bytes,
             sorts: self.sorts.load(Relaxed),
+            displaced: self.displaced.load(Relaxed),
         }
     }
 }

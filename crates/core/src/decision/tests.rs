@@ -313,7 +313,7 @@ fn the_orders_that_were_used_last_are_kept_within_their_memory() {
     }
     assert_eq!(["a", "b", "c"].map(is_kept), [true, false, true]);
     let status = cache.status();
-    assert_eq!((status.kept, status.sorts), (2, 3));
+    assert_eq!((status.kept, status.sorts, status.displaced), (2, 3, 1));
     assert!(status.bytes <= status.limit_bytes);
     cache.forget(&key("a"));
     assert_eq!(["a", "c"].map(is_kept), [false, true]);

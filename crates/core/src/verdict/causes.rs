@@ -14,7 +14,12 @@ pub(super) const ABSENT: &[Kind] = &[
     Kind::DiskFull,
 ];
 /// The reasons why a member answers late.
-const STRAINED: &[Kind] = &[Kind::Memory, Kind::Slow, Kind::Overloaded];
+const STRAINED: &[Kind] = &[
+    Kind::Memory,
+    Kind::OrdersDisplaced,
+    Kind::Slow,
+    Kind::Overloaded,
+];
 /// The reasons for refused requests that are in neither `ABSENT` nor `STRAINED`.
 const REFUSING: &[Kind] = &[
     Kind::CacheFull,

@@ -50,7 +50,7 @@ const COUNTED: Smoothing = Smoothing {
     ..REMEMBERED
 };
 
-const SMOOTHED: [(Kind, Smoothing); 9] = [
+const SMOOTHED: [(Kind, Smoothing); 10] = [
     // One late answer makes the failure detector rate a member as slow for three seconds.
     (
         Kind::Slow,
@@ -84,6 +84,7 @@ const SMOOTHED: [(Kind, Smoothing); 9] = [
     ),
     (Kind::CacheFull, FLICKERING),
     (Kind::CacheTombstones, FLICKERING),
+    (Kind::OrdersDisplaced, COUNTED),
     (Kind::Overloaded, COUNTED),
     (Kind::RequestsFail, COUNTED),
     (

@@ -196,7 +196,9 @@ fn of_programs(vitals: &Vitals, figures: &Figures) -> Vec<Symptom> {
         .collect()
 }
 
-fn of_counts(node: &str, recent: RecentCounts) -> [Option<Symptom>; 4] {
+fn of_counts(node: &str, recent: RecentCounts) -> [Option<Symptom>; 5] {
+    /// A few sorts in one window are usual when programs turn to other keys.
+    const FEW_ORDERS: u64 = 5;
     let counted =
         |kind, subject, count| (count > 0).then(|| Symptom::new(kind, subject).counting(count));
     let is_over_a_percent = |it: &Symptom| it.amount * 100 > recent.answered;
@@ -210,6 +212,7 @@ fn of_counts(node: &str, recent: RecentCounts) -> [Option<Symptom>; 4] {
             }
         }),
         counted(Kind::Overloaded, node, recent.shed),
+        counted(Kind::OrdersDisplaced, node, recent.displaced).filter(|it| it.amount > FEW_ORDERS),
         counted(Kind::RequestsSlow, CLUSTER, recent.slow).filter(is_over_a_percent),
         counted(Kind::Mended, node, recent.mended).map(|it| it.rated(Notice)),
     ]

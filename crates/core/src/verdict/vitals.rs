@@ -38,6 +38,9 @@ pub struct Vitals {
     pub redis: Option<RedisVitals>,
     /// The keys that have half of a size limit or more, each with its share in percent.
     pub near_limit: BTreeMap<String, u64>,
+    /// How many cached orders of large keys it has dropped since its start.
+    #[serde(skip)]
+    pub displaced_orders: u64,
     /// The bytes that its hints may take.
     #[serde(skip)]
     pub hint_limit: Option<u64>,
@@ -151,6 +154,8 @@ pub struct RecentCounts {
     pub mended: u64,
     /// The bytes of partitions that were transferred.
     pub transferred: u64,
+    /// The cached orders of large keys that were dropped to make room for others.
+    pub displaced: u64,
 }
 
 impl RecentCounts {
@@ -165,6 +170,7 @@ impl RecentCounts {
             slow: self.slow.saturating_sub(earlier.slow),
             mended: self.mended.saturating_sub(earlier.mended),
             transferred: self.transferred.saturating_sub(earlier.transferred),
+            displaced: self.displaced.saturating_sub(earlier.displaced),
         }
     }
 }

@@ -132,6 +132,7 @@ fn cause(joint: &JointSymptom) -> String {
         Kind::Behind => format!("{it} may be behind"),
         Kind::HintsNearLimit => format!("{it} uses {amount} % of its space for hints"),
         Kind::CacheFull | Kind::CacheTombstones => format!("the cache \"{it}\" {refuses} writes"),
+        Kind::OrdersDisplaced => format!("{it} sorts large keys again and again"),
         Kind::Overloaded => format!("{operations} found {it} overloaded"),
         Kind::RequestsFail => format!("{operations} failed at {by}"),
         Kind::RequestsSlow => format!("{operations} took over 0.5 s at {by}"),
@@ -156,72 +157,79 @@ fn cause(joint: &JointSymptom) -> String {
     }
 }
 
+/// The advice that does not depend on the situation.
+const ADVICE: &[(Kind, &str)] = &[
+    (
+        Kind::Cut,
+        "check the network and the firewalls between their peer addresses",
+    ),
+    (
+        Kind::Memory,
+        "large requests wait or are refused meanwhile; raise --memory if this repeats",
+    ),
+    (
+        Kind::Damaged,
+        "they are repaired once their other owners answer",
+    ),
+    (Kind::Mended, "check its disk, which may be about to fail"),
+    (Kind::Clock, "synchronise the clocks"),
+    (Kind::TooFewMembers, "add nodes; see quorate cluster join"),
+    (
+        Kind::NoMajority,
+        "requests may miss their quorum, and the members cannot change. If the others are \
+         permanently lost, restore the cluster from a backup, or save what is left: \
+         quorate export --quorum 1",
+    ),
+    (Kind::OldRing, "its log says why it refuses the newer one"),
+    (
+        Kind::HintsNearLimit,
+        "at --hint-bytes it refuses further hints, and writes for missing owners can fail",
+    ),
+    (
+        Kind::CacheFull,
+        "clients get OOM or 507 while eviction cannot bring it back to its size, because its \
+         keys are permanent or are written too fast. Delete keys, give them lifetimes, or raise \
+         the size with quorate cache set",
+    ),
+    (
+        Kind::CacheTombstones,
+        "clients get OOM or 507 while the tombstones of its evicted keys take over a quarter \
+         of the free disk space. Free some space, or wait until the tombstones are removed",
+    ),
+    (
+        Kind::OrdersDisplaced,
+        "the orders of its sorted sets, lists and streams do not fit into their sixteenth of --memory, so commands \
+         on them are slow. Raise --memory, or shorten the keys",
+    ),
+    (
+        Kind::Overloaded,
+        "it refuses operations beyond --max-in-flight; look for a hot key, or add a node",
+    ),
+    (
+        Kind::RequestsFail,
+        "the errors that the clients got name the reason",
+    ),
+    (
+        Kind::RequestsSlow,
+        "look for a hot or large key, a slow disk or a busy processor",
+    ),
+    (
+        Kind::WithoutHandover,
+        "if your programs use locks or ids, two clients may both have got one. Make their keys safe with \
+         quorate strong set PREFIX",
+    ),
+    (
+        Kind::TombstonesKept,
+        "deleted and expired keys leave the disks only while every member takes part",
+    ),
+    (
+        Kind::ReplicasDiffer,
+        "constant writes can cause that. Without writes, repair is not keeping up",
+    ),
+    (Kind::Other, "ask that node with its own program"),
+];
+
 fn fixed_advice(kind: Kind) -> Option<&'static str> {
-    const ADVICE: &[(Kind, &str)] = &[
-        (
-            Kind::Cut,
-            "check the network and the firewalls between their peer addresses",
-        ),
-        (
-            Kind::Memory,
-            "large requests wait or are refused meanwhile; raise --memory if this repeats",
-        ),
-        (
-            Kind::Damaged,
-            "they are repaired once their other owners answer",
-        ),
-        (Kind::Mended, "check its disk, which may be about to fail"),
-        (Kind::Clock, "synchronise the clocks"),
-        (Kind::TooFewMembers, "add nodes; see quorate cluster join"),
-        (
-            Kind::NoMajority,
-            "requests may miss their quorum, and the members cannot change. If the others are \
-             permanently lost, restore the cluster from a backup, or save what is left: \
-             quorate export --quorum 1",
-        ),
-        (Kind::OldRing, "its log says why it refuses the newer one"),
-        (
-            Kind::HintsNearLimit,
-            "at --hint-bytes it refuses further hints, and writes for missing owners can fail",
-        ),
-        (
-            Kind::CacheFull,
-            "clients get OOM or 507 while eviction cannot bring it back to its size, because its \
-             keys are permanent or are written too fast. Delete keys, give them lifetimes, or raise \
-             the size with quorate cache set",
-        ),
-        (
-            Kind::CacheTombstones,
-            "clients get OOM or 507 while the tombstones of its evicted keys take over a quarter \
-             of the free disk space. Free some space, or wait until the tombstones are removed",
-        ),
-        (
-            Kind::Overloaded,
-            "it refuses operations beyond --max-in-flight; look for a hot key, or add a node",
-        ),
-        (
-            Kind::RequestsFail,
-            "the errors that the clients got name the reason",
-        ),
-        (
-            Kind::RequestsSlow,
-            "look for a hot or large key, a slow disk or a busy processor",
-        ),
-        (
-            Kind::WithoutHandover,
-            "if your programs use locks or ids, two clients may both have got one. Make their keys safe with \
-             quorate strong set PREFIX",
-        ),
-        (
-            Kind::TombstonesKept,
-            "deleted and expired keys leave the disks only while every member takes part",
-        ),
-        (
-            Kind::ReplicasDiffer,
-            "constant writes can cause that. Without writes, repair is not keeping up",
-        ),
-        (Kind::Other, "ask that node with its own program"),
-    ];
     ADVICE.iter().find(|row| row.0 == kind).map(|row| row.1)
 }
 
@@ -315,7 +323,9 @@ fn command(kind: Kind, member: Option<&str>, inquiry: &Inquiry<'_>) -> String {
         (Kind::MarkedDown, Some(name)) if inquiry.may_be_marked_up(name) => {
             return format!("quorate cluster up {name}");
         }
-        (Kind::DiskFull | Kind::DiskLow | Kind::KeyNearLimit, _) => "quorate usage",
+        (Kind::DiskFull | Kind::DiskLow | Kind::KeyNearLimit | Kind::OrdersDisplaced, _) => {
+            "quorate usage"
+        }
         (Kind::CacheFull | Kind::CacheTombstones, _) => "quorate cache list",
         (
             Kind::Slow | Kind::Memory | Kind::Overloaded | Kind::RequestsSlow | Kind::PoppedLists,

@@ -58,6 +58,7 @@ kinds! {
     HintsNearLimit "hints_near_limit",
     CacheFull "cache_full",
     CacheTombstones "cache_tombstones",
+    OrdersDisplaced "orders_displaced",
     Overloaded "overloaded",
     RequestsFail "requests_fail",
     RequestsSlow "requests_slow",

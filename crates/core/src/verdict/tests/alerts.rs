@@ -43,6 +43,7 @@ const SITUATIONS: &[Situation] = &[
     (Kind::HintsNearLimit, "HintsNearLimit", |it| it.hints(801)),
     (Kind::CacheFull, "CacheRefusesWrites", |it| it.refuse(CacheRefusal::Overfull)),
     (Kind::CacheTombstones, "CacheRefusesWrites", |it| it.refuse(CacheRefusal::Tombstones)),
+    (Kind::OrdersDisplaced, "", |it| it.recent().displaced = 6),
     (Kind::Overloaded, "Sheds", |it| it.recent().shed = 1),
     (Kind::RequestsFail, "OperationsFail QuorumShortfalls", |it| it.recent().failed = 11),
     (Kind::RequestsSlow, "SlowOperations", |it| it.recent().slow = 11),
