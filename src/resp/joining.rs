@@ -73,9 +73,9 @@ impl Database {
         command: &KeyCommand,
     ) -> Option<oneshot::Receiver<JoinedResult>> {
         let is_alike = self.scope.is_none() && !self.has_allowance && !self.has_waited();
-        let is_decided_here = self.server.view.load().is_strong(key) && self.home_of(key).is_none();
+        let is_strong_here = self.server.view.load().is_strong(key) && self.home_of(key).is_none();
         // Full disks refuse a write that has a push, but must accept pops.
-        if !is_alike || !is_decided_here || self.are_disks_full() {
+        if !is_alike || !is_strong_here || self.are_disks_full() {
             return None;
         }
         let terms = JoinTerms {

@@ -10,8 +10,10 @@ use tokio::time::{Instant, sleep};
 use super::commands::row::SentCommand;
 use super::database::{Database, record_of};
 use super::protocol::arguments::{Parsed, fixed};
+use super::protocol::failures::{failure_reply, shown};
 use super::protocol::reply::RespReply;
 use super::taken::OpenPop;
+use crate::actors::requests::request::Failure;
 use crate::dynamo::command::{KeyCommand, ListCommand, Returned, Settlement, TAKEN_MS};
 use crate::dynamo::key::Key;
 use crate::security::tokens::Grant;
@@ -32,10 +34,17 @@ const NO_HOME: RespReply = fixed(
 impl Database {
     /// Refuses a key that is not strong. `feature` says what needs that.
     pub(super) fn require_strong(&self, key: &Key, feature: &str) -> Parsed<()> {
-        if self.server.view.load().is_strong(key) {
+        if self.is_known_as_strong(key)? {
             return Ok(());
         }
-        Err(needs_strong_key(feature, self.number))
+        Err(needs_strong_key(feature, key, self.number))
+    }
+
+    /// A node without a ring does not know the rules yet, and refuses the command for now.
+    fn is_known_as_strong(&self, key: &Key) -> Parsed<bool> {
+        let ring = self.server.view.load().ring.clone();
+        let ring = ring.ok_or_else(|| failure_reply(&Failure::NotServing))?;
+        Ok(ring.is_strong(key.as_bytes()))
     }
 
     /// Checks that a key may have these commands on lists and streams. A pop of an ordinary key becomes final.
@@ -44,20 +53,15 @@ impl Database {
         key: &Key,
         commands: &'a [KeyCommand],
     ) -> Parsed<(Cow<'a, [KeyCommand]>, Option<OpenPop>)> {
-        if commands
-            .iter()
-            .any(|it| matches!(it, KeyCommand::Stream(_)))
-        {
+        let is_on_stream = |it: &KeyCommand| matches!(it, KeyCommand::Stream(_));
+        let is_on_queue = |it: &&KeyCommand| is_on_stream(it) || matches!(it, KeyCommand::List(_));
+        let count @ 1.. = commands.iter().filter(is_on_queue).count() else {
+            return Ok((commands.into(), None));
+        };
+        if commands.iter().any(is_on_stream) {
             self.require_strong(key, "streams")?;
         }
-        let is_on_queue =
-            |it: &&KeyCommand| matches!(it, KeyCommand::List(_) | KeyCommand::Stream(_));
-        if let count @ 1.. = commands.iter().filter(is_on_queue).count() {
-            self.server
-                .in_flight
-                .sample()
-                .note_queue(key.as_bytes(), count);
-        }
+        (self.server.in_flight.sample()).note_queue(key.as_bytes(), count);
         let mut commands = Cow::Borrowed(commands);
         if !commands.iter().any(KeyCommand::pops_list) {
             return Ok((commands, None));
@@ -67,7 +71,7 @@ impl Database {
         if lists.any(|it| it.shared.has(key.as_bytes()) && it.home_of(key.as_bytes()).is_none()) {
             return Err(NO_HOME);
         }
-        if !view.is_strong(key) {
+        if !self.is_known_as_strong(key)? {
             self.node.noted_keys().note_pop(key);
             commands
                 .to_mut()
@@ -136,8 +140,12 @@ impl Database {
     }
 
     /// Whether these commands use a prefix from which a client of this node has lately taken jobs, or now tries to.
+    /// While the node has no ring, any pop may be such a try.
     pub(super) fn serves_workers(&self, commands: &[SentCommand]) -> bool {
         for (command, args) in commands.iter().filter(|it| it.0.is_alone) {
+            if self.server.view.load().ring.is_none() {
+                return true;
+            }
             let keys = command.all_keys_of(args).take(1);
             keys.for_each(|key| self.note_worker(&record_of(self.number, key)));
         }
@@ -195,8 +203,9 @@ impl Database {
 }
 
 /// The refusal of a feature for a key of this database that is not strong.
-pub(super) fn needs_strong_key(feature: &str, database: u8) -> RespReply {
+pub(super) fn needs_strong_key(feature: &str, key: &Key, database: u8) -> RespReply {
     RespReply::error(format!(
-        "UNSUPPORTED {feature} need a strong key: run `quorate strong set redis/{database}/`, or name a longer prefix that covers all keys of the queue"
+        "UNSUPPORTED {feature} need a strong key, and {} is ordinary: run `quorate strong set redis/{database}/`, or name a longer prefix that covers all keys of the queue",
+        shown(key)
     ))
 }

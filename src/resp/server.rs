@@ -100,7 +100,7 @@ impl RespServer {
     pub(super) fn for_tests(connections: Arc<Connections>) -> Self {
         use crate::actors::view::ring_view::{RingPublisher, View};
         use crate::actors::watch::hub::WatchHub;
-        use crate::dynamo::fixture::id;
+        use crate::dynamo::fixture::{id, ring};
 
         Self {
             address: ([127, 0, 0, 1], 6379).into(),
@@ -111,7 +111,8 @@ impl RespServer {
             counts: Arc::new(RedisCounts::new([])),
             in_flight: InFlight::at_most(1),
             readiness: watch::channel(Readiness::Ready).1,
-            view: RingPublisher::new(View::without_ring(id("a"))).view(),
+            view: RingPublisher::new(View::without_ring(id("a")).under(ring(&["a"]).into(), 1))
+                .view(),
             started: crate::clock::monotonic(),
             appendfsync: "always",
             time: ClusterTime::default(),

@@ -18,6 +18,7 @@ use super::lines::{MOST_LINES, WaitingLine};
 use super::protocol::arguments::Parsed;
 use super::protocol::reply::RespReply;
 use crate::dynamo::command::CommandError;
+use crate::dynamo::key::Key;
 use crate::security::tokens::Grant;
 
 /// How long after its timeout a client still waits for a try that it could abandon.
@@ -160,7 +161,15 @@ impl Database {
                 () = moment(deadline) => return Ok(RespReply::NullArray),
                 Some(place) = turns.next() => place,
             };
-            let outcome = command.try_once(self, Some(place.key), deadline).await;
+            // The rule may have been removed during the wait.
+            let outcome = match command
+                .keys
+                .iter()
+                .try_for_each(|it| self.key_to_await(it).map(drop))
+            {
+                Ok(()) => command.try_once(self, Some(place.key), deadline).await,
+                Err(refusal) => Err(refusal),
+            };
             if let Some(ended) = outcome.transpose() {
                 place.line.is_due.notify_one();
                 return ended;
@@ -169,15 +178,19 @@ impl Database {
         }
     }
 
+    fn key_to_await(&self, name: &[u8]) -> Parsed<Key> {
+        let key = self.key(name, Grant::Read)?;
+        self.require_strong(&key, "commands that wait")
+            .map(|()| key)
+    }
+
     fn join_lines(&self, command: &BlockedCommand<'_>) -> Parsed<Vec<Arc<WaitingLine>>> {
         let group = match &command.kind {
             WaitKind::Group(group) => Some(Bytes::copy_from_slice(group)),
             WaitKind::Take | WaitKind::Pop | WaitKind::Move | WaitKind::Read => None,
         };
         let join = |name: &Bytes| {
-            let key = self.key(name, Grant::Read)?;
-            self.require_strong(&key, "commands that wait")?;
-
+            let key = self.key_to_await(name)?;
             self.server.lines.join((key, group.clone())).ok_or_else(|| {
                 RespReply::error(format!(
                     "ERR the clients of this node wait for {MOST_LINES} keys, which is the limit"

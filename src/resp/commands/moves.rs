@@ -85,6 +85,9 @@ async fn copy(db: Database, args: Vec<Bytes>) -> Parsed<RespReply> {
 
 /// Returns whether it has written.
 async fn restore(db: &Database, key: &[u8], value: KeyContent, replaces: bool) -> Parsed<bool> {
+    if value.value.value_type() == Some(ValueType::Stream) {
+        db.require_strong(&db.key(key, Grant::Write)?, "streams")?;
+    }
     let command = if replaces {
         KeyCommand::Restore
     } else {

@@ -117,16 +117,40 @@ impl RespServer {
         if missing.is_some() {
             warn!(log, "a Redis client has sent a command that Quorate lacks");
         } else {
-            let error = String::from_utf8_lossy(error.get(..LOGGED_BYTES).unwrap_or(error));
+            let error = without_keys(error);
             warn!(log, "a Redis client has sent a write that Quorate does not support"; "error.message" => %error);
         }
     }
+}
+
+/// An error for the log. Errors show keys in double quotes, and a key may be a secret, such as the id of a session.
+fn without_keys(error: &[u8]) -> String {
+    let is_quote = |byte: &u8| *byte == b'"';
+    let mut error = error.to_vec();
+    if let Some((first, last)) =
+        (error.iter().position(is_quote)).zip(error.iter().rposition(is_quote))
+    {
+        error.splice(first..=last, "\"…\"".bytes());
+    }
+    error.truncate(LOGGED_BYTES);
+    String::from_utf8_lossy(&error).into_owned()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::resp::commands::table::COMMANDS;
+
+    #[test]
+    fn a_logged_error_names_no_key() {
+        let error =
+            br#"it writes the strong key "a\"b" and the key "session:7", which is ordinary"#;
+        assert_eq!(
+            without_keys(error),
+            r#"it writes the strong key "…", which is ordinary"#
+        );
+        assert_eq!(without_keys(b"no key"), "no key");
+    }
 
     #[test]
     fn no_missing_command_exists_and_other_words_are_not_named() {

@@ -35,12 +35,16 @@ pub fn listen(
     listeners.add(server.address, move || {
         let node = Rc::new(open());
         actix::spawn(database_of(&node, &server, Arc::default()).settle_pops());
-        let run = runner(node, server.clone());
+        let run = runner(node.clone(), server.clone());
         let (server, stopping) = (server.clone(), stopping.clone());
         fn_service(move |stream: Socket| {
             let (server, stopping) = (server.clone(), stopping.clone());
-            let run = run.clone();
+            let (node, run) = (node.clone(), run.clone());
             async move {
+                // The session needs the rules to decide how a MULTI runs.
+                if server.view.load().ring.is_none() {
+                    Box::pin(node.await_start()).await;
+                }
                 let id = server.counts.opened();
                 // Workers note their jobs over other connections, so all stay open until the pops are settled.
                 let closing = async {

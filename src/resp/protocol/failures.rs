@@ -3,6 +3,7 @@
 use super::arguments::{TIME_UNKNOWN, fixed};
 use super::reply::RespReply;
 use crate::actors::requests::request::{Applied, Failure};
+use crate::dynamo::key::Key;
 use crate::dynamo::sites::SiteRefusal;
 use crate::dynamo::transaction::TransactionFailure;
 
@@ -79,4 +80,16 @@ impl From<TransactionFailure> for RespReply {
             }
         }
     }
+}
+
+/// The most characters of a key that an error shows.
+const SHOWN_CHARACTERS: usize = 200;
+
+/// A key in an error. The log leaves out what stands in double quotes.
+pub(in crate::resp) fn shown(key: &Key) -> String {
+    let name = String::from_utf8_lossy(key.as_bytes());
+    format!(
+        "{:?}",
+        name.chars().take(SHOWN_CHARACTERS).collect::<String>()
+    )
 }

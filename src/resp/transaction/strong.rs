@@ -5,18 +5,8 @@ use crate::dynamo::key::Key;
 use crate::dynamo::ring::Strength;
 use crate::dynamo::transaction::{RunStop, TransactionMachine};
 use crate::resp::database::Database;
+use crate::resp::protocol::failures::shown;
 use crate::resp::workspace::Workspace;
-
-/// The most characters of a key that an error shows.
-const SHOWN_CHARACTERS: usize = 200;
-
-fn shown(key: &Key) -> String {
-    let name = String::from_utf8_lossy(key.as_bytes());
-    format!(
-        "{:?}",
-        name.chars().take(SHOWN_CHARACTERS).collect::<String>()
-    )
-}
 
 impl Database {
     /// The outcome of a transaction on these keys that cannot be atomic. With a strong key it must not run in parts either.

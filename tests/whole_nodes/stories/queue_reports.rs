@@ -113,7 +113,7 @@ fn p22_an_acknowledgement_takes_effect_although_the_owner_of_its_list_is_killed(
     });
 }
 
-/// sidekiq/sidekiq#5558.
+/// sidekiq/sidekiq#5558. A producer on the same node tries a push beside each pop, and the two must not share a write.
 #[test]
 fn p22_full_disks_refuse_a_push_and_let_the_workers_drain_the_queue() {
     for_seeds(1..=1, |world| async move {
@@ -126,8 +126,7 @@ fn p22_full_disks_refuse_a_push_and_let_the_workers_drain_the_queue() {
             world.hosts.of(&node.name).disk.state().left = Some(24 << 20);
         }
         sleep(Duration::from_secs(2)).await;
-        let refusal = client.say(&push).await;
-        assert!(refusal.starts_with("-OOM"), "{refusal}");
+        let mut producer = client_of(&cluster, 0).await;
         for number in 0..30 {
             let job = job(number);
             let (take, head) = match number % 3 {
@@ -139,7 +138,9 @@ fn p22_full_disks_refuse_a_push_and_let_the_workers_drain_the_queue() {
                 ),
             };
             let replies = format!("{head}$1000|{job}|{}", ":1|".repeat(number % 3 / 2));
-            assert_eq!(client.say(&take).await, replies, "job {number}");
+            let (refusal, taken) = tokio::join!(producer.say(&push), client.say(&take));
+            assert!(refusal.starts_with("-OOM"), "{refusal}");
+            assert_eq!(taken, replies, "job {number}");
         }
         sleep(RETURN_TIME).await;
         assert_eq!(client.say("RPOP jobs|EXISTS jobs working").await, "$-1|:0|");

@@ -8,7 +8,7 @@ use quorate_lab::harness::Cluster;
 use rustix::process::Signal;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::strong::start_strong;
+use super::strong::{ask_for_rule, start_strong};
 use super::{RedisTalk, first_owner, numbered, talk};
 use crate::seeds::for_seeds;
 use crate::workloads::words;
@@ -297,6 +297,24 @@ fn p22_without_a_majority_a_worker_waits_and_is_then_closed_without_an_error() {
 }
 
 #[test]
+fn p22_a_worker_gets_no_error_from_a_node_that_has_no_ring_yet() {
+    for_seeds(1..=1, |world| async move {
+        let mut list = WorkedList::with(&world, "a").await;
+        for node in 0..3 {
+            list.cluster.kill(node).unwrap();
+        }
+        list.cluster.process(list.own).wipe().unwrap();
+        list.cluster.start_node(list.own).unwrap();
+        sleep(MOMENT).await;
+        for pop in ["LPOP q", "BLPOP q 0", "XREADGROUP GROUP g c STREAMS s >"] {
+            let mut worker = RedisTalk::to(&list.cluster.all_nodes()[list.own]).await;
+            let reply = worker.0.call(&words(pop)).await;
+            assert!(reply.is_err(), "{pop}: {:?}", reply.map(|it| it.value));
+        }
+    });
+}
+
+#[test]
 fn p22_on_full_disks_a_push_is_refused_and_the_queue_drains() {
     for_seeds(1..=1, |world| async move {
         let mut list = WorkedList::with(&world, "a b c").await;
@@ -346,6 +364,15 @@ fn p22_streams_and_waits_outside_a_strong_prefix_are_refused_with_the_rule_to_se
             let reply = list.worker.say(command).await;
             let names_rule = reply.contains("`quorate strong set redis/1/`");
             assert!(reply.starts_with("-UNSUPPORTED") && names_rule, "{reply}");
+            assert!(reply.contains("and \"redis/1/"), "{reply}");
         }
+        let copied = list.seen("XADD s 1-1 a b|COPY s s DB 1").await;
+        assert!(copied.starts_with("$3|1-1|-UNSUPPORTED"), "{copied}");
+        let removal = async {
+            sleep(MOMENT).await;
+            ask_for_rule(&list.cluster, "redis/0/", true).await;
+        };
+        let ended = tokio::join!(list.seen("BLPOP idle 30"), removal).0;
+        assert!(ended.starts_with("-UNSUPPORTED"), "{ended}");
     });
 }

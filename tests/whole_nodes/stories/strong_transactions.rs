@@ -32,7 +32,8 @@ const COUNT: &str = "EVAL \"redis.call('GET', KEYS[1]) local count \
     count = (count or own) == own and own or -1 end return count\"";
 
 async fn start_with_slow_links(world: &Rc<World>, nodes: u16) -> Cluster {
-    let cluster = start_strong(world, nodes, "", "redis/0/").await;
+    // All 10 000 keys of the largest story must be under way at once.
+    let cluster = start_strong(world, nodes, "--max-in-flight 16384", "redis/0/").await;
     network(|it| it.delay = LINK);
     cluster
 }
@@ -292,5 +293,27 @@ fn p21_transfers_keep_their_sum_while_the_rule_is_removed() {
         for node in cluster.member_nodes() {
             assert_eq!(talk(node, &format!("{TRANSFER} a b c d 0")).await, ":0|");
         }
+    });
+}
+
+/// The MULTI arrives before the node has the ring. With the second seed, the ring comes too late for it.
+#[test]
+fn p21_a_node_with_an_empty_disk_runs_no_multi_before_it_knows_the_rules() {
+    for_seeds(1..=2, |world| async move {
+        let mut cluster = start_strong(&world, 3, "", "redis/0/s").await;
+        cluster.kill(0).unwrap();
+        cluster.process(0).wipe().unwrap();
+        let (delay, refusal) =
+            [(LINK, "|-UNSUPPORTED"), (100 * LINK, "|-EXECABORT")][world.seed as usize - 1];
+        network(|it| it.delay = delay);
+        cluster.start_node(0).unwrap();
+        sleep(3 * LINK).await;
+        let replies = talk(&cluster.all_nodes()[0], "MULTI|SET s 1|SET outside 1|EXEC").await;
+        assert!(replies.contains(&format!("QUEUED{refusal}")), "{replies}");
+        network(|it| it.delay = LINK);
+        assert_eq!(
+            talk(&cluster.all_nodes()[1], "EXISTS s outside").await,
+            ":0|"
+        );
     });
 }

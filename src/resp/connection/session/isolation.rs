@@ -25,10 +25,16 @@ pub(super) enum MultiIsolation {
     FallsBack,
     /// The same with a strong key. It does not run.
     Refused,
+    /// The node has no ring yet, and so cannot know whether the keys are strong. It does not run.
+    Undecided,
 }
 
 fn is_script((command, _): &SentCommand) -> bool {
     matches!(command.run, CommandRun::Script)
+}
+
+fn is_on_data((command, _): &SentCommand) -> bool {
+    !matches!(command.run, CommandRun::Connection)
 }
 
 /// Each key that the commands name, with its database. The commands begin in the database `selected`.
@@ -44,6 +50,9 @@ fn named_keys(commands: &[SentCommand], mut selected: u8) -> impl Iterator<Item 
 
 impl RespSession {
     pub(super) fn isolation_of(&self, commands: &[SentCommand]) -> MultiIsolation {
+        if self.server.view.load().ring.is_none() && commands.iter().any(is_on_data) {
+            return MultiIsolation::Undecided;
+        }
         let records = named_keys(commands, self.database)
             .filter_map(|(database, key)| Key::new(record_of(database, key)).ok());
         let may_fall_back = self.server.may_fall_back(records);
@@ -62,7 +71,7 @@ impl RespSession {
     }
 
     fn needs_transaction(&self, commands: &[SentCommand], names_strong_key: bool) -> bool {
-        let on_data = || (commands.iter()).filter(|it| !matches!(it.0.run, CommandRun::Connection));
+        let on_data = || commands.iter().filter(|it| is_on_data(it));
         // A script alone is a transaction already.
         if on_data().nth(1).is_none() && on_data().all(is_script) {
             return false;

@@ -7,6 +7,7 @@ use bytes::Bytes;
 
 use super::RespSession;
 use super::isolation::{CHANGES_CONNECTION, MultiIsolation};
+use crate::dynamo::coordinator::Failure;
 use crate::dynamo::key::Key;
 use crate::limits::{REDIS_ARGUMENTS, REDIS_BUFFER_BYTES, REDIS_COMMAND_BYTES};
 use crate::resp::client::{ONE_KEY, WatchedKeys, only_watched};
@@ -16,6 +17,7 @@ use crate::resp::connection::pipeline::{CommandWork, PlannedReply};
 use crate::resp::database::{authorize, prefix_of, record_of};
 use crate::resp::protocol::arguments::{Parsed, database_number, fixed};
 use crate::resp::protocol::encoder::encoded_bytes;
+use crate::resp::protocol::failures::failure_reply;
 use crate::resp::protocol::reply::{RespReply, UNSUPPORTED};
 use crate::resp::queues::needs_strong_key;
 use crate::resp::transaction::{ON_STRONG_KEYS, not_atomic};
@@ -154,10 +156,10 @@ impl RespSession {
         let mut keys = (command.all_keys_of(args))
             .filter_map(|key| Key::new(record_of(self.database, key)).ok());
         // A node without a ring does not know the rules yet.
-        if view.ring.is_some() && keys.any(|key| !view.is_strong(&key)) {
-            return Err(needs_strong_key("streams", self.database));
+        match keys.find(|key| view.ring.is_some() && !view.is_strong(key)) {
+            Some(key) => Err(needs_strong_key("streams", &key, self.database)),
+            None => Ok(()),
         }
-        Ok(())
     }
 
     fn batch_of_nothing(&self, exec: &'static RespCommand) -> CommandBatch {
@@ -191,6 +193,7 @@ impl RespSession {
         let refusal = match (watched, self.isolation_of(&queued.commands)) {
             (Err(why), _) => why,
             (_, MultiIsolation::Refused) => not_atomic(ON_STRONG_KEYS, CHANGES_CONNECTION),
+            (_, MultiIsolation::Undecided) => failure_reply(&Failure::NotServing),
             (Ok(watched), isolation) => return self.work_of(exec, queued, watched, isolation),
         };
         let reply = PlannedReply::Known(self.refuse(args, refusal));
