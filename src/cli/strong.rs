@@ -11,10 +11,13 @@ use super::failure::CliError;
 use super::prefix;
 use super::rules::{RuleArgs, STRONG_PATH, UNCHANGED, prefix_of, siblings};
 use crate::terminal::{Streams, cell, flag, joined, list, number, printable, table, with_head};
-use crate::text::quoted;
+use crate::text::{counted, quoted};
 
 const TWO_REPLICAS: &str = "warning: each key has 2 replicas, so a strong key is unavailable while either of its \
     owners is away. With 3 replicas, one may fail";
+
+const QUEUES_END: &str = "Without the rule, blocking commands and streams are refused, which ends most workers, and a \
+    failure can lose or double the elements of a list. The data stays";
 
 /// The subcommands of `quorate strong`.
 #[derive(Debug, clap::Subcommand)]
@@ -117,13 +120,23 @@ fn announce_rule(
     }
 }
 
-/// Says which rule of a shorter prefix applies after a removal, if any.
+/// Says which rule of a shorter prefix applies after a removal, if any, and asks if job queues are in use.
 fn announce_removal(
     prefix: &str,
     trial: &Value,
     common: &RuleArgs,
     streams: &mut Streams<'_>,
 ) -> Result<(), CliError> {
+    if let queues @ 1.. = number(trial, "busy_queues") {
+        writeln!(
+            streams.stderr,
+            "clients have used {} under this rule in the last minute. {QUEUES_END}",
+            counted(queues, "queue")
+        )?;
+        if common.asks() {
+            confirm_reversible("Remove the strong rule?", UNCHANGED, streams)?;
+        }
+    }
     if let Some(rule) = trial.get("rule").and_then(Value::as_str).map(printable) {
         writeln!(
             streams.stderr,

@@ -52,8 +52,8 @@ const NO_MERGE: &str = "The key holds other values, and counters, maps and sorte
     Import the line with keep or replace";
 
 /// The refusal of a line that would give a strong key siblings.
-const NO_SIBLINGS: &str = "The key is strong, so it can get only one value. Leave one value in the line, and import it \
-    with keep or replace if the key has another one";
+const NO_SIBLINGS: &str = "The key is strong, so it can get only one value. If it has another value already, import \
+    the line with --existing keep or --existing replace. If the line has several values, leave one";
 
 /// One request's lines, and how to write them.
 #[derive(Debug)]

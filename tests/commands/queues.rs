@@ -107,6 +107,13 @@ fn the_busiest_queues_have_their_length_their_age_and_their_waiting_clients() {
         table.contains("COMMANDS  LENGTH  OLDEST  WAITING"),
         "{table}"
     );
+    commands.refuses(
+        0,
+        "strong remove redis/0/ --dry-run",
+        "have used 4 queues under this rule",
+    );
+    commands.refuses(2, "strong remove redis/0/", "the rules were not changed");
+    commands.run(0, "strong remove redis/0/ --yes");
 }
 
 #[test]
@@ -203,4 +210,29 @@ fn p22_a_queue_and_its_waiting_worker_outlast_the_kill_of_another_node() {
         );
     }
     assert_eq!(worker.receive().bytes(), b"*2\r\n$4\r\ndone\r\n$1\r\nb\r\n");
+}
+
+/// Each order takes about 4.5 MiB, and together they may take 16.
+#[test]
+#[ignore = "make test"]
+fn the_status_says_when_large_sorted_sets_displace_each_others_orders() {
+    let (cluster, redis) = start_cluster(1, &["--memory", "256MiB"]);
+    let (commands, mut client) = (FollowedBackup::of(&cluster), RedisConnection::to(&redis[0]));
+    for (set, first) in (0..5).flat_map(|set| (0..8).map(move |part| (set, 1000 * part))) {
+        let members = (first..first + 1000).map(|n| format!("{n} {n:0500}"));
+        let members = members.collect::<Vec<_>>().join(" ");
+        assert_eq!(
+            ask(&mut client, &format!("ZADD set{set} {members}")),
+            ":1000\r\n"
+        );
+    }
+    let mut names_cause_after_pops = |sets: usize| {
+        for set in (0..sets).cycle().take(15) {
+            assert!(ask(&mut client, &format!("ZPOPMIN set{set}")).starts_with("*2"));
+        }
+        let (shown, _) = commands.run(0, "status -o table");
+        shown.contains("sorts large keys again and again") && shown.contains("Raise --memory")
+    };
+    assert!(!names_cause_after_pops(3));
+    assert!(names_cause_after_pops(5));
 }

@@ -86,6 +86,11 @@ impl QueueRules {
         self.0.is_empty()
     }
 
+    /// Whether a rule may cover the keys of this command. One for streams covers no blocking pop.
+    pub(super) fn may_cover(&self, command: &str) -> bool {
+        (self.0.values().flatten()).any(|it| *it != STREAMS || command.starts_with('x'))
+    }
+
     /// One line for each rule.
     pub(super) fn advice(&self) -> impl Iterator<Item = String> {
         self.0.iter().map(|((database, prefix), all)| {

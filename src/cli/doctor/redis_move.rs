@@ -148,7 +148,8 @@ pub(super) fn judge(
     }
     findings.extend(events(survey, live).map(Err));
     findings.extend(queues.advice().map(Err));
-    let unseen = named(&used, ON_STRONG_KEYS).filter(|_| queues.is_empty());
+    let uncovered = used.iter().filter(|it| !queues.may_cover(&it.0));
+    let unseen = named(&uncovered.cloned().collect::<Vec<_>>(), ON_STRONG_KEYS);
     findings.extend(unseen.map(|names| Err(format!("{names}: {QUEUE_UNSEEN}"))));
     judge_keys(survey, !queues.is_empty(), &mut notes, &mut findings);
     match live {

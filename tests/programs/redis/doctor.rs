@@ -295,7 +295,7 @@ fn the_doctor_prints_the_rules_of_queues_and_warns_of_caches_within_them() {
     );
     run(&mut client, "RPUSH log a b|LPOP log");
     says(&url, 0, "LPOP: during a failure");
-    run(&mut client, "BLPOP log 1");
+    run(&mut client, "BLPOP log 1|XADD orders * a 1");
     says(&url, 1, "BLPOP: Quorate refuses these commands");
     let rule = "for blocking pops: quorate strong set redis/0/work:";
     watching(&redis, "RPUSH work:7 a|BRPOP work:7 1").ends(1, &[rule]);

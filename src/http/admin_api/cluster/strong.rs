@@ -1,5 +1,8 @@
 //! `/cluster/strong`: the strong rules, and what a change of them waits for.
 
+use std::collections::BTreeSet;
+
+use actix_web::web;
 use serde::Deserialize;
 use serde_json::json;
 
@@ -7,8 +10,9 @@ use super::cache::cache_of;
 use super::plan::{mark_dry_run, next_ring};
 use super::{answered, propose};
 use crate::actors::handles::cluster_query::Answers;
+use crate::actors::peers::client::PeerClient;
 use crate::dynamo::key::MAX_KEY_BYTES;
-use crate::dynamo::ring::{Change, Ring, SCRIPTS_RECORD};
+use crate::dynamo::ring::{Change, Ring, SCRIPTS_RECORD, Strength};
 use crate::http::admin_api::api::{ActingOperator, Answer, Api, Json};
 use crate::http::answer::line;
 use crate::http::api_error::Code;
@@ -75,6 +79,7 @@ pub(super) struct WantedStrong {
 pub(super) async fn change(
     api: Api,
     by: ActingOperator,
+    peers: web::Data<PeerClient>,
     Json(wanted): Json<WantedStrong>,
 ) -> Answer {
     let prefix = &wanted.prefix;
@@ -96,12 +101,22 @@ pub(super) async fn change(
     }
     let next = next_ring(&ring, &change)?;
     let after = next.as_ref().unwrap_or(&ring);
+    let mut queues = BTreeSet::new();
+    if wanted.remove {
+        let reports = api.node.all_tops(&peers, &ring).await.into_iter();
+        let busy = reports
+            .filter_map(|it| it.1)
+            .flat_map(|it| it.queues)
+            .map(|it| it.key);
+        queues.extend(busy.filter(|key| after.strength(key) == Strength::Ending));
+    }
     let mut shown = json!({
         "epoch": ring.epoch,
         "changed": next.is_some(),
         "state": after.strength(prefix.as_bytes()),
         "rule": after.strong_rule_of(prefix.as_bytes()),
         "replicas": ring.replicas,
+        "busy_queues": queues.len(),
         "caches": caches_within(&ring, prefix),
         "cache": match &next {
             Some(next) => cache_of(&api, next, prefix).await?,

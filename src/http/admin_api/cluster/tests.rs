@@ -8,11 +8,14 @@ use std::collections::BTreeSet;
 
 use actix_web::http::Method;
 use actix_web::test::{TestRequest, call_service, init_service, read_body_json};
+use actix_web::web::Data;
 use serde_json::{Value, json};
 
+use crate::actors::peers::client::PeerClient;
 use crate::http::admin_api::app;
 use crate::http::admin_api::tests::api;
 use crate::http::client_api::OPENAPI;
+use crate::testing::fake_node::proof;
 
 fn contract() -> Value {
     serde_json::from_str(OPENAPI).unwrap()
@@ -21,7 +24,8 @@ fn contract() -> Value {
 /// Answers a request; gives status and JSON.
 async fn answer(method: &str, path: &str, body: Option<&Value>) -> (u16, Value) {
     let (_node, api) = api(None).await;
-    let app = init_service(app(api)).await;
+    let peers = Data::new(PeerClient::new(proof()));
+    let app = init_service(app(api).app_data(peers)).await;
     let method = Method::from_bytes(method.to_ascii_uppercase().as_bytes()).unwrap();
     let request = TestRequest::default().method(method).uri(path);
     let request = match body {
