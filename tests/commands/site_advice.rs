@@ -209,3 +209,48 @@ fn a_site_that_is_a_minute_behind_points_to_the_status_of_the_other() {
     });
     assert!(shown_by(us.node(), &status, "quorate status").contains("1 of 1 nodes ready"));
 }
+
+#[test]
+#[ignore = "make test"]
+fn a_lost_home_saves_its_unsent_strong_writes_and_then_follows_the_new_home() {
+    let [eu, us] = two_sites(1, &[], &["id"]);
+    let ends_with = |site: &TestSite, value: u64| {
+        eventually(LINK_TIME, "the home answers", || {
+            Client::new().get(&site.node().url("id")).values() == [json!(value)]
+        });
+    };
+    let put = |site: &TestSite, value: u64| {
+        eventually(LINK_TIME, "the home takes the write", || {
+            let url = site.node().url("id");
+            Client::new().put(&url, &json!(value), "latest").status == 200
+        });
+    };
+    for line in ["quorate site home id us", "quorate strong set id"] {
+        typed(eu.node(), line);
+        typed(us.node(), line);
+    }
+    put(&eu, 1);
+    us.wait_for(&eu);
+    eu.cut();
+    us.cut();
+    put(&us, 2);
+    typed(eu.node(), "quorate site home id eu");
+    eu.change("forget", &json!({"name": "us"}));
+    ends_with(&eu, 1);
+    put(&eu, 3);
+
+    eu.heal();
+    us.heal();
+    eu.add(&us);
+    let file = us.cluster.dir.path().join("unsent.jsonl");
+    problem(&us, "it has forgotten this site");
+    typed(
+        us.node(),
+        &format!("{REJOIN} --yes --save {}", file.display()),
+    );
+    let saved = std::fs::read_to_string(file).unwrap();
+    assert!(saved.contains("\"id\"") && saved.contains("[2]"), "{saved}");
+    ends_with(&us, 3);
+    put(&us, 4);
+    ends_with(&eu, 4);
+}

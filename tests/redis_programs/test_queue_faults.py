@@ -5,6 +5,7 @@ The variable JOBS sets the least number of jobs of the slow tests. pytest shows 
 
 import contextlib
 import dataclasses
+import json
 import os
 import re
 import signal
@@ -16,7 +17,7 @@ from pathlib import Path
 import pytest
 import redis
 
-from queue_load import JobLoad, Program
+from queue_load import IDLE_SECONDS, JobLoad, Program
 from servers import (
     HERE,
     HOST,
@@ -25,17 +26,22 @@ from servers import (
     cluster,
     dev,
     fault,
+    free_port,
     make_strong,
     nginx,
     process_id,
+    redis_command,
     redis_server,
     run,
+    running,
+    wait_until,
 )
 
 JOBS = int(os.environ.get("JOBS", "5000"))
 CACHE = Path(os.environ["CACHE"])
 # A pause or a cut outlasts the 15 s after which a popped element returns.
 OUTAGE_SECONDS = 17
+RESTART_SECONDS = 3
 
 
 def python(words: str) -> list[str]:
@@ -131,7 +137,9 @@ def suffer(program: Program, jobs: int, faults: list[tuple[str, int]], directory
         for done, (kind, node) in enumerate(faults, 1):
             load.wait_for_runs(max(jobs * done // (len(faults) + 1), len(load.runs()) + 20))
             with fault(kind, node, directory, ports):
-                load.wait_for_runs(len(load.runs()) + 20)
+                # A producer without a timeout adds nothing while its node is paused.
+                if kind != "pause":
+                    load.wait_for_runs(len(load.runs()) + 20)
                 load.go_on_for(0 if kind == "kill" else OUTAGE_SECONDS)
         with redis.Redis(HOST, ports[2]) as store:
             load.finish(store, may_lose=len(faults) * program.pops_delayed_jobs)
@@ -149,6 +157,33 @@ def test_redis_runs_each_job_once(program: Program, tmp_path: Path) -> None:
         with load.running(100):
             load.finish(store)
     assert load.doubled() == []
+
+
+@pytest.mark.full
+@pytest.mark.parametrize(
+    "program", [name for name, it in PROGRAMS.items() if it.strands_jobs or not it.reconnects], indirect=True
+)
+def test_restarts_of_redis_show_the_weakness_that_the_other_tests_allow(program: Program, tmp_path: Path) -> None:
+    """Whether a worker exits depends on the command that meets the restart, so Redis restarts many times."""
+    port = free_port()
+    command = [*redis_command(tmp_path, port), "--appendonly", "yes", "--appendfsync", "always"]
+    load = JobLoad(dataclasses.replace(program, most_waiting=1000), [port] * 3, tmp_path / "jobs")
+    with load.running(1000):
+        for _ in range(3 if program.strands_jobs else 20):
+            with running(command, [port]):
+                load.wait_for_runs(len(load.runs()) + 20)
+                exits = sum(worker.exits for worker in load.workers)
+            load.go_on_for(RESTART_SECONDS)
+            if has_exited := sum(worker.exits for worker in load.workers) > exits:
+                break
+        assert has_exited != program.reconnects, load
+        if program.strands_jobs:
+            with running(command, [port]):
+                load.is_enough.set()
+                load.supervise(load.feeder.done, "all jobs are added")
+                load.go_on_for(2 * IDLE_SECONDS)
+                assert load.missing(), load
+    print(load)
 
 
 def restart_each_node(load: JobLoad, ports: list[int], jobs: int, directory: Path) -> None:
@@ -209,8 +244,8 @@ def test_fifty_workers_of_rq_lose_none_of_few_jobs_when_the_holder_is_killed(tmp
     pool = dataclasses.replace(PROGRAMS["rq"], worker=python("rq.cli worker-pool --num-workers 25"), most_waiting=3)
     with cluster(tmp_path, "--strong", "redis/0/") as ports:
         ring = [os.environ["QUORATE"], "ring", "redis/0/rq:queue:default", "--admin", admin_address(ports)]
-        [number] = re.findall(r"holder +n(\d)", subprocess.check_output(ring, text=True, timeout=60))
-        holder = int(number) - 1
+        wait_until(lambda: json.loads(subprocess.check_output(ring, timeout=60))["holder"], "the queue has a holder")
+        holder = int(json.loads(subprocess.check_output(ring, timeout=60))["holder"].removeprefix("n")) - 1
         others = [port for port in ports if port != ports[holder]]
         load = JobLoad(pool, others * 2, tmp_path / "jobs")
         with load.running(90), redis.Redis(HOST, others[0]) as store:

@@ -6,7 +6,7 @@ use serde::Serialize;
 
 use super::strong::StrongTally;
 use super::strong::queues::QueueTally;
-use super::violation::MISSING_READS;
+use super::violation::{MISSING_READS, is_below};
 use crate::history::{
     ClientAction, ClientOutcome, History, Operation, RunPhase, SiteRecord, SkippedCheck,
 };
@@ -156,10 +156,6 @@ pub(super) fn check(history: &History, counts: &RunCounts) -> Vec<String> {
         ));
     }
     out
-}
-
-fn is_below(part: usize, whole: usize, percent: usize) -> bool {
-    part * 100 < whole * percent
 }
 
 /// The missing final reads. Every written key must be read twice from every node.

@@ -294,3 +294,7 @@ pub(super) fn shows(operation: &Operation) -> String {
 pub(super) fn seconds(micros: u64) -> String {
     format!("{}.{:03}", micros / 1_000_000, micros / 1000 % 1000)
 }
+
+pub(super) fn is_below(part: usize, whole: usize, percent: usize) -> bool {
+    part * 100 < whole * percent
+}

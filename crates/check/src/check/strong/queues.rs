@@ -13,7 +13,7 @@ use serde::Serialize;
 use super::model::describe;
 use super::service::{self, MajorityService};
 
-use crate::check::violation::{Breach, Findings, MISSING_READS};
+use crate::check::violation::{Breach, Findings, MISSING_READS, is_below};
 use crate::history::strong::{
     CheckedRequest, GAVE_UP, MOST_POPPED, QueueRequest, QueueStep, RuleWindow, RuleWindows,
 };
@@ -95,7 +95,7 @@ pub(in crate::check) fn check(
         void.extend(queue.why_void());
     }
     let (known, all) = (tally.requests - tally.unknown, tally.requests);
-    if known * 100 < all * DETERMINATE {
+    if is_below(known, all, DETERMINATE) {
         void.push(format!(
             "only {known} of {all} requests on queues have a known result: less than {DETERMINATE} %"
         ));

@@ -36,6 +36,9 @@ const FINAL_READER: u32 = 2999;
 /// A worker closes its connection after one turn in so many, and leaves one delivery in so many unacknowledged.
 const LAPSE_EVERY: usize = 12;
 
+/// The elements of a large push. Moves then find a list of which only the ends come with its lock.
+const BURST: usize = 12;
+
 /// By this time after the last pop, every unconfirmed element has returned.
 const RETURN_TIME: Duration = Duration::from_millis(TAKEN_MS + 2000);
 
@@ -156,9 +159,13 @@ impl<'a> QueueClients<'a> {
 /// Its methods return `None` if a request got no answer.
 impl QueueCaller<'_> {
     async fn push(&mut self, queue: JobQueue) -> Option<()> {
-        let is_double = queue != JobQueue::Grouped && self.random.below(4) == 0;
+        let count = match (queue, self.random.below(8)) {
+            (JobQueue::Moved, 0) => BURST,
+            (JobQueue::Moved | JobQueue::Popped, 1 | 2) => 2,
+            _ => 1,
+        };
         let new = |_| self.run.recorder.borrow_mut().next_id();
-        let elements = (0..=usize::from(is_double)).map(new).collect();
+        let elements = (0..count).map(new).collect();
         self.perform(queue, queue.push(elements)).await.map(drop)
     }
 

@@ -14,7 +14,7 @@ pub(in crate::verify) const QUEUE_PREFIX: &str = "redis/0/queue-";
 const JOB: &str = "job-";
 
 /// One element in so many has so many bytes of padding. A few of those make a key too large to be sent with its lock.
-const PADDING: (u64, usize) = (8, 3000);
+const PADDING: (u64, usize) = (4, 3000);
 
 /// One acknowledged entry in so many stays in its stream.
 const KEPT_EVERY: u64 = 5;
