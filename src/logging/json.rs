@@ -67,6 +67,7 @@ fn write_frequent(line: &mut Vec<u8>, record: &Record<'_>, values: &OwnedKVList)
 struct PlainFields<'a>(&'a mut Vec<u8>);
 
 impl PlainFields<'_> {
+    #[inline]
     fn field(&mut self, name: Key) -> &mut Vec<u8> {
         let start = if self.0.is_empty() { b"{\"" } else { b",\"" };
         self.0.extend_from_slice(start);

@@ -162,8 +162,9 @@ impl View {
         self.ring.as_ref()?.strong_since(key.as_bytes())
     }
 
+    #[inline]
     pub fn is_strong(&self, key: &Key) -> bool {
-        self.strong_since(key).is_some()
+        (self.ring.as_ref()).is_some_and(|ring| ring.is_strong(key.as_bytes()))
     }
 
     /// The ring's feature level; the first one before there is a ring.

@@ -99,8 +99,10 @@ impl Ring {
     }
 
     /// Whether P20 holds for a key.
+    #[inline]
     pub fn is_strong(&self, key: &[u8]) -> bool {
-        self.membership.strong.since(key).is_some()
+        let table = &self.membership.strong;
+        !table.spans.is_empty() && table.since(key).is_some()
     }
 
     /// Whether some key with this prefix is strong.
