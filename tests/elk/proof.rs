@@ -58,14 +58,15 @@ fn seed_defect_25_every_panel_shows_the_operations_that_were_made() {
     let mut ledger = Ledger::default();
     ledger.fill(&cluster.nodes);
     ledger.count_via_redis(&cluster.nodes[0], &redis);
-    let keys = cluster.nodes[0].status()["keys"]
-        .as_u64()
-        .expect("a number");
-    let told = |file: &PathBuf| {
-        last(file, "keys-stored").is_some_and(|l| l.number("quorate.keys.count") == Some(keys))
-    };
+    // The last delete may have been answered before the first node had stored it.
+    let mut keys = 0;
     eventually(SOON, "every node tells of its keys", || {
-        files.iter().all(told)
+        keys = cluster.nodes[0].status()["keys"]
+            .as_u64()
+            .expect("a number");
+        files.iter().all(|file| {
+            last(file, "keys-stored").is_some_and(|l| l.number("quorate.keys.count") == Some(keys))
+        })
     });
     let shown = Shown::by(&elastic);
     let alive = || {

@@ -109,24 +109,29 @@ fn p18_a_script_on_one_key_of_a_distant_home_is_atomic_after_it_has_used_other_k
     });
 }
 
-/// The first script has more keys than the node has places. The others together keep all places taken.
+/// The commits of the other scripts keep all places taken, so a script seldom finds twenty free ones. A script that
+/// needs them all waits until the load ends.
 #[test]
 fn scripts_on_many_keys_get_their_locks_on_a_node_at_its_limit_of_requests() {
+    const SCRIPT: &str = "EVAL \"for n = 1, #KEYS do redis.call('incr', KEYS[n]) end return 1\" 20";
     for_seeds(1..=2, |world| async move {
         let cluster = start(&world, 3, "--max-in-flight 16").await;
         network(|it| it.delay = Duration::from_millis(2));
+        let (until, longest) = (
+            Instant::now() + Duration::from_secs(8),
+            Cell::new(Duration::ZERO),
+        );
         let count = async |client: usize| {
             let mut talk = RedisTalk::to(&cluster.all_nodes()[0]).await;
             let keys = numbered(20, |n| format!("{client}:{n}"));
-            let script = "for n = 2, #KEYS do redis.call('incr', KEYS[n]) end return redis.call('incr', KEYS[1])";
-            for run in 1..=5 {
-                assert_eq!(
-                    talk.number(&format!("EVAL \"{script}\" 20 {keys}")).await,
-                    run
-                );
+            while Instant::now() < until {
+                let began = Instant::now();
+                assert_eq!(talk.number(&format!("{SCRIPT} {keys}")).await, 1);
+                longest.update(|it| it.max(began.elapsed()));
             }
         };
-        count(0).await;
-        join_all((1..=12).map(count)).await;
+        join_all((0..12).map(count)).await;
+        println!("the longest script took {:?}", longest.get());
+        assert!(longest.get() < Duration::from_secs(7));
     });
 }

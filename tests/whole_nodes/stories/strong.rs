@@ -330,10 +330,11 @@ fn p13_strong_keys_are_written_beside_one_full_disk_and_deleted_beside_two() {
     });
 }
 
-/// A recovering owner takes no write of a strong key, so each of its pulls finds a newer state.
+/// A recovering owner takes no write of a strong key, so each of its pulls finds a newer state. The recovery takes about
+/// nine seconds, unless it waits for a gap between the writes.
 #[test]
 fn p20_a_node_recovers_its_lost_disk_while_a_strong_key_is_written_all_the_time() {
-    for_seeds(1..=2, |world| async move {
+    for_seeds(1..=4, |world| async move {
         let mut cluster = start_strong(&world, 3, "", "redis/0/").await;
         network(|it| it.delay = Duration::from_millis(2));
         let (at, count) = (cluster.all_nodes()[0].client(), Cell::new(0));
@@ -348,7 +349,13 @@ fn p20_a_node_recovers_its_lost_disk_while_a_strong_key_is_written_all_the_time(
             sleep(Duration::from_millis(200)).await;
             cluster.kill(2).unwrap();
             cluster.process(2).wipe().unwrap();
+            let began = Instant::now();
             cluster.resume(2).await.unwrap();
+            assert!(
+                began.elapsed() < Duration::from_secs(12),
+                "{:?}",
+                began.elapsed()
+            );
         };
         tokio::select! {
             _ = join_all((0..4).map(write)) => panic!("the writers have got errors"),
