@@ -31,6 +31,7 @@ use crate::actors::handles::cluster_query::ClusterQuery;
 use crate::actors::handles::site_admin::SiteAdmin;
 use crate::actors::replication::anti_entropy::AntiEntropy;
 use crate::actors::replication::evictor::Evictor;
+use crate::actors::replication::key_puller::KeyPuller;
 use crate::actors::replication::reaper::Reaper;
 use crate::actors::replication::remover::Remover;
 use crate::actors::replication::retired_partitions::{self, RetiredPartitions};
@@ -66,6 +67,7 @@ use crate::storage::{
     Counts, DataDirectory, DirectoryError, Engine, EngineError, Identity, IdentityError, Place,
 };
 use crate::threads::ActorThread;
+use crate::wire::split::RowSizes;
 
 /// The exit code after a fatal store error or a panic.
 const EXIT_FATAL: i32 = 70;
@@ -161,6 +163,8 @@ struct Node {
     reaper: Addr<Reaper>,
     remover: Addr<Remover>,
     terms: Addr<TermKeeper>,
+    /// It has a thread of normal priority, since a holder may wait for it.
+    puller: Addr<KeyPuller>,
     evictor: Addr<Evictor>,
     retired_partitions: Addr<RetiredPartitions>,
     cluster_query: Addr<ClusterQuery>,
@@ -186,7 +190,7 @@ impl Node {
         let kept = retired_partitions::QuarantineHistory::restore(&*engine)?;
         let publisher = RingPublisher::new(first_view(config, &past));
         let (view, boards) = (publisher.view(), NodeBoards::new(ClusterTime::unknown()));
-        let records = local_records(&engine, config, start, log)?;
+        let records = local_records((&engine, opened.sizes), config, start, log)?;
         let store = start_store(&engine, &records, &view, &boards, identity, config, log)?;
         let (control, background) = (ActorThread::spawn(), low_priority_thread());
         let stored = (&*engine, directory.as_ref());
@@ -221,13 +225,11 @@ impl Node {
             shared.start_membership(&control, config, me, past, standing, exit);
         let readiness = shared.start_readiness(&control, ready);
         shared.start_periodic(&control, &background);
-
         let handoff = shared.start_handoff(&background, &lifecycle);
-        let entropy = shared.start(&background, "anti_entropy", AntiEntropy::new);
+
         let (reaper, remover, evictor) = shared.start_removals(config, directory.as_ref());
         let retired_partitions = shared.start_custodian(&background, config, kept);
         let sites = sites::start(&shared, &control, &lifecycle, &reaper);
-
         let known = (handoff, retired_partitions.clone());
         let query = |node| ClusterQuery::new(node, known);
         shared.send_rings_to([readiness.clone().recipient(), lifecycle.clone().recipient()]);
@@ -236,12 +238,13 @@ impl Node {
             presence: discovery::start(&control, config, &shared, &lifecycle),
             transfer_source: shared.start(&background, "transfer_source", TransferSource),
             terms: shared.start_terms(&background, &lifecycle, &sites.keeper),
+            entropy: shared.start(&background, "anti_entropy", AntiEntropy::new),
+            puller: shared.start(&ActorThread::spawn(), "strong", KeyPuller::new),
             sites,
             directory,
             shared,
             lifecycle,
             handovers,
-            entropy,
             reaper,
             remover,
             evictor,
@@ -253,14 +256,14 @@ impl Node {
 }
 
 fn local_records(
-    engine: &Arc<dyn Engine>,
+    (engine, sizes): (&Arc<dyn Engine>, RowSizes),
     config: &Config,
     start: Boot,
     log: &Logger,
 ) -> Result<LocalRecords, EngineError> {
     let records = LocalRecords::new(engine.clone(), named(log, "local_reader"));
     sites::restore(&records, &**engine, config, start.process_id)?;
-    Ok(records.with_ranking_bytes(config.memory.rankings()))
+    Ok(records.with_large_records(config.memory.rankings(), sizes))
 }
 
 /// A low-priority thread, for work that no client waits for.

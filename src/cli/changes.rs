@@ -190,6 +190,8 @@ fn removals(names: Vec<String>) -> Map<String, Value> {
     names.into_iter().map(removed).collect()
 }
 
+const MINIMAL: &str = "prefer: return=minimal\r\n";
+
 /// Sends the change. It goes to another endpoint only if it is known to have had no effect.
 async fn send(
     args: EntryPatchArgs,
@@ -198,14 +200,18 @@ async fn send(
 ) -> Result<(), CliError> {
     let PatchArgs { record, ttl, sites } = args.patch;
     let ttl = ttl.map(|ttl| format!("ttl={ttl}"));
-    let prefer = args.minimal.then_some("prefer: return=minimal\r\n");
-    let request = Request {
+    let mut request = Request {
         method: "PATCH",
         path: record.path(ttl.into_iter().chain(sites.parameter())),
-        fields: prefer.unwrap_or_default().to_owned(),
+        fields: if args.minimal { MINIMAL } else { "" }.to_owned(),
         body: Some(body.into_bytes()),
     };
-    let answer = record.send(&request, streams).await?;
+    let mut answer = record.send(&request, streams).await?;
+    // A huge key cannot be shown whole, and that refusal has changed nothing.
+    if !args.minimal && answer.code() == "huge_key" {
+        MINIMAL.clone_into(&mut request.fields);
+        answer = record.send(&request, streams).await?;
+    }
     match record.show_refusal(&answer, streams) {
         Err(_) if answer.status == 405 => Err(CliError::NodeTooOld),
         Err(why) if answer.is_in_doubt() => Err(CliError::InDoubt(Box::new(why))),

@@ -7,17 +7,20 @@ use std::fs::{File, OpenOptions};
 use std::io::{self, BufRead, BufReader, BufWriter, Write};
 use std::path::{Path, PathBuf};
 
+use serde_json::json;
+
 use super::backup::source::BackupSource;
-use super::endpoints::EndpointArgs;
+use super::endpoints::{EndpointArgs, RetryingClient};
 use super::failure::CliError;
 use super::import::mirror::{self, MirrorPlan, MoveDirection};
 use super::import::redis_access::{RedisAccess, RedisCertificateArgs};
+use super::key_parts::{KeyParts, ListedRecord};
 use super::pages::{PAGE_RECORDS, RangeArgs, shown};
 use super::past_time::PastTime;
 use super::records::{QuorumArgs, one_line};
 use crate::terminal::{Progress, Streams, line, printable};
 use crate::text::counted;
-use crate::wire::export::{ExportLine, KeyName};
+use crate::wire::export::{ExportLine, KeyName, PartCounter};
 
 pub(super) use sorted_runs::nameless_file;
 
@@ -79,6 +82,8 @@ struct ExportOutput<'a, 'b> {
     records: usize,
     /// Whether a map has lost concurrent values of a field.
     has_field_conflict: bool,
+    /// Whether a huge key gets one line that only names it.
+    names_huge_keys: bool,
 }
 
 /// Exports every record that exists during the whole export, or every record of a backup.
@@ -125,7 +130,7 @@ pub(super) async fn run(mut args: Args, streams: &mut Streams<'_>) -> Result<(),
     losses.check()
 }
 
-/// Exports a prefix of a backup to a file. Fails if the backup lacks any of its keys.
+/// Exports a prefix of a backup to a file, but only names its huge keys. Fails if the backup lacks any of its keys.
 pub(super) fn backed_up(
     backup: &BackupSource,
     prefix: &str,
@@ -133,6 +138,7 @@ pub(super) fn backed_up(
     streams: &mut Streams<'_>,
 ) -> Result<(), CliError> {
     let mut out = ExportOutput::new(Some(file), streams);
+    out.names_huge_keys = true;
     backup.describe(prefix, out.streams.stderr)?;
     let losses = from_backup::export(backup, |key| key.starts_with(prefix.as_bytes()), &mut out)?;
     out.sync()?;
@@ -172,13 +178,18 @@ async fn from_cluster(
     let keys = if exact { 1 } else { PAGE_RECORDS };
     let mut pages = range.pages(keys, true, after, &out.progress)?;
     while let Some(answer) = pages.next().await? {
-        let records = pages.entries::<ExportLine<'_>>(&answer)?;
-        for record in &records {
-            if !exact || record.key.bytes().as_deref() == Some(range.prefix.as_bytes()) {
-                out.write(&ExportLine::new(record.key.clone(), record.values()))?;
-                if record.conflicts.is_some() {
-                    out.warn_of_field_conflict(&record.key)?;
-                }
+        let records = ListedRecord::all(&pages.entries(&answer)?)?;
+        let is_wanted = |it: &&ListedRecord<'_>| {
+            !exact || it.key().bytes().as_deref() == Some(range.prefix.as_bytes())
+        };
+        for record in records.iter().filter(is_wanted) {
+            let ListedRecord::Whole(record) = record else {
+                in_parts(range, record.key(), out).await?;
+                continue;
+            };
+            out.write(&ExportLine::new(record.key.clone(), record.values()))?;
+            if record.conflicts.is_some() {
+                out.warn_of_field_conflict(&record.key)?;
             }
         }
         if exact && !records.is_empty() {
@@ -193,6 +204,24 @@ async fn from_cluster(
         out.warn(
             "the node does not know the cluster time, so the export may include values that have \
              expired; an import leaves them out",
+        )?;
+    }
+    Ok(())
+}
+
+async fn in_parts(
+    range: &RangeArgs,
+    key: &KeyName,
+    out: &mut ExportOutput<'_, '_>,
+) -> Result<(), CliError> {
+    let mut client = RetryingClient::new(&range.at, 0, out.progress.retry_notice())?;
+    let (mut parts, mut counter) = (KeyParts::of(key, &range.quorum), PartCounter::default());
+    while let Some(answer) = parts.next(&mut client).await? {
+        let values = serde_json::from_slice::<ExportLine<'_>>(&answer.body)?.values();
+        out.write_part(
+            ExportLine::new(key.clone(), values),
+            &mut counter,
+            parts.is_over(),
         )?;
     }
     Ok(())
@@ -213,6 +242,7 @@ impl<'a, 'b> ExportOutput<'a, 'b> {
             progress: Progress::begin(),
             records: 0,
             has_field_conflict: false,
+            names_huge_keys: false,
         }
     }
 
@@ -222,8 +252,40 @@ impl<'a, 'b> ExportOutput<'a, 'b> {
             Some(file) => file,
             None => self.streams.data,
         };
-        self.records += 1;
+        self.records += usize::from(record.from.is_none_or(|it| it == 0));
         Ok(line(out, text.as_bytes())?)
+    }
+
+    /// Writes the next part of a huge key, unless it is empty. A key that has only one part gets an ordinary line.
+    fn write_part(
+        &mut self,
+        mut part: ExportLine<'_>,
+        counter: &mut PartCounter,
+        is_last: bool,
+    ) -> Result<(), CliError> {
+        let Some(json) = part
+            .values()
+            .first()
+            .map(|it| it.json.get())
+            .filter(|it| !["[]", "{}"].contains(it))
+        else {
+            return Ok(());
+        };
+        part.from = Some(counter.count(json)).filter(|from| *from > 0 || !is_last);
+        self.write(&part)?;
+        let done = format!(
+            "{}, and {} entries of {}",
+            counted(self.records - 1, "record"),
+            counter.entries(),
+            shown(&part.key)
+        );
+        Ok(self.progress.update(&done, None, self.streams.stderr)?)
+    }
+
+    fn name_huge_key(&mut self, key: &KeyName) -> io::Result<()> {
+        self.file
+            .iter_mut()
+            .try_for_each(|file| writeln!(file, "{}", json!({"key": key, "huge": true})))
     }
 
     fn show_progress(&mut self, percent: Option<u64>) -> io::Result<()> {
@@ -259,7 +321,7 @@ impl<'a, 'b> ExportOutput<'a, 'b> {
     }
 }
 
-/// Opens the file, and returns its last key. An incomplete last line is removed.
+/// Opens the file, and returns its last key. An incomplete last line is removed, and so are the parts of a huge key at its end.
 fn open(path: &Path, resume: bool, prefix: &str) -> io::Result<(Option<KeyName>, File)> {
     let mut options = OpenOptions::new();
     let file = options.read(true).append(true).create(true).open(path)?;
@@ -272,17 +334,25 @@ fn open(path: &Path, resume: bool, prefix: &str) -> io::Result<(Option<KeyName>,
     }
     let (mut reader, mut whole) = (BufReader::new(&file), 0);
     let (mut first, mut last) = (None, Vec::new());
+    // The length of the file and its last line, before the first part of the last huge key.
+    let mut before_parts = None;
     let incomplete = loop {
         let mut text = Vec::new();
         let length = reader.read_until(b'\n', &mut text)?;
         if text.last() != Some(&b'\n') {
             break text;
         }
+        match serde_json::from_slice::<ExportLine<'_>>(&text).map(|it| it.from) {
+            Ok(Some(0)) => before_parts = Some((whole, std::mem::take(&mut last))),
+            Ok(Some(_)) => {}
+            Ok(None) | Err(_) => before_parts = None,
+        }
         whole += length as u64;
         first.get_or_insert_with(|| key_of(&text));
         last = text;
     };
     drop(reader);
+    let (whole, last) = before_parts.unwrap_or((whole, last));
     let key = key_of(&last);
     let begins_a_line = incomplete.iter().zip(br#"{"key":"#).all(|(a, b)| a == b);
     if !begins_a_line || (key.is_none() && !last.is_empty()) {

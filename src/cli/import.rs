@@ -32,9 +32,9 @@ use tokio::time::Instant;
 
 use self::converted::RecordOptions;
 use self::format::FileFormat;
-use self::input::{Chunk, Cutting, ImportInput, Numbered};
+use self::input::{Chunk, Cutting, ImportInput};
 use self::mirror::{MirrorPlan, MoveDirection};
-use self::parts::send_in_parts;
+use self::parts::{Numbered, send_in_parts, send_part};
 use self::redis_access::{RedisAccess, RedisCertificateArgs};
 use self::repeats::{EarlierLines, Repeat};
 use super::endpoints::{EndpointArgs, RetryingClient, positive};
@@ -175,7 +175,7 @@ async fn import_once(args: Args, streams: &mut Streams<'_>) -> Result<(), CliErr
     let clients = (0..requests).map(|n| RetryingClient::new(&args.at, n, progress.retry_notice()));
     let mut idle = clients.collect::<Result<Vec<_>, _>>()?;
     let (mut total, mut failed) = (ImportReport::default(), 0);
-    let (exclusion, mut earlier) = (&RwLock::new(()), EarlierLines::default());
+    let (exclusion, mut earlier) = (&RwLock::new(false), EarlierLines::default());
     let (mut busy, mut is_read) = (FuturesOrdered::new(), false);
     let mut signals = StopSignals::listen()?;
     let stopped = loop {
@@ -292,7 +292,7 @@ fn open(
     };
     let (input, usual) = match (&args.from, &args.file) {
         (Some(url), _) => (
-            ImportInput::of_redis(args.redis(url)?, cutting)?,
+            ImportInput::of_redis(args.redis(url)?, &args.at, cutting)?,
             Existing::Replace,
         ),
         (None, Some(file)) => (
@@ -310,13 +310,17 @@ fn open(
     Ok((input, mode))
 }
 
-/// Sends a chunk. A dry run sends its repeated keys apart, to correct their counts.
+/// Sends a chunk. A dry run sends its repeated keys apart, to correct their counts. The lock keeps the chunks of one key in order, and holds the
+/// state of [`send_part`].
 async fn send_chunk(
     client: &mut RetryingClient,
     chunk: &Chunk,
     mode: ImportMode,
-    exclusion: &RwLock<()>,
+    exclusion: &RwLock<bool>,
 ) -> Result<ImportReport, CliError> {
+    if let (Some(from), [line]) = (chunk.part, &chunk.lines[..]) {
+        return send_part(client, (line, from), mode, &mut *exclusion.write().await).await;
+    }
     let _guard = if chunk.repeats_a_key {
         Either::Left(exclusion.write().await)
     } else {

@@ -23,6 +23,7 @@ mod failure;
 mod health;
 mod import;
 mod interruption;
+mod key_parts;
 mod keys;
 mod lb;
 mod local_node;

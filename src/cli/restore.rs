@@ -55,10 +55,7 @@ pub(super) fn run(args: &Args, streams: &mut Streams<'_>) -> Result<(), CliError
         });
         targets.push(target.transpose()?);
     }
-    let expected = nodes
-        .iter()
-        .map(|n| n.totals.records + n.totals.hints)
-        .sum();
+    let expected = nodes.iter().map(|n| n.totals.items()).sum();
     let (mut done, mut progress) = (0, Progress::begin());
     let mut more = Map::from_iter([("backup".to_owned(), json!(args.backup.to_string_lossy()))]);
     for (file, target) in files.into_iter().zip(&targets) {

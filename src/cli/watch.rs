@@ -56,8 +56,10 @@ struct WatchRun<'a> {
 
 #[derive(Deserialize)]
 struct WatchedValues<'a> {
-    #[serde(borrow)]
+    #[serde(borrow, default)]
     value: Vec<&'a RawValue>,
+    /// A huge key has this number in the place of its value.
+    entries: Option<u64>,
 }
 
 /// Prints the keys of a prefix and then their changes, until it is interrupted or refused. Fails if
@@ -159,13 +161,14 @@ impl WatchRun<'_> {
         match one {
             _ if self.args.output.is_json() => writeln!(streams.data, "{json}")?,
             KeyDifference::Put { key, entry } => {
-                let WatchedValues { value } = serde_json::from_str(entry)?;
+                let WatchedValues { value, entries } = serde_json::from_str(entry)?;
                 // A tab in JSON stands between tokens, like a space.
                 let values = value
                     .iter()
                     .map(|one| readable(one.get(), streams.is_terminal));
                 let values = values.map(|one| one.replace('\t', " "));
-                let values = values.collect::<Vec<_>>().join("\t");
+                let huge = entries.map(|count| format!("({count} entries, too many to show)"));
+                let values = values.chain(huge).collect::<Vec<_>>().join("\t");
                 let key = self.name(key, streams)?;
                 writeln!(streams.data, "put\t{key}\t{values}")?;
             }

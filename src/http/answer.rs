@@ -12,7 +12,7 @@ use serde_json::Value;
 
 use crate::clock::Stamp;
 use crate::dynamo::quorum::Acks;
-use crate::dynamo::record::{Entries, Shape, State, ValueType};
+use crate::dynamo::record::{Entries, Shape, ShownValue, State, ValueType};
 use crate::text::write_all;
 use crate::wire::value::{conflicts, json};
 
@@ -51,9 +51,18 @@ impl Object {
         self
     }
 
-    /// Adds `value` for the values of a record, and what else there is to say of them.
+    /// Adds `value` for the values of a record, and what else there is to say of them. A huge key has `huge` and `entries` in
+    /// the place of `value`.
     pub(super) fn with_values(mut self, state: &State) -> Self {
         let values = state.values();
+        if state.huge().is_some() {
+            let typed = self
+                .with_types(&state.types())
+                .with_expiries(values.iter().map(|value| value.expires));
+            return typed
+                .with("huge", true)
+                .with("entries", state.entry_count());
+        }
         self.name("value");
         write_all(&mut self.0, *b"[]", values.iter(), |out, value| {
             // A plain value keeps the white space around it, such as the last line break of a file.
@@ -68,9 +77,7 @@ impl Object {
     /// The same with only these members or fields of a set or a map, and `entries`, the number of all.
     pub(super) fn with_entries(mut self, state: &State, names: &[Bytes]) -> Self {
         let (values, names) = (state.values(), BTreeSet::from_iter(names));
-        let slots = state.entries.items.chunk_by(|a, b| a.slot == b.slot);
-        let slots = slots.filter(|items| items.iter().all(|it| it.slot.of != ValueType::Counter));
-        let count = slots.count() + state.entries.excerpt.as_ref().map_or(0, |it| it.omitted);
+
         let mut part = state.entries.clone();
         part.items.retain(|item| names.contains(&item.slot.name));
         self.name("value");
@@ -83,7 +90,38 @@ impl Object {
         });
         let expiries = values.iter().map(|value| value.expires);
         self = self.with_types(&state.types()).with_conflicts(&part);
-        self.with_expiries(expiries).with("entries", count)
+        self.with_expiries(expiries)
+            .with("entries", state.entry_count())
+    }
+
+    /// Adds the part of a set, a map, a list or a stream that follows a cursor, and the cursor of the next part if there is one.
+    pub(super) fn with_part(mut self, state: &State, after: &Bytes) -> Self {
+        let [
+            ShownValue {
+                shape: Shape::Entries(of, _),
+                expires,
+                ..
+            },
+        ] = state.values()[..]
+        else {
+            return self.with_values(state);
+        };
+        self.name("value");
+        self.0.extend(
+            [
+                &b"["[..],
+                &json(Shape::Entries(of, &state.part_after(after))),
+                b"]",
+            ]
+            .concat(),
+        );
+        self = self
+            .with_types(&[Some(of)])
+            .with_expiries(std::iter::once(expires));
+        match state.huge().and_then(|it| it.next.as_ref()) {
+            Some(next) => self.with("next", String::from_utf8_lossy(next)),
+            None => self,
+        }
     }
 
     /// Adds `written`, the time of each value's last write, if `is_wanted`. See [`State::last_written`] for `names`.

@@ -2,6 +2,7 @@
 
 pub(super) mod changes;
 mod each_key;
+mod parts;
 pub mod safe_to_stop;
 #[cfg(test)]
 mod tests;
@@ -203,10 +204,8 @@ impl ClientApi {
         let answer = self.node.read(read).await;
         let answer = answer
             .map_err(|failure| self.refusal(failure, true, |clock| clocks.encode(&key, clock)))?;
-        if let (Wanted::Entries(names), true) = (part, answer.state.shows_value()) {
-            let body = Object::default().with_entries(&answer.state, &names);
-            let body = body.with_written(listing::has_written(request), &answer.state, &names);
-            return Ok(quorum_answer(StatusCode::OK, answer.acks, None).body(body.finish()));
+        if matches!(part, Wanted::Part(_) | Wanted::Entries(_)) && answer.state.shows_value() {
+            return parts::answer_in_part(&key, part, answer, request).await;
         }
         self.answer_read(&key, answer, wanted, request, clocks)
             .await
@@ -350,6 +349,7 @@ impl ClientApi {
             Failure::DeadlineExceeded(applied) => Code::DeadlineExceeded.after(applied),
             Failure::Overloaded => Code::Overloaded.into(),
             Failure::NotStrong => Code::NotStrong.into(),
+            Failure::Huge(of) => ApiError::from(Code::HugeKey).with("type", of.as_str()),
             Failure::NotServing => ApiError::not_ready(self.node.readiness()),
             Failure::TimeUnknown => Code::NotReady
                 .saying(TIME_UNKNOWN.to_owned())
@@ -425,6 +425,7 @@ fn is_of_operation(code: Code) -> bool {
             | Code::WrongType
             | Code::Overflow
             | Code::TooManyEntries
+            | Code::HugeKey
             | Code::QuorumNotMet
             | Code::DeadlineExceeded
             | Code::Overloaded

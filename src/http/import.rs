@@ -2,6 +2,7 @@
 //! coordinator and quorum. A value that is already stored is not written again.
 
 mod line;
+mod parts;
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -193,8 +194,9 @@ impl Import {
             if self.is_strong(key) && are_siblings(&values) {
                 return Err(Code::TooManySiblings.saying(NO_SIBLINGS.to_owned()));
             }
+            self.check_part(key, line.from)?;
             let writing = match line.if_match {
-                None => Either::Left(self.write(node, (key, turn), &values)),
+                None => Either::Left(self.write(node, (key, turn), &values, line.from)),
                 Some(tag) => Either::Right(self.replace(node, (key, turn), &values, tag)),
             };
             let written = timeout_at(deadline, writing).await;
@@ -263,10 +265,14 @@ impl Import {
         node: &NodeHandle,
         (key, turn): (&Key, u64),
         values: &[NewValue],
+        from: Option<u32>,
     ) -> Result<Imported, Failure> {
         let Some(first) = values.first() else {
             return Ok(Imported::Unchanged);
         };
+        if from > Some(0) {
+            return self.add_part(node, key, (turn << 32, first)).await;
+        }
         let steps = || ((turn << 32) + 1..).zip(values);
         let beside = || steps().skip(1).map(|step| (step, Clock::default()));
         let (imported, puts) = match self.create(node, key, (turn << 32, first)).await {
@@ -370,23 +376,8 @@ impl Import {
     fn put(&self, key: &Key, values: &[NewValue], step: Step<'_>, seen: Clock) -> Write {
         let mut write = self.step(key, step, Some(seen));
         write.operation.restores |= values.len() > 1;
+        write.operation.accepts_excerpt = self.is_strong(key);
         write
-    }
-
-    /// Writes the value if the key has none. A dry run only reads whether it has one.
-    async fn create(&self, node: &NodeHandle, key: &Key, step: Step<'_>) -> Result<(), Failure> {
-        if !self.is_dry_run {
-            return node.write(self.step(key, step, None)).await.map(drop);
-        }
-        let (key, options) = (key.clone(), self.options.clone());
-        let found = node.read(Read::whole(key, options)).await?;
-        if found.state.is_live() {
-            return Err(Failure::Refused(
-                RefusalKind::ConditionFailed.of(found.state),
-                found.acks,
-            ));
-        }
-        Ok(())
     }
 
     /// A write that replaces what this clock covers. Without a clock, it requires that the key has no

@@ -35,6 +35,7 @@ use crate::actors::peers::client::{
 };
 use crate::actors::peers::prober::{PING_PATH, pong};
 use crate::actors::replication::anti_entropy::{AnswerKeys, AnswerLeaves, AnswerRoots, AnswerSync};
+use crate::actors::replication::key_puller::AnswerKeyPull;
 use crate::actors::replication::reaper::{AnswerReap, AnswerSteady};
 use crate::actors::replication::remover::{AnswerCompare, AnswerFlush, AnswerUses, KeepUses};
 use crate::actors::replication::term_keeper::{AnswerRelay, AnswerTerms};
@@ -53,6 +54,7 @@ use crate::limits::MAX_PEER_MESSAGE_BYTES;
 use crate::security::peers::{PeerKey, format_process_id};
 use crate::wire::events::{EVENTS_PATH, KEEP_EVENTS_PATH};
 use crate::wire::peer::{BATCH_PATH, Batch, FROM_HEADER, KEYS_PATH};
+use crate::wire::pulls::{HUGE_KEYS_PATH, KEY_PULL_PATH};
 use crate::wire::removal::{CACHES_PATH, COMPARE_PATH, FLUSH_PATH, KEEP_USES_PATH, USES_PATH};
 use crate::wire::ring::decode_ring;
 use crate::wire::rounds::{COPIES_PATH, LOG_PAGE_PATH};
@@ -147,6 +149,7 @@ async fn dispatch(node: &PeerHandle, request: &HttpRequest, body: Bytes) -> Answ
         },
         "/peer/v1/steady" => or_fault(node.reaper.send(AnswerSteady(decoded(&body)?)).await?),
         "/peer/v1/reap" => or_fault(node.reaper.send(AnswerReap(decoded(&body)?)).await?),
+        KEY_PULL_PATH => or_fault(node.puller.send(AnswerKeyPull(decoded(&body)?)).await?),
         TERMS_PATH => reply(node.terms.send(AnswerTerms(decoded(&body)?)).await?),
         RELAY_PATH => reply(node.terms.send(AnswerRelay(decoded(&body)?)).await?),
         COMPARE_PATH => or_fault(node.remover.send(AnswerCompare(decoded(&body)?)).await?),
@@ -177,6 +180,7 @@ async fn answer_query(node: &PeerHandle, request: &HttpRequest, body: &[u8]) -> 
         }
         "/peer/v1/transfers" => reply(queries.send(RunQuery(ClusterQuery::own_transfers)).await?),
         "/peer/v1/burden" => reply(queries.send(RunQuery(ClusterQuery::own_burden)).await?),
+        HUGE_KEYS_PATH => reply(queries.send(RunQuery(ClusterQuery::own_huge_keys)).await?),
         "/peer/v1/limit" => {
             let limits = decoded(body)?;
             let limit = RunQuery(move |query: ClusterQuery| query.limit_own(limits));

@@ -101,6 +101,17 @@ pub(super) async fn receive(
             }
             read.wanted = Wanted::Entries(query.entries);
         }
+        if let Some(after) = query.part {
+            if plain.is_some()
+                || query.wait.is_some()
+                || wanted != Condition::Any
+                || read.wanted != Wanted::Whole
+            {
+                return Err(Code::ParameterInvalid
+                    .about("`part` works only at /v1/, and without `entry`, `wait` or If-Match"));
+            }
+            read.wanted = Wanted::Part(after);
+        }
         if read.options.needs_strong && query.wait.is_some() {
             return Err(Code::ParameterInvalid.about("`mode=strong` works only without `wait`"));
         }
@@ -254,6 +265,8 @@ pub(super) struct Query {
     written: Option<bool>,
     /// `entry`, any number of times: the members or fields that a read needs.
     entries: Vec<Bytes>,
+    /// `part`: the cursor of a part of a huge key, which is empty for the first.
+    part: Option<Bytes>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -304,6 +317,7 @@ impl Query {
                     b"true" | b"false" => query.written.replace(value == b"true").is_some(),
                     _ => return Err(Code::ParameterInvalid.about(WRITTEN_FORM)),
                 },
+                b"part" if kind.is_none() => query.part.replace(value.into()).is_some(),
                 b"entry" if kind.is_none() => {
                     let name = String::from_utf8(value)
                         .map_err(|_no_text| Code::ParameterInvalid.about("entry must be text"))?;

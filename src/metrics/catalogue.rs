@@ -171,6 +171,14 @@ catalogue! {
         "Times that this node has taken a partition over from another holder";
     STRONG_WITHOUT_MAJORITY Gauge "quorate_strong_partitions_without_majority" []
         "Partitions of this node for which it reaches no majority of owners, so that their strong keys are unavailable";
+    HUGE_PULLS Gauge "quorate_huge_pulls" []
+        "Huge keys on which this node is catching up";
+    HUGE_PULLED Counter "quorate_huge_pulled_bytes" ["way"]
+        "Bytes of huge keys that this node has fetched, by the replay of a log or by a copy";
+    HUGE_COPIES Counter "quorate_huge_copies" []
+        "Whole copies of huge keys that this node has fetched";
+    HUGE_GARBAGE Gauge "quorate_huge_garbage" []
+        "Deleted or replaced copies of large strong keys whose rows are still being removed";
     REAPED Counter "quorate_tombstones_reaped" []
         "Tombstones removed in sweeps led by this node";
     REAP_CANDIDATES Gauge "quorate_tombstones_candidates" []

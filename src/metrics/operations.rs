@@ -49,7 +49,7 @@ labels! {
         WrongType "wrong_type",
         /// A sum would not have fitted into 64 bits.
         Overflow "overflow",
-        /// A set or a map would have been too large.
+        /// A set or a map would have been too large, or is too large to be taken whole.
         TooManyEntries "too_many_entries",
     }
 }

@@ -21,6 +21,7 @@ use crate::listeners::Listeners;
 use crate::logging::LogControl;
 use crate::security::permissions::restriction;
 use crate::storage::{DataDirectory, Engine, FjallEngine, MemoryEngine, Place, is_unused_cluster};
+use crate::wire::split::RowSizes;
 
 /// How long requests in flight may take to finish once all listeners are closed. Before this time
 /// begins, client connections have already had up to two seconds to finish.
@@ -56,6 +57,8 @@ pub struct OpenedStore {
     pub directory: Option<DataDirectory>,
     /// Where the store lies. A change shows that it may be a copy.
     pub place: Place,
+    /// The sizes of its paged records. Only a simulation departs from the default.
+    pub sizes: RowSizes,
 }
 
 /// The machine of the operating system.
@@ -97,6 +100,7 @@ impl Machine for RealMachine {
         match config.storage {
             Storage::Fjall => open_directory(config, log),
             Storage::Memory => Ok(OpenedStore {
+                sizes: RowSizes::default(),
                 engine: Arc::new(MemoryEngine::default()),
                 directory: None,
                 place: Place::default(),
@@ -182,6 +186,7 @@ fn open_directory(config: &Config, log: &Logger) -> Result<OpenedStore, NodeErro
         engine = open()?;
     }
     Ok(OpenedStore {
+        sizes: RowSizes::default(),
         engine: Arc::new(engine),
         place: directory.place()?,
         directory: Some(directory),

@@ -288,6 +288,7 @@ impl Node {
             entropy: self.entropy.clone(),
             reaper: self.reaper.clone(),
             terms: self.terms.clone(),
+            puller: self.puller.clone(),
             remover: self.remover.clone(),
             cluster_query: self.cluster_query.clone(),
             log: named(&shared.log, "replica"),

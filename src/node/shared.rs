@@ -27,6 +27,7 @@ use crate::actors::replication::record_repair::RecordRepair;
 use crate::actors::replication::recovery::Recovery;
 use crate::actors::replication::remover::Remover;
 use crate::actors::replication::retired_partitions::{QuarantineHistory, RetiredPartitions};
+use crate::actors::replication::row_sweeper::RowSweeper;
 use crate::actors::replication::rule_settler::RuleSettler;
 use crate::actors::replication::term_keeper::TermKeeper;
 use crate::actors::requests::action_log::KeyNames;
@@ -202,6 +203,7 @@ impl Shared {
         }
         self.start(background, "recovery", Recovery::new);
         self.start(background, "mender", RecordRepair);
+        self.start(background, "strong", RowSweeper);
         let shared = self.clone();
         self.start(background, "expiry", move |node| {
             Expiry(node, Some(shared.router("expiry")))

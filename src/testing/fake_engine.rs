@@ -1,6 +1,7 @@
 //! An engine that can be held up, made to fail, and counted.
 
 use std::collections::BTreeSet;
+use std::ops::Range;
 use std::sync::atomic::{AtomicU8, AtomicUsize, Ordering};
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::sync::{Arc, Mutex, OnceLock};
@@ -11,7 +12,8 @@ use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use crate::dynamo::key::{Key, Partition};
 use crate::dynamo::node_id::NodeId;
 use crate::storage::{
-    Disk, Engine, EngineError, Entry, KeySource, MemoryEngine, Mutation, Space, Sync, Visitor,
+    Disk, Engine, EngineError, EngineMoment, EngineSnapshot, Entry, KeySource, MemoryEngine,
+    MomentJob, Mutation, RowShelf, Space, Sync, Visitor,
 };
 
 /// Blocks each synced commit: tells of it, and waits to be let on.
@@ -36,9 +38,38 @@ pub(crate) struct FakeEngine {
     /// The same for the read pool.
     pub(crate) rows_read_in_pool: AtomicUsize,
     /// The rows that other threads have read, and how often an actor has read another one.
-    pub(crate) fetched: (Mutex<BTreeSet<u16>>, AtomicUsize),
+    pub(crate) fetched: (Mutex<BTreeSet<u64>>, AtomicUsize),
     /// A long write that has read rows waits while this is locked for writing, and tells of it.
     pub(crate) after_rows: (tokio::sync::RwLock<()>, tokio::sync::Notify),
+}
+
+/// Notes which rows are read, and by whom.
+struct NotingMoment<'a>(&'a FakeEngine, &'a dyn EngineMoment);
+
+impl EngineMoment for NotingMoment<'_> {
+    fn record(&self, key: &Key) -> Result<Option<Bytes>, EngineError> {
+        self.1.record(key)
+    }
+
+    fn rows(&self, place: &RowShelf, numbers: &[u64]) -> Result<Vec<Bytes>, EngineError> {
+        let mut fetched = self.0.fetched.0.lock().unwrap();
+        if actix::Arbiter::try_current().is_some() {
+            let cold = numbers.iter().filter(|row| !fetched.contains(row)).count();
+            self.0.fetched.1.fetch_add(cold, Ordering::SeqCst);
+        } else {
+            fetched.extend(numbers);
+        }
+        self.1.rows(place, numbers)
+    }
+
+    fn cursor(
+        &self,
+        generation: u64,
+        numbers: Range<u64>,
+        limit: usize,
+    ) -> Result<EngineSnapshot, EngineError> {
+        self.1.cursor(generation, numbers, limit)
+    }
 }
 
 impl Engine for FakeEngine {
@@ -49,27 +80,11 @@ impl Engine for FakeEngine {
         self.inner.get(partition, key)
     }
 
-    fn rows(
-        &self,
-        partition: Partition,
-        key: &Key,
-        waits: bool,
-        choose: crate::storage::RowChoice<'_>,
-    ) -> Result<Vec<Bytes>, EngineError> {
-        let mut noting = |head| {
-            let (rows, mut fetched) = (choose(head), self.fetched.0.lock().unwrap());
-            if actix::Arbiter::try_current().is_some() {
-                let cold = rows.iter().filter(|row| !fetched.contains(row)).count();
-                self.fetched.1.fetch_add(cold, Ordering::SeqCst);
-            } else {
-                fetched.extend(&rows);
-            }
-            rows
-        };
-        let (rows, (lock, held)) = (
-            self.inner.rows(partition, key, waits, &mut noting),
-            &self.after_rows,
-        );
+    fn at_one_moment(&self, waits: bool, job: MomentJob<'_>) -> Result<(), EngineError> {
+        let rows = self
+            .inner
+            .at_one_moment(waits, &mut |moment| job(&NotingMoment(self, moment)));
+        let (lock, held) = &self.after_rows;
         if actix::Arbiter::try_current().is_some() {
             self.rows_read_by_actors.fetch_add(1, Ordering::SeqCst);
         } else if std::thread::current().name() == Some("disk-read") {

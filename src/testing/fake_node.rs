@@ -18,6 +18,7 @@ use crate::actors::handles::peer_handle::PeerHandle;
 use crate::actors::peers::client::PeerClient;
 use crate::actors::replication::anti_entropy::AntiEntropy;
 use crate::actors::replication::handoff::Handoff;
+use crate::actors::replication::key_puller::KeyPuller;
 use crate::actors::replication::reaper::Reaper;
 use crate::actors::replication::remover::Remover;
 use crate::actors::replication::retired_partitions::{self, RetiredPartitions};
@@ -324,6 +325,7 @@ impl FakeNode {
             handovers: self.handovers.clone(),
             remover: Remover(self.context()).start(),
             terms: TermKeeper::new(self.context()).start(),
+            puller: KeyPuller::new(self.context()).start(),
             cluster_query: self.cluster_query(),
             log: quiet(),
         }

@@ -71,9 +71,8 @@ pub(crate) fn check(call: &Call, answer: &Answer) {
         );
     }
     let acked = answer.header("x-quorate-acks").is_some();
-    assert_eq!(
-        acked,
-        headers.contains_key("x-quorate-acks"),
+    assert!(
+        !acked || headers.contains_key("x-quorate-acks"),
         "{call:?} {answer:?}"
     );
     if call.method == "HEAD" || response["content"].is_null() {
@@ -362,6 +361,7 @@ fn every_answer_in_the_contract_is_given_and_no_other() {
         Call::new("GET", "/openapi.json"),
     ];
     calls.extend(lists().into_iter().chain(import::calls()));
+    calls.extend(["GET", "PATCH"].map(|method| in_trouble(method, "huge_key", &node)));
     calls.extend(plain(&node).into_iter().chain(many::calls()));
     for method in ["GET", "POST", "PUT", "PATCH", "DELETE"] {
         calls.extend(common_refusals(method));

@@ -189,6 +189,7 @@ fn named_failure(key: &[u8]) -> Result<(), Failure> {
         b"fail:quorum_unknown" => Err(Failure::short_of(shortfall, Applied::Unknown)),
         b"fail:deadline_exceeded" => Err(Failure::DeadlineExceeded(Applied::Unknown)),
         b"fail:overloaded" => Err(Failure::Overloaded),
+        b"fail:huge_key" => Err(Failure::Huge(quorate::dynamo::record::ValueType::List)),
         b"fail:not_ready" => Err(Failure::NotServing),
         b"fail:storage_full" => Err(Failure::StorageFull(Applied::No)),
         b"fail:member_too_old" => Err(Failure::MemberTooOld(NodeId::new("n3").unwrap())),

@@ -9,12 +9,15 @@ use bytes::Bytes;
 use quorate::decision::OpenRecord;
 use quorate::dynamo::key::{Key, Partition};
 use quorate::dynamo::node_id::NodeId;
+use quorate::dynamo::version::WriteStamp;
 use quorate::node::OpenedStore;
 use quorate::storage::{
-    Disk, Engine, EngineError, EngineSnapshot, Entry, KeySource, MemoryEngine, Mutation, Place,
-    RowChoice, Space, Sync, Visitor,
+    Disk, Engine, EngineError, EngineSnapshot, Entry, GENERATIONS, KeySource, MemoryEngine,
+    MomentJob, Mutation, Place, RowShelf, Space, Sync, Visitor,
 };
 use quorate::wire::record::decode_record;
+use quorate::wire::split::{CopyCheck, LOG_ROWS, RowSizes};
+use quorate::wire::state::decode_stamp;
 
 use crate::scheduler::{scheduler, up_to};
 
@@ -41,6 +44,7 @@ pub struct DiskState {
     /// The time that a scan waits before it reads. By default it does not wait.
     pub scan_time: Duration,
     pub is_slow: bool,
+    pub sizes: RowSizes,
     /// The free bytes while another program fills the disk.
     pub left: Option<u64>,
 }
@@ -77,8 +81,33 @@ impl SimulatedDisk {
         OpenedStore {
             engine: Arc::new(engine),
             directory: None,
+            sizes: state.sizes,
             place: Place::without_files(state.place.0, state.place.1),
         }
+    }
+
+    /// Names a paged record whose rows do not match its head, or else rows that no record needs.
+    pub fn faulty_rows(&self) -> Option<String> {
+        let engine = self.open().engine;
+        let heads = engine.paged_heads().unwrap();
+        let mut unnamed = self.state().generations();
+        for (key, head) in heads {
+            let (generation, mut check) = (head.generation().unwrap(), CopyCheck::default());
+            let rows = engine
+                .rows_from(generation, 0, (usize::MAX, usize::MAX))
+                .unwrap();
+            let mut rows = rows
+                .into_iter()
+                .take_while(|(number, _)| *number < LOG_ROWS);
+            let checked = rows.try_for_each(|(number, row)| check.add(&head, number, row));
+            if checked.and_then(|()| check.finish(&head)).is_err() {
+                return Some(format!("rows of {key:?} that do not match its head"));
+            }
+            unnamed.remove(&generation);
+        }
+        unnamed
+            .first()
+            .map(|it| format!("rows of the generation {it}, which no record names"))
     }
 
     /// Blocks the calling thread for this part of a sync.
@@ -117,6 +146,36 @@ impl DiskState {
             record.head().ledger.as_ref().is_some_and(|it| it.is_open())
         });
         records.into_keys().cloned().collect()
+    }
+
+    /// The stamps of all records that were stored, in that order.
+    pub fn stamps(&self) -> impl Iterator<Item = WriteStamp> {
+        self.commits.iter().flatten().filter_map(|change| {
+            let Mutation::Put(_, _, record) = change else {
+                return None;
+            };
+            Some(decode_stamp(&decode_record(record.clone()).unwrap().state))
+        })
+    }
+
+    /// The generations that have rows, or are listed.
+    pub fn generations(&self) -> BTreeSet<u64> {
+        let mut rows = BTreeMap::new();
+        for change in self.commits.iter().flatten() {
+            if let Mutation::Row(RowShelf::Generation(generation), number, row) = change {
+                rows.insert((*generation, *number), row.is_some());
+            }
+        }
+        let stored = rows.into_iter().filter(|(_, is_stored)| *is_stored);
+        stored
+            .map(|((generation, number), _)| {
+                if generation == GENERATIONS {
+                    number
+                } else {
+                    generation
+                }
+            })
+            .collect()
     }
 
     /// Keeps the synced commits, and any number of the next ones.
@@ -166,14 +225,8 @@ impl Engine for SimulatedEngine {
         !self.uncached.lock().unwrap().contains(key)
     }
 
-    fn rows(
-        &self,
-        partition: Partition,
-        key: &Key,
-        waits: bool,
-        choose: RowChoice<'_>,
-    ) -> Result<Vec<Bytes>, EngineError> {
-        self.records.rows(partition, key, waits, choose)
+    fn at_one_moment(&self, waits: bool, job: MomentJob<'_>) -> Result<(), EngineError> {
+        self.records.at_one_moment(waits, job)
     }
 
     fn scan(

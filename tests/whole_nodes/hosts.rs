@@ -18,6 +18,7 @@ use quorate::logging;
 use quorate::node::{NodeError, run_on};
 use quorate::platform::{EventLoop, Job, Platform};
 use quorate::socket::Socket;
+use quorate::wire::split::RowSizes;
 use quorate_lab::harness::simulator::MachineFault;
 use rustix::process::Signal;
 use tokio::sync::{Notify, mpsc};
@@ -49,6 +50,8 @@ pub struct Hosts {
     log: Arc<File>,
     /// The usual time of a sync on the disks of further machines.
     pub sync_time: Cell<Duration>,
+    /// The sizes of paged records on further machines.
+    pub sizes: Cell<RowSizes>,
     computed: Cell<Duration>,
 }
 
@@ -94,6 +97,7 @@ impl Hosts {
             all: RefCell::new(vec![SimulatedHost::default()]),
             log: Arc::new(log),
             sync_time: Cell::new(Duration::from_micros(100)),
+            sizes: Cell::default(),
             computed: Cell::default(),
         }
     }
@@ -116,6 +120,7 @@ impl Hosts {
                     ..SimulatedHost::default()
                 };
                 host.disk.state().sync_time = self.sync_time.get();
+                host.disk.state().sizes = self.sizes.get();
                 all.push(host);
                 all.len() - 1
             })
@@ -136,6 +141,14 @@ impl Hosts {
                 "{name} has {count} intents or verdicts, the first in {first:?}"
             ))
         })
+    }
+
+    /// What is wrong with the paged records on the disk of the first running node that has such a fault.
+    pub fn faulty_rows(&self) -> Option<String> {
+        let all = self.all.borrow();
+        all.iter()
+            .filter(|it| it.runs())
+            .find_map(|host| Some(format!("{} has {}", host.name, host.disk.faulty_rows()?)))
     }
 
     /// The machine of the calling thread.

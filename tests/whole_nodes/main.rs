@@ -22,6 +22,7 @@ compile_error!("the simulation of whole nodes needs 64-bit Linux");
 mod disk;
 mod focused;
 mod hosts;
+mod huge;
 mod machine;
 mod mixed;
 mod network;
@@ -76,6 +77,13 @@ fn new_seeds() {
 #[ignore = "make simulate"]
 fn new_seeds_of_queues() {
     for_seeds(further_seeds(), queues::under_any_faults);
+}
+
+/// Keys are huge from 160 entries on.
+#[test]
+#[ignore = "make simulate"]
+fn new_seeds_of_huge_keys() {
+    for_seeds(further_seeds(), huge::under_any_faults);
 }
 
 /// New seeds for `MINUTES`, from `FIRST_SEED` or from a random one.

@@ -3,6 +3,7 @@
 
 mod disks;
 mod handovers;
+mod huge;
 mod members;
 mod multi;
 mod order;

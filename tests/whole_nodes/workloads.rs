@@ -4,6 +4,7 @@
 
 pub mod caches;
 mod flushes;
+pub mod huge;
 pub mod progress;
 mod rounds;
 pub mod transactions;

@@ -129,13 +129,13 @@ impl Simulator for World {
                 let complaints = task.await.unwrap();
                 self.complaints.borrow_mut().extend(complaints);
             }
-            if std::env::var("QUICK").is_ok() {
-                return;
-            } // TEMP
+
             let mut complaints = progress::check(&endpoints, self.conditions.get()).await;
             if self.conditions.get().has_strong_keys {
                 let open = async || self.hosts.open_transactions();
                 complaints.extend(until_right(REPAIR_TIME, open).await);
+                complaints
+                    .extend(until_right(REPAIR_TIME, async || self.hosts.faulty_rows()).await);
             }
             self.complaints.borrow_mut().extend(complaints);
         })

@@ -1,4 +1,4 @@
-"""Locks on strong keys."""
+"""Strong keys: locks, and keys beyond the ordinary limits."""
 
 from __future__ import annotations
 
@@ -216,3 +216,14 @@ def test_the_numbers_rise_while_each_node_is_killed_in_turn(cluster: Cluster) ->
         for worker in workers:
             worker.result()
     assert events == sorted(2 * list(set(events)))
+
+
+def test_a_huge_key_is_changed_by_its_fields_and_not_listed_as_absent(client: Client) -> None:
+    for number in range(10):
+        client.change_fields("lock/huge", set={f"f{number}": "x" * 900_000}, minimal=True)
+    [listed] = client.records("lock/huge")
+    assert (listed.huge, listed.values, listed.type) == (True, [], "map")
+    with pytest.raises(QuorateError, match="part="):
+        client.get("lock/huge")
+    assert client.renew("lock/huge", 60)
+    assert client.delete("lock/huge")

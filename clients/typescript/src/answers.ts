@@ -17,6 +17,8 @@ export interface Found<T = any> {
   expires: (Date | null)[];
   /** Absent for plain values, and in a conflict. */
   type?: ValueType;
+  /** Set if a list or a watch has left `values` empty, since the key has over 100 000 entries or 8 MiB. */
+  huge?: true;
 }
 
 interface Details {
@@ -87,16 +89,18 @@ interface Listed {
   expires?: string[];
   type?: ValueType;
   types?: (ValueType | null)[];
+  huge?: true;
 }
 
 /** Reads a record as lists and conflicts have it. */
-export function listed({ value = [], clock, expires, type, types }: Listed): Found {
+export function listed({ value = [], clock, expires, type, types, huge }: Listed): Found {
   // A map with the fields `type` and `base64` does not stand for bytes.
   const values = value.map((value, i) => {
     const own = type ?? types?.[i];
     return own ? ofType(own, value) : fromStored(value);
   });
-  return { values, clock, etag: NO_TAG, expires: value.map((_, i) => time(expires?.[i])), ...typed(type) };
+  const ends = value.map((_, i) => time(expires?.[i]));
+  return { values, clock, etag: NO_TAG, expires: ends, ...typed(type), ...(huge && { huge }) };
 }
 
 function ofType(type: string, value: any): any {

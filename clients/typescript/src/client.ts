@@ -134,7 +134,8 @@ export class Client {
   async renew(key: Key, ttl: number | null, options: Omit<ChangeOptions, "ttl"> = {}): Promise<boolean> {
     checkOptions("renew", options, [...CALL, "ifMatch"]);
     if (ttl === undefined) throw new TypeError("`renew` needs a ttl: a number of seconds, or null for no expiry");
-    return existed(this.#write({ method: "PATCH", headers: JSON_BODY, body: "{}" }, key, { ...options, ttl }));
+    const headers = { ...JSON_BODY, prefer: "return=minimal" };
+    return existed(this.#write({ method: "PATCH", headers, body: "{}" }, key, { ...options, ttl }));
   }
 
   /** Lets the server change a value, and returns the new one: undefined if the token may not read it. */

@@ -129,3 +129,14 @@ test("clients take turns with rising numbers while a node is killed", async () =
   expect(await client.get("lock/kill/count")).toBe(32);
   expect(fences).toEqual([...new Set(fences)].sort((a, b) => a - b));
 });
+
+test("a huge key is changed by its fields, and not listed as absent", async () => {
+  for (let number = 0; number < 10; number++) {
+    await client.changeFields("lock/huge", { set: { [`f${number}`]: "x".repeat(900_000) } }, { minimal: true });
+  }
+  const listed = await client.records("lock/huge").next();
+  expect(listed.value).toMatchObject({ huge: true, values: [], type: "map" });
+  await expect(client.get("lock/huge")).rejects.toMatchObject({ code: "huge_key" });
+  expect(await client.renew("lock/huge", 60)).toBe(true);
+  expect(await client.delete("lock/huge")).toBe(true);
+});

@@ -40,3 +40,16 @@ pub const IMPORTED_ENTRIES_FACTOR: usize = 4;
 /// The limits on the number and the bytes of entries while a member runs an earlier release, which processes the whole
 /// record for each change.
 pub const EARLIER_ENTRIES: (usize, usize) = (10_000, VALUE_BYTES);
+
+/// The limits on the entries of a strong key that no other site shares. They leave room for ten million entries with
+/// 8 GiB of a client's bytes, which count with their names and as JSON.
+pub const HUGE_ENTRIES_MAX: usize = 12_000_000;
+pub const HUGE_ENTRIES_BYTES: usize = 12 << 30;
+
+/// The memory that one request may take for the rows of a huge key. A small entry costs a whole row.
+pub const ROW_BUDGET_BYTES: usize = 24 << 20;
+
+/// The number and the bytes of entries that fit into that with room to spare. A command that may do less than it was
+/// asked for, such as a scan, takes no more of a huge key.
+pub const AT_ONCE_ENTRIES: usize = 5000;
+pub const AT_ONCE_BYTES: usize = 4 * VALUE_BYTES;

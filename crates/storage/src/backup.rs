@@ -7,7 +7,7 @@ use quorate_core::wire::backup::{BackupHead, StoredItem};
 use quorate_core::wire::ring::decode_ring;
 use quorate_core::wire::site::{META_LINKS, StoredLinks};
 
-use super::engine::{Cause, not_a_key};
+use super::engine::{Cause, RowShelf, not_a_key};
 use super::identity::Identity;
 use super::{Counts, Engine, EngineSnapshot, HintTally, META_RING, Mutation, Place, Sync};
 
@@ -27,6 +27,11 @@ pub fn begin_backup(
     let identity = Identity::read(engine)?.ok_or(NO_MEMBER)?;
     let (counts, hints) = (Counts::read(engine)?, HintTally::read(engine)?);
     let hints: u64 = hints.iter().map(|(_, sum)| sum.count).sum();
+    let rows: u64 = engine
+        .paged_heads()?
+        .iter()
+        .map(|(_, head)| head.row_count())
+        .sum();
     let is_digests = |item: &Result<StoredItem, _>| matches!(item, Ok(StoredItem::Note(name, _)) if name.starts_with(DIGESTS));
     let mut items = engine.snapshot()?.filter(move |item| !is_digests(item));
     let mut notes = Vec::new();
@@ -46,7 +51,7 @@ pub fn begin_backup(
         epoch: ring.epoch,
         data_id: identity.data_id,
         boot: identity.boot,
-        estimate: counts.live + counts.deleted + hints,
+        estimate: counts.live + counts.deleted + hints + rows,
     };
     Ok((head, Box::new(notes.into_iter().chain(items))))
 }
@@ -60,6 +65,11 @@ pub fn load(engine: &dyn Engine, items: Vec<StoredItem>) -> Result<(), Cause> {
         StoredItem::Record(bytes, record) => {
             key(bytes).map(|key| Mutation::Put(key.hash().partition(), key, record))
         }
+        StoredItem::Row(generation, number, row) => Ok(Mutation::Row(
+            RowShelf::Generation(generation),
+            number,
+            Some(row),
+        )),
         StoredItem::Hint(target, bytes, record) => {
             key(bytes).map(|key| Mutation::PutHint(target, key, record))
         }

@@ -1,5 +1,7 @@
 //! The interface of a storage engine.
 
+use std::ops::Range;
+
 use bytes::Bytes;
 use quorate_core::dynamo::key::{Key, Partition};
 use quorate_core::dynamo::node_id::NodeId;
@@ -16,13 +18,28 @@ pub enum Mutation {
     /// Removes a record.
     Remove(Partition, Key),
     /// Sets or removes a numbered row of a large record.
-    Row(Partition, Key, u16, Option<Bytes>),
+    Row(RowShelf, u64, Option<Bytes>),
     /// Sets the hint that is kept for a node, for one key.
     PutHint(NodeId, Key, Bytes),
     /// Removes a hint.
     RemoveHint(NodeId, Key),
     /// Sets a named piece of the node's own metadata.
     Meta(&'static str, Bytes),
+}
+
+/// Where the rows of a large record lie.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub enum RowShelf {
+    /// Under its key. Their numbers have 16 bits.
+    Key(Key),
+    /// Under the generation of a paged record.
+    Generation(u64),
+}
+
+impl RowShelf {
+    pub fn of(key: &Key, generation: Option<u64>) -> Self {
+        generation.map_or_else(|| Self::Key(key.clone()), Self::Generation)
+    }
 }
 
 /// Whether a commit waits for the disk.
@@ -49,11 +66,29 @@ pub enum KeySource {
 /// Receives a key and its record, and returns whether to continue.
 pub type Visitor<'a> = &'a mut dyn FnMut(&[u8], &[u8]) -> bool;
 
-/// Receives a key's record, and returns the sorted numbers of the rows to read.
-pub type RowChoice<'a> = &'a mut dyn FnMut(Option<Bytes>) -> Vec<u16>;
+/// A store between two commits.
+pub trait EngineMoment {
+    /// The record of a key.
+    fn record(&self, key: &Key) -> Result<Option<Bytes>, EngineError>;
 
-/// All that a store held at one moment between two commits: the metadata, then the whole records,
-/// then the hints. It must not be read further after an error.
+    /// The rows of these sorted numbers. Missing ones are left out.
+    fn rows(&self, place: &RowShelf, numbers: &[u64]) -> Result<Vec<Bytes>, EngineError>;
+
+    /// Up to `limit` of a generation's rows with these numbers, in order. The cursor outlasts this moment, and still
+    /// shows it.
+    fn cursor(
+        &self,
+        generation: u64,
+        numbers: Range<u64>,
+        limit: usize,
+    ) -> Result<EngineSnapshot, EngineError>;
+}
+
+/// Reads a store as of one moment.
+pub type MomentJob<'a> = &'a mut dyn FnMut(&dyn EngineMoment) -> Result<(), EngineError>;
+
+/// All that a store held at one moment between two commits: the metadata, the records, the rows of paged records
+/// and then the hints. Other large records are whole. It must not be read further after an error.
 pub type EngineSnapshot = Box<dyn Iterator<Item = Result<StoredItem, EngineError>> + Send>;
 
 /// Stores records by partition and key, hints by target node and key, and metadata by name. The
@@ -65,15 +100,9 @@ pub trait Engine: Send + std::marker::Sync + 'static {
     /// The record of a key.
     fn get(&self, partition: Partition, key: &Key) -> Result<Option<Bytes>, EngineError>;
 
-    /// Reads a record and the chosen ones of its rows as of one moment. Missing rows are left out.
-    /// Unless it `waits` for the running commit, that moment may rarely lie within the commit.
-    fn rows(
-        &self,
-        partition: Partition,
-        key: &Key,
-        waits: bool,
-        choose: RowChoice<'_>,
-    ) -> Result<Vec<Bytes>, EngineError>;
+    /// Runs a job that reads records and rows as of one moment. It must not wait for a commit. Unless the call `waits` for
+    /// the running commit, that moment may rarely lie within the commit.
+    fn at_one_moment(&self, waits: bool, job: MomentJob<'_>) -> Result<(), EngineError>;
 
     /// Whether [`Engine::get`] is expected to answer from memory. This call never waits for the disk.
     fn is_cached(&self, _partition: Partition, _key: &Key) -> bool {

@@ -45,7 +45,7 @@ pub use space::{RewriteAllowance, free_space};
 
 use super::engine::not_a_key;
 use super::{
-    Disk, DiskUsage, Engine, EngineError, Entry, KeySource, Mutation, RowChoice, Sync, Visitor,
+    Disk, DiskUsage, Engine, EngineError, Entry, KeySource, MomentJob, Mutation, Sync, Visitor,
     keys,
 };
 
@@ -105,11 +105,10 @@ impl FjallEngine {
     /// tombstone looks like any other record here, so the caller keeps the rest of the reserve.
     fn refuse_when_full(&self, opened: &Opened, changes: &[Mutation]) -> Result<(), EngineError> {
         let grown = |c: &Mutation| match c {
-            Mutation::Put(_, key, record)
-            | Mutation::PutHint(_, key, record)
-            | Mutation::Row(_, key, _, Some(record)) => {
+            Mutation::Put(_, key, record) | Mutation::PutHint(_, key, record) => {
                 Some((key.as_bytes().len() + record.len()) as u64)
             }
+            Mutation::Row(.., Some(row)) => Some(row.len() as u64),
             Mutation::Remove(..)
             | Mutation::Row(.., None)
             | Mutation::RemoveHint(..)
@@ -214,14 +213,8 @@ impl Engine for FjallEngine {
         })
     }
 
-    fn rows(
-        &self,
-        partition: Partition,
-        key: &Key,
-        waits: bool,
-        choose: RowChoice<'_>,
-    ) -> Result<Vec<Bytes>, EngineError> {
-        self.with(|opened| snapshot::rows(opened, (partition, key), waits, choose))
+    fn at_one_moment(&self, waits: bool, job: MomentJob<'_>) -> Result<(), EngineError> {
+        self.with(|opened| job(&snapshot::OpenedMoment::new(opened, waits)?))
     }
 
     fn is_cached(&self, partition: Partition, key: &Key) -> bool {

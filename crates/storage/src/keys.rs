@@ -8,6 +8,7 @@ use quorate_core::dynamo::key::{Key, PARTITIONS, Partition};
 use quorate_core::dynamo::node_id::NodeId;
 use quorate_core::wire::backup::StoredItem;
 
+use super::engine::RowShelf;
 use super::{Entry, KeySource};
 
 /// Ends the node name in a hint's key. No name contains this byte.
@@ -16,14 +17,55 @@ const NAME_ENDS: u8 = 0;
 /// Added to the partition in the key of a row.
 const FIRST_ROW: u16 = PARTITIONS;
 
+/// In the place of the partition in the key of a generation's row.
+const GENERATION_ROW: u16 = FIRST_ROW + PARTITIONS;
+
 pub(super) type Range = (Bound<Vec<u8>>, Bound<Vec<u8>>);
 
 pub(super) fn of_record(partition: Partition, key: &Key) -> Vec<u8> {
     [partition.number().to_be_bytes().as_slice(), key.as_bytes()].concat()
 }
 
-/// Rows lie behind all records, in the order of their records.
-pub(super) fn of_row(partition: Partition, key: &[u8], row: u16) -> Vec<u8> {
+pub(super) fn of_row(place: &RowShelf, row: u64) -> Vec<u8> {
+    match place {
+        RowShelf::Key(key) => of_keyed_row(key.hash().partition(), key.as_bytes(), row),
+        RowShelf::Generation(generation) => [
+            &GENERATION_ROW.to_be_bytes()[..],
+            &generation.to_be_bytes(),
+            &row.to_be_bytes(),
+        ]
+        .concat(),
+    }
+}
+
+/// The range of a generation's rows with these numbers.
+pub(super) fn of_rows(generation: u64, numbers: std::ops::Range<u64>) -> Range {
+    let at = |row| of_row(&RowShelf::Generation(generation), row);
+    (
+        Bound::Included(at(numbers.start)),
+        Bound::Excluded(at(numbers.end)),
+    )
+}
+
+/// The range of the rows of all generations.
+pub(super) fn generations() -> Range {
+    within(GENERATION_ROW.to_be_bytes().to_vec(), None)
+}
+
+/// A generation's row as an item of a snapshot; `None` if its stored key is malformed.
+pub(super) fn row_item(stored: &[u8], row: Bytes) -> Option<StoredItem> {
+    let ([generation, number], []) = stored.get(size_of::<u16>()..)?.as_chunks() else {
+        return None;
+    };
+    Some(StoredItem::Row(
+        u64::from_be_bytes(*generation),
+        u64::from_be_bytes(*number),
+        row,
+    ))
+}
+
+/// Rows that lie under their keys are behind all records, in the order of their records.
+pub(super) fn of_keyed_row(partition: Partition, key: &[u8], row: u64) -> Vec<u8> {
     let mut out = Vec::with_capacity(key.len() + 8);
     out.extend((FIRST_ROW + partition.number()).to_be_bytes());
     // Two zeros end the key, so a zero within it is followed by a one.
@@ -32,11 +74,11 @@ pub(super) fn of_row(partition: Partition, key: &[u8], row: u16) -> Vec<u8> {
         out.extend(part.ends_with(&[0]).then_some(1));
     }
     out.extend([0, 0]);
-    out.extend(row.to_be_bytes());
+    out.extend(u16::try_from(row).unwrap_or(u16::MAX).to_be_bytes());
     out
 }
 
-/// The ranges of all records and of all rows.
+/// The ranges of all records, and of all rows that lie under their keys.
 pub(super) fn records_and_rows() -> [Range; 2] {
     let at = |number: u16| number.to_be_bytes().to_vec();
     let range = |from| {

@@ -12,6 +12,7 @@ mod digests;
 pub mod directory;
 mod engine;
 mod fjall;
+mod generations;
 mod hints;
 pub mod identity;
 mod keys;
@@ -29,14 +30,15 @@ pub use directory::{
     Readmission, Restoration, Separation, SeparationError, create_empty, is_unused_cluster,
 };
 pub use engine::{
-    Disk, DiskUsage, Engine, EngineError, EngineSnapshot, Entry, KeySource, Mutation, RowChoice,
-    Space, Sync, Visitor,
+    Disk, DiskUsage, Engine, EngineError, EngineMoment, EngineSnapshot, Entry, KeySource,
+    MomentJob, Mutation, RowShelf, Space, Sync, Visitor,
 };
 pub use fjall::{FjallEngine, RewriteAllowance, free_space};
+pub use generations::{GENERATIONS, list_generation};
 pub use hints::{HintSum, HintTally, hint_bytes};
 pub use identity::{Durability, Identity, IdentityError, OrdinalLease, StartState};
 pub use memory::MemoryEngine;
 pub use pages::BoundedPage;
 pub use place::Place;
-pub use rows::FoundRecord;
+pub use rows::{EngineRows, FoundRecord};
 pub use write_behind::{SyncProgress, WriteBehind};

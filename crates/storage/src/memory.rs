@@ -2,7 +2,7 @@
 //! disk.
 
 use std::collections::BTreeMap;
-use std::ops::Bound;
+use std::ops::{Bound, Range};
 use std::sync::{PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use bytes::Bytes;
@@ -10,8 +10,10 @@ use quorate_core::dynamo::key::{Key, Partition};
 use quorate_core::dynamo::node_id::NodeId;
 use quorate_core::wire::backup::StoredItem;
 
+use super::generations::without_garbage;
 use super::{
-    Engine, EngineError, EngineSnapshot, Entry, KeySource, Mutation, RowChoice, Sync, Visitor, keys,
+    Engine, EngineError, EngineMoment, EngineSnapshot, Entry, KeySource, MomentJob, Mutation,
+    RowShelf, Sync, Visitor, keys,
 };
 use crate::rows::whole_item;
 
@@ -52,11 +54,9 @@ impl Held {
             Mutation::Remove(partition, key) => {
                 (&mut self.records, keys::of_record(partition, &key), None)
             }
-            Mutation::Row(partition, key, number, row) => (
-                &mut self.records,
-                keys::of_row(partition, key.as_bytes(), number),
-                row,
-            ),
+            Mutation::Row(place, number, row) => {
+                (&mut self.records, keys::of_row(&place, number), row)
+            }
             Mutation::PutHint(target, key, record) => {
                 (&mut self.hints, keys::of_hint(&target, &key), Some(record))
             }
@@ -79,26 +79,44 @@ impl Held {
     }
 }
 
+impl EngineMoment for Held {
+    fn record(&self, key: &Key) -> Result<Option<Bytes>, EngineError> {
+        Ok(self
+            .records
+            .get(&keys::of_record(key.hash().partition(), key))
+            .cloned())
+    }
+
+    fn rows(&self, place: &RowShelf, numbers: &[u64]) -> Result<Vec<Bytes>, EngineError> {
+        let row = |number: &u64| self.records.get(&keys::of_row(place, *number));
+        Ok(numbers.iter().filter_map(row).cloned().collect())
+    }
+
+    fn cursor(
+        &self,
+        generation: u64,
+        numbers: Range<u64>,
+        limit: usize,
+    ) -> Result<EngineSnapshot, EngineError> {
+        let rows = self
+            .records
+            .range(keys::of_rows(generation, numbers))
+            .take(limit);
+        let rows: Vec<_> = rows
+            .filter_map(|(key, row)| keys::row_item(key, row.clone()))
+            .collect();
+        Ok(Box::new(rows.into_iter().map(Ok)))
+    }
+}
+
 impl Engine for MemoryEngine {
     fn get(&self, partition: Partition, key: &Key) -> Result<Option<Bytes>, EngineError> {
         let record = keys::of_record(partition, key);
         Ok(self.read().records.get(&record).cloned())
     }
 
-    fn rows(
-        &self,
-        partition: Partition,
-        key: &Key,
-        _waits: bool,
-        choose: RowChoice<'_>,
-    ) -> Result<Vec<Bytes>, EngineError> {
-        let held = self.read();
-        let numbers = choose(held.records.get(&keys::of_record(partition, key)).cloned());
-        let row = |number| {
-            held.records
-                .get(&keys::of_row(partition, key.as_bytes(), number))
-        };
-        Ok(numbers.into_iter().filter_map(row).cloned().collect())
+    fn at_one_moment(&self, _waits: bool, job: MomentJob<'_>) -> Result<(), EngineError> {
+        job(&*self.read())
     }
 
     fn scan(
@@ -170,9 +188,11 @@ impl Engine for MemoryEngine {
         let mut rows = (held.records.range(rows))
             .map(|(key, row)| Ok((key, row.clone())))
             .peekable();
-        let all = notes.chain(records).chain(hints);
+        let paged = held.records.range(keys::generations());
+        let paged = paged.filter_map(|(key, row)| keys::row_item(key, row.clone()));
+        let all = notes.chain(records).chain(paged).chain(hints);
         let all: Vec<_> = all.map(|item| whole_item(item, &mut rows)).collect();
-        Ok(Box::new(all.into_iter()))
+        Ok(Box::new(without_garbage(all.into_iter())))
     }
 
     fn commit(&self, changes: Vec<Mutation>, _sync: Sync) -> Result<(), EngineError> {

@@ -1,16 +1,18 @@
-//! Large records, which are stored as a head and rows. Scans and snapshots give them whole.
+//! Large records, which are stored as a head and rows. Scans and snapshots give them whole, except that scans
+//! give only the head of a huge one, and snapshots give a paged one as it is stored.
 
 use std::iter::Peekable;
 use std::sync::{Condvar, Mutex, PoisonError};
 
 use bytes::Bytes;
 use quorate_core::dynamo::key::{Key, KeyHash, Partition};
+use quorate_core::dynamo::quorum::Fault;
 use quorate_core::dynamo::version::WriterId;
 use quorate_core::wire::backup::StoredItem;
-use quorate_core::wire::record::{decode_record, encode_state_record};
-use quorate_core::wire::split::{RowError, SplitState, is_head_record};
+use quorate_core::wire::record::{decode_record, encode_record, encode_state_record};
+use quorate_core::wire::split::{RowError, RowStore, SplitState, is_head_record};
 
-use super::engine::not_a_key;
+use super::engine::{EngineMoment, RowShelf, not_a_key};
 use super::{Engine, EngineError, KeySource, Visitor, keys};
 
 /// Records are made whole side by side until they have this size together, since that takes several times as
@@ -48,7 +50,7 @@ pub enum FoundRecord {
     Split(Box<SplitState>, Option<WriterId>),
 }
 
-fn found(record: Option<Bytes>) -> FoundRecord {
+pub(super) fn found(record: Option<Bytes>) -> FoundRecord {
     let head = record.clone().filter(|record| is_head_record(record));
     let head = head.and_then(|head| decode_record(head).ok());
     match head.and_then(|head| Some((SplitState::decode(&head.state).ok()?, head.own_writer))) {
@@ -61,6 +63,9 @@ impl FoundRecord {
     fn into_whole(self) -> Result<Option<Bytes>, RowError> {
         match self {
             Self::Plain(record) => Ok(record),
+            Self::Split(split, writer) if split.is_huge() => {
+                Ok(Some(encode_record(&split.encode(), writer)))
+            }
             Self::Split(split, writer) => {
                 Ok(Some(encode_state_record(&split.into_whole()?, writer).0))
             }
@@ -74,27 +79,77 @@ impl From<RowError> for EngineError {
     }
 }
 
+/// The rows of one record in an engine.
+pub struct EngineRows<'a> {
+    engine: RowSource<'a>,
+    key: &'a Key,
+    /// The error behind the first fault that it has given, or else the damage that it was told of.
+    pub failure: Option<EngineError>,
+}
+
+enum RowSource<'a> {
+    Latest(&'a dyn Engine),
+    Moment(&'a dyn EngineMoment),
+}
+
+impl<'a> EngineRows<'a> {
+    /// Each read shows the latest commit, so no other thread may change the record meanwhile.
+    pub fn latest(engine: &'a dyn Engine, key: &'a Key) -> Self {
+        Self {
+            engine: RowSource::Latest(engine),
+            key,
+            failure: None,
+        }
+    }
+}
+
+impl RowStore for EngineRows<'_> {
+    fn read(&mut self, generation: Option<u64>, numbers: &[u64]) -> Result<Vec<Bytes>, Fault> {
+        let (place, mut rows) = (RowShelf::of(self.key, generation), Vec::new());
+        let mut read =
+            |moment: &dyn EngineMoment| moment.rows(&place, numbers).map(|found| rows = found);
+        let outcome = match self.engine {
+            RowSource::Latest(engine) => engine.at_one_moment(false, &mut read),
+            RowSource::Moment(moment) => read(moment),
+        };
+        outcome.map(|()| rows).map_err(|error| {
+            let is_damage = matches!(error, EngineError::Damaged(_));
+            if !is_damage || self.failure.is_none() {
+                self.failure = Some(error);
+            }
+            if is_damage {
+                Fault::Damaged
+            } else {
+                Fault::Broken
+            }
+        })
+    }
+
+    fn note_damage(&mut self, why: RowError) {
+        self.failure.get_or_insert(why.into());
+    }
+}
+
 impl dyn Engine + '_ {
-    /// Reads a record with the rows that `choose` names, and makes something of it.
-    pub fn with_rows<T>(
+    /// Runs a job on a record and its rows as of one moment. A job that meets damage runs once more, since that moment may
+    /// have been within a commit.
+    pub fn with_record<T>(
         &self,
-        (partition, key): (Partition, &Key),
-        mut choose: impl FnMut(&SplitState) -> Vec<u16>,
-        make: impl Fn(FoundRecord) -> Result<T, RowError>,
+        key: &Key,
+        mut job: impl FnMut(FoundRecord, &mut dyn RowStore) -> Result<T, Fault>,
     ) -> Result<T, EngineError> {
         let mut attempt = |waits| {
-            let (mut record, mut numbers) = (FoundRecord::Plain(None), Vec::new());
-            let rows = self.rows(partition, key, waits, &mut |stored| {
-                record = found(stored);
-                if let FoundRecord::Split(split, _) = &record {
-                    numbers = choose(split);
-                }
-                numbers.clone()
+            let mut made = None;
+            self.at_one_moment(waits, &mut |moment| {
+                let mut rows = EngineRows {
+                    engine: RowSource::Moment(moment),
+                    key,
+                    failure: None,
+                };
+                made = job(found(moment.record(key)?), &mut rows).ok();
+                rows.failure.map_or(Ok(()), Err)
             })?;
-            if let FoundRecord::Split(split, _) = &mut record {
-                split.add_rows(&numbers, rows)?;
-            }
-            Ok(make(record)?)
+            Ok(made.ok_or(RowError)?)
         };
         match attempt(false) {
             Err(EngineError::Damaged(_)) => attempt(true),
@@ -102,12 +157,28 @@ impl dyn Engine + '_ {
         }
     }
 
-    /// A record as it would be stored in one piece.
+    /// Reads a record with the rows that `choose` names, and makes something of it.
+    pub fn with_rows<T>(
+        &self,
+        key: &Key,
+        mut choose: impl FnMut(&SplitState) -> Vec<u64>,
+        make: impl Fn(FoundRecord) -> Result<T, RowError>,
+    ) -> Result<T, EngineError> {
+        let read = |mut record, rows: &mut dyn RowStore| {
+            if let FoundRecord::Split(split, _) = &mut record {
+                split.load(&choose(split), rows)?;
+            }
+            Ok(record)
+        };
+        Ok(make(self.with_record(key, read)?)?)
+    }
+
+    /// A record as it would be stored in one piece, or the head of a huge one.
     pub fn whole(&self, partition: Partition, key: &Key) -> Result<Option<Bytes>, EngineError> {
         self.with_all_rows(partition, key, FoundRecord::into_whole)
     }
 
-    /// Like [`Self::with_rows`] for all of them, once there is memory for that.
+    /// Like [`Self::with_rows`] for all of them, once there is memory for that. Of a huge record it reads none.
     pub fn with_all_rows<T>(
         &self,
         partition: Partition,
@@ -115,12 +186,19 @@ impl dyn Engine + '_ {
         make: impl Fn(FoundRecord) -> Result<T, RowError>,
     ) -> Result<T, EngineError> {
         let bytes = match found(self.get(partition, key)?) {
-            FoundRecord::Split(split, _) => split.whole_bytes(),
-            plain @ FoundRecord::Plain(_) => return Ok(make(plain)?),
+            FoundRecord::Split(split, _) if !split.is_huge() => split.whole_bytes(),
+            found @ (FoundRecord::Plain(_) | FoundRecord::Split(..)) => return Ok(make(found)?),
         };
         // It waits before it takes its snapshot, for which it reads the head again.
         let _charge = (bytes > JOINING_BYTES / 16).then(|| JoiningCharge::await_room(bytes));
-        self.with_rows((partition, key), SplitState::rows_for_whole, make)
+        let all = |split: &SplitState| {
+            if split.is_huge() {
+                Vec::new()
+            } else {
+                split.rows_for_whole()
+            }
+        };
+        self.with_rows(key, all, make)
     }
 
     /// Like [`Engine::scan`], with whole records in the place of heads.
@@ -158,7 +236,10 @@ pub(super) fn whole_item<K: AsRef<[u8]>>(
     let FoundRecord::Split(mut split, own_writer) = found(Some(record.clone())) else {
         return Ok(item);
     };
-    let at = |row| keys::of_row(KeyHash::of(key).partition(), key, row);
+    if split.is_paged() {
+        return Ok(item);
+    }
+    let at = |row| keys::of_keyed_row(KeyHash::of(key).partition(), key, row);
     let (first, end, mut own) = (at(0), at(split.row_count()), Vec::new());
     let is_due =
         |row: &Result<(K, _), _>| !row.as_ref().is_ok_and(|(at, _)| at.as_ref() >= &end[..]);
@@ -166,7 +247,7 @@ pub(super) fn whole_item<K: AsRef<[u8]>>(
         own.extend((at.as_ref() >= &first[..]).then_some(row));
     }
     let added = split.add_rows(&split.rows_for_whole(), own);
-    let whole = added.and_then(|()| FoundRecord::Split(split, own_writer).into_whole());
+    let whole = added.and_then(|_| FoundRecord::Split(split, own_writer).into_whole());
     Ok(StoredItem::Record(
         key.clone(),
         whole.ok().flatten().unwrap_or_default(),
@@ -201,7 +282,8 @@ mod tests {
             key.hash().partition(),
         );
         let rows = split.changed_rows();
-        let rows = rows.map(|(number, row)| Mutation::Row(at, key.clone(), number, Some(row)));
+        let rows =
+            rows.map(|(number, row)| Mutation::Row(RowShelf::Key(key.clone()), number, Some(row)));
         let head = Mutation::Put(at, key.clone(), encode_record(&split.encode(), None));
         let changes = rows.chain([head]).collect();
         engine.commit(changes, Sync::Os).unwrap();
@@ -222,7 +304,7 @@ mod tests {
                 .map(|key| (store(engine, &key, 120 + 3 * key.as_bytes().len()), key))
                 .collect();
             let (record, key) = &mut all[7];
-            let lost = Mutation::Row(key.hash().partition(), key.clone(), 1, None);
+            let lost = Mutation::Row(RowShelf::Key(key.clone()), 1, None);
             engine.commit(vec![lost], Sync::Os).unwrap();
             record.clear();
             let snapshot: Vec<_> = engine.snapshot().unwrap().map(Result::unwrap).collect();

@@ -10,6 +10,7 @@
 mod tests;
 
 use std::collections::HashMap;
+use std::ops::Range;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
@@ -21,14 +22,15 @@ use quorate_core::wire::split::is_head_record;
 use quorate_system::clock::monotonic;
 
 use super::{
-    Disk, DiskUsage, Engine, EngineError, Entry, KeySource, Mutation, RowChoice, Sync, Visitor,
+    Disk, DiskUsage, Engine, EngineError, EngineMoment, EngineSnapshot, Entry, KeySource,
+    MomentJob, Mutation, RowShelf, Sync, Visitor,
 };
 
 /// What a change replaces.
 #[derive(PartialEq, Eq, Hash)]
 enum ChangeSlot {
     Record(Partition, Key),
-    Row(Partition, Key, u16),
+    Row(RowShelf, u64),
     Hint(NodeId, Key),
     Meta(&'static str),
 }
@@ -79,7 +81,7 @@ impl ChangeSlot {
             Mutation::Put(partition, key, _) | Mutation::Remove(partition, key) => {
                 Self::Record(*partition, key.clone())
             }
-            Mutation::Row(partition, key, number, _) => Self::Row(*partition, key.clone(), *number),
+            Mutation::Row(place, number, _) => Self::Row(place.clone(), *number),
             Mutation::PutHint(target, key, _) | Mutation::RemoveHint(target, key) => {
                 Self::Hint(target.clone(), key.clone())
             }
@@ -258,6 +260,47 @@ impl WriteBehind {
     }
 }
 
+impl EngineMoment for WriteBehind {
+    fn record(&self, key: &Key) -> Result<Option<Bytes>, EngineError> {
+        self.get(key.hash().partition(), key)
+    }
+
+    /// The engine is read last, so that it has every change that was no longer waiting.
+    fn rows(&self, place: &RowShelf, numbers: &[u64]) -> Result<Vec<Bytes>, EngineError> {
+        let changed = |number| self.unsynced(|| ChangeSlot::Row(place.clone(), number));
+        let numbers: Vec<_> = numbers.iter().map(|n| (*n, changed(*n))).collect();
+        let mut rows = Vec::with_capacity(numbers.len());
+        self.engine.at_one_moment(false, &mut |moment| {
+            for run in numbers.chunk_by(|(_, one), (_, next)| one.is_none() && next.is_none()) {
+                if let [(_, Some((_, row)))] = run {
+                    rows.extend(row.clone());
+                } else {
+                    let stored: Vec<u64> = run.iter().map(|(number, _)| *number).collect();
+                    rows.extend(moment.rows(place, &stored)?);
+                }
+            }
+            Ok(())
+        })?;
+        Ok(rows)
+    }
+
+    fn cursor(
+        &self,
+        generation: u64,
+        numbers: Range<u64>,
+        limit: usize,
+    ) -> Result<EngineSnapshot, EngineError> {
+        self.flush()?;
+        let mut cursor: EngineSnapshot = Box::new(std::iter::empty());
+        self.engine.at_one_moment(false, &mut |moment| {
+            moment
+                .cursor(generation, numbers.clone(), limit)
+                .map(|opened| cursor = opened)
+        })?;
+        Ok(cursor)
+    }
+}
+
 /// Reads of single keys see the accepted changes. Other operations, such as scans, first wait until the accepted
 /// changes are on the disk.
 impl Engine for WriteBehind {
@@ -268,29 +311,9 @@ impl Engine for WriteBehind {
         }
     }
 
-    fn rows(
-        &self,
-        partition: Partition,
-        key: &Key,
-        waits: bool,
-        choose: RowChoice<'_>,
-    ) -> Result<Vec<Bytes>, EngineError> {
-        // Rows never change without their head.
-        let Some((_, head)) = self.unsynced_record(partition, key) else {
-            return self.engine.rows(partition, key, waits, choose);
-        };
-        let changed = |number| self.unsynced(|| ChangeSlot::Row(partition, key.clone(), number));
-        let numbers: Vec<_> = choose(head).into_iter().map(|n| (n, changed(n))).collect();
-        let mut rows = Vec::with_capacity(numbers.len());
-        for run in numbers.chunk_by(|(_, one), (_, next)| one.is_none() && next.is_none()) {
-            if let [(_, Some((_, row)))] = run {
-                rows.extend(row.clone());
-            } else {
-                let stored = &mut |_| run.iter().map(|(number, _)| *number).collect();
-                rows.extend(self.engine.rows(partition, key, false, stored)?);
-            }
-        }
-        Ok(rows)
+    /// This is no snapshot. The writer needs none, since nothing else changes the records.
+    fn at_one_moment(&self, _waits: bool, job: MomentJob<'_>) -> Result<(), EngineError> {
+        job(self)
     }
 
     fn is_cached(&self, partition: Partition, key: &Key) -> bool {

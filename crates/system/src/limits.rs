@@ -15,8 +15,9 @@ pub use pool::{BytePool, PoolCharge, PoolOverdraft, UNCOUNTED_BYTES};
 use quorate_core::dynamo::key::MAX_KEY_BYTES;
 pub use quorate_core::dynamo::transaction::{DELETED_KEYS, TRANSACTION_KEYS};
 pub use quorate_core::limits::{
-    ENTRIES_BYTES, ENTRIES_MAX, MAX_PEER_MESSAGE_BYTES, MAX_REPLY_BYTES, MAX_TOKEN_BYTES,
-    MEDIA_BYTES, SIBLINGS_BYTES, SIBLINGS_MAX, VALUE_BYTES,
+    AT_ONCE_BYTES, AT_ONCE_ENTRIES, ENTRIES_BYTES, ENTRIES_MAX, HUGE_ENTRIES_BYTES,
+    HUGE_ENTRIES_MAX, MAX_PEER_MESSAGE_BYTES, MAX_REPLY_BYTES, MAX_TOKEN_BYTES, MEDIA_BYTES,
+    SIBLINGS_BYTES, SIBLINGS_MAX, VALUE_BYTES,
 };
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use serde::{Serialize, Serializer};

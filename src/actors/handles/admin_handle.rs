@@ -42,7 +42,7 @@ use crate::logging::{LogControl, LogLevel};
 use crate::metrics::redis::RedisCounts;
 use crate::security::watched::Look;
 use crate::wire::events::{ClusterEvent, Requester};
-use crate::wire::state::decode_state;
+use crate::wire::state::decode_state_or_head;
 
 /// The actors and snapshots that the admin API uses. Cheap to clone, and `Send`.
 #[derive(Clone)]
@@ -227,7 +227,7 @@ impl AdminHandle {
     /// This node's own state of a key; `None` if it holds nothing.
     pub fn replica(&self, key: &Key) -> Result<Option<State>, Fault> {
         let held = self.records.peek(key)?;
-        held.map(|bytes| decode_state(&bytes).or(Err(Fault::Broken)))
+        held.map(|bytes| decode_state_or_head(&bytes).or(Err(Fault::Broken)))
             .transpose()
     }
 }

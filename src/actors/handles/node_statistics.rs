@@ -126,6 +126,7 @@ impl AdminHandle {
             silent: own.silent,
             waiting_for: own.waiting_for,
             keys_with_siblings: own.keys_with_siblings,
+            pulls: self.records.pulls().open() as u64,
         }
     }
 

@@ -11,6 +11,7 @@ use crate::actors::channels::hub::ChannelHub;
 use crate::actors::channels::sentinel::SentinelBoard;
 use crate::actors::handles::cluster_query::ClusterQuery;
 use crate::actors::replication::anti_entropy::AntiEntropy;
+use crate::actors::replication::key_puller::KeyPuller;
 use crate::actors::replication::reaper::Reaper;
 use crate::actors::replication::remover::Remover;
 use crate::actors::replication::term_keeper::TermKeeper;
@@ -79,6 +80,8 @@ pub struct PeerHandle {
     pub remover: Addr<Remover>,
     /// For the terms of strong keys.
     pub terms: Addr<TermKeeper>,
+    /// For the pulls of huge keys.
+    pub puller: Addr<KeyPuller>,
     /// For operators' queries of all members.
     pub cluster_query: Addr<ClusterQuery>,
     /// Logs each replica operation with its trace id, at debug level.

@@ -31,6 +31,8 @@ pub(super) enum ExchangeError {
     NoDigests,
     #[error("a transaction on strong keys has not ended yet")]
     Unfinished,
+    #[error("a huge key is still being pulled, or keeps its rule from ending")]
+    HugeKey,
 }
 
 impl From<Fault> for ExchangeError {

@@ -11,6 +11,8 @@ use futures_util::future::join_all;
 use slog::{debug, info};
 use tokio::time::sleep;
 
+use super::exchange::ExchangeError;
+use super::key_puller::KeyPull;
 use super::term_ending::TermEnding;
 use crate::actors::replication::exchange::send_states;
 use crate::actors::ring::node_context::{NodeContext, as_owner};
@@ -22,7 +24,7 @@ use crate::dynamo::quorum::Fault;
 use crate::dynamo::record::{State, sync_since};
 use crate::dynamo::ring::Ring;
 use crate::wire::entropy::SyncReply;
-use crate::wire::state::decode_state;
+use crate::wire::state::decode_state_or_head;
 
 /// The assumed cost of one repair, in bytes.
 const REPAIR_COST: u64 = 16 << 10;
@@ -44,6 +46,8 @@ enum RepairError {
     TooFew { got: usize, needed: usize },
     #[error("the local store refused the write: {0:?}")]
     Refused(Fault),
+    #[error("the copy of a huge key has failed: {0}")]
+    NotCopied(#[from] ExchangeError),
     #[error("this node is shutting down")]
     GoingDown,
 }
@@ -102,19 +106,36 @@ impl RecordRepair {
         let needed = needed.min(others.len()).max(1);
         let since = view.strong_since(key);
         if since.is_some() {
+            if !others.is_empty() {
+                self.0.records.damage().close(key);
+            }
             let (mut ending, partition) = (TermEnding::default(), key.hash().partition());
             ending.advance(&self.0, ring, &[partition]).await;
             others.retain(|owner| ending.allows(ring, partition, owner));
         }
         let replies = join_all(others.iter().map(|owner| self.ask(ring, owner, key))).await;
-        let states: Vec<State> = replies.into_iter().flatten().collect();
+        let states: Vec<_> = others
+            .iter()
+            .zip(replies)
+            .filter_map(|(id, it)| Some((*id, it?)))
+            .collect();
         let got = states.len();
         if got < needed {
             return Err(RepairError::TooFew { got, needed });
         }
-        let state = states
+        let highest = states
             .iter()
-            .fold(State::default(), |a, b| sync_since(&a, b, since));
+            .max_by_key(|(_, state)| state.stamp().since(since.unwrap_or(0)));
+        if let Some((owner, _)) = highest.filter(|(_, state)| state.is_excerpt()) {
+            // As a pull, it makes this node leave the partition's term to others, and a stop of those wait.
+            let (node, pulls) = (&self.0, self.0.records.pulls());
+            pulls.note_repair(Some(key));
+            let copied = KeyPull { node, key }.copy(owner, true, false).await;
+            pulls.note_repair(None);
+            return Ok(copied.map(|()| RepairOutcome::Repaired)?);
+        }
+        let whole = states.iter().filter(|(_, state)| !state.is_excerpt());
+        let state = whole.fold(State::default(), |a, (_, b)| sync_since(&a, b, since));
         let recover = Recover {
             key: key.clone(),
             state,
@@ -133,7 +154,7 @@ impl RecordRepair {
         let reply = reply.ok().filter(SyncReply::is_intact)?;
         match reply.states.into_iter().next()? {
             None => Some(State::default()),
-            Some(bytes) => decode_state(&bytes).ok(),
+            Some(bytes) => decode_state_or_head(&bytes).ok(),
         }
     }
 }

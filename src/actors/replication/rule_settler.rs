@@ -6,6 +6,7 @@
 //! owners. The first member then proposes the epoch. Any other change of the ring makes them all begin again.
 //!
 //! Keys whose rule is ending take no new intents, and their comparison fails until the earlier transactions have ended.
+//! It also fails while one of them is huge, since ordinary keys are merged whole.
 
 use std::time::Duration;
 
@@ -238,6 +239,12 @@ impl RuleSettler {
                 && is_decided_here(key.as_bytes())
                 && node.records.oldest_transaction(key).is_some()
         };
+        if page
+            .iter()
+            .any(|(key, _)| node.records.head(key).is_some_and(|it| it.is_huge()))
+        {
+            return Err(ExchangeError::HugeKey);
+        }
         if page.iter().any(is_open) {
             return Err(ExchangeError::Unfinished);
         }

@@ -110,6 +110,7 @@ impl TermKeeper {
             self.node.view.load(),
             self.node.records.promises().load().clone(),
         );
+        let pulling = &self.node.records.pulls().far_behind();
         let me = Elector {
             view: &view,
             ring: view
@@ -118,6 +119,7 @@ impl TermKeeper {
                 .filter(|ring| ring.has_strong_rules())?,
             terms: &terms,
             fitness: self.fitness(&view),
+            pulling,
             age: self.started.elapsed(),
         };
         Some(job(self, me))

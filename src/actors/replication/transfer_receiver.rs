@@ -6,7 +6,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use slog::debug;
+use tokio::time::sleep;
 
+use super::term_ending::TermEnding;
 use crate::actors::peers::call::AskError;
 use crate::actors::replication::transfer_source::{CALL_COST, digest};
 use crate::actors::ring::node_context::NodeContext;
@@ -17,6 +19,7 @@ use crate::dynamo::key::{Key, Partition};
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::replica_state::ReplicaEvent;
 use crate::dynamo::ring::{Placement, Pulls, Ring};
+use crate::dynamo::version::WriteStamp;
 use crate::wire::transfer::{DigestReply, PartitionCall, PullCall, PullReply};
 use crate::wire::transfers::TransferStage;
 
@@ -24,6 +27,9 @@ use crate::wire::transfers::TransferStage;
 pub const PAGE_RECORDS: usize = 256;
 /// How long one call may take.
 pub(crate) const CALL_TIME: Duration = Duration::from_secs(10);
+
+/// How often a transfer checks whether a huge key of its page has arrived.
+const PULL_PAUSE: Duration = Duration::from_millis(50);
 
 /// The transfer of one partition to this node.
 #[derive(Clone, Copy)]
@@ -129,6 +135,38 @@ impl<'a> PartitionTransfer<'a> {
         passes: &mut Passes,
         then: ReplicaEvent<'static>,
     ) -> Result<bool, TransferError> {
+        if !self.pull_enough(passes).await? || !self.pay_debts().await? {
+            return Ok(false);
+        }
+        self.node
+            .note(self.ring.epoch, self.partition, then)
+            .await?;
+        Ok(true)
+    }
+
+    /// Fetches the writes of huge keys that this incoming owner has acknowledged without storing them. A coordinator may
+    /// still count such an acknowledgement, so this node first ends the terms, as after the loss of its disk.
+    async fn pay_debts(&self) -> Result<bool, TransferError> {
+        let (node, ring, partition) = (self.node, self.ring, self.partition);
+        let may_owe = ring.has_strong_rules() && self.row().is_gained_by(&node.me());
+        if !may_owe
+            || !node
+                .records
+                .pulls()
+                .close_debts(partition, ring.move_epoch())
+        {
+            return Ok(true);
+        }
+        let mut ending = TermEnding::default();
+        ending.advance(node, ring, &[partition]).await;
+        let may_read = &|owner: &NodeId| ending.allows(ring, partition, owner);
+        PartitionTransfer { may_read, ..*self }
+            .pull_enough(&mut Passes::new())
+            .await
+    }
+
+    /// Pulls from as many owners as hold every acknowledged write. Returns `false` if too few answer.
+    async fn pull_enough(&self, passes: &mut Passes) -> Result<bool, TransferError> {
         let (row, view) = (self.row(), self.node.view.load());
         let (mut pulls, mut silent) = (Pulls::default(), Vec::new());
         let write = self.ring.least_holders(self.node.quorums.write);
@@ -173,9 +211,6 @@ impl<'a> PartitionTransfer<'a> {
             (self.report)(TransferProgress::WaitsFor(format!("{silent} to answer")));
             return Ok(false);
         }
-        self.node
-            .note(self.ring.epoch, self.partition, then)
-            .await?;
         Ok(true)
     }
 
@@ -317,7 +352,24 @@ impl<'a> PartitionTransfer<'a> {
             let key = Key::new(key).or(Err(AskError::Damaged))?;
             given.push((key, Some(state)));
         }
-        let merged = self.node.merge(self.ring.epoch, given, CALL_TIME);
-        Ok(merged.await?.missing)
+        let merged = self.node.merge(self.ring.epoch, given, CALL_TIME).await?;
+        for (key, stamp) in &merged.pulled {
+            self.await_pull(key, *stamp).await?;
+        }
+        Ok(merged.missing + merged.pulled.len())
+    }
+
+    /// Waits until this node's record of a huge key has reached a stamp.
+    async fn await_pull(&self, key: &Key, stamp: WriteStamp) -> Result<(), TransferError> {
+        let records = &self.node.records;
+        loop {
+            let is_pulled = records.pulls().wanted(key).is_some();
+            if records.version_of(key).is_ok_and(|(own, _)| own >= stamp) {
+                return Ok(());
+            } else if !is_pulled || self.node.view.load().epoch() != self.ring.epoch {
+                return Err(TransferError::NotStored);
+            }
+            sleep(PULL_PAUSE).await;
+        }
     }
 }

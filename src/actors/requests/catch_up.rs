@@ -1,5 +1,6 @@
 //! Brings a change of a large record to a replica that lacks earlier ones. Changes overtake each other
-//! on their ways, and a replica that was away has missed some.
+//! on their ways, and a replica that was away has missed some. One that lacks much of a huge record gets its head,
+//! and pulls the rest by itself.
 
 use std::time::Duration;
 
@@ -55,6 +56,7 @@ impl ReplicaDelivery {
             pause = 2 * pause + Duration::from_millis(1);
             match timeout_at(self.context.deadline, Box::pin(self.catch_up())).await {
                 Ok(Ok(())) => {}
+                Ok(Err(Fault::Pulling)) => return Err(Fault::Pulling),
                 Ok(Err(_)) | Err(_) => return Err(Fault::Behind),
             }
         }

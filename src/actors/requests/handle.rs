@@ -339,7 +339,8 @@ impl NodeHandle {
         let _turn = self.turn().await;
         let ask = || async { self.read.send(read.clone()).await.unwrap_or(Err(ABANDONED)) };
         self.ask_within_memory(ask, |found| size_hint(&found.state))
-            .await
+            .await?
+            .complete()
     }
 
     /// Changes a key, and returns what a read would show after that.

@@ -304,7 +304,7 @@ impl ListCoordinator {
             }));
         }
         let state = self.value(&key, with_values).await?.state;
-        let estimate = state.is_excerpt().then_some(candidate.bytes);
+        let estimate = (state.is_excerpt() && state.huge().is_none()).then_some(candidate.bytes);
         Ok(Listed::of(key, state, with_values).map(|listed| Listed {
             bytes: estimate.unwrap_or(listed.bytes),
             ..listed

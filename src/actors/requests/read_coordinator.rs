@@ -179,7 +179,7 @@ impl KeyRead {
             purpose,
             is_strict: read.options.strict,
             needed,
-            takes_excerpt: read.wanted != Wanted::Whole,
+            takes_excerpt: !matches!(read.wanted, Wanted::Whole | Wanted::Part(_)),
             write_quorum: node.router.write_quorum(None),
             deadline: node.since_start(deadline),
         };

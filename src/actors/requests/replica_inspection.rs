@@ -14,7 +14,7 @@ use crate::dynamo::quorum::Fault;
 use crate::dynamo::record::State;
 use crate::dynamo::record::Wanted;
 use crate::dynamo::ring::{OwnerSet, Ring};
-use crate::wire::state::decode_state;
+use crate::wire::state::decode_state_or_head;
 
 /// The timeout for each replica.
 const TIMEOUT: Duration = Duration::from_secs(1);
@@ -94,7 +94,7 @@ impl ReplicaRouter {
         };
         let state = reply.and_then(|held| match held {
             None => Ok(State::default()),
-            Some(bytes) => decode_state(&bytes).or(Err(Fault::Broken)),
+            Some(bytes) => decode_state_or_head(&bytes).or(Err(Fault::Broken)),
         });
         Holding { node, role, state }
     }

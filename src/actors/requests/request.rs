@@ -218,7 +218,8 @@ impl Listed {
     /// The entry for the result of a read; `None` if it has no value.
     pub fn of(key: Key, state: State, with_values: bool) -> Option<Self> {
         let values = state.values();
-        let bytes = values.iter().map(|one| length(one.shape)).sum();
+        let of_values = || values.iter().map(|one| length(one.shape)).sum();
+        let bytes = state.huge().map_or_else(of_values, |it| it.bytes as u64);
         let siblings = values.len();
         (siblings > 0).then(|| Self {
             key,
@@ -304,6 +305,7 @@ impl From<&Failure> for Outcome {
             Failure::StorageFull(_) | Failure::CacheFull(_) => Self::StorageFull,
             Failure::MemberTooOld(_) => Self::MemberTooOld,
             Failure::NotStrong => Self::ConditionFailed,
+            Failure::Huge(_) => Self::TooManyEntries,
         }
     }
 }

@@ -5,6 +5,7 @@
 mod backup;
 mod hints;
 mod large;
+mod paged;
 mod shared;
 mod strong;
 #[cfg(test)]
@@ -12,6 +13,7 @@ mod tests;
 
 pub use backup::SnapshotRefusal;
 pub use hints::HintPage;
+pub(crate) use paged::OpenedCopy;
 
 use std::future::ready;
 use std::sync::Arc;
@@ -28,6 +30,7 @@ use crate::actors::store::read_pool::ReadPool;
 use crate::actors::view::damage::DamageBoard;
 use crate::actors::view::next_expiry::NextExpiry;
 use crate::actors::view::open_keys::OpenKeys;
+use crate::actors::view::pull_board::PullBoard;
 use crate::actors::view::replica::{ReadReply, ReplicaRead, UNBOUNDED};
 use crate::actors::view::ring_view::{RingView, View};
 use crate::actors::view::site_board::SiteBoard;
@@ -56,6 +59,7 @@ pub struct LocalRecords {
     commits: CommitFeed,
     sites: SiteBoard,
     promises: PromiseBoard,
+    pulls: PullBoard,
     large: Arc<LargeRecordCache>,
     /// The nodes that hints are kept for. Finding them in the engine would scan all recently
     /// delivered hints.
@@ -108,6 +112,7 @@ impl LocalRecords {
             commits: CommitFeed::default(),
             sites: SiteBoard::default(),
             promises: PromiseBoard::default(),
+            pulls: PullBoard::default(),
             large: Arc::default(),
             hinted: Arc::default(),
             log,
@@ -198,7 +203,7 @@ impl LocalRecords {
 
     /// Brings a key and the chosen ones of its rows into the caches. Its next reader meets any error again.
     /// Returns whether it is split.
-    pub(crate) fn prefetch<F: FnOnce(&SplitState) -> Vec<u16> + Send + 'static>(
+    pub(crate) fn prefetch<F: FnOnce(&SplitState) -> Vec<u64> + Send + 'static>(
         &self,
         key: Key,
         set: OwnerSet,
@@ -208,7 +213,7 @@ impl LocalRecords {
             let head = records.held(&key, set)?.filter(|it| is_head(it));
             let split = head.and_then(|it| SplitState::decode(&it).ok());
             Ok(split
-                .map(|it| records.fetch_rows(&key, &choose(&it)))
+                .map(|it| records.fetch_rows(&key, &it, &choose(&it)))
                 .is_some())
         })
     }
@@ -256,7 +261,7 @@ impl LocalRecords {
         &self.commits
     }
 
-    /// This node's encoded state of a key, regardless of the ring.
+    /// This node's encoded state of a key, regardless of the ring. Of a huge key it is an excerpt without entries.
     pub fn peek(&self, key: &Key) -> Result<ReadReply, Fault> {
         match self.stored(key)? {
             Some(head) if is_head(&head) => self.read_large(key, &head, &Wanted::Whole, None, true),
@@ -273,14 +278,18 @@ impl LocalRecords {
         }
     }
 
-    /// At most `limit` records of a partition, in key order, after the given key.
+    /// At most `limit` records of a partition, in key order, after the given key. Each is as [`Self::peek`] gives it.
     pub fn scan(
         &self,
         partition: Partition,
         after: Option<&Key>,
         limit: usize,
     ) -> Result<RecordPage, Fault> {
-        Ok(self.decoded(self.or_fault(self.engine.page(partition, after, limit))?))
+        let mut page = self.decoded(self.or_fault(self.engine.page(partition, after, limit))?);
+        for (_, state) in &mut page.entries {
+            *state = paged::as_sent(std::mem::take(state));
+        }
+        Ok(page)
     }
 
     /// The same with only the heads of large records.
@@ -313,7 +322,7 @@ impl LocalRecords {
     }
 
     /// Visits keys and their encoded states as [`Engine::scan`] does. A damaged record is `None`;
-    /// damaged hints are left out.
+    /// damaged hints are left out. Of a huge record it visits the head.
     pub(crate) fn visit(
         &self,
         source: &KeySource,

@@ -1,6 +1,8 @@
 //! Merges states from transfers and anti-entropy into this node's records, through the store
 //! keeper.
 
+use std::cmp::Ordering;
+
 use actix::Addr;
 use bytes::Bytes;
 
@@ -10,8 +12,11 @@ use crate::actors::view::replica::{ReplicaContext, ReplicaWrite};
 use crate::actors::view::ring_view::View;
 use crate::dynamo::key::Key;
 use crate::dynamo::quorum::Fault;
-use crate::dynamo::record::sync_since;
-use crate::wire::state::{StateError, decode_state, encode_state};
+use crate::dynamo::record::{State, precedence, sync_since};
+use crate::dynamo::version::WriteStamp;
+use crate::wire::state::{
+    StateError, decode_stamp, decode_state_or_head, encode_state, is_excerpt,
+};
 
 /// Records per batch. This bounds the delay for client writes.
 const AT_ONCE: usize = 32;
@@ -23,6 +28,9 @@ pub struct Merged {
     pub missing: usize,
     /// For each given record, in order: the merged state, if it differs from the given one.
     pub states: Vec<Option<Bytes>>,
+    /// The huge keys of which a later head was given, each with that head's stamp. This node now pulls them. Their entry in
+    /// `states` is an empty state.
+    pub pulled: Vec<(Key, WriteStamp)>,
 }
 
 /// Why states were not merged; some may have been.
@@ -50,7 +58,13 @@ pub(crate) async fn merge(
     let (mut merged, mut ops) = (Merged::default(), Vec::new());
     for (key, theirs) in given {
         let ours = records.peek(&key).map_err(MergeError::Refused)?;
-        let (is_new, answer) = compare(ours, theirs.as_ref(), view.strong_since(&key))?;
+        let (mut is_new, mut answer) = compare(ours, theirs.as_ref(), view.strong_since(&key))?;
+        if let Some(head) = theirs.as_ref().filter(|it| is_new && is_excerpt(it)) {
+            let stamp = decode_stamp(head);
+            records.pulls().note(&key, stamp);
+            merged.pulled.push((key.clone(), stamp));
+            (is_new, answer) = (false, Some(encode_state(&State::default())));
+        }
         merged.states.push(answer);
         if let Some(state) = theirs.filter(|_| is_new) {
             let write = ReplicaWrite {
@@ -62,6 +76,14 @@ pub(crate) async fn merge(
         }
     }
     merged.missing = ops.len();
+    apply(store, ops).await.map(|()| merged)
+}
+
+/// Has the store take writes in their order.
+pub(crate) async fn apply(
+    store: &Addr<StoreKeeper>,
+    mut ops: Vec<StoreOp>,
+) -> Result<(), MergeError> {
     while !ops.is_empty() {
         // The store works out only the first long write of a batch beside its thread.
         let is_long = |op: &StoreOp| matches!(op, StoreOp::Write(it) if it.has_many_entries());
@@ -76,7 +98,7 @@ pub(crate) async fn merge(
             reply.map_err(MergeError::Refused)?;
         }
     }
-    Ok(merged)
+    Ok(())
 }
 
 /// Returns whether the given state changes this node's record, and the merged state if it changes
@@ -90,11 +112,15 @@ fn compare(
         (ours, None) => return Ok((false, ours)),
         // Equal states have equal bytes.
         (Some(ours), Some(theirs)) if ours == *theirs => return Ok((false, None)),
-        (ours, Some(theirs)) => (ours, decode_state(theirs)?),
+        (ours, Some(theirs)) => (ours, decode_state_or_head(theirs)?),
     };
-    let Some(ours) = ours.map(|bytes| decode_state(&bytes)).transpose()? else {
+    let Some(ours) = ours.map(|bytes| decode_state_or_head(&bytes)).transpose()? else {
         return Ok((true, None));
     };
+    if ours.is_excerpt() || theirs.is_excerpt() {
+        let order = precedence(&theirs, &ours, strong_since).unwrap_or(Ordering::Equal);
+        return Ok((order.is_gt(), order.is_lt().then(|| encode_state(&ours))));
+    }
     let both = sync_since(&ours, &theirs, strong_since);
     let answer = (both != theirs).then(|| encode_state(&both));
     Ok((both != ours, answer))

@@ -8,6 +8,7 @@ mod discard;
 mod disk;
 mod expiry;
 mod full;
+mod generations;
 mod handover;
 mod identity;
 mod known_digests;
@@ -37,6 +38,7 @@ pub(crate) use digests::record_digest_entry;
 pub use digests::{GetCounts, GetDigest, GetLeaves, GetRoots, RebuildDigests};
 pub use discard::{Clear, Discard, DiscardHints, DiscardShared, Removed};
 pub use expiry::RemoveExpired;
+pub use generations::{BeginCopy, DropCopy, FindGarbage, StoreCopied, SwapCopy, SweepRows};
 pub use handover::{GetKeyedWrites, KeepKeyedWrites};
 pub use lock_waits::{AwaitRelease, RELEASE_PATH};
 pub use reap::Reap;
@@ -162,6 +164,7 @@ impl StoreKeeper {
         let hints = HintTally::read(&*parts.engine)?;
         parts.records.publish_hint_targets(&hints);
         terms::load(&*parts.engine, &parts.records)?;
+        parts.records.pulls().start_in(parts.view.load().epoch());
         let engine = Arc::new(WriteBehind::new(parts.engine.clone()));
         let syncing = engine.clone();
         spawn_thread("store-sync", move || syncing.run())
@@ -215,6 +218,7 @@ impl StoreKeeper {
                 refused: 0,
                 disk: None,
                 rewrites: RewriteAllowance::default(),
+                generations: store::Generations::default(),
             },
             view: parts.view,
             pending: VecDeque::new(),

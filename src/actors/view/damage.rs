@@ -28,6 +28,8 @@ struct DamageState {
 struct DamagedKeys {
     keys: BTreeSet<Key>,
     queue: VecDeque<Key>,
+    /// Those whose repair has begun.
+    closed: BTreeSet<Key>,
 }
 
 impl DamageBoard {
@@ -59,9 +61,27 @@ impl DamageBoard {
         }
     }
 
+    /// Makes the store treat a large record as damaged until it is [done](Self::done), also where its rows are intact. Its
+    /// repair would otherwise replace the writes that the store acknowledges meanwhile.
+    pub fn close(&self, key: &Key) {
+        self.known().closed.insert(key.detached());
+    }
+
+    pub fn is_closed(&self, key: &Key) -> bool {
+        self.found() > 0 && self.known().closed.contains(key)
+    }
+
+    /// Lets the store write a record again, which it has just replaced.
+    pub fn reopen(&self, key: &Key) {
+        self.known().closed.remove(key);
+    }
+
     /// Removes a record that is repaired, or no longer belongs to this node.
     pub fn done(&self, key: &Key, mended: bool) {
-        self.known().keys.remove(key);
+        let mut known = self.known();
+        known.keys.remove(key);
+        known.closed.remove(key);
+        drop(known);
         self.0.mended.fetch_add(mended.into(), Ordering::Relaxed);
     }
 

@@ -8,8 +8,8 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use crate::dynamo::key::Key;
-use crate::dynamo::record::EntryTotals;
-use crate::limits::{ENTRIES_BYTES, ENTRIES_MAX};
+use crate::limits::{ENTRIES_BYTES, ENTRIES_MAX, HUGE_ENTRIES_BYTES, HUGE_ENTRIES_MAX};
+use crate::wire::split::SplitState;
 
 /// The most keys of each kind.
 const MOST_KEYS: usize = 16;
@@ -56,10 +56,15 @@ fn recent(keys: &Mutex<PostedKeys>) -> Vec<(Key, u64)> {
 }
 
 impl KeyBoard {
-    /// Notes a write of this node's store. Only a large record has totals.
-    pub fn note_write(&self, key: &Key, totals: Option<&EntryTotals>) {
-        let percent = totals.map_or(0, |it| {
-            (100 * it.count() / ENTRIES_MAX).max(100 * it.bytes / ENTRIES_BYTES)
+    /// Notes a write of this node's store, with the head of the record if that is large.
+    pub fn note_write(&self, key: &Key, head: Option<&SplitState>) {
+        let percent = head.map_or(0, |it| {
+            let (entries, bytes) = if it.is_paged() {
+                (HUGE_ENTRIES_MAX, HUGE_ENTRIES_BYTES)
+            } else {
+                (ENTRIES_MAX, ENTRIES_BYTES)
+            };
+            (100 * it.totals.count() / entries).max(100 * it.totals.bytes / bytes)
         });
         if percent < NEAR_PERCENT && !self.has_near_limit.load(Relaxed) {
             return;

@@ -19,6 +19,7 @@ pub mod key_board;
 pub mod next_expiry;
 pub mod off_worker;
 pub mod open_keys;
+pub mod pull_board;
 pub mod replica;
 pub mod ring_view;
 pub mod site_board;

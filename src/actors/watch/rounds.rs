@@ -28,7 +28,7 @@ use crate::wire::rounds::{
     COPIES_PATH, ChangesAnswer, CopiesCall, CursorToken, FollowedCluster, LOG_PAGE_PATH, LogAnswer,
     MergedStates, OwnCopies,
 };
-use crate::wire::state::{decode_state, encode_state};
+use crate::wire::state::{decode_state_or_head, encode_state};
 use crate::wire::trace::TraceId;
 
 /// How long a member may take to answer.
@@ -176,7 +176,8 @@ impl RoundReader {
         Ok(MergedStates { states, silent })
     }
 
-    /// Reads a strong key like a client. Even if all its owners have the same copy, a later term may replace that.
+    /// Reads a strong key like a client. Even if all its owners have the same copy, a later term may replace that. Of a huge
+    /// key it gives only the head.
     async fn settled(&self, key: Key) -> Result<Bytes, Failure> {
         let read = Read::whole(key, Options::new(TraceId::given_or_new(None)));
         let found = KeyRead::run(self.1.clone(), read, Instant::now() + CALL_TIME).await?;
@@ -230,7 +231,10 @@ fn merged_state(mut copies: Vec<Bytes>, since: Option<u64>) -> Option<Bytes> {
     if copies.len() <= 1 {
         return Some(copies.pop().unwrap_or_default());
     }
-    let states: Option<Vec<_>> = copies.iter().map(|it| decode_state(it).ok()).collect();
+    let states: Option<Vec<_>> = copies
+        .iter()
+        .map(|it| decode_state_or_head(it).ok())
+        .collect();
     let state = states?
         .into_iter()
         .reduce(|a, b| sync_since(&a, &b, since))?;

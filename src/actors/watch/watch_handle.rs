@@ -78,7 +78,7 @@ impl WatchHandle {
         let deadline = Instant::now() + time;
         let notices = self.register(read.key.as_bytes(), Topic::Key)?;
         let mut found = self.reader.read(read.clone()).await?;
-        while !is_awaited(&found.state) {
+        while found.state.huge().is_none() && !is_awaited(&found.state) {
             let reread = self.reader.reread(&found, &read.options);
             let kept = Some(found).filter(|found| size_hint(&found.state) <= KEPT_BYTES);
             let next = async {

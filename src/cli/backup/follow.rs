@@ -13,10 +13,12 @@ use super::cluster_clock::{ClusterClock, RoundTime};
 use super::directory_lock::FollowerLock;
 use super::follow_log::FollowLog;
 use super::round_files::{RoundDirectory, RoundWriter, StatePage, name_at};
+use super::source::ONLY_IN_BASES;
 use super::timeline::Round;
 use crate::cli::change_feed::{ChangeFeed, ChangedKeys, MOST_KEYS};
 use crate::cli::endpoints::RetryingClient;
 use crate::cli::failure::{AnswerExt, CliError};
+use crate::cli::pages::shown;
 use crate::cli::records::duration;
 use crate::client::Request;
 use crate::clock::{Stamp, millis, stamp};
@@ -25,6 +27,7 @@ use crate::dynamo::ring::CachedKeys;
 use crate::terminal::Progress;
 use crate::wire::export::KeyName;
 use crate::wire::rounds::{FlushRecord, MergedStates, ROUND_KEYS};
+use crate::wire::state::is_excerpt;
 
 /// A key whose state has at least `LARGE_BYTES` is copied at most once per `LARGE_EVERY`.
 const LARGE_BYTES: usize = 256 * 1024;
@@ -54,6 +57,8 @@ struct Follower<'a> {
     recorded: BTreeSet<FlushRecord>,
     /// When each large key was copied.
     large: BTreeMap<Bytes, Instant>,
+    /// The huge keys that the log has named.
+    huge: BTreeSet<Bytes>,
     clock: ClusterClock,
     /// The latest time in a file name. The names define the order of the files, so each new name must be later than
     /// this one, even if the cluster's time is earlier.
@@ -122,6 +127,7 @@ impl<'a> Follower<'a> {
             flushes: BTreeSet::new(),
             recorded: rounds.flushes().into_iter().map(|it| it.0).collect(),
             large: BTreeMap::new(),
+            huge: BTreeSet::new(),
             clock: ClusterClock::resume(latest, Instant::now()),
             latest_name: latest_name.unwrap_or(Stamp(0)),
             last,
@@ -357,6 +363,15 @@ impl<'a> Follower<'a> {
             }
             keys = keys.get(answered..).unwrap_or_default();
             writer.append(&page).map_err(on_disk)?;
+            for (key, state) in &page {
+                // Only of a huge key does a round get an excerpt.
+                if is_excerpt(state) && self.huge.insert(key.clone()) {
+                    self.log.say(format_args!(
+                        "warning: {}: {ONLY_IN_BASES}",
+                        shown(&KeyName::of(key))
+                    ));
+                }
+            }
             large.extend(
                 page.into_iter()
                     .filter(|(_, it)| it.len() >= LARGE_BYTES)

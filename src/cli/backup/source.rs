@@ -18,6 +18,10 @@ use crate::dynamo::ring::CachedKeys;
 use crate::terminal::{printable, span};
 use crate::text::counted;
 
+/// Why the rounds lack the changes of a huge key.
+pub(in crate::cli) const ONLY_IN_BASES: &str =
+    "a key of over 100 000 entries or 8 MiB is only in the bases of a backup";
+
 /// A warning is printed if the selected round began more than this many milliseconds before the wanted time.
 const USUAL_DISTANCE: u64 = 15_000;
 

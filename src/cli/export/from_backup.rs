@@ -3,6 +3,7 @@
 //! whose tombstone is gone.
 
 mod intents;
+mod paged;
 #[cfg(test)]
 mod tests;
 
@@ -11,33 +12,35 @@ use std::io;
 
 use bytes::{Buf, Bytes};
 
+use self::paged::{PagedCopies, PagedRecord, PagedStore};
 use super::ExportOutput;
 use super::sorted_runs::SortedRuns;
 use crate::actors::ring::ring_keeper::stored_view;
 use crate::cli::backup::manifest::{BackedUpNode, BackupDirectory, show_progress};
-use crate::cli::backup::source::BackupSource;
+use crate::cli::backup::source::{BackupSource, ONLY_IN_BASES};
 use crate::cli::failure::CliError;
 use crate::cli::pages::shown;
 use crate::clock::Stamp;
 use crate::dynamo::key::{KeyHash, PARTITIONS, Partition};
-use crate::dynamo::record::{State, sync_since};
+use crate::dynamo::record::{Shape, ShownValue, State, sync_since};
 use crate::dynamo::replica_state::{Records, ReplicaState, View};
 use crate::dynamo::ring::Ring;
 use crate::storage::{MemoryEngine, load_backup};
 use crate::text::counted;
 use crate::wire::backup::StoredItem;
-use crate::wire::export::{ExportLine, KeyName, LineValue};
+use crate::wire::export::{ExportLine, KeyName, LineValue, PartCounter};
 use crate::wire::record::decode_record;
-use crate::wire::state::decode_state;
+use crate::wire::state::{decode_state, decode_state_or_head};
 use crate::wire::value::{conflicts, json};
 
 /// The progress is offered for display after this many keys.
 const PROGRESS_KEYS: usize = 1000;
 
-/// The first byte of a sorted entry gives its origin: `COPY` for a node's record, `LATER_STATE` for a state from a
+/// The first byte of a sorted entry gives its origin: `COPY` for a node's record, `PAGED` for one whose rows lie apart, and `LATER_STATE` for a state from a
 /// round.
 const COPY: u8 = 0;
-const LATER_STATE: u8 = 1;
+const PAGED: u8 = 1;
+const LATER_STATE: u8 = 2;
 
 /// What an export lacks.
 pub(super) struct BackupLosses {
@@ -74,23 +77,38 @@ pub(super) fn export(
     let views = nodes.iter().map(|node| view_of(backup, node));
     let views = views.collect::<Result<Vec<_>, _>>()?;
     let mut runs = SortedRuns::new(&std::env::temp_dir()).map_err(sorting_error)?;
-    let expected = (nodes.iter().map(|n| n.totals.records + n.totals.hints)).sum();
-    let (mut done, mut anchors) = (0, BTreeSet::new());
-    for (node, view) in nodes.iter().zip(&views) {
+    let expected = (nodes.iter().map(|n| n.totals.items())).sum();
+    let (mut done, mut anchors, mut paged) = (0, BTreeSet::new(), PagedCopies::default());
+    for (number, (node, view)) in nodes.iter().zip(&views).enumerate() {
         for items in backup.items(node)? {
             let items = items?;
             done += items.len() as u64;
-            let copies = items.into_iter().filter_map(|item| current(view, item));
-            for (key, record) in copies.filter(|(key, _)| is_wanted(key) && !source.leaves_out(key))
-            {
-                anchors.extend(intents::anchor_of(&record));
-                runs.push(key, &[&[COPY], &record[..]].concat())
-                    .map_err(sorting_error)?;
+            for item in items {
+                paged.note_row(number, &item);
+                if let Some((key, record)) =
+                    current(view, item).filter(|(key, _)| is_wanted(key) && !source.leaves_out(key))
+                {
+                    anchors.extend(intents::anchor_of(&record));
+                    let origin = if paged.note_record(number, &key, &record) {
+                        PAGED
+                    } else {
+                        COPY
+                    };
+                    runs.push(key, &[&[origin], &record[..]].concat())
+                        .map_err(sorting_error)?;
+                }
             }
             show_progress(&mut out.progress, done, expected, out.streams)?;
         }
     }
     let committed = intents::committed(backup, &views, &anchors)?;
+    let paged = paged.load(backup, |rows| {
+        drop(out.progress.update(
+            &format!("{rows} rows of large keys read"),
+            None,
+            out.streams.stderr,
+        ));
+    })?;
     source.read_rounds(|states| {
         for (key, state) in states.into_iter().filter(|(key, _)| is_wanted(key)) {
             runs.push(key, &[&[LATER_STATE], &state[..]].concat())
@@ -106,7 +124,7 @@ pub(super) fn export(
     let newest = newest.and_then(|view| view.ring.as_deref());
     Ok(BackupLosses {
         partitions: Partition::all().filter(is_lost).collect(),
-        keys: write_merged(runs, (newest, &committed), time, out)?,
+        keys: write_merged((runs, paged), (newest, &committed), time, out)?,
     })
 }
 
@@ -134,7 +152,7 @@ fn view_of(backup: &BackupDirectory, node: &BackedUpNode) -> Result<View, CliErr
 /// a value whose tombstone was reaped.
 fn current(view: &View, item: StoredItem) -> Option<(Bytes, Bytes)> {
     match item {
-        StoredItem::Note(..) => None,
+        StoredItem::Note(..) | StoredItem::Row(..) => None,
         StoredItem::Hint(_, key, record) => view.trusts_its_hints().then_some((key, record)),
         StoredItem::Record(key, record) => match view.replica(KeyHash::of(&key).partition()) {
             ReplicaState::Held(Records::Outdated, _)
@@ -152,7 +170,7 @@ fn has_whole(view: &View, partition: Partition) -> bool {
 
 /// Writes each key that has a value. Returns the number of keys without an intact copy.
 fn write_merged(
-    mut runs: SortedRuns,
+    (mut runs, mut paged): (SortedRuns, PagedStore),
     (ring, committed): (Option<&Ring>, &BTreeSet<u128>),
     time: u64,
     out: &mut ExportOutput<'_, '_>,
@@ -160,23 +178,51 @@ fn write_merged(
     let (mut keys, mut damaged, mut lost) = (0, 0, 0);
     let mut merge = runs.merge().map_err(sorting_error)?;
     while let Some((key, mut records)) = merge.next_key().map_err(sorting_error)? {
-        if records
-            .last()
-            .is_some_and(|last| last.starts_with(&[LATER_STATE]))
-        {
-            records.drain(..records.len() - 1);
-        }
-        let since = ring.and_then(|it| it.strong_since(&key));
-        let (name, copies) = (KeyName::of(&key), records.len());
-        let states: Vec<State> = records.into_iter().filter_map(decoded).collect();
+        let name = KeyName::of(&key);
+        let was_huge = choose_origin(&mut records);
+        let copies = records.len();
+        records.retain(|it| !it.starts_with(&[PAGED]));
+        let has_paged = records.len() < copies;
+        let mut record = paged.take(&key).filter(|_| has_paged);
+        let (since, copies) = (
+            ring.and_then(|it| it.strong_since(&key)),
+            records.len() + usize::from(has_paged),
+        );
+        let states = records.into_iter().filter_map(decoded);
+        let states: Vec<State> = states
+            .chain(record.as_ref().and_then(|it| it.state().ok()))
+            .collect();
         let is_damaged = states.len() < copies;
         let merged = states.into_iter().reduce(|a, b| sync_since(&a, &b, since));
-        if let Some(state) = merged.and_then(|it| intents::ended(&key, it, ring, committed)) {
+        let state = match (merged, &mut record) {
+            (Some(head), Some(record)) if head.huge().is_some() => {
+                record.end_intent(ring, committed).ok()
+            }
+            (merged, _) => merged.and_then(|it| intents::ended(&key, it, ring, committed)),
+        };
+        if out.names_huge_keys && (was_huge || state.as_ref().is_some_and(|it| it.huge().is_some()))
+        {
+            out.name_huge_key(&name)?;
+        } else if let Some(state) = state {
             damaged += usize::from(is_damaged);
-            write_state(name, &state.at(time), out)?;
+            if was_huge {
+                out.warn(&format!(
+                    "warning: {}: {ONLY_IN_BASES}, so it is exported as the base has it",
+                    shown(&name)
+                ))?;
+            }
+            match record.filter(|_| state.huge().is_some()) {
+                Some(record) => write_parts(&name, &record, time, out)?,
+                None => write_state(name, &state.at(time), out)?,
+            }
         } else {
             lost += 1;
-            out.warn(&format!("{}: every copy is damaged", shown(&name)))?;
+            let why = if was_huge {
+                format!("{ONLY_IN_BASES}, and the base lacks it")
+            } else {
+                "every copy is damaged".to_owned()
+            };
+            out.warn(&format!("{}: {why}", shown(&name)))?;
         }
         keys += 1;
         if keys % PROGRESS_KEYS == 0 {
@@ -191,12 +237,30 @@ fn write_merged(
     Ok(lost)
 }
 
+/// Keeps only the last state from a round, if there is one. If that is the head of a huge key, it keeps the records of the
+/// base instead, and returns `true`.
+fn choose_origin(records: &mut Vec<Bytes>) -> bool {
+    let Some(later) = records
+        .last()
+        .filter(|it| it.starts_with(&[LATER_STATE]))
+        .cloned()
+    else {
+        return false;
+    };
+    records.retain(|it| !it.starts_with(&[LATER_STATE]));
+    let is_huge = decoded(later.clone()).is_some_and(|it| it.huge().is_some());
+    if !is_huge {
+        *records = vec![later];
+    }
+    is_huge
+}
+
 /// The state of a sorted entry; `None` if it is damaged.
 fn decoded(mut entry: Bytes) -> Option<State> {
     match entry.try_get_u8().ok()? {
         COPY => decode_state(&decode_record(entry).ok()?.state).ok(),
         _ if entry.is_empty() => Some(State::default()),
-        _ => decode_state(&entry).ok(),
+        _ => decode_state_or_head(&entry).ok(),
     }
 }
 
@@ -221,6 +285,48 @@ fn write_state(
         })
     });
     out.write(&ExportLine::new(key, values.collect::<Result<_, _>>()?))
+}
+
+fn write_parts(
+    key: &KeyName,
+    record: &PagedRecord<'_>,
+    time: u64,
+    out: &mut ExportOutput<'_, '_>,
+) -> Result<(), CliError> {
+    let (mut cursor, mut counter) = (Some(Bytes::new()), PartCounter::default());
+    while let Some(after) = cursor {
+        let unread = |why| {
+            CliError::Backup(format!(
+                "cannot read {} from the backup: {why:?}",
+                shown(key)
+            ))
+        };
+        let stored = record.part(after.clone()).map_err(unread)?;
+        let state = stored.at(time);
+        let [
+            ShownValue {
+                shape: Shape::Entries(of, _),
+                expires,
+                ..
+            },
+        ] = state.values()[..]
+        else {
+            break;
+        };
+        cursor = state.huge().and_then(|it| it.next.clone());
+        let text = json(Shape::Entries(of, &state.part_after(&after)));
+        let value = LineValue {
+            json: serde_json::from_slice(&text)?,
+            of: Some(of),
+            expires: expires.map(|end| Stamp(end).to_string().into()),
+        };
+        out.write_part(
+            ExportLine::new(key.clone(), vec![value]),
+            &mut counter,
+            cursor.is_none(),
+        )?;
+    }
+    Ok(())
 }
 
 #[expect(clippy::needless_pass_by_value, reason = "it is passed to `map_err`")]

@@ -12,20 +12,20 @@ use tokio::sync::{mpsc, watch};
 use super::converted::{RecordOptions, quoted};
 use super::format::{FileFormat, Recognised, recognise};
 use super::oddities::Oddities;
+use super::parts::Numbered;
 use super::redis_access::RedisAccess;
 use super::redis_source::{RedisSource, RedisTally};
 use super::redis_url::is_encrypted;
 use super::repeats::Repeat;
+use crate::cli::endpoints::{EndpointArgs, RetryingClient};
 use crate::cli::failure::CliError;
 use crate::limits::{Limits, SIBLINGS_MAX};
+use crate::terminal::Progress;
 use crate::text::{counted, without_mark};
 use crate::wire::export::ExportLine;
 
 const EMPTY_PIPE: &str = "the input is empty, so nothing was imported: check the command that \
     writes it, or add --allow-empty";
-
-/// A line of the input and its number.
-pub(super) type Numbered = (usize, Vec<u8>);
 
 /// Lines for one request, or a single line that needs several.
 #[derive(Default)]
@@ -35,6 +35,10 @@ pub(super) struct Chunk {
     /// Whether the chunk's only line is too long for a request, or has too many values to write within
     /// a request's deadline.
     pub(super) needs_parts: bool,
+    /// If its only line is a part of a huge key: that line's `from`.
+    pub(super) part: Option<u32>,
+    /// How many lines up to its end were parts after a first one.
+    later_parts: usize,
     /// Whether it has a key of a chunk that may still be in flight. It is then sent alone.
     pub(super) repeats_a_key: bool,
     /// The number of input lines up to the end of the chunk.
@@ -128,15 +132,23 @@ impl ImportInput {
     }
 
     /// An input that reads the keys of a Redis server.
-    pub(super) fn of_redis(access: RedisAccess, cutting: Cutting) -> Result<Self, CliError> {
+    pub(super) fn of_redis(
+        access: RedisAccess,
+        at: &EndpointArgs,
+        cutting: Cutting,
+    ) -> Result<Self, CliError> {
+        let mut cluster = RetryingClient::new(at, 0, Progress::begin().retry_notice())?;
         let address = access.url.address.clone();
         let (counting, tally) = watch::channel(RedisTally::default());
         Self::start(InputOrigin::Redis { address, tally }, cutting, move || {
             let runtime = Builder::new_current_thread().enable_all().build()?;
             let source = RedisSource::open(&access, counting);
             let mut source = runtime.block_on(source)?;
-            let batches =
-                std::iter::from_fn(move || runtime.block_on(source.next_lines()).transpose());
+            let batches = std::iter::from_fn(move || {
+                runtime
+                    .block_on(source.next_lines(&mut cluster))
+                    .transpose()
+            });
             Ok(batches.flat_map(|batch| match batch {
                 Ok(lines) => lines.into_iter().map(Ok).collect(),
                 Err(why) => vec![Err(why)],
@@ -184,8 +196,12 @@ impl ImportInput {
                 ("key", tally.seen.min(tally.total), tally.total)
             }
         };
+        let whole = chunk.lines_read - if unit == "key" { chunk.later_parts } else { 0 };
+        let part = chunk
+            .part
+            .map(|entries| format!(", and {entries} entries of a large key"));
         (
-            counted(chunk.lines_read, unit),
+            counted(whole, unit) + &part.unwrap_or_default(),
             (done * 100).checked_div(all),
         )
     }
@@ -235,7 +251,7 @@ fn read(
     let (mut chunk, mut bytes_read) = (Chunk::default(), 0);
     let max_bytes = Limits::default().body_bytes();
     // The recent keys, each with its record number.
-    let (mut recent, mut records) = (HashMap::new(), 0);
+    let (mut recent, mut records, mut later_parts) = (HashMap::new(), 0, 0);
     for (number, line) in (1..).zip(lines) {
         let mut line = line?;
         bytes_read += line.len() as u64 + 1;
@@ -254,7 +270,10 @@ fn read(
         let checked = oddities.as_mut().zip(record.as_ref());
         let warnings = checked.map(|(oddities, record)| oddities.check(number, record));
         let is_crowded = |record: &ExportLine<'_>| record.values().len() > SIBLINGS_MAX;
-        let needs_parts = line.len() > max_bytes || record.as_ref().is_some_and(is_crowded);
+        let part = record.as_ref().and_then(|it| it.from);
+        later_parts += usize::from(part > Some(0));
+        let needs_parts =
+            line.len() > max_bytes || part.is_some() || record.as_ref().is_some_and(is_crowded);
         let key = record.and_then(|record| record.key.bytes());
         let is_repeated = key.is_some_and(|key| recent.insert(key, records).is_some());
         if chunk.bytes > 0 && (is_repeated || needs_parts || chunk.bytes + line.len() > max_bytes) {
@@ -262,7 +281,7 @@ fn read(
         }
         chunk.warnings.extend(warnings.into_iter().flatten());
         chunk.repeats_a_key |= is_repeated;
-        chunk.needs_parts = needs_parts;
+        (chunk.needs_parts, chunk.part, chunk.later_parts) = (needs_parts, part, later_parts);
         chunk.bytes += line.len();
         chunk.lines.push((number, line));
         (chunk.lines_read, chunk.bytes_read) = (number, bytes_read);

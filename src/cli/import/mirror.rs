@@ -9,11 +9,13 @@
 
 mod cluster_side;
 mod holding;
+mod in_parts;
 mod lane;
 mod redis_side;
 
 use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::{BTreeMap, BTreeSet, HashSet};
+use std::convert::Infallible;
 use std::io::{self, Write};
 use std::rc::Rc;
 use std::time::Duration;
@@ -86,6 +88,8 @@ struct KeyMirror<'a> {
     expected: HashSet<u64>,
     /// The digests of the lists and streams that were copied to Redis.
     queues: Rc<RefCell<HashSet<u64>>>,
+    /// The bytes that the lanes have read of keys that go in parts.
+    bytes_in_parts: Rc<Cell<usize>>,
     /// Identifies the data history of the Redis server whose keys were compared. If the history
     /// changes, as in a restart, the server may have lost keys.
     history: Option<String>,
@@ -145,6 +149,7 @@ pub(in crate::cli) async fn run(
         problems: BTreeMap::new(),
         expected: HashSet::new(),
         queues: Rc::default(),
+        bytes_in_parts: Rc::default(),
         history: None,
         cluster: Rc::default(),
         restriction: None,
@@ -173,6 +178,26 @@ async fn signals(stage: &Cell<MirrorStage>) -> Result<(), CliError> {
             return Err(CliError::Interrupted);
         }
         stage.set(MirrorStage::Finishing);
+    }
+}
+
+/// Shows the progress while a batch takes long because of a huge key.
+async fn show_parts(
+    bytes: &Cell<usize>,
+    progress: &mut Progress,
+    stderr: &mut dyn Write,
+) -> Infallible {
+    loop {
+        let before = bytes.get();
+        sleep(SHORT_PASS).await;
+        if bytes.get() > before {
+            // The next line of the pass reports a closed stream.
+            drop(progress.update(
+                &format!("{} MiB of large keys compared or copied", bytes.get() >> 20),
+                None,
+                stderr,
+            ));
+        }
     }
 }
 
@@ -364,7 +389,11 @@ impl KeyMirror<'_> {
                 lane.equalise(keys, &self.redis, attempt.observer.has_field_lifetimes)
             });
             // A cancelled write could be applied after a later one, so all lanes run to their end.
-            for (keys, outcome) in round.iter().zip(join_all(work).await) {
+            let outcomes = tokio::select! {
+            outcomes = join_all(work) => outcomes,
+            never = show_parts(&self.bytes_in_parts, &mut self.progress, self.stderr) => match never {},
+            };
+            for (keys, outcome) in round.iter().zip(outcomes) {
                 let outcome = outcome?;
                 for key in *keys {
                     self.problems.remove(key);

@@ -34,7 +34,10 @@ impl Oddities {
         let kinds = [
             (values.len() > 1, SEVERAL_VALUES),
             (ends.any(|end| end.0 <= stamp().0), EXPIRED),
-            (self.keys.contains(&hash), REPEATED_KEY),
+            (
+                self.keys.contains(&hash) && record.from.is_none_or(|it| it == 0),
+                REPEATED_KEY,
+            ),
         ];
         if self.keys.len() < REMEMBERED_KEYS {
             self.keys.insert(hash);

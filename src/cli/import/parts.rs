@@ -6,14 +6,18 @@ use std::collections::BTreeMap;
 use serde_json::json;
 use serde_json::value::RawValue;
 
-use super::input::Numbered;
 use super::{ImportMode, send};
 use crate::cli::endpoints::RetryingClient;
 use crate::cli::failure::CliError;
 use crate::clock::{Stamp, stamp};
 use crate::dynamo::record::ValueType;
 use crate::limits::{ENTRIES_BYTES, IMPORT_BYTES};
-use crate::wire::export::{BadLine, Existing, ExportLine, FailedLine, ImportReport, LineValue};
+use crate::wire::export::{
+    BadLine, Existing, ExportLine, FailedLine, ImportReport, KeyName, LineValue,
+};
+
+/// A line of the input and its number.
+pub(super) type Numbered = (usize, Vec<u8>);
 
 /// The size of the pieces into which a set or a map is split if merges have made it larger than its limit.
 const PIECE_BYTES: usize = ENTRIES_BYTES / 2;
@@ -68,6 +72,44 @@ pub(super) async fn send_in_parts(
     Ok(report)
 }
 
+/// Sends a line that is a part of a huge key, and has this `from`. Only the first part counts in the report. `is_given_up`
+/// says whether an earlier part has failed, or was not to be written.
+pub(super) async fn send_part(
+    client: &mut RetryingClient,
+    (line, from): (&Numbered, u32),
+    mode: ImportMode,
+    is_given_up: &mut bool,
+) -> Result<ImportReport, CliError> {
+    if from > 0 && *is_given_up {
+        return Ok(ImportReport::default());
+    }
+    *is_given_up = true;
+    let report = send(client, vec![line], mode).await?;
+    *is_given_up = report.kept > 0 || !report.failed.is_empty();
+    Ok(if from == 0 {
+        report
+    } else {
+        ImportReport {
+            failed: report.failed,
+            ..ImportReport::default()
+        }
+    })
+}
+
+/// Whether this key may become huge.
+pub(super) async fn takes_parts(client: &mut RetryingClient, key: &[u8]) -> Result<bool, CliError> {
+    let line = json!({"key": KeyName::of(key), "value": [], "from": 0})
+        .to_string()
+        .into_bytes();
+    let report = send(
+        client,
+        vec![&(0, line)],
+        ImportMode::new(Existing::Keep, false),
+    )
+    .await?;
+    Ok(report.failed.is_empty())
+}
+
 /// Splits a record into lines, in the order in which a node writes the values of one line. The result of the first line
 /// decides whether the other lines are sent, so values that have expired at `now` come last.
 fn split(record: &ExportLine<'_>, now: u64) -> Option<Vec<Vec<u8>>> {
@@ -106,6 +148,7 @@ fn split(record: &ExportLine<'_>, now: u64) -> Option<Vec<Vec<u8>>> {
 
 fn line(record: &ExportLine<'_>, values: Vec<LineValue<'_>>, is_first: bool) -> Option<Vec<u8>> {
     let mut part = ExportLine::new(record.key.clone(), values);
+    part.from = record.from;
     part.if_match = record.if_match.clone().filter(|_| is_first);
     serde_json::to_vec(&part).ok()
 }

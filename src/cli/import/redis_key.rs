@@ -1,18 +1,20 @@
 //! Converts between a key of Redis and a line of an import or export.
 
 use std::collections::BTreeMap;
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher, Hash};
 
 use bytes::Bytes;
 use serde_json::json;
 use serde_json::value::RawValue;
 
-use super::redis_queue::CopiedQueue;
+use super::redis_queue::{CopiedQueue, stream_closing_commands, stream_part_commands, strings};
 use crate::clock::Stamp;
+use crate::dynamo::record::stream::WholeStream;
 use crate::dynamo::record::{Score, ValueType};
 use crate::executor::text::{decimal, name_of, stored_field, stored_name, string_of};
 use crate::limits::{ENTRIES_BYTES, ENTRIES_MAX, VALUE_BYTES};
 use crate::text::write_all;
-use crate::wire::export::{KeyName, LineValue};
+use crate::wire::export::{KeyName, LineValue, PartCounter};
 
 /// All that a key holds.
 pub(super) struct CopiedKey {
@@ -35,6 +37,63 @@ pub(super) enum CopiedValue {
         /// The length of the whole value as JSON.
         bytes: usize,
     },
+    /// A value that is too large to be held. It has no line and no commands.
+    InParts(PartsDigest),
+}
+
+/// A digest of a value that does not depend on how that is cut into parts.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+pub(super) struct PartsDigest {
+    of: Option<ValueType>,
+    entries: u64,
+    /// The sum of the hashes of the entries.
+    sum: u64,
+    /// The hash of what each part of a stream repeats.
+    head: u64,
+}
+
+fn hash_of(value: impl Hash) -> u64 {
+    BuildHasherDefault::<DefaultHasher>::default().hash_one(value)
+}
+
+impl PartsDigest {
+    fn note(&mut self, entry: impl Hash) {
+        (self.entries, self.sum) = (self.entries + 1, self.sum.wrapping_add(hash_of(entry)));
+    }
+
+    /// Takes the next part. Redis does not tell the exact time of a delivery in a part, so that does not count.
+    pub(super) fn add(&mut self, part: &CopiedValue) {
+        self.of = part.value_type();
+        match part {
+            CopiedValue::InParts(whole) => *self = *whole,
+            CopiedValue::String(text) => self.note(text),
+            CopiedValue::Entries { entries, .. } => entries.iter().for_each(|it| self.note(it)),
+            CopiedValue::Queue(CopiedQueue::List(elements)) => {
+                strings(elements).for_each(|it| self.note((self.entries, it)));
+            }
+            CopiedValue::Queue(CopiedQueue::Stream(stream)) => {
+                for entry in &stream.entries {
+                    self.note((
+                        entry.id.to_string(),
+                        strings(&entry.fields).collect::<Vec<_>>(),
+                    ));
+                }
+                for (name, group) in &stream.groups {
+                    for it in &group.pending {
+                        self.note((name, it.id.to_string(), &it.consumer, it.deliveries));
+                    }
+                }
+                let consumers = stream
+                    .groups
+                    .values()
+                    .map(|it| it.consumers.keys().collect::<Vec<_>>());
+                self.head = hash_of((
+                    part.closing_commands(&Bytes::new()),
+                    consumers.collect::<Vec<_>>(),
+                ));
+            }
+        }
+    }
 }
 
 impl CopiedKey {
@@ -117,6 +176,7 @@ impl CopiedValue {
         let (of, entries) = match self {
             Self::String(text) => return vec![vec!["SET".into(), key, text.clone()]],
             Self::Queue(queue) => return queue.commands(&key),
+            Self::InParts(_) => return Vec::new(),
             Self::Entries { of, entries, .. } => (of, entries),
         };
         let pairs = entries
@@ -132,51 +192,139 @@ impl CopiedValue {
         vec![[verb.into(), key].into_iter().chain(items).collect()]
     }
 
-    /// Whether a key of Quorate can hold it.
+    /// The commands that add it to its earlier parts.
+    pub(super) fn commands_of_part(&self, key: &Bytes) -> Vec<Vec<Bytes>> {
+        self.stream().map_or_else(
+            || self.commands(key.clone()),
+            |it| stream_part_commands(it, key),
+        )
+    }
+
+    /// The commands that follow, if it is the last part.
+    pub(super) fn closing_commands(&self, key: &Bytes) -> Vec<Vec<Bytes>> {
+        self.stream()
+            .map(|it| stream_closing_commands(it, key))
+            .unwrap_or_default()
+    }
+
+    fn stream(&self) -> Option<&WholeStream> {
+        if let Self::Queue(CopiedQueue::Stream(stream)) = self {
+            Some(stream)
+        } else {
+            None
+        }
+    }
+
+    /// `None` for a string.
+    pub(super) fn value_type(&self) -> Option<ValueType> {
+        match self {
+            Self::String(_) => None,
+            Self::Queue(queue) => Some(queue.value_type()),
+            Self::Entries { of, .. } => Some(*of),
+            Self::InParts(digest) => digest.of,
+        }
+    }
+
+    pub(super) fn is_in_parts(&self) -> bool {
+        matches!(self, Self::InParts(_))
+    }
+
+    /// A value near the limits may be whole on one side, and in parts on the other.
+    pub(super) fn equals(&self, other: &Self) -> bool {
+        let digest = |value| {
+            let mut digest = PartsDigest::default();
+            digest.add(value);
+            digest
+        };
+        if self.is_in_parts() || other.is_in_parts() {
+            digest(self) == digest(other)
+        } else {
+            self == other
+        }
+    }
+
+    /// Its entries and its bytes, as the limits of a key count them.
+    pub(super) fn size(&self) -> (usize, usize) {
+        match self {
+            Self::String(text) => (1, text.len()),
+            Self::Queue(queue) => queue.size(),
+            Self::Entries { entries, bytes, .. } => (entries.len(), *bytes),
+            Self::InParts(_) => (ENTRIES_MAX + 1, 0),
+        }
+    }
+
+    /// Whether an ordinary key of Quorate can hold it.
     pub(super) fn fits(&self) -> bool {
         self.fits_times(1)
     }
 
-    /// Whether this value would still fit into a Quorate key if it were `factor` times as large.
+    /// Whether it would still do so if the value were `factor` times as large.
     pub(super) fn fits_times(&self, factor: usize) -> bool {
-        let (entries, bytes) = match self {
-            Self::String(text) => return factor * text.len() <= VALUE_BYTES,
-            Self::Queue(queue) => queue.size(),
-            Self::Entries { entries, bytes, .. } => (entries.len(), *bytes),
-        };
-        factor * entries <= ENTRIES_MAX && factor * bytes <= ENTRIES_BYTES
+        let (entries, bytes) = self.size();
+        factor * entries <= ENTRIES_MAX
+            && factor * bytes <= self.value_type().map_or(VALUE_BYTES, |_| ENTRIES_BYTES)
+    }
+
+    fn json(&self) -> Bytes {
+        match self {
+            Self::String(text) => stored_field(text),
+            Self::Queue(queue) => queue.json(),
+            Self::Entries { of, entries, .. } => {
+                let (mut out, brackets) = (
+                    Vec::new(),
+                    if *of == ValueType::Set {
+                        *b"[]"
+                    } else {
+                        *b"{}"
+                    },
+                );
+                write_all(&mut out, brackets, entries.iter(), |out, (name, json)| {
+                    out.extend(label(*of, name).bytes());
+                    out.extend_from_slice(json);
+                });
+                out.into()
+            }
+            Self::InParts(_) => Bytes::new(),
+        }
     }
 
     /// The line that stores it under this key, until `expires`.
     pub(super) fn line(&self, key: &[u8], expires: Option<u64>) -> Vec<u8> {
-        let key = json!(KeyName::of(key));
-        let mut line = format!(r#"{{"key":{key},"value":["#).into_bytes();
-        match self {
-            Self::String(text) => {
-                line.extend(stored_field(text));
-                line.push(b']');
-            }
-            Self::Queue(queue) => {
-                line.extend(queue.json());
-                line.extend(format!(r#"],"type":{}"#, json!(queue.value_type())).bytes());
-            }
-            Self::Entries { of, entries, .. } => {
-                let brackets = if *of == ValueType::Set {
-                    *b"[]"
-                } else {
-                    *b"{}"
-                };
-                write_all(&mut line, brackets, entries.iter(), |line, (name, json)| {
-                    line.extend(label(*of, name).bytes());
-                    line.extend_from_slice(json);
-                });
-                line.extend(format!(r#"],"type":{}"#, json!(of)).bytes());
-            }
-        }
-        if let Some(end) = expires {
-            line.extend(format!(r#","expires":["{}"]"#, Stamp(end)).bytes());
-        }
-        line.push(b'}');
-        line
+        self.line_with(key, expires, |_| None)
+    }
+
+    /// The same for the next part of a huge key.
+    pub(super) fn line_of_part(
+        &self,
+        key: &[u8],
+        expires: Option<u64>,
+        counter: &mut PartCounter,
+    ) -> Vec<u8> {
+        self.line_with(key, expires, |json| {
+            Some(counter.count(&String::from_utf8_lossy(json)))
+        })
+    }
+
+    fn line_with(
+        &self,
+        key: &[u8],
+        expires: Option<u64>,
+        from: impl FnOnce(&[u8]) -> Option<u32>,
+    ) -> Vec<u8> {
+        let (key, value) = (json!(KeyName::of(key)), self.json());
+        let mut rest = "]".to_owned();
+        rest.extend(
+            self.value_type()
+                .map(|of| format!(r#","type":{}"#, json!(of))),
+        );
+        rest.extend(expires.map(|end| format!(r#","expires":["{}"]"#, Stamp(end))));
+        rest.extend(from(&value).map(|from| format!(r#","from":{from}"#)));
+        [
+            format!(r#"{{"key":{key},"value":["#).as_bytes(),
+            &value,
+            rest.as_bytes(),
+            b"}",
+        ]
+        .concat()
     }
 }

@@ -1,6 +1,6 @@
 //! Converts between a list or a stream of Redis and its JSON.
 //!
-//! Each is read with one command. A queue moves while it is read in parts, so a part could skip a job.
+//! Each is read with one command, unless it is too large for that. A queue moves while it is read in parts, so a part could skip a job.
 
 use std::collections::BTreeSet;
 
@@ -64,19 +64,13 @@ fn stored(list: &RedisValue) -> Option<Vec<Box<RawValue>>> {
     items(list)?.iter().map(json).collect()
 }
 
-fn strings(stored: &[Box<RawValue>]) -> impl Iterator<Item = Bytes> {
+pub(super) fn strings(stored: &[Box<RawValue>]) -> impl Iterator<Item = Bytes> {
     stored
         .iter()
         .map(|it| string_of(&it.get().to_owned().into()))
 }
 
-fn group_in(answer: &RedisValue) -> Option<(String, WholeGroup)> {
-    let consumer = |it| {
-        Some((
-            stored_label(text(field(it, "name")?)?),
-            number(field(it, "seen-time")?)?,
-        ))
-    };
+pub(super) fn pending_in(answer: &RedisValue) -> Option<Vec<PendingEntry>> {
     let pending = |it| match items(it)? {
         [own, consumer, delivered, deliveries] => Some(PendingEntry {
             id: id(own)?,
@@ -86,23 +80,10 @@ fn group_in(answer: &RedisValue) -> Option<(String, WholeGroup)> {
         }),
         _ => None,
     };
-    let group = WholeGroup {
-        last_id: id(field(answer, "last-delivered-id")?)?,
-        entries_read: field(answer, "entries-read").and_then(number),
-        consumers: items(field(answer, "consumers")?)?
-            .iter()
-            .map(consumer)
-            .collect::<Option<_>>()?,
-        pending: items(field(answer, "pending")?)?
-            .iter()
-            .map(pending)
-            .collect::<Option<_>>()?,
-    };
-    Some((stored_label(text(field(answer, "name")?)?), group))
+    items(answer)?.iter().map(pending).collect()
 }
 
-/// Redis 6 does not count the entries that were added.
-fn stream_in(answer: &RedisValue) -> Option<WholeStream> {
+pub(super) fn entries_in(answer: &RedisValue) -> Option<Vec<StreamEntry>> {
     let entry = |it| match items(it)? {
         [own, fields] => Some(StreamEntry {
             id: id(own)?,
@@ -110,11 +91,32 @@ fn stream_in(answer: &RedisValue) -> Option<WholeStream> {
         }),
         _ => None,
     };
-    Some(WholeStream {
-        entries: items(field(answer, "entries")?)?
+    items(answer)?.iter().map(entry).collect()
+}
+
+fn group_in(answer: &RedisValue) -> Option<(String, WholeGroup)> {
+    let consumer = |it| {
+        Some((
+            stored_label(text(field(it, "name")?)?),
+            number(field(it, "seen-time")?)?,
+        ))
+    };
+    let group = WholeGroup {
+        last_id: id(field(answer, "last-delivered-id")?)?,
+        entries_read: field(answer, "entries-read").and_then(number),
+        consumers: items(field(answer, "consumers")?)?
             .iter()
-            .map(entry)
+            .map(consumer)
             .collect::<Option<_>>()?,
+        pending: pending_in(field(answer, "pending")?)?,
+    };
+    Some((stored_label(text(field(answer, "name")?)?), group))
+}
+
+/// Redis 6 does not count the entries that were added.
+pub(super) fn stream_in(answer: &RedisValue) -> Option<WholeStream> {
+    Some(WholeStream {
+        entries: entries_in(field(answer, "entries")?)?,
         last_id: id(field(answer, "last-generated-id")?)?,
         entries_added: number(field(answer, "entries-added").or_else(|| field(answer, "length"))?)?,
         max_deleted_id: field(answer, "max-deleted-entry-id")
@@ -142,8 +144,7 @@ fn command_on(key: &Bytes, verb: &str, names: &[&String], rest: &str) -> Vec<Byt
 }
 
 fn group_commands(key: &Bytes, name: &String, group: &WholeGroup) -> Vec<Vec<Bytes>> {
-    let read = group.entries_read.map(|it| format!("ENTRIESREAD {it}"));
-    let start = format!("{} {}", group.last_id, read.unwrap_or_default());
+    let start = group_position(group) + " MKSTREAM";
     let mut all = vec![command_on(key, "XGROUP CREATE", &[name], &start)];
     all.extend(
         group
@@ -199,17 +200,57 @@ fn stream_commands(stream: &WholeStream, key: &Bytes) -> Vec<Vec<Bytes>> {
             .range(first..)
             .map(|id| command("XDEL", id.to_string())),
     );
+    all.push(last_id_command(stream, key));
+    all
+}
+
+fn last_id_command(stream: &WholeStream, key: &Bytes) -> Vec<Bytes> {
     let WholeStream {
         last_id,
         entries_added,
         max_deleted_id,
         ..
     } = stream;
-    all.push(command(
+    command_on(
+        key,
         "XSETID",
-        format!("{last_id} ENTRIESADDED {entries_added} MAXDELETEDID {max_deleted_id}"),
-    ));
-    all
+        &[],
+        &format!("{last_id} ENTRIESADDED {entries_added} MAXDELETEDID {max_deleted_id}"),
+    )
+}
+
+fn group_position(group: &WholeGroup) -> String {
+    let read = group.entries_read.map(|it| format!("ENTRIESREAD {it}"));
+    format!("{} {}", group.last_id, read.unwrap_or_default())
+}
+
+/// The commands that add a part to a stream in Redis. The creation of a group fails if an earlier part has named it.
+pub(super) fn stream_part_commands(part: &WholeStream, key: &Bytes) -> Vec<Vec<Bytes>> {
+    let added = part.entries.iter().map(|it| {
+        [
+            command_on(key, "XADD", &[], &it.id.to_string()),
+            strings(&it.fields).collect(),
+        ]
+        .concat()
+    });
+    added
+        .chain(
+            part.groups
+                .iter()
+                .flat_map(|(name, group)| group_commands(key, name, group)),
+        )
+        .collect()
+}
+
+/// The commands that follow the last part. Redis may have lowered a group's count of read entries to those that it had.
+pub(super) fn stream_closing_commands(last: &WholeStream, key: &Bytes) -> Vec<Vec<Bytes>> {
+    let positions = last
+        .groups
+        .iter()
+        .map(|(name, group)| command_on(key, "XGROUP SETID", &[name], &group_position(group)));
+    std::iter::once(last_id_command(last, key))
+        .chain(positions)
+        .collect()
 }
 
 impl CopiedQueue {

@@ -2,6 +2,7 @@
 //! in small steps, so that Redis goes on serving its other clients.
 
 mod lengths;
+mod parts;
 mod survey;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -12,6 +13,7 @@ use bytes::Bytes;
 use tokio::sync::watch;
 use tokio::time::timeout;
 
+pub(super) use self::parts::RedisParts;
 pub(in crate::cli) use self::survey::{RedisSurvey, monitor, survey};
 use super::redis_access::RedisAccess;
 use super::redis_health::{
@@ -20,12 +22,14 @@ use super::redis_health::{
 use super::redis_key::{CopiedKey, CopiedValue};
 use super::redis_queue::CopiedQueue;
 
+use crate::cli::endpoints::RetryingClient;
 use crate::client::redis::{RedisClient, RedisValue};
 use crate::clock::stamp;
 use crate::dynamo::record::ValueType;
-use crate::limits::{ENTRIES_MAX, LONGEST_TTL};
+use crate::limits::LONGEST_TTL;
 use crate::resp::database::{DATABASES, KEY_BYTES, prefix_of};
 use crate::terminal::printable;
+use crate::wire::export::PartCounter;
 
 /// The `COUNT` of every scan. The values of so many keys are in memory at once.
 const COUNT: &str = "100";
@@ -35,6 +39,8 @@ const GONE: i64 = -2;
 const ONE_SHARD: &str =
     "this Redis server is one shard of a cluster: import from the other primaries too";
 const HIGH_DATABASE: &str = "in a database above 15";
+pub(super) const SHIFTED: &str =
+    "it is read in parts, and has changed meanwhile: stop the programs that use it";
 const SHORTENED: &str = "lifetimes of 100 years or more were shortened";
 
 /// What has been read so far.
@@ -74,10 +80,15 @@ pub(super) struct RedisSource {
     selected: u32,
     /// The keys of the last step that were left out, each with the reason.
     pub(super) skipped: BTreeMap<Bytes, String>,
+    /// The keys of the last step that exceed the limits of ordinary keys, and are no strings.
+    too_large: Vec<SourceKey>,
+    /// The one of those that is being read.
+    running: Option<(RedisParts, PartCounter)>,
     tally: watch::Sender<RedisTally>,
 }
 
 /// A key of a type that is copied: a string if `of` is `None`.
+#[derive(Clone)]
 struct SourceKey {
     name: Bytes,
     of: Option<ValueType>,
@@ -90,16 +101,6 @@ impl CountedKeys {
             self.example = format!(", such as \"{start}\" in database {database}");
         }
         self.keys += 1;
-    }
-}
-
-impl SourceKey {
-    /// The plural name of this key's type, and the size limits for that type.
-    fn limits(&self) -> (&'static str, String) {
-        self.of.map_or(("strings", "1 MiB".to_owned()), |of| {
-            let [keys, entries] = of.form().redis_nouns;
-            (keys, format!("8 MiB or {ENTRIES_MAX} {entries}"))
-        })
     }
 }
 
@@ -135,6 +136,8 @@ impl RedisSource {
             history: String::new(),
             selected: 0,
             skipped: BTreeMap::new(),
+            too_large: Vec::new(),
+            running: None,
             tally,
         };
         if url.user.is_some() || url.password.is_some() {
@@ -216,7 +219,15 @@ impl RedisSource {
     }
 
     /// The lines of the next keys, which may be none; `None` after the last database.
-    pub(super) async fn next_lines(&mut self) -> io::Result<Option<Vec<Vec<u8>>>> {
+    pub(super) async fn next_lines(
+        &mut self,
+        cluster: &mut RetryingClient,
+    ) -> io::Result<Option<Vec<Vec<u8>>>> {
+        if self.running.is_some() || !self.too_large.is_empty() {
+            return Ok(Some(
+                self.next_part_line(cluster).await?.into_iter().collect(),
+            ));
+        }
         let Some(&database) = self.databases.front() else {
             // A replica may have lost its primary during the import.
             return self.checked_info().await.map(|_| None);
@@ -262,6 +273,7 @@ impl RedisSource {
     /// The keys whose names, types and lengths Quorate can hold.
     async fn typed(&mut self, names: Vec<Bytes>) -> io::Result<Vec<SourceKey>> {
         self.skipped.clear();
+        self.too_large.clear();
         let types = self
             .each(names.iter().map(|name| vec![&b"TYPE"[..], name]))
             .await?;
@@ -295,34 +307,22 @@ impl RedisSource {
     }
 
     async fn values(&mut self, keys: &[SourceKey]) -> io::Result<BTreeMap<Bytes, CopiedKey>> {
-        let lifetime: &[u8] = if self.has_expiretime {
-            b"PEXPIRETIME"
-        } else {
-            b"PTTL"
-        };
         let commands = keys
             .iter()
-            .flat_map(|key| [key.read_from(b"0"), vec![lifetime, &key.name]]);
-        let now = stamp().0;
-        let base = if self.has_expiretime { 0 } else { now };
-        let (mut answers, mut values) = (self.each(commands).await?.into_iter(), BTreeMap::new());
+            .flat_map(|key| [key.read_from(b"0"), self.lifetime_of(key)]);
+        let (commands, now): (Vec<_>, _) = (commands.collect(), stamp().0);
+        let (mut answers, mut values) = (
+            self.each(commands.into_iter()).await?.into_iter(),
+            BTreeMap::new(),
+        );
         for (key, (first, end)) in keys
             .iter()
             .zip(std::iter::from_fn(|| answers.next().zip(answers.next())))
         {
-            let RedisValue::Integer(end) = end else {
-                return Err(unexpected(&end));
-            };
-            if end == GONE {
+            if end == RedisValue::Integer(GONE) {
                 continue;
             }
-            // A day of margin allows for clocks that differ.
-            let latest = now + (LONGEST_TTL - 86_400) * 1000;
-            let end = u64::try_from(end).ok().map(|end| end.saturating_add(base));
-            if end > Some(latest) {
-                (self.tally).send_modify(|tally| tally.notes.extend([SHORTENED]));
-            }
-            let expires = end.map(|end| end.min(latest));
+            let expires = self.expiry_in(&end, now)?;
             match self.value(key, first).await? {
                 Some(value) if value.fits() => {
                     values.insert(
@@ -339,6 +339,32 @@ impl RedisSource {
             }
         }
         Ok(values)
+    }
+
+    fn lifetime_of<'a>(&self, key: &'a SourceKey) -> Vec<&'a [u8]> {
+        vec![
+            if self.has_expiretime {
+                b"PEXPIRETIME"
+            } else {
+                b"PTTL"
+            },
+            &key.name,
+        ]
+    }
+
+    /// Takes the answer to that command, which was sent at `now`.
+    fn expiry_in(&self, answer: &RedisValue, now: u64) -> io::Result<Option<u64>> {
+        let RedisValue::Integer(end) = answer else {
+            return Err(unexpected(answer));
+        };
+        // A day of margin allows for clocks that differ.
+        let latest = now + (LONGEST_TTL - 86_400) * 1000;
+        let base = if self.has_expiretime { 0 } else { now };
+        let end = u64::try_from(*end).ok().map(|end| end.saturating_add(base));
+        if end > Some(latest) {
+            (self.tally).send_modify(|tally| tally.notes.extend([SHORTENED]));
+        }
+        Ok(end.map(|end| end.min(latest)))
     }
 
     /// Reads the rest of a value, or enough to show that it is too large. `None` if the key is gone,
@@ -374,20 +400,6 @@ impl RedisSource {
                 None => return Ok(entries),
             }
         }
-    }
-
-    fn too_large(&mut self, key: &SourceKey) {
-        let (kind, limits) = key.limits();
-        self.leave_out(format!("{kind} over {limits}"), &key.name);
-    }
-
-    /// Counts a key that has reached at least half of Quorate's size limit for its type.
-    fn near_limit(&self, key: &SourceKey) {
-        let (kind, limits) = key.limits();
-        self.tally.send_modify(|tally| {
-            let near = (tally.near_limits).entry(format!("{kind} may have {limits}"));
-            near.or_default().add(&key.name, self.selected);
-        });
     }
 
     fn leave_out(&mut self, reason: String, name: &[u8]) {

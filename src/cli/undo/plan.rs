@@ -10,6 +10,7 @@ use crate::cli::backup::source::BackupSource;
 use crate::cli::endpoints::EndpointArgs;
 use crate::cli::export::nameless_file;
 use crate::cli::failure::CliError;
+use crate::cli::key_parts::ListedRecord;
 use crate::cli::pages::{PAGE_RECORDS, RangeArgs, shown};
 use crate::cli::records::{QuorumArgs, one_line};
 use crate::clock::Stamp;
@@ -64,6 +65,8 @@ enum UndoStep {
     KeepStrong,
     /// No write can give a strong key several values.
     KeepSiblings,
+    /// It is huge now, or was so then.
+    KeepHuge,
 }
 
 impl UndoStep {
@@ -79,6 +82,7 @@ impl UndoStep {
             Self::KeepLater => ("leave", "written since"),
             Self::KeepStrong => ("leave", "strong"),
             Self::KeepSiblings => ("leave", "strong, and had several values"),
+            Self::KeepHuge => ("leave", "over 100 000 entries or 8 MiB, now or then"),
         }
     }
 
@@ -146,12 +150,12 @@ impl UndoPlan {
         let backup = wanted.backup.as_ref();
         let outdated = backup.map(BackupSource::outdated_keys).unwrap_or_default();
         while let Some(page) = pages.next().await? {
-            let entries = pages.entries::<ExportLine<'_>>(&page)?;
+            let entries = ListedRecord::all(&pages.entries(&page)?)?;
             if pages.restriction.is_some() {
                 return Err(lacks_grant(&wanted.prefix));
             }
             for present in &entries {
-                let key = present.key.bytes().unwrap_or_default();
+                let key = present.key().bytes().unwrap_or_default();
                 let mut own = None;
                 while let Some(line) =
                     lines.next_if(|it| !it.as_ref().is_ok_and(|(at, _)| *at > key))
@@ -212,20 +216,27 @@ impl UndoPlan {
     fn add(
         &mut self,
         keys: &WantedKeys,
-        present: Option<&ExportLine<'_>>,
+        present: Option<&ListedRecord<'_>>,
         wanted: Option<&str>,
         instead: Option<UndoStep>,
     ) -> Result<(), CliError> {
-        let wanted = wanted
-            .map(serde_json::from_str::<ExportLine<'_>>)
-            .transpose()?;
-        let Some(key) = present
-            .map(|it| &it.key)
-            .or(wanted.as_ref().map(|it| &it.key))
-        else {
+        let wanted = wanted.map(ListedRecord::of).transpose()?;
+        if let Some(ListedRecord::Huge(key)) = present
+            .into_iter()
+            .chain(&wanted)
+            .find(|it| it.whole().is_none())
+        {
+            self.note(UndoStep::KeepHuge, key);
+            return Ok(());
+        }
+        let (present, wanted) = (
+            present.and_then(ListedRecord::whole),
+            wanted.as_ref().and_then(ListedRecord::whole),
+        );
+        let Some(key) = present.map(|it| &it.key).or(wanted.map(|it| &it.key)) else {
             return Ok(());
         };
-        let had = wanted.as_ref().map(ExportLine::values).unwrap_or_default();
+        let had = wanted.map(ExportLine::values).unwrap_or_default();
         let is_over = |end: &str| end.parse::<Stamp>().is_ok_and(|end| end <= self.now);
         let lasts = |value: &&LineValue<'_>| !value.expires.as_deref().is_some_and(is_over);
         let lasting: Vec<_> = had.iter().filter(lasts).cloned().collect();
@@ -255,9 +266,7 @@ impl UndoPlan {
             return Ok(());
         }
         let step = instead.or(kept).unwrap_or(step);
-        let (count, first) = self.steps.entry(step).or_default();
-        *count += 1;
-        first.extend((first.len() < EXAMPLES).then(|| key.clone()));
+        self.note(step, key);
         if !step.writes() {
             return Ok(());
         }
@@ -270,6 +279,12 @@ impl UndoPlan {
         self.before.write_all(before.as_bytes())?;
         self.after.write_all(text(&after)?.as_bytes())?;
         Ok(())
+    }
+
+    fn note(&mut self, step: UndoStep, key: &KeyName) {
+        let (count, first) = self.steps.entry(step).or_default();
+        *count += 1;
+        first.extend((first.len() < EXAMPLES).then(|| key.clone()));
     }
 
     fn count_of(&self, is_counted: impl Fn(UndoStep) -> bool) -> usize {
@@ -315,6 +330,12 @@ impl UndoPlan {
             writeln!(
                 out,
                 "Strong keys are skipped, since their ids would repeat. To put them back too, add --with-strong."
+            )?;
+        }
+        if self.steps.contains_key(&UndoStep::KeepHuge) {
+            writeln!(
+                out,
+                "To put such a large key back, export it with --backup and --exact, and import that with --existing replace."
             )?;
         }
         if self.writes_strong {

@@ -9,6 +9,7 @@ use std::path::Path;
 
 use serde::{Deserialize, Serialize};
 
+use crate::cli::key_parts::ListedRecord;
 use crate::text::without_mark;
 use crate::wire::export::ExportLine;
 
@@ -28,9 +29,10 @@ pub(super) fn keyed_lines(file: &File) -> impl Iterator<Item = io::Result<(Vec<u
     let lines = lines.filter(|(line, _)| !line.as_ref().is_ok_and(|line| line.trim().is_empty()));
     lines.map(|(line, number)| {
         let line = line?;
-        let key = ExportLine::checked(line.as_bytes())
-            .ok()
-            .and_then(|it| it.key.bytes());
+        let key = ExportLine::checked(line.as_bytes()).map(|it| it.key).ok();
+        let key = key
+            .or_else(|| ListedRecord::huge(&line))
+            .and_then(|it| it.bytes());
         let damaged = || io::Error::other(format!("line {number} is damaged or cut off"));
         Ok((key.ok_or_else(damaged)?, line))
     })

@@ -421,6 +421,7 @@ pub(super) async fn propose_as(
     let Some(wanted) = next_ring(&ring, &change)? else {
         return Ok((ring, false));
     };
+    strong::keep_huge_keys(api, &ring, &wanted).await?;
     // The act must precede its effects, which other members may record before the proposal has ended.
     let began = api.node.boards.time().estimate();
     let proposed = api.node.propose(ring.epoch, change).await?;

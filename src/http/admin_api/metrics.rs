@@ -225,6 +225,20 @@ fn strong(page: &mut MetricsPage, node: &AdminHandle) {
     let own = node.boards.terms().figures();
     page.count(is::STRONG_HELD, &[], own.held as u64);
     page.count(is::STRONG_TAKEOVERS, &[], own.takeovers);
+    let (pulls, counts) = (node.records.pulls(), node.records.pulls().counts());
+    page.count(is::HUGE_PULLS, &[], pulls.open() as u64);
+    page.count(
+        is::HUGE_PULLED,
+        &["replay"],
+        counts.replayed_bytes.load(Relaxed),
+    );
+    page.count(
+        is::HUGE_PULLED,
+        &["copy"],
+        counts.copied_bytes.load(Relaxed),
+    );
+    page.count(is::HUGE_COPIES, &[], counts.copies.load(Relaxed));
+    page.count(is::HUGE_GARBAGE, &[], counts.garbage.load(Relaxed));
     page.count(
         is::STRONG_WITHOUT_MAJORITY,
         &[],

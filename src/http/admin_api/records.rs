@@ -10,7 +10,7 @@ use super::status::extend;
 use crate::actors::view::standing::GoingDown;
 use crate::clock::Stamp;
 use crate::dynamo::key::Partition;
-use crate::dynamo::record::{Body, Shape, ShownValue, ValueType};
+use crate::dynamo::record::{Body, Shape, ShownValue, State, ValueType};
 use crate::dynamo::ring::Strength;
 use crate::dynamo::version::{Dot, WriterId};
 use crate::http::answer::line;
@@ -73,6 +73,9 @@ struct SiblingAnswer {
     dot: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     value: Option<Box<RawValue>>,
+    /// In the place of the value of a huge key.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    entries: Option<usize>,
     #[serde(rename = "type", skip_serializing_if = "Option::is_none")]
     of: Option<ValueType>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -92,15 +95,23 @@ pub(super) async fn replica(request: HttpRequest, api: Api) -> Result<HttpRespon
     let vector = vector.map(|(of, n)| (writer(of), json!(n)));
     let cloud: Vec<String> = state.context.cloud().iter().map(dot).collect();
     Ok(line(&ReplicaAnswer {
-        siblings: state.copies().iter().map(sibling).collect(),
+        siblings: state
+            .copies()
+            .iter()
+            .map(|it| sibling(it, &state))
+            .collect(),
         context: json!({"vector": vector.collect::<Map<_, _>>(), "cloud": cloud}),
     }))
 }
 
-fn sibling(copy: &ShownValue<'_>) -> SiblingAnswer {
+fn sibling(copy: &ShownValue<'_>, state: &State) -> SiblingAnswer {
+    let entries = state.huge().map(|_| state.entry_count());
     SiblingAnswer {
+        entries,
         dot: dot(&copy.dot),
-        value: serde_json::from_slice(&json(copy.shape)).ok(),
+        value: serde_json::from_slice(&json(copy.shape))
+            .ok()
+            .filter(|_| entries.is_none()),
         of: copy.shape.value_type(),
         written: (copy.written > 0).then(|| Stamp(copy.written).to_string()),
         expires: copy.expires.map(|end| Stamp(end).to_string()),

@@ -81,6 +81,7 @@ impl ClientApi {
                 error = &mut cut_off => return Err(error),
             };
             check_token(request)?;
+            let found = found.and_then(|it| Ok(it.complete()?));
             return found.map_err(|end| self.end_of_watch(end));
         }
     }

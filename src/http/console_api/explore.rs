@@ -7,11 +7,11 @@ use tokio::time::Instant;
 
 use crate::actors::requests::replica_inspection::{Holding, Role};
 use crate::actors::requests::replica_router::ReplicaRouter;
-use crate::actors::requests::request::{Options, Read};
+use crate::actors::requests::request::{Failure, Options, Read};
 use crate::clock::Stamp;
 use crate::dynamo::key::Key;
 use crate::dynamo::quorum::Fault;
-use crate::dynamo::record::{Body, Shape, ShownValue, State, ValueType};
+use crate::dynamo::record::{Body, Shape, ShownValue, State, ValueType, Wanted};
 use crate::dynamo::version::Clock;
 use crate::http::admin_api::Api;
 use crate::http::admin_api::records::dot;
@@ -60,7 +60,11 @@ async fn read(records: &ClientApi, key: &Key, trace: TraceId) -> Result<Value, A
     let clocks = records.clocks()?;
     let read = Read::whole(key.clone(), Options::new(trace));
     let began = Instant::now();
-    let answer = records.node.read(read).await;
+    let mut answer = records.node.read(read.clone()).await;
+    if let Err(Failure::Huge(_)) = answer {
+        let wanted = Wanted::Entries(Vec::new());
+        answer = records.node.read(Read { wanted, ..read }).await;
+    }
     let took = u64::try_from(began.elapsed().as_micros()).unwrap_or(u64::MAX);
     Ok(match answer {
         Ok(answer) => {
@@ -113,7 +117,13 @@ fn holding(holding: &Holding) -> Value {
 
 /// Shows as much of a value as there is room for, and takes that from the room.
 fn value_shown(state: &State, value: &ShownValue<'_>, room: &mut usize) -> Value {
-    let json = value::json(value.shape);
+    let huge = state
+        .huge()
+        .map(|it| (state.entry_count(), it.bytes as u64));
+    let json = huge.map_or_else(
+        || value::json(value.shape),
+        |(entries, _)| format!("{entries} entries, too many to show").into(),
+    );
     let text = String::from_utf8_lossy(&json);
     let end = text.floor_char_boundary(text.len().min(*room));
     *room -= end;
@@ -128,7 +138,7 @@ fn value_shown(state: &State, value: &ShownValue<'_>, room: &mut usize) -> Value
         "type": value.shape.value_type(),
         "text": text.get(..end),
         "conflicts": conflicts.as_deref().map(String::from_utf8_lossy),
-        "bytes": value::length(value.shape),
+        "bytes": huge.map_or_else(|| value::length(value.shape), |(_, bytes)| bytes),
         "expires": value.expires.map(|end| Stamp(end).to_string()),
         "written": state.last_written(value, &[]).map(|time| Stamp(time).to_string()),
         "cut": end < text.len(),
@@ -145,7 +155,10 @@ fn why(fault: Fault) -> &'static str {
         Fault::Overloaded | Fault::Postponed | Fault::NoRoom(_) => "is overloaded",
         Fault::HandedOver => "starts or stops",
         Fault::Locked(_) | Fault::Abandoned => "has locked the key for a transaction",
-        Fault::Behind | Fault::Uncompared | Fault::Forgotten(_) => "lacks earlier changes",
+        Fault::Huge(_) => "has too much to show",
+        Fault::Pulling | Fault::Behind | Fault::Uncompared | Fault::Forgotten(_) => {
+            "lacks earlier changes"
+        }
         Fault::Fenced => "has promised a later term",
         Fault::StorageFull | Fault::HintsFull => "is out of space",
         Fault::Damaged => "has a damaged record, which will be repaired",

@@ -7,7 +7,7 @@ use bytes::Bytes;
 
 use crate::clock::Stamp;
 use crate::dynamo::key::Key;
-use crate::dynamo::record::{Body, Edit, Shape, ShownValue, SlotEdit, State, ValueType};
+use crate::dynamo::record::{Body, Edit, Shape, ShownValue, SlotEdit, State, ValueType, list};
 use crate::dynamo::version::{Clock, Context};
 use crate::http::api_error::{ApiError, Code, excerpt};
 use crate::http::request_parts::key_of;
@@ -44,6 +44,8 @@ pub(super) struct LineContent {
     pub(super) values: Vec<NewValue>,
     /// If set, `values` replace the stored values only if those have this etag.
     pub(super) if_match: Option<u64>,
+    /// See [`ExportLine::from`].
+    pub(super) from: Option<u32>,
 }
 
 /// Whether the values of a line become a conflict.
@@ -84,7 +86,7 @@ pub(super) fn record(line: &Bytes, limits: &Limits) -> Result<(Key, LineContent)
         BadLine::UnknownField(name) => {
             Code::FieldUnknown.about(format_args!("{}; {why}", excerpt(name.as_bytes())))
         }
-        BadLine::Shape(_) | BadLine::Expiries | BadLine::Types => invalid(why),
+        BadLine::Shape(_) | BadLine::Expiries | BadLine::Types | BadLine::Part => invalid(why),
     })?;
     let key = record.key.bytes().ok_or(Code::KeyInvalid)?;
     let key = key_of(key, || invalid("the key is empty"))?;
@@ -95,7 +97,9 @@ pub(super) fn record(line: &Bytes, limits: &Limits) -> Result<(Key, LineContent)
         values.push(NewValue {
             making: match value.of {
                 None => Making::Whole(value::of_json(json.clone())?),
-                Some(of) => Making::Edit(change::making(of, value.json)?),
+                Some(of) => {
+                    Making::Edit(placed(change::making(of, value.json)?, record.from, &json))
+                }
             },
             json,
             of: value.of,
@@ -113,7 +117,28 @@ pub(super) fn record(line: &Bytes, limits: &Limits) -> Result<(Key, LineContent)
         tag.ok_or_else(|| invalid("`if_match` must be one etag"))
     };
     let if_match = record.if_match.map(tag).transpose()?;
-    Ok((key, LineContent { values, if_match }))
+    Ok((
+        key,
+        LineContent {
+            values,
+            if_match,
+            from: record.from,
+        },
+    ))
+}
+
+/// Puts the elements of a list's part behind those of its earlier parts.
+fn placed(mut edit: Edit, from: Option<u32>, json: &[u8]) -> Edit {
+    if let (ValueType::List, Some(earlier)) = (edit.of, from) {
+        for (step, name) in edit
+            .steps
+            .iter_mut()
+            .zip(list::imported_names(earlier, json))
+        {
+            step.0 = name;
+        }
+    }
+    edit
 }
 
 fn expiry(text: &str) -> Result<u64, ApiError> {

@@ -165,6 +165,7 @@ async fn store_value(db: &Database, to: &[u8], value: HeldValue) -> Parsed<RespR
         expires: None,
         read_at: None,
         omitted: None,
+        at_once: None,
     };
     let size = content.count();
     let command = if size == 0 {

@@ -26,6 +26,7 @@ use crate::resp::protocol::encoder::encoded_bytes;
 use crate::resp::protocol::reply::RespReply;
 use crate::resp::space;
 
+use crate::resp::protocol::failures::is_huge_key;
 use crate::resp::transaction::{ON_STRONG_KEYS, TransactionBody, not_atomic, nothing_applied};
 use crate::resp::workspace::Workspace;
 use crate::security::tokens::Grant;
@@ -291,7 +292,7 @@ impl Database {
     }
 
     /// Runs the commands on a key together. If the disks are known to be full, or the combined write is refused for
-    /// lack of space, splits the commands at `seams` and runs each part separately.
+    /// lack of space or as too much for a huge key, splits the commands at `seams` and runs each part separately.
     async fn run_queue(
         &self,
         key: &[u8],
@@ -303,7 +304,8 @@ impl Database {
             let error = outcome.as_ref().err().filter(|_| !seams.is_empty());
             if outcome.is_ok() {
                 return vec![(outcome, queue)];
-            } else if !error.is_some_and(|error| space::is_refusal(error, Applied::No)) {
+            } else if !error.is_some_and(|it| space::is_refusal(it, Applied::No) || is_huge_key(it))
+            {
                 return Box::pin(self.repeat_reads(key, (outcome, queue))).await;
             }
         }

@@ -209,7 +209,7 @@ impl From<CommandError> for RespReply {
             CommandError::Stated(error) => Self::error(error),
             CommandError::Overflow => fixed("ERR increment or decrement would overflow"),
             CommandError::TooLarge => fixed(
-                "UNSUPPORTED value too large: a string has at most 1 MiB, any other value 100000 entries and 8 MiB as JSON",
+                "UNSUPPORTED value too large: a string has at most 1 MiB, any other value 100000 entries and 8 MiB as JSON; under a prefix of `quorate strong set` it may grow to 12 million entries and 12 GiB, but one command adds at most 100000 entries and 8 MiB",
             ),
             CommandError::TooMuchReturned => fixed(
                 "UNSUPPORTED not applied: earlier commands on this key have returned over 16 MiB in total",

@@ -10,6 +10,8 @@ use crate::dynamo::transaction::TransactionFailure;
 pub(in crate::resp) const UNKNOWN: RespReply =
     fixed("ERR the outcome is unknown: the command may have been applied");
 
+/// How the refusal of a command begins that needs too much of a huge key.
+const HUGE_KEY: &str = "UNSUPPORTED the key is too large to take all or this many of its";
 const NO_MAJORITY: &str = "the key is strong, and no majority of its owners answered";
 
 /// The refusal of what must not run command by command.
@@ -52,8 +54,18 @@ _ if failure.applied() == Applied::Unknown => {
                 "ERR this command requires all members to run a newer version; upgrade {member}"
             )
         }
-        Failure::Refused(..) | Failure::NotStrong => format!("ERR the command was refused ({code})"),
+        Failure::Huge(of) => format!(
+    "{HUGE_KEY} {} in one command, and nothing was applied; use {}, or name fewer at once",
+    of.form().redis_nouns[1],
+    of.form().redis_in_parts
+),
+Failure::Refused(..) | Failure::NotStrong => format!("ERR the command was refused ({code})"),
     })
+}
+
+/// Whether a command has needed too much of a huge key.
+pub(in crate::resp) fn is_huge_key(error: &RespReply) -> bool {
+    matches!(error, RespReply::Error(text) if text.starts_with(HUGE_KEY))
 }
 
 /// The error of a command that may have changed some of its keys. No client repeats it by itself.

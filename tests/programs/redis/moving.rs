@@ -1,5 +1,6 @@
 //! `quorate import --follow` and `quorate export --to`, with Debian's `redis-server`.
 
+mod huge;
 mod losses;
 
 use std::time::Duration;

@@ -41,6 +41,8 @@ class Record:
     """When each value expires; None for one that stays."""
     type: ValueType | None = None
     """What the key holds if the nodes merge it. None for a plain value, and for a conflict of different types."""
+    huge: bool = False
+    """Whether a list or a watch has left `values` empty, since the key has over 100 000 entries or 8 MiB."""
 
 
 class Written(NamedTuple):
@@ -121,8 +123,9 @@ def listed(key: Key, fields: dict[str, Any], etag: str = "") -> Record:
     types = fields.get("types", [fields.get("type")] * len(shown))
     values = [value if kind else from_stored(value) for value, kind in zip(shown, types)]  # a map is never bytes
     expires = [_time(text) for text in fields.get("expires", [None] * len(values))]
-    etag = etag or (UnknownTag() if values else "")
-    return Record(key, values, fields.get("clock", ""), etag, expires, fields.get("type"))
+    is_huge = fields.get("huge", False)
+    etag = etag or (UnknownTag() if values or is_huge else "")
+    return Record(key, values, fields.get("clock", ""), etag, expires, fields.get("type"), is_huge)
 
 
 def listed_key(name: str | dict[str, str]) -> Key:

@@ -246,7 +246,8 @@ class Call:
 
         It writes no value, so it never brings back a deleted one.
         """
-        answer = yield from self._send("PATCH", key, {"content-type": JSON}, b"{}", ttl="none" if ttl is None else ttl)
+        headers = {"content-type": JSON, "prefer": "return=minimal"}
+        answer = yield from self._send("PATCH", key, headers, b"{}", ttl="none" if ttl is None else ttl)
         return bool(answer.status_code != 404)
 
     def _change(

@@ -81,10 +81,15 @@ impl DecideCall {
 }
 
 /// In half of the runs, any set or map of two entries is stored in rows.
-const SMALL_ROWS: RowSizes = RowSizes { large: 0, row: 48 };
+const SMALL_ROWS: RowSizes = RowSizes {
+    large: 0,
+    row: 48,
+    ..RowSizes::DEFAULT
+};
 const NO_ROWS: RowSizes = RowSizes {
     large: usize::MAX,
     row: 1,
+    ..RowSizes::DEFAULT
 };
 
 /// One node.

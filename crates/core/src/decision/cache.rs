@@ -15,6 +15,7 @@ use crate::dynamo::key::Key;
 use crate::dynamo::record::{Ranking, RecentChanges, State, ValueType};
 use crate::dynamo::version::Context;
 use crate::executor::{follow, ranking_of};
+use crate::wire::split::RowSizes;
 
 /// More orders are not kept, since each query searches them.
 const MOST_ORDERS: usize = 256;
@@ -26,6 +27,8 @@ pub struct LargeRecordCache {
     /// The latest last.
     orders: Mutex<Vec<(Key, Arc<OrderSlot>)>>,
     limit_bytes: usize,
+    /// The sizes of the records that this replica makes paged.
+    pub sizes: RowSizes,
     sorts: AtomicU64,
     displaced: AtomicU64,
 }

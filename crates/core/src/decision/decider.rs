@@ -1,6 +1,7 @@
 //! Decides a client's write. On a large record it tries the entries that the write names, then whether the
 //! write removes all others, and only then the whole.
 
+mod bounds;
 mod holder;
 mod intents;
 mod new_state;
@@ -16,21 +17,16 @@ use crate::dynamo::command::KeyCommand;
 use crate::dynamo::coordinator::DecideReply;
 use crate::dynamo::key::Key;
 use crate::dynamo::quorum::Fault;
-use crate::dynamo::record::{
-    Condition, EntrySample, LONG_REQUEST_STEPS, State, TimeAndLimits, ValueChange,
-};
+use crate::dynamo::record::{EntrySample, LONG_REQUEST_STEPS, State, TimeAndLimits, ValueChange};
 use crate::dynamo::replica_state::View;
-use crate::dynamo::ring::{Level, OwnerSet};
+use crate::dynamo::ring::OwnerSet;
 use crate::dynamo::update::{
     AppliedWrite, DecideRequest, RequestMemory, WriteArrival, WriteKind, WriteOp, WriteRefusal,
     known,
 };
 use crate::dynamo::version::{Clock, WriterId};
 use crate::executor::{CommandExecutor, ExecutorHooks, Interpreter};
-use crate::limits::{
-    EARLIER_ENTRIES, ENTRIES_BYTES, ENTRIES_MAX, IMPORTED_ENTRIES_FACTOR, IMPORTED_SIBLINGS_FACTOR,
-    SIBLINGS_BYTES, SIBLINGS_MAX,
-};
+
 use crate::wire::split::SplitState;
 
 /// The cluster's time in milliseconds since 1970, as one node knows it.
@@ -87,14 +83,18 @@ pub fn check_room(bytes: usize, room: Option<usize>) -> Result<(), Fault> {
 
 /// The rows that a write names or draws, so that they can be fetched from the disk before. For others, see
 /// [`Decider::rehearse`].
-pub fn rows_for_write(split: &SplitState, write: &DecideRequest) -> Vec<u16> {
+pub fn rows_for_write(split: &SplitState, write: &DecideRequest) -> Vec<u64> {
     let names = write.op.names().unwrap_or_default();
     let (names, mut rows) = (split.head.names_to_write(names), Vec::new());
     let mut may_empty = write.op.kind() != WriteKind::Change;
     for command in write.op.commands() {
         may_empty |= command.entries(0).is_none();
         if let KeyCommand::Pop(count @ ..=LONG_REQUEST_STEPS, seed) = *command {
-            rows.extend(split.rows_for_sample(EntrySample::Draw { count, seed }));
+            rows.extend(
+                split
+                    .rows_for_sample(EntrySample::Draw { count, seed })
+                    .unwrap_or_default(),
+            );
         }
     }
     rows.extend(
@@ -115,9 +115,15 @@ impl Decider<'_> {
         write: &DecideRequest,
     ) -> Result<DecideReply, Fault> {
         if let Some(call) = &write.terms.strong {
-            return self.decide_as_holder(editor, write, call);
+            self.limit_rows(editor, write);
+            let reply = self.decide_as_holder(editor, write, call);
+            if let Some(split) = editor.record.split_mut() {
+                split.limit_rows(None);
+            }
+            return reply;
         }
         let bounds = self.admit(editor.key, editor.record, write)?;
+        editor.leave_pages()?;
         self.carry_out(editor, write, bounds)
     }
 
@@ -141,17 +147,20 @@ impl Decider<'_> {
     ) -> Result<DecideReply, Fault> {
         if editor.record.has_rows() {
             let reply = if let WriteOp::Commands(_) = write.op {
-                self.run_on_rows(editor, write, bounds)?
+                self.run_on_rows(editor, write, bounds)
             } else {
-                self.write_on_rows(editor, write, bounds)?
+                self.write_on_rows(editor, write, bounds)
             };
-            if let Some(reply) = reply {
-                return Ok(reply);
+            match reply {
+                Ok(Some(reply)) => return Ok(reply),
+                // With more room it may take more rows.
+                Ok(None) | Err(Fault::Huge(_)) => {}
+                Err(fault) => return Err(fault),
             }
         }
         editor.record.check_undamaged()?;
         if !write.replaces_unread() || editor.record.split().is_some() {
-            check_room(editor.record.bytes, self.room)?;
+            check_room(editor.record.needed_room(), self.room)?;
         }
         editor.join()?;
         let (state, own_writer) = (editor.record.head(), editor.record.own_writer);
@@ -177,6 +186,7 @@ impl Decider<'_> {
         if let Ok(bounds) = self.admit(editor.key, editor.record, write)
             && editor.record.split().is_some()
         {
+            self.limit_rows(editor, write);
             drop(self.run(editor, write, bounds, RunPurpose::Rehearsal));
         }
     }
@@ -341,11 +351,14 @@ impl Decider<'_> {
         purpose: RunPurpose,
     ) -> Result<Option<NewState>, Fault> {
         let (key, commands, next) = (editor.key, write.op.commands(), self.next_writer);
+        editor.update_index()?;
         let split = editor.record.split().map(SplitState::without_rows);
-        let may_rank = split.iter().any(|it| it.totals.has_order())
+        let may_rank = split
+            .iter()
+            .any(|it| it.totals.has_order() && !it.is_paged())
             && commands.iter().any(KeyCommand::may_rank);
         let slot = may_rank.then(|| editor.cache.slot(key));
-        if let (Some(slot), Ok(())) = (&slot, check_room(editor.record.bytes, self.room)) {
+        if let (Some(slot), Ok(())) = (&slot, check_room(editor.record.needed_room(), self.room)) {
             editor.keep_order(slot)?;
         }
         let (ring, own_writer) = (
@@ -390,63 +403,4 @@ impl Decider<'_> {
             effects,
         }))
     }
-
-    /// The limits of a record, and the cluster's time. A node that does not know the time leaves a
-    /// write to the next owner if an expiry could decide it. A late change is refused.
-    fn bounds(
-        &self,
-        key: &Key,
-        record: &OpenRecord,
-        write: &DecideRequest,
-    ) -> Result<TimeAndLimits, Fault> {
-        let has_expiry = record.expiry_times().next().is_some()
-            || write.read.state().is_some_and(State::has_expiry);
-        let (commands, mut rings) = (write.op.commands(), self.view.ring.iter());
-        let has_expiry = has_expiry
-            || commands.iter().any(KeyCommand::has_time)
-            || write.op.change().is_some_and(names_expiry)
-            || !commands.is_empty()
-                && rings.any(|ring| ring.expiry_of(key.as_bytes(), 0, None).is_some());
-        let needs_time = has_expiry
-            || write.op.kind() == WriteKind::Change
-            || write.terms.replaces_until.is_some()
-            || write.terms.strong.is_some()
-            || !record.head().entries.lifetimes.is_empty();
-        let now = needs_time.then(|| self.clock.now()).flatten();
-        if write.terms.is_too_late(now.unwrap_or(0)) {
-            return Err(Fault::Overloaded);
-        }
-        let is_judged = write.op.kind() != WriteKind::Put
-            || write.exact
-            || write.terms.condition != Condition::Any;
-        if has_expiry && is_judged && now.is_none() {
-            return Err(Fault::NotReady);
-        }
-        let level = self.view.level();
-        let factor = |of_import| if write.terms.restores { of_import } else { 1 };
-        let of_siblings = factor(IMPORTED_SIBLINGS_FACTOR);
-        let of_entries = factor(IMPORTED_ENTRIES_FACTOR);
-        let (entries, entry_bytes) = if level >= Level::Lifetimes {
-            (ENTRIES_MAX * of_entries, ENTRIES_BYTES * of_entries)
-        } else {
-            EARLIER_ENTRIES
-        };
-        Ok(TimeAndLimits {
-            entries,
-            entry_bytes,
-            written: if level >= Level::Operations {
-                now.unwrap_or_else(|| self.clock.estimate())
-            } else {
-                0
-            },
-            values: SIBLINGS_MAX * of_siblings,
-            bytes: SIBLINGS_BYTES * of_siblings,
-            now: now.unwrap_or(0),
-            has_intervals: level >= Level::Lifetimes,
-        })
-    }
-}
-
-fn names_expiry(change: &ValueChange) -> bool {
-    change.expires.or(change.latest).is_some()
 }

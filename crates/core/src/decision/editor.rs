@@ -8,22 +8,14 @@ use super::cache::{KeptOrder, LargeRecordCache, OrderSlot};
 use super::open_record::OpenRecord;
 use crate::dynamo::key::Key;
 use crate::dynamo::quorum::Fault;
-use crate::dynamo::record::precedence;
+use crate::dynamo::record::{RankQuery, Ranked, Score, precedence};
 use crate::dynamo::record::{Ranking, State, decided_names, merge, supersedes, sync};
 use crate::dynamo::update::DecideRequest;
 use crate::dynamo::version::WriterId;
-use crate::executor::RecordRows;
-use crate::wire::split::{RowError, SplitState};
+use crate::executor::text::name_of;
+use crate::executor::{RecordRows, score_of};
+use crate::wire::split::{RowError, RowStore, SplitState};
 use std::cmp::Ordering;
-
-/// Where the rows of one record are stored.
-pub trait RowStore {
-    /// The rows of these sorted numbers. Missing ones are left out.
-    fn read(&mut self, numbers: &[u16]) -> Result<Vec<Bytes>, Fault>;
-
-    /// Learns that rows do not match their head.
-    fn note_damage(&mut self, _: RowError) {}
-}
 
 /// A record with all that belongs to it. A row that is damaged makes the record so, and fails the call.
 pub struct RecordEditor<'a> {
@@ -56,7 +48,7 @@ impl RecordEditor<'_> {
         match precedence(incoming, self.record.head(), since) {
             Some(Ordering::Greater) => return self.yield_to(incoming),
             Some(Ordering::Less | Ordering::Equal) => return Ok(()),
-            None => {}
+            None => self.leave_pages()?,
         }
         if incoming.is_excerpt() {
             return self.merge_excerpt(incoming);
@@ -101,7 +93,8 @@ impl RecordEditor<'_> {
         } else if !keeps_all {
             self.cache.forget(self.key);
         }
-        if !(self.record.split()).is_some_and(|it| it.is_emptied_by(incoming)) {
+        // The rows of another record tell which ones need no rewrite.
+        if !(self.record.split()).is_some_and(|it| it.is_paged() || it.is_emptied_by(incoming)) {
             self.join()?;
         }
         let own_writer = self.record.own_writer.filter(|_| keeps_all);
@@ -169,15 +162,81 @@ impl RecordEditor<'_> {
         Ok(self.record.head().removal_of_expired(now, id))
     }
 
-    /// Gives a changed record the form and the number of rows that its size calls for.
-    pub fn lay_out(&mut self) -> Result<(), Fault> {
-        if self.record.split().is_some_and(SplitState::has_shrunk) {
-            self.join()?;
-        }
+    /// Gives a changed record the form and the number of rows that its size calls for. A key that other sites share is not
+    /// paged.
+    pub fn lay_out(&mut self, is_shared: impl Fn() -> bool) -> Result<(), Fault> {
         self.record.split_if_large();
+        let Some(split) = self.record.split() else {
+            return self.record.check_undamaged();
+        };
+        let sizes = self.cache.sizes;
+        let needs_pages = split.is_huge() || split.is_due_for_pages(sizes) && !is_shared();
+        if split.has_shrunk() || split.is_paged() != needs_pages {
+            // If a row turns out to be damaged, the record is stored as it is.
+            self.update_index()?;
+            self.join()?;
+            if needs_pages {
+                self.record.make_paged(sizes);
+            }
+            self.record.split_if_large();
+        }
+        self.update_index()?;
         self.read_rows(SplitState::rows_for_growth)?;
+        self.read_rows(SplitState::rows_for_shrinking)?;
         self.record.check_undamaged()?;
-        self.record.split_mut().map(SplitState::grow);
+        if let Some(split) = self.record.split_mut() {
+            split.grow();
+            split.shrink();
+        }
+        Ok(())
+    }
+
+    /// Makes a paged record whole, before a write or a merge of a key that is not strong any more.
+    pub(super) fn leave_pages(&mut self) -> Result<(), Fault> {
+        if self.record.is_paged()
+            && let Some(whole) = self.joined_at_any_size()?
+        {
+            self.record.make_whole(whole);
+        }
+        Ok(())
+    }
+
+    /// Brings the index of a paged record up to date with its entries.
+    pub(super) fn update_index(&mut self) -> Result<(), Fault> {
+        let paged = self.record.split_mut().filter(|it| it.is_paged());
+        let updated = paged.map_or(Ok(()), |it| it.update_index(self.rows));
+        self.noting_damage(updated)
+    }
+
+    /// Reads the pages that a change of these members would need, each of which may have a new score.
+    pub fn fetch_pages(&mut self, members: &[(Bytes, Option<Score>)]) -> Result<(), Fault> {
+        for (name, score) in members {
+            let old = self.excerpt([name])?.and_then(|it| score_of(&it, name));
+            for score in old.into_iter().chain(*score) {
+                let split = self.record.split_mut().ok_or(Fault::Broken)?;
+                split.count_up_to(score, &name_of(name), self.rows)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Replaces some entries of a split record by what `change` makes of their excerpt, which may be a whole state.
+    pub fn rewrite<'n>(
+        &mut self,
+        names: impl IntoIterator<Item = &'n Bytes>,
+        change: impl FnOnce(State) -> State,
+    ) -> Result<(), Fault> {
+        let before = self.excerpt(names)?.ok_or(Fault::Broken)?;
+        let mut after = change(before.clone());
+        if self
+            .record
+            .split()
+            .is_some_and(|it| it.complete_if_emptied(&mut after))
+        {
+            self.record.set_state(after, None);
+        } else {
+            self.replace(&before, &after);
+        }
         Ok(())
     }
 
@@ -226,28 +285,29 @@ impl RecordEditor<'_> {
 
     pub(super) fn read_rows(
         &mut self,
-        choose: impl FnOnce(&SplitState) -> Vec<u16>,
+        choose: impl FnOnce(&SplitState) -> Vec<u64>,
     ) -> Result<(), Fault> {
         let Some(split) = self.record.split_mut() else {
             return Ok(());
         };
-        let numbers = choose(split);
-        if numbers.is_empty() {
-            return Ok(());
-        }
-        match self.rows.read(&numbers) {
-            Ok(rows) => split
-                .add_rows(&numbers, rows)
-                .map_err(|why| self.damaged(why)),
-            Err(fault) => {
-                self.record.damaged |= fault == Fault::Damaged;
-                Err(fault)
-            }
+        let loaded = split.load(&choose(split), self.rows);
+        self.noting_damage(loaded)
+    }
+
+    fn noting_damage<T>(&mut self, outcome: Result<T, Fault>) -> Result<T, Fault> {
+        self.record.damaged |= matches!(outcome, Err(Fault::Damaged));
+        outcome
+    }
+
+    /// The whole state, if the record is split. It fails for a huge one.
+    pub(super) fn joined(&mut self) -> Result<Option<State>, Fault> {
+        match self.record.split().filter(|it| it.is_huge()) {
+            Some(split) => Err(split.too_much()),
+            None => self.joined_at_any_size(),
         }
     }
 
-    /// The whole state, if the record is split.
-    pub(super) fn joined(&mut self) -> Result<Option<State>, Fault> {
+    fn joined_at_any_size(&mut self) -> Result<Option<State>, Fault> {
         self.read_rows(SplitState::rows_for_whole)?;
         let whole = self.record.split().map(SplitState::whole).transpose();
         whole.map_err(|why| self.damaged(why))
@@ -297,12 +357,17 @@ impl<'e, 'a> CommandRows<'e, 'a> {
 
 /// It drops faults, since the run on the whole record meets them again.
 impl RecordRows for CommandRows<'_, '_> {
-    fn copy_rows(&mut self, numbers: &[u16], to: &mut SplitState) -> Option<()> {
+    fn copy_rows(&mut self, numbers: &[u64], to: &mut SplitState) -> Option<()> {
         self.order
             .take_if(|_| self.purpose == RunPurpose::Rehearsal);
         let unread = |split: &SplitState| split.unread(numbers.iter().copied());
         self.editor.read_rows(unread).ok()?;
         to.copy_rows(self.editor.record.split()?, numbers)
+    }
+
+    fn ask_index(&mut self, copy: &mut SplitState, query: &RankQuery) -> Option<Ranked> {
+        let ranked = copy.rank(query, self.editor.rows);
+        self.editor.noting_damage(ranked).ok()
     }
 
     fn ranking(&mut self, moved: &[Bytes]) -> Option<&mut Ranking> {

@@ -10,13 +10,13 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
-use super::{LargeRecordCache, OpenRecord, RecordEditor, RowStore};
+use super::{LargeRecordCache, OpenRecord, RecordEditor};
 use crate::dynamo::key::Key;
 use crate::dynamo::quorum::Fault;
 use crate::dynamo::record::State;
 use crate::dynamo::version::WriterId;
 use crate::wire::record::decode_record;
-use crate::wire::split::{RowSizes, SplitState};
+use crate::wire::split::{RowSizes, RowStore, SplitState};
 
 /// A record for tests, which is kept in memory in the form that it would have on a disk.
 #[derive(Debug, Clone, Default)]
@@ -29,15 +29,16 @@ pub struct MemoryRecord {
     pub rows_read: usize,
     /// If it is split.
     head: Option<Bytes>,
-    rows: BTreeMap<u16, Bytes>,
+    rows: BTreeMap<(Option<u64>, u64), Bytes>,
+    generations: u64,
 }
 
 impl RowStore for MemoryRecord {
-    fn read(&mut self, numbers: &[u16]) -> Result<Vec<Bytes>, Fault> {
+    fn read(&mut self, generation: Option<u64>, numbers: &[u64]) -> Result<Vec<Bytes>, Fault> {
         self.rows_read += numbers.len();
         Ok(numbers
             .iter()
-            .filter_map(|row| self.rows.get(row))
+            .filter_map(|row| self.rows.get(&(generation, *row)))
             .cloned()
             .collect())
     }
@@ -61,13 +62,20 @@ impl MemoryRecord {
         };
         let result = job(&mut editor);
         if editor.record.changed {
-            editor.lay_out().unwrap();
+            editor.lay_out(|| false).unwrap();
+            self.generations += 1;
+            record
+                .provide_generation(|| Ok::<_, ()>(self.generations))
+                .unwrap();
             self.own_writer = record.own_writer;
             self.is_first_hand = record.is_first_hand;
-            let (stored, _) = record.store(key, |number, row| match row {
-                Some(row) => drop(self.rows.insert(number, row)),
-                None => drop(self.rows.remove(&number)),
+            let (stored, _) = record.store(key, |generation, number, row| match row {
+                Some(row) => drop(self.rows.insert((generation, number), row)),
+                None => drop(self.rows.remove(&(generation, number))),
             });
+            let generation = record.split().and_then(SplitState::generation);
+            self.rows
+                .retain(|(own, _), _| own.is_none() || *own == generation);
             self.head = record
                 .split()
                 .and(stored)
@@ -86,9 +94,19 @@ impl MemoryRecord {
     /// The record with all its rows, if it is split.
     pub fn split(&self) -> Option<SplitState> {
         let mut split = SplitState::decode(self.head.as_ref()?).unwrap();
-        let (numbers, rows) = (split.rows_for_whole(), self.rows.values().cloned());
+        let (numbers, rows) = (split.rows_for_whole(), self.rows.iter());
+        let rows = rows
+            .filter(|((_, number), _)| *number < u32::MAX.into())
+            .map(|(_, row)| row.clone());
         split.add_rows(&numbers, rows.collect()).unwrap();
         Some(split)
+    }
+
+    /// All its stored rows, pages and log entries, in the order of their numbers.
+    pub fn stored_rows(&self) -> impl Iterator<Item = (u64, Bytes)> {
+        self.rows
+            .iter()
+            .map(|((_, number), row)| (*number, row.clone()))
     }
 
     /// The same record in one piece.
@@ -109,7 +127,7 @@ impl MemoryRecord {
         }
         (record.own_writer, record.sizes) = (self.own_writer, sizes);
         record.is_first_hand = self.is_first_hand;
-        if let Some(split) = record.split_mut() {
+        if let Some(split) = record.split_mut().filter(|it| !it.is_paged()) {
             split.sizes = sizes;
         }
         record

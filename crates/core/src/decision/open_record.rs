@@ -29,8 +29,9 @@ pub struct OpenRecord {
     /// Whether some of it is unreadable. It can then only be replaced, but its earlier changes are still stored.
     pub damaged: bool,
     pub(super) sizes: RowSizes,
-    /// The number of its rows as it was loaded.
-    stored_rows: u16,
+    /// The number of its rows as it was loaded, and their generation if they have one.
+    stored_rows: u64,
+    stored_generation: Option<u64>,
     /// The encoded record and the encoded state in it, if an answer already needed them.
     encoded: Option<(Bytes, Bytes)>,
     /// The encoded state and its entry in the digests, while it is exactly what a replica has sent.
@@ -62,6 +63,7 @@ impl OpenRecord {
         if is_head(stored) {
             let split = Box::new(SplitState::decode(stored)?);
             (self.bytes, self.stored_rows) = (split.whole_bytes(), split.row_count());
+            self.stored_generation = split.generation();
             self.form = RecordForm::Split(split);
         } else {
             self.form = RecordForm::Whole(decode_state(stored)?, None);
@@ -118,6 +120,21 @@ impl OpenRecord {
             RecordForm::Whole(..) => None,
             RecordForm::Split(split) => Some(split),
         }
+    }
+
+    pub fn is_paged(&self) -> bool {
+        self.split().is_some_and(SplitState::is_paged)
+    }
+
+    pub fn is_huge(&self) -> bool {
+        self.split().is_some_and(SplitState::is_huge)
+    }
+
+    /// See [`SplitState::needed_room`].
+    pub fn needed_room(&self) -> usize {
+        self.split()
+            .filter(|it| it.is_huge())
+            .map_or(self.bytes, SplitState::needed_room)
     }
 
     /// Whether it is split, or was before it was made whole.
@@ -202,6 +219,40 @@ impl OpenRecord {
         }
     }
 
+    /// Gives a whole record the paged form.
+    pub(super) fn make_paged(&mut self, sizes: RowSizes) {
+        if let Some(split) = SplitState::paged(self.head(), sizes) {
+            self.form = RecordForm::Split(Box::new(split));
+            (self.encoded, self.received) = (None, None);
+        }
+    }
+
+    /// Replaces it, even if it is damaged, by a copy whose rows are stored under this generation. The record may have had
+    /// a write that the copy lacks, so it forgets its writer.
+    pub fn swap(&mut self, mut copy: SplitState, generation: u64) {
+        self.overwrite(State::default(), None);
+        copy.adopt(generation);
+        self.form = RecordForm::Split(Box::new(copy));
+    }
+
+    /// Gives a record that has just become paged the generation that `next` returns.
+    pub fn provide_generation<E>(
+        &mut self,
+        next: impl FnOnce() -> Result<u64, E>,
+    ) -> Result<Option<u64>, E> {
+        let Some(split) = self.split_mut().filter(|it| it.lacks_generation()) else {
+            return Ok(None);
+        };
+        split.adopt(next()?);
+        Ok(split.generation())
+    }
+
+    /// Whether it was loaded with a generation that it no longer names.
+    pub fn leaves_generation(&self) -> bool {
+        self.stored_generation
+            .is_some_and(|it| Some(it) != self.split().and_then(SplitState::generation))
+    }
+
     pub(super) fn make_whole(&mut self, state: State) {
         let rows = match std::mem::take(&mut self.form) {
             RecordForm::Whole(_, rows) => rows,
@@ -278,18 +329,24 @@ impl OpenRecord {
         self.encoded.insert(encoded).clone()
     }
 
-    /// Gives `row` each row to write or to remove. Returns the record or head to write, if one stays, and its
-    /// entry in the digests.
+    /// Gives `row` each row to write or to remove, with its generation. Returns the record or head to write, if one stays,
+    /// and its entry in the digests. The rows of a generation that it leaves are not removed.
     pub fn store(
         &mut self,
         key: &Key,
-        mut row: impl FnMut(u16, Option<Bytes>),
+        mut row: impl FnMut(Option<u64>, u64, Option<Bytes>),
     ) -> (Option<Bytes>, DigestEntry) {
-        let kept = self.split().map_or(0, SplitState::row_count);
-        (kept..self.stored_rows).for_each(|number| row(number, None));
-        if let Some(split) = self.split() {
-            (split.changed_rows()).for_each(|(number, it)| row(number, Some(it)));
-            let head = encode_record(&split.encode(), self.header());
+        let (before, header) = (self.stored_generation, self.header());
+        let kept = match self.split().filter(|it| it.generation() == before) {
+            Some(split) => split.row_count(),
+            None => before.map_or(0, |_| u64::MAX),
+        };
+        (kept..self.stored_rows).for_each(|number| row(before, number, None));
+        if let Some(split) = self.split_mut() {
+            let generation = split.generation();
+            (split.changed_rows()).for_each(|(number, it)| row(generation, number, Some(it)));
+            split.store_pages(|number, it| row(generation, number, it));
+            let head = encode_record(&split.encode(), header);
             return (Some(head), digest_entry_of_split(key, split));
         }
         let ((record, encoded), state) = (self.encode(), self.head());

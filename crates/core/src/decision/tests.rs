@@ -29,10 +29,12 @@ use crate::wire::state::decode_state_or_excerpt;
 const SMALL_ROWS: RowSizes = RowSizes {
     large: 200,
     row: 100,
+    ..RowSizes::DEFAULT
 };
 const NO_ROWS: RowSizes = RowSizes {
     large: usize::MAX,
     row: 1,
+    ..RowSizes::DEFAULT
 };
 
 /// One node with one key.

@@ -72,6 +72,7 @@ pub fn content(state: &State) -> Option<KeyContent> {
         expires,
         read_at: None,
         omitted: state.entries.excerpt.as_ref().map(|it| it.omitted),
+        at_once: state.huge().map(|it| it.at_once),
     })
 }
 
@@ -79,7 +80,8 @@ pub fn content(state: &State) -> Option<KeyContent> {
 /// entries too, and has a stand-in.
 pub(super) fn sampled(state: &State, content: &KeyContent, sample: EntrySample) -> KeyContent {
     match &state.entries.excerpt {
-        Some(excerpt) => (content.only(&excerpt.names)).within(&sample.spans(content.count())),
+        Some(excerpt) => (content.only(&excerpt.names))
+            .within(&sample.narrowed(content.at_once).spans(content.count())),
         None => content.clone(),
     }
 }

@@ -22,6 +22,9 @@ const LIST: ValueType = ValueType::List;
 /// A search reads so many elements at first, and then twice as many each time.
 const FIRST_SEARCH: usize = 16;
 
+/// One pop returns at most so many overdue elements to a huge list. They fit into a request whatever their size.
+const RETURNED_AT_ONCE: usize = 8;
+
 const NO_PLACE: &str =
     "UNSUPPORTED too many elements were inserted at this place of the list; rebuild it with RPUSH";
 
@@ -89,6 +92,13 @@ pub(super) fn run(key: &mut dyn OrderedKey, command: &ListCommand) -> Outcome<Re
             list.remove(found.into_iter().map(|(_, name)| name).collect())?;
             removed
         }
+        ListCommand::Trim(from, to)
+            if list.key.at_once().is_some() && list.span(*from, *to).is_empty() =>
+        {
+            list.key
+                .write(&KeyCommand::Delete)
+                .map(|()| ReplyTree::Done)?
+        }
         ListCommand::Trim(from, to) => {
             let kept = list.span(*from, *to);
             let mut names = list.names(ListEnd::Left, 0..kept.start)?;
@@ -104,7 +114,14 @@ fn return_overdue(key: &mut dyn OrderedKey) -> Outcome<()> {
         Bound::Excluded(score_of(0)),
         Bound::Included(score_of(key.time())),
     );
-    let names = names_in(key.query(LIST, &RankQuery::all(overdue))?);
+    let take = key.at_once().map_or(usize::MAX, |_| RETURNED_AT_ONCE);
+    let names = names_in(key.query(
+        LIST,
+        &RankQuery {
+            take,
+            ..RankQuery::all(overdue)
+        },
+    )?);
     if names.is_empty() {
         return Ok(());
     }

@@ -22,7 +22,7 @@ pub use content::{content, string};
 pub use ends::{END_BYTES, run_on_ends};
 pub use reads::{read, version, wanted};
 pub(crate) use scores::follow;
-pub use scores::{ranked, ranking_of};
+pub use scores::{ranked, ranking_of, score_of};
 pub use sequence::{CommandHost, ExecutorHooks, Interpreter, RecordCopy};
 pub use working_set::RecordRows;
 

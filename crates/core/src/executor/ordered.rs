@@ -17,6 +17,11 @@ pub(super) trait OrderedKey {
     /// Whether the key has an expiry.
     fn expires(&self) -> bool;
 
+    /// If the key is huge: how many entries a command takes if it may do less than it was asked for.
+    fn at_once(&self) -> Option<usize> {
+        None
+    }
+
     /// Fails if the key holds another type.
     fn query(&mut self, of: ValueType, query: &RankQuery) -> Outcome<Ranked>;
 

@@ -36,7 +36,8 @@ pub fn ranked(ranking: &Ranking, queries: &[RankQuery]) -> Vec<Ranked> {
     answers.collect()
 }
 
-pub(super) fn score_of(state: &State, name: &Bytes) -> Option<Score> {
+/// The score of a sorted set's member with this stored name.
+pub fn score_of(state: &State, name: &Bytes) -> Option<Score> {
     let (of, name) = (ValueType::SortedSet, name.clone());
     let items = state.entries.in_slot(&ItemSlot { of, name });
     (!items.is_empty()).then(|| state.entries.score_in(items))

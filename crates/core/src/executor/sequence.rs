@@ -214,9 +214,7 @@ impl<'a, 'b, 's> Sequence<'a, 'b, 's> {
         } else if let KeyCommand::ReadEnds(of) = *command {
             return ends::read(self, of).map(|it| Returned::Ends(it.into()));
         } else if let KeyCommand::RemoveSpan(span) = command {
-            return self
-                .remove_ranked(&RankQuery::all(span.clone()))
-                .map(|(_, count)| count);
+            return self.remove_span(span);
         } else if let KeyCommand::PopRanks(count, is_highest) = *command {
             let mut query = RankQuery::all(RankSpan::Ranks(0, -1));
             (query.take, query.is_reversed) = (count, is_highest);
@@ -252,6 +250,29 @@ impl<'a, 'b, 's> Sequence<'a, 'b, 's> {
             self.written(command, names)?;
         }
         Ok(returned)
+    }
+
+    /// Removes a span of a sorted set, and returns the number of its members. A huge set that loses all is deleted.
+    fn remove_span(&mut self, span: &RankSpan) -> Outcome<Returned> {
+        let query = RankQuery::all(span.clone());
+        let huge = self.working.as_ref().filter(|it| it.at_once().is_some());
+        if let Some(all) = huge.map(WorkingSet::count)
+            && self
+                .rank(
+                    ValueType::SortedSet,
+                    &RankQuery {
+                        take: 0,
+                        ..query.clone()
+                    },
+                )?
+                .count
+                == all
+        {
+            return self
+                .step(&KeyCommand::Delete)
+                .map(|_| Returned::Number(super::count(all)));
+        }
+        self.remove_ranked(&query).map(|(_, count)| count)
     }
 
     /// Removes the members that a query finds. Returns them, and their number.
@@ -383,8 +404,8 @@ impl<'a, 'b, 's> Sequence<'a, 'b, 's> {
         if let Some((_, ranking)) = self.ranking.as_ref().filter(|it| it.0 == of) {
             return Ok(ranking.answer(query));
         }
-        if let Some(ranking) = self.working.as_mut().and_then(|it| it.ranking(now)) {
-            return Ok(ranking.answer(query));
+        if let Some(ranked) = self.working.as_mut().and_then(|it| it.rank(query, now)) {
+            return Ok(ranked);
         }
         self.join()?;
         let ranking = ranking_of(&self.executor.state.at(now), of);

@@ -257,6 +257,9 @@ impl OpenStream<'_> {
         {
             surplus = surplus.min(limit) / BLOCK_ENTRIES * BLOCK_ENTRIES;
         }
+        if let Some(most) = self.key.at_once().filter(|_| trim.rough_limit.is_some()) {
+            surplus = surplus.min(most);
+        }
         let names = names_in(self.within(ENTRIES, surplus)?);
         self.remove(names);
         Ok(surplus)

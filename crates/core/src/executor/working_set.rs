@@ -8,14 +8,20 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 
 use super::scores::follow;
-use crate::dynamo::record::{EntrySample, EntryTotals, Ranking, State, TimeAndLimits};
+use crate::dynamo::record::{
+    EntrySample, EntryTotals, RankQuery, Ranked, Ranking, State, TimeAndLimits,
+};
 use crate::dynamo::version::Context;
+use crate::text::stored_name;
 use crate::wire::split::SplitState;
 
 /// A large record as its node stores it.
 pub trait RecordRows {
     /// Gives these rows to a copy of the record; `None` if they cannot be read.
-    fn copy_rows(&mut self, numbers: &[u16], to: &mut SplitState) -> Option<()>;
+    fn copy_rows(&mut self, numbers: &[u64], to: &mut SplitState) -> Option<()>;
+
+    /// Answers a query from the index of a copy of the record, which is paged.
+    fn ask_index(&mut self, copy: &mut SplitState, query: &RankQuery) -> Option<Ranked>;
 
     /// The order of its sorted set, as stored or as the caller has left it. The caller will move these members.
     fn ranking(&mut self, moved: &[Bytes]) -> Option<&mut Ranking>;
@@ -57,7 +63,7 @@ impl<'a> WorkingSet<'a> {
         self.rows.is_some()
     }
 
-    fn load(&mut self, numbers: &[u16]) -> Option<()> {
+    fn load(&mut self, numbers: &[u64]) -> Option<()> {
         match &mut self.rows {
             Some(rows) if !numbers.is_empty() => rows.copy_rows(numbers, &mut self.record),
             Some(_) | None => Some(()),
@@ -77,7 +83,7 @@ impl<'a> WorkingSet<'a> {
 
     /// The excerpt that holds a sample.
     pub(super) fn sample(&mut self, sample: EntrySample) -> Option<State> {
-        self.load(&self.record.rows_for_sample(sample))?;
+        self.load(&self.record.rows_for_sample(sample)?)?;
         let names = self.record.sampled(sample)?;
         self.excerpt(&names)
     }
@@ -115,18 +121,33 @@ impl<'a> WorkingSet<'a> {
             self.written.extend(names.iter().cloned());
             self.unranked.extend(names.iter().cloned());
         }
-        self.load(&self.record.rows_for_growth())?;
-        self.record.grow();
+        if !self.record.is_paged() {
+            self.load(&self.record.rows_for_growth())?;
+            self.record.grow();
+        }
         Some(())
     }
 
-    /// The order of a stored sorted set, with the changes so far.
-    pub(super) fn ranking(&mut self, now: u64) -> Option<&mut Ranking> {
+    /// Answers a query on a stored record, with the changes so far.
+    pub(super) fn rank(&mut self, query: &RankQuery, now: u64) -> Option<Ranked> {
         let moved = Vec::from_iter(std::mem::take(&mut self.unranked));
+        if self.record.is_paged() {
+            self.excerpt(&query.member().map(|name| stored_name(name)))?;
+            return self.rows.as_mut()?.ask_index(&mut self.record, query);
+        }
         let excerpt = self.excerpt(&moved)?;
         let ranking = self.rows.as_mut()?.ranking(&moved)?;
         follow(ranking, &excerpt.at(now), &moved);
-        Some(ranking)
+        Some(ranking.answer(query))
+    }
+
+    /// See [`OrderedKey::at_once`](super::ordered::OrderedKey::at_once).
+    pub(super) fn at_once(&self) -> Option<usize> {
+        self.record.huge_mark().map(|it| it.at_once)
+    }
+
+    pub(super) fn count(&self) -> usize {
+        self.record.totals.count()
     }
 
     /// All that the commands have changed in a stored record, as an excerpt for other replicas.

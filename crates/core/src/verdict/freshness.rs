@@ -38,7 +38,8 @@ impl Freshness {
         let answered = answered.filter_map(|(id, figures)| Some((id.as_str(), figures.as_ref()?)));
         let all: BTreeMap<&str, &Figures> = answered.collect();
         let judge = |name: &str| {
-            let recovering = all.get(name)?.recovering;
+            // A huge key that it pulls counts as a partition.
+            let recovering = all.get(name).map(|it| it.recovering + it.strong.pulls)?;
             let hints = all.values().filter_map(|holder| holder.hints.get(name));
             let hints: u64 = hints.map(|held| held.count).sum();
             let mut unconfirmed = open_comparisons(&all, name);

@@ -61,7 +61,7 @@ pub struct BackupHead {
     pub data_id: u64,
     /// Its boot number just before the snapshot.
     pub boot: u64,
-    /// Its number of records and hints just before the snapshot, for showing progress.
+    /// About its number of records, hints and rows just before the snapshot, for showing progress.
     pub estimate: u64,
 }
 
@@ -77,6 +77,9 @@ pub enum StoredItem {
     /// The target of a hint, its key and its record.
     #[serde(rename = "h")]
     Hint(NodeId, Bytes, Bytes),
+    /// The generation of a row of a paged record, its number and the row. Such items follow the records.
+    #[serde(rename = "p")]
+    Row(u64, u64, Bytes),
 }
 
 /// The numbers of items.
@@ -87,7 +90,10 @@ pub struct BackupTotals {
     /// Records, including tombstones.
     pub records: u64,
     pub hints: u64,
-    /// The records and hints among these that were already damaged in the store.
+    /// Rows of paged records. Release 0.6.0 has none.
+    #[serde(default, skip_serializing_if = "super::is_zero")]
+    pub rows: u64,
+    /// The items among these that were already damaged in the store.
     pub damaged: u64,
 }
 
@@ -131,17 +137,24 @@ impl StoredItem {
         match self {
             Self::Note(name, value) => name.len() + value.len(),
             Self::Record(key, record) | Self::Hint(_, key, record) => key.len() + record.len(),
+            Self::Row(.., row) => 16 + row.len(),
         }
     }
 }
 
 impl BackupTotals {
+    /// The number of items apart from metadata.
+    pub fn items(&self) -> u64 {
+        self.records + self.hints + self.rows
+    }
+
     /// Counts an item. Returns whether it is intact.
     pub fn count(&mut self, item: &StoredItem) -> bool {
         let (count, is_intact) = match item {
             StoredItem::Note(..) => (&mut self.notes, true),
             StoredItem::Record(_, record) => (&mut self.records, record_parts(record).is_ok()),
             StoredItem::Hint(_, _, record) => (&mut self.hints, record_parts(record).is_ok()),
+            StoredItem::Row(.., row) => (&mut self.rows, record_parts(row).is_ok()),
         };
         *count += 1;
         self.damaged += u64::from(!is_intact);
@@ -276,6 +289,7 @@ mod tests {
         let totals = BackupTotals {
             notes: 1,
             records: 2,
+            rows: 0,
             hints: 1,
             damaged: 1,
         };

@@ -3,6 +3,7 @@
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
+use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
@@ -10,8 +11,9 @@ use crate::dynamo::record::ValueType;
 use crate::text::{percent_decoded, percent_encoded};
 
 /// The fields of a line, and those that an entry of a list has besides.
-const FIELDS: [&str; 11] = [
+const FIELDS: [&str; 12] = [
     "key",
+    "from",
     "value",
     "type",
     "types",
@@ -76,7 +78,7 @@ pub struct LineValue<'a> {
 pub enum BadLine {
     #[error(r#"expected {{"key":"…","value":[…]}}, see column {0}"#)]
     Shape(usize),
-    #[error("a line has only the fields key, value, type, types, expires and if_match")]
+    #[error("a line has only the fields key, value, type, types, expires, from and if_match")]
     UnknownField(String),
     #[error(
         "`expires` must have one entry for each value, with null for a value that does not expire"
@@ -86,6 +88,10 @@ pub enum BadLine {
         "`type` is valid only with one value; for several use `types`, with null for a plain value"
     )]
     Types,
+    #[error(
+        "a line with `from` has no if_match, and one value that is a set, a map, a sorted set, a list or a stream"
+    )]
+    Part,
 }
 
 /// One record. An entry of a list with values has these fields too.
@@ -108,6 +114,9 @@ pub struct ExportLine<'a> {
     /// Makes an import replace exactly the values with this tag, and no others.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub if_match: Option<String>,
+    /// If the line is a part of a huge key: the number of entries in its earlier parts.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub from: Option<u32>,
     /// In an entry of a list, the tag of its values.
     #[serde(default, skip_serializing)]
     pub etag: Option<String>,
@@ -134,6 +143,7 @@ impl<'a> ExportLine<'a> {
             types: (is_conflict && types.iter().any(Option::is_some)).then_some(types),
             expires: expires.iter().any(Option::is_some).then_some(expires),
             if_match: None,
+            from: None,
             etag: None,
             conflicts: None,
         }
@@ -153,6 +163,11 @@ impl<'a> ExportLine<'a> {
         {
             return Err(BadLine::Types);
         }
+        let has_entries =
+            record.value.is_empty() || record.only_type.is_some_and(|of| of != ValueType::Counter);
+        if record.from.is_some() && (!has_entries || record.if_match.is_some()) {
+            return Err(BadLine::Part);
+        }
         match record.expires.as_ref().map_or(0, Vec::len) {
             entries if entries == 0 || entries == record.value.len() => Ok(record),
             _ => Err(BadLine::Expiries),
@@ -169,6 +184,39 @@ impl<'a> ExportLine<'a> {
         values
             .map(|((json, of), expires)| LineValue { json, of, expires })
             .collect()
+    }
+}
+
+/// Gives each part of a huge key its [`ExportLine::from`].
+#[derive(Debug, Default)]
+pub struct PartCounter(u32);
+
+impl PartCounter {
+    /// The number of entries so far.
+    pub fn entries(&self) -> u32 {
+        self.0
+    }
+
+    /// Takes the JSON of the next part, and returns its `from`. Each part counts as at least one entry.
+    pub fn count(&mut self, json: &str) -> u32 {
+        #[derive(Deserialize)]
+        struct StreamPart {
+            entries: Vec<IgnoredAny>,
+        }
+        let entries = if json.starts_with('[') {
+            serde_json::from_str::<Vec<IgnoredAny>>(json).map(|it| it.len())
+        } else {
+            let fields = |_not_a_stream| {
+                serde_json::from_str::<BTreeMap<String, &RawValue>>(json).map(|it| it.len())
+            };
+            serde_json::from_str::<StreamPart>(json)
+                .map(|it| it.entries.len())
+                .or_else(fields)
+        };
+        let next = self
+            .0
+            .saturating_add(u32::try_from(entries.unwrap_or(0).max(1)).unwrap_or(u32::MAX));
+        std::mem::replace(&mut self.0, next)
     }
 }
 

@@ -100,6 +100,8 @@ pub struct TermFigures {
     pub waiting_for: Vec<String>,
     /// How many keys had siblings when keys last became strong, as far as it has heard.
     pub keys_with_siblings: u64,
+    /// The huge keys on which it is catching up.
+    pub pulls: u64,
 }
 
 impl TermFigures {

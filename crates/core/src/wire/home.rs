@@ -196,7 +196,10 @@ impl From<Failure> for HomeAnswer {
             }
             Failure::DeadlineExceeded(applied) => Self::DeadlineExceeded(applied),
             Failure::Overloaded | Failure::Locked(_) => Self::Overloaded,
-            Failure::NotServing | Failure::TimeUnknown | Failure::NotStrong => Self::NotServing,
+            // No shared key is huge.
+            Failure::NotServing | Failure::TimeUnknown | Failure::NotStrong | Failure::Huge(_) => {
+                Self::NotServing
+            }
             Failure::StorageFull(applied) => Self::StorageFull(applied),
             Failure::CacheFull(_) => Self::StorageFull(Applied::No),
             Failure::MemberTooOld(member) => Self::MemberTooOld(member),

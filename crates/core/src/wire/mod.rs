@@ -14,6 +14,7 @@ pub mod home;
 pub mod membership;
 pub mod pack;
 pub mod peer;
+pub mod pulls;
 pub mod reaping;
 pub mod record;
 pub mod removal;

@@ -5,7 +5,14 @@
 //! of an old one (linear hashing: Litwin, 1980), so no change rewrites them all.
 //!
 //! Rows need no cache of decoded records, so many large keys in use cost no more memory than one.
+//!
+//! A strong key that may grow further has more beside its rows: see `paged.rs`.
 
+mod index;
+mod log;
+mod paged;
+mod reads;
+mod rows;
 mod shares;
 #[cfg(test)]
 mod tests;
@@ -14,40 +21,32 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 
+pub use self::log::{LOG_ROWS, LoggedChanges};
+pub use self::paged::CopyCheck;
+use self::paged::PagedForm;
+use self::rows::read_row;
+pub use self::rows::{RowError, RowSizes, RowStore};
 use self::shares::LatestShares;
 use super::pack::{Malformed, RowWriter, Unpacker, is_row, write_list};
-use super::record::{decode_record, encode_record, unchecked_state};
-use super::state::{
-    StateError, append_state, decode_state, encode_state, read_item, size_hint, write_item,
-};
+use super::record::{encode_record, unchecked_state};
+use super::state::{StateError, append_state, decode_state, encode_state, size_hint, write_item};
 use crate::dynamo::key::KeyHash;
 use crate::dynamo::merkle::record_digest;
 use crate::dynamo::record::{EntrySample, EntryTotals, Item, LARGE_BYTES, State, ValueType};
+use crate::limits::ENTRIES_MAX;
 
 /// The serial number, the number of rows, the totals in three numbers and two triples, and the state.
 const HEAD_PARTS: u8 = 8;
 /// The serial number of the head that it was written with, and the items.
 const ROW_PARTS: u8 = 2;
 
-/// The mean size of a row. Smaller ones make a change cheaper, and a read of the whole dearer.
-const ROW_BYTES: usize = 512;
 /// A record that has this many times the rows that it needs is laid out anew.
-const SPARSE: u16 = 16;
-const MAX_ROWS: u16 = 1 << 15;
-
-/// When a record is split, and into how large rows. Only tests depart from the default.
-#[derive(Debug, Clone, Copy)]
-pub struct RowSizes {
-    pub large: usize,
-    pub row: usize,
-}
-
-impl Default for RowSizes {
-    fn default() -> Self {
-        let (large, row) = (LARGE_BYTES, ROW_BYTES);
-        Self { large, row }
-    }
-}
+const SPARSE: u64 = 16;
+/// The most rows of a record that is not paged, and of one that is.
+const MAX_ROWS: u64 = 1 << 15;
+const MAX_PAGED_ROWS: u64 = 1 << 31;
+/// A paged record has up to this many rows for each entry, so that a large entry is rarely rewritten with another one.
+const ROWS_PER_ENTRY: usize = 4;
 
 /// A large record, with those of its rows that have been read.
 #[derive(Debug, Clone)]
@@ -60,8 +59,9 @@ pub struct SplitState {
     shares: Option<LatestShares>,
     /// Counts the commits.
     serial: u64,
-    row_count: u16,
-    rows: BTreeMap<u16, ItemRow>,
+    row_count: u64,
+    rows: BTreeMap<u64, ItemRow>,
+    paged: Option<Box<PagedForm>>,
 }
 
 #[derive(Debug, Clone, Default)]
@@ -70,11 +70,6 @@ struct ItemRow {
     items: Vec<Item>,
     is_changed: bool,
 }
-
-/// A row is missing, damaged, or of another commit than its head.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("the entries of a large record do not match its head")]
-pub struct RowError;
 
 /// Whether the encoded state of a stored record is the head of a large one.
 pub fn is_head(state: &[u8]) -> bool {
@@ -112,13 +107,18 @@ fn large_totals(state: &State, from: usize) -> Option<EntryTotals> {
     Some(EntryTotals::of(items)).filter(|totals| totals.is_large(from))
 }
 
-fn rows_needed(totals: &EntryTotals, sizes: RowSizes) -> u16 {
-    let rows = (totals.encoded_bytes() / sizes.row).min(totals.count());
-    u16::try_from(rows).unwrap_or(MAX_ROWS).clamp(1, MAX_ROWS)
+fn rows_needed(totals: &EntryTotals, sizes: RowSizes, is_paged: bool) -> u64 {
+    let (per_entry, most) = if is_paged {
+        (ROWS_PER_ENTRY, MAX_PAGED_ROWS)
+    } else {
+        (1, MAX_ROWS)
+    };
+    let rows = (totals.encoded_bytes() / sizes.row).min(per_entry * totals.count());
+    (rows as u64).clamp(1, most)
 }
 
-fn row_of(name: &[u8], rows: u16) -> u16 {
-    row_of_hash(short_hash(name), rows)
+fn row_of(name: &[u8], rows: u64) -> u64 {
+    row_of_hash(KeyHash::of(name).as_u64(), rows)
 }
 
 fn short_hash(name: &[u8]) -> u16 {
@@ -126,9 +126,9 @@ fn short_hash(name: &[u8]) -> u16 {
     u16::from_be_bytes([high, low])
 }
 
-fn row_of_hash(hash: u16, rows: u16) -> u16 {
+fn row_of_hash(hash: u64, rows: u64) -> u64 {
     let all = rows.next_power_of_two();
-    let row = hash % all;
+    let row = hash & (all - 1);
     if row < rows { row } else { row - all / 2 }
 }
 
@@ -140,11 +140,12 @@ impl SplitState {
 
     pub(crate) fn sized(state: &State, before: Option<Self>, sizes: RowSizes) -> Option<Self> {
         let (totals, mut shares) = (large_totals(state, sizes.large)?, LatestShares::default());
+        let before = before.filter(|it| !it.is_paged());
         let (serial, mut old) = before.map(|it| (it.serial, it.rows)).unwrap_or_default();
-        let row_count = rows_needed(&totals, sizes);
-        let mut rows = vec![ItemRow::default(); row_count.into()];
+        let row_count = rows_needed(&totals, sizes, false);
+        let mut rows = vec![ItemRow::default(); usize::try_from(row_count).ok()?];
         for item in &state.entries.items {
-            let row = rows.get_mut(usize::from(row_of(&item.slot.name, row_count)))?;
+            let row = rows.get_mut(usize::try_from(row_of(&item.slot.name, row_count)).ok()?)?;
             row.items.push(item.clone());
             shares.note(item);
         }
@@ -160,6 +161,7 @@ impl SplitState {
             serial,
             row_count,
             rows: (0..).zip(rows).collect(),
+            paged: None,
         })
     }
 
@@ -167,25 +169,29 @@ impl SplitState {
     pub fn decode(bytes: &Bytes) -> Result<Self, StateError> {
         let mut input = Unpacker(bytes);
         input.row()?;
-        let (serial, row_count) = (input.number()?, u16::try_from(input.number()?).ok());
+        let (serial, row_count) = (input.number()?, input.number()?);
         let size = |number| usize::try_from(number).unwrap_or(usize::MAX / 64);
         let ([counters, members, fields], scores) = (input.triple()?, input.number()?);
         let (size_in_bytes, recent) = (input.number()?, input.number()?);
         let [digest, oldest, latest] = input.triple()?;
         let mut slots = [0; ValueType::ALL.len()];
         let (mut shares, mut later, mut taken) = (None, Vec::new(), 0);
+        let mut paged: Option<Box<PagedForm>> = None;
         Unpacker(input.0).map(|input, name| match name {
             b"later_slots" => input.value().map(|it| later = it),
             b"taken" => input.number().map(|it| taken = size(it)),
             b"shares" => input.value().map(|it| shares = Some(it)),
+            b"paged" => input.value().map(|it| paged = Some(it)),
             _ => input.skip(),
         })?;
         let counts = [counters, members, fields, scores].into_iter().chain(later);
         for (slot, count) in slots.iter_mut().zip(counts) {
             *slot = size(count);
         }
+        let most_rows = paged.as_ref().map_or(MAX_ROWS, |_| MAX_PAGED_ROWS);
         Ok(Self {
-            sizes: RowSizes::default(),
+            sizes: paged.as_ref().and_then(|it| it.sizes).unwrap_or_default(),
+            paged,
             shares,
             head: decode_state(&bytes.slice_ref(input.0))?,
             totals: EntryTotals {
@@ -198,8 +204,8 @@ impl SplitState {
                 latest,
             },
             serial,
-            row_count: row_count
-                .filter(|it| (1..=MAX_ROWS).contains(it))
+            row_count: Some(row_count)
+                .filter(|it| (1..=most_rows).contains(it))
                 .ok_or(Malformed)?,
             rows: BTreeMap::new(),
         })
@@ -212,7 +218,7 @@ impl SplitState {
             totals.slots.map(|count| count as u64);
         RowWriter::new(&mut out, HEAD_PARTS)
             .number(self.serial + 1)
-            .number(self.row_count.into())
+            .number(self.row_count)
             .triple([counters, members, fields])
             .number(scores)
             .number(totals.bytes as u64)
@@ -226,14 +232,17 @@ impl SplitState {
         if let Some(shares) = &self.shares {
             fields.value("shares", shares);
         }
+        if let Some(paged) = &self.paged {
+            fields.value("paged", paged);
+        }
         out
     }
 
     /// The rows for the next commit, each with its checksum.
-    pub fn changed_rows(&self) -> impl Iterator<Item = (u16, Bytes)> {
+    pub fn changed_rows(&self) -> impl Iterator<Item = (u64, Bytes)> {
         let changed = self.rows.iter().filter(|(_, row)| row.is_changed);
         changed.map(|(number, row)| {
-            let mut out = Vec::with_capacity(2 * ROW_BYTES);
+            let mut out = Vec::with_capacity(2 * self.sizes.row);
             RowWriter::new(&mut out, ROW_PARTS).number(self.serial + 1);
             write_list(&mut out, &row.items, write_item);
             (*number, encode_record(&out, None))
@@ -241,7 +250,7 @@ impl SplitState {
     }
 
     /// The number of its rows.
-    pub fn row_count(&self) -> u16 {
+    pub fn row_count(&self) -> u64 {
         self.row_count
     }
 
@@ -265,21 +274,28 @@ impl SplitState {
     /// Whether it has shrunk so far that it is to be laid out anew from its whole state.
     pub fn has_shrunk(&self) -> bool {
         !self.totals.is_large(self.sizes.large)
-            || rows_needed(&self.totals, self.sizes) < self.row_count / SPARSE
+            || !self.is_paged() && self.rows_needed() < self.row_count / SPARSE
+    }
+
+    fn rows_needed(&self) -> u64 {
+        rows_needed(&self.totals, self.sizes, self.is_paged())
     }
 
     /// The rows that must still be read for these names, sorted.
-    pub fn rows_for(&self, names: &[Bytes]) -> Vec<u16> {
+    pub fn rows_for(&self, names: &[Bytes]) -> Vec<u64> {
         self.unread(names.iter().map(|name| row_of(name, self.row_count)))
     }
 
-    /// The same for [`Self::sampled`].
-    pub fn rows_for_sample(&self, sample: EntrySample) -> Vec<u16> {
-        self.unread(self.rows_of(sample).into_iter())
+    /// The same for [`Self::sampled`]. `None` if the sample is too large for a huge record.
+    pub fn rows_for_sample(&self, sample: EntrySample) -> Option<Vec<u64>> {
+        let sample = sample.narrowed(self.huge_mark().map(|it| it.at_once));
+        let fits = !self.is_huge() || sample.expected().min(self.totals.count()) <= ENTRIES_MAX;
+        fits.then(|| self.unread(self.rows_of(sample).into_iter()))
     }
 
     /// The names in a sample whose rows have been read; `None` if they are too few.
     pub fn sampled(&self, sample: EntrySample) -> Option<Vec<Bytes>> {
+        let sample = sample.narrowed(self.huge_mark().map(|it| it.at_once));
         let (total, rows) = (self.totals.count(), self.rows_of(sample));
         let rows = rows.iter().filter_map(|row| self.rows.get(row));
         let names = rows.flat_map(|row| &row.items).map(|item| &item.slot.name);
@@ -289,51 +305,29 @@ impl SplitState {
         (names.len() >= sample.least(total)).then_some(names)
     }
 
-    fn rows_of(&self, sample: EntrySample) -> BTreeSet<u16> {
+    fn rows_of(&self, sample: EntrySample) -> BTreeSet<u64> {
         let (spans, rows) = (sample.spans(self.totals.count()), self.row_count);
         let hashes = spans.low_bits(rows.next_power_of_two().ilog2());
-        hashes
-            .flat_map(u16::try_from)
-            .map(|hash| row_of_hash(hash, rows))
-            .collect()
+        hashes.map(|hash| row_of_hash(hash, rows)).collect()
     }
 
     /// The rows that must still be read for [`Self::whole`].
-    pub fn rows_for_whole(&self) -> Vec<u16> {
+    pub fn rows_for_whole(&self) -> Vec<u64> {
         self.unread(0..self.row_count)
     }
 
     /// The same for [`Self::grow`].
-    pub fn rows_for_growth(&self) -> Vec<u16> {
-        let halved = (self.row_count..rows_needed(&self.totals, self.sizes)).map(halved_for);
+    pub fn rows_for_growth(&self) -> Vec<u64> {
+        let halved = (self.row_count..self.rows_needed()).map(halved_for);
         self.unread(halved.filter(|row| *row < self.row_count))
     }
 
     /// Those of these rows that have not been read, sorted.
-    pub fn unread(&self, rows: impl Iterator<Item = u16>) -> Vec<u16> {
-        let mut rows: Vec<u16> = rows.filter(|row| !self.rows.contains_key(row)).collect();
+    pub fn unread(&self, rows: impl Iterator<Item = u64>) -> Vec<u64> {
+        let mut rows: Vec<u64> = rows.filter(|row| !self.rows.contains_key(row)).collect();
         rows.sort_unstable();
         rows.dedup();
         rows
-    }
-
-    /// Takes the stored rows of these numbers.
-    pub fn add_rows(&mut self, numbers: &[u16], rows: Vec<Bytes>) -> Result<(), RowError> {
-        if numbers.len() != rows.len() {
-            return Err(RowError);
-        }
-        for (number, row) in numbers.iter().zip(rows) {
-            let bytes = decode_record(row).or(Err(RowError))?.state;
-            let mut input = Unpacker(&bytes);
-            let serial = input.row().and_then(|_| input.number());
-            if !serial.is_ok_and(|serial| serial <= self.serial) {
-                return Err(RowError);
-            }
-            let items = input.list(|it| read_item(it, &bytes)).or(Err(RowError))?;
-            let is_changed = false;
-            self.rows.insert(*number, ItemRow { items, is_changed });
-        }
-        Ok(())
     }
 
     /// A copy that has read no row.
@@ -342,13 +336,14 @@ impl SplitState {
         Self {
             head: self.head.clone(),
             shares: self.shares.clone(),
+            paged: self.paged.clone(),
             rows: BTreeMap::new(),
             ..*self
         }
     }
 
     /// Takes rows from the record that it is a copy of; `None` if that has not read them.
-    pub fn copy_rows(&mut self, from: &Self, numbers: &[u16]) -> Option<()> {
+    pub fn copy_rows(&mut self, from: &Self, numbers: &[u64]) -> Option<()> {
         for number in numbers {
             self.rows.insert(*number, from.rows.get(number)?.clone());
         }
@@ -356,12 +351,22 @@ impl SplitState {
     }
 
     /// The excerpt for names whose rows have been read.
-    pub fn excerpt(&self, names: Vec<Bytes>) -> State {
-        let mut rows: Vec<u16> = names.iter().map(|it| row_of(it, self.row_count)).collect();
-        rows.sort_unstable();
-        rows.dedup();
-        let rows = rows.iter().filter_map(|row| self.rows.get(row));
-        (self.head).excerpt(&self.totals, names, rows.flat_map(|row| &row.items))
+    pub fn excerpt(&self, mut names: Vec<Bytes>) -> State {
+        names.sort_unstable();
+        names.dedup();
+        let mut items = Vec::with_capacity(names.len());
+        for name in &names {
+            let row = self.rows.get(&row_of(name, self.row_count)).into_iter();
+            items.extend(
+                row.flat_map(|row| &row.items)
+                    .filter(|item| item.slot.name == *name),
+            );
+        }
+        let mut state = self.head.excerpt(&self.totals, names, items.into_iter());
+        if let Some(excerpt) = &mut state.entries.excerpt {
+            excerpt.huge = self.huge_mark();
+        }
+        state
     }
 
     /// Stores what a write or a merge has made of such an excerpt.
@@ -371,7 +376,9 @@ impl SplitState {
         self.head = after.without_items();
         let lacks = |all: &[Item], item| all.binary_search_by(|it| it.order(item)).is_err();
         let gone = old.iter().filter(|item| lacks(new, item));
-        if let Some(shares) = &mut self.shares {
+        if let Some(paged) = &mut self.paged {
+            paged.note(before, after);
+        } else if let Some(shares) = &mut self.shares {
             for item in new {
                 shares.note(item);
             }
@@ -388,12 +395,12 @@ impl SplitState {
     }
 
     /// The rows that must still be read for [`Self::names_for_emptying`]; `None` if only the whole record will do.
-    pub fn rows_for_emptying(&self) -> Option<Vec<u16>> {
+    pub fn rows_for_emptying(&self) -> Option<Vec<u64>> {
         let ([_, members, ..], none) = (self.totals.slots, LatestShares::default());
         let shares = self.shares.as_ref().or((members > 0).then_some(&none))?;
         let rows = shares
             .hashes()
-            .map(|hash| row_of_hash(hash, self.row_count));
+            .map(|hash| row_of_hash(hash.into(), self.row_count));
         (self.totals.is_uniform(&self.head)).then(|| self.unread(rows))
     }
 
@@ -401,7 +408,7 @@ impl SplitState {
     pub fn names_for_emptying(&self) -> Vec<Bytes> {
         let hashes = self.shares.iter().flat_map(LatestShares::hashes);
         let names = hashes.flat_map(|hash| {
-            let row = self.rows.get(&row_of_hash(hash, self.row_count));
+            let row = self.rows.get(&row_of_hash(hash.into(), self.row_count));
             let names = row
                 .into_iter()
                 .flat_map(|row| &row.items)
@@ -436,12 +443,13 @@ impl SplitState {
 
     /// Adds as many rows as its size calls for.
     pub fn grow(&mut self) {
-        for new in self.row_count..rows_needed(&self.totals, self.sizes) {
+        for new in self.row_count..self.rows_needed() {
             self.row_count = new + 1;
             let halved = self.rows.entry(halved_for(new)).or_default();
             let moves = |item: &mut Item| row_of(&item.slot.name, new + 1) == new;
-            let (items, is_changed) = (halved.items.extract_if(.., moves).collect(), true);
-            halved.is_changed = true;
+            let (items, is_changed): (Vec<_>, _) =
+                (halved.items.extract_if(.., moves).collect(), true);
+            halved.is_changed |= !items.is_empty();
             self.rows.insert(new, ItemRow { items, is_changed });
         }
     }
@@ -475,6 +483,6 @@ impl SplitState {
 }
 
 /// The row from which a new last row takes its items.
-fn halved_for(new: u16) -> u16 {
+fn halved_for(new: u64) -> u64 {
     new - (new + 1).next_power_of_two() / 2
 }

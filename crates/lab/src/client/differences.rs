@@ -45,6 +45,11 @@ struct EventData<'a> {
     types: Option<&'a RawValue>,
     #[serde(borrow)]
     conflicts: Option<&'a RawValue>,
+    /// A huge key has no value, so only its clock shows a change.
+    #[serde(default)]
+    huge: bool,
+    #[serde(borrow)]
+    clock: Option<&'a RawValue>,
 }
 
 impl Differences {
@@ -66,7 +71,8 @@ impl Differences {
         match event.name.as_str() {
             "put" => {
                 let data = parsed()?;
-                let parts = [data.value, data.types, data.conflicts];
+                let value = if data.huge { data.clock } else { data.value };
+                let parts = [value, data.types, data.conflicts];
                 let parts = parts.map(|part| part.map_or("", RawValue::get)).join("\n");
                 let (key, hash) = (data.key.get().to_owned(), xxh3_128(parts.as_bytes()));
                 if let Some(unconfirmed) = &mut self.unconfirmed {

@@ -11,6 +11,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread::sleep;
 use std::time::Duration;
 
+use bytes::Bytes;
 use fjall::{AbstractTree, Database, Error, Keyspace, PersistMode, SeqNo};
 use quorate_core::dynamo::key::{Key, Partition};
 use quorate_system::limits::MemoryBudget;
@@ -23,6 +24,7 @@ use super::preallocation::{self, CHUNK, Preallocator, SPARE};
 use super::row_cache::RowCache;
 use super::space::Room;
 use super::{journal, merge, space};
+use crate::engine::RowShelf;
 use crate::{DiskUsage, EngineError, Mutation, Sync, keys};
 
 /// The minimum uncompressed size of a table's block.
@@ -301,8 +303,8 @@ impl Opened {
                     batch.insert(&self.records, keys::of_record(*p, key), &**record);
                 }
                 Mutation::Remove(p, key) => batch.remove(&self.records, keys::of_record(*p, key)),
-                Mutation::Row(p, key, number, row) => {
-                    let key = keys::of_row(*p, key.as_bytes(), *number);
+                Mutation::Row(place, number, row) => {
+                    let key = keys::of_row(place, *number);
                     match row {
                         Some(row) => batch.insert(&self.records, key, &**row),
                         None => batch.remove(&self.records, key),
@@ -359,7 +361,12 @@ impl Opened {
         let written = [
             (
                 &self.records,
-                touches(|c| matches!(c, Mutation::Put(..) | Mutation::Remove(..))),
+                touches(|c| {
+                    matches!(
+                        c,
+                        Mutation::Put(..) | Mutation::Remove(..) | Mutation::Row(..)
+                    )
+                }),
             ),
             (
                 &self.hints,
@@ -430,12 +437,16 @@ fn journal_bytes(changes: &[Mutation]) -> u64 {
     let one = |change: &Mutation| {
         ITEM_BYTES
             + match change {
-                Mutation::Put(_, key, record)
-                | Mutation::PutHint(_, key, record)
-                | Mutation::Row(_, key, _, Some(record)) => key.as_bytes().len() + record.len(),
-                Mutation::Remove(_, key)
-                | Mutation::RemoveHint(_, key)
-                | Mutation::Row(_, key, _, None) => key.as_bytes().len(),
+                Mutation::Put(_, key, record) | Mutation::PutHint(_, key, record) => {
+                    key.as_bytes().len() + record.len()
+                }
+                Mutation::Remove(_, key) | Mutation::RemoveHint(_, key) => key.as_bytes().len(),
+                Mutation::Row(RowShelf::Key(key), _, row) => {
+                    key.as_bytes().len() + row.as_ref().map_or(0, Bytes::len)
+                }
+                Mutation::Row(RowShelf::Generation(_), _, row) => {
+                    row.as_ref().map_or(0, Bytes::len)
+                }
                 Mutation::Meta(name, value) => name.len() + value.len(),
             }
     };

@@ -5,58 +5,106 @@
 //! it began with.
 
 use std::ops::Bound::Unbounded;
+use std::ops::Range;
 
 use bytes::Bytes;
-use fjall::{AbstractTree, Keyspace, Readable};
+use fjall::{AbstractTree, Keyspace, Readable, Snapshot, UserKey};
 use lsm_tree::Guard;
-use quorate_core::dynamo::key::{Key, Partition};
+use quorate_core::dynamo::key::Key;
 use quorate_core::wire::backup::StoredItem;
 
 use super::copied;
 use super::opened::Opened;
 use crate::engine::not_a_key;
+use crate::generations::without_garbage;
 use crate::rows::whole_item;
-use crate::{EngineError, EngineSnapshot, RowChoice, keys};
+use crate::{EngineError, EngineMoment, EngineSnapshot, RowShelf, keys};
 
-/// See [`Engine::rows`](crate::Engine::rows).
-pub(super) fn rows(
-    opened: &Opened,
-    (partition, key): (Partition, &Key),
-    waits: bool,
-    choose: RowChoice<'_>,
-) -> Result<Vec<Bytes>, EngineError> {
-    let moment = opened.database.snapshot();
-    if waits {
-        opened.has_stopped()?;
-    }
-    let get = |key| Ok(moment.get(&opened.records, key)?.map(|it| copied(&it)));
-    let numbers = choose(get(keys::of_record(partition, key))?);
-    let at = |number| keys::of_row(partition, key.as_bytes(), number);
-    match numbers[..] {
-        // A cursor is much quicker for each row, but passes every earlier version of a row.
-        [first, .., last] if usize::from(last - first) + 1 == numbers.len() && last - first > 8 => {
-            let rows = moment.range(&opened.records, at(first)..=at(last));
-            rows.map(|row| Ok(copied(&row.value()?))).collect()
+/// See [`Engine::at_one_moment`](crate::Engine::at_one_moment).
+pub(super) struct OpenedMoment<'a> {
+    opened: &'a Opened,
+    moment: Snapshot,
+}
+
+impl<'a> OpenedMoment<'a> {
+    pub(super) fn new(opened: &'a Opened, waits: bool) -> Result<Self, EngineError> {
+        let moment = opened.database.snapshot();
+        // A flush can move that moment past a batch that is still being applied. This call takes the
+        // journal's lock, and so waits for the batch.
+        if waits {
+            opened.has_stopped()?;
         }
-        _ => (numbers
-            .into_iter()
-            .filter_map(|number| get(at(number)).transpose()))
-        .collect(),
+        Ok(Self { opened, moment })
+    }
+
+    fn get(&self, key: Vec<u8>) -> Result<Option<Bytes>, EngineError> {
+        Ok(self
+            .moment
+            .get(&self.opened.records, key)?
+            .map(|it| copied(&it)))
+    }
+
+    fn entries(
+        &self,
+        keyspace: &Keyspace,
+        range: keys::Range,
+    ) -> impl Iterator<Item = Result<(UserKey, Bytes), EngineError>> + use<> {
+        let entries = keyspace.tree.range(range, self.moment.seqno(), None);
+        entries.map(|guard| {
+            let (key, value) = guard.into_inner().map_err(fjall::Error::from)?;
+            Ok((key, copied(&value)))
+        })
+    }
+
+    fn row_items(
+        &self,
+        range: keys::Range,
+    ) -> impl Iterator<Item = Result<StoredItem, EngineError>> + use<> {
+        self.entries(&self.opened.records, range).map(|entry| {
+            let (key, row) = entry?;
+            keys::row_item(&key, row).ok_or_else(not_a_key)
+        })
+    }
+}
+
+impl EngineMoment for OpenedMoment<'_> {
+    fn record(&self, key: &Key) -> Result<Option<Bytes>, EngineError> {
+        self.get(keys::of_record(key.hash().partition(), key))
+    }
+
+    fn rows(&self, place: &RowShelf, numbers: &[u64]) -> Result<Vec<Bytes>, EngineError> {
+        let at = |number: &u64| keys::of_row(place, *number);
+        match numbers {
+            // A cursor is much quicker for each row, but passes every earlier version of a row.
+            [first, .., last] if last - first + 1 == numbers.len() as u64 && last - first > 16 => {
+                let rows = self
+                    .moment
+                    .range(&self.opened.records, at(first)..=at(last));
+                rows.map(|row| Ok(copied(&row.value()?))).collect()
+            }
+            _ => numbers
+                .iter()
+                .filter_map(|number| self.get(at(number)).transpose())
+                .collect(),
+        }
+    }
+
+    fn cursor(
+        &self,
+        generation: u64,
+        numbers: Range<u64>,
+        limit: usize,
+    ) -> Result<EngineSnapshot, EngineError> {
+        let rows = self
+            .row_items(keys::of_rows(generation, numbers))
+            .take(limit);
+        Ok(self.opened.snapshots.register(Box::new(rows)))
     }
 }
 
 pub(super) fn take(opened: &Opened) -> Result<EngineSnapshot, EngineError> {
-    let moment = opened.database.snapshot();
-    // A flush can move that moment past a batch that is still being applied. This call takes the
-    // journal's lock, and so waits for the batch.
-    opened.has_stopped()?;
-    let cursor = |keyspace: &Keyspace, range: keys::Range| {
-        let entries = keyspace.tree.range(range, moment.seqno(), None);
-        entries.map(|guard| {
-            let (key, value) = guard.into_inner().map_err(fjall::Error::from)?;
-            Ok::<_, EngineError>((key, copied(&value)))
-        })
-    };
+    let moment = OpenedMoment::new(opened, true)?;
+    let cursor = |keyspace, range| moment.entries(keyspace, range);
     let notes = cursor(&opened.meta, (Unbounded, Unbounded)).map(|entry| {
         let (name, value) = entry?;
         let name = String::from_utf8(name.to_vec()).or(Err(not_a_key()))?;
@@ -71,11 +119,16 @@ pub(super) fn take(opened: &Opened) -> Result<EngineSnapshot, EngineError> {
             &mut rows,
         )
     });
+    let paged = moment.row_items(keys::generations());
     let hints = cursor(&opened.hints, (Unbounded, Unbounded)).map(|entry| {
         let (key, record) = entry?;
         keys::hint_item(&key, record).ok_or_else(not_a_key)
     });
-    let all = Box::new(notes.chain(records).chain(hints));
+    let all = Box::new(
+        notes
+            .chain(without_garbage(records.chain(paged)))
+            .chain(hints),
+    );
     Ok(opened.snapshots.register(all))
 }
 

@@ -7,12 +7,12 @@ use proptest::prelude::{Just, Strategy, any, prop_assert_eq, prop_oneof, proptes
 use super::*;
 use crate::MemoryEngine;
 
-const ROWS: u16 = 4;
+const ROWS: u64 = 4;
 
 #[derive(Debug, Clone)]
 enum WriterStep {
     /// A key's record with some of its rows, and its hint. A missing value is a removal.
-    Accept(u8, Option<u8>, Vec<(u16, Option<u8>)>, Option<u8>),
+    Accept(u8, Option<u8>, Vec<(u64, Option<u8>)>, Option<u8>),
     Seal,
     Write,
 }
@@ -38,12 +38,12 @@ fn steps() -> impl Strategy<Value = Vec<WriterStep>> {
 fn changes(
     number: u8,
     head: Option<u8>,
-    rows: &[(u16, Option<u8>)],
+    rows: &[(u64, Option<u8>)],
     hint: Option<u8>,
 ) -> Vec<Mutation> {
     let ((partition, key), bytes) = (key(number), |value| Bytes::from(vec![value]));
-    let row = |(number, row): &(u16, Option<u8>)| {
-        Mutation::Row(partition, key.clone(), *number, row.map(bytes))
+    let row = |(number, row): &(u64, Option<u8>)| {
+        Mutation::Row(RowShelf::Key(key.clone()), *number, row.map(bytes))
     };
     let mut changes: Vec<_> = rows.iter().map(row).collect();
     changes.push(match head {
@@ -59,12 +59,13 @@ fn changes(
 
 fn contents(engine: &dyn Engine) -> Vec<([Option<Bytes>; 3], Vec<Bytes>)> {
     let one = |(partition, key): (Partition, Key)| {
-        let mut head = None;
-        let all = &mut |found| {
-            head = found;
-            (0..ROWS).collect()
-        };
-        let rows = engine.rows(partition, &key, false, all).unwrap();
+        let (mut head, mut rows) = (None, Vec::new());
+        let read = engine.at_one_moment(false, &mut |moment| {
+            head = moment.record(&key)?;
+            rows = moment.rows(&RowShelf::Key(key.clone()), &(0..ROWS).collect::<Vec<_>>())?;
+            Ok(())
+        });
+        read.unwrap();
         let (record, hint) = (engine.get(partition, &key), engine.hint(&target(), &key));
         ([head, record.unwrap(), hint.unwrap()], rows)
     };

@@ -8,7 +8,7 @@ use crate::actors::store::store_keeper::GetRoots;
 use crate::dynamo::entropy::HOT_ROUNDS;
 use crate::dynamo::key::Key;
 use crate::dynamo::record::{Body, State};
-use crate::storage::{Engine, Mutation, Sync};
+use crate::storage::{Engine, Mutation, RowShelf, Sync};
 use crate::testing::fake::{key, large_set, state};
 use crate::testing::fake_node::{FakeNode, Wire, ring_of, socket};
 use crate::wire::entropy::{RootsCall, RootsReply};
@@ -167,7 +167,7 @@ async fn comparing_the_keys_of_a_leaf_reads_no_row_of_a_large_record() {
     let small = (0..u32::MAX).map(name).find(is_beside).unwrap();
     for node in [&a, &b] {
         node.write(&large, &large_set(300)).await;
-        let lost = Mutation::Row(partition, large.clone(), 1, None);
+        let lost = Mutation::Row(RowShelf::Key(large.clone()), 1, None);
         node.engine.commit(vec![lost], Sync::Disk).unwrap();
     }
     b.write(&small, &state(&[1])).await;

@@ -20,7 +20,9 @@ use crate::dynamo::node_id::NodeId;
 use crate::dynamo::quorum::Fault;
 use crate::dynamo::replica_state::ReplicaEvent;
 use crate::dynamo::ring::Ring;
+use crate::dynamo::version::WriteStamp;
 use crate::wire::entropy::{LeavesCall, LeavesReply, decode_leaves};
+use crate::wire::state::{decode_stamp, is_excerpt};
 
 /// Records read at once.
 const PAGE: usize = 128;
@@ -101,7 +103,18 @@ async fn send_to_owner(
                 .map(|(key, state)| key.len() + state.as_ref().map_or(0, Bytes::len));
             let bytes = sizes.sum::<usize>() as u64;
             node.background.turn(WorkKind::Transfers, bytes).await;
-            send_states(node, (ring, owner), records, CALL_TIME).await?;
+            let heads: Vec<_> = records
+                .iter()
+                .map(|(_, it)| it.as_deref().filter(|it| is_excerpt(it)).map(decode_stamp))
+                .collect();
+            let reply = send_states(node, (ring, owner), records, CALL_TIME).await?;
+            // The owner has only begun to pull a huge key, and this copy must stay until it has finished.
+            let is_behind = |(head, its): (Option<WriteStamp>, Option<Bytes>)| {
+                its.is_some_and(|it| Some(decode_stamp(&it)) < head)
+            };
+            if heads.into_iter().zip(reply.states).any(is_behind) {
+                return Err(ExchangeError::HugeKey);
+            }
         }
         after = rest_begins;
         if after.is_none() {

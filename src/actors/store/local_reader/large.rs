@@ -5,16 +5,17 @@ use std::cell::RefCell;
 use bytes::Bytes;
 
 use super::LocalRecords;
+use super::paged::as_sent;
 use crate::actors::view::replica::ReadReply;
 use crate::decision::{LargeRecordCache, OrderSlot, check_room};
 use crate::dynamo::key::Key;
 use crate::dynamo::quorum::Fault;
-use crate::dynamo::record::{EntrySample, RankQuery, State, ValueType, Wanted};
+use crate::dynamo::record::{EntrySample, LONG_REQUEST_STEPS, RankQuery, State, ValueType, Wanted};
 use crate::dynamo::version::Context;
 use crate::executor::ranked;
-use crate::storage::{EngineError, FoundRecord};
+use crate::storage::{EngineError, EngineRows, FoundRecord};
 use crate::wire::record::decode_record;
-use crate::wire::split::SplitState;
+use crate::wire::split::{RowSizes, RowStore, SplitState};
 use crate::wire::state::{encode_context, encode_state};
 
 impl LocalRecords {
@@ -23,11 +24,15 @@ impl LocalRecords {
         &self.large
     }
 
-    /// Sets the memory for those orders.
+    /// Sets the memory for those orders, and the sizes of the records that become paged.
     #[must_use]
-    pub fn with_ranking_bytes(self, bytes: usize) -> Self {
-        let large = LargeRecordCache::new(bytes).into();
-        Self { large, ..self }
+    pub fn with_large_records(self, ranking_bytes: usize, sizes: RowSizes) -> Self {
+        let mut large = LargeRecordCache::new(ranking_bytes);
+        large.sizes = sizes;
+        Self {
+            large: large.into(),
+            ..self
+        }
     }
 
     /// The head of a record, if it is split.
@@ -43,9 +48,9 @@ impl LocalRecords {
     }
 
     /// Brings rows into the caches. Their next reader meets any error again.
-    pub(super) fn fetch_rows(&self, key: &Key, rows: &[u16]) {
-        if !rows.is_empty() {
-            drop((self.engine).rows(key.hash().partition(), key, false, &mut |_| rows.to_vec()));
+    pub(super) fn fetch_rows(&self, key: &Key, head: &SplitState, rows: &[u64]) {
+        if !rows.is_empty() && (rows.len() <= LONG_REQUEST_STEPS || !head.is_huge()) {
+            drop(EngineRows::latest(&*self.engine, key).read(head.generation(), rows));
         }
     }
 
@@ -62,18 +67,26 @@ impl LocalRecords {
         // With that much room, the read comes again in the read pool.
         if let Some(names) = wanted.many_names() {
             let (bytes, count) = (split.whole_bytes(), split.totals.count().max(1));
-            check_room(bytes / count * names.min(count), room)?;
+            check_room(
+                (bytes / count * names.min(count)).min(split.needed_room()),
+                room,
+            )?;
         }
         let is_uniform = split.totals.is_uniform(&split.head);
         let excerpt = match wanted {
             Wanted::Context | Wanted::Base => return Ok(Some(encode_context(&split.head.context))),
+            Wanted::Whole if split.is_huge() => Some(split.in_place_of_whole()),
             Wanted::Whole => None,
+            Wanted::Part(_) if !split.is_huge() => None,
             Wanted::Entries(_) | Wanted::Ranks(..) | Wanted::Samples(..) if !is_uniform => None,
             Wanted::Entries(names) if names.is_empty() => Some(split.excerpt(Vec::new())),
             _ if !may_read_rows => return Err(Fault::Postponed),
+            _ if split.is_huge() => self.read_paged(key, wanted)?,
+            Wanted::Ranks(..) if split.is_paged() => self.read_paged(key, wanted)?,
+            Wanted::Part(_) => None,
             Wanted::Ranks(names, queries) if split.totals.slots_of(ValueType::SortedSet) > 0 => {
                 // The store's thread may need the order, which is locked while they are read.
-                self.fetch_rows(key, &split.rows_for(names));
+                self.fetch_rows(key, &split, &split.rows_for(names));
                 let slot = self.large.slot(key);
                 let ranked = || self.ranked(key, &slot, names, queries);
                 let mut found = ranked()?;
@@ -109,7 +122,7 @@ impl LocalRecords {
         if let Some(excerpt) = excerpt {
             return Ok(Some(encode_state(&excerpt)));
         }
-        check_room(split.whole_bytes(), room)?;
+        check_room(split.needed_room(), room)?;
         may_read_rows.then_some(()).ok_or(Fault::Postponed)?;
         self.join(key)
     }
@@ -147,7 +160,10 @@ impl LocalRecords {
         samples: &[EntrySample],
     ) -> Result<Option<State>, Fault> {
         let rows = |split: &SplitState| {
-            let rows = samples.iter().flat_map(|it| split.rows_for_sample(*it));
+            let rows = samples
+                .iter()
+                .filter_map(|it| split.rows_for_sample(*it))
+                .flatten();
             split.unread(rows.chain(split.rows_for(names)))
         };
         let cut = |found| {
@@ -158,15 +174,16 @@ impl LocalRecords {
             let chosen = chosen.filter(|_| split.totals.is_uniform(&split.head));
             Ok(chosen.map(|all| split.excerpt([&all.concat(), names].concat())))
         };
-        let place = (key.hash().partition(), key);
-        self.rows_or_fault(key, self.engine.with_rows(place, rows, cut))
+        self.rows_or_fault(key, self.engine.with_rows(key, rows, cut))
     }
 
     fn sort(&self, key: &Key, slot: &OrderSlot) -> Result<(), Fault> {
         let sorted = self
             .engine
             .with_all_rows(key.hash().partition(), key, |found| {
-                if let FoundRecord::Split(split, _) = found {
+                if let FoundRecord::Split(split, _) = found
+                    && !split.is_huge()
+                {
                     self.large.sort(slot, &split.into_whole()?);
                 }
                 Ok(())
@@ -182,7 +199,7 @@ impl LocalRecords {
             .transpose();
         Ok(record
             .map_err(|why| self.damaged(key, &why))?
-            .map(|it| it.state))
+            .map(|it| as_sent(it.state)))
     }
 
     /// The excerpt with the base and the names that `choose` gives for the record's head.
@@ -206,13 +223,15 @@ impl LocalRecords {
             };
             Ok(Some(split.excerpt(names).based_on(base)))
         };
-        let excerpt = self
-            .engine
-            .with_rows((key.hash().partition(), key), rows, cut);
+        let excerpt = self.engine.with_rows(key, rows, cut);
         self.rows_or_fault(key, excerpt)
     }
 
-    fn rows_or_fault<T>(&self, key: &Key, read: Result<T, EngineError>) -> Result<T, Fault> {
+    pub(super) fn rows_or_fault<T>(
+        &self,
+        key: &Key,
+        read: Result<T, EngineError>,
+    ) -> Result<T, Fault> {
         match read {
             Err(EngineError::Damaged(why)) => Err(self.damaged(key, &*why)),
             other => self.or_fault(other),

@@ -42,14 +42,12 @@ impl Engine for Counted {
         self.read().get(partition, key)
     }
 
-    fn rows(
+    fn at_one_moment(
         &self,
-        partition: Partition,
-        key: &Key,
         waits: bool,
-        choose: crate::storage::RowChoice<'_>,
-    ) -> Result<Vec<Bytes>, EngineError> {
-        self.read().rows(partition, key, waits, choose)
+        job: crate::storage::MomentJob<'_>,
+    ) -> Result<(), EngineError> {
+        self.read().at_one_moment(waits, job)
     }
 
     fn scan(

@@ -100,7 +100,14 @@ impl<'a> GroupCommit<'a> {
         self.on_staged(&write.key, admitted, |batch, entry| {
             CrashPoint::Received.pass();
             entry.has_allowance = write.context.has_allowance;
-            batch.merge_received(entry, given)
+            match batch.merge_received(entry, given) {
+                Err(Stop::Refuse(Fault::Behind))
+                    if given.state().is_ok_and(|it| it.huge().is_some()) =>
+                {
+                    Ok(batch.behind_on_huge_key(write)?)
+                }
+                merged => merged,
+            }
         })
     }
 
@@ -108,6 +115,7 @@ impl<'a> GroupCommit<'a> {
     pub(super) fn recover(&mut self, recover: Recover) -> Result<PendingReply<()>, EngineError> {
         let admitted = self.admit(&recover.key, &recover.context, View::admit_write);
         self.on_entry(&recover.key, admitted, |batch, entry| {
+            batch.store.records.damage().reopen(&recover.key);
             if batch.discards(&recover.key) {
                 entry.recover(State::default());
             } else if entry.record.damaged {
@@ -384,8 +392,10 @@ impl<'a> GroupCommit<'a> {
         operation: impl FnOnce(&mut Self, &mut StagedRecord) -> Result<T, Stop>,
     ) -> Result<PendingReply<T>, EngineError> {
         self.on_staged(key, admitted, |batch, entry| {
-            #[expect(clippy::redundant_closure_for_method_calls, reason = "its lifetime")]
-            entry.despite_damage(&batch.store.records, key, |it| it.join())?;
+            if !entry.record.damaged {
+                #[expect(clippy::redundant_closure_for_method_calls, reason = "its lifetime")]
+                entry.despite_damage(&batch.store.records, key, |it| it.join())?;
+            }
             operation(batch, entry)
         })
     }

@@ -1,7 +1,7 @@
 //! Maintains the Merkle tree: updates by commits, and the scan that builds it in the read pool.
 //!
 //! The scan follows every start, also when the digests of a clean stop are used meanwhile. It finds
-//! damage and the expiry times.
+//! damage and the expiry times. Of a huge record it reads only the head.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -15,12 +15,11 @@ use super::store::Store;
 use crate::actors::store::local_reader::LocalRecords;
 use crate::actors::view::deferred::Deferred;
 use crate::clock::monotonic;
-use crate::decision::{OpenRecord, digest_entry};
+use crate::decision::OpenRecord;
 use crate::dynamo::key::{Key, Partition};
 use crate::dynamo::merkle::{Digest, DigestEntry, LeafDigests, PartitionDigests, Tree};
 use crate::dynamo::quorum::Fault;
 use crate::storage::{Counts, Engine, EngineError, KeySource, Space, digests_change};
-use crate::wire::state::decode_state;
 
 /// The limits of a page of the scan.
 const PAGE_RECORDS: usize = 1024;
@@ -130,12 +129,12 @@ fn read_page(
         page.has_damage |= state.is_none();
         bytes += encoded.len();
         if let Ok(key) = Key::new(Bytes::copy_from_slice(key)) {
-            let digested = decode_state(&encoded).map_or(DigestEntry::NOTHING, |state| {
-                records.next_expiry().note(partition, state.expiry_times());
-                if state.is_open() {
+            let digested = OpenRecord::decode(&encoded).map_or(DigestEntry::NOTHING, |record| {
+                records.next_expiry().note(partition, record.expiry_times());
+                if record.head().is_open() {
                     records.open_keys().note(&key);
                 }
-                digest_entry(&key, &state, &encoded)
+                record.digest_entry(&key, &encoded)
             });
             page.marks.insert(key, digested);
         }

@@ -11,7 +11,7 @@ use crate::decision::OpenRecord;
 use crate::dynamo::key::{Key, Partition};
 use crate::dynamo::quorum::Fault;
 use crate::dynamo::sites::Linking;
-use crate::storage::{EngineError, Mutation, Presence, hint_bytes};
+use crate::storage::{EngineError, Mutation, Presence, RowShelf, hint_bytes};
 use crate::wire::record::decode_record;
 use crate::wire::split::is_head_record;
 
@@ -134,6 +134,9 @@ impl Store {
         page: Vec<(Key, Bytes)>,
         is_empty: bool,
     ) -> Result<Removed, EngineError> {
+        self.generations
+            .drop_copies(|key| key.hash().partition() == partition);
+        self.generations.may_have_garbage = true;
         let mut removed = Removed {
             records: page.len() as u64,
             bytes: 0,
@@ -148,9 +151,10 @@ impl Store {
             // An unreadable record does not change the counts.
             if let Some(record) = opened {
                 counts.shift(presence_of_open(&record), Presence::Absent);
-                if let Some(split) = record.split() {
+                // The sweep removes the rows of a paged record.
+                if let Some(split) = record.split().filter(|it| !it.is_paged()) {
                     removed.bytes += split.totals.encoded_bytes() as u64;
-                    let remove = |row| Mutation::Row(partition, key.clone(), row, None);
+                    let remove = |row| Mutation::Row(RowShelf::Key(key.clone()), row, None);
                     changes.extend((0..split.row_count()).map(remove));
                 }
             }

@@ -5,7 +5,7 @@ use slog::{error, info, warn};
 use tokio::time::Instant;
 
 use super::StoreKeeper;
-use super::store::Store;
+use super::store::{Generations, Store};
 use crate::dynamo::key::Partition;
 use crate::dynamo::merkle::Tree;
 use crate::dynamo::quorum::Fault;
@@ -24,6 +24,8 @@ impl Store {
         }
         self.end_terms();
         self.tree = Tree::default();
+        // Rows of a copy that were not synced may be lost.
+        self.generations = Generations::default();
         let place = Place::last(&*self.engine)?.unwrap_or_default();
         let durability = self.identity.durability;
         let (identity, found) =

@@ -121,14 +121,15 @@ impl StoreKeeper {
             return None;
         } else {
             let head = records.head(op.key());
-            let head = head.filter(|it| it.totals.count() > LONG_REQUEST_STEPS);
-            let bytes = head.as_deref().map(SplitState::whole_bytes);
+            let head = head.filter(|it| it.totals.count() > LONG_REQUEST_STEPS || it.is_huge());
+            let bytes = head.as_deref().map(SplitState::needed_room);
             (head, bytes)
         };
         let is_long = match op {
             StoreOpRef::Write(given) => {
-                let empties =
-                    |it: &SplitState| given.state().is_ok_and(|new| it.is_emptied_by(new));
+                let empties = |it: &SplitState| {
+                    it.is_paged() || given.state().is_ok_and(|new| it.is_emptied_by(new))
+                };
                 given.has_many_entries()
                     || stored.is_some() && !head.as_deref().is_some_and(empties)
             }
@@ -197,7 +198,7 @@ impl LongJob {
             let outcome = task.run(editor, &basis.view)?;
             match basis.place {
                 _ if !editor.record.changed => {}
-                Destination::Record => editor.lay_out()?,
+                Destination::Record => editor.lay_out(|| basis.view.is_shared(&key))?,
                 Destination::Hint(_) => drop(editor.record.encode()),
             }
             Ok(outcome)

@@ -38,6 +38,8 @@ impl Store {
                     weights: [held.weighed, KeyWeight::Absent],
                     ..change
                 }));
+                // A copy that began before the delete would bring the key back.
+                self.generations.drop_copies(|copied| *copied == key);
                 changes.push(Mutation::Remove(key.hash().partition(), key));
             }
         }

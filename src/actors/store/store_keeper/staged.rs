@@ -8,15 +8,14 @@ use super::store::{Destination, Store};
 use crate::actors::store::local_reader::{LocalRecords, Stored};
 use crate::actors::view::cache_board::{CacheChange, rule_of};
 use crate::actors::view::ring_view::View;
-use crate::decision::{OpenRecord, RecordEditor, RowStore};
+use crate::decision::{OpenRecord, RecordEditor};
 use crate::dynamo::eviction::KeyWeight;
 use crate::dynamo::key::Key;
 use crate::dynamo::merkle::DigestEntry;
 use crate::dynamo::quorum::Fault;
 use crate::dynamo::record::State;
-use crate::storage::{EngineError, Mutation, Presence, hint_bytes};
+use crate::storage::{EngineError, EngineRows, Mutation, Presence, RowShelf, hint_bytes};
 use crate::wire::record::stored_checksum;
-use crate::wire::split::RowError;
 
 /// A record or hint as a batch will leave it, and what the counts and digests have of it so far.
 #[derive(Clone, Default)]
@@ -34,33 +33,6 @@ pub(super) struct StagedRecord {
     pub(super) hint_size: Option<u64>,
     /// Whether the operation that is changing the record may use the allowance of a full disk.
     pub(super) has_allowance: bool,
-}
-
-/// The rows of a record in the engine.
-struct EngineRows<'a> {
-    records: &'a LocalRecords,
-    key: &'a Key,
-    /// It fails the whole batch, whatever the editor makes of the fault that it has got.
-    failure: Option<EngineError>,
-}
-
-impl RowStore for EngineRows<'_> {
-    fn read(&mut self, numbers: &[u16]) -> Result<Vec<Bytes>, Fault> {
-        let (engine, partition) = (self.records.engine(), self.key.hash().partition());
-        let rows = engine.rows(partition, self.key, false, &mut |_| numbers.to_vec());
-        rows.map_err(|error| {
-            if let EngineError::Damaged(why) = error {
-                self.records.note_damage(self.key, &*why);
-                return Fault::Damaged;
-            }
-            self.failure = Some(error);
-            Fault::Broken
-        })
-    }
-
-    fn note_damage(&mut self, why: RowError) {
-        self.records.note_damage(self.key, &why);
-    }
 }
 
 impl Store {
@@ -112,6 +84,9 @@ impl StagedRecord {
             (entry.record.damaged, entry.was_damaged) = (true, true);
             return Ok(entry);
         };
+        if entry.record.has_rows() && records.damage().is_closed(key) {
+            (entry.record.damaged, entry.was_damaged) = (true, true);
+        }
         entry.record.is_first_hand = stored.is_first_hand;
         entry.was = presence_of_open(&entry.record);
         entry.weighed = entry.record.weight(key.as_bytes());
@@ -137,11 +112,7 @@ impl StagedRecord {
         key: &Key,
         job: impl FnOnce(&mut RecordEditor<'_>) -> Result<T, Fault>,
     ) -> Result<T, Stop> {
-        let mut rows = EngineRows {
-            records,
-            key,
-            failure: None,
-        };
+        let mut rows = EngineRows::latest(records.engine(), key);
         let outcome = job(&mut RecordEditor {
             key,
             record: &mut self.record,
@@ -150,9 +121,12 @@ impl StagedRecord {
         });
         self.was_damaged |= self.record.damaged;
         match rows.failure {
-            Some(error) => Err(error.into()),
-            None => Ok(outcome?),
+            Some(EngineError::Damaged(why)) => records.note_damage(key, &*why),
+            // It fails the whole batch, whatever the editor has made of the fault that it got.
+            Some(error) => return Err(error.into()),
+            None => {}
         }
+        Ok(outcome?)
     }
 
     /// The same for a job whose caller goes on if a row is damaged.
@@ -177,7 +151,9 @@ impl StagedRecord {
         known: &mut KnownDigests,
     ) -> (Presence, DigestEntry) {
         let partition = key.hash().partition();
-        let row = |number, row| changes.push(Mutation::Row(partition, key.clone(), number, row));
+        let row = |generation, number, row| {
+            changes.push(Mutation::Row(RowShelf::of(key, generation), number, row));
+        };
         let (record, digested) = self.record.store(key, row);
         changes.push(match record {
             None => Mutation::Remove(partition, key.clone()),

@@ -68,6 +68,7 @@ pub(super) struct Store {
     /// The result of the last disk check.
     pub(super) disk: Option<Disk>,
     pub(super) rewrites: RewriteAllowance,
+    pub(super) generations: Generations,
 }
 
 /// How long the engine took.
@@ -109,6 +110,32 @@ impl Destination {
     }
 }
 
+/// What the store knows of its generations only while it runs.
+pub(super) struct Generations {
+    /// The running copies, each with its key.
+    pub(super) copies: BTreeMap<u64, Key>,
+    pub(super) may_have_garbage: bool,
+    /// The bytes that were swept since the last compaction.
+    pub(super) swept: u64,
+}
+
+impl Default for Generations {
+    fn default() -> Self {
+        Self {
+            copies: BTreeMap::new(),
+            may_have_garbage: true,
+            swept: 0,
+        }
+    }
+}
+
+impl Generations {
+    /// Drops the copies of some keys. That is always safe.
+    pub(super) fn drop_copies(&mut self, is_dropped: impl Fn(&Key) -> bool) {
+        self.may_have_garbage |= self.copies.extract_if(.., |_, key| is_dropped(key)).count() > 0;
+    }
+}
+
 impl Store {
     /// The time from the store's start to a moment.
     pub(super) fn age(&self, at: Instant) -> Duration {
@@ -142,7 +169,11 @@ impl Store {
         self.commit_to(changes, Sync::Disk)
     }
 
-    fn commit_to(&mut self, changes: Vec<Mutation>, sync: Sync) -> Result<(), EngineError> {
+    pub(super) fn commit_to(
+        &mut self,
+        changes: Vec<Mutation>,
+        sync: Sync,
+    ) -> Result<(), EngineError> {
         if self.outdated {
             return Err(EngineError::Full);
         }

@@ -116,10 +116,15 @@ impl GroupCommit<'_> {
         for (key, mut entry) in entries.filter(|(_, entry)| entry.record.changed) {
             let partition = key.hash().partition();
             (out.ends).extend(entry.record.expiry_times().map(|end| (partition, end)));
-            #[expect(clippy::redundant_closure_for_method_calls, reason = "its lifetime")]
-            entry.despite_damage(&self.store.records, &key, |it| it.lay_out())?;
-            let totals = entry.record.split().map(|it| &it.totals);
-            self.store.boards.keys().note_write(&key, totals);
+            entry.despite_damage(&self.store.records, &key, |it| {
+                it.lay_out(|| view.is_shared(&key))
+            })?;
+            self.store
+                .note_generations(&key, &mut entry, &mut out.changes)?;
+            self.store
+                .boards
+                .keys()
+                .note_write(&key, entry.record.split());
             let (is, new) = entry.store(&key, &mut out.changes, &mut self.store.known_digests);
             out.counts.shift(entry.was, is);
             out.cached.extend(entry.cache_change(view, &key));

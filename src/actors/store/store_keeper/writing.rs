@@ -49,6 +49,11 @@ impl GroupCommit<'_> {
                 .collect();
             store.boards.terms().note_begun(&met, call.term.era);
         }
+        if let (Some(head), Err(Stop::Refuse(Fault::Behind))) = (write.brought(), &reply)
+            && head.huge().is_some()
+        {
+            store.records.pulls().note(key, head.stamp());
+        }
         if entry.record.own_writer == Some(parts.next_writer) {
             store.lease.take();
         }

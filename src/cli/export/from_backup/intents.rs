@@ -7,14 +7,17 @@ use bytes::Bytes;
 use super::current;
 use crate::cli::backup::manifest::BackupDirectory;
 use crate::cli::failure::CliError;
+use crate::decision::OpenRecord;
+use crate::dynamo::command::KeyCommand;
 use crate::dynamo::node_id::Incarnation;
+use crate::dynamo::quorum::Fault;
 use crate::dynamo::record::{State, TimeAndLimits};
 use crate::dynamo::replica_state::View;
 use crate::dynamo::ring::Ring;
 use crate::dynamo::version::{RequestId, WriterId};
 use crate::executor::CommandExecutor;
 use crate::wire::record::decode_record;
-use crate::wire::state::{decode_state, may_have_intent};
+use crate::wire::state::may_have_intent;
 use crate::wire::strong::decode_effects;
 
 /// No node has this writer.
@@ -24,7 +27,12 @@ const WRITER: WriterId = WriterId {
 };
 
 fn state_of(record: &Bytes) -> Option<State> {
-    decode_state(&decode_record(record.clone()).ok()?.state).ok()
+    Some(
+        OpenRecord::decode(&decode_record(record.clone()).ok()?.state)
+            .ok()?
+            .head()
+            .clone(),
+    )
 }
 
 /// The anchor of a record's intent.
@@ -77,10 +85,30 @@ pub(super) fn ended(
     ring: Option<&Ring>,
     committed: &BTreeSet<u128>,
 ) -> Option<State> {
-    let Some(intent) = state.intent().filter(|it| committed.contains(&it.id)) else {
+    let Some((effects, now)) = committed_effects(&state, committed).ok()? else {
         return Some(state);
     };
-    let (effects, now) = (decode_effects(&intent.effects).ok()?, intent.at);
+    Some(with_executor(key, state, (ring, now), |it| it.run(&effects)).0)
+}
+
+/// The effects of a state's intent and their time, if it has committed.
+pub(super) fn committed_effects(
+    state: &State,
+    committed: &BTreeSet<u128>,
+) -> Result<Option<(Vec<KeyCommand>, u64)>, Fault> {
+    let intent = state.intent().filter(|it| committed.contains(&it.id));
+    intent
+        .map(|it| Ok((decode_effects(&it.effects).or(Err(Fault::Damaged))?, it.at)))
+        .transpose()
+}
+
+/// Returns the state that a job leaves, and its result.
+pub(super) fn with_executor<T>(
+    key: &[u8],
+    state: State,
+    (ring, now): (Option<&Ring>, u64),
+    job: impl FnOnce(&mut CommandExecutor<'_>) -> T,
+) -> (State, T) {
     let mut executor = CommandExecutor {
         state,
         own_writer: None,
@@ -93,6 +121,6 @@ pub(super) fn ended(
         rule: &|wanted| ring.map_or(wanted, |it| it.expiry_of(key, now, wanted)),
         request: RequestId::default(),
     };
-    executor.run(&effects);
-    Some(executor.state)
+    let result = job(&mut executor);
+    (executor.state, result)
 }

@@ -7,19 +7,24 @@ use sha2::{Digest, Sha256};
 
 use super::*;
 use crate::cli::export::{Args, run};
+use crate::decision::LargeRecordCache;
+use crate::decision::fixture::MemoryRecord;
 use crate::dynamo::command::KeyCommand;
 use crate::dynamo::fixture::sibling;
 use crate::dynamo::fixture::{id, member, ring};
-use crate::dynamo::record::Body;
+use crate::dynamo::key::Key;
+use crate::dynamo::record::{Body, Edit, SlotEdit, ValueType};
 use crate::dynamo::version::{
     AnchorVerdict, Context, Intent, Ledger, TransactionMarks, WriteStamp,
 };
 use crate::storage::META_RING;
 use crate::terminal::Streams;
+use crate::testing::fake::large_set;
 use crate::text::hex;
 use crate::wire::backup::{BACKUP_START, BackupBlock, BackupHead, BackupTotals};
-use crate::wire::record::encode_state_record;
+use crate::wire::record::{encode_record, encode_state_record};
 use crate::wire::ring::encode_ring;
+use crate::wire::split::SplitState;
 use crate::wire::strong::encode_effects;
 
 const MEMBERS: [&str; 4] = ["n1", "n2", "n3", "n4"];
@@ -208,4 +213,89 @@ async fn p21_an_intent_is_applied_if_the_highest_state_of_its_anchor_has_the_ver
             "{data}"
         );
     }
+}
+
+/// The items of a huge set with these members, under a stamp with the same number.
+fn huge_set(members: u64, marks: TransactionMarks) -> Vec<StoredItem> {
+    let (mut state, mut record, mut cache) = (
+        large_set(members),
+        MemoryRecord::default(),
+        LargeRecordCache::default(),
+    );
+    let stamp = WriteStamp {
+        count: members,
+        ..WriteStamp::NONE
+    };
+    state.ledger = Some(
+        Ledger {
+            stamp,
+            marks,
+            ..Ledger::default()
+        }
+        .into(),
+    );
+    cache.sizes.entries = 100;
+    record
+        .edit(&Key::new("k".into()).unwrap(), cache.sizes, &cache, |it| {
+            it.merge(&state)
+        })
+        .unwrap();
+    let head = record.split().filter(SplitState::is_huge).unwrap();
+    let rows = record
+        .stored_rows()
+        .map(|(number, row)| StoredItem::Row(head.generation().unwrap(), number, row));
+    std::iter::once(StoredItem::Record(
+        "k".into(),
+        encode_record(&head.encode(), None),
+    ))
+    .chain(rows)
+    .collect()
+}
+
+#[tokio::test]
+async fn p21_a_huge_key_comes_in_parts_from_its_highest_intact_copy_and_with_its_committed_intent()
+{
+    let steps = vec![
+        ("0001".into(), SlotEdit::Remove),
+        ("added".into(), SlotEdit::Put(Bytes::new())),
+    ];
+    let effects = encode_effects(&[KeyCommand::Edit(Edit {
+        of: ValueType::Set,
+        steps,
+    })]);
+    let marks = TransactionMarks {
+        intent: Some(Intent {
+            id: 7,
+            anchor: "k".into(),
+            at: 1,
+            effects,
+        }),
+        verdicts: vec![AnchorVerdict {
+            id: 7,
+            others: Vec::new(),
+        }],
+        ..TransactionMarks::default()
+    };
+    let mut damaged = huge_set(402, marks.clone());
+    damaged.remove(3);
+    let (data, _, error) = exported(vec![
+        huge_set(400, TransactionMarks::default()),
+        huge_set(401, marks),
+        damaged,
+    ])
+    .await;
+    let lines = data
+        .lines()
+        .map(|line| serde_json::from_str::<serde_json::Value>(line).unwrap());
+    let mut members: Vec<String> = Vec::new();
+    for mut line in lines {
+        assert_eq!(line["from"], members.len());
+        members.extend(serde_json::from_value::<Vec<_>>(line["value"][0].take()).unwrap());
+    }
+    members.sort();
+    let expected = (2..=401)
+        .map(|it| format!("{it:04}"))
+        .chain(["added".to_owned()]);
+    assert_eq!((members, error), (expected.collect(), None));
+    assert!(data.lines().count() > 4, "{data}");
 }

@@ -12,10 +12,13 @@ use super::holding::{KeyHolding, MirrorWrite, MovedKey};
 use crate::cli::change_feed::{CHANGES_PATH, ChangeFeed};
 use crate::cli::endpoints::RetryingClient;
 use crate::cli::failure::{AnswerExt, CliError};
+use crate::cli::import::parts::takes_parts;
 use crate::cli::import::redis_key::CopiedKey;
 use crate::cli::import::{ImportMode, TRANSIENT, send};
+use crate::cli::key_parts::KeyParts;
 use crate::cli::many::{KeyAction, ManyClient};
 use crate::cli::pages::{PAGE_RECORDS, RangeArgs};
+use crate::cli::records::QuorumArgs;
 use crate::client::Answer;
 use crate::limits::Limits;
 use crate::terminal::{Progress, printable};
@@ -55,6 +58,7 @@ pub(super) struct ClusterSide {
     reader: ManyClient,
     deleter: ManyClient,
     writer: RetryingClient,
+    quorum: QuorumArgs,
     /// The cluster that has answered the first read of any lane.
     cluster: Rc<OnceCell<Hex64>>,
     /// A key that this lane has read. `check_cluster` reads it again to learn the cluster's id.
@@ -155,6 +159,7 @@ impl ClusterSide {
             reader: ManyClient::new(KeyAction::Read, &at, &range.quorum, progress)?,
             deleter: ManyClient::new(KeyAction::Delete, &at, &range.quorum, progress)?,
             writer: RetryingClient::new(&at, 0, progress.retry_notice())?,
+            quorum: range.quorum.clone(),
             cluster,
             sample: None,
         })
@@ -196,6 +201,9 @@ impl ClusterSide {
             let Some(answer) = answer.filter(|answer| answer.status != 404) else {
                 return Ok(KeyHolding::Absent);
             };
+            if answer.code() == "huge_key" {
+                return Ok(KeyHolding::TooLarge(String::new()));
+            }
             let body = answer.successful()?.body;
             Ok(
                 match &serde_json::from_slice::<ExportLine<'_>>(&body)?.values()[..] {
@@ -205,6 +213,32 @@ impl ClusterSide {
             )
         };
         keys.iter().map(holding).collect()
+    }
+
+    pub(super) fn parts_of(&self, key: &MovedKey) -> KeyParts {
+        KeyParts::of(&KeyName::of(&key.record()), &self.quorum)
+    }
+
+    pub(super) async fn next_part(
+        &mut self,
+        parts: &mut KeyParts,
+    ) -> Result<Option<CopiedKey>, CliError> {
+        let Some(answer) = parts.next(&mut self.writer).await? else {
+            return Ok(None);
+        };
+        let values = serde_json::from_slice::<ExportLine<'_>>(&answer.body)?.values();
+        Ok(values.first().map(CopiedKey::of).transpose()?)
+    }
+
+    /// Whether this key may become huge.
+    pub(super) async fn takes_parts(&mut self, key: &MovedKey) -> Result<bool, CliError> {
+        takes_parts(&mut self.writer, &key.record()).await
+    }
+
+    /// Returns the reason if the line is refused.
+    pub(super) async fn write_part(&mut self, line: Vec<u8>) -> Result<Option<String>, CliError> {
+        let report = send(&mut self.writer, vec![&(0, line)], REPLACE).await?;
+        report.failed.first().map(reason).transpose()
     }
 
     /// Returns the keys whose values were refused, each with the reason.

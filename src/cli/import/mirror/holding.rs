@@ -5,7 +5,8 @@ use std::fmt;
 use bytes::Bytes;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use crate::cli::import::redis_key::{CopiedKey, CopiedValue};
+use crate::cli::import::redis_key::CopiedKey;
+use crate::dynamo::record::ValueType;
 use crate::limits::LONGEST_TTL;
 use crate::resp::database::{DATABASES, KEY_BYTES};
 
@@ -25,6 +26,8 @@ pub(super) type MirrorWrite<'a> = (&'a MovedKey, Option<&'a CopiedKey>);
 pub(super) enum KeyHolding {
     Absent,
     Value(CopiedKey),
+    /// It can only be read in parts. No ordinary key could hold it, for this reason.
+    TooLarge(String),
     /// Redis has something that Quorate cannot hold, for this reason.
     Unsupported(String),
     /// Quorate has several values, and HTTP does not tell which one Redis clients see.
@@ -79,15 +82,17 @@ impl KeyHolding {
 
     /// Whether it is a list or a stream.
     pub(super) fn is_queue(&self) -> bool {
-        self.value()
-            .is_some_and(|it| matches!(it.value, CopiedValue::Queue(_)))
+        matches!(
+            self.value().and_then(|it| it.value.value_type()),
+            Some(ValueType::List | ValueType::Stream)
+        )
     }
 
     /// Why it is not copied.
     pub(super) fn obstacle(&self) -> Option<&str> {
         match self {
             Self::Absent | Self::Value(_) => None,
-            Self::Unsupported(why) => Some(why),
+            Self::TooLarge(why) | Self::Unsupported(why) => Some(why),
             Self::Conflict => {
                 Some("it has concurrent values; read it and write it again with a Redis client")
             }
@@ -115,9 +120,9 @@ impl KeyHolding {
         };
         match (self, wanted) {
             // What Quorate cannot hold never came from there.
-            (Self::Absent | Self::Unsupported(_), None) => None,
+            (Self::Absent | Self::TooLarge(_) | Self::Unsupported(_), None) => None,
             (Self::Absent, Some(_)) => Some("the copy is missing"),
-            (Self::Value(held), Some(wanted)) if held.value == wanted.value => {
+            (Self::Value(held), Some(wanted)) if held.value.equals(&wanted.value) => {
                 if held.has_field_lifetimes || wanted.has_field_lifetimes {
                     return Some("the lifetimes of its fields are not copied");
                 }

@@ -1,11 +1,11 @@
 //! Makes a batch of keys equal: reads both sides, writes what differs, and reads that back.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, HashSet};
 use std::rc::Rc;
 
 use super::cluster_side::ClusterSide;
-use super::holding::{CLOCK_MARGIN, KeyHolding, MovedKey};
+use super::holding::{CLOCK_MARGIN, KeyHolding, MirrorWrite, MovedKey};
 use super::{KeyMirror, MirrorPlan, MoveDirection};
 use crate::cli::failure::CliError;
 use crate::cli::import::redis_access::RedisAccess;
@@ -17,12 +17,13 @@ const TRIES: usize = 2;
 
 /// Connections to both sides.
 pub(super) struct MirrorLane {
-    direction: MoveDirection,
-    redis: RedisSource,
+    pub(super) direction: MoveDirection,
+    pub(super) redis: RedisSource,
     pub(super) cluster: ClusterSide,
     /// Whether the source may have lost data, so that no value of the target may be replaced or deleted.
     pub(super) keeps_values: bool,
     queues: Rc<RefCell<HashSet<u64>>>,
+    pub(super) bytes_in_parts: Rc<Cell<usize>>,
 }
 
 #[derive(Default)]
@@ -51,6 +52,7 @@ impl MirrorLane {
         let cluster = mirror.cluster.clone();
         Ok(Self {
             queues: mirror.queues.clone(),
+            bytes_in_parts: mirror.bytes_in_parts.clone(),
             direction,
             redis: mirror.redis.connect_again(history).await?,
             cluster: ClusterSide::new(&mirror.range, number, &mirror.progress, cluster)?,
@@ -66,11 +68,53 @@ impl MirrorLane {
         access: &RedisAccess,
         checks_fields: bool,
     ) -> Result<Vec<KeyHolding>, CliError> {
-        if !in_redis {
-            return self.cluster.holdings(keys).await;
+        let mut holdings = if in_redis {
+            self.redis
+                .holdings(keys, checks_fields)
+                .await
+                .map_err(access.failed())?
+        } else {
+            self.cluster.holdings(keys).await?
+        };
+        for (key, holding) in keys.iter().zip(&mut holdings) {
+            if matches!(holding, KeyHolding::TooLarge(_))
+                && (!in_redis || self.cluster.takes_parts(key).await?)
+            {
+                *holding = self.digested(in_redis, key, access, checks_fields).await?;
+            }
         }
-        let holdings = self.redis.holdings(keys, checks_fields).await;
-        holdings.map_err(access.failed())
+        Ok(holdings)
+    }
+
+    /// Replaces keys of the target. Returns those that Quorate has refused, each with the reason.
+    async fn write(
+        &mut self,
+        writes: &[MirrorWrite<'_>],
+        access: &RedisAccess,
+    ) -> Result<Vec<(MovedKey, String)>, CliError> {
+        // A key that goes in parts is deleted first.
+        let whole: Vec<_> = writes
+            .iter()
+            .map(|(key, content)| (*key, content.filter(|it| !it.value.is_in_parts())))
+            .collect();
+        let mut refused = match self.direction {
+            MoveDirection::ToRedis => access
+                .write(&mut self.redis, &whole)
+                .await
+                .map(|()| Vec::new())?,
+            MoveDirection::FromRedis => self.cluster.write(&whole).await?,
+        };
+        for (key, _) in writes
+            .iter()
+            .filter(|(_, content)| content.is_some_and(|it| it.value.is_in_parts()))
+        {
+            refused.extend(
+                self.copy_in_parts(key, access)
+                    .await?
+                    .map(|why| ((*key).clone(), why)),
+            );
+        }
+        Ok(refused)
     }
 
     /// Whether Redis has a list or a stream that never came from Quorate. It may belong to a queue that has stayed there.
@@ -128,11 +172,7 @@ impl MirrorLane {
                 .iter()
                 .map(|(key, source)| (*key, source.value()))
                 .collect();
-            if to_redis {
-                access.write(&mut self.redis, &writes).await?;
-            } else {
-                batch.problems.extend(self.cluster.write(&writes).await?);
-            }
+            batch.problems.extend(self.write(&writes, access).await?);
             batch.writes += writes.len();
             let written: Vec<_> = writes.iter().map(|(key, _)| *key).collect();
             let (copies, now) = (read(self, to_redis, &written).await?, stamp().0);

@@ -113,12 +113,23 @@ impl RedisAccess {
             );
             commands.push(vec!["EXEC".into()]);
         }
+        self.run(connection, commands).await
+    }
+
+    /// Runs writes. The parts of a stream each name its groups, so a group may exist already.
+    pub(super) async fn run(
+        &self,
+        connection: &mut RedisSource,
+        commands: Vec<Vec<Bytes>>,
+    ) -> Result<(), CliError> {
         for answer in connection
             .each(commands.into_iter())
             .await
             .map_err(self.failed())?
         {
-            if let RedisValue::Error(why) = answer {
+            if let RedisValue::Error(why) = answer
+                && !why.starts_with("BUSYGROUP")
+            {
                 return Err(CliError::Move(format!(
                     "Redis refuses a write ({}): it must be a primary with enough memory, and the \
                      user needs the ACL rules +@write +@transaction",
@@ -259,7 +270,9 @@ impl RedisSource {
         for (name, key) in values.iter_mut().filter(|_| checks_fields) {
             key.has_field_lifetimes = self.has_field_lifetimes(name, &key.value).await?;
         }
+        let too_large = self.take_too_large();
         let holding = |key: &&MovedKey| match self.skipped.remove(&key.name) {
+            Some(why) if too_large.contains(&key.name) => KeyHolding::TooLarge(why),
             Some(why) => KeyHolding::Unsupported(why),
             None => values
                 .remove(&key.name)
@@ -268,14 +281,21 @@ impl RedisSource {
         Ok(keys.iter().map(holding).collect())
     }
 
-    async fn has_field_lifetimes(&mut self, key: &[u8], value: &CopiedValue) -> io::Result<bool> {
+    pub(super) async fn has_field_lifetimes(
+        &mut self,
+        key: &[u8],
+        value: &CopiedValue,
+    ) -> io::Result<bool> {
         let fields: Vec<_> = match value {
             CopiedValue::Entries {
                 of: ValueType::Map,
                 entries,
                 ..
             } if !entries.is_empty() => entries.keys().map(name_of).collect(),
-            CopiedValue::Entries { .. } | CopiedValue::Queue(_) | CopiedValue::String(_) => {
+            CopiedValue::Entries { .. }
+            | CopiedValue::InParts(_)
+            | CopiedValue::Queue(_)
+            | CopiedValue::String(_) => {
                 return Ok(false);
             }
         };

@@ -1,4 +1,4 @@
-//! Leaves out the keys that are too large to be read with one command.
+//! Finds the keys that are too large to be read with one command.
 
 use std::io;
 
@@ -6,11 +6,48 @@ use super::{RedisSource, SourceKey};
 use crate::client::redis::RedisValue;
 use crate::limits::{ENTRIES_BYTES, ENTRIES_MAX, VALUE_BYTES};
 
+const NEEDS_RULE: &str =
+    "a key over 8 MiB or 100000 entries is copied only to a prefix of `quorate strong set`";
+
 fn exceeds(answer: &RedisValue, most: usize) -> bool {
     matches!(answer, RedisValue::Integer(number) if number.unsigned_abs() > most as u64)
 }
 
+impl SourceKey {
+    /// The plural name of this key's type, and the size limits for that type.
+    fn limits(&self) -> (&'static str, String) {
+        self.of.map_or(("strings", "1 MiB".to_owned()), |of| {
+            let [keys, entries] = of.form().redis_nouns;
+            (keys, format!("8 MiB or {ENTRIES_MAX} {entries}"))
+        })
+    }
+}
+
 impl RedisSource {
+    /// A string is skipped, and another key is kept for a reading in parts.
+    pub(super) fn too_large(&mut self, key: &SourceKey) {
+        match key.of {
+            Some(_) => self.too_large.push(key.clone()),
+            None => self.skip_too_large(key),
+        }
+    }
+
+    pub(super) fn skip_too_large(&mut self, key: &SourceKey) {
+        let (kind, limits) = key.limits();
+        self.tally
+            .send_modify(|tally| tally.notes.extend(key.of.map(|_| NEEDS_RULE)));
+        self.leave_out(format!("{kind} over {limits}"), &key.name);
+    }
+
+    /// Counts a key that has reached at least half of Quorate's size limit for its type.
+    pub(super) fn near_limit(&self, key: &SourceKey) {
+        let (kind, limits) = key.limits();
+        self.tally.send_modify(|tally| {
+            let near = (tally.near_limits).entry(format!("{kind} may have {limits}"));
+            near.or_default().add(&key.name, self.selected);
+        });
+    }
+
     /// A string may have 512 MiB, so it is measured before it is read.
     pub(super) async fn without_long_strings(
         &mut self,

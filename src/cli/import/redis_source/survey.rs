@@ -69,6 +69,9 @@ pub(in crate::cli) async fn survey(
                 see(database, &key.name, key.of);
             }
             source.measure(keys, is_late).await?;
+            for key in std::mem::take(&mut source.too_large) {
+                source.skip_too_large(&key);
+            }
             source.cursor = next.filter(|_| reads_all || tally.borrow().seen < most && !is_late());
             if source.cursor.is_none() {
                 break;

@@ -19,7 +19,11 @@ use super::{Heard, SiteWorkload, SiteWorld, edit};
 
 static KEY: LazyLock<Key> = LazyLock::new(|| Key::new("set".into()).unwrap());
 /// A set of two members is large.
-const SIZES: RowSizes = RowSizes { large: 1, row: 100 };
+const SIZES: RowSizes = RowSizes {
+    large: 1,
+    row: 100,
+    ..RowSizes::DEFAULT
+};
 
 /// What the sending sites remember about the large set, and their calls in flight.
 #[derive(Default)]

@@ -176,7 +176,7 @@ impl Decider<'_> {
         reply: &[u8],
     ) -> Result<DecideReply, Fault> {
         if !write.takes_excerpt && editor.record.split().is_some() {
-            check_room(editor.record.bytes, self.room)?;
+            check_room(editor.record.needed_room(), self.room)?;
             editor.join()?;
         }
         Ok(DecideReply::Applied(
@@ -235,7 +235,7 @@ impl Decider<'_> {
         if first > now {
             return Ok(false);
         } else if (editor.record.split()).is_some_and(|it| !it.totals.is_uniform(&it.head)) {
-            check_room(editor.record.bytes, self.room)?;
+            check_room(editor.record.needed_room(), self.room)?;
         }
         let Some(removal) = editor.removal_of_expired(now, !write.request.id)? else {
             return Ok(false);

@@ -99,6 +99,8 @@ impl Decider<'_> {
         if intent.at > 0 {
             (bounds.now, bounds.written) = (intent.at, intent.at);
         }
+        // The key's limits may have been higher then.
+        (bounds.entries, bounds.entry_bytes) = (usize::MAX, usize::MAX);
         let write = DecideRequest {
             op: WriteOp::Commands(effects),
             ..write.clone()

@@ -16,6 +16,7 @@ use crate::dynamo::record::{EntryTotals, TimeAndLimits, ValueType, sync};
 use crate::dynamo::update::{AppliedWrite, DecideRequest, LockStep, WriteOp};
 use crate::executor::END_BYTES;
 
+use crate::limits::{ENTRIES_BYTES, ENTRIES_MAX};
 use crate::wire::split::SplitState;
 use crate::wire::state::{decode_state, encode_context, encode_state, size_hint};
 
@@ -111,7 +112,15 @@ impl Decider<'_> {
             .map_or(0, |it| it.size());
         let bytes = split.unwrap_or_else(|| size_hint(editor.record.head()) - of_ledger);
         let mut state = None;
-        if bytes <= most_bytes {
+        // A copy would apply the limits of ordinary keys.
+        let is_near_limits =
+            |it: EntryTotals| 2 * it.count() > ENTRIES_MAX || 2 * it.bytes > ENTRIES_BYTES;
+        let stays_here = editor.record.is_huge()
+            || write.terms.strong.is_some()
+                && self
+                    .totals_if_unbounded(editor.key, editor.record)
+                    .is_some_and(is_near_limits);
+        if bytes <= most_bytes && !stays_here {
             check_room(bytes, self.room)?;
             let joined = editor.joined()?;
             let mut whole = joined.map_or(Cow::Borrowed(editor.record.head()), Cow::Owned);
@@ -135,6 +144,7 @@ impl Decider<'_> {
                 .then(|| lasts_until(editor.record))
                 .flatten(),
             state,
+            stays_here,
             ends,
             is_settled: head.context.is_empty()
                 || compared.is_some_and(|it| it.covers_all(&head.context)),
@@ -157,8 +167,8 @@ impl Decider<'_> {
         let of = [ValueType::List, ValueType::Stream]
             .into_iter()
             .find(|of| totals.slots_of(*of) > 0)?;
-        let has_room =
-            totals.count() < bounds.entries / 10 * 9 && totals.bytes < bounds.entry_bytes / 10 * 9;
+        let has_room = totals.count() + ENTRIES_MAX / 10 < bounds.entries
+            && totals.bytes + ENTRIES_BYTES / 10 < bounds.entry_bytes;
         if !has_room || lasts_until(record) != Some(u64::MAX) {
             return None;
         }
@@ -184,7 +194,7 @@ impl Decider<'_> {
         {
             return Ok(tried);
         }
-        check_room(editor.record.bytes, self.room)?;
+        check_room(editor.record.needed_room(), self.room)?;
         editor.join()?;
         (self.run(editor, write, bounds, RunPurpose::Trial)?).ok_or(Fault::Damaged)
     }
@@ -197,7 +207,7 @@ impl Decider<'_> {
         bounds: TimeAndLimits,
         read: &Bytes,
     ) -> Result<DecideReply, Fault> {
-        check_room(editor.record.bytes, self.room)?;
+        check_room(editor.record.needed_room(), self.room)?;
         editor.join()?;
         let (read, mut record) = (
             decode_state(read).or(Err(Fault::Damaged))?,

@@ -14,7 +14,7 @@ fn text(random: &mut Rng) -> Bytes {
     format!("{:.<width$}", random.u8(..40)).into()
 }
 
-fn push(random: &mut Rng, count: usize) -> KeyCommand {
+pub(super) fn push(random: &mut Rng, count: usize) -> KeyCommand {
     KeyCommand::from(ListCommand::Push {
         end: [ListEnd::Left, ListEnd::Right][random.usize(..2)],
         values: (0..count).map(|_| text(random)).collect(),
@@ -23,7 +23,7 @@ fn push(random: &mut Rng, count: usize) -> KeyCommand {
     })
 }
 
-fn on_list(random: &mut Rng) -> KeyCommand {
+pub(super) fn on_list(random: &mut Rng) -> KeyCommand {
     let end = [ListEnd::Left, ListEnd::Right][random.usize(..2)];
     let (index, other) = (random.i64(-36..36), random.i64(-36..36));
     KeyCommand::from(match random.u8(..40) {
@@ -45,7 +45,7 @@ fn on_list(random: &mut Rng) -> KeyCommand {
     })
 }
 
-fn append(random: &mut Rng, trim: Option<StreamTrim>) -> KeyCommand {
+pub(super) fn append(random: &mut Rng, trim: Option<StreamTrim>) -> KeyCommand {
     KeyCommand::from(StreamCommand::Add {
         id: NewId::Next,
         fields: vec![text(random), text(random)],
@@ -54,7 +54,7 @@ fn append(random: &mut Rng, trim: Option<StreamTrim>) -> KeyCommand {
     })
 }
 
-fn on_stream(random: &mut Rng) -> KeyCommand {
+pub(super) fn on_stream(random: &mut Rng) -> KeyCommand {
     let id = StreamId(1, random.u64(..160));
     let trim = StreamTrim {
         keeps: match random.u8(..4) {
@@ -131,6 +131,7 @@ fn p22_a_key_that_expires_or_is_almost_full_has_no_ends() {
             RowSizes {
                 large: 8000,
                 row: 4000,
+                ..RowSizes::DEFAULT
             },
         );
         node.apply(

@@ -1,6 +1,7 @@
 //! What holders and other owners do with the record of a strong key. Each test plays the coordinator.
 
 mod intents;
+mod paged;
 
 use super::*;
 use crate::dynamo::update::StrongCall;

@@ -19,6 +19,9 @@ pub struct KeyContent {
     /// How many more members or fields there are, if a read has asked for only some.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub omitted: Option<usize>,
+    /// If the key is huge: the most members or fields of a page.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub at_once: Option<usize>,
 }
 
 /// The value of a [`KeyContent`].
@@ -97,6 +100,7 @@ impl KeyContent {
 
     /// The members or fields of a page, and the cursor of the next one.
     pub fn page(self, page: EntrySample) -> (Self, u64) {
+        let page = page.narrowed(self.at_once);
         let (mut spans, most) = (page.spans(self.count()), page.expected());
         match &self.value {
             HeldValue::Plain(..) => {}

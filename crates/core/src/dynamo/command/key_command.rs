@@ -253,11 +253,12 @@ impl KeyCommand {
     }
 
     /// Whether it may share a write with the commands of other clients. That holds for a push, an append, a returnable pop
-    /// and its settlement, since none of them can decline a write or return much.
+    /// and its settlement, since none of them can decline a write or return much. An exact trim may be too much for a
+    /// huge stream.
     pub fn may_join(&self) -> bool {
         use ListCommand::{Push, Settle, Take};
         matches!(self, Self::List(it) if matches!(**it, Push { .. } | Take(_, 1) | Settle(_)))
-            || matches!(self, Self::Stream(it) if matches!(**it, StreamCommand::Add { .. }))
+            || matches!(self, Self::Stream(it) if matches!(**it, StreamCommand::Add { trim, .. } if trim.is_none_or(|it| it.rough_limit.is_some())))
     }
 
     /// The members or fields that it needs of a set or a map at `now`; `None` if it needs all. Scripts,

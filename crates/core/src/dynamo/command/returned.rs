@@ -68,6 +68,9 @@ pub struct LockReport {
     /// The ends of a list or a stream that is not sent. Release 0.6.0 has no such keys.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ends: Option<Box<RecordEnds>>,
+    /// Whether the record is huge or may become so, and is therefore never sent. Release 0.6.0 has no such keys.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub stays_here: bool,
 }
 
 /// Why a command was refused.

@@ -8,7 +8,7 @@ use crate::dynamo::command::Returned;
 use crate::dynamo::eviction::CacheRefusal;
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::quorum::{Acks, LockRefusal, Shortfall};
-use crate::dynamo::record::State;
+use crate::dynamo::record::{State, ValueType};
 use crate::dynamo::sites::SiteRefusal;
 use crate::dynamo::update::WriteRefusal;
 use crate::dynamo::version::Clock;
@@ -32,6 +32,13 @@ impl ReadAnswer {
             acks,
             is_settled: false,
         }
+    }
+
+    /// Fails if the answer has only the head of a huge key, in the place of what the read has asked for.
+    pub fn complete(self) -> Result<Self, Failure> {
+        self.state
+            .withheld()
+            .map_or(Ok(self), |of| Err(Failure::Huge(of)))
     }
 
     /// Hides the expired values.
@@ -83,6 +90,8 @@ pub enum Failure {
     NoMajority(Shortfall, Applied, Vec<NodeId>),
     /// The client has asked for a strong key, and this one is not.
     NotStrong,
+    /// The key is a huge value of this type, and the request needs more of it than one may take.
+    Huge(ValueType),
     /// The deadline passed.
     DeadlineExceeded(Applied),
     /// This node has as many requests in flight as it allows; nothing was sent.
@@ -126,6 +135,7 @@ impl Failure {
             Self::Refused(refusal, _) => refusal.kind.code(),
             Self::QuorumNotMet(..) | Self::NoMajority(..) => "quorum_not_met",
             Self::NotStrong => "not_strong",
+            Self::Huge(_) => "huge_key",
             Self::DeadlineExceeded(_) | Self::SitesLate | Self::Locked(_) => "deadline_exceeded",
             Self::Overloaded => "overloaded",
             Self::Site(SiteRefusal::TooFewSites(_) | SiteRefusal::NotShared) => "parameter_invalid",
@@ -162,6 +172,7 @@ impl Failure {
             | Self::TimeUnknown
             | Self::Site(_)
             | Self::Locked(_)
+            | Self::Huge(_)
             | Self::NotStrong
             | Self::CacheFull(_)
             | Self::MemberTooOld(_) => Applied::No,

@@ -9,6 +9,7 @@ pub use read::{ReadQuorum, WriteBack};
 pub use write::WriteQuorum;
 
 use super::node_id::NodeId;
+use super::record::ValueType;
 
 /// How many of these owners a quorum of R or W needs.
 fn needed_of(wanted: usize, owners: &[NodeId]) -> usize {
@@ -56,6 +57,10 @@ pub enum Fault {
     Forgotten(u32),
     /// The record has the intent of a transaction that no longer holds the key's lock. The caller must end that first.
     Abandoned,
+    /// The record is a huge value of this type, and the request needs more of it than one may take.
+    Huge(ValueType),
+    /// The replica is behind on a huge record, and fetches what it lacks by itself.
+    Pulling,
     /// Nothing could be sent.
     Unreachable,
     /// The request was sent and the connection broke.

@@ -11,6 +11,7 @@ use bytes::Bytes;
 use fnv::FnvHasher;
 
 use super::change::slot_bytes;
+use super::huge::HugeMark;
 use super::{
     BEFORE_INTERVALS, Content, Entries, EntrySample, Item, ItemSlot, RankQuery, Ranked, State,
     TimeAndLimits, UNSTAMPED, ValueType, list,
@@ -42,9 +43,12 @@ pub struct Excerpt {
     pub base: Context,
     /// The answers to the queries of [`Wanted::Ranks`], until they are too large together.
     pub ranked: Vec<Ranked>,
+    /// Set if the record is beyond the limits of ordinary keys.
+    pub huge: Option<HugeMark>,
 }
 
-/// What a read needs of a record. A replica may always answer with all of it.
+/// What a read needs of a record. A replica may always answer with all of it, and answers with the
+/// [head](HugeMark::is_withheld) of a huge record if the read wants too much of that.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub enum Wanted {
     #[default]
@@ -55,6 +59,8 @@ pub enum Wanted {
     Ranks(Vec<Bytes>, Vec<RankQuery>),
     /// The entries of these names, and those of these samples.
     Samples(Vec<Bytes>, Vec<EntrySample>),
+    /// Of a huge record, the entries after this cursor, as many as fit into a line of an export. The first cursor is empty.
+    Part(Bytes),
     /// What a replica with this context lacks.
     Since(Context),
     /// Only the context, from an owner that may answer reads.
@@ -216,7 +222,7 @@ impl Wanted {
                 let sizes = samples.iter().map(|sample| sample.expected());
                 sizes.fold(names.len(), usize::saturating_add)
             }
-            Self::Whole | Self::Since(_) | Self::Context | Self::Base => 0,
+            Self::Whole | Self::Part(_) | Self::Since(_) | Self::Context | Self::Base => 0,
         };
         Some(count).filter(|count| *count > LONG_REQUEST_STEPS)
     }
@@ -297,6 +303,7 @@ impl State {
             omitted: others.saturating_sub(1),
             base: self.context.clone(),
             ranked: Vec::new(),
+            huge: None,
         }));
         out
     }

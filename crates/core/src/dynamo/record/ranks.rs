@@ -2,6 +2,7 @@
 
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
+use std::convert::Infallible;
 use std::ops::{Bound, Range};
 
 use bytes::Bytes;
@@ -62,6 +63,22 @@ pub struct Ranking {
     name_bytes: usize,
 }
 
+/// Members in their order, wherever that is kept.
+pub trait MemberOrder {
+    type Error;
+
+    fn length(&mut self) -> Result<usize, Self::Error>;
+
+    /// The number of members before the first one for which `is_before` does not hold.
+    fn count_while(
+        &mut self,
+        is_before: &dyn Fn(Score, &[u8]) -> bool,
+    ) -> Result<usize, Self::Error>;
+
+    /// The members at these places, which all exist.
+    fn members(&mut self, places: Range<usize>) -> Result<Vec<(Bytes, Score)>, Self::Error>;
+}
+
 impl RankQuery {
     /// All members of a span, the lowest first.
     pub fn all(span: RankSpan) -> Self {
@@ -85,6 +102,102 @@ impl RankQuery {
             RankSpan::Member(name) => name.len(),
         }
     }
+
+    /// The one member that it asks for, if it does.
+    pub fn member(&self) -> Option<&Bytes> {
+        if let RankSpan::Member(name) = &self.span {
+            Some(name)
+        } else {
+            None
+        }
+    }
+
+    /// Answers it from an order. `score` is that of its [member](Self::member), if the order has that.
+    pub fn answer<O: MemberOrder>(
+        &self,
+        order: &mut O,
+        score: Option<Score>,
+    ) -> Result<Ranked, O::Error> {
+        let length = order.length()?;
+        let places = self.places(order, length, score)?;
+        let count = places.len();
+        let skipped = self.skip.min(count);
+        let taken = self.take.min(count - skipped);
+        let (first, from) = if self.is_reversed {
+            (length - places.end, places.end - skipped - taken)
+        } else {
+            (places.start, places.start + skipped)
+        };
+        let mut members = order.members(from..from + taken)?;
+        if self.is_reversed {
+            members.reverse();
+        }
+        Ok(Ranked {
+            first,
+            count,
+            members,
+        })
+    }
+
+    fn places<O: MemberOrder>(
+        &self,
+        order: &mut O,
+        length: usize,
+        score: Option<Score>,
+    ) -> Result<Range<usize>, O::Error> {
+        Ok(match (&self.span, score) {
+            (RankSpan::Ranks(start, stop), _) => {
+                let place = |rank: i64, beyond: i64| {
+                    let base = if rank < 0 { length as i128 } else { 0 };
+                    let place = base + i128::from(rank) + i128::from(beyond);
+                    usize::try_from(place.max(0)).unwrap_or(length).min(length)
+                };
+                let (start, end) = (place(*start, 0), place(*stop, 1));
+                if self.is_reversed {
+                    length - end..length - start
+                } else {
+                    start..end
+                }
+            }
+            (RankSpan::Scores(low, high), _) => {
+                between(order, (low, high), |score, _, bound| score.cmp(bound))?
+            }
+            (RankSpan::Names(low, high), _) => {
+                between(order, (low, high), |_, name, bound| name.cmp(bound))?
+            }
+            (RankSpan::Member(name), Some(score)) => {
+                let rank = order.count_while(&|own, its| (own, its) < (score, name))?;
+                rank..rank + 1
+            }
+            (RankSpan::Member(_), None) => 0..0,
+        })
+    }
+}
+
+fn between<O: MemberOrder, T>(
+    order: &mut O,
+    (low, high): (&Bound<T>, &Bound<T>),
+    compare: fn(Score, &[u8], &T) -> Ordering,
+) -> Result<Range<usize>, O::Error> {
+    let start = match low {
+        Bound::Included(bound) => {
+            order.count_while(&|score, name| compare(score, name, bound).is_lt())?
+        }
+        Bound::Excluded(bound) => {
+            order.count_while(&|score, name| compare(score, name, bound).is_le())?
+        }
+        Bound::Unbounded => 0,
+    };
+    let end = match high {
+        Bound::Included(bound) => {
+            order.count_while(&|score, name| compare(score, name, bound).is_le())?
+        }
+        Bound::Excluded(bound) => {
+            order.count_while(&|score, name| compare(score, name, bound).is_lt())?
+        }
+        Bound::Unbounded => order.length()?,
+    };
+    Ok(start..end)
 }
 
 impl Ranked {
@@ -177,82 +290,41 @@ impl Ranking {
 
     /// Answers a query in a time that depends on the members that it returns.
     pub fn answer(&self, query: &RankQuery) -> Ranked {
-        let places = self.places(query);
-        let span = self.by_score.get(places.clone()).unwrap_or_default();
-        let pair = |at: &u32| {
+        let found = query
+            .member()
+            .and_then(|name| self.by_name.get(self.find(name).ok()?));
+        let Ok(ranked) = query.answer(&mut { self }, found.map(|at| self.member(*at).0));
+        ranked
+    }
+}
+
+impl MemberOrder for &Ranking {
+    type Error = Infallible;
+
+    fn length(&mut self) -> Result<usize, Infallible> {
+        Ok(self.by_score.len())
+    }
+
+    fn count_while(
+        &mut self,
+        is_before: &dyn Fn(Score, &[u8]) -> bool,
+    ) -> Result<usize, Infallible> {
+        Ok(self.by_score.partition_point(|at| {
             let (score, name) = self.member(*at);
-            (Bytes::copy_from_slice(name), score)
-        };
-        let (first, members) = if query.is_reversed {
-            let members = span.iter().rev().skip(query.skip).take(query.take);
-            (
-                self.by_score.len() - places.end,
-                members.map(pair).collect(),
-            )
-        } else {
-            let members = span.iter().skip(query.skip).take(query.take);
-            (places.start, members.map(pair).collect())
-        };
-        Ranked {
-            first,
-            count: span.len(),
-            members,
-        }
+            is_before(score, name)
+        }))
     }
 
-    fn places(&self, query: &RankQuery) -> Range<usize> {
-        let length = self.by_score.len();
-        match &query.span {
-            RankSpan::Ranks(start, stop) => {
-                let place = |rank: i64, beyond: i64| {
-                    let base = if rank < 0 { length as i128 } else { 0 };
-                    let place = base + i128::from(rank) + i128::from(beyond);
-                    usize::try_from(place.max(0)).unwrap_or(length).min(length)
-                };
-                let (start, end) = (place(*start, 0), place(*stop, 1));
-                if query.is_reversed {
-                    length - end..length - start
-                } else {
-                    start..end
-                }
-            }
-            RankSpan::Scores(low, high) => {
-                self.between((low, high), |(score, _), bound| score.cmp(bound))
-            }
-            RankSpan::Names(low, high) => {
-                self.between((low, high), |(_, name), bound| name.cmp(bound))
-            }
-            RankSpan::Member(name) => {
-                let found = self.find(name).ok().and_then(|at| self.by_name.get(at));
-                let rank = found.map(|at| self.rank(self.member(*at)));
-                rank.map_or(0..0, |rank| rank..rank + 1)
-            }
-        }
-    }
-
-    fn between<T>(
-        &self,
-        (low, high): (&Bound<T>, &Bound<T>),
-        compare: fn((Score, &[u8]), &T) -> Ordering,
-    ) -> Range<usize> {
-        let below = |bound: &T| {
-            self.by_score
-                .partition_point(|at| compare(self.member(*at), bound).is_lt())
-        };
-        let up_to = |bound: &T| {
-            self.by_score
-                .partition_point(|at| compare(self.member(*at), bound).is_le())
-        };
-        let start = match low {
-            Bound::Included(bound) => below(bound),
-            Bound::Excluded(bound) => up_to(bound),
-            Bound::Unbounded => 0,
-        };
-        start..match high {
-            Bound::Included(bound) => up_to(bound),
-            Bound::Excluded(bound) => below(bound),
-            Bound::Unbounded => self.by_score.len(),
-        }
+    fn members(&mut self, places: Range<usize>) -> Result<Vec<(Bytes, Score)>, Infallible> {
+        let members = self
+            .by_score
+            .get(places)
+            .unwrap_or_default()
+            .iter()
+            .map(|at| self.member(*at));
+        Ok(members
+            .map(|(score, name)| (Bytes::copy_from_slice(name), score))
+            .collect())
     }
 }
 

@@ -24,6 +24,8 @@ const PER_DRAW: usize = 32;
 pub enum EntrySample {
     /// About `count` entries, from a position on.
     Page { cursor: u64, count: usize },
+    /// The same without a least size, for a huge record.
+    Slice { cursor: u64, count: usize },
     /// Enough entries to draw `count` from, at places that the seed chooses.
     Draw { count: usize, seed: u64 },
 }
@@ -33,10 +35,32 @@ pub enum EntrySample {
 pub struct PositionSpans(Vec<Range<u64>>);
 
 impl EntrySample {
+    /// About `count` entries after the cursor of a [part](super::Wanted::Part).
+    pub fn after(cursor: &[u8], count: usize) -> Self {
+        let cursor = str::from_utf8(cursor)
+            .ok()
+            .and_then(|it| it.parse().ok())
+            .unwrap_or(0);
+        Self::Slice { cursor, count }
+    }
+
+    /// What it becomes on a huge record, of which a page has at most `at_once` entries.
+    #[must_use]
+    pub fn narrowed(self, at_once: Option<usize>) -> Self {
+        match (self, at_once) {
+            (Self::Page { cursor, .. }, Some(most)) => Self::Slice {
+                cursor,
+                count: self.expected().min(most),
+            },
+            _ => self,
+        }
+    }
+
     /// About how many entries it has, if its value has that many.
     pub fn expected(self) -> usize {
         match self {
             Self::Page { count, .. } => count.max(MIN_PAGE),
+            Self::Slice { count, .. } => count,
             Self::Draw { count, .. } => count.saturating_mul(PER_DRAW),
         }
     }
@@ -44,7 +68,7 @@ impl EntrySample {
     /// How many entries it must have. Names can be made to lie close together, and a draw may then miss them.
     pub fn least(self, total: usize) -> usize {
         match self {
-            Self::Page { .. } => 0,
+            Self::Page { .. } | Self::Slice { .. } => 0,
             Self::Draw { count, .. } => count.min(total),
         }
     }
@@ -57,7 +81,8 @@ impl EntrySample {
         };
         let mut spans = Vec::new();
         match self {
-            Self::Page { cursor, .. } if total > MIN_PAGE => {
+            Self::Page { .. } if total <= MIN_PAGE => spans.push(0..POSITIONS),
+            Self::Page { cursor, .. } | Self::Slice { cursor, .. } => {
                 let start = cursor.min(POSITIONS);
                 spans.push(start..POSITIONS.min(start + width(self.expected())));
             }
@@ -70,7 +95,7 @@ impl EntrySample {
                 }
                 spans.sort_unstable_by_key(|span| (span.start, span.end));
             }
-            Self::Page { .. } | Self::Draw { .. } => spans.push(0..POSITIONS),
+            Self::Draw { .. } => spans.push(0..POSITIONS),
         }
         PositionSpans(spans)
     }

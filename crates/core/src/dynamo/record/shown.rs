@@ -1,7 +1,7 @@
 //! The values of a record as a reader sees them.
 
 use std::cell::LazyCell;
-use std::hash::Hasher;
+use std::hash::{Hash, Hasher};
 
 use bytes::Bytes;
 use fnv::FnvHasher;
@@ -185,6 +185,10 @@ impl State {
     pub fn tag(&self) -> u64 {
         let plain = tag_of(self.live().iter().map(|(sibling, _)| sibling.request));
         let mut tag = FnvHasher::with_key(plain);
+        // The head of a huge record lacks the entries, but each change of them adds to its context.
+        if self.huge().is_some() {
+            self.context.hash(&mut tag);
+        }
         for item in &self.entries.items {
             let Dot { writer, n } = item.dot;
             for number in [

@@ -59,6 +59,8 @@ pub struct TypeForm {
     pub redis_nouns: [&'static str; 2],
     /// The Redis command that counts the entries.
     pub redis_count: &'static str,
+    /// How a Redis client reads a huge value in parts.
+    pub redis_in_parts: &'static str,
 }
 
 impl ValueType {

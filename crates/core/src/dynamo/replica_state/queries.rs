@@ -167,6 +167,11 @@ impl View {
         (self.ring.as_ref()).is_some_and(|ring| ring.is_strong(key.as_bytes()))
     }
 
+    /// Whether other sites have the key too.
+    pub fn is_shared(&self, key: &Key) -> bool {
+        self.linking().is_some_and(|it| it.shares(key.as_bytes()))
+    }
+
     /// The ring's feature level; the first one before there is a ring.
     pub fn level(&self) -> Level {
         self.ring.as_ref().map_or(Level::Plain, |ring| ring.level())

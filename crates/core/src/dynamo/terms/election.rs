@@ -26,6 +26,8 @@ pub struct Elector<'a> {
     pub ring: &'a Ring,
     pub terms: &'a OwnTerms,
     pub fitness: Fitness,
+    /// The partitions with a huge key on which this node is far behind.
+    pub pulling: &'a PartitionSet,
     /// The time since the node's start.
     pub age: Duration,
 }
@@ -90,7 +92,7 @@ impl Election {
     pub fn declines(&self, me: Elector, partition: Partition) -> bool {
         let since = self.asking_since.get(&partition);
         let is_in_vain = since.is_some_and(|since| me.age >= *since + PATIENCE);
-        is_in_vain || !self.reaches_majority(me, partition)
+        is_in_vain || me.pulling.contains(partition) || !self.reaches_majority(me, partition)
     }
 
     /// The best owner of a partition, unless all decline it.

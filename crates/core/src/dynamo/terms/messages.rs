@@ -28,7 +28,7 @@ pub struct TermReport {
     pub begun: TermTable,
     /// The partitions for whose majorities the node does not count, since it may have lost records or promises.
     pub abstains: PartitionSet,
-    /// The partitions for which it reaches no majority, or has asked in vain.
+    /// The partitions for which it reaches no majority, has asked in vain, or is far behind on a huge key.
     pub declines: PartitionSet,
     pub fitness: Fitness,
     pub progress: RuleProgress,

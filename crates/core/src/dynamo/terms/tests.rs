@@ -42,6 +42,7 @@ fn candidate<'a>(
         ring,
         terms,
         fitness,
+        pulling: Box::leak(Box::default()),
         age,
     }
 }

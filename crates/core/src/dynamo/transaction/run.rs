@@ -328,7 +328,10 @@ impl<E> TransactionRun<E> {
         let trials = self.draft(key).tried_bytes + 4 * TRIAL_BYTES * self.alike;
         let pays = commands.contains(&KeyCommand::Read) || trials >= bytes;
         // The limit on fetched bytes does not apply to the first record.
-        if !pays || self.fetched > 0 && self.fetched + bytes > FETCHED_BYTES {
+        if !pays
+            || grant.report.stays_here
+            || self.fetched > 0 && self.fetched + bytes > FETCHED_BYTES
+        {
             return Some(KeyRoute::Owner);
         }
         self.fetched += bytes;

@@ -18,7 +18,9 @@ pub struct Term {
 }
 
 /// The place of a state among all states of its strong key. The state with the higher stamp replaces the other.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash, PartialOrd, Ord)]
+#[derive(
+    Debug, Clone, Copy, Default, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize,
+)]
 pub struct WriteStamp {
     pub term: Term,
     /// Rises with each state that the term's holder makes of the key.

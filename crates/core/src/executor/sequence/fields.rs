@@ -18,6 +18,10 @@ impl OrderedKey for Sequence<'_, '_, '_> {
         self.executor.expiry().is_some_and(|it| it < u64::MAX)
     }
 
+    fn at_once(&self) -> Option<usize> {
+        self.working.as_ref()?.at_once()
+    }
+
     fn query(&mut self, of: ValueType, query: &RankQuery) -> Outcome<Ranked> {
         self.rank(of, query)
     }

@@ -264,7 +264,13 @@ impl OpenGroup<'_, '_> {
 
     /// A read that finds nothing writes nothing, not even a new consumer, as in Redis 7.0.
     fn read_new(&mut self, consumer: &[u8], count: usize, needs_ack: bool) -> Outcome<ReplyTree> {
-        let unread = IdRange::after(self.position.last_id, count);
+        // Each entry gets two more fields while it is pending.
+        let most = self
+            .stream
+            .key
+            .at_once()
+            .map_or(usize::MAX, |it| it.div_ceil(2));
+        let unread = IdRange::after(self.position.last_id, count.min(most));
         let ids = self.stream.ids(ENTRIES, unread, false)?;
         if ids.is_empty() {
             return Ok(ReplyTree::NoList);

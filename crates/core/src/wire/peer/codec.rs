@@ -118,6 +118,7 @@ fn write_op(out: &mut Vec<u8>, op: &Op) {
         Action::Read(Wanted::Ranks(names, queries)) => map.value("ranks", (names, queries)),
         // 0.4.0 skips this field, and so answers with the whole record.
         Action::Read(Wanted::Samples(names, samples)) => map.value("samples", (names, samples)),
+        Action::Read(Wanted::Part(after)) => map.bytes("part", Some(after)),
         Action::Read(Wanted::Since(known)) => map.bytes("since", Some(encode_context(known))),
         Action::Read(Wanted::Context) => map.flag("context", true),
         Action::Read(Wanted::Base) => map.flag("base", true),
@@ -153,6 +154,7 @@ fn read_op(input: &mut Unpacker<'_>, message: &Bytes) -> Decoded<Op> {
                 let (names, samples) = input.value()?;
                 action = Action::Read(Wanted::Samples(names, samples));
             }
+            b"part" => action = Action::Read(Wanted::Part(message.slice_ref(input.bytes()?))),
             b"since" => action = Action::Read(Wanted::Since(decode_context(input.bytes()?)?)),
             b"context" => action = input.flag().map(|_| Action::Read(Wanted::Context))?,
             b"base" => action = input.flag().map(|_| Action::Read(Wanted::Base))?,
@@ -300,6 +302,10 @@ fn write_result(out: &mut Vec<u8>, result: &Result<Done, Fault>) {
             map.value("lock", why);
             ("locked", None)
         }
+        Err(Fault::Huge(of)) => {
+            map.value("type", of);
+            ("huge", None)
+        }
         Err(fault) => return map.value("verdict", fault),
         Ok(Done::Read(state)) => ("read", state.as_ref()),
         Ok(Done::Written) => ("written", None),
@@ -339,7 +345,7 @@ fn write_result(out: &mut Vec<u8>, result: &Result<Done, Fault>) {
 fn read_result(input: &mut Unpacker<'_>, message: &Bytes) -> Decoded<Result<Done, Fault>> {
     let (mut verdict, mut state, mut clock, mut number) = (None, None, Clock::default(), 0);
     let (mut siblings, mut wraps, mut why, mut returned) = (0, false, None, Vec::new());
-    let mut lock = None;
+    let (mut lock, mut of) = (None, None);
     input.map(|input, name| {
         match name {
             b"verdict" => verdict = Some(input.text()?),
@@ -348,6 +354,7 @@ fn read_result(input: &mut Unpacker<'_>, message: &Bytes) -> Decoded<Result<Done
             b"siblings" => siblings = input.number()?.try_into().or(Err(Malformed))?,
             b"bytes" | b"second" => number = input.value()?,
             b"lock" => lock = Some(input.value()?),
+            b"type" => of = Some(input.value()?),
             b"why" => why = Some(input.value()?),
             b"returned" => returned = input.value()?,
             b"wraps" => wraps = input.flag()?,
@@ -382,6 +389,7 @@ fn read_result(input: &mut Unpacker<'_>, message: &Bytes) -> Decoded<Result<Done
             Done::Decide(DecideReply::Refused(refusal, state.unwrap_or_default()))
         }
         b"locked" => return Ok(Err(Fault::Locked(lock.ok_or(Malformed)?))),
+        b"huge" => return Ok(Err(Fault::Huge(of.ok_or(Malformed)?))),
         b"no_room" => return Ok(Err(Fault::NoRoom(number))),
         b"forgotten" => return Ok(Err(Fault::Forgotten(number))),
         fault => {

@@ -57,6 +57,7 @@ impl Action {
                     .sum::<usize>()
             }
             Self::Read(Wanted::Whole | Wanted::Since(_) | Wanted::Context | Wanted::Base) => 64,
+            Self::Read(Wanted::Part(after)) => 64 + after.len(),
             Self::Write(state) => 64 + state.len(),
             Self::Decide(write) => 256 + request_size(write),
         }

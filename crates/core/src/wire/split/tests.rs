@@ -5,7 +5,8 @@ use crate::dynamo::command::{ExpiryCondition, HeldValue, KeyCommand, Returned};
 use crate::dynamo::key::{Key, fmix64};
 use crate::dynamo::node_id::Incarnation;
 use crate::dynamo::record::{
-    Edit, Ranking, RecentChanges, SlotEdit, TimeAndLimits, ValueType, merge, sync,
+    Edit, RankQuery, Ranked, Ranking, RecentChanges, SlotEdit, TimeAndLimits, ValueType, merge,
+    sync,
 };
 use crate::dynamo::version::{RequestId, WriterId};
 use crate::executor::{CommandExecutor, ExecutorHooks, RecordRows};
@@ -15,13 +16,13 @@ use crate::wire::state::decode_state_or_excerpt;
 #[derive(Clone, Default)]
 struct StoredRows {
     head: Bytes,
-    rows: BTreeMap<u16, Bytes>,
+    rows: BTreeMap<u64, Bytes>,
     /// How many rows commands have loaded.
     loaded: usize,
 }
 
 impl RecordRows for StoredRows {
-    fn copy_rows(&mut self, numbers: &[u16], to: &mut SplitState) -> Option<()> {
+    fn copy_rows(&mut self, numbers: &[u64], to: &mut SplitState) -> Option<()> {
         self.loaded += numbers.len();
         self.read(to, numbers).ok()
     }
@@ -29,15 +30,19 @@ impl RecordRows for StoredRows {
     fn ranking(&mut self, _: &[Bytes]) -> Option<&mut Ranking> {
         None
     }
+
+    fn ask_index(&mut self, _: &mut SplitState, _: &RankQuery) -> Option<Ranked> {
+        None
+    }
 }
 
 impl StoredRows {
-    fn read(&self, split: &mut SplitState, numbers: &[u16]) -> Result<(), RowError> {
+    fn read(&self, split: &mut SplitState, numbers: &[u64]) -> Result<(), RowError> {
         let rows = numbers.iter().filter_map(|row| self.rows.get(row));
-        split.add_rows(numbers, rows.cloned().collect())
+        split.add_rows(numbers, rows.cloned().collect()).map(drop)
     }
 
-    fn open(&self, choose: impl Fn(&SplitState) -> Vec<u16>) -> Result<SplitState, RowError> {
+    fn open(&self, choose: impl Fn(&SplitState) -> Vec<u64>) -> Result<SplitState, RowError> {
         let mut split = SplitState::decode(&self.head).unwrap();
         let numbers = choose(&split);
         self.read(&mut split, &numbers).map(|()| split)

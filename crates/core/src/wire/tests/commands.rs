@@ -77,6 +77,7 @@ fn contents() -> [KeyContent; 5] {
         expires: None,
         read_at: None,
         omitted: None,
+        at_once: None,
     };
     [
         content(HeldValue::Plain("1".into(), None)),
@@ -88,6 +89,7 @@ fn contents() -> [KeyContent; 5] {
             expires: Some(NOW + 1),
             read_at: Some(NOW),
             omitted: Some(2),
+            at_once: None,
         },
     ]
 }

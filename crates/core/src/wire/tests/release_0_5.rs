@@ -45,6 +45,7 @@ fn locks(frozen: &mut Frozen) {
     let report = LockReport {
         is_strong: false,
         script_time: 0,
+        stays_here: false,
         lasts_until: None,
         ends: None,
         lease: Some(1),

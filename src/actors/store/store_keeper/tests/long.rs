@@ -362,6 +362,13 @@ async fn a_large_hash_is_discarded_without_reading_its_rows() {
     assert_eq!(run.keeper.send(Discard(partition)).await.unwrap(), Ok(()));
     assert_eq!(engine.rows_read_by_actors.load(Ordering::SeqCst), 0);
     assert_eq!(run.keeper.send(GetStoreStatus).await.unwrap().keys, 0);
-    let left = engine.rows(partition, &key, false, &mut |_| (0..100).collect());
-    assert_eq!(left.unwrap(), Vec::<Bytes>::new());
+    let (shelf, numbers) = (
+        crate::storage::RowShelf::Key(key),
+        (0..100).collect::<Vec<_>>(),
+    );
+    let read = engine.at_one_moment(false, &mut |moment| {
+        assert_eq!(moment.rows(&shelf, &numbers)?, Vec::<Bytes>::new());
+        Ok(())
+    });
+    read.unwrap();
 }

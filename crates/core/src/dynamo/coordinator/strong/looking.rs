@@ -26,6 +26,9 @@ const SLOW_AFTER: u32 = 2;
 /// An intent usually ends within this time. A read that has waited longer asks the holder whether it is abandoned.
 const INTENT_TIME: Duration = Duration::from_millis(50);
 
+/// For this long, the comparison of a huge key waits for all owners that are not lost.
+const ALL_OWNERS_TIME: Duration = Duration::from_millis(500);
+
 #[derive(Debug)]
 enum SurveyPurpose {
     Read,
@@ -54,6 +57,8 @@ pub(super) struct CopySurvey {
     /// The owners whose replies are pending, each with whether it was asked for all that the request needs.
     awaited: Vec<(NodeId, bool)>,
     copies: Vec<OwnerCopy>,
+    /// The owners that have answered with a fault.
+    failed: Vec<NodeId>,
 }
 
 impl CopySurvey {
@@ -110,6 +115,7 @@ impl<K: StrongKnowledge> StrongStep<'_, K> {
             unasked,
             awaited: Vec::new(),
             copies: Vec::new(),
+            failed: Vec::new(),
         }
     }
 
@@ -144,6 +150,7 @@ impl<K: StrongKnowledge> StrongStep<'_, K> {
             unasked: vec![me.clone()],
             awaited: Vec::new(),
             copies: Vec::new(),
+            failed: Vec::new(),
         };
         self.ask_next(&mut survey);
         self.waiting(StrongPhase::Looking(survey), CHECK_EVERY)
@@ -201,7 +208,13 @@ impl<K: StrongKnowledge> StrongStep<'_, K> {
         }
         let awaited = survey.awaited.len();
         survey.awaited.retain(|(id, _)| !node.has_lost(id));
-        if survey.awaited.len() < awaited {
+        // The wait for all owners of a huge key may be over.
+        let has_majority = ring
+            .placement(self.request.partition())
+            .has_majority(|id| survey.has_replied(id));
+        if survey.awaited.len() < awaited
+            || has_majority && matches!(survey.purpose, SurveyPurpose::Comparison(..))
+        {
             return self.go_on(survey, &ring);
         }
         let is_stuck = survey.awaited.iter().any(|(id, _)| !node.prefers(id));
@@ -224,6 +237,9 @@ impl<K: StrongKnowledge> StrongStep<'_, K> {
             return self.pause();
         };
         let asked = survey.awaited.extract_if(.., |(id, _)| *id == owner).next();
+        survey
+            .failed
+            .extend(outcome.is_err().then(|| owner.clone()));
         let mut copy = outcome.ok().map(|(header, state)| OwnerCopy {
             is_full: asked.is_some_and(|(_, is_full)| is_full)
                 || state.as_ref().is_some_and(|it| !it.is_excerpt()),
@@ -252,10 +268,28 @@ impl<K: StrongKnowledge> StrongStep<'_, K> {
         self.go_on(survey, &ring)
     }
 
+    /// Whether a comparison goes on although it has a majority. The previous holder may have a write that no other owner
+    /// has. If the new term left that write out, that holder would have to copy the whole of a huge key.
+    fn awaits_other_copies(&self, survey: &CopySurvey, placement: &Placement) -> bool {
+        let is_huge = |it: &OwnerCopy| it.state.as_ref().is_some_and(|it| it.huge().is_some());
+        matches!(survey.purpose, SurveyPurpose::Comparison(..))
+            && survey.copies.iter().any(is_huge)
+            && self.node.elapsed() < ALL_OWNERS_TIME
+            && (placement.owners.iter()).any(|id| {
+                !survey.has_replied(id) && !survey.failed.contains(id) && !self.node.has_lost(id)
+            })
+    }
+
     fn go_on(&mut self, mut survey: CopySurvey, ring: &Ring) -> StrongPhase {
         let placement = ring.placement(self.request.partition());
         if !placement.has_majority(|id| survey.has_replied(id)) {
             return self.ask_majority(survey, ring);
+        }
+        if self.awaits_other_copies(&survey, placement) {
+            if survey.awaited.is_empty() && !self.ask_next(&mut survey) {
+                return self.pause();
+            }
+            return self.waiting(StrongPhase::Looking(survey), CHECK_EVERY);
         }
         if let SurveyPurpose::Comparison(term, holder) = survey.purpose {
             return self.compared(survey.copies, ring, (term, holder));

@@ -209,6 +209,10 @@ impl<K: StrongKnowledge> StrongStep<'_, K> {
         } else if fault == Fault::Behind && request.detail < CopyDetail::Full {
             request.detail = CopyDetail::Full;
             return self.attempt();
+        } else if let Fault::Huge(of) = fault {
+            if !std::mem::take(&mut request.sends_whole) {
+                return self.fail(Failure::Huge(of));
+            }
         } else if let Fault::Forgotten(second) = fault {
             if !may_fail {
                 return self.fail(Failure::DeadlineExceeded(Applied::Unknown));

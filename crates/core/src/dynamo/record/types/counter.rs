@@ -13,6 +13,7 @@ pub(super) const FORM: TypeForm = TypeForm {
     redis_name: "string",
     redis_nouns: ["strings", "bytes"],
     redis_count: "STRLEN",
+    redis_in_parts: "GET",
 };
 
 /// Writes only the additions. A plain number that is their base is no entry.

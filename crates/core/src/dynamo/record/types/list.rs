@@ -24,6 +24,7 @@ pub(super) const FORM: TypeForm = TypeForm {
     redis_name: "list",
     redis_nouns: ["lists", "elements"],
     redis_count: "LLEN",
+    redis_in_parts: "LRANGE, LPOP, LMOVE or LTRIM on a part at a time",
 };
 
 /// Begins the content of a taken element, which no JSON does. The end of its time and its JSON follow.
@@ -80,6 +81,12 @@ pub fn pushed_names(
         };
         Some(pair(number, tag).collect())
     })
+}
+
+/// The names of imported elements that follow so many others. They lie before those of all later pushes to the right.
+pub fn imported_names(earlier: u32, json: &[u8]) -> impl Iterator<Item = Bytes> + use<> {
+    let last: Vec<u8> = pair(MIDDLE + GAP * u64::from(earlier), 0).collect();
+    pushed_names(ListEnd::Right, Some(&last), 0, KeyHash::of(json).as_u64())
 }
 
 /// The time at which the element with this name was pushed. That of an imported element is near 0.
@@ -149,15 +156,10 @@ fn write_json(entries: &Entries, out: &mut Vec<u8>) {
     write_all(out, *b"[]", elements, |out, (_, json)| out.extend(json));
 }
 
-/// The same JSON always gives the same names. They lie before those of all later pushes to the right.
+/// The same JSON always gives the same names.
 fn read_json(json: &str) -> Result<NamedEntries, String> {
     let elements: Vec<&RawValue> = serde_json::from_str(json).or(Err("it must be an array"))?;
-    let names = pushed_names(
-        ListEnd::Right,
-        None,
-        0,
-        KeyHash::of(json.as_bytes()).as_u64(),
-    );
+    let names = imported_names(0, json.as_bytes());
     let contents = elements.iter().map(|it| it.get().to_owned().into());
     Ok(names.zip(contents).collect())
 }

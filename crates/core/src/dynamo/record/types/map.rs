@@ -14,6 +14,7 @@ pub(super) const FORM: TypeForm = TypeForm {
     redis_name: "hash",
     redis_nouns: ["hashes", "fields"],
     redis_count: "HLEN",
+    redis_in_parts: "HSCAN",
 };
 
 fn write_json(entries: &Entries, out: &mut Vec<u8>) {

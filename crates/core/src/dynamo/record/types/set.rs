@@ -14,6 +14,7 @@ pub(super) const FORM: TypeForm = TypeForm {
     redis_name: "set",
     redis_nouns: ["sets", "members"],
     redis_count: "SCARD",
+    redis_in_parts: "SSCAN",
 };
 
 fn write_json(entries: &Entries, out: &mut Vec<u8>) {

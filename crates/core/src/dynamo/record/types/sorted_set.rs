@@ -14,6 +14,7 @@ pub(super) const FORM: TypeForm = TypeForm {
     redis_name: "zset",
     redis_nouns: ["sorted sets", "members"],
     redis_count: "ZCARD",
+    redis_in_parts: "ZSCAN, or ZRANGE and ZREMRANGEBYRANK on a part at a time",
 };
 
 fn write_json(entries: &Entries, out: &mut Vec<u8>) {

@@ -35,14 +35,17 @@ pub(super) const FORM: TypeForm = TypeForm {
     redis_name: "stream",
     redis_nouns: ["streams", "entries"],
     redis_count: "XLEN",
+    redis_in_parts: "XRANGE or XREAD with COUNT, or XTRIM with ~",
 };
 
 /// The name of the [`StreamHead`].
 pub const HEAD: &str = "m";
 
-/// The beginning of the names of all entries, and of all groups.
+/// The beginning of the names of all entries, groups, consumers and pending entries.
 pub const ENTRIES: &str = "e";
 pub const GROUPS: &str = "g";
+pub const CONSUMERS: &str = "c";
+pub const PENDING: &str = "p";
 
 /// The id of an entry: a time in milliseconds, and a sequence number.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -166,7 +169,7 @@ impl GroupNames {
 
     /// The span of its consumers.
     pub fn consumers(&self) -> String {
-        format!("c{}/", self.0)
+        format!("{CONSUMERS}{}/", self.0)
     }
 
     pub fn consumer(&self, consumer: &[u8]) -> Bytes {
@@ -175,7 +178,7 @@ impl GroupNames {
 
     /// The span of its pending entries.
     pub fn pending(&self) -> String {
-        format!("p{}/", self.0)
+        format!("{PENDING}{}/", self.0)
     }
 
     /// The span that lists the pending entries of one consumer, or those of all.

@@ -1,0 +1,171 @@
+//! The log of a paged record. It has an excerpt for each of the latest commits that changed entries, so that a replica
+//! which is behind can repeat them.
+//!
+//! An entry applies to every state between its base and itself, since it is an ordinary excerpt. A replica that has a
+//! write which this one lacks finds no such entry, and must copy the record.
+
+use std::collections::VecDeque;
+use std::ops::Range;
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use super::{RowStore, SplitState};
+use crate::dynamo::quorum::Fault;
+use crate::dynamo::record::State;
+use crate::dynamo::version::{Context, WriteStamp};
+use crate::wire::record::decode_record;
+use crate::wire::state::{decode_stamp, decode_state_or_excerpt, encode_state};
+
+/// The first number of the entries among the rows of a generation. They lie behind the pages.
+pub const LOG_ROWS: u64 = 2 << 62;
+/// The log is shortened by about this fraction of its allowance at a time, so that the head need not know the size of
+/// each entry.
+const PARTS: usize = 8;
+/// No entry is smaller. A commit removes as many old entries as could be in its own, so that the removal keeps up.
+const LEAST_ENTRY_BYTES: usize = 64;
+
+/// The log as its record's head describes it.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub(super) struct ChangeLog {
+    /// The number of the first entry that is still stored, and that of the first one that counts.
+    stored: u64,
+    first: u64,
+    /// The number of entries and their bytes, for each part from the first entry on.
+    parts: VecDeque<(u64, usize)>,
+}
+
+/// What takes a replica towards a later state.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LoggedChanges {
+    /// Encoded excerpts or states, to be merged in this order.
+    pub states: Vec<Bytes>,
+    /// Whether later changes are left out.
+    pub has_more: bool,
+}
+
+impl ChangeLog {
+    fn numbers(&self) -> Range<u64> {
+        self.first..self.first + self.parts.iter().map(|(entries, _)| entries).sum::<u64>()
+    }
+
+    /// Adds an entry of this size. Returns its number, and the numbers of the entries to remove with it.
+    pub(super) fn push(&mut self, bytes: usize, allowance: usize) -> (u64, Range<u64>) {
+        let number = self.numbers().end;
+        match self
+            .parts
+            .back_mut()
+            .filter(|(_, size)| *size < allowance / PARTS)
+        {
+            Some((entries, size)) => (*entries, *size) = (*entries + 1, *size + bytes),
+            None => self.parts.push_back((1, bytes)),
+        }
+        while self
+            .parts
+            .iter()
+            .skip(1)
+            .map(|(_, size)| size)
+            .sum::<usize>()
+            > allowance
+        {
+            self.first += self.parts.pop_front().map_or(0, |(entries, _)| entries);
+        }
+        let removed = self.stored
+            ..self
+                .first
+                .min(self.stored + (2 + bytes / LEAST_ENTRY_BYTES) as u64);
+        self.stored = removed.end;
+        (number, removed)
+    }
+}
+
+/// Whether an excerpt takes a replica with this context to its own state.
+fn leads_on(excerpt: &State, known: &Context) -> bool {
+    let mut bases = excerpt.entries.excerpt.iter().map(|it| &it.base);
+    excerpt.context.covers_all(known) && bases.all(|base| known.covers_all(base))
+}
+
+impl SplitState {
+    fn log_numbers(&self) -> Range<u64> {
+        self.paged.as_ref().map_or(0..0, |it| it.log.numbers())
+    }
+
+    /// An encoded entry. A backup has no log, so a restored record lacks its earlier entries. A damaged one counts as
+    /// missing too, since the record is whole without it.
+    fn log_entry(&self, number: u64, rows: &mut dyn RowStore) -> Result<Option<Bytes>, Fault> {
+        let stored = rows.read(self.generation(), &[LOG_ROWS + number])?.pop();
+        Ok(stored
+            .and_then(|it| decode_record(it).ok())
+            .map(|it| it.state))
+    }
+
+    /// The next changes for a replica with this stamp and context. `None` if the log does not lead on from there.
+    pub fn changes_after(
+        &self,
+        (stamp, known): (WriteStamp, &Context),
+        rows: &mut dyn RowStore,
+    ) -> Result<Option<LoggedChanges>, Fault> {
+        let Range {
+            start: mut next,
+            end,
+        } = self.log_numbers();
+        let mut beyond = end;
+        while next < beyond {
+            let middle = next.midpoint(beyond);
+            if self
+                .log_entry(middle, rows)?
+                .is_some_and(|it| decode_stamp(&it) > stamp)
+            {
+                beyond = middle;
+            } else {
+                next = middle + 1;
+            }
+        }
+        let (mut states, mut bytes) = (Vec::new(), 0);
+        while next < end && bytes < self.sizes.piece {
+            let Some(entry) = self.log_entry(next, rows)? else {
+                return Ok(None);
+            };
+            (next, bytes) = (next + 1, bytes + entry.len());
+            states.push(entry);
+        }
+        // A commit that changes only the ledger has no entry.
+        states.extend((next == end).then(|| encode_state(&self.excerpt(Vec::new()))));
+        let first = states
+            .first()
+            .and_then(|it| decode_state_or_excerpt(it).ok());
+        let has_more = next < end;
+        Ok(first
+            .filter(|it| leads_on(it, known))
+            .map(|_| LoggedChanges { states, has_more }))
+    }
+
+    /// One excerpt that takes a replica with this context to the present state, if the latest few entries suffice.
+    pub fn change_since(
+        &mut self,
+        known: &Context,
+        rows: &mut dyn RowStore,
+    ) -> Result<Option<State>, Fault> {
+        let (mut base, mut names, mut bytes) = (self.head.context.clone(), Vec::new(), 0);
+        let mut numbers = self.log_numbers().rev();
+        while !known.covers_all(&base) {
+            let entry = numbers
+                .next()
+                .map(|it| self.log_entry(it, rows))
+                .transpose()?
+                .flatten();
+            bytes += entry.as_ref().map_or(0, Bytes::len);
+            let entry = entry.filter(|_| bytes <= self.sizes.piece);
+            let Some(excerpt) =
+                entry.and_then(|it| decode_state_or_excerpt(&it).ok()?.entries.excerpt)
+            else {
+                return Ok(None);
+            };
+            names.extend_from_slice(&excerpt.names);
+            base = excerpt.base;
+        }
+        let names = self.head.names_to_write(&names);
+        self.load(&self.rows_for(&names), rows)?;
+        Ok(Some(self.excerpt(names).based_on(base)))
+    }
+}

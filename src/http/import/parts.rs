@@ -1,0 +1,86 @@
+//! The first write of an imported line, and the lines that are parts of a huge key.
+
+use super::Import;
+use super::line::Step;
+use crate::actors::requests::handle::NodeHandle;
+use crate::actors::requests::request::{Failure, Read};
+use crate::dynamo::key::Key;
+use crate::dynamo::record::{OtherValues, Wanted};
+use crate::dynamo::ring::Strength;
+use crate::dynamo::update::{RefusalKind, WriteOp};
+use crate::dynamo::version::Clock;
+use crate::http::api_error::{ApiError, Code};
+use crate::wire::export::Imported;
+
+const NOT_UNBOUNDED: &str = "The line is a part of a key with over 100000 entries or 8 MiB. Such a key needs a prefix of \
+    `quorate strong set` that no other site shares";
+
+impl Import {
+    /// Refuses a part, also an empty one, unless its key may become huge.
+    pub(super) fn check_part(&self, key: &Key, from: Option<u32>) -> Result<(), ApiError> {
+        let may_be_huge = self.ring.iter().any(|ring| {
+            let is_shared = ring
+                .membership
+                .linking
+                .iter()
+                .any(|it| it.shares(key.as_bytes()));
+            ring.strength(key.as_bytes()) == Strength::Strong && !is_shared
+        });
+        if from.is_some() && !may_be_huge {
+            return Err(Code::TooManyEntries.saying(NOT_UNBOUNDED.to_owned()));
+        }
+        Ok(())
+    }
+
+    /// Adds a later part to whatever its key has. The first part has decided whether the key is imported.
+    pub(super) async fn add_part(
+        &self,
+        node: &NodeHandle,
+        key: &Key,
+        step: Step<'_>,
+    ) -> Result<Imported, Failure> {
+        if !self.is_dry_run {
+            let mut write = self.put(key, &[], step, Clock::default());
+            if let WriteOp::Change(change) = &mut write.operation.op {
+                change.others = OtherValues::MustFit;
+            }
+            node.write(write).await?;
+        }
+        Ok(Imported::Merged)
+    }
+
+    /// Writes the value if the key has none. A dry run only reads whether it has one.
+    pub(super) async fn create(
+        &self,
+        node: &NodeHandle,
+        key: &Key,
+        step: Step<'_>,
+    ) -> Result<(), Failure> {
+        let read = |wanted| Read {
+            wanted,
+            ..Read::whole(key.clone(), self.options.clone())
+        };
+        let found = if self.is_dry_run {
+            node.read(read(Wanted::Whole)).await.map(Some)
+        } else {
+            node.write(self.step(key, step, None)).await.map(|_| None)
+        };
+        let found = if let Err(Failure::Huge(of)) = found {
+            let head = node.read(read(Wanted::Entries(Vec::new()))).await?;
+            Some(
+                Some(head)
+                    .filter(|it| it.state.is_live())
+                    .ok_or(Failure::Huge(of))?,
+            )
+        } else {
+            found?
+        };
+        match found.filter(|it| it.state.is_live()) {
+            Some(found) => Err(Failure::Refused(
+                RefusalKind::ConditionFailed.of(found.state),
+                found.acks,
+            )),
+            None => Ok(()),
+        }
+    }
+}
