@@ -1,7 +1,7 @@
 # The project's commands. `make test` changes nothing in the project; `make fix` does.
 
 .PHONY: test test-full test-quick test-components test-clients test-packages test-redis-more test-largest \
-	lint fix bench bench-waits faults soak soak-simulation soak-nodes simulate mutants release-check image pictures bench-large deny first-steps check-macos packages tools programs rust release drivers
+	lint fix bench bench-waits faults soak soak-simulation soak-nodes simulate mutants release-check image pictures bench-large bench-huge deny first-steps check-macos packages tools programs rust release drivers
 
 # What the tests drive beside Quorate itself: the program, and the Debian package it comes in.
 PROGRAMS = ip:iproute2 nft:nftables faketime:faketime strace:strace curl:curl \
@@ -77,6 +77,12 @@ bench-large: drivers
 	for bench in large commands overload cores instructions entries channels watch many changes transactions locks queues sites cache; do \
 		benches/$$bench.sh target/release/quorate || failed=1; done; \
 		[ -z "$$failed" ]
+
+# Keys of ten million entries and of 8 GiB: speed, faults, and the ways in and out. Needs 25 GiB of disk in
+# target/huge, or in WORK. RUNS="speed churn largest faults moves" names some of them.
+bench-huge: release
+	command -v redis-server >/dev/null || tests/packages.sh redis-server
+	python3 -B benches/huge/main.py $(RUNS)
 
 # What faults cost, and how long repair takes; about ten minutes after the build.
 faults: drivers

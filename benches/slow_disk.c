@@ -1,4 +1,4 @@
-/* Preloaded into a node by large.sh: each read of a table takes 1 ms while the file $SLOW_DISK exists. */
+/* Preloaded into a node by large.sh and huge/nodes.py: each read of a table takes 1 ms while the file $SLOW_DISK exists. */
 #define _GNU_SOURCE
 #include <stdlib.h>
 #include <sys/syscall.h>

@@ -34,11 +34,13 @@ define test-largest 90
 define first-steps 90
 define image 90
 define simulate 90 simulate MINUTES=30
+define simulate-huge-keys 60 simulate MINUTES=15 TEST=new_seeds_of_huge_keys
 define soak-simulation 360
 define soak-nodes 150
 define faults 90
 define bench 90
 define bench-waits 60
+define bench-huge 90
 define mutants 720
 
 [ $# -gt 0 ] || set -- "${steps[@]}"
