@@ -88,10 +88,10 @@ impl HugeList {
     }
 
     async fn metric(&self, node: usize, name: &str) -> u64 {
-        let answer = Client::new(&self.cluster.admin(node))
+        let answer = Client::new(self.cluster.admin(node))
             .ask(&Request::get("/metrics".to_owned()), Duration::from_secs(5))
             .await;
-        let text = String::from_utf8(answer.unwrap().body.to_vec()).unwrap();
+        let text = String::from_utf8(answer.unwrap().body).unwrap();
         let value = text
             .lines()
             .find_map(|it| it.strip_prefix(&format!("quorate_huge_{name} ")));
