@@ -128,9 +128,9 @@ class Story:
         lacked = (self.next_number - before) * SIZE
         self.settle(f"restart of {node.name}")
         fetched = sum(node.metric(f'pulled_bytes_total{{way="{way}"}}') for way in ("replay", "copy"))
-        # A pop is logged with its element too, until it is confirmed.
+        # The last element of each reply may be a popped one, which stays until its pop is confirmed.
         require(
-            fetched <= 3 * lacked + MIB,
+            fetched <= 1.5 * lacked + MIB,
             f"  it has missed pushes of {lacked / MIB:.1f} MiB and as many pops, and fetched {fetched / MIB:.1f} MiB",
         )
 

@@ -218,7 +218,7 @@ impl KeyPull<'_> {
 
     /// Returns whether more changes follow. What a replica pulls is second-hand.
     async fn replay(&self, changes: LoggedChanges) -> Result<bool, ExchangeError> {
-        let bytes = changes.states.iter().map(|it| it.len() as u64).sum();
+        let bytes = changes.state.as_ref().map_or(0, |it| it.len() as u64);
         self.node
             .records
             .pulls()
@@ -238,7 +238,7 @@ impl KeyPull<'_> {
         };
         apply(
             &self.node.store,
-            changes.states.into_iter().map(op).collect(),
+            changes.state.into_iter().map(op).collect(),
         )
         .await?;
         Ok(changes.has_more)

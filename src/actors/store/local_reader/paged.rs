@@ -72,7 +72,7 @@ impl LocalRecords {
         });
         Ok(match self.rows_or_fault(key, read)? {
             (None, false) => Some(LoggedChanges {
-                states: self.peek(key)?.into_iter().collect(),
+                state: self.peek(key)?,
                 has_more: false,
             }),
             (changes, _) => changes,

@@ -4,7 +4,7 @@
 //! An entry applies to every state between its base and itself, since it is an ordinary excerpt. A replica that has a
 //! write which this one lacks finds no such entry, and must copy the record.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::ops::Range;
 
 use bytes::Bytes;
@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{RowStore, SplitState};
 use crate::dynamo::quorum::Fault;
-use crate::dynamo::record::State;
+use crate::dynamo::record::{Item, LONG_REQUEST_STEPS, State};
 use crate::dynamo::version::{Context, WriteStamp};
 use crate::wire::record::decode_record;
 use crate::wire::state::{decode_stamp, decode_state_or_excerpt, encode_state};
@@ -24,6 +24,8 @@ pub const LOG_ROWS: u64 = 2 << 62;
 const PARTS: usize = 8;
 /// No entry is smaller. A commit removes as many old entries as could be in its own, so that the removal keeps up.
 const LEAST_ENTRY_BYTES: usize = 64;
+/// One reply is made of at most so many pieces of the log. Most of those bytes may be receipts, which it carries once.
+const PIECES_READ: usize = 8;
 
 /// The log as its record's head describes it.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
@@ -38,8 +40,8 @@ pub(super) struct ChangeLog {
 /// What takes a replica towards a later state.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LoggedChanges {
-    /// Encoded excerpts or states, to be merged in this order.
-    pub states: Vec<Bytes>,
+    /// An encoded excerpt or state. `None` if there is no record.
+    pub state: Option<Bytes>,
     /// Whether later changes are left out.
     pub has_more: bool,
 }
@@ -85,6 +87,27 @@ fn leads_on(excerpt: &State, known: &Context) -> bool {
     excerpt.context.covers_all(known) && bases.all(|base| known.covers_all(base))
 }
 
+/// Consecutive changes as one. It has the last ledger alone, and of each entry its last form. So a replica fetches neither
+/// the receipts of each commit, nor an element that was pushed and popped meanwhile.
+fn as_one(mut changes: Vec<State>) -> Option<State> {
+    let mut all = changes.pop()?;
+    let mut excerpt = all.entries.excerpt.take()?;
+    let mut names: BTreeSet<Bytes> = excerpt.names.iter().cloned().collect();
+    for earlier in changes.iter().rev() {
+        let items = earlier.entries.named().0.iter();
+        all.entries
+            .items
+            .extend(items.filter(|it| !names.contains(&it.slot.name)).cloned());
+        let shown = earlier.entries.excerpt.as_ref()?;
+        names.extend(shown.names.iter().cloned());
+        excerpt.base.clone_from(&shown.base);
+    }
+    all.entries.items.sort_by(Item::order);
+    excerpt.names = names.into_iter().collect();
+    all.entries.excerpt = Some(excerpt);
+    Some(all)
+}
+
 impl SplitState {
     fn log_numbers(&self) -> Range<u64> {
         self.paged.as_ref().map_or(0..0, |it| it.log.numbers())
@@ -121,23 +144,39 @@ impl SplitState {
                 next = middle + 1;
             }
         }
-        let (mut states, mut bytes) = (Vec::new(), 0);
-        while next < end && bytes < self.sizes.piece {
-            let Some(entry) = self.log_entry(next, rows)? else {
+        let (mut changes, mut read, mut sent, mut names) = (Vec::new(), 0, 0, 0);
+        while next < end
+            && sent < self.sizes.piece
+            && read < PIECES_READ * self.sizes.piece
+            && names < LONG_REQUEST_STEPS
+        {
+            let entry = self.log_entry(next, rows)?.unwrap_or_default();
+            let Ok(change) = decode_state_or_excerpt(&entry) else {
                 return Ok(None);
             };
-            (next, bytes) = (next + 1, bytes + entry.len());
-            states.push(entry);
+            let receipts = change.ledger.as_ref().map_or(0, |it| it.receipts.len());
+            (next, read, sent) = (next + 1, read + entry.len(), sent + entry.len() - receipts);
+            names += change
+                .entries
+                .excerpt
+                .as_ref()
+                .map_or(0, |it| it.names.len());
+            changes.push(change);
         }
         // A commit that changes only the ledger has no entry.
-        states.extend((next == end).then(|| encode_state(&self.excerpt(Vec::new()))));
-        let first = states
-            .first()
-            .and_then(|it| decode_state_or_excerpt(it).ok());
-        let has_more = next < end;
-        Ok(first
-            .filter(|it| leads_on(it, known))
-            .map(|_| LoggedChanges { states, has_more }))
+        changes.extend((next == end).then(|| self.excerpt(Vec::new())));
+        let before = std::iter::once(known).chain(changes.iter().map(|it| &it.context));
+        if !changes
+            .iter()
+            .zip(before)
+            .all(|(it, known)| leads_on(it, known))
+        {
+            return Ok(None);
+        }
+        Ok(Some(LoggedChanges {
+            state: as_one(changes).map(|it| encode_state(&it)),
+            has_more: next < end,
+        }))
     }
 
     /// One excerpt that takes a replica with this context to the present state, if the latest few entries suffice.

@@ -83,22 +83,20 @@ impl DecidingNode {
         check.finish(&head)
     }
 
-    /// Returns whether the log has led all the way.
-    fn replay(&mut self, source: &mut Self) -> bool {
+    /// Returns the bytes that it has fetched, if the log has led all the way.
+    fn replay(&mut self, source: &mut Self) -> Option<usize> {
+        let mut fetched = 0;
         loop {
             let (head, own) = (source.record.split().unwrap(), &self.record.state);
             let rows: &mut dyn RowStore = &mut source.record;
-            let Some(changes) = head
+            let changes = head
                 .changes_after((own.stamp(), &own.context), rows)
-                .unwrap()
-            else {
-                return false;
-            };
-            for state in changes.states {
-                accept(self, &decode_state_or_excerpt(&state).unwrap()).unwrap();
-            }
+                .unwrap()?;
+            let state = changes.state.unwrap();
+            fetched += state.len();
+            accept(self, &decode_state_or_excerpt(&state).unwrap()).unwrap();
             if !changes.has_more {
-                return true;
+                return Some(fetched);
             }
         }
     }
@@ -157,7 +155,7 @@ fn a_replica_replays_the_log_unless_it_has_missed_more_than_that_holds() {
         for step in 0..missed {
             holder.take_step((1, 10 + step), scores(random, 3)).unwrap();
         }
-        assert_eq!(replica.replay(&mut holder), is_logged, "{missed}");
+        assert_eq!(replica.replay(&mut holder).is_some(), is_logged, "{missed}");
         assert_eq!(
             replica.record.state,
             if is_logged {
@@ -170,6 +168,31 @@ fn a_replica_replays_the_log_unless_it_has_missed_more_than_that_holds() {
 }
 
 #[test]
+fn a_replay_carries_the_receipts_once_and_each_entry_in_its_last_form() {
+    let random = &mut Rng::with_seed(1);
+    let [mut holder, mut replica] = pair(random);
+    let mut receipts = 0;
+    for step in 0..6 {
+        let members = vec![
+            (name(0), score(random)),
+            (name(step.try_into().unwrap()), score(random)),
+        ];
+        let command = KeyCommand::Score(ScoreChange {
+            members,
+            ..ScoreChange::default()
+        });
+        holder.take_step((1, 10 + step), command).unwrap();
+        receipts += holder.record.state.ledger.as_ref().unwrap().receipts.len();
+    }
+    let fetched = replica.replay(&mut holder).unwrap();
+    assert_eq!(replica.record.state, holder.record.state);
+    assert!(
+        fetched < receipts,
+        "{fetched} bytes, and all receipts have {receipts}"
+    );
+}
+
+#[test]
 fn p20_no_log_leads_on_from_a_lost_write() {
     let random = &mut Rng::with_seed(1);
     let [mut old_holder, mut new_holder] = pair(random);
@@ -177,7 +200,7 @@ fn p20_no_log_leads_on_from_a_lost_write() {
     for step in 11..14 {
         new_holder.take_step((2, step), scores(random, 3)).unwrap();
     }
-    assert!(!old_holder.replay(&mut new_holder));
+    assert_eq!(old_holder.replay(&mut new_holder), None);
 }
 
 #[test]
@@ -219,6 +242,6 @@ fn p20_a_holder_decides_nothing_while_its_majority_has_a_later_head() {
         Err(Fault::Behind)
     );
     assert_eq!(behind.record.state, before);
-    assert!(behind.replay(&mut ahead));
+    behind.replay(&mut ahead).unwrap();
     attempt.run(&mut behind, scores(random, 3)).unwrap();
 }
