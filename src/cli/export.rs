@@ -223,6 +223,12 @@ async fn in_parts(
             &mut counter,
             parts.is_over(),
         )?;
+        if parts.is_over() {
+            return Ok(());
+        }
+    }
+    if counter.entries() > 0 {
+        out.warn(&format!("warning: {} was deleted or emptied during the export, which has only its first {} entries", shown(key), counter.entries()))?;
     }
     Ok(())
 }

@@ -71,8 +71,12 @@ pub(crate) fn check(call: &Call, answer: &Answer) {
         );
     }
     let acked = answer.header("x-quorate-acks").is_some();
-    assert!(
-        !acked || headers.contains_key("x-quorate-acks"),
+    // The refusal of a huge key shares its status with others, and counts no replicas.
+    let is_huge =
+        answer.status == 409 && call.method != "HEAD" && answer.json()["code"] == "huge_key";
+    assert_eq!(
+        acked,
+        headers.contains_key("x-quorate-acks") && !is_huge,
         "{call:?} {answer:?}"
     );
     if call.method == "HEAD" || response["content"].is_null() {

@@ -6,7 +6,6 @@ use crate::actors::requests::handle::NodeHandle;
 use crate::actors::requests::request::{Failure, Read};
 use crate::dynamo::key::Key;
 use crate::dynamo::record::{OtherValues, Wanted};
-use crate::dynamo::ring::Strength;
 use crate::dynamo::update::{RefusalKind, WriteOp};
 use crate::dynamo::version::Clock;
 use crate::http::api_error::{ApiError, Code};
@@ -18,15 +17,7 @@ const NOT_UNBOUNDED: &str = "The line is a part of a key with over 100000 entrie
 impl Import {
     /// Refuses a part, also an empty one, unless its key may become huge.
     pub(super) fn check_part(&self, key: &Key, from: Option<u32>) -> Result<(), ApiError> {
-        let may_be_huge = self.ring.iter().any(|ring| {
-            let is_shared = ring
-                .membership
-                .linking
-                .iter()
-                .any(|it| it.shares(key.as_bytes()));
-            ring.strength(key.as_bytes()) == Strength::Strong && !is_shared
-        });
-        if from.is_some() && !may_be_huge {
+        if from.is_some() && !self.ring.iter().any(|it| it.lets_grow(key.as_bytes())) {
             return Err(Code::TooManyEntries.saying(NOT_UNBOUNDED.to_owned()));
         }
         Ok(())

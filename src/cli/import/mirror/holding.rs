@@ -6,6 +6,7 @@ use bytes::Bytes;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::cli::import::redis_key::CopiedKey;
+use crate::cli::import::redis_source::SHIFTED;
 use crate::dynamo::record::ValueType;
 use crate::limits::LONGEST_TTL;
 use crate::resp::database::{DATABASES, KEY_BYTES};
@@ -30,6 +31,8 @@ pub(super) enum KeyHolding {
     TooLarge(String),
     /// Redis has something that Quorate cannot hold, for this reason.
     Unsupported(String),
+    /// It has changed in Redis while its parts were read. Its copy stays until a later reading succeeds.
+    Shifted,
     /// Quorate has several values, and HTTP does not tell which one Redis clients see.
     Conflict,
 }
@@ -93,6 +96,7 @@ impl KeyHolding {
         match self {
             Self::Absent | Self::Value(_) => None,
             Self::TooLarge(why) | Self::Unsupported(why) => Some(why),
+            Self::Shifted => Some(SHIFTED),
             Self::Conflict => {
                 Some("it has concurrent values; read it and write it again with a Redis client")
             }

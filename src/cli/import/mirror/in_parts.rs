@@ -9,7 +9,7 @@ use super::lane::MirrorLane;
 use crate::cli::failure::CliError;
 use crate::cli::import::redis_access::RedisAccess;
 use crate::cli::import::redis_key::{CopiedKey, CopiedValue, PartsDigest};
-use crate::cli::import::redis_source::{RedisParts, SHIFTED};
+use crate::cli::import::redis_source::RedisParts;
 use crate::cli::key_parts::KeyParts;
 use crate::wire::export::PartCounter;
 
@@ -83,9 +83,7 @@ impl MirrorLane {
             }
         }
         Ok(match parts {
-            SideParts::Redis(parts) if parts.is_lost() => {
-                KeyHolding::Unsupported(SHIFTED.to_owned())
-            }
+            SideParts::Redis(parts) if parts.is_lost() => KeyHolding::Shifted,
             _ if digest == PartsDigest::default() => KeyHolding::Absent,
             SideParts::Redis(_) | SideParts::Cluster(_) => KeyHolding::Value(CopiedKey {
                 value: CopiedValue::InParts(digest),

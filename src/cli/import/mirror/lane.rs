@@ -156,7 +156,8 @@ impl MirrorLane {
             let (now, mut unequal) = (stamp().0, Vec::new());
             for ((key, source), target) in keys.drain(..).zip(&sources).zip(targets) {
                 batch.note(key, source);
-                if !self.stays_in_redis(key, source, &target)
+                if !matches!(source, KeyHolding::Shifted)
+                    && !self.stays_in_redis(key, source, &target)
                     && target.difference(source.value(), now, slack).is_some()
                 {
                     if self.keeps_values && !target.is_ending(now) {

@@ -130,10 +130,6 @@ pub(super) async fn change(
 
 /// Refuses a ring under which a huge key would be ordinary or shared, since such keys are merged and sent whole.
 pub(super) async fn keep_huge_keys(api: &Api, ring: &Ring, next: &Ring) -> Result<(), ApiError> {
-    let may_be_huge = |ring: &Ring, key: &[u8]| {
-        let mut linking = ring.membership.linking.iter();
-        ring.strength(key) == Strength::Strong && !linking.any(|it| it.list.shared.has(key))
-    };
     let (old, new) = (&ring.membership, &next.membership);
     if !ring.has_strong_rules()
         || (&old.strong, &old.caches, &old.linking) == (&new.strong, &new.caches, &new.linking)
@@ -143,7 +139,7 @@ pub(super) async fn keep_huge_keys(api: &Api, ring: &Ring, next: &Ring) -> Resul
     let huge = api.node.survey(ClusterQuery::huge_keys).await?;
     let mut blocking = huge
         .iter()
-        .filter(|key| may_be_huge(ring, key) && !may_be_huge(next, key));
+        .filter(|key| ring.lets_grow(key) && !next.lets_grow(key));
     blocking.next().map_or(Ok(()), |key| {
         Err(Code::ChangeRefused.about(format!(
             "the key {} has more than 100 000 entries or 8 MiB, so it must stay strong and in one site. Shorten or delete each such \

@@ -6,7 +6,7 @@ use crate::dynamo::command::KeyCommand;
 use crate::dynamo::key::Key;
 use crate::dynamo::quorum::Fault;
 use crate::dynamo::record::{Condition, EntryTotals, State, TimeAndLimits, ValueChange};
-use crate::dynamo::ring::{Level, Strength};
+use crate::dynamo::ring::Level;
 use crate::dynamo::update::{DecideRequest, WriteKind};
 use crate::limits::{
     EARLIER_ENTRIES, ENTRIES_BYTES, ENTRIES_MAX, HUGE_ENTRIES_BYTES, HUGE_ENTRIES_MAX,
@@ -108,8 +108,8 @@ impl Decider<'_> {
         record: &OpenRecord,
     ) -> Option<EntryTotals> {
         let split = record.split().filter(|it| it.totals.is_uniform(&it.head))?;
-        let is_staying = self.view.ring.as_ref()?.strength(key.as_bytes()) == Strength::Strong;
-        (split.is_huge() || is_staying && !self.view.is_shared(key)).then_some(split.totals)
+        (split.is_huge() || self.view.ring.as_ref()?.lets_grow(key.as_bytes()))
+            .then_some(split.totals)
     }
 }
 

@@ -181,7 +181,7 @@ impl State {
         !self.entries.items.is_empty() || self.live_siblings().next().is_some()
     }
 
-    /// Identifies the values that a reader sees. Other values have another tag, and a renewal keeps it.
+    /// Identifies the values that a reader sees. Other values have another tag. A renewal keeps it, unless the record is huge.
     pub fn tag(&self) -> u64 {
         let plain = tag_of(self.live().iter().map(|(sibling, _)| sibling.request));
         let mut tag = FnvHasher::with_key(plain);
