@@ -25,6 +25,8 @@ class Story:
         # The elements beside a pop that has failed. Only these may return to the list.
         self.excused: set[int] = set()
         self.latencies: list[float] = []
+        # The end of the last step, and the number of latencies by then.
+        self.settled = (time.monotonic(), 0)
         self.is_over = False
 
     def keep_calling(self, call: Callable[[Redis], None], failed: Callable[[], None], pause: float, turn: int) -> None:
@@ -53,9 +55,10 @@ class Story:
             self.popped.append(int(text[:12]) if text == element(int(text[:12]), SIZE) else -1)
 
     def excuse(self) -> None:
-        """The last pop may be unconfirmed, and the failed one may have taken the next element."""
+        """The failed pop may have taken the next element. The one before it is not confirmed, and the removal of a
+        confirmed one may take 50 ms, in which this client pops up to three more."""
         last = max(self.popped, default=-1)
-        self.excused.update(self.popped[-1:])
+        self.excused.update(self.popped[-4:])
         self.excused.add(next(it for it in range(last + 1, last + 10**6) if it not in self.excused))
 
     def write_other_key(self, redis: Redis) -> None:
@@ -73,13 +76,14 @@ class Story:
 
     def settle(self, step: str) -> None:
         """Waits until every node has caught up."""
-        began = time.monotonic()
         time.sleep(5)
         for node in self.serving:
             node.until_ready()
         until(step, lambda: self.serving[0].is_well() and all(it.metric("pulls") == 0 for it in self.serving))
         copies = sum(it.metric("copies_total") for it in self.serving)
-        say(f"{step}: all is well after {time.monotonic() - began:.0f} s; copies of the running nodes: {copies}")
+        (began, writes), self.settled = self.settled, (time.monotonic(), len(self.latencies))
+        p99 = 1000 * statistics.quantiles([0, 0, *self.latencies[writes:]], n=100)[-1]
+        say(f"{step}: {time.monotonic() - began:.0f} s, {p99:.1f} ms as p99; copies of the running nodes: {copies}")
 
     def take_faults(self) -> None:
         """One fault after the other."""

@@ -295,7 +295,11 @@ impl KeyPull<'_> {
         let head = Box::new(SplitState::decode(&head).or(Err(AskError::Damaged))?);
         let (mut check, mut rows) = (CopyCheck::default(), Vec::<(u64, Bytes)>::new());
         for number in 0.. {
-            let next = self.ask(source, KeyPullStep::Piece(me.clone(), generation, number));
+            let is_paced = !is_urgent && !self.do_writes_wait();
+            let next = self.ask(
+                source,
+                KeyPullStep::Piece(me.clone(), generation, number, is_paced),
+            );
             let (next, stored) = join(next, node.store.send(StoreCopied(generation, rows))).await;
             stored.or(Err(Fault::Broken))??;
             let KeyPullReply::Piece(next) = next? else {
@@ -317,7 +321,7 @@ impl KeyPull<'_> {
                 .counts()
                 .copied_bytes
                 .fetch_add(bytes, Relaxed);
-            if !is_urgent && !self.do_writes_wait() {
+            if is_paced {
                 // The source closes a copy that is idle for long.
                 drop(timeout(CALL_TIME, node.background.turn(WorkKind::Transfers, bytes)).await);
             }

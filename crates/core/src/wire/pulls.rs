@@ -28,8 +28,9 @@ pub enum KeyPullStep {
     Changes(WriteStamp, Bytes),
     /// Opens a copy for this node under this generation of its own, and closes an earlier one of the key.
     Open(NodeId, u64),
-    /// Asks for the piece of that copy with this number. It must be the next one, or the last one again.
-    Piece(NodeId, u64, u64),
+    /// Asks for the piece of that copy with this number. It must be the next one, or the last one again. The flag
+    /// says whether the source may delay it for its own clients.
+    Piece(NodeId, u64, u64, bool),
 }
 
 /// The answer to a [`KeyPullCall`].

@@ -7,10 +7,13 @@ use std::time::Duration;
 use actix::{Context, Handler, Message, ResponseFuture};
 use bytes::Bytes;
 use tokio::time::Instant;
+use tokio::time::timeout;
 
+use super::CALL_TIME;
 use super::{COPIES_AT_ONCE, KeyPuller};
 use crate::actors::ring::node_context::NodeContext;
 use crate::actors::store::local_reader::OpenedCopy;
+use crate::actors::view::background::WorkKind;
 use crate::dynamo::key::Key;
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::quorum::Fault;
@@ -167,11 +170,23 @@ impl Handler<AnswerKeyPull> for KeyPuller {
                 KeyPullStep::Open(receiver, generation) => {
                     KeyPullReply::Head(served.open(&node, (receiver, key), generation).await?)
                 }
-                KeyPullStep::Piece(receiver, generation, number) => KeyPullReply::Piece(
-                    served
+                KeyPullStep::Piece(receiver, generation, number, is_paced) => {
+                    let rows = served
                         .piece(&node, (receiver, key), (generation, number))
-                        .await?,
-                ),
+                        .await?;
+                    // A receiver that recovers has no clients yet, so it would not notice that the copy slows them down.
+                    if is_paced {
+                        let bytes = rows.iter().map(|(_, row)| row.len() as u64).sum();
+                        drop(
+                            timeout(
+                                CALL_TIME / 2,
+                                node.background.turn(WorkKind::Transfers, bytes),
+                            )
+                            .await,
+                        );
+                    }
+                    KeyPullReply::Piece(rows)
+                }
             })
         })
     }

@@ -14,6 +14,9 @@ use crate::wire::record::{decode_record, record_parts};
 use crate::wire::split::{LOG_ROWS, LoggedChanges, RowError, SplitState, is_head};
 use crate::wire::state::{decode_context, decode_stamp, encode_state};
 
+/// A copy goes in this fraction of a piece, since the receiver's next sync for its clients must write that too.
+const COPIED_FRACTION: usize = 4;
+
 /// The rows and the index of a paged record as of one moment, while they are sent to another node.
 pub(crate) struct OpenedCopy {
     key: Key,
@@ -95,7 +98,7 @@ impl LocalRecords {
                 copy = Some(OpenedCopy {
                     key: key.clone(),
                     head,
-                    piece_bytes: split.sizes.piece,
+                    piece_bytes: split.sizes.piece / COPIED_FRACTION,
                     rows,
                 });
             }

@@ -12,7 +12,8 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::index::{IndexPage, OpenIndex, OrderIndex};
-use super::log::{ChangeLog, LOG_ROWS};
+use super::log::ChangeLog;
+use super::log::LOG_ROWS;
 use super::shares::LatestShares;
 use super::{ItemRow, RowError, RowSizes, RowStore, SplitState, halved_for, read_row};
 use crate::dynamo::quorum::Fault;
@@ -22,7 +23,6 @@ use crate::dynamo::record::{
 use crate::dynamo::version::Context;
 use crate::limits::{AT_ONCE_BYTES, AT_ONCE_ENTRIES, ENTRIES_BYTES};
 use crate::text::{name_of, stored_name};
-use crate::wire::record::encode_record;
 use crate::wire::state::encode_state;
 
 /// The first number of the pages among the rows of a generation.
@@ -302,10 +302,10 @@ impl SplitState {
         for (number, page) in paged.index.changes(self.serial + 1) {
             row(PAGE_ROWS + number, page);
         }
-        if let Some(entry) = entry.map(|it| encode_record(&encode_state(&it), None)) {
-            let (number, removed) = paged.log.push(entry.len(), allowance);
-            row(LOG_ROWS + number, Some(entry));
-            removed.for_each(|number| row(LOG_ROWS + number, None));
+        if let Some(entry) = entry {
+            paged
+                .log
+                .push(&encode_state(&entry), (self.sizes, allowance), row);
         }
     }
 }

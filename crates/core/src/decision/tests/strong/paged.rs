@@ -151,7 +151,12 @@ fn a_replica_replays_the_log_unless_it_has_missed_more_than_that_holds() {
     for (missed, is_logged) in [(1, true), (6, true), (80, false)] {
         let random = &mut Rng::with_seed(missed);
         let [mut holder, mut replica] = pair(random);
-        let before = replica.record.state.clone();
+        let (before, mut rows) = (replica.record.state.clone(), holder.record.stored_rows());
+        assert!(
+            rows.all(|(number, row)| number < LOG_ROWS || row.len() < 300),
+            "no row of the log is large"
+        );
+        drop(rows);
         for step in 0..missed {
             holder.take_step((1, 10 + step), scores(random, 3)).unwrap();
         }
