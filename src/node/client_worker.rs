@@ -32,13 +32,17 @@ impl ClientWorker {
     pub(super) fn watches(&self, router: &ReplicaRouter, places: &WatchPlaces) -> WatchHandle {
         WatchHandle {
             hub: self.shared.watches.clone(),
-            reader: WatchReader::new(
-                router.clone(),
-                self.deadlines.read,
-                self.in_flight.traffic().clone(),
-            ),
+            reader: self.reader(router),
             places: places.clone(),
         }
+    }
+
+    pub(super) fn reader(&self, router: &ReplicaRouter) -> WatchReader {
+        WatchReader::new(
+            router.clone(),
+            self.deadlines.read,
+            self.in_flight.traffic().clone(),
+        )
     }
 
     /// Starts the admission actor. On the admin listener, the console shares `router`.

@@ -7,12 +7,14 @@ use tokio::sync::Semaphore;
 
 use super::client_worker::ClientWorker;
 use super::shared::named;
+use super::shared::random_u64;
 use crate::actors::channels::sentinel::SentinelBoard;
 use crate::actors::requests::lock_waiter::LockWaiter;
 use crate::config::{Config, Durability};
 use crate::http::admin_api::AdminApi;
 use crate::listeners::Listeners;
 use crate::resp::connection::listener;
+use crate::resp::server::CacheTracker;
 use crate::resp::server::{
     ClientList, KeyCounts, KnownScripts, RespServer, SlowLog, WaitingLines, WorkedPrefixes,
 };
@@ -58,6 +60,13 @@ pub(super) fn listen(
         pops: Arc::default(),
         lines: WaitingLines::new(worker.shared.watches.clone()).into(),
         workers: WorkedPrefixes::default(),
+        tracker: CacheTracker::new(
+            worker.shared.watches.clone(),
+            worker.in_flight.traffic().clone(),
+            config.memory.total,
+        ),
+        // It has 52 bits, so that it is exact in Lua and JavaScript.
+        first_id: random_u64() >> 44 << 32,
         has_strict_order: config.redis_strict_order,
         isolates_multi: !config.redis_multi_per_key,
         appendfsync: match config.durability {
@@ -79,8 +88,9 @@ pub(super) fn listen(
     listener::listen(listeners, server, move || {
         let router = worker.shared.router("coordinator");
         let (peers, store) = (worker.shared.peers(), worker.shared.store.clone());
+        let reader = worker.reader(&router);
         let node = worker.open(router).with_turns(turns.clone());
         let node = node.with_sample_of(in_flight.clone());
-        node.with_lock_waiter(LockWaiter { peers, store })
+        (node.with_lock_waiter(LockWaiter { peers, store }), reader)
     });
 }

@@ -1,5 +1,8 @@
 //! What a connection shares with its running commands, and with the commands that list clients.
 
+mod tracking;
+mod tracking_options;
+
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -10,6 +13,11 @@ use bytes::Bytes;
 use futures_util::task::AtomicWaker;
 use tokio::sync::Notify;
 
+pub(super) use self::tracking::{
+    StaleKeys, TrackedCommands, Tracking, channel_for, channel_of, invalidation, is_redirected,
+    name_in, shown_channel,
+};
+pub(super) use self::tracking_options::TrackingOptions;
 use crate::actors::channels::mailbox::Mailbox;
 use crate::clock::monotonic;
 use crate::dynamo::key::Key;
@@ -46,6 +54,10 @@ pub(super) struct RespClient {
     pub(super) mailbox: Arc<Mailbox>,
     /// Whether it has ever subscribed. Until then its mailbox needs no look.
     pub(super) has_subscribed: AtomicBool,
+    /// Whether its state has a tracking.
+    pub(super) is_tracking: AtomicBool,
+    /// The invalidations that it has to send, which may be those of another connection.
+    pub(super) stale: StaleKeys,
     pub(super) is_killed: AtomicBool,
     pub(super) waker: AtomicWaker,
     /// Ends the wait of a blocked command, once no further command is read.
@@ -71,9 +83,17 @@ pub(super) struct ClientState {
     pub(super) homes: BTreeMap<SiteName, (Key, usize)>,
     /// The strong prefixes under which it has tried to take a job.
     pub(super) worked: Vec<WorkerMark>,
+    pub(super) tracking: Option<Arc<Tracking>>,
 }
 
 impl ClientState {
+    /// The id of the client that gets its invalidations: 0 for itself, and -1 if it does not track.
+    pub(super) fn redirect(&self) -> i64 {
+        self.tracking
+            .as_ref()
+            .map_or(-1, |it| it.options.redirect.unwrap_or(0).cast_signed())
+    }
+
     /// Ends the watch, and returns what it means for an EXEC.
     pub(super) fn unwatch(&mut self) -> Parsed<WatchedKeys> {
         let watched = std::mem::take(&mut self.watched);
@@ -95,6 +115,8 @@ impl RespClient {
             opened: monotonic(),
             mailbox: Arc::default(),
             has_subscribed: AtomicBool::new(false),
+            is_tracking: AtomicBool::new(false),
+            stale: StaleKeys::default(),
             is_killed: AtomicBool::new(false),
             waker: AtomicWaker::new(),
             closing: Notify::new(),

@@ -9,7 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::time::{Instant, sleep, timeout_at};
 
-use super::client::RespClient;
+use super::client::{RespClient, TrackedCommands};
 use super::collection::ReplyCollection;
 use super::server::RespServer;
 use super::workspace::Workspace;
@@ -28,6 +28,7 @@ use crate::resp::protocol::arguments::{NO_MEMORY, Parsed, fixed};
 use crate::resp::protocol::encoder::RespVersion;
 pub(super) use crate::resp::protocol::failures::{UNKNOWN, failure_reply};
 use crate::resp::protocol::reply::RespReply;
+
 use crate::security::tokens::{Caller, Grant};
 use crate::wire::trace::TraceId;
 
@@ -74,6 +75,8 @@ pub struct Database {
     pub(super) has_allowance: bool,
     /// Until when a request on a strong key is retried under its id, if that is longer than usual.
     pub(super) patient_until: Option<Instant>,
+    /// Set if the client has turned `CLIENT TRACKING` on.
+    pub(super) tracked: Option<TrackedCommands>,
 }
 
 /// See [`Database::scope`].
@@ -111,6 +114,9 @@ impl Database {
 
     /// Runs commands on a key together, if the client has the grant for them.
     pub(super) async fn run(&self, key: &[u8], commands: &[KeyCommand]) -> Parsed<Vec<Returned>> {
+        if let Some(tracked) = &self.tracked {
+            return Box::pin(self.run_tracked(tracked, key, commands)).await;
+        }
         let writes = commands.iter().any(KeyCommand::writes);
         let key = self.key(key, if writes { Grant::Write } else { Grant::Read })?;
         let (commands, _open_pop) = self.admit_to_queue(&key, commands)?;
@@ -390,6 +396,7 @@ mod tests {
             seeds: None,
             has_allowance: false,
             patient_until: None,
+            tracked: None,
         };
         let traffic = database.node.traffic();
         let rows = [

@@ -15,6 +15,7 @@ pub mod scripts;
 pub mod server;
 mod space;
 mod taken;
+mod tracking;
 mod transaction;
 mod waiting;
 mod workers;

@@ -4,6 +4,7 @@ mod clients;
 mod key_counts;
 mod known_scripts;
 mod slowlog;
+mod tracker;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -21,6 +22,8 @@ pub use self::key_counts::KeyCounts;
 pub use self::known_scripts::KnownScripts;
 pub use self::slowlog::SlowLog;
 use self::slowlog::{ENTRIES, SLOWER_THAN};
+pub use self::tracker::CacheTracker;
+pub(super) use self::tracker::{STATE_READS, state_in, version_in};
 pub use super::lines::WaitingLines;
 use super::taken::PopBoard;
 pub use super::workers::WorkedPrefixes;
@@ -92,6 +95,9 @@ pub struct RespServer {
     pub pops: Arc<PopBoard>,
     pub lines: Arc<WaitingLines>,
     pub workers: WorkedPrefixes,
+    pub tracker: CacheTracker,
+    /// The ids of its connections follow this one. It differs between nodes and starts, since `REDIRECT` names an id.
+    pub first_id: u64,
 }
 
 impl RespServer {
@@ -130,6 +136,8 @@ impl RespServer {
             pops: Arc::default(),
             lines: WaitingLines::new(WatchHub::default()).into(),
             workers: WorkedPrefixes::default(),
+            tracker: CacheTracker::new(WatchHub::default(), Arc::default(), 1 << 30),
+            first_id: 0,
         }
     }
 

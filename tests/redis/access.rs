@@ -178,3 +178,33 @@ fn a_revocation_and_client_kill_end_what_a_connection_has_started() {
     assert_eq!(kept.receive().items[3].string(), Some(&b"1"[..]));
     assert_eq!(as_ops("mget a b"), counts);
 }
+
+#[test]
+#[ignore = "make test"]
+fn a_client_is_told_only_the_names_that_its_token_may_read() {
+    let (node, _) = with_tokens(&[
+        caller("all", "a", "read,write *"),
+        caller("shop", "s", "read redis/0/shop"),
+    ]);
+    let [mut all, mut shop] = ["a", "s"].map(|token| {
+        let mut connection = node.connect();
+        assert!(
+            !connection
+                .ask(&["HELLO", "3", "AUTH", "default", token])
+                .is_error()
+        );
+        connection
+    });
+    let told = |name: &str| format!(">2\r\n$10\r\ninvalidate\r\n{name}\r\n");
+    shop.ask(&["CLIENT", "TRACKING", "ON", "BCAST"]);
+    for key in ["secret", "shop"] {
+        all.ask(&["SET", key, "1"]);
+    }
+    assert_eq!(shop.receive().text(), told("*1\r\n$4\r\nshop"));
+
+    let target = shop.ask(&["CLIENT", "ID"]).integer().unwrap().to_string();
+    all.ask(&["CLIENT", "TRACKING", "ON", "REDIRECT", &target]);
+    all.ask(&["GET", "secret"]);
+    all.ask(&["SET", "secret", "2"]);
+    assert_eq!(shop.receive().text(), told("_"));
+}

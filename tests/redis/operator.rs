@@ -98,7 +98,7 @@ fn a_write_that_only_redis_would_apply_is_refused_loudly_and_other_errors_stay()
     }
     let before = node.metric(series);
     let probes =
-        "dump q|hexpire h 1 fields 1 f|client tracking on|config set a b|sentinel masters|nonsense";
+        "dump q|hexpire h 1 fields 1 f|client unpause|config set a b|sentinel masters|nonsense";
     for line in probes.split('|').chain([&*format!("get {oversized}")]) {
         assert_eq!(last_code(line), "-ERR", "{line}");
     }

@@ -77,3 +77,24 @@ def test_a_token_and_tls(tmp_path: Path) -> None:
         for password in (None, "wrong"):
             with pytest.raises(redis.AuthenticationError):
                 redis.from_url(url, password=password, ssl_ca_certs=authority).get("visits")
+
+
+def test_invalidations_are_redirected_to_a_subscriber_at_another_node(ports: list[int]) -> None:
+    """Frappe sets its client-side cache up in this way."""
+    monitor: Any = redis.Redis(HOST, ports[0], protocol=2)
+    target = monitor.client_id()
+    messages = monitor.pubsub()
+    messages.subscribe("__redis__:invalidate")
+    caching: Any = redis.Redis(HOST, ports[1], protocol=2, single_connection_client=True)
+    assert caching.client_tracking_on(clientid=target, noloop=True)
+    assert caching.set("own", 1)
+    assert caching.mget("own", "price") == [b"1", None]
+    assert caching.set("own", 2)
+    redis.Redis(HOST, ports[2]).set("price", 7)
+    assert [messages.get_message(timeout=10)["data"] for _ in range(2)] == [1, [b"price"]]
+
+
+def test_a_hyperloglog_counts_the_elements_of_all_nodes(at: list[Any]) -> None:
+    for node, client in enumerate(at):
+        client.pfadd("visitors", *range(node * 20_000, node * 20_000 + 60_000))
+    assert at[0].pfcount("visitors") == 99_565

@@ -13,7 +13,7 @@ use serde_json::Value;
 
 use crate::mixed::{choose, focus, run};
 use crate::seeds::for_seeds;
-use crate::workloads::{caches, transactions};
+use crate::workloads::{caches, hyperloglogs, tracking, transactions};
 use crate::world::World;
 
 /// The number of such acknowledged changes in the run's history.
@@ -110,6 +110,21 @@ fn p2_p7_p19_conditions_hold_and_evicted_values_are_whole_through_planned_steps(
         let faults = [Restart, [Join, Steer][world.seed as usize % 2]];
         let options = focus(&world, 3, &faults, &[W7, W10]);
         world.workloads.replace(vec![caches::WORKLOAD]);
+        run(&world, options).await
+    });
+}
+
+#[test]
+fn p1_hyperloglogs_count_both_sides_of_a_cut_and_no_client_keeps_a_stale_key() {
+    for_seeds(1..=2, |world| async move {
+        let faults = [[Split, Lossy], [Kill, Restart]][world.seed as usize % 2];
+        let options = VerifyOptions {
+            sessions: 3,
+            ..focus(&world, 5, &faults, &[W1])
+        };
+        world
+            .workloads
+            .replace(vec![hyperloglogs::WORKLOAD, tracking::WORKLOAD]);
         run(&world, options).await
     });
 }

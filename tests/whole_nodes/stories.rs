@@ -16,6 +16,7 @@ mod sites;
 mod strong;
 mod strong_sites;
 mod strong_transactions;
+mod tracking;
 mod transactions;
 
 use std::rc::Rc;

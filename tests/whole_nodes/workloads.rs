@@ -5,8 +5,10 @@
 pub mod caches;
 mod flushes;
 pub mod huge;
+pub mod hyperloglogs;
 pub mod progress;
 mod rounds;
+pub mod tracking;
 pub mod transactions;
 
 use std::time::Duration;
@@ -29,11 +31,13 @@ pub struct FurtherWorkload {
     pub run: fn(Stage) -> LocalBoxFuture<'static, Vec<String>>,
 }
 
-pub const FURTHER: [FurtherWorkload; 4] = [
+pub const FURTHER: [FurtherWorkload; 6] = [
     caches::WORKLOAD,
     flushes::WORKLOAD,
     rounds::WORKLOAD,
     transactions::WORKLOAD,
+    hyperloglogs::WORKLOAD,
+    tracking::WORKLOAD,
 ];
 
 /// How long a client waits for an answer.

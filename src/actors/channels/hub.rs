@@ -40,6 +40,8 @@ struct SharedChannels {
     state: Mutex<ChannelState>,
     /// Signals a change of the topics or of a link.
     changed: watch::Sender<()>,
+    /// Signals that the hub is about to close. Its receivers delay that.
+    closing: watch::Sender<()>,
     messages: BytePool,
     topic_bytes: usize,
 }
@@ -92,6 +94,7 @@ impl ChannelHub {
         Self(Arc::new(SharedChannels {
             state: Mutex::default(),
             changed: watch::Sender::new(()),
+            closing: watch::Sender::new(()),
             messages: BytePool::new(bytes),
             topic_bytes: bytes,
         }))
@@ -318,9 +321,16 @@ impl ChannelHub {
 }
 
 impl ChannelHub {
+    /// Gives a publisher a short time for its last messages, from the signal until it drops this.
+    pub fn delay_close(&self) -> watch::Receiver<()> {
+        self.0.closing.subscribe()
+    }
+
     /// Takes no more messages, and ends the links of other nodes. A node that fetches the last ones in
     /// time knows that its subscribers have missed none.
     pub async fn close(&self) {
+        self.0.closing.send_replace(());
+        let _done_or_late = timeout(CLOSING_TIME, self.0.closing.closed()).await;
         self.change(|state| {
             state.is_closed = true;
             (state.feeds.values()).for_each(|feed| feed.arrived.notify_waiters());

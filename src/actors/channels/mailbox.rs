@@ -73,6 +73,11 @@ impl Mailbox {
         self.lock().reported(kind)
     }
 
+    /// Lets a dismissed subscriber get messages again. Its client must have been told of the gap.
+    pub fn readmit(&self) {
+        self.lock().dismissal = None;
+    }
+
     /// The next message, if the caller has room for one. A dismissal needs no room.
     pub fn poll_next(
         &self,

@@ -3,9 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
 use bytes::Bytes;
 use tokio::sync::{Notify, OwnedSemaphorePermit, watch};
+use tokio::time::timeout;
 
 use crate::dynamo::key::Key;
 use crate::dynamo::watch::{BACKLOG_KEYS, Backlog, Interest, ResetReason, prefixes_of};
@@ -14,6 +16,8 @@ use crate::metrics::counter::Counters;
 
 /// The most keys in a backlog while the node's memory is under pressure.
 const PRESSURE_BACKLOG_KEYS: usize = 64;
+/// How long a new stream waits for the first replies of the members.
+const CONTACT_TIME: Duration = Duration::from_secs(1);
 
 /// The watchers of all worker threads. Cheap to clone.
 #[derive(Debug, Clone, Default)]
@@ -48,6 +52,8 @@ pub(super) enum Topic {
     Key,
     /// The same for a line of blocked Redis clients, which is no watcher.
     Line,
+    /// All keys that begin with its name, for the caches of Redis clients. It is no watcher either.
+    Cached,
     /// Those with one of these prefixes.
     Within(Vec<Bytes>),
 }
@@ -114,6 +120,26 @@ impl WatchHub {
         self.register(key.as_bytes(), Topic::Line, None)
     }
 
+    /// Receives the notices of all keys with a prefix. It also gets a reset whenever a member stops or resumes its reports.
+    pub async fn listen_for_caches(&self, prefix: &[u8]) -> WatchRegistration {
+        let notices = self.register(prefix, Topic::Cached, None);
+        self.await_contact().await;
+        notices.clear();
+        notices
+    }
+
+    /// Waits for the first replies of the members. A later one causes a reset.
+    pub(super) async fn await_contact(&self) {
+        let mut coverage = self.coverage();
+        drop(
+            timeout(
+                CONTACT_TIME,
+                coverage.wait_for(|now| *now != Coverage::Pending),
+            )
+            .await,
+        );
+    }
+
     /// Every later commit is followed by a notice or a reset.
     pub(super) fn register(
         &self,
@@ -157,7 +183,21 @@ impl WatchHub {
 
     /// Makes every watcher read all its keys again.
     pub(super) fn reset_all(&self) {
-        for inbox in locked(&self.0.watchers).values().flat_map(BTreeMap::values) {
+        self.reset(|_| true);
+    }
+
+    /// Empties the caches of Redis clients. Unlike a watcher, a cache does not wait for a member's late reports.
+    pub(super) fn reset_caches(&self) {
+        self.reset(|topic| matches!(topic, Topic::Cached));
+    }
+
+    fn reset(&self, is_meant: impl Fn(&Topic) -> bool) {
+        let watchers = locked(&self.0.watchers);
+        for inbox in watchers
+            .values()
+            .flat_map(BTreeMap::values)
+            .filter(|it| is_meant(&it.topic))
+        {
             inbox.update(|backlog| backlog.require_reset(ResetReason::Missed));
         }
     }
@@ -190,6 +230,7 @@ impl Inbox {
     fn wants(&self, key: &[u8]) -> bool {
         match &self.topic {
             Topic::Key | Topic::Line => self.name == key,
+            Topic::Cached => true,
             Topic::Within(prefixes) => prefixes.iter().any(|prefix| key.starts_with(prefix)),
         }
     }
@@ -207,7 +248,7 @@ impl WatchRegistration {
     }
 
     /// See [`Backlog::take`].
-    pub(super) fn take(&self, most: usize) -> Result<BTreeSet<Key>, ResetReason> {
+    pub fn take(&self, most: usize) -> Result<BTreeSet<Key>, ResetReason> {
         locked(&self.inbox.backlog).take(most)
     }
 

@@ -94,7 +94,7 @@ impl WatchReader {
 
     /// Reads a key from all its healthy owners, or else from a quorum. A notice may come from the
     /// only owner that has the commit, and the read then repairs the others.
-    pub(super) async fn read(&self, read: Read) -> Result<ReadAnswer, Failure> {
+    pub async fn read(&self, read: Read) -> Result<ReadAnswer, Failure> {
         let (this, question) = (self.clone(), Question::new(read.key.clone(), &read.options));
         let call = async move {
             let view = this.router.view();

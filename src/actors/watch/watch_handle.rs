@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::Semaphore;
-use tokio::time::{Instant, sleep_until, timeout, timeout_at};
+use tokio::time::{Instant, sleep_until, timeout_at};
 
 use super::hub::{Coverage, Topic, WatchHub, WatchRegistration};
 use super::prefix_watch::PrefixWatch;
@@ -13,9 +13,6 @@ use super::reader::WatchReader;
 use crate::actors::requests::request::{Failure, List, Read, ReadAnswer};
 use crate::dynamo::record::State;
 use crate::wire::state::size_hint;
-
-/// How long a new stream waits for the first replies of the members. A later one causes a reset.
-const CONTACT_TIME: Duration = Duration::from_secs(1);
 
 /// A waiting request keeps a state up to this size. It reads a larger one again when it ends.
 const KEPT_BYTES: usize = 4096;
@@ -118,9 +115,7 @@ impl WatchHandle {
     /// serve refuses the request.
     pub async fn watch(&self, list: List) -> Result<PrefixWatch, WatchEnd> {
         let notices = self.register(&list.range.prefix, Topic::Within(list.within.clone()))?;
-        let mut coverage = self.hub.coverage();
-        let contact = coverage.wait_for(|now| *now != Coverage::Pending);
-        drop(timeout(CONTACT_TIME, contact).await);
+        self.hub.await_contact().await;
         tokio::select! {
             biased;
             end = self.ended() => Err(end),

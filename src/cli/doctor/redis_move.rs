@@ -63,8 +63,7 @@ const SHARD: &str = "not seen: the other shards of this cluster. Run the doctor 
     the cluster mode of the clients for Quorate";
 const NO_PROGRAM: &str = "not seen: the programs' commands, because the server's statistics have none. Run the \
     doctor again when the programs have used this server, or compare them with the manual";
-const TRACKING: &str =
-    "clients use CLIENT TRACKING, which Quorate lacks: turn off their client-side caches";
+
 const QUEUE_UNSEEN: &str = "Quorate refuses these commands unless their keys are strong. Add --watch 60 to find \
     the prefixes, and then run quorate strong set PREFIX";
 const NO_CACHE_IN_QUEUES: &str = "set no cache rule within the prefix of a queue, since one eviction would take a whole \
@@ -132,8 +131,7 @@ pub(super) fn judge(
         ))
     }];
     findings.extend(missing.iter().map(|(name, calls)| {
-        let is_ours = ["client|tracking", "hpttl"].contains(&&**name);
-        let hint = if is_ours {
+        let hint = if name == "hpttl" {
             "; quorate import --follow sends it too"
         } else {
             ""
@@ -143,9 +141,7 @@ pub(super) fn judge(
             shown(name)
         ))
     }));
-    for (start, text) in [("cluster_enabled:", SHARD), ("tracking_clients:", TRACKING)] {
-        findings.extend((figure(&survey.info, start) > 0).then(|| Err(text.to_owned())));
-    }
+    findings.extend((figure(&survey.info, "cluster_enabled:") > 0).then(|| Err(SHARD.to_owned())));
     findings.extend(events(survey, live).map(Err));
     findings.extend(queues.advice().map(Err));
     let uncovered = used.iter().filter(|it| !queues.may_cover(&it.0));

@@ -11,6 +11,7 @@ use super::redis_queue::{CopiedQueue, stream_closing_commands, stream_part_comma
 use crate::clock::Stamp;
 use crate::dynamo::record::stream::WholeStream;
 use crate::dynamo::record::{Score, ValueType};
+use crate::executor::HyperLogLog;
 use crate::executor::text::{decimal, name_of, stored_field, stored_name, string_of};
 use crate::limits::{ENTRIES_BYTES, ENTRIES_MAX, VALUE_BYTES};
 use crate::text::write_all;
@@ -97,6 +98,33 @@ impl PartsDigest {
 }
 
 impl CopiedKey {
+    /// What a Redis client sees of concurrent values that are all `HyperLogLog`s. It gets the longest of their lifetimes.
+    pub(super) fn union_of(stored: &[LineValue<'_>]) -> Option<Self> {
+        let (mut texts, mut ends) = (Vec::new(), Vec::new());
+        for one in stored {
+            let Self {
+                value: CopiedValue::String(text),
+                expires,
+                ..
+            } = Self::of(one).ok()?
+            else {
+                return None;
+            };
+            texts.push(text);
+            ends.push(expires);
+        }
+        let union = texts
+            .iter()
+            .all(|it| HyperLogLog::parse(it).is_ok())
+            .then(|| HyperLogLog::union(&texts.pop()?, texts.into_iter()))??;
+        let expires = ends.into_iter().max_by_key(|it| it.unwrap_or(u64::MAX))?;
+        Some(Self {
+            value: CopiedValue::String(union),
+            expires,
+            has_field_lifetimes: false,
+        })
+    }
+
     /// What a Redis client sees of a stored value.
     pub(super) fn of(stored: &LineValue<'_>) -> serde_json::Result<Self> {
         let text = |json: &RawValue| string_of(&json.get().to_owned().into());

@@ -1,5 +1,6 @@
 //! The commands of publishers and subscribers. For grants, a channel counts as that key of database 0.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -13,6 +14,7 @@ use crate::actors::channels::mailbox::ReceivedMessage;
 use crate::actors::channels::{ChannelTopic, TopicKind};
 use crate::executor::glob;
 use crate::limits::{CHANNEL_PATTERNS, MESSAGE_BYTES};
+use crate::resp::client::{channel_for, is_redirected, shown_channel};
 use crate::resp::database::{Database, KEY_BYTES, authorize, record_of};
 use crate::resp::protocol::arguments::{Parsed, SYNTAX, count, fixed, is};
 use crate::resp::protocol::reply::RespReply;
@@ -50,6 +52,8 @@ pub(in crate::resp) fn check_topic(
 ) -> Parsed<()> {
     match topic.kind {
         TopicKind::Event => Ok(()),
+        // The grant for each invalidated key is checked when it is shown.
+        TopicKind::Channel if is_redirected(topic) => Ok(()),
         TopicKind::Channel | TopicKind::Shard => check_channel(caller, Grant::Read, &topic.name),
         TopicKind::Pattern => {
             check_length("pattern", &topic.name, CHANNEL_PATTERNS.0)?;
@@ -99,7 +103,7 @@ fn kind_of(word: &[u8]) -> TopicKind {
 fn topic_of(db: &Database, kind: TopicKind, name: &Bytes) -> ChannelTopic {
     let is_reserved = kind == TopicKind::Channel && db.server.sentinel.is_some() && is_event(name);
     let kind = if is_reserved { TopicKind::Event } else { kind };
-    kind.named(name.clone())
+    channel_for(db.client.id, kind.named(name.clone()))
 }
 
 /// To clients, the channels of Sentinel are ordinary channels.
@@ -117,6 +121,11 @@ async fn publish(db: Database, args: Vec<Bytes>) -> Parsed<RespReply> {
     if channel.kind == TopicKind::Event {
         return Err(fixed(
             "NOPERM this channel is reserved for Sentinel events; use another channel",
+        ));
+    }
+    if is_redirected(&channel) {
+        return Err(fixed(
+            "NOPERM this channel is reserved for CLIENT TRACKING; use another channel",
         ));
     }
     if let Some(workspace) = db.workspace() {
@@ -153,7 +162,7 @@ async fn confirm(
     let replies = topics.into_iter().zip(counts).map(|(topic, left)| {
         RespReply::Push(vec![
             RespReply::Bulk(command.clone()),
-            RespReply::Bulk(topic.name),
+            RespReply::Bulk(shown_channel(&topic)),
             count(left),
         ])
     });
@@ -217,9 +226,10 @@ async fn pubsub(db: Database, args: Vec<Bytes>) -> Parsed<RespReply> {
     }
     rest.iter()
         .try_for_each(|pattern| check_length("pattern", pattern, CHANNEL_PATTERNS.0))?;
-    let all = hub
-        .subscriptions()
-        .into_keys()
+    let shown = |topic: ChannelTopic| topic.kind.named(shown_channel(&topic));
+    let all: BTreeSet<_> = hub.subscriptions().into_keys().map(shown).collect();
+    let all = all
+        .into_iter()
         .filter(|topic| counts_as(topic, kind) && check(&topic.name).is_ok());
     if is(name, "numpat") {
         return Ok(count(all.count()));

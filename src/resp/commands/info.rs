@@ -147,8 +147,10 @@ impl RespServer {
         );
         let (open, most) = (self.counts.open(), self.connections.count().1);
         let blocked = self.counts.blocked.load(Relaxed);
-        let clients =
-            format!("connected_clients:{open}\nmaxclients:{most}\nblocked_clients:{blocked}\n");
+        let [tracking, ..] = self.tracker.counts();
+        let clients = format!(
+            "connected_clients:{open}\nmaxclients:{most}\nblocked_clients:{blocked}\ntracking_clients:{tracking}\n"
+        );
         // Some clients hold their commands back until this is 0.
         let loading = u8::from(*self.readiness.borrow() == Readiness::New);
         vec![
@@ -207,13 +209,14 @@ impl RespServer {
         let [hits, misses] = self.in_flight.counts().hits_and_misses();
         let [channels, patterns, shards] =
             [Channel, Pattern, Shard].map(|kind| self.channels.own_topics(kind));
+        let [_, keys, prefixes] = self.tracker.counts();
         let is_counted = u8::from(self.key_counts.lock().0.is_some());
         format!(
             "total_connections_received:{connections}\ntotal_commands_processed:{commands}\n\
              total_net_input_bytes:{received}\ntotal_net_output_bytes:{sent}\n\
              expired_keys:{expired}\nevicted_keys:{evicted}\nkeyspace_hits:{hits}\nkeyspace_misses:{misses}\n\
              pubsub_channels:{channels}\npubsub_patterns:{patterns}\npubsubshard_channels:{shards}\n\
-             quorate_keys_counted:{is_counted}\n"
+             tracking_total_keys:{keys}\ntracking_total_prefixes:{prefixes}\nquorate_keys_counted:{is_counted}\n"
         )
     }
 

@@ -194,6 +194,10 @@ async fn flush(command: &str, databases: &[Database], args: &[Bytes]) -> Parsed<
         let flushed = flush_one(pages, &mut has_begun).await;
         flushed.map_err(|why| if has_begun { in_part(&why) } else { why })?;
     }
+    // Other nodes invalidate the keys one by one.
+    databases
+        .first()
+        .inspect(|db| db.server.tracker.invalidate_all());
     Ok(RespReply::OK)
 }
 

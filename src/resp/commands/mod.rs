@@ -6,6 +6,7 @@ mod client_list;
 pub(super) mod describe;
 mod groups;
 mod hashes;
+mod hyperloglogs;
 mod info;
 mod keys;
 mod keyspace;

@@ -5,6 +5,7 @@ use std::sync::{LazyLock, OnceLock};
 
 use bytes::Bytes;
 
+use super::hyperloglogs;
 use super::row::CommandFlag::{
     self, BeforeAuth, BesideWatch, ByHash, Describes, Immediate, Queued, WhileSubscribed,
 };
@@ -15,6 +16,7 @@ use super::{
 };
 use crate::resp::protocol::arguments::{is, shown, wrong_arity};
 use crate::resp::protocol::reply::RespReply;
+use crate::resp::tracking::await_tracking;
 use crate::security::tokens::Grant;
 
 const fn on_connection(
@@ -75,6 +77,7 @@ pub static COMMANDS: LazyLock<Vec<RespCommand>> = LazyLock::new(|| {
         stream_reads::ROWS,
         groups::ROWS,
         bits::ROWS,
+        hyperloglogs::ROWS,
         moves::ROWS,
         keyspace::ROWS,
         wait::ROWS,
@@ -95,15 +98,21 @@ pub(in crate::resp) fn when_alone(
     command: &'static RespCommand,
     args: &[Bytes],
 ) -> &'static RespCommand {
-    static CLIENT_LIST: OnceLock<RespCommand> = OnceLock::new();
+    static WAITING: [OnceLock<RespCommand>; 2] = [const { OnceLock::new() }; 2];
     static ALONE: LazyLock<Vec<RespCommand>> =
         LazyLock::new(|| COMMANDS.iter().map(|it| it.when_alone()).collect());
-    if command.name == "client" && args.get(1).is_some_and(|word| is(word, "list")) {
-        return CLIENT_LIST.get_or_init(|| {
-            let mut row = *command;
-            row.run = with_keys!(client_list::list_clients);
-            row
-        });
+    if let ("client", Some(word)) = (command.name, args.get(1)) {
+        let runs = [
+            ("list", with_keys!(client_list::list_clients)),
+            ("tracking", with_keys!(await_tracking)),
+        ];
+        if let Some(((_, run), row)) = runs.into_iter().zip(&WAITING).find(|it| is(word, it.0.0)) {
+            return row.get_or_init(|| {
+                let mut row = *command;
+                row.run = run;
+                row
+            });
+        }
     }
     let other = command
         .runs_otherwise_alone()

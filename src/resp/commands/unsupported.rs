@@ -15,22 +15,22 @@ use crate::resp::server::RespServer;
 use crate::security::tokens::Caller;
 
 /// The commands of Redis and of its common modules that Quorate lacks.
-const MISSING: &str = "acl bgrewriteaof bgsave client|caching client|getredir client|no-evict client|no-touch \
-    client|pause client|reply client|tracking client|unblock client|unpause cluster \
+const MISSING: &str = "acl bgrewriteaof bgsave client|no-evict client|no-touch \
+    client|pause client|reply client|unblock client|unpause cluster \
     config|resetstat config|rewrite config|set debug dump failover fcall fcall_ro function \
     geoadd geodist geohash geopos georadius georadiusbymember geosearch geosearchstore hexpire \
     hexpireat hexpiretime hgetdel hgetex hpersist hpexpire hpexpireat hpexpiretime hpttl hsetex \
     httl lastsave latency lcs lolwut memory|doctor memory|stats migrate module monitor move \
-    object|freq object|idletime object|refcount pfadd pfcount pfmerge psync readonly readwrite \
+    object|freq object|idletime object|refcount psync readonly readwrite \
     replconf replicaof restore save script|debug shutdown slaveof sort sort_ro swapdb sync \
     waitaof bf.add bf.exists ft.create ft.search json.del json.get json.set ts.add ts.range";
 
 /// Those among them with which Redis 7.0 can write.
 const WRITES: &str = "fcall function|delete function|flush function|load function|restore geoadd georadius \
-    georadiusbymember geosearchstore migrate move pfadd pfmerge restore sort swapdb";
+    georadiusbymember geosearchstore migrate move restore sort swapdb";
 
 /// Those with which it reads. Clients probe with the rest, or 7.0 lacks it too.
-const READS: &str = "dump fcall_ro geodist geohash geopos geosearch lcs pfcount object|freq object|idletime \
+const READS: &str = "dump fcall_ro geodist geohash geopos geosearch lcs object|freq object|idletime \
     object|refcount sort_ro";
 
 /// Follows the code in the error of a script that has called a missing command. Its name follows.
@@ -165,7 +165,7 @@ mod tests {
                 &words.split(' ').map(Bytes::from).collect::<Vec<_>>(),
             )
         };
-        assert_eq!(named("PFADD a b"), Some("pfadd"));
+        assert_eq!(named("SORT a b"), Some("sort"));
         assert_eq!(named("Config SET a b"), Some("config|set"));
         assert_eq!([named("config"), named("s3cret")], [None, None]);
         for name in WRITES.split(' ').chain(READS.split(' ')) {

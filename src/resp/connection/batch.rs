@@ -7,10 +7,12 @@ use bytes::Bytes;
 
 use super::order::OrderKinds;
 use crate::limits::{MAX_REPLY_BYTES, VALUE_BYTES};
+use crate::resp::client::TrackedCommands;
 use crate::resp::client::{RespClient, WatchedKeys};
 use crate::resp::collection::ReplyCollection;
 use crate::resp::commands::row::{RespCommand, SentCommand};
 use crate::resp::protocol::encoder::RespVersion;
+
 use crate::security::tokens::{Caller, Grant};
 
 /// Commands that run in order, in one database and for one caller.
@@ -29,6 +31,7 @@ pub(super) struct CommandBatch {
     pub(super) kinds: OrderKinds,
     /// The memory of their answers, if they are on several keys.
     pub(super) collection: Option<Rc<ReplyCollection>>,
+    pub(super) tracked: Option<TrackedCommands>,
     /// The memory that their arguments take.
     bytes: usize,
     /// The most bytes that the store may return to them.
@@ -59,6 +62,7 @@ impl CommandBatch {
             seams: Vec::new(),
             kinds,
             collection: None,
+            tracked: None,
         }
     }
 
@@ -76,6 +80,8 @@ impl CommandBatch {
     /// Whether both fit into one operation on their key, with its arguments and its results.
     pub(super) fn can_join(&self, next: &Self) -> bool {
         self.is_like(next)
+            && self.tracked.as_ref().map(|it| it.are_cached)
+                == next.tracked.as_ref().map(|it| it.are_cached)
             && self.watched.is_none()
             && next.watched.is_none()
             && !((self.takes_sample || next.takes_sample) && (self.may_write || next.may_write))
@@ -91,6 +97,9 @@ impl CommandBatch {
 
     pub(super) fn join(&mut self, next: Self) {
         self.commands.extend(next.commands);
+        if next.tracked.as_ref().is_some_and(|it| it.are_cached) {
+            self.tracked = next.tracked;
+        }
         self.kinds = self.kinds.with(next.kinds);
         self.bytes += next.bytes;
         self.returned += next.returned;

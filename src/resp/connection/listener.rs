@@ -13,6 +13,7 @@ use super::pipeline::{CommandPipeline, RunBatch};
 use super::session::RespSession;
 use super::socket::RespConnection;
 use crate::actors::requests::handle::NodeHandle;
+use crate::actors::watch::reader::WatchReader;
 use crate::clock::monotonic;
 use crate::connections::handshake;
 use crate::listeners::Listeners;
@@ -29,12 +30,15 @@ use crate::wire::trace::TraceId;
 pub fn listen(
     listeners: &mut Listeners,
     server: Arc<RespServer>,
-    open: impl Fn() -> NodeHandle + Send + 'static,
+    open: impl Fn() -> (NodeHandle, WatchReader) + Send + 'static,
 ) {
     let stopping = listeners.stopping();
     listeners.add(server.address, move || {
-        let node = Rc::new(open());
-        actix::spawn(database_of(&node, &server, Arc::default()).settle_pops());
+        let (node, reader) = open();
+        let node = Rc::new(node);
+        let own = database_of(&node, &server, Arc::default());
+        actix::spawn(server.clone().serve_tracking(reader, own.options()));
+        actix::spawn(own.settle_pops());
         let run = runner(node.clone(), server.clone());
         let (server, stopping) = (server.clone(), stopping.clone());
         fn_service(move |stream: Socket| {
@@ -45,7 +49,7 @@ pub fn listen(
                 if server.view.load().ring.is_none() {
                     Box::pin(node.await_start()).await;
                 }
-                let id = server.counts.opened();
+                let id = server.first_id + server.counts.opened();
                 // Workers note their jobs over other connections, so all stay open until the pops are settled.
                 let closing = async {
                     server.connections.closing(stopping.notified()).await;
@@ -111,6 +115,7 @@ fn database_of(
         seeds: None,
         has_allowance: false,
         patient_until: None,
+        tracked: None,
         trace: TraceId::given_or_new(None),
     }
 }
@@ -123,6 +128,7 @@ fn runner(node: Rc<NodeHandle>, server: Arc<RespServer>) -> RunBatch {
             caller: batch.caller,
             version: batch.version,
             collection: batch.collection,
+            tracked: batch.tracked,
             ..database_of(&node, &server, batch.client)
         };
         Box::pin(async move {

@@ -2,6 +2,7 @@
 //! protocol and its open transaction. A command is judged here when it arrives, so it runs with the
 //! state that the commands before it have left.
 
+mod caching;
 mod commands;
 mod isolation;
 mod login;
@@ -42,6 +43,8 @@ pub(super) struct RespSession {
     /// Its latest command.
     latest: Option<&'static RespCommand>,
     has_quit: bool,
+    /// Whether `CLIENT CACHING` applies to the next command, or to the open transaction.
+    has_opted: bool,
 }
 
 impl RespSession {
@@ -57,11 +60,13 @@ impl RespSession {
             transaction: None,
             latest: None,
             has_quit: false,
+            has_opted: false,
         }
     }
 
     /// Returns to the state of a new connection.
     fn reset(&mut self) {
+        self.end_tracking();
         let mailbox = &self.client.mailbox;
         if self.client.is_subscriber() {
             self.server
@@ -144,8 +149,16 @@ impl RespSession {
         self.latest = Some(command);
         if command.name == "client" {
             self.show();
+            // The options apply to the next command, and the row then waits until they are in force.
+            if let ([_, word, rest @ ..], None) = (&args[..], &self.transaction)
+                && is(word, "tracking")
+                && let Err(refusal) = self.set_tracking(rest)
+            {
+                self.count(&args, &refusal);
+                return known(refusal);
+            }
         }
-        match &mut self.transaction {
+        let planned = match &mut self.transaction {
             Some(_) if command.name == "watch" => {
                 known(fixed("ERR WATCH inside MULTI is not allowed"))
             }
@@ -166,7 +179,9 @@ impl RespSession {
                 };
                 (work, PlannedReply::Result)
             }
-        }
+        };
+        self.has_opted = self.has_opted && (self.transaction.is_some() || command.name == "client");
+        planned
     }
 
     /// The checks before a command runs or is queued, in the order of Redis.
@@ -263,7 +278,9 @@ impl RespSession {
     fn batch(&self, command: &'static RespCommand, args: Vec<Bytes>) -> CommandBatch {
         let sender = (self.caller().cloned(), self.client.clone());
         let command = (command, self.server.order_of(command, &args));
-        CommandBatch::new((self.database, self.version), sender, command, args)
+        let mut batch = CommandBatch::new((self.database, self.version), sender, command, args);
+        batch.tracked = self.tracked();
+        batch
     }
 }
 

@@ -4,6 +4,7 @@
 //! Many clients send a whole pipeline before they read, so it goes on reading while answers wait.
 //! However the connection ends, the commands that were accepted run to their end.
 
+mod messages;
 #[cfg(test)]
 mod tests;
 
@@ -27,22 +28,17 @@ use super::metering::ConnectionMeter;
 use super::pipeline::{CommandPipeline, CommandWork, PlannedReply};
 use super::session::RespSession;
 use super::transaction_meter::TransactionMeter;
-use crate::actors::channels::mailbox::Dismissal;
 use crate::connections::Activity;
 use crate::limits::{
     REDIS_BUFFER_BYTES, REDIS_FULL_TIMEOUT, REDIS_LINE_BYTES, REDIS_TIMEOUT, UNCOUNTED_BYTES,
 };
 use crate::metrics::redis::CloseReason;
-use crate::resp::commands::channels::message_reply;
 use crate::resp::protocol::output::RespOutput;
 use crate::resp::protocol::parser::{CommandParser, ProtocolError, READ_BYTES};
 use crate::resp::protocol::reply::RespReply;
 
 /// After this many rounds of reading and writing, other connections get their turn.
 const ROUNDS: usize = 4;
-
-/// A subscriber takes no more messages while this many bytes are unsent.
-const MESSAGES_BYTES: usize = 32 * 1024;
 
 /// How long input is discarded before the close. Unread input would reset the connection, and the
 /// client would lose its last answers.
@@ -151,6 +147,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> RespConnection<S> {
                 self.read(cx),
                 self.accept_commands(),
                 self.pipeline.poll_work(cx),
+                self.invalidate(),
                 self.pipeline.encode(&mut self.output),
                 self.write(cx),
                 self.follow_pops(cx),
@@ -251,40 +248,6 @@ impl<S: AsyncRead + AsyncWrite + Unpin> RespConnection<S> {
             self.session.show();
         }
         has_accepted
-    }
-
-    /// Closes a subscriber whose token has lost a grant, even if no message comes.
-    fn check_subscriptions(&mut self, cx: &mut Context<'_>) {
-        while self.session.client.has_subscribed.load(Relaxed)
-            && let Some(tokens) = &self.session.server().tokens
-            && (self.reload.as_mut()).is_none_or(|reload| reload.as_mut().poll(cx).is_ready())
-        {
-            self.reload = Some(Box::pin(tokens.next_reload()));
-            if !self.session.may_stay_subscribed() {
-                self.close(CloseReason::Revoked);
-            }
-        }
-    }
-
-    /// Takes messages while few bytes are unsent. The others wait where their memory is shared.
-    fn deliver(&mut self, cx: &Context<'_>) -> bool {
-        let mut has_changed = false;
-        while self.closing.is_none() && self.session.client.has_subscribed.load(Relaxed) {
-            let has_room = self.pipeline.has_room()
-                && self.pipeline.bytes() + self.output.len() < MESSAGES_BYTES;
-            match self.session.client.mailbox.poll_next(cx, has_room) {
-                Poll::Pending => break,
-                Poll::Ready(Ok(message)) if self.session.may_receive(&message.1.channel) => {
-                    let reply = PlannedReply::Known(message_reply(message));
-                    self.pipeline
-                        .push(CommandWork::Nothing, reply, self.session.version());
-                }
-                Poll::Ready(Ok(_) | Err(Dismissal::Missed)) => self.close(CloseReason::Missed),
-                Poll::Ready(Err(Dismissal::Unread)) => self.abandon(CloseReason::Unread),
-            }
-            has_changed = true;
-        }
-        has_changed
     }
 
     /// Follows the pops whose answers have left, and ends what a closing connection must not wait for.

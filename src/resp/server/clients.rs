@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
+use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
@@ -13,6 +14,7 @@ use crate::actors::view::client_board::ClientSource;
 use crate::clock::monotonic;
 use crate::dynamo::node_id::NodeId;
 use crate::executor::text::whole_number;
+use crate::resp::client::ClientState;
 use crate::resp::client::RespClient;
 use crate::resp::protocol::arguments::{Parsed, SYNTAX, count, fixed, is, shown};
 use crate::resp::protocol::encoder::RespVersion;
@@ -62,6 +64,28 @@ fn is_of_type(is_subscriber: bool, word: &[u8]) -> Parsed<bool> {
     }
 }
 
+fn flags_of(client: &RespClient, state: &ClientState) -> String {
+    let tracking = state.tracking.as_deref();
+    let flags = [
+        ('P', client.is_subscriber()),
+        ('t', tracking.is_some()),
+        ('R', tracking.is_some_and(|it| it.is_broken.load(Relaxed))),
+        (
+            'B',
+            tracking.is_some_and(|it| it.options.prefixes.is_some()),
+        ),
+    ];
+    let flags: String = flags
+        .into_iter()
+        .filter_map(|(flag, is_set)| is_set.then_some(flag))
+        .collect();
+    if flags.is_empty() {
+        "N".to_owned()
+    } else {
+        flags
+    }
+}
+
 impl ClientSource for RespServer {
     fn named(&self) -> Vec<NamedClient> {
         let mut all: Vec<_> = self.clients.lock().values().cloned().collect();
@@ -83,8 +107,8 @@ impl ClientSource for RespServer {
 }
 
 impl RespServer {
-    /// The lines of CLIENT LIST for the named clients of another node. Their id is 0, since each node counts its own ids,
-    /// and CLIENT KILL would close the wrong connection.
+    /// The lines of CLIENT LIST for the named clients of another node. Their id is 0, since CLIENT KILL reaches
+    /// only the connections of its own node.
     pub(in crate::resp) fn describe_remote(
         (node, clients): (&NodeId, &[NamedClient]),
         caller: Option<&Caller>,
@@ -114,15 +138,16 @@ impl RespServer {
         format!(
             "addr={} laddr={} fd=0 name={} age={} idle={} flags={} db={} sub={channels} psub={patterns} ssub={shards} \
              multi=-1 qbuf=0 qbuf-free=0 argv-mem=0 multi-mem=0 rbs=0 rbp=0 obl=0 oll=0 omem=0 tot-mem=0 events=r \
-             cmd={command} user={} redir=-1 resp={}",
+             cmd={command} user={} redir={} resp={}",
             address(client.address),
             self.address,
             String::from_utf8_lossy(state.name.as_deref().unwrap_or_default()),
             now.duration_since(client.opened).as_secs(),
             now.duration_since(at).as_secs(),
-            if client.is_subscriber() { 'P' } else { 'N' },
+            flags_of(client, &state),
             state.database,
             state.user.as_deref().unwrap_or("default"),
+            state.redirect(),
             if state.version == RespVersion::Two {
                 2
             } else {

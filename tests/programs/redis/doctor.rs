@@ -68,7 +68,7 @@ fn the_doctor_names_what_programs_would_miss_and_changes_nothing() {
     run(
         &mut source,
         &format!(
-            "PFADD \x1b[2Jseen a|PFADD \x1b[2Jseen b|CLIENT TRACKING off|SADD wide {members}|SADD full {members}|SREM full 0|\
+            "GEOADD \x1b[2Jseen 1 1 a|GEOADD \x1b[2Jseen 1 1 b|CLIENT UNPAUSE|SADD wide {members}|SADD full {members}|SREM full 0|\
          SET long {heavy}|CONFIG SET notify-keyspace-events Ex maxmemory 1gb maxmemory-policy allkeys-lru|\
          SELECT 3|HSET heavy a {heavy} b {heavy}|SELECT 17|SET a 1"
         ),
@@ -85,8 +85,8 @@ fn the_doctor_names_what_programs_would_miss_and_changes_nothing() {
     assert_lines(
         &said,
         &[
-            "change Quorate lacks PFADD (calls: 2)",
-            "change Quorate lacks CLIENT TRACKING",
+            "change Quorate lacks GEOADD (calls: 2)",
+            "change Quorate lacks CLIENT UNPAUSE",
             "change the server publishes keyspace events",
             "note   the server may evict keys. Quorate evicts only under a cache rule: quorate cache set redis/ --size 1GiB",
             "change an import would skip at least 1: strings over 1 MiB",

@@ -376,3 +376,44 @@ fn an_export_follows_a_stream_with_its_group() {
         assert_eq!(both.redis.ask(&words).text(), both.node.ask(&words).text());
     }
 }
+
+#[test]
+#[ignore = "make test"]
+fn hyperloglogs_move_from_redis_and_back_with_the_elements_of_concurrent_writes() {
+    let mut both = BothStores::start(&[]);
+    let many: Vec<_> = (0..5000).map(|it| it.to_string()).collect();
+    run(
+        &mut both.redis,
+        &format!(
+            "PFADD sparse a b|PFADD dense {}|PFCOUNT dense",
+            many.join(" ")
+        ),
+    );
+    both.command("import --from redis://HOST").ends(0, &[]);
+    let count =
+        |of: &mut RedisConnection, keys: &[&str]| of.ask(&[&["PFCOUNT"], keys].concat()).integer();
+    eventually(PATIENCE, "the node has PFADD", || {
+        !both.node.ask(&["PFADD", "sparse", "c"]).is_error()
+    });
+    run(&mut both.redis, "PFADD sparse c");
+    let wanted = count(&mut both.redis, &["sparse", "dense"]);
+    assert_eq!(count(&mut both.node, &["sparse", "dense"]), wanted);
+
+    // An imported line with two values leaves them side by side, as the two sides of a cut do.
+    let url = format!("http://{}/v1/redis%2F0%2F", both.cluster.nodes[0].client);
+    let values = ["sparse", "dense"]
+        .map(|key| Client::new().get(&format!("{url}{key}")).json()["value"][0].clone());
+    let file = both.cluster.dir.path().join("both.jsonl");
+    std::fs::write(
+        &file,
+        serde_json::json!({"key": "redis/0/both", "value": values}).to_string(),
+    )
+    .unwrap();
+    both.command(&format!("import {}", file.display()))
+        .ends(0, &[]);
+    assert_eq!(count(&mut both.node, &["both"]), wanted);
+    both.command("export --to redis://HOST --overwrite")
+        .ends(0, &[]);
+    both.assert_equal();
+    assert_eq!(count(&mut both.redis, &["both"]), wanted);
+}

@@ -5,6 +5,8 @@ go 1.26.0
 require (
 	github.com/hibiken/asynq v0.26.0
 	github.com/redis/go-redis/v9 v9.24.0
+	github.com/redis/rueidis v1.0.80
+	github.com/valkey-io/valkey-go v1.0.81
 )
 
 require (

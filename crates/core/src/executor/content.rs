@@ -2,9 +2,13 @@
 
 use bytes::Bytes;
 
+use super::HyperLogLog;
+use super::text::stored_string;
 use super::text::string_of;
 use crate::dynamo::command::{CommandError, HeldValue, KeyContent};
+use crate::dynamo::record::Body;
 use crate::dynamo::record::{EntrySample, FieldValue, Shape, ShownValue, State, ValueType};
+use crate::dynamo::version::Dot;
 use crate::wire::value::json;
 
 /// The latest of the values in a state as a reader sees it, unless a later one has expired. Every
@@ -42,8 +46,19 @@ pub(super) fn has_only_taken(state: &State) -> bool {
 
 /// What a state as a reader sees it shows.
 pub fn content(state: &State) -> Option<KeyContent> {
-    let ShownValue { shape, expires, .. } = latest(state)?;
+    let ShownValue {
+        shape,
+        expires,
+        dot,
+        ..
+    } = latest(state)?;
     let value = match shape {
+        Shape::Plain(body)
+            if state.siblings.len() > 1
+                && let Some(all) = union(state, (dot, body)) =>
+        {
+            all
+        }
         Shape::Plain(body) => HeldValue::Plain(body.value()?.clone(), body.media().cloned()),
         Shape::Counter(_) => HeldValue::Plain(json(shape), None),
         Shape::Entries(
@@ -74,6 +89,25 @@ pub fn content(state: &State) -> Option<KeyContent> {
         omitted: state.entries.excerpt.as_ref().map(|it| it.omitted),
         at_once: state.huge().map(|it| it.at_once),
     })
+}
+
+/// The union of the latest value and those beside it, if they are `HyperLogLog`s.
+fn union(state: &State, (dot, latest): (Dot, &Body)) -> Option<HeldValue> {
+    let text = |body: &Body| {
+        body.value().map(|it| {
+            if body.media().is_some() {
+                it.clone()
+            } else {
+                string_of(it)
+            }
+        })
+    };
+    let others = state.live().into_iter().filter(|(it, _)| it.dot != dot);
+    let all = stored_string(HyperLogLog::union(
+        &text(latest)?,
+        others.filter_map(|(it, _)| text(&it.body)),
+    )?);
+    Some(HeldValue::Plain(all.value()?.clone(), all.media().cloned()))
 }
 
 /// A sample of the content of a state. It is all of it unless that is an excerpt, which may hold other

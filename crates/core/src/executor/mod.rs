@@ -4,6 +4,7 @@
 mod content;
 mod ends;
 pub mod glob;
+mod hyperloglog;
 #[cfg(test)]
 mod laws;
 mod lists;
@@ -20,6 +21,7 @@ mod working_set;
 
 pub use content::{content, string};
 pub use ends::{END_BYTES, run_on_ends};
+pub use hyperloglog::{HyperLogLog, RegisterUnion};
 pub use reads::{read, version, wanted};
 pub(crate) use scores::follow;
 pub use scores::{ranked, ranking_of, score_of};
@@ -30,6 +32,7 @@ use bytes::Bytes;
 
 use self::content::{field_json, has_only_taken, holds, latest, sampled};
 use self::text::{decimal, decimal_sum, stored_field, stored_string, string_of, whole_number};
+use crate::dynamo::command::RegisterChange;
 use crate::dynamo::command::{
     BitField, CommandError, ExpiryCondition, HeldValue, KeyCommand, KeyContent, NewExpiry, Returned,
 };
@@ -152,6 +155,7 @@ impl CommandExecutor<'_> {
             KeyCommand::Pop(most, seed) => return self.pop(*most, *seed),
             KeyCommand::Bits(fields) => return self.bits(fields),
             KeyCommand::Score(change) => return self.score(change),
+            KeyCommand::Raise(change) => self.raise(change)?.into(),
             KeyCommand::Version => self.version(),
             // A sequence runs these, and no command holds them.
             KeyCommand::Rank(_)
@@ -296,6 +300,16 @@ impl CommandExecutor<'_> {
             self.set(text.into(), NewExpiry::Keep)?;
         }
         Ok(Returned::Numbers(results))
+    }
+
+    fn raise(&mut self, change: &RegisterChange) -> Outcome<bool> {
+        let old = HyperLogLog::of(self.content().as_ref())?;
+        let (is_new, mut all) = (old.is_none(), old.unwrap_or_default());
+        let has_changed = all.apply(change) || is_new;
+        if has_changed {
+            self.set(all.to_bytes(), NewExpiry::Keep)?;
+        }
+        Ok(has_changed)
     }
 
     fn pop(&mut self, most: usize, seed: u64) -> Outcome<Returned> {

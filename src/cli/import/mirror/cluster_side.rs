@@ -208,7 +208,7 @@ impl ClusterSide {
             Ok(
                 match &serde_json::from_slice::<ExportLine<'_>>(&body)?.values()[..] {
                     [only] => KeyHolding::Value(CopiedKey::of(only)?),
-                    _ => KeyHolding::Conflict,
+                    all => CopiedKey::union_of(all).map_or(KeyHolding::Conflict, KeyHolding::Value),
                 },
             )
         };

@@ -129,12 +129,21 @@ impl RespSession {
         Ok(RespReply::Map(fields.into()))
     }
 
-    fn client(&self, asked: &[u8], args: &[Bytes]) -> Parsed<RespReply> {
+    fn client(&mut self, asked: &[u8], args: &[Bytes]) -> Parsed<RespReply> {
+        if is(asked, "tracking") {
+            return self.set_tracking(args);
+        } else if let [word] = args
+            && is(asked, "caching")
+        {
+            return self.opt(word);
+        }
         let (server, caller) = (&self.server, self.caller().map(AsRef::as_ref));
         match args {
             _ if is(asked, "list") => server.list_clients(caller, args).map(RespReply::Text),
             _ if is(asked, "kill") => server.kill_clients((caller, self.client.id), args),
             _ if is(asked, "info") => Ok(RespReply::Text(server.describe(&self.client))),
+            _ if is(asked, "trackinginfo") => Ok(self.tracking_info()),
+            _ if is(asked, "getredir") => Ok(RespReply::Integer(self.client.state().redirect())),
             [name] => self.set_name(name).map(|()| RespReply::OK),
             [attribute, value] => check_library(attribute, value).map(|()| RespReply::OK),
             _ if is(asked, "id") => Ok(RespReply::Integer(self.client.id.cast_signed())),

@@ -31,6 +31,8 @@ const ANYWHERE: &str = "\
     sorted|sorted|sorted|sorted|sorted|sorted|sorted|sorted|sorted|sorted|sorted|sorted|sorted|sorted|sorted|\
     sorted|sorted|sorted|sorted|sorted|sorted|sorted|sorted|sorted|sorted|PUBLISH field value|\
     listed|listed|listed|listed|listed|listed|listed|listed|listed|listed|listed|listed|listed|listed|listed|\
+    PFADD sketch value*|PFADD sketch field+|PFADD sketch field+|PFMERGE sketch sketch*|GET sketch-name|\
+    PFADD COUNTED field+|PFMERGE COUNTED sketch+|PFCOUNT COUNTED|PFCOUNT sketch sketch+|\
     connection|connection|server";
 
 /// The members of `NAMES` all have the same score, which ranges of names need.
@@ -168,6 +170,11 @@ const PHRASES: &[(&str, &str)] = &[
     ("counter", "counter-key|counter-key|counter-key|key"),
     ("hash", "hash-key|hash-key|hash-key|hash-key|hash-key|key"),
     ("set", "set-key|set-key|set-key|set-key|set-key|key"),
+    // Redis changes the bytes of a key that is counted alone, so `COUNTED` is never read.
+    (
+        "sketch",
+        "sketch-name|sketch-name|sketch-name|sketch-name|key",
+    ),
     ("value", "text|text|integer|float"),
     ("string-value", "string value"),
     ("field-value", "field value"),
@@ -209,6 +216,7 @@ const WORDS: &[(&str, &[u8])] = &[
     ("hash-key", b"h|h|h\xff\0\r\n"),
     ("set-key", b"m|m|m\xc3\xa9|[m]*"),
     ("zset-key", b"z|z|z|z2"),
+    ("sketch-name", b"p|p|p2"),
     ("list-key", b"l|l|l|l2"),
     ("stream-key", b"x|x|x|x|x|x2"),
     ("id", b"0|1|1-0|1-1|1-1|1-2|1-3|2|2-1|3-5"),

@@ -72,6 +72,8 @@ pub enum KeyCommand {
     Stream(Box<StreamCommand>),
     /// Reads the ends of a list or a stream. Only an owner runs it, for the lock of a transaction.
     ReadEnds(ValueType),
+    /// Raises registers of a `HyperLogLog`, which is a string. Returns 1 if that has changed, or is new.
+    Raise(RegisterChange),
 }
 
 /// See the methods of [`KeyCommand`] that have these names.
@@ -103,6 +105,15 @@ pub struct ScoreChange {
     pub counts_changes: bool,
     /// Whether the score is added.
     pub adds: bool,
+}
+
+/// What `PFADD` or `PFMERGE` does to a `HyperLogLog`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RegisterChange {
+    /// Registers by their numbers, each with its least rank. They are applied in this order.
+    pub ranks: Vec<(u16, u8)>,
+    /// For a merge: whether one of its sources is dense, which makes the result so.
+    pub merges_dense: Option<bool>,
 }
 
 /// A script with its arguments, and what its caller may do with its key.
@@ -183,6 +194,7 @@ impl KeyCommand {
             Self::Add(..) | Self::AddDecimal(..) => (Writes, true, false, Plain),
             Self::Pop(..) | Self::Bits(_) => (Writes, true, false, Lifetimes),
             Self::PopRanks(..) => (Writes, true, false, Transactions),
+            Self::Raise(_) => (Writes, false, false, Level::Strong),
             Self::Score(change) => (Writes, change.adds, false, Lifetimes),
             Self::RemoveSpan(_) => (Writes, false, false, Lifetimes),
             Self::List(it) => {
@@ -279,6 +291,7 @@ impl KeyCommand {
             | Self::Expire(..)
             | Self::ExpireIn(..)
             | Self::Splice(..)
+            | Self::Raise(_)
             | Self::Bits(_)
             | Self::ReadSample(_)
             | Self::Pop(..)
@@ -377,6 +390,7 @@ impl KeyCommand {
             Self::List(command) => command.size(),
             Self::Stream(command) => command.size(),
             Self::Bits(fields) => 96 * fields.len(),
+            Self::Raise(change) => 8 * change.ranks.len(),
             Self::Score(change) => change.members.iter().map(|(name, _)| 32 + name.len()).sum(),
             Self::Rank(query) => query.size(),
             Self::RemoveSpan(span) => RankQuery::all(span.clone()).size(),

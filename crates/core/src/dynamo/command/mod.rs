@@ -8,7 +8,9 @@ mod returned;
 
 pub use bits::{BitAction, BitField, BitOverflow};
 pub use held::{HeldValue, KeyContent};
-pub use key_command::{ExpiryCondition, KeyCommand, LuaCall, NewExpiry, ScoreChange};
+pub use key_command::{
+    ExpiryCondition, KeyCommand, LuaCall, NewExpiry, RegisterChange, ScoreChange,
+};
 pub use queues::{
     ClaimTerms, DeliveryTime, GroupCommand, IdRange, KeptEntries, ListCommand, NewId, RecordEnds,
     ReplyTree, Settlement, StreamCommand, StreamTrim, TAKEN_MS, TakenPop,

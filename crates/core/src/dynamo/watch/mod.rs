@@ -14,9 +14,11 @@ mod rereads;
 mod round;
 #[cfg(test)]
 mod tests;
+mod tracked;
 
 pub use backlog::{BACKLOG_KEYS, Backlog, ResetReason, SentStates, fingerprint};
 pub use commit_log::{CommitLog, LogCursor, LogPosition, NoticeCall, Notices};
 pub use interest::{Interest, prefixes_of};
 pub use rereads::{Reread, Rereads, is_provisional};
 pub use round::{LogPage, RoundCursor, RoundProgress, round_quorum};
+pub use tracked::{SeenState, TrackedKeys};

@@ -1,0 +1,484 @@
+//! Follows the changes of all Redis keys while some client of this node caches them.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::future::pending;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
+use tokio::sync::{Notify, watch};
+use tokio::task::yield_now;
+use tokio::time::{sleep, timeout};
+
+use super::RespServer;
+use crate::actors::requests::request::{Options, Read};
+use crate::actors::watch::hub::{WatchHub, WatchRegistration};
+use crate::actors::watch::reader::WatchReader;
+use crate::dynamo::command::{KeyCommand, Returned};
+use crate::dynamo::key::Key;
+use crate::dynamo::watch::{SeenState, TrackedKeys, prefixes_of};
+use crate::executor::{read, wanted};
+use crate::limits::{PoolCharge, Traffic};
+use crate::resp::client::{RespClient, Tracking, TrackingOptions, name_in};
+use crate::resp::protocol::arguments::NO_ENTRIES;
+use crate::security::tokens::{Caller, Grant};
+
+/// The most keys that are read at once. The clients of further changed keys are told without a comparison.
+const CHECKS_AT_ONCE: usize = 256;
+/// How long a command waits until the node follows the changes. If that begins later, its client must forget all keys.
+const BEGIN_TIME: Duration = Duration::from_secs(2);
+/// The table may take this fraction of the node's memory, and less under pressure.
+const MEMORY_FRACTION: u64 = 16;
+const PRESSURE_FRACTION: usize = 8;
+/// The longest wait for an expiry, since the cluster's time may be corrected meanwhile.
+const EXPIRY_WAIT: Duration = Duration::from_secs(1);
+
+/// The reads whose results make a [`SeenState`].
+pub(in crate::resp) const STATE_READS: [KeyCommand; 2] = [KeyCommand::Version, NO_ENTRIES];
+
+pub(in crate::resp) fn version_in(result: &Returned) -> Option<i64> {
+    if let Returned::Number(version) = result {
+        Some(*version)
+    } else {
+        None
+    }
+}
+
+pub(in crate::resp) fn state_in(results: &[Returned]) -> Option<SeenState> {
+    let [version, Returned::Content(content)] = results else {
+        return None;
+    };
+    Some(SeenState {
+        version: version_in(version)?,
+        expires: content.as_ref().and_then(|it| it.expires),
+    })
+}
+
+/// One for each node.
+#[derive(Debug)]
+pub struct CacheTracker {
+    hub: WatchHub,
+    traffic: Arc<Traffic>,
+    most_bytes: usize,
+    state: Mutex<TrackerState>,
+    /// Wakes the task that follows the changes.
+    changed: Notify,
+    is_following: watch::Sender<bool>,
+    /// The worker thread that has this runs that task.
+    turn: tokio::sync::Mutex<()>,
+}
+
+#[derive(Debug)]
+struct TrackerState {
+    table: TrackedKeys,
+    charge: PoolCharge,
+    trackings: BTreeMap<u64, Arc<Tracking>>,
+    /// The clients with `BCAST`, by their prefixes.
+    listeners: BTreeMap<Bytes, BTreeSet<u64>>,
+    due: Vec<(Key, CheckCause)>,
+    is_wanted: bool,
+    last_number: u64,
+}
+
+/// Why a key is read.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum CheckCause {
+    Notice,
+    /// A client has read it, and the tracker does not know whether it expires.
+    Expiry,
+}
+
+impl TrackerState {
+    /// The clients that listen to a prefix of the key, and may read it.
+    fn listeners_of(&self, key: &Key) -> Vec<u64> {
+        let may_read = |number: &u64| {
+            let mut callers = self
+                .trackings
+                .get(number)
+                .into_iter()
+                .flat_map(|it| &it.caller);
+            callers.all(|it| it.may(Grant::Read, key.as_bytes()))
+        };
+        prefixes_of(&self.listeners, &name_in(key))
+            .flatten()
+            .copied()
+            .filter(may_read)
+            .collect()
+    }
+
+    fn tell(&self, key: &Key, clients: &[u64]) {
+        clients
+            .iter()
+            .filter_map(|it| self.trackings.get(it))
+            .for_each(|it| it.tell(Some(key)));
+    }
+
+    fn observe(&mut self, key: &Key, now: Option<SeenState>) {
+        let told = self.table.observe(key, now, &self.listeners_of(key));
+        self.tell(key, &told);
+    }
+
+    fn invalidate_all(&mut self, is_meant: impl Fn(&Tracking) -> bool) {
+        self.table.clear();
+        self.trackings
+            .values()
+            .filter(|it| is_meant(it))
+            .for_each(|it| it.tell(None));
+    }
+}
+
+impl CacheTracker {
+    /// A tracker for a node with so much memory.
+    pub fn new(hub: WatchHub, traffic: Arc<Traffic>, memory: u64) -> Self {
+        let state = TrackerState {
+            table: TrackedKeys::default(),
+            charge: traffic.retained.charge(0),
+            trackings: BTreeMap::new(),
+            listeners: BTreeMap::new(),
+            due: Vec::new(),
+            is_wanted: false,
+            last_number: 0,
+        };
+        Self {
+            hub,
+            traffic,
+            most_bytes: usize::try_from(memory / MEMORY_FRACTION).unwrap_or(usize::MAX),
+            state: Mutex::new(state),
+            changed: Notify::new(),
+            is_following: watch::Sender::new(false),
+            turn: tokio::sync::Mutex::new(()),
+        }
+    }
+
+    fn lock(&self) -> MutexGuard<'_, TrackerState> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Changes the state, and keeps the table within its memory.
+    fn change(&self, change: impl FnOnce(&mut TrackerState)) {
+        let state = &mut *self.lock();
+        let first_end = state.table.first_end().map(|it| it.0);
+        change(state);
+        let most = self.most_bytes
+            / if self.traffic.is_under_pressure() {
+                PRESSURE_FRACTION
+            } else {
+                1
+            };
+        while let Some((key, clients)) = state.table.evict(most) {
+            state.tell(&key, &clients);
+        }
+        state.charge.resize(state.table.bytes());
+        if !state.due.is_empty() || state.table.first_end().map(|it| it.0) != first_end {
+            self.changed.notify_one();
+        }
+    }
+
+    /// The numbers of tracking clients, of the keys that they have read, and of their prefixes.
+    pub(in crate::resp) fn counts(&self) -> [usize; 3] {
+        let state = self.lock();
+        [
+            state.trackings.len(),
+            state.table.read_keys(),
+            state.listeners.len(),
+        ]
+    }
+
+    fn new_number(&self) -> u64 {
+        let last = &mut self.lock().last_number;
+        *last += 1;
+        *last
+    }
+
+    fn replace(&self, old: Option<&Tracking>, new: Option<Arc<Tracking>>) {
+        let state = &mut *self.lock();
+        if let Some(old) = old {
+            state.trackings.remove(&old.number);
+            for prefix in old.options.prefixes.iter().flatten() {
+                let numbers = state.listeners.entry(prefix.clone()).or_default();
+                numbers.remove(&old.number);
+                if numbers.is_empty() {
+                    state.listeners.remove(prefix);
+                }
+            }
+        }
+        if let Some(new) = new {
+            for prefix in new.options.prefixes.iter().flatten() {
+                state
+                    .listeners
+                    .entry(prefix.clone())
+                    .or_default()
+                    .insert(new.number);
+                state.is_wanted = true;
+            }
+            state.trackings.insert(new.number, new);
+        }
+        self.changed.notify_one();
+    }
+
+    /// Tells every client to forget all keys.
+    pub(in crate::resp) fn invalidate_all(&self) {
+        self.change(|state| state.invalidate_all(|_| true));
+    }
+
+    /// Returns when every later change reaches this client.
+    pub(in crate::resp) async fn begin(&self, tracking: &Tracking) {
+        if !tracking.has_begun.load(Relaxed) {
+            self.lock().is_wanted = true;
+            self.changed.notify_one();
+            drop(timeout(BEGIN_TIME, self.is_following.subscribe().wait_for(|it| *it)).await);
+            tracking.has_begun.store(true, Relaxed);
+        }
+    }
+
+    pub(in crate::resp) fn notices_of(&self, key: &Key) -> u64 {
+        self.lock().table.notices_of(key)
+    }
+
+    /// Whether a change of the key may be reported to this client.
+    pub(in crate::resp) fn is_told_of(&self, key: &Key, tracking: &Tracking) -> bool {
+        tracking.options.prefixes.is_some() || self.lock().table.has(key)
+    }
+
+    /// Notes a read with what is known of its result. `notices` is the key's count from before the read.
+    pub(in crate::resp) fn note_read(
+        &self,
+        key: &Key,
+        tracking: &Tracking,
+        (version, seen): (Option<i64>, Option<SeenState>),
+        notices: u64,
+    ) {
+        self.change(|state| {
+            // A listener is told of every change anyway.
+            if tracking.options.prefixes.is_none() {
+                state.table.read(key, tracking.number, version);
+                if state.table.notices_of(key) != notices {
+                    state.due.push((key.detached(), CheckCause::Notice));
+                }
+            }
+            match seen.map(|it| it.expires) {
+                Some(Some(end)) => state.table.expect_end(key, end),
+                Some(None) => {}
+                None => state.due.push((key.detached(), CheckCause::Expiry)),
+            }
+        });
+    }
+
+    /// Invalidates a key right behind the reply to the client's own write, so that it never reads its older copy.
+    pub(in crate::resp) fn note_own_write(&self, key: &Key, tracking: &Tracking) {
+        if self.lock().table.forget(key, tracking.number) {
+            tracking.tell(Some(&key.detached()));
+        }
+    }
+
+    pub(in crate::resp) fn begin_write(&self, key: &Key, tracking: &Tracking) {
+        self.change(|state| state.table.begin_write(key, tracking.number));
+    }
+
+    pub(in crate::resp) fn end_write(
+        &self,
+        key: &Key,
+        tracking: &Tracking,
+        versions: Option<[i64; 2]>,
+    ) {
+        self.change(|state| {
+            if state.table.end_write(
+                key,
+                (tracking.number, tracking.options.prefixes.is_some()),
+                versions,
+            ) {
+                state.due.push((key.detached(), CheckCause::Notice));
+            }
+        });
+    }
+
+    /// Takes the notices and the expiries up to `now`. Returns the keys to read, of which there may be `room`, and
+    /// whether more notices wait.
+    fn take_due(
+        &self,
+        notices: &WatchRegistration,
+        now: u64,
+        room: usize,
+    ) -> (Vec<(Key, CheckCause)>, bool) {
+        let Ok(keys) = notices.take(CHECKS_AT_ONCE) else {
+            notices.clear();
+            self.invalidate_all();
+            return (Vec::new(), true);
+        };
+        let (mut due, has_more) = (Vec::new(), keys.len() == CHECKS_AT_ONCE);
+        self.change(|state| {
+            due = std::mem::take(&mut state.due);
+            for key in keys {
+                if state.table.notice(&key) || !state.listeners_of(&key).is_empty() {
+                    due.push((key.detached(), CheckCause::Notice));
+                }
+            }
+            for (key, _) in due.drain(room.min(due.len())..) {
+                state.observe(&key, None);
+            }
+            while let Some((_, key)) = state.table.first_end().filter(|it| it.0 <= now).cloned() {
+                state.observe(&key, None);
+            }
+        });
+        (due, has_more)
+    }
+
+    /// Ends the following if no client tracks.
+    fn stops(&self) -> bool {
+        let state = &mut *self.lock();
+        if state.trackings.is_empty() {
+            state.table.clear();
+            state.charge.resize(0);
+            state.is_wanted = false;
+            self.is_following.send_replace(false);
+        }
+        state.trackings.is_empty()
+    }
+}
+
+impl RespServer {
+    /// Sets the options of a client's tracking, or turns that off. Keys that it has read stay tracked under new options.
+    pub(in crate::resp) fn track(
+        &self,
+        client: &Arc<RespClient>,
+        caller: Option<&Arc<Caller>>,
+        options: Option<TrackingOptions>,
+    ) {
+        let old = client.state().tracking.take();
+        let new = options.map(|options| {
+            let target = options.redirect.map_or(Some(client.clone()), |id| {
+                self.clients.lock().get(&id).cloned()
+            });
+            let number = old
+                .as_ref()
+                .map_or_else(|| self.tracker.new_number(), |it| it.number);
+            let new = Tracking::new(
+                (number, options),
+                (client, caller.cloned()),
+                target.as_ref(),
+                &self.channels,
+            );
+            new.has_begun.store(
+                old.as_ref().is_some_and(|it| it.has_begun.load(Relaxed)),
+                Relaxed,
+            );
+            new
+        });
+        self.tracker.replace(old.as_deref(), new.clone());
+        client.is_tracking.store(new.is_some(), Relaxed);
+        client.state().tracking = new;
+    }
+
+    /// Serves the tracking clients of all worker threads, for as long as the node runs.
+    pub(in crate::resp) async fn serve_tracking(
+        self: Arc<Self>,
+        reader: WatchReader,
+        options: Options,
+    ) {
+        let tracker = &self.tracker;
+        let _turn = tracker.turn.lock().await;
+        loop {
+            while !tracker.lock().is_wanted {
+                tracker.changed.notified().await;
+            }
+            let notices = tracker.hub.listen_for_caches(b"redis/").await;
+            tracker.change(|state| state.invalidate_all(|it| it.has_begun.load(Relaxed)));
+            tracker.is_following.send_replace(true);
+            self.follow_changes((&reader, &options), &notices).await;
+        }
+    }
+
+    async fn follow_changes(&self, reader: (&WatchReader, &Options), notices: &WatchRegistration) {
+        let (tracker, mut checks) = (&self.tracker, FuturesUnordered::new());
+        while !tracker.stops() {
+            let now = self.time.estimate();
+            let (due, has_more) = tracker.take_due(notices, now, CHECKS_AT_ONCE - checks.len());
+            checks.extend(
+                due.into_iter()
+                    .map(|(key, cause)| self.check_tracked(reader, key, cause)),
+            );
+            let first_end = tracker
+                .lock()
+                .table
+                .first_end()
+                .map(|it| it.0.saturating_sub(now));
+            let pause = async {
+                match first_end {
+                    _ if has_more => yield_now().await,
+                    Some(left) => sleep(Duration::from_millis(left).min(EXPIRY_WAIT)).await,
+                    None => pending().await,
+                }
+            };
+            tokio::select! {
+                biased;
+                Some(()) = checks.next() => {}
+                () = notices.changed() => {}
+                () = tracker.changed.notified() => {}
+                () = pause => {}
+            }
+        }
+    }
+
+    /// Reads a key. If that fails, its clients are told.
+    async fn check_tracked(
+        &self,
+        (reader, options): (&WatchReader, &Options),
+        key: Key,
+        cause: CheckCause,
+    ) {
+        let found = reader
+            .read(Read {
+                key: key.clone(),
+                wanted: wanted(&STATE_READS),
+                options: options.clone(),
+            })
+            .await;
+        let now = found
+            .ok()
+            .and_then(|it| state_in(&read(&it.state, &STATE_READS)));
+        self.tracker
+            .change(|state| match now.filter(|_| cause == CheckCause::Expiry) {
+                Some(now) => now
+                    .expires
+                    .into_iter()
+                    .for_each(|end| state.table.expect_end(&key, end)),
+                None => state.observe(&key, now),
+            });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::connections::Connections;
+    use crate::testing::fake::key;
+
+    #[test]
+    fn a_read_that_has_overlapped_a_notice_is_checked() {
+        let (server, client) = (
+            RespServer::for_tests(Connections::at_most(1)),
+            Arc::<RespClient>::default(),
+        );
+        server.track(&client, None, Some(TrackingOptions::default()));
+        let (tracker, tracking, key) = (
+            &server.tracker,
+            client.state().tracking.clone().unwrap(),
+            key("redis/0/k"),
+        );
+        let seen = (
+            Some(1),
+            Some(SeenState {
+                version: 1,
+                expires: None,
+            }),
+        );
+        let before = tracker.notices_of(&key);
+        assert!(!tracker.lock().table.notice(&key));
+        tracker.note_read(&key, &tracking, seen, before);
+        tracker.note_read(&key, &tracking, seen, tracker.notices_of(&key));
+        assert_eq!(tracker.lock().due, [(key, CheckCause::Notice)]);
+    }
+}
