@@ -1,6 +1,6 @@
 # The project's commands. `make test` changes nothing in the project; `make fix` does.
 
-.PHONY: test test-full test-quick test-components test-clients test-packages test-redis-more test-largest \
+.PHONY: test test-full test-quick test-components test-clients test-packages test-redis-more test-applications test-largest \
 	lint fix bench bench-waits faults soak soak-simulation soak-nodes simulate mutants release-check image pictures bench-large bench-huge deny first-steps check-macos packages tools programs rust release drivers
 
 # What the tests drive beside Quorate itself: the program, and the Debian package it comes in.
@@ -37,6 +37,12 @@ test-packages:
 test-redis-more: tools
 	@tests/gate.sh test program
 	tests/redis_programs/test.sh target/gate/quorate $(TOOLS)/clients more.py
+
+# Gitea, n8n and Airflow, against Redis and against three nodes, with kills. Needs micromamba, and says how to get it.
+test-applications: rust
+	@tests/tools.sh redis-server nginx-1.22 nginx-stream
+	@tests/gate.sh test program
+	tests/applications/test.sh target/gate/quorate $(TOOLS)/applications
 
 # A hash at its limits, on nodes with the least memory. Its reads need an optimised build to meet their deadline.
 test-largest: release

@@ -30,6 +30,7 @@ stages=$(sed -n 's/^stages=(\(.*\))$/\1/p' tests/gate.sh)
 for stage in ${stages:?tests/gate.sh has no line that lists its stages}; do
 	define "full-$stage" 180 test-full "STAGES=$stage"
 done
+define test-applications 120
 define test-largest 90
 define first-steps 90
 define image 90

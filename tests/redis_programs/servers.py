@@ -14,7 +14,7 @@ from typing import Any
 import redis
 
 HOST = "127.0.0.1"
-HERE = Path(__file__).parent
+HERE = Path(__file__).resolve().parent
 ROOT = HERE.parent.parent
 TOOLS = ROOT / "target/tools/bin"
 # Where a node of `quorate dev` listens for Redis clients, above its base port.
@@ -28,9 +28,9 @@ def free_port() -> int:
 
 
 @contextlib.contextmanager
-def running(command: list[str], ports: list[int]) -> Iterator[subprocess.Popen[bytes]]:
-    """Run a server, and wait until it listens on these ports."""
-    with subprocess.Popen(command, stdin=subprocess.DEVNULL) as process:
+def running(command: list[str], ports: list[int], **options: Any) -> Iterator[subprocess.Popen[bytes]]:
+    """Run a server, and wait until it listens on these ports. The options are those of `Popen`."""
+    with subprocess.Popen(command, stdin=subprocess.DEVNULL, **options) as process:
         try:
             deadline = time.monotonic() + 120
             for port in ports:
@@ -43,11 +43,11 @@ def running(command: list[str], ports: list[int]) -> Iterator[subprocess.Popen[b
             process.terminate()
 
 
-def wait_until(condition: Callable[[], object], what: str) -> None:
-    deadline = time.monotonic() + 60
+def wait_until(condition: Callable[[], object], what: str, seconds: float = 60, pause: float = 0.02) -> None:
+    deadline = time.monotonic() + seconds
     while not condition():
         assert time.monotonic() < deadline, f"timed out waiting until {what}"
-        time.sleep(0.02)
+        time.sleep(pause)
 
 
 def is_open(port: int) -> bool:
