@@ -13,8 +13,8 @@ PATH=$venv/bin:$PWD/clients/typescript/node_modules/.bin:$PATH
 
 ruff check --no-cache --quiet
 ruff format --no-cache --quiet --check
-# tests/redis_programs/test.sh checks the types in its folder, which needs other packages.
-ruff check --no-cache --show-files | grep -E '\.pyi?$' | grep -vF "$(pwd -P)/tests/redis_programs/" |
+# tests/redis_programs and tests/applications check the types in their folders, which need other packages.
+ruff check --no-cache --show-files | grep -E '\.pyi?$' | grep -vF -e "$(pwd -P)/tests/redis_programs/" -e "$(pwd -P)/tests/applications/" |
   xargs -d '\n' mypy --config-file clients/python/pyproject.toml --cache-dir "$venv/mypy" --no-error-summary
 
 biome lint --error-on-warnings

@@ -89,6 +89,10 @@ impl TrackingOptions {
         }
         let refusals = [
             (
+                new.redirect.is_some_and(|it| it.cast_signed() <= 0),
+                "ERR The client ID you want redirect to does not exist",
+            ),
+            (
                 !bcast && !named.is_empty(),
                 "ERR PREFIX option requires BCAST mode to be enabled",
             ),

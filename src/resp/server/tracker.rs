@@ -227,9 +227,14 @@ impl CacheTracker {
     /// Returns when every later change reaches this client.
     pub(in crate::resp) async fn begin(&self, tracking: &Tracking) {
         if !tracking.has_begun.load(Relaxed) {
+            let mut is_following = self.is_following.subscribe();
+            let must_wait = !*is_following.borrow_and_update();
             self.lock().is_wanted = true;
             self.changed.notify_one();
-            drop(timeout(BEGIN_TIME, self.is_following.subscribe().wait_for(|it| *it)).await);
+            // If the client has turned its tracking off meanwhile, the following ends again at once.
+            if must_wait {
+                drop(timeout(BEGIN_TIME, is_following.changed()).await);
+            }
             tracking.has_begun.store(true, Relaxed);
         }
     }

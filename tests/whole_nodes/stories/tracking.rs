@@ -5,7 +5,7 @@ use std::time::Duration;
 use quorate_lab::harness::node::NodeProcess;
 use rustix::process::Signal;
 use serde_json::json;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use super::strong::{ask_for_rule, until_in_force};
 use super::{RedisTalk, numbered, start, talk, within};
@@ -109,9 +109,23 @@ fn a_client_is_told_once_of_each_change_of_a_key_that_it_has_read() {
         assert_eq!(client.told().await, "k");
         talk(here, "FLUSHALL").await;
         assert_eq!(client.told().await, ALL);
+        if world.seed == 2 {
+            client.say("GET k").await;
+            client.0.0.send(b"BLPOP none 1\r\n").await.unwrap();
+            talk(there, "SET k 9").await;
+            assert_eq!(
+                client.0.0.receive().await.unwrap().raw[0],
+                b'>',
+                "a blocked client is told at once"
+            );
+            client.0.0.receive().await.unwrap();
+        }
         client.say("GET k|CLIENT TRACKING OFF").await;
         talk(there, "SET k 9").await;
         assert_eq!(client.told().await, "");
+        let began = Instant::now();
+        talk(here, "CLIENT TRACKING ON|GET k|RESET").await;
+        assert!(began.elapsed() < Duration::from_millis(500));
     });
 }
 

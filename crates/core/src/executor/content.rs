@@ -16,6 +16,18 @@ use crate::wire::value::json;
 pub(super) fn latest(state: &State) -> Option<ShownValue<'_>> {
     let values = state.values().into_iter();
     let latest = values.max_by_key(|value| (value.written, value.dot))?;
+    if state.siblings.len() > 1 && is_hyperloglog(&latest) {
+        // Concurrent ones are one value, which lives as long as any of them.
+        let ends = state
+            .values()
+            .into_iter()
+            .filter(is_hyperloglog)
+            .map(|it| it.expires);
+        return Some(ShownValue {
+            expires: ends.max_by_key(|it| it.unwrap_or(u64::MAX))?,
+            ..latest
+        });
+    }
     // A counter has the time of its base, but a later addition shows that it is in use.
     let is_counter = matches!(latest.shape, Shape::Counter(_));
     let additions = state
@@ -27,6 +39,20 @@ pub(super) fn latest(state: &State) -> Option<ShownValue<'_>> {
         .map(|item| item.written)
         .fold(latest.written, u64::max);
     (used >= state.expired_stamp()).then_some(latest)
+}
+
+fn text_of(body: &Body) -> Option<Bytes> {
+    body.value().map(|it| {
+        if body.media().is_some() {
+            it.clone()
+        } else {
+            string_of(it)
+        }
+    })
+}
+
+fn is_hyperloglog(value: &ShownValue<'_>) -> bool {
+    matches!(value.shape, Shape::Plain(body) if text_of(body).is_some_and(|it| HyperLogLog::parse(&it).is_ok()))
 }
 
 /// Whether a state as a reader sees it shows a value. That must have this type, or else be a string.
@@ -93,19 +119,10 @@ pub fn content(state: &State) -> Option<KeyContent> {
 
 /// The union of the latest value and those beside it, if they are `HyperLogLog`s.
 fn union(state: &State, (dot, latest): (Dot, &Body)) -> Option<HeldValue> {
-    let text = |body: &Body| {
-        body.value().map(|it| {
-            if body.media().is_some() {
-                it.clone()
-            } else {
-                string_of(it)
-            }
-        })
-    };
     let others = state.live().into_iter().filter(|(it, _)| it.dot != dot);
     let all = stored_string(HyperLogLog::union(
-        &text(latest)?,
-        others.filter_map(|(it, _)| text(&it.body)),
+        &text_of(latest)?,
+        others.filter_map(|(it, _)| text_of(&it.body)),
     )?);
     Some(HeldValue::Plain(all.value()?.clone(), all.media().cloned()))
 }

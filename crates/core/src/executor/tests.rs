@@ -65,6 +65,48 @@ fn additions_on_both_sides_of_a_cut_add_up_and_of_two_strings_the_later_is_shown
 }
 
 #[test]
+fn hyperloglogs_of_both_sides_are_one_value_with_the_longest_lifetime() {
+    let side = |now, element: &[u8], millis| {
+        let add = KeyCommand::Raise(RegisterChange {
+            ranks: vec![HyperLogLog::register_of(element)],
+            merges_dense: None,
+        });
+        run(
+            &State::default(),
+            now,
+            &[
+                add,
+                KeyCommand::ExpireIn(millis, ExpiryCondition::default()),
+            ],
+        )
+        .0
+    };
+    let count = |state: &State, now| {
+        let content = content(&state.at(now));
+        (
+            HyperLogLog::of(content.as_ref())
+                .unwrap()
+                .map(|it| it.count()),
+            content.and_then(|it| it.expires),
+        )
+    };
+    let both = sync(&side(1, b"a", 900), &side(2, b"b", 100));
+    assert_eq!(
+        [count(&both, 3), count(&both, 500)],
+        [(Some(2), Some(901)), (Some(1), Some(901))]
+    );
+    let (after, _) = run(
+        &both,
+        3,
+        &[KeyCommand::Raise(RegisterUnion::default().into())],
+    );
+    assert_eq!(
+        (count(&after, 500), after.values().len()),
+        ((Some(2), Some(901)), 1)
+    );
+}
+
+#[test]
 fn commands_of_one_list_see_each_other_and_a_refused_one_stops_none() {
     let add = KeyCommand::Add(None, 5);
     let commands = [

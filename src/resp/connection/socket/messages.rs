@@ -12,6 +12,7 @@ use crate::metrics::redis::CloseReason;
 use crate::resp::client::is_redirected;
 use crate::resp::commands::channels::message_reply;
 use crate::resp::connection::pipeline::{CommandWork, PlannedReply};
+use crate::resp::protocol::encoder::encoded_bytes;
 
 /// A subscriber takes no more messages while this many bytes are unsent.
 const MESSAGES_BYTES: usize = 32 * 1024;
@@ -79,16 +80,22 @@ impl<S: AsyncRead + AsyncWrite + Unpin> RespConnection<S> {
     /// Sends invalidations. They wait behind the replies to earlier commands, so none overtakes the read that it is about.
     pub(super) fn invalidate(&mut self) -> bool {
         let mut has_changed = false;
+        // The reply of a blocked command may never come.
+        let is_blocked =
+            || self.pipeline.len() == 1 && self.pipeline.is_running() && self.session.may_wait();
+        let passes = self.session.client.stale.is_due() && is_blocked();
         while self.session.client.stale.is_due()
             && self.closing.is_none()
-            && self.has_room_for_messages()
+            && (self.has_room_for_messages() || passes && self.output.len() < MESSAGES_BYTES)
         {
             for message in self.session.next_invalidations() {
-                self.pipeline.push(
-                    CommandWork::Nothing,
-                    PlannedReply::Known(message),
-                    self.session.version(),
-                );
+                let (version, bytes) = (self.session.version(), encoded_bytes(&message));
+                if passes {
+                    self.output.push(version, message, bytes);
+                } else {
+                    self.pipeline
+                        .push(CommandWork::Nothing, PlannedReply::Known(message), version);
+                }
             }
             has_changed = true;
         }
