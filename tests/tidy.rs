@@ -145,6 +145,8 @@ fn the_first_documents_are_short() {
         .filter(|(path, _)| root.join(path).exists());
     let long = there.filter_map(|(path, most)| too_long(path, &source::read(path), *most));
     none(&long.collect::<Vec<_>>());
+    let words = source::read("README.md").split_whitespace().count();
+    assert!(words < 1200, "README.md has {words} words");
 }
 
 fn too_long(path: &str, text: &str, most: usize) -> Option<String> {

@@ -14,8 +14,8 @@ from nodes import DIVISOR, GIB, WORK, missed, processes, say
 from sizes import churn, largest, speed
 
 RUNS = {it.__name__: it for it in (speed, churn, largest, faults, moves)}
-# Speed and churn keep one core busy each, and take each of their ratios from alternating rounds.
-STEPS = [("faults",), ("speed", "churn"), ("largest",), ("moves",)]
+# The runs of one step keep one core busy each, and take each of their ratios from alternating rounds.
+STEPS = [("faults",), ("speed", "churn"), ("largest", "moves")]
 DISK = 25 * GIB // DIVISOR
 
 

@@ -109,7 +109,7 @@ impl StoreClient {
         let mut connection = match self.connection.take() {
             Some(connection) => connection,
             None if op.is_http() => StoreConnection::Http(Connection::open(address, None).await?),
-            None if self.kind == StoreKind::Etcd => {
+            None if self.kind.is_etcd() => {
                 StoreConnection::Etcd(EtcdClient::connect(address).await?)
             }
             None => StoreConnection::Redis(RedisClient::connect(address, None).await?),

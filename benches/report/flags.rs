@@ -26,7 +26,7 @@ pub(crate) struct ReportFlags {
     #[arg(
         long,
         value_delimiter = ',',
-        default_value = "quorate,strong,etcd,valkey,redis"
+        default_value = "quorate,strong,etcd,etcd-go,valkey,redis"
     )]
     #[arg(default_value_if("report", "waits", "quorate,strong,etcd"))]
     pub(crate) stores: Vec<StoreKind>,

@@ -1,14 +1,15 @@
 //! Puts one store under one load. Each client sends its next request when it has the last answer.
 
 use std::ops::Range;
-use std::time::Duration;
+use std::process::Command;
+use std::time::{Duration, UNIX_EPOCH};
 
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, sleep_until};
 
-use super::Outcome;
-use super::clients::{KEYS, Op, StoreClient, random_key};
-use super::stores::RunningStore;
+use super::clients::{KEYS, Op, StoreClient, VALUE_BYTES, random_key};
+use super::stores::{RunningStore, StoreKind, installed};
+use super::{Outcome, output};
 
 /// The number of clients that write the keys before the measurement.
 const FILLERS: usize = 200;
@@ -99,9 +100,22 @@ impl Measurement {
     ) -> Outcome<()> {
         let begin = Instant::now() + warm_up;
         let mut tasks = JoinSet::new();
-        for client in 0..load.clients {
-            let connections = connections(store, load, client);
-            tasks.spawn(repeat(connections, load.op, begin..begin + time));
+        if store.program.kind == StoreKind::EtcdGo {
+            let mut command = go_client(store, load, warm_up, time)?;
+            tasks.spawn_blocking(move || {
+                results_of(&mut command).unwrap_or_else(|why| ClientResults {
+                    failures: vec![why.to_string()],
+                    ..ClientResults::default()
+                })
+            });
+        } else {
+            for client in 0..load.clients {
+                tasks.spawn(repeat(
+                    connections(store, load, client),
+                    load.op,
+                    begin..begin + time,
+                ));
+            }
         }
         sleep_until(begin).await;
         let before = store.cpu_time()?;
@@ -117,6 +131,37 @@ impl Measurement {
         self.rates.push(operations / time.as_secs_f64());
         Ok(())
     }
+}
+
+/// The program in `benches/etcd_client`, which runs all clients of a round.
+fn go_client(
+    store: &RunningStore,
+    load: ClientLoad,
+    warm_up: Duration,
+    time: Duration,
+) -> Outcome<Command> {
+    let (mut command, begin) = (
+        Command::new(installed("etcd-client")),
+        UNIX_EPOCH.elapsed()? + warm_up,
+    );
+    command
+        .arg(store.addresses(load.op).join(","))
+        .arg(if load.op.is_write() { "put" } else { "get" });
+    command.args([load.clients, KEYS, VALUE_BYTES].map(|it| it.to_string()));
+    command.args([begin, begin + time].map(|it| it.as_micros().to_string()));
+    Ok(command)
+}
+
+fn results_of(go_client: &mut Command) -> Outcome<ClientResults> {
+    let said = output(go_client)?;
+    let mut lines = said.lines();
+    Ok(ClientResults {
+        requests: lines.next().unwrap_or_default().parse()?,
+        latencies: lines
+            .map(|it| it.parse().map(Duration::from_micros))
+            .collect::<Result<_, _>>()?,
+        failures: Vec::new(),
+    })
 }
 
 /// The loop of one client.

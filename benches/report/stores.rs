@@ -29,6 +29,8 @@ pub(crate) enum StoreKind {
     /// Another cluster of Quorate, whose keys are strong
     Strong,
     Etcd,
+    /// Another cluster of etcd, with etcd's own Go client
+    EtcdGo,
     Valkey,
     Redis,
 }
@@ -49,7 +51,17 @@ pub(crate) struct RunningStore {
     pub(crate) cluster: Cluster,
 }
 
+/// The path of a program that [`INSTALL`] provides.
+pub(crate) fn installed(name: &str) -> PathBuf {
+    let tool = Path::new(TOOLS).join(name);
+    if tool.exists() { tool } else { name.into() }
+}
+
 impl StoreKind {
+    pub(crate) fn is_etcd(self) -> bool {
+        matches!(self, Self::Etcd | Self::EtcdGo)
+    }
+
     fn is_quorate(self) -> bool {
         matches!(self, Self::Quorate | Self::Strong)
     }
@@ -59,6 +71,7 @@ impl StoreKind {
             Self::Quorate => "Quorate",
             Self::Strong => "strong keys",
             Self::Etcd => "etcd",
+            Self::EtcdGo => "etcd, Go client",
             Self::Valkey => "Valkey",
             Self::Redis => "Redis",
         }
@@ -68,7 +81,7 @@ impl StoreKind {
         match self {
             Self::Quorate => true,
             Self::Strong => matches!(op, Op::Set | Op::Incr | Op::Get | Op::Job),
-            Self::Etcd => matches!(op, Op::Set | Op::Get),
+            Self::Etcd | Self::EtcdGo => matches!(op, Op::Set | Op::Get),
             Self::Valkey | Self::Redis => !op.is_http(),
         }
     }
@@ -84,6 +97,9 @@ impl StoreKind {
             Self::Etcd => {
                 "Three members. `Put` and linearizable `Range` over gRPC. Clients use all members"
             }
+            Self::EtcdGo => {
+                "Another such cluster. All clients share one `clientv3.Client`, with a connection to each member"
+            }
             Self::Valkey => {
                 "A primary and two replicas with `appendfsync always`. `WAITAOF 1 1 0` follows \
                  each write or pipeline. A read asks only the primary"
@@ -96,13 +112,9 @@ impl StoreKind {
 impl StoreProgram {
     /// Finds the program of a store. For Quorate, it uses the path `quorate`.
     pub(crate) fn find(kind: StoreKind, quorate: &Path) -> Outcome<Self> {
-        let installed = |name: &str| {
-            let tool = Path::new(TOOLS).join(name);
-            if tool.exists() { tool } else { name.into() }
-        };
         let (path, advice) = match kind {
             StoreKind::Quorate | StoreKind::Strong => (quorate.to_owned(), "cargo build --release"),
-            StoreKind::Etcd => (installed("etcd"), INSTALL),
+            StoreKind::Etcd | StoreKind::EtcdGo => (installed("etcd"), INSTALL),
             StoreKind::Valkey => (installed("valkey-server"), INSTALL),
             StoreKind::Redis => (installed("redis-server"), INSTALL),
         };
@@ -131,7 +143,7 @@ impl StoreProgram {
     pub(crate) async fn start(&self, place: &Place, nodes: u16) -> Outcome<RunningStore> {
         let mut cluster = place.reserve(match self.kind {
             StoreKind::Quorate | StoreKind::Strong => nodes,
-            StoreKind::Etcd | StoreKind::Valkey => 3,
+            StoreKind::Etcd | StoreKind::EtcdGo | StoreKind::Valkey => 3,
             StoreKind::Redis => 1,
         })?;
         for index in cluster.members() {
@@ -143,7 +155,7 @@ impl StoreProgram {
                     cluster.start_node_with(index, &["--zone", &zone], &[])?;
                     continue;
                 }
-                StoreKind::Etcd => etcd(&mut command, &mut cluster, index),
+                StoreKind::Etcd | StoreKind::EtcdGo => etcd(&mut command, &mut cluster, index),
                 StoreKind::Valkey | StoreKind::Redis => redis(&mut command, &mut cluster, index)?,
             }
             cluster.process(index).spawn(&mut command)?;
@@ -199,7 +211,7 @@ impl RunningStore {
             StoreKind::Quorate | StoreKind::Strong if !op.is_http() => {
                 nodes.filter_map(NodeProcess::redis).collect()
             }
-            StoreKind::Quorate | StoreKind::Strong | StoreKind::Etcd => {
+            StoreKind::Quorate | StoreKind::Strong | StoreKind::Etcd | StoreKind::EtcdGo => {
                 nodes.map(NodeProcess::client).collect()
             }
             StoreKind::Valkey | StoreKind::Redis => {
