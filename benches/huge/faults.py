@@ -55,8 +55,8 @@ class Story:
             self.popped.append(int(text[:12]) if text == element(int(text[:12]), SIZE) else -1)
 
     def excuse(self) -> None:
-        """The failed pop may have taken the next element. The one before it is not confirmed, and the removal of a
-        confirmed one may take 50 ms, in which this client pops up to three more."""
+        """The failed pop may have taken the next element, and the one before it is not confirmed."""
+        # The removal of a confirmed element may take 50 ms, in which this client pops up to three more.
         last = max(self.popped, default=-1)
         self.excused.update(self.popped[-4:])
         self.excused.add(next(it for it in range(last + 1, last + 10**6) if it not in self.excused))

@@ -99,10 +99,12 @@ fn a_client_is_told_once_of_each_change_of_a_key_that_it_has_read() {
         }
         client.say("GET k|SET k 6|PING").await;
         assert_eq!(client.1, ["k"], "the own write is told with its reply");
-        client.say("SET k 7 PX 1000|GET k").await;
+        talk(there, "SET k 7 PX 1000").await;
+        assert_eq!(client.told().await, "k");
+        client.say("GET k").await;
         assert_eq!(
-            [client.told_within(900).await, client.told_within(150).await],
-            ["k", "k"]
+            [client.told_within(700).await, client.told_within(150).await],
+            ["", "k"]
         );
         client.say("SET k 8|GET k").await;
         talk(there, "FLUSHDB").await;
@@ -282,6 +284,8 @@ fn invalidations_are_redirected_to_a_client_of_any_node_which_learns_when_they_e
             ],
             ["a", "", ""]
         );
+        talk(here, &format!("{tracking}|GET c")).await;
+        assert_eq!(target.told().await, ALL, "a tracking connection has ended");
         if world.seed == 1 {
             drop(target);
             talk(third, "SET b 1").await;
