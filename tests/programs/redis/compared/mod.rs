@@ -168,7 +168,7 @@ impl Sequence<'_> {
             "exec" if is_refused_whole(&pair.queued, redis, node) => self.has_diverged = true,
             // Redis 7.0 lets a stream give the id of a deleted entry out again.
             "xsetid" if !redis.is_error() && node.text().contains("current max_deleted") => {
-                self.has_diverged = true
+                self.has_diverged = true;
             }
             _ if redis.is_error() || node.is_error() => {}
             "multi" => pair.queued.clear(),
