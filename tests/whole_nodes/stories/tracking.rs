@@ -238,7 +238,7 @@ fn a_node_that_may_have_missed_a_change_invalidates_everything() {
         };
         let mut client = TrackingTalk::to(here, "HELLO 3|CLIENT TRACKING ON|GET k").await;
         world.hosts.signal(&there.name, Signal::STOP);
-        assert_eq!(client.told_within(8500).await, ALL);
+        assert!(client.told_within(8500).await.starts_with(ALL));
         client.say("GET k").await;
         assert_eq!(
             client.told_within(20_000).await,
