@@ -45,6 +45,7 @@ pub(super) fn listen(
         counts: admin.node.redis.clone(),
         in_flight: worker.in_flight.clone(),
         time: admin.node.boards.time().clone(),
+        read_quorum: admin.read_quorum,
         write_quorum: admin.write_quorum,
         readiness: worker.shared.is_ready.clone(),
         view: worker.shared.view.clone(),

@@ -5,7 +5,7 @@ mod tracking_options;
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 
@@ -56,6 +56,8 @@ pub(super) struct RespClient {
     pub(super) has_subscribed: AtomicBool,
     /// Whether its state has a tracking.
     pub(super) is_tracking: AtomicBool,
+    /// How many of its reads have been [provisional](crate::dynamo::watch::is_provisional).
+    pub(super) provisional_reads: AtomicU64,
     /// The invalidations that it has to send, which may be those of another connection.
     pub(super) stale: StaleKeys,
     pub(super) is_killed: AtomicBool,
@@ -116,6 +118,7 @@ impl RespClient {
             mailbox: Arc::default(),
             has_subscribed: AtomicBool::new(false),
             is_tracking: AtomicBool::new(false),
+            provisional_reads: AtomicU64::new(0),
             stale: StaleKeys::default(),
             is_killed: AtomicBool::new(false),
             waker: AtomicWaker::new(),

@@ -21,6 +21,7 @@ use crate::dynamo::key::{Key, MAX_KEY_BYTES};
 use crate::dynamo::sites::{KeyUse, SiteName};
 use crate::dynamo::transaction::RunStop;
 use crate::dynamo::update::{LockHolder, RefusalKind};
+use crate::dynamo::watch::is_provisional;
 use crate::executor::{read, wanted, write_of};
 use crate::limits::{MemoryPressure, PRESSURE_BYTES, REDIS_BUFFER_BYTES, UNCOUNTED_BYTES};
 pub use crate::resp::protocol::arguments::DATABASES;
@@ -217,6 +218,9 @@ impl Database {
                 options,
             })
             .await?;
+        if is_provisional(found.acks, self.server.read_quorum) {
+            self.client.provisional_reads.fetch_add(1, Relaxed);
+        }
         if !are_many(found.state.entries.items.len()) {
             return Ok(read(&found.state, reads));
         }

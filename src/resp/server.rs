@@ -74,6 +74,8 @@ pub struct RespServer {
     pub appendfsync: &'static str,
     /// Answers `TIME`.
     pub time: ClusterTime,
+    /// How many replicas a read needs.
+    pub read_quorum: usize,
     /// How many replicas a write needs.
     pub write_quorum: usize,
     /// Whether each command of a connection waits for all earlier ones.
@@ -122,6 +124,7 @@ impl RespServer {
             started: crate::clock::monotonic(),
             appendfsync: "always",
             time: ClusterTime::default(),
+            read_quorum: 1,
             write_quorum: 1,
             has_strict_order: false,
             isolates_multi: true,

@@ -3,16 +3,17 @@
 //! `server/tracker.rs` follows the notices of watches, and `client/tracking.rs` takes invalidations to a connection. This file
 //! notes what the commands of a tracking client read and write.
 
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+
 use bytes::Bytes;
 use tokio::time::{Instant, sleep};
 
-use std::time::Duration;
-
 use crate::dynamo::command::{KeyCommand, Returned};
+use crate::dynamo::watch::SeenState;
 use crate::resp::client::{TrackedCommands, channel_of};
 use crate::resp::database::Database;
-use crate::resp::protocol::arguments::Parsed;
-use crate::resp::protocol::arguments::fixed;
+use crate::resp::protocol::arguments::{Parsed, fixed};
 use crate::resp::protocol::reply::RespReply;
 use crate::resp::server::{STATE_READS, state_in, version_in};
 
@@ -29,6 +30,21 @@ fn between_versions(commands: &[KeyCommand]) -> (usize, Vec<KeyCommand>) {
 }
 
 impl Database {
+    /// Runs reads, and sets `seen` to the state in which they have found the key.
+    async fn read_with_state(
+        &self,
+        name: &[u8],
+        reads: &[KeyCommand],
+        seen: &mut Option<SeenState>,
+    ) -> Parsed<Vec<Returned>> {
+        let before = self.client.provisional_reads.load(Relaxed);
+        let mut results = self.run(name, &[reads, &STATE_READS].concat()).await?;
+        let is_provisional = self.client.provisional_reads.load(Relaxed) != before;
+        let state = state_in(&results.split_off(reads.len().min(results.len())));
+        *seen = state.map(|it| self.server.cacheable(it, is_provisional));
+        Ok(results)
+    }
+
     /// Runs the commands of a tracking client on a key.
     pub(super) async fn run_tracked(
         &self,
@@ -72,11 +88,7 @@ impl Database {
         }
         let (mut seen, mut versions) = (None, None);
         let outcome = if is_cached && has_versions && !writes {
-            let outcome = db.run(name, &[commands, &STATE_READS].concat()).await;
-            outcome.map(|mut results| {
-                seen = state_in(&results.split_off(commands.len().min(results.len())));
-                results
-            })
+            db.read_with_state(name, commands, &mut seen).await
         } else if hides_write || is_cached && has_versions {
             let (at, all) = between_versions(commands);
             db.run(name, &all).await.map(|mut results| {

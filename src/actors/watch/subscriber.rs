@@ -70,21 +70,9 @@ impl Subscriber {
     async fn run(self) {
         let mut interest = self.hub.interest();
         while interest.wait_for(|now| !now.is_empty()).await.is_ok() {
-            let (mut subscriptions, mut lost) = (BTreeMap::new(), None);
+            let mut subscriptions = BTreeMap::new();
             while !interest.borrow().is_empty() {
                 self.follow_ring(&mut subscriptions);
-                // A cut may end before a call fails. Fallbacks have answered reads meanwhile, and no notice corrects those.
-                let now: Vec<NodeId> = subscriptions
-                    .keys()
-                    .filter(|it| !self.node.reaches(it))
-                    .cloned()
-                    .collect();
-                if lost
-                    .replace(now.clone())
-                    .is_some_and(|before| before != now)
-                {
-                    self.hub.reset_caches();
-                }
                 self.hub.cover(self.coverage(&subscriptions));
                 let _changed_or_over = timeout(CHECK_EVERY, self.changed.notified()).await;
             }

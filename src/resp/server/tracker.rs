@@ -19,7 +19,7 @@ use crate::actors::watch::hub::{WatchHub, WatchRegistration};
 use crate::actors::watch::reader::WatchReader;
 use crate::dynamo::command::{KeyCommand, Returned};
 use crate::dynamo::key::Key;
-use crate::dynamo::watch::{SeenState, TrackedKeys, prefixes_of};
+use crate::dynamo::watch::{SeenState, TrackedKeys, is_provisional, prefixes_of};
 use crate::executor::{read, wanted};
 use crate::limits::{PoolCharge, Traffic};
 use crate::resp::client::{RespClient, Tracking, TrackingOptions, name_in};
@@ -35,6 +35,8 @@ const MEMORY_FRACTION: u64 = 16;
 const PRESSURE_FRACTION: usize = 8;
 /// The longest wait for an expiry, since the cluster's time may be corrected meanwhile.
 const EXPIRY_WAIT: Duration = Duration::from_secs(1);
+/// How long clients may cache what fallbacks have answered. No notice corrects it when the owners return.
+const PROVISIONAL_MILLIS: u64 = 2000;
 
 /// The reads whose results make a [`SeenState`].
 pub(in crate::resp) const STATE_READS: [KeyCommand; 2] = [KeyCommand::Version, NO_ENTRIES];
@@ -427,6 +429,15 @@ impl RespServer {
         }
     }
 
+    /// What a read has found, with an early end if the read [is provisional](is_provisional).
+    pub(in crate::resp) fn cacheable(&self, seen: SeenState, is_provisional: bool) -> SeenState {
+        let end = is_provisional.then(|| self.time.estimate() + PROVISIONAL_MILLIS);
+        SeenState {
+            expires: seen.expires.into_iter().chain(end).min(),
+            ..seen
+        }
+    }
+
     /// Reads a key. If that fails, its clients are told.
     async fn check_tracked(
         &self,
@@ -441,9 +452,10 @@ impl RespServer {
                 options: options.clone(),
             })
             .await;
-        let now = found
-            .ok()
-            .and_then(|it| state_in(&read(&it.state, &STATE_READS)));
+        let now = found.ok().and_then(|it| {
+            let seen = state_in(&read(&it.state, &STATE_READS))?;
+            Some(self.cacheable(seen, is_provisional(it.acks, self.read_quorum)))
+        });
         self.tracker
             .change(|state| match now.filter(|_| cause == CheckCause::Expiry) {
                 Some(now) => now
@@ -456,34 +468,4 @@ impl RespServer {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::connections::Connections;
-    use crate::testing::fake::key;
-
-    #[test]
-    fn a_read_that_has_overlapped_a_notice_is_checked() {
-        let (server, client) = (
-            RespServer::for_tests(Connections::at_most(1)),
-            Arc::<RespClient>::default(),
-        );
-        server.track(&client, None, Some(TrackingOptions::default()));
-        let (tracker, tracking, key) = (
-            &server.tracker,
-            client.state().tracking.clone().unwrap(),
-            key("redis/0/k"),
-        );
-        let seen = (
-            Some(1),
-            Some(SeenState {
-                version: 1,
-                expires: None,
-            }),
-        );
-        let before = tracker.notices_of(&key);
-        assert!(!tracker.lock().table.notice(&key));
-        tracker.note_read(&key, &tracking, seen, before);
-        tracker.note_read(&key, &tracking, seen, tracker.notices_of(&key));
-        assert_eq!(tracker.lock().due, [(key, CheckCause::Notice)]);
-    }
-}
+mod tests;

@@ -46,7 +46,7 @@ pub(super) async fn start_strong(
     cluster
 }
 
-fn both_ways(links: &[(usize, usize)]) -> Vec<(usize, usize)> {
+pub(super) fn both_ways(links: &[(usize, usize)]) -> Vec<(usize, usize)> {
     links.iter().flat_map(|&(a, b)| [(a, b), (b, a)]).collect()
 }
 

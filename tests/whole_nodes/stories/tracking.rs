@@ -3,15 +3,16 @@
 use std::time::Duration;
 
 use quorate_lab::harness::node::NodeProcess;
+use quorate_lab::harness::treatment::Treatment;
 use rustix::process::Signal;
 use serde_json::json;
 use tokio::time::{Instant, sleep};
 
-use super::strong::{ask_for_rule, until_in_force};
+use super::strong::{ask_for_rule, both_ways, until_in_force};
 use super::{RedisTalk, numbered, start, talk, within};
 use crate::network::network;
 use crate::seeds::for_seeds;
-use crate::workloads::{ask, words};
+use crate::workloads::{ask, of_admin, words};
 
 /// The invalidation of all keys.
 const ALL: &str = "*";
@@ -238,7 +239,7 @@ fn a_node_that_may_have_missed_a_change_invalidates_everything() {
         };
         let mut client = TrackingTalk::to(here, "HELLO 3|CLIENT TRACKING ON|GET k").await;
         world.hosts.signal(&there.name, Signal::STOP);
-        assert!(client.told_within(8500).await.starts_with(ALL));
+        assert_eq!(client.told_within(8500).await, ALL);
         client.say("GET k").await;
         assert_eq!(
             client.told_within(20_000).await,
@@ -247,6 +248,34 @@ fn a_node_that_may_have_missed_a_change_invalidates_everything() {
         );
         world.hosts.signal(&there.name, Signal::CONT);
         assert!(client.told_within(10_000).await.starts_with(ALL));
+    });
+}
+
+/// The cut is too short to fail a poll for notices.
+#[test]
+fn what_fallbacks_have_answered_is_not_cached_for_long() {
+    for_seeds(1..=2, |world| async move {
+        let cluster = start(&world, 6, "").await;
+        let nodes = cluster.all_nodes();
+        let ring = of_admin(&nodes[0].client(), "/ring/redis%2F0%2Fk").await;
+        let is_owner = |node: &usize| {
+            ring["owners"]
+                .as_array()
+                .unwrap()
+                .contains(&json!(nodes[*node].name))
+        };
+        let (owners, others): (Vec<usize>, Vec<usize>) = (0..nodes.len()).partition(is_owner);
+        let here = &nodes[others[0]];
+        talk(here, "SET k 1").await;
+        let mut client = TrackingTalk::to(here, "HELLO 3|CLIENT TRACKING ON|GET other").await;
+        assert_eq!(client.told_within(1000).await, "");
+        let links: Vec<_> = owners.iter().map(|it| (others[0], *it)).collect();
+        cluster.treat(&both_ways(&links), Treatment::Cut);
+        assert_eq!(client.say("GET k").await.unwrap(), "_|");
+        cluster.treat(&[], Treatment::Cut);
+        assert_eq!(client.told_within(2500).await, "k");
+        assert_eq!(client.say("GET k").await.unwrap(), "$1|1|");
+        assert_eq!(client.told_within(10_000).await, "");
     });
 }
 
