@@ -56,6 +56,10 @@ const SUBCOMMANDS: &[(&str, &str, usize, usize)] = &[
 
 /// Checks the name and the number of arguments of a subcommand, if the command has any.
 pub(in crate::resp) fn check_subcommand(command: &RespCommand, args: &[Bytes]) -> Parsed<()> {
+    // Most commands have a key in its place, and need no search.
+    if command.keys.0 == 1 {
+        return Ok(());
+    }
     let own = SUBCOMMANDS.iter().filter(|row| row.0 == command.name);
     let ([_, asked, rest @ ..], Some(_)) = (args, own.clone().next()) else {
         return Ok(());

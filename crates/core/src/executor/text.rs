@@ -2,6 +2,7 @@
 //! reader expects: a whole number as a number, other UTF-8 as a string, the rest as bytes.
 
 use bytes::Bytes;
+use memchr::memchr;
 
 use crate::dynamo::record::{Body, Shape};
 use crate::limits::VALUE_BYTES;
@@ -36,7 +37,7 @@ pub fn stored_field(text: &[u8]) -> Bytes {
 /// JSON itself.
 pub fn string_of(json: &Bytes) -> Bytes {
     let text = match json.trim_ascii() {
-        [b'"', plain @ .., b'"'] if !plain.contains(&b'\\') => Some(json.slice_ref(plain)),
+        [b'"', plain @ .., b'"'] if memchr(b'\\', plain).is_none() => Some(json.slice_ref(plain)),
         [b'"', ..] => serde_json::from_slice::<String>(json).ok().map(Bytes::from),
         [b'{', ..] => unwrapped(json).map(|(_, bytes)| bytes),
         _ => None,
@@ -46,9 +47,16 @@ pub fn string_of(json: &Bytes) -> Bytes {
 
 /// Parses a 64-bit number in its only form: no plus, no leading zero, no white space.
 pub fn whole_number(text: &[u8]) -> Option<i64> {
-    let is_plain = matches!(text, [b'0'] | [b'1'..=b'9', ..] | [b'-', b'1'..=b'9', ..]);
-    let text = Some(text).filter(|text| is_plain && text.len() <= 20)?;
-    str::from_utf8(text).ok()?.parse().ok()
+    let (sign, digits) = match text {
+        [b'0'] => return Some(0),
+        [b'1'..=b'9', ..] => (1, text),
+        [b'-', digits @ ..] if matches!(digits, [b'1'..=b'9', ..]) => (-1, digits),
+        _ => return None,
+    };
+    digits.iter().try_fold(0_i64, |sum, byte| {
+        let digit = i64::from(char::from(*byte).to_digit(10)?);
+        sum.checked_mul(10)?.checked_add(sign * digit)
+    })
 }
 
 /// Parses a decimal number or the word for infinity; `None` also for a number that is too large or
@@ -134,6 +142,12 @@ mod tests {
             assert!(serde_json::from_slice::<serde_json::Value>(&field).is_ok());
             assert!(str::from_utf8(&name).is_ok());
             assert_eq!([string_of(&field), name_of(&name)], [&bytes[..], &bytes]);
+        }
+
+        #[test]
+        fn a_whole_number_is_what_rust_prints(text in "[-+ ]?(922337203685477580|[0-9]{0,21})[0-9x]?") {
+            let printed = text.parse::<i64>().ok().filter(|it| it.to_string() == text);
+            assert_eq!(whole_number(text.as_bytes()), printed);
         }
     }
 
