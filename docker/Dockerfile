@@ -1,6 +1,6 @@
 # The image of a Quorate node. From the project's root:
 #
-#   docker build -f docker/Dockerfile -t quorate:0.6.0 .
+#   docker build -f docker/Dockerfile -t quorate:0.7.0 .
 #
 # Needs no BuildKit, and no network: see docker/README.md.
 ARG RUST=rust:1.98.0-slim-bookworm
@@ -28,7 +28,7 @@ COPY docs/openapi.json docs/
 RUN sh build.sh program
 
 FROM ${RUNTIME}
-ARG VERSION=0.6.0
+ARG VERSION=0.7.0
 ARG REVISION=unknown
 LABEL org.opencontainers.image.title="Quorate" \
       org.opencontainers.image.description="A leaderless, always-writable key-value store" \

@@ -16,7 +16,7 @@ x-logging: &small-log
 
 # Only n1 builds the image: BuildKit can fail when several services export one tag at once.
 x-node: &node
-  image: quorate:0.6.0
+  image: quorate:0.7.0
   restart: unless-stopped
   read_only: true
   cap_drop: [ALL]
@@ -157,7 +157,7 @@ services:
       - secrets:/secrets:ro
 
   lb:
-    image: quorate-lb:0.6.0
+    image: quorate-lb:0.7.0
     build: ./lb
     restart: unless-stopped
     read_only: true

@@ -50,7 +50,7 @@ services:
       retries: 60
 
   node:
-    image: quorate:0.6.0
+    image: quorate:0.7.0
     build:
       context: ..
       dockerfile: docker/Dockerfile
@@ -91,7 +91,7 @@ services:
       - node:/var/lib/quorate
 
   lb:
-    image: quorate-lb:0.6.0
+    image: quorate-lb:0.7.0
     build: ./lb
     restart: unless-stopped
     network_mode: host

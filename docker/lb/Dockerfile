@@ -1,13 +1,13 @@
 # The load balancer's image: nginx, run by consul-template. From the project's root:
 #
-#   docker build -t quorate-lb:0.6.0 docker/lb
+#   docker build -t quorate-lb:0.7.0 docker/lb
 ARG NGINX=nginx:1.30.4-alpine
 ARG CONSUL_TEMPLATE=hashicorp/consul-template:0.43.0
 
 FROM ${CONSUL_TEMPLATE} AS consul-template
 
 FROM ${NGINX}
-ARG VERSION=0.6.0
+ARG VERSION=0.7.0
 LABEL org.opencontainers.image.title="Quorate load balancer" \
       org.opencontainers.image.licenses="MIT OR Apache-2.0" \
       org.opencontainers.image.version="${VERSION}"

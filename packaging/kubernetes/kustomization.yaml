@@ -7,4 +7,4 @@ resources:
 images:
   - name: quorate
     # newName: registry.example/quorate
-    newTag: 0.6.0
+    newTag: 0.7.0
