@@ -269,6 +269,10 @@ impl CacheTracker {
             match seen.map(|it| it.expires) {
                 Some(Some(end)) => state.table.expect_end(key, end),
                 Some(None) => {}
+                // Fallbacks may have answered a script, so its version is compared too.
+                None if version.is_some() && tracking.options.prefixes.is_none() => {
+                    state.due.push((key.detached(), CheckCause::Notice));
+                }
                 None => state.due.push((key.detached(), CheckCause::Expiry)),
             }
         });

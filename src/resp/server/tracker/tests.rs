@@ -4,18 +4,33 @@ use super::*;
 use crate::connections::Connections;
 use crate::testing::fake::key;
 
-#[test]
-fn a_read_that_has_overlapped_a_notice_is_checked() {
+/// A server with one tracking client, and a key.
+fn tracked() -> (RespServer, Arc<Tracking>, Key) {
     let (server, client) = (
         RespServer::for_tests(Connections::at_most(1)),
         Arc::<RespClient>::default(),
     );
     server.track(&client, None, Some(TrackingOptions::default()));
-    let (tracker, tracking, key) = (
-        &server.tracker,
-        client.state().tracking.clone().unwrap(),
-        key("redis/0/k"),
-    );
+    let tracking = client.state().tracking.clone().unwrap();
+    (server, tracking, key("redis/0/k"))
+}
+
+#[test]
+fn the_version_that_a_script_has_read_is_compared_with_that_of_a_quorum() {
+    let (server, tracking, key) = tracked();
+    for (version, cause) in [(Some(1), CheckCause::Notice), (None, CheckCause::Expiry)] {
+        server
+            .tracker
+            .note_read(&key, &tracking, (version, None), 0);
+        let due = std::mem::take(&mut server.tracker.lock().due);
+        assert_eq!(due, [(key.clone(), cause)]);
+    }
+}
+
+#[test]
+fn a_read_that_has_overlapped_a_notice_is_checked() {
+    let (server, tracking, key) = tracked();
+    let tracker = &server.tracker;
     let seen = (
         Some(1),
         Some(SeenState {
