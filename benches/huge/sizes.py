@@ -1,9 +1,11 @@
 """The runs on one node. It has no replicas to wait for, so the cost of a key's size shows most there."""
 
+import contextlib
 import itertools
 import random
 import statistics
 import sys
+import threading
 import time
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
@@ -12,6 +14,9 @@ from functools import partial
 from nodes import DIVISOR, GIB, MIB, WORK, Redis, cluster, element, require, say, until
 
 ENTRIES, SHORT, SIZE = 10_000_000 // DIVISOR, 1000, 20
+# The churn rests while single commands are timed, since its syncs would delay theirs.
+may_churn = threading.Event()
+may_churn.set()
 
 
 def median_ms(call: Callable[[int], object], numbers: list[int]) -> float:
@@ -33,7 +38,7 @@ def compare(name: str, verb: str, call: Callable[[str, int], object], seed: int)
             for length in (SHORT, ENTRIES)
         ]
 
-    # The first round brings the rows into the cache. A push and a pop meet other rows each time.
+    # The first round brings the rows into the cache.
     rounds = [both(100, 0) for _ in range(8)][1:]
     ratio, usual = statistics.median(long / short for short, long in rounds), statistics.median(it[0] for it in rounds)
     require(ratio <= 2, f"{name}: {ratio:.2f} times the {usual:.2f} ms with {SHORT} entries, at most 2")
@@ -53,8 +58,13 @@ def speed() -> None:
         for fill in fills:
             fill.result()
     say(f"three keys of {ENTRIES} entries: {time.monotonic() - began:.0f} s, and {node.disk() // MIB} MiB on disk")
+    may_churn.clear()
     # The engine's compactions after the filling would slow the first figures down.
     time.sleep(20)
+    # A push and a pop meet other rows each time, so those can be cached only by the system.
+    for file in node.dir.rglob("*"):
+        with contextlib.suppress(OSError):
+            file.read_bytes()
     redis, scores = Redis(node.redis), itertools.count(ENTRIES)
     compare("push", "RPUSH", lambda key, it: redis("RPUSH", key, element(it, SIZE)), 1)
     compare("pop", "RPUSH", lambda key, _: redis("LPOP", key), 2)
@@ -64,6 +74,7 @@ def speed() -> None:
     compare("ZRANK", "ZADD", lambda key, it: redis("ZRANK", key, element(it, SIZE)), 6)
     full = node.disk()
     took = max(median_ms(lambda at: redis("DEL", f"big-{verbs[at]}-{ENTRIES}"), [at]) for at in range(len(verbs)))
+    may_churn.set()
     require(took <= 50, f"the slowest DEL: {took:.1f} ms, at most 50")
     waited = until("the space returns", lambda: node.disk() < max(full // 5, 200 * MIB))
     say(f"{waited:.0f} s later the disk has {node.disk() // MIB} of those {full // MIB} MiB")
@@ -89,6 +100,7 @@ def churn() -> None:
     redis.fill("big-old", range(backlog), SIZE)
     disks = []
     while passed["big-old"] < 2 * ENTRIES:
+        may_churn.wait(300)
         pass_batch("big-old")
         disks.append(node.disk() // MIB)
     peaks = [max(disks[len(disks) * quarter // 4 : len(disks) * (quarter + 1) // 4]) for quarter in range(4)]
