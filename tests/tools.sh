@@ -195,6 +195,7 @@ need() {
 	quorate-0.4.0) get_release "$1" e8052d64c412db8d5a5ed4c9d7794691d17b6554 --config .cargo/optimised.toml ;;
 	quorate-0.5.0) get_release "$1" dcb19a2cefe285e835c2cbf8dc083ab490781d8f --config .cargo/optimised.toml ;;
 	quorate-0.6.0) get_release "$1" 5e6f6aa47e10d9240999796a9135fedb7c603af3 --config .cargo/optimised.toml ;;
+	quorate-0.7.0) get_release "$1" 7f371d203070b8347ea3e7498ccae88c0db56004 --config .cargo/optimised.toml ;;
 	quorate-7710563) get_release "$1" 77105639605e38b2b673e034a4db4139389425c7 ;;
 	*) echo "no such tool: $1" >&2 && exit 2 ;;
 	esac

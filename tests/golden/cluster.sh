@@ -9,11 +9,14 @@
 #   tests/golden/cluster.sh 0.4.0      also makes backup-RELEASE.tgz; needs redis-cli
 #   tests/golden/cluster.sh 0.5.0      the same
 #   tests/golden/cluster.sh 0.6.0      also makes following-RELEASE.tgz; needs jq too
+#   tests/golden/cluster.sh 0.7.0      the same
+# shellcheck disable=SC2046
 set -eu
 cd "$(dirname "$0")/../.."
-release=${1:?usage: $0 0.1.0|7710563|0.3.0|0.4.0|0.5.0|0.6.0}
+release=${1:?usage: $0 0.1.0|7710563|0.3.0|0.4.0|0.5.0|0.6.0|0.7.0}
 net=127.1.78
 . tests/golden/redis.sh
+. tests/golden/strong.sh
 . tests/golden/nodes.sh
 
 # Keys of these numbers; tests/cluster/membership/released.rs knows what is left of them.
@@ -140,6 +143,14 @@ if ! is_first; then
 		edit table
 		fill both
 	fi >/dev/null
+	if since 0.7.0; then
+		"$program" strong set redis/0/strong: --admin 127.1.78.1:8081
+		fill_strong strong:table
+		edit_strong strong:table
+		fill_strong strong:both
+		push_large strong:huge 1 140
+		redis 1 PFADD visitors $(each 'visitor-&' 1000)
+	fi >/dev/null
 	large 41 80
 fi
 large 1 20
@@ -159,6 +170,14 @@ curl -sf 127.1.78.1:8080/v1/key1 | sed 's/.*"clock":"\([^"]*\)".*/\1/' | tr -d '
 until has_hints; do sleep 0.1; done
 is_first || added journal >/dev/null
 ! since 0.3.0 || changed journal >/dev/null
+if since 0.7.0; then
+	edit_strong strong:both
+	fill_strong strong:journal
+	edit_strong strong:journal
+	push_large strong:huge 141 150
+	redis 2 LPOP strong:huge 5
+	redis 2 PFADD visitors $(each 'visitor-&' 501 2000)
+fi >/dev/null
 if since 0.4.0; then
 	edit both
 	fill journal

@@ -3,11 +3,12 @@
 # linked sites of three nodes. Each site was killed with writes and deletes that the other lacks.
 # tests/cluster/membership/released/sites.rs has the expected contents. Needs redis-cli.
 #
-#   tests/golden/sites.sh 0.4.0|0.5.0|0.6.0
+#   tests/golden/sites.sh 0.4.0|0.5.0|0.6.0|0.7.0
 set -eu
 cd "$(dirname "$0")/../.."
-release=${1:?usage: $0 0.4.0|0.5.0|0.6.0}
+release=${1:?usage: $0 0.4.0|0.5.0|0.6.0|0.7.0}
 . tests/golden/redis.sh
+. tests/golden/strong.sh
 . tests/golden/nodes.sh
 
 # Makes the following commands act on this site.
@@ -63,6 +64,17 @@ enter us
 start_site --tombstone-grace 1
 until site join us 127.1.79.1:8084 --wait; do sleep 1; done
 until redis 1 SET id:next 41; do sleep 1; done
+if since 0.7.0; then
+	echo "a prefix is strong in both sites"
+	"$program" strong set redis/0/id:strong: --admin 127.1.79.1:8081 &
+	"$program" strong set redis/0/id:strong: --admin 127.1.80.1:8081
+	wait $!
+	enter eu
+	until redis 1 SET id:strong:ready 1; do sleep 1; done
+	fill_strong id:strong:table >/dev/null
+	edit_strong id:strong:table >/dev/null
+	enter us
+fi
 
 echo "a delete is forgotten, so both sites store marks and floors"
 call POST 1 cart%2Fforgotten '{"value":"first"}' >/dev/null

@@ -5,6 +5,7 @@
 
 mod redis_keys;
 mod sites;
+mod strong_keys;
 
 use std::collections::BTreeSet;
 use std::process::Command;
@@ -147,6 +148,12 @@ fn a_killed_cluster_of_release_0_6_0_goes_on_with_all_that_it_held() {
 
 #[test]
 #[ignore = "make test"]
+fn a_killed_cluster_of_release_0_7_0_goes_on_with_all_that_it_held() {
+    has_what_0_7_0_added(&killed_cluster_goes_on("0.7.0"));
+}
+
+#[test]
+#[ignore = "make test"]
 fn the_status_names_the_older_member_that_prevents_a_site() {
     let (mut cluster, _) = unpacked("cluster-0.3.0");
     cluster.nodes[..2].iter_mut().for_each(Node::spawn);
@@ -187,8 +194,24 @@ fn a_backup_of_release_0_6_0_is_restored_with_all_that_it_held() {
 
 #[test]
 #[ignore = "make test"]
+fn a_backup_of_release_0_7_0_is_restored_with_all_that_it_held() {
+    has_what_0_7_0_added(&backup_is_restored("0.7.0"));
+}
+
+#[test]
+#[ignore = "make test"]
 fn a_following_backup_of_release_0_6_0_has_the_keys_of_each_time() {
-    let (cluster, _) = unpacked("following-0.6.0");
+    following_backup_has_each_time("0.6.0");
+}
+
+#[test]
+#[ignore = "make test"]
+fn a_following_backup_of_release_0_7_0_has_the_keys_of_each_time() {
+    following_backup_has_each_time("0.7.0");
+}
+
+fn following_backup_has_each_time(release: &str) {
+    let (cluster, _) = unpacked(&format!("following-{release}"));
     let rows = [
         ("base", json!({"changed": ["first"], "deleted": ["first"]})),
         ("round", json!({"changed": ["second"], "new": ["second"]})),
@@ -245,6 +268,18 @@ fn has_all_that_0_4_0_wrote(cluster: &Cluster, redis: &str) {
         redis_keys::are_changed(redis, place);
     }
     redis_keys::script_is_loaded(redis, "table");
+}
+
+fn has_what_0_7_0_added(cluster: &Cluster) {
+    has_the_cache_rule(cluster);
+    // `unpacked` has added this address last.
+    let redis = &mut RedisConnection::to(cluster.nodes[2].extra.last().expect("a Redis address"));
+    for place in ["table", "both", "journal"] {
+        strong_keys::go_on(redis, &format!("strong:{place}"));
+    }
+    strong_keys::huge_list_goes_on(redis);
+    // Redis counts the same for these 2000 visitors.
+    redis_keys::replies(redis, "visitors", &[("PFCOUNT @", "2015")]);
 }
 
 fn has_the_expiry_rule(cluster: &Cluster) {

@@ -7,6 +7,7 @@ mod members;
 mod records;
 mod release_0_5;
 mod release_0_6;
+mod release_0_7;
 mod sites;
 
 use std::collections::BTreeMap;

@@ -29,7 +29,14 @@ fn killed_sites_of_release_0_6_0_exchange_their_unsent_writes_and_deletes() {
     killed_sites_link_again("0.6.0");
 }
 
-fn killed_sites_link_again(release: &str) {
+#[test]
+#[ignore = "make test, busy"]
+fn killed_sites_of_release_0_7_0_exchange_their_unsent_writes_and_deletes() {
+    let [eu, _us] = &killed_sites_link_again("0.7.0");
+    super::strong_keys::go_on(&mut eu.redis(2), "id:strong:table");
+}
+
+fn killed_sites_link_again(release: &str) -> [TestSite; 2] {
     let [eu, us] = ["eu", "us"].map(|name| {
         let mut site = TestSite::prepare(name, 3, &[], SITE_SECRET);
         unpack(&format!("site-{name}-{release}"), &site.cluster);
@@ -62,6 +69,7 @@ fn killed_sites_link_again(release: &str) {
     redis_keys::take_changes(redis, "eu-both");
     us.wait_for(&eu);
     redis_keys::are_changed(&mut eu.redis(0), "eu-both");
+    [eu, us]
 }
 
 /// Asserts that a key has exactly these values.

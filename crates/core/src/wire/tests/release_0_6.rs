@@ -37,7 +37,7 @@ fn the_messages_of_0_6_0_are_frozen() {
 }
 
 /// Makes a value whose fields are private.
-fn of<T: DeserializeOwned>(fields: &Value) -> T {
+pub(super) fn of<T: DeserializeOwned>(fields: &Value) -> T {
     serde_json::from_str(&fields.to_string()).unwrap()
 }
 
