@@ -8,3 +8,5 @@ pub mod names;
 pub mod platform;
 pub mod security;
 pub mod socket;
+#[cfg(target_os = "linux")]
+pub mod writeback;

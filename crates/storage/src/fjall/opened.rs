@@ -15,6 +15,8 @@ use bytes::Bytes;
 use fjall::{AbstractTree, Database, Error, Keyspace, PersistMode, SeqNo};
 use quorate_core::dynamo::key::{Key, Partition};
 use quorate_system::limits::MemoryBudget;
+#[cfg(target_os = "linux")]
+use quorate_system::writeback::Writeback;
 
 use super::blobs::{self, FileSizes, StaleFiles};
 use super::failure::{from_io, listen};
@@ -65,6 +67,9 @@ pub(super) struct Opened {
     pub(super) rows: RowCache,
     pub(super) tuning: Tuning,
     ahead: Preallocator,
+    /// `None` if the system refuses to watch the folders. Writes of clients then wait longer during merges.
+    #[cfg(target_os = "linux")]
+    _writeback: Option<Writeback>,
     /// The stale bytes in blob files when the last merge of all tables began.
     pub(super) stale_before: AtomicU64,
     /// Whether it was opened without worker threads, because the disk was full.
@@ -108,6 +113,11 @@ impl Opened {
         Ok(Self {
             snapshots: OpenSnapshots::default(),
             folder: folder.to_owned(),
+            #[cfg(target_os = "linux")]
+            _writeback: Writeback::start(
+                super::foreign::DATA_FOLDERS.map(|name| records.path().join(name)),
+            )
+            .ok(),
             database,
             records,
             hints,
