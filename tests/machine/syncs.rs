@@ -126,3 +126,22 @@ fn p1_a_sync_that_fails_ends_its_node_with_a_clear_message_and_loses_nothing() {
         assert_eq!(read.values(), [json!(n)], "k{n}: {read:?}");
     }
 }
+
+/// A node works without this thread, so no other test would notice that it cannot watch its folders.
+#[test]
+#[ignore = "make test"]
+fn a_new_and_a_restarted_node_send_their_files_to_the_disk_early() {
+    let mut cluster = Cluster::start(1);
+    assert_eq!(writeback_threads(&cluster), 1);
+    cluster.kill_all();
+    cluster.spawn_all();
+    cluster.wait_ready();
+    assert_eq!(writeback_threads(&cluster), 1);
+}
+
+fn writeback_threads(cluster: &Cluster) -> usize {
+    let threads = std::fs::read_dir(format!("/proc/{}/task", cluster.nodes[0].pid())).unwrap();
+    let name = |thread: std::fs::DirEntry| std::fs::read_to_string(thread.path().join("comm")).ok();
+    let names = threads.flatten().filter_map(name);
+    names.filter(|name| name == "writeback\n").count()
+}
