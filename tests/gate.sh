@@ -98,6 +98,9 @@ report() {
 	awk 'BEGIN { print "\nstage      minutes  processor minutes" }
 		{ printf "%-10s %7.1f %10.1f\n", $1, $2 / 60, ($3 + $4) / 60; wall += $2; cpu += $3 + $4 }
 		END { printf "%-10s %7.1f %10.1f\n\n", "all", wall / 60, cpu / 60 }' "$logs/times"
+	# The start of each failure's message, for readers who see only the end of the output.
+	awk '/^---- .* stdout ----$/ { test = $0 } /panicked at / && test { print test; test = ""; left = 6 }
+		left-- > 0 { print substr($0, 1, 600) }' "$logs"/*.log
 	# A test is ignored only if no stage has run it.
 	awk '/^test .* \.\.\. ignored/ { ignored[$2] } /^test .* \.\.\. ok/ { passed[$2] }
 		/^test .* \.\.\. FAILED/ { failed[$2]; print "failed: " $2 }

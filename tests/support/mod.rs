@@ -277,6 +277,9 @@ impl Node {
             .append(true)
             .open(&self.log)
             .expect("a log file");
+        // Otherwise the first line of this run would continue a line that a kill has cut off.
+        let whole = u64::try_from(self.whole_log_lines().len()).expect("a length");
+        log.set_len(whole).expect("a log file");
         let mut command = self.command();
         command.stdin(Stdio::null());
         command
@@ -387,17 +390,16 @@ impl Node {
         self.status()["ring"]["moving"].as_u64().expect("a ring")
     }
 
-    /// The node's log. A running node may still be writing the last line, so an incomplete last line is left out.
     pub fn log_text(&self) -> String {
+        String::from_utf8_lossy(&self.whole_log_lines()).into_owned()
+    }
+
+    /// The log without an incomplete last line. The node may still be writing that line, or a kill may have cut the write short.
+    fn whole_log_lines(&self) -> Vec<u8> {
         let mut text = std::fs::read(&self.log).unwrap_or_default();
-        if self.child.is_some() {
-            text.truncate(
-                text.iter()
-                    .rposition(|it| *it == b'\n')
-                    .map_or(0, |at| at + 1),
-            );
-        }
-        String::from_utf8_lossy(&text).into_owned()
+        let last_end = text.iter().rposition(|it| *it == b'\n');
+        text.truncate(last_end.map_or(0, |at| at + 1));
+        text
     }
 
     pub fn is_ready(&self) -> bool {
