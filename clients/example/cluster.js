@@ -1,4 +1,6 @@
 import { spawn } from "node:child_process";
+import { randomInt } from "node:crypto";
+import { once } from "node:events";
 import { mkdtempSync, rmSync } from "node:fs";
 import { connect, createServer } from "node:net";
 import { tmpdir } from "node:os";
@@ -11,7 +13,7 @@ import { setTimeout } from "node:timers/promises";
  */
 export async function startCluster(program) {
   const dir = mkdtempSync(join(tmpdir(), "quorate-example-"));
-  const [west, east] = [await listeners(), await listeners()];
+  const [west, east] = await listeners();
   const relays = [relay(west.peer), relay(east.peer)];
   const [toWest, toEast] = await Promise.all(relays.map(({ address }) => address));
   const seeds = `${toWest},${toEast}`;
@@ -51,13 +53,21 @@ async function takesChanges(address) {
   throw new Error(`The node takes no changes: ${reason}. Set QUORATE to a program of release 0.3 or later.`);
 }
 
-/** Three free addresses. */
+/** Three free addresses for each of two nodes. They lie below the ports that the system gives to other programs. */
 async function listeners() {
-  const servers = [0, 0, 0].map(() => createServer().listen(0, "127.0.0.1"));
-  await Promise.all(servers.map((server) => new Promise((resolve) => server.on("listening", resolve))));
-  const [client, admin, peer] = servers.map((server) => `127.0.0.1:${server.address().port}`);
-  await Promise.all(servers.map((server) => new Promise((resolve) => server.close(resolve))));
-  return { client, admin, peer };
+  const servers = [];
+  while (servers.length < 6) {
+    const server = createServer().listen(randomInt(20_000, 29_000), "127.0.0.1");
+    try {
+      await once(server, "listening");
+      servers.push(server);
+    } catch (error) {
+      if (error.code !== "EADDRINUSE") throw error;
+    }
+  }
+  const addresses = servers.map((server) => `127.0.0.1:${server.address().port}`);
+  await Promise.all(servers.map((server) => once(server.close(), "close")));
+  return [addresses.slice(0, 3), addresses.slice(3)].map(([client, admin, peer]) => ({ client, admin, peer }));
 }
 
 /** Passes connections on to an address, until it is cut. */

@@ -20,11 +20,13 @@ TOOLS = ROOT / "target/tools/bin"
 # Where a node of `quorate dev` listens for Redis clients, above its base port.
 REDIS_OFFSET = 3
 CACHE_BYTES = 256 * 1024
+# Below the ports of clusters, and below those that the system gives to other programs. Each is used once.
+SINGLE_PORTS = iter(random.sample(range(20_000, 29_000), 9000))
 
 
 def free_port() -> int:
-    with socket.create_server((HOST, 0)) as server:
-        return int(server.getsockname()[1])
+    """A port that stays free until its server starts, and while that is down."""
+    return next(port for port in SINGLE_PORTS if not is_open(port))
 
 
 @contextlib.contextmanager
