@@ -400,11 +400,11 @@ def check_grace_period() -> None:
     handover = "crates/core/src/dynamo/handover"
     one_round = time_limit(f"{handover}/round.rs", "CLAIM_TIME") + time_limit(f"{handover}/pauses.rs", "LONGEST_PAUSE")
     closing = [
-        ("src/node/stopping.rs", "ACCEPT_TIME"),
+        ("src/node/machine.rs", "ACCEPT_TIME"),
         ("src/actors/channels/hub.rs", "CLOSING_TIME"),
         ("src/node/stopping.rs", "CLIENTS_TIME"),
         ("src/actors/replication/evictor/uses.rs", "LEAVING_TIME"),
-        ("src/node/serving.rs", "DRAIN_SECONDS"),
+        ("src/node/machine.rs", "DRAIN_TIME"),
     ]
     steps = [
         # The last request may begin one pause after the end of the wait.
