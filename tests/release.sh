@@ -48,6 +48,7 @@ define mutants 720
 for step; do
 	[[ " ${steps[*]} " == *" $step "* ]] || { echo "no such step: $step; choose from ${steps[*]}" >&2 && exit 2; }
 done
+command -v pgrep >/dev/null || { echo "pgrep is needed: apt install procps" >&2 && exit 2; }
 mkdir -p "$logs" && exec 9>"$logs/lock" || exit
 flock -n 9 || { echo "another run uses $logs: wait for it, or stop it" >&2 && exit 2; }
 
@@ -73,27 +74,25 @@ is_incomplete() {
 	grep -aqE 'NOT CHECKED|^skipped: ' "$logs/$1.log"
 }
 
-# GROUP: ends all processes of a process group.
+# LEADER: ends all processes of the leader's Unix session. A process group would miss those that run under `timeout`.
 stop() {
 	local deadline=$((SECONDS + grace_seconds))
-	kill -TERM -- "-$1"
-	while kill -0 -- "-$1" && [ $SECONDS -lt $deadline ]; do sleep 0.2; done
-	kill -KILL -- "-$1"
-} 2>/dev/null
+	pkill -TERM -s "$1"
+	while pgrep -s "$1" >/dev/null && [ $SECONDS -lt $deadline ]; do sleep 0.2; done
+	pkill -KILL -s "$1"
+}
 
 # STEP: runs the step, and saves its result.
 run() {
-	local before began=$SECONDS group status=130
+	local before began=$SECONDS leader status=130
 	before=$(tree)
 	rm -f "$logs/$1.result"
-	# With job control, the step gets a process group of its own, and does not ignore SIGINT.
-	set -m
+	# A command in the background would otherwise ignore SIGINT and SIGQUIT.
 	# shellcheck disable=SC2086
-	timeout -k $grace_seconds "${limits[$1]}m" make ${arguments[$1]} </dev/null >"$logs/$1.log" 2>&1 9>&- &
-	group=$!
-	set +m
-	$is_interrupted || { wait $group; status=$?; }
-	stop $group
+	setsid env --default-signal=INT,QUIT timeout -k $grace_seconds "${limits[$1]}m" make ${arguments[$1]} </dev/null >"$logs/$1.log" 2>&1 9>&- &
+	leader=$!
+	$is_interrupted || { wait $leader; status=$?; }
+	stop $leader
 	case $is_interrupted,$status in
 	true,*) result=interrupted ;;
 	*,0) is_incomplete "$1" && result=incomplete || result=passed ;;
