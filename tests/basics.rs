@@ -33,6 +33,7 @@ mod commands {
 mod faults {
     mod backup;
     mod copies;
+    mod cut_logs;
     mod durability;
     mod hints;
 }

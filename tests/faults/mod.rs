@@ -4,6 +4,7 @@ mod all_clear;
 mod backup;
 mod copies;
 mod corruption;
+mod cut_logs;
 mod durability;
 mod following;
 mod handover;

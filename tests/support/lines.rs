@@ -19,23 +19,13 @@ impl Line {
 
     /// All lines of a file. The last line must be complete too.
     pub fn all(path: &Path) -> Vec<Self> {
-        let text = std::fs::read_to_string(path).expect("a log file");
-        assert!(
-            text.is_empty() || text.ends_with('\n'),
-            "{} is cut off",
-            path.display()
-        );
-        Self::in_text(path, &text)
+        assert_whole(path);
+        Self::so_far(path)
     }
 
     /// The complete lines of a file that is still being written.
     pub fn so_far(path: &Path) -> Vec<Self> {
-        let text = std::fs::read_to_string(path).unwrap_or_default();
-        let whole = text.rfind('\n').map_or(0, |end| end + 1);
-        Self::in_text(path, &text[..whole])
-    }
-
-    fn in_text(path: &Path, text: &str) -> Vec<Self> {
+        let text = String::from_utf8(whole(path)).expect("UTF-8");
         let parse =
             |line| Self::parse(line).unwrap_or_else(|why| panic!("{}: {why}", path.display()));
         text.lines().map(parse).collect()
@@ -78,6 +68,20 @@ impl Line {
         }
         faults
     }
+}
+
+/// A log without an incomplete last line. The node may still be writing that line, or a kill may have cut the write short.
+pub fn whole(path: &Path) -> Vec<u8> {
+    let mut text = std::fs::read(path).unwrap_or_default();
+    let last_end = text.iter().rposition(|it| *it == b'\n');
+    text.truncate(last_end.map_or(0, |at| at + 1));
+    text
+}
+
+pub fn assert_whole(path: &Path) {
+    let text = std::fs::read(path).expect("a log file");
+    let is_whole = text.last().is_none_or(|last| *last == b'\n');
+    assert!(is_whole, "{} is cut off", path.display());
 }
 
 fn holds(kind: FieldKind, value: &Value) -> bool {

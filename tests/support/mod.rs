@@ -278,7 +278,7 @@ impl Node {
             .open(&self.log)
             .expect("a log file");
         // Otherwise the first line of this run would continue a line that a kill has cut off.
-        let whole = u64::try_from(self.whole_log_lines().len()).expect("a length");
+        let whole = u64::try_from(lines::whole(&self.log).len()).expect("a length");
         log.set_len(whole).expect("a log file");
         let mut command = self.command();
         command.stdin(Stdio::null());
@@ -343,7 +343,11 @@ impl Node {
             status.is_some()
         });
         self.child = None;
-        status.expect("an exit")
+        let status = status.expect("an exit");
+        if status.success() {
+            lines::assert_whole(&self.log);
+        }
+        status
     }
 
     /// Whether the process is running. Reaps it if it has exited.
@@ -391,15 +395,7 @@ impl Node {
     }
 
     pub fn log_text(&self) -> String {
-        String::from_utf8_lossy(&self.whole_log_lines()).into_owned()
-    }
-
-    /// The log without an incomplete last line. The node may still be writing that line, or a kill may have cut the write short.
-    fn whole_log_lines(&self) -> Vec<u8> {
-        let mut text = std::fs::read(&self.log).unwrap_or_default();
-        let last_end = text.iter().rposition(|it| *it == b'\n');
-        text.truncate(last_end.map_or(0, |at| at + 1));
-        text
+        String::from_utf8_lossy(&lines::whole(&self.log)).into_owned()
     }
 
     pub fn is_ready(&self) -> bool {
