@@ -66,11 +66,13 @@ async fn sweep_on(node: &FakeNode) -> ReapingStatus {
     sweep_for(node, 5 * GRACE).await
 }
 
+/// The time counts from the end of the first sweep, since a tombstone's grace begins only when a sweep has seen it.
 async fn sweep_for(node: &FakeNode, time: Duration) -> ReapingStatus {
-    let (mut sweeps, began) = (sweeps(node), Instant::now());
+    let (mut sweeps, mut seen) = (sweeps(node), None::<Instant>);
     loop {
-        let is_last = began.elapsed() > time;
+        let is_last = seen.is_some_and(|it| it.elapsed() > time);
         let status = sweeps.sweep(STEADY).await;
+        seen.get_or_insert_with(Instant::now);
         if status.reaped > 0 || is_last {
             return status;
         }
