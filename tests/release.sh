@@ -71,7 +71,8 @@ recall() {
 is_incomplete() {
 	# The first steps run in a clone, which lacks uncommitted changes.
 	[ "$1" != first-steps ] || git status --porcelain | sed 's/^/NOT CHECKED, since it is not committed: /' >>"$logs/$1.log"
-	grep -aqE 'NOT CHECKED|^skipped: ' "$logs/$1.log"
+	# `quorate verify` names what it has skipped in a line of text, or in a field of its JSON verdict.
+	grep -aqE 'NOT CHECKED|^skipped: |"(checks_|mirrors_)?skipped":(\[[^]]|")' "$logs/$1.log"
 }
 
 # LEADER: ends all processes of the leader's Unix session. A process group would miss those that run under `timeout`.
