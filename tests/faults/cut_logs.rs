@@ -1,4 +1,4 @@
-//! The checks of logs that all tests share: only a node that was killed may leave an incomplete line.
+//! The checks of logs that all tests share: a kill may cut off the last line, but an exit with code 0 may not.
 
 use std::path::Path;
 use std::time::Duration;
