@@ -15,5 +15,6 @@ mod levels;
 mod monitoring;
 mod owners;
 mod partitions;
+mod release_check;
 mod slow;
 mod syncs;
