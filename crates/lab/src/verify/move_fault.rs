@@ -4,21 +4,19 @@ use std::time::Duration;
 
 use quorate_check::history::RecordedFault;
 use quorate_check::history::{ChangeStage, MoveRole};
-use serde_json::{Value, json};
-use tokio::time::{Instant, sleep};
+use serde_json::json;
+use tokio::time::sleep;
 
 use super::members::{MembershipChange, MoveFault};
 use super::operator::{
-    ListedTransfer, Operator, Patience, commit, describe, flipped, left, send, transfers,
+    ListedTransfer, Operator, Patience, commit, describe, flipped, left, send_until_taken,
+    transfers,
 };
 use crate::Error;
 use crate::harness::Cluster;
 use crate::harness::treatment::Treatment;
 
 const POLL_EVERY: Duration = Duration::from_millis(20);
-
-/// The time allowed for setting the transfer limit of a new node.
-const LIMITED_WITHIN: Duration = Duration::from_secs(20);
 
 /// Drives a change to the fault's stage, injects the fault, heals it, and records its target.
 /// Returns `false` if the fault missed the change.
@@ -69,26 +67,14 @@ async fn slow_down(cluster: &Cluster, operator: &Operator, slow: bool) {
     // Each node separately, since a new one may not reach the others yet.
     let joining = operator.change.joining();
     for node in cluster.running().into_iter().chain(joining) {
-        set(&cluster.admin(node), "/cluster/transfers", &limits).await;
+        send_until_taken(&cluster.admin(node), "PUT", "/cluster/transfers", &limits).await;
     }
 }
 
 /// Limits the transfers of one node to this many bytes a second, or lifts the limit.
 pub(super) async fn throttle(cluster: &Cluster, node: usize, rate: Option<u64>) {
-    set(
-        &cluster.admin(node),
-        "/background",
-        &json!({"transfers": rate}),
-    )
-    .await;
-}
-
-/// Puts a setting, with retries while the node starts.
-async fn set(admin: &str, path: &str, setting: &Value) {
-    let deadline = Instant::now() + LIMITED_WITHIN;
-    while !send(admin, "PUT", path, setting).await && Instant::now() < deadline {
-        sleep(POLL_EVERY).await;
-    }
+    let limit = json!({"transfers": rate});
+    send_until_taken(&cluster.admin(node), "PUT", "/background", &limit).await;
 }
 
 /// Whether the move has reached this stage. `most` tracks the highest count of unflipped

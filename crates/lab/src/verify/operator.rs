@@ -22,6 +22,9 @@ const UP_WITHIN: Duration = Duration::from_secs(10);
 /// The time allowed for a change to be committed, with retries.
 const AGREED_WITHIN: Duration = Duration::from_secs(40);
 
+/// The time allowed for a single request to succeed, with retries.
+const TAKEN_WITHIN: Duration = Duration::from_secs(20);
+
 /// How often the progress of a change is measured.
 const MEASURE_EVERY: Duration = Duration::from_secs(5);
 
@@ -303,7 +306,25 @@ pub(super) async fn steer(cluster: &Cluster, node: usize, is_down: bool) -> bool
         "/cluster/up"
     };
     let about = json!({"node": cluster.name(node)});
-    send(&cluster.admin(node), "POST", path, &about).await
+    send_until_taken(&cluster.admin(node), "POST", path, &about).await
+}
+
+/// Repeats a request that is safe to repeat. A node refuses it while it starts, or if another change of the ring
+/// comes first. Returns `false` on a timeout.
+pub(super) async fn send_until_taken(
+    admin: &str,
+    method: &'static str,
+    path: &str,
+    body: &Value,
+) -> bool {
+    let deadline = Instant::now() + TAKEN_WITHIN;
+    while !send(admin, method, path, body).await {
+        if Instant::now() >= deadline {
+            return false;
+        }
+        sleep(ASK_EVERY).await;
+    }
+    true
 }
 
 /// Sends a request with a body. Returns whether it succeeded.
@@ -393,8 +414,27 @@ pub(super) async fn still_moving(cluster: &Cluster, within: Duration) -> Vec<Str
 #[cfg(test)]
 mod tests {
     use std::future::ready;
+    use std::io::{Read, Write};
+    use std::net::TcpListener;
 
     use super::*;
+
+    #[tokio::test]
+    async fn a_request_that_meets_another_change_of_the_ring_is_repeated() {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let admin = listener.local_addr().unwrap().to_string();
+        std::thread::spawn(move || {
+            for status in [409, 200] {
+                let (mut stream, _) = listener.accept().unwrap();
+                assert!(stream.read(&mut [0; 4096]).unwrap() > 0);
+                let answer = format!("HTTP/1.1 {status} X\r\ncontent-length: 2\r\n\r\n{{}}");
+                stream.write_all(answer.as_bytes()).unwrap();
+                // Closing the socket before the client does could reset the connection.
+                drop(stream.read_to_end(&mut Vec::new()));
+            }
+        });
+        assert!(send_until_taken(&admin, "POST", "/cluster/up", &json!({})).await);
+    }
 
     #[tokio::test(start_paused = true)]
     async fn a_change_is_stuck_only_when_no_more_partitions_flip() {
