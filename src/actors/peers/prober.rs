@@ -17,7 +17,7 @@ use crate::dynamo::health::Reachability;
 use crate::dynamo::key::Partition;
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::ring::{ClusterId, Member};
-use crate::dynamo::time::{correction, lead};
+use crate::dynamo::time::{CLOCK_TOLERANCE_MS, correction, lead};
 
 /// The path of a probe.
 pub const PING_PATH: &str = "/peer/v1/ping";
@@ -34,8 +34,6 @@ const TIME: &[u8] = b"time";
 /// first is [`IS_FULL`] or empty. The second lists the partitions whose records the node distrusts. Release 0.6.0
 /// answers with one line, as it does to any probe.
 const DECLINED: &[u8] = b"declined";
-/// Clock skew above this is logged.
-const CLOCKS_DIFFER_MS: u64 = 1_000;
 /// How long an answer may take; shorter than the interval, so that probes of a near node never pile up.
 const PROBE_TIME: Duration = Duration::from_millis(900);
 /// The interval of the check for silent and slow nodes.
@@ -218,7 +216,7 @@ async fn probe(
 
 /// Logs when clock skew begins and when it ends.
 fn note_clock(health: &Health, lead_ms: i64, node: &NodeId, log: &Logger) {
-    let differs = |lead: i64| lead.unsigned_abs() > CLOCKS_DIFFER_MS;
+    let differs = |lead: i64| lead.unsigned_abs() > CLOCK_TOLERANCE_MS;
     let differed = health.note_clock(lead_ms).is_some_and(differs);
     if differed == differs(lead_ms) {
         return;

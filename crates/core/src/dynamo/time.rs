@@ -1,7 +1,8 @@
 //! The cluster's time: the median of the members' clocks, which one wrong clock cannot move.
 
-/// Two clocks that differ by at most this many milliseconds confirm each other.
-const PAIR_TOLERANCE_MS: u64 = 5_000;
+/// Two clocks that differ by at most this many milliseconds confirm each other. A greater difference is logged.
+/// A node that knows only two clocks takes their middle, so a wrong one can move its time by half of this.
+pub const CLOCK_TOLERANCE_MS: u64 = 1_000;
 
 /// The times of scripts may be this far ahead of the cluster's time.
 const SCRIPT_LEAD_MICROS: u64 = 1_000_000;
@@ -16,7 +17,7 @@ pub fn correction(leads: &[Option<i64>]) -> Option<i64> {
     let high = *clocks.get(clocks.len() / 2)?;
     match clocks.len() {
         1 => leads.is_empty().then_some(0),
-        2 => (low.abs_diff(high) <= PAIR_TOLERANCE_MS).then(|| low.midpoint(high)),
+        2 => (low.abs_diff(high) <= CLOCK_TOLERANCE_MS).then(|| low.midpoint(high)),
         _ => Some(low.midpoint(high)),
     }
 }
@@ -74,12 +75,13 @@ mod tests {
 
     #[test]
     fn the_time_is_unknown_while_one_wrong_clock_could_decide_it() {
-        let rows: [(&[Option<i64>], Option<i64>); 8] = [
+        let rows: [(&[Option<i64>], Option<i64>); 9] = [
             (&[], Some(0)),
             (&[None], None),
             (&[None, None], None),
             (&[Some(0), None], Some(0)),
-            (&[Some(-4_000)], Some(-2_000)),
+            (&[Some(-1_000)], Some(-500)),
+            (&[Some(-1_001)], None),
             (&[Some(HOUR)], None),
             (&[Some(HOUR), None, None, None], None),
             (&[Some(HOUR), Some(HOUR), None, None], Some(HOUR)),
@@ -99,6 +101,18 @@ mod tests {
                 let leads: Vec<_> = others.map(|node| Some(clock(node) - clock(me))).collect();
                 let time = clock(me) + correction(&leads).unwrap();
                 assert!((1..members).contains(&time), "{me} of {members}: {time}");
+            }
+        }
+    }
+
+    #[test]
+    fn p12_one_wrong_clock_moves_the_time_by_half_a_second_at_most() {
+        for (right, error) in (1..5).flat_map(|n| (-60..=60).map(move |it| (n, it * 100))) {
+            let on_wrong_node = correction(&vec![Some(-error); right]).map(|it| it + error);
+            let mut leads = vec![Some(0); right];
+            leads[0] = Some(error);
+            for moved in [on_wrong_node, correction(&leads)].into_iter().flatten() {
+                assert!(moved.abs() <= 500, "{error} ms against {right}: {moved}");
             }
         }
     }
