@@ -29,6 +29,10 @@ pub struct Settings {
     /// Listen address for clients [default: 127.0.0.1:8080]
     #[arg(long, env = "QUORATE_CLIENT", value_name = "IP:PORT")]
     pub client: Option<String>,
+    /// Allow a non-loopback --client address without --client-tokens-file; anyone who can reach the
+    /// port can then read and write every key, also the Redis keys
+    #[arg(long, env = "QUORATE_CLIENT_WITHOUT_TOKENS", value_name = "BOOL", value_parser = BoolishValueParser::new(), num_args = 0..=1, default_missing_value = "true")]
+    pub client_without_tokens: Option<bool>,
     /// Listen address for operators [default: 127.0.0.1:8081]
     #[arg(long, env = "QUORATE_ADMIN", value_name = "IP:PORT")]
     pub admin: Option<String>,
@@ -148,8 +152,8 @@ pub struct Settings {
     /// --admin is a loopback address
     #[arg(long, env = "QUORATE_ADMIN_TOKEN_FILE", value_name = "FILE")]
     pub admin_token_file: Option<PathBuf>,
-    /// File with client tokens from `quorate token new`; without it every client can read and write
-    /// every key
+    /// File with client tokens from `quorate token new`; required unless --client and --redis are
+    /// loopback addresses. Without it every client can read and write every key
     #[arg(long, env = "QUORATE_CLIENT_TOKENS_FILE", value_name = "FILE")]
     pub client_tokens_file: Option<PathBuf>,
     /// PEM certificate chain for clients; enables HTTPS, and TLS for Redis clients
@@ -164,7 +168,7 @@ pub struct Settings {
     /// PEM private key of that certificate
     #[arg(long, env = "QUORATE_ADMIN_TLS_KEY", value_name = "FILE")]
     pub admin_tls_key: Option<PathBuf>,
-    /// Additional host names that browsers may use for a node that listens on loopback, for example
+    /// Additional host names that browsers may use for a listener without tokens, for example
     /// behind a proxy
     #[arg(
         long,
@@ -267,6 +271,7 @@ impl Settings {
         Self {
             name: self.name.or(below.name),
             client: self.client.or(below.client),
+            client_without_tokens: self.client_without_tokens.or(below.client_without_tokens),
             admin: self.admin.or(below.admin),
             peer: self.peer.or(below.peer),
             redis: self.redis.or(below.redis),

@@ -76,16 +76,13 @@ pub(super) fn check(
         let flag = "--client-tokens-file";
         watched(flag, [file], move |[file]| Tokens::read(flag, file))
     });
-    if clients.is_none() && !client.listen.ip().is_loopback() {
-        notices.push(format!(
-            "--client {} is reachable from other machines, so anyone there can read and write \
-             every key: restrict access with --client-tokens-file",
-            client.listen
-        ));
+    if clients.is_none() {
+        let is_allowed = settings.client_without_tokens;
+        notices.extend(without_tokens(client, is_allowed, "every key")?);
     }
-    if let Some(redis) = redis.filter(|redis| clients.is_none() && !redis.listen.ip().is_loopback())
-    {
-        notices.push(open_redis(settings, redis)?);
+    if let Some(redis) = redis.filter(|_| clients.is_none()) {
+        let is_allowed = settings.redis_without_tokens;
+        notices.extend(without_tokens(redis, is_allowed, "the Redis keys")?);
     }
     let for_clients = ["--tls-cert", "--tls-key"];
     let for_operators = ["--admin-tls-cert", "--admin-tls-key"];
@@ -125,20 +122,27 @@ fn unmatchable_host(host: &str) -> Option<String> {
     })
 }
 
-/// The notice for a Redis listener that other machines can reach without a token. Scanners find such
-/// ports within hours, so it is refused unless the operator has asked for it.
-fn open_redis(settings: &Settings, redis: &Listener) -> Result<String, ConfigError> {
-    let address = redis.listen;
-    if settings.redis_without_tokens != Some(true) {
+/// The notice for a listener without tokens, if other machines can reach it. Scanners find such
+/// ports within hours, so it is refused unless the operator has allowed it for this listener.
+fn without_tokens(
+    listener: &Listener,
+    is_allowed: Option<bool>,
+    keys: &str,
+) -> Result<Option<String>, ConfigError> {
+    let Listener { flag, listen, .. } = listener;
+    if listen.ip().is_loopback() {
+        return Ok(None);
+    }
+    if is_allowed != Some(true) {
         return Err(ConfigError(format!(
-            "--redis {address} is not a loopback address: set --client-tokens-file, or \
-             --redis-without-tokens if only trusted machines can reach it"
+            "{flag} {listen} is not a loopback address: set --client-tokens-file, or \
+             {flag}-without-tokens if every machine that can reach it may read and write {keys}"
         )));
     }
-    Ok(format!(
-        "--redis {address} is reachable from other machines, so anyone there can read and write \
-         the Redis keys: restrict access with --client-tokens-file"
-    ))
+    Ok(Some(format!(
+        "{flag} {listen} is reachable from other machines, so anyone there can read and write \
+         {keys}: restrict access with --client-tokens-file"
+    )))
 }
 
 fn watched<T, const N: usize>(

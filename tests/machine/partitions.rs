@@ -43,6 +43,7 @@ impl World {
             "127.0.0.1:8081".clone_into(&mut node.admin);
             node.peer = peer(i);
             node.seeds.clone_from(&seeds);
+            node.extra.push("--client-without-tokens".to_owned());
             node.extra.push("--cluster-secret-file".to_owned());
             node.extra.push(secret.display().to_string());
             node.extra

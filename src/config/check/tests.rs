@@ -32,22 +32,25 @@ fn the_defaults_are_one_durable_node_on_loopback() {
 }
 
 #[test]
-fn redis_clients_beyond_loopback_need_tokens_or_a_word_that_none_are_meant() {
+fn clients_beyond_loopback_need_tokens_or_a_word_that_none_are_meant() {
     let dir = tempfile::tempdir().unwrap();
     let [secret, tokens] =
         ["secret", "tokens"].map(|name| dir.path().join(name).display().to_string());
     std::fs::write(&secret, "0123456789abcdef0123456789abcdef").unwrap();
     std::fs::write(&tokens, "").unwrap();
-    let open = format!(
-        "redis = '0.0.0.0:6379'\nadvertise-client = 'n1:80'\ncluster-secret-file = '{secret}'"
-    );
-    for (more, is_warned) in [
-        (format!("client-tokens-file = '{tokens}'"), false),
-        ("redis-without-tokens = true".to_owned(), true),
-    ] {
-        let config = check(settings(&format!("{open}\n{more}"))).unwrap();
-        assert_eq!(config.advertise_redis.as_deref(), Some("n1:6379"));
-        assert_eq!(config.notices.concat().contains("--redis"), is_warned);
+    let rest = format!("advertise-client = 'n1:80'\ncluster-secret-file = '{secret}'");
+    for listener in ["client", "redis"] {
+        for (more, is_warned) in [
+            (format!("client-tokens-file = '{tokens}'"), false),
+            (format!("{listener}-without-tokens = true"), true),
+        ] {
+            let toml = format!("{listener} = '0.0.0.0:6379'\n{rest}\n{more}");
+            let config = check(settings(&toml)).unwrap();
+            let redis = (listener == "redis").then_some("n1:6379");
+            assert_eq!(config.advertise_redis.as_deref(), redis);
+            let warning = format!("--{listener} 0.0.0.0:6379 is reachable");
+            assert_eq!(config.notices.concat().contains(&warning), is_warned);
+        }
     }
 }
 
@@ -142,7 +145,17 @@ const REFUSED: &[(&str, &str)] = &[
         "--advertise-peer is 0.0.0.0:1, which other machines cannot",
     ),
     (
-        "client = \"10.0.0.1:1\"",
+        "client = '10.0.0.1:1'\nredis-without-tokens = true",
+        "--client 10.0.0.1:1 is not a loopback address: set --client-tokens-file, or \
+         --client-without-tokens",
+    ),
+    (
+        "redis = '10.0.0.1:1'\nclient-without-tokens = true",
+        "--redis 10.0.0.1:1 is not a loopback address: set --client-tokens-file, or \
+         --redis-without-tokens",
+    ),
+    (
+        "client = '10.0.0.1:1'\nclient-without-tokens = true",
         "--client 10.0.0.1:1 is not a loopback address, so --cluster-secret-file",
     ),
     (
