@@ -2,8 +2,8 @@
 //! `security::tokens` judges them. Every request passes here first. With tokens, a path that is not
 //! in the table is denied, so a new route needs a row.
 //!
-//! Without tokens, any caller that reaches a listener may use it. On loopback that must not include
-//! web pages in a local browser. So unknown host names are refused (DNS rebinding), and so are
+//! Without tokens, any caller that reaches a listener may use it. That must not include web
+//! pages in a browser on the same machine or network. So unknown host names are refused (DNS rebinding), and so are
 //! cross-origin changes on the admin listener.
 
 use std::future::pending;
@@ -26,6 +26,8 @@ use crate::text::percent_decoded;
 pub(super) enum Need {
     /// No permission: the path reveals nothing private.
     Nothing,
+    /// No token, but a browser must use a known host name.
+    KnownHost,
     /// This grant.
     Has(Grant),
     /// [`Grant::Status`] to read, [`Grant::Operate`] to change.
@@ -45,7 +47,7 @@ pub(super) const CLIENT_PATHS: &Table = &[
     ("/kv/", Need::ForKey),
     ("/livez", Need::Nothing),
     ("/readyz", Need::Nothing),
-    ("/safe-to-stop", Need::Nothing),
+    ("/safe-to-stop", Need::KnownHost),
     ("/openapi.json", Need::Nothing),
 ];
 
@@ -93,10 +95,7 @@ pub struct Access {
 /// The callers that a listener serves.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Audience {
-    /// Clients from any host.
     Clients,
-    /// Clients on this machine.
-    LocalClients,
     Operators,
 }
 
@@ -105,7 +104,7 @@ impl Access {
     pub(super) fn check(&self, request: &HttpRequest) -> Result<(), ApiError> {
         let is_read = matches!(*request.method(), Method::GET | Method::HEAD);
         let table = match self.audience {
-            Audience::Clients | Audience::LocalClients => CLIENT_PATHS,
+            Audience::Clients => CLIENT_PATHS,
             Audience::Operators => ADMIN_PATHS,
         };
         let path = request.uri().path();
@@ -114,8 +113,9 @@ impl Access {
             return Ok(());
         }
         self.check_origin(request, is_read)?;
-        let Some(tokens) = &self.tokens else {
-            return Ok(());
+        let tokens = self.tokens.as_ref();
+        let Some(tokens) = tokens.filter(|_| need != Some(Need::KnownHost)) else {
+            return self.check_host(request);
         };
         let tokens = tokens.now();
         let caller = caller(&tokens, text(request, header::AUTHORIZATION));
@@ -127,7 +127,7 @@ impl Access {
             Grant::Write
         };
         let (grant, key) = match need.ok_or(Code::NoSuchResource)? {
-            Need::Nothing => return Ok(()),
+            Need::Nothing | Need::KnownHost => return Ok(()),
             Need::Has(grant) => (grant, None),
             Need::ToOperate if is_read => (Grant::Status, None),
             Need::ToOperate => (Grant::Operate, None),
@@ -150,29 +150,28 @@ impl Access {
             // Offering Basic would make the browser prompt for a password when the console loads
             // data.
             Audience::Operators => ApiError::unauthorized("Bearer", "operator token"),
-            Audience::Clients | Audience::LocalClients => {
+            Audience::Clients => {
                 ApiError::unauthorized("Bearer, Basic realm=\"quorate\"", "client token")
             }
         }
     }
 
-    fn check_origin(&self, request: &HttpRequest, is_read: bool) -> Result<(), ApiError> {
+    /// Programs may use any name for the client listener, such as that of a balancer or a service.
+    fn check_host(&self, request: &HttpRequest) -> Result<(), ApiError> {
+        let is_checked = self.audience != Audience::Clients || is_from_browser(request);
         let host = text(request, header::HOST);
-        let is_foreign = |host: &str| !self.is_ours(host);
-        let is_exposed = match self.audience {
-            Audience::Clients => return Ok(()),
-            Audience::LocalClients => is_from_browser(request),
-            Audience::Operators => true,
-        };
-        if let Some(host) =
-            host.filter(|host| is_exposed && self.tokens.is_none() && is_foreign(host))
-        {
-            return Err(Code::OriginRefused.saying(format!(
+        match host.filter(|host| is_checked && !self.is_ours(host)) {
+            Some(host) => Err(Code::OriginRefused.saying(format!(
                 "The host \"{}\" is not a known name of this node: use its IP address, or add the \
                  name to --allowed-hosts",
                 excerpt(host.as_bytes())
-            )));
+            ))),
+            None => Ok(()),
         }
+    }
+
+    fn check_origin(&self, request: &HttpRequest, is_read: bool) -> Result<(), ApiError> {
+        let host = text(request, header::HOST);
         // Browsers send the origin of a page that makes a change. Other clients send none.
         let origin = text(request, header::ORIGIN).filter(|_| !is_read);
         let Some(origin) = origin.filter(|_| self.audience == Audience::Operators) else {
@@ -186,25 +185,28 @@ impl Access {
 
     /// Whether the host is safe from DNS rebinding: an IP address, or a known name of this node.
     fn is_ours(&self, host: &str) -> bool {
-        let host = without_port(host);
-        let literal = host.trim_start_matches('[').trim_end_matches(']');
+        let name = without_port(host);
         // A name without a dot cannot be registered in public DNS. Proxies use such names.
-        let is_short = self.audience == Audience::LocalClients && !host.contains('.');
-        literal.parse::<std::net::IpAddr>().is_ok()
-            || host == "localhost"
-            || is_short
-            || self.hosts.iter().any(|own| without_port(own) == host)
+        let is_short = self.audience == Audience::Clients && !name.contains('.');
+        is_address(host) || is_short || self.hosts.iter().any(|own| without_port(own) == name)
     }
 }
 
+/// Whether the host is an IP address or `localhost`, which no DNS server can redirect.
+pub(super) fn is_address(host: &str) -> bool {
+    let host = without_port(host);
+    let literal = host.trim_start_matches('[').trim_end_matches(']');
+    literal.parse::<std::net::IpAddr>().is_ok() || host == "localhost"
+}
+
 /// Browsers send `Sec-Fetch-Site` only to HTTPS and loopback addresses, so not to a rebound name. A
-/// page can change the other two headers, but cannot remove `Accept-Language` or add `Sec-Fetch-Mode`.
+/// page can change `User-Agent`, but cannot remove `Origin` or `Accept-Language`, or add `Sec-Fetch-Mode`.
 fn is_from_browser(request: &HttpRequest) -> bool {
     let has = |name: &str| request.headers().contains_key(name);
     let agent = text(request, header::USER_AGENT).unwrap_or_default();
     // The `fetch` of Node.js sends both.
     let has_language = has("accept-language") && !has("sec-fetch-mode");
-    has("sec-fetch-site") || has_language || agent.starts_with("Mozilla/")
+    has("sec-fetch-site") || has("origin") || has_language || agent.starts_with("Mozilla/")
 }
 
 /// Whether this is a request for many keys: a POST that reads them, or a PATCH that writes them.

@@ -20,6 +20,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use self::intake::BatchIntake;
+use super::access::is_address;
 use super::body;
 use crate::actors::channels::feed::FEED_PATH;
 use crate::actors::channels::sentinel::{SENTINEL_PATH, SentinelBoard};
@@ -317,6 +318,11 @@ fn check(
     };
     if !is_proved {
         return Err(CallRefusal(StatusCode::UNAUTHORIZED, NO_SECRET.to_owned()));
+    }
+    // The proof is public, so a web page could send it under a name that resolves to loopback.
+    if key.is_none() && header("host").is_some_and(|host| !is_address(host)) {
+        let why = "without a cluster secret, the Host header must be an IP address or localhost";
+        return Err(CallRefusal(StatusCode::FORBIDDEN, why.to_owned()));
     }
     let misdirected = |message| Err(CallRefusal(StatusCode::MISDIRECTED_REQUEST, message));
     let view = node.view.load();

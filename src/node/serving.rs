@@ -303,14 +303,9 @@ fn entrance(certificate: Option<&Arc<Watched<ServerCertificate>>>) -> Entrance {
 }
 
 fn client_access(config: &Config) -> Access {
-    let audience = if config.listen.client.ip().is_loopback() {
-        Audience::LocalClients
-    } else {
-        Audience::Clients
-    };
     Access {
         tokens: config.trust.clients.clone(),
-        audience,
+        audience: Audience::Clients,
         hosts: hosts(config, &config.advertise.client),
     }
 }

@@ -62,7 +62,7 @@ impl Node {
     pub(crate) fn guarded(limits: Limits, tokens: Option<Tokens>) -> Self {
         let access = Access {
             tokens: tokens.map(Watched::fixed),
-            audience: Audience::LocalClients,
+            audience: Audience::Clients,
             hosts: Vec::new(),
         };
         let clocks = Arc::new(ArcSwapOption::from_pointee(codec(b"secret", 1)));

@@ -346,14 +346,14 @@ impl PeerClient {
         let level = self.view.as_ref().map(|view| view.load().level());
         // Nodes below the oldest level refuse this one in turn.
         let level = level.unwrap_or_default().max(Level::OLDEST_PEER);
+        let proof = self.proof.proof().map(|proof| proof.to_string());
+        // A node without a secret listens on loopback, and refuses other names, such as a seed's.
+        let host = proof.as_ref().map_or(address, |_| "localhost");
         let headers = [
-            ("host", Some(address.to_owned())),
+            ("host", Some(host.to_owned())),
             (RING_LEVEL_HEADER, Some((level.number() + 1).to_string())),
             (LEVEL_HEADER, Some(Level::NEWEST.number().to_string())),
-            (
-                PROOF_HEADER,
-                self.proof.proof().map(|proof| proof.to_string()),
-            ),
+            (PROOF_HEADER, proof),
             (FROM_HEADER, self.proof.caller().map(NodeId::to_string)),
             (
                 PROCESS_HEADER,

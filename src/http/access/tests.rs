@@ -108,11 +108,13 @@ fn each_route_takes_the_grant_of_its_row_and_no_less() {
                 let path = match need {
                     Need::ForKey => format!("{row}cart%2F1"),
                     Need::ForKeyInQuery => format!("{row}?key=cart%2F1"),
-                    Need::Nothing | Need::Has(_) | Need::ToOperate => (*row).to_owned(),
+                    Need::Nothing | Need::KnownHost | Need::Has(_) | Need::ToOperate => {
+                        (*row).to_owned()
+                    }
                 };
                 let of_keys = matches!(need, Need::ForKey | Need::ForKeyInQuery);
                 let lacking = match need {
-                    Need::Nothing => None,
+                    Need::Nothing | Need::KnownHost => None,
                     Need::Has(grant) => Some(grant.as_str()),
                     Need::ToOperate => Some(if is_read { "status" } else { "operate" }),
                     Need::ForKey | Need::ForKeyInQuery => {
@@ -165,7 +167,7 @@ fn a_token_may_come_as_a_password_of_its_name() {
 }
 
 #[test]
-fn pages_under_foreign_names_get_nothing_from_loopback() {
+fn pages_under_foreign_names_get_nothing_without_a_token() {
     let rows = [
         ("127.0.0.1:8081", true, true),
         ("10.0.0.7", true, true),
@@ -193,23 +195,22 @@ fn pages_under_foreign_names_get_nothing_from_loopback() {
         let plain = [("user-agent", "Mozilla/5.0")];
         let disguised = [("user-agent", "curl"), ("accept-language", "*")];
         for headers in [&browser[..], &plain, &disguised] {
-            let is_served = get(Audience::LocalClients, "/v1/k", headers);
+            let is_served = get(Audience::Clients, "/v1/k", headers);
             assert_eq!(is_served, for_clients, "{host} {headers:?}");
         }
         let node_js = [("accept-language", "*"), ("sec-fetch-mode", "cors")];
-        assert!(get(Audience::LocalClients, "/v1/k", &node_js), "{host}");
+        assert!(get(Audience::Clients, "/v1/k", &node_js), "{host}");
         assert_eq!(
             get(Audience::Operators, "/status", &[]),
             for_operators,
             "{host}"
         );
-        assert!(
-            get(Audience::LocalClients, "/v1/k", &[]),
-            "a program, {host}"
-        );
-        assert!(
-            get(Audience::Clients, "/v1/k", &browser),
-            "not on loopback, {host}"
-        );
+        assert!(get(Audience::Clients, "/v1/k", &[]), "a program, {host}");
+        let guarded = access(Audience::Clients, Some(tokens()));
+        let page = [("host", host), ("origin", "null")];
+        let probe = status(&guarded, &Method::GET, "/safe-to-stop", &page);
+        assert_eq!(probe == 200, for_clients, "{host}");
+        let page = [page[0], page[1], ("authorization", "Bearer all")];
+        assert_eq!(status(&guarded, &Method::GET, "/v1/cart%2F1", &page), 200);
     }
 }

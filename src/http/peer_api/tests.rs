@@ -44,10 +44,11 @@ async fn every_call_shows_the_proof_the_level_and_the_cluster() {
     let (proof, level) = ((PROOF_HEADER, &*proof), (LEVEL_HEADER, "5"));
     let later = [proof, (LEVEL_HEADER, "6"), (RING_LEVEL_HEADER, "7")];
     let foreign = [proof, level, (CLUSTER_HEADER, other)];
-    let rows: [(&str, Headers<'_>, u16); 8] = [
+    let rows: [(&str, Headers<'_>, u16); 9] = [
         ("nothing", &[], 401),
         ("no proof", &[level], 401),
         ("wrong proof", &[(PROOF_HEADER, "another"), level], 401),
+        ("a rebound name", &[proof, level, ("host", "a.test")], 403),
         ("no level", &[proof], 426),
         ("a later release", &later, 426),
         ("an older release", &[proof, (LEVEL_HEADER, "1")], 426),
