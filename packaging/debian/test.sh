@@ -116,7 +116,8 @@ tokens() {
 	file=/etc/quorate/client-tokens
 	token=$(umask 077 && quorate token new reader --read '*' --file $file 2>/dev/null)
 	counter=$(quorate token new counter --read --write redis/ --file $file 2>/dev/null)
-	sed -i 's/^#\(client-tokens-file\|redis\) /\1 /' $config
+	chown quorate /etc/quorate/cluster-secret
+	sed -i 's/^#\(client-tokens-file\|cluster-secret-file\|redis\) /\1 /' $config
 	check "the doctor accepts a new token file" quorate doctor --config $config
 	start
 	check "the node accepts the token" curl -sSf -u "reader:$token" http://127.0.0.1:8080/kv/greeting

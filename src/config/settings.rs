@@ -135,7 +135,7 @@ pub struct Settings {
     #[arg(long, env = "QUORATE_STORAGE", value_enum)]
     pub storage: Option<Storage>,
     /// File with the secret that all nodes share, and optionally other accepted secrets, one per
-    /// line; required unless all addresses are loopback
+    /// line; required with tokens, and unless all addresses are loopback
     #[arg(
         long,
         env = "QUORATE_CLUSTER_SECRET_FILE",
@@ -149,7 +149,8 @@ pub struct Settings {
     #[arg(long, env = "QUORATE_SITE_SECRET_FILE", value_name = "FILE")]
     pub site_secret_file: Option<PathBuf>,
     /// File with one operator token, or with tokens from `quorate token new`; required unless
-    /// --admin is a loopback address
+    /// --admin is a loopback address. Without it, a node with client tokens shows operators only
+    /// its status and metrics
     #[arg(long, env = "QUORATE_ADMIN_TOKEN_FILE", value_name = "FILE")]
     pub admin_token_file: Option<PathBuf>,
     /// File with client tokens from `quorate token new`; required unless --client and --redis are

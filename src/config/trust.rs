@@ -16,6 +16,9 @@ use crate::security::watched::{Look, Watched};
 pub(super) const DEVELOPMENT_SECRET: &str =
     "no --cluster-secret-file: using the development secret, on loopback addresses only";
 
+const ONLY_STATUS: &str = "--client-tokens-file is set without --admin-token-file, so the admin \
+    listener shows only the status and the metrics: backups and changes of the cluster are refused";
+
 const SECRET_FLAG: &str = "--cluster-secret-file";
 
 /// The credentials of a node. They are reloaded when their files change.
@@ -38,6 +41,11 @@ pub struct Trust {
 }
 
 impl Trust {
+    /// Whether any listener needs tokens. Otherwise every operator may read all keys.
+    pub fn has_tokens(&self) -> bool {
+        self.operators.is_some() || self.clients.is_some()
+    }
+
     /// The files to poll for changes.
     pub fn files(&self) -> Vec<Arc<dyn Look>> {
         let mut files: Vec<Arc<dyn Look>> = vec![self.cluster.clone()];
@@ -83,6 +91,9 @@ pub(super) fn check(
     if let Some(redis) = redis.filter(|_| clients.is_none()) {
         let is_allowed = settings.redis_without_tokens;
         notices.extend(without_tokens(redis, is_allowed, "the Redis keys")?);
+    }
+    if clients.is_some() && operators.is_none() {
+        notices.push(ONLY_STATUS.to_owned());
     }
     let for_clients = ["--tls-cert", "--tls-key"];
     let for_operators = ["--admin-tls-cert", "--admin-tls-key"];
@@ -154,7 +165,7 @@ fn watched<T, const N: usize>(
 }
 
 /// Loads the secrets. Without a file it uses the development secret, but only if no other machine
-/// can connect.
+/// can connect, and the node trusts every local user.
 fn cluster<'a>(
     settings: &Settings,
     listeners: impl Iterator<Item = &'a Listener>,
@@ -178,6 +189,16 @@ fn cluster<'a>(
                 "{flag} {address} is not a loopback address, so --cluster-secret-file is required"
             )));
         }
+    }
+    let token_files = [
+        ("--client-tokens-file", &settings.client_tokens_file),
+        ("--admin-token-file", &settings.admin_token_file),
+    ];
+    if let Some((flag, _)) = token_files.iter().find(|(_, file)| file.is_some()) {
+        return Err(ConfigError(format!(
+            "{flag} requires {SECRET_FLAG}, or any local user could bypass the tokens through the \
+             peer port; generate a secret with openssl rand -hex 32"
+        )));
     }
     notices.push(DEVELOPMENT_SECRET.to_owned());
     Ok(Watched::fixed(ClusterKeys::plain(vec![

@@ -84,7 +84,7 @@ pub(super) const ADMIN_PATHS: &Table = &[
 /// The access rules of a listener.
 #[derive(Debug, Clone)]
 pub struct Access {
-    /// The accepted tokens. `None` allows every request.
+    /// The accepted tokens. `None` allows every request, except to [`Audience::Observers`].
     pub tokens: Option<Arc<Watched<Tokens>>>,
     /// The callers that the listener serves.
     pub audience: Audience,
@@ -97,6 +97,9 @@ pub struct Access {
 pub enum Audience {
     Clients,
     Operators,
+    /// Callers of an admin listener without tokens, on a node whose keys need a client token. They
+    /// have only [`Grant::Status`], since a change of the cluster can lead to the keys.
+    Observers,
 }
 
 impl Access {
@@ -105,7 +108,7 @@ impl Access {
         let is_read = matches!(*request.method(), Method::GET | Method::HEAD);
         let table = match self.audience {
             Audience::Clients => CLIENT_PATHS,
-            Audience::Operators => ADMIN_PATHS,
+            Audience::Operators | Audience::Observers => ADMIN_PATHS,
         };
         let path = request.uri().path();
         let need = needed(table, path);
@@ -113,13 +116,9 @@ impl Access {
             return Ok(());
         }
         self.check_origin(request, is_read)?;
-        let tokens = self.tokens.as_ref();
-        let Some(tokens) = tokens.filter(|_| need != Some(Need::KnownHost)) else {
-            return self.check_host(request);
+        let Some(caller) = self.identify(request, need)? else {
+            return Ok(());
         };
-        let tokens = tokens.now();
-        let caller = caller(&tokens, text(request, header::AUTHORIZATION));
-        let caller = caller.ok_or_else(|| self.unauthorized())?;
         let reads_many = request.method() == Method::POST && is_for_many_keys(request);
         let for_keys = if is_read || reads_many {
             Grant::Read
@@ -140,16 +139,42 @@ impl Access {
         // An invalid key is refused later, with its own error.
         let key = key.and_then(percent_decoded).filter(|key| !key.is_empty());
         let allowed = caller.authorize(grant, key.as_deref());
-        allowed.map_err(|refused| Code::Forbidden.saying(refused.to_string()))?;
-        request.extensions_mut().insert(caller.clone());
+        allowed.map_err(|refused| match self.audience {
+            Audience::Clients | Audience::Operators => Code::Forbidden.saying(refused.to_string()),
+            Audience::Observers => Code::Forbidden.saying(format!(
+                "This node has client tokens, so this request needs an operator token with the \
+                 grant {}: create one with quorate token new, and start the node with \
+                 --admin-token-file",
+                grant.as_str()
+            )),
+        })?;
+        request.extensions_mut().insert(caller);
         Ok(())
+    }
+
+    /// The caller whose grants apply to the request. `None` allows it without any grant.
+    fn identify(
+        &self,
+        request: &HttpRequest,
+        need: Option<Need>,
+    ) -> Result<Option<Arc<Caller>>, ApiError> {
+        let tokens = self.tokens.as_ref();
+        let Some(tokens) = tokens.filter(|_| need != Some(Need::KnownHost)) else {
+            self.check_host(request)?;
+            return Ok((self.audience == Audience::Observers).then(|| Caller::observer().into()));
+        };
+        let tokens = tokens.now();
+        let caller = caller(&tokens, text(request, header::AUTHORIZATION));
+        Ok(Some(caller.ok_or_else(|| self.unauthorized())?.clone()))
     }
 
     fn unauthorized(&self) -> ApiError {
         match self.audience {
             // Offering Basic would make the browser prompt for a password when the console loads
             // data.
-            Audience::Operators => ApiError::unauthorized("Bearer", "operator token"),
+            Audience::Operators | Audience::Observers => {
+                ApiError::unauthorized("Bearer", "operator token")
+            }
             Audience::Clients => {
                 ApiError::unauthorized("Bearer, Basic realm=\"quorate\"", "client token")
             }
@@ -174,7 +199,7 @@ impl Access {
         let host = text(request, header::HOST);
         // Browsers send the origin of a page that makes a change. Other clients send none.
         let origin = text(request, header::ORIGIN).filter(|_| !is_read);
-        let Some(origin) = origin.filter(|_| self.audience == Audience::Operators) else {
+        let Some(origin) = origin.filter(|_| self.audience != Audience::Clients) else {
             return Ok(());
         };
         match origin.split_once("://") {
@@ -218,7 +243,7 @@ pub(super) fn is_for_many_keys(request: &HttpRequest) -> bool {
         && parameters.any(|one| one.split('=').next() == Some("many"))
 }
 
-/// The caller of an authorized request, if the request needed a token.
+/// The caller of an authorized request, unless the listener allows everything.
 pub(super) fn caller_of(request: &HttpRequest) -> Option<Arc<Caller>> {
     request.extensions().get::<Arc<Caller>>().cloned()
 }

@@ -250,8 +250,7 @@ impl Node {
             redis: Arc::new(RedisCounts::new(
                 COMMANDS.iter().map(|command| command.name),
             )),
-            // Without tokens, every operator may read all keys.
-            key_names: KeyNames::shown_if(config.log_keys || config.trust.operators.is_none()),
+            key_names: KeyNames::shown_if(config.log_keys || !config.trust.has_tokens()),
             background: shared.background.clone(),
             store: shared.store.clone(),
             records: shared.records.clone(),
@@ -311,9 +310,13 @@ fn client_access(config: &Config) -> Access {
 }
 
 fn admin_access(config: &Config) -> Access {
+    let audience = match (&config.trust.operators, &config.trust.clients) {
+        (None, Some(_)) => Audience::Observers,
+        (None, None) | (Some(_), _) => Audience::Operators,
+    };
     Access {
         tokens: config.trust.operators.clone(),
-        audience: Audience::Operators,
+        audience,
         hosts: hosts(config, &config.advertise.admin),
     }
 }

@@ -79,6 +79,7 @@ fn the_status_of_one_node_shows_the_problem_of_another() {
         file.display().to_string(),
     ];
     cluster.nodes[1].extra.extend(flags);
+    cluster.nodes[0].use_secret();
     cluster.spawn_all();
     cluster.wait_ready();
     let mut status = String::new();

@@ -3,6 +3,7 @@
 
 mod clocks;
 mod credentials;
+mod defaults;
 mod discovery;
 mod disk_freed;
 mod disk_full;

@@ -2,6 +2,7 @@
 //! stopped however the test ends.
 
 use std::fs::File;
+use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::thread;
@@ -270,8 +271,27 @@ impl Node {
         command
     }
 
+    /// Gives the node a secret that is the same in all tests, unless it has one.
+    pub fn use_secret(&mut self) {
+        if !self.has_flag(&["--cluster-secret-file", "--secret-file"]) {
+            let file = self.log.with_extension("shared-secret");
+            std::fs::write(&file, "the-secret-that-the-nodes-of-a-test-share").expect("a file");
+            std::fs::set_permissions(&file, PermissionsExt::from_mode(0o600)).expect("a mode");
+            self.extra.push(format!("--secret-file={}", file.display()));
+        }
+    }
+
+    fn has_flag(&self, flags: &[&str]) -> bool {
+        let is_one = |word: &String| flags.iter().any(|flag| word.starts_with(flag));
+        self.extra.iter().any(is_one)
+    }
+
+    /// Starts the process. A node with tokens gets the secret that they require.
     pub fn spawn(&mut self) {
         assert!(self.child.is_none(), "{} runs already", self.name);
+        if self.has_flag(&["--client-tokens-file", "--admin-token-file"]) {
+            self.use_secret();
+        }
         let log = File::options()
             .create(true)
             .append(true)

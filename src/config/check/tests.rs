@@ -175,6 +175,14 @@ const REFUSED: &[(&str, &str)] = &[
         "--admin 10.0.0.1:1 is not a loopback address, so --admin-token",
     ),
     (
+        "client-tokens-file = '/dev/null'",
+        "--client-tokens-file requires --cluster-secret-file",
+    ),
+    (
+        "admin-token-file = '/dev/null'",
+        "--admin-token-file requires --cluster-secret-file",
+    ),
+    (
         "cluster-secret-file = \"no/such\"",
         "--cluster-secret-file no/such: No such file",
     ),

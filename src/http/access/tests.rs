@@ -145,6 +145,22 @@ fn each_route_takes_the_grant_of_its_row_and_no_less() {
 }
 
 #[test]
+fn without_operator_tokens_a_node_with_client_tokens_shows_only_status_and_metrics() {
+    let access = access(Audience::Observers, None);
+    for (row, need) in ADMIN_PATHS {
+        let is_shown = matches!(need, Need::ToOperate | Need::Has(Grant::Metrics));
+        for method in [Method::GET, Method::POST, Method::PUT, Method::DELETE] {
+            let is_read = method == Method::GET || *row == "/metrics";
+            let is_served = *need == Need::Nothing || is_shown && is_read;
+            let want = if is_served { 200 } else { 403 };
+            assert_eq!(status(&access, &method, row, &[]), want, "{method} {row}");
+        }
+    }
+    let rebound = [("host", "rebound.example.org")];
+    assert_eq!(status(&access, &Method::GET, "/status", &rebound), 403);
+}
+
+#[test]
 fn a_token_may_come_as_a_password_of_its_name() {
     let access = access(Audience::Clients, Some(tokens()));
     let rows = [

@@ -192,6 +192,16 @@ impl Caller {
         caller.checked()
     }
 
+    /// A caller without a token, who may only view the cluster.
+    pub fn observer() -> Self {
+        Self {
+            name: "observer".into(),
+            digest: [0; 32],
+            grants: vec![Grant::Status],
+            prefixes: Vec::new(),
+        }
+    }
+
     /// Whether the caller has this grant, for any prefix.
     pub fn has(&self, grant: Grant) -> bool {
         self.grants.iter().any(|has| has.includes(grant))
