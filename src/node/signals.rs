@@ -82,7 +82,7 @@ impl Signals {
                     }
                 }
                 Err(why) => {
-                    error!(log, "file reload failed; the previous content stays in use";
+                    error!(log, "file reload failed";
                         "error.message" => why);
                 }
             }

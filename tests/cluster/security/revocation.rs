@@ -47,6 +47,62 @@ fn the_last_token_of_a_file_can_be_revoked() {
 }
 
 #[test]
+#[ignore = "make test"]
+fn a_token_that_the_file_lacks_is_refused_whatever_else_is_wrong_with_the_file() {
+    for (flag, target) in [
+        ("--client-tokens-file", "GET /v1/k"),
+        ("--admin-token-file", "GET /replica/k"),
+    ] {
+        let (cluster, file, revoked) = with_token(flag, &["--read", "*"]);
+        let node = &cluster.nodes[0];
+        let is_of_clients = target.contains("/v1/");
+        let at = if is_of_clients {
+            &node.client
+        } else {
+            &node.admin
+        };
+        let is_admitted = |token: &str| {
+            let header = format!("authorization: Bearer {}\r\n", token.trim());
+            Connection::to(at).call(target, &header, "").unwrap().status != 401
+        };
+        assert!(is_admitted(&revoked));
+        let made = quorate(&["token", "new", "kept", "--read", "*"]);
+        let kept = String::from_utf8(made.stdout).unwrap();
+        let line = String::from_utf8(made.stderr).unwrap();
+        let line = line.lines().last().unwrap();
+        write(&file, [b"typo\n\xff\n", line.as_bytes()].concat()).unwrap();
+        eventually(SOON, "the token is refused", || !is_admitted(&revoked));
+        assert!(is_admitted(&kept));
+        eventually(SOON, "the failure is logged", || {
+            logged(node, "only the tokens in valid lines") == 1
+        });
+        std::fs::remove_file(&file).unwrap();
+        eventually(SOON, "nobody is admitted", || !is_admitted(&kept));
+        write(&file, line).unwrap();
+        eventually(SOON, "the token is back", || is_admitted(&kept));
+    }
+}
+
+#[test]
+#[ignore = "make test"]
+fn a_secret_is_revoked_despite_a_typo_and_the_last_one_stays() {
+    let cluster = prepared(2, OLD);
+    let file = secret_file(&cluster.nodes[0]);
+    write(&file, format!("{NEW}\n{OLD}")).unwrap();
+    write(secret_file(&cluster.nodes[1]), format!("{OLD}\n{NEW}")).unwrap();
+    let cluster = started(cluster);
+    let node = &cluster.nodes[0];
+    let read = || Client::new().get(&(node.url("k") + "?quorum=2")).status;
+    std::fs::remove_file(&file).unwrap();
+    eventually(SOON, "the reload fails", || {
+        logged(node, "file reload failed") == 1
+    });
+    assert_eq!(read(), 404);
+    write(&file, format!("{NEW}\ntypo")).unwrap();
+    eventually(SOON, "the old secret is refused", || read() == 503);
+}
+
+#[test]
 #[ignore = "make test, alone"]
 fn the_event_stream_of_a_revoked_token_ends_at_once() {
     let (mut cluster, file, token) = with_token("--admin-token-file", &["--status"]);

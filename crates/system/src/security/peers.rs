@@ -4,6 +4,7 @@
 //!
 //! A cluster without a secret uses no TLS. Its calls carry a proof of the public development secret.
 
+use std::path::Path;
 use std::sync::Arc;
 
 use hkdf::Hkdf;
@@ -98,6 +99,18 @@ impl ClusterKeys {
 }
 
 impl Credential for ClusterKeys {
+    const AFTER_FAILURE: &str =
+        "no secret is added, and those that the file lacks are dropped unless it lacks all";
+
+    /// Nothing is added, since any long word of a wrong file would pass for a secret. Without any
+    /// secret the node would lose its cluster.
+    fn after_failure(&self, file: &Path) -> Option<Self> {
+        let lines = super::secret::readable_lines(file);
+        let is_listed = |secret: &&Secret| lines.iter().any(|it| it.as_bytes() == secret.expose());
+        let kept: Vec<Secret> = self.secrets.iter().filter(is_listed).cloned().collect();
+        (!kept.is_empty()).then(|| Self::new(kept).ok())?
+    }
+
     fn warnings(&self) -> Vec<String> {
         super::secret::warnings(&self.secrets)
     }

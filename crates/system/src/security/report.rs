@@ -1,10 +1,20 @@
 //! The state of a file of credentials, as the status, the metrics and `doctor` show it.
 
+use std::path::Path;
+
 use super::validity::Validity;
 use crate::clock::stamp;
 
 /// The content of a watched file.
-pub trait Credential {
+pub trait Credential: Sized {
+    /// What [`Self::after_failure`] means for the operator.
+    const AFTER_FAILURE: &str = "the previous content stays in use";
+
+    /// What replaces this content after its file has failed to reload. `None` keeps it.
+    fn after_failure(&self, _file: &Path) -> Option<Self> {
+        None
+    }
+
     /// What is wrong with the content, although it is in use.
     fn problem(&self) -> Option<String> {
         self.validity()?.problem(stamp())
@@ -28,7 +38,7 @@ pub struct FileReport {
     pub setting: &'static str,
     /// Its path.
     pub file: String,
-    /// Whether an earlier content is in use, because the last reload failed.
+    /// Whether the last reload failed.
     pub reload_failed: bool,
     /// The validity of the certificate in use.
     pub validity: Option<Validity>,
@@ -46,7 +56,6 @@ impl FileReport {
         error: Option<String>,
     ) -> Self {
         let reload_failed = error.is_some();
-        let error = error.map(|why| format!("{why}; the previous content stays in use"));
         let named = |why: String| format!("{flag} {file}: {why}");
         let problem = content.problem().map(named);
         let warnings = content.warnings().into_iter().map(named).collect();

@@ -82,6 +82,16 @@ pub fn read_lines(flag: &str, path: &Path) -> Result<Vec<Secret>, String> {
     secrets.map(secret).collect()
 }
 
+/// The trimmed lines of a file that has failed to load. A line that is not UTF-8 is empty, and an
+/// unreadable file has no text.
+pub(super) fn readable_lines(path: &Path) -> Vec<String> {
+    let bytes = std::fs::read(path).unwrap_or_default();
+    let text = text::without_mark(&bytes).unwrap_or_default();
+    let lines = text.split(|byte| *byte == b'\n').map(str::from_utf8);
+    let lines = lines.map(|line| line.unwrap_or_default().trim().to_owned());
+    lines.collect()
+}
+
 /// A notice if others on the machine can read a file.
 pub fn is_open(flag: &str, path: &Path) -> Option<String> {
     let command = restriction(path).filter(|_| !is_mounted_for_us(path))?;

@@ -109,30 +109,40 @@ impl Tokens {
         }
     }
 
-    /// Reads the lines of a file.
+    /// Reads the lines of a file, and names the first invalid one.
     pub fn parse(text: &str) -> Result<Self, String> {
+        let (tokens, first_error) = Self::of_valid_lines(text.lines());
+        first_error.map_or(Ok(tokens), Err)
+    }
+
+    /// The tokens of the valid lines, and the error of the first other line.
+    fn of_valid_lines<'a>(lines: impl Iterator<Item = &'a str>) -> (Self, Option<String>) {
         let mut callers: Vec<(usize, Caller)> = Vec::new();
         let mut warnings = Vec::new();
-        for (line, text) in (1..).zip(text.lines().map(str::trim)) {
+        let mut first_error = None;
+        for (line, text) in (1..).zip(lines.map(str::trim)) {
             if text.is_empty() || text.starts_with('#') {
                 continue;
             }
-            let caller = Caller::parse(text).map_err(|why| format!("line {line}: {why}"))?;
-            if let Some((first, _)) = callers.iter().find(|(_, c)| c.name == caller.name) {
-                let name = caller.name;
-                return Err(format!(
-                    "line {line}: the name {name} is already used in line {first}"
-                ));
+            let unique = |caller: Caller| match callers.iter().find(|(_, c)| c.name == caller.name)
+            {
+                Some((first, Caller { name, .. })) => {
+                    Err(format!("the name {name} is already used in line {first}"))
+                }
+                None => Ok(caller),
+            };
+            match Caller::parse(text).and_then(unique) {
+                Ok(caller) => {
+                    let found = mistakes::in_line(text, &caller, &callers).into_iter();
+                    warnings.extend(found.map(|mistake| format!("line {line}: {mistake}")));
+                    callers.push((line, caller));
+                }
+                Err(why) => first_error = first_error.or(Some(format!("line {line}: {why}"))),
             }
-            let found = mistakes::in_line(text, &caller, &callers).into_iter();
-            warnings.extend(found.map(|mistake| format!("line {line}: {mistake}")));
-            callers.push((line, caller));
         }
         let callers = callers.into_iter().map(|(_, caller)| Arc::new(caller));
-        Ok(Self {
-            callers: callers.collect(),
-            warnings,
-        })
+        let callers = callers.collect();
+        (Self { callers, warnings }, first_error)
     }
 
     /// Finds the owner of a token, in constant time.
@@ -164,6 +174,14 @@ impl Tokens {
 }
 
 impl Credential for Tokens {
+    const AFTER_FAILURE: &str = "only the tokens in valid lines are accepted";
+
+    /// A token that the file lacks is revoked, whatever else is wrong with the file.
+    fn after_failure(&self, file: &Path) -> Option<Self> {
+        let lines = secret::readable_lines(file);
+        Some(Self::of_valid_lines(lines.iter().map(String::as_str)).0)
+    }
+
     fn problem(&self) -> Option<String> {
         let why =
             "the file has no token, so every request is refused: create one with quorate token new";

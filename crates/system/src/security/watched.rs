@@ -1,5 +1,5 @@
-//! A value that is reloaded when its file changes. If the reload fails, the old value stays, and the
-//! reload is retried until it succeeds.
+//! A value that is reloaded when its file changes. If the reload fails, the value decides what
+//! remains of it, and the reload is retried until it succeeds.
 
 use std::fs::metadata;
 use std::os::unix::fs::MetadataExt;
@@ -116,14 +116,18 @@ impl<T: Credential + Send + Sync> Look for Watched<T> {
         reloads.read = now;
         // Reports must not wait for a slow file system.
         drop(reloads);
-        let outcome = (self.read)().map(|new| self.now.store(Arc::new(new)));
-        if outcome.is_ok() {
+        let read = (self.read)().map_err(|why| format!("{why}; {}", T::AFTER_FAILURE));
+        let error = read.as_ref().err().cloned();
+        if !is_changed && self.reloads().error == error {
+            return None;
+        }
+        let remainder = || self.now().after_failure(self.files.first()?);
+        if let Some(new) = read.ok().or_else(remainder) {
+            self.now.store(Arc::new(new));
             self.reloaded.notify_waiters();
         }
-        let error = outcome.clone().err();
-        let before = std::mem::replace(&mut self.reloads().error, error.clone());
-        let is_news = is_changed || before != error;
-        is_news.then(|| outcome.map(|()| self.name().unwrap_or_default()))
+        self.reloads().error.clone_from(&error);
+        Some(error.map_or_else(|| Ok(self.name().unwrap_or_default()), Err))
     }
 
     fn report(&self) -> Option<FileReport> {
@@ -196,7 +200,8 @@ mod tests {
         IS_READABLE.store(false, Relaxed);
         fs::write(&file, "22").unwrap();
         let looks = [(); 3].map(|()| watched.look());
-        assert_eq!(looks, [None, Some(Err("denied".to_owned())), None]);
+        let failure = "denied; the previous content stays in use".to_owned();
+        assert_eq!(looks, [None, Some(Err(failure)), None]);
         assert!(watched.report().unwrap().reload_failed);
         IS_READABLE.store(true, Relaxed);
         assert!(watched.look().is_some_and(|read| read.is_ok()));
