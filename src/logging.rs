@@ -8,6 +8,7 @@
 mod control;
 mod fields;
 mod json;
+mod key_hash;
 mod queue;
 mod text;
 mod warnings;
@@ -21,6 +22,7 @@ use slog::{Drain, Level, Logger, Never, OwnedKVList, Record, o};
 
 pub use self::control::LogControl;
 pub use self::fields::{FIELDS, Field, FieldKind};
+pub use self::key_hash::{hide_keys_with, secret_hash, shown_hash};
 
 use self::queue::Queue;
 use self::text::{Text, text};

@@ -60,7 +60,7 @@ use crate::dynamo::membership::lifecycle::{Expect, Me, Refusal};
 use crate::dynamo::membership::rollback_detection::Boot;
 use crate::dynamo::ring::{ClusterId, Member};
 use crate::limits::{Traffic, lower_thread_priority, peer_streams};
-use crate::logging::LogControl;
+use crate::logging::{LogControl, hide_keys_with};
 use crate::platform;
 use crate::security::peers::PeerIdentity;
 use crate::storage::{
@@ -188,7 +188,7 @@ impl Node {
         let start = this_start(&identity);
         let past = StoredLifecycle::restore(&*engine, start, named(log, "lifecycle"))?;
         let kept = retired_partitions::QuarantineHistory::restore(&*engine)?;
-        let publisher = RingPublisher::new(first_view(config, &past));
+        let publisher = publisher(config, &past, identity.data_id);
         let (view, boards) = (publisher.view(), NodeBoards::new(ClusterTime::unknown()));
         let records = local_records((&engine, opened.sizes), config, start, log)?;
         let store = start_store(&engine, &records, &view, &boards, identity, config, log)?;
@@ -253,6 +253,19 @@ impl Node {
             refused,
         })
     }
+}
+
+/// Gives the hashes of keys their secret. Without a cluster secret, it is the random id of the first
+/// member's data, which all members know and none shows.
+fn hide_keys(config: &Config, view: RingView, own_id: u64) {
+    let keys = config.trust.cluster.clone();
+    hide_keys_with(move || {
+        keys.now().for_key_hashes().unwrap_or_else(|| {
+            let view = view.load();
+            let first = view.ring.as_ref().and_then(|ring| ring.members.first());
+            [first.map_or(own_id, |member| member.data_id), 0]
+        })
+    });
 }
 
 fn local_records(
@@ -325,10 +338,13 @@ fn start_scanner(records: &LocalRecords, view: &RingView, boards: &NodeBoards) -
     ActorThread::spawn().start(|| scanner)
 }
 
-fn first_view(config: &Config, past: &StoredLifecycle) -> View {
+/// Publishes the first view, which the hashes of keys then follow.
+fn publisher(config: &Config, past: &StoredLifecycle, data_id: u64) -> RingPublisher {
     let mut view = View::without_ring(config.name.clone());
     view.doubtful = past.is_doubtful();
-    view
+    let publisher = RingPublisher::new(view);
+    hide_keys(config, publisher.view(), data_id);
+    publisher
 }
 
 /// Begins a run of the store. The way that the last run ended decides the incarnation.

@@ -55,7 +55,7 @@ pub(super) fn show(top: &Value, streams: &mut Streams<'_>) -> io::Result<()> {
         streams.data.flush()?;
         writeln!(
             streams.stderr,
-            "A key is shown only if the token may read it. `quorate ring KEY` prints the hash of a key."
+            "A key is shown only if the token may read it. With such a token, `quorate ring KEY` prints its hash."
         )?;
     }
     Ok(())

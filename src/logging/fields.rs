@@ -102,7 +102,7 @@ fields! {
     "quorate.incarnation" Keyword "the node's identity in the dots of its writes",
     "quorate.incarnation_old" Keyword "the previous incarnation",
     "quorate.kept" Keyword "location of files moved aside, such as a departed node's data",
-    "quorate.key.hash" Keyword "the key's place on the ring, 16 hexadecimal digits",
+    "quorate.key.hash" Keyword "the key's hash under a secret, 16 hexadecimal digits; `quorate ring KEY` prints it",
     "quorate.key.name" Keyword "the key itself; only with `--log-keys yes`",
     "quorate.keys.count" Long "number of keys",
     "quorate.keys.sample" Keywords "at most 20 of the stored keys, as hashes, or by name with `--log-keys yes`",

@@ -1,8 +1,12 @@
 //! What other machines, other users and web pages get from a node that is given few settings.
 
+use std::collections::BTreeSet;
+use std::fs::write;
 use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::time::Duration;
+
+use quorate::dynamo::key::KeyHash;
 
 use quorate::actors::peers::client::{LEVEL_HEADER, PROOF_HEADER};
 use quorate::dynamo::ring::Level;
@@ -11,8 +15,9 @@ use quorate::security::secret::Secret;
 use quorate::security::watched::Watched;
 
 use crate::support::connection::Connection;
+use crate::support::lines::Line;
 use crate::support::netns::Network;
-use crate::support::{Answer, Cluster, Node};
+use crate::support::{Answer, Client, Cluster, Node, eventually};
 
 const SOON: Duration = Duration::from_secs(30);
 
@@ -116,4 +121,66 @@ fn client_tokens_cannot_be_bypassed_on_the_admin_port_or_the_peer_port() {
     let output = without_secret.arg("--exit-with-stdin").output().unwrap();
     let said = String::from_utf8_lossy(&output.stderr);
     assert!(said.contains("requires --cluster-secret-file"), "{said}");
+}
+
+/// The hash that the node logs for a read of the key.
+fn logged_hash(node: &Node, key: &str) -> String {
+    let hashes = || -> Vec<String> {
+        let text = node.log_text();
+        let lines = text.lines().filter_map(|line| Line::parse(line).ok());
+        let reads = lines.filter(|line| line.is("event.action", "get"));
+        let hash = |line: Line| line.text("quorate.key.hash").to_owned();
+        reads.map(hash).collect()
+    };
+    let before = hashes().len();
+    Client::new().get(&node.url(key));
+    eventually(SOON, "the read is logged", || hashes().len() > before);
+    hashes().pop().unwrap()
+}
+
+#[test]
+#[ignore = "make test"]
+fn the_hash_of_a_key_is_the_same_on_all_nodes_and_after_a_restart_but_not_in_another_cluster() {
+    let mut seen = BTreeSet::from([format!("{:016x}", KeyHash::of(b"ada").as_u64())]);
+    let secrets = ["the-secret-of-one-cluster", "the-secret-of-another"].map(Some);
+    for secret in [[None; 2], secrets].concat() {
+        let mut cluster = Cluster::prepare(2, &["--replicas", "2"]);
+        let file = cluster.dir.path().join("secret");
+        if let Some(secret) = secret {
+            write(&file, secret).unwrap();
+            for node in &mut cluster.nodes {
+                node.extra.push(format!("--secret-file={}", file.display()));
+            }
+        }
+        cluster.spawn_all();
+        cluster.wait_ready();
+        let hash = logged_hash(&cluster.nodes[0], "ada");
+        assert!(seen.insert(hash.clone()), "{hash} needs no secret");
+        assert!(cluster.nodes[1].stop().success());
+        cluster.spawn_dead();
+        cluster.wait_ready();
+        let node = &cluster.nodes[1];
+        assert_eq!(logged_hash(node, "ada"), hash);
+        for target in ["GET /ring/ada", "GET /explore?key=ada", "GET /top"] {
+            let shown = Connection::to(&node.admin).call(target, "", "").unwrap();
+            assert!(shown.body.contains(&hash), "{target}: {}", shown.body);
+        }
+    }
+}
+
+#[test]
+#[ignore = "make test"]
+fn only_a_token_that_may_read_a_key_gets_its_hash() {
+    let mut cluster = Cluster::prepare(1, &["--replicas", "1"]);
+    let grants = ["--status", "--read", "cart"];
+    let header = add_token(&mut cluster.nodes[0], "--admin-token-file", &grants);
+    cluster.spawn_all();
+    let node = &cluster.nodes[0];
+    node.wait_ready(SOON);
+    let hash = |key: &str| {
+        let answer = Connection::to(&node.admin).call(&format!("GET /ring/{key}"), &header, "");
+        answer.unwrap().json()["hash"].clone()
+    };
+    assert_eq!(hash("cart"), logged_hash(node, "cart"));
+    assert!(hash("guess").is_null());
 }

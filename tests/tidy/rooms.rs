@@ -125,7 +125,7 @@ const ROOMS: &[Room] = &[
     },
     Room {
         name: "logging",
-        may: &["config", "clock", "limits", "text", "verdict"],
+        may: &["config", "clock", "dynamo", "limits", "text", "verdict"],
         never: &ASYNC,
     },
     Room {

@@ -34,6 +34,7 @@ use crate::dynamo::node_id::NodeId;
 use crate::dynamo::quorum::Fault;
 use crate::dynamo::ring::OwnerSet;
 use crate::dynamo::version::{Context as KnownWrites, WriteStamp};
+use crate::logging::shown_hash;
 use crate::wire::pulls::{KEY_PULL_PATH, KeyPullCall, KeyPullReply, KeyPullStep};
 use crate::wire::split::{CopyCheck, LoggedChanges, SplitState};
 use crate::wire::state::encode_context;
@@ -273,7 +274,7 @@ impl KeyPull<'_> {
             .copies
             .fetch_add(1, Relaxed);
         info!(self.node.log, "huge key copied"; "event.action" => "key-copied", "quorate.peer" => %source,
-            "quorate.key.hash" => format!("{:016x}", self.key.hash().as_u64()), 
+            "quorate.key.hash" => shown_hash(self.key.hash()), 
             "event.duration" => nanos(began.elapsed()));
         Ok(())
     }

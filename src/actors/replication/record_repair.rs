@@ -23,6 +23,7 @@ use crate::dynamo::node_id::NodeId;
 use crate::dynamo::quorum::Fault;
 use crate::dynamo::record::{State, sync_since};
 use crate::dynamo::ring::Ring;
+use crate::logging::shown_hash;
 use crate::wire::entropy::SyncReply;
 use crate::wire::state::decode_state_or_head;
 
@@ -74,7 +75,7 @@ impl RecordRepair {
         loop {
             let key = board.next().await;
             self.0.background.turn(WorkKind::Repair, REPAIR_COST).await;
-            let hash = format!("{:016x}", key.hash().as_u64());
+            let hash = shown_hash(key.hash());
             match self.repair(&key).await {
                 Ok(RepairOutcome::Repaired) => {
                     board.done(&key, true);

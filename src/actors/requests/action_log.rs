@@ -15,7 +15,7 @@ use crate::actors::requests::request::{
 use crate::dynamo::key::Key;
 use crate::dynamo::quorum::Acks;
 use crate::dynamo::update::WriteKind;
-use crate::logging::FREQUENT;
+use crate::logging::{FREQUENT, secret_hash, shown_hash};
 use crate::text::hex_digits;
 use crate::wire::trace::TraceId;
 
@@ -46,7 +46,7 @@ impl KeyNames {
     pub fn show(self, key: &Key) -> String {
         match self {
             Self::Shown => name(key),
-            Self::Hashed => format!("{:016x}", key.hash().as_u64()),
+            Self::Hashed => shown_hash(key.hash()),
         }
     }
 }
@@ -261,7 +261,7 @@ impl slog::KV for OperationFields {
             out.emit_str("user.name", user)?;
         }
         out.emit_str("quorate.result", end.result)?;
-        let digits = hex_digits(hash.as_u64());
+        let digits = hex_digits(secret_hash(hash));
         out.emit_str(
             "quorate.key.hash",
             str::from_utf8(&digits).unwrap_or_default(),
@@ -298,15 +298,16 @@ mod tests {
     #[test]
     fn keys_are_shown_only_when_asked() {
         let odd = Key::new(bytes::Bytes::from_static(b"a\xff\n")).unwrap();
+        let hash = shown_hash(key("foobar").hash());
         let rows = [
             (KeyNames::Shown, key("caf\u{e9} 1"), "caf\u{e9} 1"),
             (KeyNames::Shown, odd, "a\\xff\\n"),
-            (KeyNames::Hashed, key("foobar"), "2c22194922d1672b"),
+            (KeyNames::Hashed, key("foobar"), &hash),
         ];
         for (names, key, shown) in rows {
             assert_eq!(names.show(&key), shown);
             let hashed = KeyNames::Hashed.show(&key);
-            assert_eq!(hex_digits(key.hash().as_u64()), hashed.as_bytes());
+            assert_eq!(hex_digits(secret_hash(key.hash())), hashed.as_bytes());
         }
     }
 }

@@ -42,6 +42,7 @@ use crate::dynamo::ring::{Level, OwnerSet};
 use crate::dynamo::update::{DecideRequest, WriteOp};
 use crate::dynamo::version::RequestId;
 use crate::limits::SIBLINGS_WARN;
+use crate::logging::shown_hash;
 use crate::wire::state::{decode_context, is_excerpt};
 use crate::wire::value::for_earlier_releases;
 
@@ -339,7 +340,7 @@ impl KeyWrite {
         if let Ok(WriteAnswer { siblings, .. }) = answer {
             CrashPoint::QuorumMet.pass();
             if siblings >= SIBLINGS_WARN {
-                let hash = format!("{:016x}", self.read.key.hash().as_u64());
+                let hash = shown_hash(self.read.key.hash());
                 warn!(self.log.open(), "key has many siblings; its writers do not merge the \
                     values that they read";
                     "quorate.key.hash" => hash, "quorate.siblings" => siblings);

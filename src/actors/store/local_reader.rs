@@ -42,6 +42,7 @@ use crate::dynamo::quorum::Fault;
 use crate::dynamo::record::Wanted;
 use crate::dynamo::ring::OwnerSet;
 use crate::limits::UNCOUNTED_BYTES;
+use crate::logging::shown_hash;
 use crate::storage::{BoundedPage, Engine, EngineError, KeySource};
 use crate::wire::record::{Record, decode_record, record_parts};
 use crate::wire::split::{SplitState, is_head};
@@ -386,7 +387,7 @@ impl LocalRecords {
         if self.damage.met(key) {
             warn!(self.log, "damaged record found; fetching it from the other owners";
                 "quorate.partition" => key.hash().partition().number(),
-                "quorate.key.hash" => format!("{:016x}", key.hash().as_u64()),
+                "quorate.key.hash" => shown_hash(key.hash()),
                 "error.message" => why.to_string());
         }
     }

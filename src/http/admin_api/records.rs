@@ -13,9 +13,12 @@ use crate::dynamo::key::Partition;
 use crate::dynamo::record::{Body, Shape, ShownValue, State, ValueType};
 use crate::dynamo::ring::Strength;
 use crate::dynamo::version::{Dot, WriterId};
+use crate::http::access::caller_of;
 use crate::http::answer::line;
 use crate::http::api_error::{ApiError, Code};
 use crate::http::request_parts::key_below;
+use crate::logging::shown_hash;
+use crate::security::tokens::Grant;
 use crate::wire::value::json;
 
 #[derive(Serialize)]
@@ -47,9 +50,11 @@ pub(super) async fn home(request: HttpRequest, api: Api) -> Result<HttpResponse,
     let ring = api.ring()?;
     let partition = key.hash().partition();
     let row = ring.placement(partition);
+    // Any other caller could compare the hashes of guessed keys with those in the logs.
+    let may_read = caller_of(&request).is_none_or(|it| it.may(Grant::Read, key.as_bytes()));
     let mut shown = json!({
         "partition": partition.number(),
-        "hash": format!("{:016x}", key.hash().as_u64()),
+        "hash": may_read.then(|| shown_hash(key.hash())),
         "owners": names(&row.owners),
         "incoming": row.incoming.as_deref().map(names),
         "fallbacks": names(&ring.fallbacks(partition)),

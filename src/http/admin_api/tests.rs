@@ -225,7 +225,7 @@ async fn the_ring_is_shown_whole_and_for_one_key() {
     has_all(&home, &["partition", "hash", "owners", "fallbacks"]);
     let hash = key("a/b").hash();
     assert_eq!(home["partition"], hash.partition().number());
-    assert_eq!(home["hash"], format!("{:016x}", hash.as_u64()));
+    assert_eq!(home["hash"], crate::logging::shown_hash(hash));
     assert_eq!(home["owners"], json!(["a", "b", "c"]));
 }
 

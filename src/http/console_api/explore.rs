@@ -21,6 +21,7 @@ use crate::http::client_api::ClientApi;
 use crate::http::correlation::trace_of;
 use crate::http::request_parts::{key, parameter};
 use crate::limits::ENTRIES_BYTES;
+use crate::logging::shown_hash;
 use crate::metrics::counter::Label;
 use crate::metrics::operations::Outcome;
 use crate::wire::trace::TraceId;
@@ -49,7 +50,7 @@ pub(super) async fn explore(
     let read = read(&records, &key, trace_of(&request)).await?;
     Ok(line(&json!({
         "partition": partition.number(),
-        "hash": format!("{:016x}", key.hash().as_u64()),
+        "hash": shown_hash(key.hash()),
         "epoch": ring.epoch,
         "replicas": holdings.iter().map(holding).collect::<Vec<_>>(),
         "read": read,

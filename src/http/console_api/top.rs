@@ -18,6 +18,7 @@ use crate::http::api_error::ApiError;
 use crate::http::client_api::ClientApi;
 use crate::http::correlation::trace_of;
 use crate::http::listing::name;
+use crate::logging::shown_hash;
 use crate::security::tokens::Grant;
 use crate::wire::top::SampledKey;
 
@@ -42,7 +43,7 @@ pub(super) async fn top(
     let row = |key: &SampledKey, mut fields: Value| {
         let may_read = |key: &&[u8]| caller.iter().all(|caller| caller.may(Grant::Read, key));
         let shown = key.name.as_deref().filter(may_read).map(name);
-        let hash = format!("{:016x}", key.hash);
+        let hash = shown_hash(KeyHash::from_u64(key.hash));
         extend(&mut fields, json!({"key": shown, "hash": hash}));
         fields
     };

@@ -32,6 +32,7 @@ use super::secret::Secret;
 use super::watched::Watched;
 
 const KEY_LABEL: &[u8] = b"quorate peer key 1";
+const HASH_LABEL: &[u8] = b"quorate key hash 1";
 const PROOF_LABEL: &[u8] = b"quorate peer 1";
 
 /// The PKCS #8 prefix of an Ed25519 key (RFC 8410).
@@ -47,6 +48,8 @@ pub struct ClusterKeys {
     proof: Option<Arc<str>>,
     /// `None` without a secret.
     tls: Option<PeerTls>,
+    /// `None` without a secret.
+    for_key_hashes: Option<[u64; 2]>,
 }
 
 /// Both sides of a connection between nodes, and the public keys that they accept.
@@ -78,6 +81,7 @@ impl ClusterKeys {
     pub fn new(secrets: Vec<Secret>) -> Result<Self, Error> {
         Ok(Self {
             tls: Some(tls(&secrets)?),
+            for_key_hashes: secrets.first().map(hash_secret).transpose()?,
             secrets,
             proof: None,
         })
@@ -89,7 +93,13 @@ impl ClusterKeys {
             proof: secrets.first().map(|secret| proof(secret.expose()).into()),
             secrets,
             tls: None,
+            for_key_hashes: None,
         }
+    }
+
+    /// The secret of the hashes that stand for keys in logs; `None` for the public development secret.
+    pub fn for_key_hashes(&self) -> Option<[u64; 2]> {
+        self.for_key_hashes
     }
 
     /// The secrets. The first one is in use.
@@ -233,10 +243,20 @@ fn tls(secrets: &[Secret]) -> Result<PeerTls, Error> {
     })
 }
 
+fn derived<const N: usize>(secret: &[u8], label: &[u8]) -> Result<[u8; N], Error> {
+    let mut bytes = [0; N];
+    let expanded = Hkdf::<Sha256>::new(None, secret).expand(label, &mut bytes);
+    expanded.map_err(|too_long| Error::General(too_long.to_string()))?;
+    Ok(bytes)
+}
+
+fn hash_secret(secret: &Secret) -> Result<[u64; 2], Error> {
+    let half = |part: u8| derived(secret.expose(), &[HASH_LABEL, &[part]].concat());
+    Ok([half(0)?, half(1)?].map(u64::from_be_bytes))
+}
+
 fn key_pair(secret: &[u8]) -> Result<Arc<CertifiedKey>, Error> {
-    let mut seed = [0; 32];
-    let derived = Hkdf::<Sha256>::new(None, secret).expand(KEY_LABEL, &mut seed);
-    derived.map_err(|too_long| Error::General(too_long.to_string()))?;
+    let seed: [u8; 32] = derived(secret, KEY_LABEL)?;
     let pkcs8 = [&PKCS8_ED25519[..], &seed].concat();
     let key = ring::sign::any_eddsa_type(&PrivatePkcs8KeyDer::from(pkcs8))?;
     let public = key.public_key().ok_or(Error::NoCertificatesPresented)?;

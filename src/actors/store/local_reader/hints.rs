@@ -11,6 +11,7 @@ use crate::dynamo::key::Key;
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::quorum::Fault;
 use crate::dynamo::record::{State, sync};
+use crate::logging::shown_hash;
 use crate::storage::HintTally;
 use crate::wire::record::{Record, RecordError, decode_record, unchecked_state};
 use crate::wire::state::{decode_state, encode_state, has_many_entries};
@@ -91,7 +92,7 @@ impl LocalRecords {
         let told = |why: &RecordError| {
             warn!(self.log, "damaged hint treated as missing";
                 "quorate.partition" => key.hash().partition().number(),
-                "quorate.key.hash" => format!("{:016x}", key.hash().as_u64()),
+                "quorate.key.hash" => shown_hash(key.hash()),
                 "error.message" => why.to_string());
         };
         decode_record(record).inspect_err(told).ok()
