@@ -261,6 +261,10 @@ fn with_verb(mut words: Vec<OsString>) -> Vec<OsString> {
 
 /// Runs the command, and prints its error to standard error.
 pub fn run(cli: Cli) -> ExitCode {
+    // Only these commands write files for other users, and those hold no data.
+    if !matches!(cli.verb, Verb::Manual { .. } | Verb::Lb(_)) {
+        crate::security::permissions::create_only_private_files();
+    }
     let (stdout, stderr) = (io::stdout(), io::stderr());
     let is_terminal = stdout.is_terminal();
     // Not locked: the log lines of a server's other threads go to standard output too.

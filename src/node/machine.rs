@@ -5,6 +5,7 @@ use std::io;
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
 use std::num::NonZeroUsize;
 use std::os::fd::OwnedFd;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -19,7 +20,7 @@ use super::signals::Signals;
 use crate::config::{Config, FoundingRule, Storage};
 use crate::listeners::Listeners;
 use crate::logging::LogControl;
-use crate::security::permissions::restriction;
+use crate::security::permissions::{restrict, restriction};
 use crate::storage::{DataDirectory, Engine, FjallEngine, MemoryEngine, Place, is_unused_cluster};
 use crate::wire::split::RowSizes;
 
@@ -159,16 +160,28 @@ async fn close(client_socket: TcpListener) {
     }
 }
 
+/// Takes the access to the data directory from other users. Its contents are restricted too, since
+/// the directory may belong to another user, and the records may be a link to another disk.
+fn keep_private(path: &Path, directory: &DataDirectory, log: &Logger) {
+    if restrict(path) {
+        info!(log, "data directory restricted to its owner"; "file.path" => %path.display());
+    }
+    for inner in directory.contents() {
+        restrict(&inner);
+    }
+    if let Some(command) = restriction(path) {
+        warn!(log, "other users can read the data directory; restrict it with {}", command;
+            "file.path" => %path.display());
+    }
+}
+
 fn open_directory(config: &Config, log: &Logger) -> Result<OpenedStore, NodeError> {
     let directory = DataDirectory::open(&config.data_dir, &config.name, std::process::id())?;
     if let Some(kept) = directory.decommissioned() {
         info!(log, "unused data directory of another node name adopted";
             "quorate.kept" => %kept.display());
     }
-    if let Some(command) = restriction(&config.data_dir) {
-        warn!(log, "other users can read the data directory; restrict it with {}", command;
-            "file.path" => %config.data_dir.display());
-    }
+    keep_private(&config.data_dir, &directory, log);
     let at = directory.records();
     let open = || FjallEngine::with_memory(&at, config.memory).map_err(|e| e.within(&at));
     let mut engine = open()?;

@@ -4,11 +4,13 @@ use std::collections::BTreeSet;
 use std::fs::write;
 use std::io::{Read, Write};
 use std::net::TcpStream;
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
+use std::process::Command;
 use std::time::Duration;
 
-use quorate::dynamo::key::KeyHash;
-
 use quorate::actors::peers::client::{LEVEL_HEADER, PROOF_HEADER};
+use quorate::dynamo::key::KeyHash;
 use quorate::dynamo::ring::Level;
 use quorate::security::peers::{ClusterKeys, PeerIdentity};
 use quorate::security::secret::Secret;
@@ -17,6 +19,7 @@ use quorate::security::watched::Watched;
 use crate::support::connection::Connection;
 use crate::support::lines::Line;
 use crate::support::netns::Network;
+use crate::support::tools::this_build;
 use crate::support::{Answer, Client, Cluster, Node, eventually};
 
 const SOON: Duration = Duration::from_secs(30);
@@ -183,4 +186,54 @@ fn only_a_token_that_may_read_a_key_gets_its_hash() {
     };
     assert_eq!(hash("cart"), logged_hash(node, "cart"));
     assert!(hash("guess").is_null());
+}
+
+/// The files and directories in `dir` to which other users have any access.
+fn shared_in(dir: &Path) -> Vec<String> {
+    let mut find = Command::new("find");
+    find.arg(dir).args(["-mindepth", "1", "-perm", "/077"]);
+    let found = String::from_utf8(find.output().unwrap().stdout).unwrap();
+    found.lines().map(str::to_owned).collect()
+}
+
+#[test]
+#[ignore = "make test"]
+fn files_with_data_are_private_under_any_umask_and_an_open_data_directory_becomes_private() {
+    let mut cluster = Cluster::prepare(1, &["--replicas", "1"]);
+    let dir = cluster.dir.path().join("files");
+    let node = &mut cluster.nodes[0];
+    let shell = |line: &str| {
+        let line = format!("umask 0 && mkdir -p {0} && cd {0} && {line}", dir.display());
+        let mut shell = Command::new("sh");
+        shell.env("QUORATE", this_build()).args(["-c", &line]);
+        let output = shell.output().unwrap();
+        assert!(output.status.success(), "{line}: {output:?}");
+    };
+    shell("mkdir data");
+    node.data = dir.join("data");
+    node.before = ["sh", "-c", "umask 0 && exec \"$@\"", "sh"]
+        .map(str::to_owned)
+        .into();
+    node.extra.push(format!("--log-file={}/log", dir.display()));
+    node.spawn();
+    node.wait_ready(SOON);
+    assert_eq!(Client::new().post(&node.url("k"), &1.into()).status, 201);
+    let (client, admin) = (&node.client, &node.admin);
+    shell(&format!(
+        "$QUORATE export --file export --endpoints {client}"
+    ));
+    shell(&format!("$QUORATE backup backup --admin {admin}"));
+    shell("$QUORATE restore backup --to restored");
+    assert!(node.stop().success());
+    assert_eq!(shared_in(&dir), Vec::<String>::new());
+
+    // Earlier releases have left such modes, and the records may be on another disk.
+    shell("mv data/records . && ln -s ../records data && chmod -R a+rX data records");
+    node.spawn();
+    node.wait_ready(SOON);
+    for private in ["data", "records"] {
+        let mode = dir.join(private).metadata().unwrap().mode();
+        assert_eq!(mode & 0o777, 0o700, "{private}");
+    }
+    shell("$QUORATE manual pages && test $(stat -c %a pages/quorate.1) = 666");
 }

@@ -134,6 +134,20 @@ impl DataDirectory {
         self.path.join(RECORDS)
     }
 
+    /// The files and directories that hold records, keys or events, also of earlier memberships.
+    pub fn contents(&self) -> impl Iterator<Item = PathBuf> + use<> {
+        let entries = std::fs::read_dir(&self.path)
+            .into_iter()
+            .flatten()
+            .flatten();
+        let entries = entries.filter(|entry| {
+            let name = entry.file_name();
+            let is_named = |start: &&str| name.to_string_lossy().starts_with(start);
+            [RECORDS, USES, EVENTS].iter().any(is_named)
+        });
+        entries.map(|entry| entry.path())
+    }
+
     /// The file for the order in which the cached keys were used.
     pub fn uses(&self) -> PathBuf {
         self.path.join(USES)

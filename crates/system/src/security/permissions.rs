@@ -1,11 +1,13 @@
-//! Finds files that other users can read, and the command that restricts them without locking the
-//! node out.
+//! Keeps files from other users. For those that they can read, it finds the command that restricts
+//! them without locking the node out.
 
-use std::os::unix::fs::MetadataExt;
+use std::fs::Permissions;
+use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::Path;
 
 use quorate_core::text::quoted;
-use rustix::process::{getegid, geteuid, getgroups};
+use rustix::fs::Mode;
+use rustix::process::{getegid, geteuid, getgroups, umask};
 
 /// The user that runs a node.
 #[derive(Debug)]
@@ -22,6 +24,21 @@ struct Ownership {
     group: u32,
     mode: u32,
     is_directory: bool,
+}
+
+/// Makes every file and directory that this process and its children create private to their owner.
+pub fn create_only_private_files() {
+    umask(Mode::RWXG | Mode::RWXO);
+}
+
+/// Makes a file or directory private to its owner if it needs a [`restriction`]. Returns whether it
+/// has changed. Only the owner and root can do this.
+pub fn restrict(path: &Path) -> bool {
+    let open = restriction(path).and_then(|_| path.metadata().ok());
+    open.is_some_and(|file| {
+        let private = Permissions::from_mode(file.mode() & 0o7700);
+        std::fs::set_permissions(path, private).is_ok()
+    })
 }
 
 /// The shell command that restricts a file or directory to this thread's user. `None` if only that
