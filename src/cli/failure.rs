@@ -142,6 +142,12 @@ pub(super) enum CliError {
     Consul(#[from] ConsulError),
     #[error("cannot get random numbers: {0}")]
     Random(#[from] getrandom::Error),
+    /// The reader of standard output has gone.
+    #[error(
+        "standard output was closed, so the output is incomplete and the command may not have \
+         finished: check its effect, and let the next program read all of the output"
+    )]
+    OutputClosed,
     /// Standard input, output or error failed.
     #[error(transparent)]
     Stream(#[from] io::Error),
@@ -234,6 +240,7 @@ impl CliError {
             | Self::Separation(_)
             | Self::Directory(_)
             | Self::Backup(_)
+            | Self::OutputClosed
             | Self::Stream(_) => 1,
         }
     }

@@ -265,6 +265,7 @@ pub fn run(cli: Cli) -> ExitCode {
     if !matches!(cli.verb, Verb::Manual { .. } | Verb::Lb(_)) {
         crate::security::permissions::create_only_private_files();
     }
+    let may_end_early = only_shows(&cli.verb);
     let (stdout, stderr) = (io::stdout(), io::stderr());
     let is_terminal = stdout.is_terminal();
     // Not locked: the log lines of a server's other threads go to standard output too.
@@ -279,15 +280,32 @@ pub fn run(cli: Cli) -> ExitCode {
     };
     match result {
         Ok(()) => ExitCode::SUCCESS,
-        Err(failure) => report(&failure, &stderr),
+        Err(failure) if !failure.is_closed_pipe() => report(&failure, &stderr),
+        Err(_) if may_end_early => ExitCode::SUCCESS,
+        Err(_) => report(&CliError::OutputClosed, &stderr),
     }
 }
 
-/// Prints the error, and returns its exit code. A closed standard output is not an error.
+/// Whether the command has no effect and no verdict, so that its reader may stop at any line.
+fn only_shows(verb: &Verb) -> bool {
+    matches!(
+        verb,
+        Verb::Get(_)
+            | Verb::Keys(_)
+            | Verb::Watch(_)
+            | Verb::Status(status::Args { check: false, .. })
+            | Verb::Events(_)
+            | Verb::Members(_)
+            | Verb::Top(_)
+            | Verb::Ring(_)
+            | Verb::Usage(_)
+            | Verb::Clock(_)
+            | Verb::Completions { .. }
+    )
+}
+
+/// Prints the error, and returns its exit code.
 fn report(failure: &CliError, mut stderr: &io::Stderr) -> ExitCode {
-    if failure.is_closed_pipe() {
-        return ExitCode::SUCCESS;
-    }
     match writeln!(stderr, "quorate: {failure}") {
         Ok(()) => ExitCode::from(failure.exit_code()),
         Err(_) => ExitCode::FAILURE,

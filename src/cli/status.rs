@@ -22,7 +22,7 @@ pub(super) struct Args {
     all: bool,
     /// Exit with 1 unless all is well
     #[arg(long)]
-    check: bool,
+    pub(super) check: bool,
     #[command(flatten)]
     admin: AdminArgs,
 }

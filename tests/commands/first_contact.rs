@@ -122,6 +122,29 @@ fn the_command_brings_its_manual_and_completions() {
 
 #[test]
 #[ignore = "make test"]
+fn a_closed_output_is_a_success_only_for_a_command_that_merely_shows_something() {
+    let cluster = Cluster::start(1);
+    let node = &cluster.nodes[0];
+    for (words, code) in [
+        ("put k 1", 1),
+        ("export", 1),
+        ("token new lost --metrics", 1),
+        ("status --check", 1),
+        ("status", 0),
+        ("get k", 0),
+        ("keys", 0),
+    ] {
+        let mut command = Command::new(this_build());
+        command.args(words.split(' '));
+        command.env("QUORATE_ENDPOINTS", &node.client);
+        command.env("QUORATE_ADMIN_ENDPOINTS", &node.admin);
+        let output = command.stdout(std::io::pipe().unwrap().1).output().unwrap();
+        assert_eq!(output.status.code(), Some(code), "{words}: {output:?}");
+    }
+}
+
+#[test]
+#[ignore = "make test"]
 fn the_usual_mistakes_get_an_answer_that_helps() {
     let cluster = Cluster::start(3);
     let (client, node) = (Client::new(), &cluster.nodes[0]);
