@@ -253,5 +253,5 @@ fn a_token_file_with_a_probable_mistake_loads_with_a_warning_in_the_log_and_from
     let warning = "line 1: two lines seem to have run together";
     eventually(SOON, warning, || node.log_text().contains(warning));
     assert!(doctor(node).contains(warning));
-    assert!(summary(node).starts_with("All well"));
+    await_summary(node, warning);
 }

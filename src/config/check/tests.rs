@@ -274,7 +274,11 @@ fn one_replica_needs_no_quorum_flags() {
 #[test]
 fn secrets_are_trimmed_long_enough_text_and_open_the_other_addresses() {
     let dir = tempfile::tempdir().unwrap();
-    let rows: [(&[u8], &str); 8] = [
+    let rows: [(&[u8], &str); 9] = [
+        (
+            b"fedcba9876543210\n#0123456789abcdef",
+            "line 2 begins with #, but this file has no comments: remove the line",
+        ),
         (b" 0123456789abcdef\n", "accepted: 0123456789abcdef"),
         (
             b"\xEF\xBB\xBF0123456789abcdef\r\n\r\n",
@@ -362,7 +366,7 @@ fn settings_that_are_valid_but_probably_mistakes_load_with_a_notice() {
             "matches no host",
         ),
         ("advertise-site = 'a:8084'", good.clone(), "has no effect"),
-        ("", format!("#{good}\n{good}"), "has no comments"),
+        ("", format!("#{good}"), "has no comments"),
         ("", "0123456789abcdef".to_owned(), "add it as the last line"),
     ];
     for (line, secrets, want) in rows {

@@ -77,6 +77,12 @@ pub fn read_lines(flag: &str, path: &Path) -> Result<Vec<Secret>, String> {
                 "line {line} must be printable ASCII without spaces"
             )));
         }
+        // The holder of a secret that was commented out could guess the line.
+        if secret.starts_with(b"#") && text.trim_ascii().contains(&b'\n') {
+            return Err(refused(&format!(
+                "line {line} begins with #, but this file has no comments: remove the line"
+            )));
+        }
         Ok(Secret::from(secret))
     };
     secrets.map(secret).collect()
@@ -105,8 +111,8 @@ pub fn is_open(flag: &str, path: &Path) -> Option<String> {
 pub(super) fn warnings(secrets: &[Secret]) -> Vec<String> {
     let mut warnings = Vec::new();
     if secrets.iter().any(|secret| secret.0.starts_with(b"#")) {
-        let warning = "a line begins with #, but this file has no comments, so that line is an \
-            accepted secret: remove it if it is meant as a comment";
+        let warning = "the secret begins with #, and this file has no comments, so it is in use: \
+            replace it on all nodes at once, since no other secret can stand beside it";
         warnings.push(warning.to_owned());
     }
     if secrets

@@ -259,6 +259,7 @@ impl Caller {
     fn parse(line: &str) -> Result<Self, String> {
         let words = line.split_whitespace();
         let mut words = words.take_while(|word| word.bytes().any(|byte| byte != b'#'));
+        mistakes::refuse_dangerous(&words.clone().collect::<Vec<_>>())?;
         let name = words.next().unwrap_or_default();
         let digest = words.next().and_then(digest).ok_or(
             "the name must be followed by sha256: and the 64 hex digits of the token's hash, as \
@@ -452,7 +453,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_line_reads_back(prefixes: Vec<Vec<u8>>, token: Vec<u8>) {
+        fn a_line_reads_back(prefixes: Vec<Vec<u8>>, token: [u8; 16]) {
             let grants = if prefixes.is_empty() { Grant::Operate } else { Grant::Write };
             let caller = Caller::new("n-1", &token, vec![grants], prefixes).unwrap();
             assert_eq!(Caller::parse(&caller.to_string()), Ok(caller));
