@@ -48,7 +48,8 @@ stage_cargo() { cargo_test --; }
 
 stage_tools() {
 	make --no-print-directory tools && python3 -B -m doctest tests/mutant_switches.py || return
-	! $is_full || tests/tools.sh porcupine quorate-0.1.0 quorate-7710563 quorate-0.3.3 quorate-0.4.0 quorate-0.5.0
+	! $is_full || tests/tools.sh porcupine redis-6.2 redis-8.8 \
+		quorate-0.1.0 quorate-7710563 quorate-0.3.3 quorate-0.4.0 quorate-0.5.0
 }
 
 # Cargo builds the program beside any test of its package. `cargo build` would give the dependencies
