@@ -60,14 +60,14 @@ fn output(command: &mut Command, input: &[u8]) -> Vec<u8> {
 }
 
 /// Imports the file into a new cluster. Returns that cluster's export, and what the import said.
-fn imported(text: &[u8]) -> (Vec<Value>, String) {
+fn imported(text: &[u8], flags: &[&str], exit_code: i32) -> (Vec<Value>, String) {
     let cluster = Cluster::start(1);
     let (node, file) = (&cluster.nodes[0], cluster.dir.path().join("file"));
     std::fs::write(&file, text).unwrap();
     let quorate =
         |words: &[&str]| node.command_line(&[words, &["--endpoints", &node.client]].concat());
-    let (code, _, said) = quorate(&["import", file.to_str().unwrap()]);
-    assert_eq!(code, 0, "{said}");
+    let (code, _, said) = quorate(&[&["import", file.to_str().unwrap()], flags].concat());
+    assert_eq!(code, exit_code, "{said}");
     let (_, lines, _) = quorate(&["export"]);
     (
         lines
@@ -92,7 +92,13 @@ fn the_keys_of_a_real_consul_arrive_whole() {
     }
     kv(&["put", "app/"], b"");
     kv(&["put", "-flags=42", "app/port", "8080"], b"");
-    let (lines, said) = imported(&kv(&["export"], b""));
+    let file = kv(&["export"], b"");
+    let (lines, said) = imported(&file, &[], 1);
+    assert!(
+        lines.is_empty() && said.contains("\"app/port\". Add --drop-flags"),
+        "{said}"
+    );
+    let (lines, said) = imported(&file, &["--drop-flags"], 0);
     assert_eq!(lines, expected());
     for note in ["a Consul export", "folders left out: 1", "their flags: 1"] {
         assert!(said.contains(note), "{said}");
@@ -126,7 +132,7 @@ fn the_keys_of_a_real_etcd_arrive_whole() {
         etcdctl(&["get", "k"]).output().unwrap().status.success()
     });
     let everything = || output(&mut etcdctl(&["get", "", "--prefix", "-w", "json"]), b"");
-    assert!(imported(&everything()).0.is_empty());
+    assert!(imported(&everything(), &[], 0).0.is_empty());
     for (key, value) in ENTRIES {
         let argument = value.is_empty().then_some("");
         output(etcdctl(&["put", key]).args(argument), value);
@@ -137,11 +143,27 @@ fn the_keys_of_a_real_etcd_arrive_whole() {
         etcdctl(&["put", "--lease", lease]).arg(OsStr::from_bytes(b"\xFF")),
         b"x",
     );
-    let (lines, said) = imported(&everything());
-    let binary_key = json!({"key": {"encoded": "%FF"}, "value": ["x"]});
-    assert_eq!(lines, [expected(), vec![binary_key]].concat());
+    let (lines, said) = imported(&everything(), &[], 1);
     assert!(
-        said.contains("etcdctl") && said.contains("do not expire here: 1"),
+        lines.is_empty() && said.contains("etcdctl") && said.contains("1 key with a lease"),
         "{said}"
+    );
+    let (mut lines, _) = imported(&everything(), &["--leased", "1h"], 0);
+    let leased = lines.pop().unwrap();
+    assert_eq!(lines, expected());
+    assert_eq!(
+        (&leased["key"], &leased["value"]),
+        (&json!({"encoded": "%FF"}), &json!(["x"]))
+    );
+    assert!(leased["expires"][0].is_string(), "{leased}");
+
+    let limited = output(
+        &mut etcdctl(&["get", "", "--prefix", "--limit=2", "-w", "json"]),
+        b"",
+    );
+    assert!(
+        imported(&limited, &[], 1)
+            .1
+            .contains("more keys than this file")
     );
 }

@@ -4,6 +4,9 @@ use std::collections::HashMap;
 
 use serde_json::json;
 
+use crate::cli::typed::time_to_live;
+use crate::clock::{Stamp, stamp};
+use crate::limits::LONGEST_TTL;
 use crate::terminal::printable;
 use crate::wire::export::KeyName;
 
@@ -26,12 +29,27 @@ pub(super) struct RecordOptions {
     /// Put this before each key; not for an export
     #[arg(long, default_value = "", hide_default_value = true)]
     pub(super) prefix: String,
+    /// What to do with keys that have a lease in etcd or a session in Consul: skip, permanent, or a
+    /// lifetime such as 10m [default: refuse the file]
+    #[arg(long, value_name = "WHAT", value_parser = leased_keys)]
+    pub(super) leased: Option<LeasedKeys>,
+    /// Import Consul's keys without their flags [default: refuse a file with flags]
+    #[arg(long)]
+    pub(super) drop_flags: bool,
     /// Succeed if standard input or a pipe is empty
     #[arg(long)]
     pub(super) allow_empty: bool,
     /// Whether the user has said what to do with a key that has other values.
     #[arg(skip)]
     pub(super) allows_duplicates: bool,
+}
+
+/// What becomes of a key that ends with a lease or a session. The file does not say when that is.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum LeasedKeys {
+    Skip,
+    Permanent,
+    Until(Stamp),
 }
 
 /// The columns of a row that make its record.
@@ -67,10 +85,7 @@ impl RecordOptions {
     /// Finds the columns among these names. Of only `key` and `value`, the latter is the value.
     pub(super) fn choose(&self, names: &[&str]) -> Result<ChosenColumns, Unreadable> {
         let missing = |flag: &str, what: String| {
-            let mut shown: Vec<String> =
-                names.iter().take(NAMES_SHOWN).map(|n| quoted(n)).collect();
-            shown.extend((names.len() > NAMES_SHOWN).then(|| "…".to_owned()));
-            format!("{what}: choose one of {} with {flag}", shown.join(", "))
+            format!("{what}: choose one of {} with {flag}", listed(names))
         };
         let find = |flag, name: &str| {
             let why = || {
@@ -108,6 +123,27 @@ pub(super) fn quoted(name: &str) -> String {
     format!("\"{}{rest}\"", printable(&start))
 }
 
+/// The first of these names, for a message.
+pub(super) fn listed(names: &[impl AsRef<str>]) -> String {
+    let first = names.iter().take(NAMES_SHOWN);
+    let mut shown: Vec<String> = first.map(|name| quoted(name.as_ref())).collect();
+    shown.extend((names.len() > NAMES_SHOWN).then(|| "…".to_owned()));
+    shown.join(", ")
+}
+
+fn leased_keys(text: &str) -> Result<LeasedKeys, &'static str> {
+    match (text, time_to_live(text)) {
+        ("skip", _) => Ok(LeasedKeys::Skip),
+        ("permanent", _) => Ok(LeasedKeys::Permanent),
+        (_, Ok(seconds @ ..=LONGEST_TTL)) => {
+            Ok(LeasedKeys::Until(Stamp(stamp().0 + seconds * 1000)))
+        }
+        _ => Err(
+            "must be skip, permanent, or a lifetime of at most 100 years, such as 90s, 10m or 7d",
+        ),
+    }
+}
+
 impl Converted {
     pub(super) fn new(options: &RecordOptions) -> Self {
         Self {
@@ -128,13 +164,19 @@ impl Converted {
 
     /// Adds a record. Its value is valid JSON, whose line breaks and indentation are removed.
     pub(super) fn add(&mut self, key: &[u8], value: &[u8]) {
+        self.add_until(key, value, None);
+    }
+
+    /// Adds a record that expires at `end`, if there is one.
+    pub(super) fn add_until(&mut self, key: &[u8], value: &[u8], end: Option<Stamp>) {
         let key = [self.options.prefix.as_bytes(), key].concat();
         let name = json!(KeyName::of(&key));
         let mut line = format!(r#"{{"key":{name},"value":["#).into_bytes();
         for part in value.split(|byte| b"\r\n".contains(byte)) {
             line.extend(part.trim_ascii());
         }
-        line.extend(b"]}");
+        let expires = end.map(|end| format!(r#","expires":["{end}"]"#));
+        line.extend(format!("]{}}}", expires.unwrap_or_default()).bytes());
         if let Some(earlier) = self.first.get(&key).and_then(|at| self.lines.get(*at)) {
             if *earlier != line {
                 let first = || (0, quoted(&String::from_utf8_lossy(&key)));

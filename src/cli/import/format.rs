@@ -39,7 +39,7 @@ pub(super) enum Recognised {
     /// It has only white space.
     Empty,
     Export(Box<dyn BufRead + Send>),
-    Other(FileFormat, Converted),
+    Other(FileFormat, Box<Converted>),
 }
 
 impl FileFormat {
@@ -99,7 +99,7 @@ pub(super) fn recognise(
     converted
         .and_then(|()| records.check_duplicates())
         .map_err(unreadable)?;
-    Ok(Recognised::Other(format, records))
+    Ok(Recognised::Other(format, records.into()))
 }
 
 fn export(lines: Box<dyn BufRead + Send>, options: &RecordOptions) -> io::Result<Recognised> {

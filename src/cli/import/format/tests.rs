@@ -74,8 +74,6 @@ fn a_table_is_the_same_however_it_is_saved() {
 #[test]
 fn each_format_is_recognised_and_keeps_its_values() {
     let consul = r#"[{"key":"d/","flags":0,"value":""},{"key":"a","flags":7,"value":"MDA3"}]"#;
-    let etcd =
-        r#"{"header":{"cluster_id":1,"member_id":2},"kvs":[{"key":"YQ==","lease":5}],"more":true}"#;
     // Columns: the file, the flags, the value of the key `a`, and a part of the notes.
     let rows = [
         ("key,value\r\na,\"1\r\n2\"\r\n", "", r#""1\r\n2""#, ""),
@@ -105,7 +103,7 @@ fn each_format_is_recognised_and_keeps_its_values() {
         (r#"{"key":"a","value":[1,2]}"#, "--value value", "[1,2]", ""),
         (
             consul,
-            "",
+            "--drop-flags",
             r#""007""#,
             "folders left out: 1\nkeys imported without their flags: 1",
         ),
@@ -116,8 +114,6 @@ fn each_format_is_recognised_and_keeps_its_values() {
             r#""MQ==""#,
             "",
         ),
-        (etcd, "", r#""""#, "more keys than this file"),
-        (etcd, "", r#""""#, "do not expire here: 1"),
     ];
     for (file, flags, value, note) in rows {
         let (lines, notes) = imported(file.as_bytes(), flags).unwrap();
@@ -288,6 +284,37 @@ fn an_unreadable_file_gets_one_message_with_its_cause() {
             "{message}"
         );
     }
+}
+
+#[test]
+fn what_a_file_of_etcd_or_consul_would_lose_needs_a_decision() {
+    let range = |rest| format!(r#"{{"header":{{"cluster_id":1,"member_id":2}},{rest}}}"#);
+    let etcd = range(r#""kvs":[{"key":"YQ==","lease":5},{"key":"Yg==","lease":0}]"#);
+    let consul =
+        r#"[{"Key":"a","Flags":0,"Value":null,"Session":"s"},{"Key":"b","Flags":0,"Value":null}]"#;
+    let [a, b] = ["a", "b"].map(|key| format!(r#"{{"key":"{key}","value":[""]}}"#));
+    for file in [&*etcd, consul] {
+        let lines = |flags| imported(file.as_bytes(), flags).map(|(lines, _)| lines);
+        let refusal = lines("").unwrap_err();
+        assert!(refusal.contains(r#": "a". Add --leased skip"#), "{refusal}");
+        assert_eq!(lines("--leased skip").unwrap(), b);
+        assert_eq!(lines("--leased permanent").unwrap(), format!("{a}\n{b}"));
+        let expiring = lines("--leased 1h").unwrap();
+        assert!(
+            expiring.starts_with(r#"{"key":"a","value":[""],"expires":["2"#)
+                && expiring.ends_with(&b)
+        );
+    }
+    let refusal = |file: &str| imported(file.as_bytes(), "").unwrap_err();
+    let flagged = refusal(r#"[{"key":"a/","flags":7,"value":""}]"#);
+    assert!(flagged.contains(r#""a/". Add --drop-flags"#), "{flagged}");
+    let (first, last) = (
+        range(r#""kvs":[{"key":"YQ=="}],"more":true"#),
+        range(r#""kvs":[{"key":"Yg=="}]"#),
+    );
+    assert!(refusal(&first).contains("more keys than this file"));
+    let pages = imported(format!("{first}\n{last}").as_bytes(), "");
+    assert_eq!(pages.unwrap().0, format!("{a}\n{b}"));
 }
 
 #[test]
