@@ -80,7 +80,7 @@ struct ExportOutput<'a, 'b> {
     streams: &'a mut Streams<'b>,
     progress: Progress,
     records: usize,
-    /// Whether a map has lost concurrent values of a field.
+    /// Whether a map had concurrent values of a field.
     has_field_conflict: bool,
     /// Whether a huge key gets one line that only names it.
     names_huge_keys: bool,
@@ -187,10 +187,7 @@ async fn from_cluster(
                 in_parts(range, record.key(), out).await?;
                 continue;
             };
-            out.write(&ExportLine::new(record.key.clone(), record.values()))?;
-            if record.conflicts.is_some() {
-                out.warn_of_field_conflict(&record.key)?;
-            }
+            out.write(&sorted(record))?;
         }
         if exact && !records.is_empty() {
             break;
@@ -209,6 +206,13 @@ async fn from_cluster(
     Ok(())
 }
 
+/// The line for a record as a node has sent it.
+fn sorted<'a>(record: &ExportLine<'a>) -> ExportLine<'a> {
+    let mut line = ExportLine::new(record.key.clone(), record.values());
+    line.conflicts = record.conflicts;
+    line
+}
+
 async fn in_parts(
     range: &RangeArgs,
     key: &KeyName,
@@ -217,18 +221,19 @@ async fn in_parts(
     let mut client = RetryingClient::new(&range.at, 0, out.progress.retry_notice())?;
     let (mut parts, mut counter) = (KeyParts::of(key, &range.quorum), PartCounter::default());
     while let Some(answer) = parts.next(&mut client).await? {
-        let values = serde_json::from_slice::<ExportLine<'_>>(&answer.body)?.values();
-        out.write_part(
-            ExportLine::new(key.clone(), values),
-            &mut counter,
-            parts.is_over(),
-        )?;
+        let part = sorted(&serde_json::from_slice(&answer.body)?);
+        out.write_part(part, &mut counter, parts.is_over())?;
         if parts.is_over() {
             return Ok(());
         }
     }
     if counter.entries() > 0 {
-        out.warn(&format!("warning: {} was deleted or emptied during the export, which has only its first {} entries", shown(key), counter.entries()))?;
+        return Err(CliError::Move(format!(
+            "{} was deleted or emptied during the export, which ends with only its first {} entries: \
+             export again, or continue a --file with --resume, which removes them",
+            shown(key),
+            counter.entries()
+        )));
     }
     Ok(())
 }
@@ -253,7 +258,12 @@ impl<'a, 'b> ExportOutput<'a, 'b> {
     }
 
     fn write(&mut self, record: &ExportLine<'_>) -> Result<(), CliError> {
-        let text = one_line(&serde_json::to_string(record)?);
+        let mut text = serde_json::to_string(record)?;
+        if let Some(conflicts) = record.conflicts {
+            text.insert_str(text.len() - 1, &format!(r#","conflicts":{conflicts}"#));
+            self.warn_of_field_conflict(&record.key)?;
+        }
+        let text = one_line(&text);
         let out: &mut dyn Write = match &mut self.file {
             Some(file) => file,
             None => self.streams.data,
@@ -304,14 +314,14 @@ impl<'a, 'b> ExportOutput<'a, 'b> {
         writeln!(self.streams.stderr, "{text}")
     }
 
-    /// Warns that a map has lost concurrent values of a field. Only the first affected key gets a warning.
+    /// Warns that an import cannot bring back the concurrent values of a field. Only the first affected key gets a warning.
     fn warn_of_field_conflict(&mut self, key: &KeyName) -> io::Result<()> {
         if std::mem::replace(&mut self.has_field_conflict, true) {
             return Ok(());
         }
         self.warn(&format!(
-            "warning: {}, and maybe later keys: a field of the map has concurrent values, and only \
-             the latest is exported",
+            "warning: {}, and maybe later keys: a field of the map has concurrent values. Its line \
+             has them all, but only the latest can be written back",
             shown(key)
         ))
     }

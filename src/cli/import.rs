@@ -14,6 +14,7 @@ pub(super) mod redis_health;
 mod redis_key;
 mod redis_queue;
 pub(super) mod redis_source;
+mod redis_stream;
 mod redis_url;
 mod repeats;
 mod sheet;
@@ -44,7 +45,8 @@ use super::records::{QuorumArgs, idempotency_key};
 use crate::client::Request;
 use crate::limits::{IMPORT_AT_ONCE, Limits};
 use crate::terminal::{Progress, Streams, printable};
-use crate::wire::export::{Existing, ImportReport};
+use crate::text::counted;
+use crate::wire::export::{Existing, FailedLine, ImportReport};
 
 /// A line that fails with one of these codes is sent again.
 const TRANSIENT: [&str; 4] = [
@@ -61,6 +63,10 @@ const RETRY_TIME: Duration = Duration::from_secs(10);
 const PREVIEW_RECORDS: usize = 3;
 const PREVIEW_CHARS: usize = 300;
 
+const ONLY_LATEST: &str = "the map is imported with only the latest value of each field in \
+    \"conflicts\": choose another with quorate field set, or remove \"conflicts\" from the line to \
+    accept that";
+
 const FROM_HELP: &str = "Copy the keys of a running Redis instead: \
     redis://[USER:PASSWORD@]HOST[:PORT][/DATABASE], or rediss:// for TLS; valkey:// and valkeys:// \
     mean the same. The password may be in REDISCLI_AUTH";
@@ -73,7 +79,7 @@ pub(super) struct Args {
     /// standard input
     #[arg(required_unless_present = "from")]
     file: Option<PathBuf>,
-    #[arg(long, value_name = "URL", conflicts_with_all = ["file", "from_line", "key", "value", "prefix"], help = FROM_HELP)]
+    #[arg(long, value_name = "URL", conflicts_with_all = ["file", "from_line", "key", "value", "prefix", "leased", "drop_flags"], help = FROM_HELP)]
     from: Option<String>,
     /// Keep up with the changes in Redis. Stop its programs, and then finish with Ctrl-C or SIGTERM
     #[arg(long, requires = "from", conflicts_with_all = ["file", "dry_run", "existing"])]
@@ -203,7 +209,7 @@ async fn import_once(args: Args, streams: &mut Streams<'_>) -> Result<(), CliErr
         };
         idle.push(client);
         match sent {
-            Ok(report) => total.add(report),
+            Ok(report) => total.add(with_field_conflicts(report, &chunk)),
             Err(why) => break Some(CliError::to_string(&why)),
         }
         total.kept_lines.clear();
@@ -223,14 +229,40 @@ async fn import_once(args: Args, streams: &mut Streams<'_>) -> Result<(), CliErr
     };
     progress.end(streams.stderr)?;
     summarise(&total, mode, streams.stderr)?;
-    input.report(streams.stderr)?;
+    let unequal = input.report(streams.stderr)?;
     match stopped {
         Some(why) if args.dry_run => Err(io::Error::other(why).into()),
         Some(why) => Err(input.stopped(why, next_line)),
         None if failed > 0 && args.dry_run => Err(CliError::NotImportable(failed)),
         None if failed > 0 => Err(CliError::NotImported(failed)),
+        None if unequal > 0 => Err(incomplete(unequal, mode)),
         None => Ok(()),
     }
+}
+
+/// The error of an import that has skipped or changed this many keys of a Redis.
+fn incomplete(keys: u64, mode: ImportMode) -> CliError {
+    let copied = if mode.is_dry_run { "can be" } else { "are" };
+    CliError::Move(format!(
+        "{} skipped or different, as named above. All others {copied} copied: change or delete these \
+         in Redis and import again, or switch only if the programs can do without them",
+        counted(keys, "key")
+    ))
+}
+
+/// Makes the lines fail whose maps were written without the older values of their fields.
+fn with_field_conflicts(mut report: ImportReport, chunk: &Chunk) -> ImportReport {
+    for &line in &chunk.field_conflicts {
+        if !report.kept_lines.contains(&line) && report.failed.iter().all(|it| it.line != line) {
+            report.failed.push(FailedLine {
+                line,
+                code: "field_conflict".to_owned(),
+                message: ONLY_LATEST.to_owned(),
+                not_applied: false,
+            });
+        }
+    }
+    report
 }
 
 /// Prints the warnings of a chunk, and its records while the preview has room.

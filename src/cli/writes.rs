@@ -42,7 +42,7 @@ pub(super) struct Put {
 /// The options of `create` and `put`.
 #[derive(Debug, clap::Args)]
 struct WriteArgs {
-    /// The value expires after this time: 90 or 90s, 30m, 12h, 7d
+    /// The value expires after this time: 90 or 90s, 30m, 12h, 7d [default: it does not expire]
     #[arg(long, value_name = "TIME", value_parser = time_to_live)]
     ttl: Option<u64>,
     #[command(flatten)]

@@ -151,7 +151,7 @@ fn a_command_that_retries_says_why_before_it_gives_up() {
 
 #[test]
 #[ignore = "make test"]
-fn an_export_says_that_it_leaves_out_the_older_values_of_a_field() {
+fn an_export_has_all_values_of_a_field_and_its_import_fails_for_the_older_ones() {
     let map =
         |key| json!({"key": key, "value": [{"f": 2}], "type": "map", "conflicts": {"f": [1, 2]}});
     let address = answering(response(
@@ -165,9 +165,57 @@ fn an_export_says_that_it_leaves_out_the_older_values_of_a_field() {
         .unwrap();
     let said = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success(), "{said}");
-    assert!(!String::from_utf8_lossy(&output.stdout).contains("conflicts"));
+    let lines = String::from_utf8_lossy(&output.stdout);
+    assert_eq!(
+        lines.matches(r#","conflicts":{"f":[1,2]}}"#).count(),
+        2,
+        "{lines}"
+    );
     assert!(
         said.starts_with("warning: a,") && said.matches("only the latest").count() == 1,
         "{said}"
     );
+
+    let cluster = Cluster::start(1);
+    let (node, file) = (&cluster.nodes[0], cluster.dir.path().join("file"));
+    std::fs::write(&file, &output.stdout).unwrap();
+    quorate(node, &["put", "a", "1"]);
+    let (code, _, said) = quorate(
+        node,
+        &["import", file.to_str().unwrap(), "--existing", "keep"],
+    );
+    assert!(
+        code == 1 && said.contains("line 2: the map") && !said.contains("line 1"),
+        "{said}"
+    );
+    assert_eq!(
+        Client::new().get(&node.url("b")).values(),
+        [json!({"f": 2})]
+    );
+}
+
+#[test]
+#[ignore = "make test"]
+fn a_closed_output_is_a_success_only_for_a_command_that_just_prints() {
+    let cluster = Cluster::start(1);
+    let (node, file) = (&cluster.nodes[0], cluster.dir.path().join("file"));
+    let rows: Vec<_> = (0..500).map(|n| format!("k{n},1")).collect();
+    std::fs::write(&file, format!("key,value\n{}", rows.join("\n"))).unwrap();
+    let import = format!("import {}", file.display());
+    let dry_run = format!("{import} --dry-run");
+    for (args, code) in [
+        (&*import, 0),
+        ("export", 0),
+        ("keys", 0),
+        (&dry_run, 1),
+        ("delete --prefix k --yes -o json", 1),
+    ] {
+        let mut command = Command::new(this_build());
+        command
+            .args(args.split(' '))
+            .args(["--endpoints", &node.client]);
+        let closed = std::io::pipe().unwrap().1;
+        let output = command.stdout(closed).output().unwrap();
+        assert_eq!(output.status.code(), Some(code), "{args}: {output:?}");
+    }
 }

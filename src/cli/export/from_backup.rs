@@ -273,9 +273,6 @@ fn write_state(
     if values.is_empty() {
         return Ok(());
     }
-    if conflicts(&state.entries).is_some() {
-        out.warn_of_field_conflict(&key)?;
-    }
     let texts: Vec<Bytes> = values.iter().map(|value| json(value.shape)).collect();
     let values = values.iter().zip(&texts).map(|(value, text)| {
         serde_json::from_slice(text).map(|json| LineValue {
@@ -284,7 +281,13 @@ fn write_state(
             expires: value.expires.map(|end| Stamp(end).to_string().into()),
         })
     });
-    out.write(&ExportLine::new(key, values.collect::<Result<_, _>>()?))
+    let conflicts = conflicts(&state.entries);
+    let mut line = ExportLine::new(key, values.collect::<Result<_, _>>()?);
+    line.conflicts = conflicts
+        .as_deref()
+        .map(serde_json::from_slice)
+        .transpose()?;
+    out.write(&line)
 }
 
 fn write_parts(

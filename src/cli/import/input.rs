@@ -45,6 +45,8 @@ pub(super) struct Chunk {
     pub(super) lines_read: usize,
     /// The number of input bytes up to the end of the chunk.
     bytes_read: u64,
+    /// The numbers of its lines with a map whose fields have concurrent values.
+    pub(super) field_conflicts: Vec<usize>,
     /// Warnings about its lines.
     pub(super) warnings: Vec<String>,
     /// In a dry run, the lines that repeat a key.
@@ -166,7 +168,10 @@ impl ImportInput {
         std::thread::Builder::new().spawn(move || {
             let emit = |chunk| sender.blocking_send(Ok(chunk)).map_err(io::Error::other);
             let read = lines().and_then(|lines| read(lines, cutting, oddities, emit));
-            read.or_else(|why| sender.blocking_send(Err(why)))
+            if let Err(why) = read {
+                // The import may have ended already.
+                drop(sender.blocking_send(Err(why)));
+            }
         })?;
         Ok(Self { chunks, origin })
     }
@@ -219,10 +224,10 @@ impl ImportInput {
         }
     }
 
-    /// Writes what the input has left out.
-    pub(super) fn report(&self, out: &mut dyn Write) -> io::Result<()> {
+    /// Writes what the input has left out or changed, and returns the number of those keys.
+    pub(super) fn report(&self, out: &mut dyn Write) -> io::Result<u64> {
         match &self.origin {
-            InputOrigin::File { .. } | InputOrigin::Converted { .. } => Ok(()),
+            InputOrigin::File { .. } | InputOrigin::Converted { .. } => Ok(0),
             InputOrigin::Redis { tally, .. } => tally.borrow().report(out),
         }
     }
@@ -274,12 +279,16 @@ fn read(
         later_parts += usize::from(part > Some(0));
         let needs_parts =
             line.len() > max_bytes || part.is_some() || record.as_ref().is_some_and(is_crowded);
+        let has_conflicts = record.as_ref().is_some_and(|it| it.conflicts.is_some());
         let key = record.and_then(|record| record.key.bytes());
         let is_repeated = key.is_some_and(|key| recent.insert(key, records).is_some());
         if chunk.bytes > 0 && (is_repeated || needs_parts || chunk.bytes + line.len() > max_bytes) {
             emit(std::mem::take(&mut chunk))?;
         }
         chunk.warnings.extend(warnings.into_iter().flatten());
+        chunk
+            .field_conflicts
+            .extend(has_conflicts.then_some(number));
         chunk.repeats_a_key |= is_repeated;
         (chunk.needs_parts, chunk.part, chunk.later_parts) = (needs_parts, part, later_parts);
         chunk.bytes += line.len();

@@ -12,11 +12,11 @@ mod holding;
 mod in_parts;
 mod lane;
 mod redis_side;
+mod report;
 
 use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::{BTreeMap, BTreeSet, HashSet};
-use std::convert::Infallible;
-use std::io::{self, Write};
+use std::io::Write;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -28,6 +28,7 @@ use self::cluster_side::ClusterListing;
 use self::holding::MovedKey;
 use self::lane::MirrorLane;
 use self::redis_side::RedisObserver;
+use self::report::show_parts;
 use super::redis_access::RedisAccess;
 use crate::cli::endpoints::EndpointArgs;
 use crate::cli::failure::CliError;
@@ -110,6 +111,9 @@ struct MirrorAttempt {
     lanes: Vec<MirrorLane>,
     /// The keys of the next pass.
     due: BTreeSet<MovedKey>,
+    /// The streams of a Redis that is the source. Its tracking reports no change of their groups or of their last ids,
+    /// such as `XREADGROUP`, `XACK`, `XCLAIM`, `XGROUP` and `XSETID`. So the last passes compare them all.
+    streams: BTreeSet<MovedKey>,
     /// The target has every change up to this time.
     current_at: Option<Instant>,
 }
@@ -178,26 +182,6 @@ async fn signals(stage: &Cell<MirrorStage>) -> Result<(), CliError> {
             return Err(CliError::Interrupted);
         }
         stage.set(MirrorStage::Finishing);
-    }
-}
-
-/// Shows the progress while a batch takes long because of a huge key.
-async fn show_parts(
-    bytes: &Cell<usize>,
-    progress: &mut Progress,
-    stderr: &mut dyn Write,
-) -> Infallible {
-    loop {
-        let before = bytes.get();
-        sleep(SHORT_PASS).await;
-        if bytes.get() > before {
-            // The next line of the pass reports a closed stream.
-            drop(progress.update(
-                &format!("{} MiB of large keys compared or copied", bytes.get() >> 20),
-                None,
-                stderr,
-            ));
-        }
     }
 }
 
@@ -278,6 +262,7 @@ impl KeyMirror<'_> {
             listing,
             lanes,
             due,
+            streams: BTreeSet::new(),
             current_at: None,
         })
     }
@@ -330,14 +315,24 @@ impl KeyMirror<'_> {
         Ok(())
     }
 
-    /// Ends after a pass that began after the signal and a quiet time, and has found no change.
+    /// Ends after a pass that began after the signal and a quiet time, and has found no change. A replica may be cut off
+    /// without knowing it, so it must also have heard from its primary since the signal and the last change.
     async fn follow(&mut self, attempt: &mut MirrorAttempt) -> Result<(), CliError> {
         let (mut quiet_at, mut is_drained) = (Instant::now() + QUIET_TIME, false);
+        let mut old_offset = None;
         loop {
             let is_finishing = self.stage.get() == MirrorStage::Finishing;
-            let is_last = is_finishing && Instant::now() >= quiet_at;
-            if let Some(key) = self.copy_changes(attempt).await? {
+            let offset = attempt.observer.replica_offset();
+            let is_current = offset.is_none() || old_offset.is_some() && offset > old_offset;
+            let is_last = is_finishing && is_current && Instant::now() >= quiet_at;
+            let mut changed = None;
+            if is_finishing && (is_current || !is_drained) && !attempt.streams.is_empty() {
+                attempt.due.extend(attempt.streams.iter().cloned());
+                changed = self.copy_changes(attempt).await?;
+            }
+            if let Some(key) = self.copy_changes(attempt).await?.or(changed) {
                 quiet_at = Instant::now() + QUIET_TIME;
+                old_offset = None;
                 if is_drained {
                     self.say(&format!(
                         "{key} still changes: stop its program, or give up with another Ctrl-C"
@@ -346,13 +341,16 @@ impl KeyMirror<'_> {
             } else if is_last {
                 return Ok(());
             }
+            let mut next_at = Instant::now() + PASS_PAUSE;
+            if is_finishing {
+                old_offset = old_offset.or(attempt.observer.replica_offset());
+                next_at = next_at.max(quiet_at);
+                if !is_current && !is_drained {
+                    self.say("waiting until the replica has heard from its primary")?;
+                }
+            }
             is_drained = is_finishing;
-            sleep_until(if is_finishing {
-                quiet_at
-            } else {
-                Instant::now() + PASS_PAUSE
-            })
-            .await;
+            sleep_until(next_at).await;
         }
     }
 
@@ -395,17 +393,25 @@ impl KeyMirror<'_> {
             };
             for (keys, outcome) in round.iter().zip(outcomes) {
                 let outcome = outcome?;
+                // A key that cannot be made equal differs in every pass, also when its programs are stopped.
+                let is_news = |key: &MovedKey| {
+                    !self.problems.contains_key(key) || !outcome.problems.contains_key(key)
+                };
+                changed = changed.or_else(|| outcome.changed.into_iter().find(is_news));
                 for key in *keys {
                     self.problems.remove(key);
                     self.expected.remove(&key.digest());
                     attempt.observer.databases.insert(key.database);
+                    attempt.streams.remove(key);
+                }
+                if self.plan.direction == MoveDirection::FromRedis {
+                    attempt.streams.extend(outcome.streams);
                 }
                 self.expected
                     .extend(outcome.present.iter().map(MovedKey::digest));
                 attempt.listing.remember(outcome.present);
                 self.problems.extend(outcome.problems);
                 self.writes += outcome.writes;
-                changed = changed.or(outcome.changed);
                 done += keys.len();
             }
             attempt.observer.poll(&self.redis, &mut attempt.due).await?;
@@ -414,68 +420,5 @@ impl KeyMirror<'_> {
         (attempt.current_at, self.failures) = (Some(began), 0);
         self.show(attempt.current_at, done, done)?;
         Ok(changed)
-    }
-
-    fn show(&mut self, current_at: Option<Instant>, done: usize, all: usize) -> io::Result<()> {
-        let (text, percent) = match current_at {
-            None => (
-                format!("{done} of {all} keys compared"),
-                (done as u64 * 100).checked_div(all as u64),
-            ),
-            Some(at) => {
-                let (lag, unequal) = (at.elapsed().as_secs_f64(), self.problems.len());
-                (
-                    format!(
-                        "lag {lag:.1} s, {unequal} skipped or different, {}",
-                        counted(self.writes, "write")
-                    ),
-                    None,
-                )
-            }
-        };
-        self.progress.update(&text, percent, self.stderr)
-    }
-
-    fn report(&mut self, ended: Result<(), CliError>) -> Result<(), CliError> {
-        let (source, target) = self.plan.direction.names();
-        self.name_problems()?;
-        let needs_advice = !matches!(ended, Ok(()) | Err(CliError::MoveUnsafe(_)));
-        if needs_advice && self.stage.get() != MirrorStage::Checking {
-            self.say(&format!(
-                "the copy is incomplete, so do not switch; a new run needs --overwrite, which \
-                 deletes the keys that {source} lacks"
-            ))?;
-        }
-        ended?;
-        self.say(&format!("{} to {target}", counted(self.writes, "write")))?;
-        let mut keys = "all keys";
-        if let Some(restriction) = self.restriction.take() {
-            self.say(&restriction)?;
-            keys = "those keys";
-        }
-        if let unequal @ 1.. = self.problems.len() {
-            return Err(CliError::Move(format!(
-                "{} skipped or different, as named above. All others are copied: switch only if the \
-                 programs can do without these",
-                counted(unequal, "key")
-            )));
-        }
-        Ok(self.say(&if self.plan.follows {
-            format!("{keys} are equal, and following has ended: it is safe to switch to {target}")
-        } else {
-            format!("{keys} are copied, except for changes during the export")
-        })?)
-    }
-
-    fn name_problems(&mut self) -> io::Result<()> {
-        self.progress.end(self.stderr)?;
-        self.problems
-            .iter()
-            .try_for_each(|(key, why)| self.stderr.write_all(format!("{key}: {why}\n").as_bytes()))
-    }
-
-    fn say(&mut self, text: &str) -> io::Result<()> {
-        self.progress.end(self.stderr)?;
-        writeln!(self.stderr, "{text}")
     }
 }

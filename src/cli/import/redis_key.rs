@@ -7,7 +7,10 @@ use bytes::Bytes;
 use serde_json::json;
 use serde_json::value::RawValue;
 
-use super::redis_queue::{CopiedQueue, stream_closing_commands, stream_part_commands, strings};
+use super::redis_queue::CopiedQueue;
+use super::redis_stream::{
+    StreamDialect, named_consumers, stream_closing_commands, stream_part_commands, strings,
+};
 use crate::clock::Stamp;
 use crate::dynamo::record::stream::WholeStream;
 use crate::dynamo::record::{Score, ValueType};
@@ -26,7 +29,6 @@ pub(super) struct CopiedKey {
 }
 
 /// The value of a key in Redis, or as much of it as has been read.
-#[derive(PartialEq, Eq)]
 pub(super) enum CopiedValue {
     String(Bytes),
     Queue(CopiedQueue),
@@ -63,7 +65,7 @@ impl PartsDigest {
     }
 
     /// Takes the next part. Redis does not tell the exact time of a delivery in a part, so that does not count.
-    pub(super) fn add(&mut self, part: &CopiedValue) {
+    pub(super) fn add(&mut self, part: &CopiedValue, dialect: StreamDialect) {
         self.of = part.value_type();
         match part {
             CopiedValue::InParts(whole) => *self = *whole,
@@ -87,9 +89,9 @@ impl PartsDigest {
                 let consumers = stream
                     .groups
                     .values()
-                    .map(|it| it.consumers.keys().collect::<Vec<_>>());
+                    .map(|it| named_consumers(it).collect::<Vec<_>>());
                 self.head = hash_of((
-                    part.closing_commands(&Bytes::new()),
+                    part.closing_commands(&Bytes::new(), dialect),
                     consumers.collect::<Vec<_>>(),
                 ));
             }
@@ -200,10 +202,10 @@ impl CopiedValue {
     }
 
     /// The commands that create this key in Redis.
-    pub(super) fn commands(&self, key: Bytes) -> Vec<Vec<Bytes>> {
+    pub(super) fn commands(&self, key: Bytes, dialect: StreamDialect) -> Vec<Vec<Bytes>> {
         let (of, entries) = match self {
             Self::String(text) => return vec![vec!["SET".into(), key, text.clone()]],
-            Self::Queue(queue) => return queue.commands(&key),
+            Self::Queue(queue) => return queue.commands(&key, dialect),
             Self::InParts(_) => return Vec::new(),
             Self::Entries { of, entries, .. } => (of, entries),
         };
@@ -221,17 +223,17 @@ impl CopiedValue {
     }
 
     /// The commands that add it to its earlier parts.
-    pub(super) fn commands_of_part(&self, key: &Bytes) -> Vec<Vec<Bytes>> {
+    pub(super) fn commands_of_part(&self, key: &Bytes, dialect: StreamDialect) -> Vec<Vec<Bytes>> {
         self.stream().map_or_else(
-            || self.commands(key.clone()),
-            |it| stream_part_commands(it, key),
+            || self.commands(key.clone(), dialect),
+            |it| stream_part_commands(it, key, dialect),
         )
     }
 
     /// The commands that follow, if it is the last part.
-    pub(super) fn closing_commands(&self, key: &Bytes) -> Vec<Vec<Bytes>> {
+    pub(super) fn closing_commands(&self, key: &Bytes, dialect: StreamDialect) -> Vec<Vec<Bytes>> {
         self.stream()
-            .map(|it| stream_closing_commands(it, key))
+            .map(|it| stream_closing_commands(it, it.max_deleted_id, key, dialect))
             .unwrap_or_default()
     }
 
@@ -258,16 +260,22 @@ impl CopiedValue {
     }
 
     /// A value near the limits may be whole on one side, and in parts on the other.
-    pub(super) fn equals(&self, other: &Self) -> bool {
+    pub(super) fn equals(&self, other: &Self, dialect: StreamDialect) -> bool {
         let digest = |value| {
             let mut digest = PartsDigest::default();
-            digest.add(value);
+            digest.add(value, dialect);
             digest
         };
-        if self.is_in_parts() || other.is_in_parts() {
-            digest(self) == digest(other)
-        } else {
-            self == other
+        match (self, other) {
+            (Self::InParts(_), _) | (_, Self::InParts(_)) => digest(self) == digest(other),
+            (Self::String(a), Self::String(b)) => a == b,
+            (Self::Queue(a), Self::Queue(b)) => {
+                a.commands(&Bytes::new(), dialect) == b.commands(&Bytes::new(), dialect)
+            }
+            (Self::Entries { entries: a, .. }, Self::Entries { entries: b, .. }) => {
+                self.value_type() == other.value_type() && a == b
+            }
+            _ => false,
         }
     }
 

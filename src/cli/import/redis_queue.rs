@@ -2,17 +2,16 @@
 //!
 //! Each is read with one command, unless it is too large for that. A queue moves while it is read in parts, so a part could skip a job.
 
-use std::collections::BTreeSet;
-
 use bytes::Bytes;
 use serde_json::value::RawValue;
 
+use super::redis_stream::{StreamDialect, stream_commands, strings};
 use crate::client::redis::RedisValue;
 use crate::dynamo::record::ValueType;
 use crate::dynamo::record::stream::{
     PendingEntry, StreamEntry, StreamId, WholeGroup, WholeStream, field_content, stored_label,
 };
-use crate::executor::text::{name_of, stored_field, string_of};
+use crate::executor::text::stored_field;
 
 /// A whole list or stream.
 #[derive(Debug)]
@@ -64,18 +63,14 @@ fn stored(list: &RedisValue) -> Option<Vec<Box<RawValue>>> {
     items(list)?.iter().map(json).collect()
 }
 
-pub(super) fn strings(stored: &[Box<RawValue>]) -> impl Iterator<Item = Bytes> {
-    stored
-        .iter()
-        .map(|it| string_of(&it.get().to_owned().into()))
-}
-
+/// `XPENDING` gives the idle time -1 for an entry that `XNACK` has released. That counts as the longest time.
 pub(super) fn pending_in(answer: &RedisValue) -> Option<Vec<PendingEntry>> {
+    let time = |it| number(it).or((*it == RedisValue::Integer(-1)).then_some(u64::MAX));
     let pending = |it| match items(it)? {
         [own, consumer, delivered, deliveries] => Some(PendingEntry {
             id: id(own)?,
             consumer: stored_label(text(consumer)?),
-            delivered: number(delivered)?,
+            delivered: time(delivered)?,
             deliveries: number(deliveries)?,
         }),
         _ => None,
@@ -101,7 +96,7 @@ fn group_in(answer: &RedisValue) -> Option<(String, WholeGroup)> {
             number(field(it, "seen-time")?)?,
         ))
     };
-    let group = WholeGroup {
+    let mut group = WholeGroup {
         last_id: id(field(answer, "last-delivered-id")?)?,
         entries_read: field(answer, "entries-read").and_then(number),
         consumers: items(field(answer, "consumers")?)?
@@ -110,6 +105,11 @@ fn group_in(answer: &RedisValue) -> Option<(String, WholeGroup)> {
             .collect::<Option<_>>()?,
         pending: pending_in(field(answer, "pending")?)?,
     };
+    // An entry that `XNACK` has released has no consumer, and the time 0. In Quorate it belongs to the consumer with
+    // the empty name, and that time lets any other consumer claim it at once.
+    if field(answer, "nacked-count").and_then(number) > Some(0) {
+        group.consumers.entry(stored_label(b"")).or_default();
+    }
     Some((stored_label(text(field(answer, "name")?)?), group))
 }
 
@@ -127,130 +127,6 @@ pub(super) fn stream_in(answer: &RedisValue) -> Option<WholeStream> {
             .map(group_in)
             .collect::<Option<_>>()?,
     })
-}
-
-/// A command with its key, then names in stored form, and then plain words.
-fn command_on(key: &Bytes, verb: &str, names: &[&String], rest: &str) -> Vec<Bytes> {
-    let words = |text: &str| {
-        text.split_whitespace()
-            .map(|it| Bytes::from(it.to_owned()))
-            .collect()
-    };
-    let names = names
-        .iter()
-        .map(|it| name_of(&(*it).clone().into()))
-        .collect();
-    [words(verb), vec![key.clone()], names, words(rest)].concat()
-}
-
-fn group_commands(key: &Bytes, name: &String, group: &WholeGroup) -> Vec<Vec<Bytes>> {
-    let start = group_position(group) + " MKSTREAM";
-    let mut all = vec![command_on(key, "XGROUP CREATE", &[name], &start)];
-    all.extend(
-        group
-            .consumers
-            .keys()
-            .map(|it| command_on(key, "XGROUP CREATECONSUMER", &[name, it], "")),
-    );
-    for it in &group.pending {
-        let terms = format!(
-            "0 {} TIME {} RETRYCOUNT {} FORCE JUSTID",
-            it.id, it.delivered, it.deliveries
-        );
-        all.push(command_on(key, "XCLAIM", &[name, &it.consumer], &terms));
-    }
-    all
-}
-
-/// The commands that make a stream in Redis. Only an entry that exists can be claimed, so a deleted entry that is still
-/// pending is added for a moment.
-fn stream_commands(stream: &WholeStream, key: &Bytes) -> Vec<Vec<Bytes>> {
-    let command = |verb: &str, rest: String| command_on(key, verb, &[], &rest);
-    let pending = stream
-        .groups
-        .values()
-        .flat_map(|it| &it.pending)
-        .map(|it| it.id);
-    let is_deleted = |id: &StreamId| stream.entries.binary_search_by_key(id, |it| it.id).is_err();
-    let deleted: BTreeSet<_> = pending.filter(is_deleted).collect();
-    let add = |id: StreamId, rest: &str| command("XADD", format!("{id} {rest}"));
-    let kept = stream.entries.iter().map(|it| {
-        (
-            it.id,
-            [add(it.id, ""), strings(&it.fields).collect()].concat(),
-        )
-    });
-    let mut added: Vec<_> = kept
-        .chain(deleted.iter().map(|id| (*id, add(*id, "deleted 1"))))
-        .collect();
-    added.sort_by_key(|(id, _)| *id);
-    let mut all = vec![
-        command("XGROUP CREATE", "new 0 MKSTREAM".into()),
-        command("XGROUP DESTROY", "new".into()),
-    ];
-    all.extend(added.into_iter().map(|(_, command)| command));
-    for (name, group) in &stream.groups {
-        all.extend(group_commands(key, name, group));
-    }
-    // Unlike XDEL, a trim does not count as a deletion.
-    let first = stream.entries.first().map_or(StreamId::MAX, |it| it.id);
-    all.push(command("XTRIM", format!("MINID {first}")));
-    all.extend(
-        deleted
-            .range(first..)
-            .map(|id| command("XDEL", id.to_string())),
-    );
-    all.push(last_id_command(stream, key));
-    all
-}
-
-fn last_id_command(stream: &WholeStream, key: &Bytes) -> Vec<Bytes> {
-    let WholeStream {
-        last_id,
-        entries_added,
-        max_deleted_id,
-        ..
-    } = stream;
-    command_on(
-        key,
-        "XSETID",
-        &[],
-        &format!("{last_id} ENTRIESADDED {entries_added} MAXDELETEDID {max_deleted_id}"),
-    )
-}
-
-fn group_position(group: &WholeGroup) -> String {
-    let read = group.entries_read.map(|it| format!("ENTRIESREAD {it}"));
-    format!("{} {}", group.last_id, read.unwrap_or_default())
-}
-
-/// The commands that add a part to a stream in Redis. The creation of a group fails if an earlier part has named it.
-pub(super) fn stream_part_commands(part: &WholeStream, key: &Bytes) -> Vec<Vec<Bytes>> {
-    let added = part.entries.iter().map(|it| {
-        [
-            command_on(key, "XADD", &[], &it.id.to_string()),
-            strings(&it.fields).collect(),
-        ]
-        .concat()
-    });
-    added
-        .chain(
-            part.groups
-                .iter()
-                .flat_map(|(name, group)| group_commands(key, name, group)),
-        )
-        .collect()
-}
-
-/// The commands that follow the last part. Redis may have lowered a group's count of read entries to those that it had.
-pub(super) fn stream_closing_commands(last: &WholeStream, key: &Bytes) -> Vec<Vec<Bytes>> {
-    let positions = last
-        .groups
-        .iter()
-        .map(|(name, group)| command_on(key, "XGROUP SETID", &[name], &group_position(group)));
-    std::iter::once(last_id_command(last, key))
-        .chain(positions)
-        .collect()
 }
 
 impl CopiedQueue {
@@ -307,7 +183,7 @@ impl CopiedQueue {
     }
 
     /// The commands that create it in Redis.
-    pub(super) fn commands(&self, key: &Bytes) -> Vec<Vec<Bytes>> {
+    pub(super) fn commands(&self, key: &Bytes, dialect: StreamDialect) -> Vec<Vec<Bytes>> {
         match self {
             Self::List(elements) => vec![
                 ["RPUSH".into(), key.clone()]
@@ -315,16 +191,7 @@ impl CopiedQueue {
                     .chain(strings(elements))
                     .collect(),
             ],
-            Self::Stream(stream) => stream_commands(stream, key),
+            Self::Stream(stream) => stream_commands(stream, key, dialect),
         }
     }
 }
-
-/// Redis cannot be told when a consumer was last active, so those times do not count.
-impl PartialEq for CopiedQueue {
-    fn eq(&self, other: &Self) -> bool {
-        self.commands(&Bytes::new()) == other.commands(&Bytes::new())
-    }
-}
-
-impl Eq for CopiedQueue {}

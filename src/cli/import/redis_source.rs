@@ -2,17 +2,19 @@
 //! in small steps, so that Redis goes on serving its other clients.
 
 mod lengths;
+mod losses;
 mod parts;
 mod survey;
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::io::{self, Write};
+use std::collections::{BTreeMap, VecDeque};
+use std::io;
 use std::time::Duration;
 
 use bytes::Bytes;
 use tokio::sync::watch;
 use tokio::time::timeout;
 
+pub(super) use self::losses::{FIELDS_PERMANENT, RedisTally};
 pub(super) use self::parts::RedisParts;
 pub(in crate::cli) use self::survey::{RedisSurvey, monitor, survey};
 use super::redis_access::RedisAccess;
@@ -21,7 +23,7 @@ use super::redis_health::{
 };
 use super::redis_key::{CopiedKey, CopiedValue};
 use super::redis_queue::CopiedQueue;
-
+use super::redis_stream::StreamDialect;
 use crate::cli::endpoints::RetryingClient;
 use crate::client::redis::{RedisClient, RedisValue};
 use crate::clock::stamp;
@@ -43,28 +45,6 @@ pub(super) const SHIFTED: &str =
     "it is read in parts, and has changed meanwhile: stop the programs that use it";
 const SHORTENED: &str = "lifetimes of 100 years or more were shortened";
 
-/// What has been read so far.
-#[derive(Debug, Default)]
-pub(super) struct RedisTally {
-    /// The keys that Redis had at the start; 0 if it does not say.
-    pub(super) total: u64,
-    /// The keys that were looked at.
-    pub(super) seen: u64,
-    /// For each reason, the number of keys that are left out.
-    left_out: BTreeMap<String, CountedKeys>,
-    /// For each size limit, the number of keys that have reached at least half of that limit.
-    near_limits: BTreeMap<String, CountedKeys>,
-    /// What else the copy lacks.
-    notes: BTreeSet<&'static str>,
-}
-
-#[derive(Debug, Default)]
-struct CountedKeys {
-    keys: u64,
-    /// Names the first of them.
-    example: String,
-}
-
 /// A connection to Redis, and how far its keys have been read.
 pub(super) struct RedisSource {
     pub(super) client: RedisClient,
@@ -75,6 +55,9 @@ pub(super) struct RedisSource {
     cursor: Option<Bytes>,
     /// `PEXPIRETIME` came with Redis 7.0. Unlike `PTTL`, it gives the same end in every run.
     pub(super) has_expiretime: bool,
+    pub(super) dialect: StreamDialect,
+    /// Whether some hashes may have fields with their own lifetimes.
+    checks_fields: bool,
     /// The server's [`history`] when the connection was opened.
     pub(super) history: String,
     selected: u32,
@@ -92,26 +75,6 @@ pub(super) struct RedisSource {
 struct SourceKey {
     name: Bytes,
     of: Option<ValueType>,
-}
-
-impl CountedKeys {
-    fn add(&mut self, name: &[u8], database: u32) {
-        if self.keys == 0 {
-            let start = name.get(..60).unwrap_or(name).escape_ascii();
-            self.example = format!(", such as \"{start}\" in database {database}");
-        }
-        self.keys += 1;
-    }
-}
-
-impl RedisTally {
-    /// Writes what was not copied.
-    pub(super) fn report(&self, out: &mut dyn Write) -> io::Result<()> {
-        for (reason, CountedKeys { keys, example }) in &self.left_out {
-            writeln!(out, "{keys} skipped: {reason}{example}")?;
-        }
-        (self.notes.iter()).try_for_each(|note| writeln!(out, "{note}"))
-    }
 }
 
 impl RedisSource {
@@ -133,6 +96,8 @@ impl RedisSource {
             databases: url.database.into_iter().collect(),
             cursor: None,
             has_expiretime: false,
+            dialect: StreamDialect::default(),
+            checks_fields: false,
             history: String::new(),
             selected: 0,
             skipped: BTreeMap::new(),
@@ -154,7 +119,11 @@ impl RedisSource {
         }
         match source.checked_info().await? {
             Ok(info) => source.note_info(&info, url.database),
-            Err(why) => check_refused_info(&why, url)?,
+            Err(why) => {
+                check_refused_info(&why, url)?;
+                let probe = source.call(&[b"HPTTL", b"", b"FIELDS", b"1", b""]).await?;
+                source.checks_fields = !matches!(probe, RedisValue::Error(_));
+            }
         }
         if let Some(number) = url.database
             && !source.select(number.into()).await?
@@ -197,6 +166,8 @@ impl RedisSource {
     /// Notes the databases to read, and what a copy will lack.
     fn note_info(&mut self, info: &str, only: Option<u8>) {
         self.history = history(info);
+        self.dialect = StreamDialect::of_server(info);
+        self.checks_fields = field_lifetimes(info, only).is_some();
         self.tally.send_modify(|tally| {
             let is_cluster = info.contains("cluster_enabled:1");
             tally.notes.extend(is_cluster.then_some(ONE_SHARD));
@@ -224,20 +195,24 @@ impl RedisSource {
         cluster: &mut RetryingClient,
     ) -> io::Result<Option<Vec<Vec<u8>>>> {
         if self.running.is_some() || !self.too_large.is_empty() {
-            return Ok(Some(
-                self.next_part_line(cluster).await?.into_iter().collect(),
-            ));
+            let line = self.next_part_line(cluster).await?;
+            self.note_skipped();
+            return Ok(Some(line.into_iter().collect()));
         }
         let Some(&database) = self.databases.front() else {
             // A replica may have lost its primary during the import.
             return self.checked_info().await.map(|_| None);
         };
         let (next, keys) = self.next_keys(database).await?;
-        let line = |(name, key): (Bytes, CopiedKey)| {
-            key.value
-                .line(&[prefix_of(database), name].concat(), key.expires)
-        };
-        let lines = self.values(&keys).await?.into_iter().map(line).collect();
+        let mut lines = Vec::new();
+        for (name, key) in self.values(&keys).await? {
+            self.note_field_lifetimes(&name, &key.value).await?;
+            lines.push(
+                key.value
+                    .line(&[prefix_of(database), name].concat(), key.expires),
+            );
+        }
+        self.note_skipped();
         self.cursor = next;
         if self.cursor.is_none() {
             self.databases.pop_front();
@@ -400,14 +375,6 @@ impl RedisSource {
                 None => return Ok(entries),
             }
         }
-    }
-
-    fn leave_out(&mut self, reason: String, name: &[u8]) {
-        self.skipped
-            .insert(Bytes::copy_from_slice(name), reason.clone());
-        self.tally.send_modify(|tally| {
-            (tally.left_out.entry(reason).or_default()).add(name, self.selected);
-        });
     }
 
     /// One section of `INFO`.

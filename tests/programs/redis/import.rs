@@ -160,7 +160,7 @@ fn an_import_and_an_export_copy_any_bytes_with_their_lifetimes() {
 /// It runs alone, because a set of 100 000 members must be written within the deadline of a request.
 #[test]
 #[ignore = "make test, alone"]
-fn an_import_counts_what_it_leaves_out() {
+fn an_import_fails_and_names_what_it_leaves_out() {
     let (redis, cluster) = (
         RedisServer::start(&["--databases", "20"]),
         Cluster::start(1),
@@ -182,9 +182,12 @@ fn an_import_counts_what_it_leaves_out() {
         &["--from", &format!("redis://{}", redis.address)],
         "",
     );
-    assert_eq!(code, 0, "{said}");
+    assert_eq!(code, 1, "{said}");
     for line in [
         "7 created",
+        "key \"long\" in database 0: skipped: strings over 1 MiB",
+        "key \"backlog\" in database 0: skipped: lists over 8 MiB",
+        "quorate: 7 keys skipped or different",
         "1 skipped: lists over 8 MiB or 100000 elements, such as \"backlog\" in database 0",
         "1 skipped: keys over 1024 bytes",
         "1 skipped: strings over 1 MiB",

@@ -2,6 +2,7 @@
 
 mod huge;
 mod losses;
+mod streams;
 
 use std::time::Duration;
 

@@ -6,13 +6,13 @@ use bytes::Bytes;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::cli::import::redis_key::CopiedKey;
-use crate::cli::import::redis_source::SHIFTED;
+use crate::cli::import::redis_source::{FIELDS_PERMANENT, RedisSource, SHIFTED};
 use crate::dynamo::record::ValueType;
 use crate::limits::LONGEST_TTL;
 use crate::resp::database::{DATABASES, KEY_BYTES};
 
 /// The tolerated difference between clocks, in milliseconds.
-pub(super) const CLOCK_MARGIN: u64 = 1000;
+const CLOCK_MARGIN: u64 = 1000;
 
 /// A key as Redis clients name it.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -91,6 +91,12 @@ impl KeyHolding {
         )
     }
 
+    /// Whether it is a stream, or may be one.
+    pub(super) fn may_be_stream(&self) -> bool {
+        matches!(self, Self::Shifted)
+            || self.value().and_then(|it| it.value.value_type()) == Some(ValueType::Stream)
+    }
+
     /// Why it is not copied.
     pub(super) fn obstacle(&self) -> Option<&str> {
         match self {
@@ -109,13 +115,18 @@ impl KeyHolding {
             .is_none_or(|key| key.expires.is_some_and(|end| end <= now + CLOCK_MARGIN))
     }
 
-    /// How a target differs from what it should hold. Lifetimes may differ by `slack` milliseconds.
+    /// How a target differs from what it should hold. What this version of Redis cannot tell does not count.
     pub(super) fn difference(
         &self,
         wanted: Option<&CopiedKey>,
         now: u64,
-        slack: u64,
+        redis: &RedisSource,
     ) -> Option<&'static str> {
+        let slack = if redis.has_expiretime {
+            0
+        } else {
+            CLOCK_MARGIN
+        };
         // The longest lifetimes are shortened when they are read from Redis.
         let end = |key: &CopiedKey| {
             key.expires.map_or(u64::MAX, |end| {
@@ -126,9 +137,11 @@ impl KeyHolding {
             // What Quorate cannot hold never came from there.
             (Self::Absent | Self::TooLarge(_) | Self::Unsupported(_), None) => None,
             (Self::Absent, Some(_)) => Some("the copy is missing"),
-            (Self::Value(held), Some(wanted)) if held.value.equals(&wanted.value) => {
+            (Self::Value(held), Some(wanted))
+                if held.value.equals(&wanted.value, redis.dialect) =>
+            {
                 if held.has_field_lifetimes || wanted.has_field_lifetimes {
-                    return Some("the lifetimes of its fields are not copied");
+                    return Some(FIELDS_PERMANENT);
                 }
                 (end(held).abs_diff(end(wanted)) > slack)
                     .then_some("the copy has another lifetime; check the rules of quorate expiry")

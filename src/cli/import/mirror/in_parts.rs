@@ -1,11 +1,10 @@
 //! Compares and copies the keys that exceed the limits of ordinary keys. Only one part of such a key is in memory at a
 //! time, so its two sides are compared by a digest, and a difference makes the whole key go again.
 
-use bytes::Bytes;
-
 use super::MoveDirection;
 use super::holding::{KeyHolding, MovedKey};
 use super::lane::MirrorLane;
+use super::redis_side::expiry_command;
 use crate::cli::failure::CliError;
 use crate::cli::import::redis_access::RedisAccess;
 use crate::cli::import::redis_key::{CopiedKey, CopiedValue, PartsDigest};
@@ -72,7 +71,7 @@ impl MirrorLane {
         let (mut digest, mut expires, mut has_field_lifetimes) =
             (PartsDigest::default(), None, false);
         while let Some(part) = self.next_part(&mut parts, access).await? {
-            digest.add(&part.value);
+            digest.add(&part.value, self.redis.dialect);
             expires = part.expires;
             if in_redis && checks_fields {
                 has_field_lifetimes |= self
@@ -93,7 +92,7 @@ impl MirrorLane {
         })
     }
 
-    /// Fills a key of the target, which must be absent. Returns the reason if Quorate refuses a part.
+    /// Fills a key of the target, which must be absent. Returns the reason if the target refuses a part.
     pub(super) async fn copy_in_parts(
         &mut self,
         key: &MovedKey,
@@ -108,39 +107,25 @@ impl MirrorLane {
             if part.value.size().0 == 0 {
                 continue;
             }
-            if to_redis {
-                access
-                    .run(&mut self.redis, part.value.commands_of_part(&key.name))
-                    .await?;
+            let refusal = if to_redis {
+                let commands = part.value.commands_of_part(&key.name, self.redis.dialect);
+                access.write_part(&mut self.redis, commands).await?
             } else {
                 let line = part
                     .value
                     .line_of_part(&key.record(), part.expires, &mut counter);
-                if let Some(why) = self.cluster.write_part(line).await? {
-                    return Ok(Some(why));
-                }
+                self.cluster.write_part(line).await?
+            };
+            if refusal.is_some() {
+                return Ok(refusal);
             }
             last = Some(part);
         }
-        if let Some(CopiedKey { value, expires, .. }) = last.filter(|_| to_redis) {
-            let end = expires.map(|end| {
-                vec![
-                    "PEXPIREAT".into(),
-                    key.name.clone(),
-                    Bytes::from(end.to_string()),
-                ]
-            });
-            access
-                .run(
-                    &mut self.redis,
-                    value
-                        .closing_commands(&key.name)
-                        .into_iter()
-                        .chain(end)
-                        .collect(),
-                )
-                .await?;
-        }
-        Ok(None)
+        let Some(CopiedKey { value, expires, .. }) = last.filter(|_| to_redis) else {
+            return Ok(None);
+        };
+        let mut commands = value.closing_commands(&key.name, self.redis.dialect);
+        commands.extend(expires.map(|end| expiry_command(&key.name, end)));
+        access.write_part(&mut self.redis, commands).await
     }
 }

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, HashSet};
 use std::rc::Rc;
 
 use super::cluster_side::ClusterSide;
-use super::holding::{CLOCK_MARGIN, KeyHolding, MirrorWrite, MovedKey};
+use super::holding::{KeyHolding, MirrorWrite, MovedKey};
 use super::{KeyMirror, MirrorPlan, MoveDirection};
 use crate::cli::failure::CliError;
 use crate::cli::import::redis_access::RedisAccess;
@@ -29,10 +29,12 @@ pub(super) struct MirrorLane {
 #[derive(Default)]
 pub(super) struct EqualisedBatch {
     pub(super) writes: usize,
-    /// A key that differed for another reason than its expiry.
-    pub(super) changed: Option<MovedKey>,
+    /// The keys that differed for another reason than their expiry.
+    pub(super) changed: Vec<MovedKey>,
     /// The keys that the source had.
     pub(super) present: Vec<MovedKey>,
+    /// Those of them that may be streams.
+    pub(super) streams: Vec<MovedKey>,
     pub(super) problems: BTreeMap<MovedKey, String>,
 }
 
@@ -86,7 +88,7 @@ impl MirrorLane {
         Ok(holdings)
     }
 
-    /// Replaces keys of the target. Returns those that Quorate has refused, each with the reason.
+    /// Replaces keys of the target. Returns those that it has refused, each with the reason.
     async fn write(
         &mut self,
         writes: &[MirrorWrite<'_>],
@@ -98,10 +100,7 @@ impl MirrorLane {
             .map(|(key, content)| (*key, content.filter(|it| !it.value.is_in_parts())))
             .collect();
         let mut refused = match self.direction {
-            MoveDirection::ToRedis => access
-                .write(&mut self.redis, &whole)
-                .await
-                .map(|()| Vec::new())?,
+            MoveDirection::ToRedis => access.write(&mut self.redis, &whole).await?,
             MoveDirection::FromRedis => self.cluster.write(&whole).await?,
         };
         for (key, _) in writes
@@ -140,11 +139,6 @@ impl MirrorLane {
         if self.redis.client.is_spent() {
             self.redis = access.connect_again(&self.redis.history).await?;
         }
-        let slack = if self.redis.has_expiretime {
-            0
-        } else {
-            CLOCK_MARGIN
-        };
         let to_redis = self.direction == MoveDirection::ToRedis;
         let read = async |lane: &mut Self, in_redis: bool, keys: &[&MovedKey]| {
             lane.read(in_redis, keys, access, checks_fields).await
@@ -158,14 +152,16 @@ impl MirrorLane {
                 batch.note(key, source);
                 if !matches!(source, KeyHolding::Shifted)
                     && !self.stays_in_redis(key, source, &target)
-                    && target.difference(source.value(), now, slack).is_some()
+                    && target
+                        .difference(source.value(), now, &self.redis)
+                        .is_some()
                 {
                     if self.keeps_values && !target.is_ending(now) {
                         return Err(lost(key));
                     }
                     unequal.push((key, source));
                     if source.value().is_some() || !target.is_ending(now) {
-                        batch.changed = Some(key.clone());
+                        batch.changed.push(key.clone());
                     }
                 }
             }
@@ -179,7 +175,8 @@ impl MirrorLane {
             let (copies, now) = (read(self, to_redis, &written).await?, stamp().0);
             for ((key, source), copy) in unequal.into_iter().zip(copies) {
                 let has_expired = matches!(copy, KeyHolding::Absent) && source.is_ending(now);
-                if !has_expired && let Some(how) = copy.difference(source.value(), now, slack) {
+                if !has_expired && let Some(how) = copy.difference(source.value(), now, &self.redis)
+                {
                     batch
                         .problems
                         .entry(key.clone())
@@ -209,6 +206,9 @@ impl EqualisedBatch {
         };
         if !matches!(source, KeyHolding::Absent) {
             self.present.push(key.clone());
+        }
+        if source.may_be_stream() {
+            self.streams.push(key.clone());
         }
     }
 }

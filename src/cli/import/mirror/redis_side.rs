@@ -12,11 +12,8 @@ use super::holding::{KeyHolding, MirrorWrite, MovedKey};
 use crate::cli::failure::CliError;
 use crate::cli::import::redis_access::RedisAccess;
 use crate::cli::import::redis_health::{check_info, database_sizes, field_lifetimes, figure};
-use crate::cli::import::redis_key::CopiedValue;
-use crate::cli::import::redis_source::{RedisSource, in_time, scanned, string, unexpected};
+use crate::cli::import::redis_source::{RedisSource, in_time, scanned, string};
 use crate::client::redis::RedisValue;
-use crate::dynamo::record::ValueType;
-use crate::executor::text::name_of;
 use crate::terminal::printable;
 
 /// The statistics of the commands that change keys without naming them. Tracking misses `SWAPDB`.
@@ -46,6 +43,44 @@ pub(super) struct RedisObserver {
     /// The databases that have had keys on either side. Tracking does not name a key's database.
     pub(super) databases: BTreeSet<u32>,
     pub(super) has_field_lifetimes: bool,
+}
+
+pub(super) fn expiry_command(key: &Bytes, end: u64) -> Vec<Bytes> {
+    vec!["PEXPIREAT".into(), key.clone(), end.to_string().into()]
+}
+
+/// The first error in the answers to the writes of one key. Fails if the cause does not lie in the key.
+fn refusal_of_key(answers: impl Iterator<Item = RedisValue>) -> Result<Option<String>, CliError> {
+    let mut first = None;
+    let in_transactions = |answer| {
+        if let RedisValue::Array(answers) = answer {
+            answers
+        } else {
+            vec![answer]
+        }
+    };
+    for answer in answers.flat_map(in_transactions) {
+        let RedisValue::Error(why) = answer else {
+            continue;
+        };
+        let why = printable(why.trim_end());
+        let advice = match why.split(' ').next().unwrap_or_default() {
+            // Each part of a stream names its groups.
+            "BUSYGROUP" => continue,
+            "ERR" | "EXECABORT" | "NOGROUP" | "WRONGTYPE" => {
+                first.get_or_insert(format!("skipped: Redis refuses it ({why})"));
+                continue;
+            }
+            "OOM" => "raise its maxmemory",
+            "READONLY" => "export to the primary",
+            "NOPERM" => "the user needs the ACL rules ~* +@write +@transaction",
+            _ => "remove the cause in Redis",
+        };
+        return Err(CliError::Move(format!(
+            "Redis refuses a write ({why}): {advice}"
+        )));
+    }
+    Ok(first)
 }
 
 impl RedisAccess {
@@ -83,12 +118,12 @@ impl RedisAccess {
         Ok(keys.into_iter().collect())
     }
 
-    /// Replaces keys of one database, each at one moment.
+    /// Replaces keys of one database, each at one moment. Returns those that Redis has refused, each with the reason.
     pub(super) async fn write(
         &self,
         connection: &mut RedisSource,
         writes: &[MirrorWrite<'_>],
-    ) -> Result<(), CliError> {
+    ) -> Result<Vec<(MovedKey, String)>, CliError> {
         if let Some((key, _)) = writes.first()
             && !connection
                 .select(key.database)
@@ -99,45 +134,34 @@ impl RedisAccess {
                 "Redis has too few databases for {key}: set `databases 16` in its configuration"
             )));
         }
-        let mut commands: Vec<Vec<Bytes>> = Vec::new();
+        let (mut commands, mut lengths) = (Vec::<Vec<Bytes>>::new(), Vec::new());
         for (MovedKey { name, .. }, content) in writes {
+            let before = commands.len();
             commands.extend([vec!["MULTI".into()], vec!["DEL".into(), name.clone()]]);
-            commands.extend(
-                content
-                    .iter()
-                    .flat_map(|key| key.value.commands(name.clone())),
-            );
-            let end = content.and_then(|key| key.expires);
-            commands.extend(
-                end.map(|end| vec!["PEXPIREAT".into(), name.clone(), end.to_string().into()]),
-            );
+            if let Some(key) = content {
+                commands.extend(key.value.commands(name.clone(), connection.dialect));
+                commands.extend(key.expires.map(|end| expiry_command(name, end)));
+            }
             commands.push(vec!["EXEC".into()]);
+            lengths.push(commands.len() - before);
         }
-        self.run(connection, commands).await
+        let answers = connection.each(commands.into_iter()).await;
+        let (mut answers, mut refused) = (answers.map_err(self.failed())?.into_iter(), Vec::new());
+        for ((key, _), length) in writes.iter().zip(lengths) {
+            let why = refusal_of_key(answers.by_ref().take(length))?;
+            refused.extend(why.map(|why| ((*key).clone(), why)));
+        }
+        Ok(refused)
     }
 
-    /// Runs writes. The parts of a stream each name its groups, so a group may exist already.
-    pub(super) async fn run(
+    /// Runs the commands of a part. Returns the reason if Redis refuses one.
+    pub(super) async fn write_part(
         &self,
         connection: &mut RedisSource,
         commands: Vec<Vec<Bytes>>,
-    ) -> Result<(), CliError> {
-        for answer in connection
-            .each(commands.into_iter())
-            .await
-            .map_err(self.failed())?
-        {
-            if let RedisValue::Error(why) = answer
-                && !why.starts_with("BUSYGROUP")
-            {
-                return Err(CliError::Move(format!(
-                    "Redis refuses a write ({}): it must be a primary with enough memory, and the \
-                     user needs the ACL rules +@write +@transaction",
-                    printable(&why)
-                )));
-            }
-        }
-        Ok(())
+    ) -> Result<Option<String>, CliError> {
+        let answers = connection.each(commands.into_iter()).await;
+        refusal_of_key(answers.map_err(self.failed())?.into_iter())
     }
 
     async fn tracker(&self) -> Result<RedisSource, CliError> {
@@ -188,6 +212,12 @@ impl RedisObserver {
     /// The server's history when the observer connected.
     pub(super) fn history(&self) -> &str {
         &self.connection.history
+    }
+
+    /// How much a source that is a replica had received from its primary at the last poll.
+    pub(super) fn replica_offset(&self) -> Option<u64> {
+        let is_replica = self.info.lines().any(|line| line == "role:slave");
+        (is_replica && self.tracker.is_some()).then(|| figure(&self.info, "slave_repl_offset:"))
     }
 
     /// Adds the keys of all changes that a source has acknowledged since the last call.
@@ -279,35 +309,5 @@ impl RedisSource {
                 .map_or(KeyHolding::Absent, KeyHolding::Value),
         };
         Ok(keys.iter().map(holding).collect())
-    }
-
-    pub(super) async fn has_field_lifetimes(
-        &mut self,
-        key: &[u8],
-        value: &CopiedValue,
-    ) -> io::Result<bool> {
-        let fields: Vec<_> = match value {
-            CopiedValue::Entries {
-                of: ValueType::Map,
-                entries,
-                ..
-            } if !entries.is_empty() => entries.keys().map(name_of).collect(),
-            CopiedValue::Entries { .. }
-            | CopiedValue::InParts(_)
-            | CopiedValue::Queue(_)
-            | CopiedValue::String(_) => {
-                return Ok(false);
-            }
-        };
-        let count = fields.len().to_string();
-        let mut command = vec![&b"HPTTL"[..], key, b"FIELDS", count.as_bytes()];
-        command.extend(fields.iter().map(|field| &field[..]));
-        let answer = self.call(&command).await?;
-        let RedisValue::Array(times) = &answer else {
-            return Err(unexpected(&answer));
-        };
-        Ok(times
-            .iter()
-            .any(|time| matches!(time, RedisValue::Integer(0..))))
     }
 }

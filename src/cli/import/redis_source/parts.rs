@@ -260,6 +260,7 @@ impl RedisSource {
                     Ok(None)
                 };
             };
+            self.note_field_lifetimes(&parts.key.name, &part).await?;
             let line = (part.size().0 > 0)
                 .then(|| part.line_of_part(&record(&parts.key.name), parts.expires, &mut counter));
             self.running = Some((parts, counter));

@@ -9,7 +9,8 @@ use bytes::Bytes;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use super::{CountedKeys, RedisSource, RedisTally, SourceKey, in_time, string};
+use super::losses::CountedKeys;
+use super::{RedisSource, RedisTally, SourceKey, in_time, string};
 use crate::cli::import::redis_access::RedisAccess;
 use crate::client::redis::RedisValue;
 use crate::dynamo::record::ValueType;

@@ -1,18 +1,21 @@
 //! Keys beyond the limits of ordinary ones, on each way out of a cluster and into one.
 
 use std::fs;
+use std::io::{self, BufRead, BufReader};
+use std::process::Stdio;
 
 use super::BothStores;
 use crate::programs::redis::import::run;
 use crate::support::following::FollowedBackup;
 use crate::support::redis::RedisConnection;
 use crate::support::running::SAFE;
+use crate::support::tools::quorate;
 
 /// Each key has about 9 MiB.
 const ENTRIES: usize = 300;
 const ENTRY_BYTES: usize = 32_000;
 
-fn fill(redis: &mut RedisConnection) {
+pub(super) fn fill(redis: &mut RedisConnection) {
     for number in 0..ENTRIES {
         let text = format!("{number:.<ENTRY_BYTES$}");
         let id = number + 1;
@@ -71,7 +74,7 @@ fn huge_keys_move_in_parts_from_redis_and_back_once_they_have_a_rule() {
         "quorate strong set",
         "1 created",
     ];
-    both.command("import --from redis://HOST").ends(0, &skipped);
+    both.command("import --from redis://HOST").ends(1, &skipped);
     FollowedBackup::of(&both.cluster).run(0, "strong set redis/0/");
     both.command("import --from redis://HOST")
         .ends(0, &["3 created, 1 unchanged"]);
@@ -86,6 +89,36 @@ fn huge_keys_move_in_parts_from_redis_and_back_once_they_have_a_rule() {
     import.finish_after(&mut both.redis, "LSET list 150 changed");
     import.ends(0, &["1 write to Quorate", SAFE]);
     assert_has(&mut both.node, &contents(&mut both.redis));
+}
+
+#[test]
+#[ignore = "make test, busy"]
+fn an_export_fails_if_it_has_only_the_beginning_of_a_huge_key() {
+    let mut both = BothStores::start(&[]);
+    let commands = FollowedBackup::of(&both.cluster);
+    commands.run(0, "strong set redis/0/");
+    fill(&mut both.node);
+    let mut export = quorate();
+    export.args(["export", "--endpoints", &both.cluster.nodes[0].client]);
+    let mut export = export
+        .stdout(Stdio::piped())
+        .stderr(Stdio::piped())
+        .spawn()
+        .unwrap();
+    // No part fits into the pipe, so the export waits in the middle of its first key.
+    let mut lines = BufReader::new(export.stdout.take().unwrap());
+    lines.fill_buf().unwrap();
+    run(&mut both.node, "DEL hash");
+    let file = both.cluster.dir.path().join("lines");
+    fs::write(&file, io::read_to_string(lines).unwrap()).unwrap();
+    let ended = export.wait_with_output().unwrap();
+    let said = String::from_utf8_lossy(&ended.stderr);
+    assert!(
+        ended.status.code() == Some(1) && said.contains("redis/0/hash was deleted"),
+        "{said}"
+    );
+    commands.run(0, "export --file lines --resume");
+    assert!(fs::read_to_string(&file).unwrap() == commands.run(0, "export").0);
 }
 
 #[test]

@@ -106,6 +106,34 @@ fn an_import_keeps_its_copy_when_its_replica_follows_an_empty_primary() {
 
 #[test]
 #[ignore = "make test"]
+fn an_import_from_a_replica_ends_only_when_that_has_heard_from_its_primary() {
+    let (cluster, (primary, replica)) = (Cluster::start(1), replicated());
+    let mut writer = RedisConnection::to(&primary.address);
+    run(&mut writer, "CONFIG SET repl-ping-replica-period 3600");
+    let args = format!("import --from redis://{} --follow", replica.address);
+    let mut import = Running::moving(&cluster, &args);
+    import.has_compared(1);
+    import.signal(Signal::TERM);
+    import.has_said("waiting until the replica has heard", 1);
+    // To the replica, a silent link looks like one that holds this write back.
+    let mut observer = RedisConnection::to(&replica.address);
+    let mut polls = || {
+        let statistics = observer.ask(&["INFO", "commandstats"]).text();
+        let calls = statistics.split_once("cmdstat_ping:calls=").unwrap().1;
+        calls.split(',').next().unwrap().parse::<u64>().unwrap()
+    };
+    let enough = polls() + 20;
+    eventually(PATIENCE, "the import goes on", || polls() > enough);
+    run(
+        &mut writer,
+        "SET late 1|CONFIG SET repl-ping-replica-period 1",
+    );
+    import.ends(0, &[SAFE]);
+    Running::moving(&cluster, "get redis/0/late").ends(0, &[]);
+}
+
+#[test]
+#[ignore = "make test"]
 fn a_move_ends_when_the_cluster_comes_back_without_its_data() {
     for args in ["export --to redis://HOST", "import --from redis://HOST"] {
         let mut both = BothStores::start(&[]);
