@@ -80,10 +80,10 @@ impl Engine for FakeEngine {
         self.inner.get(partition, key)
     }
 
-    fn at_one_moment(&self, waits: bool, job: MomentJob<'_>) -> Result<(), EngineError> {
+    fn at_one_moment(&self, job: MomentJob<'_>) -> Result<(), EngineError> {
         let rows = self
             .inner
-            .at_one_moment(waits, &mut |moment| job(&NotingMoment(self, moment)));
+            .at_one_moment(&mut |moment| job(&NotingMoment(self, moment)));
         let (lock, held) = &self.after_rows;
         if actix::Arbiter::try_current().is_some() {
             self.rows_read_by_actors.fetch_add(1, Ordering::SeqCst);

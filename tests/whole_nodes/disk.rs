@@ -225,8 +225,8 @@ impl Engine for SimulatedEngine {
         !self.uncached.lock().unwrap().contains(key)
     }
 
-    fn at_one_moment(&self, waits: bool, job: MomentJob<'_>) -> Result<(), EngineError> {
-        self.records.at_one_moment(waits, job)
+    fn at_one_moment(&self, job: MomentJob<'_>) -> Result<(), EngineError> {
+        self.records.at_one_moment(job)
     }
 
     fn scan(

@@ -94,15 +94,14 @@ pub type EngineSnapshot = Box<dyn Iterator<Item = Result<StoredItem, EngineError
 /// Stores records by partition and key, hints by target node and key, and metadata by name. The
 /// three are separate.
 ///
-/// Any thread may read at any time. Reads see every returned commit, and perhaps the current one,
-/// but a [`Sync::Disk`] commit only after its sync. One thread commits at a time.
+/// Any thread may read at any time. Reads see every returned commit. A commit becomes visible to all
+/// reads at once and whole, and a [`Sync::Disk`] commit only after its sync. One thread commits at a time.
 pub trait Engine: Send + std::marker::Sync + 'static {
     /// The record of a key.
     fn get(&self, partition: Partition, key: &Key) -> Result<Option<Bytes>, EngineError>;
 
-    /// Runs a job that reads records and rows as of one moment. It must not wait for a commit. Unless the call `waits` for
-    /// the running commit, that moment may rarely lie within the commit.
-    fn at_one_moment(&self, waits: bool, job: MomentJob<'_>) -> Result<(), EngineError>;
+    /// Runs a job that reads records and rows as of one moment between two commits. It must not wait for a commit.
+    fn at_one_moment(&self, job: MomentJob<'_>) -> Result<(), EngineError>;
 
     /// Whether [`Engine::get`] is expected to answer from memory. This call never waits for the disk.
     fn is_cached(&self, _partition: Partition, _key: &Key) -> bool {

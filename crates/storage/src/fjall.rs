@@ -22,6 +22,7 @@ mod row_cache;
 mod snapshot;
 mod space;
 mod torn;
+mod visibility;
 
 use std::panic::resume_unwind;
 use std::path::{Path, PathBuf};
@@ -33,7 +34,7 @@ use bytes::Bytes;
 use compaction::Compaction;
 use failure::from_io;
 pub(super) use failure::is_full;
-use fjall::UserValue;
+use fjall::{Keyspace, Readable, UserValue};
 use open_journals::await_closed;
 use opened::{NICE, Opened};
 use quorate_core::dynamo::key::{Key, Partition};
@@ -207,14 +208,13 @@ impl Engine for FjallEngine {
     fn get(&self, partition: Partition, key: &Key) -> Result<Option<Bytes>, EngineError> {
         self.with(|opened| {
             opened.rows.get_or_read(partition, key, || {
-                let record = opened.records.get(keys::of_record(partition, key))?;
-                Ok(record.map(|record| copied(&record)))
+                value_of(opened, &opened.records, &keys::of_record(partition, key))
             })
         })
     }
 
-    fn at_one_moment(&self, waits: bool, job: MomentJob<'_>) -> Result<(), EngineError> {
-        self.with(|opened| job(&snapshot::OpenedMoment::new(opened, waits)?))
+    fn at_one_moment(&self, job: MomentJob<'_>) -> Result<(), EngineError> {
+        self.with(|opened| job(&snapshot::OpenedMoment::new(opened)))
     }
 
     fn is_cached(&self, partition: Partition, key: &Key) -> bool {
@@ -244,7 +244,7 @@ impl Engine for FjallEngine {
             let Some((range, front)) = keys::of_source(source, prefix, after) else {
                 return Ok(());
             };
-            for guard in keyspace.range(range) {
+            for guard in opened.moment().range(keyspace, range) {
                 let (key, record) = blobs::entry_of(guard)?;
                 if !visit(key.get(front..).ok_or_else(not_a_key)?, &record) {
                     break;
@@ -255,10 +255,7 @@ impl Engine for FjallEngine {
     }
 
     fn hint(&self, target: &NodeId, key: &Key) -> Result<Option<Bytes>, EngineError> {
-        self.with(|opened| {
-            let hint = opened.hints.get(keys::of_hint(target, key))?;
-            Ok(hint.map(|hint| copied(&hint)))
-        })
+        self.with(|opened| value_of(opened, &opened.hints, &keys::of_hint(target, key)))
     }
 
     fn hints(
@@ -268,7 +265,9 @@ impl Engine for FjallEngine {
         limit: usize,
     ) -> Result<Vec<Entry>, EngineError> {
         self.with(|opened| {
-            let range = opened.hints.range(keys::hints(target, after));
+            let range = opened
+                .moment()
+                .range(&opened.hints, keys::hints(target, after));
             let page = range.take(limit).map(|guard| {
                 let (key, hint) = guard.into_inner()?;
                 let hint = keys::hint(&key, copied(&hint));
@@ -281,7 +280,11 @@ impl Engine for FjallEngine {
     fn hint_targets(&self) -> Result<Vec<NodeId>, EngineError> {
         self.with(|opened| {
             let mut found: Vec<NodeId> = Vec::new();
-            while let Some(next) = opened.hints.range(keys::hints_behind(found.last())).next() {
+            let moment = opened.moment();
+            while let Some(next) = moment
+                .range(&opened.hints, keys::hints_behind(found.last()))
+                .next()
+            {
                 let (target, _) = keys::hint(&next.key()?, Bytes::new()).ok_or_else(not_a_key)?;
                 found.push(target);
             }
@@ -290,11 +293,11 @@ impl Engine for FjallEngine {
     }
 
     fn meta(&self, name: &'static str) -> Result<Option<Bytes>, EngineError> {
-        self.with(|opened| Ok(opened.meta.get(name)?.map(|value| copied(&value))))
+        self.with(|opened| value_of(opened, &opened.meta, name.as_bytes()))
     }
 
     fn snapshot(&self) -> Result<super::EngineSnapshot, EngineError> {
-        self.with(snapshot::take)
+        self.with(|opened| Ok(snapshot::take(opened)))
     }
 
     fn commit(&self, changes: Vec<Mutation>, sync: Sync) -> Result<(), EngineError> {
@@ -393,6 +396,16 @@ impl Engine for FjallEngine {
         self.reopen(is_full, share)?;
         Ok(true)
     }
+}
+
+/// One value, as of the last commit that has ended.
+fn value_of(
+    opened: &Opened,
+    keyspace: &Keyspace,
+    key: &[u8],
+) -> Result<Option<Bytes>, EngineError> {
+    let value = opened.visibility.get(keyspace, key)?;
+    Ok(value.map(|value| copied(&value)))
 }
 
 /// A value as [`Bytes`]. A small one is copied, since it would keep its whole block in memory.

@@ -29,7 +29,7 @@ impl dyn Engine + '_ {
         (limit, mut bytes): (usize, usize),
     ) -> Result<Vec<(u64, Bytes)>, EngineError> {
         let mut rows = Vec::new();
-        self.at_one_moment(false, &mut |moment| {
+        self.at_one_moment(&mut |moment| {
             let mut cursor = moment.cursor(generation, first..u64::MAX, limit)?;
             while bytes > 0
                 && let Some(StoredItem::Row(_, number, row)) = cursor.next().transpose()?
@@ -118,7 +118,7 @@ mod tests {
                 .unwrap();
             let mut cursor = None;
             engine
-                .at_one_moment(true, &mut |moment| {
+                .at_one_moment(&mut |moment| {
                     moment.cursor(5, 0..LOG_ROWS, 9).map(|it| cursor = Some(it))
                 })
                 .unwrap();

@@ -115,7 +115,7 @@ impl Engine for MemoryEngine {
         Ok(self.read().records.get(&record).cloned())
     }
 
-    fn at_one_moment(&self, _waits: bool, job: MomentJob<'_>) -> Result<(), EngineError> {
+    fn at_one_moment(&self, job: MomentJob<'_>) -> Result<(), EngineError> {
         job(&*self.read())
     }
 

@@ -109,7 +109,7 @@ impl RowStore for EngineRows<'_> {
         let mut read =
             |moment: &dyn EngineMoment| moment.rows(&place, numbers).map(|found| rows = found);
         let outcome = match self.engine {
-            RowSource::Latest(engine) => engine.at_one_moment(false, &mut read),
+            RowSource::Latest(engine) => engine.at_one_moment(&mut read),
             RowSource::Moment(moment) => read(moment),
         };
         outcome.map(|()| rows).map_err(|error| {
@@ -131,30 +131,23 @@ impl RowStore for EngineRows<'_> {
 }
 
 impl dyn Engine + '_ {
-    /// Runs a job on a record and its rows as of one moment. A job that meets damage runs once more, since that moment may
-    /// have been within a commit.
+    /// Runs a job on a record and its rows as of one moment.
     pub fn with_record<T>(
         &self,
         key: &Key,
         mut job: impl FnMut(FoundRecord, &mut dyn RowStore) -> Result<T, Fault>,
     ) -> Result<T, EngineError> {
-        let mut attempt = |waits| {
-            let mut made = None;
-            self.at_one_moment(waits, &mut |moment| {
-                let mut rows = EngineRows {
-                    engine: RowSource::Moment(moment),
-                    key,
-                    failure: None,
-                };
-                made = job(found(moment.record(key)?), &mut rows).ok();
-                rows.failure.map_or(Ok(()), Err)
-            })?;
-            Ok(made.ok_or(RowError)?)
-        };
-        match attempt(false) {
-            Err(EngineError::Damaged(_)) => attempt(true),
-            outcome => outcome,
-        }
+        let mut made = None;
+        self.at_one_moment(&mut |moment| {
+            let mut rows = EngineRows {
+                engine: RowSource::Moment(moment),
+                key,
+                failure: None,
+            };
+            made = job(found(moment.record(key)?), &mut rows).ok();
+            rows.failure.map_or(Ok(()), Err)
+        })?;
+        Ok(made.ok_or(RowError)?)
     }
 
     /// Reads a record with the rows that `choose` names, and makes something of it.

@@ -270,7 +270,7 @@ impl EngineMoment for WriteBehind {
         let changed = |number| self.unsynced(|| ChangeSlot::Row(place.clone(), number));
         let numbers: Vec<_> = numbers.iter().map(|n| (*n, changed(*n))).collect();
         let mut rows = Vec::with_capacity(numbers.len());
-        self.engine.at_one_moment(false, &mut |moment| {
+        self.engine.at_one_moment(&mut |moment| {
             for run in numbers.chunk_by(|(_, one), (_, next)| one.is_none() && next.is_none()) {
                 if let [(_, Some((_, row)))] = run {
                     rows.extend(row.clone());
@@ -292,7 +292,7 @@ impl EngineMoment for WriteBehind {
     ) -> Result<EngineSnapshot, EngineError> {
         self.flush()?;
         let mut cursor: EngineSnapshot = Box::new(std::iter::empty());
-        self.engine.at_one_moment(false, &mut |moment| {
+        self.engine.at_one_moment(&mut |moment| {
             moment
                 .cursor(generation, numbers.clone(), limit)
                 .map(|opened| cursor = opened)
@@ -312,7 +312,7 @@ impl Engine for WriteBehind {
     }
 
     /// This is no snapshot. The writer needs none, since nothing else changes the records.
-    fn at_one_moment(&self, _waits: bool, job: MomentJob<'_>) -> Result<(), EngineError> {
+    fn at_one_moment(&self, job: MomentJob<'_>) -> Result<(), EngineError> {
         job(self)
     }
 

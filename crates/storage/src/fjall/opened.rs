@@ -12,7 +12,7 @@ use std::thread::sleep;
 use std::time::Duration;
 
 use bytes::Bytes;
-use fjall::{AbstractTree, Database, Error, Keyspace, PersistMode, SeqNo};
+use fjall::{AbstractTree, Database, Error, Keyspace, PersistMode, SeqNo, Snapshot};
 use quorate_core::dynamo::key::{Key, Partition};
 use quorate_system::limits::MemoryBudget;
 #[cfg(target_os = "linux")]
@@ -25,6 +25,7 @@ use super::options::{HINTS_MEMTABLE, META_MEMTABLE, RECORDS, Tuning, pinned};
 use super::preallocation::{self, CHUNK, Preallocator, SPARE};
 use super::row_cache::RowCache;
 use super::space::Room;
+use super::visibility::CommitVisibility;
 use super::{journal, merge, space};
 use crate::engine::RowShelf;
 use crate::{DiskUsage, EngineError, Mutation, Sync, keys};
@@ -65,6 +66,7 @@ pub(super) struct Opened {
     pub(super) hints: Keyspace,
     pub(super) meta: Keyspace,
     pub(super) rows: RowCache,
+    pub(super) visibility: CommitVisibility,
     pub(super) tuning: Tuning,
     ahead: Preallocator,
     /// `None` if the system refuses to watch the folders. Writes of clients then wait longer during merges.
@@ -123,6 +125,7 @@ impl Opened {
             hints,
             meta,
             rows: RowCache::new(memory.row_cache),
+            visibility: CommitVisibility::default(),
             tuning,
             ahead,
             stale_before: AtomicU64::new(0),
@@ -135,6 +138,11 @@ impl Opened {
     #[cfg(test)]
     pub(super) fn for_test(folder: &Path) -> Self {
         Self::open(folder, true, &MemoryBudget::default(), None).unwrap()
+    }
+
+    /// See [`CommitVisibility::moment`].
+    pub(super) fn moment(&self) -> Arc<Snapshot> {
+        self.visibility.moment(&self.database)
     }
 
     /// Whether a read of the key needs no disk. The memtable holds many more records than the rows do.
@@ -329,14 +337,12 @@ impl Opened {
                 Mutation::Meta(name, value) => batch.insert(&self.meta, *name, &**value),
             }
         }
-        let committed = batch.commit();
-        if committed.is_ok() {
-            for change in changes {
-                self.rows.update(change);
-            }
-        } else {
-            self.rows.clear();
-        }
+        let update_cache = |committed: &fjall::Result<()>| match committed {
+            Ok(()) => changes.into_iter().for_each(|it| self.rows.update(it)),
+            Err(_) => self.rows.clear(),
+        };
+        let commit = || batch.commit();
+        let committed = (self.visibility).hide_during(&self.database, commit, update_cache);
         committed.map_err(|error| {
             // The engine checks for poisoning before it writes anything.
             let is_refused = matches!(error, Error::Poisoned);

@@ -6,6 +6,7 @@
 
 use std::ops::Bound::Unbounded;
 use std::ops::Range;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use fjall::{AbstractTree, Keyspace, Readable, Snapshot, UserKey};
@@ -23,18 +24,13 @@ use crate::{EngineError, EngineMoment, EngineSnapshot, RowShelf, keys};
 /// See [`Engine::at_one_moment`](crate::Engine::at_one_moment).
 pub(super) struct OpenedMoment<'a> {
     opened: &'a Opened,
-    moment: Snapshot,
+    moment: Arc<Snapshot>,
 }
 
 impl<'a> OpenedMoment<'a> {
-    pub(super) fn new(opened: &'a Opened, waits: bool) -> Result<Self, EngineError> {
-        let moment = opened.database.snapshot();
-        // A flush can move that moment past a batch that is still being applied. This call takes the
-        // journal's lock, and so waits for the batch.
-        if waits {
-            opened.has_stopped()?;
-        }
-        Ok(Self { opened, moment })
+    pub(super) fn new(opened: &'a Opened) -> Self {
+        let moment = opened.moment();
+        Self { opened, moment }
     }
 
     fn get(&self, key: Vec<u8>) -> Result<Option<Bytes>, EngineError> {
@@ -102,8 +98,8 @@ impl EngineMoment for OpenedMoment<'_> {
     }
 }
 
-pub(super) fn take(opened: &Opened) -> Result<EngineSnapshot, EngineError> {
-    let moment = OpenedMoment::new(opened, true)?;
+pub(super) fn take(opened: &Opened) -> EngineSnapshot {
+    let moment = OpenedMoment::new(opened);
     let cursor = |keyspace, range| moment.entries(keyspace, range);
     let notes = cursor(&opened.meta, (Unbounded, Unbounded)).map(|entry| {
         let (name, value) = entry?;
@@ -129,15 +125,89 @@ pub(super) fn take(opened: &Opened) -> Result<EngineSnapshot, EngineError> {
             .chain(without_garbage(records.chain(paged)))
             .chain(hints),
     );
-    Ok(opened.snapshots.register(all))
+    opened.snapshots.register(all)
 }
 
 #[cfg(test)]
 mod tests {
-    use quorate_core::dynamo::key::Key;
+    use quorate_core::dynamo::node_id::NodeId;
+    use quorate_system::clock::stamp;
 
     use super::*;
-    use crate::{Engine, FjallEngine, Mutation, Sync};
+    use crate::{Engine, FjallEngine, FoundRecord, KeySource, Mutation, Sync};
+
+    /// Waits for the committing thread, which gives no signal from within fjall.
+    fn until(is_reached: impl Fn() -> bool) {
+        let deadline = stamp().0 + 60_000;
+        while !is_reached() {
+            assert!(stamp().0 < deadline);
+            std::thread::yield_now();
+        }
+    }
+
+    /// A batch that gives one value to a record, a hint and two rows. A note stands between the rows.
+    fn batch(key: &Key, target: &NodeId, value: &'static str) -> Vec<Mutation> {
+        let row = |number| Mutation::Row(RowShelf::Generation(1), number, Some(value.into()));
+        vec![
+            Mutation::PutHint(target.clone(), key.clone(), value.into()),
+            row(0),
+            Mutation::Put(key.hash().partition(), key.clone(), value.into()),
+            Mutation::Meta("note", value.into()),
+            row(1),
+        ]
+    }
+
+    /// What each kind of read shows of that batch.
+    fn shown(engine: &dyn Engine, key: &Key, target: &NodeId) -> Vec<Bytes> {
+        let partition = key.hash().partition();
+        let together = engine.with_record(key, |found, rows| {
+            let mut values = rows.read(Some(1), &[0, 1])?;
+            if let FoundRecord::Plain(record) = found {
+                values.extend(record);
+            }
+            Ok(values)
+        });
+        let mut values = together.unwrap();
+        let rows = engine.rows_from(1, 0, (9, 99)).unwrap();
+        values.extend(rows.into_iter().map(|(_, row)| row));
+        values.extend(engine.get(partition, key).unwrap());
+        values.extend(engine.hint(target, key).unwrap());
+        values.push(engine.hints(target, None, 9).unwrap().remove(0).1);
+        let visit = &mut |_: &[u8], record: &[u8]| {
+            values.push(Bytes::copy_from_slice(record));
+            true
+        };
+        let source = KeySource::Records(partition);
+        engine.scan(&source, b"", None, visit).unwrap();
+        values
+    }
+
+    /// Two of fjall's own locks stop the commit: first after its sync, and then at its note.
+    #[test]
+    fn no_read_shows_a_part_of_a_commit_that_a_flush_has_overtaken() {
+        let dir = tempfile::tempdir().unwrap();
+        let engine = FjallEngine::open(dir.path()).unwrap();
+        let key = Key::new("k".into()).unwrap();
+        let target = NodeId::new("n2").unwrap();
+        let commit = |value| engine.commit(batch(&key, &target, value), Sync::Disk);
+        commit("old").unwrap();
+        let current = engine.opened.read().unwrap();
+        let opened = current.as_ref().unwrap();
+        let during = std::thread::scope(|scope| {
+            let after_sync = opened.database.supervisor.keyspaces.write().unwrap();
+            let before = opened.database.seqno();
+            scope.spawn(|| commit("new").unwrap());
+            until(|| opened.database.seqno() > before);
+            opened.records.tree.flush_active_memtable(0).unwrap();
+            let _at_note = opened.meta.tree.get_version_history_lock();
+            drop(after_sync);
+            let stored = keys::of_record(key.hash().partition(), &key);
+            until(|| opened.records.get(&stored).unwrap().unwrap() == b"new");
+            shown(&engine, &key, &target)
+        });
+        assert_eq!(during, ["old"; 9]);
+        assert_eq!(shown(&engine, &key, &target), ["new"; 9]);
+    }
 
     /// Writes a hundred records, flushes them, and merges all tables.
     fn rewrite(engine: &FjallEngine, value: &'static str) {

@@ -60,7 +60,7 @@ fn changes(
 fn contents(engine: &dyn Engine) -> Vec<([Option<Bytes>; 3], Vec<Bytes>)> {
     let one = |(partition, key): (Partition, Key)| {
         let (mut head, mut rows) = (None, Vec::new());
-        let read = engine.at_one_moment(false, &mut |moment| {
+        let read = engine.at_one_moment(&mut |moment| {
             head = moment.record(&key)?;
             rows = moment.rows(&RowShelf::Key(key.clone()), &(0..ROWS).collect::<Vec<_>>())?;
             Ok(())

@@ -85,7 +85,7 @@ impl LocalRecords {
     /// Opens a copy of a record. `None` if that is not paged.
     pub(crate) fn open_copy(&self, key: &Key) -> Result<Option<OpenedCopy>, Fault> {
         let mut copy = None;
-        let opened = self.engine.at_one_moment(true, &mut |moment| {
+        let opened = self.engine.at_one_moment(&mut |moment| {
             let head = moment
                 .record(key)?
                 .and_then(|it| decode_record(it).ok())

@@ -42,12 +42,8 @@ impl Engine for Counted {
         self.read().get(partition, key)
     }
 
-    fn at_one_moment(
-        &self,
-        waits: bool,
-        job: crate::storage::MomentJob<'_>,
-    ) -> Result<(), EngineError> {
-        self.read().at_one_moment(waits, job)
+    fn at_one_moment(&self, job: crate::storage::MomentJob<'_>) -> Result<(), EngineError> {
+        self.read().at_one_moment(job)
     }
 
     fn scan(

@@ -366,7 +366,7 @@ async fn a_large_hash_is_discarded_without_reading_its_rows() {
         crate::storage::RowShelf::Key(key),
         (0..100).collect::<Vec<_>>(),
     );
-    let read = engine.at_one_moment(false, &mut |moment| {
+    let read = engine.at_one_moment(&mut |moment| {
         assert_eq!(moment.rows(&shelf, &numbers)?, Vec::<Bytes>::new());
         Ok(())
     });
