@@ -81,6 +81,9 @@ impl Database {
             && (is_cached || tracker.is_told_of(&key, tracking));
         if is_cached {
             tracker.begin(tracking).await;
+            if tracking.options.prefixes.is_some() {
+                tracker.note_copy(&key, tracking);
+            }
         }
         let notices = tracker.notices_of(&key);
         if hides_write {

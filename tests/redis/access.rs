@@ -208,3 +208,22 @@ fn a_client_is_told_only_the_names_that_its_token_may_read() {
     all.ask(&["SET", "secret", "2"]);
     assert_eq!(shop.receive().text(), told("_"));
 }
+
+#[test]
+#[ignore = "make test"]
+fn a_client_that_has_lost_a_grant_is_told_the_name_of_a_key_that_it_has_read_itself() {
+    let (node, _) = with_tokens(&[
+        caller("all", "a", "read,write *"),
+        caller("shop", "s", "read redis/0/shop"),
+    ]);
+    let mut client = node.connect();
+    client.ask(&["HELLO", "3", "AUTH", "default", "a"]);
+    client.ask(&["CLIENT", "TRACKING", "ON"]);
+    client.ask(&["GET", "price"]);
+    client.ask(&["AUTH", "s"]);
+    assert_eq!(talk(&node.address, "auth a|set price 1"), "+OK|+OK|");
+    assert_eq!(
+        client.receive().text(),
+        ">2\r\n$10\r\ninvalidate\r\n*1\r\n$5\r\nprice\r\n"
+    );
+}

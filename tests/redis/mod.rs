@@ -16,5 +16,6 @@ mod pipelines;
 mod scripts;
 pub(crate) mod sentinel;
 mod sorted_sets;
+mod tracking;
 mod transactions;
 mod verified;

@@ -1,11 +1,17 @@
-"""Spring Cloud Gateway and Redisson, which send scripts on several keys."""
+"""Spring Cloud Gateway and Redisson, which send scripts on several keys, and Lettuce's client-side cache."""
 
+import os
+import signal
+import subprocess
 from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+from typing import Any
 
 import pytest
+import redis
 
 from limiters import visit
-from servers import HOST, free_port, run, running
+from servers import HOST, cluster, free_port, process_id, run, running, wait_until
 
 pytestmark = pytest.mark.full
 
@@ -27,3 +33,17 @@ def test_redissons_lock(ports: list[int], java: list[str]) -> None:
 
 def test_the_listeners_of_redissons_map_cache_get_their_events(ports: list[int], java: list[str]) -> None:
     run([*java, "example.CacheEvents"], "java", ports)
+
+
+def test_lettuces_cache_sees_the_changes_after_another_node_has_stopped(tmp_path: Path, java: list[str]) -> None:
+    with cluster(tmp_path) as ports:
+        near: Any = redis.Redis(HOST, ports[0])
+        environment = os.environ | {"SERVERS": ",".join(f"{HOST}:{port}" for port in ports)}
+        command = [*java, "example.NearCache"]
+        with near, subprocess.Popen(command, env=environment, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as program:
+            assert program.stdout
+            assert b"cached\n" in program.stdout
+            os.kill(process_id(ports[2]), signal.SIGTERM)
+            wait_until(lambda: near.info("stats")["tracking_total_keys"] == 0, "the node has noticed the stop")
+            program.communicate(timeout=120)
+            assert program.returncode == 0

@@ -4,6 +4,7 @@
 //! therefore one to a channel of its own, on which the tracking node publishes. If the target may have missed a
 //! message, it is told to forget all keys.
 
+use std::collections::VecDeque;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
@@ -24,7 +25,7 @@ use crate::security::tokens::Caller;
 const CHANNEL: &str = "__redis__:invalidate";
 /// Begins the channel of one client.
 const OWN_CHANNEL: &str = "__redis__:invalidate\0";
-/// A client that is further behind is told to forget all keys.
+/// A client with `BCAST` for which more keys wait that it has not read is told to forget all keys.
 const WAITING_KEYS: usize = 1024;
 
 /// The channel on which the client of this id gets invalidations. Each message is a record's name, or empty for all.
@@ -82,40 +83,90 @@ pub(in crate::resp) fn name_in(record: &Key) -> Bytes {
 /// The invalidations that a connection has not sent yet.
 #[derive(Debug, Default)]
 pub(in crate::resp) struct StaleKeys {
-    backlog: Mutex<Backlog>,
+    waiting: Mutex<WaitingKeys>,
     is_due: AtomicBool,
     /// The id of a target that has gone, until the client is told so.
     pub(in crate::resp) broken_target: AtomicU64,
 }
 
+#[derive(Debug, Default)]
+struct WaitingKeys {
+    /// The keys that the client has cached. They are sent first, and each by its name, since Lettuce's
+    /// `ClientSideCaching` cannot forget all keys.
+    cached: VecDeque<StaleKey>,
+    cached_bytes: usize,
+    /// The other keys under the prefixes of `BCAST`, or else the message to forget all keys.
+    announced: Backlog,
+}
+
+/// One invalidation.
+#[derive(Debug)]
+pub(in crate::resp) struct StaleKey {
+    /// `None` stands for all keys.
+    pub(in crate::resp) key: Option<Key>,
+    /// Whether the receiving connection has read the key itself, and so knows its name.
+    pub(in crate::resp) is_own: bool,
+}
+
+impl StaleKey {
+    fn bytes(&self) -> usize {
+        size_of::<Self>() + self.key.as_ref().map_or(0, |it| it.as_bytes().len())
+    }
+}
+
 impl StaleKeys {
-    fn backlog(&self) -> MutexGuard<'_, Backlog> {
-        self.backlog.lock().unwrap_or_else(PoisonError::into_inner)
+    fn waiting(&self) -> MutexGuard<'_, WaitingKeys> {
+        self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Adds a key, or all keys.
+    /// Adds a key that the client has not read, or all keys.
     pub(in crate::resp) fn post(&self, key: Option<&Key>) {
-        let mut backlog = self.backlog();
+        let mut waiting = self.waiting();
         match key {
-            Some(key) => backlog.note(key, WAITING_KEYS),
-            None => backlog.require_reset(ResetReason::Missed),
+            Some(key) => waiting.announced.note(key, WAITING_KEYS),
+            None => waiting.announced.require_reset(ResetReason::Missed),
         }
         self.is_due.store(true, Relaxed);
+    }
+
+    /// Adds a key that the client has cached, and returns whether the names fit into `most_bytes`. If not, they are lost,
+    /// and the caller must close the connection.
+    #[must_use]
+    pub(in crate::resp) fn post_cached(&self, key: &Key, is_own: bool, most_bytes: usize) -> bool {
+        let key = Some(key.clone());
+        let stale = StaleKey { key, is_own };
+        let mut waiting = self.waiting();
+        waiting.cached_bytes += stale.bytes();
+        waiting.cached.push_back(stale);
+        let fits = waiting.cached_bytes <= most_bytes;
+        if !fits {
+            *waiting = WaitingKeys::default();
+            waiting.announced.require_reset(ResetReason::Slow);
+        }
+        self.is_due.store(true, Relaxed);
+        fits
     }
 
     pub(in crate::resp) fn is_due(&self) -> bool {
         self.is_due.load(Relaxed)
     }
 
-    /// The next invalidation, which is empty or has one key. `None` in its place stands for all keys.
-    pub(in crate::resp) fn take(&self) -> Vec<Option<Key>> {
-        let mut backlog = self.backlog();
-        let Ok(keys) = backlog.take(1) else {
-            *backlog = Backlog::default();
-            return vec![None];
+    /// The next invalidation.
+    pub(in crate::resp) fn take(&self) -> Option<StaleKey> {
+        let mut waiting = self.waiting();
+        if let Some(stale) = waiting.cached.pop_front() {
+            waiting.cached_bytes -= stale.bytes();
+            return Some(stale);
+        }
+        waiting.cached = VecDeque::new();
+        let next = if let Ok(mut keys) = waiting.announced.take(1) {
+            keys.pop_first().map(Some)
+        } else {
+            waiting.announced = Backlog::default();
+            Some(None)
         };
-        self.is_due.store(!keys.is_empty(), Relaxed);
-        keys.into_iter().map(Some).collect()
+        self.is_due.store(next.is_some(), Relaxed);
+        next.map(|key| StaleKey { key, is_own: false })
     }
 }
 
@@ -131,6 +182,8 @@ pub(in crate::resp) struct Tracking {
     pub(in crate::resp) is_broken: AtomicBool,
     client: Weak<RespClient>,
     target: TrackingTarget,
+    /// The limit of the cached keys' names that wait for the target.
+    most_bytes: usize,
 }
 
 /// How the commands of a batch are tracked.
@@ -162,6 +215,7 @@ impl Tracking {
         (client, caller): (&Arc<RespClient>, Option<Arc<Caller>>),
         target: Option<&Arc<RespClient>>,
         hub: &ChannelHub,
+        most_bytes: usize,
     ) -> Arc<Self> {
         Arc::new_cyclic(|this| {
             let elsewhere = || {
@@ -183,6 +237,7 @@ impl Tracking {
                 number,
                 options,
                 caller,
+                most_bytes,
                 has_begun: false.into(),
                 is_broken: false.into(),
                 client: Arc::downgrade(client),
@@ -190,18 +245,33 @@ impl Tracking {
         })
     }
 
-    /// Invalidates a key, or all keys.
+    /// Invalidates a key that the client has not read, or all keys.
     pub(in crate::resp) fn tell(&self, key: Option<&Key>) {
+        self.post(|stale| stale.post(key));
+    }
+
+    /// Invalidates a key that the client has cached. If too many wait, its connection is closed, which ends any cache.
+    pub(in crate::resp) fn tell_cached(&self, key: &Key) {
+        self.post(|stale| {
+            if !stale.post_cached(key, self.options.redirect.is_none(), self.most_bytes)
+                && let Some(client) = self.client.upgrade()
+            {
+                client.kill();
+            }
+        });
+    }
+
+    fn post(&self, add: impl FnOnce(&StaleKeys)) {
         match &self.target {
             TrackingTarget::Here(target) => match target.upgrade() {
                 Some(target) => {
-                    target.stale.post(key);
+                    add(&target.stale);
                     target.waker.wake();
                 }
                 None => self.report_broken(),
             },
             TrackingTarget::Elsewhere(forwarded) => {
-                forwarded.keys.post(key);
+                add(&forwarded.keys);
                 forwarded.changed.notify_one();
             }
         }
@@ -243,12 +313,9 @@ async fn forward(
 ) {
     let mut stop = hub.delay_close();
     while forwarded.keys.is_due() || !forwarded.has_ended.load(Relaxed) {
-        for key in forwarded.keys.take() {
-            if hub
-                .publish(&channel, key.as_ref().map_or(&[][..], |it| it.as_bytes()))
-                .await
-                == Some(0)
-            {
+        if let Some(StaleKey { key, .. }) = forwarded.keys.take() {
+            let name = key.as_ref().map_or(&[][..], |it| it.as_bytes());
+            if hub.publish(&channel, name).await == Some(0) {
                 tracking.upgrade().inspect(|it| it.report_broken());
             }
         }

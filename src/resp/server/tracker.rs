@@ -1,30 +1,32 @@
 //! Follows the changes of all Redis keys while some client of this node caches them.
 
-use std::collections::{BTreeMap, BTreeSet};
+mod state;
+
+use std::collections::BTreeMap;
 use std::future::pending;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use bytes::Bytes;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use tokio::sync::{Notify, watch};
 use tokio::task::yield_now;
 use tokio::time::{sleep, timeout};
 
+use self::state::{CheckCause, TrackerState};
 use super::RespServer;
 use crate::actors::requests::request::{Options, Read};
 use crate::actors::watch::hub::{WatchHub, WatchRegistration};
 use crate::actors::watch::reader::WatchReader;
 use crate::dynamo::command::{KeyCommand, Returned};
 use crate::dynamo::key::Key;
-use crate::dynamo::watch::{SeenState, TrackedKeys, is_provisional, prefixes_of};
+use crate::dynamo::watch::{SeenState, TrackedKeys, is_provisional};
 use crate::executor::{read, wanted};
-use crate::limits::{PoolCharge, Traffic};
-use crate::resp::client::{RespClient, Tracking, TrackingOptions, name_in};
+use crate::limits::Traffic;
+use crate::resp::client::{RespClient, Tracking, TrackingOptions};
 use crate::resp::protocol::arguments::NO_ENTRIES;
-use crate::security::tokens::{Caller, Grant};
+use crate::security::tokens::Caller;
 
 /// The most keys that are read at once. The clients of further changed keys are told without a comparison.
 const CHECKS_AT_ONCE: usize = 256;
@@ -71,65 +73,6 @@ pub struct CacheTracker {
     is_following: watch::Sender<bool>,
     /// The worker thread that has this runs that task.
     turn: tokio::sync::Mutex<()>,
-}
-
-#[derive(Debug)]
-struct TrackerState {
-    table: TrackedKeys,
-    charge: PoolCharge,
-    trackings: BTreeMap<u64, Arc<Tracking>>,
-    /// The clients with `BCAST`, by their prefixes.
-    listeners: BTreeMap<Bytes, BTreeSet<u64>>,
-    due: Vec<(Key, CheckCause)>,
-    is_wanted: bool,
-    last_number: u64,
-}
-
-/// Why a key is read.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum CheckCause {
-    Notice,
-    /// A client has read it, and the tracker does not know whether it expires.
-    Expiry,
-}
-
-impl TrackerState {
-    /// The clients that listen to a prefix of the key, and may read it.
-    fn listeners_of(&self, key: &Key) -> Vec<u64> {
-        let may_read = |number: &u64| {
-            let mut callers = self
-                .trackings
-                .get(number)
-                .into_iter()
-                .flat_map(|it| &it.caller);
-            callers.all(|it| it.may(Grant::Read, key.as_bytes()))
-        };
-        prefixes_of(&self.listeners, &name_in(key))
-            .flatten()
-            .copied()
-            .filter(may_read)
-            .collect()
-    }
-
-    fn tell(&self, key: &Key, clients: &[u64]) {
-        clients
-            .iter()
-            .filter_map(|it| self.trackings.get(it))
-            .for_each(|it| it.tell(Some(key)));
-    }
-
-    fn observe(&mut self, key: &Key, now: Option<SeenState>) {
-        let told = self.table.observe(key, now, &self.listeners_of(key));
-        self.tell(key, &told);
-    }
-
-    fn invalidate_all(&mut self, is_meant: impl Fn(&Tracking) -> bool) {
-        self.table.clear();
-        self.trackings
-            .values()
-            .filter(|it| is_meant(it))
-            .for_each(|it| it.tell(None));
-    }
 }
 
 impl CacheTracker {
@@ -221,7 +164,21 @@ impl CacheTracker {
         self.changed.notify_one();
     }
 
-    /// Tells every client to forget all keys.
+    /// The memory of the table. The names that wait for one connection may take as much.
+    pub(in crate::resp) fn most_bytes(&self) -> usize {
+        self.most_bytes
+    }
+
+    /// Invalidates all keys of one client.
+    pub(in crate::resp) fn invalidate_all_of(&self, tracking: &Tracking) {
+        let state = self.lock();
+        for key in state.table.keys_of(tracking.number) {
+            tracking.tell_cached(key);
+        }
+        tracking.tell(None);
+    }
+
+    /// Invalidates all keys of every client.
     pub(in crate::resp) fn invalidate_all(&self) {
         self.change(|state| state.invalidate_all(|_| true));
     }
@@ -248,6 +205,11 @@ impl CacheTracker {
     /// Whether a change of the key may be reported to this client.
     pub(in crate::resp) fn is_told_of(&self, key: &Key, tracking: &Tracking) -> bool {
         tracking.options.prefixes.is_some() || self.lock().table.has(key)
+    }
+
+    /// Notes that a client with `BCAST` is about to read a key. An invalidation during the read follows its reply.
+    pub(in crate::resp) fn note_copy(&self, key: &Key, tracking: &Tracking) {
+        self.change(|state| state.table.note_copy(key, tracking.number));
     }
 
     /// Notes a read with what is known of its result. `notices` is the key's count from before the read.
@@ -281,7 +243,7 @@ impl CacheTracker {
     /// Invalidates a key right behind the reply to the client's own write, so that it never reads its older copy.
     pub(in crate::resp) fn note_own_write(&self, key: &Key, tracking: &Tracking) {
         if self.lock().table.forget(key, tracking.number) {
-            tracking.tell(Some(&key.detached()));
+            tracking.tell_cached(&key.detached());
         }
     }
 
@@ -341,7 +303,7 @@ impl CacheTracker {
     fn stops(&self) -> bool {
         let state = &mut *self.lock();
         if state.trackings.is_empty() {
-            state.table.clear();
+            drop(state.table.clear());
             state.charge.resize(0);
             state.is_wanted = false;
             self.is_following.send_replace(false);
@@ -371,6 +333,7 @@ impl RespServer {
                 (client, caller.cloned()),
                 target.as_ref(),
                 &self.channels,
+                self.tracker.most_bytes,
             );
             new.has_begun.store(
                 old.as_ref().is_some_and(|it| it.has_begun.load(Relaxed)),

@@ -111,7 +111,7 @@ fn a_client_is_told_once_of_each_change_of_a_key_that_it_has_read() {
         talk(there, "FLUSHDB").await;
         assert_eq!(client.told().await, "k");
         talk(here, "FLUSHALL").await;
-        assert_eq!(client.told().await, ALL);
+        assert_eq!(client.told().await, "other *");
         if world.seed == 2 {
             client.say("GET k").await;
             client.0.0.send(b"BLPOP none 1\r\n").await.unwrap();
@@ -239,7 +239,7 @@ fn a_node_that_may_have_missed_a_change_invalidates_everything() {
         };
         let mut client = TrackingTalk::to(here, "HELLO 3|CLIENT TRACKING ON|GET k").await;
         world.hosts.signal(&there.name, Signal::STOP);
-        assert_eq!(client.told_within(8500).await, ALL);
+        assert_eq!(client.told_within(8500).await, "k *");
         client.say("GET k").await;
         assert_eq!(
             client.told_within(20_000).await,
@@ -247,11 +247,11 @@ fn a_node_that_may_have_missed_a_change_invalidates_everything() {
             "caching goes on while a member is down"
         );
         world.hosts.signal(&there.name, Signal::CONT);
-        assert!(client.told_within(10_000).await.starts_with(ALL));
+        assert!(client.told_within(10_000).await.starts_with("k *"));
     });
 }
 
-/// The cut is too short to fail a poll for notices.
+/// One owner and a fallback answer. The cut is too short to fail a poll for notices.
 #[test]
 fn what_fallbacks_have_answered_is_not_cached_for_long() {
     for_seeds(1..=2, |world| async move {
@@ -269,9 +269,9 @@ fn what_fallbacks_have_answered_is_not_cached_for_long() {
         talk(here, "SET k 1").await;
         let mut client = TrackingTalk::to(here, "HELLO 3|CLIENT TRACKING ON|GET other").await;
         assert_eq!(client.told_within(1000).await, "");
-        let links: Vec<_> = owners.iter().map(|it| (others[0], *it)).collect();
+        let links: Vec<_> = owners[1..].iter().map(|it| (others[0], *it)).collect();
         cluster.treat(&both_ways(&links), Treatment::Cut);
-        assert_eq!(client.say("GET k").await.unwrap(), "_|");
+        assert_eq!(client.say("GET k").await.unwrap(), "$1|1|");
         cluster.treat(&[], Treatment::Cut);
         assert_eq!(client.told_within(2500).await, "k");
         assert_eq!(client.say("GET k").await.unwrap(), "$1|1|");
@@ -314,7 +314,11 @@ fn invalidations_are_redirected_to_a_client_of_any_node_which_learns_when_they_e
             ["a", "", ""]
         );
         talk(here, &format!("{tracking}|GET c")).await;
-        assert_eq!(target.told().await, ALL, "a tracking connection has ended");
+        assert_eq!(
+            target.told().await,
+            "c *",
+            "a tracking connection has ended"
+        );
         if world.seed == 1 {
             drop(target);
             talk(third, "SET b 1").await;
@@ -333,7 +337,7 @@ fn invalidations_are_redirected_to_a_client_of_any_node_which_learns_when_they_e
             },
         );
         within(20, "the target is told", async || {
-            target.told().await.starts_with(ALL)
+            target.told().await.ends_with(ALL)
         })
         .await;
     });

@@ -54,7 +54,7 @@ impl RespSession {
     pub(super) fn end_tracking(&mut self) {
         if let Some(TrackedCommands { tracking, .. }) = self.tracked() {
             if tracking.options.redirect.is_some() && tracking.has_begun.load(Relaxed) {
-                tracking.tell(None);
+                self.server.tracker.invalidate_all_of(&tracking);
             }
             self.server.track(&self.client, None, None);
         }
@@ -115,19 +115,21 @@ impl RespSession {
         )
     }
 
-    /// The next messages about its cache. A key that its token may not read is not named, so it must forget all keys. In
-    /// RESP2 only a subscriber can get them.
+    /// The next messages about its cache. A key that its token may not read is named only if this connection has read
+    /// it. Otherwise the client must forget all keys. In RESP2 only a subscriber can get them.
     pub(in crate::resp) fn next_invalidations(&mut self) -> Vec<RespReply> {
-        let (is_known, keys) = (self.authenticate_again(), self.client.stale.take());
-        let is_granted = |key: &&Key| {
+        let is_known = self.authenticate_again();
+        let stale = self.client.stale.take();
+        let is_granted = |key: &Key| {
             is_known
                 && self
                     .caller()
                     .is_none_or(|it| it.may(Grant::Read, key.as_bytes()))
         };
-        let mut messages: Vec<_> = keys
+        let mut messages: Vec<_> = stale
             .iter()
-            .map(|key| invalidation(key.as_ref().filter(is_granted), self.version))
+            .map(|it| it.key.as_ref().filter(|key| it.is_own || is_granted(key)))
+            .map(|key| invalidation(key, self.version))
             .collect();
         let broken = self.client.stale.broken_target.swap(0, Relaxed);
         if self.version == RespVersion::Three && broken > 0 {

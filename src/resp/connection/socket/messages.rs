@@ -44,10 +44,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> RespConnection<S> {
                 Poll::Pending => break,
                 Poll::Ready(Ok((pattern, message))) if is_redirected(&message.channel) => {
                     if pattern.is_none() {
-                        self.session
-                            .client
-                            .stale
-                            .post(Key::new(message.payload.clone()).ok().as_ref());
+                        self.post_redirected(Key::new(message.payload.clone()).ok());
                     }
                 }
                 Poll::Ready(Ok(message)) if self.session.may_receive(&message.1.channel) => {
@@ -75,6 +72,17 @@ impl<S: AsyncRead + AsyncWrite + Unpin> RespConnection<S> {
             has_changed = true;
         }
         has_changed
+    }
+
+    /// Takes an invalidation from a tracking connection on another node. `None` stands for all keys.
+    fn post_redirected(&mut self, key: Option<Key>) {
+        let stale = &self.session.client.stale;
+        let Some(key) = key else {
+            return stale.post(None);
+        };
+        if !stale.post_cached(&key, false, self.session.server().tracker.most_bytes()) {
+            self.abandon(CloseReason::Unread);
+        }
     }
 
     /// Sends invalidations. They wait behind the replies to earlier commands, so none overtakes the read that it is about.

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::dynamo::key::Key;
 
 /// The memory of a key apart from its name, and that of each of its clients.
-const KEY_BYTES: usize = 320;
+const KEY_BYTES: usize = 344;
 const CLIENT_BYTES: usize = 24;
 /// The most keys that are kept only for the clients that listen to a prefix.
 const ANNOUNCED_KEYS: usize = 10_000;
@@ -41,6 +41,8 @@ struct TrackedKey {
     readers: Vec<(u64, Option<i64>)>,
     /// The clients with `NOLOOP` whose write is under way, and whether a change was kept from each meanwhile.
     writers: BTreeMap<u64, bool>,
+    /// The listeners of its prefixes that have read it since they were last told of it. Sorted.
+    copies: Vec<u64>,
     /// The last version of which the listeners of its prefixes were told.
     announced: Option<i64>,
     expires: Option<u64>,
@@ -49,7 +51,18 @@ struct TrackedKey {
 
 impl TrackedKey {
     fn clients(&self) -> usize {
-        self.readers.len() + self.writers.len()
+        self.readers.len() + self.writers.len() + self.copies.len()
+    }
+
+    /// The clients that must be told if the entry is given up. Sorted.
+    fn into_told(self) -> Vec<u64> {
+        let writers = self.writers.into_iter().filter(|(_, was_kept)| *was_kept);
+        let mut told = self.copies;
+        told.extend(self.readers.into_iter().map(|it| it.0));
+        told.extend(writers.map(|it| it.0));
+        told.sort_unstable();
+        told.dedup();
+        told
     }
 
     fn bytes(&self, key: &Key) -> usize {
@@ -108,13 +121,37 @@ impl TrackedKeys {
         self.keys.contains_key(key)
     }
 
-    /// Forgets all keys.
-    pub fn clear(&mut self) {
+    /// Forgets all keys, and returns each with the clients to tell.
+    pub fn clear(&mut self) -> impl Iterator<Item = (Key, Vec<u64>)> + use<> {
+        let keys = std::mem::take(&mut self.keys).into_iter();
         *self = Self {
             notices: std::mem::take(&mut self.notices),
             clears: self.clears + 1,
             ..Self::default()
         };
+        keys.map(|(key, entry)| (key, entry.into_told()))
+    }
+
+    /// The keys that a client may have cached. This passes all keys.
+    pub fn keys_of(&self, client: u64) -> impl Iterator<Item = &Key> {
+        self.keys.iter().filter_map(move |(key, it)| {
+            let has_read = it.place_of(client).is_ok() || it.copies.binary_search(&client).is_ok();
+            has_read.then_some(key)
+        })
+    }
+
+    /// Notes that a listener of the key's prefixes reads it.
+    pub fn note_copy(&mut self, key: &Key, client: u64) {
+        self.edit(key, |it| {
+            if let Err(at) = it.copies.binary_search(&client) {
+                it.copies.insert(at, client);
+            }
+        });
+    }
+
+    /// The listeners that have read the key since they were last told of it. Sorted.
+    pub fn copies_of(&self, key: &Key) -> &[u64] {
+        self.keys.get(key).map_or(&[], |it| &it.copies)
     }
 
     /// Notes a client's read. After reads of two versions, it may have cached parts of both.
@@ -159,6 +196,14 @@ impl TrackedKeys {
                 is_news(*seen) && !it.writers.contains_key(id)
             });
             told.extend(stale.map(|(id, _)| id));
+            if !it.copies.is_empty() {
+                let mut untold: BTreeSet<_> = listeners.iter().collect();
+                for id in &told {
+                    untold.remove(id);
+                }
+                it.copies.retain(|id| untold.contains(id));
+                it.copies.shrink_to(2 * it.copies.len());
+            }
             it.writers
                 .values_mut()
                 .for_each(|was_kept| *was_kept = true);
@@ -213,19 +258,7 @@ impl TrackedKeys {
             .filter(|_| is_full)?
             .clone();
         let gone = self.edit(&key, std::mem::take);
-        let writers = gone
-            .writers
-            .into_iter()
-            .filter(|(_, was_kept)| *was_kept)
-            .map(|it| it.0);
-        Some((
-            key,
-            gone.readers
-                .into_iter()
-                .map(|it| it.0)
-                .chain(writers)
-                .collect(),
-        ))
+        Some((key, gone.into_told()))
     }
 
     fn by_age(&mut self, entry: &TrackedKey) -> &mut BTreeMap<u64, Key> {
@@ -305,6 +338,21 @@ mod tests {
             [1, 1, 2, 2].map(|version| at(table, version, &[7]).len()),
             [1, 0, 1, 0]
         );
+    }
+
+    #[test]
+    fn the_copy_of_a_listener_is_known_until_it_is_told_or_has_left() {
+        let table = &mut TrackedKeys::default();
+        table.note_copy(&key("k"), 7);
+        assert_eq!(at(table, 1, &[7, 8]), [7, 8]);
+        assert_eq!(table.copies_of(&key("k")), NOBODY);
+        for client in [8, 7] {
+            table.note_copy(&key("k"), client);
+        }
+        assert_eq!(at(table, 1, &[7]), NOBODY);
+        table.read(&key("k"), 3, Some(1));
+        assert_eq!([3, 7, 8].map(|it| table.keys_of(it).count()), [1, 1, 0]);
+        assert_eq!(table.clear().collect::<Vec<_>>(), [(key("k"), vec![3, 7])]);
     }
 
     #[test]
