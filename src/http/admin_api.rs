@@ -48,8 +48,8 @@ pub fn app(
         .service(resource("/status", "GET").get(status::status))
         .service(resource("/metrics", "GET").get(metrics::metrics))
         .service(resource("/ring", "GET").get(records::ring))
-        .service(resource("/ring/{key}", "GET").get(records::home))
-        .service(resource("/replica/{key}", "GET").get(records::replica))
+        .service(resource("/ring/{key:.+}", "GET").get(records::home))
+        .service(resource("/replica/{key:.+}", "GET").get(records::replica))
         .service(resource("/merkle", "GET").get(records::merkle))
         .service(resource("/usage", "GET").get(usage::usage))
         .service(

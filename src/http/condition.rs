@@ -1,8 +1,12 @@
-//! Conditional requests: `ETag`, `If-Match` and `If-None-Match`.
+//! The headers of conditional requests: `If-Match`, `If-None-Match` and `x-quorate-clock`. A request
+//! honours each condition that it carries, or is refused.
 
+use actix_web::dev::RequestHead;
+use actix_web::http::Method;
 use actix_web::http::header::{HeaderMap, HeaderName, HeaderValue, IF_MATCH, IF_NONE_MATCH};
 
 use super::api_error::{ApiError, Code, excerpt};
+use super::plain;
 use crate::dynamo::record::Condition;
 
 /// The value of `If-Match` or `If-None-Match`.
@@ -11,6 +15,65 @@ enum TagList {
     Every,
     /// The listed tags that a node may have made. Foreign ones match nothing, and are left out.
     These(Vec<u64>),
+}
+
+const PLACES: &str = "A request for one key takes If-Match and If-None-Match, and its PUT or DELETE \
+    takes x-quorate-clock. A write among many keys takes the fields if_match, if_none_match and \
+    clock, and a line of an import takes if_match";
+
+/// Refuses a request with a header that looks like a condition, unless its route judges that
+/// header. Every request passes here, so a new route ignores no condition.
+pub(super) fn refuse_misplaced(head: &RequestHead) -> Result<(), ApiError> {
+    let (path, method) = (head.uri.path(), &head.method);
+    let key = (path.strip_prefix("/v1/")).or_else(|| path.strip_prefix(plain::PATH));
+    let is_for_one_key = key.is_some_and(|key| !key.is_empty());
+    let is_read = matches!(*method, Method::GET | Method::HEAD);
+    let is_misplaced = |name: &&HeaderName| match name.as_str() {
+        // These only let a cache save a transfer, so the whole answer is never wrong.
+        "if-none-match" | "if-modified-since" | "if-range" if is_read => false,
+        "if-match" | "if-none-match" => !is_for_one_key,
+        plain::CLOCK => !(is_for_one_key && matches!(*method, Method::PUT | Method::DELETE)),
+        "x-quorate-flush" => false,
+        "if" | "etag" => true,
+        other => {
+            other.starts_with("if-")
+                || other.starts_with("if_")
+                || other.ends_with("clock")
+                || key.is_some() && other.starts_with("x-quorate-")
+        }
+    };
+    head.headers
+        .keys()
+        .find(is_misplaced)
+        .map_or(Ok(()), |name| {
+            let name = excerpt(name.as_str().as_bytes());
+            let why = format!("this request would ignore {name}, so nothing was done");
+            Err(Code::HeaderInvalid.about(why).with("hint", PLACES))
+        })
+}
+
+/// The clock token of a write, from its headers or from its query.
+pub(super) fn clock(
+    headers: &HeaderMap,
+    in_query: Option<String>,
+) -> Result<Option<String>, ApiError> {
+    let mut lines = headers.get_all(plain::CLOCK);
+    lines.try_fold(in_query, |clock, line| {
+        let line = line.to_str().or(Err(Code::ClockInvalid))?;
+        same_clock(clock, Some(line.to_owned()))
+    })
+}
+
+/// The clock of a write that has two places for one.
+pub(super) fn same_clock(
+    one: Option<String>,
+    other: Option<String>,
+) -> Result<Option<String>, ApiError> {
+    if one.is_some() && other.is_some() && one != other {
+        let why = "the request has different clocks in its body, query or headers; send only one";
+        return Err(Code::ClockInvalid.about(why));
+    }
+    Ok(one.or(other))
 }
 
 /// Parses the condition of a write.

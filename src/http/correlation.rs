@@ -1,5 +1,6 @@
 //! The middleware of the client and admin listeners. It gives each request a correlation id,
-//! authorizes it, counts it, and keeps caches from reusing its answer unchecked.
+//! authorizes it, refuses misplaced conditions, counts it, and keeps caches from reusing its answer
+//! unchecked.
 
 use std::future::ready;
 use std::pin::pin;
@@ -13,6 +14,7 @@ use actix_web::{Error, HttpMessage, HttpRequest, ResponseError, web};
 use futures_util::future::poll_immediate;
 
 use super::access::Access;
+use super::condition::refuse_misplaced;
 use crate::actors::requests::handle::{NodeHandle, Readiness};
 use crate::metrics::requests::RequestCounts;
 use crate::wire::trace::TraceId;
@@ -30,7 +32,7 @@ pub(super) async fn correlate(
     request.extensions_mut().insert(trace);
     let access = request.app_data::<web::Data<Access>>();
     let allowed = access.map_or(Ok(()), |access| access.check(request.request()));
-    let mut response = match allowed {
+    let mut response = match allowed.and_then(|()| refuse_misplaced(request.head())) {
         Ok(()) => yield_if_ready(next.call(request))
             .await?
             .map_into_left_body(),

@@ -51,10 +51,6 @@ pub(super) fn parse(
 ) -> Result<Vec<Vec<ManyItem>>, ApiError> {
     let (headers, is_read) = (request.headers(), request.method() == Method::POST);
     let (options, id) = (options(request, is_read)?, idempotency_key(headers)?);
-    if headers.contains_key(IF_MATCH) || headers.contains_key(IF_NONE_MATCH) {
-        let why = "a condition is for one key; give a write the field if_match or if_none_match";
-        return Err(Code::HeaderInvalid.about(why));
-    }
     body::check_declared(headers)?;
     let (mut groups, mut places) = (Vec::<Vec<ManyItem>>::new(), HashMap::new());
     let items = list(body, if is_read { "keys" } else { "writes" })?;

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use actix_web::HttpRequest;
 use actix_web::http::Method;
-use actix_web::http::header::{CONTENT_RANGE, HeaderMap, HeaderValue};
+use actix_web::http::header::{CONTENT_RANGE, HeaderMap};
 use actix_web::web::{Bytes, Payload};
 use serde_json::value::RawValue;
 
@@ -22,6 +22,7 @@ use super::request_parts::{
     default_options, idempotency_key, key, key_below, parameters, positive,
 };
 use crate::actors::requests::request::{List, Options, Read, Write, WriteOperation};
+use crate::clock::{Stamp, stamp};
 use crate::dynamo::coordinator::FOREVER;
 use crate::dynamo::key::Key;
 use crate::dynamo::record::{Body, Condition, Shape, Wanted};
@@ -168,8 +169,9 @@ impl WriteParts {
             } else {
                 value_and_clock
             };
-            let (value, clock) = parse(kind, headers, &body, query.clock, limits)?;
-            (WriteOp::whole(kind, value), clock)
+            let clock = condition::clock(headers, query.clock)?;
+            let (value, clock) = parse(kind, headers, &body, clock, limits)?;
+            (WriteOp::whole(kind, value.until(query.expires)), clock)
         };
         let condition = condition::of_write(headers)?;
         // A put that requires an absent value is handled as a create.
@@ -192,7 +194,7 @@ impl WriteParts {
             } else {
                 value::json(Shape::Plain(operation.op.body()))
             };
-            let (clock, ttl) = (clock.as_deref(), query.ttl);
+            let (clock, ttl) = (clock.as_deref(), query.ttl.or(query.expires));
             AskedWrite {
                 kind,
                 json: &json,
@@ -257,8 +259,10 @@ pub(super) struct Query {
     mode: Option<RequestMode>,
     /// `clock`: only for a put or a delete.
     clock: Option<String>,
-    /// `ttl`: the value's lifetime in seconds.
+    /// `ttl`: the value's lifetime in seconds. `expires=never` makes it [`FOREVER`].
     ttl: Option<u64>,
+    /// `expires`: the time at which a whole value expires.
+    expires: Option<u64>,
     /// `wait`: how long a read waits for a change.
     wait: Option<Duration>,
     /// `written`: whether the answer has the times at which the values were written.
@@ -279,10 +283,8 @@ impl Query {
     pub(super) fn parse(raw: Option<&str>, kind: Option<WriteKind>) -> Result<Self, ApiError> {
         let mut query = Self::default();
         let may_have_clock = matches!(kind, Some(WriteKind::Put | WriteKind::Delete));
-        let has_value = matches!(
-            kind,
-            Some(WriteKind::Create | WriteKind::Put | WriteKind::Change)
-        );
+        let is_whole = matches!(kind, Some(WriteKind::Create | WriteKind::Put));
+        let has_value = is_whole || kind == Some(WriteKind::Change);
         for parameter in parameters(raw.unwrap_or_default()) {
             let (name, value) = parameter?;
             let is_repeated = match &name[..] {
@@ -304,14 +306,8 @@ impl Query {
                 b"ttl" if value == b"none" && kind == Some(WriteKind::Change) => {
                     query.ttl.replace(FOREVER).is_some()
                 }
-                b"ttl" if has_value => {
-                    let ttl = positive("ttl", &value)? as u64;
-                    let ttl = Some(ttl).filter(|ttl| *ttl <= LONGEST_TTL);
-                    let ttl = ttl.ok_or_else(|| {
-                        Code::ParameterInvalid.about("`ttl` must be at most 100 years, in seconds")
-                    })?;
-                    query.ttl.replace(ttl).is_some()
-                }
+                b"ttl" if has_value => query.ttl.replace(lifetime(&value)?).is_some(),
+                b"expires" if is_whole => query.expires.replace(expiry(&value)?).is_some(),
                 b"wait" if kind.is_none() => query.wait.replace(wait_time(&value)?).is_some(),
                 b"written" if kind.is_none() => match &value[..] {
                     b"true" | b"false" => query.written.replace(value == b"true").is_some(),
@@ -330,8 +326,35 @@ impl Query {
                 return Err(Code::ParameterRepeated.about(excerpt(&name)));
             }
         }
+        if query.ttl.is_some() && query.expires.is_some() {
+            return Err(Code::ParameterInvalid.about("send either `ttl` or `expires`"));
+        }
+        query.ttl = query.ttl.or(query.expires.take_if(|end| *end == FOREVER));
         Ok(query)
     }
+}
+
+/// Parses `ttl`.
+fn lifetime(value: &[u8]) -> Result<u64, ApiError> {
+    let ttl = Some(positive("ttl", value)? as u64).filter(|ttl| *ttl <= LONGEST_TTL);
+    ttl.ok_or_else(|| Code::ParameterInvalid.about("`ttl` must be at most 100 years, in seconds"))
+}
+
+/// Parses `expires`.
+fn expiry(value: &[u8]) -> Result<u64, ApiError> {
+    if value == b"never" {
+        return Ok(FOREVER);
+    }
+    let time = str::from_utf8(value).ok().and_then(|it| it.parse().ok());
+    let time = time.map(|Stamp(millis)| millis);
+    let latest = stamp().0 + LONGEST_TTL * 1000;
+    time.filter(|time| *time <= latest).ok_or_else(|| {
+        Code::ParameterInvalid.about(format_args!(
+            "`expires` must be never, or a time such as 2030-01-01T00:00:00Z within the next 100 \
+             years, got \"{}\"",
+            excerpt(value)
+        ))
+    })
 }
 
 fn wait_time(value: &[u8]) -> Result<Duration, ApiError> {
@@ -345,30 +368,32 @@ fn wait_time(value: &[u8]) -> Result<Duration, ApiError> {
     })
 }
 
-/// Extracts value and clock from the body and headers of a plain write.
+/// The value and the clock of a plain write. `in_head` is the clock of its query or its headers.
 fn plain_value_and_clock(
     kind: WriteKind,
     headers: &HeaderMap,
     body: &Bytes,
-    in_query: Option<String>,
+    in_head: Option<String>,
     limits: &Limits,
 ) -> Result<(Body, Option<String>), ApiError> {
-    let clock = headers.get(plain::CLOCK).map(HeaderValue::to_str);
-    let clock = clock.transpose().or(Err(Code::ClockInvalid))?;
-    let clock = clock.map(str::to_owned).or(in_query);
     let value = match kind {
+        WriteKind::Delete if !body.is_empty() => {
+            let why =
+                "A DELETE at /kv/ takes no body. Send its clock as x-quorate-clock or ?clock=";
+            return Err(Code::BodyInvalid.saying(why.to_owned()));
+        }
         WriteKind::Delete | WriteKind::Change => Body::Tombstone,
         WriteKind::Create | WriteKind::Put => plain::stored(headers, body, limits)?,
     };
-    Ok((value, Some(clock.unwrap_or_else(|| LATEST.to_owned()))))
+    Ok((value, Some(in_head.unwrap_or_else(|| LATEST.to_owned()))))
 }
 
-/// Extracts value and clock from a JSON body. The clock may be in the query instead.
+/// Extracts value and clock from a JSON body. The clock may be in the query or a header instead.
 fn value_and_clock(
     kind: WriteKind,
     headers: &HeaderMap,
     body: &Bytes,
-    in_query: Option<String>,
+    in_head: Option<String>,
     limits: &Limits,
 ) -> Result<(Body, Option<String>), ApiError> {
     let (known, needs_value): (&[&str], _) = match kind {
@@ -380,7 +405,7 @@ fn value_and_clock(
         return if needs_value {
             Err(Code::BodyInvalid.into())
         } else {
-            Ok((Body::Tombstone, in_query))
+            Ok((Body::Tombstone, in_head))
         };
     }
     body::check_declared(headers)?;
@@ -406,11 +431,8 @@ fn value_and_clock(
         (WriteKind::Create | WriteKind::Delete | WriteKind::Change, clock) => clock,
     };
     let clock = clock.map(clock_text).transpose()?;
-    if clock.is_some() && in_query.is_some() && clock != in_query {
-        let why = "the body and the query have different clocks";
-        return Err(Code::ClockInvalid.about(why));
-    }
-    Ok((value.unwrap_or(Body::Tombstone), clock.or(in_query)))
+    let clock = condition::same_clock(clock, in_head)?;
+    Ok((value.unwrap_or(Body::Tombstone), clock))
 }
 
 fn clock_text(raw: &RawValue) -> Result<String, ApiError> {

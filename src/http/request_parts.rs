@@ -24,16 +24,11 @@ pub(super) fn default_options(request: &HttpRequest) -> Options {
     }
 }
 
-/// The key in the one path segment that follows the prefix. The router would decode lossily: `%FF`
-/// and `%FE` would be one key, and so would `%zz` and `%25zz`.
+/// The key that follows the prefix: the rest of the path, with its slashes. The router would decode
+/// lossily: `%FF` and `%FE` would be one key, and so would `%zz` and `%25zz`.
 pub(super) fn key_below(prefix: &str, raw_path: &str) -> Result<Key, ApiError> {
-    match raw_path.strip_prefix(prefix) {
-        Some(segment) if !segment.contains('/') => key(segment, || Code::NoSuchResource.into()),
-        Some(_) => {
-            Err(ApiError::from(Code::NoSuchResource).with("hint", "Write a slash in a key as %2F"))
-        }
-        None => Err(Code::NoSuchResource.into()),
-    }
+    let rest = raw_path.strip_prefix(prefix).unwrap_or_default();
+    key(rest, || Code::NoSuchResource.into())
 }
 
 /// A percent-encoded key.

@@ -34,7 +34,7 @@ fn path_of(target: &str) -> &str {
         return "/kv/{key}";
     }
     match path.strip_prefix("/v1/") {
-        Some(key) if !key.is_empty() && !key.contains('/') => "/v1/{key}",
+        Some(key) if !key.is_empty() => "/v1/{key}",
         Some(_) | None => path,
     }
 }
@@ -224,6 +224,7 @@ fn lists() -> Vec<Call> {
         .map(|trouble| on(&format!("prefix=fail:{trouble}")));
     let refused = ["colour=red", "limit=1&limit=1", "limit=0", "delimiter=/"].map(on);
     let broken = [
+        on("").header("if-match: *"),
         on("").header("content-length: 100000000"),
         on("").header("content-length: 9").body("{"),
         on("").header("transfer-encoding: chunked").body("zz\r\n"),
@@ -269,7 +270,9 @@ fn refused_writes(method: &str, node: &Node) -> Vec<Call> {
 
 /// Calls on `/kv/` that produce every possible answer, except those common to all calls on keys.
 fn plain(node: &Node) -> Vec<Call> {
-    let on = |method: &str, target: &str| Call::new(method, target).body("1");
+    let on = |method: &str, target: &str| {
+        Call::new(method, target).body(if method == "PUT" { "1" } else { "" })
+    };
     let clock = empty_clock(&node.clocks.load_full().unwrap(), "many");
     let deep = format!("{}1{}", "[".repeat(200), "]".repeat(200));
     let mut calls = vec![
@@ -288,6 +291,7 @@ fn plain(node: &Node) -> Vec<Call> {
         on("PUT", "/kv/k").header("x-quorate-clock: e30="),
         on("DELETE", "/kv/k").header("x-quorate-clock: e30="),
         Call::new("PUT", "/kv/k").json("{"),
+        Call::new("DELETE", "/kv/k").json("{}"),
         Call::new("PUT", "/kv/k").json(deep),
         Call::new("PUT", "/kv/k").body("x".repeat(1024 * 1024 + 1)),
         on("PUT", "/kv/k").header("idempotency-key: b"),

@@ -1,6 +1,8 @@
 //! Table tests of keys and query parameters.
 
-use serde_json::Value;
+use quorate::limits::Limits;
+use quorate::security::tokens::{Caller, Grant, Tokens};
+use serde_json::{Value, json};
 
 use crate::client::Call;
 use crate::node::Node;
@@ -87,6 +89,50 @@ fn seed_defect_12_keys_named_like_routes_are_plain_keys() {
 }
 
 #[test]
+fn a_key_may_have_slashes_with_every_method_and_grants_apply_to_that_key() {
+    let grants = vec![Grant::Read, Grant::Write];
+    let prefixes = vec!["cart/7".into(), "/".into()];
+    let caller = Caller::new("shop", b"secret", grants, prefixes).unwrap();
+    let tokens = Tokens::parse(&caller.to_string()).unwrap();
+    let node = Node::guarded(Limits::default(), Some(tokens));
+    let send = |call: Call| ask(&node, &call.header("authorization: Bearer secret"));
+    let allowed = ["cart/7", "cart/7/", "cart/7//a", "cart/7/../8", "/", "/a"];
+    let forbidden = ["cart/8", "cart//7", "cart/8/../7", "x/cart/7"];
+    for (key, is_allowed) in
+        (allowed.map(|it| (it, true)).iter()).chain(&forbidden.map(|it| (it, false)))
+    {
+        let on = |method| Call::new(method, &format!("/v1/{key}"));
+        let escaped = format!("/v1/{}", key.replace('/', "%2F"));
+        for (call, status, value) in [
+            (on("POST").json(r#"{"value":1}"#), 201, Value::Null),
+            (
+                on("PUT").json(r#"{"value":2,"clock":"latest"}"#),
+                200,
+                Value::Null,
+            ),
+            (on("PATCH").json(r#"{"add":1}"#), 200, json!([3])),
+            (on("GET"), 200, json!([3])),
+            (Call::new("GET", &escaped), 200, json!([3])),
+            (Call::new("GET", &format!("/kv/{key}")), 200, Value::Null),
+            (on("DELETE"), 200, Value::Null),
+            (Call::new("GET", &escaped), 404, Value::Null),
+        ] {
+            let answer = send(call.clone());
+            let want = if *is_allowed {
+                (status, value)
+            } else {
+                (403, Value::Null)
+            };
+            assert_eq!(
+                (answer.status, answer.json()["value"].clone()),
+                want,
+                "{call:?}"
+            );
+        }
+    }
+}
+
+#[test]
 fn what_is_no_key_is_refused() {
     let node = Node::patient();
     let k1024 = format!("/v1/{}", "k".repeat(1024));
@@ -96,9 +142,6 @@ fn what_is_no_key_is_refused() {
     let rows: &[(&str, u16, &str)] = &[
         ("/v1", 404, "no_such_resource"),
         ("/", 404, "no_such_resource"),
-        ("/v1/a/b", 404, "no_such_resource"),
-        ("/v1/a/", 404, "no_such_resource"),
-        ("/v1//a", 404, "no_such_resource"),
         ("/%76%31/a", 404, "no_such_resource"),
         ("/v2/a", 404, "no_such_resource"),
         ("/status", 404, "no_such_resource"),

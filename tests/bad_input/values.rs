@@ -259,3 +259,50 @@ fn a_repeated_request_adds_no_sibling() {
         .header("idempotency-key: once");
     assert_eq!(ask(&node, &other).code(), "idempotency_key_reused");
 }
+
+#[test]
+fn a_put_may_name_the_time_at_which_its_value_expires() {
+    let node = Node::patient();
+    let write = |query: &str| {
+        ask(
+            &node,
+            &Call::new("PUT", &format!("/kv/k?{query}")).json("1"),
+        )
+    };
+    for (given, status, shown) in [
+        (
+            "2099-01-01T00:00:00.001Z",
+            200,
+            Some("2099-01-01T00:00:00.001Z"),
+        ),
+        (
+            "2099-01-01T02:00:00+02:00",
+            200,
+            Some("2099-01-01T00:00:00.000Z"),
+        ),
+        ("never", 200, None),
+        ("2001-01-01T00:00:00Z", 404, None),
+        ("1970-01-01T00:00:00Z", 404, None),
+    ] {
+        assert_eq!(write("").status, 200);
+        assert_eq!(write(&format!("expires={given}")).status, 200, "{given}");
+        let read = get(&node, "/kv/k");
+        assert_eq!(
+            (read.status, read.header("x-quorate-expires")),
+            (status, shown)
+        );
+    }
+    for (query, code) in [
+        ("expires=60", "parameter_invalid"),
+        ("expires=9000-01-01T00:00:00Z", "parameter_invalid"),
+        ("expires=never&ttl=1", "parameter_invalid"),
+        ("ttl=1&expires=never", "parameter_invalid"),
+        ("expires=never&expires=never", "parameter_repeated"),
+    ] {
+        assert_eq!(write(query).code(), code, "{query}");
+    }
+    for method in ["GET", "PATCH", "DELETE"] {
+        let answer = ask(&node, &Call::new(method, "/v1/k?expires=never"));
+        assert_eq!(answer.code(), "parameter_unknown", "{method}");
+    }
+}

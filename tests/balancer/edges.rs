@@ -172,6 +172,9 @@ fn seed_defects_10_and_11_through_the_balancer_only_keys_can_be_reached() {
         "%C3%A4",
         "..",
         "a%2F%2Fb",
+        "cart/7",
+        "cart//7/",
+        "../status",
         "ping",
         "%20",
     ];
@@ -219,8 +222,6 @@ fn only_keys_and_probes_are_served(client: &Client, balancer: &Balancer) {
         "/background",
         "/peer/v1/ring/get",
         "/peer/v1/hello",
-        "/v1//",
-        "/v1/../status",
         "//status",
         "/lb/too-large",
     ];

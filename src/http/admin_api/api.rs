@@ -17,7 +17,7 @@ use crate::connections::Connections;
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::ring::Ring;
 use crate::http::access::{Access, caller_of};
-use crate::http::api_error::ApiError;
+use crate::http::api_error::{ApiError, Code, excerpt};
 use crate::http::body;
 use crate::limits::Limits;
 use crate::metrics::requests::RequestCounts;
@@ -69,7 +69,8 @@ impl AdminApi {
     }
 }
 
-/// Extracts a request's JSON body.
+/// Extracts a request's JSON body. A query is refused, since a `dry_run` or an `epoch` there would
+/// be ignored.
 pub(super) struct Json<T>(pub(super) T);
 
 impl<T: DeserializeOwned> FromRequest for Json<T> {
@@ -86,6 +87,11 @@ impl<T: DeserializeOwned> FromRequest for Json<T> {
             let timeout =
                 api.map_or_else(|| Limits::default().body_timeout, |a| a.limits.body_timeout);
             let body = body::read(request.headers(), payload.await?, BODY_BYTES, timeout).await?;
+            if !request.query_string().is_empty() {
+                let query = excerpt(request.query_string().as_bytes());
+                let why = format!("{query}; this call takes its options in the body");
+                return Err(Code::ParameterUnknown.about(why).into());
+            }
             body::check_declared(request.headers())?;
             let json = serde_json::from_slice(&body).map_err(ApiError::from)?;
             Ok(Self(json))

@@ -143,6 +143,12 @@ async fn the_log_level_is_shown_and_set() {
         assert_eq!(answer.status().as_u16(), status, "{body}");
         assert_eq!(logs.level().as_str(), then, "{body}");
     }
+    let info = || put("{\"level\":\"info\"}");
+    let dry = info().uri("/log-level?dry_run=true");
+    for conditional in [dry, info().insert_header(("if-match", "\"debug\""))] {
+        let answer = call_service(&app, conditional.to_request()).await;
+        assert_eq!(answer.status(), StatusCode::BAD_REQUEST);
+    }
     let answer = call_service(&app, TestRequest::get().uri("/log-level").to_request()).await;
     let shown: Value = read_body_json(answer).await;
     assert_eq!(shown, json!({"level": "error"}));
@@ -221,7 +227,8 @@ async fn the_ring_is_shown_whole_and_for_one_key() {
     assert!(partitions.iter().all(|row| *row == json!(["a", "b", "c"])));
     assert_eq!(ring["incoming"][255], json!([255, ["a", "b", "d"]]));
     assert_eq!(ring["crowded"], json!([]));
-    let home = get(api, "/ring/a%2Fb").await;
+    let home = get(api.clone(), "/ring/a%2Fb").await;
+    assert_eq!(get(api, "/ring/a/b").await, home);
     has_all(&home, &["partition", "hash", "owners", "fallbacks"]);
     let hash = key("a/b").hash();
     assert_eq!(home["partition"], hash.partition().number());
@@ -325,14 +332,7 @@ async fn other_methods_and_paths_are_refused_and_named() {
             assert_eq!(body["code"], "method_not_allowed");
         }
     }
-    for path in [
-        "/",
-        "/peer/v1/ping",
-        "/v1/k",
-        "/ring/",
-        "/ring/a/b",
-        "/replica",
-    ] {
+    for path in ["/", "/peer/v1/ping", "/v1/k", "/ring/", "/replica"] {
         let answer = call_service(&app, TestRequest::get().uri(path).to_request()).await;
         assert_eq!(answer.status(), StatusCode::NOT_FOUND, "{path}");
     }

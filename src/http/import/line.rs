@@ -4,6 +4,8 @@ use std::cmp::Reverse;
 use std::collections::{BTreeSet, HashMap};
 
 use bytes::Bytes;
+use serde::Deserialize;
+use serde::de::IgnoredAny;
 
 use crate::clock::Stamp;
 use crate::dynamo::key::Key;
@@ -88,6 +90,7 @@ pub(super) fn record(line: &Bytes, limits: &Limits) -> Result<(Key, LineContent)
         }
         BadLine::Shape(_) | BadLine::Expiries | BadLine::Types | BadLine::Part => invalid(why),
     })?;
+    check_conditions(line)?;
     let key = record.key.bytes().ok_or(Code::KeyInvalid)?;
     let key = key_of(key, || invalid("the key is empty"))?;
     let (mut values, mut seen) = (Vec::new(), HashMap::new());
@@ -125,6 +128,23 @@ pub(super) fn record(line: &Bytes, limits: &Limits) -> Result<(Key, LineContent)
             from: record.from,
         },
     ))
+}
+
+/// An entry of a list has `clock` and `etag`, which describe its source. In any other line they
+/// would be meant as conditions.
+fn check_conditions(line: &[u8]) -> Result<(), ApiError> {
+    #[derive(Deserialize)]
+    struct ListedFields {
+        clock: Option<IgnoredAny>,
+        etag: Option<IgnoredAny>,
+        siblings: Option<IgnoredAny>,
+    }
+    let given: ListedFields = serde_json::from_slice(line)?;
+    if given.clock.or(given.etag).is_some() && given.siblings.is_none() {
+        let why = "an import does not judge `clock` or `etag`; send the etag as `if_match`";
+        return Err(Code::FieldUnknown.about(why));
+    }
+    Ok(())
 }
 
 /// Puts the elements of a list's part behind those of its earlier parts.
