@@ -24,15 +24,6 @@ fn a_file_that_is_too_large_for_the_page_is_imported_and_exported_as_advised() {
     let values = |key: &str| Client::new().get(&node.url(key)).values();
     browser.click("#browse");
 
-    let siblings = ["a", "b"].map(|letter| letter.repeat(800_000));
-    let line = json!({"key": "long", "value": siblings}).to_string();
-    std::fs::write(file, &line).unwrap();
-    choose_file(&browser, &line);
-    let page = page_with(&browser, "too long for one request");
-    let import = advised(&page, "quorate import")[0];
-    typed(node, &format!("{import} {file} --timeout 60"));
-    assert_eq!(values("long").len(), 2);
-
     // The page rejects an oversized file by its `size` alone, so a faked size is enough.
     browser.eval("Object.defineProperty(File.prototype, 'size', { value: 2 ** 30 }) && true");
     let line = json!({"key": "large", "value": [1]}).to_string();

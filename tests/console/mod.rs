@@ -8,6 +8,7 @@ use rustix::process::Signal;
 use serde_json::{Value, json};
 
 mod advice;
+mod copies;
 mod editing;
 mod explorer;
 mod failures;

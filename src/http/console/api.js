@@ -2,6 +2,9 @@
 
 const PLACE = "quorate.token";
 
+// The time limit of a request or an answer that may have many megabytes.
+export const LARGE_MS = 30000;
+
 export const token = {
   get: () => sessionStorage.getItem(PLACE),
   set: (value) => sessionStorage.setItem(PLACE, value),
@@ -42,7 +45,7 @@ export async function ask(path, request = {}, milliseconds = 10000) {
 export const get = async (path, milliseconds = 5000) => JSON.parse(await ask(path, {}, milliseconds));
 
 // Fails if a partition has no available owner. Its fallbacks would answer a list, and leave out its keys.
-export const requireOwners = (prefix) => get("/v1/?mode=strict&quorum=1&limit=1&prefix=" + prefix);
+const requireOwners = (prefix) => get("/v1/?mode=strict&quorum=1&limit=1&prefix=" + prefix);
 
 // The pages of a list of keys. Any of them may be empty.
 export async function* listPages(prefix, options) {

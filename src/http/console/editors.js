@@ -84,7 +84,7 @@ export function edit(record) {
   const write = record.handler(() => {
     const json = asJson.checked ? checked(box.value) : text.store(box.value);
     const question = all > 1 ? `Replace all ${all} values with the merged one?` : "Replace the value with this one?";
-    return record.replace(json, ttl.value.trim() || record.secondsLeft(), question, box.value, all > 1 ? "Merge" : "Write");
+    return record.replace(json, { ttl: ttl.value.trim(), expires: record.end() }, question, box.value, all > 1 ? "Merge" : "Write");
   });
   return make("details", { class: "merge" },
     make("summary", {}, all > 1 ? "Merge by hand" : "Edit"),

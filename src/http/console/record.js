@@ -1,18 +1,15 @@
 // The writes to the key that the explorer shows. Values stay JSON text, since JavaScript would round large numbers.
 
-import { ask, get, Refused } from "./api.js";
+import { ask, get, LARGE_MS, Refused } from "./api.js";
 import { sure } from "./confirm.js";
 import { make, say } from "./dom.js";
 import { Pager } from "./pager.js";
 
 const CHANGED = "Not written: the key has changed. Reload it and try again.";
 
-// The answer for a large key has many megabytes.
-const EXPLORE_MS = 30000;
-
 // Reads a key and its replicas. `failure` says why its values are unknown, and is null if they are known.
 export async function explore(segment) {
-  const found = await get("/explore?key=" + segment, EXPLORE_MS);
+  const found = await get("/explore?key=" + segment, LARGE_MS);
   const { outcome } = found.read;
   if (outcome !== "not_found") return { ...found, failure: outcome === "done" ? null : outcome.replaceAll("_", " ") };
   // Fallbacks make a quorum too, but they hold no earlier writes.
@@ -23,7 +20,7 @@ export async function explore(segment) {
 export class OpenKey {
   // `read` is the result that is shown. `written` is called after each write. `previous` was shown before.
   constructor(segment, name, read, written, previous) {
-    Object.assign(this, { segment, name, written, values: read.siblings, clock: read.clock });
+    Object.assign(this, { segment, name, written, values: read.siblings, clock: read.clock, etag: read.etag });
     this.pagers = previous?.segment === segment ? previous.pagers : new Map();
     this.alert = make("p", { id: "refused", class: "note bad-text", role: "alert" });
   }
@@ -34,10 +31,14 @@ export class OpenKey {
     return this.pagers.get(part);
   }
 
-  // The seconds until the last of these values expires; empty if one of them never does.
-  secondsLeft(values = this.values) {
-    const seconds = Math.ceil((Math.max(...values.map((one) => Date.parse(one.expires))) - Date.now()) / 1000);
-    return Number.isNaN(seconds) ? "" : Math.max(1, seconds);
+  // The time at which the last of these values expires, or "never".
+  end(values = this.values) {
+    return values.every((one) => one.expires) ? values.map((one) => one.expires).sort().at(-1) : "never";
+  }
+
+  // The seconds until the key expires, by the browser's clock; empty if it never does.
+  secondsLeft() {
+    return this.end() === "never" ? "" : Math.max(1, Math.ceil((Date.parse(this.end()) - Date.now()) / 1000));
   }
 
   // Makes a handler that shows the error of `action`. It is ignored while another one runs, so a double click writes once.
@@ -55,11 +56,11 @@ export class OpenKey {
     };
   }
 
-  async send(method, body, { ttl = "", headers } = {}) {
+  async send(method, body, { ttl = "", expires, headers } = {}) {
     if (/^(\.|%2e){1,2}$/i.test(this.segment)) {
       throw new Error("A browser cannot write this key, because it treats . and .. as parts of a path. Use the quorate command.");
     }
-    const query = ttl === "" ? "" : "?ttl=" + encodeURIComponent(ttl);
+    const query = ttl !== "" ? "?ttl=" + encodeURIComponent(ttl) : expires ? "?expires=" + expires : "";
     await this.write(`/v1/${this.segment}${query}`, method, body, headers);
     await this.written();
   }
@@ -84,23 +85,22 @@ export class OpenKey {
   }
 
   // Replaces exactly the values shown. A plain value written in the meantime stays as a sibling.
-  async replace(json, ttl, question, shown, verb) {
-    if (await sure(question, shown, verb)) await this.send("PUT", `{"value":${json},"clock":"${this.clock}"}`, { ttl });
+  // `lifetime` has the new value's `ttl`, or else the time at which it `expires`.
+  async replace(json, lifetime, question, shown, verb) {
+    if (await sure(question, shown, verb)) await this.send("PUT", `{"value":${json},"clock":"${this.clock}"}`, lifetime);
   }
 
   async keep(one) {
     const others = this.values.length - 1;
     const question = `Keep this value, and drop ${others === 1 ? "the other one" : `the other ${others}`}?`;
-    if (!one.type) return this.replace(one.text, this.secondsLeft(), question, one.text, "Keep");
+    if (!one.type) return this.replace(one.text, { expires: this.end([one]) }, question, one.text, "Keep");
     if (!(await sure(question, one.text, "Keep"))) return undefined;
-    // Only an import writes a whole counter, set or map. It takes no condition, so the key is compared first.
-    const { read, failure } = await explore(this.segment);
-    if (failure) throw new Error("Not written: the key could not be read: " + failure);
-    if (JSON.stringify(read.siblings) !== JSON.stringify(this.values)) throw new Error(CHANGED);
-    const rest = JSON.stringify({ key: { encoded: this.segment }, type: one.type, expires: [one.expires] });
+    // Only an import writes a whole counter, set or map.
+    const rest = JSON.stringify({ key: { encoded: this.segment }, type: one.type, expires: [one.expires], if_match: this.etag });
     const line = `{"value":[${one.text.replace(/[\r\n]/g, " ")}],${rest.slice(1)}`;
-    const [failed] = JSON.parse(await this.write("/v1/?import=replace", "POST", line)).failed;
+    const { failed: [failed], kept } = JSON.parse(await this.write("/v1/?import=replace&ignore_expiry_rules=true", "POST", line));
     if (failed) throw new Error(`${failed.message}. Reload the key to see its current values.`);
+    if (kept > 0) throw new Error(CHANGED);
     return this.written();
   }
 

@@ -12,7 +12,7 @@ const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; i
 const PAGE: (&str, &str) = ("/", include_str!("../console/index.html"));
 
 /// The files of the page, by their paths.
-const ASSETS: [(&str, &str); 29] = [
+const ASSETS: [(&str, &str); 31] = [
     ("/console/style.css", include_str!("../console/style.css")),
     ("/console/icon.svg", include_str!("../console/icon.svg")),
     ("/console/app.js", include_str!("../console/app.js")),
@@ -28,8 +28,10 @@ const ASSETS: [(&str, &str); 29] = [
         "/console/explorer.js",
         include_str!("../console/explorer.js"),
     ),
+    ("/console/export.js", include_str!("../console/export.js")),
     ("/console/figures.js", include_str!("../console/figures.js")),
     ("/console/graphs.js", include_str!("../console/graphs.js")),
+    ("/console/import.js", include_str!("../console/import.js")),
     ("/console/keys.js", include_str!("../console/keys.js")),
     ("/console/live.js", include_str!("../console/live.js")),
     ("/console/members.js", include_str!("../console/members.js")),

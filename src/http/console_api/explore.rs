@@ -15,7 +15,7 @@ use crate::dynamo::record::{Body, Shape, ShownValue, State, ValueType, Wanted};
 use crate::dynamo::version::Clock;
 use crate::http::admin_api::Api;
 use crate::http::admin_api::records::dot;
-use crate::http::answer::{acks_text, line};
+use crate::http::answer::{acks_text, etag, line};
 use crate::http::api_error::{ApiError, Code};
 use crate::http::client_api::ClientApi;
 use crate::http::correlation::trace_of;
@@ -80,6 +80,7 @@ async fn read(records: &ClientApi, key: &Key, trace: TraceId) -> Result<Value, A
                 "took_us": took,
                 "acks": acks_text(answer.acks),
                 "clock": clocks.encode(key, &Clock::of(&answer.state)),
+                "etag": etag(answer.state.tag()).1,
                 "siblings": siblings,
             })
         }
@@ -88,6 +89,7 @@ async fn read(records: &ClientApi, key: &Key, trace: TraceId) -> Result<Value, A
             "took_us": took,
             "acks": null,
             "clock": null,
+            "etag": null,
             "siblings": [],
         }),
     })
