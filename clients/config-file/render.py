@@ -51,7 +51,8 @@ def replace_file(path: Path, content: bytes) -> bool:
     if path.exists() and path.read_bytes() == content:
         return False
     new = path.with_name(f".{path.name}.new")
-    with new.open("wb") as file:
+    new.unlink(missing_ok=True)
+    with os.fdopen(os.open(new, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "wb") as file:  # values may be secrets
         if path.exists():
             shutil.copymode(path, new)
         file.write(content)

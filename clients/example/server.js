@@ -15,6 +15,8 @@ const files = {
 };
 
 const server = createServer((incoming, outgoing) => {
+  // A page of another site must not reach the nodes by resolving its own name to this machine.
+  if (!/^(127\.0\.0\.1|localhost)(:\d+)?$/.test(incoming.headers.host)) return outgoing.writeHead(403).end();
   const [page] = incoming.url.split("?");
   const [, site, path] = incoming.url.match(/^\/(west|east)(\/(?:kv|v1)\/.*)/) ?? [];
   const library = page.match(/^\/quorate\/(\w+\.js)$/);

@@ -1,6 +1,7 @@
 import assert from "node:assert/strict";
 import { spawn } from "node:child_process";
 import { accessSync } from "node:fs";
+import { get } from "node:http";
 import { createInterface } from "node:readline";
 import { test } from "node:test";
 import { chromium } from "playwright-core";
@@ -24,6 +25,8 @@ async function start(t) {
 test("two browsers add and remove items during a cut, and every change counts", { timeout: 120_000 }, async (t) => {
   accessSync(executablePath);
   const url = await start(t);
+  const foreign = await new Promise((done) => get(`${url}/west/v1/`, { headers: { host: "other.example" } }, done));
+  assert.equal(foreign.resume().statusCode, 403);
   const browser = await chromium.launch({ executablePath });
   t.after(() => browser.close());
   const page = await browser.newPage();

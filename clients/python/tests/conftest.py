@@ -166,6 +166,22 @@ def wire(monkeypatch: pytest.MonkeyPatch) -> Wire:
     return wire
 
 
+@pytest.fixture
+def forgotten_put(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The first conditional PUT is applied and loses its answer, and the nodes do not recognise its retry."""
+    send = httpx.HTTPTransport.handle_request
+    lost: list[bytes] = []
+
+    def handle(transport: httpx.HTTPTransport, request: httpx.Request) -> httpx.Response:
+        if lost or request.method != "PUT" or "if-match" not in request.headers:
+            return send(transport, request)
+        del request.headers["idempotency-key"]
+        lost.append(send(transport, request).read())
+        raise httpx.ReadError("lost")
+
+    monkeypatch.setattr(httpx.HTTPTransport, "handle_request", handle)
+
+
 @pytest.fixture(params=["current", "upgrading", "old"])
 def any_cluster(
     request: pytest.FixtureRequest, cluster: Cluster, wire: Wire, monkeypatch: pytest.MonkeyPatch

@@ -8,8 +8,9 @@ import sys
 from datetime import datetime, timedelta, timezone
 from typing import Any
 
+import httpx
 import pytest
-from conftest import Cluster
+from conftest import Cluster, wait_until
 
 from quorate import AsyncClient, Client, Conflict, Key, QuorateError
 from quorate.merges import Merge, counter, fields, newest, union
@@ -167,6 +168,55 @@ def test_a_value_expires(client: Client, ttl: float) -> None:
     (expires,) = client.read("expiring").expires
     assert expires
     assert timedelta(seconds=90) < expires - datetime.now(timezone.utc) < timedelta(seconds=110)
+
+
+@pytest.mark.parametrize("merge", [None, max])
+def test_an_update_keeps_the_expiry_unless_it_has_a_ttl(cluster: Cluster, client: Client, merge: Any) -> None:
+    key = f"kept/{merge is None}"
+    cluster.admin("expiry", "set", key, "--default", "7d")
+    wait_until(lambda: all(Client(node).put(key, 0) and client.read(key).expires[0] for node in cluster.endpoints))
+    for ttl in (100, None):
+        client.renew(key, ttl)
+        before = client.read(key)
+        client.update(key, lambda number: number + 1, merge)
+        after = client.read(key)
+        assert (after.values, after.expires) == ([before.values[0] + 1], before.expires)
+    client.update(key, lambda number: number + 1, merge, ttl=100)
+    assert seconds_left(client, key) == pytest.approx(100, abs=10)
+
+
+@pytest.mark.parametrize("other_ttl", [50, 500, None])
+def test_a_merge_keeps_the_latest_expiry(client: Client, other_ttl: int | None) -> None:
+    key = f"merged/{other_ttl}"
+    client.put(key, 1, ttl=100)
+
+    def race(number: int) -> int:
+        client.put(key, 5, clock="none", ttl=other_ttl)
+        return number + 1
+
+    assert client.update(key, race, max) == 5
+    assert seconds_left(client, key) == (other_ttl and pytest.approx(max(100, other_ttl), abs=10))
+
+
+def test_an_update_keeps_the_expiry_on_a_node_that_takes_only_a_ttl(
+    client: Client, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    send = httpx.HTTPTransport.handle_request
+
+    def rename(transport: httpx.HTTPTransport, request: httpx.Request) -> httpx.Response:
+        request.url = httpx.URL(str(request.url).replace("expires=", "unknown="))
+        return send(transport, request)
+
+    monkeypatch.setattr(httpx.HTTPTransport, "handle_request", rename)
+    for ttl in (100, None):
+        client.put("older", 1, ttl=ttl)
+        assert client.update("older", lambda number: number + 1) == 2
+        assert seconds_left(client, "older") == (ttl and pytest.approx(ttl, abs=10))
+
+
+def seconds_left(client: Client, key: str) -> float | None:
+    (end,) = client.read(key).expires
+    return (end - datetime.now(timezone.utc)).total_seconds() if end else None
 
 
 def test_lists_go_on_over_all_pages(cluster: Cluster, client: Client) -> None:

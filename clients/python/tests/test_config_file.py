@@ -48,6 +48,7 @@ def test_the_file_follows_its_keys_while_each_node_is_killed(tmp_path: Path) -> 
             for put in puts:
                 quorate(*put[1:], *endpoints)
             wait_until(lambda: "listen 80;" in log.read_text())  # from the reload command
+            assert output.stat().st_mode & 0o777 == 0o600
             output.chmod(0o640)
             reader = pool.submit(read_all_the_time)
             for number in (1, 2, 3):

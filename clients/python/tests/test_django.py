@@ -246,3 +246,24 @@ def test_an_option_treats_an_outage_as_a_miss(caplog: pytest.LogCaptureFixture) 
         cache.clear()
         with pytest.raises(ValueError, match="not found"):
             cache.incr("a")
+
+
+@pytest.mark.usefixtures("forgotten_put")
+def test_an_incr_that_may_be_applied_is_not_made_again(cluster: Cluster) -> None:
+    cache = cache_in(cluster)
+    cache.set("sum", 0.5)
+    with pytest.raises(Unavailable):
+        cache.incr("sum")
+    assert cache.get("sum") == 1.5
+
+
+@pytest.mark.parametrize("number", [1, 0.5])
+def test_incr_keeps_the_expiry_whatever_the_local_clock_says(
+    cluster: Cluster, monkeypatch: pytest.MonkeyPatch, number: float
+) -> None:
+    cache, now = cache_in(cluster), time.time
+    cache.set("sum", number, 100)
+    before = cache._client.read(cache.make_key("sum")).expires
+    monkeypatch.setattr(time, "time", lambda: now() + 3600)
+    assert (cache.incr("sum"), cache.get("sum")) == (number + 1, number + 1)
+    assert cache._client.read(cache.make_key("sum")).expires == before

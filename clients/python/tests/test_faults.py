@@ -15,6 +15,7 @@ from concurrent.futures import ThreadPoolExecutor
 from http.server import BaseHTTPRequestHandler, HTTPServer
 from pathlib import Path
 from socketserver import BaseRequestHandler, ThreadingTCPServer
+from unittest.mock import Mock
 
 import pytest
 from conftest import Cluster, Wire
@@ -292,6 +293,28 @@ def test_a_conflict_after_a_lost_answer_leaves_the_outcome_open(lossy: tuple[Cli
     client, to_lose = lossy
     client.create("taken", 1)
     to_lose.append("answer")
-    with pytest.raises(QuorateError) as error:
+    with pytest.raises(Unavailable) as error:
         client.create("taken", 2)
-    assert (error.value.status, error.value.outcome) == (412, "unknown")
+    assert (error.value.code, error.value.outcome) == ("retry_refused", "unknown")
+
+
+@pytest.mark.usefixtures("forgotten_put")
+def test_an_update_that_may_be_applied_does_not_start_again(client: Client, cluster: Cluster) -> None:
+    cluster.fill({"in doubt": 0})
+    with pytest.raises(Unavailable) as error:
+        client.update("in doubt", lambda number: number + 1)
+    assert (error.value.outcome, client.get("in doubt")) == ("unknown", 1)
+
+
+def test_a_race_that_stays_unknown_is_no_success(client: Client, wire: Wire) -> None:
+    wire.refused["PUT"], wire.outcome = (503, "quorum_not_met"), "unknown"
+    hasty, change = client.with_options(deadline=1), Mock(return_value=1)
+    for call in (
+        lambda: hasty.create("raced", 1),
+        lambda: hasty.update("raced", change),
+        lambda: hasty.lock("raced", ttl=10),
+    ):
+        with pytest.raises(Unavailable) as error:
+            call()
+        assert error.value.outcome == "unknown"
+    change.assert_called_once()

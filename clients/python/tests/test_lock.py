@@ -225,5 +225,7 @@ def test_a_huge_key_is_changed_by_its_fields_and_not_listed_as_absent(client: Cl
     assert (listed.huge, listed.values, listed.type) == (True, [], "map")
     with pytest.raises(QuorateError, match="part="):
         client.get("lock/huge")
+    with client.mirror("lock/huge") as mirror, pytest.raises(QuorateError, match="huge_key"):
+        mirror.get("lock/huge")
     assert client.renew("lock/huge", 60)
     assert client.delete("lock/huge")

@@ -32,7 +32,10 @@ interface Details {
 /** Every failure of a call. */
 export class QuorateError extends Error {
   override readonly name: string = "QuorateError";
-  /** For programs: a code of the server, `aborted`, `conflict`, `deadline_exceeded`, `no_answer`, or one of a lock. */
+  /**
+   * For programs: a code of the server, `aborted`, `conflict`, `deadline_exceeded`, `no_answer`, `retry_refused`, or
+   * one of a lock.
+   */
   readonly code: string;
   /** `not_applied`: the write never becomes visible. `unknown`: it may be done, or become visible later. */
   readonly outcome: "not_applied" | "unknown";

@@ -31,7 +31,7 @@ import { encode, toJson, toStored } from "./values.js";
 import { watch, type WatchEvent } from "./watch.js";
 
 export interface WriteOptions extends CallOptions {
-  /** Seconds until the value expires. Without it the value stays. */
+  /** Seconds until the value expires. Without it the value stays, except that `update` keeps the expiry. */
   ttl?: number;
 }
 
@@ -71,6 +71,12 @@ export interface Written {
   siblings: number;
   /** Names the value, for `ifMatch`. Empty in a conflict, and then no use for `ifMatch`: `read` the key. */
   etag: string;
+}
+
+/** An option that only `update` passes to `put`. */
+interface FixedExpiry {
+  /** The time at which the value expires, or `"never"`. */
+  expires?: string;
 }
 
 const JSON_BODY = { "content-type": "application/json" };
@@ -223,14 +229,14 @@ export class Client {
     const until = this.#nodes.deadline(options);
     const left = () => checked({ ...options, deadline: until - performance.now() });
     return this.#inTurn(pathOf(key), left(), async () => {
-      const { values, clock, type } = await this.read(key, left());
+      const { values, clock, type, expires } = await this.read(key, left());
       if (type)
         throw refusal("wrong_type", `The key holds a ${type}, which \`update\` would replace: use ${CALLS[type]}`);
       const old = joined(values, join);
       const value = await change(load(old));
       if (value === undefined) throw new TypeError("The `change` function must return the new value");
       const stored = dump(old, value);
-      const { siblings } = await this.put(key, stored, { ...left(), clock });
+      const { siblings } = await this.#replace(key, stored, expires, { ...left(), clock });
       if (siblings === 1) return load(stored);
       try {
         return load(await this.#merge(key, join, stored, left()));
@@ -242,12 +248,27 @@ export class Client {
     });
   }
 
+  /** Writes the successor of the values with these expiry times. Without `ttl` it lasts as long as the last of them. */
+  async #replace(key: Key, value: unknown, ends: Found["expires"], options: WriteOptions & Conditions) {
+    if (options.ttl !== undefined || !ends.length) return this.put(key, value, options);
+    const end = ends.includes(null) ? undefined : Math.max(...ends.map(Number));
+    const fixed: FixedExpiry = { expires: end ? new Date(end).toISOString() : "never" };
+    try {
+      return await this.put(key, value, { ...options, ...fixed });
+    } catch (error) {
+      if (!(error instanceof QuorateError) || error.code !== "parameter_unknown" || error.outcome === "unknown")
+        throw error;
+      // Nodes up to 0.7.0 take only a `ttl`.
+      return this.put(key, value, { ...options, ttl: end && Math.max(1, Math.round((end - Date.now()) / 1000)) });
+    }
+  }
+
   /** Merges `stored` with the values that were written at the same moment. */
   async #merge(key: Key, join: MergeFunction<any>, stored: unknown, options: WriteOptions): Promise<unknown> {
     try {
-      const { values, etag } = await this.read(key, options);
+      const { values, etag, expires } = await this.read(key, options);
       if (values.length) stored = joined(values, join);
-      if (values.length > 1) await this.put(key, stored, { ...options, ifMatch: etag });
+      if (values.length > 1) await this.#replace(key, stored, expires, { ...options, ifMatch: etag });
     } catch (error) {
       if (!(error instanceof QuorateError)) throw error;
       // Another client has written since, and merges. If no node answered, the next update merges.
@@ -437,7 +458,11 @@ export class Client {
     } while (after);
   }
 
-  #write(request: Omit<Request, "path">, key: Key, options: ChangeOptions & Conditions): Promise<Answer> {
+  async #write(
+    request: Omit<Request, "path">,
+    key: Key,
+    options: ChangeOptions & Conditions & FixedExpiry,
+  ): Promise<Answer> {
     if (options.ifMatch === NO_TAG)
       throw new TypeError("A listed record has no etag: `read` the key, or pass its clock");
     const headers = {
@@ -450,7 +475,16 @@ export class Client {
     };
     const path = `/${request.method === "PATCH" ? "v1" : "kv"}/${pathOf(key)}`;
     const ttl = options.ttl === null ? "none" : options.ttl;
-    return this.#nodes.call({ ...request, headers, path, query: { ttl } }, options);
+    const query = { ttl, expires: options.expires ?? undefined };
+    try {
+      return await this.#nodes.call({ ...request, headers, path, query }, options);
+    } catch (error) {
+      if (!(error instanceof QuorateError) || error.code !== "condition_failed" || error.outcome !== "unknown")
+        throw error;
+      // A caller that starts again after a failed condition would apply its change twice.
+      const message = `The retry was refused, but an earlier attempt may have been applied: ${error.message}`;
+      throw new QuorateError(message, { ...error, code: "retry_refused" });
+    }
   }
 
   /** Runs the updates of one key one after the other, so that a client is not in conflict with itself. */

@@ -222,6 +222,7 @@ export function joined<T>(values: T[], join: MergeFunction<T>): T | undefined {
 
 /** What `get` returns for a record. */
 export function mergedValue(found: Found, merge?: Merge<any> | MergeFunction<any>): any {
+  if (found.huge) throw refusal("huge_key", "The key has over 100000 entries or 8 MiB: read its entries by name");
   if (!merge && found.values.length > 1) {
     const message = `The key has ${found.values.length} conflicting values: pass a merge, or \`read\` them`;
     throw new QuorateError(message, { code: "conflict", outcome: "not_applied", status: 300, found });

@@ -12,6 +12,9 @@ export const LOCK = ["ttl", "timeout", "fenceKey", "deadline", "signal"];
 /** The calls that work as the callback of `map` or `forEach`. */
 const ON_A_KEY_ALONE = ["read", "delete", "countEntries", "ranking"];
 
+/** The calls that write. An option that one of them ignored could be a condition or a lifetime. */
+const WRITES = /^(add|insert|remove|change|renew|update|put|create|delete|lock|withLock)/;
+
 /** These are added to a time, so a string would be appended instead. */
 const DURATIONS = ["deadline", "timeout"];
 
@@ -26,7 +29,7 @@ const warnings = new Set<string>();
 
 /**
  * Throws if another argument stands in the place of the options, since it would be dropped. A falsy value passes,
- * for `ttl && { ttl }`. An unknown option only causes a warning, since the call may still do what was meant.
+ * for `ttl && { ttl }`. An unknown option of a write throws too, and that of another call causes a warning.
  */
 export function checkOptions(call: string, options: unknown, known: string[]): void {
   if (!options) return;
@@ -40,8 +43,11 @@ export function checkOptions(call: string, options: unknown, known: string[]): v
   if (CHECKED in options) return;
   for (const [name, value] of Object.entries(options)) {
     if (value === undefined || value === null) continue;
-    if (!known.includes(name)) warnOnce(`quorate: \`${call}\` has no option "${name}". ${advice(known)}`);
-    else if (DURATIONS.includes(name) && typeof value !== "number")
+    if (!known.includes(name)) {
+      const problem = `\`${call}\` has no option "${name}". ${advice(known)}`;
+      if (WRITES.test(call)) throw new TypeError(problem);
+      warnOnce(`quorate: ${problem}`);
+    } else if (DURATIONS.includes(name) && typeof value !== "number")
       throw new TypeError(`\`${name}\` must be a number of milliseconds, got ${described(value)}`);
   }
 }

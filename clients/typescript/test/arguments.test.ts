@@ -85,11 +85,17 @@ test.each(Object.entries(METHODS))("%s refuses another argument in the place of 
     await expectRefusal(call(method, ...first, wrong), `The options of \`${method}\` must be an object`);
 });
 
-test.each(Object.entries(METHODS))("%s works with an unknown option, and warns once", async (method, first) => {
-  for (const _ of [1, 2]) {
-    await client.delete("js/created");
-    await call(method, ...first, { expires: 60, absent: undefined, deadline: 20_000 });
-  }
+const READS = Object.keys(METHODS).filter((method) => /^(get|count|rank|read|wa|mirror|keys|records)/.test(method));
+const WRITES = Object.keys(METHODS).filter((method) => !READS.includes(method));
+
+test.each(WRITES)("%s refuses an unknown option, which may be a condition or a lifetime", async (method) => {
+  for (const name of ["etag", "if_match", "expires"])
+    await expectRefusal(call(method, ...METHODS[method]!, { [name]: "a" }), `\`${method}\` has no option "${name}"`);
+  await call(method, ...METHODS[method]!, { absent: undefined, deadline: 20_000 });
+});
+
+test.each(READS)("%s works with an unknown option, and warns once", async (method) => {
+  for (const _ of [1, 2]) await call(method, ...METHODS[method]!, { expires: 60, absent: undefined, deadline: 20_000 });
   expect(warn.mock.calls).toEqual([[expect.stringContaining(`\`${method}\` has no option "expires"`)]]);
 });
 

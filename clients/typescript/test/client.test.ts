@@ -1,7 +1,8 @@
 import { createServer } from "node:http";
 import { createServer as createSilent } from "node:net";
-import { expect, inject, test } from "vitest";
+import { expect, inject, test, vi } from "vitest";
 import { Client, counter, fields, newest, union, type Key, type Merge } from "../src/index.js";
+import { admin } from "./cluster.js";
 import { closed, listen, lossy } from "./servers.js";
 
 const endpoints = inject("endpoints");
@@ -18,6 +19,50 @@ test("update merges what was written in conflict, and leaves one value", async (
   const cart = await client.update("cart", (cart) => cart.add("bread"), union);
   expect(cart).toEqual(new Set(["milk", "eggs", "tea", "bread"]));
   expect((await client.read("cart")).values).toEqual([["bread", "eggs", "milk", "tea"]]);
+});
+
+const secondsLeft = async (key: string) =>
+  (await client.read(key)).expires.map((end) => end && (+end - Date.now()) / 1000);
+const about = (seconds?: number | null) => (seconds ? expect.closeTo(seconds, -1.5) : null);
+
+test("update keeps the expiry unless it has a ttl", async () => {
+  await admin(endpoints, "expiry", "set", "kept/", "--default", "7d");
+  for (const node of endpoints)
+    await expect.poll(() => new Client(node).put("kept/1", 0).then(() => secondsLeft("kept/1"))).not.toEqual([null]);
+  for (const ttl of [100, null]) {
+    await client.renew("kept/1", ttl);
+    const { values, expires } = await client.read("kept/1");
+    await client.update("kept/1", (number = 0) => number + 1, Math.max);
+    expect(await client.read("kept/1")).toMatchObject({ values: [values[0] + 1], expires });
+  }
+  await client.update("kept/1", (number = 0) => number + 1, Math.max, { ttl: 100 });
+  expect(await secondsLeft("kept/1")).toEqual([about(100)]);
+});
+
+test.each([50, 500, undefined])("a merge keeps the latest expiry, of 100 and %s seconds", async (ttl) => {
+  await client.put(`merged/${ttl}`, 1, { ttl: 100 });
+  const race = () => client.put(`merged/${ttl}`, 5, { clock: "none", ttl }).then(() => 2);
+  expect(await client.update(`merged/${ttl}`, race, Math.max)).toBe(5);
+  expect(await secondsLeft(`merged/${ttl}`)).toEqual([about(ttl && Math.max(100, ttl))]);
+});
+
+test.each([100, undefined])("update keeps a ttl of %s on a node that takes only a ttl", async (ttl) => {
+  const older = new Client(endpoints, { fetch: (url, init) => fetch(`${url}`.replace("expires=", "unknown="), init) });
+  await client.put("older", 1, { ttl });
+  expect(await older.update("older", () => 2, Math.max)).toBe(2);
+  expect(await secondsLeft("older")).toEqual([about(ttl)]);
+});
+
+test("a race that stays unknown is no success", async () => {
+  const refusal = '{"message":"Raced","code":"quorum_not_met","outcome":"unknown"}';
+  const through: typeof fetch = async (url, init) =>
+    init!.method === "PUT" ? new Response(refusal, { status: 503 }) : fetch(url, init);
+  const raced = new Client(endpoints, { fetch: through, deadline: 1000 });
+  const change = vi.fn(() => 1);
+  await expect(raced.create("raced", 1)).rejects.toMatchObject({ outcome: "unknown" });
+  await expect(raced.update("raced", change, Math.max)).rejects.toMatchObject({ outcome: "unknown" });
+  await expect(raced.lock("raced", { ttl: 10 })).rejects.toMatchObject({ outcome: "unknown" });
+  expect(change).toHaveBeenCalledOnce();
 });
 
 test("updates by many clients at the same moment all count", async () => {
@@ -147,7 +192,8 @@ test("a write whose answer was lost is tried again and done once", async () => {
   await through.update("adds", (sum) => sum + 5, counter);
   expect(await through.delete("created")).toBe(true);
   expect(lost).toBe(8);
-  await expect(through.create("once", 2)).rejects.toMatchObject({ outcome: "unknown", found: { values: [1] } });
+  const unsettled = { code: "retry_refused", outcome: "unknown", found: { values: [1] } };
+  await expect(through.create("once", 2)).rejects.toMatchObject(unsettled);
   expect((await client.read("once")).values).toEqual([1]);
   expect(await client.get("adds", counter)).toBe(5);
 });

@@ -137,6 +137,9 @@ test("a huge key is changed by its fields, and not listed as absent", async () =
   const listed = await client.records("lock/huge").next();
   expect(listed.value).toMatchObject({ huge: true, values: [], type: "map" });
   await expect(client.get("lock/huge")).rejects.toMatchObject({ code: "huge_key" });
+  const mirror = await client.mirror("lock/huge");
+  onTestFinished(() => mirror.close());
+  expect(() => mirror.get("lock/huge")).toThrow("read its entries by name");
   expect(await client.renew("lock/huge", 60)).toBe(true);
   expect(await client.delete("lock/huge")).toBe(true);
 });

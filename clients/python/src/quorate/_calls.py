@@ -12,14 +12,14 @@ import time
 import uuid
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass
-from datetime import timedelta
+from datetime import datetime, timedelta
 from typing import Any, Generic, TypeVar, Union, cast
 from urllib.parse import quote
 
 import httpx
 
 from . import _answers, _changes, _entries
-from ._answers import Conflict, Key, QuorateError, Record, UnknownTag, ValueType, Written
+from ._answers import Conflict, Key, QuorateError, Record, Unavailable, UnknownTag, ValueType, Written
 from ._many import Batch, complete, mapping, several
 from ._nodes import Exchange, Node, Nodes, Options, Steps
 from ._values import JSON, Blob, encode, from_json, to_json, to_stored
@@ -108,9 +108,35 @@ class Call:
         what others wrote since as a conflict. With the `if_match` of a record's `etag` it raises `Conflict` if the
         key has other values by now. `ttl` is the time until the value expires: seconds, or a `timedelta`.
         """
-        content_type, body = encode(value, content_type)
-        headers = {"content-type": content_type, **_conditions(clock, if_match)}
-        answer = yield from self._send("PUT", key, headers, body, ttl=ttl)
+        return self._put(key, encode(value, content_type), _conditions(clock, if_match), ttl=ttl)
+
+    def put_until(
+        self, key: Key, value: Any, end: datetime | None, *, clock: str | None = None, if_match: str | None = None
+    ) -> Steps[Written]:
+        """Write a value that expires at `end`, or never. The other arguments are as for `put`."""
+        content, conditions = encode(value, None), _conditions(clock, if_match)
+        query = f"expires={quote(end.isoformat()) if end else 'never'}"
+        try:
+            return (yield from self._put(key, content, conditions, query=query))
+        except QuorateError as error:
+            if (error.code, error.outcome) != ("parameter_unknown", "not_applied"):
+                raise
+        # Nodes up to 0.7.0 take only a `ttl`.
+        ttl = max(round(end.timestamp() - time.time()), 1) if end else None
+        return (yield from self._put(key, content, conditions, ttl=ttl))
+
+    def _put(
+        self,
+        key: Key,
+        content: tuple[str, bytes],
+        conditions: dict[str, str],
+        *,
+        ttl: Duration | None = None,
+        query: str = "",
+    ) -> Steps[Written]:
+        content_type, body = content
+        headers = {"content-type": content_type, **conditions}
+        answer = yield from self._send("PUT", key, headers, body, ttl=ttl, query=query)
         written = answer.json()
         return Written(written["clock"], written.get("siblings", 1), answer.headers.get("etag", UnknownTag()))
 
@@ -134,11 +160,11 @@ class Call:
         """Replace the value of a key by `change(value)`, and return the new value.
 
         With `merge`, no update is lost whatever others do at the same moment, also if nodes fail. Without it, `change`
-        is called again with the newer value if somebody else was faster; if a node fails at that moment, a conflict may
-        remain, and the next call raises `Conflict`.
+        is called again with the newer value if somebody else was faster. If a node fails at that moment, the call may
+        end with the outcome `unknown` and leave a conflict, for which the next call raises `Conflict`.
 
         `change` gets None if the key is absent, or an empty value from a ready-made merge. It must return the new
-        value, also if it has changed the old one in place.
+        value, also if it has changed the old one in place. Without `ttl` the value keeps its expiry.
         """
         record = yield from self.read(key)
         if merge is None:
@@ -147,18 +173,28 @@ class Call:
         kind = merge_of(merge)
         old = _joined(kind, _plain(record))
         new = kind.dump(old, _changed(change, kind.load(old)))
-        written = yield from self.put(key, new, clock=record.clock, ttl=ttl)
+        written = yield from self._replace(record, new, ttl, clock=record.clock)
         if written.siblings > 1:
             new = yield from self._merge(key, kind, new, ttl)
         result: V = kind.load(new)
         return result
+
+    def _replace(
+        self, record: Record, value: Any, ttl: Duration | None, *, clock: str | None = None, if_match: str | None = None
+    ) -> Steps[Written]:
+        """Write the successor of a record's values. Without `ttl` it lasts as long as the last of them."""
+        if ttl is not None or not record.values:
+            return self.put(record.key, value, clock=clock, if_match=if_match, ttl=ttl)
+        ends = [end for end in record.expires if end]
+        end = max(ends) if len(ends) == len(record.values) else None
+        return self.put_until(record.key, value, end, clock=clock, if_match=if_match)
 
     def _update_alone(self, record: Record, change: Callable[[Any], Any], ttl: Duration | None) -> Steps[Any]:
         """Update a key whose values cannot be merged."""
         while True:
             new = _changed(change, _only(_plain(record)))
             try:
-                yield from self.put(record.key, new, if_match=record.etag, ttl=ttl)
+                yield from self._replace(record, new, ttl, if_match=record.etag)
             except Conflict as conflict:
                 record = conflict.record
             else:
@@ -175,7 +211,7 @@ class Call:
                 record = yield from self.read(key)
                 new = _joined(kind, record)
                 if len(record.values) > 1:
-                    yield from self.put(key, new, if_match=record.etag, ttl=ttl)
+                    yield from self._replace(record, new, ttl, if_match=record.etag)
             except Conflict as conflict:
                 new = _joined(kind, conflict.record)
         return new
@@ -415,7 +451,14 @@ class Call:
             headers["idempotency-key"] = uuid.uuid4().hex
         exchange = Exchange(method, path, headers, body, key or "", once)
         exchange.waits_for_sites = method != "GET" and self._options.sites != 1
-        return exchange.run(self._nodes, self._ends)
+        try:
+            return (yield from exchange.run(self._nodes, self._ends))
+        except Conflict as conflict:
+            if conflict.outcome == "not_applied":
+                raise
+            # A caller that starts again after a `Conflict` would apply its change twice.
+            message = f"The retry was refused, but an earlier attempt may have been applied: {conflict.message}"
+            raise Unavailable(message, "retry_refused", "unknown", conflict.status) from conflict
 
     def _another(self) -> Call:
         """A call with a deadline of its own."""
@@ -455,6 +498,9 @@ def value_of(record: Record, default: Any, merge: MergeLike[Any] | None) -> Any:
     """What `get` returns for a record."""
     if isinstance(default, Merge):
         raise TypeError("the second argument of `get` is the default value: write get(key, merge=...)")
+    if record.huge:
+        message = f"{record.key!r} has over 100000 entries or 8 MiB: read its entries by name"
+        raise QuorateError(message, "huge_key", "not_applied")
     if not record.values and default is not None:
         return default
     if merge is None:

@@ -159,6 +159,7 @@ class Client(_Settings):
     delete_many = _now(Call.delete_many)
     keys = _pages(Call.keys)
     records = _pages(Call.records)
+    _put_until = _now(Call.put_until)
 
     @_like(Call.wait)
     def wait(self, key: Key, etag: str = "", *, timeout: Duration | None = None) -> Record | None:

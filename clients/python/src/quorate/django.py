@@ -23,7 +23,7 @@ import pickle
 import re
 import time
 from collections.abc import Callable, Iterable, Iterator
-from datetime import datetime
+from datetime import datetime, timezone
 from typing import Any, NamedTuple
 
 from asgiref.sync import sync_to_async
@@ -116,8 +116,8 @@ def _in_thread(name: str) -> Callable[..., Any]:
 class Cache(BaseCache):  # type: ignore[misc]
     """A cache in Quorate.
 
-    `incr` and `add` are exact, also if several processes call them at the same moment. While nodes fail, two calls of
-    `add` may both succeed.
+    `incr` and `add` are exact, also if several processes call them at the same moment. While nodes fail, calls that
+    race may raise `Unavailable`.
     """
 
     def __init__(self, location: str | list[str], params: dict[str, Any]) -> None:
@@ -311,12 +311,12 @@ class Cache(BaseCache):  # type: ignore[misc]
             record, entry = self._read(key)
             if entry is None:
                 return None
-            seconds = entry.seconds_left()
+            end = None if entry.expires is None else datetime.fromtimestamp(entry.expires, timezone.utc)
             with contextlib.suppress(Conflict):
                 if not (nodes_add and _can_count(entry.value)):
-                    total = entry.value + delta
-                    self._write(key, total, seconds, record.etag)
+                    total, seconds = entry.value + delta, entry.seconds_left()
+                    stored = _pickled(total, seconds if entry.has_own_end else _ttl(seconds))
+                    self._client._put_until(key, stored, end, if_match=record.etag)
                     return total
                 if record.values != [entry.value]:  # the number itself replaces its pickle, as the base of a counter
-                    ttl = None if seconds is None else max(math.ceil(seconds), 1)
-                    self._client.put(key, entry.value, if_match=record.etag, ttl=ttl)
+                    self._client._put_until(key, entry.value, end, if_match=record.etag)
