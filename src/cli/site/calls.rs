@@ -16,7 +16,7 @@ use crate::terminal::{Progress, Streams, cell, list};
 const POLL_EVERY: Duration = Duration::from_millis(250);
 /// A problem that is seen less often may be a refusal from before the last step.
 const PASSING_POLLS: u32 = 12;
-/// How long a change is repeated that may have met another one.
+/// How long a join is repeated that the other site refuses.
 const RETRY_TIME: Duration = Duration::from_secs(5);
 
 pub(super) const UNCHANGED: &str = "nothing was changed";
@@ -51,8 +51,7 @@ pub(super) async fn change(
     let asks_others = matches!(what, "join" | "rejoin");
     loop {
         let answer = admin.send("POST", &path, Some(body), streams).await;
-        let may_pass = refused_with(&answer, &["ring_changed"])
-            || asks_others && refused_with(&answer, &["change_refused"]);
+        let may_pass = asks_others && refused_with(&answer, &["change_refused"]);
         if !may_pass || start.elapsed() >= RETRY_TIME {
             return answer;
         }

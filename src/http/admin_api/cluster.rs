@@ -4,6 +4,7 @@
 mod blocked;
 mod cache;
 pub(super) mod plan;
+pub(super) mod proposing;
 mod strong;
 #[cfg(test)]
 mod tests;
@@ -11,7 +12,7 @@ mod wanted;
 
 use std::sync::Arc;
 
-use actix_web::{HttpResponse, web};
+use actix_web::web;
 use futures_util::future::{try_join, try_join3};
 use serde::Deserialize;
 use serde_json::json;
@@ -19,13 +20,15 @@ use serde_json::json;
 pub(super) use self::blocked::blocked_now;
 use self::blocked::blocked_transfers;
 use self::plan::{Plan, holds_its_data, mark_dry_run, next_ring, spared};
+use self::proposing::{
+    apply_on_latest, apply_or_preview, change_answer, on_latest_ring, propose, propose_on_latest,
+    ring_changed,
+};
 use self::wanted::WantedChange;
 use super::api::{ActingOperator, Answer, Api, Json, names, resource};
 use super::status::extend;
 use crate::actors::handles::cluster_query::{Answers, ClusterQuery, every_transfer};
-use crate::actors::requests::request::Applied;
 use crate::dynamo::key::MAX_KEY_BYTES;
-use crate::dynamo::membership::promise::Loss;
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::ring::{
     Change, ExpiryRule, MemberChange, PlanError, Ring, left_below, plan as planned,
@@ -34,8 +37,6 @@ use crate::http::answer::line;
 use crate::http::api_error::{ApiError, Code};
 use crate::limits::LONGEST_TTL;
 use crate::text::counted;
-use crate::verdict::change_event;
-use crate::wire::events::ClusterEvent;
 use crate::wire::transfers::{Burden, LimitCall, TransferStage};
 
 /// Mounts the routes below `/cluster`.
@@ -82,17 +83,18 @@ async fn preview_change(api: Api, Json(wanted): Json<WantedChange>) -> Answer {
 }
 
 async fn stage(api: Api, by: ActingOperator, Json(wanted): Json<WantedChange>) -> Answer {
-    let ring = api.ring()?;
-    let accepts_loss = wanted.accepts_loss();
-    let Some(change) = wanted.into_change(&ring)? else {
-        return Plan::of(&ring, false).answer(&api, &ring).await;
-    };
-    let burdens = api.node.survey(ClusterQuery::burdens).await?;
-    if !accepts_loss {
-        refuse_loss((&ring, api.write_quorum), &change, &burdens)?;
-    }
-    let (ring, changed) = propose(&api, &by, ring, Change::Stage(change)).await?;
-    Ok(Plan::of(&ring, changed).show(&api, &ring, &burdens))
+    on_latest_ring(&api, async |ring| {
+        let Some(change) = wanted.clone().into_change(&ring)? else {
+            return Plan::of(&ring, false).answer(&api, &ring).await;
+        };
+        let burdens = api.node.survey(ClusterQuery::burdens).await?;
+        if !wanted.accepts_loss() {
+            refuse_loss((&ring, api.write_quorum), &change, &burdens)?;
+        }
+        let (ring, changed) = propose(&api, &by, ring, Change::Stage(change)).await?;
+        Ok(Plan::of(&ring, changed).show(&api, &ring, &burdens))
+    })
+    .await
 }
 
 #[derive(Debug, Deserialize)]
@@ -110,7 +112,7 @@ async fn revert(api: Api, by: ActingOperator, Json(wanted): Json<Revert>) -> Ans
         let next = next_ring(&ring, &change)?;
         return Plan::preview(&api, &ring, next.as_ref()).await;
     }
-    let (ring, changed) = propose(&api, &by, ring, change).await?;
+    let (ring, changed) = propose_on_latest(&api, &by, &change).await?;
     Plan::of(&ring, changed).answer(&api, &ring).await
 }
 
@@ -178,7 +180,19 @@ struct Cancel {
 }
 
 async fn cancel(api: Api, by: ActingOperator, Json(wanted): Json<Cancel>) -> Answer {
-    let ring = api.ring()?;
+    let meant = api.ring()?;
+    on_latest_ring(&api, async |ring| {
+        let is_same_move = ring.is_moving() && ring.move_epoch() == meant.move_epoch();
+        if ring.epoch != meant.epoch && !is_same_move {
+            let why = "the move has ended meanwhile, or another one has begun; see `quorate cluster transfers`";
+            return Err(Code::ChangeRefused.about(why));
+        }
+        cancel_move(&api, &by, ring, &wanted).await
+    })
+    .await
+}
+
+async fn cancel_move(api: &Api, by: &ActingOperator, ring: Arc<Ring>, wanted: &Cancel) -> Answer {
     let all = api.node.survey(ClusterQuery::transfers);
     let (all, burdens) = try_join(all, api.node.survey(ClusterQuery::burdens)).await?;
     let transfers = all.iter().filter_map(|(_, transfers)| transfers.as_ref());
@@ -191,7 +205,7 @@ async fn cancel(api: Api, by: ActingOperator, Json(wanted): Json<Cancel>) -> Ans
             PlanError::Flipped
         )));
     }
-    apply_or_preview(&api, &by, ring, Change::Cancel, wanted.dry_run).await
+    apply_or_preview(api, by, ring, Change::Cancel, wanted.dry_run).await
 }
 
 #[derive(Debug, Deserialize)]
@@ -209,8 +223,8 @@ async fn steer(
     Json(about): Json<SteerRequest>,
     down: bool,
 ) -> Answer {
-    let (ring, node) = (api.ring()?, about.node);
-    apply_or_preview(&api, &by, ring, Change::Steer { node, down }, about.dry_run).await
+    let node = about.node;
+    apply_on_latest(&api, &by, &Change::Steer { node, down }, about.dry_run).await
 }
 
 async fn rules(api: Api) -> Answer {
@@ -241,13 +255,12 @@ async fn expire(api: Api, by: ActingOperator, Json(wanted): Json<Expire>) -> Ans
             to 100 years";
         return Err(Code::FieldInvalid.about(why));
     }
-    let ring = api.ring()?;
     let rule = ExpiryRule {
         prefix,
         default,
         max,
     };
-    apply_or_preview(&api, &by, ring, Change::Expiry(rule), dry_run).await
+    apply_on_latest(&api, &by, &Change::Expiry(rule), dry_run).await
 }
 
 async fn transfers(api: Api) -> Answer {
@@ -373,88 +386,4 @@ fn refuse_loss(
     Err(Code::DataLossNotAccepted.saying(format!(
         "{risk}. To proceed, pass --accept-data-loss, or set accept_data_loss in the request"
     )))
-}
-
-/// Applies a change, or shows its result in a dry run.
-async fn apply_or_preview(
-    api: &Api,
-    by: &ActingOperator,
-    ring: Arc<Ring>,
-    change: Change,
-    dry_run: bool,
-) -> Answer {
-    if dry_run {
-        let next = next_ring(&ring, &change)?;
-        let moving = next.as_ref().unwrap_or(&ring).moving();
-        return Ok(change_answer(&ring, next.is_some(), moving, true));
-    }
-    let (ring, changed) = propose(api, by, ring, change).await?;
-    Ok(change_answer(&ring, changed, ring.moving(), false))
-}
-
-fn change_answer(ring: &Ring, changed: bool, moving: usize, dry_run: bool) -> HttpResponse {
-    let mut made = json!({"epoch": ring.epoch, "changed": changed, "moving": moving});
-    mark_dry_run(&mut made, dry_run);
-    line(&made)
-}
-
-/// Proposes a change, unless it is already in effect. Returns the ring in force afterwards, and
-/// whether it has changed.
-async fn propose(
-    api: &Api,
-    by: &ActingOperator,
-    ring: Arc<Ring>,
-    change: Change,
-) -> Result<(Arc<Ring>, bool), ApiError> {
-    let event = change_event(&change);
-    propose_as(api, by, ring, change, event).await
-}
-
-/// Like `propose`, but the caller supplies the event that records the change.
-pub(super) async fn propose_as(
-    api: &Api,
-    ActingOperator(by): &ActingOperator,
-    ring: Arc<Ring>,
-    change: Change,
-    event: Option<ClusterEvent>,
-) -> Result<(Arc<Ring>, bool), ApiError> {
-    let Some(wanted) = next_ring(&ring, &change)? else {
-        return Ok((ring, false));
-    };
-    strong::keep_huge_keys(api, &ring, &wanted).await?;
-    // The act must precede its effects, which other members may record before the proposal has ended.
-    let began = api.node.boards.time().estimate();
-    let proposed = api.node.propose(ring.epoch, change).await?;
-    let ring = api.ring()?;
-    // Another proposer may have completed this change.
-    let is_made = (ring.epoch, ring.hash()) == (wanted.epoch, wanted.hash());
-    let record = |remark: &str| {
-        if let Some(mut event) = event {
-            event.text += remark;
-            event.time_ms = began;
-            event.epochs = Some((wanted.epoch, wanted.epoch));
-            api.node.record_act(event, by);
-        }
-    };
-    match proposed {
-        Err(Loss::WrongEpoch { current }) if !is_made => Err(ring_changed(current)),
-        Err(Loss::CannotFollow(why)) if !is_made => Err(Code::ChangeRefused.about(why)),
-        Err(loss) if !is_made => {
-            // Another member may still complete the change, and would not know who has asked for it.
-            record(" (only asked for; the members did not agree in time)");
-            let message = format!(
-                "The members did not agree: {loss}. A change needs a majority of the members: start those that `quorate status` names, and repeat the command"
-            );
-            Err(ApiError::new(Code::NotAgreed, message, Applied::Unknown))
-        }
-        Ok(_) | Err(_) => {
-            record("");
-            Ok((ring, true))
-        }
-    }
-}
-
-fn ring_changed(epoch: u64) -> ApiError {
-    let message = format!("The ring has changed to epoch {epoch}: review the plan again");
-    Code::RingChanged.saying(message)
 }

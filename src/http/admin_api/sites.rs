@@ -1,18 +1,25 @@
 //! `/sites`: the links to other sites, and the changes of their list. Each change answers with the status.
 
+use std::sync::Arc;
+use std::time::Duration;
+
 use actix_web::http::uri::Authority;
 use actix_web::web;
 use serde::Deserialize;
+use tokio::time::sleep;
 
 use super::api::{ActingOperator, Answer, Api, Json, resource};
 use super::cluster::plan::next_ring;
-use super::cluster::propose_as;
+use super::cluster::proposing::{on_latest_ring, propose_as};
 use crate::dynamo::key::{MAX_KEY_BYTES, fmix64};
-use crate::dynamo::ring::{Change, Level};
+use crate::dynamo::ring::{Change, Level, Ring};
 use crate::dynamo::sites::{Linking, SharedPrefixes, SiteChange, SiteChangeError, SiteName};
 use crate::http::answer::line;
 use crate::http::api_error::{ApiError, Code};
 use crate::verdict::site_event;
+
+/// How long a ring that another member has may take to reach this node.
+const RING_ARRIVAL: Duration = Duration::from_millis(500);
 
 /// Mounts the routes.
 pub(super) fn configure(config: &mut web::ServiceConfig) {
@@ -184,7 +191,18 @@ async fn home(api: Api, by: ActingOperator, Json(wanted): Json<SetHomeRequest>) 
 }
 
 async fn apply(api: Api, by: ActingOperator, change: SiteChange, dry_run: bool) -> Answer {
-    let ring = api.ring()?;
+    let attempt = async |ring| apply_to(&api, &by, ring, change.clone(), dry_run).await;
+    on_latest_ring(&api, attempt).await?;
+    status(api).await
+}
+
+async fn apply_to(
+    api: &Api,
+    by: &ActingOperator,
+    ring: Arc<Ring>,
+    change: SiteChange,
+    dry_run: bool,
+) -> Result<(), ApiError> {
     let before = ring.membership.linking.as_deref();
     let event = Some(site_event(&change));
     let removes_home = matches!(change, SiteChange::Home(_, None));
@@ -199,9 +217,9 @@ async fn apply(api: Api, by: ActingOperator, change: SiteChange, dry_run: bool) 
     }
     if before != Some(&next) && !dry_run {
         next.renew(fmix64(ring.hash().0 ^ getrandom::u64().unwrap_or_default()));
-        propose_as(&api, &by, ring, Change::Link(next.into()), event).await?;
+        propose_as(api, by, ring, Change::Link(next.into()), event).await?;
     }
-    status(api).await
+    Ok(())
 }
 
 fn refused(why: impl std::fmt::Display) -> ApiError {
@@ -215,7 +233,18 @@ async fn check_members(api: &Api) -> Result<(), ApiError> {
             "all members must run this release; `quorate status` names the older ones",
         ));
     }
-    let survey = api.node.sites.survey().await?;
+    let survey = on_latest_ring(api, async |ring| {
+        let survey = api.node.sites.survey().await?;
+        // A member that has a newer ring seems silent.
+        if !survey.silent.is_empty() {
+            sleep(RING_ARRIVAL).await;
+            if api.ring()?.epoch != ring.epoch {
+                return Err(Code::RingChanged.into());
+            }
+        }
+        Ok(survey)
+    })
+    .await?;
     if let Some(silent) = survey.silent.first() {
         return Err(refused(format!(
             "{silent} does not answer; start it, or remove it from the cluster"

@@ -3,6 +3,7 @@
 use serde_json::{Value, json};
 
 use super::{TIME, commit, operator, owned_by};
+use crate::support::sites::TestSite;
 use crate::support::{Cluster, eventually};
 
 /// The operators commit different changes for the same epoch. One succeeds, and the other is shown
@@ -52,6 +53,30 @@ fn of_two_operators_who_commit_at_once_one_gets_the_epoch() {
         .map(|members| members.iter().map(|m| m["weight"].clone()).collect())
         .unwrap_or_default();
     assert_eq!(weights, [json!(1), json!(1), json!(2), json!(1)]);
+}
+
+/// The three commands of each step ask for the same epoch.
+#[test]
+#[ignore = "make test"]
+fn changes_without_a_plan_are_all_made_although_they_meet() {
+    let site = TestSite::start("eu", 3, &[]);
+    site.cluster.wait_in_contact();
+    let steps = [
+        "cluster down n3|expiry set a --max 1h|site create eu --share x/",
+        "cluster up n3|cache set b --size 1GiB|strong set c",
+        "cluster weight n2 2|site home x/ eu|cluster down n1",
+    ];
+    for step in steps {
+        std::thread::scope(|scope| {
+            for (node, words) in site.cluster.nodes.iter().zip(step.split('|')) {
+                scope.spawn(move || {
+                    let words: Vec<_> = words.split(' ').chain(["--timeout", "60"]).collect();
+                    let (code, out, err) = node.command_line(&words);
+                    assert_eq!(code, 0, "{words:?}: {out}{err}");
+                });
+            }
+        });
+    }
 }
 
 /// The first commit starts a move to a member that the second commit excludes with `--without`.

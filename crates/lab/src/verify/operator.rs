@@ -306,11 +306,10 @@ pub(super) async fn steer(cluster: &Cluster, node: usize, is_down: bool) -> bool
         "/cluster/up"
     };
     let about = json!({"node": cluster.name(node)});
-    send_until_taken(&cluster.admin(node), "POST", path, &about).await
+    send(&cluster.admin(node), "POST", path, &about).await
 }
 
-/// Repeats a request that is safe to repeat. A node refuses it while it starts, or if another change of the ring
-/// comes first. Returns `false` on a timeout.
+/// Repeats a request that is safe to repeat. A node refuses it while it starts. Returns `false` on a timeout.
 pub(super) async fn send_until_taken(
     admin: &str,
     method: &'static str,
@@ -420,11 +419,11 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_request_that_meets_another_change_of_the_ring_is_repeated() {
+    async fn a_setting_that_a_starting_node_refuses_is_repeated() {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let admin = listener.local_addr().unwrap().to_string();
         std::thread::spawn(move || {
-            for status in [409, 200] {
+            for status in [503, 200] {
                 let (mut stream, _) = listener.accept().unwrap();
                 assert!(stream.read(&mut [0; 4096]).unwrap() > 0);
                 let answer = format!("HTTP/1.1 {status} X\r\ncontent-length: 2\r\n\r\n{{}}");
@@ -433,7 +432,7 @@ mod tests {
                 drop(stream.read_to_end(&mut Vec::new()));
             }
         });
-        assert!(send_until_taken(&admin, "POST", "/cluster/up", &json!({})).await);
+        assert!(send_until_taken(&admin, "PUT", "/background", &json!({})).await);
     }
 
     #[tokio::test(start_paused = true)]

@@ -4,8 +4,9 @@ use bytes::Bytes;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
+use super::answered;
 use super::plan::{mark_dry_run, next_ring};
-use super::{answered, propose};
+use super::proposing::propose_on_latest;
 use crate::actors::handles::cluster_query::ClusterQuery;
 use crate::dynamo::eviction::CacheFigures;
 use crate::dynamo::key::{MAX_KEY_BYTES, PARTITIONS, further_databases};
@@ -109,7 +110,7 @@ pub(super) async fn change(
 ) -> Answer {
     let (change, ring) = (wanted.to_change()?, api.ring()?);
     if !wanted.dry_run {
-        let (ring, changed) = propose(&api, &by, ring, change).await?;
+        let (ring, changed) = propose_on_latest(&api, &by, &change).await?;
         return Ok(line(&json!({"epoch": ring.epoch, "changed": changed})));
     }
     let next = next_ring(&ring, &change)?;

@@ -6,17 +6,17 @@ use actix_web::web;
 use serde::Deserialize;
 use serde_json::json;
 
+use super::answered;
 use super::cache::cache_of;
 use super::plan::{mark_dry_run, next_ring};
-use super::{answered, propose};
-use crate::actors::handles::cluster_query::{Answers, ClusterQuery};
+use super::proposing::propose_on_latest;
+use crate::actors::handles::cluster_query::Answers;
 use crate::actors::peers::client::PeerClient;
 use crate::dynamo::key::MAX_KEY_BYTES;
 use crate::dynamo::ring::{Change, Ring, SCRIPTS_RECORD, Strength};
 use crate::http::admin_api::api::{ActingOperator, Answer, Api, Json};
 use crate::http::answer::line;
-use crate::http::api_error::{ApiError, Code};
-use crate::text::printable;
+use crate::http::api_error::Code;
 use crate::verdict::{StrongPrefix, awaited_steps};
 use crate::wire::figures::Figures;
 
@@ -97,7 +97,7 @@ pub(super) async fn change(
     };
     let ring = api.ring()?;
     if !wanted.dry_run {
-        let (ring, changed) = propose(&api, &by, ring, change).await?;
+        let (ring, changed) = propose_on_latest(&api, &by, &change).await?;
         return Ok(line(&json!({"epoch": ring.epoch, "changed": changed})));
     }
     let next = next_ring(&ring, &change)?;
@@ -126,27 +126,6 @@ pub(super) async fn change(
     });
     mark_dry_run(&mut shown, true);
     Ok(line(&shown))
-}
-
-/// Refuses a ring under which a huge key would be ordinary or shared, since such keys are merged and sent whole.
-pub(super) async fn keep_huge_keys(api: &Api, ring: &Ring, next: &Ring) -> Result<(), ApiError> {
-    let (old, new) = (&ring.membership, &next.membership);
-    if !ring.has_strong_rules()
-        || (&old.strong, &old.caches, &old.linking) == (&new.strong, &new.caches, &new.linking)
-    {
-        return Ok(());
-    }
-    let huge = api.node.survey(ClusterQuery::huge_keys).await?;
-    let mut blocking = huge
-        .iter()
-        .filter(|key| ring.lets_grow(key) && !next.lets_grow(key));
-    blocking.next().map_or(Ok(()), |key| {
-        Err(Code::ChangeRefused.about(format!(
-            "the key {} has more than 100 000 entries or 8 MiB, so it must stay strong and in one site. Shorten or delete each such \
-             key under this prefix, and repeat the command",
-            printable(&String::from_utf8_lossy(key))
-        )))
-    })
 }
 
 #[cfg(test)]

@@ -3,6 +3,7 @@
 mod again;
 mod dry;
 mod loss;
+mod overtaken;
 
 use std::collections::BTreeSet;
 

@@ -7,7 +7,7 @@ use crate::dynamo::ring::{Departure, Member, MemberChange, PlanError, Ring};
 use crate::http::api_error::{ApiError, Code, excerpt};
 
 /// A change that is to be staged.
-#[derive(Debug, Deserialize)]
+#[derive(Debug, Clone, Deserialize)]
 #[serde(tag = "change", rename_all = "lowercase", deny_unknown_fields)]
 pub(super) enum WantedChange {
     Leave {

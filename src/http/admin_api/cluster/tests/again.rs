@@ -4,11 +4,15 @@ use actix_web::dev::ServerHandle;
 use actix_web::test::{TestRequest, call_service, init_service, read_body_json};
 use serde_json::{Value, json};
 
+use crate::actors::ring::ring_keeper::Accept;
+use crate::dynamo::fixture::id;
+use crate::dynamo::membership::promise::{AcceptReply, Ballot, Proposal};
 use crate::dynamo::ring::{Change, Member, MemberChange, Ring, plan};
 use crate::http::admin_api::tests::api_of;
 use crate::http::admin_api::{AdminApi, app};
 use crate::testing::fake::member;
 use crate::testing::fake_node::{FakeNode, ring_of, socket};
+use crate::wire::membership::VoteCall;
 
 /// An address without a listener.
 pub(super) const NOWHERE: &str = "127.0.0.1:1";
@@ -55,6 +59,21 @@ impl Four {
     pub(super) async fn change(&self, change: &Change) {
         let next = plan(Some(&self.ring()), change).unwrap();
         self.install(next).await;
+    }
+
+    /// Makes the members accept a change whose proposer has then died. The next proposer must finish it first.
+    pub(super) async fn accept(&self, change: Change) {
+        let next = plan(Some(&self.ring()), &change).unwrap();
+        let hash = next.hash();
+        let call = VoteCall {
+            epoch: next.epoch,
+            ballot: Ballot::above(None, id("b")),
+            proposal: Proposal { change, hash },
+        };
+        for node in &self.nodes {
+            let vote = node.ring_keeper.send(Accept(call.clone())).await;
+            assert!(matches!(vote, Ok(Ok(AcceptReply::Accepted))), "{vote:?}");
+        }
     }
 
     pub(super) async fn post(&self, path: &str, body: &Value) -> (u16, Value) {
