@@ -189,13 +189,10 @@ check "the counter is back" prints "$visits" redis 10.0.0.2 get visits
 check "a write that the base lacks" prints OK redis 10.0.0.2 set later 1
 check "the backup has it" eventually followed redis/0/later
 follow 'Try a restore'
-undo=$(grep -o 'quorate undo .*' "$work/typed.log")
 for node in $nodes; do ssh "$node" systemctl stop quorate; done
 for node in $nodes; do restore_machine "$node"; done
 check "the restored nodes are healthy" eventually all_are_healthy
-check "they lack the write" prints 0 redis 10.0.0.2 exists later
-check "the undo that the restore has printed" eval "$undo --yes"
-check "the write is back" prints 1 redis 10.0.0.2 get later
+check "they have the write" prints 1 redis 10.0.0.2 get later
 
 ssh 10.0.0.3 systemctl stop quorate
 follow 'Replace a machine'

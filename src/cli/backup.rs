@@ -8,6 +8,7 @@ mod follow_log;
 pub(super) mod manifest;
 mod members;
 pub(super) mod round_files;
+pub(super) mod shortfall;
 pub(super) mod source;
 mod status;
 pub(super) mod timeline;
@@ -50,7 +51,7 @@ pub(super) struct Args {
     /// Leave out these members. Writes that only they hold will be missing
     #[arg(long, value_name = "NAME,…", value_delimiter = ',', value_parser = node_name)]
     without: Vec<NodeId>,
-    /// Go on adding the changed keys until Ctrl-C or SIGTERM, for export --at and quorate undo
+    /// Go on adding the changed keys until Ctrl-C or SIGTERM, for restore, export --at and quorate undo
     #[arg(long)]
     follow: bool,
     /// How far back it must be possible to go: 12h, 7d

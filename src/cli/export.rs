@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 
 use serde_json::json;
 
+use super::backup::shortfall::BackupShortfall;
 use super::backup::source::BackupSource;
 use super::endpoints::{EndpointArgs, RetryingClient};
 use super::failure::CliError;
@@ -127,7 +128,9 @@ pub(super) async fn run(mut args: Args, streams: &mut Streams<'_>) -> Result<(),
     backup.describe(&args.range.prefix, out.streams.stderr)?;
     let losses = from_backup::export(&backup, |key| args.wants(key) && *key > *after, &mut out)?;
     out.finish()?;
-    losses.check()
+    losses.check()?;
+    let nodes = &backup.base.manifest.nodes;
+    BackupShortfall::of(&backup, nodes, |key| args.wants(key))?.check("All else was exported")
 }
 
 /// Exports a prefix of a backup to a file, but only names its huge keys. Fails if the backup lacks any of its keys.

@@ -1,17 +1,21 @@
 //! `quorate restore`: makes data directories from a backup, or only verifies it.
 
+mod rounds;
+
+use std::cell::RefCell;
 use std::path::PathBuf;
 
 use serde_json::{Map, json};
 
 use super::backup::manifest::{BackedUpNode, Manifest, show_progress};
+use super::backup::shortfall::BackupShortfall;
 use super::backup::source::BackupSource;
 use super::cluster::node_name;
 use super::failure::CliError;
+use super::past_time::PastTime;
 use crate::dynamo::node_id::NodeId;
-use crate::storage::Restoration;
+use crate::storage::{Engine, Restoration};
 use crate::terminal::{OutputArgs, Progress, Streams};
-use crate::text::quoted;
 
 /// The arguments of `restore`.
 #[derive(Debug, clap::Args)]
@@ -28,6 +32,9 @@ pub(super) struct Args {
     /// Only verify the backup; write nothing
     #[arg(long, group = "action")]
     check: bool,
+    /// Restore a backup that follows as of this time: 10m, 14:05 or 2027-01-02T03:04:05Z [default: its last round]
+    #[arg(long = "at", value_name = "TIME", value_parser = PastTime::parse)]
+    time: Option<PastTime>,
     /// Only these nodes; the files of the others are not needed [default: all]
     #[arg(long, value_name = "NAME,…", value_delimiter = ',', value_parser = node_name)]
     node: Vec<NodeId>,
@@ -38,9 +45,11 @@ pub(super) struct Args {
     output: OutputArgs,
 }
 
-/// Restores all chosen nodes or none.
+/// Restores all chosen nodes or none. If the backup lacks some changes, it restores the rest and then fails.
 pub(super) fn run(args: &Args, streams: &mut Streams<'_>) -> Result<(), CliError> {
-    let source = BackupSource::open(&args.backup, None, None)?;
+    let time = args.time.as_ref();
+    time.map_or(Ok(()), |time| time.explain(streams.stderr))?;
+    let source = BackupSource::open(&args.backup, time, None)?;
     let (backup, manifest) = (&source.base, &source.base.manifest);
     let nodes = args.nodes(manifest)?;
     let heads: Vec<_> = manifest.nodes.iter().map(|n| n.head.clone()).collect();
@@ -48,46 +57,38 @@ pub(super) fn run(args: &Args, streams: &mut Streams<'_>) -> Result<(), CliError
     let (mut files, mut targets) = (Vec::new(), Vec::new());
     for node in &nodes {
         files.push(backup.items(node)?);
-        let name = &node.head.node;
-        let below = args.to.as_ref().map(|dir| dir.join(name.as_str()));
-        let target = below.or_else(|| args.data_dir.clone()).map(|path| {
-            Restoration::begin(&path, name, std::process::id()).map(|begun| (begun, path))
-        });
-        targets.push(target.transpose()?);
+        targets.push(args.begin(&node.head.node)?);
     }
+    source.describe("", streams.stderr)?;
+    let mut shortfall = BackupShortfall::of(&source, nodes.iter().copied(), |_| true)?;
+    shortfall.note_rules(&source);
     let expected = nodes.iter().map(|n| n.totals.items()).sum();
-    let (mut done, mut progress) = (0, Progress::begin());
+    let mut progress = Progress::begin();
+    let shown = RefCell::new((0, &mut progress, &mut *streams));
+    let advance = |records: usize| {
+        let (done, progress, streams) = &mut *shown.borrow_mut();
+        *done += records as u64;
+        Ok::<_, CliError>(show_progress(progress, *done, expected, streams)?)
+    };
     let mut more = Map::from_iter([("backup".to_owned(), json!(args.backup.to_string_lossy()))]);
-    for (file, target) in files.into_iter().zip(&targets) {
-        let mut blocks = file.map(|items| {
-            let items = items?;
-            done += items.len() as u64;
-            show_progress(&mut progress, done, expected, streams)?;
-            Ok::<_, CliError>(items)
-        });
+    if let Some(time) = source.complete_until() {
+        more.insert("complete_until".to_owned(), time.to_string().into());
+    }
+    for ((file, target), node) in files.into_iter().zip(&targets).zip(&nodes) {
+        let mut blocks = file.map(|items| items.and_then(|it| advance(it.len()).map(|()| it)));
         let Some((restoration, _)) = target else {
             blocks.try_for_each(|items| items.map(drop))?;
             continue;
         };
-        let cluster = restoration.fill(blocks, &heads, args.separate.as_ref())?;
+        let amend = |engine: &dyn Engine| {
+            rounds::apply(&source, &shortfall.huge, (engine, &node.head.node), advance)
+        };
+        let cluster = restoration.fill(blocks, amend, &heads, args.separate.as_ref())?;
         more.insert("cluster".to_owned(), cluster.to_string().into());
     }
     progress.end(streams.stderr)?;
     if args.check {
-        source.read_rounds(|_| Ok(()))?;
-        if let Some(time) = source.last_round() {
-            writeln!(
-                streams.stderr,
-                "the rounds from this base up to {time} are intact too"
-            )?;
-        }
-    } else if let Some(time) = source.last_round() {
-        writeln!(
-            streams.stderr,
-            "this is the latest base, without the later changes. To add them when the cluster \
-            runs: quorate undo {} --all --at {time} --after-restore",
-            quoted(&args.backup.to_string_lossy())
-        )?;
+        shortfall.check("The rest is intact")?;
     }
     let mut paths = Vec::new();
     for target in targets {
@@ -95,10 +96,22 @@ pub(super) fn run(args: &Args, streams: &mut Streams<'_>) -> Result<(), CliError
         paths.push(finished.transpose()?);
     }
     let shown = nodes.into_iter().zip(paths.iter().map(Option::as_deref));
-    manifest.report(shown.collect(), more.into(), args.output, streams)
+    let reported = manifest.report(shown.collect(), more.into(), args.output, streams);
+    // A loss matters more than a closed pipe, so it is reported first.
+    shortfall.check("All else was restored, and the nodes can start")?;
+    reported
 }
 
 impl Args {
+    /// Locks the data directory of a node; `None` with `--check`.
+    fn begin(&self, name: &NodeId) -> Result<Option<(Restoration, PathBuf)>, CliError> {
+        let below = self.to.as_ref().map(|dir| dir.join(name.as_str()));
+        let target = below.or_else(|| self.data_dir.clone()).map(|path| {
+            Restoration::begin(&path, name, std::process::id()).map(|begun| (begun, path))
+        });
+        Ok(target.transpose()?)
+    }
+
     /// The chosen nodes of the backup.
     fn nodes<'a>(&self, manifest: &'a Manifest) -> Result<Vec<&'a BackedUpNode>, CliError> {
         let names: Vec<&str> = manifest

@@ -54,7 +54,7 @@ pub(super) struct Args {
     /// Also put strong keys back, although their ids then repeat and their locks return
     #[arg(long)]
     with_strong: bool,
-    /// Add the rounds to a cluster that was just restored, and delete the keys of the caches that they left out
+    /// Add the rounds to a cluster that was restored from a base alone, and delete the keys of the caches that they left out
     #[arg(long, requires = "time", conflicts_with = "only_missing")]
     after_restore: bool,
     /// The new file for the values that are replaced [default: quorate-undo-TIME.jsonl]
@@ -76,7 +76,12 @@ pub(super) async fn run(args: Args, streams: &mut Streams<'_>) -> Result<(), Cli
     let wanted = args.wanted(streams).await?;
     let plan = UndoPlan::compare(&wanted, &args.at, streams.stderr).await?;
     let shown = (plan.show(wanted.scope, streams.data)).and_then(|()| streams.data.flush());
-    if plan.count() == 0 || args.dry_run {
+    if args.dry_run {
+        return Ok(shown?);
+    }
+    let completeness = plan.check_complete();
+    if plan.count() == 0 {
+        completeness?;
         return Ok(shown?);
     }
     // Other commands treat a closed pipe as success. Here it must be an error, because the undo has not run.
@@ -85,7 +90,8 @@ pub(super) async fn run(args: Args, streams: &mut Streams<'_>) -> Result<(), Cli
     if !args.yes {
         confirm_reversible(&plan.question(), UNCHANGED, streams)?;
     }
-    carry_out(&args, &wanted, plan, streams).await
+    carry_out(&args, &wanted, plan, streams).await?;
+    completeness
 }
 
 async fn carry_out(

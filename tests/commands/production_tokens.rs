@@ -7,7 +7,7 @@ use quorate::wire::findings::FindingKind;
 use serde_json::Value;
 
 use crate::support::Cluster;
-use crate::support::advice::{advised, typed};
+use crate::support::advice::typed;
 use crate::support::connection::Connection;
 use crate::support::following::FollowedBackup;
 use crate::support::tools::quorate;
@@ -130,7 +130,7 @@ fn the_operator_sees_the_usage_a_hot_key_by_name_and_the_keys_of_the_console() {
 
 #[test]
 #[ignore = "make test"]
-fn the_undo_that_a_restore_prints_runs_with_the_tokens_of_the_production_page() {
+fn a_restore_and_an_undo_run_with_the_tokens_of_the_production_page() {
     let mut production = Production::start();
     production.typed("quorate put before 1");
     production.typed(&format!("backup=daily && {}", page_line("quorate backup")));
@@ -138,22 +138,24 @@ fn the_undo_that_a_restore_prints_runs_with_the_tokens_of_the_production_page() 
     backup.dir.set_file_name("quorate-backup");
     let follower = backup.follow("--token-file backup.token");
     production.typed("quorate put after 2");
-    backup.caught_up();
+    let time = backup.caught_up();
     drop(follower);
 
     production.cluster.kill_all();
-    let said = production.typed(page_line("quorate restore quorate-backup"));
+    production.typed(page_line("quorate restore quorate-backup"));
     let restored = production.cluster.dir.path().join("restored/n1");
     let node = &mut production.cluster.nodes[0];
     node.data = restored;
     node.spawn();
     node.wait_ready(SOON);
-    assert!(!production.typed("quorate export").contains(r#""after""#));
+    assert!(production.typed("quorate get after").starts_with('2'));
+    production.typed("quorate delete before");
 
     // The flag answers the question that the command would ask on a terminal.
-    production.typed(&format!("{} --yes", advised(&said, "quorate undo")[0]));
+    production.typed(&format!(
+        "quorate undo quorate-backup --all --at {time} --yes"
+    ));
     assert!(production.typed("quorate get before").starts_with('1'));
-    assert!(production.typed("quorate get after").starts_with('2'));
 }
 
 #[test]

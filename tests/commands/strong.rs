@@ -160,13 +160,13 @@ fn an_undo_skips_strong_keys_and_neither_it_nor_an_import_makes_siblings() {
     lines(&json!([5]), &json!([5]));
     commands.run(0, "import lines --existing replace");
 
-    let shown = commands.run(0, "undo DIR --all -y --save first").0;
+    let shown = commands.run(1, "undo DIR --all -y --save first").0;
     assert!(
         shown.contains("strong: s:id, s:pair") && shown.contains("add --with-strong"),
         "{shown}"
     );
     assert_eq!(["plain", "s:id"].map(values), [[1], [5]]);
-    let (shown, said) = commands.run(0, "undo DIR --all -y --with-strong --save second");
+    let (shown, said) = commands.run(1, "undo DIR --all -y --with-strong --save second");
     assert!(shown.contains("stop the workers"), "{shown}");
     assert!(shown.contains("had several values: s:pair"), "{shown}");
     assert!(said.contains("quorate undo second --with-strong"), "{said}");

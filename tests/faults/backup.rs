@@ -2,6 +2,7 @@
 
 mod exports;
 mod refusals;
+mod rounds;
 mod strong;
 
 use std::path::Path;

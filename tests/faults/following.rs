@@ -240,7 +240,7 @@ fn a_follower_that_has_missed_changes_claims_no_time_until_it_has_a_new_base() {
     follower.signal(Signal::TERM);
     follower.ends(0, &["stopped; the backup is complete up to"]);
 
-    backup.refuses(0, "restore DIR --to restored", "quorate undo");
+    backup.refuses(0, "restore DIR --to restored", "the keys as of");
     let stranger = Cluster::start(1);
     let admin = &stranger.nodes[0].admin;
     backup.refuses(

@@ -314,7 +314,7 @@ fn a_record_beyond_one_request_goes_back_and_its_later_copies_are_announced_as_l
         &[json!({"key": "large", "value": ["small"]})],
     );
     backup.caught_up();
-    let (_, said) = backup.export("--backup DIR");
+    let (_, said) = backup.run(1, "export --backup DIR");
     assert!(
         said.contains("1 large key, such as large, may be up to a minute older"),
         "{said}"

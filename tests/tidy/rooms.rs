@@ -257,7 +257,9 @@ pub(crate) fn owners(source: &Source) -> Vec<String> {
     let mut out = Vec::new();
     let room = source.room().unwrap_or("");
     let keeps_store = path.starts_with("src/actors/store/store_keeper");
-    if path.starts_with("src/") && !keeps_store && code.contains(".commit(") {
+    // No node can open a store while it is being restored.
+    let restores = path.starts_with("src/cli/restore/");
+    if path.starts_with("src/") && !keeps_store && !restores && code.contains(".commit(") {
         out.push(format!("{path}: only the store keeper commits"));
     }
     let stores = code.contains(".store(") || code.contains(".rcu(") || code.contains(".swap(");

@@ -54,6 +54,8 @@ pub(super) struct BaseStart {
     pub(super) began: Stamp,
     /// The cached keys that the rounds were leaving out when the base began.
     pub(super) caches: CachedKeys,
+    /// The digest of the rules when the base began.
+    pub(super) rules: Option<u32>,
     /// The number of the first round since the base began.
     pub(super) first: u64,
 }
@@ -86,6 +88,7 @@ impl BaseKeeper {
                 name: last.base.clone()?,
                 began: Stamp(first.began),
                 caches: first.caches.clone(),
+                rules: first.rules,
                 first: last.first,
             })
         });
@@ -172,12 +175,13 @@ impl BaseKeeper {
     }
 
     /// Whether a new base should begin. A change of the cached keys also requires one, because the rounds lack the
-    /// earlier changes of keys that they used to leave out.
-    pub(super) fn is_due(&self, caches: &CachedKeys, time: RoundTime) -> bool {
+    /// earlier changes of keys that they used to leave out. So does a change of the rules, which no round holds.
+    pub(super) fn is_due(&self, caches: &CachedKeys, rules: Option<u32>, time: RoundTime) -> bool {
         let is_fresh = |base: &BaseStart| {
             base.began > earlier(time.steady, self.keep.min(BASE_EVERY))
                 && earlier(base.began, BASE_EVERY) < time.now
                 && base.caches.has_same_keys(caches)
+                && (rules.is_none() || rules == base.rules)
         };
         let is_free = self.taking.is_none() && Instant::now() >= self.next_attempt;
         is_free && !self.current.as_ref().is_some_and(is_fresh)

@@ -22,9 +22,9 @@ use crate::cli::pages::shown;
 use crate::cli::records::duration;
 use crate::client::Request;
 use crate::clock::{Stamp, millis, stamp};
-use crate::dynamo::node_id::NodeId;
 use crate::dynamo::ring::CachedKeys;
 use crate::terminal::Progress;
+use crate::text::counted;
 use crate::wire::export::KeyName;
 use crate::wire::rounds::{FlushRecord, MergedStates, ROUND_KEYS};
 use crate::wire::state::is_excerpt;
@@ -145,6 +145,13 @@ impl<'a> Follower<'a> {
         let damage = self.last.damage_warning().map(|it| format!(", but {it}"));
         let damage = damage.unwrap_or_default();
         self.log.say(format!("stopped; {state}{damage}"));
+        if let Some(first) = self.last.postponed.first() {
+            let keys = counted(self.last.postponed.len(), "large key");
+            self.log.say(format!(
+                "warning: the last changes of {keys}, such as {}, are copied only after the next start",
+                shown(first)
+            ));
+        }
     }
 
     /// Runs the rounds. Logs when the backup has caught up, and each new reason why it is falling behind.
@@ -206,8 +213,8 @@ impl<'a> Follower<'a> {
             .unwrap_or_default();
         self.note(&mut changed, &caches).await?;
         self.remove_old_files(time);
-        if self.bases.is_due(&caches, time) {
-            self.begin_base(now, caches.clone(), &changed.silent)?;
+        if self.bases.is_due(&caches, changed.cluster.rules, time) {
+            self.begin_base(now, caches.clone(), &changed)?;
         } else if self.writer.is_none() {
             self.begin_files(now)?;
         }
@@ -223,6 +230,7 @@ impl<'a> Follower<'a> {
             base: self.bases.current().map(|base| base.name.clone()),
             cursor: changed.cursor,
             caches,
+            rules: changed.cluster.rules,
             postponed: postponed.iter().map(|key| KeyName::of(key)).collect(),
             flushes: self.flushes.difference(&self.recorded).cloned().collect(),
             ..Round::default()
@@ -255,10 +263,10 @@ impl<'a> Follower<'a> {
         &mut self,
         began: Stamp,
         caches: CachedKeys,
-        silent: &[NodeId],
+        changed: &ChangedKeys,
     ) -> Result<(), CliError> {
         let (name, first) = (self.begin_files(began)?, self.last.number + 1);
-        let without = [&self.args.without, silent].concat();
+        let without = [&self.args.without[..], &changed.silent].concat();
         let left_out: String = without
             .iter()
             .flat_map(|id| [", without ", id.as_str()])
@@ -269,6 +277,7 @@ impl<'a> Follower<'a> {
                 name,
                 began,
                 caches,
+                rules: changed.cluster.rules,
                 first,
             },
             self.args.admin.with_more(&self.admins),

@@ -165,9 +165,10 @@ fn show(report: &Value, streams: &mut Streams<'_>) -> io::Result<()> {
     }
     let row = |node: &Value| columns.iter().map(|name| cell(node.get(name))).collect();
     table(streams.data, &with_head(&head, nodes.iter().map(row)))?;
-    let [cluster, started] = ["cluster", "started"].map(|name| cell(report.get(name)));
+    let cluster = cell(report.get("cluster"));
+    let time = cell(report.get("complete_until").or(report.get("started")));
     let state = if is_restored { "restored" } else { "complete" };
-    writeln!(streams.data, "{state}: cluster {cluster} as of {started}")
+    writeln!(streams.data, "{state}: cluster {cluster} as of {time}")
 }
 
 impl BackupDirectory {

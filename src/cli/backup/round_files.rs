@@ -184,6 +184,25 @@ impl RoundDirectory {
         Ok(Timeline(all))
     }
 
+    /// Whether rounds after `last` are lost: a whole line after it is damaged, or later states have no file of rounds.
+    pub(super) fn has_lost_rounds_after(&self, last: &Round) -> io::Result<bool> {
+        let is_damaged = |line: &[u8]| Round::decode(line).is_none();
+        for name in self.names(STATES)?.split_off(&last.file) {
+            let is_lost = match fs::read(self.0.join(format!("{name}{ROUNDS}"))) {
+                Err(why) if is_absent(&why) => {
+                    self.0.join(format!("{name}{STATES}")).metadata()?.len() > 0
+                }
+                text => (text?.split_inclusive(|byte| *byte == b'\n'))
+                    .rfind(|line| line.ends_with(b"\n"))
+                    .is_some_and(is_damaged),
+            };
+            if is_lost {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
     /// Opens the base of a chain of rounds, and checks that no round is missing. Reads no states.
     pub(super) fn base_of(&self, rounds: &[Round]) -> Result<BackupDirectory, CliError> {
         let last = rounds.last().cloned().unwrap_or_default();

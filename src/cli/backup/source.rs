@@ -32,8 +32,8 @@ pub(in crate::cli) struct BackupSource {
     time: Option<Stamp>,
     directory: RoundDirectory,
     /// Empty for an ordinary backup.
-    rounds: Vec<Round>,
-    /// The rounds of all bases. They are used only to list flushes.
+    pub(super) rounds: Vec<Round>,
+    /// The rounds of all bases, and those without one.
     timeline: Timeline,
     /// The sets of cached keys that `rounds` have left out, each with the number of the last round that did so.
     caches: Vec<(u64, CachedKeys)>,
@@ -105,6 +105,25 @@ impl BackupSource {
     pub(in crate::cli) fn cluster_time(&self) -> Option<u64> {
         let last = self.rounds.last()?;
         Some(self.time.map_or(last.ended, |time| time.0))
+    }
+
+    /// Whether the user wants the latest state, and the follower has made later rounds that cannot be used.
+    pub(super) fn ends_early(&self) -> Result<bool, CliError> {
+        let Some(last) = self.timeline.0.last().filter(|_| self.time.is_none()) else {
+            return Ok(false);
+        };
+        let has_lost = self.directory.has_lost_rounds_after(last);
+        Ok(last.base.is_none() || has_lost.map_err(CliError::file(&self.directory.0))?)
+    }
+
+    /// The time up to which the rounds have every acknowledged write; `None` without rounds.
+    pub(in crate::cli) fn complete_until(&self) -> Option<Stamp> {
+        self.rounds.last().map(|last| Stamp(last.began))
+    }
+
+    /// Whether any round has left out the keys of a cache.
+    pub(in crate::cli) fn leaves_out_any(&self) -> bool {
+        (self.caches.iter()).any(|(_, caches)| *caches != CachedKeys::default())
     }
 
     /// Whether any round has left out this key, so that its copy in the base may be outdated.

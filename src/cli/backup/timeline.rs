@@ -50,6 +50,9 @@ pub(super) struct Round {
     pub(super) cursor: CursorToken,
     /// The cached keys, which this round leaves out.
     pub(super) caches: CachedKeys,
+    /// The digest of the cluster's strong rules and expiry rules, if the node has reported it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) rules: Option<u32>,
     /// The large keys whose changes wait for a later round.
     pub(super) postponed: Vec<KeyName>,
     /// The changed keys of which the cluster had too few intact copies. Each later round tries them again.

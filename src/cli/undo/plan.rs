@@ -1,9 +1,11 @@
 //! Compares the target state of the keys with their state in the cluster. Both inputs are sorted by key, so neither is
 //! held in memory.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::io::{self, BufWriter, Seek, Write};
+
+use bytes::Bytes;
 
 use super::saved::keyed_lines;
 use crate::cli::backup::source::BackupSource;
@@ -107,6 +109,8 @@ pub(super) struct UndoPlan {
     writes_strong: bool,
     /// The number of keys that are absent now, and whose earlier values have expired in the meantime.
     expired: usize,
+    /// The keys of which the backup has only an older state than the wanted one.
+    outdated: BTreeSet<Bytes>,
     now: Stamp,
 }
 
@@ -148,7 +152,8 @@ impl UndoPlan {
             keyed_lines(&wanted.lines).peekable(),
         );
         let backup = wanted.backup.as_ref();
-        let outdated = backup.map(BackupSource::outdated_keys).unwrap_or_default();
+        let mut outdated = backup.map(BackupSource::outdated_keys).unwrap_or_default();
+        outdated.retain(|key| key.starts_with(wanted.prefix.as_bytes()));
         while let Some(page) = pages.next().await? {
             let entries = ListedRecord::all(&pages.entries(&page)?)?;
             if pages.restriction.is_some() {
@@ -172,6 +177,9 @@ impl UndoPlan {
                     UndoScope::OnlyMissing => Some(UndoStep::KeepLater),
                     UndoScope::Known => outdated.contains(&*key).then_some(UndoStep::KeepUnknown),
                 };
+                if wanted.scope == UndoScope::OnlyMissing {
+                    outdated.remove(&*key);
+                }
                 plan.add(wanted, Some(present), own.as_deref(), instead)?;
             }
             let done = counted(plan.count() + plan.equal, "key") + " compared";
@@ -179,6 +187,7 @@ impl UndoPlan {
         }
         lines.try_for_each(|line| plan.add(wanted, None, Some(&line?.1), None))?;
         progress.end(stderr)?;
+        plan.outdated = outdated;
         if let Some(backup) = &wanted.backup
             && plan.steps.len() + plan.equal + plan.expired == 0
             && !wanted.prefix.is_empty()
@@ -207,6 +216,7 @@ impl UndoPlan {
             equal: 0,
             writes_strong: false,
             expired: 0,
+            outdated: BTreeSet::new(),
             now,
         })
     }
@@ -226,7 +236,8 @@ impl UndoPlan {
             .chain(&wanted)
             .find(|it| it.whole().is_none())
         {
-            self.note(UndoStep::KeepHuge, key);
+            let wanted_anyway = instead.filter(|it| *it == UndoStep::KeepLater);
+            self.note(wanted_anyway.unwrap_or(UndoStep::KeepHuge), key);
             return Ok(());
         }
         let (present, wanted) = (
@@ -295,6 +306,31 @@ impl UndoPlan {
     /// The number of keys that the plan changes.
     pub(super) fn count(&self) -> usize {
         self.count_of(UndoStep::writes)
+    }
+
+    /// Fails if some keys will not have the wanted state after the plan is carried out.
+    pub(super) fn check_complete(&self) -> Result<(), CliError> {
+        use UndoStep::{KeepHuge, KeepSiblings, KeepStrong};
+        let left = self.count_of(|step| matches!(step, KeepStrong | KeepSiblings | KeepHuge));
+        let left = (left > 0).then(|| {
+            let keys = counted(left, "strong key");
+            format!("it has left out {keys}, for the reasons in the preview")
+        });
+        let outdated = self.outdated.first().map(|first| {
+            let keys = counted(self.outdated.len(), "key");
+            let first = shown(&KeyName::of(first));
+            format!(
+                "the backup has only an older state of {keys}, such as {first}; try another --at"
+            )
+        });
+        let reasons: Vec<_> = left.into_iter().chain(outdated).collect();
+        if reasons.is_empty() {
+            return Ok(());
+        }
+        Err(CliError::Backup(format!(
+            "the undo is incomplete: {}",
+            reasons.join(", and ")
+        )))
     }
 
     /// The confirmation prompt that is shown before the plan is carried out.

@@ -11,7 +11,7 @@ use crate::dynamo::key::Key;
 use crate::http::answer::line;
 use crate::http::api_error::{ApiError, Code};
 use crate::http::{body, listing};
-use crate::wire::rounds::{ChangesAnswer, ChangesQuery, ROUND_KEYS};
+use crate::wire::rounds::{ChangesAnswer, ChangesQuery, ROUND_KEYS, rules_digest};
 
 type Answer = Result<HttpResponse, ApiError>;
 
@@ -39,6 +39,7 @@ pub(in crate::http) async fn for_backup(
     let admins = ring.members.iter().map(|it| it.addresses.admin.clone());
     answer.cluster.admins = admins.collect();
     answer.cluster.caches = Some(ring.cached_keys());
+    answer.cluster.rules = Some(rules_digest(&ring));
     Ok(line(&answer))
 }
 

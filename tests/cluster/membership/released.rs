@@ -14,6 +14,7 @@ use std::time::Duration;
 use serde_json::{Value, json};
 
 use crate::support::advice::{printed_with, shown_by, typed};
+use crate::support::following::FollowedBackup;
 use crate::support::http::escaped;
 use crate::support::keys::{Told, are_there};
 use crate::support::redis::RedisConnection;
@@ -211,7 +212,7 @@ fn a_following_backup_of_release_0_7_0_has_the_keys_of_each_time() {
 }
 
 fn following_backup_has_each_time(release: &str) {
-    let (cluster, _) = unpacked(&format!("following-{release}"));
+    let (mut cluster, _) = unpacked(&format!("following-{release}"));
     let rows = [
         ("base", json!({"changed": ["first"], "deleted": ["first"]})),
         ("round", json!({"changed": ["second"], "new": ["second"]})),
@@ -231,6 +232,14 @@ fn following_backup_has_each_time(release: &str) {
         let lines = String::from_utf8_lossy(&output.stdout);
         assert_eq!(Value::Object(lines.lines().map(entry).collect()), expected);
     }
+    let commands = FollowedBackup::of(&cluster);
+    commands.run(0, "restore following --to .");
+    cluster.spawn_all();
+    cluster.wait_ready();
+    let (keys, _) = commands.export("followed/ --timeout 60");
+    let keys = keys.into_iter().map(|(key, it)| (key, it["value"].clone()));
+    let wanted = json!({"followed/changed": ["second"], "followed/new": ["second"]});
+    assert_eq!(keys.collect::<Value>(), wanted);
 }
 
 fn backup_is_restored(release: &str) -> Cluster {

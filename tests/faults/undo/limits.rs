@@ -135,7 +135,7 @@ fn keys_go_back_with_their_own_lifetimes_under_expiry_rules() {
 
 #[test]
 #[ignore = "make test"]
-fn the_undo_that_a_restore_prints_brings_back_no_outdated_key_of_a_cache() {
+fn a_restore_brings_back_no_outdated_key_of_a_cache() {
     let mut cluster = Cluster::start(1);
     let backup = FollowedBackup::of(&cluster);
     typed(
@@ -166,15 +166,11 @@ fn the_undo_that_a_restore_prints_brings_back_no_outdated_key_of_a_cache() {
     cluster.kill_all();
     let data = cluster.nodes[0].data.clone();
     std::fs::remove_dir_all(&data).unwrap();
-    let (_, said) = backup.run(0, &format!("restore DIR --data-dir {}", data.display()));
-    let advice = said
-        .lines()
-        .find_map(|line| line.split_once("quorate undo"));
+    let restore = format!("restore DIR --data-dir {}", data.display());
+    // It exits with 1 because of the base that was removed.
+    backup.refuses(1, &restore, "the cache \"page:\" was not followed");
     cluster.spawn_all();
     cluster.wait_ready();
-    let (preview, _) = backup.run(0, &format!("undo {} -y", advice.unwrap().1));
-    let deleted = "in a cache that was not followed: page:changed, page:deleted, was:old";
-    assert!(preview.contains(deleted), "{preview}");
     let keys = backup.export("").0.into_iter();
     let keys = keys.map(|(key, line)| (key, line["value"][0].clone()));
     assert_eq!(keys.collect::<Value>(), json!({"kept": 2, "was:new": 1}));
@@ -201,13 +197,14 @@ fn a_key_whose_copy_was_outdated_stays_unless_it_is_gone() {
             .collect::<Value>()
     };
     let undo = format!("undo DIR --at {time} --all");
-    let (preview, _) = backup.run(0, &format!("{undo} -y"));
+    let (preview, _) = backup.run(1, &format!("{undo} -y"));
     assert!(
         preview.contains("state at that time unknown: stays"),
         "{preview}"
     );
     assert_eq!(scores(), json!([1, 2]));
-    backup.run(0, &format!("{undo} --after-restore -y"));
+    let older = "only an older state of 2 keys";
+    backup.refuses(1, &format!("{undo} --after-restore -y"), older);
     assert_eq!(scores(), json!([1, 1]));
 }
 

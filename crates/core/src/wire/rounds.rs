@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::export::KeyName;
 use crate::dynamo::node_id::NodeId;
-use crate::dynamo::ring::{CachedKeys, SCRIPTS_RECORD, Strength};
+use crate::dynamo::ring::{CachedKeys, Ring, SCRIPTS_RECORD, Strength};
 use crate::dynamo::watch::{LogPage, Notices, RoundCursor, RoundProgress};
 
 /// Takes a [`NoticeCall`](crate::dynamo::watch::NoticeCall), and answers with a [`LogAnswer`] at once.
@@ -112,14 +112,25 @@ pub struct FollowedCluster {
     pub id: String,
     /// The cluster's current time, which decides when values expire. `None` if the node does not know it.
     pub time_ms: Option<u64>,
-    /// The admin addresses of the members. Only the answer to a backup includes this field and `caches`.
+    /// The admin addresses of the members. Only the answer to a backup includes this field, `caches` and `rules`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub admins: Vec<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub caches: Option<CachedKeys>,
+    /// See [`rules_digest`]. Release 0.7 omits this field.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rules: Option<u32>,
     /// The sorted prefixes at which the strength of the asked keys may change. The longest prefix decides.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub strengths: Vec<(String, Strength)>,
+}
+
+/// A digest of the strong rules in force and of the expiry rules. Only a base holds the rules, so a following backup
+/// takes a new one when the digest changes.
+pub fn rules_digest(ring: &Ring) -> u32 {
+    let rules = (&ring.membership.strong.spans, &ring.membership.expiry);
+    // These types always serialize.
+    crc32c::crc32c(&rmp_serde::to_vec_named(&rules).unwrap_or_default())
 }
 
 impl FollowedCluster {

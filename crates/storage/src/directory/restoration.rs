@@ -89,9 +89,11 @@ impl Restoration {
 
     /// Writes the node's items, and returns the cluster of the directory. `heads` are those of all
     /// nodes of the backup. With `separate_as`, it belongs to a separate cluster of that name.
+    /// `amend` may change the store once it has all items.
     pub fn fill<E: From<DirectoryError>>(
         &self,
         blocks: impl Iterator<Item = Result<Vec<StoredItem>, E>>,
+        amend: impl FnOnce(&dyn Engine) -> Result<(), E>,
         heads: &[BackupHead],
         separate_as: Option<&NodeId>,
     ) -> Result<ClusterId, E> {
@@ -102,6 +104,7 @@ impl Restoration {
         for items in blocks {
             backup::load(&engine, items?).map_err(|why| self.failed(&why))?;
         }
+        amend(&engine)?;
         let ring = prepare(&engine, heads, separate_as).map_err(|why| self.failed(&why))?;
         write_whole(&self.path.join(NODE), &format!("{}\n", self.node))?;
         write_whole(&self.path.join(FORMAT), &format::text(ring.level()))?;

@@ -145,7 +145,7 @@ fn huge_keys_are_exported_in_parts_from_a_cluster_and_from_a_backup_and_an_undo_
     assert!(fs::read_to_string(&file).unwrap() == lines);
 
     run(&mut both.node, "LPOP list|DEL hash small");
-    let (plan, _) = commands.run(0, "undo DIR --all --with-strong --yes");
+    let (plan, _) = commands.run(1, "undo DIR --all --with-strong --yes");
     assert!(
         plan.contains("now or then: redis/0/hash, redis/0/list, redis/0/stream"),
         "{plan}"
@@ -184,7 +184,7 @@ fn the_other_commands_name_a_huge_key_and_go_on() {
     commands.caught_up();
     assert!(
         commands
-            .run(0, "export --backup DIR --at now redis/0/hash")
+            .run(1, "export --backup DIR --at now redis/0/hash")
             .1
             .contains("exported as the base has it")
     );
