@@ -102,7 +102,10 @@ pub(super) async fn put(args: Put, streams: &mut Streams<'_>) -> Result<(), CliE
 /// The clock that replaces what the key has now. A missing key has one too.
 async fn current_clock(record: &RecordArgs, streams: &mut Streams<'_>) -> Result<String, CliError> {
     let answer = record.read(streams).await?;
-    if answer.status != 404 {
+    if answer.status == 503 {
+        // A read needs one of the key's owners, and a write does not.
+        return Ok("latest".to_owned());
+    } else if answer.status != 404 {
         record.show_refusal(&answer, streams)?;
     }
     let found = RecordBody::of(&answer)?;

@@ -13,7 +13,7 @@ use super::answer::{ACKS, Object, acks_text, etag};
 use crate::actors::requests::handle::Readiness;
 use crate::actors::requests::request::Applied;
 use crate::actors::view::standing::GoingDown;
-use crate::dynamo::quorum::Acks;
+use crate::dynamo::quorum::{Acks, Shortfall};
 use crate::dynamo::record::{State, Unfit, ValueType};
 use crate::wire::value::TooLong;
 
@@ -199,6 +199,14 @@ impl ApiError {
     /// A 503 that says why this node is not ready.
     pub(super) fn not_ready(reason: Readiness) -> Self {
         Self::from(Code::NotReady).with("reason", reason.as_str())
+    }
+
+    /// A 503 for a create or a conditional write that too few owners have confirmed, since they know a racing write.
+    pub(super) fn contested(Shortfall { needed, got }: Shortfall) -> Self {
+        let message = "The write raced another write of the key, so its condition may not have held. \
+            Both values are kept: read the key before you write it again";
+        let error = Self::new(Code::QuorumNotMet, message, Applied::Unknown);
+        (error.with("needed", needed).with("got", got)).with("reason", "contested")
     }
 
     /// Adds a field to the answer.

@@ -346,6 +346,7 @@ impl ClientApi {
                 let silent: Vec<_> = silent.iter().map(NodeId::as_str).collect();
                 (error.with("needed", needed).with("got", got)).with("silent", silent)
             }
+            Failure::Contested(shortfall) => ApiError::contested(shortfall),
             Failure::DeadlineExceeded(applied) => Code::DeadlineExceeded.after(applied),
             Failure::Overloaded => Code::Overloaded.into(),
             Failure::NotStrong => Code::NotStrong.into(),

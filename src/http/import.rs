@@ -355,6 +355,7 @@ impl Import {
             Write { operation, options }
         });
         first.operation.condition = condition;
+        first.operation.may_race = true;
         match node.write(first).await {
             Err(Failure::Refused(refusal, _))
                 if matches!(
@@ -427,6 +428,7 @@ impl Import {
         operation.restores = self.is_continued || matches!(value.making, Making::Edit(_));
         // Remembering the request would make each record 50% larger.
         operation.remember = false;
+        operation.may_race = true;
         let options = self.options.clone();
         Write { operation, options }
     }

@@ -119,7 +119,7 @@ catalogue! {
         "Times that a write did not ask another node in place of a busy one, since this node was crowded too";
     WITHOUT_HANDOVER Counter "quorate_writes_without_handover" ["peer"]
         "Ordered writes that another node decided in place of this owner without a handover, so that two \
-         clients could both win a lock or a condition";
+         Redis clients could both win a lock";
     READS_WRITTEN_BACK Counter "quorate_reads_written_back" []
         "Strict reads that wrote the merged state back before responding";
     HINTS Gauge "quorate_hints_pending" ["peer"]

@@ -406,6 +406,7 @@ pub(crate) fn applied(record: &State, asked: &ReplicaDecide) -> DecideReply {
         wraps: false,
         is_excerpt: false,
         returned: Vec::new(),
+        claim: None,
     })
 }
 

@@ -258,6 +258,7 @@ impl FakeNode {
             trace: None,
             room: None,
             has_allowance: false,
+            claimant: None,
         };
         let (key, state) = (key.clone(), encode_state(state));
         ReplicaWrite {

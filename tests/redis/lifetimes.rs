@@ -33,7 +33,7 @@ fn p16_writes_that_only_fallbacks_took_bring_nothing_back_and_remove_no_lifetime
     let (mut cluster, addresses) = start_cluster(5, &[]);
     let (owner, fallback) = (&addresses[0], &addresses[4]);
     let mut keys = keys(&cluster, |owners| owners.iter().all(|name| *name < "n4"));
-    let [expired, counter, lasting, string, logout] = [(); 5].map(|()| keys.next().unwrap());
+    let [expired, counter, lasting, string, logout, new] = [(); 6].map(|()| keys.next().unwrap());
     let before = format!(
         "HSET {lasting} user ada|EXPIRE {lasting} 3600|SET {string} old|SET {logout} ada|\
          HSET {expired} user ada|PEXPIRE {expired} 300|INCRBY {counter} 100|PEXPIRE {counter} 300"
@@ -42,7 +42,7 @@ fn p16_writes_that_only_fallbacks_took_bring_nothing_back_and_remove_no_lifetime
     comes_to(owner, &format!("EXISTS {expired} {counter}"), ":0|");
 
     cluster.nodes[..3].iter_mut().for_each(Node::kill);
-    comes_to(fallback, &format!("GET {string}"), "$-1|");
+    comes_to(fallback, &format!("SET {new} 1|GET {new}"), "+OK|$1|1|");
     let during = format!(
         "HSET {expired} seen 1|INCR {counter}|HSET {lasting} seen 1|SET {string} new PX 300"
     );

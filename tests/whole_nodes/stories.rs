@@ -10,6 +10,7 @@ mod order;
 mod outages;
 mod queue_reports;
 mod queues;
+mod races;
 mod scripts;
 mod shared_keys;
 mod sites;

@@ -13,6 +13,7 @@ mod key;
 mod model;
 mod order;
 mod parts;
+mod races;
 mod sites;
 mod strong;
 #[cfg(test)]
@@ -83,6 +84,7 @@ pub fn check(history: &History) -> Result<CheckReport, InvalidHistory> {
         let key = KeyHistory::new(key, operations)?;
         during::check(&key, &mut findings);
         finals::check(&key, &mut findings);
+        races::check(&key, &mut findings);
         counts.ordered_keys += usize::from(order::check(history, &key, &mut findings));
     }
     if sites.is_none() {

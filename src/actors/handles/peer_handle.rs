@@ -169,6 +169,7 @@ impl PeerHandle {
                 trace: op.trace,
                 room: op.room,
                 has_allowance: op.has_allowance,
+                claimant: op.claimant,
             };
             let Op { key, action, .. } = op;
             results.push(match action {
@@ -356,6 +357,7 @@ mod tests {
             trace: None,
             room: None,
             has_allowance: false,
+            claimant: None,
             action: Action::Read(Wanted::Whole),
         });
         let handle = node.peer_handle();

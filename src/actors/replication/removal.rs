@@ -266,6 +266,7 @@ impl BatchRemoval<'_> {
             trace: None,
             room: None,
             has_allowance: false,
+            claimant: None,
             action: Action::Write(state.clone()),
         };
         let batch = Batch {

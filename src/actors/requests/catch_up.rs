@@ -124,6 +124,7 @@ impl ReplicaDelivery {
     async fn transfer(&self) -> Result<(), Fault> {
         let (mut this, memory) = (self.clone(), OperationMemory::default());
         this.context.deadline = Instant::now() + CATCH_UP_TIME;
+        this.context.claimant = None;
         // What the source has may be of any term, so it is sent as a repair. The fenced write follows.
         if this.context.set == OwnerSet::Strong {
             this.context.set = OwnerSet::Current;

@@ -263,6 +263,7 @@ impl KeyRead {
             trace: Some(self.log.trace()),
             room: Some(self.memory.room()),
             has_allowance: false,
+            claimant: None,
         }
     }
 

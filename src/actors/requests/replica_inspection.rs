@@ -65,6 +65,7 @@ impl ReplicaRouter {
                 trace: None,
                 room: None,
                 has_allowance: false,
+                claimant: None,
             };
             Some(self.holding(key.clone(), id.clone(), role, context))
         });

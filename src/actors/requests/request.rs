@@ -296,7 +296,9 @@ impl From<&Failure> for Outcome {
                 RefusalKind::Unfit(Unfit::TooManyEntries) => Self::TooManyEntries,
                 RefusalKind::RequestReused => Self::RequestReused,
             },
-            Failure::QuorumNotMet(..) | Failure::NoMajority(..) => Self::QuorumNotMet,
+            Failure::QuorumNotMet(..) | Failure::Contested(_) | Failure::NoMajority(..) => {
+                Self::QuorumNotMet
+            }
             Failure::DeadlineExceeded(_) | Failure::SitesLate | Failure::Locked(_) => {
                 Self::DeadlineExceeded
             }

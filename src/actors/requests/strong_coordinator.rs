@@ -217,6 +217,7 @@ impl KeyStrong {
             trace: Some(self.options.trace),
             room: Some(self.memory.room()),
             has_allowance,
+            claimant: None,
         }
     }
 

@@ -147,9 +147,13 @@ impl KeyWrite {
                     target,
                     epoch,
                     state,
+                    claimant,
                     until,
                 } => {
-                    let context = self.context(&target, epoch, until);
+                    let context = ReplicaContext {
+                        claimant,
+                        ..self.context(&target, epoch, until)
+                    };
                     self.replicate(target, state, context);
                 }
                 WriteCommand::Wake(at) => {
@@ -201,6 +205,7 @@ impl KeyWrite {
             trace: Some(self.log.trace()),
             room: Some(self.memory.room()),
             has_allowance: self.has_allowance,
+            claimant: None,
         }
     }
 

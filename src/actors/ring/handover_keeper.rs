@@ -208,7 +208,7 @@ impl HandoverKeeper {
             };
             if self.warned.get(&owner).is_none_or(is_due) {
                 warn!(self.node.log, "writes were decided in place of an owner without a handover; \
-                    two clients may both have won a lock or a condition, which quorate strong set PREFIX prevents";
+                    two Redis clients may both have won a lock, which quorate strong set PREFIX prevents";
                     "event.action" => "no-handover", "quorate.peer" => %owner,
                     "quorate.writes" => count.writes);
                 self.warned.insert(owner, (count.writes, Instant::now()));

@@ -164,6 +164,7 @@ pub(crate) fn as_owner(epoch: u64, time: Duration) -> ReplicaContext {
         trace: None,
         room: None,
         has_allowance: false,
+        claimant: None,
     }
 }
 

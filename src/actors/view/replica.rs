@@ -15,7 +15,7 @@ use crate::dynamo::quorum::Fault;
 use crate::dynamo::record::Wanted;
 use crate::dynamo::ring::OwnerSet;
 use crate::dynamo::update::DecideRequest;
-use crate::dynamo::version::Reason;
+use crate::dynamo::version::{Reason, WriterId};
 pub use crate::wire::peer::{AppliedWrite, DecideReply};
 use crate::wire::trace::TraceId;
 
@@ -39,6 +39,9 @@ pub struct ReplicaContext {
     /// Whether a full cache or, within a small allowance, a full disk accepts the write although it adds data. See
     /// [`WriteOperation::has_allowance`](crate::dynamo::coordinator::WriteOperation::has_allowance).
     pub has_allowance: bool,
+    /// For the merge of an exclusive write: its writer. The replica must then
+    /// [confirm](crate::dynamo::update::confirm) the write.
+    pub claimant: Option<WriterId>,
 }
 
 /// Asks for the replica's state of a key.

@@ -44,12 +44,8 @@ export async function ask(path, request = {}, milliseconds = 10000) {
 
 export const get = async (path, milliseconds = 5000) => JSON.parse(await ask(path, {}, milliseconds));
 
-// Fails if a partition has no available owner. Its fallbacks would answer a list, and leave out its keys.
-const requireOwners = (prefix) => get("/v1/?mode=strict&quorum=1&limit=1&prefix=" + prefix);
-
 // The pages of a list of keys. Any of them may be empty.
 export async function* listPages(prefix, options) {
-  await requireOwners(prefix);
   for (let behind = ""; behind !== null;) {
     const page = await get(`/v1/?${options}&prefix=${prefix}${behind}`);
     yield page;

@@ -36,7 +36,7 @@ async function inParts(key, read) {
 export async function exported(prefix, largest, tell) {
   let size = 0;
   const read = async (path) => {
-    // Fallbacks would answer for absent owners, without their keys.
+    // Only owners count, since a fallback lacks what was written before it stood in.
     const answer = await ask(path + "&mode=strict", {}, LARGE_MS);
     size += answer.length;
     if (size > largest) throw new Error("the export exceeds 256 MiB. Use: quorate export");

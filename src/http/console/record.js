@@ -11,10 +11,7 @@ const CHANGED = "Not written: the key has changed. Reload it and try again.";
 export async function explore(segment) {
   const found = await get("/explore?key=" + segment, LARGE_MS);
   const { outcome } = found.read;
-  if (outcome !== "not_found") return { ...found, failure: outcome === "done" ? null : outcome.replaceAll("_", " ") };
-  // Fallbacks make a quorum too, but they hold no earlier writes.
-  const hasOwner = found.replicas.some(({ role, why }) => role !== "fallback" && why === null);
-  return { ...found, failure: hasOwner ? null : "no owner is available" };
+  return { ...found, failure: ["done", "not_found"].includes(outcome) ? null : outcome.replaceAll("_", " ") };
 }
 
 export class OpenKey {

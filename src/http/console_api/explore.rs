@@ -162,6 +162,7 @@ fn why(fault: Fault) -> &'static str {
         Fault::Pulling | Fault::Behind | Fault::Uncompared | Fault::Forgotten(_) => {
             "lacks earlier changes"
         }
+        Fault::Objects(_) => "does not confirm the write",
         Fault::Fenced => "has promised a later term",
         Fault::StorageFull | Fault::HintsFull => "is out of space",
         Fault::Damaged => "has a damaged record, which will be repaired",

@@ -43,7 +43,7 @@ _ if failure.applied() == Applied::Unknown => {
         Failure::Overloaded => {
             "TRYAGAIN this node has reached its limit of concurrent requests, or of memory for large ones".to_owned()
         }
-        Failure::QuorumNotMet(..) | Failure::DeadlineExceeded(_) | Failure::SitesLate => {
+        Failure::QuorumNotMet(..) | Failure::Contested(_) | Failure::DeadlineExceeded(_) | Failure::SitesLate => {
             format!("TRYAGAIN too few replicas answered, and nothing was applied ({code}){silence}")
         }
         Failure::Locked(_) => "TRYAGAIN the key is locked by a transaction, and nothing was applied".to_owned(),

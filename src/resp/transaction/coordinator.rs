@@ -33,7 +33,7 @@ const RULE_PAUSE: Duration = Duration::from_millis(50);
 const LATE: RespReply =
     fixed("TRYAGAIN the transaction has not got all its keys in time, and nothing was applied");
 const NO_OWNER: RespReply =
-    fixed("TRYAGAIN a delete needs one of its key's owners, and nothing was applied");
+    fixed("TRYAGAIN a read or a delete needs one of its key's owners, and nothing was applied");
 
 /// What a transaction leaves for after the commit: its outcome, and its commands that publish.
 type RunResult = (TransactionOutcome, Vec<Vec<Bytes>>);

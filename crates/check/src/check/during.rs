@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::key::{KeyHistory, had_expired};
+use super::races;
 use super::violation::{Breach, Findings, describe, shows};
 use crate::history::{ClientAction, ClientOutcome, History, Operation};
 
@@ -23,10 +24,10 @@ pub(super) fn check(key: &KeyHistory<'_>, findings: &mut Findings) {
     }
 }
 
-/// Finds the requests that failed while every node was up.
+/// Finds the requests that failed while every node was up, other than by a race.
 pub(super) fn check_served(history: &History, findings: &mut Findings) {
     for failed in history.operations.iter().filter(|o| !o.was_served()) {
-        if history.were_all_up(failed) {
+        if history.were_all_up(failed) && !races::is_contested(history, failed) {
             findings.note(Breach::Unavailable, failed, ("", None), || {
                 format!("every node was up, and {} failed", describe(failed))
             });

@@ -42,6 +42,8 @@ pub enum Breach {
     Unavailable,
     /// Writes without a clock and strict reads that no single server could have answered so.
     Unordered,
+    /// Two creates, or two writes with the same `ETag`, that the owners have both acknowledged.
+    TwoWinners,
     /// A watcher that does not end with what a read shows.
     Missed,
     /// A value of a key that is not shared, in another site.
@@ -98,6 +100,7 @@ impl Breach {
             Self::Stuck => ("STUCK", "P9"),
             Self::Unavailable => ("UNAVAILABLE", "P9"),
             Self::Unordered => ("UNORDERED", "P14"),
+            Self::TwoWinners => ("TWO WINNERS", "P14"),
             Self::Missed => ("MISSED", "watch"),
             Self::Leaked => ("LEAKED", "P17"),
             Self::Torn => ("TORN", "P18"),

@@ -136,8 +136,9 @@ impl Simulation {
             },
             state.clone(),
         );
-        let work =
-            move |it: &mut Self, to, reply| it.write_replica(to, address, sent.clone(), reply);
+        let work = move |it: &mut Self, to, reply| {
+            it.write_replica(to, address, sent.clone(), None, reply);
+        };
         self.call_all((node, &receivers), work, move |it, outcomes| {
             it.after_commits(node, move |it| {
                 let keeper = &mut it.nodes[node];

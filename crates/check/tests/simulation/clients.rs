@@ -18,6 +18,9 @@ pub(super) enum Scenario {
     /// Each key has one busy client. Its writes have an `Idempotency-Key`, and a balancer repeats
     /// those that take too long.
     Repeated,
+    /// Five clients race with creates and conditional writes. These have an `Idempotency-Key`, and are sent again if
+    /// their outcome is unknown or their answer is lost.
+    Races,
     /// Five clients change the keys, as in this workload of `verify`.
     Changes(Workload),
     /// The same on seven members, with cuts that outlast the lifetimes of the keys.
@@ -30,7 +33,9 @@ impl Scenario {
     /// How many nodes are members at first.
     pub(super) fn members(self) -> usize {
         match self {
-            Self::Plain | Self::Repeated | Self::Changes(_) | Self::Commands(_) => FOUNDERS,
+            Self::Plain | Self::Races | Self::Repeated | Self::Changes(_) | Self::Commands(_) => {
+                FOUNDERS
+            }
             Self::Lifetimes(_) => NAMES.len(),
         }
     }
@@ -69,6 +74,8 @@ impl Simulation {
         uses.rotate_left(self.random.below(2));
         if self.scenario == Scenario::Repeated {
             uses = [KeyUse::Clocks; 2];
+        } else if self.scenario == Scenario::Races {
+            uses = [KeyUse::Ordered; 2];
         }
         for session in 0..clients {
             let client = SimulatedClient {
@@ -92,6 +99,7 @@ impl Simulation {
         }
         let (key, pause) = match self.scenario {
             Scenario::Plain
+            | Scenario::Races
             | Scenario::Changes(_)
             | Scenario::Lifetimes(_)
             | Scenario::Commands(_) => (self.random.below(KEYS.len()), self.pace),
@@ -171,7 +179,10 @@ impl Simulation {
             _ => (Condition::Any, None),
         };
         let value = (kind != WriteKind::Delete).then(|| format!("v{}", operation.id));
-        let is_keyed = self.scenario == Scenario::Repeated || self.random.below(5) == 0;
+        let is_exclusive = is_create || condition != Condition::Any;
+        let is_keyed = self.scenario == Scenario::Repeated
+            || self.scenario == Scenario::Races && is_exclusive
+            || self.random.below(5) == 0;
         (operation.op, operation.condition) = (op, expected);
         operation.clock = clock.map(|seen| seen.id);
         operation.latest = kind == WriteKind::Put && clock.is_none();

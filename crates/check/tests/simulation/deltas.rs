@@ -7,7 +7,7 @@ use quorate_core::decision::fixture::MemoryRecord;
 use quorate_core::dynamo::quorum::Fault;
 use quorate_core::dynamo::record::State;
 use quorate_core::dynamo::ring::OwnerSet;
-use quorate_core::dynamo::version::Context;
+use quorate_core::dynamo::version::{Context, WriterId};
 
 use super::network::Outcome;
 use super::store::Address;
@@ -20,6 +20,8 @@ pub(super) struct SimulatedDelivery {
     pub(super) to: (usize, Address),
     /// For an excerpt: a replica that has the rest, and its role.
     pub(super) source: Option<(usize, Address)>,
+    /// For an exclusive write: its writer.
+    pub(super) claimant: Option<WriterId>,
     pub(super) until: Duration,
 }
 
@@ -33,7 +35,9 @@ impl Simulation {
     /// Has a replica merge a state. One that lacks the base of an excerpt is caught up first.
     pub(super) fn deliver(&mut self, way: SimulatedDelivery, state: State, then: Outcome<()>) {
         let ((to, address), sent) = (way.to, state.clone());
-        let work = move |it: &mut Self, reply| it.write_replica(to, address, sent.clone(), reply);
+        let work = move |it: &mut Self, reply| {
+            it.write_replica(to, address, sent.clone(), way.claimant, reply);
+        };
         self.call((way.from, to), way.until, work, move |it, outcome| {
             if outcome != Err(Fault::Behind) || it.now >= way.until {
                 return then(it, outcome);
@@ -70,6 +74,7 @@ impl Simulation {
             it.call((way.from, source), way.until, since, move |it, missing| {
                 let way = SimulatedDelivery {
                     source: None,
+                    claimant: None,
                     ..way
                 };
                 match missing {

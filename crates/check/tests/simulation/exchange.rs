@@ -25,6 +25,9 @@ const PATIENCE: Duration = Duration::from_secs(5);
 /// How long a balancer waits before it repeats a write at another node.
 const BALANCER_PATIENCE: Duration = Duration::from_millis(400);
 
+/// How often a racing client sends a write again.
+const RETRIES: usize = 2;
+
 /// What an answer told a client about a key.
 #[derive(Clone)]
 pub(super) struct LastAnswer {
@@ -124,6 +127,8 @@ impl Simulation {
             };
             if self.scenario == Scenario::Repeated {
                 self.balance(at, (write, is_strict), Rc::default(), then);
+            } else if self.scenario == Scenario::Races && write.request.is_some() {
+                self.retry(at, (write, is_strict), RETRIES, Box::new(then));
             } else {
                 self.write(at, write, request_of(id), is_strict, Box::new(then));
             }
@@ -176,6 +181,36 @@ impl Simulation {
                 then,
             );
         });
+    }
+
+    /// Sends a write, and sends it to the next node if the outcome is unknown. Some answers get lost.
+    fn retry(
+        &mut self,
+        (node, key): (usize, usize),
+        (write, is_strict): (WriteOperation, bool),
+        left: usize,
+        then: Then<Result<WriteAnswer, Failure>>,
+    ) {
+        let (attempt, request) = (write.clone(), write.request.unwrap());
+        let answered = move |it: &mut Self, answer: Result<WriteAnswer, Failure>| {
+            let is_open = match &answer {
+                Ok(_) => it.strikes(20),
+                Err(failure) => failure.applied() == Applied::Unknown,
+            };
+            let next = (node + 1) % FOUNDERS;
+            if !is_open || left == 0 || !it.nodes[next].is_up {
+                return then(it, answer);
+            }
+            // The refusal of a retry says nothing about the first attempt.
+            let then = move |it: &mut Self, again: Result<WriteAnswer, Failure>| {
+                then(
+                    it,
+                    again.or(Err(Failure::DeadlineExceeded(Applied::Unknown))),
+                );
+            };
+            it.retry((next, key), (write, is_strict), left - 1, Box::new(then));
+        };
+        self.write((node, key), attempt, request, is_strict, Box::new(answered));
     }
 
     fn record(

@@ -83,8 +83,9 @@ impl Simulation {
         let state = self.nodes[node].load(&(address.key, None)).state;
         let ring = self.nodes[node].view.ring.clone().unwrap();
         let owners = numbers(ring.placement(address.partition()).writers());
-        let work =
-            move |it: &mut Self, to, reply| it.write_replica(to, address, state.clone(), reply);
+        let work = move |it: &mut Self, to, reply| {
+            it.write_replica(to, address, state.clone(), None, reply);
+        };
         self.call_all((node, &owners), work, |_, _| {});
     }
 }

@@ -168,7 +168,11 @@ fn pace_of(scenario: Scenario, seed: u64) -> usize {
     match scenario {
         Scenario::Lifetimes(_) => 2400,
         Scenario::Changes(Workload::W11) if seed & 0x60 == 0 => 1200,
-        Scenario::Plain | Scenario::Repeated | Scenario::Changes(_) | Scenario::Commands(_) => {
+        Scenario::Plain
+        | Scenario::Races
+        | Scenario::Repeated
+        | Scenario::Changes(_)
+        | Scenario::Commands(_) => {
             if seed & FAULTS == 0 {
                 8
             } else {
@@ -232,7 +236,7 @@ fn prepare(scenario: Scenario, seed: u64) -> Simulation {
 fn simulate(scenario: Scenario, seed: u64) -> Simulation {
     let (mut simulation, has_faults) = (prepare(scenario, seed), seed & FAULTS != 0);
     match scenario {
-        Scenario::Plain | Scenario::Changes(_) | Scenario::Commands(_) => {
+        Scenario::Plain | Scenario::Races | Scenario::Changes(_) | Scenario::Commands(_) => {
             simulation.run_clients(5, 10);
         }
         Scenario::Repeated => simulation.run_clients(2, 60),
@@ -268,6 +272,11 @@ fn p1_p2_p3_p4_p6_p7_hold_under_faults() {
 #[test]
 fn p1_p2_p3_p4_p6_p7_hold_under_faults_while_members_change() {
     check_seeds(Scenario::Plain, &[FAULTS | CHANGE], 500);
+}
+
+#[test]
+fn p14_of_racing_creates_and_conditional_writes_and_their_retries_at_most_one_succeeds() {
+    check_seeds(Scenario::Races, &[FAULTS, FAULTS | CHANGE], 500);
 }
 
 #[test]

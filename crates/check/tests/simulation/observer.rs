@@ -6,9 +6,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use quorate_core::decision::fixture::MemoryRecord;
 use quorate_core::dynamo::quorum::Acks;
-use quorate_core::dynamo::record::State;
-use quorate_core::dynamo::update::AppliedWrite;
-use quorate_core::dynamo::version::Dot;
+use quorate_core::dynamo::record::{Condition, State};
+use quorate_core::dynamo::update::{AppliedWrite, WriteKind};
+use quorate_core::dynamo::version::{Context, Dot};
 
 use super::requests::QUORUM;
 use super::store::DecideCall;
@@ -22,6 +22,8 @@ pub(super) struct Observer {
     invoked: BTreeMap<u128, Duration>,
     /// The dot of each attempt.
     dots: BTreeMap<u128, Vec<Dot>>,
+    /// For exclusive writes: the context that each attempt has left.
+    judged: BTreeMap<u128, Vec<Context>>,
     last_decided: BTreeMap<u128, Duration>,
     deciders: BTreeMap<u128, Vec<usize>>,
     /// The writes that owners alone have acknowledged, in order, with their keys.
@@ -55,8 +57,29 @@ impl Observer {
 
     /// P5: a delete without a clock learns from an owner what it must remove. Fallbacks cannot tell.
     pub(super) fn read_before_write(&mut self, coordinator: usize, acks: Acks) {
-        if self.deletes.contains(&coordinator) && acks.home + acks.incoming.unwrap_or(0) == 0 {
+        if self.deletes.contains(&coordinator) && !acks.has_owner() {
             let text = format!("P5: the delete of coordinator {coordinator} has heard no owner");
+            self.violations.push(text);
+        }
+    }
+
+    /// P14: of two exclusive writes that the owners have acknowledged, one was judged on a state with the other. A history
+    /// shows that only for some conditions.
+    fn check_rivals(&mut self, key: usize, request: u128) {
+        let follows = |later: u128, earlier: u128| {
+            let has_it = |it: &Context| self.dots[&earlier].iter().any(|dot| it.covers(*dot));
+            self.judged[&later].iter().any(has_it)
+        };
+        let is_rival = |other: &u128| {
+            [request, *other]
+                .iter()
+                .all(|it| self.judged.contains_key(it))
+                && !follows(request, *other)
+                && !follows(*other, request)
+        };
+        if let Some(rival) = self.due(key).into_iter().find(is_rival) {
+            let text =
+                format!("P14: the racing operations {rival} and {request} have both succeeded");
             self.violations.push(text);
         }
     }
@@ -91,8 +114,14 @@ impl Observer {
             n: after.state.context.highest(writer),
         });
         // A repetition has no new dot, nor have commands that find nothing to change.
-        let dots = self.dots.entry(request).or_default();
-        dots.extend(dot.filter(|dot| Some(dot.n) > known(dot.writer)));
+        let dot = dot.filter(|dot| Some(dot.n) > known(dot.writer));
+        self.dots.entry(request).or_default().extend(dot);
+        let is_conditional = call.write.terms.condition != Condition::Any
+            || call.write.op.kind() == WriteKind::Create;
+        if is_conditional && dot.is_some() {
+            let judged = self.judged.entry(request).or_default();
+            judged.push(after.state.context.clone());
+        }
         self.last_decided.insert(request, now);
         self.deciders.entry(request).or_default().push(node);
         for (replaced, _) in before.live() {
@@ -138,9 +167,10 @@ impl Simulation {
     /// P1 and P5: W nodes have synced a write when it is acknowledged. A history shows a missing
     /// copy only if all others are lost.
     pub(super) fn observe_acknowledgement(&mut self, key: usize, request: u128, acks: Acks) {
-        self.observer
-            .firm
-            .extend((acks.hinted == 0).then_some((key, request)));
+        if acks.hinted == 0 {
+            self.observer.check_rivals(key, request);
+            self.observer.firm.push((key, request));
+        }
         let holders = self.holders(key, |state| self.observer.knows(state, request));
         if holders < QUORUM && !self.observer.dots[&request].is_empty() {
             self.observer.violations.push(format!(

@@ -191,6 +191,7 @@ impl Simulation {
             from,
             to,
             source,
+            claimant: None,
             until,
         }
     }
@@ -268,9 +269,11 @@ impl Simulation {
                 target,
                 epoch,
                 state,
+                claimant,
                 until,
             } => {
-                let way = self.way(origin, address(&target, epoch), origin.began + until);
+                let mut way = self.way(origin, address(&target, epoch), origin.began + until);
+                way.claimant = claimant;
                 let then = move |it: &mut Self, outcome| {
                     it.on_write(
                         origin,

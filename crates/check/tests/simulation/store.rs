@@ -15,7 +15,7 @@ use quorate_core::dynamo::quorum::Fault;
 use quorate_core::dynamo::record::State;
 use quorate_core::dynamo::replica_state::View;
 use quorate_core::dynamo::ring::{OwnerSet, Ring};
-use quorate_core::dynamo::update::{AppliedWrite, DecideRequest, RequestMemory};
+use quorate_core::dynamo::update::{AppliedWrite, DecideRequest, RequestMemory, confirm};
 use quorate_core::dynamo::version::{Reason, WriterId};
 use quorate_core::wire::split::RowSizes;
 
@@ -272,6 +272,7 @@ impl Simulation {
         node: usize,
         address: Address,
         state: State,
+        claimant: Option<WriterId>,
         reply: Outcome<()>,
     ) {
         self.store(node, move |simulation| {
@@ -286,7 +287,17 @@ impl Simulation {
                 let outcome = admitted.and_then(|()| {
                     it.requests
                         .note_received(&it.load(&place).state, &state, now);
-                    it.try_merge(place, &state)
+                    it.try_merge(place.clone(), &state)?;
+                    let known = it.load(&place).state.context;
+                    claimant.map_or(Ok(()), |writer| {
+                        confirm(
+                            &it.view,
+                            address.partition(),
+                            writer,
+                            &state.context,
+                            &known,
+                        )
+                    })
                 });
                 reply(simulation, outcome);
             })

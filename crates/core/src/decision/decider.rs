@@ -16,13 +16,13 @@ use super::wrapped::wraps;
 use crate::dynamo::command::KeyCommand;
 use crate::dynamo::coordinator::DecideReply;
 use crate::dynamo::key::Key;
-use crate::dynamo::quorum::Fault;
+use crate::dynamo::quorum::{Fault, Objection};
 use crate::dynamo::record::{EntrySample, LONG_REQUEST_STEPS, State, TimeAndLimits, ValueChange};
 use crate::dynamo::replica_state::View;
 use crate::dynamo::ring::OwnerSet;
 use crate::dynamo::update::{
-    AppliedWrite, DecideRequest, RequestMemory, WriteArrival, WriteKind, WriteOp, WriteRefusal,
-    known,
+    AppliedWrite, Claim, DecideRequest, RequestMemory, WriteArrival, WriteKind, WriteOp,
+    WriteRefusal, known,
 };
 use crate::dynamo::version::{Clock, WriterId};
 use crate::executor::{CommandExecutor, ExecutorHooks, Interpreter};
@@ -333,7 +333,16 @@ impl Decider<'_> {
         };
         let (record, next) = ((state, self.usable(own_writer)), self.next_writer);
         let decided = self.requests.decide(record, write, arrival, || next)?;
+        let claim = write.terms.is_exclusive.then(|| Claim {
+            writer: decided.dot.writer,
+            objection: if self.requests.may_hide_rival(write, &decided, arrival) {
+                Some(Objection::Rival)
+            } else {
+                (!self.view.votes_on(key.hash().partition())).then_some(Objection::Recovering)
+            },
+        });
         Ok(NewState {
+            claim,
             returned: decided.returned(),
             state: decided.state,
             own_writer: decided.own_writer,
@@ -401,6 +410,7 @@ impl Decider<'_> {
             answer: Clock::default(),
             returned,
             effects,
+            claim: None,
         }))
     }
 }

@@ -1,5 +1,6 @@
 //! The decision on rows against that on the whole record, and what it reads.
 
+mod claims;
 mod ends;
 mod strong;
 mod transactions;

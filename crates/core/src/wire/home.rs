@@ -107,6 +107,7 @@ impl HomeCall {
             trace: Some(trace),
             room: None,
             has_allowance: false,
+            claimant: None,
             action,
         };
         let batch = Batch {
@@ -152,6 +153,7 @@ impl HomeCall {
             restores: write.terms.restores,
             ignores_rules: self.ignores_rules,
             has_allowance: false,
+            may_race: false,
         };
         Some((HomeRequest::Write(operation.into()), trace?))
     }
@@ -205,6 +207,7 @@ impl From<Failure> for HomeAnswer {
             Failure::MemberTooOld(member) => Self::MemberTooOld(member),
             Failure::Site(why) => Self::Site(why),
             Failure::SitesLate => Self::SitesLate,
+            Failure::Contested(shortfall) => Self::QuorumNotMet(shortfall, Applied::Unknown),
         }
     }
 }

@@ -22,6 +22,7 @@ use crate::dynamo::record::Wanted;
 use crate::dynamo::ring::OwnerSet;
 pub use crate::dynamo::update::AppliedWrite;
 use crate::dynamo::update::{DecideRequest, RefusalKind, WriteRefusal};
+use crate::dynamo::version::WriterId;
 
 /// The header that names the calling node. Any holder of the secret may claim any name.
 pub const FROM_HEADER: &str = "x-quorate-from";
@@ -58,6 +59,8 @@ pub struct Op {
     /// Whether the write may add to its key even when space has run out, as described at
     /// [`WriteOperation::has_allowance`](crate::dynamo::coordinator::WriteOperation). Release 0.6.0 ignores this field.
     pub has_allowance: bool,
+    /// For the merge of an exclusive write: its writer.
+    pub claimant: Option<WriterId>,
     /// What to do.
     pub action: Action,
 }

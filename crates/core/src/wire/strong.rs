@@ -79,6 +79,7 @@ pub fn decode_receipt(reply: &[u8]) -> Result<AppliedWrite, Malformed> {
         siblings: input.number()?.try_into().or(Err(Malformed))?,
         wraps: input.number()? == 1,
         returned: input.value()?,
+        claim: None,
     })
 }
 

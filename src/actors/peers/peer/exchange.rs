@@ -65,6 +65,7 @@ impl PeerParts {
             trace: context.trace,
             room: context.room,
             has_allowance: context.has_allowance,
+            claimant: context.claimant,
             action: Action::Decide(write),
         };
         let batch = Batch {

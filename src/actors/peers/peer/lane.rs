@@ -175,6 +175,7 @@ impl Lane {
                 trace: context.trace,
                 room: context.room,
                 has_allowance: context.has_allowance,
+                claimant: context.claimant,
                 action,
             };
             let is_long = op.is_long();

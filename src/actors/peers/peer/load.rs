@@ -49,7 +49,8 @@ impl BatchLoad {
         Ok(self.ops.len() - 1)
     }
 
-    /// Merges a state into an earlier one for the same record or hint.
+    /// Merges a state into an earlier one for the same record or hint. An exclusive write travels alone, since the
+    /// receiver compares its record with the state that was judged.
     fn join(&mut self, op: &Op) -> Option<usize> {
         let Action::Write(new) = &op.action else {
             return None;
@@ -59,6 +60,7 @@ impl BatchLoad {
         let (place, first) = ops.find(|(_, first)| {
             first.key == op.key
                 && first.set == op.set
+                && first.claimant.or(op.claimant).is_none()
                 && first.has_allowance == op.has_allowance
                 && matches!(&first.action, Action::Write(own) if op.set != OwnerSet::Strong || is_same_term(own, new))
         })?;

@@ -127,6 +127,7 @@ fn context(time: Duration) -> ReplicaContext {
         trace: None,
         room: None,
         has_allowance: false,
+        claimant: None,
     }
 }
 
@@ -207,6 +208,7 @@ async fn each_operation_gets_its_own_result() {
             wraps: false,
             is_excerpt: false,
             returned: Vec::new(),
+            claim: None,
         }))),
     ];
     call.answer(200, results(5, replies));

@@ -51,6 +51,7 @@ fn reads(records: &LocalRecords, node: &FakeNode, name: &str) -> Result<bool, Fa
         trace: None,
         room: None,
         has_allowance: false,
+        claimant: None,
     };
     let key = key(name);
     let read = records.read(
@@ -157,6 +158,7 @@ async fn p7_what_only_an_older_store_still_holds_is_discarded() {
             trace: None,
             room: None,
             has_allowance: false,
+            claimant: None,
         },
     };
     a.store.send(hint.clone()).await.unwrap().unwrap();

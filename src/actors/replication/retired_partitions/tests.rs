@@ -100,6 +100,7 @@ async fn try_write(node: &FakeNode, set: OwnerSet) -> Result<(), Fault> {
         trace: None,
         room: None,
         has_allowance: false,
+        claimant: None,
     };
     let (key, state) = (key("new"), encode_state(&state(&[9])));
     let write = ReplicaWrite {

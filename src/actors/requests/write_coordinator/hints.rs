@@ -60,6 +60,7 @@ impl MissedWrite {
                 trace: Some(self.log.trace()),
                 room: None,
                 has_allowance: false,
+                claimant: None,
             },
         };
         let taken = self.router.replica(keeper).write.send(hint);

@@ -27,6 +27,7 @@ use crate::dynamo::node_id::NodeId;
 use crate::dynamo::quorum::Fault;
 use crate::dynamo::record::{State, sync_since};
 use crate::dynamo::ring::OwnerSet;
+use crate::dynamo::update::confirm;
 use crate::dynamo::version::Reason;
 use crate::storage::{EngineError, HintTally, Mutation, Space, hint_bytes};
 use crate::wire::state::encode_state;
@@ -82,8 +83,28 @@ impl<'a> GroupCommit<'a> {
         }
     }
 
-    /// Merges a state into the record, or into a hint: as a fallback, or beside an old copy.
+    /// Merges a state, and confirms it if it is that of an exclusive write.
     pub(super) fn write(&mut self, given: &ReceivedWrite) -> Result<PendingReply<()>, EngineError> {
+        let mut merged = self.merge(given)?;
+        let key = &given.write.key;
+        if let (Some(writer), Ok(()), Ok(state)) =
+            (given.write.context.claimant, merged.result, given.state())
+        {
+            let known = self.entries.get(key).map_or(state, |it| it.record.head());
+            let partition = key.hash().partition();
+            merged.result = confirm(
+                &self.view,
+                partition,
+                writer,
+                &state.context,
+                &known.context,
+            );
+        }
+        Ok(merged)
+    }
+
+    /// Merges a state into the record, or into a hint: as a fallback, or beside an old copy.
+    fn merge(&mut self, given: &ReceivedWrite) -> Result<PendingReply<()>, EngineError> {
         let write = &given.write;
         let admitted = match self.admit(&write.key, &write.context, View::admit_write) {
             Err(Fault::NotReady)

@@ -75,7 +75,11 @@ fn under_faults_a_write_without_a_clock_may_cover_and_one_with_an_etag_must() {
         ("put a slow; put b", &["a"], None),
         ("put a slow; put b slow; put c", &["a"], None),
         ("put a unknown; put b", &["a"], None),
-        ("put a; put b if=a; put c if=a", &["b", "c"], None),
+        (
+            "put a; put b if=a; put c if=a",
+            &["b", "c"],
+            Some(Breach::TwoWinners),
+        ),
         ("put a; put b if=a unknown", &["a"], None),
         ("put a; put b", &["a"], Some(Breach::Lost)),
         ("put a; put b unknown", &[], Some(Breach::Lost)),

@@ -3,7 +3,7 @@
 use crate::decision::editor::RecordEditor;
 use crate::dynamo::command::{KeyCommand, Returned};
 use crate::dynamo::record::{State, TimeAndLimits};
-use crate::dynamo::update::{AppliedWrite, DecideRequest};
+use crate::dynamo::update::{AppliedWrite, Claim, DecideRequest};
 use crate::dynamo::version::{Clock, WriterId};
 use crate::wire::state::encode_state;
 
@@ -13,6 +13,7 @@ pub(super) struct NewState {
     pub(super) own_writer: Option<WriterId>,
     pub(super) answer: Clock,
     pub(super) returned: Vec<Returned>,
+    pub(super) claim: Option<Claim>,
     /// Those of a trial.
     pub(super) effects: Option<Vec<KeyCommand>>,
 }
@@ -39,6 +40,7 @@ impl NewState {
             siblings,
             wraps: false,
             returned: self.returned,
+            claim: self.claim,
         }
     }
 
@@ -58,6 +60,7 @@ impl NewState {
             siblings: self.state.at(bounds.now).value_count(),
             wraps: false,
             returned: self.returned,
+            claim: self.claim,
         }
     }
 }

@@ -86,6 +86,8 @@ pub enum Failure {
     Refused(WriteRefusal, Acks),
     /// Too few replicas responded. The owners that are known to have failed are named.
     QuorumNotMet(Shortfall, Applied, Vec<NodeId>),
+    /// A create or a conditional write is stored, and has raced another write. Too few owners have confirmed it.
+    Contested(Shortfall),
     /// The key is strong, and no majority of its owners has answered. The silent ones are named.
     NoMajority(Shortfall, Applied, Vec<NodeId>),
     /// The client has asked for a strong key, and this one is not.
@@ -133,7 +135,7 @@ impl Failure {
     pub fn code(&self) -> &'static str {
         match self {
             Self::Refused(refusal, _) => refusal.kind.code(),
-            Self::QuorumNotMet(..) | Self::NoMajority(..) => "quorum_not_met",
+            Self::QuorumNotMet(..) | Self::Contested(_) | Self::NoMajority(..) => "quorum_not_met",
             Self::NotStrong => "not_strong",
             Self::Huge(_) => "huge_key",
             Self::DeadlineExceeded(_) | Self::SitesLate | Self::Locked(_) => "deadline_exceeded",
@@ -165,7 +167,7 @@ impl Failure {
             | Self::NoMajority(_, applied, _)
             | Self::DeadlineExceeded(applied)
             | Self::StorageFull(applied) => *applied,
-            Self::SitesLate => Applied::Unknown,
+            Self::Contested(_) | Self::SitesLate => Applied::Unknown,
             Self::Refused(..)
             | Self::Overloaded
             | Self::NotServing

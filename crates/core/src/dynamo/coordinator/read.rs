@@ -154,14 +154,20 @@ impl ReadMachine {
         self.placement().is_some_and(|row| row.incoming.is_none()) && !self.quorum.differs()
     }
 
-    /// Whether the read needs an owner's reply, and only fallbacks have answered. They would call a key
-    /// absent, which a client must not be told while an owner is merely busy.
-    fn lacks_owner(&self) -> bool {
-        let needs_owner = match self.settings.purpose {
-            ReadPurpose::Write { needs_owner, .. } => needs_owner,
-            ReadPurpose::Client | ReadPurpose::Monotonic => self.quorum.has_busy_owner(),
+    /// Whether the read needs an owner's reply, and only fallbacks have answered. They know only what was written
+    /// while the owners were away, so they cannot say that a key or one of its entries is absent.
+    fn lacks_owner(&self, now: Option<u64>) -> bool {
+        let shows_absence = || {
+            let hints = self.quorum.merged();
+            hints.lacks_value(now) || self.settings.takes_excerpt && !hints.entries.is_empty()
         };
-        needs_owner && !self.quorum.has_owner()
+        !self.quorum.has_owner()
+            && match self.settings.purpose {
+                ReadPurpose::Write { needs_owner, .. } => needs_owner,
+                ReadPurpose::Client | ReadPurpose::Monotonic => {
+                    self.quorum.has_busy_owner() || shows_absence()
+                }
+            }
     }
 
     /// Whether a reachable owner has yet to reply, and may be the only one left with the last write.
@@ -333,7 +339,7 @@ impl<K: Knowledge> ReadStep<'_, K> {
             return self.ask_anew();
         }
         match self.read.quorum.decide() {
-            Decision::Done if self.read.lacks_owner() => self.await_owner(),
+            Decision::Done if self.read.lacks_owner(self.node.cluster_time()) => self.await_owner(),
             Decision::Done if self.read.writes_back() && !self.read.is_agreed() => {
                 self.write_back();
             }
@@ -348,7 +354,7 @@ impl<K: Knowledge> ReadStep<'_, K> {
         let (read, node) = (&*self.read, self.node);
         let is_owner = |id: &NodeId| read.fallbacks.role(id).is_none() && node.reaches(id);
         if !read.awaited.iter().any(is_owner) {
-            self.fall_short(Shortfall { needed: 1, got: 0 });
+            self.fall_short(Shortfall::NO_OWNER);
         }
     }
 

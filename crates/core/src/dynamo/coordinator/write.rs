@@ -11,8 +11,8 @@
 //! | `Replicating` | a quorum that holds the new state, or the state on which a refusal was based | `replicating.rs` |
 //! | `Draining` | the remaining replicas, after the answer | `replicating.rs` |
 //!
-//! Unless the write is strict, a fallback replaces an owner that is away. A ring that changes in
-//! between is followed.
+//! Unless the write is strict or has a condition, a fallback replaces an owner that is away. A ring
+//! that changes in between is followed.
 
 mod comparing;
 mod deciding;
@@ -127,8 +127,13 @@ impl WriteMachine {
         node: &impl Knowledge,
         out: &mut Vec<WriteCommand>,
     ) -> Self {
+        let operation = operation.with_clock_as_condition();
+        let settings = WriteSettings {
+            is_strict: settings.is_strict || operation.needs_owners(),
+            ..settings
+        };
         let mut progress = Box::new(WriteProgress {
-            operation: operation.with_clock_as_condition(),
+            operation,
             settings,
             view: node.view(),
             ring_changes: 0,
@@ -261,6 +266,11 @@ impl<K: Knowledge> WriteStep<'_, K> {
             operation.op.kind() == WriteKind::Put && operation.condition == Condition::Any;
         if !is_blind && found.state.has_expiry() && self.node.cluster_time().is_none() {
             return self.await_time(Some(found));
+        }
+        // Fallbacks know only what was written while the owners were away.
+        let is_absent = || (found.state).lacks_value(self.node.cluster_time());
+        if !found.acks.has_owner() && operation.reports_absence() && is_absent() {
+            return self.fail(Failure::short_of(Shortfall::NO_OWNER, Applied::No));
         }
         self.write.read = Some(found);
         match candidates {

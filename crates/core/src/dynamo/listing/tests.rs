@@ -328,7 +328,7 @@ type Row = (
 
 /// Owners a, b, c of five members.
 #[test]
-fn fallbacks_stand_in_only_for_owners_that_do_not_answer() {
+fn fallbacks_stand_in_only_for_owners_that_do_not_answer_and_never_for_all() {
     let mut ring = owned_by(&["a", "b", "c"], None);
     ring.members = MEMBERS.map(member).into();
     for row in ring.placements.iter_mut().step_by(2) {
@@ -339,8 +339,8 @@ fn fallbacks_stand_in_only_for_owners_that_do_not_answer() {
         (&["a", "b", "d"], &[], true, None),
         (&["a", "d"], &["b"], true, None),
         (&["a", "d"], &["b"], false, Some(1)),
-        (&["d", "e"], &["b"], true, Some(1)),
-        (&["d", "e"], &["a", "b", "c"], true, None),
+        (&["d", "e"], &["b"], true, Some(0)),
+        (&["d", "e"], &["a", "b", "c"], true, Some(0)),
     ];
     for (told, failed, with_hints, got) in rows {
         let mut survey = Survey::new(&ring, 2);

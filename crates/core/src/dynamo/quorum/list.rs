@@ -123,7 +123,8 @@ impl<'a> ListQuorum<'a> {
         let needed = needed_of(self.needed, owners);
         let mut got = self.count(roles, partition);
         let absent = owners.iter().filter(|id| self.failed.contains(id)).count();
-        if got < needed && absent > 0 {
+        // Fallbacks alone know only the keys that were written while the owners were away.
+        if (1..needed).contains(&got) && absent > 0 {
             let fallbacks = self.ring.fallbacks(partition);
             let stands_in = |reply: &&ListVote| reply.with_hints && fallbacks.contains(&reply.node);
             got += self.replies.iter().filter(stands_in).count().min(absent);

@@ -17,7 +17,7 @@ fn needed_of(wanted: usize, owners: &[NodeId]) -> usize {
 }
 
 /// Why a replica operation failed. Only after [`Fault::Broken`] and [`Fault::TimedOut`] may it have
-/// been applied.
+/// been applied unseen.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, serde::Serialize, serde::Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Fault {
@@ -61,12 +61,24 @@ pub enum Fault {
     Huge(ValueType),
     /// The replica is behind on a huge record, and fetches what it lacks by itself.
     Pulling,
+    /// The owner has stored an exclusive write durably, and does not [confirm](super::update::confirm) it.
+    Objects(Objection),
     /// Nothing could be sent.
     Unreachable,
     /// The request was sent and the connection broke.
     Broken,
     /// The request was sent and no answer came in time.
     TimedOut,
+}
+
+/// Why an owner does not confirm an exclusive write.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, serde::Serialize, serde::Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Objection {
+    /// The owner knows a write that the condition was not judged on.
+    Rival,
+    /// The owner has lost records, and may have confirmed a rival before that.
+    Recovering,
 }
 
 /// Why a deciding owner has refused a write or the call of a transaction.
@@ -130,6 +142,11 @@ pub struct Shortfall {
     pub got: usize,
 }
 
+impl Shortfall {
+    /// An answer needs one owner, and only fallbacks have replied.
+    pub const NO_OWNER: Self = Self { needed: 1, got: 0 };
+}
+
 /// The replicas that contributed to an answer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, serde::Serialize, serde::Deserialize)]
 pub struct Acks {
@@ -140,4 +157,11 @@ pub struct Acks {
     pub incoming: Option<usize>,
     /// Fallbacks that hold a hint for an owner that did not acknowledge itself.
     pub hinted: usize,
+}
+
+impl Acks {
+    /// Whether one of the replicas is an owner, old or new.
+    pub fn has_owner(self) -> bool {
+        self.home + self.incoming.unwrap_or(0) > 0
+    }
 }

@@ -5,7 +5,7 @@
 
 use std::collections::VecDeque;
 
-use super::{Acks, Decision, Fault, Shortfall, needed_of};
+use super::{Acks, Decision, Fault, Objection, Shortfall, needed_of};
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::ring::Placement;
 
@@ -17,6 +17,8 @@ pub struct WriteQuorum {
     slots: Vec<Slot>,
     /// Unassigned fallbacks, the nearest first.
     spare: VecDeque<NodeId>,
+    /// Whether an owner knows a rival of the write. Fallbacks then no longer count.
+    has_rival: bool,
 }
 
 #[derive(Debug)]
@@ -52,10 +54,6 @@ impl Slot {
 
     fn is_filled(&self) -> bool {
         self.is_home() || self.fallback_outcome() == Some(Ok(()))
-    }
-
-    fn counts(&self) -> bool {
-        self.is_filled() && !self.discounted
     }
 
     /// Whether a fallback has acknowledged, or its outcome is pending.
@@ -94,6 +92,7 @@ impl WriteQuorum {
             sets: sets.map(count).collect(),
             slots: placement.writers().map(slot).collect(),
             spare: VecDeque::new(),
+            has_rival: false,
         }
     }
 
@@ -135,11 +134,17 @@ impl WriteQuorum {
     }
 
     /// Notes an owner's outcome. A later outcome of the same owner replaces a fault, never an
-    /// acknowledgement.
+    /// acknowledgement. An owner that objects has the write, and does not count.
     pub fn record(&mut self, node: &NodeId, outcome: Outcome) -> Decision {
         let slot = self.slots.iter_mut().find(|slot| slot.owner == *node);
         if let Some(slot) = slot.filter(|slot| !slot.is_home()) {
-            slot.home = Some(outcome);
+            if let Err(Fault::Objects(objection)) = outcome {
+                slot.home = Some(Ok(()));
+                slot.discounted = true;
+                self.has_rival |= objection == Objection::Rival;
+            } else {
+                slot.home = Some(outcome);
+            }
         }
         self.decide()
     }
@@ -169,10 +174,10 @@ impl WriteQuorum {
     pub fn decide(&self) -> Decision {
         let mut decision = Decision::Done;
         for set in &self.sets {
-            let got = self.count(set, Slot::counts);
-            let lost = self
-                .count(set, |slot| slot.discounted || slot.is_lost())
-                .saturating_sub(self.spare.len());
+            let got = self.count(set, |slot| self.counts(slot));
+            let excluded = self.count(set, |slot| self.excludes(slot));
+            let vacant = self.count(set, |slot| slot.is_lost() && !self.excludes(slot));
+            let lost = excluded + vacant.saturating_sub(self.spare.len());
             if set.owners - lost < set.needed {
                 let needed = set.needed;
                 return Decision::Failed(Shortfall { needed, got });
@@ -182,6 +187,11 @@ impl WriteQuorum {
             }
         }
         decision
+    }
+
+    /// Whether an owner has reported a rival of the write.
+    pub fn has_rival(&self) -> bool {
+        self.has_rival
     }
 
     /// Whether the quorum counts hints while reachable owners may yet acknowledge. Waiting for
@@ -241,7 +251,7 @@ impl WriteQuorum {
     pub fn shortfall(&self) -> Shortfall {
         let of = |s: &OwnerCount| Shortfall {
             needed: s.needed,
-            got: self.count(s, Slot::counts),
+            got: self.count(s, |slot| self.counts(slot)),
         };
         let missing = |s: &Shortfall| s.needed.saturating_sub(s.got);
         self.sets
@@ -262,6 +272,15 @@ impl WriteQuorum {
     pub fn keepers(&self) -> impl Iterator<Item = &NodeId> {
         let home = self.slots.iter().filter(|slot| slot.is_home());
         self.spare.iter().chain(home.map(|slot| &slot.owner))
+    }
+
+    /// Whether a slot does not count, however it is filled.
+    fn excludes(&self, slot: &Slot) -> bool {
+        slot.discounted || self.has_rival && !slot.is_home() && slot.fallback.is_some()
+    }
+
+    fn counts(&self, slot: &Slot) -> bool {
+        slot.is_filled() && !self.excludes(slot)
     }
 
     fn slot(&self, owner: &NodeId) -> Option<&Slot> {

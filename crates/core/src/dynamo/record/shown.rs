@@ -181,6 +181,11 @@ impl State {
         !self.entries.items.is_empty() || self.live_siblings().next().is_some()
     }
 
+    /// Whether a reader finds no value at this time of the cluster, which may be unknown.
+    pub(in crate::dynamo) fn lacks_value(&self, now: Option<u64>) -> bool {
+        !self.at(now.unwrap_or(0)).is_live()
+    }
+
     /// Identifies the values that a reader sees. Other values have another tag. A renewal keeps it, unless the record is huge.
     pub fn tag(&self) -> u64 {
         let plain = tag_of(self.live().iter().map(|(sibling, _)| sibling.request));

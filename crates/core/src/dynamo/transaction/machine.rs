@@ -430,7 +430,7 @@ impl TransactionMachine {
     fn taken(&mut self, key: Key, sent: Duration, outcome: &Result<WriteAnswer, Failure>) {
         let grant = outcome.as_ref().map_err(Failure::clone).and_then(|answer| {
             let report = report_of(answer).ok_or(Failure::NotServing)?.clone();
-            let has_owner = answer.acks.home + answer.acks.incoming.unwrap_or(0) > 0;
+            let has_owner = answer.acks.has_owner();
             Ok(LockGrant { report, has_owner })
         });
         match (grant, self.grants.get_mut(&key)) {

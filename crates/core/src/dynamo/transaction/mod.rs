@@ -26,6 +26,7 @@ mod passes;
 mod queue;
 mod round;
 mod run;
+mod run_stop;
 mod strong_commit;
 mod table;
 #[cfg(test)]
@@ -37,6 +38,7 @@ pub use key_limits::{DELETED_KEYS, MANY_KEYS_TIME, TOO_MANY_KEYS, TRANSACTION_KE
 pub use machine::{LockGrant, RENEWAL_INTERVAL, TransactionMachine, TransactionStep};
 pub use queue::{KeySet, QueueId, TransactionQueues};
 pub use round::{MemberEnd, RoundRefusal, RoundStep, SPLIT_INTERVAL, TransactionRound};
-pub use run::{KeyRoute, RunStop, TransactionRun, size_of_all};
+pub use run::{KeyRoute, TransactionRun, size_of_all};
+pub use run_stop::RunStop;
 pub use table::{LEASE, LockTable};
 pub use waiting::{LONGEST_WAIT, LockWait};

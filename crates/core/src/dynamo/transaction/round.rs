@@ -14,7 +14,8 @@ use std::time::Duration;
 use super::key_limits::{MANY_KEYS_TIME, TOO_MANY_KEYS, TRANSACTION_KEYS};
 use super::machine::TransactionMachine;
 use super::queue::{KeySet, OFFERED_KEYS, QueueId, TransactionQueues};
-use super::run::{RunStop, TransactionRun};
+use super::run::TransactionRun;
+use super::run_stop::RunStop;
 use crate::dynamo::key::Key;
 use crate::dynamo::update::LockHolder;
 

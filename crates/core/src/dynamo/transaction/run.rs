@@ -13,6 +13,7 @@ use bytes::Bytes;
 use super::commit::is_removal;
 use super::key_limits::{NAMES_BYTES, TOO_MANY_KEYS, TRANSACTION_KEYS};
 use super::machine::TransactionMachine;
+use super::run_stop::RunStop;
 use crate::dynamo::command::{KeyCommand, LockReport, RecordEnds, Returned};
 use crate::dynamo::coordinator::WriteOperation;
 use crate::dynamo::key::Key;
@@ -30,27 +31,6 @@ const TRIAL_BYTES: usize = 16 << 10;
 
 /// No further transaction joins a run whose effects have this size.
 const SHARED_BYTES: usize = 32 << 10;
-
-/// Why a transaction has not run to its end. `E` is an error for its client.
-#[derive(Debug, PartialEq, Eq)]
-pub enum RunStop<E> {
-    /// A script is long, or must wait for a reply.
-    NeedsThread,
-    /// The transaction is large. Only a limited number of those may run at once, and all their turns are taken.
-    NeedsTurn,
-    /// It has named these keys, which are not locked.
-    NeedsKeys(Vec<Key>),
-    /// The transaction cannot share a commit with the earlier transactions of the run. A failure of the shared commit
-    /// could lose data that one of them moves between keys.
-    NeedsOwnCommit,
-    /// Its effects exceed their limit.
-    TooLarge,
-    /// The transaction deletes a key for which no owner has answered the lock request.
-    NoOwner,
-    /// It cannot be atomic, for this reason.
-    NotAtomic(&'static str),
-    Failed(E),
-}
 
 /// Where commands on a key run.
 #[derive(Debug)]
@@ -314,7 +294,7 @@ impl<E> TransactionRun<E> {
             return (!self.is_stopped()).then_some(KeyRoute::Copy(None));
         }
         let grant = locks.grants().get(key)?;
-        if !grant.has_owner && commands.iter().any(|it| it.deletes(self.at)) {
+        if !grant.has_owner && self.needs_owner(key, commands) {
             self.stop(RunStop::NoOwner);
             return None;
         } else if let Some(state) = &grant.report.state {
@@ -338,6 +318,14 @@ impl<E> TransactionRun<E> {
         let most_bytes = usize::MAX;
         let call = locks.call(key, LockStep::Take { most_bytes }, Vec::new());
         Some(KeyRoute::Fetch(call.into()))
+    }
+
+    /// Whether the commands delete their key, or would report what it held before the transaction. Fallbacks know only
+    /// what was written while the owners were away.
+    fn needs_owner(&self, key: &Key, commands: &[KeyCommand]) -> bool {
+        let adds_first = commands.first().is_none_or(KeyCommand::may_grow);
+        let reports = !adds_first && self.effects(key).is_empty();
+        reports || commands.iter().any(|it| it.deletes(self.at))
     }
 
     /// Deletes a key whose record has not come with its lock, and returns whether it had a value. Returns `None` if only

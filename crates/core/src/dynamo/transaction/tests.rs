@@ -84,6 +84,7 @@ impl LockingNode {
             siblings: 0,
             wraps: false,
             returned,
+            claim: None,
         });
         self.table.decided(&asked.key, call, &mut reply, self.now);
         self.committed

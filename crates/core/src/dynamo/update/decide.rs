@@ -2,9 +2,10 @@
 
 use bytes::Bytes;
 
-use super::{DecideRequest, PriorRead, RefusalKind, WriteKind, WriteOp, WriteRefusal};
+use super::{Claim, DecideRequest, PriorRead, RefusalKind, WriteKind, WriteOp, WriteRefusal};
 use crate::dynamo::command::Returned;
 use crate::dynamo::node_id::Incarnation;
+use crate::dynamo::quorum::Fault;
 use crate::dynamo::record::{Body, Item, OtherValues, Sibling, State, TimeAndLimits, sync};
 use crate::dynamo::version::{Clock, Context, Dot, Reason, Remembered, WriterId};
 
@@ -21,6 +22,8 @@ pub struct Decided {
     pub dot: Dot,
     /// Whether it is a delete that has found only expired values. Its answer is that of a refusal.
     pub found_nothing: bool,
+    /// Whether an earlier attempt has applied the write.
+    pub is_repeated: bool,
 }
 
 impl Decided {
@@ -45,6 +48,8 @@ pub struct AppliedWrite {
     pub wraps: bool,
     /// The results of its commands; for a delete that has found only expired values, the number 0.
     pub returned: Vec<Returned>,
+    /// For an exclusive write.
+    pub claim: Option<Claim>,
 }
 
 impl AppliedWrite {
@@ -57,7 +62,14 @@ impl AppliedWrite {
             siblings: 0,
             wraps: false,
             returned,
+            claim: None,
         }
+    }
+
+    /// The deciding owner's own outcome in the quorum, once it has synced the write.
+    pub fn confirmation(&self) -> Result<(), Fault> {
+        let objection = self.claim.and_then(|claim| claim.objection);
+        objection.map_or(Ok(()), |why| Err(Fault::Objects(why)))
     }
 }
 
@@ -134,6 +146,7 @@ pub fn decide(
         answer,
         dot,
         found_nothing,
+        is_repeated: false,
     })
 }
 
@@ -314,6 +327,7 @@ pub(super) fn replay(
         answer,
         dot: earlier.dot,
         found_nothing: false,
+        is_repeated: true,
     })
 }
 

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use super::claim::{digest_of_others, shows_no_rival};
 use super::decide::{known, replay};
 use super::request_table::RequestTable;
 use super::{DecideRequest, Decided, Moment, WriteConditions, WriteOp, WriteRefusal, decide};
@@ -82,6 +83,8 @@ pub struct RequestMemory {
     resendable: RequestTable<Remembered, MAX_RESENT>,
     /// The entries for those two tables that wait for their commit.
     uncommitted: Vec<(u128, Remembered)>,
+    /// For exclusive writes that may come again: the digest of what other writers had written at the decision.
+    judged_on: RequestTable<u64, MAX_REQUESTS>,
     /// For a version of a key whose write has only restated it: the earliest one that shows the same.
     first_versions: RequestTable<i64, MAX_VERSIONS>,
     /// The entries of that table that wait for their commit.
@@ -141,12 +144,34 @@ impl RequestMemory {
         Ok(decided)
     }
 
+    /// Returns whether the state of a decided exclusive write may include a rival of that write. Only the state of a
+    /// retry can. The first attempt is noted here, so that its retry succeeds while the key has had one order.
+    pub fn may_hide_rival(
+        &mut self,
+        write: &DecideRequest,
+        decided: &Decided,
+        at: WriteArrival,
+    ) -> bool {
+        let Decided { state, dot, .. } = decided;
+        let place = place_of_write(at.key, write);
+        let digest = digest_of_others(*dot, &state.context);
+        if decided.is_repeated {
+            return self.judged_on.of(place) != Some(digest)
+                && !shows_no_rival(state, *dot, write.request);
+        }
+        if write.remember.is_some() || at.is_remote {
+            self.judged_on.add(place, digest);
+        }
+        false
+    }
+
     /// A copy of what the decision of one write on this record can need, for another thread.
     #[must_use]
     pub fn part_for(&self, key: KeyHash, record: &State, write: &DecideRequest) -> Self {
         let (mut part, place) = (Self::default(), place_of_write(key, write));
         part.repeatable.copy(&self.repeatable, place);
         part.resendable.copy(&self.resendable, place);
+        part.judged_on.copy(&self.judged_on, place);
         let states = [record].into_iter().chain(write.read.state());
         let known = states
             .flat_map(|it| &it.remembered)
@@ -166,6 +191,9 @@ impl RequestMemory {
     pub fn take_part(&mut self, part: Self, write: &DecideRequest) {
         self.unconfirmed.copy(&part.unconfirmed, write.request.id);
         self.keyed.copy(&part.keyed, write.request.id);
+        for (place, digest) in part.judged_on.iter() {
+            self.judged_on.add(place, digest);
+        }
         self.uncommitted.extend(part.uncommitted);
     }
 

@@ -1,5 +1,6 @@
 //! A client's write, and the rule by which it changes a state or is refused.
 
+mod claim;
 mod decide;
 #[cfg(test)]
 mod laws;
@@ -12,6 +13,7 @@ mod retries;
 #[cfg(test)]
 pub(crate) mod tests;
 
+pub use claim::{Claim, confirm};
 pub use decide::{AppliedWrite, Decided, decide, is_amnesia, judge, known};
 pub use lock::{IntentStep, LockCall, LockHolder, LockStep};
 pub use memory::{KeyedWrite, RequestMemory, WriteArrival};

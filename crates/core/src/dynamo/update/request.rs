@@ -91,6 +91,8 @@ pub struct WriteConditions {
     pub lock: Option<Box<LockCall>>,
     /// Whether the wider limits of an import apply. Earlier releases ignore this field.
     pub restores: bool,
+    /// Whether the coordinator needs a [`Claim`](super::Claim), since the owners must confirm the write.
+    pub is_exclusive: bool,
     /// For a strong key.
     pub strong: Option<Box<StrongCall>>,
 }

@@ -110,6 +110,14 @@ impl Context {
         )
     }
 
+    /// The subset of the writes of all other writers.
+    pub(in crate::dynamo) fn without(&self, writer: WriterId) -> Self {
+        let mut others = self.clone();
+        others.vector.retain(|entry| entry.0 != writer);
+        others.cloud.retain(|dot| dot.writer != writer);
+        others
+    }
+
     /// The number of entries: those of the vector and the dots of the cloud.
     pub fn entries(&self) -> usize {
         self.vector.len() + self.cloud.len()

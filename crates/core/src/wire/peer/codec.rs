@@ -15,9 +15,9 @@ use crate::dynamo::quorum::Fault;
 use crate::dynamo::record::{Body, Condition, State, Wanted};
 use crate::dynamo::ring::{MemberNumber, OwnerSet};
 use crate::dynamo::update::{
-    DecideRequest, PriorRead, RefusalKind, WriteConditions, WriteKind, WriteOp, WriteRefusal,
+    Claim, DecideRequest, PriorRead, RefusalKind, WriteConditions, WriteKind, WriteOp, WriteRefusal,
 };
-use crate::dynamo::version::{Clock, Reason, RequestId};
+use crate::dynamo::version::{Clock, Reason, RequestId, WriterId};
 use crate::wire::pack::{Malformed, MapWriter, Unpacker};
 use crate::wire::state::{
     append_parts, decode_context, decode_state, decode_state_or_excerpt, encode_context,
@@ -112,6 +112,7 @@ fn write_op(out: &mut Vec<u8>, op: &Op) {
     }
     map.number("room", op.room.map(|bytes| bytes as u64));
     map.flag("allowance", op.has_allowance);
+    write_claimant(&mut map, op.claimant);
     match &op.action {
         Action::Read(Wanted::Whole) => {}
         Action::Read(Wanted::Entries(names)) => map.value("names", names),
@@ -132,9 +133,11 @@ fn read_op(input: &mut Unpacker<'_>, message: &Bytes) -> Decoded<Op> {
     let (mut incoming, mut stands_for, mut action) = (false, None, Action::Read(Wanted::Whole));
     let mut strong = false;
     let mut has_allowance = false;
+    let mut claimant = None;
     input.map(|input, name| {
         match name {
             b"allowance" => has_allowance = input.flag()?,
+            b"claimant" => claimant = Some(read_claimant(input)?),
             b"key" => key = Some(input.bytes()?),
             b"incoming" => incoming = input.flag()?,
             b"strong" => strong = input.flag()?,
@@ -178,7 +181,22 @@ fn read_op(input: &mut Unpacker<'_>, message: &Bytes) -> Decoded<Op> {
         trace,
         room,
         has_allowance,
+        claimant,
         action,
+    })
+}
+
+fn write_claimant(map: &mut MapWriter<'_>, claimant: Option<WriterId>) {
+    if let Some(writer) = claimant {
+        map.value("claimant", (writer.incarnation, writer.ordinal));
+    }
+}
+
+fn read_claimant(input: &mut Unpacker<'_>) -> Decoded<WriterId> {
+    let (incarnation, ordinal) = input.value()?;
+    Ok(WriterId {
+        incarnation,
+        ordinal,
     })
 }
 
@@ -217,6 +235,7 @@ fn write_request_to_decide(mut map: MapWriter<'_>, write: &DecideRequest) {
     }
     map.flag("excerpt", write.takes_excerpt);
     map.flag("restores", write.terms.restores);
+    map.flag("exclusive", write.terms.is_exclusive);
     map.flag("insists", write.insists);
     if let Some(call) = &write.terms.strong {
         strong::write(map.map("strong"), call);
@@ -254,6 +273,7 @@ fn read_request_to_decide(input: &mut Unpacker<'_>, message: &Bytes) -> Decoded<
             }
             b"compared" => read = PriorRead::Compared(decode_context(input.bytes()?)?),
             b"excerpt" => takes_excerpt = input.flag()?,
+            b"exclusive" => terms.is_exclusive = input.flag()?,
             b"insists" => insists = input.flag()?,
             b"restores" => terms.restores = input.flag()?,
             b"strong" => terms.strong = Some(strong::read(input, message)?.into()),
@@ -306,6 +326,10 @@ fn write_result(out: &mut Vec<u8>, result: &Result<Done, Fault>) {
             map.value("type", of);
             ("huge", None)
         }
+        Err(Fault::Objects(why)) => {
+            map.value("objection", why);
+            ("objects", None)
+        }
         Err(fault) => return map.value("verdict", fault),
         Ok(Done::Read(state)) => ("read", state.as_ref()),
         Ok(Done::Written) => ("written", None),
@@ -339,13 +363,17 @@ fn write_result(out: &mut Vec<u8>, result: &Result<Done, Fault>) {
         if !applied.returned.is_empty() {
             map.value("returned", &applied.returned);
         }
+        write_claimant(&mut map, applied.claim.map(|claim| claim.writer));
+        if let Some(why) = applied.claim.and_then(|claim| claim.objection) {
+            map.value("objection", why);
+        }
     }
 }
 
 fn read_result(input: &mut Unpacker<'_>, message: &Bytes) -> Decoded<Result<Done, Fault>> {
     let (mut verdict, mut state, mut clock, mut number) = (None, None, Clock::default(), 0);
     let (mut siblings, mut wraps, mut why, mut returned) = (0, false, None, Vec::new());
-    let (mut lock, mut of) = (None, None);
+    let (mut lock, mut of, mut claimant, mut objection) = (None, None, None, None);
     input.map(|input, name| {
         match name {
             b"verdict" => verdict = Some(input.text()?),
@@ -357,6 +385,8 @@ fn read_result(input: &mut Unpacker<'_>, message: &Bytes) -> Decoded<Result<Done
             b"type" => of = Some(input.value()?),
             b"why" => why = Some(input.value()?),
             b"returned" => returned = input.value()?,
+            b"claimant" => claimant = Some(read_claimant(input)?),
+            b"objection" => objection = Some(input.value()?),
             b"wraps" => wraps = input.flag()?,
             _ => input.skip()?,
         }
@@ -369,6 +399,7 @@ fn read_result(input: &mut Unpacker<'_>, message: &Bytes) -> Decoded<Result<Done
         siblings,
         wraps,
         returned,
+        claim: claimant.map(|writer| Claim { writer, objection }),
     };
     Ok(Ok(match verdict.ok_or(Malformed)? {
         b"read" => Done::Read(state),
@@ -390,6 +421,7 @@ fn read_result(input: &mut Unpacker<'_>, message: &Bytes) -> Decoded<Result<Done
         }
         b"locked" => return Ok(Err(Fault::Locked(lock.ok_or(Malformed)?))),
         b"huge" => return Ok(Err(Fault::Huge(of.ok_or(Malformed)?))),
+        b"objects" => return Ok(Err(Fault::Objects(objection.ok_or(Malformed)?))),
         b"no_room" => return Ok(Err(Fault::NoRoom(number))),
         b"forgotten" => return Ok(Err(Fault::Forgotten(number))),
         fault => {

@@ -4,10 +4,11 @@ use proptest::prelude::{any, proptest};
 
 use super::*;
 use crate::dynamo::node_id::Incarnation;
+use crate::dynamo::quorum::Objection;
 use crate::dynamo::record::Condition;
 use crate::dynamo::record::{Body, State, Wanted};
 use crate::dynamo::ring::MemberNumber;
-use crate::dynamo::update::WriteConditions;
+use crate::dynamo::update::{Claim, WriteConditions};
 use crate::dynamo::update::{PriorRead, WriteKind, WriteOp};
 use crate::dynamo::version::Clock;
 use crate::dynamo::version::{Context, Dot, Reason, Remembered, RequestId, WriterId};
@@ -44,6 +45,7 @@ fn op(action: Action, set: OwnerSet) -> Op {
         trace: None,
         room: None,
         has_allowance: false,
+        claimant: None,
         action,
     }
 }
@@ -80,7 +82,10 @@ fn batches_arrive_as_they_were_sent() {
             Action::Write(Bytes::from_static(b"state")),
             OwnerSet::Current,
         ),
-        op(Action::Write(Bytes::new()), OwnerSet::Current),
+        Op {
+            claimant: context().writers().next(),
+            ..op(Action::Write(Bytes::new()), OwnerSet::Current)
+        },
         op(
             Action::Decide(Arc::new(decide_request(
                 WriteKind::Put,
@@ -106,6 +111,7 @@ fn batches_arrive_as_they_were_sent() {
                     condition: Condition::Exactly(vec![7, u64::MAX]),
                     replaces_until: Some(1 << 41),
                     counted_from: Some(1 << 40),
+                    is_exclusive: true,
                     ..WriteConditions::default()
                 },
                 ..decide_request(WriteKind::Delete, Body::Tombstone, None)
@@ -135,6 +141,7 @@ fn replies_arrive_as_they_were_sent() {
             wraps: true,
             is_excerpt: false,
             returned: Vec::new(),
+            claim: None,
         }))),
         Ok(Done::Decide(DecideReply::Applied(AppliedWrite {
             state: state.clone(),
@@ -143,6 +150,7 @@ fn replies_arrive_as_they_were_sent() {
             wraps: false,
             is_excerpt: false,
             returned: Vec::new(),
+            claim: None,
         }))),
         Ok(Done::Decide(DecideReply::Unsynced(AppliedWrite {
             state,
@@ -151,7 +159,12 @@ fn replies_arrive_as_they_were_sent() {
             wraps: false,
             is_excerpt: false,
             returned: Vec::new(),
+            claim: Some(Claim {
+                writer: context().writers().next().unwrap(),
+                objection: Some(Objection::Recovering),
+            }),
         }))),
+        Err(Fault::Objects(Objection::Rival)),
         Ok(Done::Decide(
             RefusalKind::ConditionFailed.of(State::default()).into(),
         )),
@@ -274,6 +287,7 @@ fn the_format_of_replies_is_frozen_and_unknown_fields_are_skipped() {
             wraps: true,
             is_excerpt: false,
             returned: Vec::new(),
+            claim: None,
         }))),
         Ok(Done::Decide(
             RefusalKind::ConditionFailed.of(State::default()).into(),

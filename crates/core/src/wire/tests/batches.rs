@@ -57,6 +57,7 @@ pub(super) fn batch(action: Action) -> Batch {
         trace: None,
         room: None,
         has_allowance: false,
+        claimant: None,
         action,
     };
     Batch {
@@ -85,6 +86,7 @@ pub(super) fn applied(state: &State, returned: Vec<Returned>) -> AppliedWrite {
         siblings: 0,
         wraps: false,
         returned,
+        claim: None,
     }
 }
 

@@ -208,6 +208,7 @@ fn home_calls(frozen: &mut Frozen) {
         restores: false,
         ignores_rules: false,
         has_allowance: false,
+        may_race: false,
     };
     let requests = [
         HomeRequest::Read(key(), Wanted::Entries(vec!["a".into()])),

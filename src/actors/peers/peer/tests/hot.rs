@@ -30,6 +30,31 @@ async fn states_of_one_key_that_wait_together_travel_as_one_and_share_its_result
     }
 }
 
+/// Merged with a rival, the write's state would know all that the receiver knows.
+#[actix::test]
+async fn p14_an_exclusive_write_is_not_merged_with_other_states_of_its_key() {
+    let mut bench = Bench::new().await;
+    let writer = state(&[2]).siblings[0].dot.writer;
+    let writes = [(1, None), (2, Some(writer)), (3, None)];
+    let _sent = writes.map(|(incarnation, claimant)| {
+        actix::spawn(bench.peer.send(ReplicaWrite {
+            key: key("hot"),
+            state: encode_state(&state(&[incarnation])),
+            context: ReplicaContext {
+                claimant,
+                ..context(PATIENCE)
+            },
+        }))
+    });
+    let ops = bench.batch().await.0.ops;
+    let sent: Vec<_> = ops.into_iter().map(|op| (op.action, op.claimant)).collect();
+    let merged = |incarnations| Action::Write(encode_state(&state(incarnations)));
+    assert_eq!(
+        sent,
+        [(merged(&[1, 3]), None), (merged(&[2]), Some(writer))]
+    );
+}
+
 #[actix::test]
 async fn a_long_write_travels_alone_and_only_its_own_key_waits_for_it() {
     let (mut lane, now) = (Lane::default(), Instant::now());

@@ -92,6 +92,7 @@ impl Linked {
             trace: None,
             room: None,
             has_allowance: false,
+            claimant: None,
             action: Action::Write(encode_state(state)),
         }];
         self.send(ops).await

@@ -145,17 +145,25 @@ async fn p5_the_read_before_a_delete_waits_for_an_owner_and_fails_without_one() 
 }
 
 #[actix::test]
-async fn p6_fallbacks_do_not_call_a_key_absent_while_an_owner_is_merely_busy() {
-    for fault in [Fault::Overloaded, Fault::Unreachable] {
+async fn p6_fallbacks_alone_show_a_value_while_no_owner_is_reachable_and_never_call_a_key_absent() {
+    let rows: [(Fault, &[u64], bool); 3] = [
+        (Fault::Unreachable, &[7], true),
+        (Fault::Unreachable, &[], false),
+        (Fault::Overloaded, &[7], false),
+    ];
+    for (fault, hint, is_answered) in rows {
         pause();
         let mut stage = stage(&["a", "b", "c"], &["d", "e"]);
         stage.lose(&["b", "c"]);
         let (_coordinator, outcome) = start(&stage);
         read_at(&mut stage, "a", HOME, Err(fault)).await;
         read_at(&mut stage, "d", standing_for(1), Ok(&[])).await;
-        read_at(&mut stage, "e", standing_for(2), Ok(&[])).await;
-        let is_answered = outcome.await.unwrap().is_ok();
-        assert_eq!(is_answered, fault == Fault::Unreachable);
+        read_at(&mut stage, "e", standing_for(2), Ok(hint)).await;
+        assert_eq!(
+            outcome.await.unwrap().is_ok(),
+            is_answered,
+            "{fault:?} {hint:?}"
+        );
         tokio::time::resume();
     }
 }

@@ -7,12 +7,12 @@ use crate::actors::requests::request::{Applied, Failure};
 use crate::actors::view::replica::DecideReply;
 use crate::dynamo::command::Returned;
 use crate::dynamo::fixture::{id, owned_by};
-use crate::dynamo::quorum::Fault;
+use crate::dynamo::quorum::{Fault, Objection};
 use crate::dynamo::record::{Sibling, State, sync};
 use crate::dynamo::ring::Level;
 use crate::dynamo::update::{RefusalKind, WriteKind, WriteRefusal};
 use crate::dynamo::version::{Clock, Reason, RequestId};
-use crate::testing::fake::{Stage, a_write, applied, has_stopped, held, state};
+use crate::testing::fake::{Stage, a_write, applied, has_stopped, held, settle, state};
 use crate::wire::state::{decode_state, encode_state};
 
 /// Owners at a level at which no comparison stands for a read.
@@ -170,10 +170,35 @@ async fn a_first_read_without_a_quorum_ends_the_write_unapplied() {
     assert!(has_stopped(&coordinator).await);
 }
 
+#[actix::test]
+async fn p14_a_create_needs_a_majority_of_the_owners_even_with_a_quorum_of_one() {
+    let rival = Err(Fault::Objects(Objection::Rival));
+    for last in [Ok(()), rival] {
+        pause();
+        let mut stage = reading(&["a", "b", "c"]);
+        let mut write = a_write(WriteKind::Create);
+        write.options.quorum = Some(1);
+        let (_coordinator, mut outcome) = start(&stage, write);
+        read_first(&mut stage, &[], &[]).await;
+        let (_, asked, answer) = stage.decide_write().await;
+        answer.send(Ok(applied(&State::default(), &asked))).unwrap();
+        for reply in [rival, last] {
+            settle().await;
+            assert!(outcome.try_recv().is_err(), "one owner has confirmed it");
+            stage.write().await.2.send(reply).unwrap();
+        }
+        match outcome.await.unwrap() {
+            Ok(_) => assert_eq!(last, Ok(())),
+            Err(failure) => assert!(last.is_err() && matches!(failure, Failure::Contested(_))),
+        }
+        tokio::time::resume();
+    }
+}
+
 /// What the owners that are away hold is neither seen nor covered: it stays beside what is written.
 #[actix::test]
-async fn p5_with_a_quorum_of_one_any_write_succeeds_at_the_only_owner_that_is_there() {
-    for kind in [WriteKind::Create, WriteKind::Put, WriteKind::Delete] {
+async fn p5_with_a_quorum_of_one_a_put_or_a_delete_succeeds_at_the_only_owner_that_is_there() {
+    for kind in [WriteKind::Put, WriteKind::Delete] {
         pause();
         let mut stage = reading(&["a", "b", "c"]);
         let mut write = a_write(kind);

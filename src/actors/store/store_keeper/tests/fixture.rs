@@ -154,6 +154,7 @@ pub(super) fn context() -> ReplicaContext {
         trace: None,
         room: None,
         has_allowance: false,
+        claimant: None,
     }
 }
 

@@ -9,6 +9,7 @@ use super::hints::owned_by;
 use crate::actors::view::replica::ReplicaDecide;
 use crate::dynamo::fixture::id;
 use crate::dynamo::node_id::Incarnation;
+use crate::dynamo::quorum::{Fault, Objection};
 use crate::dynamo::record::TimeAndLimits;
 use crate::dynamo::update::decide;
 use crate::dynamo::version::{Clock, Reason, WriterId};
@@ -91,4 +92,16 @@ async fn p3_a_write_that_comes_late_is_remembered_however_many_follow_at_once() 
     assert_eq!(state.live().len(), 1, "{state:?}");
     let late = state.remembered.iter().filter(|r| r.reason == Reason::Late);
     assert_eq!(late.count(), 2, "it, and the first of all");
+}
+
+#[actix::test]
+async fn p14_an_owner_stores_two_racing_writes_and_confirms_only_the_first() {
+    let (_, run) = owned_by(&["n1", "n2", "n3"]);
+    for (incarnation, expected) in [(7, Ok(())), (8, Err(Fault::Objects(Objection::Rival)))] {
+        let state = written(incarnation, 1, 1);
+        let mut exclusive = write("k", &state);
+        exclusive.context.claimant = state.context.writers().next();
+        assert_eq!(run.keeper.send(exclusive).await.unwrap(), expected);
+    }
+    assert_eq!(run.state("k").unwrap().siblings.len(), 2);
 }

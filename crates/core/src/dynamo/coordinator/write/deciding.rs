@@ -125,7 +125,9 @@ impl<K: Knowledge> WriteStep<'_, K> {
             return self.fail(failure);
         }
         let slots = &candidates.slots;
-        let outlook = if self.write.settings.is_strict {
+        let needs_owners = self.write.settings.is_strict
+            || self.write.operation.is_exclusive() && !slots.may_fall_back();
+        let outlook = if needs_owners {
             slots.quorum.foresee(|id| node.reaches(id))
         } else {
             slots.quorum.decide()
@@ -186,6 +188,7 @@ impl<K: Knowledge> WriteStep<'_, K> {
         let now = has_expiry.then(|| self.node.cluster_time()).flatten();
         let (operation, anonymous) = (&self.write.operation, self.write.settings.anonymous);
         let mut write = operation.to_decide(anonymous, read, now.unwrap_or(0));
+        write.terms.is_exclusive = operation.is_exclusive();
         if self.write.doubt.is_some() {
             write.remember = Some(Reason::Doubtful);
         }
@@ -242,7 +245,7 @@ impl<K: Knowledge> WriteStep<'_, K> {
             }
             WriteEvent::Decided(Ok(DecideReply::Applied(applied))) => {
                 let mut slots = deciding.candidates.slots;
-                slots.record(&deciding.decider, Ok(()));
+                slots.record(&deciding.decider, applied.confirmation());
                 self.replicate(Replication::new(slots, Ruling::Applied(applied)))
             }
             // Until it has synced, the deciding owner does not count for the quorum.

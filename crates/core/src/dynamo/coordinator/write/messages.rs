@@ -10,7 +10,7 @@ use crate::dynamo::coordinator::{Failure, ReadAnswer, WriteAnswer};
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::quorum::Fault;
 use crate::dynamo::update::{AppliedWrite, DecideRequest, WriteRefusal};
-use crate::dynamo::version::Context;
+use crate::dynamo::version::{Context, WriterId};
 
 /// What happens to a write.
 #[derive(Debug)]
@@ -85,6 +85,8 @@ pub enum WriteCommand {
         epoch: u64,
         /// The state, encoded.
         state: Bytes,
+        /// For an exclusive write: its writer. The node must then [confirm](crate::dynamo::update::confirm) the write.
+        claimant: Option<WriterId>,
         /// The deadline of the call.
         until: Duration,
     },

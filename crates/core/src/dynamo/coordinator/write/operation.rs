@@ -7,7 +7,7 @@ use crate::dynamo::coordinator::WriteAnswer;
 use crate::dynamo::key::Key;
 use crate::dynamo::quorum::Acks;
 use crate::dynamo::record::Condition;
-use crate::dynamo::record::{Body, tag_of};
+use crate::dynamo::record::{Body, State, tag_of};
 use crate::dynamo::ring::{Level, Ring};
 use crate::dynamo::update::AppliedWrite;
 use crate::dynamo::update::{
@@ -48,6 +48,9 @@ pub struct WriteOperation {
     ///
     /// For example, the write to the target of a `RENAME` has this flag, since the source is deleted next.
     pub has_allowance: bool,
+    /// Whether its condition only spares the values that the deciding owner knows, as in an import. A racing write then
+    /// becomes a sibling, and both succeed.
+    pub may_race: bool,
 }
 
 impl WriteOperation {
@@ -66,6 +69,7 @@ impl WriteOperation {
             restores: false,
             ignores_rules: false,
             has_allowance: false,
+            may_race: false,
         }
     }
 
@@ -207,6 +211,25 @@ impl WriteOperation {
 
     fn is_conditional(&self) -> bool {
         self.condition != Condition::Any || self.op.kind() == WriteKind::Create
+    }
+
+    /// Whether a majority of the owners must [confirm](crate::dynamo::update::confirm) it.
+    pub(super) fn is_exclusive(&self) -> bool {
+        self.is_conditional() && !self.may_race
+    }
+
+    /// Whether only owners count for it in every mode. A plain create may count fallbacks, since it must stay writable.
+    pub(super) fn needs_owners(&self) -> bool {
+        self.is_exclusive() && self.condition != Condition::Any
+    }
+
+    /// Whether its answer would say that the key has no value, if it found none. A write that adds something does not.
+    pub(super) fn reports_absence(&self) -> bool {
+        let may_read = |it: &KeyCommand| it.is_read() || matches!(it, KeyCommand::Lua(_));
+        let reads_first = self.op.commands().first().is_some_and(may_read);
+        let is_change = self.op.kind() == WriteKind::Change && self.lock_step().is_none();
+        is_change && (reads_first || !self.op.may_grow())
+            || !self.condition.holds(&State::default())
     }
 
     /// Whether its answer would be wrong if it took its key for absent.

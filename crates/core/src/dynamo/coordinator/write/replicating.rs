@@ -8,8 +8,8 @@ use super::slots::{OwnerSlots, ReplicaTarget};
 use super::{DecideReply, MissedOwner, WriteCommand, WriteEvent, WritePhase, WriteStep};
 use crate::dynamo::coordinator::{Applied, Failure, Knowledge, OWNERS_FIRST};
 use crate::dynamo::node_id::NodeId;
-use crate::dynamo::quorum::{Decision, Fault};
-use crate::dynamo::update::{AppliedWrite, RefusalKind, WriteOp};
+use crate::dynamo::quorum::{Decision, Fault, Objection};
+use crate::dynamo::update::{AppliedWrite, Claim, RefusalKind, WriteOp};
 
 /// What the deciding owner has decided.
 #[derive(Debug)]
@@ -61,6 +61,13 @@ impl Replication {
             Ruling::Applied(AppliedWrite { is_excerpt, .. }) | Ruling::Refused(.., is_excerpt) => {
                 is_excerpt
             }
+        }
+    }
+
+    fn claim(&self) -> Option<Claim> {
+        match &self.ruling {
+            Ruling::Applied(applied) => applied.claim,
+            Ruling::Refused(..) => None,
         }
     }
 
@@ -127,7 +134,7 @@ impl<K: Knowledge> WriteStep<'_, K> {
         let held = replication.held.take().unwrap_or_default();
         match (outcome, &replication.ruling) {
             (Some(DecideReply::Applied(synced)), Ruling::Applied(sent)) if synced == *sent => {
-                replication.slots.record(&me, Ok(()));
+                replication.slots.record(&me, synced.confirmation());
             }
             _ => self.send(&mut replication, me),
         }
@@ -182,7 +189,11 @@ impl<K: Knowledge> WriteStep<'_, K> {
             until = until.saturating_sub(until.saturating_sub(self.node.elapsed()) / 2);
         }
         replication.open += 1;
+        let claim = replication
+            .claim()
+            .filter(|_| *target.owner() == target.node);
         self.out.push(WriteCommand::Replicate {
+            claimant: claim.map(|claim| claim.writer),
             target,
             epoch: replication.slots.ring.epoch,
             state: replication.state().clone(),
@@ -203,8 +214,9 @@ impl<K: Knowledge> WriteStep<'_, K> {
             // one does not count, since reads under the newer one may miss it.
             return;
         }
-        let Err(fault) = outcome else {
-            return replication.slots.record(target, outcome);
+        let fault = match outcome {
+            Ok(()) | Err(Fault::Objects(_)) => return replication.slots.record(target, outcome),
+            Err(fault) => fault,
         };
         if !is_answered
             && self.follow_ring()
@@ -246,6 +258,10 @@ impl<K: Knowledge> WriteStep<'_, K> {
     /// Returns whether it has answered.
     fn answer_if_decided(&mut self, replication: &Replication) -> bool {
         let quorum = &replication.slots.quorum;
+        if (replication.claim()).is_some_and(|it| it.objection == Some(Objection::Rival)) {
+            self.fail(Failure::Contested(quorum.shortfall()));
+            return true;
+        }
         match quorum.decide() {
             Decision::Wait => return false,
             Decision::Failed(shortfall) => {

@@ -59,7 +59,7 @@ impl OwnerSlots {
         let partition = write.operation.key.hash().partition();
         // The first stamp of a key replaces every write that no majority of its owners has.
         let is_starting = ring.strength(write.operation.key.as_bytes()) == Strength::Starting;
-        let least = if is_starting {
+        let least = if is_starting || write.operation.is_exclusive() {
             ring.replicas / 2 + 1
         } else {
             1
@@ -119,7 +119,9 @@ impl OwnerSlots {
 
     /// The failure of a quorum that is out of reach.
     pub(super) fn failure(&self, shortfall: Shortfall, applied: Applied) -> Failure {
-        if self
+        if self.quorum.has_rival() {
+            Failure::Contested(shortfall)
+        } else if self
             .quorum
             .faults()
             .any(|fault| fault == Fault::StorageFull)

@@ -59,12 +59,15 @@ fn decisions_follow_the_table() {
 }
 
 /// Runs a script of words. `b-` is an owner's outcome; `b>x` calls up a fallback for it, which
-/// must be x (`.` is nobody), and `bx+` is that one's outcome.
+/// must be x (`.` is nobody), and `bx+` is that one's outcome. `b!` is an owner that knows a rival,
+/// and `b?` one that recovers.
 fn follow(quorum: &mut WriteQuorum, script: &str) -> Decision {
     for word in script.split_whitespace() {
         let letters: Vec<char> = word.chars().collect();
         let outcome = match letters.last() {
             Some('+') => Ok(()),
+            Some('!') => Err(Fault::Objects(Objection::Rival)),
+            Some('?') => Err(Fault::Objects(Objection::Recovering)),
             _ => Err(Fault::Unreachable),
         };
         match letters[..] {
@@ -257,5 +260,26 @@ fn who_has_lost_its_records_takes_a_write_and_does_not_count() {
         let row = format!("{owners}/{incoming} without {lost:?}: {script}");
         assert_eq!(follow(&mut quorum, script), expected, "{row}");
         assert_eq!(quorum.is_filled(&id('d')), script.contains("d+"), "{row}");
+    }
+}
+
+#[test]
+fn p14_an_owner_that_objects_does_not_count_and_after_a_rival_no_fallback_does() {
+    let rows = [
+        ("", "a+ b!", Decision::Wait),
+        ("", "a+ b! c+", Decision::Done),
+        ("", "a+ b! c?", failed(2, 1)),
+        ("", "a+ c>x cx+ b!", failed(2, 1)),
+        ("", "a+ c>x cx+ b?", Decision::Done),
+        ("ade", "a+ b+ d! e!", failed(2, 1)),
+    ];
+    for (incoming, script, expected) in rows {
+        let mut quorum = quorum("abc", incoming, 2);
+        quorum.add_fallbacks(ids("xy"));
+        assert_eq!(follow(&mut quorum, script), expected, "{script}");
+        assert!(
+            !quorum.missing().contains(&id('b')),
+            "b needs no hint: {script}"
+        );
     }
 }
