@@ -9,7 +9,7 @@ PROGRAMS = ip:iproute2 nft:nftables faketime:faketime strace:strace curl:curl \
 	prometheus:prometheus promtool:prometheus chromium:chromium openssl:openssl \
 	node:nodejs npm:npm dpkg-shlibdeps:dpkg-dev strip:binutils adduser:adduser \
 	systemd-analyze:systemd man:man-db hostname:hostname php:php-cli sidekiq:ruby-sidekiq \
-	systemd-nspawn:systemd-container pgrep:procps jq:jq zstd:zstd sqlite3:sqlite3
+	systemd-nspawn:systemd-container pgrep:procps jq:jq zstd:zstd sqlite3:sqlite3 haproxy:haproxy
 # The same for what is no program, by a file of it.
 FILES = /usr/lib/$(shell uname -m)-linux-gnu/rsyslog/omelasticsearch.so:rsyslog-elasticsearch \
 	/usr/lib/python3/dist-packages/redis:python3-redis \
@@ -40,7 +40,8 @@ test-redis-more: tools
 
 # Gitea, n8n and Airflow, against Redis and against three nodes, with kills. Needs micromamba, and says how to get it.
 test-applications: rust
-	@tests/tools.sh redis-server nginx-1.22 nginx-stream
+	@tests/tools.sh redis-server
+	@command -v haproxy >/dev/null || tests/packages.sh haproxy
 	@tests/gate.sh test program
 	tests/applications/test.sh target/gate/quorate $(TOOLS)/applications
 

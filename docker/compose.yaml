@@ -31,22 +31,34 @@ x-node: &node
     init: { condition: service_completed_successfully }
     consul: { condition: service_healthy }
 
+x-published: &published
+  QUORATE_PUBLISH: "${QUORATE_PUBLISH:-}"
+  QUORATE_REDIS_PUBLISH: "${QUORATE_REDIS_PUBLISH:-}"
+
 x-node-environment: &node-environment
+  # Compose restarts the nodes when these change.
+  <<: *published
   QUORATE_CLIENT: 0.0.0.0:8080
   QUORATE_ADMIN: 0.0.0.0:8081
   QUORATE_PEER: 0.0.0.0:8082
-  # Within Docker's network. The balancer's port for it is published on loopback.
   QUORATE_REDIS: 0.0.0.0:6379
+  # Clients need no token while the balancer is published on loopback only. Otherwise init.sh names
+  # the tokens in this file.
+  QUORATE_CONFIG: /secrets/quorate.toml
+  QUORATE_CLIENT_WITHOUT_TOKENS: "true"
   QUORATE_REDIS_WITHOUT_TOKENS: "true"
+  QUORATE_ALLOWED_HOSTS: "${QUORATE_ALLOWED_HOSTS:-}"
   QUORATE_CLUSTER_SECRET_FILE: /secrets/cluster.secret
   QUORATE_ADMIN_TOKEN_FILE: /secrets/admin.token
   # For `docker compose exec n1 quorate status`.
   QUORATE_TOKEN_FILE: /secrets/admin.token
+  QUORATE_CLIENT_TOKEN_FILE: /secrets/client.token
   QUORATE_BOOTSTRAP_EXPECT: "3"
   QUORATE_DISCOVERY: consul
   QUORATE_REGISTER: "${QUORATE_REGISTER:-yes}"
   QUORATE_AUTO_COMMIT: "true"
   QUORATE_CONSUL: "${QUORATE_NET:-172.28.80}.10:8500"
+  QUORATE_CONSUL_TOKEN_FILE: /secrets/consul.token
 
 # For registrator, see docker/README.md.
 x-node-labels: &node-labels
@@ -64,6 +76,7 @@ services:
     user: "0:0"
     network_mode: none
     entrypoint: ["/bin/sh", "/init.sh", "secrets"]
+    environment: *published
     volumes:
       - ./init.sh:/init.sh:ro
       - secrets:/secrets
@@ -81,15 +94,22 @@ services:
       - -bind={{ GetInterfaceIP "eth0" }}
       - -client=0.0.0.0
       - -hcl=dns_config { only_passing = true, enable_truncate = true }
+    environment:
+      # For `docker compose exec consul consul members`.
+      CONSUL_HTTP_TOKEN_FILE: /secrets/consul.token
+    depends_on:
+      init: { condition: service_completed_successfully }
     networks:
       default: { ipv4_address: "${QUORATE_NET:-172.28.80}.10" }
     volumes:
       - ./init.sh:/init.sh:ro
+      - secrets:/secrets:ro
       - consul:/consul/data
     labels:
       SERVICE_IGNORE: "true"
     healthcheck:
-      test: ["CMD-SHELL", "wget -q -O - http://127.0.0.1:8500/v1/status/leader | grep -q :8300"]
+      # Consul has a leader, and lets the balancer list the nodes.
+      test: ["CMD-SHELL", "wget -q -O - http://127.0.0.1:8500/v1/catalog/nodes | grep -q quorate"]
       interval: 1s
       timeout: 3s
       retries: 60
@@ -168,7 +188,12 @@ services:
     logging: *logging
     depends_on:
       consul: { condition: service_healthy }
+      # The nodes must require tokens before a port is published.
+      n1: { condition: service_started }
+      n2: { condition: service_started }
+      n3: { condition: service_started }
     environment:
+      LB_LOG_KEYS: "${LB_LOG_KEYS:-}"
       LB_DISCOVERY: "${LB_DISCOVERY:-consul-template}"
       LB_REDIS_LISTEN: "6379"
       CONSUL_HTTP_ADDR: "${QUORATE_NET:-172.28.80}.10:8500"
@@ -177,7 +202,7 @@ services:
       default: { ipv4_address: "${QUORATE_NET:-172.28.80}.20" }
     ports:
       - "${QUORATE_PUBLISH:-127.0.0.1}:${QUORATE_PORT:-8080}:8080"
-      # Needs no token, so QUORATE_PUBLISH does not open it. Not 6379, which a Redis here may have.
+      # Not 6379, which a Redis here may have.
       - "${QUORATE_REDIS_PUBLISH:-127.0.0.1}:${QUORATE_REDIS_PORT:-8083}:6379"
     # Keeps the last known nodes for a start without Consul.
     volumes:
@@ -198,9 +223,14 @@ services:
       - -resync=30
       - -retry-attempts=-1
       - "consul://${QUORATE_NET:-172.28.80}.10:8500"
+    # Only root and the nodes can read the token.
+    user: "0:0"
+    environment:
+      CONSUL_HTTP_TOKEN_FILE: /secrets/consul.token
     depends_on:
       consul: { condition: service_healthy }
     volumes:
+      - secrets:/secrets:ro
       - /var/run/docker.sock:/tmp/docker.sock:ro
     labels:
       SERVICE_IGNORE: "true"

@@ -18,6 +18,7 @@ services:
       QUORATE_ADDRESS: "${QUORATE_ADDRESS:-}"
       QUORATE_NAME: "${QUORATE_NAME:-}"
       QUORATE_ADMIN_LISTEN: "${QUORATE_ADMIN_LISTEN:-127.0.0.1}"
+      QUORATE_CLIENT_WITHOUT_TOKENS: "${QUORATE_CLIENT_WITHOUT_TOKENS:-}"
     volumes:
       - ./init.sh:/init.sh:ro
       - ./secrets:/secrets
@@ -33,7 +34,10 @@ services:
     network_mode: host
     # Writes the configuration again at each start, because the address of the host may have changed.
     entrypoint: ["/bin/sh", "/init.sh", "consul"]
-    environment: *init-environment
+    environment:
+      <<: *init-environment
+      # For `docker compose exec consul consul leave`.
+      CONSUL_HTTP_TOKEN_FILE: /secrets/consul.token
     depends_on:
       init: { condition: service_completed_successfully }
     volumes:
@@ -44,7 +48,7 @@ services:
       - consul:/consul/data
     healthcheck:
       # Does not ask for a leader: the first of three hosts has none until the others run.
-      test: ["CMD", "wget", "-q", "-O", "/dev/null", "http://127.0.0.1:8500/v1/agent/self"]
+      test: ["CMD", "wget", "-q", "-O", "/dev/null", "http://127.0.0.1:8500/"]
       interval: 1s
       timeout: 3s
       retries: 60
@@ -80,11 +84,15 @@ services:
       QUORATE_AUTO_COMMIT: "${QUORATE_AUTO_COMMIT:-true}"
       QUORATE_CLUSTER_SECRET_FILE: /secrets/cluster.secret
       QUORATE_ADMIN_TOKEN_FILE: /secrets/admin.token
-      QUORATE_CLIENT_TOKENS_FILE: "${QUORATE_CLIENT_TOKENS:+/secrets/client.tokens}"
+      QUORATE_CONSUL_TOKEN_FILE: /secrets/consul.token
+      # Unless this is true, init.sh names the client tokens in the node's configuration.
+      QUORATE_CLIENT_WITHOUT_TOKENS: "${QUORATE_CLIENT_WITHOUT_TOKENS:-}"
+      QUORATE_ALLOWED_HOSTS: "${QUORATE_ALLOWED_HOSTS:-}"
       QUORATE_TLS_CERT: "${QUORATE_TLS_NAME:+/secrets/cert.pem}"
       QUORATE_TLS_KEY: "${QUORATE_TLS_NAME:+/secrets/key.pem}"
       # For `docker compose exec node quorate status`.
       QUORATE_TOKEN_FILE: /secrets/admin.token
+      QUORATE_CLIENT_TOKEN_FILE: /secrets/client.token
     volumes:
       - node-config:/node-config:ro
       - ./secrets:/secrets:ro
@@ -110,6 +118,7 @@ services:
       LB_DISCOVERY: "${LB_DISCOVERY:-consul-template}"
       CONSUL_DNS: "${CONSUL_DNS:-127.0.0.1:8600}"
       LB_CONNECT_TIME: "${LB_CONNECT_TIME:-500}"
+      LB_LOG_KEYS: "${LB_LOG_KEYS:-}"
       LB_TLS_CERT: "${QUORATE_TLS_NAME:+/secrets/cert.pem}"
       LB_TLS_KEY: "${QUORATE_TLS_NAME:+/secrets/key.pem}"
       LB_NODES_CA: "${QUORATE_TLS_NAME:+/secrets/ca.pem}"

@@ -7,8 +7,11 @@
 # of them once, the dashboard must be imported, and each of its panels must have data.
 #
 # On a log host, the argument names its Compose file, and QUORATE_URL a balancer or a node.
+# QUORATE_CLIENT_TOKEN_FILE names a token, if the nodes require one.
 set -eu
 
+token=
+[ -z "${QUORATE_CLIENT_TOKEN_FILE:-}" ] || token=$(cat "$QUORATE_CLIENT_TOKEN_FILE")
 cd "$(dirname "$0")/.."
 lb=${QUORATE_URL:-http://127.0.0.1:8080}
 file=${1:-docker/compose.yaml}
@@ -29,21 +32,21 @@ query() {
   compose exec -T elasticsearch sh -c '
     set -- -sS --max-time 30 -X "$1" "http://localhost:9200$2" -H "content-type: application/json" \
       ${3:+--data-binary "$3"}
-    [ "$ELK_SECURITY" = false ] || set -- "$@" -u "elastic:$(cat /secrets/elastic.password)"
-    exec curl "$@"' query "$@" </dev/null
+    { [ "$ELK_SECURITY" = false ] || echo "user = elastic:$(cat /secrets/elastic.password)"; } |
+      curl -K - "$@"' query "$@" </dev/null
 }
 
 # kibana PATH
 kibana() {
   compose exec -T elasticsearch sh -c '
     set -- -sS --max-time 30 "http://kibana:5601$1"
-    [ "$ELK_SECURITY" = false ] || set -- "$@" -u "elastic:$(cat /secrets/elastic.password)"
-    exec curl "$@"' kibana "$@" </dev/null
+    { [ "$ELK_SECURITY" = false ] || echo "user = elastic:$(cat /secrets/elastic.password)"; } |
+      curl -K - "$@"' kibana "$@" </dev/null
 }
 
 # ask METHOD KEY EXPECTED-STATUS [BODY]: prints the answer.
 ask() {
-  answer=$(curl -sS --max-time 10 -w '\n%{http_code}' -X "$1" "$lb/v1/$2" \
+  answer=$(echo "${token:+authorization: Bearer $token}" | curl -H @- -sS --max-time 10 -w '\n%{http_code}' -X "$1" "$lb/v1/$2" \
     -H "x-correlation-id: smoke-$run" -H 'content-type: application/json' ${4:+-d "$4"}) ||
     fail "$1 $2: no answer from $lb"
   [ "${answer##*

@@ -44,10 +44,12 @@ call() {
   if [ -n "$body" ]; then
     set -- "$@" -H 'content-type: application/json' --data-binary "@$body"
   fi
+  # Every user of the machine can read a program's arguments, so the password is not one of them.
+  login=
   if [ "$security" = true ]; then
-    set -- "$@" -u "elastic:$(password elastic)"
+    login="user = \"elastic:$(password elastic)\""
   fi
-  status=$(curl "$@" "$url") || fail "$method $url: no answer"
+  status=$(echo "$login" | curl -K - "$@" "$url") || fail "$method $url: no answer"
   case $status in
     2*) cat "$answer" ;;
     *) fail "$method $url: $status $(cat "$answer")" ;;

@@ -2,6 +2,8 @@
 # file: its nodes and its network are there.
 #
 #   docker compose -f docker/compose.yaml --profile monitoring up --wait
+#
+# Neither asks a viewer for a password, so both are published on loopback only.
 
 # Docker's default is a log without a limit.
 x-logging: &small-log
@@ -32,7 +34,7 @@ services:
       - --storage.tsdb.path=/prometheus
       - --storage.tsdb.retention.time=15d
     ports:
-      - "${QUORATE_PUBLISH:-127.0.0.1}:${PROMETHEUS_PORT:-9090}:9090"
+      - "127.0.0.1:${PROMETHEUS_PORT:-9090}:9090"
     volumes:
       - ./prometheus.yml:/etc/prometheus/prometheus.yml:ro
       - ./targets.yml:/etc/prometheus/targets.yml:ro
@@ -60,7 +62,7 @@ services:
       GF_ANALYTICS_REPORTING_ENABLED: "false"
       GF_ANALYTICS_CHECK_FOR_UPDATES: "false"
     ports:
-      - "${QUORATE_PUBLISH:-127.0.0.1}:${GRAFANA_PORT:-3000}:3000"
+      - "127.0.0.1:${GRAFANA_PORT:-3000}:3000"
     volumes:
       - ./grafana/provisioning:/etc/grafana/provisioning:ro
       - ./grafana/dashboards:/etc/grafana/dashboards:ro

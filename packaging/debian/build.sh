@@ -39,7 +39,7 @@ put 644 quorate.service /lib/systemd/system/quorate.service
 put 644 quorate-backup.service /lib/systemd/system/quorate-backup.service
 put 644 quorate.toml /etc/quorate/quorate.toml
 put 644 ../nginx-redis.conf /usr/share/quorate/nginx-redis.conf
-put 644 ../nginx-redis-queues.conf /usr/share/quorate/nginx-redis-queues.conf
+put 644 ../haproxy-redis.cfg /usr/share/quorate/haproxy-redis.cfg
 for file in rules/quorate.rules.yml rules/quorate.alerts.yml grafana/dashboards/quorate.json; do
 	put 644 "../../docker/monitoring/$file" "/usr/share/quorate/monitoring/${file##*/}"
 done

@@ -25,6 +25,7 @@ import yaml
 HERE = Path(__file__).resolve().parent
 WORK = Path("/mnt")
 VERSIONS = ("1.26", "1.31", "1.37")
+USUAL_UMASK = 0o022
 KEYS = 100
 # The DNS of Kubernetes caches a name for this many seconds by default.
 STALE_NAMES = 30
@@ -221,6 +222,7 @@ class Kubernetes:
         self.names: dict[str, str] = {}
         self.addresses = 10
         self.released: Path | None = None
+        self.umask = USUAL_UMASK
 
     def start_pod(self, number):
         self.addresses += 1
@@ -285,6 +287,7 @@ class Kubernetes:
                 return self.kubectl("exec", *rest)
             case [*command, ">", file]:
                 Path(file).write_text(self.kubectl(*command))
+                Path(file).chmod(0o666 & ~self.umask)
             case ["exec", pod, "--", *_]:
                 pod = next(it for it in self.pods if it.name == pod)
                 return pod.run(words[3:])
@@ -303,13 +306,20 @@ class Kubernetes:
                 fail(f"this test does not know: kubectl {shlex.join(words)}")
 
     def follow(self, heading):
-        """Runs the commands below a heading of the README."""
+        """Runs the commands below a heading of the README, as in a new shell. They must create only private files."""
+        self.umask = USUAL_UMASK
+        before = set(Path().rglob("*"))
         text = (HERE / "README.md").read_text()
         for line in re.search(rf"^## {heading}$.*?^```sh$(.*?)^```$", text, re.M | re.S)[1].split("\n"):
             if line.startswith("kubectl "):
                 self.kubectl(*shlex.split(line)[1:])
-            elif shell(line):
+            elif line.startswith("umask "):
+                self.umask = int(line.removeprefix("umask "), 8)
+            elif shell(f"umask {self.umask:o}; {line}"):
                 fail(line)
+        for file in set(Path().rglob("*")) - before:
+            if file.stat().st_mode & 0o077:
+                fail(f"other users can read {file}")
 
     def members(self):
         rows = json.loads(self.kubectl("exec", "quorate-0", "--", "quorate", "members", "-o", "json"))

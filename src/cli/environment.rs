@@ -9,10 +9,9 @@ use crate::terminal::Streams;
 const PREFIX: &str = "QUORATE_";
 
 /// The variables that the project's images, Compose files and scripts read.
-const CONTAINER_VARIABLES: [&str; 11] = [
+const CONTAINER_VARIABLES: [&str; 10] = [
     "QUORATE_ADDRESS",
     "QUORATE_ADMIN_LISTEN",
-    "QUORATE_CLIENT_TOKENS",
     "QUORATE_LOGSTASH",
     "QUORATE_NET",
     "QUORATE_PUBLISH",

@@ -1,4 +1,4 @@
-"""Redis, or three nodes behind nginx with the rules that the manual gives."""
+"""Redis, or three nodes behind HAProxy with the rules that the manual gives."""
 
 import contextlib
 import json
@@ -12,7 +12,7 @@ import httpx
 import redis
 
 from programs import PATIENCE_SECONDS, Programs, manual
-from servers import HOST, admin_address, cluster, fault, make_strong, nginx, redis_server, wait_until
+from servers import HOST, admin_address, cluster, fault, haproxy, make_strong, redis_server, wait_until
 
 # Redis 7.0 gives errors for these too: for an unknown script, and for the CLIENT commands of later versions.
 # The status would name a script that Quorate has refused, and a CLIENT command that only Quorate lacks.
@@ -34,7 +34,7 @@ class Store:
         programs.wait_until(self.holder_name, "the queue has a holder")
         self.preferred = (self.holder() + 1) % 3
         order = self.nodes[self.preferred :] + self.nodes[: self.preferred]
-        self.port = programs.stack.enter_context(nginx("nginx-redis-queues.conf", order, self.directory))
+        self.port = programs.stack.enter_context(haproxy(order, self.directory))
 
     def client(self, database: int = 0) -> redis.Redis:
         return redis.Redis(HOST, self.port, database, protocol=2)

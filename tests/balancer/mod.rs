@@ -4,6 +4,7 @@
 mod changes;
 mod contenders;
 mod edges;
+mod keys;
 mod long;
 mod plain;
 mod planned;

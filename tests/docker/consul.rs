@@ -1,11 +1,10 @@
 //! Runs the Consul agents of the Compose files outside containers, with the configuration from `init.sh`.
 
 use std::os::unix::fs::PermissionsExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
 use std::time::Duration;
 
-use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
 
 use super::engine::succeeded;
@@ -22,50 +21,74 @@ const HOSTS: usize = 3;
 struct Agent {
     host: usize,
     inside: Vec<String>,
+    token: PathBuf,
     process: Child,
 }
 
-/// What `init.sh` does for a host, with its absolute paths below this directory.
-fn configure(dir: &Path, host: usize, args: &[&str]) {
-    let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("docker/init.sh");
-    let mut script = std::fs::read_to_string(script).expect("a script");
-    let below = dir.display();
-    script = script.replace("/secrets", &format!("{below}/secrets"));
-    for folder in ["/consul-config", "/node-config"] {
-        let own = format!("{below}/{host}{folder}");
-        std::fs::create_dir_all(&own).expect("a directory");
-        script = script.replace(folder, &own);
+fn program(path: &Path, text: &str) {
+    std::fs::create_dir_all(path.parent().expect("a parent")).expect("a directory");
+    std::fs::write(path, text).expect("a file");
+    std::fs::set_permissions(path, PermissionsExt::from_mode(0o755)).expect("a mode");
+}
+
+/// Puts `init.sh` and the entry point of Consul's image into a host's directory, with their absolute
+/// paths below it. All hosts share the secrets.
+fn install(dir: &Path, host: usize) {
+    let own = dir.join(host.to_string());
+    let below = |text: &str| {
+        text.replace("=/secrets", &format!("={}/secrets", dir.display()))
+            .replace("=/node-config", &format!("={}/node-config", own.display()))
+            .replace("=/consul", &format!("={}/consul", own.display()))
+            .replace(" /consul", &format!(" {}/consul", own.display()))
+    };
+    let init = include_str!("../../docker/init.sh");
+    program(&own.join("init.sh"), &below(init));
+    program(&own.join("bin/docker-entrypoint.sh"), &below(CONSUL_ENTRY));
+    for folder in ["../secrets", "consul-config", "node-config"] {
+        std::fs::create_dir_all(own.join(folder)).expect("a directory");
     }
-    std::fs::create_dir_all(dir.join("secrets")).expect("a directory");
+}
+
+/// The command line of a host's `init.sh`, after the words that choose its network.
+fn init(dir: &Path, host: usize, inside: &[String]) -> Command {
+    let own = dir.join(host.to_string());
+    let consul = tool("consul");
+    let tools = consul.parent().expect("a directory").display();
+    let path = std::env::var("PATH").unwrap_or_default();
     let all: Vec<String> = (0..HOSTS).map(Network::address).collect();
-    let mut command = Command::new("sh");
-    command.args(["-c", &script, "init.sh", "host"]).args(args);
+    let mut command = Command::new("env");
+    command.args(inside).arg("sh").arg(own.join("init.sh"));
+    command.env("PATH", format!("{}/bin:{tools}:{path}", own.display()));
     command.env("CONSUL_SERVERS", all.join(","));
     command.env("QUORATE_ADDRESS", Network::address(host));
     command.env("QUORATE_NAME", format!("host{host}"));
-    succeeded("init.sh", args, &command.output().expect("a shell"));
+    command.stdin(Stdio::null());
+    command
 }
 
+fn configure(dir: &Path, host: usize, args: &[&str]) {
+    let output = init(dir, host, &[]).args(args).output();
+    succeeded("init.sh", args, &output.expect("a shell"));
+}
+
+/// As in a container, all that the script has started ends with Consul.
 fn started(dir: &Path, host: usize, inside: &[String]) -> Child {
-    let own = dir.join(host.to_string());
-    let mut command = Command::new(&inside[0]);
-    command.args(&inside[1..]).arg(tool("consul")).arg("agent");
-    command.arg("-data-dir").arg(own.join("data"));
-    command
-        .arg("-config-file")
-        .arg(own.join("consul-config/host.json"));
-    command.stdin(Stdio::null()).stdout(Stdio::null());
+    let contained = ["unshare", "--pid", "--kill-child"].map(str::to_owned);
+    let mut command = init(dir, host, &[inside, &contained].concat());
+    command.arg("consul").stdout(Stdio::null());
     command.spawn().expect("Consul's process")
 }
 
 impl Agent {
     fn start(dir: &Path, network: &Network, host: usize) -> Self {
-        configure(dir, host, &[]);
+        install(dir, host);
+        configure(dir, host, &["host"]);
         let inside = network.inside(host);
         let process = started(dir, host, &inside);
         Self {
             host,
             inside,
+            token: dir.join("secrets/consul.token"),
             process,
         }
     }
@@ -73,6 +96,7 @@ impl Agent {
     fn consul(&self, args: &[&str]) -> Output {
         let mut command = Command::new(&self.inside[0]);
         command.args(&self.inside[1..]).arg(tool("consul"));
+        command.env("CONSUL_HTTP_TOKEN_FILE", &self.token);
         command.args(args).output().expect("consul")
     }
 
@@ -88,7 +112,7 @@ impl Agent {
     /// command, as it would while an operator types it.
     fn leaves_for_good(mut self, dir: &Path, other: &Self) {
         let votes = other.votes().expect("a leader");
-        configure(dir, self.host, &["leave"]);
+        configure(dir, self.host, &["host", "leave"]);
         succeeded("consul", &["leave"], &self.consul(&["leave"]));
         self.process.wait().expect("its end");
         self.process = started(dir, self.host, &self.inside);
@@ -100,7 +124,7 @@ impl Agent {
             own.any(|line| line.contains(" alive ") && line.contains(" client "))
         });
         assert_eq!(other.votes(), Some(votes - 1));
-        kill_process(Pid::from_child(&self.process), Signal::TERM).expect("a signal");
+        succeeded("consul", &["leave"], &self.consul(&["leave"]));
         self.process.wait().expect("its end");
     }
 }
@@ -133,44 +157,27 @@ fn consul_works_on_when_two_of_the_first_three_hosts_have_left_for_good() {
 #[test]
 #[ignore = "make test"]
 fn consul_starts_with_its_data_after_eight_days() {
-    let init = include_str!("../../docker/init.sh");
     for (file, environment) in FILES {
         let home = tempfile::tempdir().expect("a directory");
-        let below = |text: &str| {
-            let paths = ["/consul", "/secrets", "/node-config", "/init.sh"];
-            paths.iter().fold(text.to_owned(), |text, path| {
-                text.replace(path, &format!("{}{path}", home.path().display()))
-            })
-        };
+        let dir = home.path();
+        install(dir, 0);
+        configure(dir, 0, &["host"]);
         for (name, text) in [
-            ("init.sh", init),
-            ("bin/docker-entrypoint.sh", CONSUL_ENTRY),
             ("bin/consul", "#!/bin/sh\necho started $1"),
             ("consul/data/server_metadata.json", "{\"last_seen_unix\":1}"),
             ("consul/data/raft/raft.db", ""),
-            ("consul-config/leaves", ""),
-            ("node-config/quorate.toml", ""),
-            ("secrets/admin.token", ""),
         ] {
-            let path = home.path().join(name);
-            std::fs::create_dir_all(path.parent().expect("a parent")).expect("a directory");
-            std::fs::write(&path, below(text)).expect("a file");
-            std::fs::set_permissions(&path, PermissionsExt::from_mode(0o755)).expect("a mode");
+            program(&dir.join("0").join(name), text);
         }
         let service = &config(file, environment, &[])["services"]["consul"];
-        let mut command = Command::new("env");
-        if service["entrypoint"].is_null() {
-            command.arg("docker-entrypoint.sh");
-        }
         let words = ["entrypoint", "command"].map(|part| service[part].as_array());
         let words = words.into_iter().flatten().flatten();
-        command.args(words.map(|word| below(word.as_str().expect("a word"))));
-        let path = std::env::var("PATH").unwrap_or_default();
-        command.env("PATH", format!("{}/bin:{path}", home.path().display()));
-        command.envs(environment.iter().copied());
-        command.env("QUORATE_ADDRESS", "192.0.2.1");
-        let said = succeeded(file, &["consul"], &command.output().expect("a shell"));
+        let words: Vec<&str> = words.map(|word| word.as_str().expect("a word")).collect();
+        let args = words.strip_prefix(&["/bin/sh", "/init.sh"]);
+        let args = args.expect("init.sh starts Consul");
+        let output = init(dir, 0, &[]).args(args).output();
+        let said = succeeded(file, args, &output.expect("a shell"));
         assert!(said.ends_with("started agent"), "{file}: {said}");
-        assert!(home.path().join("consul/data/raft/raft.db").exists());
+        assert!(dir.join("0/consul/data/raft/raft.db").exists());
     }
 }

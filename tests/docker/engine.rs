@@ -3,11 +3,13 @@
 
 use std::ffi::OsStr;
 use std::fs::File;
+use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
 use std::time::Duration;
 
 use rustix::process::{Pid, Signal, kill_process};
+use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 use tempfile::TempDir;
 
 use crate::support::eventually;
@@ -112,6 +114,13 @@ impl Engine {
             .arg(program);
         let output = command.args(args).output().expect("nsenter, of util-linux");
         succeeded(program, args, &output)
+    }
+
+    /// Moves this thread into the host's network, where it reaches the ports on loopback.
+    pub(crate) fn enter(&self) {
+        let namespace = File::open(&self.namespace).expect("a namespace");
+        let kind = Some(LinkNameSpaceType::Network);
+        move_into_link_name_space(namespace.as_fd(), kind).expect("to move into the namespace");
     }
 
     /// A directory that is removed with the engine.

@@ -204,6 +204,21 @@ fn only_the_balancer_and_the_admin_page_are_published() {
     assert_eq!(published, BTreeSet::from(want));
 }
 
+/// Prometheus and Grafana ask for no password, and the ports of ELK have variables of their own.
+#[test]
+#[ignore = "make test"]
+fn publishing_the_balancer_publishes_no_other_program() {
+    let config = config("compose.yaml", &[("QUORATE_PUBLISH", "192.0.2.1")], &["*"]);
+    let mut published = Vec::new();
+    for (name, service) in services(&config) {
+        let ports = service["ports"].as_array().into_iter().flatten();
+        let open = ports.filter(|port| port["host_ip"] != "127.0.0.1");
+        published.extend(open.map(|port| format!("{name} {}", port["target"])));
+    }
+    published.sort();
+    assert_eq!(published, ["lb 8080", "n1 8081"]);
+}
+
 #[test]
 #[ignore = "make test"]
 fn nodes_and_balancers_can_write_nowhere_but_to_their_data_and_gain_no_rights() {
@@ -249,6 +264,7 @@ fn what_registrator_is_told_is_what_the_nodes_say_of_themselves() {
         &[("QUORATE_REGISTER", "no")],
         &["registrator"],
     );
+    let token = &config["services"]["registrator"]["environment"]["CONSUL_HTTP_TOKEN_FILE"];
     let nodes = services(&config).filter(|(name, _)| name.starts_with('n'));
     let nodes: Vec<_> = nodes.collect();
     assert_eq!(nodes.len(), 3);
@@ -261,6 +277,7 @@ fn what_registrator_is_told_is_what_the_nodes_say_of_themselves() {
         assert_eq!(labels["SERVICE_8080_NAME"], "quorate");
         assert_eq!(labels["SERVICE_8080_TAGS"], "production");
         assert_eq!(says["QUORATE_REGISTER"], "no");
+        assert_eq!(says["QUORATE_CONSUL_TOKEN_FILE"], *token);
         let client = says["QUORATE_ADVERTISE_CLIENT"]
             .as_str()
             .expect("an address");

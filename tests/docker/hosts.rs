@@ -13,16 +13,16 @@ use crate::support::netns::Network;
 use crate::support::tools::this_build;
 use crate::support::{Client, copy_tree, eventually};
 
-const FILE: &str = "host.yaml";
+pub(super) const FILE: &str = "host.yaml";
 
 /// Writes the operator's `.env`. The name is needed only because these hosts share one machine.
-fn is_told(host: &Host, name: &str, first: &[usize]) {
+pub(super) fn is_told(host: &Host, name: &str, first: &[usize]) {
     let first: Vec<_> = first.iter().map(|node| Network::address(*node)).collect();
     let env = format!("CONSUL_SERVERS={}\nQUORATE_NAME={name}\n", first.join(","));
     std::fs::write(host.folder.join(".env"), env).expect("a file");
 }
 
-fn takes_the_secrets(host: &Host, first: &Host) {
+pub(super) fn takes_the_secrets(host: &Host, first: &Host) {
     copy_tree(&first.folder.join("secrets"), &host.folder.join("secrets"));
 }
 
@@ -65,20 +65,20 @@ fn p9_hosts_join_the_first_one_with_the_same_file_and_nothing_edited() {
         other.compose(FILE, &UP);
     }
     for (i, host) in hosts.iter().enumerate() {
-        serves(&host.base(8000), &format!("key-{i}"));
+        serves(&host.with_token(), &format!("key-{i}"));
         assert_eq!(members(host), 3);
-        names_all_nodes_in_its_dns(host, "127.0.0.1:8500");
+        names_all_nodes_in_its_dns(host, FILE, "127.0.0.1:8500");
         keeps_its_admin_port_to_itself(host);
     }
     // An open keep-alive connection would delay the balancer's shutdown.
     let made = Client::new().post(
-        &format!("{}/v1/shared", hosts[1].base(8000)),
+        &format!("{}/v1/shared", hosts[1].with_token()),
         &json!("seen"),
     );
     assert_eq!(made.status, 201, "{made:?}");
     let client = Client::new();
     hosts[1].compose(FILE, &["kill", "node"]);
-    let read = || client.get(&format!("{}/v1/shared", hosts[2].base(8000)));
+    let read = || client.get(&format!("{}/v1/shared", hosts[2].with_token()));
     eventually(SERVED, "another host serves it", || {
         read().values() == [json!("seen")]
     });
@@ -95,7 +95,7 @@ fn is_away_for_a_while_and_comes_back_newer(host: &Host) {
     has_a_newer_image(host);
     host.compose(FILE, &UP);
     runs_the_newer_image(host, "quorate-host-node-1");
-    serves(&host.base(8000), "back");
+    serves(&host.with_token(), "back");
     assert_eq!(members(host), 3);
 }
 
@@ -106,11 +106,11 @@ fn leaves_for_good(host: &Host, name: &str, other: &Host) {
         other.compose(FILE, &[&quorate[..], &said[..]].concat());
     }
     host.compose(FILE, &["run", "--rm", "init", "leave"]);
-    host.compose(FILE, &["exec", "-T", "consul", "consul", "leave"]);
+    host.consul(FILE, &["consul", "leave"]);
     host.compose(FILE, &["down", "--volumes"]);
     assert_eq!(host.engine.docker(&["volume", "ls", "--quiet"]), "");
     assert_eq!(members(other), 2);
-    serves(&other.base(8000), "without-it");
+    serves(&other.with_token(), "without-it");
 }
 
 /// Any of the three founding hosts may leave. Consul still has a leader, and a new host can join.
@@ -131,11 +131,11 @@ fn p9_three_first_hosts_found_together_and_without_one_of_them_another_joins() {
     second.compose(FILE, &without_waiting);
     for host in [third, second, first] {
         host.compose(FILE, &UP);
-        serves(&host.base(8000), &host.engine.address);
+        serves(&host.with_token(), &host.engine.address);
         assert_eq!(members(host), 3);
     }
     let client = Client::new();
-    let at = |host: &Host| format!("{}/v1/shared", host.base(8000));
+    let at = |host: &Host| format!("{}/v1/shared", host.with_token());
     let made = client.post(&at(second), &json!("seen"));
     assert_eq!(made.status, 201, "{made:?}");
 
@@ -145,11 +145,11 @@ fn p9_three_first_hosts_found_together_and_without_one_of_them_another_joins() {
     });
     fourth.compose(FILE, &UP);
     assert_eq!(client.get(&at(fourth)).values(), [json!("seen")]);
-    serves(&fourth.base(8000), "late");
+    serves(&fourth.with_token(), "late");
     assert_eq!(members(fourth), 4);
 
     first.compose(FILE, &UP);
-    serves(&first.base(8000), "back");
+    serves(&first.with_token(), "back");
     assert_eq!(members(first), 4);
     for host in &hosts {
         host.compose(FILE, &["down", "--timeout", "0"]);
@@ -157,7 +157,7 @@ fn p9_three_first_hosts_found_together_and_without_one_of_them_another_joins() {
 }
 
 /// The agent address and service address of a healthy node, according to the first host's Consul.
-fn registered(first: &Host, name: &str) -> Vec<[String; 2]> {
+pub(super) fn registered(first: &Host, name: &str) -> Vec<[String; 2]> {
     let url = "http://127.0.0.1:8500/v1/health/service/quorate?passing";
     let entries = first.engine.on_host("curl", &["-sSf", url]);
     let entries: Value = serde_json::from_str(&entries).expect("JSON");
@@ -193,19 +193,19 @@ fn a_host_that_comes_up_with_another_address_is_registered_there_and_serves() {
     });
     // With two members every request needs both, and Consul does not show when they reach each
     // other.
-    let url = format!("{}/v1/moved", other.base(8000));
+    let url = format!("{}/v1/moved", other.with_token());
     eventually(SERVED, "the members reach each other", || {
         let answer = crate::support::Client::new().try_get(&url);
         answer.is_some_and(|answer| answer.status == 404)
     });
-    serves(&other.base(8000), "moved");
+    serves(&other.with_token(), "moved");
     assert_eq!(members(&first), 2);
     for host in [&first, &other] {
         host.compose(FILE, &["down", "--timeout", "0"]);
     }
 }
 
-/// Needs only the operator's files in the secrets folder and three lines in `.env`.
+/// Needs only the operator's files in the secrets folder and two lines in `.env`.
 #[test]
 #[ignore = "make test, busy"]
 fn clients_with_tokens_are_served_over_https() {
@@ -213,7 +213,7 @@ fn clients_with_tokens_are_served_over_https() {
     let host = Host::start(&network, 0);
     is_told(&host, "alpha", &[0]);
     let (env, secrets) = (host.folder.join(".env"), host.folder.join("secrets"));
-    let more = format!("QUORATE_TLS_NAME={NAME}\nQUORATE_CLIENT_TOKENS=yes\n");
+    let more = format!("QUORATE_TLS_NAME={NAME}\n");
     let more = more + "QUORATE_LB_REDIS_PORT=6379\n";
     let told = std::fs::read_to_string(&env).expect("a file");
     std::fs::write(&env, told + &more).expect("a file");

@@ -2,6 +2,7 @@
 //! one host and on several. Hosts are network namespaces, each with an Engine of its own. The
 //! images that ours are built from are stand-ins, see `docker/images.rs`.
 
+mod access;
 mod compiling;
 mod consul;
 mod engine;
@@ -9,6 +10,7 @@ mod files;
 mod hosts;
 mod images;
 mod registrator;
+mod upgrade;
 
 use std::path::PathBuf;
 use std::process::Command;
@@ -24,6 +26,8 @@ use engine::{Engine, succeeded};
 const SERVED: Duration = Duration::from_mins(1);
 /// For one host.
 const ONE_HOST: &str = "compose.yaml";
+/// Where it publishes the balancer.
+const BALANCER: &str = "127.0.0.1:8080";
 const UP: [&str; 4] = ["up", "--detach", "--wait", "--no-build"];
 /// The number of concurrent users of the balancer.
 const USERS: usize = 4;
@@ -69,6 +73,28 @@ impl Host {
         format!("http://{}:{port}", self.engine.address)
     }
 
+    /// The balancer of `host.yaml`, with the token that `init.sh` has made.
+    fn with_token(&self) -> String {
+        let token = std::fs::read_to_string(self.folder.join("secrets/client.token"));
+        let token = token.expect("a token");
+        format!(
+            "http://client:{}@{}:8000",
+            token.trim(),
+            self.engine.address
+        )
+    }
+
+    /// Runs a command in Consul's container, which has its token.
+    fn consul(&self, file: &str, args: &[&str]) -> String {
+        self.compose(file, &[&["exec", "-T", "consul"], args].concat())
+    }
+
+    /// The header with Consul's token.
+    fn consul_token(&self, file: &str) -> String {
+        let token = self.consul(file, &["cat", "/secrets/consul.token"]);
+        format!("x-consul-token: {token}")
+    }
+
     /// What Docker knows about a container.
     fn inspect(&self, container: &str) -> Value {
         let said = self.engine.docker(&["inspect", container]);
@@ -98,16 +124,16 @@ fn serves(base: &str, key: &str) {
 fn p1_three_nodes_behind_the_balancer_are_killed_and_upgraded_and_lose_no_acknowledged_write() {
     let network = Network::enter(1);
     let mut host = Host::start(&network, 0);
-    host.environment = vec![("QUORATE_PUBLISH", host.engine.address.clone())];
+    host.engine.enter();
     host.compose(ONE_HOST, &UP);
-    let base = host.base(8080);
+    let base = format!("http://{BALANCER}");
     serves(&base, "key");
     answers_what_the_readme_says(&host);
     counts_on_loopback_only(&host, "1");
     is_locked_down(&host);
     the_admin_page_wants_the_token(&host);
 
-    let load = Load::at(&format!("{}:8080", host.engine.address));
+    let load = Load::at(BALANCER);
     load.during(USERS, || {
         load.after_requests(500);
         for node in ["n2", "n3"] {
@@ -115,7 +141,7 @@ fn p1_three_nodes_behind_the_balancer_are_killed_and_upgraded_and_lose_no_acknow
         }
         are_upgraded(&host, &load);
     });
-    load.check(&format!("{}:8080", host.engine.address));
+    load.check(BALANCER);
 
     ends_in_good_order(&host, "n1");
     serves(&base, "another-key");
@@ -126,13 +152,13 @@ fn p1_three_nodes_behind_the_balancer_are_killed_and_upgraded_and_lose_no_acknow
         before,
         "what is up to date is not made afresh"
     );
-    load.check(&format!("{}:8080", host.engine.address));
+    load.check(BALANCER);
 
     host.environment.push(("LB_DISCOVERY", "srv".to_owned()));
     host.compose(ONE_HOST, &up_alone("lb"));
     serves(&base, "by-dns");
     counts_on_loopback_only(&host, "2");
-    names_all_nodes_in_its_dns(&host, "172.28.80.10:8500");
+    names_all_nodes_in_its_dns(&host, ONE_HOST, "172.28.80.10:8500");
     ends_in_good_order(&host, "lb");
     host.compose(ONE_HOST, &["down", "--timeout", "0"]);
 }
@@ -145,9 +171,10 @@ fn ends_in_good_order(host: &Host, service: &str) {
 }
 
 /// Without these settings, Consul's DNS returns only three nodes and includes unhealthy ones.
-fn names_all_nodes_in_its_dns(host: &Host, consul: &str) {
+fn names_all_nodes_in_its_dns(host: &Host, file: &str, consul: &str) {
     let own = format!("http://{consul}/v1/agent/self");
-    let own = host.engine.on_host("curl", &["-sSf", &own]);
+    let token = host.consul_token(file);
+    let own = host.engine.on_host("curl", &["-sSf", "-H", &token, &own]);
     let own: Value = serde_json::from_str(&own).expect("JSON");
     for setting in ["DNSEnableTruncate", "DNSOnlyPassing"] {
         assert_eq!(own["DebugConfig"][setting], true, "{setting}");
@@ -216,9 +243,7 @@ fn answers_what_the_readme_says(host: &Host) {
     let readme = std::fs::read_to_string(host.folder.join("README.md")).expect("a file");
     let lines = readme.lines().filter(|line| line.starts_with("curl "));
     let said = lines.map(|line| {
-        let there = format!("{}:8080", host.engine.address);
-        let line = line.replace("127.0.0.1:8080", &there);
-        let said = host.engine.on_host("sh", &["-c", &line]);
+        let said = host.engine.on_host("sh", &["-c", line]);
         serde_json::from_str(&said).unwrap_or_else(|why| panic!("{line}: {why}: {said}"))
     });
     let said: Vec<Value> = said.collect();
@@ -234,7 +259,7 @@ fn counts_on_loopback_only(host: &Host, count: &str) {
     let line = line.expect("a command");
     assert_eq!(host.engine.on_host("sh", &["-c", line]), count);
     let outside = std::net::TcpStream::connect((host.engine.address.as_str(), 8083));
-    outside.expect_err("QUORATE_PUBLISH does not open the port for Redis clients");
+    outside.expect_err("the port for Redis clients is on loopback");
 }
 
 /// The container has a read-only file system and runs with the image's user, stop signal and health
@@ -262,7 +287,7 @@ fn is_locked_down(host: &Host) {
 
 /// The token is generated at the first start, and the operator reads it from a node.
 fn the_admin_page_wants_the_token(host: &Host) {
-    let refused = Client::new().get(&format!("{}/status", host.base(8081)));
+    let refused = Client::new().get("http://127.0.0.1:8081/status");
     assert_eq!(refused.status, 401, "{refused:?}");
     let status = host.compose(ONE_HOST, &["exec", "-T", "n1", "quorate", "status"]);
     let status: Value = serde_json::from_str(&status).expect("JSON");

@@ -3,7 +3,7 @@
 
 use serde_json::{Map, Value, json};
 
-use super::{Host, ONE_HOST, UP, serves};
+use super::{BALANCER, Host, ONE_HOST, UP, serves};
 use crate::support::netns::Network;
 
 /// The entry that the real registrator creates for a container when it runs with `-internal`.
@@ -41,20 +41,21 @@ fn entry(container: &Value) -> Value {
 fn nodes_that_registrator_registers_by_their_labels_found_a_cluster_behind_the_balancer() {
     let network = Network::enter(1);
     let mut host = Host::start(&network, 0);
-    host.environment = vec![
-        ("QUORATE_PUBLISH", host.engine.address.clone()),
-        ("QUORATE_REGISTER", "no".to_owned()),
-    ];
+    host.engine.enter();
+    host.environment = vec![("QUORATE_REGISTER", "no".to_owned())];
     host.compose(ONE_HOST, &["up", "--detach", "--no-build"]);
     let consul = "http://172.28.80.10:8500/v1";
     let known = format!("{consul}/catalog/service/quorate");
     let all = host.engine.on_host("curl", &["-sSf", &known]);
     assert_eq!(all, "[]", "a node has registered itself");
     let register = format!("{consul}/agent/service/register");
+    let token = host.consul_token(ONE_HOST);
     for node in ["n1", "n2", "n3"] {
         let entry = entry(&host.inspect(&format!("quorate-{node}-1"))).to_string();
         let put = [
             "-sSf",
+            "-H",
+            token.as_str(),
             "-X",
             "PUT",
             "--data",
@@ -64,7 +65,7 @@ fn nodes_that_registrator_registers_by_their_labels_found_a_cluster_behind_the_b
         host.engine.on_host("curl", &put);
     }
     host.compose(ONE_HOST, &UP);
-    serves(&host.base(8080), "key");
+    serves(&format!("http://{BALANCER}"), "key");
     super::counts_on_loopback_only(&host, "1");
     let members = ["exec", "-T", "n1", "quorate", "members"];
     let members = host.compose(ONE_HOST, &members);

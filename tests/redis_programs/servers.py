@@ -147,16 +147,33 @@ def process_id(port: int) -> int:
 
 
 @contextlib.contextmanager
-def nginx(name: str, ports: list[int], directory: Path) -> Iterator[int]:
-    """Run nginx with a file of packaging/ in front of these nodes, and yield its port."""
+def nginx(ports: list[int], directory: Path) -> Iterator[int]:
+    """Run nginx with the file of packaging/ in front of these nodes, and yield its port."""
     assert (TOOLS / "nginx-stream").exists(), "this test needs nginx: run `make tools`"
     port = free_port()
-    text = (ROOT / "packaging" / name).read_text().replace(":6380", f":{port}")
+    text = (ROOT / "packaging/nginx-redis.conf").read_text().replace(":6380", f":{port}")
     for number, node in enumerate(ports, 1):
         text = text.replace(f"node{number}:6379", f"{HOST}:{node}")
     file = directory / f"nginx-{port}.conf"
     file.write_text(f"load_module {TOOLS}/nginx-stream; daemon off; pid nginx-{port}.pid; events {{}}\n{text}")
     with running([str(TOOLS / "nginx-1.22"), "-p", str(directory), "-c", str(file), "-e", f"{file}.log"], [port]):
+        yield port
+
+
+@contextlib.contextmanager
+def haproxy(ports: list[int], directory: Path, *, secure: bool = False) -> Iterator[int]:
+    """Run HAProxy with the file of packaging/ in front of these nodes, and yield its port."""
+    port = free_port()
+    text = (ROOT / "packaging/haproxy-redis.cfg").read_text().replace(":6380", f":{port}")
+    for number, node in enumerate(ports, 1):
+        text = text.replace(f"node{number}:6379", f"{HOST}:{node} port {node - REDIS_OFFSET}")
+    if secure:
+        _, advice = next(line for line in text.splitlines() if "certificates" in line).split("add:")
+        text = text.replace("default-server", f"default-server{advice}")
+    file = directory / f"haproxy-{port}.cfg"
+    file.write_text(text)
+    # Without a limit, HAProxy sizes its tables by the limit of open files.
+    with running(["haproxy", "-n", "1000", "-f", str(file)], [port]):
         yield port
 
 

@@ -12,7 +12,7 @@ set -eu
 
 missing=
 for it in node:nodejs npm:npm php:php-cli redis-server:redis-server redis-cli:redis-tools sidekiq:ruby-sidekiq \
-  javac:openjdk-17-jdk-headless mvn:maven; do
+  javac:openjdk-17-jdk-headless mvn:maven haproxy:haproxy; do
   command -v "${it%%:*}" >/dev/null || missing="$missing ${it##*:}"
 done
 php -m 2>/dev/null | grep -qx redis || missing="$missing php-redis"

@@ -27,8 +27,8 @@ from servers import (
     dev,
     fault,
     free_port,
+    haproxy,
     make_strong,
-    nginx,
     process_id,
     redis_command,
     redis_server,
@@ -112,11 +112,11 @@ def program(request: pytest.FixtureRequest) -> Program:
 
 @contextlib.contextmanager
 def under_load(program: Program, jobs: int, directory: Path) -> Iterator[tuple[JobLoad, list[int]]]:
-    """Run three nodes. The two workers and the producer each have an nginx, which prefer n1, n2 and n3."""
+    """Run three nodes. The two workers and the producer each have an HAProxy, which prefer n1, n2 and n3."""
     with cluster(directory, "--relay", "--", "--drain-delay", "0") as ports, contextlib.ExitStack() as stack:
         make_strong(ports, "redis/0/")
         orders = [ports[first:] + ports[:first] for first in range(3)]
-        balancers = [stack.enter_context(nginx("nginx-redis-queues.conf", it, directory)) for it in orders]
+        balancers = [stack.enter_context(haproxy(it, directory)) for it in orders]
         load = JobLoad(program, balancers, directory / "jobs")
         with load.running(jobs):
             yield load, ports

@@ -94,6 +94,15 @@ impl Balancer {
         balancer
     }
 
+    /// Starts the balancer with `LB_LOG_KEYS=yes`.
+    pub fn start_logging_keys(nginx: &str, consul: &Consul) -> Self {
+        let balancer = Self::prepare(nginx, "consul-template", consul, "", |command, _| {
+            command.env("LB_LOG_KEYS", "yes");
+        });
+        balancer.await_start();
+        balancer
+    }
+
     /// Starts the balancer with a Consul token for consul-template.
     pub fn start_with_token(nginx: &str, consul: &Consul, token: &str) -> Self {
         Self::start_as(nginx, "consul-template", consul, token)
