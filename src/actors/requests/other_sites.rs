@@ -77,9 +77,14 @@ impl OtherSites {
         reply: AnswerTo<WriteAnswer>,
     ) -> AnswerTo<WriteAnswer> {
         let (wait, sites) = (self.wait.clone(), sites - 1);
-        AnswerTo::new(move |answer, waits| {
-            if answer.is_err() {
-                return reply.send_with(answer, waits);
+        AnswerTo::new(move |answer: Result<WriteAnswer, _>, waits| {
+            let acks = match &answer {
+                Ok(written) => written.acks,
+                Err(_) => return reply.send_with(answer, waits),
+            };
+            // The wait may skip one member, and a fallback does not send its hints to other sites.
+            if acks.hinted > 0 && acks.home < 2 {
+                return reply.send_with(Err(Failure::SitesLate), waits);
             }
             actix::spawn(async move {
                 let reached = wait.send(AwaitSites { sites, deadline }).await.unwrap_or(0);
@@ -91,5 +96,66 @@ impl OtherSites {
                 reply.send_with(answer, waits);
             });
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::sync::oneshot;
+
+    use super::*;
+    use crate::dynamo::quorum::Acks;
+    use crate::dynamo::version::Clock;
+
+    /// Links whose sites have every write that an owner has reported.
+    struct CurrentLinks;
+
+    impl Actor for CurrentLinks {
+        type Context = Context<Self>;
+    }
+
+    impl Handler<AwaitSites> for CurrentLinks {
+        type Result = usize;
+
+        fn handle(&mut self, wait: AwaitSites, _: &mut Context<Self>) -> usize {
+            wait.sites
+        }
+    }
+
+    impl Handler<AskHome> for CurrentLinks {
+        type Result = actix::MessageResult<AskHome>;
+
+        fn handle(&mut self, _: AskHome, _: &mut Context<Self>) -> Self::Result {
+            actix::MessageResult(HomeAnswer::SitesLate)
+        }
+    }
+
+    #[actix::test]
+    async fn a_write_that_has_needed_a_fallback_is_not_reported_in_another_site() {
+        let sites = OtherSites::of(&CurrentLinks.start());
+        for (home, hinted, is_reported) in [(2, 0, true), (2, 1, true), (1, 1, false)] {
+            let (sender, answer) = oneshot::channel();
+            let written = WriteAnswer {
+                clock: Clock::default(),
+                siblings: 1,
+                wraps: false,
+                tag: None,
+                state: bytes::Bytes::new(),
+                returned: Vec::new(),
+                acks: Acks {
+                    home,
+                    hinted,
+                    incoming: None,
+                },
+            };
+            sites
+                .after(2, Instant::now(), sender.into())
+                .send(Ok(written));
+            assert_eq!(
+                answer.await.unwrap().is_ok(),
+                is_reported,
+                "{home}, {hinted}"
+            );
+        }
     }
 }

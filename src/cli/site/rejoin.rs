@@ -19,6 +19,7 @@ use crate::cli::export;
 use crate::cli::failure::CliError;
 use crate::cli::records::QuorumArgs;
 use crate::client::connection::segment;
+use crate::clock::Stamp;
 use crate::terminal::{Streams, line, list};
 use crate::text::counted;
 use crate::wire::export::ExportLine;
@@ -212,24 +213,31 @@ fn publish(part: &Path, file: &Path) -> io::Result<()> {
     File::open(directory(file))?.sync_all()
 }
 
-/// Copies the lines of the export `saved` whose values the export `now` lacks, and counts them.
-/// Expiry times are not compared.
+/// Copies the lines of the export `saved` whose values the export `now` lacks, or lets expire earlier, and counts them.
 fn differing(saved: impl BufRead, now: impl BufRead, out: &mut dyn Write) -> io::Result<usize> {
     let parse = |text: &str| {
         let record: ExportLine<'_> = serde_json::from_str(text)?;
-        let values = record.values().into_iter();
-        let values: Vec<_> = values.map(|v| (v.json.get().to_owned(), v.of)).collect();
-        io::Result::Ok((record.key.bytes(), values))
+        let values = record.values().into_iter().map(|value| {
+            let expiry = value.expires.and_then(|time| time.parse().ok());
+            let end = expiry.map_or(u64::MAX, |Stamp(millis)| millis);
+            ((value.json.get().to_owned(), value.of), end)
+        });
+        let (values, ends): (Vec<_>, Vec<_>) = values.unzip();
+        io::Result::Ok((record.key.bytes(), values, ends))
     };
     let mut now = now.lines().map(|text| parse(&text?));
     let (mut current, mut kept) = (now.next().transpose()?, 0);
     for text in saved.lines() {
         let text = text?;
-        let record = parse(&text)?;
-        while current.as_ref().is_some_and(|(key, _)| *key < record.0) {
+        let (key, values, ends) = parse(&text)?;
+        while current.as_ref().is_some_and(|(other, ..)| *other < key) {
             current = now.next().transpose()?;
         }
-        if current.as_ref() != Some(&record) {
+        let is_there = current.as_ref().is_some_and(|(other, held, held_until)| {
+            let lasts = ends.iter().zip(held_until).all(|(end, until)| end <= until);
+            *other == key && *held == values && lasts
+        });
+        if !is_there {
             line(out, text.as_bytes())?;
             kept += 1;
         }
@@ -275,5 +283,19 @@ mod tests {
         let kept = differing(saved.as_bytes(), now.as_bytes(), &mut out).unwrap();
         let want = [0, 2, 3, 5].map(|n| lines[n].to_owned() + "\n").concat();
         assert_eq!((kept, String::from_utf8(out).unwrap()), (4, want));
+    }
+
+    #[test]
+    fn a_renewal_that_was_not_sent_is_kept() {
+        let line = |expires| json!({"key": "k", "value": [1], "expires": [expires]}).to_string();
+        let now = line(Some("2030-01-01T00:00:00Z"));
+        for (saved, want) in [
+            (Some("2029-01-01T00:00:00Z"), 0),
+            (Some("2031-01-01T00:00:00Z"), 1),
+            (None, 1),
+        ] {
+            let kept = differing(line(saved).as_bytes(), now.as_bytes(), &mut io::sink());
+            assert_eq!(kept.unwrap(), want, "{saved:?}");
+        }
     }
 }
