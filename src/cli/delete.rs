@@ -92,11 +92,12 @@ pub(super) async fn run(args: Args, streams: &mut Streams<'_>) -> Result<(), Cli
 impl Args {
     /// Lists the keys of the prefix, and asks for confirmation. Keys that are created later stay.
     async fn confirmed(&self, streams: &mut Streams<'_>) -> Result<Vec<KeyName>, CliError> {
-        let range = RangeArgs {
+        let mut range = RangeArgs {
             prefix: self.prefix.clone().unwrap_or_default(),
             quorum: self.quorum.clone(),
             at: self.at.clone(),
         };
+        range.quorum.default_to_strict();
         let (mut keys, mut progress) = (Vec::new(), Progress::begin());
         let mut pages = range.pages(PAGE_KEYS, false, None, &progress)?;
         while let Some(page) = pages.next().await? {
@@ -124,8 +125,10 @@ impl Args {
             "{} {scope}{names}",
             counted(keys.len(), "key")
         )?;
-        if let Some(restriction) = &pages.restriction {
-            writeln!(streams.stderr, "{restriction}")?;
+        match pages.restriction {
+            Some(why) if !self.all => return Err(CliError::Restricted(why, "Nothing was deleted")),
+            Some(why) => writeln!(streams.stderr, "{why}")?,
+            None => {}
         }
         if self.yes || keys.is_empty() {
             return Ok(keys);

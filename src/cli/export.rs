@@ -197,16 +197,18 @@ async fn from_cluster(
         }
         out.show_progress(pages.percent())?;
     }
-    if let Some(restriction) = &pages.restriction {
-        out.warn(restriction)?;
-    }
     if pages.was_time_unknown {
         out.warn(
             "the node does not know the cluster time, so the export may include values that have \
              expired; an import leaves them out",
         )?;
     }
-    Ok(())
+    let restriction = pages.restriction.filter(|_| !exact);
+    restriction.map_or(Ok(()), |why| {
+        out.sync()?;
+        out.progress.end(out.streams.stderr)?;
+        Err(CliError::Restricted(why, "Those keys were exported"))
+    })
 }
 
 /// The line for a record as a node has sent it.

@@ -106,6 +106,9 @@ pub(super) enum CliError {
     Problems(usize),
     #[error("invalid response: {0}")]
     Answer(#[from] serde_json::Error),
+    /// The token covers only a part of the keys. The second field says what was done.
+    #[error("{0}. {1}; name one of these prefixes, or use a token that may read more")]
+    Restricted(String, &'static str),
     #[error("interrupted")]
     Interrupted,
     /// An import ended early. All lines before `next_line` are imported.
@@ -223,6 +226,7 @@ impl CliError {
             | Self::Reversed
             | Self::Site(_)
             | Self::Answer(_)
+            | Self::Restricted(..)
             | Self::Interrupted
             | Self::ImportStopped { .. }
             | Self::CopyStopped(_)

@@ -147,7 +147,7 @@ async fn carry_out(
     let refused = report.failed.iter().filter(|it| it.not_applied);
     let untouched = kept.chain(refused.map(|it| it.line));
     let untouched: BTreeSet<_> = untouched.chain(sent.count..head.keys).collect();
-    let outcome = args.outcome(written, report.failed.len(), wanted.now);
+    let outcome = args.outcome(written, report, wanted.now);
     if !untouched.is_empty()
         && let Err(why) = saved::save_again(&path, head, &before, &untouched)
     {
@@ -162,15 +162,16 @@ async fn carry_out(
 }
 
 impl Args {
-    /// If a request or any key has failed, returns an error that says how to finish the undo.
+    /// If a request has failed or any key is not put back, returns an error that says how to finish the undo.
     fn outcome(
         &self,
         written: Result<(), CliError>,
-        failed_keys: usize,
+        report: &ImportReport,
         now: Stamp,
     ) -> Result<(), CliError> {
-        let why = match (written, failed_keys) {
-            (Ok(()), 0) => return Ok(()),
+        let why = match (written, report.failed.len()) {
+            (Ok(()), 0) if report.kept == 0 || self.only_missing => return Ok(()),
+            (Ok(()), 0) => "not every key was put back".to_owned(),
             (Ok(()), failed) => counted(failed, "key") + " failed, as named above",
             (Err(why), _) => why.to_string(),
         };

@@ -230,7 +230,7 @@ fn keys_that_change_after_the_preview_stay_as_they_are() {
         );
     });
     undo.ends(
-        0,
+        1,
         &[
             "1 key put back",
             "5 keys changed since the preview",

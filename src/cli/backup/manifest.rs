@@ -15,9 +15,12 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 
+use crate::actors::ring::ring_keeper::stored_view;
 use crate::cli::failure::CliError;
 use crate::clock::Stamp;
 use crate::dynamo::node_id::NodeId;
+use crate::dynamo::replica_state::View;
+use crate::storage::{MemoryEngine, load_backup};
 use crate::terminal::{OutputArgs, Progress, Streams, cell, list, table, with_head};
 use crate::text::{counted, hex};
 use crate::wire::backup::{
@@ -172,6 +175,26 @@ fn show(report: &Value, streams: &mut Streams<'_>) -> io::Result<()> {
 }
 
 impl BackupDirectory {
+    /// Reads the metadata at the start of a node's file.
+    pub(in crate::cli) fn view(&self, node: &BackedUpNode) -> Result<View, CliError> {
+        let (engine, head) = (MemoryEngine::default(), &node.head);
+        let unreadable = |why: &dyn std::fmt::Display| {
+            let node = &head.node;
+            CliError::Backup(format!(
+                "cannot read the metadata of {node} in the backup: {why}. Use the release that took it"
+            ))
+        };
+        for items in self.items(node)? {
+            let is_note = |item: &StoredItem| matches!(item, StoredItem::Note(..));
+            let (notes, records): (Vec<_>, Vec<_>) = items?.into_iter().partition(is_note);
+            load_backup(&engine, notes).map_err(|why| unreadable(&why))?;
+            if !records.is_empty() {
+                break;
+            }
+        }
+        stored_view(&engine, head.node.clone(), head.data_id).map_err(|why| unreadable(&why))
+    }
+
     pub(super) fn open(path: &Path) -> Result<Self, CliError> {
         std::fs::read_dir(path).map_err(CliError::file(path))?;
         let (sums_path, manifest_path) = (path.join(CHECKSUMS), path.join(MANIFEST));

@@ -1,16 +1,19 @@
-//! What the rounds of a following backup are known to lack. A command that reads them does the rest of its work, and
+//! What a backup and its rounds are known to lack. A command that reads them does the rest of its work, and
 //! then fails with this list.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 
-use super::manifest::BackedUpNode;
+use super::manifest::{BackedUpNode, BackupDirectory};
+
 use super::source::{BackupSource, ONLY_IN_BASES};
 use crate::cli::failure::CliError;
 use crate::cli::pages::shown;
 use crate::clock::Stamp;
 use crate::decision::OpenRecord;
+use crate::dynamo::key::PARTITIONS;
+use crate::dynamo::node_id::NodeId;
 use crate::dynamo::record::State;
 use crate::text::counted;
 use crate::wire::backup::StoredItem;
@@ -38,6 +41,10 @@ impl BackupShortfall {
         is_wanted: impl Fn(&[u8]) -> bool,
     ) -> Result<Self, CliError> {
         let mut found = Self::default();
+        let nodes: Vec<_> = nodes.into_iter().collect();
+        if let Some(node) = nodes.first() {
+            found.note_left_out(&source.base, node)?;
+        }
         let Some(last) = source.rounds.last() else {
             return Ok(found);
         };
@@ -65,6 +72,30 @@ impl BackupShortfall {
             ));
         }
         Ok(found)
+    }
+
+    /// Adds the partitions of which most owners were left out. Those may have been the only ones to acknowledge a write.
+    fn note_left_out(
+        &mut self,
+        backup: &BackupDirectory,
+        node: &BackedUpNode,
+    ) -> Result<(), CliError> {
+        let without = &backup.manifest.without;
+        if without.is_empty() {
+            return Ok(());
+        }
+        let view = backup.view(node)?;
+        let rows = view.ring.iter().flat_map(|ring| &ring.placements);
+        let lacks_most = |owners: &[NodeId]| {
+            2 * owners.iter().filter(|it| without.contains(it)).count() > owners.len()
+        };
+        let partitions = rows.filter(|row| lacks_most(&row.owners)).count();
+        if partitions > 0 {
+            self.clauses.push(format!(
+                "most owners of {partitions} of {PARTITIONS} partitions, and so any write that only they had"
+            ));
+        }
+        Ok(())
     }
 
     fn note_keys(&mut self, keys: &[KeyName], why: &str) {

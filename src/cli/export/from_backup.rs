@@ -15,8 +15,7 @@ use bytes::{Buf, Bytes};
 use self::paged::{PagedCopies, PagedRecord, PagedStore};
 use super::ExportOutput;
 use super::sorted_runs::SortedRuns;
-use crate::actors::ring::ring_keeper::stored_view;
-use crate::cli::backup::manifest::{BackedUpNode, BackupDirectory, show_progress};
+use crate::cli::backup::manifest::show_progress;
 use crate::cli::backup::source::{BackupSource, ONLY_IN_BASES};
 use crate::cli::failure::CliError;
 use crate::cli::pages::shown;
@@ -25,7 +24,6 @@ use crate::dynamo::key::{KeyHash, PARTITIONS, Partition};
 use crate::dynamo::record::{Shape, ShownValue, State, sync_since};
 use crate::dynamo::replica_state::{Records, ReplicaState, View};
 use crate::dynamo::ring::Ring;
-use crate::storage::{MemoryEngine, load_backup};
 use crate::text::counted;
 use crate::wire::backup::StoredItem;
 use crate::wire::export::{ExportLine, KeyName, LineValue, PartCounter};
@@ -74,7 +72,7 @@ pub(super) fn export(
     let backup = &source.base;
     let nodes = &backup.manifest.nodes;
     backup.manifest.warn_of_left_out(out.streams.stderr)?;
-    let views = nodes.iter().map(|node| view_of(backup, node));
+    let views = nodes.iter().map(|node| backup.view(node));
     let views = views.collect::<Result<Vec<_>, _>>()?;
     let mut runs = SortedRuns::new(&std::env::temp_dir()).map_err(sorting_error)?;
     let expected = (nodes.iter().map(|n| n.totals.items())).sum();
@@ -126,26 +124,6 @@ pub(super) fn export(
         partitions: Partition::all().filter(is_lost).collect(),
         keys: write_merged((runs, paged), (newest, &committed), time, out)?,
     })
-}
-
-/// Reads the metadata at the start of a node's file.
-fn view_of(backup: &BackupDirectory, node: &BackedUpNode) -> Result<View, CliError> {
-    let (engine, head) = (MemoryEngine::default(), &node.head);
-    let unreadable = |why: &dyn std::fmt::Display| {
-        let node = &head.node;
-        CliError::Backup(format!(
-            "cannot read the metadata of {node} in the backup: {why}. Use the release that took it"
-        ))
-    };
-    for items in backup.items(node)? {
-        let is_note = |item: &StoredItem| matches!(item, StoredItem::Note(..));
-        let (notes, records): (Vec<_>, Vec<_>) = items?.into_iter().partition(is_note);
-        load_backup(&engine, notes).map_err(|why| unreadable(&why))?;
-        if !records.is_empty() {
-            break;
-        }
-    }
-    stored_view(&engine, head.node.clone(), head.data_id).map_err(|why| unreadable(&why))
 }
 
 /// The key and the record of an item, unless its node would discard it. Such an old copy may hold

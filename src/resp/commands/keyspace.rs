@@ -324,6 +324,9 @@ pub(super) fn list_of(db: &Database, grant: Grant, pattern: &[u8]) -> Parsed<Lis
         Some(caller) => caller.granted(grant, &prefix),
     };
     within.retain(|prefix| prefix.len() <= longest_key(prefix));
+    let mut options = db.options();
+    // A flush must find every key. One owner and a fallback can both lack an acknowledged write.
+    options.strict |= grant == Grant::Write;
     Ok(List {
         range: KeyRange::default(),
         within: within.into_iter().map(Bytes::from).collect(),
@@ -331,7 +334,7 @@ pub(super) fn list_of(db: &Database, grant: Grant, pattern: &[u8]) -> Parsed<Lis
         with_values: false,
         with_estimate: false,
         without_time: false,
-        options: db.options(),
+        options,
     })
 }
 

@@ -191,3 +191,31 @@ fn p15_a_map_that_merges_took_beyond_the_limit_is_imported_whole_beside_its_sibl
     let fields = format!(r#""value":["plain",{map}],"types":[null,"map"]"#);
     assert_restored(&Cluster::start(1), "map", &fields);
 }
+
+#[test]
+#[ignore = "make test"]
+fn without_most_owners_of_some_keys_no_command_claims_to_have_all_keys() {
+    let mut cluster = Cluster::start(5);
+    store_these(&cluster, 0..40);
+    let at = format!("--timeout 3 --endpoints {}", cluster.nodes[0].client);
+    let ring = |key: &String| format!("http://{}/ring/{key}", cluster.nodes[0].admin);
+    let ownerless = (0..1000).map(|number| format!("k{number}")).find(|key| {
+        let owners = &Client::new().get(&ring(key)).json()["owners"];
+        (owners.as_array().unwrap().iter()).all(|it| it != "n1" && it != "n2")
+    });
+    cluster.nodes[3..].iter_mut().for_each(Node::kill);
+    let delete = format!("delete --all --yes {at}");
+    assert_eq!(fails(&cluster, &delete, &["quorum_not_met"]), 4);
+    succeeds(&cluster, "backup rest --without n4,n5 --timeout 60");
+    for words in [
+        "restore rest --check",
+        "restore rest --to new",
+        "export --backup rest",
+    ] {
+        assert_eq!(fails(&cluster, words, &["lacks most owners of"]), 1);
+    }
+    assert!(cluster.dir.path().join("new/n1").exists());
+
+    cluster.nodes[2].kill();
+    succeeds(&cluster, &format!("put {} 1 {at}", ownerless.unwrap()));
+}

@@ -169,22 +169,27 @@ fn a_command_names_the_prefixes_to_which_its_token_restricts_it() {
         .extend(["--client-tokens-file".to_owned(), tokens]);
     cluster.spawn_all();
     cluster.wait_ready();
-    let said = |token: &str, args: &str| {
+    let ends = |wanted: i32, token: &str, args: &str| {
         let at = &cluster.nodes[0].client;
         let line = format!("{args} --token-file {dir}/{token} --endpoints {at}");
         let (code, _, said) = cluster.nodes[0].command_line(&line.split(' ').collect::<Vec<_>>());
-        assert_eq!(code, 0, "{args}: {said}");
+        assert_eq!(code, wanted, "{args}: {said}");
         said
     };
+    let said = |token: &str, args: &str| ends(0, token, args);
     said("all", "put redis/1/a 1");
-    for args in [
-        "export",
-        &format!("export --overwrite --to redis://{}", redis.address),
-        "keys --count",
-        "delete --prefix redis/ --yes",
+    for (code, args) in [
+        (1, "export"),
+        (
+            0,
+            &format!("export --overwrite --to redis://{}", redis.address),
+        ),
+        (0, "keys --count"),
+        (1, "delete --prefix redis/ --yes"),
+        (0, "delete --all --yes"),
     ] {
         said("all", "put redis/0/a 1");
-        let (part, whole) = (said("shop", args), said("all", args));
+        let (part, whole) = (ends(code, "shop", args), said("all", args));
         assert!(
             part.contains("only the keys under \"redis/0/\""),
             "{args}: {part}"
