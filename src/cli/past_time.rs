@@ -2,8 +2,10 @@
 
 use std::io::{self, Write};
 
-use jiff::civil::{Date, DateTime, Time};
-use jiff::tz::{Offset, TimeZone};
+use jiff::civil::{Date, DateTime};
+use jiff::fmt::strtime::BrokenDownTime;
+use jiff::fmt::temporal::DateTimeParser;
+use jiff::tz::TimeZone;
 use jiff::{Span, SpanRelativeTo, Timestamp};
 
 use super::failure::CliError;
@@ -13,9 +15,22 @@ use crate::clock::{Stamp, stamp};
 const FORMS: &str =
     "must be a duration such as 10m, or a time such as 14:05 or 2027-01-02T03:04:05Z";
 
-/// The accepted date formats. A weekday is removed before the date is parsed.
-const DAYS: [&str; 3] = ["%Y-%m-%d", "%b %d %Y", "%d %b %Y"];
-const WEEKDAYS: [&str; 7] = ["MON", "TUE", "WED", "THU", "FRI", "SAT", "SUN"];
+const INVALID: &str =
+    "the day or the time of day is invalid or in an unknown form: write it like 2027-01-02 14:05";
+
+/// The accepted formats of a day. Each may follow a weekday, and is followed by one of `CLOCKS`.
+const DAYS: [&str; 9] = [
+    "%Y-%m-%dT",
+    "%Y-%m-%d",
+    "%b %d %Y",
+    "%d %b %Y",
+    "%b %d",
+    "%d %b",
+    "TODAY",
+    "YESTERDAY",
+    "",
+];
+const CLOCKS: [&str; 4] = ["%I:%M:%S %p", "%I:%M %p", "%H:%M:%S%.f", "%H:%M"];
 
 /// A time that should be in the past.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -97,45 +112,29 @@ fn unix_time(number: &str) -> Result<PastTime, String> {
     Ok(PastTime::Assumed(time, format!("the Unix time of {time}")))
 }
 
-/// Adds up numbers with their units, in any order.
+/// Parses a duration, whose units must go from the largest to the smallest.
 fn millis_back(text: &str) -> Result<u64, String> {
-    let end = text.to_ascii_lowercase().strip_suffix("ago").map(str::len);
-    let mut rest = end.and_then(|end| text.get(..end)).unwrap_or(text);
-    if rest.eq_ignore_ascii_case("now") {
+    if text.eq_ignore_ascii_case("now") {
         return Ok(0);
     }
-    let mut millis = 0_u64;
-    loop {
-        let next = rest.find(char::is_alphabetic).and_then(|unit| {
-            let digit = rest.get(unit..)?.find(|c: char| c.is_ascii_digit());
-            Some(unit + digit?)
-        });
-        let (part, after) = rest.split_at(next.unwrap_or(rest.len()));
-        let part = part.trim_end_matches([' ', ',']);
-        let span = part.to_ascii_lowercase().parse::<Span>().or(Err(FORMS))?;
-        let length = span.abs().to_duration(SpanRelativeTo::days_are_24_hours());
-        let length = length.or(Err(
-            "months and years differ in length: write days, such as 30d",
-        ))?;
-        millis = millis.saturating_add(u64::try_from(length.as_millis()).unwrap_or(u64::MAX));
-        if after.is_empty() {
-            return Ok(millis);
-        }
-        rest = after;
-    }
+    let span = text.to_ascii_lowercase().parse::<Span>().or(Err(FORMS))?;
+    let length = span.abs().to_duration(SpanRelativeTo::days_are_24_hours());
+    let length = length.or(Err(
+        "months and years differ in length: write days, such as 30d",
+    ))?;
+    Ok(u64::try_from(length.as_millis()).unwrap_or(u64::MAX))
 }
 
 /// Parses a time of day, with an optional date before it and an optional zone after it. `text` is in upper case. The
 /// year may come last, as the `date` command prints it.
 fn written_time(text: &str, now: Stamp, local: Option<&TimeZone>) -> Result<PastTime, String> {
-    let (head, _) = text.split_once(':').ok_or(FORMS)?;
-    let (day, rest) = text.split_at(head.trim_end_matches(|c: char| c.is_ascii_digit()).len());
-    let after = rest.trim_start_matches(|c: char| c.is_ascii_digit() || ":.,".contains(c));
-    let clock = rest.strip_suffix(after).unwrap_or(rest);
-    let mut words: Vec<&str> = after.split_whitespace().collect();
-    let year = words.pop_if(|last| last.len() == 4 && last.bytes().all(|it| it.is_ascii_digit()));
-    let half = matches!(words.first(), Some(&("AM" | "PM"))).then(|| words.remove(0));
-    let time = time_of_day(clock, half).ok_or_else(|| format!("{clock} is no time of day"))?;
+    let text = text.replace(", ", " ").replace(',', ".");
+    let (fields, rest) = day_and_clock(&text).ok_or(INVALID)?;
+    let mut words: Vec<&str> = rest.split_whitespace().collect();
+    let year = fields.year().or_else(|| {
+        let last = words.pop_if(|last| last.bytes().all(|it| it.is_ascii_digit()));
+        last.map(|it| it.parse().unwrap_or(0))
+    });
     // Go prints the zone's name after its offset.
     let name = match words[..] {
         [] => None,
@@ -147,13 +146,18 @@ fn written_time(text: &str, now: Stamp, local: Option<&TimeZone>) -> Result<Past
     let unknown = "this machine's time zone is unknown: add an offset such as +02:00, or Z for UTC";
     let zone = stated.as_ref().or(local).ok_or(unknown)?;
     let now = Timestamp::from_millisecond(now.0.try_into().unwrap_or(0)).or(Err(FORMS))?;
-    let (date, is_whole) = date_of(day, year, zone.to_datetime(now).date())?;
-    let moment = moment_in(
-        zone,
-        date.to_datetime(time),
-        name.filter(|_| stated.is_none()),
-    )?;
-    if is_whole && stated.is_some() {
+    let today = zone.to_datetime(now).date();
+    let date = match fields.month().zip(fields.day()) {
+        Some((month, day)) => Date::new(year.unwrap_or(today.year()), month, day).ok(),
+        None if year.is_some() || fields.weekday().is_some() => None,
+        None if text.starts_with("YESTERDAY") => today.yesterday().ok(),
+        None => Some(today),
+    };
+    // A two-digit year is parsed as a year of the first century.
+    let date = date.filter(|date| date.year() > 99).ok_or(INVALID)?;
+    let time = date.to_datetime(fields.to_time().or(Err(INVALID))?);
+    let moment = moment_in(zone, time, name.filter(|_| stated.is_none()))?;
+    if year.is_some() && stated.is_some() {
         return Ok(PastTime::Exact(stamp_of(moment)));
     }
     let shown = moment.display_with_offset(zone.to_offset(moment));
@@ -162,32 +166,17 @@ fn written_time(text: &str, now: Stamp, local: Option<&TimeZone>) -> Result<Past
     Ok(PastTime::Assumed(stamp_of(moment), reading))
 }
 
-fn time_of_day(clock: &str, half: Option<&str>) -> Option<Time> {
-    let (hour, rest) = clock.split_once(':')?;
-    let Some(half) = half else {
-        return format!("{hour:0>2}:{rest}").parse().ok();
-    };
-    let parsed = |form| Time::strptime(form, format!("{clock} {half}")).ok();
-    parsed("%I:%M:%S %p").or_else(|| parsed("%I:%M %p"))
-}
-
-/// Parses a date, and also returns whether the text states the whole date. Missing parts are taken from `today`.
-fn date_of(day: &str, year: Option<&str>, today: Date) -> Result<(Date, bool), String> {
-    let day = day.strip_suffix('T').unwrap_or(day);
-    let words = day.split([' ', ',']).filter(|it| !it.is_empty());
-    let words = words.filter(|it| !WEEKDAYS.contains(it)).chain(year);
-    let text = words.collect::<Vec<_>>().join(" ");
-    let parsed = |text: &str| DAYS.iter().find_map(|it| Date::strptime(it, text).ok());
-    let assumed = match text.as_str() {
-        "" | "TODAY" if day.is_empty() || !text.is_empty() => Some(today),
-        "YESTERDAY" => today.yesterday().ok(),
-        _ => parsed(&format!("{text} {}", today.year())),
-    };
-    // Reject a two-digit year, which would be parsed as a year of the first century.
-    let whole = parsed(&text).filter(|date| date.year() > 99);
-    let date = whole.map(|it| (it, true)).or(assumed.map(|it| (it, false)));
-    date.ok_or_else(|| {
-        "the day is invalid or in an unknown form: write it like 2027-01-02".to_owned()
+/// Parses the start of the text in the first format that fits, and also returns the rest.
+fn day_and_clock(text: &str) -> Option<(BrokenDownTime, &str)> {
+    let days = DAYS
+        .iter()
+        .flat_map(|day| [format!("%a {day}"), (*day).to_owned()]);
+    let mut formats = days.flat_map(|day| CLOCKS.map(|clock| format!("{day} {clock}")));
+    formats.find_map(|format| {
+        let (fields, end) = BrokenDownTime::parse_prefix(format, text).ok()?;
+        let rest = text.get(end..)?;
+        (!rest.starts_with(|it: char| it.is_ascii_digit() || ":.".contains(it)))
+            .then_some((fields, rest))
     })
 }
 
@@ -203,20 +192,18 @@ fn zone_named(name: &str) -> Result<Option<TimeZone>, String> {
         let unknown = |_| format!("this machine does not know the time zone {name}");
         return TimeZone::get(name).map(Some).map_err(unknown);
     }
-    let Some(digits) = offset.strip_prefix(['+', '-']) else {
+    let Some((sign @ ("+" | "-"), digits)) = offset.split_at_checked(1) else {
         return Ok(None);
     };
-    let (hours, minutes) = match digits.split_once(':') {
-        Some(parts) => parts,
-        None if digits.len() > 2 => digits.split_at_checked(2).unwrap_or_default(),
-        None => (digits, "00"),
+    // The parser requires two digits for the hours.
+    let zero = if matches!(digits.as_bytes(), [_] | [_, b':', ..]) {
+        "0"
+    } else {
+        ""
     };
-    let sign = if offset.starts_with('-') { -1 } else { 1 };
-    let time = time_of_day(&format!("{hours}:{minutes}"), None).filter(|_| !hours.is_empty());
-    let seconds = time.map(|it| i32::from(it.hour()) * 3600 + i32::from(it.minute()) * 60);
-    let zone = seconds.and_then(|it| Offset::from_seconds(sign * it).ok());
-    let invalid = || format!("{offset} is no offset from UTC: write it like +02:00");
-    Ok(Some(zone.ok_or_else(invalid)?.to_time_zone()))
+    let zone = DateTimeParser::new().parse_time_zone(format!("{sign}{zero}{digits}"));
+    let invalid = |_| format!("{offset} is no offset from UTC: write it like +02:00");
+    zone.map(Some).map_err(invalid)
 }
 
 /// The unique instant at which the zone's clocks show `time`. If `name` is given, the zone must use that abbreviation
@@ -254,12 +241,12 @@ mod tests {
 
     #[test]
     fn a_duration_counts_back_from_the_present() {
-        let texts = "10m|10M| 10 min ago |10 minutes ago|10 Minutes Ago|10MIN|600S|9m60s|60s 9m|-10m|+10m|\
+        let texts = "10m|10M| 10 min ago |10 minutes ago|10 Minutes Ago|10MIN|600S|9m60s|-10m|+10m|\
             9 minutes, 60 seconds";
         for text in texts.split('|') {
             assert_eq!(read(text), Ok(PastTime::Ago(600_000)), "{text}");
         }
-        for (text, hours) in [("now", 0), ("1.5h 30m", 2), ("2 days ago", 48), ("1w", 168)] {
+        for (text, hours) in [("now", 0), ("1h 60m", 2), ("2 days ago", 48), ("1w", 168)] {
             assert_eq!(read(text), Ok(PastTime::Ago(hours * 3_600_000)), "{text}");
         }
     }
@@ -332,15 +319,18 @@ mod tests {
             ("", FORMS),
             ("soon", FORMS),
             ("1h30", FORMS),
+            ("30m 1h", FORMS),
             ("600", "write 600s or 600m"),
             ("20270102", "has no unit"),
             ("1 month ago", "write days"),
             ("2027-01-02", "has no time of day"),
-            ("25:00", "25:00 is no time of day"),
-            ("2027-02-30 12:00Z", "the day is invalid"),
-            ("01/02/2027 12:00", "the day is invalid"),
-            ("27-01-02 12:00", "the day is invalid"),
-            ("Fri 12:00", "the day is invalid"),
+            ("25:00", INVALID),
+            ("14:05:99", INVALID),
+            ("14:05 0200", INVALID),
+            ("2027-02-30 12:00Z", INVALID),
+            ("01/02/2027 12:00", INVALID),
+            ("27-01-02 12:00", INVALID),
+            ("Fri 12:00", INVALID),
             ("2027-01-02T12:00:00+200", "+200 is no offset"),
             ("2027-01-02T12:00:00+2:0", "+2:0 is no offset"),
             (

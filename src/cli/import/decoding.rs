@@ -1,9 +1,8 @@
-//! Decodes a file as editors and spreadsheets save text, and names the formats that cannot be
-//! imported.
+//! Decodes a text file, and names the formats that cannot be imported.
 
 use std::borrow::Cow;
 
-use encoding_rs::{Encoding, UTF_8, UTF_16BE, UTF_16LE, WINDOWS_1252};
+use encoding_rs::UTF_8;
 
 use super::converted::Unreadable;
 
@@ -42,27 +41,19 @@ const SIGNATURES: [(&[u8], &str); 10] = [
     (b"\xFF\xFE\0\0", "the text is in UTF-32: save it as UTF-8"),
 ];
 
-const BINARY: &str = "this is not a text file. Import takes an export, CSV, TSV, JSON, or the output \
-    of consul kv export or etcdctl get -w json, but no snapshot or backup";
+const BINARY: &str = "this is not a text file, or it is UTF-16 without a byte order mark. Import \
+    takes an export, CSV, TSV, JSON, or the output of consul kv export or etcdctl get -w json, but \
+    no snapshot or backup";
 
-/// The text without a byte order mark, and whether its encoding is only assumed to be Windows-1252.
-pub(super) fn decoded(bytes: &[u8]) -> Result<(Cow<'_, str>, bool), Unreadable> {
+/// Decodes UTF-8, or UTF-16 with a byte order mark, and removes the mark.
+pub(super) fn decoded(bytes: &[u8]) -> Result<Cow<'_, str>, Unreadable> {
     if let Some((_, advice)) = SIGNATURES
         .iter()
         .find(|(start, _)| bytes.starts_with(start))
     {
         return Err((*advice).to_owned());
     }
-    let encoding = match (Encoding::for_bom(bytes), bytes) {
-        (Some((marked, _)), _) => marked,
-        (None, [1..=255, 0, 1..=255, 0, ..]) => UTF_16LE,
-        (None, [0, 1..=255, 0, 1..=255, ..]) => UTF_16BE,
-        // Other encodings hardly ever form a valid UTF-8 sequence by chance.
-        (None, _) if bytes.utf8_chunks().any(|chunk| !chunk.valid().is_ascii()) => UTF_8,
-        (None, _) if bytes.is_ascii() => UTF_8,
-        (None, _) => WINDOWS_1252,
-    };
-    let (text, has_errors) = encoding.decode_with_bom_removal(bytes);
+    let (text, encoding, has_errors) = UTF_8.decode(bytes);
     if text.contains('\0') {
         return Err(BINARY.to_owned());
     }
@@ -72,8 +63,9 @@ pub(super) fn decoded(bytes: &[u8]) -> Result<(Cow<'_, str>, bool), Unreadable> 
             .position(|line| line.contains(char::REPLACEMENT_CHARACTER));
         let (line, name) = (line.unwrap_or(0) + 1, encoding.name());
         return Err(format!(
-            "line {line} is not {name}, as the rest is: save the whole text as UTF-8"
+            "line {line} is not {name}: save the file as UTF-8 (\"CSV UTF-8\" in Excel), or convert \
+            it from its encoding, as in iconv -f WINDOWS-1252 -t UTF-8 FILE | quorate import -"
         ));
     }
-    Ok((text, encoding == WINDOWS_1252))
+    Ok(text)
 }

@@ -72,7 +72,7 @@ pub(super) fn recognise(
         let why = "only an export may be larger than 1 GiB: split the file";
         return Err(io::Error::other(why));
     }
-    let (text, is_windows_1252) = decoded(&bytes).map_err(io::Error::other)?;
+    let text = decoded(&bytes).map_err(io::Error::other)?;
     if text.trim().is_empty() {
         return Ok(Recognised::Empty);
     }
@@ -80,11 +80,6 @@ pub(super) fn recognise(
     let unreadable =
         |why: Unreadable| io::Error::other(format!("read as {}: {why}", format.name()));
     let mut records = Converted::new(options);
-    if is_windows_1252 && matches!(format, FileFormat::Csv | FileFormat::Tsv) {
-        records.note("the file is not UTF-8, and was read as Windows-1252");
-    } else if is_windows_1252 {
-        crate::text::decoded(&bytes).map_err(|why| unreadable(why.to_string()))?;
-    }
     let converted = match format {
         FileFormat::Export if is_export(&text) => {
             return export(Box::new(Cursor::new(text.into_owned())), options);

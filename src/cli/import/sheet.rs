@@ -1,12 +1,12 @@
 //! Splits CSV and TSV into rows and cells. A stray quote is reported, and never dropped.
 
-use std::borrow::Cow;
+use csv_core::{ReadFieldResult, Reader, ReaderBuilder};
 
 /// A text, and how it is split.
 #[derive(Clone, Copy)]
 pub(super) struct Sheet<'a> {
     pub(super) text: &'a str,
-    pub(super) delimiter: char,
+    pub(super) delimiter: u8,
     /// The number of the text's first line in the file.
     pub(super) first_line: usize,
     /// Whether quotes enclose cells. Otherwise they are text.
@@ -16,10 +16,10 @@ pub(super) struct Sheet<'a> {
 }
 
 /// One row of a sheet.
-pub(super) struct SheetRow<'a> {
-    /// The line in which it begins.
-    pub(super) line: usize,
-    pub(super) cells: Vec<Cow<'a, str>>,
+pub(super) struct SheetRow {
+    /// The length of the text from the start of the row on.
+    remaining: usize,
+    pub(super) cells: Vec<String>,
     /// The highest of its cells.
     pub(super) quoting: Quoting,
     /// Whether a space follows each delimiter, as in a table that was typed.
@@ -37,7 +37,7 @@ pub(super) enum Quoting {
     Unclosed,
 }
 
-impl SheetRow<'_> {
+impl SheetRow {
     pub(super) fn trimmed(&self) -> impl Iterator<Item = &str> {
         self.cells.iter().map(|cell| cell.trim())
     }
@@ -50,75 +50,79 @@ impl SheetRow<'_> {
 
 impl<'a> Sheet<'a> {
     /// The rows that are not blank.
-    pub(super) fn rows(mut self) -> impl Iterator<Item = SheetRow<'a>> {
-        let rows = std::iter::from_fn(move || (!self.text.is_empty()).then(|| self.take_row()));
-        rows.filter(|row| row.filled() > 0)
+    pub(super) fn rows(mut self) -> impl Iterator<Item = SheetRow> + use<'a> {
+        let mut parser = ReaderBuilder::new()
+            .delimiter(self.delimiter)
+            .quoting(self.has_quoting)
+            .build();
+        // Any cell fits, so the parser returns each in one call.
+        let mut buffer = vec![0; self.text.len() + 1];
+        let next = move || (!self.text.is_empty()).then(|| self.take_row(&mut parser, &mut buffer));
+        std::iter::from_fn(next).filter(|row| row.filled() > 0)
     }
 
-    fn take_row(&mut self) -> SheetRow<'a> {
-        let (line, mut cells) = (self.first_line, Vec::new());
-        let (mut quoting, mut spaces) = (Quoting::Absent, 0);
-        loop {
-            let (cell, its_quoting) = self.take_cell();
-            cells.push(cell);
-            quoting = quoting.max(its_quoting);
-            let Some(rest) = self.text.strip_prefix(self.delimiter) else {
-                break;
-            };
-            spaces += usize::from(rest.starts_with(' '));
-            self.text = rest;
-        }
-        let rest = self.text.strip_prefix('\r').unwrap_or(self.text);
-        self.text = rest.strip_prefix('\n').unwrap_or(rest);
-        self.first_line += 1;
-        SheetRow {
-            line,
-            is_padded: spaces > 0 && spaces + 1 == cells.len(),
-            cells,
-            quoting,
-        }
+    /// The line of the file in which a row begins.
+    pub(super) fn line(&self, row: &SheetRow) -> usize {
+        let (above, _) = self.text.split_at(self.text.len() - row.remaining);
+        self.first_line + above.matches(['\r', '\n']).count() - above.matches("\r\n").count()
     }
 
-    fn take_cell(&mut self) -> (Cow<'a, str>, Quoting) {
-        if let Some((inner, rest)) = self.quoted_cell() {
-            let breaks = inner.matches(['\r', '\n']).count() - inner.matches("\r\n").count();
-            (self.text, self.first_line) = (rest, self.first_line + breaks);
-            let quoting = match breaks {
-                0 => Quoting::Closed,
-                _ => Quoting::SpansLines,
-            };
-            return (inner.replace("\"\"", "\"").into(), quoting);
-        }
-        let end = self.text.find([self.delimiter, '\r', '\n']);
-        let (cell, rest) = self.text.split_at(end.unwrap_or(self.text.len()));
-        self.text = rest;
-        // After a space, a pair of quotes may be text, as in `1, "Hi" there`.
-        let is_unclosed = cell.starts_with('"')
-            || self.unpadded(cell).starts_with('"') && cell.matches('"').count() == 1;
-        let quoting = if self.has_quoting && is_unclosed {
-            Quoting::Unclosed
-        } else {
-            Quoting::Absent
+    fn take_row(&mut self, parser: &mut Reader, buffer: &mut [u8]) -> SheetRow {
+        self.text = self.text.trim_start_matches(['\r', '\n']);
+        let mut row = SheetRow {
+            remaining: self.text.len(),
+            cells: Vec::new(),
+            quoting: Quoting::Absent,
+            is_padded: true,
         };
-        let cell = if self.is_padded { cell.trim() } else { cell };
-        (cell.into(), quoting)
-    }
-
-    /// If the next cell is in quotes, the text between them and the text after the cell.
-    fn quoted_cell(&self) -> Option<(&'a str, &'a str)> {
-        let text = self.unpadded(self.text).strip_prefix('"');
-        let text = text.filter(|_| self.has_quoting)?;
-        let mut rest = text.split_once('"')?.1;
-        while let Some(after_pair) = rest.strip_prefix('"') {
-            rest = after_pair.split_once('"')?.1;
+        loop {
+            // The parser takes a quote after a space for text, so it starts at the quote.
+            let unpadded = self.text.trim_start_matches(self.padding());
+            let is_quoted = self.has_quoting && unpadded.starts_with('"');
+            let input = if is_quoted { unpadded } else { self.text };
+            let (result, read, written) = parser.read_field(input.as_bytes(), buffer);
+            let (source, rest) = input.split_at(read);
+            let cell = String::from_utf8_lossy(buffer.split_at(written).0);
+            let (cell, quoting) = match (is_quoted, self.is_padded) {
+                (true, _) => self.checked(&cell, source),
+                (false, true) => (cell.trim(), Quoting::Absent),
+                (false, false) => (&*cell, Quoting::Absent),
+            };
+            row.cells.push(cell.to_owned());
+            row.quoting = row.quoting.max(quoting);
+            self.text = rest;
+            if result != (ReadFieldResult::Field { record_end: false }) {
+                row.is_padded &= row.cells.len() > 1;
+                return row;
+            }
+            row.is_padded &= rest.starts_with(' ');
         }
-        let inner = text.get(..text.len() - rest.len() - 1)?;
-        let rest = self.unpadded(rest);
-        (rest.is_empty() || rest.starts_with([self.delimiter, '\r', '\n'])).then_some((inner, rest))
     }
 
-    /// Skips the spaces that may stand beside the quotes of a cell. TSV has none.
-    fn unpadded(&self, text: &'a str) -> &'a str {
-        text.trim_start_matches(|one| one == ' ' && !self.delimiter.is_whitespace())
+    /// Compares a quoted cell with its source, since the parser drops stray quotes. Also removes
+    /// the spaces after the closing quote, which the parser adds to the cell.
+    fn checked<'c>(&self, cell: &'c str, source: &str) -> (&'c str, Quoting) {
+        let ends = [char::from(self.delimiter), '\r', '\n'];
+        let padded = source.strip_suffix(ends).unwrap_or(source);
+        let source = padded.trim_end_matches(self.padding());
+        let spaces = padded.split_at(source.len()).1;
+        let cell = cell.strip_suffix(spaces).unwrap_or(cell);
+        let quoting = if source != format!("\"{}\"", cell.replace('"', "\"\"")) {
+            Quoting::Unclosed
+        } else if cell.contains(['\r', '\n']) {
+            Quoting::SpansLines
+        } else {
+            Quoting::Closed
+        };
+        (cell, quoting)
+    }
+
+    /// The characters that may stand beside the quotes of a cell. TSV has none.
+    fn padding(&self) -> &'static [char] {
+        if self.delimiter.is_ascii_whitespace() {
+            &[]
+        } else {
+            &[' ']
+        }
     }
 }

@@ -19,7 +19,7 @@ const REMOVED_QUOTES: &str = "the quotes around cells are removed, as in CSV";
 struct HeadedSheet<'a> {
     sheet: Sheet<'a>,
     /// The row with the names of the columns.
-    header: SheetRow<'a>,
+    header: SheetRow,
     /// The number of rows above it.
     at: usize,
     has_key: bool,
@@ -36,7 +36,7 @@ pub(super) fn convert(
     let candidates = delimiters.iter().rev().filter_map(|&delimiter| {
         let sheet = Sheet {
             text,
-            delimiter: char::from(delimiter),
+            delimiter,
             first_line: 1 + usize::from(declared.is_some()),
             has_quoting: true,
             is_padded: false,
@@ -46,6 +46,7 @@ pub(super) fn convert(
     let Some(table) = candidates.max_by_key(|one| (one.has_key, one.header.cells.len())) else {
         return Ok(());
     };
+    table.check(&table.header)?;
     let names: Vec<&str> = table.header.trimmed().collect();
     let columns = table.choose(&records.options)?;
     let mut seen = BTreeSet::new();
@@ -65,13 +66,12 @@ pub(super) fn convert(
             records.note(REPEATED_HEADER);
             continue;
         }
-        let at_line = |why: String| format!("line {} {why}", row.line);
-        table.check(&row).map_err(at_line)?;
+        table.check(&row)?;
         let cells: Vec<&str> = row.cells.iter().map(|cell| &**cell).collect();
         let key = cells.get(columns.key).map_or("", |key| key.trim());
         if key.is_empty() {
             let why = "has no key: fill it in, remove the row, or choose another column with --key";
-            return Err(at_line(why.to_owned()));
+            return Err(table.refusal(&row, why));
         }
         if key.eq_ignore_ascii_case("total") {
             records.note(TOTAL);
@@ -117,7 +117,7 @@ impl<'a> HeadedSheet<'a> {
     /// every line is then a whole row, and quoting would fail or join lines.
     fn best(sheet: Sheet<'a>, key: &str) -> Option<Self> {
         let with_quoting = Self::of(sheet, key);
-        if sheet.delimiter != '\t' || with_quoting.as_ref().is_some_and(Self::has_a_row_per_line) {
+        if sheet.delimiter != b'\t' || with_quoting.as_ref().is_some_and(Self::has_a_row_per_line) {
             return with_quoting;
         }
         let has_quoting = false;
@@ -155,7 +155,7 @@ impl<'a> HeadedSheet<'a> {
     }
 
     /// The rows below the header.
-    fn rows(&self) -> impl Iterator<Item = SheetRow<'a>> + use<'a> {
+    fn rows(&self) -> impl Iterator<Item = SheetRow> + use<'a> {
         self.sheet.rows().skip(self.at + 1)
     }
 
@@ -188,30 +188,35 @@ impl<'a> HeadedSheet<'a> {
     }
 
     /// Refuses a row that does not fit the header.
-    fn check(&self, row: &SheetRow<'_>) -> Result<(), Unreadable> {
+    fn check(&self, row: &SheetRow) -> Result<(), Unreadable> {
         if row.quoting == Quoting::Unclosed {
             let why = "has a quote that is not closed where its cell ends: put the whole cell in \
                 quotes, and double the quotes within it";
-            return Err(why.to_owned());
+            return Err(self.refusal(row, why));
         }
         let (cells, names) = (row.cells.len(), self.header.cells.len());
         let is_filled = |cell: &str| !cell.is_empty();
         if self.header.trimmed().skip(cells).any(is_filled)
             || row.trimmed().skip(names).any(is_filled)
         {
-            return Err(format!(
+            let why = format!(
                 "has another number of cells ({cells}) than the header ({names}): complete or \
                 remove the row, or put a cell that contains {:?} in quotes",
-                self.sheet.delimiter
-            ));
+                char::from(self.sheet.delimiter)
+            );
+            return Err(self.refusal(row, &why));
         }
         Ok(())
+    }
+
+    fn refusal(&self, row: &SheetRow, why: &str) -> Unreadable {
+        format!("line {} {why}", self.sheet.line(row))
     }
 
     /// Notes where the file could have been read in another way.
     fn note_assumptions(&self, records: &mut Converted) {
         if self.at > 0 {
-            let line = self.header.line;
+            let line = self.sheet.line(&self.header);
             records.note(&format!(
                 "the header is in line {line}; the rows above it are left out"
             ));
@@ -219,7 +224,7 @@ impl<'a> HeadedSheet<'a> {
         let mut rows = self.sheet.rows();
         if !self.sheet.has_quoting {
             records.note(LITERAL_QUOTES);
-        } else if self.sheet.delimiter == '\t' && rows.any(|row| row.quoting > Quoting::Absent) {
+        } else if self.sheet.delimiter == b'\t' && rows.any(|row| row.quoting > Quoting::Absent) {
             records.note(REMOVED_QUOTES);
         }
         // Two stray quotes look like one cell, and hide the rows between them.
@@ -228,7 +233,7 @@ impl<'a> HeadedSheet<'a> {
             records.note(&format!(
                 "rows with a quoted cell that spans several lines: {}, the first in line {}",
                 1 + joined.count(),
-                first.line
+                self.sheet.line(&first)
             ));
         }
     }

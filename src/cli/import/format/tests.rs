@@ -62,8 +62,6 @@ fn a_table_is_the_same_however_it_is_saved() {
     let encoded = [
         utf16(&marked, u16::to_le_bytes),
         utf16(&marked, u16::to_be_bytes),
-        utf16(clean, u16::to_le_bytes),
-        encoding_rs::WINDOWS_1252.encode(&with(";")).0.into_owned(),
     ];
     for file in texts.map(String::into_bytes).into_iter().chain(encoded) {
         let got = imported(&file, "--key ID").map(|(lines, _)| lines);
@@ -174,7 +172,7 @@ fn quotes_swallow_no_rows_unnoticed_and_may_follow_a_space() {
             "",
         ),
         ("\"key\"; \"v\"\n1; \" a \"\n2;  b \n", &[" a ", "b"], ""),
-        ("key, v\n1, \"Hi\" there\n", &["\"Hi\" there"], ""),
+        ("key,v\n1,say \"Hi\"\n2,\"x \"  ", &["say \"Hi\"", "x "], ""),
         ("key,v\n1,a\nkey,v\n", &["a"], "repeat the header"),
     ];
     for (file, values, note) in rows {
@@ -215,7 +213,7 @@ fn an_export_passes_unchanged_with_its_bad_lines() {
 
 #[test]
 fn an_unreadable_file_gets_one_message_with_its_cause() {
-    let rows: [(&[u8], &str, &str); 24] = [
+    let rows: [(&[u8], &str, &str); 28] = [
         (br#"{"key":"a","values":[1]}"#, "", "add --format json"),
         (b"// users\n[]", "", "read as JSON"),
         (
@@ -238,6 +236,8 @@ fn an_unreadable_file_gets_one_message_with_its_cause() {
         ),
         (b"key,a\n1\n", "", "line 2 has another number of cells (1)"),
         (b"key,a\n1,\"open\n2,b\n", "", "line 2 has a quote"),
+        (b"key,\"a\n1,b\n", "", "line 1 has a quote"),
+        (b"key, a\r1, \"Hi\" there\r", "", "line 2 has a quote"),
         (
             b"key, a\n1, \"x\ny\"\n2, \"open\n",
             "",
@@ -249,7 +249,9 @@ fn an_unreadable_file_gets_one_message_with_its_cause() {
             r#"the key "1" appears again with another value (such records: 1)"#,
         ),
         (b"key,a\n1,\xC3\xA4\n2,\xE4\n", "", "line 3 is not UTF-8"),
-        (b"{\"a\":\"\xE4\"}", "", "read as JSON: line 1 is not UTF-8"),
+        (b"key;a\r\n1;\xE4\r\n", "", "iconv -f WINDOWS-1252"),
+        (b"k\0e\0y\0", "", "UTF-16 without a byte order mark"),
+        (b"{\"a\":\"\xE4\"}", "", "line 1 is not UTF-8"),
         (br#"{"a":1,"a":2}"#, "", r#"the key "a" appears again"#),
         (b"{\"a\":1,\n}", "", "at line 2 column 1"),
         (b"[\n{\"key\":\"a\",\"value\":[1]}\n", "", "ends too early"),

@@ -1,6 +1,6 @@
 //! Messages survive the way, and nonsense is refused.
 
-use proptest::prelude::{any, proptest};
+use proptest::prelude::proptest;
 
 use super::*;
 use crate::dynamo::node_id::Incarnation;
@@ -350,10 +350,19 @@ fn is_frozen(golden: &str, batch: &Batch) {
 
 proptest! {
     #[test]
-    fn arbitrary_bytes_are_refused_without_a_panic(bytes in any::<Vec<u8>>()) {
-        let bytes = Bytes::from(bytes);
-        assert!(Batch::decode(&bytes).is_err() || !bytes.is_empty());
-        assert!(BatchReply::decode(&bytes).is_err() || !bytes.is_empty());
+    fn a_cut_reply_is_refused_and_a_damaged_one_is_read_or_refused(
+        at: proptest::sample::Index,
+        byte: u8,
+    ) {
+        let refusal = RefusalKind::ConditionFailed.of(State::default());
+        let results = vec![Ok(Done::Read(None)), Ok(Done::Decide(refusal.into())), Err(Fault::StaleRing)];
+        let mut bytes = BatchReply { epoch: 13, results }.encode();
+        let at = at.index(bytes.len());
+        assert!(BatchReply::decode(&Bytes::copy_from_slice(&bytes[..at])).is_err());
+        bytes[at] = byte;
+        if let Ok(reply) = BatchReply::decode(&bytes.into()) {
+            assert_eq!(BatchReply::decode(&reply.encode().into()).unwrap(), reply);
+        }
     }
 
     #[test]
