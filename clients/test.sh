@@ -1,7 +1,6 @@
 #!/bin/sh
 # Runs the tests of all clients side by side: clients/test.sh BINARY CACHE
 # BINARY is the program quorate. The folder CACHE keeps the Python environment for the next run.
-# QUORATE_OLD may name the program of release 7710563, which then replaces the imitation of old nodes.
 set -eu
 [ $# = 2 ] || { echo "Usage: $0 BINARY CACHE" >&2; exit 2; }
 [ -f "$1" ] && [ -x "$1" ] || { echo "$1 is not a program" >&2; exit 2; }

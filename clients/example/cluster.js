@@ -45,12 +45,12 @@ export async function startCluster(program) {
 async function takesChanges(address) {
   const renewal = { method: "PATCH", headers: { "content-type": "application/json" }, body: "{}" };
   let answer;
-  for (const until = Date.now() + 60_000; Date.now() < until && answer?.status !== 405; await setTimeout(100)) {
+  for (const until = Date.now() + 60_000; Date.now() < until; await setTimeout(100)) {
     answer = await fetch(`http://${address}/v1/absent?ttl=1&quorum=2`, renewal).catch(() => {});
     if (answer?.status === 404) return;
   }
   const reason = (await answer?.text()) ?? "no answer";
-  throw new Error(`The node takes no changes: ${reason}. Set QUORATE to a program of release 0.3 or later.`);
+  throw new Error(`The node takes no changes: ${reason}`);
 }
 
 /** Three free addresses for each of two nodes. They lie below the ports that the system gives to other programs. */

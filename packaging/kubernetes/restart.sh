@@ -12,8 +12,7 @@ while true; do
 	}
 	[ "$number" -gt 0 ] || exit 0
 	number=$((number - 1))
-	# Releases up to 0.5.0 lack the flag, and exit with 2.
-	kubectl "$@" exec "quorate-$number" -- quorate health --safe-to-stop --wait=900 || [ $? = 2 ]
+	kubectl "$@" exec "quorate-$number" -- quorate health --safe-to-stop --wait=900
 	kubectl "$@" delete pod "quorate-$number"
 	# Until Kubernetes has made the new pod, it may still count the old one as available.
 	until kubectl "$@" get pod "quorate-$number" -o name 2>/dev/null; do sleep 1; done

@@ -186,11 +186,8 @@ fn leaves_backup(rule: &Value) -> bool {
 /// The question that the user must confirm before the rule of `prefix` is changed, if any. A script needs `--yes` only
 /// for a prefix that is probably a mistake, such as the empty prefix from an unset variable.
 fn question(prefix: &str, cache: &Value) -> Option<String> {
-    // A node of release 0.6.0 does not count the keys of the databases 10 to 15. Without a count, such keys may exist.
-    // A sample may miss them too.
-    let further_keys = cache
-        .get("keys_of_further_databases")
-        .and_then(Value::as_u64)
+    // A sample may miss the keys of the databases 10 to 15.
+    let further_keys = Some(number(cache, "keys_of_further_databases"))
         .filter(|count| *count > 0 || !flag(cache, "estimated"));
     if prefix.is_empty() {
         Some("Let every key of the cluster be evicted?".to_owned())
@@ -325,6 +322,6 @@ mod tests {
             question("redis/1", &cache).is_some()
         };
         assert!(!asks(json!(0), false));
-        assert!(asks(json!(0), true) && asks(json!(1), false) && asks(Value::Null, false));
+        assert!(asks(json!(0), true) && asks(json!(1), false));
     }
 }

@@ -204,10 +204,6 @@ impl FeedReader {
         })?;
         let request = Request::json("POST", self.path, Some(&query));
         let answer = self.client.ask(&request).await?;
-        // A node of release 0.5 mistakes these routes for other routes, and answers with one of these errors.
-        if answer.status == 405 || answer.code() == "parameter_invalid" {
-            return Err(CliError::NodeTooOld);
-        }
         Ok(serde_json::from_slice(&answer.successful()?.body)?)
     }
 }

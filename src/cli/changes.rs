@@ -213,7 +213,6 @@ async fn send(
         answer = record.send(&request, streams).await?;
     }
     match record.show_refusal(&answer, streams) {
-        Err(_) if answer.status == 405 => Err(CliError::NodeTooOld),
         Err(why) if answer.is_in_doubt() => Err(CliError::InDoubt(Box::new(why))),
         shown => shown,
     }?;

@@ -32,16 +32,7 @@ pub(super) struct Args {
 
 /// Prints the newest events, with the oldest of them first.
 pub(super) async fn run(args: Args, streams: &mut Streams<'_>) -> Result<(), CliError> {
-    let mut timeline: ClusterTimeline = match args.admin.read("/timeline", streams).await {
-        // If the address answers `/status`, it is an admin address. `/timeline` is then missing because the node's
-        // release is too old.
-        Err(CliError::Refused { code, .. })
-            if code == "no_such_resource" && args.admin.get("/status", streams).await.is_ok() =>
-        {
-            return Err(CliError::NodeTooOld);
-        }
-        answer => answer?,
-    };
+    let mut timeline: ClusterTimeline = args.admin.read("/timeline", streams).await?;
     timeline.events.retain(|it| {
         let is_wanted = args.all || it.event.group != EventGroup::Routine;
         is_wanted && args.member.iter().all(|name| it.concerns(name))

@@ -60,8 +60,6 @@ pub(super) enum CliError {
         applied, or appear later, and would then count twice"
     )]
     InDoubt(Box<CliError>),
-    #[error("the node is older than this command: upgrade it")]
-    NodeTooOld,
     /// `get --one` found siblings.
     #[error(
         "the key has {0} values in conflict: run quorate get without --one to see them and how to \
@@ -175,7 +173,7 @@ fn refusal(message: &str, code: &str, status: u16, may_appear: bool) -> String {
              addresses"
         ),
         "parameter_unknown" | "field_unknown" => {
-            format!("{message} ({code}, {status}): {}", CliError::NodeTooOld)
+            format!("{message} ({code}, {status}): the node is older than this command: upgrade it")
         }
         _ if may_appear => {
             format!("{message} ({code}, {status}); the request may still have been applied")
@@ -201,7 +199,6 @@ impl CliError {
             | Self::Usage(_)
             | Self::FutureTime(_)
             | Self::Unconfirmed(_)
-            | Self::NodeTooOld
             | Self::Clock(_)
             | Self::Lab(lab::Error::Usage(_)) => 2,
             Self::Refused { status, code, .. } => match (status, code.as_str()) {

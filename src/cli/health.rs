@@ -97,9 +97,7 @@ pub(super) async fn run(args: Args, streams: &mut Streams<'_>) -> Result<(), Cli
 
 /// Why the check has failed, if it has, and whether it may pass later.
 fn objection(answer: &Answer, is_for_stop: bool) -> Result<Option<(CliError, bool)>, CliError> {
-    if is_for_stop && answer.error_body().code == "no_such_resource" {
-        return Err(CliError::NodeTooOld);
-    } else if !answer.is_success() {
+    if !answer.is_success() {
         return Ok(Some((refusal(answer), answer.status == 503)));
     } else if !is_for_stop {
         return Ok(None);

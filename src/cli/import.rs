@@ -135,9 +135,10 @@ impl ImportMode {
     }
 
     /// The mode in which a line only creates a key, or replaces the values that its `if_match` names.
-    pub(super) const fn conditional(is_dry_run: bool, ignores_rules: bool) -> Self {
+    /// Expiry rules do not apply.
+    pub(super) const fn conditional(is_dry_run: bool) -> Self {
         Self {
-            ignores_rules,
+            ignores_rules: true,
             ..Self::new(Existing::Keep, is_dry_run)
         }
     }
@@ -392,7 +393,7 @@ pub(super) async fn send_lines(
 async fn send(
     client: &mut RetryingClient,
     mut lines: Vec<&Numbered>,
-    mut mode: ImportMode,
+    mode: ImportMode,
 ) -> Result<ImportReport, CliError> {
     let mut request = Request {
         method: "POST",
@@ -406,21 +407,7 @@ async fn send(
         let texts: Vec<&[u8]> = lines.iter().map(|(_, line)| &line[..]).collect();
         request.body = Some(texts.concat());
         let answer = client.ask(&request).await?;
-        let mut report: ImportReport = match answer.status {
-            200 => serde_json::from_slice(&answer.body)?,
-            405 => return Err(CliError::NodeTooOld),
-            // An older node does not know the parameter for continued parts. Without it, the node
-            // merges the part, but applies its usual limits.
-            400 if mode.is_continued && answer.code() == "parameter_unknown" => {
-                mode.is_continued = false;
-                request.path = mode.path();
-                continue;
-            }
-            400 if mode.is_dry_run && answer.code() == "parameter_unknown" => {
-                return Err(CliError::NodeTooOld);
-            }
-            _ => return Err(answer.refusal()),
-        };
+        let mut report: ImportReport = serde_json::from_slice(&answer.successful()?.body)?;
         let first = report.failed.first();
         let why = first.map(|one| printable(&format!("{} ({})", one.message, one.code)));
         let mut again = Vec::new();

@@ -178,9 +178,6 @@ impl ManyClient {
             let mut request = self.request(open.iter().map(|(_, key)| *key));
             request.fields = fields.clone() + &std::mem::take(&mut self.announcement);
             let answer = self.client.ask(&request).await?;
-            if answer.status == 405 {
-                return Err(CliError::NodeTooOld);
-            }
             let answer = answer.successful()?;
             let ManyAnswer { results } = serde_json::from_slice(&answer.body)?;
             if results.len() != open.len() {

@@ -39,9 +39,7 @@ pub(super) struct Pages {
     /// The estimated total of keys, once a node has sent it.
     estimate: Option<u64>,
     is_estimated: bool,
-    /// Asks a node that does not know the cluster time to answer anyway.
-    time_parameter: Option<&'static str>,
-    /// Whether a node has done so. Its page may have values that have expired.
+    /// Whether a node has answered without knowing the cluster time. Its page may have values that have expired.
     pub(super) was_time_unknown: bool,
     /// Names the prefixes that were listed, if the token may not read the whole range.
     pub(super) restriction: Option<String>,
@@ -71,7 +69,9 @@ impl RangeArgs {
             format!("prefix={}", segment(&self.prefix)),
             format!("values={with_values}"),
         ];
-        let parts: Vec<String> = parts.into_iter().chain(self.quorum.parameters()).collect();
+        let mut parts: Vec<String> = parts.into_iter().chain(self.quorum.parameters()).collect();
+        // A node that does not know the cluster time then answers anyway.
+        parts.extend(with_values.then(|| "time=optional".to_owned()));
         Ok(Pages {
             client: RetryingClient::new(&self.at, 0, progress.retry_notice())?,
             query: parts.join("&"),
@@ -80,7 +80,6 @@ impl RangeArgs {
             listed: 0,
             estimate: None,
             is_estimated: false,
-            time_parameter: with_values.then_some("&time=optional"),
             was_time_unknown: false,
             restriction: None,
         })
@@ -99,27 +98,13 @@ impl Pages {
         if self.is_over {
             return Ok(None);
         }
-        if self.listed > 0 && !std::mem::replace(&mut self.is_estimated, true) {
-            let asked = Request::get(self.path() + "&estimate=true");
-            let answer = self.client.ask(&asked).await?;
-            // An older node does not know the parameter.
-            if answer.is_success() {
-                return Ok(Some(answer));
-            }
-        }
-        let mut answer = self.client.ask(&Request::get(self.path())).await?;
-        // An older node does not know `time` either.
-        if answer.status == 400 && self.time_parameter.take().is_some() {
-            answer = self.client.ask(&Request::get(self.path())).await?;
-        }
-        answer.successful().map(Some)
-    }
-
-    fn path(&self) -> String {
         let mut path = format!("/v1/?{}", self.query);
         path.extend(self.position().map(|after| format!("&after={after}")));
-        path.extend(self.time_parameter);
-        path
+        if self.listed > 0 && !std::mem::replace(&mut self.is_estimated, true) {
+            path += "&estimate=true";
+        }
+        let answer = self.client.ask(&Request::get(path)).await?;
+        answer.successful().map(Some)
     }
 
     /// Parses a page, and moves the cursor past it.

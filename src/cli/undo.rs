@@ -30,8 +30,6 @@ use crate::wire::export::ImportReport;
 use crate::wire::rounds::{CursorToken, FollowedCluster};
 
 const UNCHANGED: &str = "nothing was changed";
-const OLDER_NODE: &str = "the node is older than this command. Until it is upgraded, expiry rules apply to the keys \
-    that go back, and counters double if another site undoes them too";
 
 /// The arguments of `undo`.
 #[derive(Debug, clap::Args)]
@@ -102,7 +100,7 @@ async fn carry_out(
 ) -> Result<(), CliError> {
     let mut sent = LineSender {
         at: &args.at,
-        mode: ImportMode::conditional(false, wanted.ignores_rules),
+        mode: ImportMode::conditional(false),
         signals: StopSignals::listen()?,
         count: 0,
         report: ImportReport::default(),
@@ -203,10 +201,7 @@ impl Args {
             }
             (prefix, lines)
         };
-        let (cluster, ignores_rules) = self.cluster(&prefix).await?;
-        if !ignores_rules {
-            writeln!(streams.stderr, "warning: {OLDER_NODE}")?;
-        }
+        let cluster = self.cluster(&prefix).await?;
         let mut wanted = WantedKeys {
             lines,
             prefix,
@@ -217,7 +212,6 @@ impl Args {
                 (false, true) => UndoScope::OnlyMissing,
                 (false, false) => UndoScope::Known,
             },
-            ignores_rules,
             // After a restore, the rounds move the strong keys forward in time.
             with_strong: self.with_strong || self.after_restore,
             cluster,
@@ -257,8 +251,7 @@ impl Args {
     }
 
     /// Asks for the cluster's id and time, once it is clear that the token may write all keys with the prefix.
-    /// Also returns whether the node can ignore expiry rules.
-    async fn cluster(&self, prefix: &str) -> Result<(FollowedCluster, bool), CliError> {
+    async fn cluster(&self, prefix: &str) -> Result<FollowedCluster, CliError> {
         // Check the permission with a dry run that imports a line without values. A token may write the first possible
         // key of a prefix only if it may write all keys with that prefix.
         let first = if prefix.is_empty() { "\0" } else { prefix };
@@ -267,12 +260,8 @@ impl Args {
             json!({"key": first, "value": []}).to_string().into_bytes(),
         )];
         let mut client = RetryingClient::new(&self.at, 0, Progress::begin().retry_notice())?;
-        let mut report = send_lines(&mut client, &line, ImportMode::conditional(true, true)).await;
-        let ignores_rules = !matches!(report, Err(CliError::NodeTooOld));
-        if !ignores_rules {
-            report = send_lines(&mut client, &line, ImportMode::conditional(true, false)).await;
-        }
-        if report?.failed.iter().any(|it| it.code == "forbidden") {
+        let report = send_lines(&mut client, &line, ImportMode::conditional(true)).await?;
+        if report.failed.iter().any(|it| it.code == "forbidden") {
             return Err(plan::lacks_grant(prefix));
         }
         let feed = ChangeFeed::start(
@@ -283,7 +272,7 @@ impl Args {
         );
         match feed.take().await {
             Err(CliError::Refused { status: 403, .. }) => Err(plan::lacks_grant(prefix)),
-            changed => Ok((changed?.cluster, ignores_rules)),
+            changed => Ok(changed?.cluster),
         }
     }
 }

@@ -98,9 +98,6 @@ pub(super) async fn run(args: Args, streams: &mut Streams<'_>) -> Result<(), Cli
             StreamLost::Broken(why) => why.to_string(),
             StreamLost::Refused(answer) => {
                 let why = answer.refusal();
-                if matches!(&why, CliError::Refused { code, .. } if code == "parameter_unknown") {
-                    return Err(CliError::NodeTooOld);
-                }
                 if is_last || !matches!(answer.status, 500 | 502..) {
                     return Err(why);
                 }

@@ -141,7 +141,7 @@ pub(super) async fn delete(
 }
 
 impl SiteCountArgs {
-    /// The query parameter. The default is left out, because nodes before 0.4.0 would refuse it.
+    /// The query parameter. The default is left out.
     pub(super) fn parameter(self) -> Option<String> {
         (self.sites.get() > 1).then(|| format!("sites={}", self.sites))
     }

@@ -3,11 +3,10 @@
 
 use std::path::{Path, PathBuf};
 
-/// Replaces a leading `~` with the home directory. Release 0.6.0 treats `~` as an ordinary directory name. So if the
-/// literal path has data, that path stays in use and `warn` is called.
+/// Replaces a leading `~` with the home directory. Calls `warn` for a path such as `~anna/q`, which is not expanded.
 pub fn at_home(path: &Path, warn: &mut dyn FnMut(String)) -> Result<PathBuf, String> {
     let Ok(below) = path.strip_prefix("~") else {
-        if path.as_os_str().as_encoded_bytes().starts_with(b"~") && !has_data(path) {
+        if path.as_os_str().as_encoded_bytes().starts_with(b"~") {
             warn(format!(
                 "{0} is taken as it is written, and not from the home directory of a user; give the \
                 whole path, or write ./{0}",
@@ -17,28 +16,10 @@ pub fn at_home(path: &Path, warn: &mut dyn FnMut(String)) -> Result<PathBuf, Str
         return Ok(path.to_owned());
     };
     let shown = path.display();
-    if has_data(path) {
-        let whole = std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
-        warn(format!(
-            "{shown} is not taken from the home directory, since {} has data, which stays in use; \
-            move that to the home directory, or write ./{shown}",
-            whole.display()
-        ));
-        return Ok(path.to_owned());
-    }
     let home = std::env::home_dir().filter(|home| home.is_absolute());
     let unknown =
         || format!("the home directory for {shown} is unknown: set HOME, or give the whole path");
     Ok(home.ok_or_else(unknown)?.iter().chain(below).collect())
-}
-
-/// Whether the path is a non-empty file or directory. A directory that cannot be listed counts as non-empty.
-fn has_data(path: &Path) -> bool {
-    match path.metadata() {
-        Ok(found) if found.is_dir() => !path.read_dir().is_ok_and(|mut all| all.next().is_none()),
-        Ok(found) => found.len() > 0,
-        Err(_) => false,
-    }
 }
 
 #[cfg(test)]

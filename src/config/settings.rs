@@ -136,13 +136,7 @@ pub struct Settings {
     pub storage: Option<Storage>,
     /// File with the secret that all nodes share, and optionally other accepted secrets, one per
     /// line; required with tokens, and unless all addresses are loopback
-    #[arg(
-        long,
-        env = "QUORATE_CLUSTER_SECRET_FILE",
-        value_name = "FILE",
-        visible_alias = "secret-file"
-    )]
-    #[serde(alias = "secret-file")]
+    #[arg(long, env = "QUORATE_CLUSTER_SECRET_FILE", value_name = "FILE")]
     pub cluster_secret_file: Option<PathBuf>,
     /// File with the secret that all sites share, and optionally other accepted secrets, one per line;
     /// required with --site-listen

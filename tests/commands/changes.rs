@@ -134,12 +134,6 @@ fn a_change_goes_to_the_next_endpoint_only_if_it_had_no_effect() {
         (&silent, "remove s a", 1, unknown),
         (&silent, "field set m a 1", 1, unknown),
         (&silent, "renew n --ttl 1h", 0, "trying"),
-        (
-            &failing(405, "method_not_allowed", "not_applied"),
-            "add n",
-            2,
-            "upgrade it",
-        ),
     ];
     for (first, words, code, said) in rows {
         let got = run_at(node, &format!("{first},{}", node.client), words);

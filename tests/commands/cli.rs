@@ -316,7 +316,7 @@ fn a_port_that_is_taken_is_named_before_anything_starts() {
 }
 
 #[test]
-fn a_tilde_is_the_home_directory_unless_a_directory_of_that_name_has_data() {
+fn a_tilde_is_the_home_directory() {
     let mut cluster = Cluster::prepare(1, &[]);
     let dir = cluster.dir.path().to_owned();
     let node = &mut cluster.nodes[0];
@@ -334,17 +334,6 @@ fn a_tilde_is_the_home_directory_unless_a_directory_of_that_name_has_data() {
         .unwrap();
     assert!(dir.join("home/b/n1.backup").exists(), "{}", errors(&output));
     assert!(!dir.join("~").exists());
-
-    cluster.kill_all();
-    std::fs::rename(dir.join("home"), dir.join("~")).unwrap();
-    cluster.spawn_all();
-    cluster.wait_ready();
-    eventually(Duration::from_mins(1), "the warning", || {
-        cluster.nodes[0]
-            .log_text()
-            .contains("has data, which stays in use")
-    });
-    assert!(!dir.join("home").exists());
 }
 
 #[test]

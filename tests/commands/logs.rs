@@ -333,7 +333,10 @@ fn a_hang_up_goes_on_in_a_new_file_and_without_a_file_ends_the_node() {
 fn a_node_under_nohup_outlives_its_terminal() {
     let secret = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&secret, "a".repeat(32)).unwrap();
-    let mut cluster = Cluster::prepare(1, &["--secret-file", secret.path().to_str().unwrap()]);
+    let mut cluster = Cluster::prepare(
+        1,
+        &["--cluster-secret-file", secret.path().to_str().unwrap()],
+    );
     cluster.nodes[0].before = vec!["nohup".to_owned()];
     cluster.spawn_all();
     cluster.wait_ready();

@@ -80,17 +80,15 @@ fn a_prefix_is_deleted_only_with_consent() {
 
 #[test]
 #[ignore = "make test"]
-fn an_earlier_release_and_a_short_answer_are_errors() {
+fn a_short_answer_is_an_error() {
     let cluster = Cluster::prepare(1, &[]);
-    for (status, body, text) in [
-        (405, "{}", "upgrade"),
-        (200, r#"{"results":[]}"#, "one result for each key"),
-    ] {
-        let address = answering(response(status, body));
-        for verb in ["get", "delete"] {
-            let (code, _, said) =
-                cluster.nodes[0].command_line(&[verb, "a", "b", "--endpoints", &address]);
-            assert!(code != 0 && said.contains(text), "{said}");
-        }
+    let address = answering(response(200, r#"{"results":[]}"#));
+    for verb in ["get", "delete"] {
+        let (code, _, said) =
+            cluster.nodes[0].command_line(&[verb, "a", "b", "--endpoints", &address]);
+        assert!(
+            code != 0 && said.contains("one result for each key"),
+            "{said}"
+        );
     }
 }

@@ -102,7 +102,7 @@ fn a_watch_that_cannot_begin_says_why() {
     };
     let rows = [
         (free_address(), 1, "no node answered"),
-        (refusing(400, "parameter_unknown"), 2, "upgrade it"),
+        (refusing(400, "parameter_unknown"), 1, "upgrade it"),
         (refusing(401, "unauthorized"), 5, "unauthorized"),
         (refusing(501, "member_too_old"), 1, "member_too_old"),
     ];

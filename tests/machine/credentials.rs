@@ -180,7 +180,7 @@ fn a_node_with_its_own_user_still_starts_after_the_advised_chmod() {
         .map(str::to_owned)
         .collect();
     node.extra.extend([
-        "--secret-file".to_owned(),
+        "--cluster-secret-file".to_owned(),
         dir.join("secret").display().to_string(),
     ]);
     let mut restart = || {

@@ -118,7 +118,8 @@ fn client_tokens_cannot_be_bypassed_on_the_admin_port_or_the_peer_port() {
         assert_eq!((status, body.contains("\"ada\"")), (200, false), "{target}");
     }
     assert!(node.stop().success());
-    node.extra.retain(|word| !word.starts_with("--secret-file"));
+    node.extra
+        .retain(|word| !word.starts_with("--cluster-secret-file"));
     let mut without_secret = node.command();
     // A node that starts all the same stops again, since its input is closed.
     let output = without_secret.arg("--exit-with-stdin").output().unwrap();
@@ -152,7 +153,8 @@ fn the_hash_of_a_key_is_the_same_on_all_nodes_and_after_a_restart_but_not_in_ano
         if let Some(secret) = secret {
             write(&file, secret).unwrap();
             for node in &mut cluster.nodes {
-                node.extra.push(format!("--secret-file={}", file.display()));
+                node.extra
+                    .push(format!("--cluster-secret-file={}", file.display()));
             }
         }
         cluster.spawn_all();

@@ -262,7 +262,7 @@ fn nodes_that_registrator_registers_find_themselves_and_each_other() {
 fn p13_nodes_that_registrator_registers_end_their_own_maintenance_after_a_reboot() {
     let consul = Consul::start();
     let mut cluster = Cluster::prepare_in(&consul, 3);
-    cluster.nodes[0].program = release("0.6.0");
+    cluster.nodes[0].program = release("0.7.0");
     for node in &mut cluster.nodes {
         let flags = ["--register", "no", "--drain-delay", "0"];
         node.extra.extend(flags.map(str::to_owned));

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use crate::support::advice::{printed_with, refusal, typed};
 use crate::support::redis::{RedisConnection, start_cluster};
-use crate::support::tools::{quorate, release};
+use crate::support::tools::quorate;
 use crate::support::{Client, Cluster, Node, eventually};
 
 const PATIENCE: Duration = Duration::from_mins(1);
@@ -128,17 +128,14 @@ fn check_restart(cluster: &mut Cluster, events: &str, acts: &[&str]) {
 
 #[test]
 #[ignore = "make test"]
-fn a_rule_that_is_set_through_a_node_of_0_6_0_and_a_leave_appear_in_order() {
+fn a_rule_that_is_set_through_another_node_and_a_leave_appear_in_order() {
     let mut cluster = Cluster::prepare(3, &["--replicas", "2"]);
-    cluster.nodes[1].program = release("0.6.0");
     cluster.spawn_all();
     cluster.wait_ready();
-    let [node, old] = [0, 1].map(|at| &cluster.nodes[at]);
-    assert!(refusal(old, "quorate events").contains("older than this command"));
-    assert!(refusal(old, "quorate get --written k").contains("older than this command"));
+    let [node, other] = [0, 1].map(|at| &cluster.nodes[at]);
     wait_observed(node, "n1 joined");
     let began = stamp().0;
-    typed(old, "quorate expiry set k --default 1m");
+    typed(other, "quorate expiry set k --default 1m");
     wait_observed(node, "default 60 s");
     typed(
         node,
@@ -146,12 +143,11 @@ fn a_rule_that_is_set_through_a_node_of_0_6_0_and_a_leave_appear_in_order() {
     );
     let shown = printed_with(node, "quorate events", "n3 left the cluster");
     let timeline: ClusterTimeline = serde_json::from_str(&shown).unwrap();
-    assert_eq!(timeline.silent, ["n2"]);
     let events = timeline.events.into_iter().map(|it| it.event);
     let later = events.filter(|it| it.time_ms >= began);
     let actions = later.map(|it| format!("{} {};", it.action, it.by.is_some()));
     let expected = [
-        "expiry-rule false",
+        "expiry-rule true",
         "staged true",
         "committed true",
         "member-left false",

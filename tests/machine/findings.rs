@@ -17,7 +17,7 @@ use crate::redis::cache::{ask, run, set};
 use crate::support::advice::{advised, printed_with, status_with, try_typed, typed};
 use crate::support::certificates::Authority;
 use crate::support::redis::{RedisConnection, start_cluster};
-use crate::support::tools::{quorate, release};
+use crate::support::tools::quorate;
 use crate::support::{Client, Cluster, Node, eventually, free_address};
 
 const SOON: Duration = Duration::from_mins(1);
@@ -127,13 +127,12 @@ fn p13_a_disk_that_another_program_has_filled_is_named_as_the_one_cause() {
 
 #[test]
 #[ignore = "make test"]
-fn a_cache_that_answers_oom_on_a_node_of_0_6_0_or_of_this_release_is_found_through_both() {
+fn a_cache_that_answers_oom_is_found_through_every_node() {
     let mut cluster = Cluster::prepare(2, &["--replicas", "2"]);
     let address = free_address();
     cluster.nodes[0]
         .extra
         .extend(["--redis".to_owned(), address.clone()]);
-    cluster.nodes[1].program = release("0.6.0");
     cluster.spawn_all();
     cluster.wait_ready();
     eventually(SOON, "the rule is set", || {

@@ -11,7 +11,6 @@ use super::clocks::{libfaketime, with_a_wrong_clock};
 use super::disk_full::Disk;
 use super::slow::preloaded;
 use crate::support::following::FollowedBackup;
-use crate::support::tools::release;
 use crate::support::{Client, Cluster, eventually};
 
 const PATIENCE: Duration = Duration::from_mins(2);
@@ -193,34 +192,6 @@ fn a_clock_that_jumps_ahead_and_back_has_no_effect() {
         "{said}"
     );
     assert!(backup.status()["covered"][1].is_null());
-}
-
-#[test]
-#[ignore = "make test"]
-fn a_backup_of_0_6_0_with_times_from_the_future_is_corrected_and_continued_with_old_nodes() {
-    let mut cluster = Cluster::prepare(1, &[]);
-    cluster.nodes[0].program = release("0.6.0");
-    cluster.spawn_all();
-    cluster.wait_ready();
-    let backup = FollowedBackup::of(&cluster);
-    let (mut old, set_clock) = with_clock(&backup, "+8d");
-    old.program = release("0.6.0");
-    let follower = old.follow("");
-    set_clock("+0");
-    backup.refuses(1, "backup DIR --follow", "another quorate backup --follow");
-    undoes_a_flush(&backup);
-    let first = base(&backup);
-    drop(follower);
-    let follower = backup.follow("");
-    old.refuses(1, "backup DIR --follow", "another quorate backup --follow");
-    undoes_a_flush(&backup);
-    assert!(base(&backup) == first && backup.status()["covered"][1].is_null());
-    drop(follower);
-    backup
-        .follow("--keep 2s")
-        .has_said(&format!("removed {first}:"), 1);
-    assert_eq!(backup.export("--backup DIR").0, backup.export("").0);
-    assert_eq!(old.export("--backup DIR").0, backup.export("").0);
 }
 
 #[test]

@@ -96,7 +96,8 @@ fn a_short_secret_is_replaced_in_the_advised_steps_without_loss_of_contact() {
     for node in &mut cluster.nodes {
         give(node, &[OLD]);
         let file = node.data.with_extension("secret").display().to_string();
-        node.extra.extend(["--secret-file".to_owned(), file]);
+        node.extra
+            .extend(["--cluster-secret-file".to_owned(), file]);
     }
     cluster.spawn_all();
     cluster.wait_ready();
@@ -128,7 +129,8 @@ fn a_site_secret_that_repeats_that_of_the_cluster_is_replaced_as_advised() {
     let node = &mut site.cluster.nodes[0];
     write(dir.join("secret"), SITE_SECRET).unwrap();
     let file = dir.join("secret").display().to_string();
-    node.extra.extend(["--secret-file".to_owned(), file]);
+    node.extra
+        .extend(["--cluster-secret-file".to_owned(), file]);
     node.spawn();
     assert!(!node.wait_exit(SOON).success());
     let new = obey(node, &node.log_text(), "openssl rand", &[]);

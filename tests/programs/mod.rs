@@ -9,7 +9,5 @@ mod manual;
 mod moving_in;
 mod porcupine;
 mod redis;
-mod releases;
 mod secrets;
-mod sites;
 mod terminals;

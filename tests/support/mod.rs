@@ -273,11 +273,12 @@ impl Node {
 
     /// Gives the node a secret that is the same in all tests, unless it has one.
     pub fn use_secret(&mut self) {
-        if !self.has_flag(&["--cluster-secret-file", "--secret-file"]) {
+        if !self.has_flag(&["--cluster-secret-file"]) {
             let file = self.log.with_extension("shared-secret");
             std::fs::write(&file, "the-secret-that-the-nodes-of-a-test-share").expect("a file");
             std::fs::set_permissions(&file, PermissionsExt::from_mode(0o600)).expect("a mode");
-            self.extra.push(format!("--secret-file={}", file.display()));
+            self.extra
+                .push(format!("--cluster-secret-file={}", file.display()));
         }
     }
 

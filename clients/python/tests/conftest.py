@@ -26,10 +26,10 @@ from quorate import Client, QuorateError
 class Cluster:
     """Up to three nodes that `quorate dev` runs."""
 
-    def __init__(self, directory: Path, *flags: str, variable: str = "QUORATE") -> None:
-        program = os.environ.get(variable, "")
+    def __init__(self, directory: Path, *flags: str) -> None:
+        program = os.environ.get("QUORATE", "")
         if not os.access(program, os.X_OK) or not Path(program).is_file():
-            pytest.exit(f"Set the environment variable {variable} to the path of the program `quorate`", returncode=2)
+            pytest.exit("Set the environment variable QUORATE to the path of the program `quorate`", returncode=2)
         self.directory, self._program = directory, program
         self._log = (directory / "dev.log").open("w+")
         base, self._lock = reserve_ports()
@@ -115,16 +115,8 @@ def secure(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
 
 
 @pytest.fixture(scope="session")
-def old_cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
-    """A cluster of the older release that `QUORATE_OLD` names."""
-    cluster = Cluster(tmp_path_factory.mktemp("old"), variable="QUORATE_OLD")
-    yield cluster
-    cluster.stop()
-
-
-@pytest.fixture(scope="session")
 def old_package(tmp_path_factory: pytest.TempPathFactory) -> Callable[[str], Any]:
-    """Imports a module of the client as it was released in commit 7710563."""
+    """Imports a module of the client as it was released in version 0.7.0."""
     root, folder = Path(__file__).parents[3], tmp_path_factory.mktemp("released")
     line = [
         "git",
@@ -132,10 +124,10 @@ def old_package(tmp_path_factory: pytest.TempPathFactory) -> Callable[[str], Any
         f"safe.directory={root}",
         "archive",
         "--prefix=released/",
-        "7710563:clients/python/src/quorate",
+        "a2e7259f:clients/python/src/quorate",
     ]
     archive = subprocess.run(line, cwd=root, stdout=subprocess.PIPE, check=False)
-    assert archive.returncode == 0, "This clone lacks commit 7710563: run git fetch --unshallow"
+    assert archive.returncode == 0, "This clone lacks commit a2e7259f: run git fetch --unshallow"
     subprocess.run(["tar", "-x"], cwd=folder, input=archive.stdout, check=True)
     sys.path.append(str(folder))
     return lambda module: importlib.import_module(f"released.{module}")
@@ -180,23 +172,6 @@ def forgotten_put(monkeypatch: pytest.MonkeyPatch) -> None:
         raise httpx.ReadError("lost")
 
     monkeypatch.setattr(httpx.HTTPTransport, "handle_request", handle)
-
-
-@pytest.fixture(params=["current", "upgrading", "old"])
-def any_cluster(
-    request: pytest.FixtureRequest, cluster: Cluster, wire: Wire, monkeypatch: pytest.MonkeyPatch
-) -> Cluster:
-    """A cluster that takes changes, one below the feature level, and one whose release does not know them.
-
-    `wire` gives the refusals of the last two, unless `QUORATE_OLD` names a program for the last one.
-    """
-    monkeypatch.setattr("quorate._upgrade._with_upgraded_cluster", set())
-    if request.param == "old" and "QUORATE_OLD" in os.environ:
-        old: Cluster = request.getfixturevalue("old_cluster")
-        return old
-    if request.param != "current":
-        wire.refused["PATCH"] = (405, "method_not_allowed") if request.param == "old" else (501, "member_too_old")
-    return cluster
 
 
 def at_once(*calls: Callable[[], object]) -> None:

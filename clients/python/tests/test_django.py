@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import hashlib
-import pickle
 import socket
 import time
 import uuid
@@ -37,8 +36,8 @@ def cache_in(cluster: Cluster, **more: Any) -> Any:
 
 
 @pytest.fixture
-def cache(any_cluster: Cluster) -> Iterator[Any]:
-    with override_settings(CACHES={"default": backend(any_cluster)}):
+def cache(cluster: Cluster) -> Iterator[Any]:
+    with override_settings(CACHES={"default": backend(cluster)}):
         yield caches["default"]
 
 
@@ -94,7 +93,6 @@ def test_a_touched_value_outlives_its_first_timeout(cache: Any, monkeypatch: pyt
 
 def test_many_keys_take_one_request(cluster: Cluster, wire: Wire) -> None:
     cache, data = cache_in(cluster, OPTIONS={"deadline": 60}), {str(number): [number] for number in range(20)}
-    cache.delete("first")  # finds out that the cluster is upgraded
     wire.methods.clear()
     assert (cache.set_many(data), cache.get_many([*data, "absent"])) == ([], data)
     cache.delete_many(data)
@@ -110,10 +108,9 @@ def test_touch_writes_no_value(cluster: Cluster, wire: Wire) -> None:
     assert wire.methods == ["GET", "PATCH"]
 
 
-@pytest.mark.parametrize("any_cluster", ["current", "old"], indirect=True)
-def test_a_delete_wins_over_a_touch(cache: Any, any_cluster: Cluster) -> None:
+def test_a_delete_wins_over_a_touch(cache: Any, cluster: Cluster) -> None:
     """The two go through different nodes."""
-    one, other = (Cache(url, {"KEY_PREFIX": cache.key_prefix}) for url in any_cluster.endpoints[:2])
+    one, other = (Cache(url, {"KEY_PREFIX": cache.key_prefix}) for url in cluster.endpoints[:2])
     survivors = 0
     for key in map(str, range(200)):
         one.set(key, "logged in")
@@ -165,11 +162,6 @@ def test_old_and_new_clients_share_a_cache(cluster: Cluster, old_package: Callab
     assert (new.get("page"), new.incr("hits")) == (["old"], 2)
     new.set_many({"page": ["new"], "hits": 7})
     assert (old.get("page"), old.incr("hits"), new.get("hits")) == (["new"], 8, 8)
-
-    careful = cache_in(cluster, KEY_PREFIX=new.key_prefix, OPTIONS={"OLD_CLIENTS": True})
-    assert (careful.incr("hits"), old.incr("hits"), careful.touch("page", 5000)) == (9, 10, True)
-    _, expires, _ = pickle.loads(old._client.get(new.make_key("page")))
-    assert expires > time.time() + 4000
 
 
 def digest(text: str) -> str:

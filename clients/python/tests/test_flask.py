@@ -90,14 +90,14 @@ def around(other: Callable[[], object], view: View) -> View:
 
 
 @pytest.fixture
-def site(any_cluster: Cluster) -> Iterator[Site]:
-    with Client(any_cluster.endpoints) as client:
+def site(cluster: Cluster) -> Iterator[Site]:
+    with Client(cluster.endpoints) as client:
         yield Site(client)
 
 
 @pytest.fixture
 def old_site(cluster: Cluster, old_package: Callable[[str], Any]) -> Iterator[Site]:
-    """An application server with the client of 7710563."""
+    """An application server with the client of version 0.7.0."""
     with old_package("_client").Client(cluster.endpoints) as client:
         yield Site(client, old_package("flask").Sessions)
 
@@ -163,10 +163,9 @@ def test_a_session_is_a_map_that_is_renewed_without_a_write(client: Client, wire
     assert client.get(key_of(cookie)) is None
 
 
-@pytest.mark.parametrize("any_cluster", ["current", "old"], indirect=True)
-def test_a_logout_wins_every_race(site: Site, any_cluster: Cluster) -> None:
+def test_a_logout_wins_every_race(site: Site, cluster: Cluster) -> None:
     """The other request reads or writes, and goes through another node."""
-    with Client(any_cluster.endpoints[0]) as first, Client(any_cluster.endpoints[1]) as second:
+    with Client(cluster.endpoints[0]) as first, Client(cluster.endpoints[1]) as second:
         one, other = Site(first), Site(second)
         survivors = 0
         for number in range(200):
@@ -333,8 +332,12 @@ def test_a_session_too_large_for_a_map_is_stored_whole(client: Client) -> None:
         assert site.fields(cookie) == {"user": "ada", "text": text}
 
 
-def test_a_session_of_an_old_client_stays_valid(client: Client, old_site: Site) -> None:
+@pytest.mark.parametrize("is_plain", [False, True])
+def test_a_session_of_an_old_client_stays_valid(client: Client, old_site: Site, is_plain: bool) -> None:
     site, cookie = Site(client), old_site.login(pair=(1, 2))
+    if is_plain:
+        stored = client.get(key_of(cookie))
+        client.put(key_of(cookie), {"at": stored["at"], "value": stored["value"]}, ttl=100)
     site.app.config["PERMANENT_SESSION_LIFETIME"] = 1000
     assert site.fields(cookie) == {"user": "ada", "pair": (1, 2)}
     assert site.seconds_left(cookie) == pytest.approx(1000, abs=20)

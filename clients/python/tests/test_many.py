@@ -4,14 +4,13 @@ from __future__ import annotations
 
 import asyncio
 import json
-import os
 import pickle
 from collections.abc import Callable, Iterator
 from typing import Any
 
 import httpx
 import pytest
-from conftest import Cluster, Wire, wait_until
+from conftest import Cluster, Wire
 
 from quorate import AsyncClient, BatchError, Blob, Client, Conflict, ExactNumber, Key, Unavailable
 
@@ -95,17 +94,6 @@ def test_a_key_fails_alone(client: Client) -> None:
         client.delete_many("alone/a")
 
 
-def test_a_release_without_these_requests_gets_single_calls(request: pytest.FixtureRequest, wire: Wire) -> None:
-    cluster = request.getfixturevalue("old_cluster" if "QUORATE_OLD" in os.environ else "cluster")
-    if "QUORATE_OLD" not in os.environ:
-        wire.refused = dict.fromkeys(["POST", "PATCH"], (405, "method_not_allowed"))
-    values = dict.fromkeys(["single/a", "single/b"], "x" * 400_000)
-    with Client(cluster.endpoints, deadline=60) as client:
-        wait_until(lambda: client.put_many(values))
-        assert client.get_many(values) == values
-    assert {"PUT", "GET"} <= set(wire.methods)
-
-
 DONE = {"status": 200, "clock": "c"}
 Script = Callable[..., list[list[str]]]
 
@@ -152,7 +140,7 @@ def test_only_keys_without_a_result_are_sent_again(script: Script) -> None:
     assert sent == [["a", "b", "c", "d"], ["b", "c"], ["d"]]
 
 
-def test_a_write_that_may_be_done_is_not_repeated_as_a_single_call(script: Script) -> None:
+def test_a_write_that_may_be_done_stays_unknown_after_a_refusal(script: Script) -> None:
     sent = script(httpx.ReadError("reset"), failure(405, "method_not_allowed"))
     assert outcomes(Client(), "ab") == {"a": "unknown", "b": "unknown"}
     assert len(sent) == 2

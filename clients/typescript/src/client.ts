@@ -149,10 +149,7 @@ export class Client {
     const headers = { ...JSON_BODY, prefer: options.minimal ? "return=minimal" : undefined };
     const request = { method: "PATCH", headers, body: toJson(change), once: true } as const;
     const body = jsonIn(await this.#write(request, key, options));
-    // Nodes before 0.4.0 ignore `prefer`, so the client selects the entries too.
-    const [named] = Object.values(change);
-    const names = Array.isArray(named) ? named : Object.keys(named);
-    return body.value && valueIn(body, type, options.minimal ? names : undefined);
+    return body.value && valueIn(body, type);
   }
 
   /** Returns those of the strings that are in a set, without reading its other members. */
@@ -342,7 +339,7 @@ export class Client {
   }
 
   #readEach(keys: Iterable<Key>, options: CallOptions): Promise<(Found | QuorateError)[]> {
-    const items = several(keys).map((key) => ({ key, single: () => this.read(key, checked(options)) }));
+    const items = several(keys).map((key) => ({ key }));
     return sendMany(this.#nodes, "read", items, (result) => ({ ...listed(result), etag: result.etag ?? "" }), options);
   }
 
@@ -356,7 +353,7 @@ export class Client {
       checkOptions("putMany entry", entry[2], ["ttl"]);
       const [key, value, { ttl = options.ttl } = {}] = entry as Entry;
       const fields = `"method":"PUT","clock":"latest","ttl":${toJson(ttl ?? null)},"value":${await toStored(value)}`;
-      return { key, fields, single: () => this.put(key, value, checked({ ...options, ttl })) };
+      return { key, fields };
     });
     const written = ({ clock, siblings = 1, etag = "" }: Written) => ({ clock, siblings, etag });
     return complete(await sendMany(this.#nodes, "write", await Promise.all(items), written, options), "write");
@@ -366,7 +363,7 @@ export class Client {
   async deleteMany(keys: Iterable<Key>, options: CallOptions = {}): Promise<boolean[]> {
     checkOptions("deleteMany", options, CALL);
     const fields = '"method":"DELETE"';
-    const items = several(keys).map((key) => ({ key, fields, single: () => this.delete(key, checked(options)) }));
+    const items = several(keys).map((key) => ({ key, fields }));
     return complete(await sendMany(this.#nodes, "write", items, ({ status }) => status !== 404, options), "write");
   }
 

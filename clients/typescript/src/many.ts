@@ -9,12 +9,6 @@ import { isOutage, type Attempts, type CallOptions, type Nodes } from "./nodes.j
 const MOST_KEYS = 1000;
 const MOST_BYTES = 2 ** 20;
 
-/** How releases without these requests refuse them. */
-const UNSUPPORTED = [403, 404, 405, 501];
-
-/** How many single calls run at once on such a release. */
-const SINGLES_AT_ONCE = 16;
-
 type Kind = "read" | "write";
 
 /**
@@ -36,16 +30,14 @@ export class BatchError extends QuorateError {
   }
 }
 
-export interface Item<T> {
+export interface Item {
   key: Key;
   /** The JSON text that follows the key in a write. */
   fields?: string;
-  /** The same for an earlier release. */
-  single(): Promise<T>;
 }
 
 /** A key on its way. */
-interface Job<T> extends Item<T> {
+interface Job<T> extends Item {
   text: string;
   /** Whether an attempt may have written it. */
   mayBeDone?: boolean;
@@ -56,7 +48,7 @@ interface Job<T> extends Item<T> {
 export async function sendMany<T>(
   nodes: Nodes,
   kind: Kind,
-  items: Item<T>[],
+  items: Item[],
   read: (result: any) => T,
   options: CallOptions,
 ): Promise<(T | QuorateError)[]> {
@@ -76,16 +68,8 @@ export async function sendMany<T>(
       await nodes.call({ ...request, attempts: part }, options);
     } catch (error) {
       if (!(error instanceof QuorateError)) throw error;
-      const isUnsupported = UNSUPPORTED.includes(error.status);
-      // A single call has another idempotency key, so it could write a second time.
-      if (isUnsupported)
-        fail(
-          left.filter((job) => job.mayBeDone),
-          error,
-        );
       // After an outage, the other parts would each wait for a deadline too.
-      else fail(isOutage(error) ? left : part.jobs, error);
-      if (isUnsupported) await sendSingly(open());
+      fail(isOutage(error) ? left : part.jobs, error);
     }
   }
   return items.map(({ key }) => jobs.get(pathOf(key))!.result!);
@@ -131,22 +115,6 @@ class Part<T> implements Attempts {
   }
 }
 
-async function sendSingly<T>(jobs: Job<T>[]): Promise<void> {
-  const queue = jobs.values();
-  const work = async () => {
-    for (const job of queue) {
-      try {
-        job.result = await job.single();
-      } catch (error) {
-        if (!(error instanceof QuorateError)) throw error;
-        job.result = error;
-        if (isOutage(error)) fail([...queue], error);
-      }
-    }
-  };
-  await Promise.all(Array.from({ length: SINGLES_AT_ONCE }, work));
-}
-
 /** Gives those jobs that have no result the error, each with its own outcome. */
 function fail(jobs: Job<unknown>[], { message, code, status, cause }: QuorateError): void {
   for (const job of jobs) {
@@ -159,7 +127,7 @@ function fail(jobs: Job<unknown>[], { message, code, status, cause }: QuorateErr
   }
 }
 
-function textOf({ key, fields }: Item<unknown>): string {
+function textOf({ key, fields }: Item): string {
   const name = JSON.stringify(typeof key === "string" ? key : { encoded: pathOf(key) });
   return fields ? `{"key":${name},${fields}}` : name;
 }

@@ -146,7 +146,7 @@ export class Nodes {
     });
   }
 
-  /** The parameter `sites`. Reads refuse it, and so do nodes before 0.4.0, so the default is left out. */
+  /** The parameter `sites`. Reads refuse it, and the default is left out. */
   #sites({ method }: Request, { sites = this.#options.sites }: CallOptions): number | undefined {
     return method === "GET" || method === "POST" || sites === 1 ? undefined : sites;
   }

@@ -2,11 +2,10 @@
  * How a session is stored: as a map of its fields, with two more.
  *
  * - `created` is written only once. A change on the other side of a cut outlives a logout, but lacks this field.
- * - `value` is a copy of the whole session. It is all that the client read before version 0.3, so application servers
- *   can be upgraded one by one.
+ * - `value` is a copy of the whole session. Version 0.7.0 of this client expects it in a map that it changes.
  *
- * Those clients store the plain form of the merge `newest`, `{at, value}`. So does this one when it cannot change a map.
- * A plain null marks a session as ended.
+ * A session that cannot be a map has the plain form of the merge `newest`, `{at, value}`. Version 0.7.0 may also have
+ * stored a plain null, which marks a session as ended.
  */
 
 import { QuorateError, type Found } from "./answers.js";
@@ -22,9 +21,6 @@ const RESERVED = /^_*(created|value|at|)$/;
 
 /** How often a conditional write of a plain session is tried. Each failure means that another write succeeded. */
 const ATTEMPTS = 100;
-
-/** Seconds for which the mark of an ended session stays: longer than a node works on a write. */
-const ENDED_TTL = 10;
 
 /** The session that a record holds, if any. */
 export function sessionIn({ values, expires }: Found): Fields | undefined {
@@ -80,14 +76,6 @@ export class StoredSession {
 
   /** Ends the session, also for the writes that are under way. */
   async delete(): Promise<void> {
-    try {
-      // Nodes that take a renewal also put a delete and a conditional write in one order.
-      if (!(await this.client.read(this.key)).type) await this.client.renew(this.key, ENDED_TTL);
-    } catch (error) {
-      if (!needsPlainForm(error)) throw error;
-      // On release 0.1 a conditional write may pass a delete, but not another value.
-      return this.#rewrite(() => null, ENDED_TTL, ATTEMPTS);
-    }
     await this.client.delete(this.key);
   }
 
@@ -104,7 +92,7 @@ export class StoredSession {
   }
 
   /** Replaces the stored session by a plain one, if nobody has written or deleted it since it was read. */
-  async #rewrite(change: (stored: Fields) => Fields | null, ttl: number, attempts: number): Promise<void> {
+  async #rewrite(change: (stored: Fields) => Fields, ttl: number, attempts: number): Promise<void> {
     const found = await this.client.read(this.key);
     const stored = sessionIn(found);
     if (!stored) return;
@@ -122,12 +110,12 @@ function failedCondition(error: unknown): boolean {
 }
 
 /**
- * Whether a change was refused where a plain write may work: a proxy redirects (307, 308), a node runs an older release
- * (405, 501), or the session is plain or too large for a map (409, 413).
+ * Whether a change was refused where a plain write may work: a proxy redirects (307, 308), or the session is plain or too
+ * large for a map (409, 413).
  */
 function needsPlainForm(error: unknown): boolean {
   if (!(error instanceof QuorateError)) return false;
-  return error.outcome === "not_applied" && [307, 308, 405, 409, 413, 501].includes(error.status);
+  return error.outcome === "not_applied" && [307, 308, 409, 413].includes(error.status);
 }
 
 /** Whether the copy in a map lacks the change of a parallel request. */

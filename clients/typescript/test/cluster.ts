@@ -15,8 +15,9 @@ export interface Cluster {
   stop(): Promise<void>;
 }
 
-/** Starts three nodes on free ports, by default with the program that the environment variable QUORATE names. */
-export async function startCluster(flags: string[] = [], program = process.env.QUORATE): Promise<Cluster> {
+/** Starts three nodes on free ports, with the program that the environment variable QUORATE names. */
+export async function startCluster(flags: string[] = []): Promise<Cluster> {
+  const program = process.env.QUORATE;
   if (!program) throw new Error("Set QUORATE to the path of the program, such as QUORATE=$PWD/target/release/quorate");
   const dir = mkdtempSync(join(tmpdir(), "quorate-client-"));
   const { base, lock } = await reservePorts();

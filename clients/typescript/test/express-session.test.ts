@@ -1,25 +1,12 @@
 import { createServer } from "node:http";
 import { promisify } from "node:util";
 import session, { type SessionData, type SessionOptions } from "express-session";
-import { afterAll, describe, expect, inject, test } from "vitest";
+import { describe, expect, inject, test } from "vitest";
 import { SessionStore } from "../src/express-session.js";
 import { Client, newest } from "../src/index.js";
-import { startCluster } from "./cluster.js";
 import { listen } from "./servers.js";
 
 const client = new Client(inject("endpoints"));
-
-/** A client whose nodes answer every change as those of a cluster that is not upgraded yet. */
-function refusing(status: number, code: string): Client {
-  const refusal = () => new Response(JSON.stringify({ message: code, code, outcome: "not_applied" }), { status });
-  return new Client(inject("endpoints"), {
-    fetch: async (url, init) => (init?.method === "PATCH" ? refusal() : fetch(url, init)),
-  });
-}
-
-/** Real nodes of release 0.1 if QUORATE_OLD names its program, as in `make test-full`. */
-const old = process.env.QUORATE_OLD ? await startCluster([], process.env.QUORATE_OLD) : undefined;
-afterAll(() => old?.stop());
 
 type Handler = (session: any) => unknown;
 const nothing: Handler = () => {};
@@ -51,35 +38,31 @@ async function site(client: Client, options: Partial<SessionOptions> = {}) {
 }
 
 /** Seconds until a key expires. */
-const lifeOf = async (key: string, from = client) => ((await from.read(key)).expires[0]!.getTime() - Date.now()) / 1000;
+const lifeOf = async (key: string) => ((await client.read(key)).expires[0]!.getTime() - Date.now()) / 1000;
 
-/** Stores a session as the client of release 0.1 does. */
+/** Stores a session in the plain form. */
 const storeWhole = (key: string, fields: object) =>
   client.put(key, newest.dump(undefined, { cookie: { originalMaxAge: 60_000, path: "/" }, ...fields }), { ttl: 30 });
 
 describe.each([
-  { name: "a session", client, races: 200 },
-  { name: "a session of release 0.1", client, races: 30, isOld: true },
-  { name: "a session during an upgrade", client: refusing(501, "member_too_old"), races: 30 },
-  old
-    ? { name: "a session on nodes of release 0.1", client: new Client(old.endpoints), races: 100 }
-    : { name: "a session on nodes without PATCH", client: refusing(405, "method_not_allowed"), races: 30 },
-])("$name", ({ client, races, isOld }) => {
+  { name: "a session", races: 200 },
+  { name: "a plain session", races: 30, isPlain: true },
+])("$name", ({ races, isPlain }) => {
   const start = async (options?: Partial<SessionOptions>) => {
     const logIn = await site(client, options);
     return async () => {
       const browser = await logIn();
-      if (isOld) await storeWhole(browser.key, { user: "ada" });
+      if (isPlain) await storeWhole(browser.key, { user: "ada" });
       return browser;
     };
   };
 
-  const isStored = async (key: string) => (await client.read(key)).values.some(({ value }) => value !== null);
+  const isStored = async (key: string) => (await client.read(key)).values.length > 0;
 
   test("lives from request to request, and is renewed", async () => {
     const { key, visit } = await (await start())();
     await visit();
-    expect(await lifeOf(key, client)).toBeCloseTo(60, -1);
+    expect(await lifeOf(key)).toBeCloseTo(60, -1);
     const odd = { value: [1], _value: 2, at: null, created: "today", "": 3, type: "a/b", base64: "" };
     await visit((session) => Object.assign(session, odd));
     await visit((session) => (session.value.push(2), delete session.user));
@@ -153,7 +136,7 @@ describe.each([
     await visit((session) => (session.cookie.maxAge = 900_000));
     let left = 0;
     await visit((session) => (left = session.cookie.maxAge / 1000));
-    expect([left, await lifeOf(key, client)]).toEqual([expect.closeTo(900, -2), expect.closeTo(900, -2)]);
+    expect([left, await lifeOf(key)]).toEqual([expect.closeTo(900, -2), expect.closeTo(900, -2)]);
   });
 });
 
@@ -180,16 +163,11 @@ test("a session may be too large for a map", async () => {
   expect((await visit()).text).toHaveLength(700_000);
 });
 
-test("application servers with this client and with that of release 0.1 share sessions", async () => {
+test("a map that version 0.1 of the client has written back as a plain value is still a session", async () => {
   const { key, visit } = await (await site(client))();
-  await visit((session) => (session.theme = "dark"));
-  // That client reads the field `value`, and renews a session by writing back all that it has read.
-  const stored = await client.get(key);
-  expect(stored.value).toMatchObject({ user: "ada", theme: "dark", cookie: { path: "/" } });
-  await client.put(key, stored, { ttl: 60 });
+  await client.put(key, await client.get(key), { ttl: 60 });
   await visit((session) => (session.theme = "light"));
   expect(await visit()).toEqual({ user: "ada", theme: "light" });
-  expect((await client.get(key)).value).toMatchObject({ user: "ada", theme: "light" });
 });
 
 test("parallel removals leave nothing in the copy, and the copy is never shown", async () => {

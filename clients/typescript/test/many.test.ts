@@ -1,6 +1,5 @@
-import { expect, inject, onTestFinished, test } from "vitest";
+import { expect, inject, test } from "vitest";
 import { BatchError, Client, ExactNumber, type Entry } from "../src/index.js";
-import { startCluster } from "./cluster.js";
 
 const endpoints = inject("endpoints");
 const client = new Client(endpoints, { deadline: 100_000 });
@@ -14,7 +13,7 @@ const entries: Entry[] = [
   ["many/own ttl", "a", { ttl: 6000 }],
 ];
 
-async function roundTrip(client: Client) {
+test("values are the same as with single calls", slow, async () => {
   const keys = [...entries.map(([key]) => key), "many/absent"];
   const written = await client.putMany(entries, { ttl: 600 });
   const records = await client.readMany(keys);
@@ -29,32 +28,13 @@ async function roundTrip(client: Client) {
   expect([values[2].type, ...new Uint8Array(await values[2].arrayBuffer())]).toEqual(["image/png", 0, 255]);
   expect(await client.deleteMany(keys)).toEqual([true, true, true, true, true, false]);
   expect(await client.putMany([])).toEqual([]);
-}
-
-test("values are the same as with single calls", slow, () => roundTrip(client));
+});
 
 test("JSON that looks like bytes stays JSON", async () => {
   const value = { type: "text/plain", base64: "aGk=" };
   const text = new Blob([JSON.stringify(value)], { type: "application/json" });
   await client.putMany(Object.entries({ "like/value": value, "like/text": text }));
   expect(await client.getMany(["like/value", "like/text"])).toEqual([value, value]);
-});
-
-test("a release without these requests gets single calls", slow, async () => {
-  let old: Client;
-  if (process.env.QUORATE_OLD) {
-    const cluster = await startCluster([], process.env.QUORATE_OLD);
-    onTestFinished(cluster.stop);
-    old = new Client(cluster.endpoints, { deadline: 100_000 });
-  } else {
-    const refusal = () => Response.json(failure(405, "method_not_allowed"), { status: 405 });
-    old = new Client(endpoints, {
-      fetch: async (url, init) => (/many=/.test(`${url}`) ? refusal() : fetch(url, init)),
-    });
-  }
-  await roundTrip(old);
-  await old.putMany(["a", "b"].map((key) => [`single/${key}`, "x".repeat(400_000)]));
-  expect(await old.deleteMany(["single/a", "single/b"])).toEqual([true, true]);
 });
 
 test("requests are split at the limits", slow, async () => {
@@ -119,7 +99,7 @@ test("only keys without a result are sent again", async () => {
   });
 });
 
-test("a write that may be done is not repeated as a single call", async () => {
+test("a write that may be done stays unknown after a refusal", async () => {
   const answers = [new Error("reset"), failure(405, "method_not_allowed")];
   expect(await scripted(["a"], answers)).toEqual({ sent: [["a"], ["a"]], outcomes: ["unknown"] });
 });

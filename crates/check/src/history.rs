@@ -95,9 +95,6 @@ pub struct Run {
     /// The kinds of faults that had to happen.
     #[serde(default)]
     pub faults: Vec<String>,
-    /// The workloads that the cluster is too old for.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub skipped: Vec<String>,
 }
 
 /// A client's operation. Times are microseconds since the run began, by one monotonic clock.
@@ -289,9 +286,6 @@ pub struct MirrorResult {
     /// The number of keys that were read.
     pub keys: usize,
     pub differing: Vec<MirrorDifference>,
-    /// Why there is no copy to compare.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub skipped: Option<String>,
 }
 
 /// The values of a key in a mirror, and in a read.

@@ -31,7 +31,7 @@ pub struct FeedCall {
     /// Random. Within one link no message is missed.
     pub(super) link: u64,
     pub(super) action: FeedAction,
-    /// The counts of shard channels. They have their own field, which 0.4.0 ignores.
+    /// The counts of shard channels.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     shards: Vec<(Bytes, usize)>,
 }
@@ -43,7 +43,7 @@ pub(super) struct FeedTopic {
     name: Bytes,
 }
 
-/// A channel, a payload, and whether it is a shard channel, for which 0.4.0 never asks.
+/// A channel, a payload, and whether it is a shard channel.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct FeedMessage(
     Bytes,

@@ -11,8 +11,6 @@ use tokio::sync::watch;
 use super::TopicKind;
 use super::hub::ChannelHub;
 use super::naming::{Nomination, SentinelReport, nominate};
-use crate::actors::peers::call::AskError;
-use crate::actors::peers::client::PeerClientError;
 use crate::actors::requests::handle::Readiness;
 use crate::actors::ring::node_context::{NodeContext, follow_members};
 use crate::dynamo::node_id::NodeId;
@@ -210,13 +208,8 @@ impl SentinelKeeper {
 
 async fn poll(node: &NodeContext, member: (&Ring, &NodeId), name: &str) -> Option<SentinelReport> {
     for _ in 0..ATTEMPTS {
-        match node.ask(member, SENTINEL_PATH, &name, POLL_TIME).await {
-            Ok(report) => return Some(report),
-            // 0.4.0 lacks this call, but counts for a quorum.
-            Err(AskError::PeerClient(PeerClientError::Refused { status: 404, .. })) => {
-                return Some(SentinelReport::default());
-            }
-            Err(_) => {}
+        if let Ok(report) = node.ask(member, SENTINEL_PATH, &name, POLL_TIME).await {
+            return Some(report);
         }
     }
     None

@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::sync::{MutexGuard, PoisonError};
 use std::time::Duration;
 
-use futures_util::future::join_all;
 use serde::de::DeserializeOwned;
 use tokio::time::{Instant, timeout};
 
@@ -12,7 +11,7 @@ use crate::actors::handles::admin_handle::AdminHandle;
 use crate::actors::handles::cluster_query::Answers;
 use crate::actors::handles::past_figures::PastFigures;
 use crate::actors::handles::rate_history::StepCounts;
-use crate::actors::peers::call::{SURVEY_TIME, ask, ask_reachable};
+use crate::actors::peers::call::{SURVEY_TIME, ask_reachable};
 use crate::actors::peers::client::PeerClient;
 use crate::actors::requests::handle::Readiness;
 use crate::actors::requests::sample::with_waiting;
@@ -27,7 +26,6 @@ use crate::metrics::process::Process;
 use crate::verdict::{Freshness, HealthSurvey, Vitals, symptoms};
 use crate::wire::events::{ClusterEvent, EVENTS_PATH};
 use crate::wire::figures::{Figures, HintFigures, OperationFigures, TermFigures};
-use crate::wire::removal::CACHES_PATH;
 use crate::wire::top::TopReport;
 
 /// The path at which a node serves its statistics.
@@ -137,24 +135,10 @@ impl AdminHandle {
         let (own, asked) = self.observe().await?;
         let own = with_process(own);
         let view = self.view();
-        let mut answers = match view.ring.as_deref() {
+        let answers = match view.ring.as_deref() {
             Some(ring) => self.gather(client, ring, PATH, own).await,
             None => vec![(view.me.clone(), Some(own))],
         };
-        if let Some(ring) = view
-            .ring
-            .as_deref()
-            .filter(|it| !it.membership.caches.is_empty())
-        {
-            let asked = answers.iter_mut().map(async |(id, figures)| {
-                // Only a member of an earlier release leaves its caches out of its figures.
-                if let Some(figures) = figures.as_mut().filter(|it| it.symptoms.is_none()) {
-                    let pools = ask(client, (ring, &*id), CACHES_PATH, &(), SURVEY_TIME).await;
-                    figures.refusing = refusals(pools.unwrap_or_default());
-                }
-            });
-            join_all(asked).await;
-        }
         Ok(HealthSurvey {
             asked,
             answers,
@@ -168,7 +152,7 @@ impl AdminHandle {
         self.past().rates.counts.clone()
     }
 
-    /// Each member's operations of the last hour; `None` for one that timed out, or whose version keeps none.
+    /// Each member's operations of the last hour; `None` for one that timed out.
     pub async fn all_histories(&self, client: &PeerClient, ring: &Ring) -> Answers<StepCounts> {
         self.gather(client, ring, HISTORY_PATH, self.history())
             .await
@@ -212,7 +196,7 @@ impl AdminHandle {
         self.gather(client, ring, TOP_PATH, self.top()).await
     }
 
-    /// The journal of each member; `None` for one that timed out, or whose version keeps none.
+    /// The journal of each member; `None` for one that timed out.
     pub async fn all_events(
         &self,
         client: &PeerClient,

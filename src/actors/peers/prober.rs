@@ -25,14 +25,12 @@ pub const PING_PATH: &str = "/peer/v1/ping";
 const INTERVAL: Duration = Duration::from_secs(1);
 /// The reply of a node that is still recovering lost records.
 const HAS_LOSSES: &str = "has losses";
-/// The reply of a node whose disk is full, unless that node is recovering lost records. Release 0.6.0 treats this reply
-/// like the empty reply of a healthy node.
+/// The reply of a node whose disk is full, unless that node is recovering lost records.
 const IS_FULL: &str = "is full";
 /// Requests the node's time as an extra line.
 const TIME: &[u8] = b"time";
 /// Asks a node that is recovering lost records which writes it leaves to other owners. The reply has two lines. The
-/// first is [`IS_FULL`] or empty. The second lists the partitions whose records the node distrusts. Release 0.6.0
-/// answers with one line, as it does to any probe.
+/// first is [`IS_FULL`] or empty. The second lists the partitions whose records the node distrusts.
 const DECLINED: &[u8] = b"declined";
 /// How long an answer may take; shorter than the interval, so that probes of a near node never pile up.
 const PROBE_TIME: Duration = Duration::from_millis(900);

@@ -36,8 +36,7 @@ impl SiteSender {
         (self.link.board()).link(&self.site, |link| link.bases.guess(key))
     }
 
-    /// Asks the other site which writes of each key it has, and sets each key's base from the answer. A site of release
-    /// 0.5.0 does not report bases.
+    /// Asks the other site which writes of each key it has, and sets each key's base from the answer.
     pub(super) async fn ask_for_bases(&self, keys: &mut [OutgoingKey<'_>], cause: SendCause) {
         let named = self.contexts(keys.iter().map(|it| it.key)).await;
         let mut named = named.into_iter().flatten();

@@ -40,11 +40,6 @@ pub fn garbled() -> LinkTrouble {
     LinkTrouble::Broken("its answer cannot be read; check that it runs this release".to_owned())
 }
 
-/// The other site's node cannot decode the call.
-fn not_understood() -> LinkTrouble {
-    LinkTrouble::Refused("it cannot read this call; check that it runs this release".to_owned())
-}
-
 impl SiteLink {
     /// A link with the credentials that the node's board has.
     pub fn new(node: NodeContext) -> Self {
@@ -138,10 +133,6 @@ impl SiteLink {
                     answer.map_err(|why| LinkTrouble::Refused(why.to_string())),
                     tries_next,
                 )
-            }
-            // A site of an earlier release does not understand an optional call. That does not mark the link as down.
-            Err(trouble) if call.1.is_optional() && trouble == not_understood() => {
-                return Err(trouble);
             }
             Err(trouble) => (Err(trouble), true),
         };
@@ -371,7 +362,9 @@ impl SiteLink {
         reply.map_err(|error| match error {
             PeerClientError::Unreachable => LinkTrouble::Unreachable(format!("cannot connect to {address}")),
             PeerClientError::Broken | PeerClientError::TimedOut => LinkTrouble::Broken(format!("{address}: {error}")),
-            PeerClientError::Refused { status: 400, .. } => not_understood(),
+            PeerClientError::Refused { status: 400, .. } => {
+                LinkTrouble::Refused("it cannot read this call; check that it runs this release".to_owned())
+            }
             PeerClientError::Refused { status: 401, .. } => LinkTrouble::Refused(format!(
                 "{address} has another secret, or is no site listener; compare --site-secret-file and --site-listen"
             )),

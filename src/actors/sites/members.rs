@@ -136,7 +136,6 @@ pub async fn raise_revision(
     all.reports.values().for_each(|it| fence.join(&it.fence));
     let revision = Some(fence.revision.unwrap_or(0).saturating_add(1));
     let after = survey(node, Some(Fence { revision, ..fence })).await;
-    // A member of release 0.4.0 stores none.
     let is_stored = after
         .reports
         .values()

@@ -16,7 +16,7 @@ use crate::dynamo::node_id::NodeId;
 use crate::dynamo::watch::{CommitLog, LogPage, NoticeCall, Notices};
 use crate::storage::Mutation;
 
-/// The path of a [`NoticeCall`]. Earlier releases answer 404.
+/// The path of a [`NoticeCall`].
 pub const NOTICES_PATH: &str = "/peer/v1/notices";
 /// How long a call waits for a commit.
 pub const POLL_TIME: Duration = Duration::from_secs(5);

@@ -154,9 +154,7 @@ impl SiteBoard {
         }
         knowledge.echo = SiteRevision::latest([knowledge.echo, envelope.echo], linking.token);
         let link = knowledge.links.entry(envelope.from.clone()).or_default();
-        // A site that has gone back to release 0.4.0 drops its revision.
-        let known = envelope.settled.and(link.settled);
-        link.settled = SiteRevision::latest([known, envelope.settled], envelope.token);
+        link.settled = SiteRevision::latest([link.settled, envelope.settled], envelope.token);
         link.remote = is_same_list.then_some((envelope.stage, envelope.token));
     }
 

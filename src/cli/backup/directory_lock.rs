@@ -1,6 +1,6 @@
 //! Keeps a second follower out of a directory.
 
-use std::fs::{self, File, TryLockError};
+use std::fs::{File, TryLockError};
 use std::io;
 use std::os::unix::fs::FileExt;
 
@@ -13,7 +13,7 @@ use crate::storage::create_empty;
 /// The lock has its own file, which no command reads, because a locked file cannot be read on SMB.
 const LOCK: &str = "following.lock";
 
-/// A follower's locks on its directory. They are released when this value is dropped.
+/// A follower's lock on its directory. It is released when this value is dropped.
 pub(super) struct FollowerLock {
     directory: RoundDirectory,
     own: File,
@@ -38,29 +38,14 @@ impl FollowerLock {
             refusal: None,
         };
         lock.refusal = lock.judge(lock.own.try_lock())?;
-        lock.share_marker()?;
         Ok(lock)
     }
 
     /// Writes the cluster's id to the marker file of a new directory.
     pub(super) fn dedicate(&self, cluster: &str) -> Result<(), CliError> {
-        // Unlock first, because a mandatory lock would forbid the write. The error is ignored: if no lock is held,
-        // there is nothing to release.
-        drop(self.marker.unlock());
         let written = self.marker.write_all_at(marker_of(cluster)?.as_bytes(), 0);
         let synced = written.and_then(|()| self.marker.sync_all());
-        synced.map_err(CliError::file(&self.directory.0))?;
-        self.share_marker()
-    }
-
-    /// Takes a shared lock on the marker file. This keeps out a follower of version 0.6.0, which locks only that file.
-    /// The lock is released again if it makes the marker unreadable.
-    fn share_marker(&self) -> Result<(), CliError> {
-        let is_locked = self.judge(self.marker.try_lock_shared())?.is_none();
-        if is_locked && fs::read(self.directory.0.join(MARKER)).is_err() {
-            (self.marker.unlock()).map_err(CliError::file(&self.directory.0))?;
-        }
-        Ok(())
+        synced.map_err(CliError::file(&self.directory.0))
     }
 
     /// Interprets an attempt to lock. Fails if another follower holds the lock, which SMB reports as "access denied".

@@ -172,7 +172,6 @@ impl<'a> Follower<'a> {
                 Ok(None) => trouble = Some(String::new()),
                 Err(
                     why @ (CliError::Backup(_)
-                    | CliError::NodeTooOld
                     | CliError::Refused {
                         status: 401 | 403 | 404,
                         ..

@@ -107,12 +107,6 @@ impl AdminCalls<'_> {
         let request = Request::json(method, path, None);
         let answer = client.ask(&request, self.timeout).await;
         let answer = answer.map_err(|why| CliError::Unreachable(vec![(endpoint.into(), why)]))?;
-        if answer.status == 404 {
-            return Err(CliError::Backup(format!(
-                "{endpoint} offers no backup: its node runs an older release and must be \
-                upgraded, or it is not an admin address"
-            )));
-        }
         Ok(serde_json::from_slice(&answer.successful()?.body)?)
     }
 

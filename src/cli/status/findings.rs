@@ -53,7 +53,7 @@ fn since(finding: &Finding) -> String {
             let second = Stamp(time - time % 1000).to_string().replace(".000", "");
             format!("since {second} ({})", ago(age))
         }
-        None => "since an unknown time, which releases up to 0.6.0 do not record".to_owned(),
+        None => "since an unknown time".to_owned(),
     };
     match finding.ended_ms_ago {
         Some(end) => format!("{start}, last seen {}", ago(end)),

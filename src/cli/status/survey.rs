@@ -1,4 +1,4 @@
-//! Gets the verdict from a node. If the node's release gives none, judges its answers here, with the same function.
+//! Gets the verdict from a node. If the node gives none, judges its status here, with the same function.
 
 use std::time::Duration;
 
@@ -8,7 +8,6 @@ use tokio::time::{Instant, sleep};
 use crate::cli::admin::AdminArgs;
 use crate::cli::failure::CliError;
 use crate::clock::stamp;
-use crate::dynamo::eviction::CacheRefusal;
 use crate::dynamo::node_id::NodeId;
 use crate::terminal::Streams;
 use crate::verdict::{Freshness, HealthSurvey, Vitals, judge};
@@ -26,8 +25,6 @@ const PASSING: [FindingKind; 3] = [FindingKind::Behind, FindingKind::Silent, Fin
 #[serde(default)]
 pub(super) struct FiguresAnswer {
     pub(super) node: String,
-    version: String,
-    site: Option<String>,
     pub(super) members: Vec<MemberAnswer>,
     verdict: Option<ClusterVerdict>,
 }
@@ -37,26 +34,7 @@ pub(super) struct MemberAnswer {
     pub(super) name: NodeId,
     pub(super) state: String,
     pub(super) figures: Option<Figures>,
-    /// Releases before 0.6.0 send none.
     pub(super) freshness: Option<Freshness>,
-}
-
-/// The part of `GET /cluster/cache` that says which members refuse writes.
-#[derive(Debug, Default, Deserialize)]
-struct CachesAnswer {
-    rules: Vec<CacheAnswer>,
-}
-
-#[derive(Debug, Deserialize)]
-struct CacheAnswer {
-    prefix: String,
-    refusing: Vec<RefusingMember>,
-}
-
-#[derive(Debug, Deserialize)]
-struct RefusingMember {
-    node: NodeId,
-    reason: CacheRefusal,
 }
 
 /// A verdict, with the figures that it is based on.
@@ -81,18 +59,10 @@ pub(in crate::cli) async fn judged(
                     figures,
                     failure: None,
                 },
-                None => judge_here(admin, figures, None, streams).await?,
+                None => judge_here(admin, "the node gave no verdict".to_owned(), streams).await?,
             },
             Err(why @ CliError::Unreachable(_)) => return Err(why),
-            Err(why) => {
-                judge_here(
-                    admin,
-                    FiguresAnswer::default(),
-                    Some(why.to_string()),
-                    streams,
-                )
-                .await?
-            }
+            Err(why) => judge_here(admin, why.to_string(), streams).await?,
         };
         let may_pass = |it: &Finding| PASSING.contains(&it.kind) && it.member.is_some();
         if start.elapsed() >= PATIENCE || !judged.verdict.findings.iter().any(may_pass) {
@@ -102,10 +72,10 @@ pub(in crate::cli) async fn judged(
     }
 }
 
+/// Judges the node's own status, after the survey of the members has failed.
 async fn judge_here(
     admin: &AdminArgs,
-    figures: FiguresAnswer,
-    mut failure: Option<String>,
+    failure: String,
     streams: &mut Streams<'_>,
 ) -> Result<JudgedCluster, CliError> {
     let mut asked: Vitals = admin.read("/status", streams).await?;
@@ -114,31 +84,9 @@ async fn judge_here(
     for member in &mut asked.members {
         member.reachable |= down.contains(&member.name);
     }
-    if figures.members.len() > 1 && figures.members.iter().any(|it| it.freshness.is_none()) {
-        let FiguresAnswer { node, version, .. } = &figures;
-        failure = Some(format!(
-            "{node} runs {version}; ask a node of a later release"
-        ));
-    }
-    if figures.site.is_some() {
-        match admin.read("/sites", streams).await {
-            Ok(sites) => asked.sites = sites,
-            Err(why) => failure = Some(format!("the state of the other sites is unknown: {why}")),
-        }
-    }
-    // A release without caches refuses this request.
-    let caches: CachesAnswer = admin
-        .read("/cluster/cache", streams)
-        .await
-        .unwrap_or_default();
     let mut survey = HealthSurvey {
-        answers: figures
-            .members
-            .iter()
-            .map(|it| with_caches(it, &caches))
-            .collect(),
         asked,
-        failure,
+        failure: Some(failure),
         now_ms: stamp().0,
         ..HealthSurvey::default()
     };
@@ -151,22 +99,9 @@ async fn judge_here(
     }
     Ok(JudgedCluster {
         verdict: judge(&survey),
-        figures,
+        figures: FiguresAnswer::default(),
         failure: survey.failure,
     })
-}
-
-/// A member's figures, with the caches for which it refuses writes.
-fn with_caches(member: &MemberAnswer, caches: &CachesAnswer) -> (NodeId, Option<Figures>) {
-    let refusing = caches.rules.iter().filter_map(|rule| {
-        let own = rule.refusing.iter().find(|it| it.node == member.name)?;
-        Some((rule.prefix.clone(), own.reason))
-    });
-    let figures = member.figures.clone().map(|figures| Figures {
-        refusing: refusing.collect(),
-        ..figures
-    });
-    (member.name.clone(), figures)
 }
 
 impl FiguresAnswer {

@@ -34,8 +34,6 @@ pub(super) struct WantedKeys {
     /// those keys alone.
     pub(super) backup: Option<BackupSource>,
     pub(super) scope: UndoScope,
-    /// Whether the cluster can write the lines without applying its expiry rules.
-    pub(super) ignores_rules: bool,
     /// Whether strong keys go back too.
     pub(super) with_strong: bool,
     pub(super) cluster: FollowedCluster,
@@ -285,8 +283,13 @@ impl UndoPlan {
         // The node that writes the line leaves out the values that have expired by then.
         let mut after = ExportLine::new(key.clone(), had);
         after.if_match = present
-            .map(|it| it.etag.clone().ok_or(CliError::NodeTooOld))
-            .transpose()?;
+            .map(|it| {
+                it.etag
+                    .clone()
+                    .ok_or_else(|| serde::de::Error::missing_field("etag"))
+            })
+            .transpose()
+            .map_err(CliError::Answer)?;
         self.before.write_all(before.as_bytes())?;
         self.after.write_all(text(&after)?.as_bytes())?;
         Ok(())

@@ -67,7 +67,7 @@ pub(super) enum ReplySizeClass {
     ValueIf(WordTest),
     /// Up to all entries of a key.
     Entries,
-    /// A page or a draw. Beside a write in one commit it takes all entries, since 0.4.0 lacks that command.
+    /// A page or a draw. Beside a write in one commit it takes all entries.
     Sample,
 }
 

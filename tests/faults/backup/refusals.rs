@@ -158,7 +158,7 @@ fn an_interrupted_backup_is_removed_or_refused() {
 
 #[test]
 #[ignore = "make test"]
-fn snapshots_of_another_ring_and_members_of_an_older_release_are_refused() {
+fn snapshots_of_another_ring_and_members_at_wrong_addresses_are_refused() {
     let cluster = Cluster::prepare(1, &[]);
     let behind = stalling_member(|epoch| epoch + 1);
     let said = ["the members are changing", "the ring of n1 is at epoch"];
@@ -167,16 +167,16 @@ fn snapshots_of_another_ring_and_members_of_an_older_release_are_refused() {
         &format!("backup b --timeout 60 --admin {behind}"),
         &said,
     );
-    let old = stand_in(|_, _| response(404, &json!({"code": "no_such_resource"})));
+    let other = stand_in(|_, _| response(404, &json!({"code": "no_such_resource"})));
     let new = stand_in(move |_, own| {
-        let members = json!({"n1": own, "n2": old, "n3": own});
+        let members = json!({"n1": own, "n2": other, "n3": own});
         let roster =
             json!({"node": "n1", "cluster": "c", "epoch": 1, "members": members, "parting": []});
         response(200, &roster)
     });
     let said = [
         "n2: 127",
-        "older release",
+        "admin addresses",
         "n3: n1 answers",
         "--without n2,n3",
     ];

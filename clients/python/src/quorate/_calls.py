@@ -297,15 +297,13 @@ class Call:
     ) -> Steps[Any]:
         """Let a node change a value, and return the new one, which is empty if nothing is left."""
         headers = {"content-type": JSON, **_conditions(None, if_match)}
-        names = None
-        if minimal:  # nodes before 0.4.0 ignore the header, so the client selects the entries too
+        if minimal:
             headers["prefer"] = "return=minimal"
-            (names,) = change.values()
         answer = yield from self._send("PATCH", key, headers, to_json(change).encode(), ttl=ttl, once=True)
         body = from_json(answer.content)
         if "value" not in body:  # the token may not read the key
             return None
-        return _entries.value(body, kind, names)
+        return _entries.value(body, kind, None)
 
     def get_members(self, key: Key, *members: str) -> Steps[set[str]]:
         """Return those of the strings that are in a set, without reading its other members."""
@@ -365,21 +363,16 @@ class Call:
 
     def _read_each(self, keys: Iterable[Key]) -> Steps[dict[Key, Record | QuorateError]]:
         batch = Batch(self._nodes, self._options, "read", dict.fromkeys(several(keys), ""))
-        return batch.results(
-            lambda key, result: _answers.listed(key, result, result.get("etag", "")),
-            lambda key: self._another().read(key),
-        )
+        return batch.results(lambda key, result: _answers.listed(key, result, result.get("etag", "")))
 
     def put_many(
         self, values: Mapping[Any, Any] | Iterable[tuple[Key, Any]], *, ttl: Duration | None = None
     ) -> Steps[dict[Key, Written]]:
         """Write a mapping or pairs, each as `put` does. It is not a transaction: see `read_many` for failures."""
-        by_key = mapping(values)
         fields = ',"method":"PUT","clock":"latest"' + ("" if ttl is None else f',"ttl":{to_json(whole(ttl))}')
-        items = {key: f'{fields},"value":{to_stored(value)}' for key, value in by_key.items()}
+        items = {key: f'{fields},"value":{to_stored(value)}' for key, value in mapping(values).items()}
         results = yield from Batch(self._nodes, self._options, "write", items).results(
-            lambda _, result: Written(result["clock"], result.get("siblings", 1), result.get("etag", UnknownTag())),
-            lambda key: self._another().put(key, by_key[key], ttl=ttl),
+            lambda _, result: Written(result["clock"], result.get("siblings", 1), result.get("etag", UnknownTag()))
         )
         return complete(results, writes=True)
 
@@ -387,7 +380,7 @@ class Call:
         """Delete keys, and return for each whether it had a value. See `read_many` for failures."""
         items = dict.fromkeys(several(keys), ',"method":"DELETE"')
         results = yield from Batch(self._nodes, self._options, "write", items).results(
-            lambda _, result: bool(result["status"] != 404), lambda key: self._another().delete(key)
+            lambda _, result: bool(result["status"] != 404)
         )
         return complete(results, writes=True)
 
@@ -459,10 +452,6 @@ class Call:
             # A caller that starts again after a `Conflict` would apply its change twice.
             message = f"The retry was refused, but an earlier attempt may have been applied: {conflict.message}"
             raise Unavailable(message, "retry_refused", "unknown", conflict.status) from conflict
-
-    def _another(self) -> Call:
-        """A call with a deadline of its own."""
-        return Call(self._nodes, self._options)
 
 
 def whole(ttl: Duration | str) -> float | str:

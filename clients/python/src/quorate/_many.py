@@ -23,9 +23,6 @@ MOST_KEYS, MOST_BYTES = 1000, 2**20
 PATIENCE = 5.0
 """Seconds after which another node is asked. A node answers within four."""
 
-_UNSUPPORTED = (403, 404, 405, 501)
-"""How releases without these requests refuse them."""
-
 
 class Batch(Exchange):
     """The requests of one call. Each attempt has the keys of the current part that have no result yet."""
@@ -46,31 +43,8 @@ class Batch(Exchange):
         self._unknown: set[Key] = set()
         """The keys that an attempt may have written."""
 
-    def results(
-        self, read: Callable[[Key, dict[str, Any]], T], single: Callable[[Key], Steps[T]]
-    ) -> Steps[dict[Key, T | QuorateError]]:
-        """Return the result of each key, as `read` makes it. Nodes of earlier releases get `single` calls."""
-        yield from self._send_parts()
-        results: dict[Key, T | QuorateError] = {}
-        outage = None
-        for key in self._keys:
-            result = self._results.get(canonical(key))
-            if isinstance(result, dict):
-                results[key] = read(key, result)
-            elif result:
-                results[key] = result
-            elif outage:
-                results[key] = _like(outage, unknown=False)
-            else:
-                try:
-                    results[key] = yield from single(key)
-                except QuorateError as error:
-                    results[key] = error
-                    outage = error if isinstance(error, Unavailable) else None
-        return results
-
-    def _send_parts(self) -> Steps[None]:
-        """Give every key a result, except those that are left for single calls."""
+    def results(self, read: Callable[[Key, dict[str, Any]], T]) -> Steps[dict[Key, T | QuorateError]]:
+        """Return the result of each key, as `read` makes it."""
         while self._left:
             self._part, self.may_be_done = self._next_part(), False
             try:
@@ -78,12 +52,10 @@ class Batch(Exchange):
             except QuorateError as error:
                 if self.may_be_done:
                     self._unknown.update(self._part)
-                if error.status in _UNSUPPORTED:
-                    # A single call has another idempotency key, so it could write a second time.
-                    self._fail([key for key in self._left if self._writes and key in self._unknown], error)
-                    return
                 # After an outage, the other parts would each wait for a deadline too.
                 self._fail(list(self._left) if isinstance(error, Unavailable) else self._part, error)
+        results = {key: self._results[canonical(key)] for key in self._keys}
+        return {key: read(key, result) if isinstance(result, dict) else result for key, result in results.items()}
 
     def request(self, node: Node, timeout: httpx.Timeout) -> httpx.Request:
         items = b",".join(self._left[key] for key in self._part)

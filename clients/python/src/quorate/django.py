@@ -5,7 +5,7 @@
             "BACKEND": "quorate.django.Cache",
             "LOCATION": ["http://10.0.0.1:8080", "http://10.0.0.2:8080"],
             "KEY_PREFIX": "shop",
-            "OPTIONS": {"deadline": 1},  # arguments of `quorate.Client`, `IGNORE_EXCEPTIONS`, `OLD_CLIENTS`
+            "OPTIONS": {"deadline": 1},  # arguments of `quorate.Client`, and `IGNORE_EXCEPTIONS`
         }
     }
 
@@ -35,11 +35,10 @@ from django.core.exceptions import ImproperlyConfigured
 from ._answers import BatchError, Conflict, Key, QuorateError, Record, Unavailable
 from ._client import Client
 from ._key_space import KeySpace
-from ._upgrade import delete_in_order, is_upgraded, needs_whole_write
 
 _log = logging.getLogger(__name__)
 
-_NOT_FOR_THE_CLIENT = ("IGNORE_EXCEPTIONS", "OLD_CLIENTS", "MAX_ENTRIES", "CULL_FREQUENCY")
+_NOT_FOR_THE_CLIENT = ("IGNORE_EXCEPTIONS", "MAX_ENTRIES", "CULL_FREQUENCY")
 """The last two are Django's. They have no effect, as with its backends for Redis and Memcached."""
 
 _TOLERANCE = 0.001
@@ -131,7 +130,6 @@ class Cache(BaseCache):  # type: ignore[misc]
         )
         self._client = _client(tuple(url.strip() for url in endpoints if url.strip()), arguments)
         self._ignores_outages = bool(options.get("IGNORE_EXCEPTIONS"))
-        self._has_old_clients = bool(options.get("OLD_CLIENTS"))
 
     def get(self, key: str, default: Any = None, version: int | None = None) -> Any:
         """Return the value of a key, or `default`."""
@@ -195,7 +193,7 @@ class Cache(BaseCache):  # type: ignore[misc]
     def delete(self, key: str, version: int | None = None) -> bool:
         """Delete a value, and return whether there was one."""
         with self._outage_as_miss():
-            return self._delete(self.make_and_validate_key(key, version))
+            return self._client.delete(self.make_and_validate_key(key, version))
         return False
 
     def delete_many(self, keys: Iterable[str], version: int | None = None) -> None:
@@ -217,7 +215,7 @@ class Cache(BaseCache):  # type: ignore[misc]
         with self._outage_as_miss():
             for key in self._client.keys(own.prefix):
                 if isinstance(key, str) and key in own and not any(key in other for other in narrower):
-                    self._delete(key)
+                    self._client.delete(key)
 
     aincr = _in_thread("incr")
     aget_many = _in_thread("get_many")
@@ -248,13 +246,7 @@ class Cache(BaseCache):  # type: ignore[misc]
 
     def _delete_many(self, keys: list[str]) -> dict[Key, Any]:
         """Delete keys, and return a result for each that is gone."""
-        done: dict[Key, Any] = {}
-        with self._outage_as_miss():
-            if keys and is_upgraded(self._client, keys[0]):
-                return self._for_many(lambda: self._client.delete_many(keys))
-            for key in keys:
-                done[key] = self._delete(key)
-        return done
+        return self._for_many(lambda: self._client.delete_many(keys))
 
     def _seconds(self, timeout: Any) -> float | None:
         seconds: float | None = self.default_timeout if timeout is DEFAULT_TIMEOUT else timeout
@@ -265,18 +257,13 @@ class Cache(BaseCache):  # type: ignore[misc]
         record = self._client.read(key)
         return record, _current(record)
 
-    def _delete(self, key: str) -> bool:
-        now = time.time()
-        expired = pickle.dumps((now, now - 86_400.5, None))  # also for a client whose clock is behind
-        return delete_in_order(self._client, key, expired, lambda record: _current(record) is not None)
-
     def _write(self, key: str, value: Any, seconds: float | None, if_match: str | None = None) -> None:
         """Write a value that lasts for `seconds`. Raise `Conflict` if the condition fails."""
         ttl = _ttl(seconds)
         if ttl is None or ttl > 0:
             self._client.put(key, _pickled(value, seconds), if_match=if_match, ttl=ttl)
         elif if_match is None:
-            self._delete(key)
+            self._client.delete(key)
         else:
             self._client.delete(key, if_match=if_match)
 
@@ -286,18 +273,14 @@ class Cache(BaseCache):  # type: ignore[misc]
         if entry is None:
             return False
         fits_a_node = seconds is None or (seconds >= 1 and _is_whole(seconds))
-        if fits_a_node and not entry.has_own_end and not self._has_old_clients:
-            try:
-                return self._client.renew(key, _ttl(seconds))
-            except QuorateError as error:
-                if not needs_whole_write(error):
-                    raise
+        if fits_a_node and not entry.has_own_end:
+            return self._client.renew(key, _ttl(seconds))
         self._write(key, entry.value, seconds, record.etag)
         return True
 
     def _incr(self, key: str, delta: Any) -> Any:
         """Add to a value, and return the sum; None if there is no value."""
-        nodes_add = _can_count(delta) and not self._has_old_clients
+        nodes_add = _can_count(delta)
         while True:
             if nodes_add:
                 try:
@@ -305,7 +288,7 @@ class Cache(BaseCache):  # type: ignore[misc]
                 except Conflict:
                     return None
                 except QuorateError as error:
-                    if not needs_whole_write(error):
+                    if error.outcome != "not_applied" or error.status not in (409, 413):
                         raise
                     nodes_add = error.code == "wrong_type"
             record, entry = self._read(key)

@@ -6,11 +6,11 @@ Only `clear()` and `regenerate()` end a session; one without fields still exists
 
 A session is stored in one of two forms:
 
-- Plain: `{"at": microseconds, "value": the serialized session}`. Clients up to 0.2.0 know only this form, and older
-  clusters can store only this one. It is replaced whole, on the condition that it has not changed.
-- A map with a field `.name` for each field of the session, and `created`. It has `at` and `value` too, so that
-  application servers with an older client can use the session during a deployment. Every change sets `copy`, which
-  tells what a cut leaves of an ended map from the plain form.
+- Plain: `{"at": microseconds, "value": the serialized session}`. A session that is too large for a map has this form.
+  It is replaced whole, on the condition that it has not changed.
+- A map with a field `.name` for each field of the session, and `created`. It has `at` and `value` too, because
+  version 0.7.0 of this client requires them. Every change sets `copy`, which tells what a cut leaves of an ended map
+  from the plain form.
 """
 
 from __future__ import annotations
@@ -28,7 +28,6 @@ from flask.sessions import SecureCookieSession, SessionInterface, SessionMixin
 
 from ._answers import Conflict, Key, QuorateError, Record
 from ._client import Client
-from ._upgrade import delete_in_order, needs_whole_write
 from .merges import newest
 
 REPLACED_SECONDS = 30
@@ -212,7 +211,7 @@ class Sessions(SessionInterface):
         return dict(newest.dump(None, self.serializer.dumps(self._deserialized(fields))))
 
     def _copy(self, fields: _Fields) -> dict[str, Any]:
-        """Return the entries of a map that older clients read."""
+        """Return the entries of a map that hold a copy of the whole session."""
         return {**self._plain(fields), "copy": True}
 
     def _save(self, app: Flask, session: Session, lifetime: int) -> str | None:
@@ -249,8 +248,7 @@ class Sessions(SessionInterface):
 
     def _end(self, name: str) -> bool:
         """Delete a session, and return whether it existed."""
-        marker = newest.dump(None, "")
-        return delete_in_order(self._client, self._key(name), marker, lambda record: self._values(record) is not None)
+        return self._client.delete(self._key(name))
 
     def _create(self, fields: _Fields, lifetime: int) -> str:
         """Store a new session, and return its name."""
@@ -261,7 +259,7 @@ class Sessions(SessionInterface):
         except QuorateError as error:
             if error.outcome == "unknown":  # nobody knows the first name, so its session just expires
                 name = secrets.token_urlsafe(32)
-            elif not needs_whole_write(error):
+            elif not _needs_plain_form(error):
                 raise
             self._client.put(self._key(name), plain, ttl=lifetime)
         return name
@@ -276,7 +274,7 @@ class Sessions(SessionInterface):
             except Conflict:
                 return False
             except QuorateError as error:
-                if not needs_whole_write(error):
+                if not _needs_plain_form(error):
                     raise
             else:
                 if self._has_wrong_copy(after):
@@ -298,12 +296,7 @@ class Sessions(SessionInterface):
     def _renew(self, app: Flask, stored: _Stored, lifetime: int) -> bool:
         """Let the lifetime of a session begin anew, and return whether it did. A failure does not fail the request."""
         try:
-            try:
-                return self._client.renew(stored.record.key, lifetime)
-            except QuorateError as error:
-                if not needs_whole_write(error):
-                    raise
-                return self._rewrite(stored.record, _Change({}, set()), lifetime)
+            return self._client.renew(stored.record.key, lifetime)
         except QuorateError as error:
             app.logger.warning("session not renewed: %s", error)
             return False
@@ -319,6 +312,11 @@ class Sessions(SessionInterface):
             else:
                 return True
         return False
+
+
+def _needs_plain_form(error: QuorateError) -> bool:
+    """Whether a change was refused because the session is plain, or too large for a map."""
+    return error.outcome == "not_applied" and error.status in (409, 413)
 
 
 def _entries(fields: _Fields) -> _Fields:

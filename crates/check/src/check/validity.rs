@@ -67,7 +67,6 @@ pub struct RunCounts {
 impl RunCounts {
     pub fn of(history: &History) -> Self {
         let keys: BTreeSet<&str> = history.operations.iter().map(|o| o.key.as_str()).collect();
-        let mirrors = history.mirrors.iter().filter(|one| one.skipped.is_none());
         let is_clean_up = |record: &&SiteRecord| matches!(record, SiteRecord::CleanUp { .. });
         let clean_ups = history.sites.iter().filter(is_clean_up).count();
         let mut out = Self {
@@ -75,7 +74,7 @@ impl RunCounts {
             keys: keys.len(),
             probed_keys: history.lock_probes.len(),
             moves: history.moves.as_ref().map_or(0, |it| it.moves),
-            mirrored_keys: mirrors.map(|one| one.keys).sum(),
+            mirrored_keys: history.mirrors.iter().map(|one| one.keys).sum(),
             ..Self::default()
         };
         for operation in &history.operations {

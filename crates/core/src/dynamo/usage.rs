@@ -48,7 +48,7 @@ pub struct UsageReport {
     pub tombstones: UsageSum,
     /// The number of partitions that the member decides but had no time to scan.
     ///
-    /// Only the forecast of a cache rule needs this field and the following ones. Release 0.6.0 does not send them.
+    /// Only the forecast of a cache rule needs this field and the following ones.
     #[serde(default, skip_serializing_if = "crate::wire::is_zero")]
     pub unscanned: u64,
     /// The bytes of the keys without a lifetime.

@@ -152,7 +152,6 @@ impl CommandExecutor<'_> {
             KeyCommand::Restore(content) | KeyCommand::RestoreIfAbsent(content) => {
                 self.restore(content).map(|()| 1)?
             }
-            KeyCommand::Pop(most, seed) => return self.pop(*most, *seed),
             KeyCommand::Bits(fields) => return self.bits(fields),
             KeyCommand::Score(change) => return self.score(change),
             KeyCommand::Raise(change) => self.raise(change)?.into(),
@@ -160,6 +159,7 @@ impl CommandExecutor<'_> {
             // A sequence runs these, and no command holds them.
             KeyCommand::Rank(_)
             | KeyCommand::RemoveSpan(_)
+            | KeyCommand::Pop(..)
             | KeyCommand::PopRanks(..)
             | KeyCommand::IfVersion(_)
             | KeyCommand::List(_)
@@ -310,12 +310,6 @@ impl CommandExecutor<'_> {
             self.set(all.to_bytes(), NewExpiry::Keep)?;
         }
         Ok(has_changed)
-    }
-
-    fn pop(&mut self, most: usize, seed: u64) -> Outcome<Returned> {
-        let (content, removal) = popped(self.content(), most, seed)?;
-        self.edit(&removal, false)?;
-        Ok(Returned::Content(content))
     }
 
     /// The text of the string or the field, which is 0 if there is none, and whether it is stored as

@@ -55,9 +55,6 @@ struct Sequence<'a, 'b, 's> {
     working: Option<WorkingSet<'s>>,
     /// Whether a command has needed all of a record whose rows are stored.
     is_void: bool,
-    /// Whether a draw must take the members that it has taken on a copy. A node of 0.4.0 sends the draws of a
-    /// long script with their seeds, behind a condition.
-    repeats_draws: bool,
     /// The order of a record that came whole, once a command has needed it.
     ranking: Option<(ValueType, Ranking)>,
     /// The number of commands that are known to run.
@@ -109,7 +106,6 @@ impl CommandExecutor<'_> {
         let before =
             (commands.iter().any(may_decline)).then(|| (self.state.clone(), self.own_writer));
         let mut sequence = Sequence::new(self.bounds.after(&self.state), self, around, working);
-        sequence.repeats_draws = matches!(commands, [KeyCommand::IfVersion(_), ..]);
         sequence.length = commands.len();
         let results = sequence.all(commands);
         let executor = sequence.executor;
@@ -157,7 +153,6 @@ impl<'a, 'b, 's> Sequence<'a, 'b, 's> {
             around,
             working,
             is_void: false,
-            repeats_draws: false,
             ranking: None,
             length: 0,
             effect_bytes: 0,
@@ -221,14 +216,10 @@ impl<'a, 'b, 's> Sequence<'a, 'b, 's> {
             return self
                 .remove_ranked(&query)
                 .map(|(found, _)| Returned::Ranked(found));
+        } else if let KeyCommand::Pop(count, seed) = *command {
+            return self.pop(count, seed);
         }
-        let mut names = command.entries(self.bounds.now);
-        if let KeyCommand::Pop(count, seed) = *command {
-            if !self.repeats_draws {
-                return self.pop(count, seed);
-            }
-            names = None;
-        }
+        let names = command.entries(self.bounds.now);
         if self.working.is_none() && names.is_some() && self.length >= MANY_COMMANDS {
             self.working = WorkingSet::of(&self.executor.state, self.bounds);
         }
@@ -321,7 +312,7 @@ impl<'a, 'b, 's> Sequence<'a, 'b, 's> {
         command: &KeyCommand,
         names: Option<&[&Bytes]>,
     ) -> Option<Outcome<Returned>> {
-        if command.is_read() || matches!(command, KeyCommand::Pop(..)) {
+        if command.is_read() {
             return None;
         }
         let before = self

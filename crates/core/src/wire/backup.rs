@@ -40,10 +40,10 @@ pub struct BackupRoster {
     pub members: BTreeMap<NodeId, String>,
     /// Former members that still run, to hand over their hints.
     pub parting: Vec<NodeId>,
-    /// The cluster's time, if the node knows it. A node of release 0.6 omits this field.
+    /// The cluster's time, if the node knows it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub time_ms: Option<u64>,
-    /// Whether the backup must pause the writes of strong keys. A node of release 0.6 omits this field.
+    /// Whether the backup must pause the writes of strong keys.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_strong_keys: bool,
 }

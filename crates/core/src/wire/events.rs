@@ -78,7 +78,7 @@ pub struct TimelineEntry {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClusterTimeline {
     pub events: Vec<TimelineEntry>,
-    /// The members that did not answer, or whose release keeps no events.
+    /// The members that did not answer.
     pub silent: Vec<String>,
 }
 

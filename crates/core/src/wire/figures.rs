@@ -31,7 +31,7 @@ pub struct Figures {
     pub tombstones: u64,
     /// The size of its store.
     pub bytes: u64,
-    /// The free bytes of its disk. Release 0.5.0 reports none.
+    /// The free bytes of its disk.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub free_bytes: Option<u64>,
     /// Its hints, by target node.
@@ -63,8 +63,7 @@ pub struct Figures {
     /// The commands of Redis clients that it lacks, or has refused as unsupported.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub unsupported: BTreeMap<String, u64>,
-    /// For each other owner, the number of partitions that anti-entropy has not confirmed with that owner. Release
-    /// 0.5.0 does not send this field.
+    /// For each other owner, the number of partitions that anti-entropy has not confirmed with that owner.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub unconfirmed: BTreeMap<String, u64>,
     /// Its own problems, such as a full disk, each in a few words.
@@ -73,10 +72,10 @@ pub struct Figures {
     /// Whether the node has begun to stop. Its reported state shows that only later.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub stopping: bool,
-    /// The caches for which it refuses writes, by their prefix. Release 0.6.0 reports them in another call.
+    /// The caches for which it refuses writes, by their prefix.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub refusing: BTreeMap<String, CacheRefusal>,
-    /// What it has observed to be wrong, and since when. Releases up to 0.6.0 send none.
+    /// What it has observed to be wrong, and since when.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub symptoms: Option<Vec<Symptom>>,
     /// Its part in the strong keys.

@@ -5,17 +5,10 @@ use serde::{Deserialize, Serialize};
 use crate::dynamo::membership::lifecycle::{Copied, FoundRefusal, Hello, PeerAddresses, Refusal};
 use crate::dynamo::membership::rollback_detection::Boot;
 
-/// Releases 0.3.0 to 0.3.3 refuse lists, lifetimes and more while a member does not announce these.
-const CAPABILITIES_OF_0_3: [&str; 8] = [
-    "spare", "life", "tls", "list", "exact", "expiry", "stream", "terms",
-];
-
 /// A node's program. It is only shown to operators: the feature level decides what nodes may do.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Program {
     pub version: String,
-    #[serde(skip_deserializing)]
-    capabilities: [&'static str; 8],
 }
 
 impl Program {
@@ -23,7 +16,6 @@ impl Program {
     pub fn own() -> Self {
         Self {
             version: env!("CARGO_PKG_VERSION").to_owned(),
-            capabilities: CAPABILITIES_OF_0_3,
         }
     }
 }
@@ -80,24 +72,10 @@ pub enum FoundReply {
 mod tests {
     use super::*;
 
-    /// As 0.3.3 reads and writes it.
-    #[derive(Serialize, Deserialize)]
-    struct ReleasedProgram {
-        version: String,
-        #[serde(default)]
-        minor: u32,
-        capabilities: Vec<String>,
-    }
-
     #[test]
-    fn this_program_and_release_0_3_read_what_each_other_runs() {
-        let own = rmp_serde::to_vec_named(&Program::own()).unwrap();
-        let mut released: ReleasedProgram = rmp_serde::from_slice(&own).unwrap();
-        let announced = released.capabilities.join(" ");
-        assert_eq!(announced, "spare life tls list exact expiry stream terms");
-        released.version = "0.3.1".to_owned();
-        let released = rmp_serde::to_vec_named(&released).unwrap();
-        let read: Program = rmp_serde::from_slice(&released).unwrap();
-        assert_eq!(read.version, "0.3.1");
+    fn the_capabilities_that_release_0_7_0_announces_are_ignored() {
+        let sent = b"\x82\xa7version\xa50.7.0\xaccapabilities\x91\xa5spare";
+        let read: Program = rmp_serde::from_slice(sent).unwrap();
+        assert_eq!(read.version, "0.7.0");
     }
 }

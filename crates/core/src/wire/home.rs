@@ -40,7 +40,7 @@ pub struct HomeCall {
     tag: Option<u64>,
     has_id: bool,
     ttl_ms: Option<u64>,
-    /// Whether the write ignores expiry rules. Release 0.6 does not know this field, and applies its expiry rules.
+    /// Whether the write ignores expiry rules.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     ignores_rules: bool,
     pub quorum: Option<usize>,

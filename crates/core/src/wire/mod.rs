@@ -41,7 +41,7 @@ fn checksum<'a>(parts: impl IntoIterator<Item = &'a bytes::Bytes>) -> u32 {
 #[cfg(test)]
 mod tests;
 
-/// Lets a message leave out a number that earlier releases do not send.
+/// Lets a message leave out a number that is zero.
 #[expect(clippy::trivially_copy_pass_by_ref, reason = "serde calls it so")]
 pub(crate) fn is_zero(number: &u64) -> bool {
     *number == 0

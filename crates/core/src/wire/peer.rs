@@ -57,7 +57,7 @@ pub struct Op {
     /// The most bytes of a record that the caller has memory for.
     pub room: Option<usize>,
     /// Whether the write may add to its key even when space has run out, as described at
-    /// [`WriteOperation::has_allowance`](crate::dynamo::coordinator::WriteOperation). Release 0.6.0 ignores this field.
+    /// [`WriteOperation::has_allowance`](crate::dynamo::coordinator::WriteOperation).
     pub has_allowance: bool,
     /// For the merge of an exclusive write: its writer.
     pub claimant: Option<WriterId>,

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 pub const COMPARE_PATH: &str = "/peer/v1/removal/compare";
 /// Where a node tells when its clients have last used the keys with some hashes.
 pub const USES_PATH: &str = "/peer/v1/removal/uses";
-/// Takes a [`UsePage`](crate::dynamo::eviction::UsePage) from a node that stops. Release 0.6.0 answers 404.
+/// Takes a [`UsePage`](crate::dynamo::eviction::UsePage) from a node that stops.
 pub const KEEP_USES_PATH: &str = "/peer/v1/removal/keep-uses";
 /// Where a node reports its pools, as a list of [`PoolReport`](crate::dynamo::eviction::PoolReport).
 pub const CACHES_PATH: &str = "/peer/v1/caches";

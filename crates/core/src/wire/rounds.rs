@@ -11,7 +11,6 @@ use crate::dynamo::ring::{CachedKeys, Ring, SCRIPTS_RECORD, Strength};
 use crate::dynamo::watch::{LogPage, Notices, RoundCursor, RoundProgress};
 
 /// Takes a [`NoticeCall`](crate::dynamo::watch::NoticeCall), and answers with a [`LogAnswer`] at once.
-/// Release 0.5 answers 404.
 pub const LOG_PAGE_PATH: &str = "/peer/v1/log";
 /// Takes a [`CopiesCall`], and answers with [`OwnCopies`].
 pub const COPIES_PATH: &str = "/peer/v1/copies";
@@ -31,7 +30,7 @@ pub struct FlushRecord {
     pub token: Option<String>,
 }
 
-/// A member's [`LogPage`], and the latest flushes that have begun on it. Release 0.6 sends only the page.
+/// A member's [`LogPage`], and the latest flushes that have begun on it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LogAnswer {
     notices: Notices,

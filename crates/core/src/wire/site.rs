@@ -147,11 +147,6 @@ pub enum OwnerCall {
 }
 
 impl SiteQuestion {
-    /// Whether this question only serves to reduce the bytes sent. Release 0.5.0 cannot read such a question.
-    pub fn is_optional(&self) -> bool {
-        matches!(self, Self::Contexts(_) | Self::Patch(..))
-    }
-
     /// The highest stamp of the states that it carries.
     pub fn highest_stamp(&self) -> Option<WriteStamp> {
         match self {

@@ -44,7 +44,7 @@ pub struct NamedClient {
 #[serde(default)]
 pub struct SampledKey {
     pub hash: u64,
-    /// The key itself. It is `None` if the reporting node runs release 0.5.0 and logs only the hashes of keys.
+    /// The key itself.
     pub name: Option<Bytes>,
 }
 
@@ -72,7 +72,7 @@ pub struct SlowRequest {
     pub took_us: u64,
     /// The time since its answer.
     pub age_ms: u64,
-    /// What the request has waited for. Release 0.5.0 does not send this field.
+    /// What the request has waited for.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub waits: Option<SlowWaits>,
 }

@@ -160,7 +160,6 @@ mod tests {
         r#"{"code":"already_exists","outcome":"not_applied","value":[1],"clock":"c"}"#;
     const DIFFERS: &str = r#"{"code":"condition_failed","value":[1],"clock":"c"}"#;
     const UNMET: &str = r#"{"code":"quorum_not_met","outcome":"unknown"}"#;
-    const OLD: &str = r#"{"code":"member_too_old","outcome":"not_applied"}"#;
     const BUSY: &str = r#"{"code":"overloaded","outcome":"not_applied"}"#;
 
     #[test]
@@ -211,7 +210,6 @@ mod tests {
                 Some(1),
             ),
             (ClientAction::Patch, 200, FOUND, ClientOutcome::Ok, Some(2)),
-            (ClientAction::Patch, 501, OLD, ClientOutcome::Fail, None),
             (ClientAction::Put, 503, UNMET, ClientOutcome::Info, None),
             (ClientAction::Put, 503, BUSY, ClientOutcome::Fail, None),
             (ClientAction::Put, 502, "<html>", ClientOutcome::Info, None),

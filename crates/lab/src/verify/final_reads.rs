@@ -162,7 +162,7 @@ pub(super) async fn read_all(
     tokio::join!(join_all(readers), join_all(listers));
 }
 
-/// A node's list with values; `None` if it cannot list, like version 0.1.0.
+/// A node's list with values; `None` if the node does not answer it.
 async fn list(client: &mut Client, prefix: &str) -> Option<Listed> {
     let (mut listed, mut after, mut failures) = (Listed::new(), String::new(), 0);
     loop {

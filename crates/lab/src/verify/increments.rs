@@ -16,7 +16,7 @@ use tokio::time::sleep;
 
 use super::operator::until_all_up;
 use super::redis::{PREFIX, RedisCaller, json};
-use super::{VerifyOptions, final_reads, support};
+use super::{VerifyOptions, final_reads};
 use crate::Error;
 use crate::harness::Cluster;
 use crate::harness::node::Wiring;
@@ -77,7 +77,6 @@ pub(super) async fn run(
     let mut cluster = Cluster::start((NODES, 0), Wiring::Direct, dir, &options.flags, None).await?;
     let nodes = cluster.endpoints().borrow().clone();
     until_all_up(&cluster).await;
-    support::until_changes_are_taken(&nodes, &options.credentials).await;
     let shared = Increments::default();
     let clients = (0..options.sessions as usize).map(|first| shared.client(count, &nodes, first));
     let clients = async { Ok(join_all(clients).await) };

@@ -19,7 +19,7 @@ use super::session::key_prefix;
 use crate::client::connection::segment;
 use crate::client::differences::{Differences, KeyDifference};
 use crate::client::events::{EventStream, StreamLost};
-use crate::client::{Answer, Client, Credentials, Request};
+use crate::client::{Client, Credentials, Request};
 
 /// The pause before a new connection, and between two comparisons.
 const PAUSE: Duration = Duration::from_millis(200);
@@ -37,8 +37,6 @@ struct Mirror {
     credentials: Credentials,
     /// The data of each key's last event.
     entries: RefCell<BTreeMap<String, String>>,
-    /// Set if the cluster cannot be watched.
-    refusal: RefCell<Option<String>>,
 }
 
 impl Mirrors {
@@ -53,7 +51,6 @@ impl Mirrors {
                 endpoints: endpoints.clone(),
                 credentials: options.credentials.clone(),
                 entries: RefCell::default(),
-                refusal: RefCell::default(),
             });
             (mirror.clone(), spawn_local(mirror.keep()))
         };
@@ -88,16 +85,7 @@ impl Mirror {
         let mut differences = Differences::default();
         loop {
             let endpoint = self.endpoint();
-            let Err(lost) = self.follow(&endpoint, &mut differences).await;
-            if let StreamLost::Refused(Answer {
-                status: 400 | 404 | 501,
-                ..
-            }) = lost
-            {
-                let why = format!("{endpoint} or another member runs a release without watch");
-                self.refusal.replace(Some(why));
-                return;
-            }
+            let Err(_lost) = self.follow(&endpoint, &mut differences).await;
             sleep(PAUSE).await;
         }
     }
@@ -127,18 +115,13 @@ impl Mirror {
         let mut reads = self.final_reads(&recorder.borrow());
         let mut client = Client::new(self.endpoint()).with(&self.credentials);
         loop {
-            let skipped = self.refusal.borrow().clone();
-            let mut differing = Vec::new();
-            if skipped.is_none() {
-                differing = self.differing(&reads, &recorder.borrow());
-            }
+            let differing = self.differing(&reads, &recorder.borrow());
             if differing.is_empty() || Instant::now() >= deadline {
                 return MirrorResult {
                     endpoint: client.endpoint,
                     prefix: self.prefix.clone(),
                     keys: reads.len(),
                     differing,
-                    skipped,
                 };
             }
             for MirrorDifference { key, .. } in differing {

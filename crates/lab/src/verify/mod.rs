@@ -18,7 +18,6 @@ mod schedule;
 mod session;
 mod sites;
 mod strong;
-mod support;
 mod transfers;
 
 use std::cell::{Cell, RefCell};
@@ -156,7 +155,7 @@ pub async fn run(
 
 /// Runs the test and checks its history, without handlers for signals.
 pub async fn run_and_check(
-    mut options: VerifyOptions,
+    options: VerifyOptions,
     format: Format,
     streams: &mut Streams<'_>,
 ) -> Result<(), Error> {
@@ -166,7 +165,6 @@ pub async fn run_and_check(
              W15, W16 and W17, or --endpoints",
         ));
     }
-    let skipped = support::skip_unsupported(&mut options, streams).await?;
     let options = &options;
     let (seed, kinds) = (options.seed, &options.faults);
     if kinds.contains(&FaultKind::Clock) {
@@ -209,7 +207,6 @@ pub async fn run_and_check(
         seed,
         command: options.command.clone(),
         faults: kinds.iter().map(|kind| kind.name()).collect(),
-        skipped,
     }));
     let result = if let Some(count) = options.sites {
         sites::run(count, options, &dir, &recorder, streams).await
@@ -277,8 +274,6 @@ async fn with_faults(
     let (mut cluster, steps) = start_for_faults(options, dir, streams).await?;
     let (endpoints, over) = (cluster.endpoints(), Cell::new(false));
     let are_up = until_all_up(&cluster).await;
-    let first = endpoints.borrow().clone();
-    support::until_changes_are_taken(&first, &options.credentials).await;
     let setting = ClientSetting {
         options,
         endpoints: &endpoints,

@@ -23,10 +23,6 @@ struct JsonReport<'a> {
     repeat: Option<&'a str>,
     #[serde(skip_serializing_if = "Option::is_none")]
     convergence_seconds: Option<f64>,
-    #[serde(skip_serializing_if = "<[String]>::is_empty")]
-    skipped: &'a [String],
-    #[serde(skip_serializing_if = "Option::is_none")]
-    mirrors_skipped: Option<&'a str>,
     #[serde(skip_serializing_if = "<[SkippedCheck]>::is_empty")]
     checks_skipped: &'a [SkippedCheck],
 }
@@ -39,21 +35,8 @@ pub(super) fn json(report: &CheckReport, history: &History) -> Result<Vec<u8>, s
         seed: run.map(|run| run.seed),
         repeat: run.map(|run| run.command.as_str()),
         convergence_seconds: convergence_seconds(history),
-        skipped: skipped(history),
-        mirrors_skipped: mirrors_skipped(history),
         checks_skipped: &history.skipped,
     })
-}
-
-fn skipped(history: &History) -> &[String] {
-    history.run.as_ref().map_or(&[], |run| &run.skipped)
-}
-
-fn mirrors_skipped(history: &History) -> Option<&str> {
-    history
-        .mirrors
-        .iter()
-        .find_map(|one| one.skipped.as_deref())
 }
 
 /// How many seconds it took until all owners were equal; `None` if they never were.
@@ -109,16 +92,6 @@ pub(super) fn text(out: &mut dyn Write, report: &CheckReport, history: &History)
     }
     for SkippedCheck { check, why } in &history.skipped {
         writeln!(out, "skipped: {check}, since {why}")?;
-    }
-    if let Some(why) = mirrors_skipped(history) {
-        writeln!(out, "skipped: watchers, since {why}")?;
-    }
-    if let skipped @ [_, ..] = skipped(history) {
-        writeln!(
-            out,
-            "skipped: {}, since the cluster is too old for PATCH",
-            skipped.join(", ")
-        )?;
     }
     if !n.faults.is_empty() {
         let each = n.faults.iter().map(|(fault, n)| format!("{n} × {fault}"));

@@ -35,7 +35,7 @@ const OTHER_CLUSTER: &str = "another Quorate cluster answers at these endpoints 
 /// Finds the keys that have changed. If the change feed cannot report all of them, it lists the keys
 /// and compares that list with the previous one.
 pub(super) struct ClusterListing {
-    /// `None` if only one list is needed, or the nodes are too old.
+    /// `None` if only one list is needed, or the feed is unavailable.
     feed: Option<ChangeFeed>,
     /// A hash of each key's values, clock and lifetime; `None` if only one list is needed.
     known: Option<BTreeMap<MovedKey, u64>>,
@@ -97,9 +97,8 @@ impl ClusterListing {
                 let keys = changed.keys.iter();
                 return Ok(keys.filter_map(|key| MovedKey::of_record(key)).collect());
             }
-            // Members that are too old for the feed count as silent, which can cause a 503. The next
-            // attempt of the copy tries the feed again.
-            Err(CliError::NodeTooOld | CliError::Refused { status: 503, .. }) => self.feed = None,
+            // Silent members can cause a 503. The next attempt of the copy tries the feed again.
+            Err(CliError::Refused { status: 503, .. }) => self.feed = None,
             Err(why) => return Err(why),
         }
         self.differences(range, progress).await

@@ -16,7 +16,7 @@ pub enum KeyCommand {
     Read,
     /// The same, but of a set or a map it needs only the entries with these names.
     ReadEntries(Vec<Bytes>),
-    /// The same for a sample; the result may have more entries. Only transactions send it, since 0.4.0 lacks it.
+    /// The same for a sample; the result may have more entries. Only transactions send it.
     ReadSample(EntrySample),
     /// Returns the string that the key holds, and runs the command unless it holds another type.
     Exchange(Box<KeyCommand>),

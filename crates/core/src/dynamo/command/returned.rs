@@ -54,21 +54,20 @@ pub struct LockReport {
     pub is_settled: bool,
     /// The writes that the commands of a trial come to.
     pub effects: Vec<KeyCommand>,
-    /// The latest [time of a script](crate::dynamo::time::next_script_time) that the reporting node knows. Release
-    /// 0.6.0 does not send this field.
+    /// The latest [time of a script](crate::dynamo::time::next_script_time) that the reporting node knows.
     #[serde(default, skip_serializing_if = "crate::wire::is_zero")]
     pub script_time: u64,
-    /// Whether the key is strong. Release 0.6.0 does not send this field.
+    /// Whether the key is strong.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_strong: bool,
     /// For a record that is not sent, the time until which it shows a value, or 0 if it has none. `None` if that cannot be
-    /// told without reading the record. Release 0.6.0 does not send this field.
+    /// told without reading the record.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lasts_until: Option<u64>,
-    /// The ends of a list or a stream that is not sent. Release 0.6.0 has no such keys.
+    /// The ends of a list or a stream that is not sent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ends: Option<Box<RecordEnds>>,
-    /// Whether the record is huge or may become so, and is therefore never sent. Release 0.6.0 has no such keys.
+    /// Whether the record is huge or may become so, and is therefore never sent.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub stays_here: bool,
 }
@@ -99,7 +98,7 @@ pub enum CommandError {
     ScriptLimit(ScriptLimit),
     /// A script has touched more than its key.
     OtherKeys,
-    /// A script needs what only Redis has, as this encoded error says. No message holds it, since 0.4.0 lacks it.
+    /// A script needs what only Redis has, as this encoded error says. No message holds it.
     #[serde(skip)]
     Unsupported(Bytes),
 }

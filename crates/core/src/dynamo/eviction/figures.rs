@@ -16,7 +16,7 @@ pub struct CacheFigures {
     pub bytes: u64,
     /// The stored bytes of the tombstones.
     pub tombstone_bytes: u64,
-    /// The part of `bytes` that belongs to keys without a lifetime. Release 0.6.0 reports none.
+    /// The part of `bytes` that belongs to keys without a lifetime.
     #[serde(default, skip_serializing_if = "crate::wire::is_zero")]
     pub permanent_bytes: u64,
 }

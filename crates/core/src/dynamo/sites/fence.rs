@@ -49,7 +49,7 @@ pub struct Envelope {
     pub mark: u64,
     /// The sender's floor for the addressee.
     pub floor: u64,
-    /// The sender's latest revision. Release 0.4.0 has none.
+    /// The sender's latest revision.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub settled: Option<SiteRevision>,
     /// The latest one that it has heard from the addressee.

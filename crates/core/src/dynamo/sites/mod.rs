@@ -80,7 +80,7 @@ pub struct Linking {
     pub generation: u32,
 }
 
-/// Whether a generation is left out of messages, as in release 0.6.0.
+/// Whether a generation is left out of messages.
 #[expect(
     clippy::trivially_copy_pass_by_ref,
     reason = "serde passes a reference"

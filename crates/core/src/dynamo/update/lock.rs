@@ -19,7 +19,7 @@ pub struct LockHolder {
 pub struct LockCall {
     pub holder: LockHolder,
     pub step: LockStep,
-    /// The latest [time of a script](crate::dynamo::time::next_script_time) at the caller. Release 0.6.0 sends none.
+    /// The latest [time of a script](crate::dynamo::time::next_script_time) at the caller.
     #[serde(default, skip_serializing_if = "crate::wire::is_zero")]
     pub script_time: u64,
 }

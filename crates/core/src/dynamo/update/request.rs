@@ -89,7 +89,7 @@ pub struct WriteConditions {
     pub removal_stamp: Option<u64>,
     /// For a call of a transaction.
     pub lock: Option<Box<LockCall>>,
-    /// Whether the wider limits of an import apply. Earlier releases ignore this field.
+    /// Whether the wider limits of an import apply.
     pub restores: bool,
     /// Whether the coordinator needs a [`Claim`](super::Claim), since the owners must confirm the write.
     pub is_exclusive: bool,

@@ -117,7 +117,6 @@ fn write_op(out: &mut Vec<u8>, op: &Op) {
         Action::Read(Wanted::Whole) => {}
         Action::Read(Wanted::Entries(names)) => map.value("names", names),
         Action::Read(Wanted::Ranks(names, queries)) => map.value("ranks", (names, queries)),
-        // 0.4.0 skips this field, and so answers with the whole record.
         Action::Read(Wanted::Samples(names, samples)) => map.value("samples", (names, samples)),
         Action::Read(Wanted::Part(after)) => map.bytes("part", Some(after)),
         Action::Read(Wanted::Since(known)) => map.bytes("since", Some(encode_context(known))),

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 
 use super::batches::FAULTS;
-use super::frozen::{Frozen, pack, unpack};
+use super::frozen::Frozen;
 use super::sites::{linking, rule};
 use super::{founding, member_changes};
 use crate::dynamo::fixture::{id, member, owned_by};
@@ -29,13 +29,6 @@ pub(super) fn check(frozen: &mut Frozen) {
     listings(frozen);
     watches(frozen);
     statistics(frozen);
-}
-
-/// Adds the capabilities, which a node sends but does not decode.
-fn program_of(version: &str) -> Program {
-    let mut program = Program::own();
-    program.version = version.into();
-    program
 }
 
 fn greetings(frozen: &mut Frozen) {
@@ -66,29 +59,23 @@ fn greetings(frozen: &mut Frozen) {
     let calls = copied.map(|copied| HelloCall {
         hello: hello.clone(),
         boot,
-        program: program_of("0.4.0"),
+        program: Program {
+            version: "0.4.0".into(),
+        },
         copied,
     });
-    frozen.are_encoded("hello-call", calls, pack, |bytes| {
-        let mut call: HelloCall = unpack(bytes);
-        call.program = program_of(&call.program.version);
-        call
-    });
+    frozen.are("hello-call", calls);
     let replies = [None, Some((id("n2"), "n2:8082".into()))].map(|address| HelloReply::Hello {
         hello: hello.clone().into(),
         rolled_back: address.is_some().then_some(7),
-        program: program_of("0.4.0"),
+        program: Program {
+            version: "0.4.0".into(),
+        },
         boot,
         forgetful: address.is_some(),
         addresses: address.into_iter().collect(),
     });
-    frozen.are_encoded("hello-reply", replies, pack, |bytes| {
-        let mut reply = unpack(bytes);
-        if let HelloReply::Hello { program, .. } = &mut reply {
-            *program = program_of(&program.version);
-        }
-        reply
-    });
+    frozen.are("hello-reply", replies);
     frozen.is(
         "founding",
         &Founding {

@@ -62,8 +62,6 @@ impl LifecycleMachine {
 
     /// Whether this node should propose a ring that differs only in its epoch. After a rollback, its vote is intact again
     /// after two new epochs. Without them, the loss of one other member could leave no majority, even months later.
-    ///
-    /// Releases up to 0.6.0 do not vote for such a ring.
     fn may_regain_vote(&self, ring: &Ring) -> bool {
         let is_due = match self.vote {
             OwnVote::Intact => false,
