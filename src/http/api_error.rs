@@ -109,8 +109,6 @@ codes! {
         "This node has reached its limit of watchers"
     NotReady SERVICE_UNAVAILABLE "not_ready" "This node is not ready to serve"
     StorageFull INSUFFICIENT_STORAGE "storage_full" "The disks of too many replicas are full"
-    MemberTooOld NOT_IMPLEMENTED "member_too_old"
-        "This request requires all members to run a newer version; member to upgrade"
     NotStrong BAD_REQUEST "not_strong"
         "The key is not strong; set a rule for its prefix with `quorate strong set`"
     ChangeRefused CONFLICT "change_refused" "The ring change is not allowed"

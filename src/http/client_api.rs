@@ -35,6 +35,7 @@ use crate::dynamo::key::Key;
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::quorum::{Acks, Shortfall};
 use crate::dynamo::record::{Condition, State, Wanted};
+use crate::dynamo::ring::awaiting_level;
 use crate::dynamo::sites::SiteRefusal;
 use crate::dynamo::update::{RefusalKind, WriteKind, WriteRefusal};
 use crate::dynamo::version::Clock;
@@ -369,8 +370,9 @@ impl ClientApi {
             Failure::CacheFull(why) => Code::StorageFull
                 .saying(format!("The write was refused: {why}"))
                 .with("reason", "cache"),
-            Failure::MemberTooOld(member) => Code::MemberTooOld
-                .about(&member)
+            Failure::AwaitsLevel(member) => Code::NotReady
+                .about(awaiting_level(&member))
+                .with("reason", "level")
                 .with("member", member.as_str()),
         }
     }
@@ -433,7 +435,6 @@ fn is_of_operation(code: Code) -> bool {
             | Code::NotReady
             | Code::StorageFull
             | Code::NotStrong
-            | Code::MemberTooOld
     )
 }
 

@@ -346,20 +346,17 @@ fn check(
     }
 }
 
-/// Each side must read the level of the other's ring, or it would drop the parts of a record that
+/// Each side must read the forms that the other writes, or it would drop the parts of a record that
 /// it does not know.
 fn check_level(request: &RequestHead, level: Level) -> Result<(), CallRefusal> {
     let number = |name| header(request, name).and_then(|number| number.parse::<u8>().ok());
     let reads = number(LEVEL_HEADER).unwrap_or_default();
     let theirs = number(RING_LEVEL_HEADER).map_or(0, |from_one| from_one.saturating_sub(1));
-    let message = if reads < level.number() && level > Level::OLDEST_PEER {
+    let message = if reads < level.max(Level::OLDEST_PEER).number() {
         format!(
-            "the cluster is at feature level \"{level}\", whose records the caller cannot read: \
-            upgrade the caller to quorate {VERSION} or later"
+            "the caller runs a release before 0.7.0, and quorate {VERSION} cannot work beside it: {}",
+            Level::WAYS_UP
         )
-    } else if reads < Level::OLDEST_PEER.number() {
-        let ways = Level::WAYS_UP;
-        format!("the caller runs 0.1.0 or 0.2.0, and this node cannot work beside it: {ways}")
     } else if theirs > Level::NEWEST.number() {
         format!(
             "the caller's ring is at feature level {theirs}, whose records quorate {VERSION} \

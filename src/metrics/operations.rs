@@ -44,7 +44,6 @@ labels! {
         /// The disks of too many owners were full.
         StorageFull "storage_full",
         /// A member's version does not support the operation.
-        MemberTooOld "member_too_old",
         /// A change was for another type than its key or field has.
         WrongType "wrong_type",
         /// A sum would not have fitted into 64 bits.
@@ -153,8 +152,7 @@ impl Outcome {
             | Self::RequestReused
             | Self::WrongType
             | Self::Overflow
-            | Self::TooManyEntries
-            | Self::MemberTooOld => false,
+            | Self::TooManyEntries => false,
             Self::QuorumNotMet
             | Self::DeadlineExceeded
             | Self::Overloaded

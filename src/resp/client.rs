@@ -22,14 +22,9 @@ use crate::actors::channels::mailbox::Mailbox;
 use crate::clock::monotonic;
 use crate::dynamo::key::Key;
 use crate::dynamo::sites::SiteName;
-use crate::resp::protocol::arguments::{Parsed, fixed};
 use crate::resp::protocol::encoder::RespVersion;
 use crate::resp::protocol::reply::RespReply;
 use crate::resp::workers::WorkerMark;
-
-pub(super) const ONE_KEY: RespReply = fixed(
-    "UNSUPPORTED until all members are upgraded, Quorate can WATCH only one key, and the transaction may touch no other",
-);
 
 /// The version of each watched key, by its database and its name.
 pub(super) type WatchedKeys = BTreeMap<(u8, Bytes), i64>;

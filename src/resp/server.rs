@@ -35,7 +35,7 @@ use crate::actors::view::cluster_time::ClusterTime;
 use crate::actors::view::ring_view::RingView;
 use crate::connections::Connections;
 use crate::dynamo::key::Key;
-use crate::dynamo::ring::{CacheRule, Level};
+use crate::dynamo::ring::CacheRule;
 use crate::executor::glob;
 use crate::limits::REDIS_COMMAND_BYTES;
 use crate::metrics::redis::RedisCounts;
@@ -142,16 +142,6 @@ impl RespServer {
             tracker: CacheTracker::new(WatchHub::default(), Arc::default(), 1 << 30),
             first_id: 0,
         }
-    }
-
-    /// Whether all members know the locks of transactions.
-    pub(super) fn has_locks(&self) -> bool {
-        self.view.load().level() >= Level::Transactions
-    }
-
-    /// Whether a MULTI runs as a transaction whose writes become visible in the order of its commands.
-    pub(super) fn commits_in_order(&self) -> bool {
-        self.has_strict_order && self.view.load().level() >= Level::Handover
     }
 
     /// Whether a MULTI that names these keys may run command by command if it cannot be atomic. P21 forbids that if

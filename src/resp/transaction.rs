@@ -170,9 +170,6 @@ impl Database {
         &self,
         keys: impl IntoIterator<Item = &'a Key>,
     ) -> Option<&'static str> {
-        if !self.server.has_locks() {
-            return Some("not all members are upgraded");
-        }
         let is_distant = keys.into_iter().any(|key| self.home_of(key).is_some());
         is_distant.then_some("another site is the home of one of its keys")
     }
@@ -215,7 +212,7 @@ impl WaitingTransaction {
             }
             TransactionBody::Commands(commands, watched) => (commands, watched),
         };
-        if commands.len() > 1 && database.server.commits_in_order() {
+        if commands.len() > 1 && database.server.has_strict_order {
             workspace.notes().keep_order();
         } else if commands.len() > 1 {
             workspace.notes().remove_last();

@@ -28,6 +28,7 @@ use crate::dynamo::node_id::{Incarnation, NodeId};
 use crate::dynamo::quorum::{Acks, Fault};
 use crate::dynamo::record::{
     Body, Content, Edit, Item, ItemSlot, Sibling, State, TimeAndLimits, ValueChange, ValueType,
+    Wanted,
 };
 use crate::dynamo::replica_state::ReplicaEvent;
 use crate::dynamo::ring::{Addresses, Member, Ring};
@@ -111,6 +112,8 @@ impl Handler<ReplicaKeys> for Fake {
 pub(crate) struct Stage {
     pub(crate) router: ReplicaRouter,
     pub(crate) boards: NodeBoards,
+    /// Whether the replicas refuse to compare contexts, so that a write reads a quorum instead.
+    pub(crate) refuses_comparisons: bool,
     publisher: RingPublisher,
     asked: mpsc::UnboundedReceiver<(NodeId, Asked)>,
 }
@@ -148,6 +151,7 @@ impl Stage {
         let stage = Self {
             router,
             boards,
+            refuses_comparisons: false,
             publisher,
             asked,
         };
@@ -229,8 +233,16 @@ impl Stage {
     }
 
     async fn next(&mut self) -> (String, Asked) {
-        let (node, asked) = self.asked.recv().await.unwrap();
-        (node.as_str().to_owned(), asked)
+        loop {
+            match self.asked.recv().await.unwrap() {
+                (_, Asked::Read(read, answer))
+                    if self.refuses_comparisons && read.wanted == Wanted::Context =>
+                {
+                    answer.send(Err(Fault::NotReady)).unwrap();
+                }
+                (node, asked) => return (node.as_str().to_owned(), asked),
+            }
+        }
     }
 
     /// The next thing that a replica is asked must be a read.

@@ -217,7 +217,6 @@ fn lists() -> Vec<Call> {
         "deadline_exceeded",
         "overloaded",
         "not_ready",
-        "member_too_old",
     ];
     let in_trouble = troubles
         .iter()
@@ -263,7 +262,6 @@ fn refused_writes(method: &str, node: &Node) -> Vec<Call> {
     };
     let in_trouble = |trouble| in_trouble(method, trouble, node);
     calls.push(in_trouble("storage_full"));
-    calls.push(in_trouble("member_too_old"));
     calls.extend(body_refusals(method));
     calls
 }
@@ -310,13 +308,8 @@ fn plain(node: &Node) -> Vec<Call> {
     }
     calls.push(on("GET", "/kv/many"));
     for method in ["GET", "PUT", "DELETE"] {
-        let troubles = [
-            "storage_full",
-            "member_too_old",
-            "quorum_not_met",
-            "deadline_exceeded",
-        ];
-        let troubles = troubles.iter().skip(if method == "GET" { 2 } else { 0 });
+        let troubles = ["storage_full", "quorum_not_met", "deadline_exceeded"];
+        let troubles = troubles.iter().skip((method == "GET").into());
         calls.extend(troubles.map(|trouble| on(method, &format!("/kv/fail:{trouble}"))));
         calls.extend(["overloaded", "not_ready"].map(|t| on(method, &format!("/kv/fail:{t}"))));
         calls.push(on(method, "/kv/k?mode=strong"));
@@ -403,10 +396,7 @@ fn every_answer_in_the_contract_is_given_and_no_other() {
             .map(|(call, answer)| row(call, answer)),
     );
     // This node has no watchers. `tests/cluster/watch` gets their refusals from real nodes.
-    let is_of_watchers = |row: &Row| {
-        let is_wait = row.method == "GET" && row.path != "/v1/";
-        row.code == "too_many_watchers" || is_wait && row.code == "member_too_old"
-    };
+    let is_of_watchers = |row: &Row| row.code == "too_many_watchers";
     // A whole request for many keys is refused as `overloaded` only for lack of memory, which never happens on this
     // node.
     let is_of_memory =

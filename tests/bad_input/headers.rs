@@ -51,7 +51,7 @@ fn no_cache_may_reuse_an_answer_without_asking() {
         (Call::new("GET", "/v1/absent"), 404),
         (Call::new("GET", "/kv/absent"), 404),
         (Call::new("GET", "/v1/?prefix=k"), 200),
-        (Call::new("GET", "/v1/?prefix=fail:member_too_old"), 501),
+        (Call::new("GET", "/v1/?prefix=fail:quorum_not_met"), 503),
         (Call::new("GET", "/readyz"), 200),
     ];
     for (call, status) in rows {

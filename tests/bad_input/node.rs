@@ -18,7 +18,6 @@ use quorate::actors::requests::request::{
 };
 use quorate::connections::Connections;
 use quorate::dynamo::key::Key;
-use quorate::dynamo::node_id::NodeId;
 use quorate::dynamo::quorum::Shortfall;
 use quorate::dynamo::ring::ClusterId;
 use quorate::dynamo::version::Clock;
@@ -192,7 +191,6 @@ fn named_failure(key: &[u8]) -> Result<(), Failure> {
         b"fail:huge_key" => Err(Failure::Huge(quorate::dynamo::record::ValueType::List)),
         b"fail:not_ready" => Err(Failure::NotServing),
         b"fail:storage_full" => Err(Failure::StorageFull(Applied::No)),
-        b"fail:member_too_old" => Err(Failure::MemberTooOld(NodeId::new("n3").unwrap())),
         _ => Ok(()),
     }
 }

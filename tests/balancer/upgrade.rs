@@ -1,4 +1,4 @@
-//! Rolling upgrades from earlier releases to this build.
+//! Rolling upgrades from the latest release to this build.
 
 use std::path::Path;
 use std::process::Command;
@@ -7,68 +7,34 @@ use std::thread;
 
 use serde_json::Value;
 
-use super::{SOON, USERS, assert_unnoticed, await_rotation};
+use super::{USERS, assert_unnoticed, await_rotation};
+use crate::support::Cluster;
 use crate::support::balancer::Balancer;
 use crate::support::consul::Consul;
 use crate::support::load::{Load, Stop};
 use crate::support::tools::{release, this_build};
-use crate::support::{Cluster, Node, eventually};
-
-#[test]
-#[ignore = "make test-full, busy"]
-fn nodes_of_0_4_with_a_secret_are_upgraded_one_by_one_under_load_and_nobody_notices() {
-    upgrade_with_a_secret("0.4.0");
-}
-
-#[test]
-#[ignore = "make test-full, busy"]
-fn nodes_of_0_3_with_a_secret_are_upgraded_one_by_one_under_load_and_nobody_notices() {
-    upgrade_with_a_secret("0.3.3");
-}
 
 /// One node is temporarily rolled back, as a cautious operator might do.
-fn upgrade_with_a_secret(from: &str) {
-    let (old, new) = (release(from), this_build());
+#[test]
+#[ignore = "make test-full, busy"]
+fn nodes_with_a_secret_are_upgraded_one_by_one_under_load_and_nobody_notices() {
+    let (old, new) = (release("0.7.0"), this_build());
     let mut upgrade = Upgrade::from(&old, Some("the-secret-of-a-cluster-that-is-upgraded"));
     let load = Load::at(&upgrade.balancer.address);
     load.during(USERS, || {
         for (n, program) in [(0, &new), (1, &new), (1, &old), (1, &new), (2, &new)] {
             upgrade.switch(n, program, &load);
         }
-        upgrade.reaches_the_level(&load);
     });
     for node in &upgrade.cluster.nodes {
         load.check(&node.client);
     }
 }
 
-/// It runs alone, because 0.3.3 gives up the writes that an overloaded node keeps waiting.
-#[test]
-#[ignore = "make test-full, alone"]
-fn an_upgrade_from_0_3_under_verify_fails_no_request_and_raises_the_level() {
-    upgrade_under_verify("0.3.3", Upgrade::steer_around);
-}
-
-#[test]
-#[ignore = "make test-full, alone"]
-fn an_upgrade_from_0_4_by_plain_restarts_under_verify_fails_no_request() {
-    upgrade_under_verify("0.4.0", Upgrade::switch);
-}
-
-#[test]
-#[ignore = "make test-full, alone"]
-fn an_upgrade_from_0_5_by_plain_restarts_under_verify_fails_no_request() {
-    upgrade_under_verify("0.5.0", Upgrade::switch);
-}
-
 #[test]
 #[ignore = "make test, alone"]
-fn an_upgrade_from_0_6_by_plain_restarts_under_verify_fails_no_request() {
-    upgrade_under_verify("0.6.0", Upgrade::switch);
-}
-
-fn upgrade_under_verify(from: &str, upgrade_node: fn(&mut Upgrade, usize, &Path, &Load)) {
-    let mut upgrade = Upgrade::from(&release(from), None);
+fn an_upgrade_from_0_7_by_plain_restarts_under_verify_fails_no_request() {
+    let mut upgrade = Upgrade::from(&release("0.7.0"), None);
     let (address, new) = (upgrade.balancer.address.clone(), this_build());
     let history = upgrade.cluster.dir.path().join("history.jsonl");
     let (load, is_over) = (Load::at(&address), AtomicBool::new(false));
@@ -81,8 +47,7 @@ fn upgrade_under_verify(from: &str, upgrade_node: fn(&mut Upgrade, usize, &Path,
             }
         });
         load.during(1, || {
-            (0..3).for_each(|n| upgrade_node(&mut upgrade, n, &new, &load));
-            upgrade.reaches_the_level(&load);
+            (0..3).for_each(|n| upgrade.switch(n, &new, &load));
         });
     });
     load.check(&address);
@@ -112,7 +77,7 @@ fn verify(address: &str, history: &Path) -> Vec<Value> {
 struct Upgrade {
     balancer: Balancer,
     cluster: Cluster,
-    consul: Consul,
+    _consul: Consul,
 }
 
 impl Upgrade {
@@ -134,7 +99,7 @@ impl Upgrade {
         Self {
             balancer,
             cluster,
-            consul,
+            _consul: consul,
         }
     }
 
@@ -148,33 +113,5 @@ impl Upgrade {
         await_rotation(&self.balancer, &self.cluster);
         load.after_requests(100);
         assert_unnoticed(load, &format!("n{} runs {}", n + 1, program.display()));
-    }
-
-    /// Upgrades a node by all steps of the manual. Its start ends the maintenance.
-    fn steer_around(&mut self, n: usize, program: &Path, load: &Load) {
-        let Node { name, client, .. } = &self.cluster.nodes[n];
-        self.consul.maintain(name, true);
-        eventually(SOON, "it is out of rotation", || {
-            !self.balancer.rotation().contains(client)
-        });
-        self.mark(n, "down");
-        self.switch(n, program, load);
-        self.mark(n, "up");
-    }
-
-    fn mark(&self, n: usize, verb: &str) {
-        let node = &self.cluster.nodes[n];
-        let (code, out, err) = node.command_line(&["cluster", verb, &node.name]);
-        assert_eq!(code, 0, "{verb} {}: {out}{err}", node.name);
-    }
-
-    fn reaches_the_level(&self, load: &Load) {
-        for node in &self.cluster.nodes {
-            eventually(SOON, "the level has risen", || {
-                node.status()["level"]["name"] == "strong"
-            });
-        }
-        load.after_requests(100);
-        assert_unnoticed(load, "the level rises");
     }
 }

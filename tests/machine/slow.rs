@@ -169,8 +169,8 @@ fn p1_p2_cuts_a_failed_sync_and_a_loss_of_power_lose_nothing_on_slow_links_and_d
 
 #[test]
 #[ignore = "make test-full, busy"]
-fn p1_p2_the_same_holds_beside_a_node_of_0_5() {
-    nothing_acknowledged_is_lost(|cluster| cluster.nodes[1].program = release("0.5.0"));
+fn p1_p2_the_same_holds_beside_a_node_of_0_7() {
+    nothing_acknowledged_is_lost(|cluster| cluster.nodes[1].program = release("0.7.0"));
 }
 
 #[test]

@@ -172,6 +172,13 @@ impl Cluster {
             let rings: Vec<_> = self.running().map(|n| n.status()["ring"].clone()).collect();
             rings.windows(2).all(|pair| pair[0] == pair[1])
         };
+        // A cluster on the data of an old release takes writes once its level has risen, which needs all members.
+        if self.running().count() == self.nodes.len() {
+            let has_risen = |node: &Node| node.status()["level"]["name"] == "strong";
+            eventually(READY_TIME, "the level has risen", || {
+                self.running().all(has_risen)
+            });
+        }
         eventually(READY_TIME, "all nodes have the same ring", same);
     }
 

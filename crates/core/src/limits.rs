@@ -37,10 +37,6 @@ pub const IMPORTED_SIBLINGS_FACTOR: usize = 8;
 /// fits into a message between nodes.
 pub const IMPORTED_ENTRIES_FACTOR: usize = 4;
 
-/// The limits on the number and the bytes of entries while a member runs an earlier release, which processes the whole
-/// record for each change.
-pub const EARLIER_ENTRIES: (usize, usize) = (10_000, VALUE_BYTES);
-
 /// The limits on the entries of a strong key that no other site shares. They leave room for ten million entries with
 /// 8 GiB of a client's bytes, which count with their names and as JSON.
 pub const HUGE_ENTRIES_MAX: usize = 12_000_000;

@@ -344,7 +344,7 @@ impl PeerClient {
 
     fn headers(&self, address: &str, to: To<'_>) -> impl Iterator<Item = (&'static str, String)> {
         let level = self.view.as_ref().map(|view| view.load().level());
-        // Nodes below the oldest level refuse this one in turn.
+        // A node that reads less than the oldest level then refuses this one in turn, whatever the ring says.
         let level = level.unwrap_or_default().max(Level::OLDEST_PEER);
         let proof = self.proof.proof().map(|proof| proof.to_string());
         // A node without a secret listens on loopback, and refuses other names, such as a seed's.

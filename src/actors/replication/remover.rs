@@ -20,7 +20,6 @@ use crate::actors::view::ring_view::View;
 use crate::dynamo::eviction::UsePage;
 use crate::dynamo::key::{Key, Partition};
 use crate::dynamo::quorum::Fault;
-use crate::dynamo::ring::Level;
 use crate::dynamo::ring::Strength;
 use crate::dynamo::sites::KeyUse;
 use crate::storage::KeySource;
@@ -106,7 +105,7 @@ impl Remover {
     async fn flush_at(self, asked: FlushAtOwner) -> Option<FlushReply> {
         let (node, began) = (&self.0, Instant::now());
         let ring = node.view.load().ring.clone()?;
-        (ring.level() >= Level::Handover && node.reaches(&asked.member)).then_some(())?;
+        node.reaches(&asked.member).then_some(())?;
         let call = FlushCall {
             prefixes: asked.prefixes,
             from: asked.from,

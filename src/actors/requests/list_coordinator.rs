@@ -25,7 +25,7 @@ use crate::dynamo::listing::{Candidate, KeyCall, KeyFound, KeyRange, KeyReply, S
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::quorum::Fault;
 use crate::dynamo::record::Wanted;
-use crate::dynamo::ring::{Level, Ring};
+use crate::dynamo::ring::Ring;
 use crate::dynamo::sites::SiteStage;
 
 /// The remaining nodes are asked this long after the first reply, or after twice this time without
@@ -106,9 +106,6 @@ impl ListCoordinator {
 
     /// A page in the order of the ring. It ends early when half of the time is used.
     async fn sweep(&self) -> Result<ListAnswer, Failure> {
-        if (self.router.view().ring.iter()).any(|ring| ring.level() < Level::Operations) {
-            return Err(Failure::MemberTooOld(self.router.holding_level_back()));
-        }
         let half_time =
             Instant::now() + self.deadline.saturating_duration_since(Instant::now()) / 2;
         let List { range, limit, .. } = &self.list;

@@ -33,7 +33,6 @@ use crate::dynamo::key::Key;
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::quorum::Fault;
 use crate::dynamo::record::{State, Wanted};
-use crate::dynamo::ring::Level;
 use crate::dynamo::sites::KeyUse;
 use crate::wire::home::{HomeAnswer, HomeRequest};
 use crate::wire::split::encode_briefly;
@@ -433,9 +432,6 @@ impl KeyOperation for KeyRead {
             }
             KeyStrong::read(router.clone(), *read, self.deadline, reply, Self::take_over).start();
             return;
-        }
-        if self.key.is_long() && router.view().level() < Level::Lifetimes {
-            return self.answer(Err(Failure::MemberTooOld(router.holding_level_back())));
         }
         self.carry_out();
     }

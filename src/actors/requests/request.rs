@@ -303,9 +303,11 @@ impl From<&Failure> for Outcome {
                 Self::DeadlineExceeded
             }
             Failure::Overloaded => Self::Overloaded,
-            Failure::NotServing | Failure::TimeUnknown | Failure::Site(_) => Self::NotServing,
+            Failure::NotServing
+            | Failure::TimeUnknown
+            | Failure::Site(_)
+            | Failure::AwaitsLevel(_) => Self::NotServing,
             Failure::StorageFull(_) | Failure::CacheFull(_) => Self::StorageFull,
-            Failure::MemberTooOld(_) => Self::MemberTooOld,
             Failure::NotStrong => Self::ConditionFailed,
             Failure::Huge(_) => Self::TooManyEntries,
         }

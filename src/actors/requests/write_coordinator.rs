@@ -38,13 +38,12 @@ use crate::dynamo::coordinator::{
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::quorum::Fault;
 use crate::dynamo::record::Wanted;
-use crate::dynamo::ring::{Level, OwnerSet};
-use crate::dynamo::update::{DecideRequest, WriteOp};
+use crate::dynamo::ring::OwnerSet;
+use crate::dynamo::update::DecideRequest;
 use crate::dynamo::version::RequestId;
 use crate::limits::SIBLINGS_WARN;
 use crate::logging::shown_hash;
 use crate::wire::state::{decode_context, is_excerpt};
-use crate::wire::value::for_earlier_releases;
 
 /// Owns one client's write.
 pub struct KeyWrite {
@@ -76,20 +75,8 @@ impl KeyWrite {
         deadline: Instant,
         reply: impl Into<AnswerTo<WriteAnswer>>,
     ) -> Self {
-        let Write {
-            mut operation,
-            options,
-        } = write;
+        let Write { operation, options } = write;
         let (node, mut commands) = (RequestKnowledge::new(router), Vec::new());
-        let is_early =
-            || (node.router.view().ring.iter()).any(|ring| ring.level() < Level::Operations);
-        if let WriteOp::Create(body) | WriteOp::Put(body) = &mut operation.op
-            && body.media().is_some()
-            && is_early()
-            && let Some(earlier) = for_earlier_releases(body)
-        {
-            *body = earlier;
-        }
         let settings = WriteSettings {
             anonymous,
             needed: node.router.write_quorum(options.quorum),

@@ -13,7 +13,7 @@ use crate::actors::ring::lifecycle::ProposeChange;
 use crate::actors::ring::ring_keeper::Forgetting;
 use crate::actors::store::store_keeper::{DiscardShared, GetStoreStatus};
 use crate::dynamo::key::{Partition, fmix64};
-use crate::dynamo::ring::{Change, Level};
+use crate::dynamo::ring::Change;
 use crate::dynamo::sites::{Fence, Linking, SiteChange, SiteRevision, SiteStage, SiteSurvey};
 use crate::wire::site::{SiteAnswer, SiteQuestion};
 
@@ -102,9 +102,7 @@ impl SiteStages {
         if is_exposed && survey.silent.is_empty() && linking.others().all(has_heard) {
             self.settle(survey, linking).await;
         }
-        if let Some(generation) = self.later_generation(linking)
-            && view.level() >= Level::Strong
-        {
+        if let Some(generation) = self.later_generation(linking) {
             self.propose(survey, linking, SiteChange::Follow(generation))
                 .await;
             return None;

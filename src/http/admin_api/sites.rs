@@ -12,7 +12,7 @@ use super::api::{ActingOperator, Answer, Api, Json, resource};
 use super::cluster::plan::next_ring;
 use super::cluster::proposing::{on_latest_ring, propose_as};
 use crate::dynamo::key::{MAX_KEY_BYTES, fmix64};
-use crate::dynamo::ring::{Change, Level, Ring};
+use crate::dynamo::ring::{Change, PlanError, Ring};
 use crate::dynamo::sites::{Linking, SharedPrefixes, SiteChange, SiteChangeError, SiteName};
 use crate::http::answer::line;
 use crate::http::api_error::{ApiError, Code};
@@ -228,10 +228,8 @@ fn refused(why: impl std::fmt::Display) -> ApiError {
 
 /// Every member sends its own writes, so each needs the listener and this release.
 async fn check_members(api: &Api) -> Result<(), ApiError> {
-    if api.ring()?.level() < Level::Lifetimes {
-        return Err(refused(
-            "all members must run this release; `quorate status` names the older ones",
-        ));
+    if api.ring()?.awaits_level() {
+        return Err(refused(PlanError::LacksStrongLevel));
     }
     let survey = on_latest_ring(api, async |ring| {
         let survey = api.node.sites.survey().await?;

@@ -66,7 +66,7 @@ async fn every_failure_has_one_name_for_clients_and_logs() {
             Acks::default(),
         ),
         Failure::StorageFull(Applied::Unknown),
-        Failure::MemberTooOld(id("b")),
+        Failure::AwaitsLevel(id("b")),
     ];
     for failure in all {
         let (code, applied) = (failure.code(), failure.applied());

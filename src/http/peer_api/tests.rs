@@ -88,18 +88,16 @@ async fn every_call_shows_the_proof_the_level_and_the_cluster() {
 
 #[test]
 fn each_side_must_read_the_level_of_the_other_and_a_refusal_says_what_to_upgrade() {
-    use Level::{Lifetimes, Operations, Plain};
+    use Level::{Handover, Plain, Strong};
     let rows = [
         // This ring, what the caller reads, its ring counted from 1, and a part of the refusal.
         (Plain, "", "1", Some(Level::WAYS_UP)),
-        (Operations, "", "1", Some(Level::WAYS_UP)),
-        (Plain, "1", "1", None),
-        (Operations, "1", "2", None),
-        (Lifetimes, "", "1", Some("upgrade the caller")),
-        (Lifetimes, "1", "2", Some("upgrade the caller")),
-        (Operations, "2", "3", None),
-        (Lifetimes, "3", "3", None),
-        (Lifetimes, "6", "7", Some("upgrade the called node")),
+        (Handover, "4", "5", Some(Level::WAYS_UP)),
+        (Strong, "4", "5", Some(Level::WAYS_UP)),
+        (Plain, "5", "2", None),
+        (Handover, "5", "6", None),
+        (Strong, "6", "6", None),
+        (Strong, "6", "7", Some("upgrade the called node")),
     ];
     for (level, reads, ring, part) in rows {
         let call = TestRequest::default().insert_header((LEVEL_HEADER, reads));

@@ -8,7 +8,6 @@ use super::row::{ALL, RespCommand, on_keys};
 use super::several::after_name;
 use crate::dynamo::command::KeyCommand;
 use crate::limits::{TRANSACTION_KEYS, VALUE_BYTES};
-use crate::resp::client::ONE_KEY;
 use crate::resp::database::{Database, KEYS_AT_ONCE, UNKNOWN};
 use crate::resp::protocol::arguments::{Parsed, fixed, plain};
 use crate::resp::protocol::reply::RespReply;
@@ -41,8 +40,6 @@ async fn note(db: &Database, keys: &[Bytes]) -> Parsed<()> {
     if all.len() > TRANSACTION_KEYS || all.keys().map(|it| it.1.len()).sum::<usize>() > VALUE_BYTES
     {
         return Err(TOO_MANY);
-    } else if all.len() > 1 && !db.server.has_locks() {
-        return Err(ONE_KEY);
     }
     let read = async |key: &Bytes| {
         Parsed::Ok((key.clone(), plain(db.one(key, KeyCommand::Version).await?)?))

@@ -95,7 +95,7 @@ impl Database {
             let may_fall_back =
                 watched.is_empty() && self.server.may_fall_back(self.keys_named_by(commands));
             // The strict order needs the locks, and so does a script that may have failed at an undeclared strong key.
-            let needs_locks = self.server.commits_in_order()
+            let needs_locks = self.server.has_strict_order
                 || has_script && self.server.has_strong_keys(self.number);
             match outcome {
                 Ok(Ok(replies)) => return [RespReply::OK].into_iter().chain(replies).collect(),

@@ -216,7 +216,7 @@ impl RespSession {
                 return Err(fixed("ERR Command not allowed inside a transaction"));
             }
             transaction.check(command, args, self.database, self.caller())?;
-            self.check_beside_watch(command, args)?;
+            self.check_beside_watch(command)?;
             self.check_stream(command, args)?;
         }
         Ok(command)

@@ -4,6 +4,7 @@ use super::arguments::{TIME_UNKNOWN, fixed};
 use super::reply::RespReply;
 use crate::actors::requests::request::{Applied, Failure};
 use crate::dynamo::key::Key;
+use crate::dynamo::ring::awaiting_level;
 use crate::dynamo::sites::SiteRefusal;
 use crate::dynamo::transaction::TransactionFailure;
 
@@ -49,11 +50,7 @@ _ if failure.applied() == Applied::Unknown => {
         Failure::Locked(_) => "TRYAGAIN the key is locked by a transaction, and nothing was applied".to_owned(),
         Failure::StorageFull(_) => "OOM the disks of too many replicas are full".to_owned(),
         Failure::CacheFull(why) => format!("OOM {why}"),
-        Failure::MemberTooOld(member) => {
-            format!(
-                "ERR this command requires all members to run a newer version; upgrade {member}"
-            )
-        }
+        Failure::AwaitsLevel(member) => format!("TRYAGAIN {}", awaiting_level(member)),
         Failure::Huge(of) => format!(
     "{HUGE_KEY} {} in one command, and nothing was applied; use {}, or name fewer at once",
     of.form().redis_nouns[1],

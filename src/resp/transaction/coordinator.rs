@@ -13,7 +13,6 @@ use crate::actors::requests::key_locks::{KeyLocks, machine_for};
 use crate::actors::requests::request::Applied;
 use crate::dynamo::command::{CommandError, ScriptLimit};
 use crate::dynamo::key::Key;
-use crate::dynamo::ring::Level;
 use crate::dynamo::transaction::{
     MemberEnd, QueueId, RoundRefusal, RoundStep, RunStop, SPLIT_INTERVAL, TransactionFailure,
     TransactionMachine, TransactionRound,
@@ -129,9 +128,8 @@ impl<'a> RunningRound<'a> {
     }
 
     async fn advance(&self) -> Option<Result<(), TransactionFailure>> {
-        let has_level = self.leader.database.server.view.load().level() >= Level::Handover;
         let offer = |locks: &mut TransactionMachine| {
-            if has_level && !self.leader.runs_alone.get() {
+            if !self.leader.runs_alone.get() {
                 self.plan.borrow().offer(&self.queues.borrow(), locks);
             }
         };

@@ -155,17 +155,46 @@ fn a_killed_cluster_of_release_0_7_0_goes_on_with_all_that_it_held() {
 
 #[test]
 #[ignore = "make test"]
-fn the_status_names_the_older_member_that_prevents_a_site() {
+fn old_data_takes_no_writes_until_its_lost_member_is_forgotten() {
     let (mut cluster, _) = unpacked("cluster-0.3.0");
     cluster.nodes[..2].iter_mut().for_each(Node::spawn);
-    let node = &cluster.nodes[0];
+    cluster.wait_ready();
+    let (client, node) = (Client::new(), &cluster.nodes[0]);
+    let format = || std::fs::read_to_string(node.data.join("format")).unwrap();
+    let write = || client.patch(&node.url("new-counter"), &json!({"add": 1}));
+    eventually(Duration::from_mins(1), "the refusal names n3", || {
+        write().json()["member"] == "n3"
+    });
+    let refused = write();
+    let shown = ["code", "reason", "outcome"].map(|field| refused.json()[field].clone());
+    assert_eq!(
+        (refused.status, json!(shown)),
+        (503, json!(["not_ready", "level", "not_applied"]))
+    );
+    eventually(Duration::from_mins(1), "a key is read", || {
+        client.get(&node.url(WITH_CLOCK)).status == 200
+    });
+    printed_with(
+        node,
+        "quorate cache set pages/ --size 1MiB",
+        "must run this release",
+    );
     let create = "quorate site create eu --share key";
     let refused = printed_with(node, create, "must run this release");
     eventually(Duration::from_mins(1), "n3 is named", || {
         let status = shown_by(node, &refused, "quorate status");
-        let mut lines = status.lines();
-        lines.any(|line| line.contains("the feature level is") && line.contains("n3"))
+        status.contains("held back by n3") && status.contains("takes no writes")
     });
+    assert!(format().ends_with("format 2\n"), "{}", format());
+
+    typed(
+        node,
+        "quorate cluster forget n3 --accept-data-loss && quorate cluster commit --wait",
+    );
+    eventually(Duration::from_mins(1), "a write succeeds", || {
+        write().status == 200
+    });
+    assert!(format().ends_with("format 6\n"), "{}", format());
 }
 
 fn killed_cluster_goes_on(release: &str) -> Cluster {

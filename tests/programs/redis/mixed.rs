@@ -1,21 +1,18 @@
-//! Large keys, channels and Sentinel clients in a cluster that is being upgraded.
+//! Large keys in a cluster that is being upgraded, and shard channels across nodes.
 
 use std::collections::BTreeSet;
 
 use crate::redis::large::{MANY_ENTRIES, fill_all, strings};
-use crate::redis::node::{SOON, talk};
-use crate::redis::sentinel::agreed_master;
+use crate::redis::node::talk;
 use crate::support::redis::{RedisConnection, RedisServer};
 use crate::support::tools::{release, this_build};
-use crate::support::{Cluster, eventually, free_address};
-
-const ON_TWO_KEYS: &str = "eval 'return 1' 2 a b";
+use crate::support::{Cluster, free_address};
 
 /// Each round finds the keys as the nodes of the round before have stored them.
 #[test]
 #[ignore = "make test-full, busy"]
-fn large_keys_work_in_every_mixture_with_nodes_of_0_4() {
-    let (old, new, mut cluster) = (release("0.4.0"), this_build(), Cluster::prepare(3, &[]));
+fn large_keys_work_in_every_mixture_with_nodes_of_0_7() {
+    let (old, new, mut cluster) = (release("0.7.0"), this_build(), Cluster::prepare(3, &[]));
     let addresses = [(); 3].map(|()| free_address());
     for (node, address) in cluster.nodes.iter_mut().zip(&addresses) {
         node.extra.extend(["--redis".to_owned(), address.clone()]);
@@ -46,65 +43,45 @@ fn large_keys_work_in_every_mixture_with_nodes_of_0_4() {
             assert_eq!(talk(there, asked), ":8|$4|5007|:0|");
             let asked = r#"set a 1|rename a b|eval "return redis.call('del', 'b')" 0"#;
             assert_eq!(talk(here, asked), "+OK|+OK|:1|");
-            assert!(number == 2 || talk(here, ON_TWO_KEYS).starts_with('-'));
             assert_eq!(talk(here, "del s h z"), ":3|");
             let asked = "exists s h z|hincrby h 7 1|del h";
             assert_eq!(talk(there, asked), ":0|:1|:1|");
             fill_all(&mut connection, MANY_ENTRIES);
         }
     }
-    eventually(SOON, "the level rises", || {
-        talk(&addresses[0], ON_TWO_KEYS) == ":1|"
-    });
 }
 
 #[test]
 #[ignore = "make test-full"]
-fn shard_channels_work_as_in_redis_across_nodes_and_beside_a_node_of_0_4() {
+fn shard_channels_work_as_in_redis_across_nodes() {
     let (redis, mut cluster) = (RedisServer::start(&[]), Cluster::prepare(3, &[]));
     let addresses = [(); 3].map(|()| free_address());
     for (node, address) in cluster.nodes.iter_mut().zip(&addresses) {
         node.extra.extend(["--redis".to_owned(), address.clone()]);
     }
-    cluster.nodes[0].program = release("0.4.0");
     cluster.spawn_all();
     cluster.wait_ready();
     cluster.wait_in_contact();
-    let transcript = |[old, here, there]: [&String; 3]| {
-        let [mut at_old, mut at_new] = [old, here].map(|it| RedisConnection::to(it));
-        for subscriber in [&mut at_old, &mut at_new] {
+    let transcript = |[plain, here, there]: [&String; 3]| {
+        let [mut at_plain, mut at_shard] = [plain, here].map(|it| RedisConnection::to(it));
+        for subscriber in [&mut at_plain, &mut at_shard] {
             subscriber.ask(&["SUBSCRIBE", "c"]);
             subscriber.ask(&["PSUBSCRIBE", "*"]);
         }
-        let mut seen = Vec::from(["c", "d"].map(|it| at_new.ask(&["SSUBSCRIBE", it]).text()));
+        let mut seen = Vec::from(["c", "d"].map(|it| at_shard.ask(&["SSUBSCRIBE", it]).text()));
         let lines = "spublish c 1|multi|spublish d 2|exec|pubsub shardnumsub c d e|\
             eval \"return redis.call('spublish', 'c', 3)\" 1 k|publish c 4";
         seen.push(talk(there, lines));
-        seen.extend((0..5).map(|_| at_new.receive().text()));
-        seen.extend((0..2).map(|_| at_old.receive().text()));
-        seen.push(at_new.ask(&["SUNSUBSCRIBE", "c"]).text());
+        seen.extend((0..5).map(|_| at_shard.receive().text()));
+        seen.extend((0..2).map(|_| at_plain.receive().text()));
+        seen.push(at_shard.ask(&["SUNSUBSCRIBE", "c"]).text());
         seen.push(talk(there, "spublish c 5|pubsub shardchannels"));
-        seen.push(talk(old, "pubsub channels|publish d 6|publish c 7"));
-        seen.extend((0..3).map(|_| at_new.receive().text()));
+        seen.push(talk(plain, "pubsub channels|publish d 6|publish c 7"));
+        seen.extend((0..3).map(|_| at_shard.receive().text()));
         seen
     };
     assert_eq!(
         transcript(addresses.each_ref()),
         transcript([&redis.address; 3])
     );
-}
-
-#[test]
-#[ignore = "make test-full"]
-fn the_only_sentinel_among_nodes_of_0_4_names_itself() {
-    let (mut cluster, address) = (Cluster::prepare(3, &[]), free_address());
-    for node in &mut cluster.nodes[..2] {
-        node.program = release("0.4.0");
-    }
-    let flags = ["--redis", &address, "--sentinel-name", "m"];
-    cluster.nodes[2].extra.extend(flags.map(str::to_owned));
-    cluster.spawn_all();
-    cluster.wait_ready();
-    agreed_master(std::slice::from_ref(&address));
-    assert_eq!(talk(&address, "incr n|sentinel sentinels m"), ":1|*0|");
 }

@@ -22,6 +22,7 @@ use crate::dynamo::record::{
     Body, Edit, RankQuery, RankSpan, Score, SlotEdit, State, ValueChange, ValueType,
 };
 use crate::dynamo::replica_state::View;
+use crate::dynamo::ring::Level;
 use crate::dynamo::update::{AppliedWrite, DecideRequest, PriorRead, RequestMemory, WriteOp};
 use crate::dynamo::version::{Clock, Context, RequestId, WriterId};
 use crate::wire::split::RowSizes;
@@ -43,6 +44,7 @@ struct DecidingNode {
     number: u64,
     sizes: RowSizes,
     room: Option<usize>,
+    level: Level,
     record: MemoryRecord,
     requests: RequestMemory,
     cache: LargeRecordCache,
@@ -58,6 +60,7 @@ impl DecidingNode {
             number,
             sizes,
             room: None,
+            level: Level::NEWEST,
             record: MemoryRecord::default(),
             requests: RequestMemory::default(),
             cache: LargeRecordCache::default(),
@@ -71,7 +74,7 @@ impl DecidingNode {
 
     fn decide_request(&mut self, now: u64, write: &DecideRequest) -> Result<DecideReply, Fault> {
         let mut view = View::without_ring(id("a"));
-        let ring = owned_by(&["a"], None);
+        let ring = owned_by(&["a"], None).at_level(self.level);
         let is_strong = write.terms.strong.is_some();
         view.ring = Some(if is_strong { all_strong(ring) } else { ring }.into());
         let mut decider = Decider {
@@ -175,6 +178,16 @@ fn with_stamps_of(mut state: State, other: &State) -> State {
         }
     }
     state
+}
+
+#[test]
+fn an_owner_decides_nothing_while_its_ring_awaits_the_level() {
+    let mut node = DecidingNode::new(1, NO_ROWS);
+    let put = || WriteOp::Put(Body::Value("1".into()));
+    node.level = Level::Handover;
+    assert_eq!(node.decide(1, put()).err(), Some(Fault::NotReady));
+    node.level = Level::Strong;
+    assert_eq!(node.apply(2, put()).siblings, 1);
 }
 
 #[test]

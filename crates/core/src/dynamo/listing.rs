@@ -31,8 +31,7 @@ pub struct KeyRange {
     /// A key with this delimiter after the base is folded into the prefix that ends with it. Empty
     /// disables folding.
     pub delimiter: Bytes,
-    /// Lists in the order of the ring instead, and ignores the other fields. It needs the feature
-    /// level `operations`, because earlier releases ignore it.
+    /// Lists in the order of the ring instead, and ignores the other fields.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sweep: Option<RingSweep>,
 }

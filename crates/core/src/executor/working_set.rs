@@ -55,7 +55,7 @@ impl<'a> WorkingSet<'a> {
         let totals = EntryTotals::of(&whole.entries.items);
         let starts = whole.entries.lifetimes.iter().map(|one| one.since);
         let is_past = starts.fold(totals.latest, u64::max) <= bounds.now;
-        let fits = bounds.has_intervals && is_past && totals.is_uniform(whole);
+        let fits = is_past && totals.is_uniform(whole);
         Some(Self::new(fits.then(|| SplitState::of(whole, None))??, None))
     }
 

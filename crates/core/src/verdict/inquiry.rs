@@ -130,7 +130,7 @@ impl<'a> Inquiry<'a> {
             let reported = match &figures.symptoms {
                 Some(reported) => reported.clone(),
                 None if name == asked.node => symptoms(asked, figures),
-                None => symptoms(&Vitals::of_earlier_release(name, figures), figures),
+                None => Vec::new(),
             };
             for mut symptom in reported {
                 // A member with an older ring may still report a node as unreachable after that node has left.
@@ -185,9 +185,10 @@ impl<'a> Inquiry<'a> {
         if has_just_started || self.reports.has(Kind::Refused, name) {
             return;
         }
-        let is_reached = self.figures.iter().any(|(other, it)| {
-            it.symptoms.is_some() && it.uptime_ms >= NOTICE_MS && !missing_it.contains_key(*other)
-        });
+        let is_reached = self
+            .figures
+            .iter()
+            .any(|(other, it)| it.uptime_ms >= NOTICE_MS && !missing_it.contains_key(*other));
         let runs = own.is_some() || is_reached && age >= Some(NOTICE_MS);
         let was_asked = self.survey.failure.is_none() && !self.survey.asked.is_down(name);
         if missing_it.is_empty() && own.is_none() && was_asked {
@@ -268,9 +269,8 @@ impl<'a> Inquiry<'a> {
             );
         }
         let idle = self.reports.take(Kind::MoveStuck, CLUSTER);
-        let dating = self.figures.iter().filter(|(_, it)| it.symptoms.is_some());
-        let idle_ms = dating
-            .map(|(name, _)| idle.get(*name)?.age_ms)
+        let idle_ms = (self.figures.keys())
+            .map(|name| idle.get(*name)?.age_ms)
             .min()
             .flatten();
         if let Some(advice) = survey.blocked.advice() {

@@ -136,7 +136,7 @@ fn of_ring(vitals: &Vitals, figures: &Figures) -> Vec<Symptom> {
         ring.under_replicated.then(|| common(Kind::TooFewMembers)),
         (ring.moving > 0).then(|| common(Kind::Moving).rated(Notice).counting(ring.moving)),
         (ring.moving > 0 && is_idle).then(|| common(Kind::MoveStuck).rated(Evidence)),
-        (!holders.is_empty()).then(|| common(Kind::LevelHeldBack).rated(Notice).saying(holders)),
+        (!holders.is_empty()).then(|| common(Kind::LevelHeldBack).saying(holders)),
     ];
     let staged = (ring.staged.iter()).map(|it| common(Kind::Staged).rated(Notice).saying(it));
     let down = (ring.down.iter()).map(|name| Symptom::new(Kind::MarkedDown, name));

@@ -21,9 +21,8 @@ struct Ward {
     vitals: [Vitals; 3],
     figures: [Figures; 3],
     episodes: [Episodes; 3],
-    /// The members that give no figures, and those that run release 0.6.0.
+    /// The members that give no figures.
     silent: Vec<usize>,
-    old: Vec<usize>,
     blocked: BlockedMove,
     now: u64,
 }
@@ -122,7 +121,7 @@ impl Ward {
         let found = symptoms(&self.vitals[at], &self.figures[at]);
         let dated = self.episodes[at].update(self.now, found);
         let figures = Figures {
-            symptoms: (!self.old.contains(&at)).then_some(dated),
+            symptoms: Some(dated),
             troubles: self.vitals[at].troubles(false),
             ..self.figures[at].clone()
         };
@@ -202,35 +201,30 @@ fn a_dead_member_is_dated_by_its_first_observer_and_explains_what_another_member
 }
 
 #[test]
-fn p13_a_full_disk_is_the_one_cause_of_what_follows_from_it_in_any_release() {
-    for old in [vec![], vec![2], vec![0, 2]] {
-        let mut ward = Ward { old, ..Ward::new() };
-        ward.disk("full");
-        ward.hints(1);
-        ward.skip_owner();
-        ward.refuse(CacheRefusal::Tombstones);
-        let verdict = ward.after(5);
-        assert_eq!(
-            outline(&verdict.findings),
-            "disk_full n3 [behind n3, without_handover n3]"
-        );
-        assert_eq!(
-            verdict.findings[0].age_ms,
-            ward.old.is_empty().then_some(5000)
-        );
-        assert!(
-            verdict
-                .all_findings()
-                .all(|it| !it.text().contains("by itself"))
-        );
-        ward.disk("ample");
-        ward.figures[2].refusing.clear();
-        assert!(
-            ward.after(1).findings[0]
-                .advice
-                .contains("catches up by itself")
-        );
-    }
+fn p13_a_full_disk_is_the_one_cause_of_what_follows_from_it() {
+    let mut ward = Ward::new();
+    ward.disk("full");
+    ward.hints(1);
+    ward.skip_owner();
+    ward.refuse(CacheRefusal::Tombstones);
+    let verdict = ward.after(5);
+    assert_eq!(
+        outline(&verdict.findings),
+        "disk_full n3 [behind n3, without_handover n3]"
+    );
+    assert_eq!(verdict.findings[0].age_ms, Some(5000));
+    assert!(
+        verdict
+            .all_findings()
+            .all(|it| !it.text().contains("by itself"))
+    );
+    ward.disk("ample");
+    ward.figures[2].refusing.clear();
+    assert!(
+        ward.after(1).findings[0]
+            .advice
+            .contains("catches up by itself")
+    );
 }
 
 #[test]
@@ -258,9 +252,6 @@ fn a_failure_that_one_member_has_not_noticed_yet_is_no_cut() {
     let mut ward = Ward::new();
     ward.cut(0, 2);
     assert_eq!(ward.after(1).findings[0].kind, FindingKind::Unreachable);
-    // A member of release 0.6.0 does not say whom it reaches.
-    ward.old.push(1);
-    assert_eq!(ward.after(60).findings[0].kind, FindingKind::Unreachable);
 }
 
 #[test]

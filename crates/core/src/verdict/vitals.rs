@@ -8,11 +8,10 @@ use std::collections::BTreeMap;
 use serde::Deserialize;
 
 use super::strong_prefix::StrongPrefix;
-use crate::wire::figures::Figures;
 use crate::wire::findings::Symptom;
 use crate::wire::site_status::SitesStatus;
 
-/// The texts of [`Figures::troubles`]. Any other text is about credentials.
+/// The texts of [`Figures::troubles`](crate::wire::figures::Figures::troubles). Any other text is about credentials.
 const DISK_LOW: &str = "its disk is nearly full";
 const DISK_FULL: &str = "its disk is full";
 const MEMORY: &str = "its memory is short";
@@ -194,7 +193,7 @@ impl Vitals {
         down.any(|it| it == name)
     }
 
-    /// The node's own problems, as the texts that release 0.6.0 expects in [`Figures::troubles`].
+    /// The node's own problems, as texts.
     pub fn troubles(&self, has_damage: bool) -> Vec<String> {
         let own = [
             (self.space() == "low", DISK_LOW),
@@ -204,29 +203,5 @@ impl Vitals {
         ];
         let own = own.iter().filter(|it| it.0).map(|it| it.1.to_owned());
         own.chain(self.credential_problems().cloned()).collect()
-    }
-
-    /// What the figures of a member of an earlier release reveal of its vitals.
-    pub(super) fn of_earlier_release(node: &str, figures: &Figures) -> Self {
-        let mut vitals = Self {
-            node: node.to_owned(),
-            state: figures.state.clone(),
-            waiting_for: figures.waiting_for.clone(),
-            ..Self::default()
-        };
-        for trouble in &figures.troubles {
-            match trouble.as_str() {
-                DISK_LOW => vitals.disk.get_or_insert_default().space = "low".into(),
-                DISK_FULL => vitals.disk.get_or_insert_default().space = "full".into(),
-                MEMORY => vitals.memory_pressure = "high".into(),
-                // The figures already have the number of damaged records, so the vitals need nothing.
-                DAMAGE => {}
-                _ => {
-                    let file = vitals.credentials.entry(String::new()).or_default();
-                    file.problems.push(trouble.clone());
-                }
-            }
-        }
-        vitals
     }
 }

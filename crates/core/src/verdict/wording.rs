@@ -303,16 +303,9 @@ fn advice(symptom: &Symptom, inquiry: &Inquiry<'_>) -> String {
 
 fn lack_of_level(inquiry: &Inquiry<'_>) -> String {
     let level = inquiry.survey.asked.level.name.as_deref().unwrap_or("-");
-    let lack = match level {
-        "plain" => "PATCH is refused",
-        "operations" => "lifetimes may not survive a failure",
-        "lifetimes" => "nothing is atomic on several keys",
-        "transactions" => "a restart counts as a failure",
-        _ => "no prefix can be strong",
-    };
     format!(
-        "the feature level is {level}, so {lack}; it rises once those nodes run this release \
-         and are reachable"
+        "the feature level is {level}, so the cluster takes no writes; it rises once all members \
+         run this release and are reachable. Start those nodes, or forget them if they are lost"
     )
 }
 

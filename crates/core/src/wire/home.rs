@@ -204,7 +204,7 @@ impl From<Failure> for HomeAnswer {
             }
             Failure::StorageFull(applied) => Self::StorageFull(applied),
             Failure::CacheFull(_) => Self::StorageFull(Applied::No),
-            Failure::MemberTooOld(member) => Self::MemberTooOld(member),
+            Failure::AwaitsLevel(member) => Self::MemberTooOld(member),
             Failure::Site(why) => Self::Site(why),
             Failure::SitesLate => Self::SitesLate,
             Failure::Contested(shortfall) => Self::QuorumNotMet(shortfall, Applied::Unknown),
@@ -274,7 +274,7 @@ impl HomeAnswer {
             Self::Overloaded => Failure::Overloaded,
             Self::NotServing => Failure::NotServing,
             Self::StorageFull(applied) => Failure::StorageFull(applied),
-            Self::MemberTooOld(member) => Failure::MemberTooOld(member),
+            Self::MemberTooOld(member) => Failure::AwaitsLevel(member),
             Self::Site(why) => Failure::Site(why),
             Self::SitesLate => Failure::SitesLate,
         })

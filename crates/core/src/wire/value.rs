@@ -1,7 +1,7 @@
 //! Values as JSON, as answers, exports and imports have them.
 //!
 //! JSON cannot hold bytes, so a value of another media type appears as an object with that type and
-//! the bytes in base64. Below the feature level `operations` it is stored in this form too, so every
+//! the bytes in base64. Releases before 0.3.0 stored it in this form too, so every
 //! object of exactly this form is such a value. `clients/stored-values.json` has the cases of this
 //! rule, for the server, the console and the clients.
 
@@ -47,12 +47,6 @@ pub fn of_json(json: Bytes) -> Result<Body, TooLong> {
         return of_bytes(media, bytes);
     }
     (!is_too_long).then_some(Body::Value(json)).ok_or(TooLong)
-}
-
-/// Bytes in the form that releases before 0.3.0 store, if that is short enough for them.
-pub fn for_earlier_releases(body: &Body) -> Option<Body> {
-    let json = body.media().map(|_| json(Shape::Plain(body)))?;
-    (json.len() <= VALUE_BYTES).then(|| Body::of(Some(json), body.expires()))
 }
 
 /// A value as JSON. A plain one keeps its text, and the white space around it.

@@ -8,7 +8,6 @@ use crate::dynamo::fixture::{cache_rule, id};
 use crate::dynamo::handover::HandoverMachine;
 use crate::dynamo::quorum::Fault;
 use crate::dynamo::record::{State, sync};
-use crate::dynamo::ring::Level;
 use crate::executor::content;
 use crate::testing::fake::{key, state};
 use crate::testing::fake_node::{FakeNode, ring_of, socket};
@@ -18,7 +17,7 @@ use crate::wire::removal::{FlushCall, FlushCursor, FlushReply};
 async fn two(rules: &[CacheRule]) -> [FakeNode; 2] {
     let (sockets, nodes) = ([socket(), socket()], ["a", "b"].map(FakeNode::new));
     let at = [("a", &*sockets[0].1), ("b", &*sockets[1].1)];
-    let mut ring = ring_of(&at, &["a", "b"], None).at_level(Level::Handover);
+    let mut ring = ring_of(&at, &["a", "b"], None);
     ring.membership.caches = rules.to_vec();
     for (node, (socket, _)) in nodes.iter().zip(&sockets) {
         node.install(ring.clone()).await;

@@ -316,12 +316,3 @@ async fn a_sweep_ends_where_the_first_reply_ends() {
     assert_eq!(page.next_position, swept_to);
     stage.assert_quiet();
 }
-
-#[actix::test]
-async fn a_sweep_is_refused_while_a_member_might_ignore_it() {
-    let mut stage = three();
-    stage.publish(ring_at(6).at_level(Level::default()));
-    let refused = start(&stage, sweeping()).await.unwrap();
-    assert!(matches!(refused, Err(Failure::MemberTooOld(_))));
-    stage.assert_quiet();
-}

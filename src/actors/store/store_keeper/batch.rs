@@ -164,7 +164,7 @@ impl<'a> GroupCommit<'a> {
         let admitted = self.admit(&asked.key, &asked.context, View::admit_decision);
         let gate = &self.store.boards.handovers().gate;
         let admitted = admitted.and_then(|place| {
-            gate.admit(&self.view, asked.context.set, &asked.write)?;
+            gate.admit(asked.context.set, &asked.write)?;
             self.admit_in_site(&asked.key).map(|()| place)
         });
         self.decide_admitted(asked, admitted, remote)

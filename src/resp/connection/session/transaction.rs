@@ -10,7 +10,7 @@ use super::isolation::{CHANGES_CONNECTION, MultiIsolation};
 use crate::dynamo::coordinator::Failure;
 use crate::dynamo::key::Key;
 use crate::limits::{REDIS_ARGUMENTS, REDIS_BUFFER_BYTES, REDIS_COMMAND_BYTES};
-use crate::resp::client::{ONE_KEY, WatchedKeys, only_watched};
+use crate::resp::client::{WatchedKeys, only_watched};
 use crate::resp::commands::row::{CommandFlag, CommandRun, RespCommand, SentCommand};
 use crate::resp::connection::batch::CommandBatch;
 use crate::resp::connection::pipeline::{CommandWork, PlannedReply};
@@ -130,20 +130,16 @@ impl RespSession {
     }
 
     /// Refuses a command that cannot be a part of one transaction with the watched keys.
-    pub(super) fn check_beside_watch(&self, command: &RespCommand, args: &[Bytes]) -> Parsed<()> {
+    pub(super) fn check_beside_watch(&self, command: &RespCommand) -> Parsed<()> {
         let watched = &self.client.state().watched;
-        if watched.is_empty() || command.has(CommandFlag::BesideWatch) {
-            return Ok(());
-        } else if matches!(command.run, CommandRun::Connection) {
+        let is_allowed = watched.is_empty() || command.has(CommandFlag::BesideWatch);
+        if !is_allowed && matches!(command.run, CommandRun::Connection) {
             let name = command.name;
             return Err(RespReply::error(format!(
                 "{UNSUPPORTED}a transaction after WATCH cannot include '{name}'; send it before MULTI"
             )));
         }
-        let only = only_watched(watched, self.database, [command.only_key(args)].into_iter());
-        (only.is_some() || self.server.has_locks())
-            .then_some(())
-            .ok_or(ONE_KEY)
+        Ok(())
     }
 
     /// Refuses a command on a stream outside a strong prefix when it is queued. If only the EXEC failed, phpredis 6
@@ -236,7 +232,7 @@ impl RespSession {
         }
         keys.dedup();
         let is_strict =
-            self.server.commits_in_order() && batches.len() == 1 && !matches!(&*keys, [Some(_)]);
+            self.server.has_strict_order && batches.len() == 1 && !matches!(&*keys, [Some(_)]);
         if !watched.is_empty() || is_strict || isolation == MultiIsolation::Transaction {
             let mut batch = batches.pop().unwrap_or_else(|| self.batch_of_nothing(exec));
             let only = only_watched(&watched, self.database, keys.iter().map(Option::as_ref));

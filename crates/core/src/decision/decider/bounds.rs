@@ -6,12 +6,10 @@ use crate::dynamo::command::KeyCommand;
 use crate::dynamo::key::Key;
 use crate::dynamo::quorum::Fault;
 use crate::dynamo::record::{Condition, EntryTotals, State, TimeAndLimits, ValueChange};
-use crate::dynamo::ring::Level;
 use crate::dynamo::update::{DecideRequest, WriteKind};
 use crate::limits::{
-    EARLIER_ENTRIES, ENTRIES_BYTES, ENTRIES_MAX, HUGE_ENTRIES_BYTES, HUGE_ENTRIES_MAX,
-    IMPORTED_ENTRIES_FACTOR, IMPORTED_SIBLINGS_FACTOR, ROW_BUDGET_BYTES, SIBLINGS_BYTES,
-    SIBLINGS_MAX,
+    ENTRIES_BYTES, ENTRIES_MAX, HUGE_ENTRIES_BYTES, HUGE_ENTRIES_MAX, IMPORTED_ENTRIES_FACTOR,
+    IMPORTED_SIBLINGS_FACTOR, ROW_BUDGET_BYTES, SIBLINGS_BYTES, SIBLINGS_MAX,
 };
 
 /// The memory for the rows of a huge key, for a write that other keys wait for. One that needs more comes again as a
@@ -36,13 +34,17 @@ impl Decider<'_> {
     }
 
     /// The limits of a record, and the cluster's time. A node that does not know the time leaves a
-    /// write to the next owner if an expiry could decide it. A late change is refused.
+    /// write to the next owner if an expiry could decide it. A late change is refused. So is every write
+    /// while the ring awaits its level, including the removals of expired and evicted keys.
     pub(super) fn bounds(
         &self,
         key: &Key,
         record: &OpenRecord,
         write: &DecideRequest,
     ) -> Result<TimeAndLimits, Fault> {
+        if self.view.awaits_level() {
+            return Err(Fault::NotReady);
+        }
         let has_expiry = record.expiry_times().next().is_some()
             || write.read.state().is_some_and(State::has_expiry);
         let (commands, mut rings) = (write.op.commands(), self.view.ring.iter());
@@ -66,15 +68,11 @@ impl Decider<'_> {
         if has_expiry && is_judged && now.is_none() {
             return Err(Fault::NotReady);
         }
-        let level = self.view.level();
         let factor = |of_import| if write.terms.restores { of_import } else { 1 };
         let of_siblings = factor(IMPORTED_SIBLINGS_FACTOR);
         let of_entries = factor(IMPORTED_ENTRIES_FACTOR);
-        let (mut entries, mut entry_bytes) = if level >= Level::Lifetimes {
-            (ENTRIES_MAX * of_entries, ENTRIES_BYTES * of_entries)
-        } else {
-            EARLIER_ENTRIES
-        };
+        let mut entries = ENTRIES_MAX * of_entries;
+        let mut entry_bytes = ENTRIES_BYTES * of_entries;
         if write.terms.strong.is_some()
             && let Some(totals) = self.totals_if_unbounded(key, record)
         {
@@ -88,15 +86,10 @@ impl Decider<'_> {
         Ok(TimeAndLimits {
             entries,
             entry_bytes,
-            written: if level >= Level::Operations {
-                now.unwrap_or_else(|| self.clock.estimate())
-            } else {
-                0
-            },
+            written: now.unwrap_or_else(|| self.clock.estimate()),
             values: SIBLINGS_MAX * of_siblings,
             bytes: SIBLINGS_BYTES * of_siblings,
             now: now.unwrap_or(0),
-            has_intervals: level >= Level::Lifetimes,
         })
     }
 

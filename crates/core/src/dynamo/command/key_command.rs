@@ -6,7 +6,6 @@ use serde::{Deserialize, Serialize};
 
 use super::{BitField, KeyContent, ListCommand, StreamCommand};
 use crate::dynamo::record::{Edit, EntrySample, RankQuery, RankSpan, Score, ValueType};
-use crate::dynamo::ring::Level;
 
 /// One command. Strings are a client's own bytes; names and values of an [`Edit`] are in stored form.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -81,7 +80,6 @@ struct CommandProperties {
     effect: CommandEffect,
     reveals: bool,
     has_time: bool,
-    level: Level,
 }
 
 #[derive(PartialEq, Eq)]
@@ -162,66 +160,52 @@ impl KeyCommand {
     /// Each command states all of these, so a new one gets no access by default.
     fn properties(&self) -> CommandProperties {
         use CommandEffect::{Checks, Reads, Writes};
-        use Level::{Lifetimes, Plain, Transactions};
-        let of_type = |of: ValueType| Level::up_to(of.form().level);
-        let of_content = |it: &KeyContent| it.value.value_type().map_or(Plain, of_type);
         let checks_if = |only_reads| if only_reads { Checks } else { Writes };
-        let (effect, reveals, has_time, level) = match self {
-            Self::Read | Self::ReadEntries(_) | Self::ReadSample(_) => (Reads, true, false, Plain),
-            Self::Rank(_) | Self::Version => (Reads, true, false, Lifetimes),
-            Self::IfVersion(_) => (Checks, false, false, Lifetimes),
-            Self::ReadEnds(of) => (Checks, true, false, of_type(*of)),
+        let (effect, reveals, has_time) = match self {
+            Self::Read
+            | Self::ReadEntries(_)
+            | Self::ReadSample(_)
+            | Self::Rank(_)
+            | Self::Version => (Reads, true, false),
+            Self::IfVersion(_) => (Checks, false, false),
+            Self::ReadEnds(_) => (Checks, true, false),
             // Each command of a script is checked by itself.
-            Self::Lua(call) => (
-                checks_if(!call.may_write || call.is_read_only),
-                false,
-                true,
-                Lifetimes,
-            ),
-            Self::Exchange(command) => (Writes, true, command.has_time(), Plain),
+            Self::Lua(call) => (checks_if(!call.may_write || call.is_read_only), false, true),
+            Self::Exchange(command) => (Writes, true, command.has_time()),
             Self::Set { expiry, .. } => {
                 let has_time = matches!(expiry, NewExpiry::At(_) | NewExpiry::In(_));
-                (Writes, false, has_time, Plain)
+                (Writes, false, has_time)
             }
-            Self::Expire(expiry, _) => (Writes, false, expiry.is_some(), Plain),
-            Self::ExpireIn(..) => (Writes, false, true, Plain),
-            Self::Delete | Self::Splice(..) => (Writes, false, false, Plain),
-            Self::Restore(content) => (Writes, false, false, of_content(content)),
-            Self::RestoreIfAbsent(content) => {
-                (Writes, false, false, of_content(content).max(Lifetimes))
-            }
-            Self::Edit(edit) | Self::EditIfNew(edit) => (Writes, false, false, of_type(edit.of)),
-            Self::Add(..) | Self::AddDecimal(..) => (Writes, true, false, Plain),
-            Self::Pop(..) | Self::Bits(_) => (Writes, true, false, Lifetimes),
-            Self::PopRanks(..) => (Writes, true, false, Transactions),
-            Self::Raise(_) => (Writes, false, false, Level::Strong),
-            Self::Score(change) => (Writes, change.adds, false, Lifetimes),
-            Self::RemoveSpan(_) => (Writes, false, false, Lifetimes),
+            Self::Expire(expiry, _) => (Writes, false, expiry.is_some()),
+            Self::ExpireIn(..) => (Writes, false, true),
+            Self::Delete
+            | Self::Splice(..)
+            | Self::Restore(_)
+            | Self::RestoreIfAbsent(_)
+            | Self::Edit(_)
+            | Self::EditIfNew(_)
+            | Self::Raise(_)
+            | Self::RemoveSpan(_) => (Writes, false, false),
+            Self::Add(..)
+            | Self::AddDecimal(..)
+            | Self::Pop(..)
+            | Self::Bits(_)
+            | Self::PopRanks(..) => (Writes, true, false),
+            Self::Score(change) => (Writes, change.adds, false),
             Self::List(it) => {
                 let reveals = it.only_reads() || it.pops();
                 let has_time = matches!(**it, ListCommand::Take(..));
-                (
-                    checks_if(it.only_reads()),
-                    reveals,
-                    has_time,
-                    of_type(ValueType::List),
-                )
+                (checks_if(it.only_reads()), reveals, has_time)
             }
             Self::Stream(it) => {
                 let reveals = it.only_reads() || it.delivers();
-                (
-                    checks_if(it.only_reads()),
-                    reveals,
-                    false,
-                    of_type(ValueType::Stream),
-                )
+                (checks_if(it.only_reads()), reveals, false)
             }
         };
         CommandProperties {
             effect,
             reveals,
             has_time,
-            level,
         }
     }
 
@@ -243,11 +227,6 @@ impl KeyCommand {
     /// Whether it names a moment, or may.
     pub fn has_time(&self) -> bool {
         self.properties().has_time
-    }
-
-    /// The least feature level at which members can run it, or a read of the whole value in its place.
-    pub fn level(&self) -> Level {
-        self.properties().level
     }
 
     /// Makes a pop remove its elements at once.

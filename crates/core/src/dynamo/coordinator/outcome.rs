@@ -106,8 +106,8 @@ pub enum Failure {
     StorageFull(Applied),
     /// The cache that the key belongs to refuses writes for now. The write was not sent to any replica.
     CacheFull(CacheRefusal),
-    /// The request needs a feature level that this member holds back.
-    MemberTooOld(NodeId),
+    /// The cluster takes no writes until its feature level has risen, which waits for this member.
+    AwaitsLevel(NodeId),
     /// The key is shared with other sites, and this one does not run the request.
     Site(SiteRefusal),
     /// This site has the write, and the deadline passed before enough others had it.
@@ -141,9 +141,10 @@ impl Failure {
             Self::DeadlineExceeded(_) | Self::SitesLate | Self::Locked(_) => "deadline_exceeded",
             Self::Overloaded => "overloaded",
             Self::Site(SiteRefusal::TooFewSites(_) | SiteRefusal::NotShared) => "parameter_invalid",
-            Self::NotServing | Self::TimeUnknown | Self::Site(_) => "not_ready",
+            Self::NotServing | Self::TimeUnknown | Self::Site(_) | Self::AwaitsLevel(_) => {
+                "not_ready"
+            }
             Self::StorageFull(_) | Self::CacheFull(_) => "storage_full",
-            Self::MemberTooOld(_) => "member_too_old",
         }
     }
 
@@ -177,7 +178,7 @@ impl Failure {
             | Self::Huge(_)
             | Self::NotStrong
             | Self::CacheFull(_)
-            | Self::MemberTooOld(_) => Applied::No,
+            | Self::AwaitsLevel(_) => Applied::No,
         }
     }
 }

@@ -40,7 +40,6 @@ use crate::dynamo::node_id::NodeId;
 use crate::dynamo::quorum::Shortfall;
 use crate::dynamo::record::Condition;
 use crate::dynamo::replica_state::View;
-use crate::dynamo::ring::Level;
 use crate::dynamo::update::WriteKind;
 use crate::dynamo::version::RequestId;
 
@@ -209,13 +208,10 @@ impl<K: Knowledge> WriteStep<'_, K> {
         let WriteProgress {
             operation, view, ..
         } = &mut *self.write;
+        if view.awaits_level() {
+            return self.fail(Failure::AwaitsLevel(self.node.holding_level_back()));
+        }
         let ring = view.ring.as_ref();
-        if ring.is_some_and(|ring| ring.level() < operation.level()) {
-            return self.fail(Failure::MemberTooOld(self.node.holding_level_back()));
-        }
-        if view.level() < Level::Lifetimes {
-            operation.widen_reads();
-        }
         if let Some(ring) = ring.filter(|ring| operation.needs_time(ring)) {
             let Some(now) = self.node.cluster_time() else {
                 return self.await_time(None);

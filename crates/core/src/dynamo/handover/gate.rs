@@ -8,8 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::dynamo::key::{PARTITIONS, Partition};
 use crate::dynamo::quorum::Fault;
-use crate::dynamo::replica_state::View;
-use crate::dynamo::ring::{Level, OwnerSet};
+use crate::dynamo::ring::OwnerSet;
 use crate::dynamo::update::DecideRequest;
 
 /// The bit of a partition's word that marks the partition as closed. The other bits count the partition's passes.
@@ -78,15 +77,10 @@ impl WriteGate {
         counted.ok().map(|_| GatePass(word.clone()))
     }
 
-    /// Checks that this node may decide a write as an owner. Below the level `handover` it admits every write, since
-    /// earlier releases do not know [`Fault::HandedOver`]. A holder decides until another owner has taken its term.
-    pub fn admit(&self, view: &View, set: OwnerSet, write: &DecideRequest) -> Result<(), Fault> {
-        let is_exempt = || {
-            write.insists
-                || matches!(set, OwnerSet::Fallback(_) | OwnerSet::Strong)
-                || view.level() < Level::Handover
-        };
-        if self.decides() || is_exempt() {
+    /// Checks that this node may decide a write as an owner. A holder decides until another owner has taken its term.
+    pub fn admit(&self, set: OwnerSet, write: &DecideRequest) -> Result<(), Fault> {
+        let is_exempt = write.insists || matches!(set, OwnerSet::Fallback(_) | OwnerSet::Strong);
+        if self.decides() || is_exempt {
             return Ok(());
         }
         Err(Fault::HandedOver)

@@ -14,7 +14,6 @@ use super::{
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::quorum::Fault;
 use crate::dynamo::replica_state::View;
-use crate::dynamo::ring::Level;
 
 /// A node counts as running for this long after it has asked to open its gate. By the end of this time, a probe has
 /// told the failure detector that the node runs.
@@ -132,10 +131,8 @@ impl HandoverMachine {
     fn pauses(&mut self, view: &View, now: Duration) -> &mut GatePauses {
         self.pauses.get_or_insert_with(|| {
             let mut pauses = GatePauses::default();
-            if view.level() >= Level::Handover {
-                let others = view.coordinators().filter(|it| it.id != view.me);
-                others.for_each(|other| pauses.add(&other.id, PartitionSet::ALL, now));
-            }
+            let others = view.coordinators().filter(|it| it.id != view.me);
+            others.for_each(|other| pauses.add(&other.id, PartitionSet::ALL, now));
             pauses.apply_to(&self.gate);
             pauses
         })
@@ -156,7 +153,7 @@ impl HandoverMachine {
                 (round.step.clone(), report)
             } else if let Some(step) = self.planned.pop_front() {
                 let ring = view.ring.as_deref();
-                if ring.is_some_and(|it| it.level() >= Level::Handover && step.matters(it)) {
+                if ring.is_some_and(|it| step.matters(it)) {
                     // The proposer of a ring may not be a member, and then does not learn that a lost node is back. The
                     // round for a ring therefore calls lost nodes too.
                     let calls_all = matches!(step, PlannedStep::Ring(_));

@@ -10,7 +10,7 @@ use crate::dynamo::key::Partition;
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::quorum::Fault;
 use crate::dynamo::replica_state::View;
-use crate::dynamo::ring::{Change, Level, Ring, plan};
+use crate::dynamo::ring::{Change, Ring, plan};
 
 const NAMES: [&str; 3] = ["a", "b", "c"];
 
@@ -33,10 +33,10 @@ struct HandingCluster {
 }
 
 impl HandingCluster {
-    fn at_level(level: Level) -> Self {
+    fn new() -> Self {
         let mut cluster = Self {
             nodes: BTreeMap::new(),
-            ring: Arc::new(ring(&NAMES).at_level(level)),
+            ring: Arc::new(ring(&NAMES)),
             now: Duration::ZERO,
         };
         for name in NAMES {
@@ -44,10 +44,6 @@ impl HandingCluster {
         }
         cluster.run(200);
         cluster
-    }
-
-    fn new() -> Self {
-        Self::at_level(Level::NEWEST)
     }
 
     fn launch(&mut self, name: &str) -> &mut HandingNode {
@@ -232,11 +228,4 @@ fn p19_of_two_nodes_that_stop_at_once_the_second_hands_over_what_it_has_just_rec
         first.partitions < 90 && second.partitions > 110,
         "{first:?} {second:?}"
     );
-}
-
-#[test]
-fn beside_an_earlier_release_no_write_waits() {
-    let mut cluster = HandingCluster::at_level(Level::Transactions);
-    let pass = cluster.stop_behind_a_write();
-    assert!(!pass.is_awaited() && cluster.node("a").reports.len() == 2);
 }

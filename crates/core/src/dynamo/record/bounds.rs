@@ -19,11 +19,8 @@ pub struct TimeAndLimits {
     pub entries: usize,
     /// How many bytes they may have together.
     pub entry_bytes: usize,
-    /// The time of writing for new values; 0 while members cannot store it.
+    /// The time of writing for new values.
     pub written: u64,
-    /// Whether all members know lifetimes as intervals. Until then a change states one expiry for all
-    /// items, as earlier releases do.
-    pub has_intervals: bool,
 }
 
 impl TimeAndLimits {
@@ -35,7 +32,6 @@ impl TimeAndLimits {
         entries: usize::MAX,
         entry_bytes: usize::MAX,
         written: 0,
-        has_intervals: true,
     };
 
     /// The same, with the time moved up to the record's latest write. Otherwise a node whose clock is slow could

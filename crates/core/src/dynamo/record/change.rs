@@ -7,8 +7,8 @@ use bytes::Bytes;
 use super::expiry::latest;
 use super::shown::plus;
 use super::{
-    BEFORE_INTERVALS, Content, CounterShare, Entries, FieldValue, Item, ItemSlot, Lifetime, Score,
-    Shape, ShownValue, State, TimeAndLimits, ValueType,
+    Content, CounterShare, Entries, FieldValue, Item, ItemSlot, Score, Shape, ShownValue, State,
+    TimeAndLimits, ValueType,
 };
 use crate::dynamo::version::Dot;
 
@@ -189,11 +189,7 @@ impl Edit {
                 slot,
                 dot,
                 written: bounds.written,
-                born: if bounds.has_intervals {
-                    born
-                } else {
-                    BEFORE_INTERVALS
-                },
+                born,
                 content,
             }));
         }
@@ -273,13 +269,7 @@ impl ValueChange {
                 return Err(Unfit::TooManyEntries);
             }
         }
-        if !bounds.has_intervals {
-            let lifetime = state.is_live().then(|| Lifetime {
-                renewed: state.requests(),
-                ..Lifetime::new(dot, 0, expires)
-            });
-            state.entries.lifetimes = lifetime.into_iter().collect();
-        } else if !state.is_live() {
+        if !state.is_live() {
             state.drop_running_life(now);
         } else if expires != known.flatten() || self.renews && now > 0 {
             state.state_lifetime(dot, now, expires, known.is_none() && !self.renews);

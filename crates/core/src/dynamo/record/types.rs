@@ -42,8 +42,6 @@ type JsonReader = fn(&str) -> Result<NamedEntries, String>;
 pub struct TypeForm {
     /// The type as answers show it.
     pub name: &'static str,
-    /// The number of the least feature level at which all members can store it.
-    pub level: u8,
     /// Gives the score of the items in one slot. A type that has this is ordered by score, and then by name.
     pub score: Option<fn(&Entries, &[Item]) -> Score>,
     /// Whether a write of this name and content only keeps track of data that is already there. A full key and a full

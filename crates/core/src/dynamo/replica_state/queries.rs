@@ -177,6 +177,11 @@ impl View {
         self.ring.as_ref().map_or(Level::Plain, |ring| ring.level())
     }
 
+    /// See [`Ring::awaits_level`].
+    pub fn awaits_level(&self) -> bool {
+        self.ring.as_ref().is_some_and(|ring| ring.awaits_level())
+    }
+
     /// The cluster's part in a list of sites, if it is one.
     pub fn linking(&self) -> Option<&Linking> {
         self.ring.as_ref()?.membership.linking.as_deref()

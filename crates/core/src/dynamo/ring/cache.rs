@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{Level, PlanError, Ring};
+use super::{PlanError, Ring};
 use super::{Strength, StrongRules};
 use crate::dynamo::sites::SharedPrefixes;
 
@@ -114,8 +114,6 @@ impl Ring {
         let rules = &self.membership.caches;
         if rules.iter().find(|it| it.prefix == prefix) == rule {
             return Err(PlanError::NothingToChange);
-        } else if self.level() < Level::Handover {
-            return Err(PlanError::LevelTooLow);
         } else if rule.is_some_and(|it| it.size.is_some()) && self.is_shared(prefix.as_bytes()) {
             return Err(PlanError::CacheIsShared);
         }
@@ -144,7 +142,7 @@ mod tests {
     use crate::dynamo::sites::SiteChange;
 
     fn with_rules(rules: &[(&str, Option<u64>)]) -> Ring {
-        let first = ring(&["a", "b", "c"]).at_level(Level::Handover);
+        let first = ring(&["a", "b", "c"]);
         rules.iter().fold(first, |ring, (prefix, size)| {
             let change = Change::Cache(cache_rule(prefix, *size));
             let next = plan(Some(&ring), &change).unwrap();
@@ -210,10 +208,8 @@ mod tests {
     }
 
     #[test]
-    fn a_rule_needs_the_feature_level_and_a_free_place() {
+    fn a_rule_needs_a_free_place() {
         let change = Change::Cache(cache_rule("x", Some(1)));
-        let early = ring(&["a"]).at_level(Level::Transactions);
-        assert_eq!(plan(Some(&early), &change), Err(PlanError::LevelTooLow));
         let names = (0..MAX_CACHE_RULES)
             .map(|n| n.to_string())
             .collect::<Vec<_>>();

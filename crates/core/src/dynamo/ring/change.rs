@@ -221,9 +221,9 @@ pub enum PlanError {
     TooManyCacheRules,
     /// Other sites share the prefix of a cache rule.
     CacheIsShared,
-    /// Some member may not know this kind of change.
+    /// As `LacksStrongLevel`. A node of 0.7.0 sends it for a cache rule.
     LevelTooLow,
-    /// Some member may not know strong rules.
+    /// The feature level has not risen to `strong` yet.
     LacksStrongLevel,
     /// The limit of strong rules is reached.
     TooManyStrongRules,
@@ -267,13 +267,9 @@ impl std::fmt::Display for PlanError {
                 "the sites share this prefix, and shared keys are never evicted; use a prefix \
                  that is not shared",
             ),
-            Self::LevelTooLow => f.write_str(
-                "this needs the feature level \"handover\"; upgrade all members, and check the \
-                 level with `quorate status`",
-            ),
-            Self::LacksStrongLevel => f.write_str(
-                "this needs the feature level \"strong\"; upgrade all members, and check the \
-                level with `quorate status`",
+            Self::LevelTooLow | Self::LacksStrongLevel => f.write_str(
+                "this needs the feature level \"strong\", so all members must run this release \
+                 and be reachable; `quorate status` names the missing ones",
             ),
             Self::TooManyStrongRules => {
                 f.write_str("the limit of 64 strong rules is reached; remove one first")

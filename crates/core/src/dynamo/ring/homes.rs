@@ -7,7 +7,7 @@
 //!   later generation than its own. The new stamps are therefore above all earlier ones, also those of a lost home.
 //! - **A site removes a home only when no other site has a rule for its keys** ([`SiteList::leaves_homeless`]).
 
-use super::{Level, PlanError, Ring, Strength};
+use super::{PlanError, Ring, Strength};
 use crate::dynamo::key::fmix64;
 use crate::dynamo::sites::{KeyUse, Linking, SiteList, SiteName, SiteRefusal};
 
@@ -163,7 +163,7 @@ impl Ring {
 
     /// Ends the sharing of keys. This cluster may then be their holder, so it begins above the stamps of other sites.
     pub(super) fn unlink(&mut self) {
-        if self.membership.linking.take().is_some() && self.level() >= Level::Strong {
+        if self.membership.linking.take().is_some() && !self.awaits_level() {
             self.membership.generation = self.membership.generation.saturating_add(1);
         }
     }

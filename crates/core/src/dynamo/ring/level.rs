@@ -6,12 +6,13 @@
 //! node marks its directory before it stores a ring of a higher level, and never installs a lower
 //! one.
 //!
-//! Below `lifetimes`, changes keep the rules and formats of `operations`, because a node of that
-//! level would apply an ended life to new items and remove them.
+//! This program writes only the forms of [`Level::OLDEST_PEER`]. It refuses nodes that read less, and a cluster
+//! whose stored ring is below that level takes no writes until the level has risen.
 
 use serde::{Deserialize, Serialize};
 
-use super::Ring;
+use super::{Change, PlanError, Ring};
+use crate::dynamo::node_id::NodeId;
 
 /// What nodes may store and send. A level includes those before it.
 #[derive(
@@ -39,10 +40,10 @@ impl Level {
     pub const NEWEST: Self = Self::Strong;
 
     /// The level that another node must read at least. Lower ones occur only in stored rings.
-    pub const OLDEST_PEER: Self = Self::Operations;
+    pub const OLDEST_PEER: Self = Self::Strong;
 
     /// What to do with a cluster whose nodes read less than that.
-    pub const WAYS_UP: &str = "upgrade all nodes to 0.3.3 first, one at a time, or stop all nodes \
+    pub const WAYS_UP: &str = "upgrade all nodes to 0.7.0 first, one at a time, or stop all nodes \
         and start them with the new release";
 
     /// Its place among the levels, from 0.
@@ -81,10 +82,37 @@ impl std::fmt::Display for Level {
     }
 }
 
+/// Tells a client why its write was refused while the ring [awaits its level](Ring::awaits_level).
+pub fn awaiting_level(member: &NodeId) -> String {
+    format!(
+        "the cluster takes no writes until its feature level has risen, which needs all members \
+         to run this release and be reachable; it waits for {member}"
+    )
+}
+
 impl Ring {
     /// The level that the members have agreed on.
     pub fn level(&self) -> Level {
         self.membership.level
+    }
+
+    /// Whether the cluster takes no writes until its level has risen. Its data directories may not be marked yet, so
+    /// the release that wrote them must still be able to read them.
+    pub fn awaits_level(&self) -> bool {
+        self.level() < Level::OLDEST_PEER
+    }
+
+    /// Checks that a node may propose this change at the ring's level. Members may change at any level, because a
+    /// lost member holds the level back until it is forgotten.
+    pub fn check_level_for(&self, change: &Change) -> Result<(), PlanError> {
+        let is_newer = matches!(
+            change,
+            Change::Cache(_) | Change::Strong(_) | Change::Link(_)
+        );
+        if is_newer && self.awaits_level() {
+            return Err(PlanError::LacksStrongLevel);
+        }
+        Ok(())
     }
 
     /// The same ring at this level.
@@ -99,7 +127,7 @@ impl Ring {
 mod tests {
     use super::*;
     use crate::dynamo::fixture::{id, join, member, ring};
-    use crate::dynamo::ring::{Change, Member, PlanError, plan};
+    use crate::dynamo::ring::{Member, plan};
 
     #[test]
     fn the_level_rises_once_and_no_change_lowers_it() {

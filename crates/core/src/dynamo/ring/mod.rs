@@ -21,7 +21,7 @@ mod tests;
 pub use cache::{CacheRule, CachedKeys, MAX_CACHE_RULES, SCRIPTS_RECORD};
 pub use change::{Change, Departure, MemberChange, PlanError};
 pub use expiry::{ExpiryRule, MAX_EXPIRY_RULES};
-pub use level::Level;
+pub use level::{Level, awaiting_level};
 pub use membership_state::{Departed, MAX_DEPARTED, MAX_STAGED, MembershipState, UnderWay};
 pub use moves::Pulls;
 pub use outline::{Load, Outline, left_below};

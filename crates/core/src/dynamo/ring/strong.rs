@@ -6,7 +6,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{CacheRule, Level, PlanError, Ring, SCRIPTS_RECORD};
+use super::{CacheRule, PlanError, Ring, SCRIPTS_RECORD};
 
 /// The most strong rules that a ring may hold.
 pub const MAX_STRONG_RULES: usize = 64;
@@ -167,7 +167,6 @@ impl Ring {
             Ok(place) if !is_set => drop(self.membership.strong.prefixes.remove(place)),
             Ok(_) => return Err(PlanError::NothingToChange),
             Err(_) if !is_set => return Err(PlanError::NothingToChange),
-            Err(_) if self.level() < Level::Strong => return Err(PlanError::LacksStrongLevel),
             Err(_) if self.membership.strong.prefixes.len() >= MAX_STRONG_RULES => {
                 return Err(PlanError::TooManyStrongRules);
             }
@@ -321,12 +320,7 @@ mod tests {
     }
 
     #[test]
-    fn a_rule_needs_the_level_and_a_free_place() {
-        let early = ring(&["a"]).at_level(Level::Handover);
-        assert_eq!(
-            plan(Some(&early), &set("x")),
-            Err(PlanError::LacksStrongLevel)
-        );
+    fn a_rule_needs_a_free_place() {
         let rules: Vec<_> = (0..MAX_STRONG_RULES).map(|n| set(&n.to_string())).collect();
         let full = after(&ring(&["a"]), &rules);
         assert_eq!(

@@ -6,7 +6,6 @@ use crate::dynamo::key::Key;
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::quorum::LockRefusal;
 use crate::dynamo::replica_state::View;
-use crate::dynamo::ring::Level;
 
 /// The maximum length of one wait. If the holder's lease has run out meanwhile, the next lock request detects that.
 pub const LONGEST_WAIT: Duration = Duration::from_millis(50);
@@ -40,17 +39,13 @@ pub struct LockWait {
 }
 
 impl LockWait {
-    /// The node at which to wait, which is the first deciding owner that this node `reaches`. It is `None` below the
-    /// level `handover`, since earlier releases do not know the call.
+    /// The node at which to wait, which is the first deciding owner that this node `reaches`.
     pub fn owner<'a>(
         &self,
         view: &'a View,
         reaches: impl Fn(&NodeId) -> bool,
     ) -> Option<&'a NodeId> {
-        let ring = view
-            .ring
-            .as_deref()
-            .filter(|it| it.level() >= Level::Handover)?;
+        let ring = view.ring.as_deref()?;
         let owners = &ring.placement(self.key.hash().partition()).owners;
         ring.deciders(owners).find(|id| reaches(id))
     }

@@ -169,7 +169,7 @@ fn remove(
     state
         .entries
         .remove(is_gone, read.map(|read| &read.entries));
-    let ended = lives.last_expired(at.now).filter(|_| at.has_intervals);
+    let ended = lives.last_expired(at.now);
     state.prune_lifetimes(replaced, ended, dot);
     stamp.max(write.terms.removal_stamp).unwrap_or(0)
 }
@@ -236,7 +236,7 @@ pub fn judge(
         let values = state.siblings.iter().filter(|s| s.body.value().is_some());
         let items = state.entries.items.iter().map(|item| item.dot);
         let mut dots = values.map(|s| s.dot).chain(items);
-        bounds.has_intervals && state.is_live() && dots.any(|dot| replaced.seen.covers(dot))
+        state.is_live() && dots.any(|dot| replaced.seen.covers(dot))
     };
     let needs_value = match write.op.kind() {
         WriteKind::Delete => !shown.is_live() && !removes_expired(),

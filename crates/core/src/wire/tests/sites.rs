@@ -260,7 +260,7 @@ fn home_answers(frozen: &mut Frozen) {
         Failure::Overloaded,
         Failure::NotServing,
         Failure::StorageFull(Applied::No),
-        Failure::MemberTooOld(id("n1")),
+        Failure::AwaitsLevel(id("n1")),
         Failure::SitesLate,
         Failure::Site(SiteRefusal::Copying),
         Failure::Site(SiteRefusal::Closed),

@@ -3,7 +3,7 @@
 use super::read_first::{read_first, reading};
 use super::*;
 use crate::clock::stamp;
-use crate::dynamo::record::{Body, Condition};
+use crate::dynamo::record::Condition;
 use crate::dynamo::ring::Level;
 use crate::dynamo::update::RefusalKind;
 use crate::testing::fake::state;
@@ -11,10 +11,7 @@ use crate::wire::state::{decode_state, encode_state};
 
 /// Three owners, of which `b` is the first.
 fn led_by_b() -> Stage {
-    let stage = Stage::new(&["b", "a", "c"], None);
-    stage.publish(owned_by(&["b", "a", "c"], None).at_level(Level::Plain));
-    stage.past_the_tenth();
-    stage
+    reading(&["b", "a", "c"])
 }
 
 fn without_clock(kind: WriteKind, condition: Condition) -> Write {
@@ -118,25 +115,17 @@ async fn a_change_goes_to_the_next_owner_only_if_it_cannot_have_been_applied() {
 }
 
 #[actix::test]
-async fn below_the_level_bytes_go_in_the_earlier_form_and_the_new_is_refused() {
+async fn a_write_is_refused_without_a_call_while_the_ring_awaits_its_level() {
     pause();
-    let bytes = |length| {
-        let mut write = put();
-        let body = Body::Value(vec![0; length].into());
-        write.operation.op = WriteOp::Put(body.with_media(Some("a/b".into())));
-        write
-    };
     let mut stage = led_by_b();
-    for write in [a_write(WriteKind::Change), bytes(800_000)] {
-        let failed = failure(start(&stage, write).1.await.unwrap());
-        assert_eq!(
-            (failed.code(), failed.applied()),
-            ("member_too_old", Applied::No)
-        );
-    }
-    let _started = start(&stage, bytes(1));
-    let earlier = Body::Value(r#"{"type":"a/b","base64":"AA=="}"#.into());
-    assert_eq!(*stage.decide_write().await.1.write.op.body(), earlier);
+    stage.publish(owned_by(&["b", "a", "c"], None).at_level(Level::Handover));
+    let failed = failure(start(&stage, put()).1.await.unwrap());
+    assert!(matches!(failed, Failure::AwaitsLevel(_)), "{failed:?}");
+    assert_eq!(
+        (failed.code(), failed.applied()),
+        ("not_ready", Applied::No)
+    );
+    stage.assert_quiet();
 }
 
 #[actix::test]

@@ -6,19 +6,18 @@ use super::{Outcome, failure, not_met, put, start};
 use crate::actors::requests::request::{Applied, Failure};
 use crate::actors::view::replica::DecideReply;
 use crate::dynamo::command::Returned;
-use crate::dynamo::fixture::{id, owned_by};
+use crate::dynamo::fixture::id;
 use crate::dynamo::quorum::{Fault, Objection};
 use crate::dynamo::record::{Sibling, State, sync};
-use crate::dynamo::ring::Level;
 use crate::dynamo::update::{RefusalKind, WriteKind, WriteRefusal};
 use crate::dynamo::version::{Clock, Reason, RequestId};
 use crate::testing::fake::{Stage, a_write, applied, has_stopped, held, settle, state};
 use crate::wire::state::{decode_state, encode_state};
 
-/// Owners at a level at which no comparison stands for a read.
+/// Owners that refuse comparisons, so that a read follows.
 pub(super) fn reading(owners: &[&str]) -> Stage {
-    let stage = Stage::new(owners, None);
-    stage.publish(owned_by(owners, None).at_level(Level::Operations));
+    let mut stage = Stage::new(owners, None);
+    stage.refuses_comparisons = true;
     stage.past_the_tenth();
     stage
 }

@@ -45,9 +45,7 @@ fn start_node(names: &[&str], number: usize, others: &PeerHandle) -> DelayedNode
     parts.identity.incarnation = Incarnation(100 + number as u64);
     let run = run_apart((parts, around));
     let mut view = View::without_ring(id(names[number]));
-    view.ring = Some(Arc::new(
-        ring(names).at_level(crate::dynamo::ring::Level::NEWEST),
-    ));
+    view.ring = Some(Arc::new(ring(names)));
     run.publisher.publish(view);
     let (disk, delayed) = (run.behind.clone(), Rc::new(std::cell::Cell::new(0)));
     let counted = delayed.clone();

@@ -14,7 +14,6 @@
 use super::{WriteCommand, WriteEvent, WritePhase, WriteStep};
 use crate::dynamo::coordinator::{Applied, Failure, Knowledge};
 use crate::dynamo::node_id::NodeId;
-use crate::dynamo::ring::Level;
 use crate::dynamo::version::Context;
 
 /// An owner is slow after this many times the delay of a hedge.
@@ -37,7 +36,7 @@ impl<K: Knowledge> WriteStep<'_, K> {
         let (write, node) = (&mut *self.write, self.node);
         let ring = write.view.ring_to_serve()?;
         let placement = ring.placement(write.operation.key.hash().partition());
-        let is_at_rest = ring.level() >= Level::Lifetimes && placement.incoming.is_none();
+        let is_at_rest = placement.incoming.is_none();
         if !is_at_rest || !write.operation.may_compare() || node.cluster_time().is_none() {
             return None;
         }

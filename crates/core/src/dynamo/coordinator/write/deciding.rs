@@ -18,7 +18,6 @@ use crate::dynamo::coordinator::{Applied, Failure, Knowledge};
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::quorum::{Acks, Decision, Fault};
 use crate::dynamo::record::{State, TimeAndLimits};
-use crate::dynamo::ring::Level;
 use crate::dynamo::update::{DecideRequest, PriorRead, RefusalKind, WriteRefusal, judge};
 use crate::dynamo::version::Reason;
 
@@ -208,7 +207,6 @@ impl<K: Knowledge> WriteStep<'_, K> {
         let now = found.state.has_expiry().then(|| self.node.cluster_time());
         let bounds = TimeAndLimits {
             now: now.flatten().unwrap_or(0),
-            has_intervals: self.write.view.level() >= Level::Lifetimes,
             ..TimeAndLimits::NONE
         };
         judge(&found.state, write, bounds.after(&found.state)).err()

@@ -8,7 +8,7 @@ use crate::dynamo::key::Key;
 use crate::dynamo::quorum::Acks;
 use crate::dynamo::record::Condition;
 use crate::dynamo::record::{Body, State, tag_of};
-use crate::dynamo::ring::{Level, Ring};
+use crate::dynamo::ring::Ring;
 use crate::dynamo::update::AppliedWrite;
 use crate::dynamo::update::{
     DecideRequest, IntentStep, LockCall, LockHolder, LockStep, PriorRead, RefusalKind, WriteKind,
@@ -119,19 +119,9 @@ impl WriteOperation {
         expiry.filter(|expiry| *expiry < u64::MAX)
     }
 
-    /// Whether it is decided by a time, or by commands that an earlier release may have to run.
+    /// Whether it is decided by a time.
     pub(in crate::dynamo::coordinator) fn needs_time(&self, ring: &Ring) -> bool {
         self.expiry(ring, 0).is_some()
-            || ring.level() < Level::Lifetimes
-                && self.op.commands().iter().any(KeyCommand::has_time)
-    }
-
-    /// Makes its commands read whole values, since earlier releases know no other read.
-    pub(super) fn widen_reads(&mut self) {
-        if let WriteOp::Commands(commands) = &mut self.op {
-            let reads = commands.iter_mut().filter(|command| command.is_read());
-            reads.for_each(|read| *read = KeyCommand::Read);
-        }
     }
 
     /// Turns the lifetime into a moment. Returns `now` if the deciding owner may count it anew.
@@ -171,23 +161,6 @@ impl WriteOperation {
     /// Whether it can be decided on an excerpt of a large record. A tag stands for all entries.
     pub(in crate::dynamo::coordinator) fn takes_excerpt(&self) -> bool {
         self.accepts_excerpt && self.condition == Condition::Any
-    }
-
-    /// The least feature level at which members can take part in it.
-    pub(super) fn level(&self) -> Level {
-        let edits = self.op.change().into_iter().flat_map(|change| &change.edit);
-        let of_edits = edits.map(|edit| Level::up_to(edit.of.form().level));
-        let of_commands = self.op.commands().iter().map(KeyCommand::level);
-        let least = if self.lock.is_some() {
-            Level::Transactions
-        } else if self.key.is_long() {
-            Level::Lifetimes
-        } else if self.op.kind() == WriteKind::Change || self.op.body().media().is_some() {
-            Level::Operations
-        } else {
-            Level::Plain
-        };
-        of_edits.chain(of_commands).fold(least, Level::max)
     }
 
     pub(super) fn is_remembered(&self) -> bool {

@@ -62,6 +62,7 @@ impl LifecycleMachine {
 
     /// Whether this node should propose a ring that differs only in its epoch. After a rollback, its vote is intact again
     /// after two new epochs. Without them, the loss of one other member could leave no majority, even months later.
+    /// Below the newest level, the same proposal would raise the level.
     fn may_regain_vote(&self, ring: &Ring) -> bool {
         let is_due = match self.vote {
             OwnVote::Intact => false,

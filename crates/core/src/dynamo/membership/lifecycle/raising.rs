@@ -54,7 +54,9 @@ impl LifecycleMachine {
     /// The level of a cluster that these nodes found.
     pub(super) fn first_level(&self, founders: &[Member]) -> Level {
         let read = founders.iter().map(|member| self.report_of(member).reads);
-        read.min().map_or(Level::NEWEST, Level::up_to)
+        // A founder may not have greeted since this node's start, but it cannot promise if it reads less.
+        let least = read.min().map_or(Level::NEWEST, Level::up_to);
+        least.max(Level::OLDEST_PEER)
     }
 
     /// Notes a greeting, also one that will be refused because its sender has left.

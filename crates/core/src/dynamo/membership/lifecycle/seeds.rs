@@ -60,7 +60,7 @@ impl fmt::Display for SeedOutcome {
                 return write!(
                     f,
                     "refuses this node: the releases cannot work together; compare quorate \
-                     --version on both nodes. From 0.1.0 or 0.2.0, {}",
+                     --version on both nodes. From a release before 0.7.0, {}",
                     Level::WAYS_UP
                 );
             }

@@ -99,6 +99,7 @@ enum Phase {
 impl Proposer {
     /// A proposer of this change to this ring.
     pub fn new(ring: Arc<Ring>, ballot: Ballot, change: Change) -> Result<Self, PlanError> {
+        ring.check_level_for(&change)?;
         let next = plan(Some(&ring), &change)?;
         let hash = next.hash();
         Ok(Self {
@@ -308,6 +309,7 @@ fn rank(loss: &Loss) -> (u8, Option<&Ballot>) {
 mod tests {
     use super::*;
     use crate::dynamo::fixture::{id, join, ring};
+    use crate::dynamo::ring::Level;
 
     fn ballot(round: u64, proposer: &str) -> Ballot {
         Ballot {
@@ -324,6 +326,15 @@ mod tests {
     fn promised(hash: RingHash) -> PredictReply {
         let accepted = None;
         PredictReply::Promised { hash, accepted }
+    }
+
+    #[test]
+    fn a_ring_that_awaits_its_level_takes_changes_of_members_but_no_newer_rule() {
+        let early = Arc::new(ring(&["n1"]).at_level(Level::Handover));
+        let refusal = |change| Proposer::new(early.clone(), ballot(2, "n1"), change).err();
+        let strong = Change::Strong("x".into());
+        assert_eq!(refusal(strong), Some(PlanError::LacksStrongLevel));
+        assert_eq!(refusal(join("n2")), None);
     }
 
     #[test]

@@ -5,7 +5,6 @@ use crate::dynamo::record::{Entries, FieldValue};
 
 pub(super) const FORM: TypeForm = TypeForm {
     name: "counter",
-    level: 1,
     score: None,
     is_upkeep: |_, _| false,
     write_json,

@@ -16,7 +16,6 @@ use crate::text::{hex_digits, hex_number, write_all};
 
 pub(super) const FORM: TypeForm = TypeForm {
     name: "list",
-    level: 5,
     score: Some(|_, items| score_of(taken_until(items))),
     is_upkeep: |_, content| content.first() == Some(&TAKEN),
     write_json,

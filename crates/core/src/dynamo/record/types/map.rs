@@ -6,7 +6,6 @@ use crate::text::{write_all, write_text};
 
 pub(super) const FORM: TypeForm = TypeForm {
     name: "map",
-    level: 1,
     score: None,
     is_upkeep: |_, _| false,
     write_json,

@@ -6,7 +6,6 @@ use crate::text::{write_all, write_text};
 
 pub(super) const FORM: TypeForm = TypeForm {
     name: "sorted_set",
-    level: 2,
     score: Some(Entries::score_in),
     is_upkeep: |_, _| false,
     write_json,

@@ -27,7 +27,6 @@ use crate::text::{hex, hex_bytes, hex_number, name_of, stored_name};
 
 pub(super) const FORM: TypeForm = TypeForm {
     name: "stream",
-    level: 5,
     score: Some(|_, _| Score::default()),
     is_upkeep: |name, _| !name.starts_with(ENTRIES.as_bytes()),
     write_json,

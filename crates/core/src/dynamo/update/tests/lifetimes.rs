@@ -287,13 +287,13 @@ fn a_record_from_before_intervals_ends_as_it_did_and_then_follows_the_new_rules(
     let mut owner = node(1);
     // Such an item ends with its lifetime even if a wrong clock has stamped it later.
     let before = TimeAndLimits {
-        has_intervals: false,
         written: 500,
         ..at(1)
     };
     owner
         .write_beside(&change(0, until(10, set("user", "1"))), before)
         .unwrap();
+    owner.forget_intervals();
     assert_eq!([9, 10].map(|now| shown(&owner.state, now).len()), [1, 0]);
     assert_eq!(
         expiry_times(&owner, &fallback(5, set("seen", "1")), 5),
@@ -302,14 +302,6 @@ fn a_record_from_before_intervals_ends_as_it_did_and_then_follows_the_new_rules(
     assert_eq!(
         merged(&owner, &fallback(10, set("seen", "1")), 10),
         [r#"{"seen":1}"#]
-    );
-    let removal = owner.state.removal_of_expired(20, 7).unwrap();
-    owner
-        .write_beside(&removal, TimeAndLimits { now: 20, ..before })
-        .unwrap();
-    assert!(
-        owner.state.entries.is_empty(),
-        "0.3.3 would end new items with that life"
     );
 }
 

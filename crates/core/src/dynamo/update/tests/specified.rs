@@ -139,10 +139,6 @@ fn draw(dice: &mut Dice, fields: usize, history: &[Done], known: &BTreeSet<usize
 /// Every second one is from before lifetimes were intervals; only there is the expiry specified.
 fn play(seed: u64, fields: usize, is_exact: bool) -> Vec<State> {
     let has_intervals = seed.is_multiple_of(2);
-    let bounds = TimeAndLimits {
-        has_intervals,
-        ..TimeAndLimits::NONE
-    };
     let compared =
         |reading: Reading| reading.map(|(all, expiry)| (all, (!has_intervals).then_some(expiry)));
     let (mut dice, mut history) = (Dice(seed), Vec::new());
@@ -164,8 +160,14 @@ fn play(seed: u64, fields: usize, is_exact: bool) -> Vec<State> {
                     continue;
                 };
                 replica
-                    .write_beside(&write_of(&done, history.len(), &replica.state), bounds)
+                    .write_beside(
+                        &write_of(&done, history.len(), &replica.state),
+                        TimeAndLimits::NONE,
+                    )
                     .unwrap();
+                if !has_intervals && done.kind != Kind::Delete {
+                    replica.forget_intervals();
+                }
                 known.insert(history.len());
                 history.push(done);
             }

@@ -124,12 +124,8 @@ fn an_older_node_holds_the_level_back_while_it_is_staged_or_hands_over_its_hints
 }
 
 #[test]
-fn a_cluster_is_founded_at_the_level_that_all_founders_read() {
-    for (third, level) in [
-        (NEW, Level::NEWEST),
-        (PREVIOUS, Level::Handover),
-        (OLD, Level::Plain),
-    ] {
+fn a_cluster_is_founded_at_a_level_that_takes_writes() {
+    for (third, level) in [(NEW, Level::NEWEST), (OLD, Level::OLDEST_PEER)] {
         let effects = Upgraded::under(None).hears(&[("n2", NEW), ("n3", third)]);
         let [Effect::KeepFounding(founding)] = effects.as_slice() else {
             panic!("{effects:?}")
