@@ -136,7 +136,7 @@ def quorate(*words: str) -> None:
 def compare(what: str, run: Callable[[int], float], rounds: int) -> bool:
     """Runs with both sizes in turn, and compares the medians."""
     pairs = [[run(size) for size in SIZES] for _ in range(rounds)]
-    small, large = (statistics.median(times) for times in zip(*pairs))
+    small, large = (statistics.median(times) for times in zip(*pairs, strict=True))
     verdict = "" if large <= BOUND * small else "  missed"
     print(f"{what:60} {small:7.2f} {large:7.2f} ms {large / small:6.1f}{verdict}", flush=True)
     return not verdict

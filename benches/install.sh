@@ -5,7 +5,7 @@ set -eu
 cd "$(dirname "$0")/.."
 tests/tools.sh etcd redis-server
 tools=$(realpath target/tools)
-command -v go >/dev/null || { echo "the client of etcd needs Go 1.26: see https://go.dev/doc/install" >&2 && exit 1; }
+command -v go >/dev/null || { echo "the client of etcd needs Go 1.27: see https://go.dev/doc/install" >&2 && exit 1; }
 GOBIN=$tools/bin go -C benches/etcd_client install -buildvcs=false
 [ ! -x "$tools/bin/valkey-server" ] || exit 0
 

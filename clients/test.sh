@@ -5,12 +5,9 @@ set -eu
 [ $# = 2 ] || { echo "Usage: $0 BINARY CACHE" >&2; exit 2; }
 [ -f "$1" ] && [ -x "$1" ] || { echo "$1 is not a program" >&2; exit 2; }
 
-missing=
-command -v node >/dev/null || missing="$missing nodejs"
-command -v npm >/dev/null || missing="$missing npm"
-python3 -c 'import ensurepip' 2>/dev/null || missing="$missing python3-venv"
-[ -x "${CHROMIUM:-/usr/bin/chromium}" ] || missing="$missing chromium"
-[ -z "$missing" ] || { echo "Debian packages are missing: apt install$missing" >&2; exit 2; }
+for program in node npm python3 "${CHROMIUM:-/usr/bin/chromium}"; do
+  command -v "$program" >/dev/null || { echo "$program is missing: make test-clients installs it" >&2; exit 2; }
+done
 
 mkdir -p "$2"
 QUORATE=$(realpath "$1") cache=$(realpath "$2") TMPDIR=$(mktemp -d)

@@ -27,7 +27,7 @@ NOISE = base64.b64encode(random.Random(1).randbytes(12 * MIB))
 PORTS = iter(random.sample(range(20000, 30000), 1000))
 
 missed: list[str] = []
-processes: list["subprocess.Popen[bytes]"] = []
+processes: list[subprocess.Popen[bytes]] = []
 
 
 def say(text: str) -> None:

@@ -1,7 +1,5 @@
 """Keeps a file current with the keys of a prefix, as confd does for etcd and Consul."""
 
-from __future__ import annotations
-
 import argparse
 import json
 import logging

@@ -10,16 +10,17 @@ set -eu
 [ $# -ge 2 ] || { echo "Usage: $0 BINARY CACHE [ARGUMENTS OF PYTEST]" >&2; exit 2; }
 [ -f "$1" ] && [ -x "$1" ] || { echo "$1 is not a program" >&2; exit 2; }
 
+for program in node npm python3 javac mvn; do
+  command -v $program >/dev/null || { echo "$program is missing: make test-clients installs it" >&2; exit 2; }
+done
 missing=
-for it in node:nodejs npm:npm php:php-cli redis-server:redis-server redis-cli:redis-tools sidekiq:ruby-sidekiq \
-  javac:openjdk-17-jdk-headless mvn:maven haproxy:haproxy; do
+for it in php:php-cli redis-server:redis-server redis-cli:redis-tools sidekiq:ruby-sidekiq haproxy:haproxy; do
   command -v "${it%%:*}" >/dev/null || missing="$missing ${it##*:}"
 done
 php -m 2>/dev/null | grep -qx redis || missing="$missing php-redis"
 for it in Cache:cache Redis:redis; do
   php -r "require 'Illuminate/${it%%:*}/autoload.php';" >/dev/null 2>&1 || missing="$missing php-illuminate-${it##*:}"
 done
-python3 -c 'import ensurepip' 2>/dev/null || missing="$missing python3-venv"
 [ -z "$missing" ] || { echo "Debian packages are missing: apt install$missing" >&2; exit 2; }
 
 mkdir -p "$2"

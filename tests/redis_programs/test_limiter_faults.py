@@ -50,7 +50,7 @@ class Load:
             try:
                 self.at[node][name](str(user))
                 self.decided[node, name] += 1
-            except (UndecidedError, redis.RedisError, TimeoutError):
+            except UndecidedError, redis.RedisError, TimeoutError:
                 self.stopped.wait(RETRY_SECONDS)
 
     def wait_for_progress(self, *nodes: int) -> None:

@@ -1,7 +1,5 @@
 """Calls that the type annotations refuse, from programs that do not check them."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Counters, sets and maps, which the nodes change and merge."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Callable

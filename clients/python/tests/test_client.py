@@ -1,11 +1,9 @@
 """Each call, against a cluster that works."""
 
-from __future__ import annotations
-
 import asyncio
 import subprocess
 import sys
-from datetime import datetime, timedelta, timezone
+from datetime import UTC, datetime, timedelta
 from typing import Any
 
 import httpx
@@ -167,7 +165,7 @@ def test_a_value_expires(client: Client, ttl: float) -> None:
     client.put("expiring", 1, ttl=ttl)
     (expires,) = client.read("expiring").expires
     assert expires
-    assert timedelta(seconds=90) < expires - datetime.now(timezone.utc) < timedelta(seconds=110)
+    assert timedelta(seconds=90) < expires - datetime.now(UTC) < timedelta(seconds=110)
 
 
 @pytest.mark.parametrize("merge", [None, max])
@@ -216,7 +214,7 @@ def test_an_update_keeps_the_expiry_on_a_node_that_takes_only_a_ttl(
 
 def seconds_left(client: Client, key: str) -> float | None:
     (end,) = client.read(key).expires
-    return (end - datetime.now(timezone.utc)).total_seconds() if end else None
+    return (end - datetime.now(UTC)).total_seconds() if end else None
 
 
 def test_lists_go_on_over_all_pages(cluster: Cluster, client: Client) -> None:

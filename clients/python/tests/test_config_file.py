@@ -1,7 +1,5 @@
 """The example that keeps a file current."""
 
-from __future__ import annotations
-
 import os
 import re
 import shlex

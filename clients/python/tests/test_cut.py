@@ -1,7 +1,5 @@
 """Sessions and the cache while the network between two nodes is cut."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 from collections.abc import Iterator

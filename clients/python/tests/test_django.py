@@ -1,7 +1,5 @@
 """The cache of Django."""
 
-from __future__ import annotations
-
 import asyncio
 import hashlib
 import socket

@@ -1,7 +1,5 @@
 """Sorted sets, and single entries of sets, maps and sorted sets."""
 
-from __future__ import annotations
-
 import asyncio
 from math import inf, nan
 from typing import Any

@@ -1,7 +1,5 @@
 """Nodes that die, hang or are busy, and answers that get lost."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import os

@@ -1,12 +1,10 @@
 """Sessions of Flask."""
 
-from __future__ import annotations
-
 import hashlib
 import time
 import uuid
 from collections.abc import Callable, Iterator
-from datetime import datetime, timezone
+from datetime import UTC, datetime
 from functools import partial
 from typing import Any
 
@@ -120,7 +118,7 @@ def test_a_browser_keeps_its_session_until_it_logs_out(site: Site) -> None:
 
 
 def test_fields_come_back_as_they_were_set(site: Site) -> None:
-    moment = datetime(2030, 1, 2, tzinfo=timezone.utc)
+    moment = datetime(2030, 1, 2, tzinfo=UTC)
     fields = {"at": moment, "value": (1, b"\xff"), "created": None, "": uuid.uuid4(), ".ä": {" t": float("inf")}}
     cookie = site.login(**fields)
     assert site.fields(cookie) == {"user": "ada", **fields}

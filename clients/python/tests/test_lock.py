@@ -1,7 +1,5 @@
 """Strong keys: locks, and keys beyond the ordinary limits."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Callable, Iterator

@@ -1,7 +1,5 @@
 """Calls for many keys."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import pickle
@@ -43,7 +41,7 @@ def test_values_are_the_same_as_with_single_calls(any_cluster: Cluster) -> None:
 
 
 def test_pairs_are_written_like_a_mapping(client: Client) -> None:
-    client.put_many(zip(["pair/a", "pair/b", "pair/a"], [1, 2, 3]))
+    client.put_many(zip(["pair/a", "pair/b", "pair/a"], [1, 2, 3], strict=True))
     assert client.get_many(["pair/a", "pair/b"]) == {"pair/a": 3, "pair/b": 2}
     wrong: Any = ["ab"]
     with pytest.raises(TypeError, match="pairs of a key and a value"):

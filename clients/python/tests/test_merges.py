@@ -1,7 +1,5 @@
 """Whatever the order in which clients merge, and however often, they get the same value."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable
 from typing import Any

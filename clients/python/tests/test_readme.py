@@ -1,7 +1,5 @@
 """The examples of the README do what their comments say."""
 
-from __future__ import annotations
-
 import contextlib
 import io
 import re
@@ -17,7 +15,7 @@ def test_examples(cluster: Cluster, secure: Cluster, monkeypatch: pytest.MonkeyP
     monkeypatch.chdir(secure.directory / "secure")
     cluster.make_strong("lock/")
     code = "\n".join(re.findall(r"```python\n(.*?)```", README, re.DOTALL))
-    for port, plain, with_tls in zip((8080, 8090, 8100), cluster.endpoints, secure.endpoints):
+    for port, plain, with_tls in zip((8080, 8090, 8100), cluster.endpoints, secure.endpoints, strict=True):
         code = code.replace(f"https://127.0.0.1:{port}", with_tls)
         code = code.replace(f"127.0.0.1:{port}", plain.removeprefix("http://"))
     expected = re.findall(r"print\(.*\)  # (.*)", code)

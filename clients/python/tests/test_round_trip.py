@@ -3,8 +3,6 @@
 The environment variable SEED chooses other values.
 """
 
-from __future__ import annotations
-
 import base64
 import json
 import os
@@ -21,6 +19,7 @@ import pytest
 from conftest import Cluster
 
 from quorate import Blob, Client, Conflict, ExactNumber
+from quorate._key_space import common_prefix
 
 SEED = int(os.environ.get("SEED", "1"))
 TYPESCRIPT = Path(__file__).parents[2] / "typescript"
@@ -77,7 +76,11 @@ def json_text(rng: random.Random, depth: int) -> str:
     parts = [json_text(rng, rng.randrange(depth)) for _ in range(rng.randrange(5))]
     if rng.random() < 0.5:
         return f"[{', '.join(parts)}]"
-    return "{" + ",".join(f"{json.dumps(name)} :{part}" for name, part in zip(rng.sample(WORDS, 4), parts)) + "}"
+    return (
+        "{"
+        + ",".join(f"{json.dumps(name)} :{part}" for name, part in zip(rng.sample(WORDS, 4), parts, strict=False))
+        + "}"
+    )
 
 
 def generated(rng: random.Random) -> list[Value]:
@@ -152,17 +155,17 @@ class Ways:
         return {key: Value(answer.headers["content-type"], answer.content) for key, answer in answers.items()}
 
     def out_list(self, keys: list[str]) -> Values:
-        page = self.http.get("/v1/", params={"prefix": os.path.commonprefix(keys), "values": "true"}).text
+        page = self.http.get("/v1/", params={"prefix": common_prefix(keys), "values": "true"}).text
         return {key: value_in(page[page.index(f'{{"key":"{key}",') :]) for key in keys}
 
     def out_export(self, keys: list[str]) -> Values:
-        exported = self.command("export", os.path.commonprefix(keys)).split("\n")[:-1]
+        exported = self.command("export", common_prefix(keys)).split("\n")[:-1]
         return {json.loads(line)["key"]: value_in(line) for line in exported}
 
     def out_export_and_import(self, keys: list[str]) -> Values:
-        exported = self.command("export", os.path.commonprefix(keys))
+        exported = self.command("export", common_prefix(keys))
         self.command("import", "-", given=exported.replace('{"key":"', '{"key":"copy/'))
-        return dict(zip(keys, self.out_kv([f"copy/{key}" for key in keys]).values()))
+        return dict(zip(keys, self.out_kv([f"copy/{key}" for key in keys]).values(), strict=True))
 
     def out_get_command(self, keys: list[str]) -> Values:
         return {key: of_stored(self.command("get", key).removesuffix("\n")) for key in keys}
@@ -171,7 +174,7 @@ class Ways:
         return {key: of_python(self.client.get(key)) for key in keys}
 
     def out_python_records(self, keys: list[str]) -> Values:
-        return {str(one.key): of_python(*one.values) for one in self.client.records(os.path.commonprefix(keys))}
+        return {str(one.key): of_python(*one.values) for one in self.client.records(common_prefix(keys))}
 
     def out_python_conflict(self, keys: list[str]) -> Values:
         found = {}
@@ -184,17 +187,17 @@ class Ways:
     def out_python_copy(self, keys: list[str]) -> Values:
         for key in keys:
             self.client.put(f"python/{key}", self.client.get(key))
-        return dict(zip(keys, self.out_kv([f"python/{key}" for key in keys]).values()))
+        return dict(zip(keys, self.out_kv([f"python/{key}" for key in keys]).values(), strict=True))
 
     def out_typescript_get(self, keys: list[str]) -> Values:
         return self.typescript("get", keys)
 
     def out_typescript_records(self, keys: list[str]) -> Values:
-        return self.typescript("records", os.path.commonprefix(keys))
+        return self.typescript("records", common_prefix(keys))
 
     def out_typescript_copy(self, keys: list[str]) -> Values:
         self.typescript("copy", keys)
-        return dict(zip(keys, self.out_kv([f"typescript/{key}" for key in keys]).values()))
+        return dict(zip(keys, self.out_kv([f"typescript/{key}" for key in keys]).values(), strict=True))
 
 
 def lines(values: Values) -> str:

@@ -1,7 +1,5 @@
 """Tokens and TLS."""
 
-from __future__ import annotations
-
 import asyncio
 import hashlib
 import ssl

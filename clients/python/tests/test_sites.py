@@ -1,7 +1,5 @@
 """Writes that wait for another site."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterator
 

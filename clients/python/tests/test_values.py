@@ -1,7 +1,5 @@
 """A value comes back as it was written, or the write is refused."""
 
-from __future__ import annotations
-
 import json
 import pickle
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Waiting for a key, watches and mirrors."""
 
-from __future__ import annotations
-
 import asyncio
 import hashlib
 import json

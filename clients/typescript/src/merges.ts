@@ -189,7 +189,7 @@ export function mergeOf<V>(merge: Merge<V> | MergeFunction<V>): Merge<V> {
   );
 }
 
-/** Unique, not secret. Browsers have `crypto.randomUUID` on HTTPS pages only, and Node.js 18 has no global `crypto`. */
+/** Unique, not secret. Browsers have `crypto.randomUUID` on HTTPS pages only. */
 export function randomId(): string {
   return (Math.random() * 2 ** 52).toString(36);
 }

@@ -1,17 +1,15 @@
 """What a call returns and raises, and how it is read from an HTTP answer."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from datetime import datetime
-from typing import Any, Literal, NamedTuple, Union
+from typing import Any, Literal, NamedTuple
 from urllib.parse import unquote_to_bytes
 
 import httpx
 
 from ._values import decode, from_json, from_stored
 
-Key = Union[str, bytes]
+type Key = str | bytes
 """Text, or bytes that are not UTF-8."""
 
 Outcome = Literal["not_applied", "unknown"]
@@ -121,7 +119,9 @@ def listed(key: Key, fields: dict[str, Any], etag: str = "") -> Record:
     """The record that is written as JSON with these fields."""
     shown = fields.get("value", [])
     types = fields.get("types", [fields.get("type")] * len(shown))
-    values = [value if kind else from_stored(value) for value, kind in zip(shown, types)]  # a map is never bytes
+    values = [
+        value if kind else from_stored(value) for value, kind in zip(shown, types, strict=False)
+    ]  # a map is never bytes
     expires = [_time(text) for text in fields.get("expires", [None] * len(values))]
     is_huge = fields.get("huge", False)
     etag = etag or (UnknownTag() if values or is_huge else "")

@@ -4,8 +4,6 @@ The methods of `Call` are generators. They yield a request to send, or a number 
 result. `_client.py` runs them, with and without asyncio.
 """
 
-from __future__ import annotations
-
 import contextlib
 import math
 import time
@@ -13,7 +11,7 @@ import uuid
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass
 from datetime import datetime, timedelta
-from typing import Any, Generic, TypeVar, Union, cast
+from typing import Any, cast
 from urllib.parse import quote
 
 import httpx
@@ -25,10 +23,7 @@ from ._nodes import Exchange, Node, Nodes, Options, Steps
 from ._values import JSON, Blob, encode, from_json, to_json, to_stored
 from .merges import Merge, MergeLike, ShapeError, merge_of
 
-T = TypeVar("T")
-V = TypeVar("V")
-
-Duration = Union[float, timedelta]
+type Duration = float | timedelta
 """A number stands for seconds."""
 
 LONGEST_WAIT = 20
@@ -45,7 +40,7 @@ _CALLS = {
 
 
 @dataclass
-class Page(Generic[T]):
+class Page[T]:
     """Part of a list, and the call that gets the next part."""
 
     items: list[T]
@@ -154,7 +149,7 @@ class Call:
         answer = yield from self._send("DELETE", key, _conditions(clock, if_match))
         return bool(answer.status_code != 404)
 
-    def update(
+    def update[V](
         self, key: Key, change: Callable[[V], V], merge: MergeLike[V] | None = None, *, ttl: Duration | None = None
     ) -> Steps[V]:
         """Replace the value of a key by `change(value)`, and return the new value.
@@ -415,7 +410,7 @@ class Call:
         """Iterate over the records whose keys begin with `prefix`."""
         return self._list(prefix, "&values=true", lambda item: _answers.listed(_answers.listed_key(item["key"]), item))
 
-    def _list(self, prefix: Key, more: str, read: Callable[[dict[str, Any]], T], after: str = "") -> Steps[Page[T]]:
+    def _list[T](self, prefix: Key, more: str, read: Callable[[dict[str, Any]], T], after: str = "") -> Steps[Page[T]]:
         self._ends = time.monotonic() + self._options.deadline  # each page has its own
         answer = yield from self._send("GET", None, query=f"prefix={quote(prefix, safe='')}{after}{more}")
         page = from_json(answer.content)
@@ -528,11 +523,11 @@ def _sent(value: Any) -> object:
     return encode(value, None) if isinstance(value, bytes) else to_json(value, sort=True)
 
 
-def _changed(change: Callable[[V], V], value: V) -> V:
+def _changed[V](change: Callable[[V], V], value: V) -> V:
     """The changed value. Changed bytes keep their content type."""
     new = change(value)
     if new is None:
         raise TypeError("the `change` function returned None: it must return the new value")
-    if isinstance(value, Blob) and type(new) is bytes:
+    if isinstance(value, Blob) and isinstance(new, bytes) and not isinstance(new, Blob):
         return cast(V, Blob(new, value.content_type))
     return new

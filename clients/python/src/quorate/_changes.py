@@ -1,7 +1,5 @@
 """The bodies of requests that change a counter, a set, a map or a sorted set."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterable, Mapping
 from typing import Any

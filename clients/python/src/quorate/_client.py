@@ -1,7 +1,5 @@
 """The two clients. They run the calls of `_calls.py`."""
 
-from __future__ import annotations
-
 import asyncio
 import copy
 import functools
@@ -11,7 +9,7 @@ import ssl
 import time
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Coroutine, Iterable, Iterator
 from dataclasses import replace
-from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
+from typing import Any, Concatenate, NamedTuple, Self
 
 import httpx
 
@@ -21,13 +19,6 @@ from ._lock import AsyncLock, Claim, Lock
 from ._mirror import AsyncMirror, Mirror
 from ._nodes import Nodes, Options, Steps
 from ._watch import Event, Watch, Watcher, watch_async
-
-if TYPE_CHECKING:
-    from typing_extensions import Concatenate, ParamSpec, Self
-
-    P = ParamSpec("P")
-
-T = TypeVar("T")
 
 CONNECTIONS = 10
 """What a client opens at most. More make it slower: for each request `httpx` looks at all of them."""
@@ -97,7 +88,7 @@ class _Settings:
         return other
 
 
-def _like(call: Callable[..., Any]) -> Callable[[T], T]:
+def _like[T](call: Callable[..., Any]) -> Callable[[T], T]:
     """Give a method the name, the documentation and the parameters of a call."""
 
     def decorate(method: T) -> T:
@@ -107,7 +98,7 @@ def _like(call: Callable[..., Any]) -> Callable[[T], T]:
     return decorate
 
 
-def _now(call: Callable[Concatenate[Call, P], Steps[T]]) -> Callable[Concatenate[Client, P], T]:
+def _now[**P, T](call: Callable[Concatenate[Call, P], Steps[T]]) -> Callable[Concatenate[Client, P], T]:
     """Make a method of `Client` from a call."""
 
     @_like(call)
@@ -117,7 +108,7 @@ def _now(call: Callable[Concatenate[Call, P], Steps[T]]) -> Callable[Concatenate
     return method
 
 
-def _pages(
+def _pages[**P, T](
     call: Callable[Concatenate[Call, P], Steps[Page[T]]],
 ) -> Callable[Concatenate[Client, P], Iterator[T]]:
     """Make a method of `Client` that iterates from a call that lists."""
@@ -199,12 +190,12 @@ class Client(_Settings):
     def _transport(self) -> httpx.HTTPTransport:
         return httpx.HTTPTransport(verify=self._tls, limits=LIMITS, trust_env=False)
 
-    def _run(self, steps: Steps[T]) -> T:
+    def _run[T](self, steps: Steps[T]) -> T:
         if self._process != os.getpid():  # a fork must not use the connections of its parent
             self._connect()
         return self._run_on(self._http, steps)
 
-    def _run_on(self, http: httpx.HTTPTransport, steps: Steps[T]) -> T:
+    def _run_on[T](self, http: httpx.HTTPTransport, steps: Steps[T]) -> T:
         answer = None
         try:
             step = next(steps)
@@ -223,7 +214,7 @@ class Client(_Settings):
             return end.value  # type: ignore[no-any-return]
 
 
-def _later(
+def _later[**P, T](
     call: Callable[Concatenate[Call, P], Steps[T]],
 ) -> Callable[Concatenate[AsyncClient, P], Coroutine[Any, Any, T]]:
     """Make a method of `AsyncClient` from a call."""
@@ -235,7 +226,7 @@ def _later(
     return method
 
 
-def _later_pages(
+def _later_pages[**P, T](
     call: Callable[Concatenate[Call, P], Steps[Page[T]]],
 ) -> Callable[Concatenate[AsyncClient, P], AsyncIterator[T]]:
     """Make a method of `AsyncClient` that iterates from a call that lists."""
@@ -258,11 +249,11 @@ class _Pool(NamedTuple):
     http: httpx.AsyncHTTPTransport
     slots: asyncio.Semaphore
     """One for each connection."""
-    life: AsyncGenerator[None, None]
+    life: AsyncGenerator[None]
     """Closing it closes the connections."""
 
 
-async def _close_with_loop(http: httpx.AsyncHTTPTransport) -> AsyncGenerator[None, None]:
+async def _close_with_loop(http: httpx.AsyncHTTPTransport) -> AsyncGenerator[None]:
     """Close connections while their loop still runs: `asyncio.run` closes all started generators before it ends."""
     try:
         yield
@@ -302,7 +293,7 @@ class AsyncClient(_Settings):
         async with self._transport() as http:  # in the pool, waits would hold up the other calls
             return await self._run_on(http, self._call().wait(key, etag, timeout=timeout))
 
-    def watch(self, prefix: Key = "") -> AsyncGenerator[Event, None]:
+    def watch(self, prefix: Key = "") -> AsyncGenerator[Event]:
         """Iterate over the keys that begin with `prefix`, and then over their changes. See `Event`."""
         return watch_async(self._watcher(prefix), self._transport())
 
@@ -346,12 +337,12 @@ class AsyncClient(_Settings):
             await self._pools[loop].life.asend(None)
         return self._pools[loop]
 
-    async def _run(self, steps: Steps[T]) -> T:
+    async def _run[T](self, steps: Steps[T]) -> T:
         pool = await self._pool()
         async with pool.slots:
             return await self._run_on(pool.http, steps)
 
-    async def _run_on(self, http: httpx.AsyncHTTPTransport, steps: Steps[T]) -> T:
+    async def _run_on[T](self, http: httpx.AsyncHTTPTransport, steps: Steps[T]) -> T:
         answer = None
         try:
             step = next(steps)

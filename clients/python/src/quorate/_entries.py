@@ -1,7 +1,5 @@
 """Counters, sets, maps and sorted sets in the answers of `/v1/`, whole or with only some entries."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from typing import Any
 from urllib.parse import quote
@@ -28,7 +26,7 @@ def check_type(key: Key, body: dict[str, Any], wanted: Collection[ValueType]) ->
 def value(body: dict[str, Any], wanted: ValueType, names: Collection[str] | None) -> Any:
     """The value of a type, which is empty if there is none. With `names`, it has only those entries."""
     # In a conflict the key holds values of other types too, or a counter for each concurrent base.
-    values = [value for value, kind in zip(body.get("value", []), _types(body)) if kind == wanted]
+    values = [value for value, kind in zip(body.get("value", []), _types(body), strict=False) if kind == wanted]
     if wanted == "counter":
         return max(values, default=0)
     entries = values[0] if values else {}

@@ -1,7 +1,5 @@
 """A lock on a strong key, with a lifetime and a fencing number."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import math
@@ -9,7 +7,7 @@ import random
 import time
 import uuid
 from collections.abc import Awaitable, Callable, Generator
-from typing import TYPE_CHECKING, Any
+from typing import Any, Self
 
 import httpx
 
@@ -17,9 +15,6 @@ from ._answers import Conflict, Key, QuorateError, Unavailable
 from ._calls import Duration, seconds, segment, whole
 from ._nodes import Exchange, Nodes, Options, Steps
 from ._values import JSON, to_json
-
-if TYPE_CHECKING:
-    from typing_extensions import Self
 
 SHORTEST_PAUSE, LONGEST_PAUSE = 0.01, 0.25
 """Seconds between two attempts to acquire a lock. They double with each attempt."""

@@ -1,11 +1,9 @@
 """Calls for many keys: how they are split into requests, and which keys are sent again."""
 
-from __future__ import annotations
-
 import time
 import uuid
 from collections.abc import Callable, Iterable, Mapping
-from typing import Any, Literal, TypeVar
+from typing import Any, Literal
 from urllib.parse import quote
 
 import httpx
@@ -14,8 +12,6 @@ from . import _answers
 from ._answers import BatchError, Key, QuorateError, Unavailable, canonical
 from ._nodes import Exchange, Node, Nodes, Options, Steps
 from ._values import JSON, from_json, to_json
-
-T = TypeVar("T")
 
 MOST_KEYS, MOST_BYTES = 1000, 2**20
 """The limits of one request. A larger item is sent alone."""
@@ -43,7 +39,7 @@ class Batch(Exchange):
         self._unknown: set[Key] = set()
         """The keys that an attempt may have written."""
 
-    def results(self, read: Callable[[Key, dict[str, Any]], T]) -> Steps[dict[Key, T | QuorateError]]:
+    def results[T](self, read: Callable[[Key, dict[str, Any]], T]) -> Steps[dict[Key, T | QuorateError]]:
         """Return the result of each key, as `read` makes it."""
         while self._left:
             self._part, self.may_be_done = self._next_part(), False
@@ -66,7 +62,7 @@ class Batch(Exchange):
         if answer.status_code != 200 or not answer.content.startswith(b'{"results":['):
             return _answers.refusal(answer)
         sent, self._part, outage = self._part, [], None
-        for key, result in zip(sent, from_json(answer.content)["results"]):
+        for key, result in zip(sent, from_json(answer.content)["results"], strict=True):
             if self.may_be_done or result.get("outcome") == "unknown":
                 self._unknown.add(key)
             if result["status"] in (200, 201, 404):
@@ -103,7 +99,7 @@ class Batch(Exchange):
             del self._left[key]
 
 
-def _like(error: QuorateError, *, unknown: bool) -> QuorateError:
+def _like[T](error: QuorateError, *, unknown: bool) -> QuorateError:
     """The same error with another outcome."""
     return type(error)(error.message, error.code, "unknown" if unknown else "not_applied", error.status)
 
@@ -126,7 +122,7 @@ def mapping(values: Mapping[Any, Any] | Iterable[tuple[Key, Any]]) -> Mapping[An
     return dict(pairs)
 
 
-def complete(results: dict[Key, T | QuorateError], *, writes: bool = False) -> dict[Key, T]:
+def complete[T](results: dict[Key, T | QuorateError], *, writes: bool = False) -> dict[Key, T]:
     """Return the results if no key has failed, and otherwise raise `BatchError`."""
     errors = {key: result for key, result in results.items() if isinstance(result, QuorateError)}
     done = {key: result for key, result in results.items() if not isinstance(result, QuorateError)}

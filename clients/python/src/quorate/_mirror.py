@@ -1,20 +1,15 @@
 """A local copy of a prefix, which a watch keeps current."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import threading
 from collections.abc import AsyncGenerator, AsyncIterator, Generator, Iterator
-from typing import TYPE_CHECKING, Any
+from typing import Any, Self
 
 from ._answers import Key, Record, canonical
 from ._calls import value_of
 from ._watch import Event, Watch
 from .merges import MergeLike
-
-if TYPE_CHECKING:
-    from typing_extensions import Self
 
 
 class _Copy:
@@ -143,7 +138,7 @@ class Mirror(_Copy):
 class AsyncMirror(_Copy):
     """A local copy of the keys with a prefix, which a task keeps current. `AsyncClient.mirror` makes one."""
 
-    def __init__(self, events: AsyncGenerator[Event, None]) -> None:
+    def __init__(self, events: AsyncGenerator[Event]) -> None:
         super().__init__()
         self._events = events
         self._task: asyncio.Task[None] | None = None

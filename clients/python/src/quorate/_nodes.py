@@ -1,21 +1,17 @@
 """The endpoints of a client, and how a request gets to one that answers."""
 
-from __future__ import annotations
-
 import random
 import time
 from collections.abc import Generator
 from dataclasses import dataclass
-from typing import Any, TypeVar, Union
+from typing import Any
 
 import httpx
 
 from . import _answers
 from ._answers import Key, Outcome, QuorateError, Unavailable
 
-T = TypeVar("T")
-
-Steps = Generator[Union[httpx.Request, float], Any, T]
+type Steps[T] = Generator[httpx.Request | float, Any, T]
 """A call that ends with a T. It is sent the response to each request that it yields."""
 
 PATIENCE = 1.5

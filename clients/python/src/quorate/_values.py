@@ -1,7 +1,5 @@
 """Values as they are sent and received. A value comes back as it was written, or cannot be written."""
 
-from __future__ import annotations
-
 import base64
 import json
 import re
@@ -74,7 +72,7 @@ def from_stored(value: Any) -> Any:
         return value
     try:
         body = base64.b64decode(text)
-    except (TypeError, ValueError):
+    except TypeError, ValueError:
         return value
     return decode(media, body) if base64.b64encode(body).decode() == text else value
 

@@ -3,8 +3,6 @@
 `Watcher` decides, without input or output. `Watch` and `watch_async` run it.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import random
@@ -13,7 +11,7 @@ import threading
 import time
 from collections.abc import AsyncGenerator, Generator, Iterator
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any, Literal
+from typing import Any, Literal, Self
 from urllib.parse import quote
 
 import httpx
@@ -22,9 +20,6 @@ from . import _answers
 from ._answers import Key, QuorateError, Record, Unavailable
 from ._nodes import Exchange, Nodes, Options, no_answer
 from ._values import from_json
-
-if TYPE_CHECKING:
-    from typing_extensions import Self
 
 PATIENCE = 5.0
 """Seconds for which a node may take to begin a stream."""
@@ -169,7 +164,7 @@ class _Switch:
                 connection.shutdown(socket.SHUT_RDWR)
 
 
-def _watch(watcher: Watcher, http: httpx.HTTPTransport, switch: _Switch) -> Generator[Event, None, None]:
+def _watch(watcher: Watcher, http: httpx.HTTPTransport, switch: _Switch) -> Generator[Event]:
     while not switch.off.is_set():
         request = watcher.request()
         request.extensions["trace"] = switch.trace
@@ -221,7 +216,7 @@ class Watch:
         self.close()
 
 
-async def watch_async(watcher: Watcher, http: httpx.AsyncHTTPTransport) -> AsyncGenerator[Event, None]:
+async def watch_async(watcher: Watcher, http: httpx.AsyncHTTPTransport) -> AsyncGenerator[Event]:
     """The events of a watch, as `Watch` has them. It ends when it is closed, or its task is cancelled."""
     while True:
         try:

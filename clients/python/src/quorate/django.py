@@ -13,8 +13,6 @@ Values are pickled: whoever may write to these keys can run code in your program
 The first `incr` turns a whole number into a counter, to which the nodes add.
 """
 
-from __future__ import annotations
-
 import contextlib
 import functools
 import logging
@@ -23,7 +21,7 @@ import pickle
 import re
 import time
 from collections.abc import Callable, Iterable, Iterator
-from datetime import datetime, timezone
+from datetime import UTC, datetime
 from typing import Any, NamedTuple
 
 from asgiref.sync import sync_to_async
@@ -78,7 +76,7 @@ class _Entry(NamedTuple):
 
 def _current(record: Record) -> _Entry | None:
     """The entry that was written last, if it has not expired."""
-    entry = max(map(_Entry.of, record.values, record.expires), key=_Entry.rank, default=None)
+    entry = max(map(_Entry.of, record.values, record.expires, strict=False), key=_Entry.rank, default=None)
     is_over = entry is not None and entry.has_own_end and (entry.seconds_left() or 0) <= 0
     return None if is_over else entry
 
@@ -294,7 +292,7 @@ class Cache(BaseCache):  # type: ignore[misc]
             record, entry = self._read(key)
             if entry is None:
                 return None
-            end = None if entry.expires is None else datetime.fromtimestamp(entry.expires, timezone.utc)
+            end = None if entry.expires is None else datetime.fromtimestamp(entry.expires, UTC)
             with contextlib.suppress(Conflict):
                 if not (nodes_add and _can_count(entry.value)):
                     total, seconds = entry.value + delta, entry.seconds_left()

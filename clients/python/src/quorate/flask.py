@@ -13,8 +13,6 @@ A session is stored in one of two forms:
   from the plain form.
 """
 
-from __future__ import annotations
-
 import contextlib
 import functools
 import hashlib

@@ -7,8 +7,6 @@ Any function of two values will do as well. It must give the same result whichev
 value is merged again.
 """
 
-from __future__ import annotations
-
 import copy
 import functools
 import os
@@ -16,14 +14,12 @@ import reprlib
 import secrets
 import time
 from collections.abc import Callable, Iterable
-from typing import Any, Generic, TypeVar, Union
+from typing import Any
 
 from ._values import to_json
 
-V = TypeVar("V")
 
-
-class Merge(Generic[V]):
+class Merge[V]:
     """How values of type V are stored, and how two stored values become one."""
 
     def join(self, left: Any, right: Any) -> Any:
@@ -43,14 +39,14 @@ class Merge(Generic[V]):
         return functools.reduce(self.join, values) if values else None
 
 
-MergeLike = Union[Merge[V], Callable[[V, V], V]]
+type MergeLike[V] = Merge[V] | Callable[[V, V], V]
 
 
 class ShapeError(TypeError):
     """A stored value is not of the shape in which a merge stores its values."""
 
 
-class _ReadyMade(Merge[V]):
+class _ReadyMade[V](Merge[V]):
     """A merge that knows its stored shape, and refuses values of any other."""
 
     _expected: str
@@ -69,12 +65,12 @@ class _ReadyMade(Merge[V]):
         return super().join_all(values)
 
 
-class _Function(Merge[V]):
+class _Function[V](Merge[V]):
     def __init__(self, function: Callable[[V, V], V]) -> None:
         self.join = function  # type: ignore[method-assign, assignment]
 
 
-def merge_of(merge: MergeLike[V]) -> Merge[V]:
+def merge_of[V](merge: MergeLike[V]) -> Merge[V]:
     """Return a merge that was given as such, or as a function of two values."""
     if isinstance(merge, Merge):
         return merge
