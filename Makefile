@@ -5,9 +5,8 @@
 
 # What the tests drive beside Quorate itself: the program, and the Debian package it comes in.
 PROGRAMS = ip:iproute2 nft:nftables faketime:faketime strace:strace curl:curl \
-	rsyslogd:rsyslog javac:openjdk-17-jdk-headless mvn:maven \
-	prometheus:prometheus promtool:prometheus chromium:chromium openssl:openssl \
-	node:nodejs npm:npm dpkg-shlibdeps:dpkg-dev strip:binutils adduser:adduser \
+	rsyslogd:rsyslog prometheus:prometheus promtool:prometheus chromium:chromium openssl:openssl \
+	dpkg-shlibdeps:dpkg-dev strip:binutils adduser:adduser \
 	systemd-analyze:systemd man:man-db hostname:hostname php:php-cli sidekiq:ruby-sidekiq \
 	systemd-nspawn:systemd-container pgrep:procps jq:jq zstd:zstd sqlite3:sqlite3 haproxy:haproxy
 # The same for what is no program, by a file of it.
@@ -18,6 +17,8 @@ FILES = /usr/lib/$(shell uname -m)-linux-gnu/rsyslog/omelasticsearch.so:rsyslog-
 	/usr/share/php/Illuminate/Redis/autoload.php:php-illuminate-redis
 
 TOOLS = target/tools
+# Python, Node.js, Java, Maven and Go, where tests/tools.sh had to install them.
+export PATH := $(CURDIR)/$(TOOLS)/languages:$(PATH)
 TEST_RELEASE = PROGRAM_UNDER_TEST=$(CURDIR)/target/release/quorate cargo test --test processes -- --ignored
 
 # The gate, and the gate with the tests that it leaves out. STAGES="lint alone" runs only these stages.
@@ -33,14 +34,14 @@ test-clients:
 test-packages:
 	@tests/gate.sh test-full tools packages
 
-# The programs for Redis that `make test-full` leaves out, in Go, Java and PHP. Needs Go 1.26.
+# The programs for Redis that `make test-full` leaves out, in Go, Java and PHP.
 test-redis-more: tools
 	@tests/gate.sh test program
 	tests/redis_programs/test.sh target/gate/quorate $(TOOLS)/clients more.py
 
 # Gitea, n8n and Airflow, against Redis and against three nodes, with kills. Needs micromamba, and says how to get it.
 test-applications: rust
-	@tests/tools.sh redis-server
+	@tests/tools.sh languages redis-server
 	@command -v haproxy >/dev/null || tests/packages.sh haproxy
 	@tests/gate.sh test program
 	tests/applications/test.sh target/gate/quorate $(TOOLS)/applications
@@ -115,10 +116,11 @@ simulate: rust
 	SIMULATED_SEED=$(SEED) MINUTES=$(MINUTES) cargo test --config .cargo/optimised.toml --test whole_nodes -- --exact --include-ignored --nocapture $(TEST)
 
 # Do the tests notice? One fault of logic after the other; most of them share one build.
+# SINCE=COMMIT runs only the mutants whose files have changed since then.
 mutants: tools
-	CARGO_FLAGS="--config .cargo/optimised.toml" tests/mutants.sh
+	CARGO_FLAGS="--config .cargo/optimised.toml" tests/mutants.sh $(if $(SINCE),--since $(SINCE))
 
-# All checks of a release, unattended. A second call continues; STEPS="deny faults" runs only these steps.
+# All checks of a release, unattended. A second call continues; STEPS="deny mutants" runs only these steps.
 release-check:
 	@tests/release.sh $(STEPS)
 
@@ -184,12 +186,12 @@ rust:
 # Installs what is missing; on Debian, and as root.
 tools: programs
 	@tests/tools.sh
+	@tests/tools.sh quorate-0.7.0
 
 programs: rust
 	@missing=; for it in $(PROGRAMS); do \
 		command -v $${it%%:*} >/dev/null || missing="$$missing $${it##*:}"; done; \
 	for it in $(FILES); do \
 		[ -e $${it%%:*} ] || missing="$$missing $${it##*:}"; done; \
-	python3 -c 'import ensurepip' 2>/dev/null || missing="$$missing python3-venv"; \
 	[ -z "$$missing" ] || { echo "installing$$missing"; tests/packages.sh $$missing; } || \
 		{ echo "the tests need, from your system's packages:$$missing" >&2; exit 1; }

@@ -12,28 +12,28 @@ test-full) tier='make test(-full)?' is_full=true ;;
 *) echo "usage: $0 test|test-full [STAGE...]" >&2 && exit 2 ;;
 esac
 shift
-stages=(lint cargo tools program models nodes waiting busy alone clients redis packages)
+stages=(lint program tools units models nodes waiting busy alone clients redis packages)
 [ $# -gt 0 ] || set -- "${stages[@]}"
 for stage; do
-	[[ " ${stages[*]} " == *" $stage "* ]] || { echo "no such stage: $stage; choose from ${stages[*]}" >&2 && exit 2; }
+	[[ " ${stages[*]} pages " == *" $stage "* ]] || { echo "no such stage: $stage; choose from ${stages[*]} pages" >&2 && exit 2; }
 done
 
 tools=$PWD/target/tools logs=target/gate/logs program=$PWD/target/gate/quorate
-optimised=(--config .cargo/optimised.toml --test simulation --test model --test whole_nodes --test tidy)
 rm -rf "$logs" && mkdir -p "$logs" || exit
 
-# Rust's test harness prints times only as an unstable option. The runner allows it for the test
-# programs, and not for the compiler.
+# All stages share one build. Rust's test harness prints times only as an unstable option. The runner
+# allows it for the test programs, and not for the compiler.
 cargo_test() {
-	cargo test --no-fail-fast --config 'target."cfg(unix)".runner="env RUSTC_BOOTSTRAP=1"' \
+	cargo test --no-fail-fast --config .cargo/optimised.toml --config 'target."cfg(unix)".runner="env RUSTC_BOOTSTRAP=1"' \
 		"$@" -Zunstable-options --report-time
 }
 
 # THREADS SUFFIX FLAG...: runs the tests of this tier whose reason in #[ignore] has the suffix.
+# If `modules` is set, their names must begin with that pattern.
 ignored_tests() {
 	local threads=$1 suffix=$2 names && shift 2
 	names=$(cargo_test "$@" -- --list --format json |
-		sed -En "s/.*\"name\": \"([^\"]*)\".*\"ignore_message\": \"$tier$suffix\".*/\1/p") || return
+		sed -En "s/.*\"name\": \"((${modules:-.})[^\"]*)\".*\"ignore_message\": \"$tier$suffix\".*/\1/p") || return
 	[ -n "$names" ] || { echo "no test is marked \"$tier$suffix\"" >&2 && return 1; }
 	# shellcheck disable=SC2086
 	cargo_test "$@" -- --test-threads "$threads" --ignored --exact $names
@@ -44,38 +44,33 @@ processes() {
 }
 
 stage_lint() { make --no-print-directory lint; }
-stage_cargo() { cargo_test --; }
-
-stage_tools() {
-	make --no-print-directory tools && python3 -B -m doctest tests/mutant_switches.py || return
-	! $is_full || tests/tools.sh porcupine redis-6.2 redis-8.8 \
-		quorate-0.1.0 quorate-7710563 quorate-0.3.3 quorate-0.4.0 quorate-0.5.0
-}
 
 # Cargo builds the program beside any test of its package. `cargo build` would give the dependencies
 # other features, and compile them again.
 stage_program() {
-	cargo test --quiet --no-run "${optimised[@]}" && cp -f "${CARGO_TARGET_DIR:-target}/debug/quorate" "$program"
+	cargo test --quiet --no-run --config .cargo/optimised.toml --tests --test processes --test whole_nodes &&
+		cp -f "${CARGO_TARGET_DIR:-target}/debug/quorate" "$program"
 }
 
-stage_models() {
-	ALL_SEEDS=1 cargo_test --config .cargo/optimised.toml --test simulation -- &&
-		ignored_tests 2 '' --config .cargo/optimised.toml --test model
+# The lock waits for the installation that began with the run.
+stage_tools() {
+	flock "$logs" make --no-print-directory tools && python3 -B -m doctest tests/mutant_switches.py || return
+	! $is_full || tests/tools.sh porcupine redis-6.2 redis-8.8 quorate-0.6.0
 }
+
+stage_units() { ALL_SEEDS=1 cargo_test --; }
+stage_models() { ignored_tests 2 '' --test model; }
 
 stage_nodes() {
 	! $is_full || set -- --include-ignored --skip new_seeds
-	SIMULATED_SEED='' cargo_test --config .cargo/optimised.toml --test whole_nodes -- --test-threads 2 "$@"
+	SIMULATED_SEED='' cargo_test --test whole_nodes -- --test-threads 2 "$@"
 }
 
 stage_waiting() { BESIDE_OTHER_TESTS=1 processes 5 ''; }
 stage_busy() { BESIDE_OTHER_TESTS=1 processes 2 ', busy'; }
 stage_alone() { processes 1 ', alone' --lib; }
 
-stage_clients() {
-	! $is_full || export QUORATE_OLD=$tools/bin/quorate-7710563
-	stage_program && clients/test.sh "$program" "$tools/clients"
-}
+stage_clients() { stage_program && clients/test.sh "$program" "$tools/clients"; }
 
 stage_redis() {
 	$is_full || set -- --without-redis
@@ -90,6 +85,14 @@ stage_packages() {
 		printf 'packaging/%s ... ignored, make test-full\n' debian/production.sh kubernetes/test.sh
 		packaging/debian/test.sh "$program"
 	fi
+}
+
+# Runs only when it is named: it repeats the Rust tests of other stages that read a page of the manual.
+stage_pages() {
+	local modules
+	modules=$(cd tests && grep -rl --include='*.rs' '\.md"' . | sed -E 's#^\./##; s#(/mod)?\.rs$##; s#/#::#g' | paste -sd '|')
+	cargo_test --test tidy --test bad_input --test basics -- && cargo_test --lib -- verdict::tests::alerts &&
+		processes 1 '(, busy|, alone)?'
 }
 
 report() {
@@ -109,6 +112,12 @@ report() {
 			for (name in ignored) i++; printf "Rust: %d passed, %d failed, %d skipped\n", p, f, i }' "$logs"/*.log
 }
 
+# Installations often wait for the network or the disk, so they run beside the compiler.
+if [[ " ${*:2} " == *" tools "* ]]; then
+	make --no-print-directory rust || exit
+	flock "$logs" sh -c 'make programs && tests/tools.sh' >"$logs/installation" 2>&1 &
+fi
+
 failed=()
 for stage; do
 	echo "=== $stage"
@@ -117,5 +126,6 @@ for stage; do
 	failed+=("$stage")
 	case $stage in lint | tools | program) break ;; esac
 done
+wait
 report
 [ ${#failed[@]} -eq 0 ] || { echo "Failed stages: ${failed[*]}. Their output is in $logs." >&2 && exit 1; }

@@ -246,13 +246,14 @@ def prepare() -> None:
     except BlockingIOError:
         sys.exit(f"another run uses {WORK}: wait for it, or set WORK to another directory")
     git(COPY, "init", "-q")
-    for link, target in [(COPY / "target/tools", PROJECT / "target/tools"), (WORK / "env", Path("/usr/bin/env"))]:
+    wrapper = WORK / "rustc"
+    for link, target in [(COPY / "target/tools", PROJECT / "target/tools"), (wrapper, PROJECT / ".cargo/rustc.sh")]:
         link.unlink(missing_ok=True)
         link.symlink_to(target)
     # The copy shares the project's compiled dependencies. Cargo keeps the crates of each wrapper apart.
     os.environ["CARGO_BUILD_BUILD_DIR"] = str(PROJECT / "target")
     os.environ["CARGO_TARGET_DIR"] = str(WORK / "built")
-    os.environ["RUSTC_WORKSPACE_WRAPPER"] = str(WORK / "env")
+    os.environ["RUSTC_WORKSPACE_WRAPPER"] = str(wrapper)
     # RUSTFLAGS could deny the warnings that mutants cause.
     for name in ("ALL_SEEDS", "PROGRAM_UNDER_TEST", "RUSTFLAGS"):
         os.environ.pop(name, None)

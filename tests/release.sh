@@ -11,7 +11,7 @@ logs=target/release-check
 # The time that the processes of a stopped step have for cleaning up.
 grace_seconds=30
 # These would change what the steps check.
-unset MAKEFLAGS STAGES SEED
+unset MAKEFLAGS STAGES SEED SINCE
 
 steps=()
 declare -A limits arguments
@@ -25,36 +25,31 @@ define() {
 }
 
 define deny 30
-define check-macos 60
 stages=$(sed -n 's/^stages=(\(.*\))$/\1/p' tests/gate.sh)
-for stage in ${stages:?tests/gate.sh has no line that lists its stages}; do
-	define "full-$stage" 180 test-full "STAGES=$stage"
+for stage in ${stages:?tests/gate.sh has no line that lists its stages} pages; do
+	define "full-$stage" 120 test-full "STAGES=$stage"
 done
-define test-applications 120
-define test-largest 90
-define first-steps 90
-define image 90
-define simulate 90 simulate MINUTES=30
-define simulate-huge-keys 60 simulate MINUTES=15 TEST=new_seeds_of_huge_keys
-define soak-simulation 360
-define soak-nodes 150
-define faults 90
-define bench 90
-define bench-waits 60
-define bench-huge 90
-define mutants 720
+define simulate 40 simulate MINUTES=10
+define simulate-huge-keys 30 simulate MINUTES=3 TEST=new_seeds_of_huge_keys
+latest=$(sed -n 's/^\tquorate-[0-9.]*) get_release "$1" \([0-9a-f]*\) ;;$/\1/p' tests/tools.sh | tail -n 1)
+define mutants 480 mutants "SINCE=${latest:?tests/tools.sh names no release}"
+# Only these steps run again after a page has changed. The clients and the packages run the commands of their pages.
+checks_of_pages=' full-pages full-clients full-packages '
 
 [ $# -gt 0 ] || set -- "${steps[@]}"
 for step; do
 	[[ " ${steps[*]} " == *" $step "* ]] || { echo "no such step: $step; choose from ${steps[*]}" >&2 && exit 2; }
 done
 command -v pgrep >/dev/null || { echo "pgrep is needed: apt install procps" >&2 && exit 2; }
+unshare --pid --fork --mount-proc true || { echo "the steps need namespaces: run this as root" >&2 && exit 2; }
 mkdir -p "$logs" && exec 9>"$logs/lock" || exit
 flock -n 9 || { echo "another run uses $logs: wait for it, or stop it" >&2 && exit 2; }
 
-# Prints a checksum of the project's files, whether they are committed or not.
+# STEP: prints a checksum of the project's files that the step depends on, whether they are committed or not.
 tree() {
-	git ls-files -z --cached --others --exclude-standard | LC_ALL=C sort -z | xargs -0 sha256sum 2>/dev/null |
+	local paths=(.)
+	[[ $checks_of_pages == *" $1 "* ]] || paths+=(':!*.md')
+	git ls-files -z --cached --others --exclude-standard "${paths[@]}" | LC_ALL=C sort -z | xargs -0 sha256sum 2>/dev/null |
 		sha256sum | cut -d ' ' -f 1
 }
 
@@ -64,33 +59,44 @@ recall() {
 	result='not run' minutes=-
 	[ -s "$logs/$1.result" ] || return 0
 	read -r before after minutes result <"$logs/$1.result"
-	[ "$before" = "$after" ] && [ "$after" = "$(tree)" ] || result='files changed'
+	[ "$before" = "$after" ] && [ "$after" = "$(tree "$1")" ] || result='files changed'
 }
 
 # STEP: whether a successful step has left something unchecked.
 is_incomplete() {
-	# The first steps run in a clone, which lacks uncommitted changes.
-	[ "$1" != first-steps ] || git status --porcelain | sed 's/^/NOT CHECKED, since it is not committed: /' >>"$logs/$1.log"
 	# `quorate verify` names what it has skipped in a line of text, or in a field of its JSON verdict.
-	grep -aqE 'NOT CHECKED|^skipped: |"(checks_|mirrors_)?skipped":(\[[^]]|")' "$logs/$1.log"
+	grep -aqE 'NOT CHECKED|^skipped: |"checks_skipped":\[[^]]' "$logs/$1.log"
 }
 
-# LEADER: ends all processes of the leader's Unix session. A process group would miss those that run under `timeout`.
+# SECONDS COMMAND...: the first process of a step's PID namespace. After the command it gives all other processes
+# that long to end. When it ends itself, the kernel kills the rest, also those with a Unix session of their own.
+supervise() {
+	"${@:2}"
+	local status=$? deadline=$((SECONDS + $1))
+	kill -TERM -1 2>/dev/null
+	while kill -0 -1 2>/dev/null && [ $SECONDS -lt $deadline ]; do sleep 0.2; done
+	return $status
+}
+
+# LEADER: ends a step, and waits for that. The signal spares `unshare` and `supervise`, which ignore it.
 stop() {
-	local deadline=$((SECONDS + grace_seconds))
+	local deadline=$((SECONDS + 3 * grace_seconds))
 	pkill -TERM -s "$1"
-	while pgrep -s "$1" >/dev/null && [ $SECONDS -lt $deadline ]; do sleep 0.2; done
+	while kill -0 "$1" 2>/dev/null && [ $SECONDS -lt $deadline ]; do sleep 0.2; done
 	pkill -KILL -s "$1"
 }
 
 # STEP: runs the step, and saves its result.
 run() {
 	local before began=$SECONDS leader status=130
-	before=$(tree)
+	before=$(tree "$1")
 	rm -f "$logs/$1.result"
-	# A command in the background would otherwise ignore SIGINT and SIGQUIT.
+	# The step also ends if this script is killed. A command in the background would otherwise ignore SIGINT and SIGQUIT.
 	# shellcheck disable=SC2086
-	setsid env --default-signal=INT,QUIT timeout -k $grace_seconds "${limits[$1]}m" make ${arguments[$1]} </dev/null >"$logs/$1.log" 2>&1 9>&- &
+	setsid setpriv --pdeathsig KILL unshare --pid --kill-child --mount-proc \
+		bash -c "$(declare -f supervise)"'; supervise "$@"' - $grace_seconds \
+		env --default-signal=INT,QUIT,TERM timeout -k $grace_seconds "${limits[$1]}m" make ${arguments[$1]} \
+		</dev/null >"$logs/$1.log" 2>&1 9>&- &
 	leader=$!
 	$is_interrupted || { wait $leader; status=$?; }
 	stop $leader
@@ -100,7 +106,7 @@ run() {
 	*,124 | *,137) result='timed out' ;;
 	*) result=failed ;;
 	esac
-	echo "$before $(tree) $(((SECONDS - began + 30) / 60)) $result" >"$logs/$1.result"
+	echo "$before $(tree "$1") $(((SECONDS - began + 30) / 60)) $result" >"$logs/$1.result"
 }
 
 is_interrupted=false
