@@ -74,7 +74,7 @@ pub(crate) fn what_nginx_refuses_is_not_taken_over(consul: &Consul, balancer: &B
 }
 
 #[test]
-#[ignore = "make test, alone"]
+#[ignore = "make test-full, alone"]
 fn nginx_starts_and_serves_from_its_last_nodes_while_consul_is_away() {
     let mut consul = Consul::start();
     let mut cluster = Cluster::start_in(&consul, 1);

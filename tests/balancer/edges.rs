@@ -81,7 +81,7 @@ fn nginx_test(nginx: &str, upstream: &str) -> Output {
 }
 
 #[test]
-#[ignore = "make test"]
+#[ignore = "make test-full"]
 fn both_versions_of_nginx_take_no_node_one_and_three() {
     let consul = Consul::start();
     for nodes in 0..=3 {
@@ -115,7 +115,7 @@ fn both_versions_of_nginx_take_no_node_one_and_three() {
 }
 
 #[test]
-#[ignore = "make test"]
+#[ignore = "make test-full"]
 fn without_a_ready_node_the_balancer_says_so_and_a_node_that_comes_is_used() {
     let consul = Consul::start();
     let balancer = Balancer::start("nginx-1.31", &consul);
@@ -153,7 +153,7 @@ fn without_a_ready_node_the_balancer_says_so_and_a_node_that_comes_is_used() {
 /// Seed defects 10 and 11: a key pasted into an internal URL, and internal calls on the port of the
 /// clients, wiped whole nodes through the balancer.
 #[test]
-#[ignore = "make test"]
+#[ignore = "make test-full"]
 fn seed_defects_10_and_11_through_the_balancer_only_keys_can_be_reached() {
     let consul = Consul::start();
     let cluster = Cluster::start_in(&consul, 1);
@@ -259,7 +259,7 @@ fn directives<'a>(conf: &'a str, name: &str) -> Vec<&'a str> {
 }
 
 #[test]
-#[ignore = "make test"]
+#[ignore = "make test-full"]
 fn nginx_has_the_limits_of_the_nodes() {
     let limits = Limits::default();
     let conf = std::fs::read_to_string(lb("nginx.conf")).unwrap();
@@ -460,7 +460,7 @@ impl Breaking {
 /// If a node closes the connection, the write's outcome is unknown. nginx sends the write to
 /// another node with the same idempotency key.
 #[test]
-#[ignore = "make test"]
+#[ignore = "make test-full"]
 fn a_write_that_breaks_off_is_repeated_at_another_node_under_one_name() {
     let client = Client::new();
     let nodes = Breaking::start();

@@ -36,7 +36,7 @@ fn log_of_failures(balancer: &Balancer) -> String {
 }
 
 #[test]
-#[ignore = "make test"]
+#[ignore = "make test-full"]
 fn neither_the_access_log_nor_the_error_log_has_a_key_unless_it_is_asked_for() {
     let consul = Consul::start();
     register(&consul, "dead", &free_address());

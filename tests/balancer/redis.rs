@@ -99,7 +99,7 @@ fn redis_clients_keep_their_connections_through_reloads_and_new_ones_avoid_a_dea
 }
 
 #[test]
-#[ignore = "make test"]
+#[ignore = "make test-full"]
 fn a_command_whose_node_breaks_off_goes_to_no_other_node() {
     let consul = Consul::start();
     let nodes = [(); 2].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
@@ -130,7 +130,7 @@ fn a_command_whose_node_breaks_off_goes_to_no_other_node() {
 }
 
 #[test]
-#[ignore = "make test"]
+#[ignore = "make test-full"]
 fn redis_clients_reach_a_node_that_dns_names() {
     let consul = Consul::start();
     let (_cluster, addresses) = start(&consul, 1, 1);

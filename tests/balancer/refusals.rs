@@ -74,7 +74,7 @@ fn names<const N: usize>(names: [&str; N]) -> BTreeSet<String> {
 
 /// The node is healthy, but reaches too few replicas for these requests.
 #[test]
-#[ignore = "make test"]
+#[ignore = "make test-full"]
 fn a_node_that_refuses_requests_for_more_replicas_still_gets_the_others() {
     let consul = Consul::start();
     two_nodes(&consul, &["n1"], "quorum=3", "quorum_not_met");
@@ -93,7 +93,7 @@ fn a_node_that_refuses_requests_for_more_replicas_still_gets_the_others() {
 /// Simulates a key whose owners are down. The nodes that report this are healthy and still get all
 /// other requests.
 #[test]
-#[ignore = "make test"]
+#[ignore = "make test-full"]
 fn a_key_without_a_quorum_takes_no_node_from_the_others() {
     let consul = Consul::start();
     two_nodes(&consul, &["n1", "n2"], "/v1/lost", "quorum_not_met");
@@ -112,7 +112,7 @@ fn a_key_without_a_quorum_takes_no_node_from_the_others() {
 }
 
 #[test]
-#[ignore = "make test"]
+#[ignore = "make test-full"]
 fn what_an_overloaded_node_refuses_is_sent_to_another_one() {
     let consul = Consul::start();
     two_nodes(&consul, &["n1"], "GET", "overloaded");
@@ -131,7 +131,7 @@ fn what_an_overloaded_node_refuses_is_sent_to_another_one() {
 
 /// P6.
 #[test]
-#[ignore = "make test"]
+#[ignore = "make test-full"]
 fn a_refusal_after_an_attempt_that_may_be_stored_has_an_unknown_outcome() {
     let said = |outcome: &str| json!({"outcome": outcome, "value": [{"outcome": "not_applied"}]});
     let consul = Consul::start();
@@ -170,7 +170,7 @@ fn a_refusal_after_an_attempt_that_may_be_stored_has_an_unknown_outcome() {
 
 /// A second attempt could count an addition twice.
 #[test]
-#[ignore = "make test"]
+#[ignore = "make test-full"]
 fn a_patch_goes_to_another_node_only_if_none_has_received_it() {
     let consul = Consul::start();
     // The status of every answer to a PATCH, and their number. 0 closes the connection.
@@ -210,7 +210,7 @@ fn a_patch_goes_to_another_node_only_if_none_has_received_it() {
 
 /// The results of a second attempt would say nothing of the first, and an addition could count twice.
 #[test]
-#[ignore = "make test"]
+#[ignore = "make test-full"]
 fn a_read_of_many_keys_is_repeated_and_a_write_is_not() {
     let consul = Consul::start();
     // The statuses of the next attempts, in reverse order. 0 closes the connection.

@@ -111,7 +111,7 @@ impl Drop for Rendered {
 }
 
 #[test]
-#[ignore = "make test, alone"]
+#[ignore = "make test-full, alone"]
 fn lb_render_runs_its_command_once_a_change_and_keeps_the_last_nodes_without_consul() {
     let mut consul = Consul::start();
     let mut rendered = Rendered::start(&consul);

@@ -34,7 +34,7 @@ fn counts_with_a_token_only(address: &str, files: &Path) {
 }
 
 #[test]
-#[ignore = "make test, alone"]
+#[ignore = "make test-full, alone"]
 fn clients_with_tokens_reach_nodes_behind_a_balancer_with_tls_all_the_way() {
     let (dir, consul) = (tempfile::tempdir().unwrap(), Consul::start());
     let file = |name: &str| dir.path().join(name).to_str().unwrap().to_owned();

@@ -15,7 +15,7 @@ fn page_with(browser: &Browser, text: &str) -> String {
 }
 
 #[test]
-#[ignore = "make test"]
+#[ignore = "make test-full"]
 fn a_file_that_is_too_large_for_the_page_is_imported_and_exported_as_advised() {
     let cluster = Cluster::start(1);
     let (node, browser) = (&cluster.nodes[0], page_of(&cluster));

@@ -23,7 +23,7 @@ fn export(node: &Node) -> String {
 }
 
 #[test]
-#[ignore = "make test, busy"]
+#[ignore = "make test-full, busy"]
 fn large_and_huge_keys_are_exported_whole_and_imported_again() {
     let cluster = Cluster::start(1);
     let (node, dir) = (&cluster.nodes[0], cluster.dir.path());
@@ -82,7 +82,7 @@ fn large_and_huge_keys_are_exported_whole_and_imported_again() {
 }
 
 #[test]
-#[ignore = "make test, busy"]
+#[ignore = "make test-full, busy"]
 fn a_kept_or_edited_value_keeps_its_expiry() {
     let cluster = Cluster::start(1);
     let (node, browser) = (&cluster.nodes[0], page_of(&cluster));

@@ -15,7 +15,7 @@ const WITH_FAILURES: &str = r#"{ const real = fetch; window.failing = /prefix=re
         ? new Response('{"message":"too busy"}', { status: 503 }) : real(path, init) }"#;
 
 #[test]
-#[ignore = "make test, busy"]
+#[ignore = "make test-full, busy"]
 fn each_panel_shows_its_failed_request() {
     let mut cluster = Cluster::start(1);
     write(&cluster.nodes[0], "PUT /kv/redis/0/user", &json!(1));

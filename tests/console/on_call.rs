@@ -30,7 +30,7 @@ fn edge(id: &str, side: &str) -> String {
 }
 
 #[test]
-#[ignore = "make test, busy"]
+#[ignore = "make test-full, busy"]
 fn the_findings_come_first_and_the_browser_filters_and_marks() {
     let (mut cluster, redis) = start_cluster(3, &["--zone", "eu-central-1a"]);
     conflict(&cluster, "cart", [&json!(1), &json!(2)]);

@@ -19,7 +19,7 @@ fn set(node: &Node, key: &str, part: &str, entries: impl IntoIterator<Item = (St
 }
 
 #[test]
-#[ignore = "make test, busy"]
+#[ignore = "make test-full, busy"]
 fn a_sorted_set_is_a_ranking_and_large_values_have_pages() {
     let cluster = Cluster::start(1);
     let (node, browser) = (&cluster.nodes[0], page_of(&cluster));

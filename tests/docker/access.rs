@@ -51,7 +51,7 @@ fn wants_a_token(host: &Host, port: u16) {
 }
 
 #[test]
-#[ignore = "make test, busy"]
+#[ignore = "make test-full, busy"]
 fn one_machine_serves_programs_on_loopback_and_wants_a_token_once_it_is_published() {
     let network = Network::enter(1);
     let mut host = Host::start(&network, 0);
@@ -86,7 +86,7 @@ fn one_machine_serves_programs_on_loopback_and_wants_a_token_once_it_is_publishe
 }
 
 #[test]
-#[ignore = "make test, busy"]
+#[ignore = "make test-full, busy"]
 fn a_host_wants_tokens_from_clients_and_for_consul_unless_it_is_told_otherwise() {
     let network = Network::enter(1);
     let mut host = Host::start(&network, 0);

@@ -155,7 +155,7 @@ fn consul_works_on_when_two_of_the_first_three_hosts_have_left_for_good() {
 /// Runs the command of the service `consul` on an old data directory, with all paths below a
 /// temporary one. Docker repeats only this command after a reboot, and not the service `init`.
 #[test]
-#[ignore = "make test"]
+#[ignore = "make test-full"]
 fn consul_starts_with_its_data_after_eight_days() {
     for (file, environment) in FILES {
         let home = tempfile::tempdir().expect("a directory");

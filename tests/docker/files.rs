@@ -47,7 +47,7 @@ fn is_ours(service: &Value) -> bool {
 /// With `BuildKit`, Compose builds all services at once, and the build can fail if two services export the same tag. So
 /// exactly one service builds each image. The other services that use the image must not pull it from a registry.
 #[test]
-#[ignore = "make test"]
+#[ignore = "make test-full"]
 fn one_service_builds_each_of_our_images() {
     for (file, environment) in FILES {
         let config = config(file, environment, &["*"]);
@@ -63,7 +63,7 @@ fn one_service_builds_each_of_our_images() {
 
 /// Runs the manual's commands for many hosts, with `config` in place of `up`.
 #[test]
-#[ignore = "make test"]
+#[ignore = "make test-full"]
 fn the_log_host_runs_no_node_and_each_other_host_only_filebeat() {
     let page = std::fs::read_to_string(folder().join("../docs/operations-logs.md"));
     let page = page.expect("the page on logs");
@@ -90,7 +90,7 @@ fn the_log_host_runs_no_node_and_each_other_host_only_filebeat() {
 }
 
 #[test]
-#[ignore = "make test"]
+#[ignore = "make test-full"]
 fn every_compose_file_is_valid_alone_and_with_each_of_its_profiles() {
     for (file, environment) in FILES {
         let profiles = compose(file, environment, &["config", "--profiles"]);
@@ -106,7 +106,7 @@ fn every_compose_file_is_valid_alone_and_with_each_of_its_profiles() {
 
 /// This also covers files that other files include.
 #[test]
-#[ignore = "make test"]
+#[ignore = "make test-full"]
 fn every_compose_file_there_is_can_be_read_by_itself() {
     let mut files = Vec::new();
     compose_files(&folder(), &mut files);
@@ -136,7 +136,7 @@ fn compose_files(within: &Path, found: &mut Vec<PathBuf>) {
 }
 
 #[test]
-#[ignore = "make test"]
+#[ignore = "make test-full"]
 fn a_host_that_is_not_told_the_first_hosts_is_refused() {
     let mut command = Command::new(tool("docker-compose"));
     command.env_remove("CONSUL_SERVERS");
@@ -153,7 +153,7 @@ fn a_host_that_is_not_told_the_first_hosts_is_refused() {
 }
 
 #[test]
-#[ignore = "make test"]
+#[ignore = "make test-full"]
 fn every_image_has_an_exact_tag_and_ours_has_the_programs_version() {
     for (file, environment) in FILES {
         for (name, service) in services(&config(file, environment, &["*"])) {
@@ -190,7 +190,7 @@ fn is_exact(tag: &str) -> bool {
 
 /// They are published on loopback, unless the operator configures otherwise.
 #[test]
-#[ignore = "make test"]
+#[ignore = "make test-full"]
 fn only_the_balancer_and_the_admin_page_are_published() {
     let config = config("compose.yaml", &[], &[]);
     let mut published = BTreeSet::new();
@@ -206,7 +206,7 @@ fn only_the_balancer_and_the_admin_page_are_published() {
 
 /// Prometheus and Grafana ask for no password, and the ports of ELK have variables of their own.
 #[test]
-#[ignore = "make test"]
+#[ignore = "make test-full"]
 fn publishing_the_balancer_publishes_no_other_program() {
     let config = config("compose.yaml", &[("QUORATE_PUBLISH", "192.0.2.1")], &["*"]);
     let mut published = Vec::new();
@@ -220,7 +220,7 @@ fn publishing_the_balancer_publishes_no_other_program() {
 }
 
 #[test]
-#[ignore = "make test"]
+#[ignore = "make test-full"]
 fn nodes_and_balancers_can_write_nowhere_but_to_their_data_and_gain_no_rights() {
     for (file, environment) in FILES {
         let config = config(file, environment, &[]);
@@ -242,7 +242,7 @@ fn nodes_and_balancers_can_write_nowhere_but_to_their_data_and_gain_no_rights() 
 
 /// Docker's default has no limit, so a log would fill the host's disk.
 #[test]
-#[ignore = "make test"]
+#[ignore = "make test-full"]
 fn the_log_of_every_lasting_service_is_bounded() {
     for (file, environment) in FILES {
         for (name, service) in services(&config(file, environment, &["*"])) {
@@ -257,7 +257,7 @@ fn the_log_of_every_lasting_service_is_bounded() {
 /// As in the seed project, registrator reads the labels. A node finds itself and the others in the
 /// entries that registrator creates from them.
 #[test]
-#[ignore = "make test"]
+#[ignore = "make test-full"]
 fn what_registrator_is_told_is_what_the_nodes_say_of_themselves() {
     let config = config(
         "compose.yaml",

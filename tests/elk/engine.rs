@@ -149,7 +149,7 @@ fn java_home() -> PathBuf {
     let found = String::from_utf8(found.expect("sh").stdout).expect("a path");
     let home = Path::new(found.trim()).parent().and_then(Path::parent);
     let home = home.filter(|home| home.join("bin/java").exists());
-    home.expect("java is not there: apt-get install openjdk-17-jre-headless")
+    home.expect("java is not there: make test installs it")
         .to_owned()
 }
 

@@ -50,7 +50,7 @@ const FILEBEAT: [&str; 30] = [
 ];
 
 #[test]
-#[ignore = "make test"]
+#[ignore = "make test-full"]
 fn filebeat_knows_every_key_and_reads_what_compose_mounts() {
     let (filebeat, shipper) = (yaml(&read("filebeat.yml")), yaml(&read("shipper.yaml")));
     let mut used = BTreeSet::new();
@@ -83,7 +83,7 @@ fn filebeat_knows_every_key_and_reads_what_compose_mounts() {
 /// A node that cannot start reports this in plain text, before or outside its log. Other
 /// containers' lines are dropped.
 #[test]
-#[ignore = "make test"]
+#[ignore = "make test-full"]
 fn filebeat_takes_what_a_node_that_cannot_start_says() {
     let filebeat = yaml(&read("filebeat.yml"));
     let drops = &filebeat["filebeat.inputs"][1]["processors"][0]["drop_event"];
@@ -120,7 +120,7 @@ fn inputs(filebeat: &Value) -> &[Value] {
 }
 
 #[test]
-#[ignore = "make test"]
+#[ignore = "make test-full"]
 fn filebeat_logs_no_error_for_plain_text() {
     for input in inputs(&yaml(&read("filebeat.yml"))) {
         let last = input["parsers"].as_array().and_then(|all| all.last());
@@ -134,7 +134,7 @@ fn filebeat_logs_no_error_for_plain_text() {
 /// Filebeat 8.19 identifies files by inode unless both settings are present. It skips a file that
 /// begins like another one, and nodes may log their first lines in the same millisecond.
 #[test]
-#[ignore = "make test"]
+#[ignore = "make test-full"]
 fn a_rotated_file_and_its_lines_keep_their_identity() {
     let filebeat = yaml(&read("filebeat.yml"));
     let id = &filebeat["processors"][0]["fingerprint"];
@@ -177,7 +177,7 @@ fn seconds(setting: &Value) -> u64 {
 /// A heartbeat must arrive within half of the time window of the panel that counts active nodes. The
 /// other half is a margin for a busy pipeline and for clock differences.
 #[test]
-#[ignore = "make test"]
+#[ignore = "make test-full"]
 fn a_heartbeat_arrives_long_before_its_node_would_count_as_inactive() {
     /// Elasticsearch's default `refresh_interval`.
     const REFRESH: u64 = 1;

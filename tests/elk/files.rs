@@ -82,7 +82,7 @@ pub(super) fn mounts(service: &Value) -> BTreeMap<String, String> {
 }
 
 #[test]
-#[ignore = "make test"]
+#[ignore = "make test-full"]
 fn logstash_routes_and_takes_no_line_apart() {
     let text = read("logstash.conf");
     let parsed = pipeline(&text).expect("a pipeline").to_string();
@@ -113,7 +113,7 @@ fn logstash_routes_and_takes_no_line_apart() {
 /// Seed defect 25: only one host shipped logs, images were `latest`, addresses were edited by hand,
 /// and a password stood in the README.
 #[test]
-#[ignore = "make test"]
+#[ignore = "make test-full"]
 fn seed_defect_25_every_host_can_ship_with_pinned_images_and_no_password() {
     let (whole, shipper) = (yaml(&read("compose.yaml")), yaml(&read("shipper.yaml")));
     assert_eq!(
@@ -158,7 +158,7 @@ fn seed_defect_25_every_host_can_ship_with_pinned_images_and_no_password() {
 }
 
 #[test]
-#[ignore = "make test"]
+#[ignore = "make test-full"]
 fn security_is_on_unless_it_is_turned_off() {
     let switch = "${ELK_SECURITY:-true}";
     let file = yaml(&read("compose.yaml"));
@@ -179,7 +179,7 @@ fn security_is_on_unless_it_is_turned_off() {
 /// Compose waits for a job to succeed only if a service depends on it. Otherwise `up --wait` may
 /// fail because the job has exited, or return before the job is done.
 #[test]
-#[ignore = "make test"]
+#[ignore = "make test-full"]
 fn something_waits_for_the_success_of_every_job() {
     let file = yaml(&read("compose.yaml"));
     let services = file["services"].as_object().expect("services");
@@ -227,7 +227,7 @@ fn mapping() -> BTreeMap<String, String> {
 }
 
 #[test]
-#[ignore = "make test"]
+#[ignore = "make test-full"]
 fn the_mappings_have_every_field_of_a_line_as_what_it_is() {
     let mapping = mapping();
     // Elasticsearch defines the fields that begin so.
@@ -245,7 +245,7 @@ fn the_mappings_have_every_field_of_a_line_as_what_it_is() {
 }
 
 #[test]
-#[ignore = "make test"]
+#[ignore = "make test-full"]
 fn every_reference_of_the_dashboard_leads_to_an_object_of_the_file() {
     let objects = panels::objects();
     let id = |object: &Value| (object["type"].clone(), object["id"].clone());
@@ -295,7 +295,7 @@ fn every_reference_of_the_dashboard_leads_to_an_object_of_the_file() {
 }
 
 #[test]
-#[ignore = "make test"]
+#[ignore = "make test-full"]
 fn every_panel_has_its_columns_and_asks_for_fields_that_are_mapped() {
     let mapping = mapping();
     for object in panels::objects()

@@ -48,7 +48,7 @@ fn passwords(dir: &Path) -> BTreeMap<String, String> {
 }
 
 #[test]
-#[ignore = "make test"]
+#[ignore = "make test-full"]
 fn passwords_are_made_once_and_only_elasticsearch_reads_them() {
     let dir = tempfile::tempdir().expect("a directory");
     let here = [("SECRETS", dir.path().to_str().expect("a path"))];
@@ -72,7 +72,7 @@ fn passwords_are_made_once_and_only_elasticsearch_reads_them() {
 }
 
 #[test]
-#[ignore = "make test"]
+#[ignore = "make test-full"]
 fn with_security_every_request_has_the_password_and_two_users_get_theirs() {
     let dir = tempfile::tempdir().expect("a directory");
     let secrets = dir.path().to_str().expect("a path");
@@ -118,7 +118,7 @@ fn with_security_every_request_has_the_password_and_two_users_get_theirs() {
 
 /// Kibana answers 200 even if it imported nothing, so the job must check the body.
 #[test]
-#[ignore = "make test"]
+#[ignore = "make test-full"]
 fn the_initialisation_fails_when_the_dashboard_is_not_imported() {
     let objects = panels::objects().len();
     let whole = format!("{{\"successCount\":{objects},\"success\":true,\"warnings\":[]}}");
