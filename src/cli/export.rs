@@ -31,8 +31,8 @@ const COPIED_AT_ONCE: usize = 256;
 /// The arguments that apply only to an export as lines.
 const OF_LINES: [&str; 6] = ["prefix", "exact", "backup", "time", "file", "resume"];
 
-const STRONG_NEEDS_MAJORITY: &str = "Strong keys need a majority even with --quorum 1. To rescue them, run \
-    `quorate backup DIR --without NAMES` with the names of the lost nodes, and then `quorate export --backup DIR`";
+const RESCUE: &str = "Even with --quorum 1, each key needs one of its owners, and a strong key a majority of them. \
+    To rescue what is left, run `quorate backup DIR --without NAMES` with the names of the lost nodes, and then `quorate export --backup DIR`";
 
 /// The arguments of `export`.
 #[derive(Debug, clap::Args)]
@@ -119,7 +119,7 @@ pub(super) async fn run(mut args: Args, streams: &mut Streams<'_>) -> Result<(),
             && code == "quorum_not_met"
             && args.range.quorum.is_one()
         {
-            out.warn(STRONG_NEEDS_MAJORITY)?;
+            out.warn(RESCUE)?;
         }
         exported?;
         return out.finish();

@@ -423,5 +423,5 @@ fn an_export_fails_instead_of_leaving_out_the_keys_of_absent_owners() {
     let (code, _, why) = export(&[]);
     assert_eq!(code, 4, "{why}");
     let (code, _, why) = export(&["--quorum=1"]);
-    assert_eq!(code, 0, "{why}");
+    assert!(code == 4 && why.contains("--without"), "{code}: {why}");
 }

@@ -5,13 +5,12 @@ use std::io::{BufRead, BufReader, Read};
 use std::net::TcpListener;
 use std::path::Path;
 use std::process::{Child, ChildStdout, Command, Output, Stdio};
-use std::time::Duration;
 
 use super::fake_node::{answering, response};
+use crate::support::Cluster;
 use crate::support::ports::free_ports;
 use crate::support::process::wait_until_gone;
 use crate::support::tools::quorate;
-use crate::support::{Cluster, eventually};
 use rustix::process::{Pid, Signal, kill_process};
 
 fn errors(output: &Output) -> String {

@@ -125,20 +125,25 @@ fn the_command_brings_its_manual_and_completions() {
 fn a_closed_output_is_a_success_only_for_a_command_that_merely_shows_something() {
     let cluster = Cluster::start(1);
     let node = &cluster.nodes[0];
+    std::fs::write(cluster.dir.path().join("file"), "key,value\nl,1").unwrap();
     for (words, code) in [
         ("put k 1", 1),
+        ("import file", 0),
+        ("import file --dry-run", 1),
         ("export", 1),
         ("token new lost --metrics", 1),
         ("status --check", 1),
         ("status", 0),
         ("get k", 0),
         ("keys", 0),
+        ("delete --prefix k --yes -o json", 1),
     ] {
         let mut command = Command::new(this_build());
-        command.args(words.split(' '));
+        command.args(words.split(' ')).current_dir(&cluster.dir);
         command.env("QUORATE_ENDPOINTS", &node.client);
         command.env("QUORATE_ADMIN_ENDPOINTS", &node.admin);
-        let output = command.stdout(std::io::pipe().unwrap().1).output().unwrap();
+        let closed = std::io::pipe().unwrap().1;
+        let output = command.stdout(closed).output().unwrap();
         assert_eq!(output.status.code(), Some(code), "{words}: {output:?}");
     }
 }

@@ -193,29 +193,3 @@ fn an_export_has_all_values_of_a_field_and_its_import_fails_for_the_older_ones()
         [json!({"f": 2})]
     );
 }
-
-#[test]
-#[ignore = "make test"]
-fn a_closed_output_is_a_success_only_for_a_command_that_just_prints() {
-    let cluster = Cluster::start(1);
-    let (node, file) = (&cluster.nodes[0], cluster.dir.path().join("file"));
-    let rows: Vec<_> = (0..500).map(|n| format!("k{n},1")).collect();
-    std::fs::write(&file, format!("key,value\n{}", rows.join("\n"))).unwrap();
-    let import = format!("import {}", file.display());
-    let dry_run = format!("{import} --dry-run");
-    for (args, code) in [
-        (&*import, 0),
-        ("export", 0),
-        ("keys", 0),
-        (&dry_run, 1),
-        ("delete --prefix k --yes -o json", 1),
-    ] {
-        let mut command = Command::new(this_build());
-        command
-            .args(args.split(' '))
-            .args(["--endpoints", &node.client]);
-        let closed = std::io::pipe().unwrap().1;
-        let output = command.stdout(closed).output().unwrap();
-        assert_eq!(output.status.code(), Some(code), "{args}: {output:?}");
-    }
-}

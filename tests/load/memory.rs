@@ -5,6 +5,8 @@ use std::net::TcpStream;
 use std::thread;
 use std::time::Duration;
 
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
 use serde_json::json;
 
 use crate::support::connection::Connection;
@@ -50,6 +52,17 @@ pub(super) fn succeed(connection: &mut Connection, head: &str, body: &str) -> An
     let is_done = matches!(answer.status, 200 | 300);
     assert!(is_done, "{head}: {:.200}", answer.body);
     answer
+}
+
+/// Checks that a read has this value and no other. A write that was repeated may have left it twice.
+#[track_caller]
+pub(super) fn assert_only(read: &Answer, value: &str) {
+    if read.status == 200 {
+        return assert!(read.body == value, "another value: {:.200}", read.body);
+    }
+    let (siblings, encoded) = (read.values(), STANDARD.encode(value));
+    let is_same = siblings.iter().all(|it| it["base64"] == encoded);
+    assert!(is_same && !siblings.is_empty(), "{:.200}", read.body);
 }
 
 pub(super) fn on_many_threads(count: usize, client: impl Fn(usize) + Sync) {
@@ -143,7 +156,7 @@ fn replicas_stay_within_their_memory_under_large_values() {
         let mut connection = Connection::to(&cluster.nodes[client % 3].client);
         succeed(&mut connection, &format!("PUT /kv/{client}"), &value);
         let read = succeed(&mut connection, &format!("GET /kv/{client}"), "");
-        assert!(read.status == 300 || read.body == value);
+        assert_only(&read, &value);
     });
     for node in &cluster.nodes {
         assert_within_memory(node, "a cluster");

@@ -12,8 +12,8 @@ use rustix::process::Signal;
 use serde_json::{Value, json};
 
 use super::memory::{
-    MEMORY, PATIENCE, assert_within_memory, await_nothing_in_flight, noise, on_many_threads,
-    succeed, until_redis,
+    MEMORY, PATIENCE, assert_only, assert_within_memory, await_nothing_in_flight, noise,
+    on_many_threads, succeed, until_redis,
 };
 use crate::support::connection::Connection;
 use crate::support::distance::relay_to;
@@ -155,7 +155,9 @@ fn a_small_replica_stays_within_its_memory_beside_nodes_with_much_memory_and_man
             for n in 0..2 {
                 let head = format!("{method} /kv/{client}-{n}?quorum=3");
                 let answer = succeed(&mut connection, &head, body);
-                assert!(method == "PUT" || answer.status == 300 || answer.body == value);
+                if method == "GET" {
+                    assert_only(&answer, &value);
+                }
             }
         });
         assert_within_memory(&cluster.nodes[0], &format!("{method}s of large nodes"));

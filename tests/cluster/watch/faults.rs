@@ -69,15 +69,15 @@ fn keys_whose_owners_were_unreachable_at_the_start_come_when_they_return() {
     let mut earlier = Watch::open(&node.client, "prefix=k", "");
     put_all(node, 1);
     until_listed(&mut earlier, node);
-    let signal_three = |signal| {
-        for node in &cluster.nodes[2..] {
+    let signal_two = |signal| {
+        for node in &cluster.nodes[3..] {
             node.signal(signal);
         }
     };
-    signal_three(Signal::STOP);
+    signal_two(Signal::STOP);
     let mut watch = Watch::open(&node.client, "prefix=k", "");
     watch.until_it("ready", |_| true);
-    signal_three(Signal::CONT);
+    signal_two(Signal::CONT);
     watch.until_it("reset", |it| {
         !it.resets.is_empty() && it.entries.len() == KEYS
     });

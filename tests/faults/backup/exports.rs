@@ -217,5 +217,6 @@ fn without_most_owners_of_some_keys_no_command_claims_to_have_all_keys() {
     assert!(cluster.dir.path().join("new/n1").exists());
 
     cluster.nodes[2].kill();
-    succeeds(&cluster, &format!("put {} 1 {at}", ownerless.unwrap()));
+    let put = command(&cluster, &format!("put {} 1 {at}", ownerless.unwrap())).output();
+    assert!(put.as_ref().unwrap().status.success(), "{put:?}");
 }
