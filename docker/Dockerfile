@@ -3,7 +3,7 @@
 #   docker build -f docker/Dockerfile -t quorate:0.7.0 .
 #
 # Needs no BuildKit, and no network: see docker/README.md.
-ARG RUST=rust:1.98.0-slim-bookworm
+ARG RUST=rust:1.100.1-slim-bookworm
 ARG RUNTIME=debian:bookworm-20260824-slim
 
 FROM ${RUST} AS build

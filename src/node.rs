@@ -326,7 +326,7 @@ fn start_ring_keeper(
     let (store, log) = (store.clone(), named(log, "ring_keeper"));
     let view = publisher.view();
     let keeper = RingKeeper::restore(engine, cluster, publisher, data_id, store, log)?;
-    let marker = directory.map(DataDirectory::marker).unwrap_or_default();
+    let marker = directory.map_or_default(DataDirectory::marker);
     // The records may have been restored into a directory of an earlier format.
     marker.mark(view.load().level())?;
     let keeper = keeper.with_marker(marker);

@@ -2,12 +2,6 @@
 //! program, so that `cargo test` need not compile the other modules.
 
 #![expect(
-    clippy::expect_used,
-    clippy::indexing_slicing,
-    clippy::unwrap_used,
-    reason = "a test that cannot go on has failed"
-)]
-#![expect(
     clippy::disallowed_methods,
     reason = "other processes live in real time"
 )]

@@ -1,7 +1,5 @@
 //! Enforces the house rules. Next to each rule, a test checks that it finds a deliberate violation.
 
-#![expect(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
-
 #[path = "tidy/advice.rs"]
 mod advice;
 #[path = "tidy/circles.rs"]

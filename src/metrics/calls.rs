@@ -65,7 +65,7 @@ impl CallCounts {
     /// The durations of the answered calls.
     pub fn durations(&self, kind: CallKind) -> Shown {
         let histogram = self.durations.get(kind.number());
-        histogram.map(Histogram::shown).unwrap_or_default()
+        histogram.map_or_default(Histogram::shown)
     }
 }
 

@@ -43,7 +43,6 @@ labels! {
         NotServing "not_serving",
         /// The disks of too many owners were full.
         StorageFull "storage_full",
-        /// A member's version does not support the operation.
         /// A change was for another type than its key or field has.
         WrongType "wrong_type",
         /// A sum would not have fitted into 64 bits.
@@ -131,7 +130,7 @@ impl OperationCounts {
     /// The durations of the operations.
     pub fn durations(&self, operation: Operation) -> Shown {
         let histogram = self.durations.get(operation.number());
-        histogram.map(Histogram::shown).unwrap_or_default()
+        histogram.map_or_default(Histogram::shown)
     }
 
     /// The numbers of siblings that reads returned.

@@ -109,7 +109,7 @@ impl RedisCounts {
 
     /// Where a command without a row is counted. Its first word is its name.
     pub fn place(&self, command: &[impl AsRef<[u8]>]) -> usize {
-        let name = command.first().map(AsRef::as_ref).unwrap_or_default();
+        let name = command.first().map_or_default(AsRef::as_ref);
         let is_it = |known: &&str| known.as_bytes().eq_ignore_ascii_case(name);
         self.names
             .iter()

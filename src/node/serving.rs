@@ -348,5 +348,5 @@ fn connections_per_worker(config: &Config, limits: &Limits, log: &Logger) -> usi
     }
     let of_nodes = limits.peer_connections * (1 + usize::from(config.listen.site.is_some()));
     let all = limits.client_connections + limits.admin_connections + of_nodes;
-    all / config.workers.get() + SPARE_CONNECTIONS
+    all / config.workers + SPARE_CONNECTIONS
 }

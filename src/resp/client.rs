@@ -22,6 +22,7 @@ use crate::actors::channels::mailbox::Mailbox;
 use crate::clock::monotonic;
 use crate::dynamo::key::Key;
 use crate::dynamo::sites::SiteName;
+use crate::resp::protocol::arguments::Parsed;
 use crate::resp::protocol::encoder::RespVersion;
 use crate::resp::protocol::reply::RespReply;
 use crate::resp::workers::WorkerMark;

@@ -1,8 +1,6 @@
 //! Checks the documentation: links resolve, flags and codes exist, and the example configuration
 //! loads.
 
-#![expect(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
-
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::process::Command;

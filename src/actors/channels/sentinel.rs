@@ -67,9 +67,7 @@ impl SentinelBoard {
     /// Answers another member. A node without this name is never ready for its clients.
     pub fn answer(board: Option<&Self>, name: &str) -> SentinelReport {
         let board = board.filter(|it| it.name == name);
-        board
-            .map(|it| it.state.borrow().own.clone())
-            .unwrap_or_default()
+        board.map_or_default(|it| it.state.borrow().own.clone())
     }
 
     /// Returns when this node reaches too few others.

@@ -52,7 +52,8 @@ impl LinkedHubs {
         let send = async move |call: &FeedCall| {
             calls.set(calls.get() + 1);
             (fault.get() != LinkFault::Cut).then_some(())?;
-            Some(there.answer(call).await).filter(|_| fault.get() == LinkFault::None)
+            let answer = there.answer(call).await;
+            (fault.get() == LinkFault::None).then_some(answer)
         };
         let [me, member] = ["a", "b"].map(|name| NodeId::new(name).unwrap());
         let hub = hubs.here.clone();

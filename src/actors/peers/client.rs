@@ -181,7 +181,6 @@ impl PeerPool {
             .connector(connector)
             .disable_redirects()
             .disable_timeout()
-            .no_default_headers()
             .finish();
         Rc::new(Self {
             keys: proof.keys(),

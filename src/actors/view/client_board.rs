@@ -29,10 +29,10 @@ impl ClientBoard {
     }
 
     pub fn named(&self) -> Vec<NamedClient> {
-        self.source().map(|it| it.named()).unwrap_or_default()
+        self.source().map_or_default(|it| it.named())
     }
 
     pub fn waiting(&self) -> Vec<(Bytes, u64)> {
-        self.source().map(|it| it.waiting()).unwrap_or_default()
+        self.source().map_or_default(|it| it.waiting())
     }
 }

@@ -137,7 +137,7 @@ impl BackupSource {
 
     /// The large and the damaged keys that had changed since their last copy.
     pub(in crate::cli) fn outdated_keys(&self) -> BTreeSet<Bytes> {
-        self.rounds.last().map(Round::keys_left).unwrap_or_default()
+        self.rounds.last().map_or_default(Round::keys_left)
     }
 
     /// Visits the keys and the encoded states of the rounds. A later state replaces an earlier one. A state is skipped

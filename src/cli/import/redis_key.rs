@@ -233,8 +233,7 @@ impl CopiedValue {
     /// The commands that follow, if it is the last part.
     pub(super) fn closing_commands(&self, key: &Bytes, dialect: StreamDialect) -> Vec<Vec<Bytes>> {
         self.stream()
-            .map(|it| stream_closing_commands(it, it.max_deleted_id, key, dialect))
-            .unwrap_or_default()
+            .map_or_default(|it| stream_closing_commands(it, it.max_deleted_id, key, dialect))
     }
 
     fn stream(&self) -> Option<&WholeStream> {

@@ -134,7 +134,7 @@ pub(super) async fn until_arrived(
         let awaited = awaited.filter(|s| name.is_none_or(|name| show::text(s, "name") == name));
         let awaited: Vec<&Value> = awaited.collect();
         if awaited.is_empty() {
-            let name = name.map(|name| format!(" {name}")).unwrap_or_default();
+            let name = name.map_or_default(|name| format!(" {name}"));
             let why = format!("{own} lists no other site{name}; see quorate site status");
             return Err(CliError::Site(why));
         }

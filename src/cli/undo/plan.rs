@@ -150,7 +150,7 @@ impl UndoPlan {
             keyed_lines(&wanted.lines).peekable(),
         );
         let backup = wanted.backup.as_ref();
-        let mut outdated = backup.map(BackupSource::outdated_keys).unwrap_or_default();
+        let mut outdated = backup.map_or_default(BackupSource::outdated_keys);
         outdated.retain(|key| key.starts_with(wanted.prefix.as_bytes()));
         while let Some(page) = pages.next().await? {
             let entries = ListedRecord::all(&pages.entries(&page)?)?;
@@ -245,7 +245,7 @@ impl UndoPlan {
         let Some(key) = present.map(|it| &it.key).or(wanted.map(|it| &it.key)) else {
             return Ok(());
         };
-        let had = wanted.map(ExportLine::values).unwrap_or_default();
+        let had = wanted.map_or_default(ExportLine::values);
         let is_over = |end: &str| end.parse::<Stamp>().is_ok_and(|end| end <= self.now);
         let lasts = |value: &&LineValue<'_>| !value.expires.as_deref().is_some_and(is_over);
         let lasting: Vec<_> = had.iter().filter(lasts).cloned().collect();
@@ -259,10 +259,7 @@ impl UndoPlan {
             (Some(_), true) if had.is_empty() => UndoStep::Delete,
             (Some(_), true) => UndoStep::Expire,
         };
-        let before = ExportLine::new(
-            key.clone(),
-            present.map(ExportLine::values).unwrap_or_default(),
-        );
+        let before = ExportLine::new(key.clone(), present.map_or_default(ExportLine::values));
         let before = text(&before)?;
         let is_strong = keys.cluster.is_strong(&key.bytes().unwrap_or_default());
         let kept = match (is_strong, keys.with_strong) {

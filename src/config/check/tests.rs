@@ -310,7 +310,7 @@ fn secrets_are_trimmed_long_enough_text_and_open_the_other_addresses() {
         let file = dir.path().join("secret");
         std::fs::write(&file, content).unwrap();
         let open = Settings {
-            cluster_secret_file: Some(file.clone()),
+            cluster_secret_file: Some(file),
             ..settings("peer = \"10.0.0.1:8082\"")
         };
         let got = match check(open) {

@@ -69,7 +69,6 @@ impl Agent {
         let client = awc::ClientBuilder::new()
             .connector(connector)
             .disable_redirects()
-            .no_default_headers()
             .timeout(ANSWER_TIME)
             .finish();
         Self { client, consul }

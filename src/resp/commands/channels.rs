@@ -142,8 +142,7 @@ async fn publish(db: Database, args: Vec<Bytes>) -> Parsed<RespReply> {
 fn topics(db: &Database, args: &[Bytes]) -> (Bytes, Vec<ChannelTopic>) {
     let command = args
         .first()
-        .map(|name| name.to_ascii_lowercase())
-        .unwrap_or_default();
+        .map_or_default(|name| name.to_ascii_lowercase());
     let kind = kind_of(&command);
     let topics = after_name(args).iter().map(|name| topic_of(db, kind, name));
     (command.into(), topics.collect())

@@ -273,7 +273,7 @@ impl CommandPipeline {
         if is_full || self.must_wait(next.kinds, 0..*first) {
             return self.paused.push(key);
         }
-        let mut waiting = self.keys.get_mut(&key).map(take).unwrap_or_default();
+        let mut waiting = self.keys.get_mut(&key).map_or_default(take);
         let Some((first, mut batch)) = waiting.pop_front() else {
             return;
         };

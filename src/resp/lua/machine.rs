@@ -161,9 +161,7 @@ impl LuaMachine {
                     }
                     .encode(&value, 0),
                     Err((why, line)) => {
-                        let place = line
-                            .map(|line| format!(", on {CHUNK}:{line}"))
-                            .unwrap_or_default();
+                        let place = line.map_or_default(|line| format!(", on {CHUNK}:{line}"));
                         let reply = RespReply::error(format!(
                             "{why} script: {}{place}.",
                             sha1_hex(&call.source)

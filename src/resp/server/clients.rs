@@ -48,7 +48,7 @@ pub(super) fn oversees(caller: Option<&Caller>, grant: Grant, user: Option<&str>
 }
 
 pub(super) fn address(address: Option<SocketAddr>) -> String {
-    address.map(|it| it.to_string()).unwrap_or_default()
+    address.map_or_default(|it| it.to_string())
 }
 
 /// Whether a client has the type that a word names. No client is a replica.

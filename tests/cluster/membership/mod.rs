@@ -153,8 +153,7 @@ fn a_plan_that_has_changed_since_it_was_shown_is_not_committed() {
     operator(&cluster, &["commit", "--wait"]);
     let weights: Vec<Value> = cluster.nodes[0].status()["members"]
         .as_array()
-        .map(|members| members.iter().map(|m| m["weight"].clone()).collect())
-        .unwrap_or_default();
+        .map_or_default(|members| members.iter().map(|m| m["weight"].clone()).collect());
     assert_eq!(weights, [1, 1, 2, 1]);
     operators::a_member_is_given_a_zone_of_its_own(&cluster);
 }

@@ -50,8 +50,7 @@ fn of_two_operators_who_commit_at_once_one_gets_the_epoch() {
     });
     let weights: Vec<Value> = cluster.nodes[0].status()["members"]
         .as_array()
-        .map(|members| members.iter().map(|m| m["weight"].clone()).collect())
-        .unwrap_or_default();
+        .map_or_default(|members| members.iter().map(|m| m["weight"].clone()).collect());
     assert_eq!(weights, [json!(1), json!(1), json!(2), json!(1)]);
 }
 
@@ -87,8 +86,7 @@ fn an_operator_who_is_late_is_told_if_the_commit_was_another_one() {
     let limited = operator(&cluster, &["limit", "transfers", "1", "1"]);
     let mut told: Vec<String> = limited["limited"]
         .as_array()
-        .map(|nodes| nodes.iter().map(ToString::to_string).collect())
-        .unwrap_or_default();
+        .map_or_default(|nodes| nodes.iter().map(ToString::to_string).collect());
     told.sort();
     assert_eq!(
         told,

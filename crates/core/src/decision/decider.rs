@@ -261,8 +261,7 @@ impl Decider<'_> {
         let shares = editor
             .record
             .split()
-            .map(SplitState::names_for_emptying)
-            .unwrap_or_default();
+            .map_or_default(SplitState::names_for_emptying);
         let names = write.op.change().into_iter().flat_map(ValueChange::names);
         let before = editor
             .excerpt(names.chain(&shares))?

@@ -141,7 +141,7 @@ impl SplitState {
     pub(crate) fn sized(state: &State, before: Option<Self>, sizes: RowSizes) -> Option<Self> {
         let (totals, mut shares) = (large_totals(state, sizes.large)?, LatestShares::default());
         let before = before.filter(|it| !it.is_paged());
-        let (serial, mut old) = before.map(|it| (it.serial, it.rows)).unwrap_or_default();
+        let (serial, mut old) = before.map_or_default(|it| (it.serial, it.rows));
         let row_count = rows_needed(&totals, sizes, false);
         let mut rows = vec![ItemRow::default(); usize::try_from(row_count).ok()?];
         for item in &state.entries.items {

@@ -115,15 +115,13 @@ fn show_redis(
         return Ok(());
     };
     let all: Vec<String> = nodes.iter().filter_map(NodeProcess::redis).collect();
-    let (token, tls) = secure
-        .map(|secure| {
-            let (token, ca) = (secure.file("client-token"), secure.file("ca.pem"));
-            (
-                format!("REDISCLI_AUTH=$(cat {}) ", quoted(&token.to_string_lossy())),
-                format!(" --tls --cacert {}", quoted(&ca.to_string_lossy())),
-            )
-        })
-        .unwrap_or_default();
+    let (token, tls) = secure.map_or_default(|secure| {
+        let (token, ca) = (secure.file("client-token"), secure.file("ca.pem"));
+        (
+            format!("REDISCLI_AUTH=$(cat {}) ", quoted(&token.to_string_lossy())),
+            format!(" --tls --cacert {}", quoted(&ca.to_string_lossy())),
+        )
+    });
     Ok(writeln!(
         streams.data,
         "\nRedis clients are served at {}:\n  {token}redis-cli -p {port}{tls} incr visits",

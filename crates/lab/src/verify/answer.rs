@@ -95,7 +95,7 @@ impl ObservedAnswer {
         // An empty page that is not the last one may end before the key.
         if let Some(page) = page.filter(|page| !page.keys.is_empty() || page.next.is_none()) {
             let found = page.keys.into_iter().find(|listed| listed.key == key);
-            let (values, token) = found.map(|it| (it.value, it.clock)).unwrap_or_default();
+            let (values, token) = found.map_or_default(|it| (it.value, it.clock));
             (answer.result, answer.values, answer.token) = (ClientOutcome::Ok, Some(values), token);
         }
         answer

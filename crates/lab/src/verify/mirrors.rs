@@ -19,7 +19,7 @@ use super::session::key_prefix;
 use crate::client::connection::segment;
 use crate::client::differences::{Differences, KeyDifference};
 use crate::client::events::{EventStream, StreamLost};
-use crate::client::{Client, Credentials, Request};
+use crate::client::{Answer, Client, Credentials, Request};
 
 /// The pause before a new connection, and between two comparisons.
 const PAUSE: Duration = Duration::from_millis(200);

@@ -166,7 +166,7 @@ async fn link_with_home(clusters: &[Cluster], home: usize) -> Result<RecordedSit
         .map(|it| OperatedSite::of(it.member_nodes()))
         .collect();
     link(&admins, &[SHARED, OBSERVED].map(str::to_owned)).await?;
-    let home = admins.get(home).map(|site| site.name).unwrap_or_default();
+    let home = admins.get(home).map_or_default(|site| site.name);
     for site in &admins {
         site.change("home", &json!({"prefix": HOMED, "site": home}))
             .await?;

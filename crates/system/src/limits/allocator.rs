@@ -112,12 +112,11 @@ pub struct PageReturner {
 impl PageReturner {
     /// Returns what can be returned now.
     pub fn return_free_pages(&mut self) {
-        // SAFETY: the function takes no pointer, and any thread may call it at any time.
-        unsafe { libmimalloc_sys::mi_collect(true) };
+        mimalloc::collect(true);
         let start = Instant::now();
         if self.next_trim.is_none_or(|next| next <= start) {
             #[cfg(target_env = "gnu")]
-            // SAFETY: the same.
+            // SAFETY: the function takes no pointer, and any thread may call it at any time.
             let _has_returned = unsafe { libc::malloc_trim(0) };
             self.next_trim = Some(Instant::now() + TRIM_PAUSE * start.elapsed());
         }

@@ -44,7 +44,7 @@ impl Slots {
     /// Reduces the surplus by up to `count`.
     fn settle(&self, count: usize) -> usize {
         let less = |surplus: usize| Some(surplus.saturating_sub(count));
-        let before = (self.surplus).fetch_update(Ordering::Relaxed, Ordering::Relaxed, less);
+        let before = (self.surplus).try_update(Ordering::Relaxed, Ordering::Relaxed, less);
         before.unwrap_or_default().min(count)
     }
 }

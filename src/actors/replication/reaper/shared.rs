@@ -167,7 +167,7 @@ impl<'a> SharedRemoval<'a> {
         let answers = self
             .ask_owners(partition, OwnerQuestion::Forget, &due)
             .await;
-        answers.map(|_| due).unwrap_or_default()
+        answers.map_or_default(|_| due)
     }
 }
 

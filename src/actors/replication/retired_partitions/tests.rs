@@ -64,7 +64,7 @@ async fn owned(silent: &[&str]) -> ([FakeNode; 3], [Ring; 4]) {
     let sockets = names.map(|_| socket());
     let at = [0, 1, 2].map(|i| {
         let address = sockets[i].1.as_str();
-        let address = Some(address).filter(|_| !silent.contains(&names[i]));
+        let address = (!silent.contains(&names[i])).then_some(address);
         (names[i], address.unwrap_or("127.0.0.1:1"))
     });
     let (nodes, rings) = (names.map(FakeNode::new), rings(&at));

@@ -58,7 +58,7 @@ impl IntentResolver {
         };
         let state = decode_state_or_excerpt(&found.state).or(Err(NO_ANSWER))?;
         let is_alive = |id: u128| matches!(found.returned.last(), Some(Returned::Lock(it)) if it.lease == Some(LockHolder::transaction_of(id)));
-        let mut marks = state.ledger.map(|it| it.marks.clone()).unwrap_or_default();
+        let mut marks = state.ledger.map_or_default(|it| it.marks.clone());
         if let Some(intent) = marks.intent.take_if(|it| !is_alive(it.id)) {
             let (id, applies) = (intent.id, self.has_committed(&intent).await?);
             self.take(key.as_bytes(), IntentStep::End { id, applies })

@@ -78,7 +78,7 @@ impl LocalRecords {
         let (next_after, found) = (found.next_after(), found.entries);
         let readable = found.into_iter().map(|(key, record)| {
             let record = self.readable_hint(&key, record);
-            (key, record.map(|r| r.state).unwrap_or_default())
+            (key, record.map_or_default(|r| r.state))
         });
         Ok(HintPage {
             entries: readable.collect(),

@@ -214,8 +214,7 @@ impl LocalRecords {
             let chosen = chosen.borrow();
             chosen
                 .as_ref()
-                .map(|(_, names)| split.rows_for(names))
-                .unwrap_or_default()
+                .map_or_default(|(_, names)| split.rows_for(names))
         };
         let cut = |found| {
             let (FoundRecord::Split(split, _), Some((base, names))) = (found, chosen.take()) else {

@@ -54,9 +54,7 @@ fn rows_for(op: &StoreOp, split: &SplitState) -> Vec<u64> {
                 .state()
                 .ok()
                 .and_then(|it| it.entries.excerpt.as_ref());
-            excerpt
-                .map(|it| split.rows_for(&it.names))
-                .unwrap_or_default()
+            excerpt.map_or_default(|it| split.rows_for(&it.names))
         }
         StoreOp::Decide(_) | StoreOp::Write(_) => Vec::new(),
     }

@@ -211,75 +211,77 @@ fn an_export_passes_unchanged_with_its_bad_lines() {
     assert_eq!(imported(&saved, "").unwrap().0, line);
 }
 
+/// A file, the flags of its import, and a part of the message.
+const UNREADABLE: &[(&[u8], &str, &str)] = &[
+    (br#"{"key":"a","values":[1]}"#, "", "add --format json"),
+    (b"// users\n[]", "", "read as JSON"),
+    (
+        b"id;name\n1;a\n",
+        "",
+        r#"read as CSV: the key is not named: choose one of "id", "name" with --key"#,
+    ),
+    (
+        b"id,name\n1,a\n",
+        "--key nr",
+        r#"there is no column or field "nr""#,
+    ),
+    (b"id,kind\n1,key\n2,lock\n", "", "the key is not named"),
+    (b"key,a,a\n1,2,3\n", "", r#"two columns are named "a""#),
+    (b"key,a\r\n\r\n1,2\r\n,3\r\n", "", "line 4 has no key"),
+    (
+        b"sep=,\nkey,a\n1,2,3\n",
+        "",
+        "line 3 has another number of cells (3) than the header (2)",
+    ),
+    (b"key,a\n1\n", "", "line 2 has another number of cells (1)"),
+    (b"key,a\n1,\"open\n2,b\n", "", "line 2 has a quote"),
+    (b"key,\"a\n1,b\n", "", "line 1 has a quote"),
+    (b"key, a\r1, \"Hi\" there\r", "", "line 2 has a quote"),
+    (
+        b"key, a\n1, \"x\ny\"\n2, \"open\n",
+        "",
+        "line 4 has a quote",
+    ),
+    (
+        b"key,a\n1,x\n1,x\n1,y\n",
+        "",
+        r#"the key "1" appears again with another value (such records: 1)"#,
+    ),
+    (b"key,a\n1,\xC3\xA4\n2,\xE4\n", "", "line 3 is not UTF-8"),
+    (b"key;a\r\n1;\xE4\r\n", "", "iconv -f WINDOWS-1252"),
+    (b"k\0e\0y\0", "", "UTF-16 without a byte order mark"),
+    (b"{\"a\":\"\xE4\"}", "", "line 1 is not UTF-8"),
+    (br#"{"a":1,"a":2}"#, "", r#"the key "a" appears again"#),
+    (b"{\"a\":1,\n}", "", "at line 2 column 1"),
+    (b"[\n{\"key\":\"a\",\"value\":[1]}\n", "", "ends too early"),
+    (
+        br#"[{"id":1},{"id":null}]"#,
+        "--key id",
+        "element 2: the key must be",
+    ),
+    (
+        b"{\"key\":\"a\",\"value\":1}\n{\"key\":\"b\",\"value\":2}",
+        "",
+        "add --value value",
+    ),
+    (br#"[{"key":"a","value":[1]}]"#, "", "jq -c"),
+    (
+        br#"[{"key":"a","flags":0,"value":"?"}]"#,
+        "",
+        r#"read as a Consul export: the value of "a" is not base64"#,
+    ),
+    (
+        b"key,value\na,1\n",
+        "--format export",
+        "no line has the form",
+    ),
+    (b"PK\x03\x04\x14\0", "", "save the sheet as CSV"),
+    (b"\0\0\0\0\xED\xDA\x0C\xED", "", "not a text file"),
+];
+
 #[test]
 fn an_unreadable_file_gets_one_message_with_its_cause() {
-    let rows: [(&[u8], &str, &str); 28] = [
-        (br#"{"key":"a","values":[1]}"#, "", "add --format json"),
-        (b"// users\n[]", "", "read as JSON"),
-        (
-            b"id;name\n1;a\n",
-            "",
-            r#"read as CSV: the key is not named: choose one of "id", "name" with --key"#,
-        ),
-        (
-            b"id,name\n1,a\n",
-            "--key nr",
-            r#"there is no column or field "nr""#,
-        ),
-        (b"id,kind\n1,key\n2,lock\n", "", "the key is not named"),
-        (b"key,a,a\n1,2,3\n", "", r#"two columns are named "a""#),
-        (b"key,a\r\n\r\n1,2\r\n,3\r\n", "", "line 4 has no key"),
-        (
-            b"sep=,\nkey,a\n1,2,3\n",
-            "",
-            "line 3 has another number of cells (3) than the header (2)",
-        ),
-        (b"key,a\n1\n", "", "line 2 has another number of cells (1)"),
-        (b"key,a\n1,\"open\n2,b\n", "", "line 2 has a quote"),
-        (b"key,\"a\n1,b\n", "", "line 1 has a quote"),
-        (b"key, a\r1, \"Hi\" there\r", "", "line 2 has a quote"),
-        (
-            b"key, a\n1, \"x\ny\"\n2, \"open\n",
-            "",
-            "line 4 has a quote",
-        ),
-        (
-            b"key,a\n1,x\n1,x\n1,y\n",
-            "",
-            r#"the key "1" appears again with another value (such records: 1)"#,
-        ),
-        (b"key,a\n1,\xC3\xA4\n2,\xE4\n", "", "line 3 is not UTF-8"),
-        (b"key;a\r\n1;\xE4\r\n", "", "iconv -f WINDOWS-1252"),
-        (b"k\0e\0y\0", "", "UTF-16 without a byte order mark"),
-        (b"{\"a\":\"\xE4\"}", "", "line 1 is not UTF-8"),
-        (br#"{"a":1,"a":2}"#, "", r#"the key "a" appears again"#),
-        (b"{\"a\":1,\n}", "", "at line 2 column 1"),
-        (b"[\n{\"key\":\"a\",\"value\":[1]}\n", "", "ends too early"),
-        (
-            br#"[{"id":1},{"id":null}]"#,
-            "--key id",
-            "element 2: the key must be",
-        ),
-        (
-            b"{\"key\":\"a\",\"value\":1}\n{\"key\":\"b\",\"value\":2}",
-            "",
-            "add --value value",
-        ),
-        (br#"[{"key":"a","value":[1]}]"#, "", "jq -c"),
-        (
-            br#"[{"key":"a","flags":0,"value":"?"}]"#,
-            "",
-            r#"read as a Consul export: the value of "a" is not base64"#,
-        ),
-        (
-            b"key,value\na,1\n",
-            "--format export",
-            "no line has the form",
-        ),
-        (b"PK\x03\x04\x14\0", "", "save the sheet as CSV"),
-        (b"\0\0\0\0\xED\xDA\x0C\xED", "", "not a text file"),
-    ];
-    for (file, flags, cause) in rows {
+    for (file, flags, cause) in UNREADABLE {
         let message = imported(file, flags).unwrap_err();
         assert!(
             message.contains(cause) && !message.contains('\n'),

@@ -110,7 +110,7 @@ impl ClusterListing {
         range: &RangeArgs,
         progress: &Progress,
     ) -> Result<BTreeSet<MovedKey>, CliError> {
-        let mut earlier = self.known.as_mut().map(std::mem::take).unwrap_or_default();
+        let mut earlier = self.known.as_mut().map_or_default(std::mem::take);
         let mut pages = range.pages(PAGE_RECORDS, self.known.is_some(), None, progress)?;
         let mut changed = BTreeSet::new();
         while let Some(page) = pages.next().await? {

@@ -21,7 +21,7 @@ pub(in crate::http::admin_api) async fn blocked_now(
     let (transfers, burdens) = try_join(transfers, api.node.survey(ClusterQuery::burdens)).await?;
     let of_ring = |ring| blocked_transfers(api, ring, &burdens, &every_transfer(ring, &transfers));
     let view = api.node.view();
-    Ok(view.ring.as_deref().map(of_ring).unwrap_or_default())
+    Ok(view.ring.as_deref().map_or_default(of_ring))
 }
 
 /// The blocked partitions among those whose transfer has not ended.

@@ -83,11 +83,7 @@ impl Decider<'_> {
         let (before, had_ledger) = (head.context.clone(), head.ledger.is_some());
         let ledger = ledger.unwrap_or_default();
         // Unlike receipts, the marks of transactions outlast the move of a home.
-        let marks_before = head
-            .ledger
-            .as_ref()
-            .map(|it| it.marks.clone())
-            .unwrap_or_default();
+        let marks_before = head.ledger.as_ref().map_or_default(|it| it.marks.clone());
         let mut marks = marks_before.clone();
         let (mut outcome, receipt) = match ledger.precedent(call.id, call.attempt) {
             Precedent::None => (self.decide_anew(editor, write, bounds, &mut marks), None),
@@ -249,7 +245,7 @@ fn shown(editor: &RecordEditor<'_>, excerpt: &Bytes) -> Option<Bytes> {
     if !excerpt.is_empty() {
         return (excerpt.len() <= SHOWN_BYTES).then(|| excerpt.clone());
     }
-    let whole = Some(editor.record.head()).filter(|_| editor.record.split().is_none());
+    let whole = (editor.record.split().is_none()).then(|| editor.record.head());
     whole
         .filter(|it| size_hint(it) <= SHOWN_BYTES)
         .map(encode_state)

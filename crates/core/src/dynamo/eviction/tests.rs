@@ -73,7 +73,7 @@ fn put_until(
         written,
         expires,
     };
-    let allowed = Some(entry).filter(|_| expires.is_some() || !pool.rule.only_expiring);
+    let allowed = (expires.is_some() || !pool.rule.only_expiring).then_some(entry);
     pool.note_change(&key(number), [KeyWeight::Absent, weight_of(entry)], allowed);
     entry
 }

@@ -73,7 +73,7 @@ impl WriteGate {
     #[expect(clippy::indexing_slicing, reason = "each partition has a word")]
     pub fn enter(&self, partition: Partition) -> Option<GatePass> {
         let word = &self.partitions[partition.index()];
-        let counted = word.fetch_update(SeqCst, SeqCst, |it| (it < CLOSED).then_some(it + 1));
+        let counted = word.try_update(SeqCst, SeqCst, |it| (it < CLOSED).then_some(it + 1));
         counted.ok().map(|_| GatePass(word.clone()))
     }
 

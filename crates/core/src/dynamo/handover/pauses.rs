@@ -24,7 +24,7 @@ pub(super) struct GatePauses {
 impl GatePauses {
     pub(super) fn add(&mut self, node: &NodeId, partitions: PartitionSet, now: Duration) {
         // The partitions of the caller's previous round stay closed, since this node may still lack that round's ring.
-        let earlier = self.held.get(node).map(|it| it.0).unwrap_or_default();
+        let earlier = self.held.get(node).map_or_default(|it| it.0);
         let all = earlier.iter().chain(partitions.iter()).collect();
         self.held.insert(node.clone(), (all, now + LONGEST_PAUSE));
         self.calls.plan(node, now);

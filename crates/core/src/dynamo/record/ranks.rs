@@ -273,9 +273,7 @@ impl Ranking {
 
     fn member(&self, at: u32) -> (Score, &[u8]) {
         let member = self.members.get(at as usize);
-        member
-            .map(|(score, name)| (*score, &**name))
-            .unwrap_or_default()
+        member.map_or_default(|(score, name)| (*score, &**name))
     }
 
     /// The place of a name in `by_name`, or that which it would have.

@@ -169,8 +169,7 @@ impl Entries {
                 }
                 Content::Share(share) => {
                     let added = ScoreSum::in_share(*share);
-                    let removed =
-                        (self.removed_of(item).map(ScoreSum::in_share)).unwrap_or_default();
+                    let removed = self.removed_of(item).map_or_default(ScoreSum::in_share);
                     let floats = [added.rounded, -removed.rounded, added.rest, -removed.rest];
                     half = floats.into_iter().fold(half, ScoreSum::plus);
                 }

@@ -80,7 +80,7 @@ impl Ring {
             .linking
             .as_ref()
             .filter(|_| !rules.is_empty());
-        let shared = linking.map(|it| it.list.shared.clone()).unwrap_or_default();
+        let shared = linking.map_or_default(|it| it.list.shared.clone());
         let strong = (!rules.is_empty()).then(|| self.membership.strong.clone());
         CachedKeys {
             rules,

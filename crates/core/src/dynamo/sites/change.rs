@@ -192,10 +192,10 @@ fn create(
     if !(1..=MAX_PREFIXES).contains(&shared.all().len()) {
         return Err(SiteChangeError::TooManyPrefixes);
     }
-    let mut list = before.map(|it| it.list.clone()).unwrap_or_default();
+    let mut list = before.map_or_default(|it| it.list.clone());
     list.homes.retain(|prefix, _| shared.has(prefix.as_bytes()));
     list.strong = shared.within(list.strong.all());
-    let mut opening = before.map(|it| it.opening.clone()).unwrap_or_default();
+    let mut opening = before.map_or_default(|it| it.opening.clone());
     opening.retain(|prefix| list.homes.get(prefix) == Some(&name));
     (list.sites, list.shared) = (BTreeSet::from([name.clone()]), shared);
     Ok(Linking {
@@ -204,7 +204,7 @@ fn create(
         list,
         seeds: BTreeMap::new(),
         opening,
-        start: before.map(|it| it.start.clone()).unwrap_or_default(),
+        start: before.map_or_default(|it| it.start.clone()),
         token: before.map_or(0, |it| it.token),
         generation: before.map_or(0, |it| it.generation),
     })

@@ -319,7 +319,7 @@ impl TransactionMachine {
             }
         };
         self.refused.keys.clear();
-        let mut offered = self.offered.as_mut().map(take).unwrap_or_default();
+        let mut offered = self.offered.as_mut().map_or_default(take);
         offered.retain(|key| {
             !self.missing.contains(key)
                 && !self.grants.contains_key(key)

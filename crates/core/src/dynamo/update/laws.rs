@@ -355,8 +355,8 @@ fn causality_equals_exact_sets_of_writes() {
 fn sync_is_commutative_associative_and_idempotent_over_reachable_states() {
     for seed in seeds(1000) {
         let world = run(seed, Variant::Design).unwrap();
-        for key in 0..KEYS {
-            let [a, b, c] = [0, 1, 2].map(|r| &world.replicas[r].records[key].state);
+        let states = |key: usize| [0, 1, 2].map(|r| &world.replicas[r].records[key].state);
+        for [a, b, c] in (0..KEYS).map(states) {
             let ab = sync(a, b);
             assert_eq!(ab, sync(b, a), "seed {seed}");
             assert_eq!(sync(&ab, c), sync(a, &sync(b, c)), "seed {seed}");

@@ -230,7 +230,7 @@ impl SplitState {
             let last = left.next_back().map(|it| self.log_entry(it, rows));
             let (entry, numbers) = last.transpose()?.flatten().unwrap_or_default();
             (left.end, bytes) = (numbers.start, bytes + entry.len());
-            let entry = Some(entry).filter(|_| bytes <= self.sizes.piece);
+            let entry = (bytes <= self.sizes.piece).then_some(entry);
             let Some(excerpt) =
                 entry.and_then(|it| decode_state_or_excerpt(&it).ok()?.entries.excerpt)
             else {

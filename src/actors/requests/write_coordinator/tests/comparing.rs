@@ -70,7 +70,7 @@ async fn an_owner_that_fails_or_is_slow_is_followed_by_a_quorum_read() {
         let (mut stage, began) = (Stage::new(&["a", "b", "c"], None), Instant::now());
         stage.past_the_tenth();
         let _started = start(&stage, a_write(WriteKind::Change));
-        let _kept_back = Some(stage.read().await).filter(|_| is_slow);
+        let _kept_back = is_slow.then_some(stage.read().await);
         read_first(&mut stage, &[7], &[7]).await;
         let (_, asked, _) = stage.decide_write().await;
         assert_eq!(asked.write.read.state(), Some(&state(&[7])));

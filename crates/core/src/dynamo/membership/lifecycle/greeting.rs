@@ -53,7 +53,7 @@ impl LifecycleMachine {
     /// not defend its own name, because the other node may have been first.
     fn holder_of_name(&self, from: &Member) -> Option<&Member> {
         let in_ring = self.member_of_name(&from.id);
-        let me = Some(&self.me.member).filter(|_| self.now >= SETTLING_TIME);
+        let me = (self.now >= SETTLING_TIME).then_some(&self.me.member);
         let greeted = self.seen.fresh(self.now).map(|h| &h.from);
         let greeted = greeted.filter(|m| m.addresses.peer != from.addresses.peer);
         let others = me.into_iter().chain(greeted).find(|m| m.id == from.id);

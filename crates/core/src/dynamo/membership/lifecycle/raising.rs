@@ -122,7 +122,7 @@ impl LifecycleMachine {
         }
         let hello = self.seen.last_of(&member.id);
         let hello = hello.filter(|hello| same_node(&hello.from, member));
-        hello.map(|hello| hello.level).unwrap_or_default()
+        hello.map_or_default(|hello| hello.level)
     }
 }
 

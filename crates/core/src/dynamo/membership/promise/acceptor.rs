@@ -178,9 +178,9 @@ mod tests {
         ];
         for (before, asked, promises, accepts) in cases {
             let row = format!("{before:?} then {asked:?}");
-            let start = stored(2, before.clone(), None);
+            let mut start = stored(2, before.clone(), None);
             let predicted = start.clone().predict(&ring, 2, &asked, &wanted);
-            let accepted = start.clone().accept(&ring, 2, &asked, &wanted);
+            let accepted = start.accept(&ring, 2, &asked, &wanted);
             match before.clone() {
                 Some(b) if !promises => assert_eq!(predicted, PredictReply::Outbid(b), "{row}"),
                 _ => assert!(matches!(predicted, PredictReply::Promised { .. }), "{row}"),

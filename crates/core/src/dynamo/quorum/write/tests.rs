@@ -87,7 +87,7 @@ fn follow(quorum: &mut WriteQuorum, script: &str) -> Decision {
 }
 
 fn told(acks: Acks) -> String {
-    let incoming = acks.incoming.map(|n| format!("+{n}")).unwrap_or_default();
+    let incoming = acks.incoming.map_or_default(|n| format!("+{n}"));
     format!("{}{incoming}/{}", acks.home, acks.hinted)
 }
 

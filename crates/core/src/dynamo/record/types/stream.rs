@@ -182,7 +182,7 @@ impl GroupNames {
 
     /// The span that lists the pending entries of one consumer, or those of all.
     pub fn owned_by(&self, consumer: Option<&[u8]>) -> String {
-        let consumer = consumer.map(|it| hex(it) + "/").unwrap_or_default();
+        let consumer = consumer.map_or_default(|it| hex(it) + "/");
         format!("q{}/{consumer}", self.0)
     }
 
