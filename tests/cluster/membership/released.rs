@@ -6,6 +6,7 @@
 mod redis_keys;
 mod sites;
 mod strong_keys;
+mod unfinished;
 
 use std::collections::BTreeSet;
 use std::process::Command;

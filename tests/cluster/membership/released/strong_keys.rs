@@ -50,7 +50,7 @@ pub(super) fn huge_list_goes_on(redis: &mut RedisConnection) {
 }
 
 /// After a start, the owners must first choose a holder.
-fn until_held(redis: &mut RedisConnection, key: &str) {
+pub(super) fn until_held(redis: &mut RedisConnection, key: &str) {
     eventually(Duration::from_mins(1), "the key has a holder", || {
         !redis.ask(&["EXISTS", key]).is_error()
     });
