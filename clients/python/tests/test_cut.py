@@ -10,7 +10,7 @@ import pytest
 from conftest import wait_until
 from test_flask import Site, key_of, log_out, setting
 
-from quorate import Client
+from quorate import Client, Unavailable
 from quorate.django import Cache
 
 SCRIPT = """
@@ -75,12 +75,14 @@ def test_what_both_sides_did_is_merged(network: Network) -> None:
             assert west_cache.delete("page")
             assert east_cache.touch("page")
             for cache in (west_cache, east_cache):
-                assert (cache.incr("counter"), cache.incr("number")) == (12, 11)
+                assert cache.incr("counter") == 12
+            with pytest.raises(Unavailable):  # the first increment replaces a plain value, which needs a majority
+                Cache(network.urls[0], {"OPTIONS": {"deadline": 1}}).incr("number")
 
         wait_until(lambda: [both.read(key) for key in keys])
         assert both.get(key_of(ended))[".user"] == '"bob"'
         for site, cache in ((west, west_cache), (east, east_cache)):
             assert (site.fields(ended), site.fields(changed)) == ({}, {"user": "ada", "a": 1, "b": 2})
-            assert cache.get_many(["counter", "number", "page"]) == {"counter": 13, "number": 12}
-        assert west_cache.incr("number") == 13
+            assert cache.get_many(["counter", "number", "page"]) == {"counter": 13, "number": 10}
+        assert west_cache.incr("number") == 11
         assert (both.insert("mixed", "b"), both.read("mixed").type) == ({"a", "b"}, None)

@@ -85,13 +85,14 @@ class Busy(BaseHTTPRequestHandler):
     """A node that takes no requests."""
 
     asked = 0
+    refusal = b'{"message":"busy","code":"overloaded","outcome":"not_applied"}'
 
     def do_GET(self) -> None:
         type(self).asked += 1
         self.rfile.read(int(self.headers.get("content-length", 0)))
         self.send_response(503)
         self.end_headers()
-        self.wfile.write(b'{"message":"busy","code":"overloaded","outcome":"not_applied"}')
+        self.wfile.write(self.refusal)
 
     do_PATCH = do_GET  # noqa: N815
 
@@ -266,6 +267,23 @@ def test_a_change_goes_to_another_node_only_if_it_was_not_applied(cluster: Clust
                 client.add("passed on")
             assert (error.value.outcome, client.get("passed on")) == ("unknown", 1)
         gateway.shutdown()
+
+
+class Raced(Busy):
+    """A node at which every create has a rival."""
+
+    asked = 0
+    refusal = b'{"message":"raced","code":"quorum_not_met","outcome":"unknown","reason":"contested"}'
+    do_POST = Busy.do_GET  # noqa: N815
+
+
+def test_a_contested_write_is_not_sent_again() -> None:
+    with HTTPServer(("127.0.0.1", 0), Raced) as raced:
+        threading.Thread(target=raced.serve_forever, args=[0.01], daemon=True).start()
+        with Client(f"127.0.0.1:{raced.server_port}") as client, pytest.raises(Unavailable) as error:
+            client.create("key", 1)
+        raced.shutdown()
+    assert (error.value.outcome, Raced.asked) == ("unknown", 1)
 
 
 def test_a_change_waits_for_a_slow_node(cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:

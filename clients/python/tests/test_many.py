@@ -25,8 +25,8 @@ def patient(client: Client) -> Client:
     return client.with_options(deadline=120)
 
 
-def test_values_are_the_same_as_with_single_calls(any_cluster: Cluster) -> None:
-    with Client(any_cluster.endpoints, deadline=60) as client:
+def test_values_are_the_same_as_with_single_calls(cluster: Cluster) -> None:
+    with Client(cluster.endpoints, deadline=60) as client:
         written = client.put_many(VALUES, ttl=599.5)
         records = client.read_many([*VALUES, "many/absent"])
         assert list(records) == [*VALUES, "many/absent"]

@@ -26,6 +26,7 @@ interface Details {
   outcome: "not_applied" | "unknown";
   status: number;
   found?: Found;
+  reason?: string;
   cause?: unknown;
 }
 
@@ -43,13 +44,16 @@ export class QuorateError extends Error {
   readonly status: number;
   /** The current record, if a condition was not met. */
   readonly found?: Found;
+  /** What a node adds to some codes. `contested`: the write has raced another one, and both values may be kept. */
+  readonly reason?: string;
 
-  constructor(message: string, { code, outcome, status, found, cause }: Details) {
+  constructor(message: string, { code, outcome, status, found, reason, cause }: Details) {
     super(message, { cause });
     this.code = code;
     this.outcome = outcome;
     this.status = status;
     this.found = found;
+    this.reason = reason;
   }
 }
 
@@ -129,9 +133,9 @@ export function isResult({ method, query, waitsUntil }: Request, { status, heade
 export function errorIn(answer: Answer): QuorateError {
   const { status } = answer;
   try {
-    const { message, code, outcome, clock } = jsonIn(answer);
+    const { message, code, outcome, reason, clock } = jsonIn(answer);
     if (!outcome) throw new TypeError("No outcome");
-    return new QuorateError(message, { code, outcome, status, found: clock && foundIn(answer) });
+    return new QuorateError(message, { code, outcome, status, reason, found: clock && foundIn(answer) });
   } catch (cause) {
     const outcome = (status >= 400 && status < 500) || [307, 308].includes(status) ? "not_applied" : "unknown";
     const location = answer.headers.get("location");

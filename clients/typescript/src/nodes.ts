@@ -113,7 +113,8 @@ export class Nodes {
         return answer;
       }
       if (answer.outcome === "unknown") outcome = "unknown";
-      if (!isOutage(answer)) {
+      // Every retry of a contested write would get the same answer.
+      if (!isOutage(answer) || answer.reason === "contested") {
         this.answered(node);
         // An earlier attempt may be stored on a node that this answer has not heard from.
         throw new QuorateError(answer.message, { ...answer, outcome });

@@ -65,6 +65,14 @@ test("a race that stays unknown is no success", async () => {
   expect(change).toHaveBeenCalledOnce();
 });
 
+test("a contested write is not sent again", async () => {
+  const refusal = '{"message":"Raced","code":"quorum_not_met","outcome":"unknown","reason":"contested"}';
+  const through = vi.fn(async () => new Response(refusal, { status: 503 }));
+  const raced = new Client(endpoints, { fetch: through });
+  await expect(raced.create("contested", 1)).rejects.toMatchObject({ outcome: "unknown", reason: "contested" });
+  expect(through).toHaveBeenCalledOnce();
+});
+
 test("updates by many clients at the same moment all count", async () => {
   const clients = Array.from({ length: 8 }, () => new Client(endpoints));
   const additions = clients.flatMap((client) =>

@@ -78,6 +78,10 @@ class Unavailable(QuorateError):
     """No node could carry out the call before its deadline."""
 
 
+class Contested(Unavailable):
+    """The write has raced another one, and both values may be kept. A retry would get the same answer."""
+
+
 class Conflict(QuorateError):
     """The key does not have the values that the call is for. `record` has what it has."""
 
@@ -168,6 +172,8 @@ def refusal(answer: httpx.Response) -> QuorateError:
         message += f". It redirects to {answer.headers['location']}: use the address of a node as the endpoint"
     code = body.get("code", f"http_{status}")
     outcome: Outcome = body.get("outcome", "not_applied" if status // 100 == 4 or status in (307, 308) else "unknown")
+    if body.get("reason") == "contested":
+        return Contested(message, code, outcome, status)
     kind = Unavailable if status in (502, 503, 504) else QuorateError
     return kind(message, code, outcome, status)
 
@@ -182,4 +188,4 @@ def _error_body(answer: httpx.Response) -> dict[str, Any]:
 
 
 def _time(text: str | None) -> datetime | None:
-    return datetime.fromisoformat(text.replace("Z", "+00:00")) if text else None
+    return datetime.fromisoformat(text) if text else None

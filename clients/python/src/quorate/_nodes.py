@@ -130,7 +130,7 @@ class Exchange:
                 node.works()
                 return answer
             self.may_be_done |= error.outcome == "unknown"
-            if not isinstance(error, Unavailable):
+            if not isinstance(error, Unavailable) or isinstance(error, _answers.Contested):
                 node.works()
                 if self.may_be_done:
                     error.outcome = "unknown"

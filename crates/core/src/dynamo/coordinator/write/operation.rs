@@ -188,7 +188,10 @@ impl WriteOperation {
 
     /// Whether a majority of the owners must [confirm](crate::dynamo::update::confirm) it.
     pub(super) fn is_exclusive(&self) -> bool {
-        self.is_conditional() && !self.may_race
+        // Writes that only need the key to exist are no rivals, unless they delete it.
+        let has_no_rival =
+            self.condition == Condition::SomeValue && self.op.kind() != WriteKind::Delete;
+        self.is_conditional() && !has_no_rival && !self.may_race
     }
 
     /// Whether only owners count for it in every mode. A plain create may count fallbacks, since it must stay writable.
