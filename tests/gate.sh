@@ -12,7 +12,9 @@ test-full) tier='make test(-full)?' is_full=true ;;
 *) echo "usage: $0 test|test-full [STAGE...]" >&2 && exit 2 ;;
 esac
 shift
-stages=(lint program tools units models nodes waiting busy alone clients redis packages)
+stages=(program tools units lint models nodes waiting busy clients redis packages alone)
+# These only compute, and most later ones wait. So these run beside them, with the time that they leave.
+background=' lint models nodes '
 [ $# -gt 0 ] || set -- "${stages[@]}"
 for stage; do
 	[[ " ${stages[*]} pages " == *" $stage "* ]] || { echo "no such stage: $stage; choose from ${stages[*]} pages" >&2 && exit 2; }
@@ -43,12 +45,13 @@ processes() {
 	stage_program && PROGRAM_UNDER_TEST=$program ignored_tests "$@" --test processes
 }
 
-stage_lint() { make --no-print-directory lint; }
+# In a directory of its own, since cargo would lock the other stages out.
+stage_lint() { CARGO_TARGET_DIR=${CARGO_TARGET_DIR:-target}/lint make --no-print-directory lint; }
 
 # Cargo builds the program beside any test of its package. `cargo build` would give the dependencies
 # other features, and compile them again.
 stage_program() {
-	cargo test --quiet --no-run --config .cargo/optimised.toml --tests --test processes --test whole_nodes &&
+	cargo test --quiet --no-run --config .cargo/optimised.toml --lib --test '*' &&
 		cp -f "${CARGO_TARGET_DIR:-target}/debug/quorate" "$program"
 }
 
@@ -99,8 +102,8 @@ report() {
 	printf '\nThe slowest tests:\n'
 	sed -En 's/^test (\S+) .*<([0-9]+)\.[0-9]+s>$/\2 \1/p' "$logs"/*.log | sort -rn |
 		awk 'NR <= 15 { printf "%5d s  %s\n", $1, $2 }'
-	awk 'BEGIN { print "\nstage      minutes  processor minutes" }
-		{ printf "%-10s %7.1f %10.1f\n", $1, $2 / 60, ($3 + $4) / 60; wall += $2; cpu += $3 + $4 }
+	awk -v wall=$SECONDS 'BEGIN { print "\nstage      minutes  processor minutes" }
+		{ printf "%-10s %7.1f %10.1f\n", $1, $2 / 60, ($3 + $4) / 60; cpu += $3 + $4 }
 		END { printf "%-10s %7.1f %10.1f\n\n", "all", wall / 60, cpu / 60 }' "$logs/times"
 	# The start of each failure's message, for readers who see only the end of the output.
 	awk '/^---- .* stdout ----$/ { test = $0 } /panicked at / && test { print test; test = ""; left = 6 }
@@ -118,14 +121,35 @@ if [[ " ${*:2} " == *" tools "* ]]; then
 	flock "$logs" sh -c 'make programs && tests/tools.sh' >"$logs/installation" 2>&1 &
 fi
 
-failed=()
+# STAGE: runs it, and notes its time and whether it has failed.
+run() (
+	TIMEFORMAT="$1 %0R %0U %0S"
+	echo "=== $1"
+	{ time "stage_$1" 2>&1 | tee "$logs/$1.log"; } 2>>"$logs/times" || { echo "$1" >>"$logs/failed" && false; }
+)
+
+# Starts the stages that wait for the background, one after the other.
+start_postponed() {
+	[ ${#postponed[@]} -gt 0 ] || return 0
+	(
+		trap - INT QUIT
+		renice -n 19 -p $BASHPID >/dev/null
+		for stage in "${postponed[@]}"; do run "$stage"; done
+	) >>"$logs/background" &
+	postponed=()
+}
+
+postponed=()
 for stage; do
-	echo "=== $stage"
-	TIMEFORMAT="$stage %0R %0U %0S"
-	{ time "stage_$stage" 2>&1 | tee "$logs/$stage.log"; } 2>>"$logs/times" && continue
-	failed+=("$stage")
-	case $stage in lint | tools | program) break ;; esac
+	if [ $# -gt 1 ] && [[ $background == *" $stage "* ]]; then
+		postponed+=("$stage") && continue
+	fi
+	start_postponed
+	[ "$stage" != alone ] || wait
+	run "$stage" || case $stage in tools | program) break ;; esac
 done
+start_postponed
 wait
+[ ! -e "$logs/background" ] || cat "$logs/background"
 report
-[ ${#failed[@]} -eq 0 ] || { echo "Failed stages: ${failed[*]}. Their output is in $logs." >&2 && exit 1; }
+[ ! -e "$logs/failed" ] || { echo "Failed stages: $(xargs <"$logs/failed"). Their output is in $logs." >&2 && exit 1; }

@@ -195,6 +195,8 @@ get_release() {
 	# With today's profile and, where the release allows them, today's versions of the dependencies.
 	# Otherwise none that is compiled could be used again.
 	cp Cargo.lock "$source"
+	# The releases' lsm-tree does not compile with a later one.
+	cargo update --quiet --manifest-path "$source/Cargo.toml" sfa --precise 1.0.0
 	sed -i '/^\[profile\.dev/,/^$/d' "$source/Cargo.toml"
 	sed -n '/^\[profile\.dev/,/^$/p' Cargo.toml >>"$source/Cargo.toml"
 	# As `cargo test` builds the program beside a test: `cargo build` has other settings and features
