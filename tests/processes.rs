@@ -4,12 +4,6 @@
 //! test` runs the tests without `#[ignore]` from `basics.rs`.
 
 #![expect(
-    clippy::expect_used,
-    clippy::indexing_slicing,
-    clippy::unwrap_used,
-    reason = "a test that cannot go on has failed"
-)]
-#![expect(
     clippy::disallowed_methods,
     reason = "other processes live in real time"
 )]

@@ -69,7 +69,9 @@ put 644 "$work/zsh" /usr/share/zsh/vendor-completions/_quorate
 put 644 "$work/fish" /usr/share/fish/vendor_completions.d/quorate.fish
 
 printf 'Source: quorate\n\nPackage: quorate\nArchitecture: any\n' >"$work/debian/control"
-libraries=$(cd "$work" && dpkg-shlibdeps -O debian/quorate/usr/bin/quorate | sed 's/^shlibs:Depends=//')
+# Debian's own libraries come first. A compiler from elsewhere may have put its libgcc on the loader's path.
+libraries=$(cd "$work" && dpkg-shlibdeps -l"/lib/$(dpkg-architecture -qDEB_HOST_MULTIARCH)" -O debian/quorate/usr/bin/quorate)
+libraries=${libraries#shlibs:Depends=}
 
 install -m 755 postinst prerm postrm "$root/DEBIAN"
 echo /etc/quorate/quorate.toml >"$root/DEBIAN/conffiles"

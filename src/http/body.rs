@@ -73,10 +73,9 @@ async fn collect(mut payload: Payload, limit: usize) -> Result<Bytes, ApiError> 
 /// The body must be declared as plain JSON in UTF-8.
 pub(super) fn check_declared(headers: &HeaderMap) -> Result<(), ApiError> {
     check_encoding(headers)?;
-    let mut types = headers.get_all(header::CONTENT_TYPE);
-    match (types.next(), types.next()) {
-        (Some(one), None) if one.to_str().is_ok_and(is_json) => Ok(()),
-        (None | Some(_), None | Some(_)) => Err(Code::ContentTypeUnsupported.into()),
+    match headers.get(header::CONTENT_TYPE) {
+        Some(one) if one.to_str().is_ok_and(is_json) => Ok(()),
+        None | Some(_) => Err(Code::ContentTypeUnsupported.into()),
     }
 }
 

@@ -57,18 +57,18 @@ pub(super) fn stored(headers: &HeaderMap, body: &Bytes, limits: &Limits) -> Resu
 
 /// The media type of a request's body.
 fn declared(headers: &HeaderMap) -> Result<&str, ApiError> {
-    let mut given = headers.get_all(CONTENT_TYPE).filter(|one| !one.is_empty());
-    let Some(first) = given.next() else {
+    let Some(given) = headers.get(CONTENT_TYPE).filter(|it| !it.is_empty()) else {
         return Ok(UNKNOWN);
     };
-    let got = match (first.to_str(), given.find(|other| *other != first)) {
-        (Ok(media), None) if is_media(media) => return Ok(media),
-        (_, None) => format!("\"{}\"", excerpt(first.as_bytes())),
-        (_, Some(_)) => "two".to_owned(),
-    };
+    if let Ok(media) = given.to_str()
+        && is_media(media)
+    {
+        return Ok(media);
+    }
+    let got = excerpt(given.as_bytes());
     Err(Code::ContentTypeUnsupported.saying(format!(
         "The content type must be one media type such as image/png, of at most {MEDIA_BYTES} ASCII \
-        characters, got {got}"
+        characters, got \"{got}\""
     )))
 }
 

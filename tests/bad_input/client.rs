@@ -134,11 +134,16 @@ impl Client {
         answer
     }
 
+    /// All that the server sends until it ends the connection.
+    pub(crate) fn rest(&mut self) -> std::io::Result<Vec<u8>> {
+        let mut rest = Vec::new();
+        self.0.read_to_end(&mut rest).map(|_| rest)
+    }
+
     /// Waits for the server to end the connection.
     pub(crate) fn ended(&mut self) -> bool {
-        let mut rest = Vec::new();
-        match self.0.read_to_end(&mut rest) {
-            Ok(_) => rest.is_empty(),
+        match self.rest() {
+            Ok(rest) => rest.is_empty(),
             Err(error) => error.kind() == std::io::ErrorKind::ConnectionReset,
         }
     }

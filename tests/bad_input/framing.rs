@@ -22,6 +22,10 @@ fn broken_framing_is_a_400_and_the_end_of_the_connection() {
             "host: q\r\ncontent-length: 1\r\ncontent-length: 1\r\n",
         ),
         ("a signed length", "host: q\r\ncontent-length: +5\r\n"),
+        (
+            "two types",
+            "host: q\r\ncontent-type: a/b\r\ncontent-type: c/d\r\n",
+        ),
         ("no host", "accept: */*\r\n"),
         ("a NUL", "host: q\r\nx-a: \0\r\n"),
         ("another coding", "host: q\r\ntransfer-encoding: gzip\r\n"),
@@ -125,7 +129,12 @@ fn a_slow_first_head_ends() {
         let mut client = Client::connect(node.address);
         client.send(sent.as_bytes());
         assert_eq!(client.answer("GET").status, 408, "{sent}");
-        assert!(client.ended(), "{sent}");
+        // actix-http may repeat this answer before it closes.
+        let rest = client.rest().unwrap();
+        assert!(
+            rest.is_empty() || rest.starts_with(b"HTTP/1.1 408"),
+            "{sent}"
+        );
     }
 }
 

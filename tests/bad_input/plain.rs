@@ -103,11 +103,10 @@ fn a_stored_value_is_bytes_or_json_as_the_table_for_all_readers_says() {
 fn a_content_type_that_would_not_come_back_is_refused() {
     let node = Node::patient();
     let long = format!("content-type: a/{}", "b".repeat(1023));
-    let rows: [&[&str]; 4] = [
+    let rows: [&[&str]; 3] = [
         &["content-type: png"],
         &["content-type: a/\u{e4}"],
         &[&long],
-        &["content-type: a/b", "content-type: c/d"],
     ];
     for headers in rows {
         let answer = plain(&node, "PUT", headers, b"PNG");

@@ -233,7 +233,13 @@ impl Root {
             .expect("ldd, of the C library");
         for word in String::from_utf8_lossy(&output.stdout).split_whitespace() {
             if let Some(path) = word.strip_prefix('/') {
-                let target = self.at(path);
+                // The image has no `ld.so.conf`, so a library from elsewhere goes where the loader always looks.
+                let name = path.rsplit('/').next().expect("a name");
+                let target = if path.starts_with("lib") {
+                    self.at(path)
+                } else {
+                    self.at(&format!("lib/{name}"))
+                };
                 fs::create_dir_all(target.parent().expect("a directory")).expect("a directory");
                 fs::copy(Path::new("/").join(path), target).expect("a library");
             }

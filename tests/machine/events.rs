@@ -6,7 +6,7 @@ use quorate::clock::{Stamp, stamp};
 use quorate::wire::events::ClusterTimeline;
 use serde_json::{Value, json};
 
-use crate::support::advice::{printed_with, refusal, typed};
+use crate::support::advice::{printed_with, typed};
 use crate::support::redis::{RedisConnection, start_cluster};
 use crate::support::tools::quorate;
 use crate::support::{Client, Cluster, Node, eventually};

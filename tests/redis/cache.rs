@@ -264,14 +264,14 @@ fn p7_a_node_that_is_restored_from_an_old_copy_brings_no_older_value_into_the_ca
     set(&mut restored, "k", 1500..2000, "2");
     assert_eq!(
         BTreeSet::from_iter(found(&mut restored, "k", 0..2000)),
-        [b'2'].into()
+        (*b"2").into()
     );
     eventually(2 * SOON, "three nodes keep the size", || {
         bytes_under(&cluster.nodes[0], "redis/0/") <= 300 * KIB
     });
     assert_eq!(
         BTreeSet::from_iter(found(&mut client, "k", 0..2000)),
-        [b'2'].into()
+        (*b"2").into()
     );
 }
 

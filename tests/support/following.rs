@@ -49,7 +49,7 @@ impl FollowedBackup {
         command
     }
 
-    fn command(&self, words: &str) -> Command {
+    pub fn command(&self, words: &str) -> Command {
         let mut command = self.prepared(Command::new(&self.program));
         let words = words.split_whitespace();
         command.args(words.map(|word| word.replace("DIR", self.dir.to_str().unwrap())));

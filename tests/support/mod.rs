@@ -40,6 +40,7 @@ pub mod watch;
 
 pub use http::{Answer, Client};
 pub use ports::free_address;
+pub use tools::copy_tree;
 use tools::this_build;
 pub use wait::eventually;
 use wait::while_progressing;
@@ -174,7 +175,10 @@ impl Cluster {
         };
         // A cluster on the data of an old release takes writes once its level has risen, which needs all members.
         if self.running().count() == self.nodes.len() {
-            let has_risen = |node: &Node| node.status()["level"]["name"] == "strong";
+            // A node with an admin token shows no level here.
+            let has_risen = |node: &Node| {
+                (node.status()["level"]["name"].as_str()).is_none_or(|it| it == "strong")
+            };
             eventually(READY_TIME, "the level has risen", || {
                 self.running().all(has_risen)
             });
@@ -487,18 +491,4 @@ fn moving_at(admin: &str) -> Option<u64> {
 fn tail(text: &str) -> String {
     let lines: Vec<&str> = text.lines().collect();
     lines[lines.len().saturating_sub(40)..].join("\n")
-}
-
-/// Copies a directory with everything in it.
-pub fn copy_tree(from: &Path, to: &Path) {
-    std::fs::create_dir_all(to).expect("a directory");
-    for entry in std::fs::read_dir(from).expect("a directory to copy") {
-        let entry = entry.expect("an entry");
-        let target = to.join(entry.file_name());
-        if entry.file_type().expect("a type").is_dir() {
-            copy_tree(&entry.path(), &target);
-        } else {
-            std::fs::copy(entry.path(), target).expect("a copy");
-        }
-    }
 }

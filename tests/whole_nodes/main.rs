@@ -2,12 +2,8 @@
 //! CONTRIBUTING.md says how to run them, and ARCHITECTURE.md what is real and what is simulated.
 
 #![expect(
-    clippy::unwrap_used,
-    clippy::expect_used,
-    clippy::indexing_slicing,
-    clippy::print_stdout,
     unreachable_pub,
-    reason = "a test fails by panicking, and reports on standard output"
+    reason = "the modules of a test program export nothing"
 )]
 #![expect(
     clippy::cast_possible_truncation,

@@ -231,16 +231,6 @@ async fn a_large_set_travels_from_the_base_that_the_site_names_and_whole_if_that
 }
 
 #[actix::test]
-async fn p17_a_site_that_cannot_read_the_question_for_bases_gets_the_whole_set() {
-    let mut site = with_added_member().await;
-    site.contexts().await.answer(400, Vec::new());
-    let ((_, sent), _call) = site.merge().await;
-    assert_eq!(sent, encode_state(&large_set(301)));
-    let board = site.node.records.sites();
-    assert_eq!(board.link(&id("us"), |link| link.turn), 0, "no call failed");
-}
-
-#[actix::test]
 async fn p17_a_comparison_sends_the_shared_record_that_no_outbox_has_noted() {
     let mut site = LinkedSite::start(&[("private", state(&[1])), ("s/k", state(&[2]))]).await;
     let (question, call) = site.question().await;

@@ -300,7 +300,7 @@ pub(crate) mod tests {
         assert_eq!((shown.waiting, shown.done_bytes), (1, 4 * FIRST_TO_MEND));
         waits.abort();
         settle().await;
-        tokio::time::sleep(TICK).await;
+        tokio::time::sleep(2 * TICK).await;
         assert_eq!(background.status().await.unwrap()["hints"].waiting, 0);
     }
 

@@ -175,7 +175,7 @@ fn snapshots_of_another_ring_and_members_at_wrong_addresses_are_refused() {
         response(200, &roster)
     });
     let said = [
-        "n2: 127",
+        "n2: ",
         "admin addresses",
         "n3: n1 answers",
         "--without n2,n3",

@@ -90,8 +90,13 @@ fn undos_and_imports_at_once_in_one_cluster_end_with_the_old_values() {
     thread::scope(|scope| {
         for (node, words) in cluster.nodes.iter().zip(commands) {
             let words = format!("{words} --endpoints {} --timeout 60", node.client);
-            let backup = &backup;
-            scope.spawn(move || backup.run(0, &words));
+            let mut command = backup.command(&words);
+            scope.spawn(move || {
+                let output = command.output().unwrap();
+                // An undo fails if another command has restored one of its keys first.
+                let is_late = format!("{output:?}").contains("changed since the preview");
+                assert!(output.status.success() || is_late, "{words}: {output:?}");
+            });
         }
     });
     assert_eq!(backup.export("").0, before);

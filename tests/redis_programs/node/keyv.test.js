@@ -15,7 +15,7 @@ test("@keyv/redis", { timeout: 60_000 }, async (t) => {
   ]);
   assert.deepEqual(await at[1].get(["cart", "a", "absent"]), [{ milk: 2 }, 1, undefined]);
   assert.deepEqual(await at[1].hasMany(["b", "absent"]), [true, false]);
-  assert.equal(await at[2].deleteMany(["a"]), true);
+  assert.deepEqual(await at[2].deleteMany(["a"]), [true]);
   // `has` asks the server, while `get` would compare the times itself.
   await at[2].set("brief", 1, 50);
   while (await at[0].has("brief")) await setTimeout(20);

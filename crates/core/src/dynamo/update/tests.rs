@@ -14,7 +14,7 @@ use super::{
     is_amnesia,
 };
 use crate::dynamo::node_id::Incarnation;
-use crate::dynamo::record::{BEFORE_INTERVALS, Body, Lifetime, State, TimeAndLimits, sync, tag_of};
+use crate::dynamo::record::{Body, State, TimeAndLimits, sync, tag_of};
 use crate::dynamo::version::{Clock, Context, Dot, Reason, RequestId, WriterId};
 
 const BOUNDS: TimeAndLimits = TimeAndLimits {
@@ -105,25 +105,6 @@ impl Node {
         self.state = decided.state.clone();
         self.own_writer = decided.own_writer;
         Ok(decided)
-    }
-
-    /// Gives the record the form in which releases before 0.4.0 stored the change that was just made. It has one
-    /// expiry for all items, and no times of birth.
-    fn forget_intervals(&mut self) {
-        let state = &mut self.state;
-        let writer = self.own_writer.unwrap();
-        let dot = Dot {
-            writer,
-            n: state.context.highest(writer),
-        };
-        let lifetime = state.values().first().map(|value| Lifetime {
-            renewed: state.requests(),
-            ..Lifetime::new(dot, 0, value.expires)
-        });
-        state.entries.lifetimes = lifetime.into_iter().collect();
-        for item in &mut state.entries.items {
-            item.born = BEFORE_INTERVALS;
-        }
     }
 
     fn put(&mut self, value: &str, seen: &Clock) -> Clock {

@@ -53,8 +53,7 @@ async fn p5_a_fallback_counts_for_an_owner_that_is_away_once_the_others_cannot()
     let rows = [
         (Some(Ok(())), 0, (2, 1)),
         (Some(Err(Fault::StorageFull)), 0, (1, 1)),
-        // Rounded up.
-        (None, 501, (1, 1)),
+        (None, 500, (1, 1)),
     ];
     for (from_other, after, (home, hinted)) in rows {
         pause();
@@ -74,7 +73,12 @@ async fn p5_a_fallback_counts_for_an_owner_that_is_away_once_the_others_cannot()
         };
         let answer = outcome.await.unwrap().unwrap();
         assert_eq!(answer.acks, at_rest(home, hinted), "{from_other:?}");
-        assert_eq!(began.elapsed().as_millis(), after, "{from_other:?}");
+        // A timer may round up to the next millisecond.
+        let took = began.elapsed().as_millis();
+        assert!(
+            (after..=after + 1).contains(&took),
+            "{from_other:?}: {took}"
+        );
         tokio::time::resume();
     }
 }

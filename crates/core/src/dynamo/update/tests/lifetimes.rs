@@ -293,7 +293,7 @@ fn a_record_from_before_intervals_ends_as_it_did_and_then_follows_the_new_rules(
     owner
         .write_beside(&change(0, until(10, set("user", "1"))), before)
         .unwrap();
-    owner.forget_intervals();
+    owner.forget_intervals(Some(10));
     assert_eq!([9, 10].map(|now| shown(&owner.state, now).len()), [1, 0]);
     assert_eq!(
         expiry_times(&owner, &fallback(5, set("seen", "1")), 5),

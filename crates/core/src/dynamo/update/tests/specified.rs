@@ -7,7 +7,9 @@ use super::changes::{change, edit_of};
 use super::*;
 use crate::dynamo::fixture::Dice;
 use crate::dynamo::fixture::seeds;
-use crate::dynamo::record::{FieldValue, MAX_OFFSETS, SlotEdit, ValueChange, ValueType};
+use crate::dynamo::record::{
+    BEFORE_INTERVALS, FieldValue, Lifetime, MAX_OFFSETS, SlotEdit, ValueChange, ValueType,
+};
 use crate::wire::state::{decode_state, encode_state};
 
 const NEVER: u64 = u64::MAX;
@@ -135,6 +137,23 @@ fn draw(dice: &mut Dice, fields: usize, history: &[Done], known: &BTreeSet<usize
     })
 }
 
+impl Node {
+    /// Gives the record the form in which releases before 0.4.0 stored the change that was just made. It has one
+    /// expiry for all items, and no times of birth.
+    pub(super) fn forget_intervals(&mut self, expires: Option<u64>) {
+        let (state, writer) = (&mut self.state, self.own_writer.unwrap());
+        let n = state.context.highest(writer);
+        let lifetime = state.is_live().then(|| Lifetime {
+            renewed: state.requests(),
+            ..Lifetime::new(Dot { writer, n }, 0, expires)
+        });
+        state.entries.lifetimes = lifetime.into_iter().collect();
+        for item in &mut state.entries.items {
+            item.born = BEFORE_INTERVALS;
+        }
+    }
+}
+
 /// Plays one history, and checks each step if `is_exact`. Returns all states that it went through.
 /// Every second one is from before lifetimes were intervals; only there is the expiry specified.
 fn play(seed: u64, fields: usize, is_exact: bool) -> Vec<State> {
@@ -166,7 +185,7 @@ fn play(seed: u64, fields: usize, is_exact: bool) -> Vec<State> {
                     )
                     .unwrap();
                 if !has_intervals && done.kind != Kind::Delete {
-                    replica.forget_intervals();
+                    replica.forget_intervals(done.expiry.filter(|expiry| *expiry < NEVER));
                 }
                 known.insert(history.len());
                 history.push(done);
