@@ -41,7 +41,7 @@ test-redis-more: tools
 
 # Gitea, n8n and Airflow, against Redis and against three nodes, with kills. Needs micromamba, and says how to get it.
 test-applications: rust
-	@tests/tools.sh languages redis-server
+	@tests/tools.sh redis-server
 	@command -v haproxy >/dev/null || tests/packages.sh haproxy
 	@tests/gate.sh test program
 	tests/applications/test.sh target/gate/quorate $(TOOLS)/applications

@@ -8,8 +8,7 @@
 set -eu
 [ $# -ge 2 ] || { echo "Usage: $0 BINARY CACHE [ARGUMENTS OF PYTEST]" >&2; exit 2; }
 [ -f "$1" ] && [ -x "$1" ] || { echo "$1 is not a program" >&2; exit 2; }
-command -v redis-server >/dev/null && python3 -c 'import ensurepip' 2>/dev/null ||
-  { echo "Debian packages are missing: apt install redis-server python3-venv" >&2; exit 2; }
+command -v redis-server >/dev/null || { echo "redis-server is missing: apt install redis-server" >&2; exit 2; }
 
 mkdir -p "$2"
 QUORATE=$(realpath "$1") CACHE=$(realpath "$2")
@@ -47,7 +46,8 @@ need() {
   echo "$*" >"$CACHE/$folder/installed"
 }
 
-need conda gitea=1.25.5 nodejs=24.16.0 postgresql=18.6
+# Airflow refuses Python 3.15.
+need conda gitea=1.25.5 nodejs=24.16.0 postgresql=18.6 "python=$(cat .python-version)"
 # The date pins n8n's 2 400 dependencies, whose lock file would have a megabyte.
 need n8n n8n@2.39.0 --before 2027-01-04
 # shellcheck disable=SC2046
