@@ -12,15 +12,16 @@ test-full) tier='make test(-full)?' is_full=true ;;
 *) echo "usage: $0 test|test-full [STAGE...]" >&2 && exit 2 ;;
 esac
 shift
-stages=(program tools units lint models nodes waiting busy clients redis packages alone)
+stages=(program tools units lint models release nodes waiting busy clients redis packages alone)
 # These only compute, and most later ones wait. So these run beside them, with the time that they leave.
-background=' lint models nodes '
+background=' lint models release nodes '
 [ $# -gt 0 ] || set -- "${stages[@]}"
 for stage; do
 	[[ " ${stages[*]} pages " == *" $stage "* ]] || { echo "no such stage: $stage; choose from ${stages[*]} pages" >&2 && exit 2; }
 done
 
 tools=$PWD/target/tools logs=target/gate/logs program=$PWD/target/gate/quorate
+install='make --no-print-directory programs && tests/tools.sh'
 rm -rf "$logs" && mkdir -p "$logs" || exit
 
 # All stages share one build. Rust's test harness prints times only as an unstable option. The runner
@@ -57,9 +58,12 @@ stage_program() {
 
 # The lock waits for the installation that began with the run.
 stage_tools() {
-	flock "$logs" make --no-print-directory tools && python3 -B -m doctest tests/mutant_switches.py || return
-	! $is_full || tests/tools.sh porcupine redis-6.2 redis-8.8 quorate-0.6.0
+	flock "$logs" sh -c "$install" && python3 -B -m doctest tests/mutant_switches.py || return
+	! $is_full || tests/tools.sh porcupine redis-6.2 redis-8.8 quorate-0.6.0 quorate-0.7.0
 }
+
+# The release from which a test of the stage `alone` upgrades.
+stage_release() { tests/tools.sh quorate-0.7.0; }
 
 stage_units() { ALL_SEEDS=1 cargo_test --; }
 stage_models() { ignored_tests 2 '' --test model; }
@@ -69,8 +73,8 @@ stage_nodes() {
 	SIMULATED_SEED='' cargo_test --test whole_nodes -- --test-threads 2 "$@"
 }
 
-stage_waiting() { BESIDE_OTHER_TESTS=1 processes 5 ''; }
-stage_busy() { BESIDE_OTHER_TESTS=1 processes 2 ', busy'; }
+stage_waiting() { BESIDE_OTHER_TESTS=1 processes 7 ''; }
+stage_busy() { BESIDE_OTHER_TESTS=1 processes 3 ', busy'; }
 stage_alone() { processes 1 ', alone' --lib; }
 
 stage_clients() { stage_program && clients/test.sh "$program" "$tools/clients"; }
@@ -118,7 +122,7 @@ report() {
 # Installations often wait for the network or the disk, so they run beside the compiler.
 if [[ " ${*:2} " == *" tools "* ]]; then
 	make --no-print-directory rust || exit
-	flock "$logs" sh -c 'make programs && tests/tools.sh' >"$logs/installation" 2>&1 &
+	flock "$logs" sh -c "$install" >"$logs/installation" 2>&1 &
 fi
 
 # STAGE: runs it, and notes its time and whether it has failed.

@@ -274,7 +274,7 @@ class Raced(Busy):
 
     asked = 0
     refusal = b'{"message":"raced","code":"quorum_not_met","outcome":"unknown","reason":"contested"}'
-    do_POST = Busy.do_GET  # noqa: N815
+    do_PUT = Busy.do_GET  # noqa: N815
 
 
 def test_a_contested_write_is_not_sent_again() -> None:

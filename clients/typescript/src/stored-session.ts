@@ -46,11 +46,13 @@ export class StoredSession {
   async create(fields: Fields, ttl: number): Promise<void> {
     const set = { ...toMap(fields), created: new Date(), value: fields };
     try {
-      await this.client.changeFields(this.key, { set }, { ttl, ifMatch: "" });
+      // A condition would need a majority, which one side of a cut lacks. So the answer shows what was there.
+      const map = await this.client.changeFields(this.key, { set }, { ttl });
+      if (Object.keys(map).every((name) => Object.hasOwn(set, name))) return;
     } catch (error) {
-      if (!needsPlainForm(error) && !failedCondition(error)) throw error;
-      await this.client.put(this.key, newest.dump(undefined, fields), { ttl });
+      if (!needsPlainForm(error)) throw error;
     }
+    await this.client.put(this.key, newest.dump(undefined, fields), { ttl });
   }
 
   /** Writes the fields that differ between `before` and `after`, and renews the session, if it still exists. */

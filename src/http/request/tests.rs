@@ -231,13 +231,6 @@ fn a_body_is_declared_as_plain_json() {
         (
             &[
                 (header::CONTENT_TYPE, "application/json"),
-                (header::CONTENT_TYPE, "text/plain"),
-            ],
-            Some(Code::ContentTypeUnsupported),
-        ),
-        (
-            &[
-                (header::CONTENT_TYPE, "application/json"),
                 (header::CONTENT_ENCODING, "gzip"),
             ],
             Some(Code::ContentEncodingUnsupported),

@@ -320,7 +320,13 @@ fn p13_strong_keys_are_written_beside_one_full_disk_and_deleted_beside_two() {
         let mut client = RedisTalk::to(&cluster.all_nodes()[holder]).await;
         cluster.harm(holder, FullDisk, true);
         assert_eq!(client.say("SET k 1|INCR k").await, "+OK|:2|");
-        cluster.harm((holder + 1) % 3, FullDisk, true);
+        // The first disk may have no byte left. This one must still have its reserve, or no majority can store a delete.
+        let second = world
+            .hosts
+            .of(&format!("n{}", (holder + 1) % 3 + 1))
+            .disk
+            .clone();
+        second.state().left = Some(24 << 20);
         sleep(Duration::from_secs(3)).await;
         assert!(client.say("APPEND k 0").await.starts_with("-OOM"));
         assert_eq!(

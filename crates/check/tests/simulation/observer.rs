@@ -116,9 +116,12 @@ impl Observer {
         // A repetition has no new dot, nor have commands that find nothing to change.
         let dot = dot.filter(|dot| Some(dot.n) > known(dot.writer));
         self.dots.entry(request).or_default().extend(dot);
-        let is_conditional = call.write.terms.condition != Condition::Any
-            || call.write.op.kind() == WriteKind::Create;
-        if is_conditional && dot.is_some() {
+        let is_exclusive = match (&call.write.terms.condition, call.write.op.kind()) {
+            (Condition::Any, kind) => kind == WriteKind::Create,
+            (Condition::SomeValue, WriteKind::Change) => false,
+            _ => true,
+        };
+        if is_exclusive && dot.is_some() {
             let judged = self.judged.entry(request).or_default();
             judged.push(after.state.context.clone());
         }

@@ -188,10 +188,9 @@ impl WriteOperation {
 
     /// Whether a majority of the owners must [confirm](crate::dynamo::update::confirm) it.
     pub(super) fn is_exclusive(&self) -> bool {
-        // Writes that only need the key to exist are no rivals, unless they delete it.
-        let has_no_rival =
-            self.condition == Condition::SomeValue && self.op.kind() != WriteKind::Delete;
-        self.is_conditional() && !has_no_rival && !self.may_race
+        // A change that only needs the key to exist merges with all others, so a session stays writable in a cut.
+        let merges = self.condition == Condition::SomeValue && self.op.kind() == WriteKind::Change;
+        self.is_conditional() && !merges && !self.may_race
     }
 
     /// Whether only owners count for it in every mode. A plain create may count fallbacks, since it must stay writable.
