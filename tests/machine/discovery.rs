@@ -258,7 +258,7 @@ fn nodes_that_registrator_registers_find_themselves_and_each_other() {
 /// Registrator stops together with the nodes, as in a reboot, so their entries stay in Consul. One node
 /// runs the last release until it stops. An operator has taken another node out of rotation.
 #[test]
-#[ignore = "make test"]
+#[ignore = "make test-full"]
 fn p13_nodes_that_registrator_registers_end_their_own_maintenance_after_a_reboot() {
     let consul = Consul::start();
     let mut cluster = Cluster::prepare_in(&consul, 3);
