@@ -167,7 +167,8 @@ fn snapshots_of_another_ring_and_members_at_wrong_addresses_are_refused() {
         &format!("backup b --timeout 60 --admin {behind}"),
         &said,
     );
-    let other = stand_in(|_, _| response(404, &json!({"code": "no_such_resource"})));
+    let refusal = json!({"message": "No such route", "code": "no_such_resource"});
+    let other = stand_in(move |_, _| response(404, &refusal));
     let new = stand_in(move |_, own| {
         let members = json!({"n1": own, "n2": other, "n3": own});
         let roster =
@@ -175,7 +176,7 @@ fn snapshots_of_another_ring_and_members_at_wrong_addresses_are_refused() {
         response(200, &roster)
     });
     let said = [
-        "n2: ",
+        "n2: No such route (no_such_resource, 404)",
         "admin addresses",
         "n3: n1 answers",
         "--without n2,n3",
