@@ -225,14 +225,13 @@ fn changed_apart(cluster: &mut Cluster, changes: [&[(&str, Value)]; 2]) {
     cluster.wait_ready();
 }
 
-/// The page saves the same lines as the command, except for `conflicts`, which it reports. It takes back the longest bytes.
+/// The page saves the same lines as the command, and takes back the longest bytes.
 fn exported_and_imported(browser: &Browser, cluster: &Cluster) {
     let (node, dir) = (&cluster.nodes[0], cluster.dir.path());
     let bytes = "x".repeat(1 << 20);
     assert_eq!(call(node, "PUT /kv/bytes", "a/b", &bytes).status, 200);
     let (_, lines, _) = node.command_line(&["export", "--endpoints", &node.client]);
-    let (before, conflicts) = lines.split_once(r#","conflicts":"#).expect("a conflict");
-    let lines = before.to_owned() + conflicts.split_once('}').expect("an object").1;
+    assert!(lines.contains(r#""conflicts":"#), "no field is in conflict");
     let downloads = json!({"behavior": "allow", "downloadPath": dir});
     browser.command("Page.setDownloadBehavior", downloads);
     browser.click("#browse");
@@ -241,7 +240,6 @@ fn exported_and_imported(browser: &Browser, cluster: &Cluster) {
     eventually(PATIENCE, "the same lines are saved", || {
         std::fs::read_to_string(dir.join("quorate.ndjson")).is_ok_and(|saved| saved == lines)
     });
-    shows(browser, "#copied", "have only the latest, first in user");
     choose_file(browser, &lines);
     shows(browser, "#copied", "0 created, 4 unchanged, 0 merged");
     browser.click("#browse");

@@ -4,11 +4,12 @@ import { ask, escaped, LARGE_MS } from "./api.js";
 import { counted, keyText, make } from "./dom.js";
 import { fields, items } from "./values.js";
 
-const EXPORTED = ["key", "value", "type", "types", "expires"];
+const EXPORTED = ["key", "value", "type", "types", "expires", "conflicts"];
 
 // The line for an entry of a list, or for a part of a huge key.
 function line(entry, from) {
-  const kept = [...entry].filter(([name]) => EXPORTED.includes(name)).map(([name, value]) => `"${name}":${value}`);
+  const values = new Map(entry);
+  const kept = EXPORTED.filter((name) => values.has(name)).map((name) => `"${name}":${values.get(name)}`);
   if (from !== undefined) kept.push(`"from":${from}`);
   return `{${kept.join(",")}}`.replace(/[\r\n]/g, " ") + "\n";
 }
@@ -44,7 +45,6 @@ export async function exported(prefix, largest, tell) {
   };
   const records = [];
   let restriction;
-  let conflict;
   for (let behind = ""; behind !== null;) {
     const page = await read(`/v1/?values=true&prefix=${prefix}${behind}`);
     for (const text of items(new Map(fields(page)).get("keys"))) {
@@ -52,7 +52,6 @@ export async function exported(prefix, largest, tell) {
       const key = JSON.parse(entry.get("key"));
       const lines = entry.has("huge") ? await inParts(key, read) : [line(entry)];
       if (lines.length > 0) records.push(lines);
-      if (entry.has("conflicts")) conflict ??= `Fields with concurrent values have only the latest, first in ${keyText(key)}`;
     }
     tell(`${counted(records.length, "record")} so far`);
     const { next, within } = JSON.parse(page);
@@ -62,6 +61,6 @@ export async function exported(prefix, largest, tell) {
   const href = URL.createObjectURL(new Blob(records.flat(), { type: "application/x-ndjson" }));
   make("a", { href, download: "quorate.ndjson" }).click();
   setTimeout(() => URL.revokeObjectURL(href), 60000);
-  const gaps = [restriction, conflict].filter(Boolean);
-  return { text: [`${counted(records.length, "record")} exported`, ...gaps].join(". "), isIncomplete: gaps.length > 0 };
+  const text = `${counted(records.length, "record")} exported`;
+  return { text: restriction ? `${text}. ${restriction}` : text, isIncomplete: restriction !== undefined };
 }
