@@ -46,9 +46,9 @@ export class StoredSession {
   async create(fields: Fields, ttl: number): Promise<void> {
     const set = { ...toMap(fields), created: new Date(), value: fields };
     try {
-      // A condition would need a majority, which one side of a cut lacks. So the answer shows what was there.
-      const map = await this.client.changeFields(this.key, { set }, { ttl });
-      if (Object.keys(map).every((name) => Object.hasOwn(set, name))) return;
+      // A condition would need a majority, which one side of a cut lacks.
+      const { values } = await this.client.read(this.key);
+      if (!values.length) return void (await this.client.changeFields(this.key, { set }, { ttl }));
     } catch (error) {
       if (!needsPlainForm(error)) throw error;
     }

@@ -197,6 +197,23 @@ test("a plain session is changed although a cut has left a map beside it", async
   expect(await visit()).toEqual({ user: "bob" });
 });
 
+test("a login needs no majority, and a replaced session is never mixed with its successor", async () => {
+  // As on the small side of a cut, which also loses its last node before a plain write.
+  const through: typeof fetch = async (url, init) => {
+    const headers = new Headers(init!.headers);
+    const isRefused = init!.method === "PUT" || headers.has("if-match") || headers.has("if-none-match");
+    const refusal = '{"message":"Too few","code":"quorum_not_met","outcome":"not_applied"}';
+    return isRefused ? new Response(refusal, { status: 503 }) : fetch(url, init);
+  };
+  const store = new SessionStore(new Client(inject("endpoints"), { fetch: through, deadline: 2000 }), {
+    prefix: "cut/",
+  });
+  const set = (fields: object) => promisify(store.set.bind(store))("a", { cookie: {}, ...fields } as SessionData);
+  await set({ user: "ada", role: "admin" });
+  await expect(set({ user: "eve" })).rejects.toMatchObject({ code: "deadline_exceeded" });
+  expect(await client.get("cut/a")).toMatchObject({ user: "ada", role: "admin" });
+});
+
 test("sessions are listed, replaced, renewed and cleared", async () => {
   const store = new SessionStore(client, { prefix: "other/", ttl: 100 });
   const call = <T>(method: (...args: any[]) => void, ...args: unknown[]) =>
