@@ -130,6 +130,29 @@ fn p5_without_an_owner_no_answer_calls_a_key_absent_and_writes_go_on() {
 }
 
 #[test]
+fn p14_without_a_majority_only_a_change_may_require_that_its_key_exists() {
+    for_seeds(1..=2, |world| async move {
+        let cluster = start(&world, 3, "").await;
+        let at = cluster.all_nodes()[0].client();
+        let change = json!({"fields": {"theme": {"set": "dark"}}});
+        let created = ask(&at, "PATCH", "/v1/session?quorum=3", Some(&change)).await;
+        assert_eq!(created.unwrap().0, 200);
+        cluster.treat(&[(0, 1), (1, 0), (0, 2), (2, 0)], Treatment::Cut);
+        let (path, exists) = ("/v1/session?quorum=1", "if-match: *\r\n");
+        within(10, "the session is changed", async || {
+            let request = Request {
+                fields: exists.to_owned(),
+                ..Request::json("PATCH", path, Some(&change))
+            };
+            let answer = Client::new(&at).ask(&request, Duration::from_secs(9)).await;
+            answer.unwrap().status == 200
+        })
+        .await;
+        assert_eq!(send(&at, "PUT", path, exists).await.0, 503);
+    });
+}
+
+#[test]
 fn a_flush_fails_where_a_single_owner_may_lack_a_key() {
     for_seeds(1..=1, |world| async move {
         let cluster = start(&world, 4, "").await;
