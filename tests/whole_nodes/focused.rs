@@ -93,6 +93,7 @@ fn p17_holds_while_sites_are_cut_off_and_rejoin() {
 }
 
 #[test]
+#[ignore = "make test-full"]
 fn p18_transfers_count_once_and_leave_no_lock_while_nodes_are_killed_and_cut_off() {
     for_seeds(1..=3, |world| async move {
         let fault = [KillDuringWrite, Split, Lossy][world.seed as usize % 3];

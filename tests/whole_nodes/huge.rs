@@ -53,6 +53,7 @@ fn p20_huge_keys_lose_nothing_while_nodes_fail_and_lose_their_disks() {
 }
 
 #[test]
+#[ignore = "make test-full"]
 fn p9_p19_no_request_on_a_huge_key_fails_through_planned_steps() {
     for_seeds(1..=3, |world| async move {
         let rows: [(u16, &[FaultKind]); 3] = [

@@ -92,6 +92,7 @@ fn further_seeds() -> impl Iterator<Item = u64> {
 
 /// The output ends with a fingerprint of every step of every thread, and of the size of every message.
 #[test]
+#[ignore = "make test-full"]
 fn a_seed_repeats_its_history_byte_for_byte() {
     run_if_chosen(|world| async move {
         let has_sites = world.seed == 2;

@@ -43,6 +43,7 @@ fn p22_no_job_is_lost_while_nodes_are_killed() {
 
 /// The checker would excuse the clients of the failed node. But none of these faults ends a node or lasts for 15 s.
 #[test]
+#[ignore = "make test-full"]
 fn p22_no_job_is_lost_or_doubled_by_short_hangs_and_cuts_full_disks_and_planned_steps() {
     for_seeds(1..=4, |world| async move {
         let rows: [(u16, &[FaultKind]); 4] = [
