@@ -71,6 +71,10 @@ fn p7_each_kind_of_restore_gives_the_keys_of_the_last_round() {
         ask(&redis[1], later),
         ":8\r\n:8\r\n:3\r\n$1\r\nb\r\n:1\r\n:0\r\n"
     );
+    // No owner prefers its restored state to these writes.
+    for address in &redis {
+        assert_eq!(ask(address, "GET s:id|LLEN s:jobs"), "$1\r\n8\r\n:3\r\n");
+    }
 }
 
 /// Checks that each command which reads the rounds fails with this text. Returns the keys that were restored anyway.
