@@ -20,6 +20,7 @@ mod memory;
 mod pages;
 mod place;
 mod rows;
+mod shard;
 mod write_behind;
 
 pub use backup::{META_BOOTS, begin_backup, load as load_backup};
@@ -41,4 +42,5 @@ pub use memory::MemoryEngine;
 pub use pages::BoundedPage;
 pub use place::Place;
 pub use rows::{EngineRows, FoundRecord};
+pub use shard::{LogChange, ShardDisk, ShardLog, ShardRows};
 pub use write_behind::{SyncProgress, WriteBehind};
