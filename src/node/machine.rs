@@ -21,7 +21,9 @@ use crate::config::{Config, FoundingRule, Storage};
 use crate::listeners::Listeners;
 use crate::logging::LogControl;
 use crate::security::permissions::{restrict, restriction};
-use crate::storage::{DataDirectory, Engine, FjallEngine, MemoryEngine, Place, is_unused_cluster};
+use crate::storage::{
+    DataDirectory, Engine, FjallEngine, MemoryEngine, Place, ShardDisk, is_unused_cluster,
+};
 use crate::wire::split::RowSizes;
 
 /// How long requests in flight may take to finish once all listeners are closed. Before this time
@@ -35,6 +37,9 @@ const ACCEPT_TIME: Duration = Duration::from_millis(100);
 pub trait Machine {
     /// Opens the node's store.
     fn open_store(&self, config: &Config, log: &Logger) -> Result<OpenedStore, NodeError>;
+
+    /// Opens the files of the node's replica of the shard. The store must be open, since it locks the data directory.
+    fn open_shard(&self, config: &Config) -> Result<ShardDisk, NodeError>;
 
     /// Starts the worker threads, and accepts connections. `per_worker` limits the open connections of each.
     fn serve(&mut self, config: &Config, listeners: Listeners, per_worker: usize)
@@ -107,6 +112,14 @@ impl Machine for RealMachine {
                 place: Place::default(),
             }),
         }
+    }
+
+    fn open_shard(&self, config: &Config) -> Result<ShardDisk, NodeError> {
+        let path = DataDirectory::shard(&config.data_dir);
+        Ok(match config.storage {
+            Storage::Fjall => ShardDisk::open(&path, config.memory.total / 8)?,
+            Storage::Memory => ShardDisk::in_memory(),
+        })
     }
 
     fn serve(

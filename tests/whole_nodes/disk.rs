@@ -1,6 +1,8 @@
 //! A disk that outlives its node, and the engine on it. The disk is a list of all commits, so it can lose the latest
 //! ones, or return to any earlier state.
 
+mod shard;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
@@ -19,6 +21,7 @@ use quorate::wire::record::decode_record;
 use quorate::wire::split::{CopyCheck, LOG_ROWS, RowSizes};
 use quorate::wire::state::decode_stamp;
 
+use self::shard::ShardCommit;
 use crate::scheduler::{scheduler, up_to};
 
 const MIB: u64 = 1 << 20;
@@ -34,9 +37,7 @@ pub struct SimulatedDisk(Arc<Mutex<DiskState>>);
 
 #[derive(Default)]
 pub struct DiskState {
-    commits: Vec<Vec<Mutation>>,
-    /// So many of the commits survive a loss of power.
-    synced: usize,
+    commits: Vec<DiskCommit>,
     /// The first number changes when the directory is copied, and the second when the machine boots.
     place: (u64, u64),
     /// The usual time of a sync.
@@ -47,6 +48,26 @@ pub struct DiskState {
     pub sizes: RowSizes,
     /// The free bytes while another program fills the disk.
     pub left: Option<u64>,
+}
+
+/// The files that are synced apart from each other.
+#[derive(Clone, Copy, PartialEq)]
+enum DiskPart {
+    Records,
+    ShardLog,
+    ShardRows,
+}
+
+enum DiskChange {
+    Records(Vec<Mutation>),
+    Shard(ShardCommit),
+}
+
+struct DiskCommit {
+    part: DiskPart,
+    change: DiskChange,
+    /// Whether it is sure to survive a loss of power.
+    is_synced: bool,
 }
 
 /// One run's engine.
@@ -64,10 +85,10 @@ impl SimulatedDisk {
 
     pub fn open(&self) -> OpenedStore {
         let (state, records) = (self.state(), MemoryEngine::default());
-        for changes in &state.commits {
+        for changes in state.batches() {
             records.commit(changes.clone(), Sync::Os).unwrap();
         }
-        let stored = state.commits.iter().flatten().filter_map(|change| {
+        let stored = state.batches().flatten().filter_map(|change| {
             let Mutation::Put(_, key, _) = change else {
                 return None;
             };
@@ -110,6 +131,18 @@ impl SimulatedDisk {
             .map(|it| format!("rows of the generation {it}, which no record names"))
     }
 
+    /// Syncs the commits that one part has so far.
+    fn sync(&self, part: DiskPart) {
+        let written = self.state().age();
+        self.work(1);
+        let mut state = self.state();
+        let commits = state.commits.iter_mut().take(written).rev();
+        let of_part = commits.filter(|it| it.part == part);
+        for commit in of_part.take_while(|it| !it.is_synced) {
+            commit.is_synced = true;
+        }
+    }
+
     /// Blocks the calling thread for this part of a sync.
     fn work(&self, part: u32) {
         let state = self.state();
@@ -125,6 +158,22 @@ impl SimulatedDisk {
 }
 
 impl DiskState {
+    fn push(&mut self, part: DiskPart, change: DiskChange) {
+        self.commits.push(DiskCommit {
+            part,
+            change,
+            is_synced: false,
+        });
+    }
+
+    /// The commits of the records.
+    fn batches(&self) -> impl Iterator<Item = &Vec<Mutation>> {
+        self.commits.iter().filter_map(|it| match &it.change {
+            DiskChange::Records(changes) => Some(changes),
+            DiskChange::Shard(_) => None,
+        })
+    }
+
     /// The number of commits so far.
     pub fn age(&self) -> usize {
         self.commits.len()
@@ -133,7 +182,7 @@ impl DiskState {
     /// The keys whose records have the intent or the verdict of a transaction.
     pub fn open_keys(&self) -> Vec<Key> {
         let mut records = BTreeMap::new();
-        for change in self.commits.iter().flatten() {
+        for change in self.batches().flatten() {
             if let Mutation::Put(_, key, record) = change {
                 records.insert(key, record);
             } else if let Mutation::Remove(_, key) = change {
@@ -150,7 +199,7 @@ impl DiskState {
 
     /// The stamps of all records that were stored, in that order.
     pub fn stamps(&self) -> impl Iterator<Item = WriteStamp> {
-        self.commits.iter().flatten().filter_map(|change| {
+        self.batches().flatten().filter_map(|change| {
             let Mutation::Put(_, _, record) = change else {
                 return None;
             };
@@ -161,7 +210,7 @@ impl DiskState {
     /// The generations that have rows, or are listed.
     pub fn generations(&self) -> BTreeSet<u64> {
         let mut rows = BTreeMap::new();
-        for change in self.commits.iter().flatten() {
+        for change in self.batches().flatten() {
             if let Mutation::Row(RowShelf::Generation(generation), number, row) = change {
                 rows.insert((*generation, *number), row.is_some());
             }
@@ -178,9 +227,18 @@ impl DiskState {
             .collect()
     }
 
-    /// Keeps the synced commits, and any number of the next ones.
+    /// Keeps the synced commits, and any number of the next ones of each part.
     pub fn lose_power(&mut self) {
-        self.keep(fastrand::usize(self.synced..=self.age()));
+        for part in [DiskPart::Records, DiskPart::ShardLog, DiskPart::ShardRows] {
+            let is_open = |it: &DiskCommit| it.part == part && !it.is_synced;
+            let open = self.commits.iter().filter(|it| is_open(it)).count();
+            if open > 0 || part == DiskPart::Records {
+                let mut kept = 0..fastrand::usize(0..=open);
+                self.commits
+                    .retain(|it| !is_open(it) || kept.next().is_some());
+            }
+        }
+        self.keep(self.age());
         self.place.1 += 1;
     }
 
@@ -201,7 +259,9 @@ impl DiskState {
 
     fn keep(&mut self, commits: usize) {
         self.commits.truncate(commits);
-        self.synced = self.age();
+        for commit in &mut self.commits {
+            commit.is_synced = true;
+        }
     }
 }
 
@@ -274,7 +334,8 @@ impl Engine for SimulatedEngine {
         if self.disk.state().left == Some(0) && changes.iter().any(takes_space) {
             return Err(EngineError::Full);
         }
-        self.disk.state().commits.push(changes.clone());
+        let commit = DiskChange::Records(changes.clone());
+        self.disk.state().push(DiskPart::Records, commit);
         if sync == Sync::Disk {
             self.sync()?;
         }
@@ -284,10 +345,7 @@ impl Engine for SimulatedEngine {
     }
 
     fn sync(&self) -> Result<(), EngineError> {
-        let written = self.disk.state().age();
-        self.disk.work(1);
-        let mut state = self.disk.state();
-        state.synced = state.synced.max(written);
+        self.disk.sync(DiskPart::Records);
         Ok(())
     }
 

@@ -11,6 +11,7 @@ use quorate::config::Config;
 use quorate::listeners::{ListenerService, Listeners};
 use quorate::node::{DRAIN_TIME, Machine, NodeError, OpenedStore};
 use quorate::socket::Socket;
+use quorate::storage::ShardDisk;
 use slog::Logger;
 use tokio::sync::{Notify, mpsc, watch};
 use tokio::task::spawn_local;
@@ -75,6 +76,10 @@ impl SimulatedMachine {
 impl Machine for SimulatedMachine {
     fn open_store(&self, _: &Config, _: &Logger) -> Result<OpenedStore, NodeError> {
         Ok(self.disk.open())
+    }
+
+    fn open_shard(&self, _: &Config) -> Result<ShardDisk, NodeError> {
+        Ok(self.disk.open_shard())
     }
 
     fn serve(&mut self, config: &Config, listeners: Listeners, _: usize) -> io::Result<()> {

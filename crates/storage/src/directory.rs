@@ -6,12 +6,13 @@
 //! format   the format version of the directory; written last, so its presence
 //!          means that the directory is set up
 //! records/ the engine's files
+//! shard/   the log and the rows of the node's replica of the shard
 //! uses     when clients have last used the cached keys; it exists only from a clean stop to the next start
 //! events   the recent events, for `quorate events`
 //! left     why this node has left the cluster; while it exists, the directory is not opened
 //! copy     why this directory was found to be a copy; while it exists, it is not opened
 //! restoring  a restore has not finished; while it exists, the directory is not opened
-//! records-kept-1/ …  the engine's files from earlier memberships; nothing reads them
+//! records-kept-1/, shard-kept-1/ …  the files from earlier memberships; nothing reads them
 //! ```
 
 mod decommissioned;
@@ -43,6 +44,7 @@ const LOCK: &str = "LOCK";
 const NODE: &str = "node";
 const FORMAT: &str = "format";
 const RECORDS: &str = "records";
+const SHARD: &str = "shard";
 const USES: &str = "uses";
 const EVENTS: &str = "events";
 const LEFT: &str = "left";
@@ -134,6 +136,11 @@ impl DataDirectory {
         self.path.join(RECORDS)
     }
 
+    /// Where a replica of the shard keeps its files in the data directory at `path`.
+    pub fn shard(path: &Path) -> PathBuf {
+        path.join(SHARD)
+    }
+
     /// The files and directories that hold records, keys or events, also of earlier memberships.
     pub fn contents(&self) -> impl Iterator<Item = PathBuf> + use<> {
         let entries = std::fs::read_dir(&self.path)
@@ -143,7 +150,7 @@ impl DataDirectory {
         let entries = entries.filter(|entry| {
             let name = entry.file_name();
             let is_named = |start: &&str| name.to_string_lossy().starts_with(start);
-            [RECORDS, USES, EVENTS].iter().any(is_named)
+            [RECORDS, SHARD, USES, EVENTS].iter().any(is_named)
         });
         entries.map(|entry| entry.path())
     }
@@ -192,9 +199,12 @@ pub fn check_links(path: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// Refuses a data directory that is on a missing disk, or whose records are.
+/// Refuses a data directory that is on a missing disk, or whose records or shard are.
 pub fn check_mounted(path: &Path) -> Result<(), DirectoryError> {
-    check_links(&path.join(RECORDS)).map_err(io_error("open data directory", path))
+    let checked = [RECORDS, SHARD]
+        .iter()
+        .try_for_each(|name| check_links(&path.join(name)));
+    checked.map_err(io_error("open data directory", path))
 }
 
 /// Adds the operation and the path to an I/O error.

@@ -11,6 +11,7 @@ mod foreign;
 mod journal;
 mod layout;
 mod merge;
+mod named;
 mod open_journals;
 mod open_snapshots;
 mod opened;
@@ -115,9 +116,11 @@ impl FjallEngine {
             | Mutation::RemoveHint(..)
             | Mutation::Meta(..) => None,
         };
-        let Some(bytes) = changes.iter().filter_map(grown).reduce(|a, b| a + b) else {
-            return Ok(());
-        };
+        let bytes = changes.iter().filter_map(grown).reduce(|a, b| a + b);
+        bytes.map_or(Ok(()), |bytes| self.refuse_growth(opened, bytes))
+    }
+
+    fn refuse_growth(&self, opened: &Opened, bytes: u64) -> Result<(), EngineError> {
         let free = self.sizes.of(&self.path).map_err(from_io)?.free;
         if free < space::PLENTY {
             // The space needed may have grown since the last check.

@@ -3,15 +3,16 @@
 use std::path::{Path, PathBuf};
 
 use super::{
-    DataDirectory, DirectoryError, DirectoryLock, LEFT, RECORDS, check_mounted, io_error, name_in,
-    read_if_there, remove_if_there, sync, take_lock, write_whole,
+    DataDirectory, DirectoryError, DirectoryLock, LEFT, RECORDS, SHARD, check_mounted, io_error,
+    name_in, read_if_there, remove_if_there, sync, take_lock, write_whole,
 };
 
 impl DataDirectory {
-    /// Moves the engine's files to a subdirectory, records the reason, and returns the new path.
+    /// Moves the records and the shard aside, records the reason, and returns the records' new path.
     /// The directory cannot be opened again until [`Readmission::carry_out`].
     pub fn retire(&self, why: &str) -> Result<PathBuf, DirectoryError> {
         let kept = free_name(&self.path);
+        move_shard_aside(&self.path)?;
         decommission(&self.path, &kept)?;
         write_whole(&self.path.join(LEFT), &format!("{why}\n"))?;
         Ok(kept)
@@ -52,6 +53,7 @@ pub struct Readmission {
 impl Readmission {
     /// Moves the old data aside, and allows the directory to be opened again.
     pub fn carry_out(&self) -> Result<(), DirectoryError> {
+        move_shard_aside(&self.path)?;
         if let Some(kept) = &self.kept {
             decommission(&self.path, kept)?;
         }
@@ -59,11 +61,27 @@ impl Readmission {
     }
 }
 
+/// Moves the shard's files, if there are any, to the first free name after `shard-kept-`. They move before the records,
+/// so that a crash cannot leave an old replica to a new member.
+pub(super) fn move_shard_aside(path: &Path) -> Result<(), DirectoryError> {
+    let shard = path.join(SHARD);
+    if !shard.exists() {
+        return Ok(());
+    }
+    let kept = first_free(path, SHARD);
+    std::fs::rename(&shard, kept).map_err(io_error("move aside", &shard))?;
+    sync(path)
+}
+
 /// The first free name after `records-kept-`.
 pub(super) fn free_name(path: &Path) -> PathBuf {
-    let mut names = (1_u32..).map(|n| path.join(format!("{RECORDS}-kept-{n}")));
+    first_free(path, RECORDS)
+}
+
+fn first_free(path: &Path, folder: &str) -> PathBuf {
+    let mut names = (1_u32..).map(|n| path.join(format!("{folder}-kept-{n}")));
     let kept = names.find(|name| !name.exists());
-    kept.unwrap_or_else(|| path.join(format!("{RECORDS}-kept")))
+    kept.unwrap_or_else(|| path.join(format!("{folder}-kept")))
 }
 
 pub(super) fn decommission(path: &Path, kept: &Path) -> Result<(), DirectoryError> {
@@ -78,6 +96,38 @@ mod tests {
     use tempfile::TempDir;
 
     use super::*;
+
+    #[test]
+    fn the_shard_moves_aside_whenever_the_records_do() {
+        let node = NodeId::new("n1").unwrap();
+        let ways: [fn(DataDirectory); 4] = [
+            |opened| drop(opened.retire("n1 has left").unwrap()),
+            |opened| opened.begin_anew(&NodeId::new("n1").unwrap()).unwrap(),
+            |opened| {
+                let path = opened.path.clone();
+                drop(opened);
+                DataDirectory::readmission(&path, 1)
+                    .unwrap()
+                    .carry_out()
+                    .unwrap();
+            },
+            |opened| {
+                let path = opened.path.clone();
+                drop(opened);
+                DataDirectory::open(&path, &NodeId::new("n2").unwrap(), 1).unwrap();
+            },
+        ];
+        for way in ways {
+            let dir = TempDir::new().unwrap();
+            let opened = DataDirectory::open(dir.path(), &node, 1).unwrap();
+            let shard = DataDirectory::shard(dir.path());
+            std::fs::create_dir(opened.records()).unwrap();
+            std::fs::create_dir_all(shard.join("log")).unwrap();
+            assert!(opened.contents().any(|path| path == shard));
+            way(opened);
+            assert!(!shard.exists() && dir.path().join("shard-kept-1/log").exists());
+        }
+    }
 
     #[test]
     fn a_directory_that_has_left_keeps_its_data_and_is_opened_only_after_it_is_readmitted() {

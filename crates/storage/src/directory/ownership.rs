@@ -12,7 +12,7 @@ use rustix::fs::{Dir, Mode, OFlags, open, openat};
 use rustix::io::Errno;
 use rustix::process::geteuid;
 
-use super::{COPY, EVENTS, FORMAT, LEFT, LOCK, NODE, RECORDS, USES};
+use super::{COPY, EVENTS, FORMAT, LEFT, LOCK, NODE, RECORDS, SHARD, USES};
 
 const ROOT: u32 = 0;
 
@@ -35,7 +35,9 @@ pub(super) fn give_to_owner(path: &Path) -> io::Result<()> {
     }
     give(&directory, &owner, |name| {
         [LOCK, NODE, FORMAT, LEFT, COPY, USES].contains(&name)
-            || [RECORDS, EVENTS].iter().any(|it| name.starts_with(it))
+            || [RECORDS, SHARD, EVENTS]
+                .iter()
+                .any(|it| name.starts_with(it))
     })?;
     // The records may be on another disk.
     let records = path.join(RECORDS);

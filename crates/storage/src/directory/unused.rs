@@ -7,7 +7,7 @@ use quorate_core::dynamo::key::Partition;
 use quorate_core::dynamo::node_id::NodeId;
 use quorate_core::wire::ring::decode_ring;
 
-use super::decommissioned::{decommission, free_name};
+use super::decommissioned::{decommission, free_name, move_shard_aside};
 use super::{DataDirectory, DirectoryError, LEFT, NODE, RECORDS, io_error, write_whole};
 use crate::{Engine, EngineError, FjallEngine};
 
@@ -54,7 +54,8 @@ pub fn is_unused_cluster(engine: &dyn Engine) -> Result<bool, EngineError> {
 
 impl DataDirectory {
     /// Removes an [unused](is_unused_cluster) store. It is not archived, since a node whose only
-    /// seed is its own alias would add one at every start.
+    /// seed is its own alias would add one at every start. The shard is only moved aside, since
+    /// its keys have not been examined.
     pub fn begin_anew(&self, node: &NodeId) -> Result<(), DirectoryError> {
         match take_over(&self.path, node)? {
             Some(unused) => std::fs::remove_dir_all(&unused).map_err(io_error("remove", &unused)),
@@ -66,6 +67,7 @@ impl DataDirectory {
 /// Assigns the directory to this node, with an empty store. Returns the path of the unused store,
 /// if any.
 pub(super) fn take_over(path: &Path, node: &NodeId) -> Result<Option<PathBuf>, DirectoryError> {
+    move_shard_aside(path)?;
     let kept = path.join(RECORDS).exists().then(|| free_name(path));
     if let Some(kept) = &kept {
         decommission(path, kept)?;

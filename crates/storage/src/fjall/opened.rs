@@ -12,7 +12,9 @@ use std::thread::sleep;
 use std::time::Duration;
 
 use bytes::Bytes;
-use fjall::{AbstractTree, Database, Error, Keyspace, PersistMode, SeqNo, Snapshot};
+use fjall::{
+    AbstractTree, Database, Error, Keyspace, OwnedWriteBatch, PersistMode, SeqNo, Snapshot,
+};
 use quorate_core::dynamo::key::{Key, Partition};
 use quorate_system::limits::MemoryBudget;
 #[cfg(target_os = "linux")]
@@ -44,7 +46,7 @@ const WORKERS: usize = 3;
 /// behind, so it is lower, but not by much.
 pub(super) const NICE: i32 = 5;
 /// An upper estimate of the journal's overhead per change.
-const ITEM_BYTES: usize = 96;
+pub(super) const ITEM_BYTES: usize = 96;
 
 /// The engine blocks commits at this many unflushed memtables; forever if its workers have ended.
 const MEMTABLES_HALT: usize = 4;
@@ -341,6 +343,15 @@ impl Opened {
             Ok(()) => changes.into_iter().for_each(|it| self.rows.update(it)),
             Err(_) => self.rows.clear(),
         };
+        self.apply(batch, update_cache)
+    }
+
+    /// Commits a batch. `update_cache` runs at the moment in which its changes appear.
+    pub(super) fn apply(
+        &self,
+        batch: OwnedWriteBatch,
+        update_cache: impl FnOnce(&fjall::Result<()>),
+    ) -> Result<(), EngineError> {
         let commit = || batch.commit();
         let committed = (self.visibility).hide_during(&self.database, commit, update_cache);
         committed.map_err(|error| {
@@ -390,6 +401,11 @@ impl Opened {
             ),
             (&self.meta, touches(|c| matches!(c, Mutation::Meta(..)))),
         ];
+        self.await_keyspaces(&written)
+    }
+
+    /// Waits until the keyspaces that are marked as written can take a batch.
+    pub(super) fn await_keyspaces(&self, written: &[(&Keyspace, bool)]) -> Result<(), EngineError> {
         // The engine leaves this to its workers. While all are busy, the memtable would keep growing.
         let overfull = self.tuning.memtable + self.tuning.memtable / 8;
         if !self.no_workers && self.records.tree.active_memtable().size() > overfull {
@@ -397,7 +413,7 @@ impl Opened {
         }
         // Without workers nothing is added.
         let added = if self.no_workers { 0 } else { HALT_MARGIN };
-        for (keyspace, _) in written.into_iter().filter(|(_, is_written)| *is_written) {
+        for (keyspace, _) in written.iter().filter(|(_, is_written)| *is_written) {
             while keyspace.tree.sealed_memtable_count() + added >= MEMTABLES_HALT
                 || keyspace.tree.l0_run_count() + added >= RUNS_HALT
             {
@@ -438,7 +454,11 @@ impl Opened {
     fn prepare_journal(&self, changes: &[Mutation]) -> Result<(), EngineError> {
         let bytes = journal_bytes(changes);
         let is_meta = changes.iter().all(|c| matches!(c, Mutation::Meta(..)));
-        let spare = if is_meta { 0 } else { SPARE };
+        self.reserve_journal(bytes, if is_meta { 0 } else { SPARE })
+    }
+
+    /// Reserves journal space for a batch of this size, if `spare` bytes are left after it.
+    pub(super) fn reserve_journal(&self, bytes: u64, spare: u64) -> Result<(), EngineError> {
         let is_ready = self.ahead.prepare(bytes) >= bytes + spare;
         if !is_ready && space::free(&self.folder).map_err(from_io)?.free < bytes + CHUNK as u64 {
             return Err(EngineError::Full);
@@ -470,21 +490,4 @@ fn journal_bytes(changes: &[Mutation]) -> u64 {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_commit_does_not_wait_forever_for_idle_workers() {
-        let dir = tempfile::tempdir().unwrap();
-        let opened = Opened::open(dir.path(), false, &MemoryBudget::default(), None).unwrap();
-        for _ in HALT_MARGIN..RUNS_HALT {
-            opened.records.insert("key", "old").unwrap();
-            // This flush wakes no worker.
-            opened.records.tree.flush_active_memtable(0).unwrap();
-        }
-        let key = Key::new("key".into()).unwrap();
-        let change = Mutation::Remove(key.hash().partition(), key);
-        opened.commit(vec![change], Sync::Os).unwrap();
-        assert_eq!(opened.records.tree.l0_run_count(), 0);
-    }
-}
+mod tests;

@@ -1,0 +1,81 @@
+//! Rows under names of any bytes, for a database that holds them in place of records.
+
+use bytes::Bytes;
+use fjall::{PersistMode, Readable};
+
+use super::opened::{ITEM_BYTES, Opened};
+use super::preallocation::SPARE;
+use super::{FjallEngine, value_of};
+use crate::{Engine, EngineError, Visitor};
+
+/// The byte before each name. The engine takes no empty key, and compactions remove some that begin with 0 or 255.
+const FRONT: [u8; 1] = [1];
+
+fn key_of(name: &[u8]) -> Vec<u8> {
+    [&FRONT, name].concat()
+}
+
+impl FjallEngine {
+    /// Uses the database, and waits if it is reopening.
+    fn when_open<T>(
+        &self,
+        mut read: impl FnMut(&Opened) -> Result<T, EngineError>,
+    ) -> Result<T, EngineError> {
+        self.with(|opened| Ok(read(opened))).unwrap_or_else(|_| {
+            let _open = self.keep_open();
+            self.with(read)
+        })
+    }
+
+    pub(crate) fn get_named(&self, name: &[u8]) -> Result<Option<Bytes>, EngineError> {
+        let key = key_of(name);
+        let value = self.when_open(|opened| value_of(opened, &opened.records, &key));
+        value.map_err(|error| error.within(&self.path))
+    }
+
+    pub(crate) fn scan_named(
+        &self,
+        from: &[u8],
+        to: &[u8],
+        visit: Visitor<'_>,
+    ) -> Result<(), EngineError> {
+        let scanned = self.when_open(|opened| {
+            let range = key_of(from)..key_of(to.max(from));
+            for guard in opened.moment().range(&opened.records, range) {
+                let (key, value) = guard.into_inner()?;
+                if !visit(key.get(FRONT.len()..).unwrap_or_default(), &value) {
+                    break;
+                }
+            }
+            Ok(())
+        });
+        scanned.map_err(|error| error.within(&self.path))
+    }
+
+    /// Sets or removes rows, all or none, and syncs them.
+    pub(crate) fn commit_named(
+        &self,
+        rows: Vec<(Bytes, Option<Bytes>)>,
+    ) -> Result<(), EngineError> {
+        let sizes = rows.iter().map(|(name, value)| {
+            let added = value.as_ref().map(|value| name.len() + value.len());
+            (added, ITEM_BYTES + added.unwrap_or(name.len()))
+        });
+        let added = sizes.clone().filter_map(|it| it.0).reduce(|a, b| a + b);
+        let journaled: usize = sizes.map(|it| it.1).sum();
+        self.with(|opened| {
+            added.map_or(Ok(()), |bytes| self.refuse_growth(opened, bytes as u64))?;
+            opened.await_keyspaces(&[(&opened.records, true)])?;
+            opened.reserve_journal(journaled as u64, SPARE)?;
+            let batch = opened.database.batch();
+            let mut batch = batch.durability(Some(PersistMode::SyncData));
+            for (name, value) in rows {
+                match value {
+                    Some(value) => batch.insert(&opened.records, key_of(&name), &*value),
+                    None => batch.remove(&opened.records, key_of(&name)),
+                }
+            }
+            opened.apply(batch, |_| {})
+        })
+    }
+}

@@ -1,0 +1,223 @@
+//! What every log and all rows must do, and how a replica's directory is opened.
+
+use std::os::unix::fs::PermissionsExt;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use tempfile::TempDir;
+
+use super::LogChange::{Append, Note, Truncate};
+use super::*;
+
+const MEMORY: u64 = 32 << 20;
+
+/// A replica's files, and their directory unless they are in memory.
+struct OpenedReplica(ShardDisk, Option<TempDir>);
+
+impl OpenedReplica {
+    fn in_memory() -> Self {
+        Self(ShardDisk::in_memory(), None)
+    }
+
+    fn on_disk() -> Self {
+        let dir = TempDir::new().unwrap();
+        Self(ShardDisk::open(dir.path(), MEMORY).unwrap(), Some(dir))
+    }
+
+    fn restart(&mut self) {
+        if let Some(dir) = &self.1 {
+            self.0 = ShardDisk::in_memory();
+            self.0 = ShardDisk::open(dir.path(), MEMORY).unwrap();
+        }
+    }
+
+    fn entries(&mut self) -> Vec<Bytes> {
+        self.0.log.read(self.0.log.indexes(), usize::MAX).unwrap()
+    }
+
+    fn names(&self, from: &[u8], to: &[u8], limit: usize) -> Vec<Vec<u8>> {
+        let mut names = Vec::new();
+        let mut visit = |name: &[u8], value: &[u8]| {
+            assert_eq!(self.0.rows.get(name).unwrap().unwrap(), value);
+            names.push(name.to_vec());
+            names.len() < limit
+        };
+        self.0.rows.scan(from, to, &mut visit).unwrap();
+        names
+    }
+}
+
+fn append(index: u64, entry: &'static str) -> LogChange {
+    Append(index, entry.into())
+}
+
+fn set(name: &[u8], value: impl Into<Bytes>) -> (Bytes, Option<Bytes>) {
+    (Bytes::copy_from_slice(name), Some(value.into()))
+}
+
+fn changes_of_a_log_apply_in_their_order(mut it: OpenedReplica) {
+    assert_eq!((it.0.log.indexes(), it.0.log.note()), (0..0, None));
+    it.0.log.write(&[]).unwrap();
+    let first = [Note("a".into()), append(7, "x"), append(8, "y")];
+    it.0.log.write(&first).unwrap();
+    let second = [
+        Truncate(8),
+        append(8, ""),
+        Note("b".into()),
+        append(9, "z"),
+        Truncate(11),
+    ];
+    it.0.log.write(&second).unwrap();
+    for _ in 0..2 {
+        assert_eq!(it.0.log.indexes(), 7..10);
+        assert_eq!(it.entries(), ["x", "", "z"]);
+        assert_eq!(it.0.log.note().unwrap(), "b");
+        it.restart();
+    }
+}
+
+fn only_an_empty_log_takes_any_index(mut it: OpenedReplica) {
+    it.0.log.write(&[append(5, "x")]).unwrap();
+    for index in [4, 6, 8] {
+        let refused = it.0.log.write(&[append(6, "y"), append(index, "z")]);
+        assert!(matches!(refused, Err(EngineError::Broken(_))));
+    }
+    it.restart();
+    assert_eq!(it.entries(), ["x"]);
+    for index in [90, 0] {
+        it.0.log.write(&[Truncate(0)]).unwrap();
+        assert_eq!(it.0.log.indexes(), 0..0);
+        it.0.log.write(&[append(index, "y")]).unwrap();
+        it.restart();
+        assert_eq!(it.0.log.indexes(), index..index + 1);
+    }
+}
+
+fn a_read_ends_with_its_range_or_its_bytes(mut it: OpenedReplica) {
+    let log = &mut it.0.log;
+    log.write(&[append(1, "aa"), append(2, "bb"), append(3, "cc")])
+        .unwrap();
+    for (bytes, count) in [(0, 1), (2, 1), (3, 2), (4, 2), (99, 3)] {
+        assert_eq!(log.read(1..9, bytes).unwrap(), ["aa", "bb", "cc"][..count]);
+    }
+    assert_eq!(log.read(2..3, 99).unwrap(), ["bb"]);
+    assert!(log.read(4..4, 99).unwrap().is_empty());
+    assert!(log.read(0..2, 99).is_err() && log.read(4..5, 99).is_err());
+}
+
+fn a_cut_keeps_the_note_and_the_later_entries(mut it: OpenedReplica) {
+    let entry = |index: u8| Bytes::from(vec![index; 3 << 19]);
+    it.0.log.write(&[Note("vote".into())]).unwrap();
+    for index in 1..=6 {
+        it.0.log
+            .write(&[Append(index.into(), entry(index))])
+            .unwrap();
+    }
+    it.0.log.cut(4).unwrap();
+    for _ in 0..2 {
+        assert!((2..=4).contains(&it.0.log.indexes().start));
+        assert!(it.0.log.read(4..7, usize::MAX).unwrap() == [4, 5, 6].map(entry));
+        assert_eq!(it.0.log.note().unwrap(), "vote");
+        it.restart();
+    }
+}
+
+fn rows_are_set_replaced_and_removed(mut it: OpenedReplica) {
+    let longest = vec![255; LONGEST_NAME];
+    let large = Bytes::from(vec![7; 5 << 20]);
+    let first = vec![set(b"a", "1"), set(b"b", "2"), set(&longest, large.clone())];
+    it.0.rows.commit(first).unwrap();
+    let second = vec![set(b"a", ""), ("b".into(), None), ("c".into(), None)];
+    it.0.rows.commit(second).unwrap();
+    it.0.rows.commit(Vec::new()).unwrap();
+    let too_long = vec![set(b"b", "3"), set(&vec![0; LONGEST_NAME + 1], "")];
+    assert!(it.0.rows.commit(too_long).is_err());
+    for _ in 0..2 {
+        assert_eq!(it.0.rows.get(b"a").unwrap().unwrap(), "");
+        assert_eq!(it.0.rows.get(b"b").unwrap(), None);
+        assert!(it.0.rows.get(&longest).unwrap().unwrap() == large);
+        it.restart();
+    }
+}
+
+fn a_scan_visits_its_range_in_order_until_it_is_stopped(it: OpenedReplica) {
+    let names: [&[u8]; 6] = [b"", &[0], b"a", b"ab", &[255], &[255, 255]];
+    let rows = names.iter().rev().map(|name| set(name, name.to_vec()));
+    it.0.rows.commit(rows.collect()).unwrap();
+    assert_eq!(it.names(b"", &[255; 3], 9), names);
+    assert_eq!(it.names(b"a", &[255], 9), names[2..4]);
+    assert_eq!(it.names(b"", b"z", 2), names[..2]);
+    assert!(it.names(b"a", b"a", 9).is_empty() && it.names(b"z", b"a", 9).is_empty());
+}
+
+fn a_scan_sees_a_commit_whole_or_not_at_all(it: OpenedReplica) {
+    let has_ended = AtomicBool::new(false);
+    let rows = &*it.0.rows;
+    std::thread::scope(|scope| {
+        scope.spawn(|| {
+            let batch = |round: u8| (0..100).map(|name| set(&[name], vec![round])).collect();
+            let committed = (0..20).try_for_each(|round| rows.commit(batch(round)));
+            has_ended.store(true, Ordering::Relaxed);
+            committed.unwrap();
+        });
+        while !has_ended.load(Ordering::Relaxed) {
+            let mut seen = Vec::new();
+            let mut visit = |_: &[u8], value: &[u8]| {
+                seen.push(value[0]);
+                true
+            };
+            rows.scan(b"", &[255], &mut visit).unwrap();
+            assert!(seen.is_empty() || seen == [seen[0]; 100], "{seen:?}");
+        }
+    });
+}
+
+macro_rules! suite {
+    ($($test:ident),* $(,)?) => {
+        mod in_memory {
+            $(#[test] fn $test() { super::$test(super::OpenedReplica::in_memory()); })*
+        }
+        mod on_disk {
+            $(#[test] fn $test() { super::$test(super::OpenedReplica::on_disk()); })*
+        }
+    };
+}
+
+suite!(
+    changes_of_a_log_apply_in_their_order,
+    only_an_empty_log_takes_any_index,
+    a_read_ends_with_its_range_or_its_bytes,
+    a_cut_keeps_the_note_and_the_later_entries,
+    rows_are_set_replaced_and_removed,
+    a_scan_visits_its_range_in_order_until_it_is_stopped,
+    a_scan_sees_a_commit_whole_or_not_at_all,
+);
+
+#[test]
+fn a_replica_without_its_log_or_its_rows_is_damaged() {
+    for part in [LOG, ROWS] {
+        let dir = OpenedReplica::on_disk().1.take().unwrap();
+        fs::remove_dir_all(dir.path().join(part)).unwrap();
+        let error = ShardDisk::open(dir.path(), MEMORY).err().unwrap();
+        assert!(matches!(error, EngineError::Damaged(_)), "{error}");
+        assert!(error.to_string().contains(&format!("/{part} is missing")));
+    }
+}
+
+#[test]
+fn an_interrupted_creation_is_repeated() {
+    let dir = TempDir::new().unwrap();
+    begin_creation(dir.path()).unwrap();
+    fs::write(dir.path().join(ROWS).join("version"), "").unwrap();
+    ShardDisk::open(dir.path(), MEMORY).unwrap();
+}
+
+#[test]
+fn only_the_owner_can_read_a_replica() {
+    let dir = TempDir::new().unwrap();
+    let shard = dir.path().join("shard");
+    drop(ShardDisk::open(&shard, MEMORY).unwrap());
+    for name in ["", LOG, ROWS, "log/000000000001.log"] {
+        let mode = shard.join(name).metadata().unwrap().permissions().mode();
+        assert_eq!(mode & 0o077, 0, "{name}");
+    }
+}

@@ -1,0 +1,118 @@
+//! The log and the rows of a shard's replica on the simulated disk.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use quorate::storage::{EngineError, LogChange, ShardDisk, ShardLog, ShardRows, Visitor};
+
+use super::{DiskChange, DiskPart, SimulatedDisk};
+use crate::scheduler::scheduler;
+
+pub enum ShardCommit {
+    /// Each change of a write is a commit, so that a loss of power leaves some first ones.
+    Log(LogChange),
+    Cut(u64),
+    Rows(Vec<(Bytes, Option<Bytes>)>),
+}
+
+/// One run's log or rows. They are rebuilt in memory from the disk's commits.
+struct SimulatedFiles<T> {
+    held: T,
+    disk: SimulatedDisk,
+}
+
+impl SimulatedDisk {
+    /// Like the real files, it syncs what a killed process has left.
+    pub fn open_shard(&self) -> ShardDisk {
+        let ShardDisk { mut log, rows } = ShardDisk::in_memory();
+        for commit in &mut self.state().commits {
+            let DiskChange::Shard(change) = &commit.change else {
+                continue;
+            };
+            match change {
+                ShardCommit::Log(change) => log.write(std::slice::from_ref(change)).unwrap(),
+                ShardCommit::Cut(index) => log.cut(*index).unwrap(),
+                ShardCommit::Rows(changed) => rows.commit(changed.clone()).unwrap(),
+            }
+            commit.is_synced = true;
+        }
+        ShardDisk {
+            log: Box::new(self.files(log)),
+            rows: Arc::new(self.files(rows)),
+        }
+    }
+
+    fn files<T>(&self, held: T) -> SimulatedFiles<T> {
+        let disk = self.clone();
+        SimulatedFiles { held, disk }
+    }
+
+    /// Other threads run during the sync, and may kill the node.
+    fn store(&self, part: DiskPart, commits: impl IntoIterator<Item = ShardCommit>) {
+        for commit in commits {
+            self.state().push(part, DiskChange::Shard(commit));
+        }
+        self.sync(part);
+    }
+}
+
+impl ShardLog for SimulatedFiles<Box<dyn ShardLog>> {
+    fn indexes(&self) -> Range<u64> {
+        self.held.indexes()
+    }
+
+    fn note(&self) -> Option<Bytes> {
+        self.held.note()
+    }
+
+    /// A disk without a free byte takes no change. The real log goes on until its prepared segments are used up.
+    fn write(&mut self, changes: &[LogChange]) -> Result<(), EngineError> {
+        if changes.is_empty() {
+            return Ok(());
+        }
+        if self.disk.state().left == Some(0) {
+            return Err(EngineError::Full);
+        }
+        self.held.write(changes)?;
+        let commits = changes.iter().cloned().map(ShardCommit::Log);
+        self.disk.store(DiskPart::ShardLog, commits);
+        Ok(())
+    }
+
+    fn read(&mut self, indexes: Range<u64>, bytes: usize) -> Result<Vec<Bytes>, EngineError> {
+        self.disk.work(10);
+        self.held.read(indexes, bytes)
+    }
+
+    /// Half of the cuts keep a few more entries, as the real log keeps whole segments.
+    fn cut(&mut self, index: u64) -> Result<(), EngineError> {
+        let index = index.saturating_sub(fastrand::u64(0..8).saturating_sub(3));
+        self.disk
+            .store(DiskPart::ShardLog, [ShardCommit::Cut(index)]);
+        self.held.cut(index)
+    }
+}
+
+/// Reads take no time, so that any thread may read while it holds a lock.
+impl ShardRows for SimulatedFiles<Arc<dyn ShardRows>> {
+    fn get(&self, name: &[u8]) -> Result<Option<Bytes>, EngineError> {
+        self.held.get(name)
+    }
+
+    fn scan(&self, from: &[u8], to: &[u8], visit: Visitor<'_>) -> Result<(), EngineError> {
+        self.held.scan(from, to, visit)
+    }
+
+    /// Other threads see the rows only after the sync, and may see them before the caller goes on.
+    fn commit(&self, rows: Vec<(Bytes, Option<Bytes>)>) -> Result<(), EngineError> {
+        if self.disk.state().left == Some(0) && rows.iter().any(|(_, value)| value.is_some()) {
+            return Err(EngineError::Full);
+        }
+        self.disk
+            .store(DiskPart::ShardRows, [ShardCommit::Rows(rows.clone())]);
+        self.held.commit(rows)?;
+        scheduler().give_way();
+        Ok(())
+    }
+}
