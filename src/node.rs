@@ -7,6 +7,7 @@ mod memory_monitor;
 mod panic;
 mod redis;
 mod serving;
+mod shard;
 mod shared;
 mod signals;
 mod sites;
@@ -197,7 +198,7 @@ impl Node {
         let ring_keeper = start_ring_keeper(&control, stored, &identity, publisher, &store, log)?;
         let (standing, (exit, refused)) = (StandingPublisher::default(), mpsc::channel(1));
         let (ready, is_ready) = watch::channel(Readiness::New);
-        let shared = Shared {
+        let mut shared = Shared {
             scanner: start_scanner(&records, &view, &boards),
             view,
             standing: standing.view(),
@@ -207,6 +208,7 @@ impl Node {
             watches: WatchHub::default(),
             channels: ChannelHub::new(config.memory.channels()),
             sentinel: redis::sentinel_board(config),
+            shard: None,
             traffic: Arc::new(Traffic::new(config.memory)),
             peer_streams: peer_streams(config.workers.get()),
             quorums: quorums(config),
@@ -221,6 +223,7 @@ impl Node {
             keys: KeyNames::shown_if(config.log_keys),
             control: control.clone(),
         };
+        shared.shard = shard::start(machine, config, &*engine, &shared)?;
         let (lifecycle, handovers) =
             shared.start_membership(&control, config, me, past, standing, exit);
         let readiness = shared.start_readiness(&control, ready);

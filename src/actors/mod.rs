@@ -8,6 +8,8 @@ pub mod store;
 
 pub mod peers;
 
+pub mod shard;
+
 pub mod requests;
 
 pub mod ring;

@@ -92,6 +92,7 @@ pub(super) fn check(settings: Settings) -> Result<Config, ConfigError> {
         log_file: settings.log_file,
         log_actions: settings.log_actions.unwrap_or(LogActions::Yes),
         log_keys: settings.log_keys.is_some_and(YesNo::is_yes),
+        redis_shard: settings.redis_shard.unwrap_or(false),
         exit_with_stdin: settings.exit_with_stdin,
         notices,
     })

@@ -65,6 +65,11 @@ impl<T> TimedStream<T> {
         &self.inner
     }
 
+    /// Takes the connection from its listener, which then neither counts nor evicts it.
+    pub fn into_inner(self) -> T {
+        self.inner
+    }
+
     /// Where the protocol notes that a request begins and is answered.
     pub fn activity(&self) -> Arc<Activity> {
         self.permit.activity()

@@ -131,6 +131,7 @@ fields! {
     "quorate.ring.refused_hash" Keyword "the hash of a ring that was refused",
     "quorate.ring.replicas" Long "N, the number of replicas of a key",
     "quorate.seed" Keyword "an address of `--seeds`",
+    "quorate.shard.term" Long "the Raft term of the shard's leader",
     "quorate.siblings" Long "number of values of the key",
     "quorate.step" Keyword "the planned step of a handover: `start`, `stop` or `ring`",
     "quorate.waiting_for" Text "what a new node waits for, and the result of contacting each seed",

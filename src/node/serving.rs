@@ -278,6 +278,7 @@ impl Node {
             records: shared.records.clone(),
             channels: shared.channels.clone(),
             sentinel: shared.sentinel.clone(),
+            shard: shared.shard.clone(),
             scanner: shared.scanner.clone(),
             store: shared.store.clone(),
             transfer_source: self.transfer_source.clone(),

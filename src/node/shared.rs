@@ -40,6 +40,7 @@ use crate::actors::ring::lifecycle::{Lifecycle, LifecycleParts, MeetHandoff, Sto
 use crate::actors::ring::node_context::NodeContext;
 use crate::actors::ring::readiness_keeper::ReadinessKeeper;
 use crate::actors::ring::ring_keeper::{RingChanged, RingKeeper, Subscribe};
+use crate::actors::shard::handle::ShardHandle;
 use crate::actors::sites::keeper::SiteKeeper;
 use crate::actors::store::key_scanner::KeyScanner;
 use crate::actors::store::local_reader::{LocalReader, LocalRecords};
@@ -75,6 +76,7 @@ pub(super) struct Shared {
     pub(super) watches: WatchHub,
     pub(super) channels: ChannelHub,
     pub(super) sentinel: Option<SentinelBoard>,
+    pub(super) shard: Option<ShardHandle>,
     pub(super) traffic: Arc<Traffic>,
     /// The connections of one worker to other nodes.
     pub(super) peer_streams: usize,

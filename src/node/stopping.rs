@@ -64,6 +64,9 @@ impl Node {
     /// Stops the listeners and the store.
     pub(super) async fn stop(&self, ending: Ending, serving: Serving, machine: &mut dyn Machine) {
         let log = &self.shared.log;
+        if let Some(shard) = &self.shared.shard {
+            shard.hand_over().await;
+        }
         if ending == Ending::Signal
             && let Err(closed) = self.handovers.send(HoldRound(PlannedStep::Stop)).await
         {

@@ -310,6 +310,7 @@ impl FakeNode {
         PeerHandle {
             channels: crate::actors::channels::hub::ChannelHub::new(0),
             sentinel: None,
+            shard: None,
             boards: self.context().boards,
             traffic: std::sync::Arc::default(),
             reaper: self.reaper(grace).start(),

@@ -136,10 +136,11 @@ const ROOMS: &[Room] = &[
 ];
 
 /// The rooms of `actors`, each of which imports only those before it.
-const ACTOR_ROOMS: [&str; 10] = [
+const ACTOR_ROOMS: [&str; 11] = [
     "view",
     "store",
     "peers",
+    "shard",
     "requests",
     "ring",
     "sites",

@@ -12,6 +12,7 @@ mod queue_reports;
 mod queues;
 mod races;
 mod scripts;
+mod shard;
 mod shared_keys;
 mod sites;
 mod strong;

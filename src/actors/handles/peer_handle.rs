@@ -20,6 +20,7 @@ use crate::actors::requests::action_log::KeyNames;
 use crate::actors::ring::handover_keeper::HandoverKeeper;
 use crate::actors::ring::lifecycle::{Lifecycle, Unrecognised};
 use crate::actors::ring::ring_keeper::{Flip, RingKeeper};
+use crate::actors::shard::handle::ShardHandle;
 use crate::actors::store::key_scanner::KeyScanner;
 use crate::actors::store::local_reader::LocalRecords;
 use crate::actors::store::read_pool::PARALLEL_READS;
@@ -60,6 +61,8 @@ pub struct PeerHandle {
     pub channels: ChannelHub,
     /// The master for Sentinel clients, if this node serves them.
     pub sentinel: Option<SentinelBoard>,
+    /// For the links of the shard, if this node has one.
+    pub shard: Option<ShardHandle>,
     /// For lists.
     pub scanner: Addr<KeyScanner>,
     /// For writes.

@@ -21,6 +21,7 @@ use awc::http::StatusCode;
 use awc::http::Uri;
 use awc::http::header::EXPECT;
 use awc::http::uri::Authority;
+use awc::ws::WebsocketsRequest;
 use bytes::Bytes;
 use futures_util::{StreamExt, stream};
 use rustls::pki_types::ServerName;
@@ -96,7 +97,7 @@ impl<'a> To<'a> {
 /// Calls other nodes.
 #[derive(Clone)]
 pub struct PeerClient {
-    proof: PeerIdentity,
+    pub(super) proof: PeerIdentity,
     view: Option<RingView>,
     lifetime: Duration,
     pool: Rc<RefCell<Rc<PeerPool>>>,
@@ -270,6 +271,12 @@ impl PeerClient {
         (self.headers(address, to)).fold(call, ClientRequest::insert_header)
     }
 
+    /// The request that turns a connection into a stream.
+    pub(super) fn upgrade(&self, address: &str, path: &str, to: To<'_>) -> WebsocketsRequest {
+        let call = self.pool().client.ws(format!("ws://{address}{path}"));
+        (self.headers(address, to)).fold(call, |call, (name, value)| call.header(name, value))
+    }
+
     async fn send(
         &self,
         address: &str,
@@ -327,10 +334,7 @@ impl PeerClient {
             }
             Streamed::Unsent => (self.post_once(address, BATCH_PATH, body, to, deadline)).await?,
         };
-        let mut upgrade = pool.client.ws(format!("ws://{address}{BATCH_PATH}"));
-        for (name, value) in self.headers(address, to) {
-            upgrade = upgrade.header(name, value);
-        }
+        let upgrade = self.upgrade(address, BATCH_PATH, to);
         let (node, address) = (node.clone(), address.to_owned());
         actix::spawn(async move { pool.streams.open(node, address, upgrade).await });
         Ok(reply)

@@ -6,6 +6,7 @@
 pub mod call;
 pub mod client;
 mod distance;
+pub mod duplex;
 pub mod frames;
 pub mod peer;
 pub mod prober;

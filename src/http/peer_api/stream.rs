@@ -2,6 +2,8 @@
 //!
 //! Each batch is checked as if it had been posted with the head that opened the stream. A Close frame
 //! promises that nothing after the last reply was handled.
+//!
+//! A link of the shard begins with the same upgrade and checks, and then leaves the listener.
 
 use std::pin::pin;
 use std::time::Duration;
@@ -9,14 +11,16 @@ use std::time::Duration;
 use actix_codec::Framed;
 use actix_http::body::BodySize;
 use actix_http::ws::{self, Frame, Message, ProtocolError};
-use actix_http::{Request, Response, StatusCode, h1};
+use actix_http::{Request, RequestHead, Response, StatusCode, h1};
 use futures_util::{SinkExt, StreamExt};
 use tokio::time::sleep;
 
 use super::intake::BatchIntake;
 use super::{admitted_batch, check};
 use crate::actors::handles::peer_handle::PeerHandle;
+use crate::actors::peers::duplex::{AcceptedDuplex, Duplex};
 use crate::actors::peers::frames::{Arrival, BatchCodec, after_sending};
+use crate::actors::shard::links::LinkPurpose;
 use crate::connections::TimedStream;
 use crate::security::stream::Stream;
 use crate::wire::peer::BATCH_PATH;
@@ -35,8 +39,12 @@ pub(in crate::http) async fn serve_stream(
 ) -> Result<(), ProtocolError> {
     let (head, activity) = (request.head(), http.io_ref().activity());
     let key = http.io_ref().inner().peer_key();
+    let link = node
+        .shard
+        .as_ref()
+        .zip(LinkPurpose::of_path(request.path()));
     let answer = match (check(node, head, key.as_ref()), ws::handshake(head)) {
-        _ if request.path() != BATCH_PATH => Response::not_found().drop_body(),
+        _ if request.path() != BATCH_PATH && link.is_none() => Response::not_found().drop_body(),
         (Err(refusal), _) => Response::new(refusal.0).drop_body(),
         (Ok(()), Ok(mut accept)) => accept.finish().drop_body(),
         (Ok(()), _) => Response::bad_request().drop_body(),
@@ -45,6 +53,10 @@ pub(in crate::http) async fn serve_stream(
     http.send(h1::Message::Item((answer, BodySize::Sized(0))))
         .await?;
     if !is_accepted {
+        return Ok(());
+    }
+    if let Some((shard, purpose)) = link {
+        shard.accept(purpose, into_duplex(node.clone(), head.clone(), http));
         return Ok(());
     }
     let mut frames = http.replace_codec(BatchCodec::new(ws::Codec::new()));
@@ -86,4 +98,16 @@ pub(in crate::http) async fn serve_stream(
         frames = after_sending(frames, bytes);
     }
     frames.send(Message::Close(None)).await
+}
+
+/// The link ends once its upgrade would be refused.
+fn into_duplex(
+    node: PeerHandle,
+    head: RequestHead,
+    http: Framed<TimedStream<Stream>, h1::Codec>,
+) -> AcceptedDuplex {
+    let parts = http.into_parts();
+    let key = parts.io.inner().peer_key();
+    let is_trusted = move || check(&node, &head, key.as_ref()).is_ok();
+    Duplex::accepted(parts.io.into_inner(), parts.read_buf.freeze(), is_trusted)
 }

@@ -1,0 +1,71 @@
+//! The latest reports of this node and of the others, and the leader that follows from them. All threads share it.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use tokio::sync::watch;
+
+use super::founding::ShardReport;
+use super::messages::Leadership;
+use crate::dynamo::node_id::NodeId;
+
+#[derive(Debug, Clone)]
+pub(super) struct ShardBoard {
+    pub(super) me: NodeId,
+    own: watch::Sender<ShardReport>,
+    /// It has this node's report too. That of another node is removed when its link breaks.
+    reports: Arc<Mutex<BTreeMap<NodeId, ShardReport>>>,
+    leadership: watch::Sender<Option<Leadership>>,
+}
+
+impl ShardBoard {
+    pub(super) fn new(me: NodeId, own: ShardReport) -> Self {
+        Self {
+            reports: Arc::new(Mutex::new([(me.clone(), own.clone())].into())),
+            me,
+            own: watch::Sender::new(own),
+            leadership: watch::Sender::default(),
+        }
+    }
+
+    pub(super) fn own(&self) -> watch::Receiver<ShardReport> {
+        self.own.subscribe()
+    }
+
+    pub(super) fn leadership(&self) -> watch::Receiver<Option<Leadership>> {
+        self.leadership.subscribe()
+    }
+
+    pub(super) fn reports(&self) -> MutexGuard<'_, BTreeMap<NodeId, ShardReport>> {
+        self.reports.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Changes this node's report.
+    pub(super) fn report(&self, change: impl FnOnce(&mut ShardReport)) {
+        let mut report = self.own.borrow().clone();
+        change(&mut report);
+        if report != *self.own.borrow() {
+            self.own.send_replace(report.clone());
+            self.hear(&self.me, Some(report));
+        }
+    }
+
+    /// Replaces or removes a node's report. The leader is the node of this shard that claims the highest term.
+    pub(super) fn hear(&self, node: &NodeId, report: Option<ShardReport>) {
+        let mut reports = self.reports();
+        match report {
+            Some(report) => reports.insert(node.clone(), report),
+            None => reports.remove(node),
+        };
+        let own = self.own.borrow();
+        let claims = reports.iter().filter_map(|(node, report)| {
+            let term = report.leads.filter(|_| report.voters == own.voters)?;
+            let node = node.clone();
+            Some(Leadership { node, term })
+        });
+        let leader = claims.max_by_key(|claim| claim.term);
+        if leader != *self.leadership.borrow() {
+            self.leadership.send_replace(leader);
+        }
+    }
+}

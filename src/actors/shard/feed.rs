@@ -1,0 +1,158 @@
+//! Raft's state machine, which hands the committed entries to the executor.
+//!
+//! Raft cuts a log only below a snapshot. The executor's checkpoint stands in for one, and is never sent.
+
+use std::cell::{Cell, RefCell};
+use std::collections::VecDeque;
+use std::io;
+use std::rc::Rc;
+
+use actix::Recipient;
+use futures_util::{Stream, TryStreamExt};
+use openraft::storage::{EntryResponder, RaftStateMachine};
+use openraft::type_config::alias::{SnapshotOf, StoredMembershipOf};
+use openraft::{EntryPayload, LogIdOptionExt, RaftSnapshotBuilder, StoredMembership};
+use tokio::sync::oneshot::error::TryRecvError;
+use tokio::sync::{oneshot, watch};
+
+use super::entries::{EntryId, LogPlace, Proposed, RaftTypes, encode_place, weight};
+use super::log_store::BATCH_BYTES;
+use super::messages::{CommittedEntry, ShardEvent};
+
+/// No further event is sent while the executor has this many bytes of entries to apply.
+const UNAPPLIED_BYTES: usize = 8 << 20;
+
+type RaftSnapshot = SnapshotOf<RaftTypes, ()>;
+
+/// How far the executor has come.
+#[derive(Clone)]
+pub(super) struct FeedMarks {
+    /// The entries below this index have been sent to it.
+    pub(super) sent: Rc<Cell<u64>>,
+    pub(super) checkpoint: Rc<RefCell<LogPlace>>,
+}
+
+pub(super) struct EntryFeed {
+    executor: Recipient<ShardEvent>,
+    place: LogPlace,
+    marks: FeedMarks,
+    synced: watch::Receiver<u64>,
+    /// The events that the executor may still be applying, with their sizes.
+    unapplied: VecDeque<(oneshot::Receiver<()>, usize)>,
+}
+
+impl EntryFeed {
+    pub(super) fn new(
+        executor: Recipient<ShardEvent>,
+        checkpoint: LogPlace,
+        synced: watch::Receiver<u64>,
+    ) -> Self {
+        Self {
+            executor,
+            marks: FeedMarks {
+                sent: Rc::new(Cell::new(checkpoint.last_log_id.next_index())),
+                checkpoint: Rc::new(RefCell::new(checkpoint.clone())),
+            },
+            place: checkpoint,
+            synced,
+            unapplied: VecDeque::new(),
+        }
+    }
+
+    pub(super) fn marks(&self) -> FeedMarks {
+        self.marks.clone()
+    }
+
+    /// Sends the entries up to `self.place`. They must be synced here first: after a crash, a log that is behind its own
+    /// checkpoint would lack entries that a follower needs.
+    async fn send(&mut self, entries: Vec<CommittedEntry>, bytes: usize) -> io::Result<()> {
+        let end = self.place.last_log_id.next_index();
+        let synced = self.synced.wait_for(|synced| *synced >= end);
+        synced.await.map_err(io::Error::other)?;
+        (self.unapplied).retain_mut(|(done, _)| done.try_recv() == Err(TryRecvError::Empty));
+        while self.unapplied.iter().map(|it| it.1).sum::<usize>() >= UNAPPLIED_BYTES
+            && let Some((done, _)) = self.unapplied.pop_front()
+        {
+            done.await.unwrap_or_default();
+        }
+        let (applied, done) = oneshot::channel();
+        self.unapplied
+            .push_back((done, bytes.max(UNAPPLIED_BYTES / 256)));
+        self.executor.do_send(ShardEvent::Committed {
+            entries,
+            place: encode_place(&self.place),
+            applied,
+        });
+        self.marks.sent.set(end);
+        Ok(())
+    }
+}
+
+impl RaftStateMachine<RaftTypes> for EntryFeed {
+    type SnapshotData = ();
+    type SnapshotBuilder = FeedMarks;
+
+    async fn applied_state(
+        &mut self,
+    ) -> io::Result<(Option<EntryId>, StoredMembershipOf<RaftTypes>)> {
+        Ok((self.place.last_log_id, self.place.last_membership.clone()))
+    }
+
+    async fn apply<S>(&mut self, mut committed: S) -> io::Result<()>
+    where
+        S: Stream<Item = io::Result<EntryResponder<RaftTypes>>> + Unpin,
+    {
+        let mut entries = Vec::new();
+        let mut bytes = 0;
+        let mut responders = Vec::new();
+        while let Some((entry, responder)) = committed.try_next().await? {
+            if bytes >= BATCH_BYTES {
+                let batch = std::mem::take(&mut entries);
+                self.send(batch, std::mem::take(&mut bytes)).await?;
+            }
+            bytes += weight(&entry);
+            let id = entry.log_id;
+            let payload = match entry.payload {
+                EntryPayload::Normal(Proposed(payload)) => Some(payload),
+                EntryPayload::Blank => None,
+                EntryPayload::Membership(voters) => {
+                    self.place.last_membership = StoredMembership::new(Some(id), voters);
+                    None
+                }
+            };
+            self.place.last_log_id = Some(id);
+            let index = id.index;
+            entries.push(CommittedEntry { index, payload });
+            responders.extend(responder);
+        }
+        if !entries.is_empty() {
+            self.send(entries, bytes).await?;
+        }
+        for responder in responders {
+            responder.send(());
+        }
+        Ok(())
+    }
+
+    async fn get_snapshot_builder(&mut self) -> FeedMarks {
+        self.marks()
+    }
+
+    async fn install_snapshot(&mut self, _: &LogPlace, (): ()) -> io::Result<()> {
+        Err(io::Error::other("a shard has no snapshots"))
+    }
+
+    async fn get_current_snapshot(&mut self) -> io::Result<Option<RaftSnapshot>> {
+        let snapshot = self.marks.build_snapshot().await?;
+        Ok(snapshot.meta.last_log_id.is_some().then_some(snapshot))
+    }
+}
+
+impl RaftSnapshotBuilder<RaftTypes> for FeedMarks {
+    type SnapshotData = ();
+
+    async fn build_snapshot(&mut self) -> io::Result<RaftSnapshot> {
+        let meta = self.checkpoint.borrow().clone();
+        Ok(RaftSnapshot { meta, snapshot: () })
+    }
+}

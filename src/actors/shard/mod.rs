@@ -1,0 +1,18 @@
+//! The replicated log of a shard, on `openraft`, and the links that lead to its leader. See docs/shard-internals.md.
+//!
+//! The executor, which gives the entries their meaning, knows only [`messages`] and [`handle`].
+
+mod board;
+mod entries;
+mod feed;
+mod founding;
+pub mod handle;
+mod keeper;
+pub mod links;
+mod log_store;
+mod log_writer;
+pub mod messages;
+mod network;
+mod replica;
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,323 @@
+//! Raft's calls between voters. A voter has two links to each other one, so that no heartbeat or vote waits behind a
+//! large entry. The calls on a link are answered in their order.
+
+use std::cell::RefCell;
+use std::collections::{BTreeMap, VecDeque};
+use std::io;
+use std::task::{Poll, ready};
+
+use bytes::{Buf, Bytes};
+use futures_util::future::{LocalBoxFuture, ready};
+use futures_util::stream::{self, LocalBoxStream};
+use futures_util::{FutureExt, Stream, StreamExt};
+use openraft::errors::{RPCError, ReplicationClosed, StreamingError, Unreachable};
+use openraft::network::RPCOption;
+use openraft::raft::{
+    AppendEntriesRequest, AppendError, AppendResult, ConflictHint, SnapshotResponse,
+    TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
+};
+use openraft::type_config::alias::SnapshotOf;
+use openraft::{EmptyNode, LogIdOptionExt, Raft, RaftNetworkFactory, RaftNetworkV2};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use tokio::sync::{mpsc, oneshot};
+use tokio::task::unconstrained;
+use tokio::time::sleep;
+
+use super::entries::{EntryId, EntryParts, RaftTypes, RaftVote, pack, unpack};
+use super::feed::EntryFeed;
+use super::founding::ShardVoters;
+use super::links::{Dial, LinkPurpose, REDIAL_PAUSE};
+use crate::actors::peers::duplex::Duplex;
+use crate::dynamo::node_id::NodeId;
+
+/// A follower gets no further entries while it has this many calls or bytes to acknowledge.
+const WINDOW_CALLS: usize = 64;
+const WINDOW_BYTES: usize = 8 << 20;
+
+pub(super) type ShardRaft = Raft<RaftTypes, EntryFeed>;
+type AppendCall = AppendEntriesRequest<RaftTypes>;
+type RaftAnswer<T> = Result<T, RPCError<RaftTypes>>;
+
+#[derive(Serialize, Deserialize)]
+enum RaftCall {
+    /// The bodies of the entries follow it.
+    Append {
+        vote: RaftVote,
+        after: Option<EntryId>,
+        committed: Option<EntryId>,
+        entries: Vec<EntryHead>,
+    },
+    PreVote(VoteRequest<RaftTypes>),
+    Vote(VoteRequest<RaftTypes>),
+    Transfer(TransferLeaderRequest<RaftTypes>),
+}
+
+#[derive(Serialize, Deserialize)]
+struct EntryHead {
+    term: u64,
+    kind: u8,
+    bytes: usize,
+}
+
+#[derive(Serialize, Deserialize)]
+enum AppendAnswer {
+    Synced(Option<EntryId>),
+    /// The follower lacks this entry. The others describe its log.
+    Conflict(EntryId, Option<Vec<EntryId>>),
+    HigherVote(RaftVote),
+}
+
+impl AppendAnswer {
+    fn of(result: AppendResult<RaftTypes>) -> Self {
+        match result {
+            Ok(last) => Self::Synced(last),
+            Err(AppendError::Conflict { log_id, hint }) => {
+                Self::Conflict(log_id, hint.map(|hint| hint.log_ids))
+            }
+            Err(AppendError::HigherVote(vote)) => Self::HigherVote(vote),
+        }
+    }
+
+    fn into_result(self) -> AppendResult<RaftTypes> {
+        match self {
+            Self::Synced(last) => Ok(last),
+            Self::Conflict(log_id, known) => {
+                let hint = known.map(ConflictHint::new);
+                Err(AppendError::Conflict { log_id, hint })
+            }
+            Self::HigherVote(vote) => Err(AppendError::HigherVote(vote)),
+        }
+    }
+}
+
+fn encode_append(call: &AppendCall) -> Vec<Bytes> {
+    let parts: Vec<_> = call.entries.iter().map(EntryParts::of).collect();
+    let heads = parts.iter().map(|entry| EntryHead {
+        term: entry.term,
+        kind: entry.kind,
+        bytes: entry.body.len(),
+    });
+    let head = pack(&RaftCall::Append {
+        vote: call.vote,
+        after: call.prev_log_id,
+        committed: call.leader_commit,
+        entries: heads.collect(),
+    });
+    let bodies = parts.into_iter().map(|entry| entry.body);
+    std::iter::once(head).chain(bodies).collect()
+}
+
+/// Answers the calls of another voter until its link breaks.
+pub(super) async fn answer_calls(raft: ShardRaft, duplex: Duplex) {
+    let (received, mut calls) = mpsc::unbounded_channel();
+    // Without a budget of Tokio's, each call reaches Raft when it is first polled, and so in its order.
+    let answers = stream::poll_fn(|cx| calls.poll_recv(cx))
+        .map(|call| unconstrained(answer(&raft, call)))
+        .buffered(WINDOW_CALLS);
+    let mut answers = answers.scan((), |(), answer| ready(answer.map(|it| vec![it])));
+    let mut receive = |call| received.send(call).unwrap_or_default();
+    duplex.run(&mut answers, &mut receive).await;
+}
+
+/// `None` closes the link.
+async fn answer(raft: &ShardRaft, mut message: Bytes) -> Option<Bytes> {
+    Some(match rmp_serde::from_read((&mut message).reader()).ok()? {
+        RaftCall::Append {
+            vote,
+            after,
+            committed,
+            entries,
+        } => {
+            let entry = |(EntryHead { term, kind, bytes }, index)| {
+                let body = (bytes <= message.len()).then(|| message.split_to(bytes))?;
+                EntryParts { term, kind, body }.at(index).ok()
+            };
+            let entries = entries.into_iter().zip(after.next_index()..).map(entry);
+            let call = AppendCall {
+                vote,
+                prev_log_id: after,
+                leader_commit: committed,
+                entries: entries.collect::<Option<_>>()?,
+            };
+            pack(&AppendAnswer::of(raft.append_entries(call).await.ok()?))
+        }
+        RaftCall::PreVote(call) => pack(&raft.pre_vote(call).await.ok()?),
+        RaftCall::Vote(call) => pack(&raft.vote(call).await.ok()?),
+        RaftCall::Transfer(call) => pack(&raft.handle_transfer_leader(call).await.ok()?),
+    })
+}
+
+/// A link that is kept open. While it is broken, its calls fail.
+#[derive(Clone)]
+struct CallLink(mpsc::UnboundedSender<(Vec<Bytes>, oneshot::Sender<Bytes>)>);
+
+impl CallLink {
+    fn start(dial: Dial, node: NodeId, purpose: LinkPurpose) -> Self {
+        let (link, mut calls) = mpsc::unbounded_channel();
+        actix::spawn(async move {
+            while !calls.is_closed() {
+                if let Some(duplex) = dial(node.clone(), purpose).await {
+                    let waiting = RefCell::new(VecDeque::<oneshot::Sender<Bytes>>::new());
+                    let outgoing = stream::poll_fn(|cx| calls.poll_recv(cx));
+                    let mut outgoing = outgoing.map(|(call, caller)| {
+                        waiting.borrow_mut().push_back(caller);
+                        call
+                    });
+                    let mut receive = |answer| {
+                        if let Some(caller) = waiting.borrow_mut().pop_front() {
+                            caller.send(answer).unwrap_or_default();
+                        }
+                    };
+                    duplex.run(&mut outgoing, &mut receive).await;
+                }
+                let refused = stream::poll_fn(|cx| calls.poll_recv(cx));
+                refused.take_until(sleep(REDIAL_PAUSE)).count().await;
+            }
+        });
+        Self(link)
+    }
+
+    /// Sends the call at once.
+    fn call<T: DeserializeOwned>(
+        &self,
+        call: Vec<Bytes>,
+    ) -> impl Future<Output = RaftAnswer<T>> + Unpin + use<T> {
+        let (caller, answer) = oneshot::channel();
+        self.0.send((call, caller)).unwrap_or_default();
+        answer.map(|answer| {
+            let answer = answer.map_err(io::Error::other).and_then(|it| unpack(&it));
+            answer.map_err(|why| RPCError::Unreachable(Unreachable::new(&why)))
+        })
+    }
+}
+
+/// The links to one voter.
+#[derive(Clone)]
+pub(super) struct VoterLinks {
+    entries: CallLink,
+    urgent: CallLink,
+}
+
+/// The links to all other voters, by the ids of their replicas.
+pub(super) struct ShardNetwork(BTreeMap<u64, VoterLinks>);
+
+impl ShardNetwork {
+    pub(super) fn start(dial: &Dial, voters: &ShardVoters, me: &NodeId) -> Self {
+        let shard = voters.id();
+        let others = voters.0.iter().filter(|(node, _)| *node != me);
+        let links = others.map(|(node, &replica)| {
+            let purpose = LinkPurpose::Raft { shard, replica };
+            let [entries, urgent] =
+                [(); 2].map(|()| CallLink::start(dial.clone(), node.clone(), purpose));
+            (replica, VoterLinks { entries, urgent })
+        });
+        Self(links.collect())
+    }
+}
+
+impl RaftNetworkFactory<RaftTypes> for ShardNetwork {
+    type Network = VoterLinks;
+
+    async fn new_client(&mut self, replica: u64, _: &EmptyNode) -> VoterLinks {
+        self.0.get(&replica).cloned().unwrap_or_else(|| {
+            let [entries, urgent] = [(); 2].map(|()| CallLink(mpsc::unbounded_channel().0));
+            VoterLinks { entries, urgent }
+        })
+    }
+
+    async fn new_heartbeat_client(&mut self, replica: u64, node: &EmptyNode) -> VoterLinks {
+        let urgent = self.new_client(replica, node).await.urgent;
+        let entries = urgent.clone();
+        VoterLinks { entries, urgent }
+    }
+}
+
+impl RaftNetworkV2<RaftTypes> for VoterLinks {
+    type SnapshotData = ();
+
+    async fn append_entries(
+        &mut self,
+        call: AppendCall,
+        _: RPCOption,
+    ) -> RaftAnswer<AppendResult<RaftTypes>> {
+        let answer = self.entries.call(encode_append(&call)).await;
+        answer.map(AppendAnswer::into_result)
+    }
+
+    /// Leaves out the calls that only announce a commit. The next entry or heartbeat announces it too.
+    fn stream_append<'s, S: Stream<Item = AppendCall> + Unpin + 'static>(
+        &'s mut self,
+        calls: S,
+        _: RPCOption,
+    ) -> LocalBoxFuture<'s, RaftAnswer<LocalBoxStream<'s, RaftAnswer<AppendResult<RaftTypes>>>>>
+    {
+        let mut calls = calls.fuse();
+        let mut last_sent = None;
+        let mut waiting = VecDeque::new();
+        let mut bytes = 0;
+        let answers = stream::poll_fn(move |cx| {
+            while waiting.len() < WINDOW_CALLS
+                && bytes < WINDOW_BYTES
+                && let Poll::Ready(Some(call)) = calls.poll_next_unpin(cx)
+            {
+                let last = call.last_log_id();
+                if last_sent.replace(last) != Some(last) {
+                    let message = encode_append(&call);
+                    let size: usize = message.iter().map(Bytes::len).sum();
+                    bytes += size;
+                    waiting.push_back((self.entries.call::<AppendAnswer>(message), size));
+                }
+            }
+            let Some((answer, size)) = waiting.front_mut() else {
+                return if calls.is_done() {
+                    Poll::Ready(None)
+                } else {
+                    Poll::Pending
+                };
+            };
+            let answer = ready!(answer.poll_unpin(cx));
+            bytes -= *size;
+            waiting.pop_front();
+            Poll::Ready(Some(answer.map(AppendAnswer::into_result)))
+        });
+        ready(Ok(answers.boxed_local())).boxed_local()
+    }
+
+    async fn pre_vote(
+        &mut self,
+        call: VoteRequest<RaftTypes>,
+        _: RPCOption,
+    ) -> RaftAnswer<VoteResponse<RaftTypes>> {
+        self.urgent.call(vec![pack(&RaftCall::PreVote(call))]).await
+    }
+
+    async fn vote(
+        &mut self,
+        call: VoteRequest<RaftTypes>,
+        _: RPCOption,
+    ) -> RaftAnswer<VoteResponse<RaftTypes>> {
+        self.urgent.call(vec![pack(&RaftCall::Vote(call))]).await
+    }
+
+    async fn transfer_leader(
+        &mut self,
+        call: TransferLeaderRequest<RaftTypes>,
+        _: RPCOption,
+    ) -> RaftAnswer<TransferLeaderResponse<RaftTypes>> {
+        self.urgent
+            .call(vec![pack(&RaftCall::Transfer(call))])
+            .await
+    }
+
+    async fn full_snapshot(
+        &mut self,
+        _: RaftVote,
+        _: SnapshotOf<RaftTypes, ()>,
+        _: impl Future<Output = ReplicationClosed> + 'static,
+        _: RPCOption,
+    ) -> Result<SnapshotResponse<RaftTypes>, StreamingError<RaftTypes>> {
+        let why = io::Error::other("a shard has no snapshots");
+        Err(StreamingError::Unreachable(Unreachable::new(&why)))
+    }
+}
