@@ -15,6 +15,7 @@ COPY docker/build.sh Cargo.toml Cargo.lock ./
 COPY patches patches/
 COPY benches/Cargo.toml benches/
 COPY crates/check/Cargo.toml crates/check/
+COPY crates/commands/Cargo.toml crates/commands/
 COPY crates/core/Cargo.toml crates/core/
 COPY crates/lab/Cargo.toml crates/lab/
 COPY crates/lua/Cargo.toml crates/lua/build.rs crates/lua/

@@ -22,6 +22,7 @@ mod testing;
 pub mod threads;
 
 // The other crates of the workspace.
+pub use quorate_commands as commands;
 pub use quorate_core::{decision, dynamo, executor, text, verdict, wire};
 use quorate_lab as lab;
 pub use quorate_lab::{client, terminal};

@@ -308,7 +308,7 @@ fn start_store(
         identity,
         hint_bytes: config.hint_bytes,
         random: Box::new(random_u64),
-        run_script: crate::resp::scripts::host::run_in_store,
+        run_script: crate::commands::scripts::host::run_in_store,
         on_fatal: Box::new(move |reason| {
             crit!(fatal, "the node is exiting"; "error.message" => reason);
             platform::exit(EXIT_FATAL);

@@ -20,11 +20,11 @@ pub(super) use self::tracking::{
 pub(super) use self::tracking_options::TrackingOptions;
 use crate::actors::channels::mailbox::Mailbox;
 use crate::clock::monotonic;
+use crate::commands::arguments::Parsed;
+use crate::commands::encoder::RespVersion;
+use crate::commands::reply::RespReply;
 use crate::dynamo::key::Key;
 use crate::dynamo::sites::SiteName;
-use crate::resp::protocol::arguments::Parsed;
-use crate::resp::protocol::encoder::RespVersion;
-use crate::resp::protocol::reply::RespReply;
 use crate::resp::workers::WorkerMark;
 
 /// The version of each watched key, by its database and its name.

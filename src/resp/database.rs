@@ -16,28 +16,22 @@ use super::workspace::Workspace;
 use crate::actors::requests::handle::NodeHandle;
 use crate::actors::requests::request::{EarlierWaits, Failure, Options, Protocol, Read, Write};
 use crate::actors::view::off_worker::{are_many, off_worker};
+use crate::commands::arguments::{NO_MEMORY, Parsed, fixed};
+use crate::commands::encoder::RespVersion;
+use crate::commands::failures::{UNKNOWN, failure_reply};
+use crate::commands::grants::{check_key, granted_record, prefix_of};
+use crate::commands::reply::RespReply;
 use crate::dynamo::command::{KeyCommand, Returned};
-use crate::dynamo::key::{Key, MAX_KEY_BYTES};
+use crate::dynamo::key::Key;
 use crate::dynamo::sites::{KeyUse, SiteName};
 use crate::dynamo::transaction::RunStop;
 use crate::dynamo::update::{LockHolder, RefusalKind};
 use crate::dynamo::watch::is_provisional;
 use crate::executor::{read, wanted, write_of};
 use crate::limits::{MemoryPressure, PRESSURE_BYTES, REDIS_BUFFER_BYTES, UNCOUNTED_BYTES};
-pub use crate::resp::protocol::arguments::DATABASES;
-use crate::resp::protocol::arguments::{NO_MEMORY, Parsed, fixed};
-use crate::resp::protocol::encoder::RespVersion;
-pub(super) use crate::resp::protocol::failures::{UNKNOWN, failure_reply};
-use crate::resp::protocol::reply::RespReply;
 
 use crate::security::tokens::{Caller, Grant};
 use crate::wire::trace::TraceId;
-
-/// The longest key. Its record is longer by the prefix of its database.
-pub const KEY_BYTES: usize = MAX_KEY_BYTES;
-
-/// How many keys of one command or transaction are worked on at once.
-pub(super) const KEYS_AT_ONCE: usize = 32;
 
 /// How long a command waits for a place among the requests in flight, or for a locked key.
 const PATIENCE: Duration = Duration::from_secs(10);
@@ -290,21 +284,7 @@ impl Database {
 
     /// The record of a key, if the client has the grant for it.
     pub(super) fn key(&self, key: &[u8], grant: Grant) -> Parsed<Key> {
-        let too_long = || {
-            RespReply::error(format!(
-                "ERR the key has {} bytes; the limit is {KEY_BYTES}",
-                key.len()
-            ))
-            .unsupported_if(grant == Grant::Write)
-        };
-        let record = (key.len() <= KEY_BYTES).then(|| record_of(self.number, key));
-        let record = record
-            .and_then(|record| Key::new(record).ok())
-            .ok_or_else(too_long)?;
-        if let Some(caller) = &self.caller {
-            authorize(caller, grant, record.as_bytes())?;
-        }
-        Ok(record)
+        granted_record(self.caller.as_deref(), self.number, key, grant)
     }
 
     /// The same for any grant.
@@ -314,10 +294,7 @@ impl Database {
 
     /// Like [`Self::key`], but builds the record only if a grant or a limit could refuse it.
     pub(super) fn check(&self, key: &[u8], grant: Grant) -> Parsed<()> {
-        if self.caller.is_some() || key.len() > KEY_BYTES {
-            self.key(key, grant)?;
-        }
-        Ok(())
+        check_key(self.caller.as_deref(), self.number, key, grant)
     }
 
     /// Refuses to go on once the token that the commands were accepted with grants less.
@@ -362,21 +339,6 @@ impl Database {
             user: self.caller.as_ref().map(|caller| caller.name.clone()),
         }
     }
-}
-
-pub(crate) fn prefix_of(database: u8) -> Bytes {
-    record_of(database, b"")
-}
-
-pub(super) fn record_of(database: u8, key: &[u8]) -> Bytes {
-    let mut digits = itoa::Buffer::new();
-    let number = digits.format(database).as_bytes();
-    [b"redis/", number, b"/", key].concat().into()
-}
-
-pub(super) fn authorize(caller: &Caller, grant: Grant, record: &[u8]) -> Parsed<()> {
-    let granted = caller.authorize(grant, Some(record));
-    granted.map_err(|why| RespReply::error(format!("NOPERM {why}")))
 }
 
 #[cfg(test)]

@@ -12,10 +12,11 @@ use std::time::Duration;
 use tokio::sync::{Semaphore, oneshot};
 use tokio::time::timeout;
 
-use super::database::{Database, UNKNOWN};
-use super::protocol::arguments::Parsed;
+use super::database::Database;
 use super::space::is_refusal;
 use crate::actors::requests::request::Applied;
+use crate::commands::arguments::Parsed;
+use crate::commands::failures::UNKNOWN;
 use crate::dynamo::command::{KeyCommand, Returned};
 use crate::dynamo::key::Key;
 use crate::threads::PerThread;

@@ -3,15 +3,15 @@
 
 mod client;
 mod collection;
-pub mod commands;
+mod commands;
 pub mod connection;
 pub mod database;
+mod engine;
 mod joining;
 mod lines;
-mod lua;
-pub mod protocol;
+mod protocol;
 mod queues;
-pub mod scripts;
+mod scripts;
 pub mod server;
 mod space;
 mod taken;

@@ -6,11 +6,11 @@
 //! the caches. If a shared write is still refused, its parts run separately.
 
 use super::database::Database;
-use super::protocol::failures::failure_reply;
-use super::protocol::reply::RespReply;
 use super::workspace::Workspace;
 use crate::actors::requests::request::{Applied, Failure};
 use crate::actors::view::cache_board::rule_of;
+use crate::commands::failures::failure_reply;
+use crate::commands::reply::RespReply;
 use crate::dynamo::eviction::CacheRefusal;
 use crate::dynamo::key::Key;
 use crate::dynamo::transaction::RunStop;

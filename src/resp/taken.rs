@@ -10,6 +10,7 @@ use std::time::Duration;
 use tokio::sync::{Notify, watch};
 use tokio::time::timeout;
 
+use crate::commands::reply::HeldElements;
 use crate::dynamo::command::Settlement;
 use crate::dynamo::key::Key;
 
@@ -33,7 +34,7 @@ pub struct PopBoard {
 
 /// The elements of one pop. They return to their list when this is dropped, unless they were confirmed.
 #[derive(Debug)]
-pub struct TakenElements {
+pub(super) struct TakenElements {
     board: Arc<PopBoard>,
     key: Key,
     undo: Settlement,
@@ -82,9 +83,8 @@ impl PopBoard {
     }
 }
 
-impl TakenElements {
-    /// Notes that their client has them.
-    pub(super) fn confirm(&self) {
+impl HeldElements for TakenElements {
+    fn confirm(&self) {
         self.is_confirmed.store(true, Relaxed);
     }
 }
@@ -105,11 +105,3 @@ impl Drop for TakenElements {
         self.board.has_due.notify_one();
     }
 }
-
-impl PartialEq for TakenElements {
-    fn eq(&self, other: &Self) -> bool {
-        self.key == other.key && self.undo == other.undo
-    }
-}
-
-impl Eq for TakenElements {}

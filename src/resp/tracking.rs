@@ -9,12 +9,12 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::time::{Instant, sleep};
 
+use crate::commands::arguments::{Parsed, fixed};
+use crate::commands::reply::RespReply;
 use crate::dynamo::command::{KeyCommand, Returned};
 use crate::dynamo::watch::SeenState;
 use crate::resp::client::{TrackedCommands, channel_of};
 use crate::resp::database::Database;
-use crate::resp::protocol::arguments::{Parsed, fixed};
-use crate::resp::protocol::reply::RespReply;
 use crate::resp::server::{STATE_READS, state_in, version_in};
 
 /// How long the target of a redirection on another node may take to subscribe, and how often that is checked.

@@ -17,18 +17,20 @@ use tokio::time::{Instant, timeout};
 
 use self::coordinator::TransactionCoordinator;
 use super::client::WatchedKeys;
-use super::database::{CommandScope, Database, UNKNOWN, record_of};
+use super::database::{CommandScope, Database};
 use super::workspace::Workspace;
 use crate::actors::requests::key_locks::KeyLocks;
+use crate::commands::arguments::{Parsed, fixed};
+use crate::commands::failures::UNKNOWN;
+pub(super) use crate::commands::failures::not_atomic;
+use crate::commands::grants::record_of;
+use crate::commands::reply::RespReply;
+use crate::commands::row::SentCommand;
 use crate::dynamo::command::LuaCall;
 use crate::dynamo::key::Key;
 use crate::dynamo::transaction::{RunStop, TOO_MANY_KEYS, TransactionMachine, TransactionQueues};
 use crate::limits::{DELETED_KEYS, TRANSACTION_KEYS, TRANSACTION_TIMEOUT};
 use crate::metrics::operations::Outcome;
-use crate::resp::commands::row::SentCommand;
-use crate::resp::protocol::arguments::{Parsed, fixed};
-pub(super) use crate::resp::protocol::failures::not_atomic;
-use crate::resp::protocol::reply::RespReply;
 use crate::threads::PerThread;
 
 /// How long a long script or a large transaction waits for its turn.

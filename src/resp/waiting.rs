@@ -3,54 +3,26 @@
 
 use std::future::pending;
 use std::pin::pin;
+use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::future::LocalBoxFuture;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use tokio::sync::{MutexGuard, watch};
 use tokio::time::{Instant, sleep_until};
 
 use super::database::Database;
 use super::lines::{MOST_LINES, WaitingLine};
-use super::protocol::arguments::Parsed;
-use super::protocol::reply::RespReply;
-use crate::dynamo::command::CommandError;
+use crate::commands::arguments::Parsed;
+use crate::commands::engine::{BlockedCommand, WaitKind};
+use crate::commands::reply::RespReply;
 use crate::dynamo::key::Key;
 use crate::security::tokens::Grant;
 
 /// How long after its timeout a client still waits for a try that it could abandon.
 const GRACE: Duration = Duration::from_millis(300);
-
-/// One try of a blocked command. It gives no reply if it has found nothing.
-pub(super) type QueueTry = LocalBoxFuture<'static, Parsed<Option<RespReply>>>;
-
-/// What a blocked command does when it finds something.
-#[derive(Clone, PartialEq, Eq)]
-pub(super) enum WaitKind {
-    /// It takes elements, which return if it is too late.
-    Take,
-    /// It removes elements for good, so its outcome must be awaited.
-    Pop,
-    /// The same for a move. Its target may have the wrong type.
-    Move,
-    /// It delivers entries to this consumer group.
-    Group(Bytes),
-    /// It only reads.
-    Read,
-}
-
-/// A blocked command.
-pub(super) struct BlockedCommand<'a> {
-    pub(super) kind: WaitKind,
-    pub(super) keys: &'a [Bytes],
-    /// Zero for no timeout.
-    pub(super) timeout: Duration,
-    /// Tries all keys, or only the one at this place.
-    pub(super) attempt: &'a dyn Fn(Database, Option<usize>) -> QueueTry,
-}
 
 /// A client's place in the line of one of its keys.
 struct LinePlace<'a> {
@@ -92,33 +64,28 @@ async fn moment(at: Option<Instant>) {
     }
 }
 
-impl BlockedCommand<'_> {
-    /// Runs one try. A refused one has found nothing, and is repeated later.
-    async fn try_once(
-        &self,
-        db: &Database,
-        key: Option<usize>,
-        deadline: Option<Instant>,
-    ) -> Parsed<Option<RespReply>> {
-        let mut running = (self.attempt)(db.for_one_try(), key);
-        let may_abandon = matches!(self.kind, WaitKind::Take | WaitKind::Read);
-        let outcome = tokio::select! {
-            biased;
-            outcome = &mut running => Some(outcome),
-            () = moment(deadline.filter(|_| may_abandon).map(|at| at + GRACE)) => None,
-        };
-        // As in Redis, a pop goes on waiting if its key gets another type.
-        let ignores_type =
-            key.is_some() && matches!(self.kind, WaitKind::Take | WaitKind::Pop | WaitKind::Read);
-        match outcome {
-            Some(Err(why)) if why.is_passing_refusal() => Ok(None),
-            Some(Err(why)) if ignores_type && why == CommandError::WrongType.into() => Ok(None),
-            Some(outcome) => outcome,
-            None => {
-                // Dropping its result returns the elements that it has taken.
-                actix::spawn(running);
-                Ok(None)
-            }
+/// Runs one try. A refused one has found nothing, and is repeated later.
+async fn try_once(
+    command: &BlockedCommand<'_>,
+    db: &Database,
+    key: Option<usize>,
+    deadline: Option<Instant>,
+) -> Parsed<Option<RespReply>> {
+    let mut running = (command.attempt)(Rc::new(db.for_one_try()), key);
+    let may_abandon = matches!(command.kind, WaitKind::Take | WaitKind::Read);
+    let outcome = tokio::select! {
+        biased;
+        outcome = &mut running => Some(outcome),
+        () = moment(deadline.filter(|_| may_abandon).map(|at| at + GRACE)) => None,
+    };
+    match outcome {
+        Some(Err(why)) if why.is_passing_refusal() => Ok(None),
+        Some(Err(why)) if key.is_some() && command.kind.ignores(&why) => Ok(None),
+        Some(outcome) => outcome,
+        None => {
+            // Dropping its result returns the elements that it has taken.
+            actix::spawn(running);
+            Ok(None)
         }
     }
 }
@@ -136,7 +103,7 @@ impl Database {
             )
         };
         let places: Vec<_> = lines.iter().enumerate().map(place).collect();
-        if let Some(reply) = command.try_once(self, None, deadline).await? {
+        if let Some(reply) = try_once(&command, self, None, deadline).await? {
             return Ok(reply);
         }
         self.server.counts.blocked.fetch_add(1, Relaxed);
@@ -167,7 +134,7 @@ impl Database {
                 .iter()
                 .try_for_each(|it| self.key_to_await(it).map(drop))
             {
-                Ok(()) => command.try_once(self, Some(place.key), deadline).await,
+                Ok(()) => try_once(&command, self, Some(place.key), deadline).await,
                 Err(refusal) => Err(refusal),
             };
             if let Some(ended) = outcome.transpose() {

@@ -11,6 +11,9 @@ use tokio::sync::OwnedSemaphorePermit;
 use super::server::RespServer;
 use crate::actors::requests::key_locks::KeyLocks;
 use crate::actors::view::off_worker::off_worker;
+use crate::commands::arguments::{Parsed, fixed};
+use crate::commands::failures::failure_reply;
+use crate::commands::reply::RespReply;
 use crate::dynamo::command::{KeyCommand, LockReport, Returned};
 use crate::dynamo::coordinator::WriteOperation;
 use crate::dynamo::key::Key;
@@ -18,9 +21,6 @@ use crate::dynamo::record::State;
 use crate::dynamo::transaction::{KeyRoute, RunStop, TransactionRun, size_of_all};
 use crate::executor::{ExecutorHooks, RecordCopy, run_on_ends};
 use crate::limits::{MemoryPressure, PoolCharge, UNCOUNTED_BYTES};
-use crate::resp::protocol::arguments::{Parsed, fixed};
-use crate::resp::protocol::failures::failure_reply;
-use crate::resp::protocol::reply::RespReply;
 use crate::wire::state::decode_state;
 
 /// A run that holds more than this needs the turn of a long script, which bounds the memory of all runs.

@@ -6,11 +6,11 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use clap::Args;
+use quorate::commands::table::COMMANDS;
 use quorate::config::{Config, Settings};
 use quorate::http::api_error::Code;
 use quorate::logging::{FIELDS, Field, FieldKind};
 use quorate::metrics::catalogue;
-use quorate::resp::commands::table::COMMANDS;
 use quorate::security::tokens::Grant;
 
 const EXAMPLE: &str = "docs/quorate.example.toml";

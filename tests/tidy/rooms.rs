@@ -61,6 +61,7 @@ const ROOMS: &[Room] = &[
     Room {
         name: "actors",
         may: &[
+            "commands",
             "decision",
             "dynamo",
             "storage",
@@ -103,6 +104,7 @@ const ROOMS: &[Room] = &[
     Room {
         name: "resp",
         may: &[
+            "commands",
             "dynamo",
             "wire",
             "executor",

@@ -9,6 +9,7 @@ use arc_swap::ArcSwapOption;
 use tokio::time::{Instant, sleep};
 
 use crate::clock::{Reading, reading, stamp, wall_micros};
+use crate::commands::scripts::host::ScriptStart;
 use crate::decision::DecisionClock;
 use crate::dynamo::time::{is_plausible_script_time, next_script_time};
 
@@ -28,15 +29,6 @@ struct TimeKnowledge {
     is_missed: AtomicBool,
     /// The latest `TIME` of a script that this node has run or heard of, in microseconds.
     script_time: AtomicU64,
-}
-
-/// The moment at which a script runs.
-#[derive(Debug, Clone, Copy, Default)]
-pub struct ScriptStart {
-    /// The time against which the script checks whether keys have expired, in milliseconds.
-    pub now: u64,
-    /// The script's answer to `TIME`, in microseconds.
-    pub micros: u64,
 }
 
 /// How far the cluster's time is ahead of this node's clock.

@@ -8,8 +8,8 @@ use sha1::{Digest, Sha1};
 use super::CheckResult;
 use super::queue_rules::QueueRules;
 use super::strong_rules::NeededRules;
+use crate::commands::table::COMMANDS;
 use crate::limits::{DELETED_KEYS, SCRIPT_BYTES, TRANSACTION_KEYS, VALUE_BYTES};
-use crate::resp::commands::table::COMMANDS;
 use crate::terminal::printable;
 use crate::text::{counted, hex};
 

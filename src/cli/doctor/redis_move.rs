@@ -7,7 +7,7 @@ use super::live_commands::{LiveCommands, is_event_channel};
 use super::queue_rules::{ON_STRONG_KEYS, QueueRules};
 use crate::cli::import::redis_health::{FIELD_LIFETIMES, figure};
 use crate::cli::import::redis_source::RedisSurvey;
-use crate::resp::commands::subcommands::has_command;
+use crate::commands::subcommands::has_command;
 use crate::terminal::{printable, span};
 use crate::text::counted;
 

@@ -27,9 +27,10 @@ use super::redis_stream::StreamDialect;
 use crate::cli::endpoints::RetryingClient;
 use crate::client::redis::{RedisClient, RedisValue};
 use crate::clock::stamp;
+use crate::commands::arguments::DATABASES;
+use crate::commands::grants::{KEY_BYTES, prefix_of};
 use crate::dynamo::record::ValueType;
 use crate::limits::LONGEST_TTL;
-use crate::resp::database::{DATABASES, KEY_BYTES, prefix_of};
 use crate::terminal::printable;
 use crate::wire::export::PartCounter;
 

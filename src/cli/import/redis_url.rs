@@ -3,8 +3,8 @@
 use std::env;
 use std::os::unix::ffi::OsStringExt;
 
+use crate::commands::arguments::DATABASES;
 use crate::config::is_host_port;
-use crate::resp::database::DATABASES;
 use crate::text::percent_decoded;
 
 const FORM: &str = "the URL must have the form redis://[USER:PASSWORD@]HOST[:PORT][/DATABASE], or rediss:// for TLS; valkey:// and valkeys:// mean the same";

@@ -18,11 +18,11 @@ use crate::actors::channels::{ChannelTopic, TopicKind};
 use crate::dynamo::key::Key;
 use crate::dynamo::watch::{Backlog, ResetReason};
 
-use crate::resp::protocol::encoder::RespVersion;
-use crate::resp::protocol::reply::RespReply;
+use crate::commands::encoder::RespVersion;
+use crate::commands::grants::TRACKING_CHANNEL;
+use crate::commands::reply::RespReply;
 use crate::security::tokens::Caller;
 
-const CHANNEL: &str = "__redis__:invalidate";
 /// Begins the channel of one client.
 const OWN_CHANNEL: &str = "__redis__:invalidate\0";
 /// A client with `BCAST` for which more keys wait that it has not read is told to forget all keys.
@@ -35,7 +35,7 @@ pub(in crate::resp) fn channel_of(client: u64) -> ChannelTopic {
 
 /// The channel to which a client subscribes if it names this one.
 pub(in crate::resp) fn channel_for(client: u64, topic: ChannelTopic) -> ChannelTopic {
-    if topic.kind == TopicKind::Channel && topic.name == CHANNEL {
+    if topic.kind == TopicKind::Channel && topic.name == TRACKING_CHANNEL {
         channel_of(client)
     } else {
         topic
@@ -49,7 +49,7 @@ pub(in crate::resp) fn is_redirected(topic: &ChannelTopic) -> bool {
 /// A channel's name as clients know it.
 pub(in crate::resp) fn shown_channel(topic: &ChannelTopic) -> Bytes {
     if is_redirected(topic) {
-        CHANNEL.into()
+        TRACKING_CHANNEL.into()
     } else {
         topic.name.clone()
     }
@@ -63,7 +63,7 @@ pub(in crate::resp) fn invalidation(key: Option<&Key>, version: RespVersion) -> 
     let head: &[_] = if version == RespVersion::Three {
         &["invalidate"]
     } else {
-        &["message", CHANNEL]
+        &["message", TRACKING_CHANNEL]
     };
     RespReply::Push(
         head.iter()

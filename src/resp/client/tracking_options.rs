@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 
+use crate::commands::arguments::{Parsed, SYNTAX, fixed, integer, is, shown};
+use crate::commands::reply::RespReply;
 use crate::dynamo::key::MAX_KEY_BYTES;
-use crate::resp::protocol::arguments::{Parsed, SYNTAX, fixed, integer, is, shown};
-use crate::resp::protocol::reply::RespReply;
 
 /// The most prefixes of one client.
 const PREFIXES: usize = 256;

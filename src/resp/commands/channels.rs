@@ -6,44 +6,21 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::Bytes;
 
-use super::row::CommandFlag::{Queued, WhileSubscribed};
-use super::row::{NO_PLACES, ON_DATA, RespCommand, on_keys};
 use super::sentinel::is_event;
-use super::several::after_name;
 use crate::actors::channels::mailbox::ReceivedMessage;
 use crate::actors::channels::{ChannelTopic, TopicKind};
+use crate::commands::arguments::{Parsed, SYNTAX, after_name, count, fixed, is};
+use crate::commands::grants::{TRACKING_ONLY, check_channel, check_length, check_message};
+use crate::commands::reply::RespReply;
 use crate::executor::glob;
-use crate::limits::{CHANNEL_PATTERNS, MESSAGE_BYTES};
+use crate::limits::CHANNEL_PATTERNS;
 use crate::resp::client::{channel_for, is_redirected, shown_channel};
-use crate::resp::database::{Database, KEY_BYTES, authorize, record_of};
-use crate::resp::protocol::arguments::{Parsed, SYNTAX, count, fixed, is};
-use crate::resp::protocol::reply::RespReply;
+use crate::resp::database::Database;
 use crate::security::tokens::{Caller, Grant};
-
-#[rustfmt::skip]
-pub(super) const ROWS: &[RespCommand] = &[
-    on_keys!("publish", 3, Some(Grant::Write), NO_PLACES, ON_DATA, publish),
-    on_keys!("pubsub", -2, Some(Grant::Read), NO_PLACES, &[Queued], pubsub),
-    on_keys!("subscribe", -2, Some(Grant::Read), NO_PLACES, &[WhileSubscribed], subscribe),
-    on_keys!("psubscribe", -2, Some(Grant::Read), NO_PLACES, &[WhileSubscribed], subscribe),
-    on_keys!("unsubscribe", -1, None, NO_PLACES, &[WhileSubscribed], unsubscribe),
-    on_keys!("punsubscribe", -1, None, NO_PLACES, &[WhileSubscribed], unsubscribe),
-    on_keys!("spublish", 3, Some(Grant::Write), NO_PLACES, ON_DATA, publish),
-    on_keys!("ssubscribe", -2, Some(Grant::Read), NO_PLACES, &[WhileSubscribed], subscribe),
-    on_keys!("sunsubscribe", -1, None, NO_PLACES, &[WhileSubscribed], unsubscribe),
-];
 
 const TOO_MANY: RespReply = fixed(
     "ERR too many subscriptions or patterns for one connection or this node; none of these was added",
 );
-
-fn check_channel(caller: Option<&Arc<Caller>>, grant: Grant, channel: &[u8]) -> Parsed<()> {
-    let length = check_length("channel", channel, KEY_BYTES);
-    length.map_err(|why| why.unsupported_if(grant == Grant::Write))?;
-    caller.map_or(Ok(()), |caller| {
-        authorize(caller, grant, &record_of(0, channel))
-    })
-}
 
 /// Checks a subscription. A pattern must begin with a granted prefix.
 pub(in crate::resp) fn check_topic(
@@ -59,15 +36,6 @@ pub(in crate::resp) fn check_topic(
             check_length("pattern", &topic.name, CHANNEL_PATTERNS.0)?;
             check_channel(caller, Grant::Read, &glob::literal_prefix(&topic.name))
         }
-    }
-}
-
-fn check_length(what: &str, text: &[u8], limit: usize) -> Parsed<()> {
-    match text.len() {
-        bytes if bytes > limit => Err(RespReply::error(format!(
-            "ERR the {what} has {bytes} bytes; the limit is {limit}"
-        ))),
-        _ => Ok(()),
     }
 }
 
@@ -111,12 +79,11 @@ fn counts_as(topic: &ChannelTopic, kind: TopicKind) -> bool {
     topic.kind == kind || (topic.kind, kind) == (TopicKind::Event, TopicKind::Channel)
 }
 
-async fn publish(db: Database, args: Vec<Bytes>) -> Parsed<RespReply> {
+pub(super) async fn publish(db: Database, args: Vec<Bytes>) -> Parsed<RespReply> {
     let [command, channel, payload] = &args[..] else {
         return Err(SYNTAX);
     };
-    check_channel(db.caller.as_ref(), Grant::Write, channel)?;
-    check_length("message", payload, MESSAGE_BYTES).map_err(|why| why.unsupported_if(true))?;
+    check_message(db.caller.as_ref(), channel, payload)?;
     let channel = topic_of(&db, kind_of(command), channel);
     if channel.kind == TopicKind::Event {
         return Err(fixed(
@@ -124,9 +91,7 @@ async fn publish(db: Database, args: Vec<Bytes>) -> Parsed<RespReply> {
         ));
     }
     if is_redirected(&channel) {
-        return Err(fixed(
-            "NOPERM this channel is reserved for CLIENT TRACKING; use another channel",
-        ));
+        return Err(TRACKING_ONLY);
     }
     if let Some(workspace) = db.workspace() {
         workspace.publish_later(args.clone())?;
@@ -169,7 +134,7 @@ async fn confirm(
 }
 
 /// `SUBSCRIBE`, `PSUBSCRIBE` and `SSUBSCRIBE`.
-async fn subscribe(db: Database, args: Vec<Bytes>) -> Parsed<RespReply> {
+pub(super) async fn subscribe(db: Database, args: Vec<Bytes>) -> Parsed<RespReply> {
     let (command, topics) = topics(&db, &args);
     for topic in &topics {
         check_topic(db.caller.as_ref(), topic)?;
@@ -183,7 +148,7 @@ async fn subscribe(db: Database, args: Vec<Bytes>) -> Parsed<RespReply> {
 }
 
 /// `UNSUBSCRIBE`, `PUNSUBSCRIBE` and `SUNSUBSCRIBE`.
-async fn unsubscribe(db: Database, args: Vec<Bytes>) -> Parsed<RespReply> {
+pub(super) async fn unsubscribe(db: Database, args: Vec<Bytes>) -> Parsed<RespReply> {
     let ((command, mut topics), mailbox) = (topics(&db, &args), &db.client.mailbox);
     if topics.is_empty() {
         let kind = kind_of(&command);
@@ -205,7 +170,7 @@ async fn unsubscribe(db: Database, args: Vec<Bytes>) -> Parsed<RespReply> {
 }
 
 /// PUBSUB, whose subcommand has been checked. It tells of the whole cluster.
-async fn pubsub(db: Database, args: Vec<Bytes>) -> Parsed<RespReply> {
+pub(super) async fn pubsub(db: Database, args: Vec<Bytes>) -> Parsed<RespReply> {
     let [_, name, rest @ ..] = &args[..] else {
         return Err(SYNTAX);
     };

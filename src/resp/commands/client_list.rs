@@ -2,9 +2,9 @@
 
 use bytes::Bytes;
 
+use crate::commands::arguments::{Parsed, is};
+use crate::commands::reply::RespReply;
 use crate::resp::database::Database;
-use crate::resp::protocol::arguments::{Parsed, is};
-use crate::resp::protocol::reply::RespReply;
 use crate::resp::server::RespServer;
 
 pub(super) async fn list_clients(db: Database, args: Vec<Bytes>) -> Parsed<RespReply> {

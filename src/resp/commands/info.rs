@@ -10,24 +10,17 @@ use rustix::system::uname;
 use tokio::time::timeout;
 
 use super::keyspace::{list_of, page_of};
-use super::row::CommandFlag::{InScripts, Queued};
-use super::row::{NO_PLACES, RespCommand, on_keys};
-use super::several::after_name;
 use crate::actors::channels::TopicKind::{Channel, Pattern, Shard};
 use crate::actors::requests::handle::Readiness;
 use crate::clock::monotonic;
+use crate::commands::arguments::{DATABASES, Parsed, after_name, is};
+use crate::commands::grants::prefix_of;
+use crate::commands::reply::{REDIS_VERSION, RespReply};
 use crate::dynamo::listing::sweep::{MAX_SWEPT, RingPosition, RingSweep};
 use crate::metrics::process::Process;
-use crate::resp::database::{DATABASES, Database, prefix_of};
-use crate::resp::protocol::arguments::{Parsed, is};
-use crate::resp::protocol::reply::{REDIS_VERSION, RespReply};
+use crate::resp::database::Database;
 use crate::resp::server::{DatabaseLines, RespServer, eviction_settings};
 use crate::security::tokens::Grant;
-
-#[rustfmt::skip]
-pub(super) const ROWS: &[RespCommand] = &[
-    on_keys!("info", -1, None, NO_PLACES, &[InScripts, Queued], info),
-];
 
 /// A client waits at most this long for a count, and otherwise gets the last one.
 const COUNT_TIME: Duration = Duration::from_millis(500);
@@ -35,7 +28,7 @@ const COUNT_TIME: Duration = Duration::from_millis(500);
 /// Up to so many keys of a database are counted exactly. They are the sample of the lifetimes too.
 const SAMPLE: usize = 200;
 
-async fn info(db: Database, args: Vec<Bytes>) -> Parsed<RespReply> {
+pub(super) async fn info(db: Database, args: Vec<Bytes>) -> Parsed<RespReply> {
     let is_asked = |name: &str| after_name(&args).iter().any(|word| is(word, name));
     let is_complete = is_asked("all") || is_asked("everything");
     let is_usual = args.len() == 1 || is_complete || is_asked("default");

@@ -1,14 +1,18 @@
-//! The commands on all keys of a database. They reach only the keys that the caller's token does.
+//! Lists and flushes the keys of a database on the ring. That reaches only the keys that the caller's token does.
 
 use bytes::Bytes;
 use futures_util::future::join_all;
 use futures_util::stream::{self, StreamExt};
 use tokio::task::yield_now;
 
-use super::keys::type_name;
-use super::row::{NO_PLACES, ON_DATA, RespCommand, on_keys};
 use crate::actors::requests::flush_log::FlushNotice;
 use crate::actors::requests::request::{FlushAtOwner, List, ListAnswer, Listed};
+use crate::commands::arguments::{DATABASES, NO_ENTRIES, Parsed, content, is, plain};
+use crate::commands::data::{TOO_MANY_KEYS, type_name};
+use crate::commands::engine::ScanOptions;
+use crate::commands::failures::{failure_reply, in_part};
+use crate::commands::grants::{KEY_BYTES, granted_prefixes};
+use crate::commands::reply::RespReply;
 use crate::dynamo::command::KeyCommand;
 use crate::dynamo::key::longest_key;
 use crate::dynamo::listing::KeyRange;
@@ -16,28 +20,10 @@ use crate::dynamo::listing::sweep::{MAX_SWEPT, RingPosition, RingSweep};
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::transaction::RunStop;
 use crate::executor::glob;
-use crate::resp::database::{DATABASES, Database, KEY_BYTES, failure_reply};
-use crate::resp::protocol::arguments::{
-    NO_ENTRIES, Parsed, SYNTAX, content, count, cursor, fixed, integer, is, plain,
-};
-use crate::resp::protocol::failures::in_part;
-use crate::resp::protocol::reply::RespReply;
+use crate::resp::database::Database;
 use crate::security::tokens::Grant;
 use crate::wire::removal::FlushCursor;
 
-#[rustfmt::skip]
-pub(super) const ROWS: &[RespCommand] = &[
-    on_keys!("randomkey", 1, Some(Grant::Read), NO_PLACES, ON_DATA, randomkey),
-    on_keys!("scan", -2, Some(Grant::Read), NO_PLACES, ON_DATA, scan),
-    on_keys!("keys", 2, Some(Grant::Read), NO_PLACES, ON_DATA, keys),
-    on_keys!("dbsize", 1, Some(Grant::Read), NO_PLACES, ON_DATA, dbsize),
-    on_keys!("flushdb", -1, Some(Grant::Write), NO_PLACES, ON_DATA, flushdb),
-    on_keys!("flushall", -1, Some(Grant::Write), NO_PLACES, ON_DATA, flushall),
-];
-
-/// A page of `SCAN` aims at this many keys at least, whatever `COUNT` says. A smaller one would
-/// cost nearly as much.
-const MIN_COUNT: usize = 1000;
 /// About how many keys `RANDOMKEY` draws from.
 const DRAWN_FROM: usize = 16;
 /// The keys on each page of the other commands.
@@ -46,17 +32,8 @@ const PAGE_KEYS: usize = 5000;
 const DELETES_AT_ONCE: usize = 128;
 /// If the first page of a flush has at least this many keys, the owners delete the keys in batches.
 const BATCHED_FROM: usize = 500;
-/// The longest pattern. With the longest key it bounds the time of one match.
-const PATTERN_BYTES: usize = 4096;
 /// Matching lets other connections run after at most about so many steps.
 const MATCH_STEPS: usize = 1 << 20;
-
-/// The options of `SCAN`.
-struct ScanOptions<'a> {
-    pattern: &'a [u8],
-    count: usize,
-    of_type: Option<&'a [u8]>,
-}
 
 /// Reads the keys of a database, one page after the other.
 struct KeyPages<'a> {
@@ -64,54 +41,49 @@ struct KeyPages<'a> {
     next: Option<List>,
 }
 
-async fn scan(db: Database, args: Vec<Bytes>) -> Parsed<RespReply> {
-    let [_, from, options @ ..] = &args[..] else {
-        return Err(SYNTAX);
-    };
-    let (from, options) = (RingPosition(cursor(from)?), ScanOptions::parse(options)?);
-    let mut list = list_of(&db, Grant::Read, options.pattern)?;
-    let enough = options.count.clamp(MIN_COUNT, MAX_SWEPT / 2);
+pub(in crate::resp) async fn scan(
+    db: &Database,
+    cursor: u64,
+    options: &ScanOptions<'_>,
+) -> Parsed<(Vec<Bytes>, u64)> {
+    let from = RingPosition(cursor);
+    let mut list = list_of(db, Grant::Read, options.pattern)?;
+    let enough = options.count.min(MAX_SWEPT / 2);
     (list.range.sweep, list.limit) = (Some(RingSweep { from, enough }), MAX_SWEPT);
-    let page = page_of(&db, &list).await?;
+    let page = page_of(db, &list).await?;
     let mut names = Vec::new();
-    for (name, listed) in matching(&db, page.keys, options.pattern).await {
+    for (name, listed) in matching(db, page.keys, options.pattern).await {
         if let Some(wanted) = options.of_type
-            && !is(wanted, type_of(&db, &name, &listed).await?)
+            && !is(wanted, type_of(db, &name, &listed).await?)
         {
             continue;
         }
-        names.push(RespReply::Bulk(name));
+        names.push(name);
     }
-    let next = page.next_position.unwrap_or_default().0.to_string();
-    Ok(RespReply::Array(vec![
-        RespReply::Bulk(next.into()),
-        RespReply::Array(names),
-    ]))
+    Ok((names, page.next_position.unwrap_or_default().0))
 }
 
-async fn keys(db: Database, args: Vec<Bytes>) -> Parsed<RespReply> {
-    let pattern = args.get(1).ok_or(SYNTAX)?;
-    let mut pages = KeyPages::new(&db, Grant::Read, pattern)?;
+pub(in crate::resp) async fn keys(db: &Database, pattern: &[u8]) -> Parsed<Vec<RespReply>> {
+    let mut pages = KeyPages::new(db, Grant::Read, pattern)?;
     let (mut names, mut bytes) = (Vec::new(), 0);
     while let Some(page) = pages.next().await? {
         let before = bytes;
-        for (name, _) in matching(&db, page, pattern).await {
+        for (name, _) in matching(db, page, pattern).await {
             bytes += size_of::<RespReply>() + name.len();
             // A slice would keep a whole reply of another node alive.
             names.push(RespReply::Bulk(Bytes::copy_from_slice(&name)));
         }
-        let too_many = fixed("ERR the matching keys exceed 64 MiB in total; use SCAN");
-        db.check_answer(bytes, too_many)?;
+        db.check_answer(bytes, TOO_MANY_KEYS)?;
         if let Some(collection) = &db.collection {
             collection.add(bytes - before).await;
         }
     }
-    Ok(RespReply::Array(names))
+    Ok(names)
 }
 
 /// Draws from the keys that follow a random place on the ring.
-async fn randomkey(db: Database, _: Vec<Bytes>) -> Parsed<RespReply> {
-    let mut list = list_of(&db, Grant::Read, b"*")?;
+pub(in crate::resp) async fn random_key(db: &Database) -> Parsed<Option<Bytes>> {
+    let mut list = list_of(db, Grant::Read, b"*")?;
     let (mut from, mut has_wrapped) = (Some(RingPosition(fastrand::u64(..))), false);
     while let Some(start) = from {
         (list.range.sweep, list.limit) = (
@@ -121,51 +93,44 @@ async fn randomkey(db: Database, _: Vec<Bytes>) -> Parsed<RespReply> {
             }),
             MAX_SWEPT,
         );
-        let page = page_of(&db, &list).await?;
+        let page = page_of(db, &list).await?;
         let names: Vec<_> = page
             .keys
             .iter()
-            .filter_map(|listed| name_of(&db, listed))
+            .filter_map(|listed| name_of(db, listed))
             .collect();
         if let Some(name) = fastrand::choice(names) {
-            return Ok(RespReply::Bulk(name));
+            return Ok(Some(name));
         }
         let beginning = || (!std::mem::replace(&mut has_wrapped, true)).then(RingPosition::default);
         from = page.next_position.or_else(beginning);
     }
-    Ok(RespReply::Null)
+    Ok(None)
 }
 
-async fn dbsize(db: Database, _: Vec<Bytes>) -> Parsed<RespReply> {
-    let (mut pages, mut keys) = (KeyPages::new(&db, Grant::Read, b"*")?, 0);
+pub(in crate::resp) async fn count(db: &Database) -> Parsed<usize> {
+    let (mut pages, mut keys) = (KeyPages::new(db, Grant::Read, b"*")?, 0);
     while let Some(page) = pages.next().await? {
-        keys += page
-            .iter()
-            .filter_map(|listed| name_of(&db, listed))
-            .count();
+        keys += page.iter().filter_map(|listed| name_of(db, listed)).count();
     }
-    Ok(count(keys))
+    Ok(keys)
 }
 
-async fn flushdb(db: Database, args: Vec<Bytes>) -> Parsed<RespReply> {
-    flush(&format!("FLUSHDB of database {}", db.number), &[db], &args).await
-}
-
-async fn flushall(db: Database, args: Vec<Bytes>) -> Parsed<RespReply> {
-    let all = (0..DATABASES).map(|number| Database {
+/// Answers when all keys are deleted.
+pub(in crate::resp) async fn flush(db: &Database, is_all: bool) -> Parsed<()> {
+    let (command, numbers) = if is_all {
+        ("FLUSHALL".to_owned(), 0..DATABASES)
+    } else {
+        (
+            format!("FLUSHDB of database {}", db.number),
+            db.number..db.number + 1,
+        )
+    };
+    let databases = numbers.map(|number| Database {
         number,
         ..db.clone()
     });
-    flush("FLUSHALL", &all.collect::<Vec<_>>(), &args).await
-}
-
-/// Answers when all keys are deleted, with `ASYNC` too: in Redis they are gone at once either way.
-async fn flush(command: &str, databases: &[Database], args: &[Bytes]) -> Parsed<RespReply> {
-    match args {
-        [_] => {}
-        [_, mode] if is(mode, "sync") || is(mode, "async") => {}
-        _ => return Err(SYNTAX),
-    }
+    let databases: Vec<_> = databases.collect();
     let all = databases
         .iter()
         .map(|db| KeyPages::new(db, Grant::Write, b"*"));
@@ -175,30 +140,27 @@ async fn flush(command: &str, databases: &[Database], args: &[Bytes]) -> Parsed<
             .into_iter()
             .try_for_each(|refusal| refusal.map(drop))?;
     }
-    if let Some(db) = databases.first() {
-        let prefix = match databases {
-            [_] => db.prefix(),
-            _ => Bytes::from_static(b"redis/"),
-        };
-        db.node.announce_flush(&FlushNotice {
-            command,
-            prefix: None,
-            within: &prefix,
-            keys: None,
-            from: db.client.address,
-            options: &db.options(),
-        });
-    }
+    let prefix = if is_all {
+        Bytes::from_static(b"redis/")
+    } else {
+        db.prefix()
+    };
+    db.node.announce_flush(&FlushNotice {
+        command: &command,
+        prefix: None,
+        within: &prefix,
+        keys: None,
+        from: db.client.address,
+        options: &db.options(),
+    });
     let mut has_begun = false;
     for pages in granted.into_iter().flatten() {
         let flushed = flush_one(pages, &mut has_begun).await;
         flushed.map_err(|why| if has_begun { in_part(&why) } else { why })?;
     }
     // Other nodes invalidate the keys one by one.
-    databases
-        .first()
-        .inspect(|db| db.server.tracker.invalidate_all());
-    Ok(RespReply::OK)
+    db.server.tracker.invalidate_all();
+    Ok(())
 }
 
 /// Deletes the keys of a database. If they are many, their owners first delete most of them in batches.
@@ -255,28 +217,6 @@ async fn delete_each(db: &Database, names: impl Iterator<Item = Bytes>) -> Parse
     Ok(())
 }
 
-impl<'a> ScanOptions<'a> {
-    fn parse(words: &'a [Bytes]) -> Parsed<Self> {
-        let mut options = Self {
-            pattern: b"*",
-            count: 0,
-            of_type: None,
-        };
-        for option in words.chunks(2) {
-            match option {
-                [name, pattern] if is(name, "match") => options.pattern = pattern,
-                [name, of_type] if is(name, "type") => options.of_type = Some(of_type),
-                [name, count] if is(name, "count") => {
-                    let count = usize::try_from(integer(count)?).ok();
-                    options.count = count.filter(|count| *count > 0).ok_or(SYNTAX)?;
-                }
-                _ => return Err(SYNTAX),
-            }
-        }
-        Ok(options)
-    }
-}
-
 impl<'a> KeyPages<'a> {
     fn new(db: &'a Database, grant: Grant, pattern: &[u8]) -> Parsed<Self> {
         let next = Some(list_of(db, grant, pattern)?);
@@ -298,12 +238,6 @@ impl<'a> KeyPages<'a> {
 
 /// The list of the keys that have the grant, and begin as the pattern does.
 pub(super) fn list_of(db: &Database, grant: Grant, pattern: &[u8]) -> Parsed<List> {
-    if pattern.len() > PATTERN_BYTES {
-        let bytes = pattern.len();
-        return Err(RespReply::error(format!(
-            "ERR the pattern has {bytes} bytes; the limit is {PATTERN_BYTES}"
-        )));
-    }
     let prefix = [&db.prefix()[..], &glob::literal_prefix(pattern)].concat();
     // Strong keys have no way to run command by command. Only the list of keys is then not exact.
     let is_strong = || (db.server.view.load().ring.iter()).any(|it| it.is_strong(&prefix));
@@ -313,16 +247,7 @@ pub(super) fn list_of(db: &Database, grant: Grant, pattern: &[u8]) -> Parsed<Lis
     {
         return Err(workspace.stop(RunStop::NotAtomic("it scans or flushes")));
     }
-    let mut within = match &db.caller {
-        None => vec![prefix],
-        Some(caller) if caller.granted(grant, &db.prefix()).is_empty() => {
-            let (name, grant, number) = (&caller.name, grant.as_str(), db.number);
-            return Err(RespReply::error(format!(
-                "NOPERM the token {name} does not grant {grant} for any key of database {number}"
-            )));
-        }
-        Some(caller) => caller.granted(grant, &prefix),
-    };
+    let mut within = granted_prefixes(db.caller.as_deref(), db.number, prefix, grant)?;
     within.retain(|prefix| prefix.len() <= longest_key(prefix));
     let mut options = db.options();
     // A flush must find every key. One owner and a fallback can both lack an acknowledged write.

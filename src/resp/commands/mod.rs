@@ -1,30 +1,39 @@
-//! The table of commands, and their handlers in one file for each type.
+//! The handlers of the commands that need the node. Their rows are in the table of all commands.
 
-mod bits;
 pub(super) mod channels;
 mod client_list;
-pub(super) mod describe;
-mod groups;
-mod hashes;
-mod hyperloglogs;
 mod info;
-mod keys;
-mod keyspace;
-mod lists;
-mod moves;
-mod pops;
-mod ranges;
-pub mod row;
+pub(super) mod keyspace;
 mod script_store;
 pub(super) mod sentinel;
-mod sets;
-mod several;
-mod sorted_sets;
-mod stream_reads;
-mod streams;
-mod strings;
-pub mod subcommands;
-pub mod table;
-pub(super) mod unsupported;
+mod unsupported;
 mod wait;
 mod watch;
+
+use bytes::Bytes;
+
+use super::database::Database;
+use super::tracking::await_tracking;
+use crate::commands::arguments::Parsed;
+use crate::commands::reply::RespReply;
+use crate::commands::row::NodeCommand;
+
+/// Runs a command with all its words.
+pub(super) async fn run_on_node(
+    command: NodeCommand,
+    db: Database,
+    args: Vec<Bytes>,
+) -> Parsed<RespReply> {
+    match command {
+        NodeCommand::Info => info::info(db, args).await,
+        NodeCommand::Wait => wait::wait(db, args).await,
+        NodeCommand::Watch => watch::watch(db, args).await,
+        NodeCommand::Script => script_store::script(db, args).await,
+        NodeCommand::Publish => channels::publish(db, args).await,
+        NodeCommand::Pubsub => channels::pubsub(db, args).await,
+        NodeCommand::Subscribe => channels::subscribe(db, args).await,
+        NodeCommand::Unsubscribe => channels::unsubscribe(db, args).await,
+        NodeCommand::ClientList => client_list::list_clients(db, args).await,
+        NodeCommand::ClientTracking => await_tracking(db, args).await,
+    }
+}

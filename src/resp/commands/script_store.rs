@@ -3,23 +3,18 @@
 
 use bytes::Bytes;
 
-use super::hashes::edit;
-use super::row::CommandFlag::Queued;
-use super::row::{NO_PLACES, RespCommand, on_keys};
+use crate::commands::arguments::{Parsed, SYNTAX, content, count, fixed, is, plain};
+use crate::commands::data::edit;
+use crate::commands::failures::UNKNOWN;
+use crate::commands::grants::authorize;
+use crate::commands::reply::RespReply;
 use crate::dynamo::command::{CommandError, HeldValue, KeyCommand, Returned};
 use crate::dynamo::key::Key;
 use crate::dynamo::record::{SlotEdit, ValueType};
 use crate::dynamo::ring::SCRIPTS_RECORD;
 use crate::executor::text::{stored_field, string_of};
-use crate::resp::database::{Database, UNKNOWN, authorize};
-use crate::resp::protocol::arguments::{Parsed, SYNTAX, content, count, fixed, is, plain};
-use crate::resp::protocol::reply::RespReply;
+use crate::resp::database::Database;
 use crate::security::tokens::Grant;
-
-#[rustfmt::skip]
-pub(super) const ROWS: &[RespCommand] = &[
-    on_keys!("script", -2, None, NO_PLACES, &[Queued], script),
-];
 
 impl Database {
     /// The script with this hash.
@@ -77,7 +72,7 @@ impl Database {
 }
 
 /// SCRIPT, whose subcommand has been checked.
-async fn script(db: Database, args: Vec<Bytes>) -> Parsed<RespReply> {
+pub(super) async fn script(db: Database, args: Vec<Bytes>) -> Parsed<RespReply> {
     match &args[..] {
         [_, name, source] if is(name, "load") => db.load_script(source).await,
         [_, name, hashes @ ..] if is(name, "exists") => {

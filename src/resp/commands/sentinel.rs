@@ -3,8 +3,8 @@
 use bytes::Bytes;
 
 use crate::actors::channels::sentinel::{SWITCH_CHANNEL, SentinelBoard, host_and_port};
-use crate::resp::protocol::arguments::{Parsed, fixed};
-use crate::resp::protocol::reply::RespReply;
+use crate::commands::arguments::{Parsed, fixed};
+use crate::commands::reply::RespReply;
 
 /// The channels to which clients subscribe at a Sentinel. Only the first gets messages.
 const EVENTS: [&str; 10] = [

@@ -6,19 +6,13 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
-use super::row::{NO_PLACES, RespCommand, on_keys};
 use crate::actors::requests::request::{AwaitSites, Options, Write};
+use crate::commands::arguments::{Parsed, count, fixed, integer};
+use crate::commands::reply::RespReply;
 use crate::dynamo::command::KeyCommand;
 use crate::dynamo::key::Key;
 use crate::executor::write_of;
 use crate::resp::database::Database;
-use crate::resp::protocol::arguments::{Parsed, count, fixed, integer};
-use crate::resp::protocol::reply::RespReply;
-
-#[rustfmt::skip]
-pub(super) const ROWS: &[RespCommand] = &[
-    on_keys!("wait", 3, None, NO_PLACES, &[], wait),
-];
 
 /// Stands for a timeout of 0, which never ends.
 const LONGEST: Duration = Duration::from_hours(24 * 365);
@@ -30,7 +24,7 @@ const CHECK_EVERY: Duration = Duration::from_millis(500);
 const PAUSE: Duration = Duration::from_millis(100);
 
 /// `WAIT numreplicas timeout`
-async fn wait(db: Database, args: Vec<Bytes>) -> Parsed<RespReply> {
+pub(super) async fn wait(db: Database, args: Vec<Bytes>) -> Parsed<RespReply> {
     let word = |place: usize| args.get(place).map_or(&[][..], |word| word);
     let sites = usize::try_from(integer(word(1))?).unwrap_or(0);
     let millis =

@@ -3,26 +3,19 @@
 use bytes::Bytes;
 use futures_util::stream::{self, StreamExt, TryStreamExt};
 
-use super::row::CommandFlag::Immediate;
-use super::row::{ALL, RespCommand, on_keys};
-use super::several::after_name;
+use crate::commands::arguments::{Parsed, after_name, fixed, plain};
+use crate::commands::engine::KEYS_AT_ONCE;
+use crate::commands::failures::UNKNOWN;
+use crate::commands::reply::RespReply;
 use crate::dynamo::command::KeyCommand;
 use crate::limits::{TRANSACTION_KEYS, VALUE_BYTES};
-use crate::resp::database::{Database, KEYS_AT_ONCE, UNKNOWN};
-use crate::resp::protocol::arguments::{Parsed, fixed, plain};
-use crate::resp::protocol::reply::RespReply;
-use crate::security::tokens::Grant::Read;
-
-#[rustfmt::skip]
-pub(super) const ROWS: &[RespCommand] = &[
-    on_keys!("watch", -2, Some(Read), ALL, &[Immediate], watch),
-];
+use crate::resp::database::Database;
 
 const TOO_MANY: RespReply =
     fixed("UNSUPPORTED a connection may WATCH 10000 keys, whose names take 1 MiB in all");
 
 /// Notes the versions of keys. EXEC makes them the condition of its writes.
-async fn watch(db: Database, args: Vec<Bytes>) -> Parsed<RespReply> {
+pub(super) async fn watch(db: Database, args: Vec<Bytes>) -> Parsed<RespReply> {
     let noted = note(&db, after_name(&args)).await;
     let refuse = |why: &RespReply| db.client.state().refused_watch = Some(why.clone());
     noted.inspect_err(refuse).map(|()| RespReply::OK)

@@ -6,12 +6,12 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::order::OrderKinds;
+use crate::commands::encoder::RespVersion;
+use crate::commands::row::{RespCommand, SentCommand};
 use crate::limits::{MAX_REPLY_BYTES, VALUE_BYTES};
 use crate::resp::client::TrackedCommands;
 use crate::resp::client::{RespClient, WatchedKeys};
 use crate::resp::collection::ReplyCollection;
-use crate::resp::commands::row::{RespCommand, SentCommand};
-use crate::resp::protocol::encoder::RespVersion;
 
 use crate::security::tokens::{Caller, Grant};
 

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, Sleep, sleep_until};
 
-use crate::resp::taken::TakenElements;
+use crate::commands::reply::HeldElements;
 
 const CONFIRM_TIME: Duration = Duration::from_secs(1);
 
@@ -19,7 +19,7 @@ const CONFIRM_TIME: Duration = Duration::from_secs(1);
 #[derive(Default)]
 pub(super) struct SentPops {
     /// Each with the time at which it counts as confirmed. The oldest is first.
-    sent: VecDeque<(Instant, Arc<TakenElements>)>,
+    sent: VecDeque<(Instant, Arc<dyn HeldElements>)>,
     /// How many of them were sent before any command that is still to be accepted.
     followed: usize,
     timer: Option<Pin<Box<Sleep>>>,
@@ -34,7 +34,7 @@ impl SentPops {
     pub(super) fn update(
         &mut self,
         cx: &mut Context<'_>,
-        sent: Vec<Arc<TakenElements>>,
+        sent: Vec<Arc<dyn HeldElements>>,
         has_input: bool,
     ) {
         for taken in sent {

@@ -2,6 +2,7 @@
 //! the same key.
 
 use std::cell::Cell;
+use std::rc::Rc;
 use std::slice::from_ref;
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -12,21 +13,23 @@ use tokio::task::yield_now;
 use super::order::{KeyStages, OrderKinds};
 use crate::actors::requests::request::Applied;
 use crate::actors::view::off_worker::{are_many, off_worker};
+use crate::commands::arguments::{
+    KeyArguments, Parsed, TIME_UNKNOWN, Translated, fixed, script_parts,
+};
+use crate::commands::encoder::encoded_bytes;
+use crate::commands::engine::KEYS_AT_ONCE;
+use crate::commands::failures::{UNKNOWN, is_huge_key};
+use crate::commands::reply::RespReply;
+use crate::commands::row::{CommandFlag, CommandRun, RespCommand, SentCommand};
 use crate::dynamo::command::{KeyCommand, Returned};
 use crate::dynamo::record::LONG_REQUEST_STEPS;
 use crate::dynamo::transaction::RunStop;
 use crate::limits::{REDIS_BUFFER_BYTES, UNCOUNTED_BYTES, VALUE_BYTES};
 use crate::resp::client::{WatchedKeys, only_watched};
-use crate::resp::commands::row::{CommandFlag, CommandRun, RespCommand, SentCommand};
-use crate::resp::database::{Database, KEYS_AT_ONCE, UNKNOWN};
-use crate::resp::protocol::arguments::{
-    KeyArguments, Parsed, TIME_UNKNOWN, Translated, fixed, script_parts,
-};
-use crate::resp::protocol::encoder::encoded_bytes;
-use crate::resp::protocol::reply::RespReply;
+use crate::resp::commands::run_on_node;
+use crate::resp::database::Database;
 use crate::resp::space;
 
-use crate::resp::protocol::failures::is_huge_key;
 use crate::resp::transaction::{ON_STRONG_KEYS, TransactionBody, not_atomic, nothing_applied};
 use crate::resp::workspace::Workspace;
 use crate::security::tokens::Grant;
@@ -156,7 +159,7 @@ impl Database {
                     let call = Box::pin(self.script_call(command, args)).await;
                     call.map(|call| queue((key, Translated::plain(KeyCommand::Lua(call)))))
                 }
-                CommandRun::Keys(_) | CommandRun::Script => {
+                CommandRun::Keys(_) | CommandRun::Node(_) | CommandRun::Script => {
                     Box::pin(self.drain(&mut queues, seams, &mut replies, answered)).await;
                     for mut reply in Box::pin(self.run_on_several(alike)).await {
                         if answered.get() > REDIS_BUFFER_BYTES {
@@ -203,17 +206,18 @@ impl Database {
         if let Err(revoked) = self.check_token() {
             return vec![revoked; commands.len()];
         }
-        let [
-            (
-                command @ RespCommand {
-                    run: CommandRun::Keys(run),
-                    ..
-                },
-                args,
-            ),
-        ] = commands
-        else {
+        let [(command, args)] = commands else {
             return self.run_scripts_on_keys(commands).await;
+        };
+        let run = match command.run {
+            CommandRun::Keys(run) => run,
+            CommandRun::Node(handler) => {
+                let reply = Box::pin(run_on_node(handler, self.clone(), args.clone())).await;
+                return vec![reply.unwrap_or_else(|error| error)];
+            }
+            CommandRun::Key(_) | CommandRun::Script | CommandRun::Connection => {
+                return self.run_scripts_on_keys(commands).await;
+            }
         };
         if command.has(CommandFlag::Atomic) && self.scope.is_none() {
             let body = TransactionBody::Commands(commands.to_vec(), WatchedKeys::new());
@@ -221,7 +225,7 @@ impl Database {
                 return replies.unwrap_or_else(|error| vec![error]);
             }
         }
-        vec![run(self.clone(), args.clone()).await]
+        vec![run(Rc::new(self.clone()), args.clone()).await]
     }
 
     async fn translate(

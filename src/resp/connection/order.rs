@@ -9,8 +9,8 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::resp::commands::row::{CommandFlag, CommandRun, RespCommand};
-use crate::resp::scripts::keys::keeps_to_its_key;
+use crate::commands::row::{CommandFlag, CommandRun, RespCommand};
+use crate::commands::scripts::keys::keeps_to_its_key;
 use crate::resp::server::RespServer;
 
 /// The kinds of some commands, as a set. Two more sets hold a bit for each of their keys, and for each key of
@@ -247,7 +247,7 @@ pub(super) mod tests {
         ];
         for (line, expected) in rows {
             let args: Vec<_> = line.split(' ').map(Bytes::from).collect();
-            let row = crate::resp::commands::table::find(&args).unwrap();
+            let row = crate::commands::table::find(&args).unwrap();
             assert_eq!((row.removes)(&args), expected, "{line}");
         }
     }

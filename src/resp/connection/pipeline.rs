@@ -23,11 +23,10 @@ use futures_util::future::LocalBoxFuture;
 use self::running::{NumberedWork, RunningWork};
 use super::batch::CommandBatch;
 use super::order::OrderKinds;
+use crate::commands::encoder::{RespVersion, encoded_bytes};
+use crate::commands::reply::{HeldElements, RespReply};
 use crate::limits::{REDIS_BUFFER_BYTES, REDIS_KEYS_AT_ONCE, REDIS_PIPELINE};
-use crate::resp::protocol::encoder::{RespVersion, encoded_bytes};
 use crate::resp::protocol::output::RespOutput;
-use crate::resp::protocol::reply::RespReply;
-use crate::resp::taken::TakenElements;
 
 /// An idle connection keeps room for this many commands.
 const KEPT_COMMANDS: usize = 64;
@@ -92,7 +91,7 @@ pub(super) struct CommandPipeline {
     exclusive: Option<Exclusive>,
     running: RunningWork,
     /// The elements of the pops whose answers are encoded, and may not have left yet.
-    pub(super) taken: Vec<Arc<TakenElements>>,
+    pub(super) taken: Vec<Arc<dyn HeldElements>>,
     /// Whether the client has left, so that the elements of further pops must return.
     pub(super) is_deserted: bool,
     /// Whether an answer was left out. No later one may be sent.

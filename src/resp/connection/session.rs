@@ -20,16 +20,16 @@ use super::order::OrderKinds;
 use super::pipeline::{CommandWork, PlannedReply};
 use crate::actors::channels::ChannelTopic;
 use crate::clock::monotonic;
+use crate::commands::arguments::{Parsed, fixed, is};
+use crate::commands::encoder::RespVersion;
+use crate::commands::missing::{is_missing_write, works_in_redis};
+use crate::commands::reply::RespReply;
+use crate::commands::row::{CommandFlag, CommandRun, RespCommand};
+use crate::commands::subcommands::check_subcommand;
+use crate::commands::table::{find, unknown_command, when_alone};
 use crate::resp::client::RespClient;
 use crate::resp::collection::ReplyCollection;
 use crate::resp::commands::channels::check_topic;
-use crate::resp::commands::row::{CommandFlag, CommandRun, RespCommand};
-use crate::resp::commands::subcommands::check_subcommand;
-use crate::resp::commands::table::{find, unknown_command, when_alone};
-use crate::resp::commands::unsupported::{is_missing_write, works_in_redis};
-use crate::resp::protocol::arguments::{Parsed, fixed, is};
-use crate::resp::protocol::encoder::RespVersion;
-use crate::resp::protocol::reply::RespReply;
 use crate::resp::server::RespServer;
 
 /// The state that a Redis connection keeps between commands, such as its caller, its database and its open transaction.

@@ -28,6 +28,7 @@ use super::metering::ConnectionMeter;
 use super::pipeline::{CommandPipeline, CommandWork, PlannedReply};
 use super::session::RespSession;
 use super::transaction_meter::TransactionMeter;
+use crate::commands::reply::RespReply;
 use crate::connections::Activity;
 use crate::limits::{
     REDIS_BUFFER_BYTES, REDIS_FULL_TIMEOUT, REDIS_LINE_BYTES, REDIS_TIMEOUT, UNCOUNTED_BYTES,
@@ -35,7 +36,6 @@ use crate::limits::{
 use crate::metrics::redis::CloseReason;
 use crate::resp::protocol::output::RespOutput;
 use crate::resp::protocol::parser::{CommandParser, ProtocolError, READ_BYTES};
-use crate::resp::protocol::reply::RespReply;
 
 /// After this many rounds of reading and writing, other connections get their turn.
 const ROUNDS: usize = 4;

@@ -7,8 +7,8 @@ use std::collections::VecDeque;
 
 use bytes::{Buf, Bytes, BytesMut};
 
-use super::encoder::{RespVersion, begin_string, encoded_bytes};
-use super::reply::RespReply;
+use crate::commands::encoder::{RespVersion, begin_string, encoded_bytes};
+use crate::commands::reply::RespReply;
 use crate::limits::VALUE_BYTES;
 
 /// A piece is full at this size, and a longer string of a large answer is a piece of its own.

@@ -19,22 +19,22 @@ use bytes::Bytes;
 use futures_util::future::join_all;
 use tokio::time::{Instant, sleep};
 
-use super::host;
 use crate::actors::requests::request::Read;
 use crate::actors::view::cluster_time::ClusterTime;
+use crate::commands::arguments::{Parsed, SYNTAX, TIME_UNKNOWN, fixed, script_parts};
+use crate::commands::encoder::RespVersion;
+use crate::commands::failures::{UNKNOWN, failure_reply};
+use crate::commands::lua::sha1_hex;
+use crate::commands::reply::RespReply;
+use crate::commands::row::{CommandFlag, RespCommand, SentCommand};
+use crate::commands::scripts::host;
 use crate::dynamo::command::{CommandError, KeyCommand, LuaCall, Returned, ScriptLimit};
 use crate::dynamo::record::State;
 use crate::executor::{ExecutorHooks, RecordCopy, version};
 use crate::limits::SCRIPT_ALLOWANCE;
-use crate::resp::commands::row::{CommandFlag, RespCommand, SentCommand};
-use crate::resp::database::{Database, UNKNOWN, failure_reply};
-use crate::resp::lua::sha1_hex;
-use crate::resp::protocol::arguments::{Parsed, SYNTAX, TIME_UNKNOWN, fixed, script_parts};
-use crate::resp::protocol::encoder::RespVersion;
-use crate::resp::protocol::reply::RespReply;
+use crate::resp::database::Database;
 
 use crate::resp::transaction::{TransactionBody, TransactionOutcome, not_atomic};
-use crate::security::tokens::Grant;
 use crate::threads::spawn_blocking;
 
 /// How long a script without a lock waits for a moment in which its key does not change.
@@ -60,7 +60,7 @@ impl Database {
         command: &RespCommand,
         words: &[Bytes],
     ) -> Parsed<Box<LuaCall>> {
-        let ((keys, args), named) = (script_parts(words)?, words.get(1).ok_or(SYNTAX)?);
+        let (parts, named) = (script_parts(words)?, words.get(1).ok_or(SYNTAX)?);
         let source = if command.has(CommandFlag::ByHash) {
             self.find_script(named)
                 .await?
@@ -68,22 +68,11 @@ impl Database {
         } else {
             self.server.scripts.remember(named).map(|_| named.clone())?
         };
-        let is_read_only = command.grant == Some(Grant::Read);
-        let [read, write] = [Grant::Read, Grant::Write]
-            .map(|grant| keys.first().map_or(Ok(()), |key| self.check(key, grant)));
-        let (may_read, may_write) = (read.is_ok(), write.is_ok());
-        if !may_read {
-            if is_read_only { read } else { write }?;
-        }
+        let call = host::call_of(command, source, parts, |key, grant| self.check(key, grant))?;
         Ok(Box::new(LuaCall {
-            source,
-            keys: keys.to_vec(),
-            args: args.to_vec(),
-            may_read,
-            may_write,
-            is_read_only,
             is_resp3: self.version == RespVersion::Three,
             seed: Some(self.next_seed()),
+            ..call
         }))
     }
 

@@ -1,7 +1,4 @@
-//! `EVAL`: decides where a script runs, and passes the script's commands to the command table. The interpreter is in
-//! `lua`.
+//! `EVAL` on the ring: decides where a script runs.
 
 mod eval;
-pub mod host;
-pub(super) mod keys;
 mod thread;

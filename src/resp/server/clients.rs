@@ -12,13 +12,13 @@ use super::RespServer;
 use crate::actors::channels::TopicKind::{Channel, Pattern, Shard};
 use crate::actors::view::client_board::ClientSource;
 use crate::clock::monotonic;
+use crate::commands::arguments::{Parsed, SYNTAX, count, fixed, is, shown};
+use crate::commands::encoder::RespVersion;
+use crate::commands::reply::RespReply;
 use crate::dynamo::node_id::NodeId;
 use crate::executor::text::whole_number;
 use crate::resp::client::ClientState;
 use crate::resp::client::RespClient;
-use crate::resp::protocol::arguments::{Parsed, SYNTAX, count, fixed, is, shown};
-use crate::resp::protocol::encoder::RespVersion;
-use crate::resp::protocol::reply::RespReply;
 use crate::security::tokens::{Caller, Grant};
 use crate::wire::top::NamedClient;
 

@@ -5,10 +5,8 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
 
-use crate::limits::SCRIPT_BYTES;
-use crate::resp::lua;
-use crate::resp::protocol::arguments::Parsed;
-use crate::resp::protocol::reply::RespReply;
+use crate::commands::arguments::Parsed;
+use crate::commands::lua;
 
 /// At this size a node forgets the scripts that it has seen. Clients of EVAL then send theirs again.
 const KEPT_BYTES: usize = 2 * 1024 * 1024;
@@ -73,12 +71,7 @@ impl KnownScripts {
 
     /// Keeps a script if it compiles, and returns its hash.
     pub(in crate::resp) fn remember(&self, source: &[u8]) -> Parsed<Bytes> {
-        if source.len() > SCRIPT_BYTES {
-            let bytes = source.len();
-            return Err(RespReply::error(format!(
-                "UNSUPPORTED the script has {bytes} bytes; the limit is {SCRIPT_BYTES}"
-            )));
-        }
+        lua::check_size(source)?;
         let hash = Bytes::from(lua::sha1_hex(source));
         if !self.lock().0.contains_key(&hash) {
             lua::check(source)?;

@@ -10,10 +10,10 @@ use bytes::Bytes;
 
 use super::clients::{address, oversees};
 use crate::clock::{Stamp, stamp};
+use crate::commands::arguments::{Parsed, count, fixed, is};
+use crate::commands::reply::RespReply;
 use crate::executor::text::whole_number;
 use crate::resp::client::RespClient;
-use crate::resp::protocol::arguments::{Parsed, count, fixed, is};
-use crate::resp::protocol::reply::RespReply;
 use crate::security::tokens::{Caller, Grant};
 
 /// The limits are the defaults of Redis.

@@ -19,13 +19,13 @@ use super::RespServer;
 use crate::actors::requests::request::{Options, Read};
 use crate::actors::watch::hub::{WatchHub, WatchRegistration};
 use crate::actors::watch::reader::WatchReader;
+use crate::commands::arguments::NO_ENTRIES;
 use crate::dynamo::command::{KeyCommand, Returned};
 use crate::dynamo::key::Key;
 use crate::dynamo::watch::{SeenState, TrackedKeys, is_provisional};
 use crate::executor::{read, wanted};
 use crate::limits::Traffic;
 use crate::resp::client::{RespClient, Tracking, TrackingOptions};
-use crate::resp::protocol::arguments::NO_ENTRIES;
 use crate::security::tokens::Caller;
 
 /// The most keys that are read at once. The clients of further changed keys are told without a comparison.

@@ -11,6 +11,8 @@ use tokio::time::{Instant, sleep};
 use super::{SharedQueues, TransactionOutcome, WaitingTransaction};
 use crate::actors::requests::key_locks::{KeyLocks, machine_for};
 use crate::actors::requests::request::Applied;
+use crate::commands::arguments::{Parsed, fixed};
+use crate::commands::reply::RespReply;
 use crate::dynamo::command::{CommandError, ScriptLimit};
 use crate::dynamo::key::Key;
 use crate::dynamo::transaction::{
@@ -18,8 +20,6 @@ use crate::dynamo::transaction::{
     TransactionMachine, TransactionRound,
 };
 use crate::metrics::operations::Outcome;
-use crate::resp::protocol::arguments::{Parsed, fixed};
-use crate::resp::protocol::reply::RespReply;
 use crate::resp::space;
 use crate::resp::workspace::{SharedTurn, Workspace, try_turn};
 

@@ -1,11 +1,11 @@
 //! What a transaction may do with strong keys (P21).
 
 use super::{ON_STRONG_KEYS, TransactionOutcome, not_atomic};
+use crate::commands::failures::shown;
 use crate::dynamo::key::Key;
 use crate::dynamo::ring::Strength;
 use crate::dynamo::transaction::{RunStop, TransactionMachine};
 use crate::resp::database::Database;
-use crate::resp::protocol::failures::shown;
 use crate::resp::workspace::Workspace;
 
 impl Database {

@@ -1,6 +1,6 @@
 //! Sends fixed sequences of commands to `redis-server` and to a node, and compares the answers.
 
-use quorate::resp::commands::table::COMMANDS;
+use quorate::commands::table::COMMANDS;
 
 use crate::redis::node::{RedisNode, talk};
 use crate::support::Client;

@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::time::Instant;
 
-use crate::actors::view::cluster_time::ScriptStart;
+use crate::commands::scripts::host::ScriptStart;
 use crate::dynamo::command::{CommandError, LuaCall};
 use crate::executor::CommandHost;
 use crate::limits::STORE_SCRIPT_ALLOWANCE;

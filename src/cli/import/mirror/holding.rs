@@ -7,9 +7,10 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::cli::import::redis_key::CopiedKey;
 use crate::cli::import::redis_source::{FIELDS_PERMANENT, RedisSource, SHIFTED};
+use crate::commands::arguments::DATABASES;
+use crate::commands::grants::KEY_BYTES;
 use crate::dynamo::record::ValueType;
 use crate::limits::LONGEST_TTL;
-use crate::resp::database::{DATABASES, KEY_BYTES};
 
 /// The tolerated difference between clocks, in milliseconds.
 const CLOCK_MARGIN: u64 = 1000;

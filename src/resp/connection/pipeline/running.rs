@@ -9,7 +9,7 @@ use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
 
 use super::DatabaseKey;
-use crate::resp::protocol::reply::RespReply;
+use crate::commands::reply::RespReply;
 
 /// Commands that run together, with their results or the future of those.
 pub(super) struct NumberedWork<R> {

@@ -6,8 +6,8 @@ use futures_util::task::noop_waker;
 use tokio::sync::oneshot;
 
 use super::*;
+use crate::commands::table::COMMANDS;
 use crate::limits::VALUE_BYTES;
-use crate::resp::commands::table::COMMANDS;
 use crate::resp::connection::order::tests::kind_of;
 
 type StartedBatches = Rc<RefCell<Vec<(String, oneshot::Sender<()>)>>>;

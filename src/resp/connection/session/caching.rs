@@ -5,11 +5,11 @@ use std::sync::atomic::Ordering::Relaxed;
 use bytes::Bytes;
 
 use super::RespSession;
+use crate::commands::arguments::{Parsed, SYNTAX, fixed, is};
+use crate::commands::encoder::RespVersion;
+use crate::commands::reply::RespReply;
 use crate::dynamo::key::Key;
 use crate::resp::client::{TrackedCommands, TrackingOptions, invalidation};
-use crate::resp::protocol::arguments::{Parsed, SYNTAX, fixed, is};
-use crate::resp::protocol::encoder::RespVersion;
-use crate::resp::protocol::reply::RespReply;
 use crate::security::tokens::Grant;
 
 impl RespSession {

@@ -5,13 +5,14 @@ use bytes::Bytes;
 use super::RespSession;
 use super::transaction::{QueuedCommands, Transaction};
 use crate::actors::requests::handle::Readiness;
-use crate::resp::commands::{describe, sentinel};
-use crate::resp::database::KEY_BYTES;
-use crate::resp::protocol::arguments::{
+use crate::commands::arguments::{
     NO_MEMORY, Parsed, database_number, fixed, integer, is, shown, wrong_arity,
 };
-use crate::resp::protocol::encoder::RespVersion;
-use crate::resp::protocol::reply::{REDIS_VERSION, RespReply};
+use crate::commands::describe;
+use crate::commands::encoder::RespVersion;
+use crate::commands::grants::KEY_BYTES;
+use crate::commands::reply::{REDIS_VERSION, RespReply};
+use crate::resp::commands::sentinel;
 
 const NOT_AUTHENTICATED: RespReply = fixed(
     "NOAUTH HELLO must be called with the client already authenticated, otherwise the HELLO AUTH \

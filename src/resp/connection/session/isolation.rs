@@ -6,10 +6,10 @@
 use bytes::Bytes;
 
 use super::RespSession;
+use crate::commands::arguments::database_number;
+use crate::commands::grants::record_of;
+use crate::commands::row::{CommandFlag, CommandRun, SentCommand};
 use crate::dynamo::key::Key;
-use crate::resp::commands::row::{CommandFlag, CommandRun, SentCommand};
-use crate::resp::database::record_of;
-use crate::resp::protocol::arguments::database_number;
 use crate::security::tokens::Grant;
 
 /// Why a MULTI with a command that changes its connection is no transaction.

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::RespSession;
-use crate::resp::protocol::arguments::{Parsed, SYNTAX, fixed};
-use crate::resp::protocol::reply::RespReply;
+use crate::commands::arguments::{Parsed, SYNTAX, fixed};
+use crate::commands::reply::RespReply;
 use crate::security::tokens::{Caller, Tokens};
 
 /// The user name that clients send when they have only a password.

@@ -7,12 +7,12 @@ use tokio::io::{AsyncRead, AsyncWrite};
 
 use super::RespConnection;
 use crate::actors::channels::mailbox::Dismissal;
+use crate::commands::encoder::encoded_bytes;
 use crate::dynamo::key::Key;
 use crate::metrics::redis::CloseReason;
 use crate::resp::client::is_redirected;
 use crate::resp::commands::channels::message_reply;
 use crate::resp::connection::pipeline::{CommandWork, PlannedReply};
-use crate::resp::protocol::encoder::encoded_bytes;
 
 /// A subscriber takes no more messages while this many bytes are unsent.
 const MESSAGES_BYTES: usize = 32 * 1024;
