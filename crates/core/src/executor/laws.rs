@@ -3,9 +3,10 @@
 use fastrand::Rng;
 
 use super::*;
+use crate::dynamo::command::{ExpiryCondition, Returned};
 use crate::dynamo::fixture::seeds;
 use crate::dynamo::node_id::Incarnation;
-use crate::dynamo::record::sync;
+use crate::dynamo::record::{SlotEdit, sync};
 
 /// A node that decides commands.
 #[derive(Clone, Default)]
@@ -48,7 +49,7 @@ impl Replica {
 
 fn one_by_one(executor: &mut CommandExecutor<'_>, commands: &[KeyCommand]) -> Vec<Returned> {
     executor.bounds = executor.bounds.after(&executor.state);
-    let results = commands.iter().map(|command| executor.one(command));
+    let results = commands.iter().map(|command| run_simple(executor, command));
     (results.map(|result| result.unwrap_or_else(Returned::Refused))).collect()
 }
 

@@ -19,8 +19,9 @@ use crate::dynamo::record::{RankQuery, RankSpan, Ranked, ValueType};
 
 const LIST: ValueType = ValueType::List;
 
-/// A search reads so many elements at first, and then twice as many each time.
+/// A search reads so many elements at first, and then twice as many each time, up to a limit.
 const FIRST_SEARCH: usize = 16;
+const LONGEST_SEARCH: usize = 4096;
 
 /// One pop returns at most so many overdue elements to a huge list. They fit into a request whatever their size.
 const RETURNED_AT_ONCE: usize = 8;
@@ -101,9 +102,12 @@ pub(super) fn run(key: &mut dyn OrderedKey, command: &ListCommand) -> Outcome<Re
         }
         ListCommand::Trim(from, to) => {
             let kept = list.span(*from, *to);
-            let mut names = list.names(ListEnd::Left, 0..kept.start)?;
-            names.extend(list.names(ListEnd::Left, kept.end..list.length)?);
-            list.remove(names).map(|()| ReplyTree::Done)?
+            let ends = [0..kept.start, kept.end..list.length];
+            list.before_hiding(list.length - kept.len())?;
+            let ends = ends.map(|places| query_of(ListEnd::Left, places));
+            list.key
+                .remove_found(LIST, &ends)
+                .map(|()| ReplyTree::Done)?
         }
     }))
 }
@@ -148,16 +152,20 @@ fn magnitude(number: i64) -> usize {
     usize::try_from(number.unsigned_abs()).unwrap_or(usize::MAX)
 }
 
+/// Finds the elements at some places, which are counted from one end.
+fn query_of(from: ListEnd, places: Range<usize>) -> RankQuery {
+    let present = Bound::Included(score_of(0));
+    RankQuery {
+        span: RankSpan::Scores(present, present),
+        is_reversed: from == ListEnd::Right,
+        skip: places.start,
+        take: places.len(),
+    }
+}
+
 impl OpenList<'_> {
     fn query(&mut self, from: ListEnd, places: Range<usize>) -> Outcome<Ranked> {
-        let present = Bound::Included(score_of(0));
-        let query = RankQuery {
-            span: RankSpan::Scores(present, present),
-            is_reversed: from == ListEnd::Right,
-            skip: places.start,
-            take: places.len(),
-        };
-        self.key.query(LIST, &query)
+        self.key.query(LIST, &query_of(from, places))
     }
 
     /// The names at some places, which are counted from one end.
@@ -207,7 +215,7 @@ impl OpenList<'_> {
     ) -> Outcome<Vec<(usize, Bytes)>> {
         let (mut found, mut start, end) = (Vec::new(), 0, within.min(self.length));
         while start < end && found.len() < most {
-            let next = (2 * start + FIRST_SEARCH).min(end);
+            let next = (start + (start + FIRST_SEARCH).min(LONGEST_SEARCH)).min(end);
             let names = self.names(from, start..next)?;
             let contents = self.contents(&names)?;
             let all = (start..).zip(names).zip(contents);
@@ -296,12 +304,18 @@ impl OpenList<'_> {
         self.hide(names.into_iter().map(|name| (name, None)).collect())
     }
 
-    /// Removes or takes elements. A list that readers no longer see loses its lifetime, even if taken elements stay.
+    /// Removes or takes elements.
     fn hide(&mut self, fields: Vec<(Bytes, Option<Bytes>)>) -> Outcome<()> {
-        if fields.len() == self.length && self.key.expires() {
+        self.before_hiding(fields.len())?;
+        self.key.edit(LIST, fields)
+    }
+
+    /// A list that readers will no longer see loses its lifetime, even if taken elements stay.
+    fn before_hiding(&mut self, count: usize) -> Outcome<()> {
+        if count == self.length && self.key.expires() {
             (self.key).write(&KeyCommand::Expire(None, ExpiryCondition::default()))?;
         }
-        self.key.edit(LIST, fields)
+        Ok(())
     }
 
     fn settle(&mut self, all: &[Settlement]) -> Outcome<()> {

@@ -10,7 +10,7 @@ use crate::dynamo::command::KeyCommand;
 use crate::dynamo::record::{Edit, RankQuery, Ranked, SlotEdit, ValueType};
 
 /// A key as a command on a list or a stream sees it.
-pub(super) trait OrderedKey {
+pub trait OrderedKey {
     /// The cluster's time, or else this node's guess of it.
     fn time(&self) -> u64;
 
@@ -41,6 +41,16 @@ pub(super) trait OrderedKey {
         }
         steps.sort_unstable_by(|a, b| a.0.cmp(&b.0));
         self.write(&KeyCommand::Edit(Edit { of, steps }))
+    }
+
+    /// Removes the fields that these queries find. Each query finds later fields than the one before it.
+    fn remove_found(&mut self, of: ValueType, queries: &[RankQuery]) -> Outcome<()> {
+        let mut fields = Vec::new();
+        for query in queries {
+            let names = names_in(self.query(of, query)?);
+            fields.extend(names.into_iter().map(|name| (name, None)));
+        }
+        self.edit(of, fields)
     }
 }
 

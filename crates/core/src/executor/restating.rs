@@ -1,9 +1,9 @@
 //! Writes that only restate what their key holds, such as an add of a present member. They are stored, so that
 //! they win against a concurrent removal. That gives the key a new version, which must not fail a WATCH.
 
+use super::CommandExecutor;
 use super::content::holds;
 use super::scores::score_of;
-use super::{CommandExecutor, version};
 use crate::dynamo::command::KeyCommand;
 use crate::dynamo::record::{ItemSlot, SlotEdit, ValueType, list};
 
@@ -42,9 +42,5 @@ impl CommandExecutor<'_> {
         } else {
             false
         }
-    }
-
-    pub(super) fn version(&self) -> i64 {
-        version(&self.state.at(self.bounds.now))
     }
 }

@@ -4,9 +4,8 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
-use super::content::holds;
 use super::text::name_of;
-use super::{CommandExecutor, Outcome};
+use super::{OpenKey, Outcome};
 use crate::dynamo::command::{CommandError, Returned, ScoreChange};
 use crate::dynamo::record::{
     Edit, ItemSlot, RankQuery, Ranked, Ranking, Score, SlotEdit, State, ValueType,
@@ -58,44 +57,45 @@ pub(crate) fn follow<'a>(
     ranking.update((names.into_iter()).map(|name| (name_of(name), score(name))));
 }
 
-impl CommandExecutor<'_> {
-    pub(super) fn score(&mut self, change: &ScoreChange) -> Outcome<Returned> {
-        let (shown, of) = (self.state.at(self.bounds.now), ValueType::SortedSet);
-        let is_there = holds(&shown, Some(of))?;
-        let (mut steps, mut counted) = (BTreeMap::<&Bytes, (Score, SlotEdit)>::new(), 0);
-        for (name, given) in &change.members {
-            let earlier = steps.get(name).map(|(score, _)| *score);
-            let old = earlier.or_else(|| score_of(&shown, name).filter(|_| is_there));
-            if change.exists.is_some_and(|wanted| wanted != old.is_some()) {
-                continue;
-            }
-            let (new, step) = if change.adds {
-                let sum = Score::new(old.unwrap_or_default().get() + given.get());
-                (
-                    sum.ok_or(CommandError::NoNumber)?,
-                    SlotEdit::AddScore(*given),
-                )
-            } else {
-                (*given, SlotEdit::Put(given.json()))
-            };
-            let moves = |(old, higher)| if higher { new > old } else { new < old };
-            if old.zip(change.higher).is_none_or(moves) {
-                counted += i64::from(old.is_none() || change.counts_changes && old != Some(new));
-                steps.insert(name, (new, step));
-            }
+pub(super) fn change_scores(key: &mut impl OpenKey, change: &ScoreChange) -> Outcome<Returned> {
+    let of = ValueType::SortedSet;
+    let stored = if key.holds(Some(of))? {
+        key.scores(&mut change.members.iter().map(|(name, _)| name))
+    } else {
+        vec![None; change.members.len()]
+    };
+    let (mut steps, mut counted) = (BTreeMap::<&Bytes, (Score, SlotEdit)>::new(), 0);
+    for ((name, given), stored) in change.members.iter().zip(stored) {
+        let old = steps.get(name).map(|(score, _)| *score).or(stored);
+        if change.exists.is_some_and(|wanted| wanted != old.is_some()) {
+            continue;
         }
-        let added = steps.keys().next().copied();
-        let steps = steps
-            .into_iter()
-            .map(|(name, (_, step))| (name.clone(), step));
-        let steps: Vec<_> = steps.collect();
-        if !steps.is_empty() {
-            self.apply(Edit { of, steps })?;
-        }
-        Ok(if change.adds {
-            Returned::Score(added.and_then(|name| score_of(&self.state, name)))
+        let (new, step) = if change.adds {
+            let sum = Score::new(old.unwrap_or_default().get() + given.get());
+            (
+                sum.ok_or(CommandError::NoNumber)?,
+                SlotEdit::AddScore(*given),
+            )
         } else {
-            Returned::Number(counted)
-        })
+            (*given, SlotEdit::Put(given.json()))
+        };
+        let moves = |(old, higher)| if higher { new > old } else { new < old };
+        if old.zip(change.higher).is_none_or(moves) {
+            counted += i64::from(old.is_none() || change.counts_changes && old != Some(new));
+            steps.insert(name, (new, step));
+        }
     }
+    let added = steps.keys().next().copied();
+    let steps = steps
+        .into_iter()
+        .map(|(name, (_, step))| (name.clone(), step));
+    let steps: Vec<_> = steps.collect();
+    if !steps.is_empty() {
+        key.apply(Edit { of, steps })?;
+    }
+    Ok(if change.adds {
+        Returned::Score(key.scores(&mut added.into_iter()).pop().flatten())
+    } else {
+        Returned::Number(counted)
+    })
 }

@@ -9,13 +9,10 @@ use bytes::Bytes;
 
 use super::content::{has_only_taken, holds};
 use super::scores::follow;
-use super::text::stored_name;
 use super::working_set::{RecordRows, WorkingSet};
-use super::{CommandExecutor, Outcome, ends, lists, popped, ranking_of, removal, streams};
+use super::{CommandExecutor, OpenKey, Outcome, SteppedKey, ranking_of, run_simple};
 use crate::dynamo::command::{CommandError, KeyCommand, LuaCall, Returned, ScriptLimit};
-use crate::dynamo::record::{
-    EntrySample, RankQuery, RankSpan, Ranked, Ranking, TimeAndLimits, ValueType,
-};
+use crate::dynamo::record::{RankQuery, Ranked, Ranking, TimeAndLimits, ValueType};
 use crate::limits::MAX_REPLY_BYTES;
 use crate::wire::split::SplitState;
 
@@ -199,26 +196,8 @@ impl<'a, 'b, 's> Sequence<'a, 'b, 's> {
         reply
     }
 
-    fn step(&mut self, command: &KeyCommand) -> Outcome<Returned> {
-        if let KeyCommand::Rank(query) = command {
-            return self.rank(ValueType::SortedSet, query).map(Returned::Ranked);
-        } else if let KeyCommand::List(command) = command {
-            return lists::run(self, command);
-        } else if let KeyCommand::Stream(command) = command {
-            return streams::run(self, command).map(Returned::Tree);
-        } else if let KeyCommand::ReadEnds(of) = *command {
-            return ends::read(self, of).map(|it| Returned::Ends(it.into()));
-        } else if let KeyCommand::RemoveSpan(span) = command {
-            return self.remove_span(span);
-        } else if let KeyCommand::PopRanks(count, is_highest) = *command {
-            let mut query = RankQuery::all(RankSpan::Ranks(0, -1));
-            (query.take, query.is_reversed) = (count, is_highest);
-            return self
-                .remove_ranked(&query)
-                .map(|(found, _)| Returned::Ranked(found));
-        } else if let KeyCommand::Pop(count, seed) = *command {
-            return self.pop(count, seed);
-        }
+    /// Runs a simple command on as few entries as it needs.
+    fn run_named(&mut self, command: &KeyCommand) -> Outcome<Returned> {
         let names = command.entries(self.bounds.now);
         if self.working.is_none() && names.is_some() && self.length >= MANY_COMMANDS {
             self.working = WorkingSet::of(&self.executor.state, self.bounds);
@@ -241,48 +220,6 @@ impl<'a, 'b, 's> Sequence<'a, 'b, 's> {
             self.written(command, names)?;
         }
         Ok(returned)
-    }
-
-    /// Removes a span of a sorted set, and returns the number of its members. A huge set that loses all is deleted.
-    fn remove_span(&mut self, span: &RankSpan) -> Outcome<Returned> {
-        let query = RankQuery::all(span.clone());
-        let huge = self.working.as_ref().filter(|it| it.at_once().is_some());
-        if let Some(all) = huge.map(WorkingSet::count)
-            && self
-                .rank(
-                    ValueType::SortedSet,
-                    &RankQuery {
-                        take: 0,
-                        ..query.clone()
-                    },
-                )?
-                .count
-                == all
-        {
-            return self
-                .step(&KeyCommand::Delete)
-                .map(|_| Returned::Number(super::count(all)));
-        }
-        self.remove_ranked(&query).map(|(_, count)| count)
-    }
-
-    /// Removes the members that a query finds. Returns them, and their number.
-    fn remove_ranked(&mut self, query: &RankQuery) -> Outcome<(Ranked, Returned)> {
-        let found = self.rank(ValueType::SortedSet, query)?;
-        let names = found.members.iter().map(|(name, _)| stored_name(name));
-        let count = self.step(&KeyCommand::Edit(removal(ValueType::SortedSet, names)))?;
-        Ok((found, count))
-    }
-
-    /// Draws members and removes them by their names, which is the effect that is collected.
-    fn pop(&mut self, count: usize, seed: u64) -> Outcome<Returned> {
-        let sample = KeyCommand::ReadSample(EntrySample::Draw { count, seed });
-        let Returned::Content(content) = self.step(&sample)? else {
-            return Err(CommandError::WrongType);
-        };
-        let (content, removal) = popped(content, count, seed)?;
-        self.step(&KeyCommand::Edit(removal))?;
-        Ok(Returned::Content(content))
     }
 
     /// Runs a command on the entries that it needs. `None` if that is all of them; it has then had no effect.
@@ -356,10 +293,10 @@ impl<'a, 'b, 's> Sequence<'a, 'b, 's> {
         }
         if !self.has_changed && self.executor.restates(command) {
             (self.restated_from).get_or_insert_with(|| self.executor.version());
-            return self.executor.one(command);
+            return run_simple(self.executor, command);
         }
         let request = self.executor.request.id;
-        let returned = self.executor.one(command);
+        let returned = run_simple(self.executor, command);
         self.has_changed |= self.executor.request.id != request;
         returned
     }

@@ -23,8 +23,9 @@ use crate::text::write_all;
 
 const STREAM: ValueType = ValueType::Stream;
 
-/// A trim that need not be exact removes entries in blocks of this size, as Redis does.
+/// A trim that need not be exact removes entries in blocks, as Redis does. A block ends at either of these sizes.
 const BLOCK_ENTRIES: usize = 100;
+const BLOCK_BYTES: usize = 4096;
 
 /// A stream while one command runs on it.
 struct OpenStream<'a> {
@@ -59,6 +60,20 @@ fn entry_reply(id: StreamId, content: Option<&Bytes>) -> ReplyTree {
         Some(ReplyTree::List(fields.into_iter().map(text).collect()))
     });
     ReplyTree::List(vec![ReplyTree::id(id), fields.unwrap_or(ReplyTree::NoList)])
+}
+
+fn query_of([low, high]: [Bytes; 2], take: usize, is_reversed: bool) -> RankQuery {
+    RankQuery {
+        span: RankSpan::Names(Bound::Included(low), Bound::Included(high)),
+        is_reversed,
+        skip: 0,
+        take,
+    }
+}
+
+/// The lowest and the highest name with this beginning.
+fn ends_of(span: &str) -> [Bytes; 2] {
+    [span.to_owned().into(), format!("{span}~").into()]
 }
 
 impl OpenStream<'_> {
@@ -128,31 +143,13 @@ impl OpenStream<'_> {
         Ok(content.and_then(|it| parse_field(&it)))
     }
 
-    fn query(
-        &mut self,
-        [low, high]: [Bytes; 2],
-        take: usize,
-        is_reversed: bool,
-    ) -> Outcome<Ranked> {
-        let span = RankSpan::Names(Bound::Included(low), Bound::Included(high));
-        self.key.query(
-            STREAM,
-            &RankQuery {
-                span,
-                is_reversed,
-                skip: 0,
-                take,
-            },
-        )
+    fn query(&mut self, names: [Bytes; 2], take: usize, is_reversed: bool) -> Outcome<Ranked> {
+        self.key.query(STREAM, &query_of(names, take, is_reversed))
     }
 
     /// Finds up to `take` of the names that have this beginning.
     fn within(&mut self, span: &str, take: usize) -> Outcome<Ranked> {
-        self.query(
-            [span.to_owned().into(), format!("{span}~").into()],
-            take,
-            false,
-        )
+        self.query(ends_of(span), take, false)
     }
 
     fn count(&mut self, span: &str) -> Outcome<usize> {
@@ -255,14 +252,22 @@ impl OpenStream<'_> {
             .rough_limit
             .filter(|limit| surplus < length || surplus > *limit)
         {
-            surplus = surplus.min(limit) / BLOCK_ENTRIES * BLOCK_ENTRIES;
+            let block = self.block_entries(surplus)?;
+            surplus = surplus.min(limit) / block * block;
         }
         if let Some(most) = self.key.at_once().filter(|_| trim.rough_limit.is_some()) {
             surplus = surplus.min(most);
         }
-        let names = names_in(self.within(ENTRIES, surplus)?);
-        self.remove(names);
-        Ok(surplus)
+        let oldest = query_of(ends_of(ENTRIES), surplus, false);
+        self.key.remove_found(STREAM, &[oldest]).map(|()| surplus)
+    }
+
+    /// The number of entries in the oldest block, if all are as large as its first.
+    fn block_entries(&mut self, surplus: usize) -> Outcome<usize> {
+        let oldest = names_in(self.within(ENTRIES, surplus.min(1))?);
+        let content = self.key.contents(STREAM, &oldest)?.pop().flatten();
+        let fitting = BLOCK_BYTES / content.map_or(1, |it| it.len().max(1));
+        Ok(fitting.clamp(1, BLOCK_ENTRIES))
     }
 
     fn delete(&mut self, ids: &[StreamId]) -> Outcome<ReplyTree> {

@@ -3,11 +3,14 @@
 
 use std::slice::from_ref;
 
+use super::composite::removal;
 use super::*;
-use crate::dynamo::command::{LuaCall, ScoreChange, ScriptLimit};
+use crate::dynamo::command::{
+    ExpiryCondition, HeldValue, LuaCall, RegisterChange, Returned, ScoreChange, ScriptLimit,
+};
 use crate::dynamo::fixture::sibling;
 use crate::dynamo::node_id::Incarnation;
-use crate::dynamo::record::{RankSpan, Score, sync};
+use crate::dynamo::record::{RankSpan, SlotEdit, sync};
 
 /// Runs commands at a moment, as a writer of its own, under a rule of at most 1000 ms.
 fn run(state: &State, now: u64, commands: &[KeyCommand]) -> (State, Vec<Returned>) {

@@ -101,7 +101,8 @@ impl EntrySample {
     }
 }
 
-fn position_of(name: &[u8]) -> u64 {
+/// The position of a stored name.
+pub fn position_of(name: &[u8]) -> u64 {
     KeyHash::of(name).as_u64().reverse_bits() >> (u64::BITS - POSITION_BITS)
 }
 

@@ -1,13 +1,13 @@
-//! Gives the commands on lists and streams their key. Of a large record they load only the rows that they name.
+//! Gives the composite commands their key. Of a large record they load only the rows that they name.
 
 use bytes::Bytes;
 
 use super::Sequence;
-use crate::dynamo::command::KeyCommand;
-use crate::dynamo::record::{ItemSlot, RankQuery, Ranked, ValueType, latest_content};
-use crate::executor::Outcome;
+use crate::dynamo::command::{KeyCommand, Returned};
+use crate::dynamo::record::{ItemSlot, RankQuery, RankSpan, Ranked, ValueType, latest_content};
 use crate::executor::content::holds;
-use crate::executor::ordered::OrderedKey;
+use crate::executor::working_set::WorkingSet;
+use crate::executor::{OpenKey, OrderedKey, Outcome, SteppedKey, count, ends, run_composite};
 
 impl OrderedKey for Sequence<'_, '_, '_> {
     fn time(&self) -> u64 {
@@ -44,5 +44,30 @@ impl OrderedKey for Sequence<'_, '_, '_> {
 
     fn write(&mut self, command: &KeyCommand) -> Outcome<()> {
         self.step(command).map(drop)
+    }
+}
+
+impl SteppedKey for Sequence<'_, '_, '_> {
+    fn step(&mut self, command: &KeyCommand) -> Outcome<Returned> {
+        if let KeyCommand::ReadEnds(of) = *command {
+            return ends::read(self, of).map(|it| Returned::Ends(it.into()));
+        }
+        run_composite(self, command).unwrap_or_else(|| self.run_named(command))
+    }
+
+    /// A huge set that loses all its members is deleted.
+    fn remove_span(&mut self, span: &RankSpan) -> Outcome<Returned> {
+        let query = RankQuery::all(span.clone());
+        let counting = RankQuery {
+            take: 0,
+            ..query.clone()
+        };
+        let huge = self.working.as_ref().filter(|it| it.at_once().is_some());
+        if let Some(all) = huge.map(WorkingSet::count)
+            && self.rank(ValueType::SortedSet, &counting)?.count == all
+        {
+            return (self.step(&KeyCommand::Delete)).map(|_| Returned::Number(count(all)));
+        }
+        self.remove_ranked(&query).map(|(_, count)| count)
     }
 }
