@@ -19,6 +19,7 @@ COPY crates/commands/Cargo.toml crates/commands/
 COPY crates/core/Cargo.toml crates/core/
 COPY crates/lab/Cargo.toml crates/lab/
 COPY crates/lua/Cargo.toml crates/lua/build.rs crates/lua/
+COPY crates/shard/Cargo.toml crates/shard/
 COPY crates/storage/Cargo.toml crates/storage/
 COPY crates/system/Cargo.toml crates/system/
 # Docker caches this layer until the dependencies change.

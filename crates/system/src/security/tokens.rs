@@ -16,6 +16,7 @@ use std::sync::Arc;
 
 use clap::ValueEnum;
 use quorate_core::text::{self, hex, percent_decoded, percent_encoded_prefix};
+use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 use subtle::ConstantTimeEq;
 
@@ -29,7 +30,7 @@ const EVERY_KEY: &str = "*";
 const OPERATOR: &str = "operator";
 
 /// A permission.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum, Serialize, Deserialize)]
 pub enum Grant {
     /// Read and list keys
     Read,
@@ -45,11 +46,12 @@ pub enum Grant {
     Backup,
 }
 
-/// A caller that has a token.
-#[derive(Clone, PartialEq, Eq)]
+/// A caller that has a token. Another node gets its name and its grants, and nothing of the token.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Caller {
     /// Its name, for people and logs.
     pub name: Arc<str>,
+    #[serde(skip)]
     digest: [u8; 32],
     grants: Vec<Grant>,
     /// The prefixes of the keys that it may read or write.

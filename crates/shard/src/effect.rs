@@ -1,0 +1,111 @@
+//! What the log carries. A leader runs commands, and every replica applies the effects that they leave.
+//!
+//! An entry is an [`EntryHeader`] and then its effects, each as one value of MessagePack.
+
+use std::ops::Range;
+
+use bytes::Bytes;
+use quorate_core::dynamo::record::ValueType;
+use quorate_core::dynamo::record::list::ListEnd;
+use serde::{Deserialize, Serialize};
+
+use crate::tree::TreeChange;
+
+/// A key as a Redis client names it.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct ShardKeyName {
+    pub database: u8,
+    pub key: Bytes,
+}
+
+/// Names an entry for good. One process leads a term, and never uses a number twice.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct EntryName {
+    pub(crate) term: u64,
+    pub(crate) number: u64,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct EntryHeader {
+    pub(crate) name: EntryName,
+    /// The entry whose effects the leader had applied last. Replicas skip an entry that does not follow it.
+    pub(crate) after: EntryName,
+    /// The count of writes after its last effect.
+    pub(crate) writes: u64,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) enum ShardEffect {
+    #[serde(rename = "k")]
+    OnKey(ShardKeyName, KeyEffect),
+    /// Gives a key another name in its database.
+    #[serde(rename = "r")]
+    Rename(ShardKeyName, Bytes),
+    #[serde(rename = "f")]
+    Flush(u8),
+    /// The new caller's id is the count of writes.
+    #[serde(rename = "o")]
+    OpenCaller,
+    #[serde(rename = "e")]
+    EndCaller(u64),
+    /// A caller, one of its slots, and the encoded answer to that slot's batch.
+    #[serde(rename = "a")]
+    Answered(u64, u64, Bytes),
+    /// A caller has popped these elements. The pop's id is the count of writes.
+    #[serde(rename = "h")]
+    Hold(u64, HeldPop),
+    /// A caller and its pop, whose elements can no longer return.
+    #[serde(rename = "l")]
+    Release(u64, u64),
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) enum KeyEffect {
+    /// Replaces the key by JSON, or by bytes of a media type, with this expiry.
+    #[serde(rename = "p")]
+    Put(Bytes, Option<Bytes>, Option<u64>),
+    /// Sets or removes entries. It creates an absent key, and removes one that loses its last entry.
+    #[serde(rename = "e")]
+    Edit(ValueType, Vec<TreeChange>),
+    /// Removes these places of the value's order.
+    #[serde(rename = "r")]
+    Remove(Range<usize>),
+    #[serde(rename = "x")]
+    Renew(Option<u64>),
+    #[serde(rename = "d")]
+    Delete,
+}
+
+/// The elements of a pop that is not final, in the order in which they were popped.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct HeldPop {
+    pub(crate) list: ShardKeyName,
+    pub(crate) end: ListEnd,
+    pub(crate) elements: Vec<Bytes>,
+}
+
+impl ShardKeyName {
+    /// The name under which HTTP, grants and rules know the key.
+    pub fn record(&self) -> Vec<u8> {
+        let mut digits = itoa::Buffer::new();
+        [
+            b"redis/",
+            digits.format(self.database).as_bytes(),
+            b"/",
+            &self.key,
+        ]
+        .concat()
+    }
+}
+
+/// Appends a value as MessagePack.
+#[expect(clippy::expect_used, reason = "these types always fit into a vector")]
+pub(crate) fn append_encoded(out: &mut Vec<u8>, value: &impl Serialize) {
+    rmp_serde::encode::write(out, value).expect("a value of MessagePack");
+}
+
+pub(crate) fn encoded(value: &impl Serialize) -> Bytes {
+    let mut out = Vec::with_capacity(64);
+    append_encoded(&mut out, value);
+    out.into()
+}

@@ -1,0 +1,352 @@
+//! Three replicas and two callers around a log that the test commits step by step.
+
+use std::cell::{Cell, RefCell};
+use std::collections::{BTreeMap, VecDeque};
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use quorate_core::dynamo::ring::Ring;
+
+use crate::*;
+
+/// The cluster's time at the start of a test.
+pub(crate) const START: u64 = 1_800_000_000_000;
+
+#[derive(Clone, Default)]
+pub(crate) struct MemoryRows(pub(crate) Rc<RefCell<BTreeMap<Bytes, Bytes>>>);
+
+#[derive(Default)]
+pub(crate) struct TestWorld {
+    pub(crate) elapsed: Cell<Duration>,
+    /// How far the cluster's time lags behind, and whether it is unknown.
+    pub(crate) lag: Cell<u64>,
+    pub(crate) is_time_unknown: Cell<bool>,
+    pub(crate) is_full: Cell<bool>,
+    pub(crate) ring: RefCell<Option<Arc<Ring>>>,
+}
+
+pub(crate) struct TestReplica {
+    pub(crate) machine: ShardMachine,
+    pub(crate) rows: MemoryRows,
+}
+
+pub(crate) struct TestCaller {
+    pub(crate) caller: ShardCaller<usize>,
+    pub(crate) link: Option<u64>,
+}
+
+pub(crate) struct TestShard {
+    pub(crate) world: Rc<TestWorld>,
+    pub(crate) replicas: Vec<TestReplica>,
+    pub(crate) callers: Vec<TestCaller>,
+    pub(crate) leader: usize,
+    pub(crate) log: Vec<Bytes>,
+    /// The leader's proposals and confirmations that no majority has answered yet.
+    pub(crate) pending: VecDeque<ShardAction>,
+    pub(crate) published: Vec<ShardMessage>,
+    /// The outcome of each batch by its ticket.
+    pub(crate) outcomes: Vec<Option<BatchOutcome>>,
+    names: Vec<BatchName>,
+    term: u64,
+    last_link: u64,
+}
+
+impl MemoryRows {
+    fn commit(&self, changes: RowChanges) {
+        assert!(changes.is_sorted_by(|a, b| a.0 < b.0), "a name comes twice");
+        let mut rows = self.0.borrow_mut();
+        for (name, content) in changes {
+            rows.remove(&name);
+            rows.extend(content.map(|content| (name, content)));
+        }
+    }
+}
+
+impl RowSource for MemoryRows {
+    fn get(&self, name: &[u8]) -> Option<Bytes> {
+        self.0.borrow().get(name).cloned()
+    }
+
+    fn scan(&self, from: &[u8], to: &[u8], limit: usize) -> Vec<(Bytes, Bytes)> {
+        let rows = self.0.borrow();
+        let rows = rows.range(Bytes::copy_from_slice(from)..);
+        let rows = rows.take_while(|it| it.0 < to).take(limit);
+        rows.map(|it| (it.0.clone(), it.1.clone())).collect()
+    }
+
+    fn unreadable(&self, what: &str) -> ! {
+        panic!("{what} is unreadable")
+    }
+}
+
+impl ShardSurroundings for Rc<TestWorld> {
+    fn now(&self) -> Option<u64> {
+        let millis = u64::try_from(self.elapsed.get().as_millis()).unwrap();
+        (!self.is_time_unknown.get()).then(|| START + millis - self.lag.get())
+    }
+
+    fn script_micros(&self, now: u64) -> u64 {
+        now * 1000
+    }
+
+    fn elapsed(&self) -> Duration {
+        self.elapsed.get()
+    }
+
+    fn ring(&self) -> Option<Arc<Ring>> {
+        self.ring.borrow().clone()
+    }
+
+    fn is_full(&self) -> bool {
+        self.is_full.get()
+    }
+
+    fn receivers(&self, _: &ShardMessage) -> usize {
+        0
+    }
+}
+
+/// Splits at spaces. A `~` within a word stands for a space.
+pub(crate) fn command(line: &str) -> ShardCommand {
+    let word = |word: &str| match word {
+        "~" => Bytes::from("~"),
+        word => word.replace('~', " ").into(),
+    };
+    ShardCommand {
+        database: 0,
+        is_resp3: false,
+        words: line.split(' ').map(word).collect(),
+    }
+}
+
+/// Replies as their lines without the lengths of strings, with spaces between them.
+fn shown(replies: &[Bytes]) -> String {
+    let text = String::from_utf8_lossy(&replies.concat()).into_owned();
+    let lines = text
+        .lines()
+        .filter(|it| !it.starts_with('$') || *it == "$-1");
+    Vec::from_iter(lines).join(" ")
+}
+
+impl TestReplica {
+    /// Starts from its checkpoint, and applies the rest of the log.
+    fn start(rows: MemoryRows, world: &Rc<TestWorld>, log: &[Bytes]) -> Self {
+        let memory = ShardMemory {
+            cache: 4 << 10,
+            request: 1 << 20,
+        };
+        let (source, around) = (Box::new(rows.clone()), Box::new(world.clone()));
+        let mut machine = ShardMachine::open(source, around, memory, 7);
+        let applied =
+            saved_place(&rows).map_or(0, |it| str::from_utf8(&it).unwrap().parse().unwrap());
+        log[applied..].iter().for_each(|it| machine.commit(it));
+        Self { machine, rows }
+    }
+}
+
+impl TestShard {
+    /// Both callers have been welcomed.
+    pub(crate) fn new() -> Self {
+        let world = Rc::default();
+        let replica = |_| TestReplica::start(MemoryRows::default(), &world, &[]);
+        let caller = |_| TestCaller {
+            caller: ShardCaller::new(Duration::ZERO),
+            link: None,
+        };
+        let mut shard = Self {
+            replicas: (0..3).map(replica).collect(),
+            callers: (0..2).map(caller).collect(),
+            world,
+            leader: 0,
+            log: Vec::new(),
+            pending: VecDeque::new(),
+            published: Vec::new(),
+            outcomes: Vec::new(),
+            names: Vec::new(),
+            term: 0,
+            last_link: 0,
+        };
+        shard.elect(0, 0);
+        shard.settle();
+        shard
+    }
+
+    pub(crate) fn machine(&mut self) -> &mut ShardMachine {
+        &mut self.replicas[self.leader].machine
+    }
+
+    pub(crate) fn now(&self) -> Duration {
+        self.world.elapsed.get()
+    }
+
+    /// Gives a caller a new link. The leader does not hear that the old one is gone.
+    pub(crate) fn link(&mut self, caller: usize) {
+        self.last_link += 1;
+        let (link, now) = (self.last_link, self.now());
+        self.machine().open_link(link);
+        self.callers[caller].link = Some(link);
+        self.callers[caller].caller.relink(now);
+    }
+
+    /// Breaks a caller's link at both ends.
+    pub(crate) fn cut(&mut self, caller: usize) {
+        let now = self.now();
+        self.callers[caller].caller.relink(now);
+        if let Some(link) = self.callers[caller].link.take() {
+            self.machine().close_link(link);
+        }
+    }
+
+    /// Makes a replica the leader. So many pending entries of the former one are committed, and the others are lost.
+    pub(crate) fn elect(&mut self, leader: usize, kept: usize) {
+        self.machine().follow();
+        self.machine().take_actions();
+        let entries = std::mem::take(&mut self.pending).into_iter();
+        let entries = entries.filter(|it| matches!(it, ShardAction::Propose { .. }));
+        entries.take(kept).for_each(|entry| self.commit(entry));
+        self.term += 1;
+        self.leader = leader;
+        self.replicas[leader].machine.lead(self.term);
+        (0..self.callers.len()).for_each(|caller| self.link(caller));
+    }
+
+    pub(crate) fn commit(&mut self, action: ShardAction) {
+        if let ShardAction::Propose { entry, .. } = action {
+            (self.replicas.iter_mut()).for_each(|it| it.machine.commit(&entry));
+            self.log.push(entry);
+        } else if let ShardAction::Confirm { term, round } = action {
+            self.machine().confirm(term, round);
+        }
+    }
+
+    /// Carries messages between the callers and the leader, but commits nothing.
+    pub(crate) fn exchange(&mut self) {
+        loop {
+            let (mut has_moved, now) = (false, self.now());
+            let machine = &mut self.replicas[self.leader].machine;
+            for TestCaller { caller, link } in &mut self.callers {
+                caller.check_patience(now);
+                while let Some((link, message)) =
+                    link.and_then(|it| Some((it, caller.take_message()?)))
+                {
+                    machine.receive(link, &message);
+                }
+                for (ticket, outcome) in caller.take_ended() {
+                    assert_eq!(self.outcomes[ticket].replace(outcome), None);
+                }
+            }
+            machine.advance();
+            for action in machine.take_actions() {
+                has_moved = true;
+                match action {
+                    ShardAction::Send { link, message } => {
+                        let own = self.callers.iter_mut().filter(|it| it.link == Some(link));
+                        own.for_each(|it| assert!(it.caller.receive(&message, now)));
+                    }
+                    ShardAction::Publish(message) => self.published.push(message),
+                    ShardAction::Close { .. } => {}
+                    ShardAction::Propose { .. } | ShardAction::Confirm { .. } => {
+                        self.pending.push_back(action);
+                    }
+                }
+            }
+            if !has_moved {
+                return;
+            }
+        }
+    }
+
+    /// Goes on until nothing is pending.
+    pub(crate) fn settle(&mut self) {
+        self.exchange();
+        while let Some(action) = self.pending.pop_front() {
+            self.commit(action);
+            self.exchange();
+        }
+    }
+
+    /// Lets time pass without committing anything.
+    pub(crate) fn pass(&mut self, millis: u64) {
+        (self.world.elapsed).update(|time| time + Duration::from_millis(millis));
+        self.exchange();
+    }
+
+    /// Returns the batch's ticket. The leader does not get it yet.
+    pub(crate) fn submit(&mut self, caller: usize, requests: Vec<ShardRequest>) -> usize {
+        let (ticket, now) = (self.outcomes.len(), self.now());
+        let batch = ShardBatch {
+            grants: None,
+            requests,
+        };
+        self.outcomes.push(None);
+        let name = self.callers[caller]
+            .caller
+            .submit(batch.into(), ticket, now);
+        self.names.push(name);
+        ticket
+    }
+
+    /// Has the leader run commands, which `; ` separates, in a turn of their own.
+    pub(crate) fn send(&mut self, caller: usize, lines: &str) -> usize {
+        let requests = lines.split("; ").map(command).map(ShardRequest::Command);
+        let ticket = self.submit(caller, requests.collect());
+        self.pass(2);
+        ticket
+    }
+
+    pub(crate) fn cancel(&mut self, caller: usize, ticket: usize) {
+        let now = self.now();
+        self.callers[caller].caller.cancel(self.names[ticket], now);
+    }
+
+    pub(crate) fn answer(&self, ticket: usize) -> &BatchAnswer {
+        match &self.outcomes[ticket] {
+            Some(BatchOutcome::Answered(answer)) => answer,
+            other => panic!("{other:?}"),
+        }
+    }
+
+    /// `None` while the batch has no outcome.
+    pub(crate) fn replies(&self, ticket: usize) -> Option<String> {
+        Some(match self.outcomes[ticket].as_ref()? {
+            BatchOutcome::Answered(it) => it.replies.as_deref().map_or("unknown".into(), shown),
+            BatchOutcome::NoLeader => "no leader".into(),
+        })
+    }
+
+    pub(crate) fn run(&mut self, lines: &str) -> String {
+        let ticket = self.send(0, lines);
+        self.settle();
+        self.replies(ticket).unwrap()
+    }
+
+    /// Runs one request, and returns its ticket.
+    pub(crate) fn request(&mut self, caller: usize, request: ShardRequest) -> usize {
+        let ticket = self.submit(caller, vec![request]);
+        self.settle();
+        ticket
+    }
+
+    /// Writes a checkpoint, and removes the rows that nothing uses.
+    pub(crate) fn save(&mut self, replica: usize) {
+        let TestReplica { machine, rows } = &mut self.replicas[replica];
+        let checkpoint = machine.begin_checkpoint(self.log.len().to_string().into());
+        rows.commit(checkpoint.unwrap().into_changes());
+        machine.end_checkpoint();
+        let names = |from: &[u8], to: &[u8], limit| {
+            Vec::from_iter(rows.scan(from, to, limit).into_iter().map(|it| it.0))
+        };
+        while let Some(step) = Some(sweep_step(rows, names)).filter(|it| !it.is_empty()) {
+            rows.commit(step);
+        }
+    }
+
+    /// Kills and starts a follower.
+    pub(crate) fn restart(&mut self, replica: usize) {
+        assert_ne!(replica, self.leader);
+        let rows = self.replicas[replica].rows.clone();
+        self.replicas[replica] = TestReplica::start(rows, &self.world, &self.log);
+    }
+}

@@ -1,0 +1,375 @@
+//! One run of a leader. It executes the batches of all callers one after another, and serves the blocked clients.
+
+use std::cell::RefMut;
+use std::mem::take;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use quorate_commands::atomic::{AtomicKeys, AtomicOutcome, CommandOrigin, run_again, run_at_once};
+use quorate_commands::encoder::{RespVersion, encoded_bytes};
+use quorate_commands::reply::RespReply;
+use quorate_commands::table::find;
+use quorate_core::dynamo::command::{CommandError, Returned};
+use quorate_system::limits::REDIS_BUFFER_BYTES;
+use quorate_system::security::tokens::Caller;
+
+use crate::effect::{EntryName, ShardEffect, ShardKeyName, encoded};
+use crate::keyspace::ShardKeys;
+use crate::names::{ANSWER, row_name};
+use crate::protocol::{
+    BatchAnswer, BatchAttempt, FromLeader, ShardBatch, ShardCommand, ShardRequest,
+};
+use crate::request::RunningRequest;
+use crate::turns::LeaderTurns;
+use crate::waiters::{AnswerAddress, ShardLines, ShardWaiter};
+
+/// A batch ends early once its replies and its effects have this size, or it has run for this long.
+const BATCH_BYTES: usize = 1 << 20;
+const BATCH_TIME: Duration = Duration::from_millis(20);
+
+/// Larger replies are not stored, so the outcome of a retry is unknown.
+const STORED_BYTES: usize = 8 << 20;
+
+/// For whom a request runs.
+#[derive(Clone, Copy)]
+struct RequestSender<'a> {
+    address: AnswerAddress,
+    grants: Option<&'a Arc<Caller>>,
+    /// The key whose change has woken a blocked command.
+    woken_by: Option<&'a [u8]>,
+}
+
+pub(crate) struct ShardLeader {
+    keys: Rc<ShardKeys>,
+    access: Rc<dyn AtomicKeys>,
+    random: fastrand::Rng,
+    pub(crate) turns: LeaderTurns,
+    pub(crate) lines: ShardLines,
+}
+
+/// The answer to a batch while it runs.
+#[derive(Default)]
+struct AnswerDraft {
+    replies: Vec<Bytes>,
+    pops: Vec<(usize, u64)>,
+    bytes: usize,
+    /// Whether a second run would repeat something.
+    has_acted: bool,
+}
+
+/// How a request has ended, before its limits are checked.
+enum RequestEnd {
+    Replies,
+    Undone(RespReply),
+}
+
+fn version_of(command: &ShardCommand) -> RespVersion {
+    if command.is_resp3 {
+        RespVersion::Three
+    } else {
+        RespVersion::Two
+    }
+}
+
+impl AnswerDraft {
+    fn push(&mut self, reply: Bytes) {
+        self.bytes += reply.len();
+        self.replies.push(reply);
+    }
+
+    fn reply(&mut self, version: RespVersion, reply: RespReply) {
+        let fits = self.bytes + encoded_bytes(&reply) <= REDIS_BUFFER_BYTES + BATCH_BYTES;
+        self.push(version.encoded(if fits { reply } else { RespReply::too_large() }));
+    }
+}
+
+impl ShardLeader {
+    pub(crate) fn new(keys: Rc<ShardKeys>, latest: EntryName, seed: u64) -> Self {
+        Self {
+            access: keys.clone(),
+            keys,
+            random: fastrand::Rng::with_seed(seed),
+            turns: LeaderTurns::after(latest),
+            lines: ShardLines::default(),
+        }
+    }
+
+    fn request(&self) -> RefMut<'_, RunningRequest> {
+        self.keys.0.borrow_mut()
+    }
+
+    pub(crate) fn run_batch(
+        &mut self,
+        to: AnswerAddress,
+        attempt: BatchAttempt,
+        batch: &ShardBatch,
+    ) {
+        let stored = (attempt != BatchAttempt::First).then(|| self.stored_answer(to));
+        let waited = match (stored.flatten(), attempt) {
+            (Some(answer), _) => return self.tell(to, answer),
+            (None, BatchAttempt::Cancelled) => return self.tell(to, BatchAnswer::unrun()),
+            (None, BatchAttempt::First) => Duration::ZERO,
+            (None, BatchAttempt::Again(millis)) => Duration::from_millis(millis),
+        };
+        let (began, mut draft) = (self.request().around.elapsed(), AnswerDraft::default());
+        let effects = self.request().state.open_bytes();
+        let sender = RequestSender {
+            address: to,
+            grants: batch.grants.as_ref(),
+            woken_by: None,
+        };
+        for (place, request) in batch.requests.iter().enumerate() {
+            let running = self.request();
+            if place > 0
+                && (draft.bytes + running.state.open_bytes() - effects >= BATCH_BYTES
+                    || running.around.elapsed() >= began + BATCH_TIME)
+            {
+                break;
+            }
+            drop(running);
+            let waiter = self.run_request(sender, request, &mut draft);
+            self.serve_waiters();
+            // A command may wait only as a batch of its own. Otherwise it counts as not run, and comes again.
+            match waiter {
+                Some(waiter) if place == 0 => return self.park(waiter, began, waited),
+                Some(_) => break,
+                None => {}
+            }
+        }
+        self.answer(to, draft);
+    }
+
+    /// Returns a waiter if it is a blocking command that has found nothing. Its deadline is still its timeout.
+    fn run_request(
+        &mut self,
+        sender: RequestSender<'_>,
+        request: &ShardRequest,
+        draft: &mut AnswerDraft,
+    ) -> Option<ShardWaiter> {
+        let (first, writes) = (draft.replies.len(), self.request().state.data.totals.writes);
+        let (mut end, mut waiter) = (RequestEnd::Replies, None);
+        let changed = self.request().changed.len();
+        self.request().caller = sender.address.caller;
+        match request {
+            ShardRequest::Command(command) => match self.run_command(sender, command, true) {
+                AtomicOutcome::Reply(reply) => draft.reply(version_of(command), reply),
+                AtomicOutcome::Undone(error) => end = RequestEnd::Undone(error),
+                AtomicOutcome::Waits {
+                    keys,
+                    timeout,
+                    words,
+                    on_timeout,
+                } => {
+                    waiter = Some(ShardWaiter {
+                        address: sender.address,
+                        grants: sender.grants.cloned(),
+                        command: ShardCommand { words, ..*command },
+                        keys,
+                        deadline: Some(timeout).filter(|it| !it.is_zero()),
+                        on_timeout: version_of(command).encoded(on_timeout),
+                    });
+                }
+            },
+            ShardRequest::Transaction(watched, commands) => {
+                end = self.run_transaction(sender, watched, commands, draft);
+            }
+            ShardRequest::OnKey(name, command) => {
+                draft.push(encoded(&self.access.run(name.database, &name.key, command)));
+            }
+            ShardRequest::Settle(pops) => {
+                self.settle(sender.address.caller, pops.clone());
+                draft.push(Bytes::new());
+            }
+        }
+        let mut running = self.keys.0.borrow_mut();
+        let notes = running.end(matches!(end, RequestEnd::Undone(_)));
+        draft.has_acted |= running.state.data.totals.writes > writes || !notes.messages.is_empty();
+        draft.pops.extend(notes.pop.map(|pop| (first, pop)));
+        self.turns.open.messages.extend(notes.messages);
+        if waiter.is_some() {
+            // A consumer that finds nothing has only noted that it was there, which must not wake it again.
+            running.changed.truncate(changed);
+        }
+        for database in notes.flushed {
+            running.changed.extend(self.lines.keys_in(database));
+        }
+        let stop = notes.stop.get().map(|why| why.error(running.memory));
+        let error = match (stop, end, request) {
+            (None, RequestEnd::Replies, _) => return waiter,
+            (Some(why), _, ShardRequest::OnKey(..)) => {
+                encoded(&Returned::Refused(CommandError::Stated(why)))
+            }
+            (Some(why), ..) => RespVersion::Two.encoded(RespReply::error(why)),
+            (None, RequestEnd::Undone(error), _) => RespVersion::Two.encoded(error),
+        };
+        draft.replies.truncate(first);
+        draft.push(error);
+        None
+    }
+
+    fn run_command(
+        &mut self,
+        sender: RequestSender<'_>,
+        command: &ShardCommand,
+        is_alone: bool,
+    ) -> AtomicOutcome {
+        let script_bytes = self.request().memory.request;
+        let origin = CommandOrigin {
+            database: command.database,
+            version: version_of(command),
+            caller: sender.grants.cloned(),
+            seed: self.random.u64(..),
+            is_alone,
+            script_bytes,
+        };
+        match (find(&command.words), sender.woken_by) {
+            (Ok(row), None) => run_at_once(&self.access, &origin, row, &command.words),
+            (Ok(row), Some(key)) => run_again(&self.access, &origin, row, &command.words, key),
+            (Err(refusal), _) => AtomicOutcome::Reply(refusal),
+        }
+    }
+
+    fn run_transaction(
+        &mut self,
+        sender: RequestSender<'_>,
+        watched: &[(ShardKeyName, i64)],
+        commands: &[ShardCommand],
+        draft: &mut AnswerDraft,
+    ) -> RequestEnd {
+        let has_changed = |(name, version): &(ShardKeyName, i64)| {
+            self.request().has_changed(name.clone(), *version)
+        };
+        if watched.iter().any(has_changed) {
+            draft.reply(RespVersion::Two, RespReply::NullArray);
+            return RequestEnd::Replies;
+        }
+        draft.reply(RespVersion::Two, RespReply::OK);
+        for command in commands {
+            match self.run_command(sender, command, false) {
+                AtomicOutcome::Reply(reply)
+                | AtomicOutcome::Waits {
+                    on_timeout: reply, ..
+                } => draft.reply(version_of(command), reply),
+                AtomicOutcome::Undone(error) => return RequestEnd::Undone(error),
+            }
+            if self.request().notes.stop.get().is_some() {
+                break;
+            }
+        }
+        RequestEnd::Replies
+    }
+
+    /// Later pops return first, so that the elements regain their order. No limit stops that.
+    pub(crate) fn settle(&mut self, caller: u64, mut pops: Vec<(u64, bool)>) {
+        pops.sort_unstable();
+        let mut request = self.request();
+        for (pop, is_confirmed) in pops.into_iter().rev() {
+            request.settle(caller, pop, is_confirmed);
+        }
+        request.notes.stop.set(None);
+    }
+
+    fn park(&mut self, mut waiter: ShardWaiter, now: Duration, waited: Duration) {
+        let left = waiter.deadline.map(|time| time.saturating_sub(waited));
+        waiter.deadline = left.and_then(|left| now.checked_add(left));
+        let AnswerAddress { link, batch, .. } = waiter.address;
+        if waiter.reads_stream() {
+            let words = waiter.command.words.clone();
+            self.turns.open.tell(link, FromLeader::Parked(batch, words));
+        }
+        self.lines.add(waiter);
+    }
+
+    /// Serves the lines of the keys that have changed, in the entry of that change.
+    pub(crate) fn serve_waiters(&mut self) {
+        if self.lines.is_empty() {
+            return self.request().changed.clear();
+        }
+        loop {
+            let changed = take(&mut self.request().changed);
+            if changed.is_empty() {
+                return;
+            }
+            for name in changed {
+                self.serve_line(&name);
+            }
+        }
+    }
+
+    fn serve_line(&mut self, name: &ShardKeyName) {
+        let (mut ticket, mut exhausted_groups) = (0, Vec::new());
+        while let Some((next, waiter)) = self.lines.behind(name, ticket) {
+            ticket = next;
+            let key = self.request().state.data.load(name.clone());
+            if key.head.value.is_none() && !waiter.reads_stream() {
+                return;
+            }
+            let group = waiter.group().cloned();
+            if group
+                .as_ref()
+                .is_some_and(|it| exhausted_groups.contains(it))
+            {
+                continue;
+            }
+            let (to, grants) = (waiter.address, waiter.grants.clone());
+            let request = ShardRequest::Command(waiter.command.clone());
+            let mut draft = AnswerDraft::default();
+            let sender = RequestSender {
+                address: to,
+                grants: grants.as_ref(),
+                woken_by: Some(&name.key),
+            };
+            if self.run_request(sender, &request, &mut draft).is_none() {
+                self.lines.remove(to);
+                self.answer(to, draft);
+            } else {
+                exhausted_groups.extend(group);
+            }
+        }
+    }
+
+    pub(crate) fn time_out_waiters(&mut self, now: Duration) {
+        while let Some(waiter) = self.lines.remove_overdue(now) {
+            let mut draft = AnswerDraft::default();
+            draft.push(waiter.on_timeout);
+            self.answer(waiter.address, draft);
+        }
+    }
+
+    pub(crate) fn cancel(&mut self, to: AnswerAddress) {
+        if self.lines.remove(to).is_some() {
+            self.tell(to, BatchAnswer::unrun());
+        }
+    }
+
+    /// The answer goes into the entry of the batch's effects, so a retry finds both or neither.
+    fn answer(&mut self, to: AnswerAddress, draft: AnswerDraft) {
+        let answer = BatchAnswer {
+            replies: Some(draft.replies),
+            pops: draft.pops,
+        };
+        if draft.has_acted {
+            let replies = (answer.replies.as_ref()).filter(|_| draft.bytes <= STORED_BYTES);
+            let stored = encoded(&(to.batch.number, (replies, &answer.pops)));
+            let mut request = self.request();
+            (request.state).emit(ShardEffect::Answered(to.caller, to.batch.slot, stored));
+            request.state.keep_request();
+        }
+        self.turns.open.bytes += draft.bytes;
+        self.tell(to, answer);
+    }
+
+    fn stored_answer(&self, to: AnswerAddress) -> Option<BatchAnswer> {
+        let rows = &mut self.request().state.data.rows;
+        let row = rows.get(&row_name(&[ANSWER], &[to.caller, to.batch.slot], &[]))?;
+        let (number, answer): (u64, _) =
+            rmp_serde::from_slice(&row).unwrap_or_else(|_| rows.source.unreadable("an answer"));
+        (number == to.batch.number).then_some(answer)
+    }
+
+    fn tell(&mut self, to: AnswerAddress, answer: BatchAnswer) {
+        (self.turns.open).tell(to.link, FromLeader::Answer(to.batch, answer));
+    }
+}

@@ -1,0 +1,37 @@
+//! A shard runs the requests of Redis clients one after another, and replicates their effects through a log. This crate
+//! has its data and its rules. It has no actors, clock, sockets or files.
+//!
+//! A replica is a [`ShardMachine`]. Each worker of a node reaches the leader's through a [`ShardCaller`].
+
+mod caller;
+mod checkpoint;
+mod collection;
+mod data;
+mod effect;
+#[cfg(test)]
+mod fixture;
+mod head;
+mod key;
+mod keyspace;
+mod leader;
+mod machine;
+mod names;
+mod page;
+mod protocol;
+mod request;
+mod rows;
+mod state;
+#[cfg(test)]
+mod tests;
+mod tree;
+mod turns;
+mod waiters;
+
+pub use caller::{BatchOutcome, LEADER_PATIENCE, ShardCaller};
+pub use checkpoint::{ShardCheckpoint, saved_place, sweep_step};
+pub use effect::ShardKeyName;
+pub use machine::{CALLER_SILENCE, ShardMachine};
+pub use protocol::{BatchAnswer, BatchName, ShardBatch, ShardCommand, ShardRequest};
+pub use request::{ShardMemory, ShardMessage, ShardSurroundings};
+pub use rows::{RowChanges, RowSource};
+pub use turns::ShardAction;

@@ -1,0 +1,291 @@
+//! One replica of a shard, without I/O. It takes committed entries and the messages of callers, and returns actions.
+
+use std::cell::{RefCell, RefMut};
+use std::collections::{BTreeMap, VecDeque};
+use std::mem::take;
+use std::rc::Rc;
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use crate::checkpoint::ShardCheckpoint;
+use crate::data::DATABASES;
+use crate::effect::{EntryName, ShardEffect};
+use crate::keyspace::ShardKeys;
+use crate::leader::ShardLeader;
+use crate::names::{CALLER, HELD, end_of, number_at, row_name};
+use crate::protocol::{FromLeader, ToLeader};
+use crate::request::{RequestNotes, RunningRequest, ShardMemory, ShardSurroundings};
+use crate::rows::RowSource;
+use crate::state::{EntryOutcome, ShardState};
+use crate::turns::ShardAction;
+use crate::waiters::AnswerAddress;
+
+/// A caller without a link ends after this time, which each leader counts anew.
+pub const CALLER_SILENCE: Duration = Duration::from_secs(15);
+
+/// How often a leader times out waiters, deletes expired keys and ends callers.
+const UPKEEP_TIME: Duration = Duration::from_millis(50);
+
+/// After running batches for this long, a leader lets its node deliver what has been committed meanwhile.
+const STEP_TIME: Duration = Duration::from_millis(5);
+
+pub struct ShardMachine {
+    keys: Rc<ShardKeys>,
+    /// Each open link, with its caller once that has been welcomed.
+    links: BTreeMap<u64, Option<u64>>,
+    inbox: VecDeque<(u64, ToLeader)>,
+    run: Option<LeaderRun>,
+    /// The number of this process's latest turn.
+    last_turn: u64,
+    random: fastrand::Rng,
+    actions: Vec<ShardAction>,
+}
+
+/// What only a leader has.
+struct LeaderRun {
+    leader: ShardLeader,
+    callers: BTreeMap<u64, CallerPresence>,
+    next_upkeep: Duration,
+    /// For each database, the row up to which expired keys were deleted.
+    expired: [Bytes; DATABASES],
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum CallerPresence {
+    Linked(u64),
+    SilentSince(Duration),
+}
+
+impl ShardMachine {
+    /// Its first entry is the one after the [place of the rows](crate::saved_place).
+    pub fn open(
+        rows: Box<dyn RowSource>,
+        around: Box<dyn ShardSurroundings>,
+        memory: ShardMemory,
+        seed: u64,
+    ) -> Self {
+        let request = RunningRequest {
+            state: ShardState::open(rows, memory.cache),
+            around,
+            memory,
+            rules: None,
+            caller: 0,
+            notes: RequestNotes::default(),
+            changed: Vec::new(),
+        };
+        Self {
+            keys: Rc::new(ShardKeys(RefCell::new(request))),
+            links: BTreeMap::new(),
+            inbox: VecDeque::new(),
+            run: None,
+            last_turn: 0,
+            random: fastrand::Rng::with_seed(seed),
+            actions: Vec::new(),
+        }
+    }
+
+    fn request(&self) -> RefMut<'_, RunningRequest> {
+        self.keys.0.borrow_mut()
+    }
+
+    fn elapsed(&self) -> Duration {
+        self.request().around.elapsed()
+    }
+
+    /// Takes the next entry of the log.
+    pub fn commit(&mut self, entry: &[u8]) {
+        let outcome = self.request().state.commit(entry);
+        match (outcome, &mut self.run) {
+            (EntryOutcome::Own(name), Some(run)) => {
+                (run.leader.turns).release(name.number, true, &mut self.actions);
+            }
+            // What this leader has run is gone, and so are the answers that rest on it.
+            (EntryOutcome::Applied, Some(run)) => {
+                let term = run.leader.turns.latest.term;
+                self.lead(term);
+            }
+            (EntryOutcome::Skipped, _) | (_, None) => {}
+        }
+    }
+
+    /// A majority has answered the action [`ShardAction::Confirm`].
+    pub fn confirm(&mut self, term: u64, round: u64) {
+        if let Some(run) = &mut self.run
+            && run.leader.turns.latest.term == term
+        {
+            run.leader.turns.release(round, false, &mut self.actions);
+        }
+    }
+
+    /// Begins a run. All earlier entries have been committed here.
+    pub fn lead(&mut self, term: u64) {
+        if self.run.is_some() {
+            self.follow();
+        }
+        let latest = EntryName {
+            term,
+            number: self.last_turn,
+        };
+        let (now, end) = (self.elapsed(), end_of(&[CALLER]));
+        let open = self.request().state.data.rows.scan_all(&[CALLER], &end);
+        let silent = |(row, _): (Bytes, _)| (number_at(&row, 1), CallerPresence::SilentSince(now));
+        self.run = Some(LeaderRun {
+            leader: ShardLeader::new(self.keys.clone(), latest, self.random.u64(..)),
+            callers: open.into_iter().map(silent).collect(),
+            next_upkeep: now,
+            expired: Default::default(),
+        });
+    }
+
+    /// Ends the run, and takes back all that is not committed. The callers then send their batches again.
+    pub fn follow(&mut self) {
+        if let Some(run) = self.run.take() {
+            self.last_turn = run.leader.turns.latest.number;
+        }
+        self.request().state.drop_uncommitted();
+        self.inbox.clear();
+        let links = take(&mut self.links).into_keys();
+        (self.actions).extend(links.map(|link| ShardAction::Close { link }));
+    }
+
+    pub fn open_link(&mut self, link: u64) {
+        self.links.insert(link, None);
+    }
+
+    pub fn receive(&mut self, link: u64, message: &[u8]) {
+        match rmp_serde::from_slice::<Vec<ToLeader>>(message) {
+            Ok(all) if self.links.contains_key(&link) => {
+                self.inbox.extend(all.into_iter().map(|one| (link, one)));
+            }
+            Ok(_) | Err(_) => self.close_link(link),
+        }
+    }
+
+    /// Drops what the link has sent and has not run yet, and its waiters.
+    pub fn close_link(&mut self, link: u64) {
+        let Some(caller) = self.links.remove(&link) else {
+            return;
+        };
+        self.inbox.retain(|(from, _)| *from != link);
+        self.actions.push(ShardAction::Close { link });
+        let now = self.elapsed();
+        if let (Some(caller), Some(run)) = (caller, &mut self.run) {
+            run.leader.lines.remove_link(link);
+            run.callers.insert(caller, CallerPresence::SilentSince(now));
+        }
+    }
+
+    /// Runs what is due. Returns how soon it must be called again, even if nothing arrives.
+    pub fn advance(&mut self) -> Option<Duration> {
+        self.run.as_ref()?;
+        let began = self.elapsed();
+        let ring = self.request().around.ring();
+        self.request().rules = ring.filter(|ring| !ring.membership.expiry.is_empty());
+        let mut now = began;
+        while now < began + STEP_TIME && self.has_room() {
+            if self.run.as_ref()?.next_upkeep <= now {
+                self.upkeep(now);
+            }
+            let Some((link, message)) = self.inbox.pop_front() else {
+                break;
+            };
+            self.take_message(link, message);
+            now = self.elapsed();
+        }
+        let turns = &mut self.run.as_mut()?.leader.turns;
+        let state = &mut self.keys.0.borrow_mut().state;
+        if turns.closes_at(state).is_some_and(|at| at <= now) {
+            self.actions.push(turns.close(state, now));
+        }
+        let closing = turns.closes_at(state);
+        let work = (!turns.is_full(state)).then_some(match self.inbox.front() {
+            Some(_) => now,
+            None => self.run.as_ref()?.next_upkeep,
+        });
+        (closing.into_iter().chain(work).min()).map(|at| at.saturating_sub(now))
+    }
+
+    fn has_room(&self) -> bool {
+        let state = &self.request().state;
+        (self.run.as_ref()).is_some_and(|run| !run.leader.turns.is_full(state))
+    }
+
+    fn take_message(&mut self, link: u64, message: ToLeader) {
+        let caller = self.links.get(&link).copied().flatten();
+        let address = |caller, batch| AnswerAddress {
+            link,
+            caller,
+            batch,
+        };
+        match (message, caller, &mut self.run) {
+            (ToLeader::Hello(known), None, _) => self.welcome(link, known),
+            (ToLeader::Batch(name, attempt, batch), Some(caller), Some(run)) => {
+                run.leader.run_batch(address(caller, name), attempt, &batch);
+            }
+            (ToLeader::Cancel(name), Some(caller), Some(run)) => {
+                run.leader.cancel(address(caller, name));
+            }
+            _ => self.close_link(link),
+        }
+    }
+
+    fn welcome(&mut self, link: u64, known: Option<u64>) {
+        let presence = known.and_then(|id| self.run.as_ref()?.callers.get(&id).copied());
+        if let Some(CallerPresence::Linked(earlier)) = presence {
+            self.close_link(earlier);
+        }
+        let caller = presence.and(known).unwrap_or_else(|| {
+            let state = &mut self.request().state;
+            let caller = state.emit(ShardEffect::OpenCaller);
+            state.keep_request();
+            caller
+        });
+        self.links.insert(link, Some(caller));
+        if let Some(run) = &mut self.run {
+            run.callers.insert(caller, CallerPresence::Linked(link));
+            (run.leader.turns.open).tell(link, FromLeader::Welcome(caller));
+        }
+    }
+
+    fn upkeep(&mut self, now: Duration) {
+        let Some(run) = &mut self.run else { return };
+        run.leader.time_out_waiters(now);
+        let has_ended = |_: &u64, presence: &mut CallerPresence| matches!(*presence, CallerPresence::SilentSince(at) if at + CALLER_SILENCE <= now);
+        for (caller, _) in run.callers.extract_if(.., has_ended) {
+            let start = row_name(&[HELD], &[caller], &[]);
+            let held = (self.keys.0.borrow().state.data.rows).scan_all(&start, &end_of(&start));
+            let pops = held.iter().map(|(row, _)| (number_at(row, 9), false));
+            run.leader.settle(caller, pops.collect());
+            (self.keys.0.borrow_mut().state).emit(ShardEffect::EndCaller(caller));
+        }
+        let (mut request, mut has_more) = (self.keys.0.borrow_mut(), false);
+        for (database, from) in (0..).zip(&mut run.expired) {
+            has_more |= request.delete_expired(database, from);
+        }
+        request.notes = RequestNotes::default();
+        request.state.keep_request();
+        drop(request);
+        run.leader.serve_waiters();
+        run.next_upkeep = now + if has_more { STEP_TIME } else { UPKEEP_TIME };
+    }
+
+    pub fn take_actions(&mut self) -> Vec<ShardAction> {
+        take(&mut self.actions)
+    }
+
+    /// The memory of the committed rows that no checkpoint has taken yet.
+    pub fn unsaved_bytes(&self) -> usize {
+        self.request().state.data.rows.committed_bytes()
+    }
+
+    /// Takes all that is committed, which is the log up to `place`. `None` while the previous one is being written.
+    pub fn begin_checkpoint(&mut self, place: Bytes) -> Option<ShardCheckpoint> {
+        self.request().state.begin_checkpoint(place)
+    }
+
+    /// The disk has synced the checkpoint.
+    pub fn end_checkpoint(&mut self) {
+        self.request().state.data.rows.end_saving();
+    }
+}

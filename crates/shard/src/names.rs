@@ -1,0 +1,56 @@
+//! The names of rows. The first byte of a name is its kind, and all numbers are big-endian.
+//!
+//! | kind | rest of the name | content |
+//! |---|---|---|
+//! | `k` | database, generation, key | the key's [head](crate::head) |
+//! | `t` | database, generation, tree, page | a [page](crate::page) below the root of a large value |
+//! | `P` | database, generation, position, key | nothing. It orders the keys for `SCAN` |
+//! | `X` | database, generation, expiry, key | nothing. It orders the keys that expire |
+//! | `C` | caller | nothing. The caller is open |
+//! | `a` | caller, slot | the answer to the slot's latest batch that wrote |
+//! | `H` | caller, pop | elements that return to their list unless the caller confirms them |
+//! | `G` | the beginning of other names | the name up to which those rows, which nothing uses, were removed |
+//! | `m` | nothing | the totals, and the place of the checkpoint in the log |
+//!
+//! Only the kinds in upper case can be listed before a checkpoint has them.
+
+use bytes::Bytes;
+
+pub(crate) const HEAD: u8 = b'k';
+pub(crate) const PAGE: u8 = b't';
+pub(crate) const POSITION: u8 = b'P';
+pub(crate) const EXPIRY: u8 = b'X';
+pub(crate) const CALLER: u8 = b'C';
+pub(crate) const ANSWER: u8 = b'a';
+pub(crate) const HELD: u8 = b'H';
+pub(crate) const GARBAGE: u8 = b'G';
+pub(crate) const TOTALS: &[u8] = b"m";
+
+pub(crate) fn is_ordered(name: &[u8]) -> bool {
+    name.first().is_some_and(u8::is_ascii_uppercase)
+}
+
+/// A name made of its beginning, some numbers, and its end.
+pub(crate) fn row_name(start: &[u8], numbers: &[u64], end: &[u8]) -> Bytes {
+    let mut name = Vec::with_capacity(start.len() + 8 * numbers.len() + end.len());
+    name.extend_from_slice(start);
+    name.extend(numbers.iter().flat_map(|number| number.to_be_bytes()));
+    name.extend_from_slice(end);
+    name.into()
+}
+
+/// The number at this offset, or 0 if the bytes end before it.
+pub(crate) fn number_at(bytes: &[u8], offset: usize) -> u64 {
+    let digits = bytes.get(offset..).and_then(<[u8]>::first_chunk);
+    digits.map_or(0, |digits| u64::from_be_bytes(*digits))
+}
+
+/// The lowest name above all names with this beginning, whose first byte is a kind.
+pub(crate) fn end_of(start: &[u8]) -> Bytes {
+    let mut end = start.to_vec();
+    while end.pop_if(|last| *last == u8::MAX).is_some() {}
+    if let Some(last) = end.last_mut() {
+        *last += 1;
+    }
+    end.into()
+}

@@ -1,0 +1,120 @@
+//! What a caller and the leader send each other. A caller is one worker of one process.
+//!
+//! A link begins with [`ToLeader::Hello`], and carries batches only after the leader's [`FromLeader::Welcome`]. The
+//! leader then ignores the caller's earlier links, so an attempt that is late can never run after its retry.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use quorate_core::dynamo::command::KeyCommand;
+use quorate_system::security::tokens::Caller;
+use serde::{Deserialize, Serialize};
+
+use crate::effect::ShardKeyName;
+
+/// A message of a caller is a list of these.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) enum ToLeader {
+    /// With the caller's id, once it has one.
+    #[serde(rename = "h")]
+    Hello(Option<u64>),
+    #[serde(rename = "b")]
+    Batch(BatchName, BatchAttempt, Arc<ShardBatch>),
+    /// Ends the wait of a blocking command. Its answer has no reply, unless it was served before.
+    #[serde(rename = "c")]
+    Cancel(BatchName),
+}
+
+/// A message of the leader is a list of these.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) enum FromLeader {
+    /// The caller's id. It is a new one if the log has ended the caller.
+    #[serde(rename = "w")]
+    Welcome(u64),
+    #[serde(rename = "a")]
+    Answer(BatchName, BatchAnswer),
+    /// A blocking command waits. A further attempt must send these words, which name the ids that `$` stood for.
+    #[serde(rename = "p")]
+    Parked(BatchName, Vec<Bytes>),
+}
+
+/// A slot of a caller has one batch at a time. So the shard needs to store only one answer for each slot.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct BatchName {
+    pub(crate) slot: u64,
+    /// No two batches of a caller have the same number.
+    pub(crate) number: u64,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum BatchAttempt {
+    #[serde(rename = "f")]
+    First,
+    /// An earlier attempt may have run. A blocking command has already waited for so many milliseconds.
+    #[serde(rename = "a")]
+    Again(u64),
+    /// The same, but the batch must not run any more.
+    #[serde(rename = "c")]
+    Cancelled,
+}
+
+/// Requests of one connection, which run in their order. A blocking command is a batch of its own.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub struct ShardBatch {
+    /// What the client may do, if the node has tokens.
+    pub grants: Option<Arc<Caller>>,
+    pub requests: Vec<ShardRequest>,
+}
+
+/// Each takes effect at one moment, and has one reply.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub enum ShardRequest {
+    #[serde(rename = "c")]
+    Command(ShardCommand),
+    /// The watched keys with their versions, and the commands. If its reply is `OK`, those of the commands follow.
+    #[serde(rename = "t")]
+    Transaction(Vec<(ShardKeyName, i64)>, Vec<ShardCommand>),
+    /// Its reply is a `Returned` as MessagePack. The caller has checked the grant.
+    #[serde(rename = "k")]
+    OnKey(ShardKeyName, Box<KeyCommand>),
+    /// Ends pops, each with whether its client has the elements. Its reply is empty.
+    #[serde(rename = "s")]
+    Settle(Vec<(u64, bool)>),
+}
+
+/// A command as its client has sent it. A script has its source in the place of its hash.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct ShardCommand {
+    pub database: u8,
+    pub is_resp3: bool,
+    pub words: Vec<Bytes>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BatchAnswer {
+    /// The encoded replies of the first requests. The others have not run, and may be sent in another batch. `None` if
+    /// the outcome is unknown.
+    pub replies: Option<Vec<Bytes>>,
+    /// The pops that the shard holds until they are settled, each after the place of its reply.
+    pub pops: Vec<(usize, u64)>,
+}
+
+impl ShardBatch {
+    /// A batch of one [`ShardRequest::Settle`].
+    pub fn settling(pops: Vec<(u64, bool)>) -> Self {
+        Self {
+            grants: None,
+            requests: vec![ShardRequest::Settle(pops)],
+        }
+    }
+}
+
+impl BatchAnswer {
+    /// No request has run.
+    pub(crate) fn unrun() -> Self {
+        Self {
+            replies: Some(Vec::new()),
+            pops: Vec::new(),
+        }
+    }
+}

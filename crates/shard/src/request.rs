@@ -1,0 +1,166 @@
+//! One request while the leader runs it: its time, its limits, and what it leaves beside its effects.
+
+use std::cell::{Cell, OnceCell};
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use quorate_core::dynamo::ring::Ring;
+
+use crate::data::LoadedKey;
+use crate::effect::{KeyEffect, ShardKeyName};
+use crate::state::ShardState;
+
+/// What a shard needs to know of its node.
+pub trait ShardSurroundings {
+    /// The cluster's time in milliseconds since 1970, if other nodes confirm it.
+    fn now(&self) -> Option<u64>;
+
+    /// The answer to `TIME` in a script that began at this time of the cluster.
+    fn script_micros(&self, now: u64) -> u64;
+
+    /// The time since some earlier moment, which never goes back.
+    fn elapsed(&self) -> Duration;
+
+    fn ring(&self) -> Option<Arc<Ring>>;
+
+    /// Whether the disks have no space for more data.
+    fn is_full(&self) -> bool;
+
+    /// The number of subscribers that a message would reach.
+    fn receivers(&self, message: &ShardMessage) -> usize;
+}
+
+/// A message that a script or a transaction has published.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ShardMessage {
+    pub is_sharded: bool,
+    pub channel: Bytes,
+    pub text: Bytes,
+}
+
+/// The memory of a shard, in bytes.
+#[derive(Debug, Clone, Copy)]
+pub struct ShardMemory {
+    /// For the rows that the disk has too.
+    pub cache: usize,
+    /// For the effects of one request, and for the values of a script. A command may read twice as much.
+    pub request: usize,
+}
+
+/// Why a request has no effect.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum RequestStop {
+    TimeUnknown,
+    LongString,
+    ManyEffects,
+    ManyEntries,
+    DisksFull,
+}
+
+#[derive(Default)]
+pub(crate) struct RequestNotes {
+    /// The clock is read once, and only if a command needs it.
+    now: OnceCell<Option<u64>>,
+    pub(crate) stop: Cell<Option<RequestStop>>,
+    pub(crate) adds_data: bool,
+    pub(crate) removes_data: bool,
+    /// The pop that its caller holds.
+    pub(crate) pop: Option<u64>,
+    pub(crate) messages: Vec<ShardMessage>,
+    /// The databases that it has flushed.
+    pub(crate) flushed: Vec<u8>,
+}
+
+/// The leader's data, with the request that runs on it.
+pub(crate) struct RunningRequest {
+    pub(crate) state: ShardState,
+    pub(crate) around: Box<dyn ShardSurroundings>,
+    pub(crate) memory: ShardMemory,
+    /// The ring, if it has expiry rules.
+    pub(crate) rules: Option<Arc<Ring>>,
+    pub(crate) caller: u64,
+    pub(crate) notes: RequestNotes,
+    /// The keys that have changed since the waiting clients were last served.
+    pub(crate) changed: Vec<ShardKeyName>,
+}
+
+impl RequestStop {
+    pub(crate) fn error(self, memory: ShardMemory) -> String {
+        let megabytes = memory.request >> 20;
+        match self {
+            Self::TimeUnknown => "TRYAGAIN this command needs the cluster's time, and too few other nodes confirm the clock of the shard's leader; nothing was applied".to_owned(),
+            Self::LongString => "UNSUPPORTED a string has at most 64 MiB; nothing was applied".to_owned(),
+            Self::ManyEffects => format!("UNSUPPORTED a request may change at most {megabytes} MiB, and nothing was applied; change less at once, or raise --memory"),
+            Self::ManyEntries => format!("UNSUPPORTED a command may read at most {} MiB of a key, and nothing was applied; read it in parts, or raise --memory", 2 * megabytes),
+            Self::DisksFull => "OOM the disks of too many replicas are full".to_owned(),
+        }
+    }
+}
+
+impl RunningRequest {
+    pub(crate) fn known_time(&self) -> Option<u64> {
+        *self.notes.now.get_or_init(|| self.around.now())
+    }
+
+    /// The cluster's time. If that is unknown, the request has no effect.
+    pub(crate) fn time(&self) -> u64 {
+        self.known_time().unwrap_or_else(|| {
+            self.stop(RequestStop::TimeUnknown);
+            0
+        })
+    }
+
+    pub(crate) fn stop(&self, why: RequestStop) {
+        self.notes.stop.update(|earlier| earlier.or(Some(why)));
+    }
+
+    /// Loads a key, and deletes it if it has expired. So no later leader shows it again, whatever its clock says.
+    pub(crate) fn open(&mut self, name: ShardKeyName) -> LoadedKey {
+        let mut key = self.state.data.load(name);
+        if key.head.expires.is_some_and(|expiry| expiry <= self.time()) {
+            self.change(&mut key, KeyEffect::Delete);
+        }
+        key
+    }
+
+    pub(crate) fn change(&mut self, key: &mut LoadedKey, effect: KeyEffect) {
+        self.state.emit_on(key, effect);
+        if self.changed.last() != Some(&key.name) {
+            self.changed.push(key.name.clone());
+        }
+        if self.state.request_bytes() > self.memory.request {
+            self.stop(RequestStop::ManyEffects);
+        }
+    }
+
+    /// The expiry that the ring's rules make of a wanted one.
+    pub(crate) fn ruled(&self, name: &ShardKeyName, wanted: Option<u64>) -> Option<u64> {
+        let Some(ring) = &self.rules else {
+            return wanted;
+        };
+        let ruled = ring.expiry_of(&name.record(), self.known_time().unwrap_or(0), wanted);
+        if ruled != wanted && self.known_time().is_none() {
+            self.stop(RequestStop::TimeUnknown);
+        }
+        ruled
+    }
+
+    /// Keeps the request, or takes it back if it was stopped or `is_undone`. With full disks, a request may add data
+    /// only if it also removes some, as a worker does that takes a job.
+    pub(crate) fn end(&mut self, is_undone: bool) -> RequestNotes {
+        if self.notes.adds_data && !self.notes.removes_data && self.around.is_full() {
+            self.stop(RequestStop::DisksFull);
+        }
+        let notes = std::mem::take(&mut self.notes);
+        if !is_undone && notes.stop.get().is_none() {
+            self.state.keep_request();
+            return notes;
+        }
+        self.state.drop_request();
+        RequestNotes {
+            stop: notes.stop,
+            ..RequestNotes::default()
+        }
+    }
+}

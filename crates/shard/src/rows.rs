@@ -1,0 +1,237 @@
+//! The rows of a shard, as layers of changes over its latest checkpoint.
+//!
+//! From the top: the running request, the open entry, the proposed entries, the committed changes, the changes that a
+//! checkpoint is writing, a cache, and the disk. A leader takes back what it has run by dropping layers.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::mem::take;
+use std::ops::Bound::{Excluded, Included};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use foldhash::HashMap;
+
+use crate::names::is_ordered;
+
+/// About the memory of a row beside its name and its content.
+const ROW_BYTES: usize = 144;
+
+/// An emptied layer keeps room for so many rows.
+const KEPT_ROWS: usize = 256;
+
+/// Rows to set or to remove.
+pub type RowChanges = Vec<(Bytes, Option<Bytes>)>;
+
+/// The rows of the latest checkpoint. A read that fails ends the node.
+pub trait RowSource {
+    fn get(&self, name: &[u8]) -> Option<Bytes>;
+
+    /// The first `limit` rows from `from` on and below `to`.
+    fn scan(&self, from: &[u8], to: &[u8], limit: usize) -> Vec<(Bytes, Bytes)>;
+
+    /// Ends the node, since this stored or committed item cannot be decoded.
+    fn unreadable(&self, what: &str) -> !;
+}
+
+/// Rows that were set or removed.
+#[derive(Default)]
+pub(crate) struct RowLayer {
+    points: HashMap<Bytes, Option<Bytes>>,
+    ordered: BTreeMap<Bytes, Option<Bytes>>,
+    bytes: usize,
+}
+
+/// Some rows of a range in their order, which may be none, and the name from which the range goes on.
+pub(crate) struct RowPage {
+    pub(crate) rows: Vec<(Bytes, Bytes)>,
+    pub(crate) next: Option<Bytes>,
+}
+
+pub(crate) struct LayeredRows {
+    request: RowLayer,
+    open: RowLayer,
+    proposed: VecDeque<RowLayer>,
+    committed: RowLayer,
+    saving: Option<Arc<RowLayer>>,
+    /// The rows that were used lately, and those that were used before them.
+    cached: [RowLayer; 2],
+    cache_bytes: usize,
+    pub(crate) source: Box<dyn RowSource>,
+}
+
+impl RowLayer {
+    fn get(&self, name: &[u8]) -> Option<&Option<Bytes>> {
+        if is_ordered(name) {
+            self.ordered.get(name)
+        } else {
+            self.points.get(name)
+        }
+    }
+
+    fn put(&mut self, name: Bytes, content: Option<Bytes>) {
+        let length = |content: &Option<Bytes>| content.as_ref().map_or(0, Bytes::len);
+        let overhead = ROW_BYTES + name.len();
+        self.bytes += overhead + length(&content);
+        let old = if is_ordered(&name) {
+            self.ordered.insert(name, content)
+        } else {
+            self.points.insert(name, content)
+        };
+        self.bytes -= old.map_or(0, |old| overhead + length(&old));
+    }
+
+    /// Moves its rows into the layer below it.
+    fn move_into(&mut self, below: &mut Self) {
+        if self.bytes == 0 {
+            return;
+        }
+        for (name, content) in self.points.drain().chain(take(&mut self.ordered)) {
+            below.put(name, content);
+        }
+        self.points.shrink_to(KEPT_ROWS);
+        self.bytes = 0;
+    }
+
+    pub(crate) fn changes(&self) -> RowChanges {
+        let all = self.points.iter().chain(&self.ordered);
+        all.map(|(name, content)| (name.clone(), content.clone()))
+            .collect()
+    }
+}
+
+impl LayeredRows {
+    pub(crate) fn new(source: Box<dyn RowSource>, cache_bytes: usize) -> Self {
+        Self {
+            request: RowLayer::default(),
+            open: RowLayer::default(),
+            proposed: VecDeque::new(),
+            committed: RowLayer::default(),
+            saving: None,
+            cached: Default::default(),
+            cache_bytes,
+            source,
+        }
+    }
+
+    /// The layers above the cache, from the top.
+    fn layers(&self) -> impl DoubleEndedIterator<Item = &RowLayer> {
+        let running = [&self.request, &self.open].into_iter();
+        let uncommitted = running.chain(self.proposed.iter().rev());
+        (uncommitted.chain([&self.committed])).chain(self.saving.as_deref())
+    }
+
+    pub(crate) fn get(&mut self, name: &[u8]) -> Option<Bytes> {
+        let [recent, older] = &self.cached;
+        let mut layers = self.layers().chain([recent]);
+        if let Some(found) = layers.find_map(|layer| layer.get(name)) {
+            return found.clone();
+        }
+        drop(layers);
+        // A row from the disk may share its memory with a whole block.
+        let from_disk = || self.source.get(name).map(|it| Bytes::copy_from_slice(&it));
+        let found = older.get(name).cloned().unwrap_or_else(from_disk);
+        if !is_ordered(name) {
+            self.cache(Bytes::copy_from_slice(name), found.clone());
+        }
+        found
+    }
+
+    fn cache(&mut self, name: Bytes, content: Option<Bytes>) {
+        let [recent, older] = &mut self.cached;
+        recent.put(name, content);
+        if recent.bytes > self.cache_bytes / 2 {
+            *older = take(recent);
+        }
+    }
+
+    pub(crate) fn put(&mut self, name: Bytes, content: Option<Bytes>) {
+        self.request.put(name, content);
+    }
+
+    /// Lists rows of an ordered kind. It looks at up to `limit` rows of each layer.
+    pub(crate) fn scan(&self, from: &[u8], to: &[u8], limit: usize) -> RowPage {
+        let stored = self.source.scan(from, to, limit).into_iter();
+        let stored = stored.map(|(name, content)| (name, Some(content)));
+        let changed = self.layers().rev().map(|layer| {
+            let range = (Included(from), Excluded(to.max(from)));
+            let rows = layer.ordered.range::<[u8], _>(range).take(limit);
+            RowChanges::from_iter(rows.map(|(name, content)| (name.clone(), content.clone())))
+        });
+        let mut merged = BTreeMap::new();
+        let mut next: Option<Bytes> = None;
+        for rows in [stored.collect()].into_iter().chain(changed) {
+            if let Some((last, _)) = rows.last().filter(|_| rows.len() == limit) {
+                let beyond = Bytes::from([&last[..], &[0]].concat());
+                next = next.into_iter().chain([beyond]).min();
+            }
+            merged.extend(rows);
+        }
+        let is_complete = |name: &Bytes| next.as_ref().is_none_or(|next| name < next);
+        let rows = merged.into_iter().take_while(|(name, _)| is_complete(name));
+        let rows = rows.filter_map(|(name, content)| Some((name, content?)));
+        RowPage {
+            rows: rows.collect(),
+            next,
+        }
+    }
+
+    /// All rows of an ordered kind in a range.
+    pub(crate) fn scan_all(&self, from: &[u8], to: &[u8]) -> Vec<(Bytes, Bytes)> {
+        self.scan(from, to, usize::MAX).rows
+    }
+
+    pub(crate) fn request_bytes(&self) -> usize {
+        self.request.bytes
+    }
+
+    /// The memory of the committed changes that no checkpoint has taken yet.
+    pub(crate) fn committed_bytes(&self) -> usize {
+        self.committed.bytes
+    }
+
+    pub(crate) fn keep_request(&mut self) {
+        self.request.move_into(&mut self.open);
+    }
+
+    pub(crate) fn drop_request(&mut self) {
+        self.request = RowLayer::default();
+    }
+
+    /// Commits the changes of the running request, with no uncommitted layer below it.
+    pub(crate) fn commit_request(&mut self) {
+        self.request.move_into(&mut self.committed);
+    }
+
+    pub(crate) fn propose(&mut self) {
+        self.proposed.push_back(take(&mut self.open));
+    }
+
+    pub(crate) fn commit_proposed(&mut self) {
+        if let Some(mut oldest) = self.proposed.pop_front() {
+            oldest.move_into(&mut self.committed);
+        }
+    }
+
+    pub(crate) fn drop_uncommitted(&mut self) {
+        self.drop_request();
+        self.open = RowLayer::default();
+        self.proposed.clear();
+    }
+
+    /// Hands the committed changes to a checkpoint. `None` while the previous one is being written.
+    pub(crate) fn begin_saving(&mut self) -> Option<Arc<RowLayer>> {
+        if self.saving.is_some() {
+            return None;
+        }
+        self.saving = Some(Arc::new(take(&mut self.committed)));
+        self.saving.clone()
+    }
+
+    /// The disk has the rows of the checkpoint, which replace their older versions in the cache.
+    pub(crate) fn end_saving(&mut self) {
+        let saved = self.saving.take();
+        for (name, content) in saved.iter().flat_map(|layer| &layer.points) {
+            self.cache(name.clone(), content.clone());
+        }
+    }
+}

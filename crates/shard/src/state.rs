@@ -1,0 +1,152 @@
+//! The data of a replica as a sequence of entries. A leader's data runs ahead of the log, and can be taken back.
+
+use std::collections::VecDeque;
+
+use bytes::Bytes;
+use serde::Deserialize;
+
+use crate::checkpoint::{SavedTotals, ShardCheckpoint};
+use crate::data::{LoadedKey, ShardData, ShardTotals};
+use crate::effect::{EntryHeader, EntryName, KeyEffect, ShardEffect, append_encoded};
+use crate::rows::{LayeredRows, RowSource};
+
+/// The buffer of the open entry keeps this capacity.
+const KEPT_BYTES: usize = 1 << 20;
+
+/// What a committed entry has done to the data.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum EntryOutcome {
+    /// It is the oldest entry that this replica has proposed.
+    Own(EntryName),
+    /// Its effects were applied, and all that was not committed is gone.
+    Applied,
+    /// It does not follow the last entry, and has changed nothing.
+    Skipped,
+}
+
+pub(crate) struct ShardState {
+    pub(crate) data: ShardData,
+    /// The totals after the last committed entry, after each proposed one, and before the running request.
+    committed: ShardTotals,
+    proposed: VecDeque<ShardTotals>,
+    kept: ShardTotals,
+    /// The effects of the open entry. Those of the running request begin at `kept_bytes`.
+    effects: Vec<u8>,
+    kept_bytes: usize,
+}
+
+impl ShardState {
+    pub(crate) fn open(source: Box<dyn RowSource>, cache_bytes: usize) -> Self {
+        let totals = SavedTotals::read(&*source).map_or_default(|it| it.totals);
+        Self {
+            data: ShardData::new(LayeredRows::new(source, cache_bytes), totals),
+            committed: totals,
+            proposed: VecDeque::new(),
+            kept: totals,
+            effects: Vec::new(),
+            kept_bytes: 0,
+        }
+    }
+
+    /// Adds an effect to the running request. Returns the count of writes, which names what it has made.
+    pub(crate) fn emit(&mut self, effect: ShardEffect) -> u64 {
+        append_encoded(&mut self.effects, &effect);
+        self.data.apply(effect);
+        self.data.totals.writes
+    }
+
+    pub(crate) fn emit_on(&mut self, key: &mut LoadedKey, effect: KeyEffect) {
+        let effect = ShardEffect::OnKey(key.name.clone(), effect);
+        append_encoded(&mut self.effects, &effect);
+        if let ShardEffect::OnKey(_, effect) = effect {
+            self.data.change(key, effect);
+        }
+    }
+
+    /// The size of the running request: that of its effects, or half that of its rows.
+    pub(crate) fn request_bytes(&self) -> usize {
+        (self.effects.len() - self.kept_bytes).max(self.data.rows.request_bytes() / 2)
+    }
+
+    pub(crate) fn open_bytes(&self) -> usize {
+        self.effects.len()
+    }
+
+    pub(crate) fn keep_request(&mut self) {
+        if self.kept_bytes < self.effects.len() {
+            self.data.rows.keep_request();
+            self.kept = self.data.totals;
+            self.kept_bytes = self.effects.len();
+        }
+    }
+
+    pub(crate) fn drop_request(&mut self) {
+        self.data.rows.drop_request();
+        self.data.totals = self.kept;
+        self.effects.truncate(self.kept_bytes);
+    }
+
+    /// Closes the open entry, and returns it for the log.
+    pub(crate) fn propose(&mut self, name: EntryName) -> Bytes {
+        self.keep_request();
+        let header = EntryHeader {
+            name,
+            after: std::mem::replace(&mut self.data.totals.last_entry, name),
+            writes: self.data.totals.writes,
+        };
+        let mut entry = Vec::with_capacity(64 + self.effects.len());
+        append_encoded(&mut entry, &header);
+        entry.append(&mut self.effects);
+        self.effects.shrink_to(KEPT_BYTES);
+        self.kept_bytes = 0;
+        self.kept = self.data.totals;
+        self.proposed.push_back(self.kept);
+        self.data.rows.propose();
+        entry.into()
+    }
+
+    pub(crate) fn drop_uncommitted(&mut self) {
+        self.data.rows.drop_uncommitted();
+        self.proposed.clear();
+        self.kept = self.committed;
+        self.kept_bytes = 0;
+        self.drop_request();
+    }
+
+    pub(crate) fn commit(&mut self, entry: &[u8]) -> EntryOutcome {
+        let mut reader = rmp_serde::Deserializer::from_read_ref(entry);
+        let header = EntryHeader::deserialize(&mut reader).unwrap_or_else(|_| self.unreadable());
+        if header.after != self.committed.last_entry {
+            return EntryOutcome::Skipped;
+        }
+        if let Some(totals) = (self.proposed).pop_front_if(|it| it.last_entry == header.name) {
+            self.committed = totals;
+            self.data.rows.commit_proposed();
+            return EntryOutcome::Own(header.name);
+        }
+        self.drop_uncommitted();
+        while self.data.totals.writes < header.writes {
+            let effect = ShardEffect::deserialize(&mut reader);
+            self.data
+                .apply(effect.unwrap_or_else(|_| self.unreadable()));
+        }
+        self.data.totals.last_entry = header.name;
+        self.data.rows.commit_request();
+        self.committed = self.data.totals;
+        self.kept = self.committed;
+        EntryOutcome::Applied
+    }
+
+    fn unreadable(&self) -> ! {
+        self.data.rows.source.unreadable("an entry of the log")
+    }
+
+    /// Takes all that is committed, which is the log up to `place`. `None` while the previous one is being written.
+    pub(crate) fn begin_checkpoint(&mut self, place: Bytes) -> Option<ShardCheckpoint> {
+        let totals = self.committed;
+        Some(ShardCheckpoint {
+            rows: self.data.rows.begin_saving()?,
+            saved: SavedTotals { totals, place },
+        })
+    }
+}

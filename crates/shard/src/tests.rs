@@ -1,0 +1,6 @@
+//! The rules of a shard, each on three replicas whose log the test controls.
+
+mod keys;
+mod order;
+mod queues;
+mod replicas;

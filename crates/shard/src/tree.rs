@@ -1,0 +1,321 @@
+//! A counted B+tree, which holds the entries of one value. Ranks, ranges and removals cost what they touch.
+//!
+//! The root is a part of the key's head, so a small value is one row. A pair of a branch has the first key below it,
+//! and a link: the id of the child, and the number of entries below that. Pages are removed when they are empty, and
+//! never merged.
+
+use std::ops::Range;
+
+use bytes::Bytes;
+
+use crate::names::{number_at, row_name};
+use crate::page::{PagePair, TreePage};
+use crate::rows::LayeredRows;
+
+/// About the memory that an entry takes on its way into a reply, beside its own bytes.
+pub(crate) const READ_ENTRY_BYTES: usize = 96;
+
+/// A key with its new value, or with none to remove it.
+pub(crate) type TreeChange = (Bytes, Option<Bytes>);
+
+pub(crate) struct CountedTree<'a> {
+    pub(crate) rows: &'a mut LayeredRows,
+    /// The latest id of a page.
+    pub(crate) ids: &'a mut u64,
+    /// What the names of its pages begin with.
+    pub(crate) start: [u8; 18],
+    pub(crate) root: TreePage,
+    /// The memory that ranges may still take. At 0 a range has left entries out.
+    pub(crate) room: usize,
+}
+
+/// A stored page, as its parent will name it.
+struct LinkedPage {
+    page: TreePage,
+    link: [u8; 16],
+}
+
+/// The children that take the place of some children of a branch, by their places.
+type Replacements = Vec<(usize, Vec<LinkedPage>)>;
+
+fn count_in(link: &[u8]) -> usize {
+    usize::try_from(number_at(link, 8)).unwrap_or(0)
+}
+
+/// The number of entries below the first pairs of a page.
+fn entries_before(page: &TreePage, place: usize) -> usize {
+    if page.height() == 0 {
+        return place;
+    }
+    page.pairs().take(place).map(|it| count_in(it.1)).sum()
+}
+
+pub(crate) fn entries_below(page: &TreePage) -> usize {
+    entries_before(page, page.count())
+}
+
+/// The children of a branch that have some of these places. Each has its own place, its link, and its part of them.
+fn children_within(
+    page: &TreePage,
+    places: Range<usize>,
+) -> impl Iterator<Item = (usize, &[u8], Range<usize>)> {
+    let links = page.pairs().enumerate();
+    let parts = links.scan(0, move |start, (at, (_, link))| {
+        let within = |place: usize| place.saturating_sub(*start).min(count_in(link));
+        let part = (*start < places.end).then(|| within(places.start)..within(places.end))?;
+        *start += count_in(link);
+        Some((at, link, part))
+    });
+    parts.filter(|(_, _, part)| !part.is_empty())
+}
+
+fn rebuilt(page: &TreePage, replacements: &Replacements) -> Vec<TreePage> {
+    let mut replacements = replacements.iter().peekable();
+    let mut pairs = Vec::with_capacity(page.count() + 1);
+    for (at, pair) in page.pairs().enumerate() {
+        match replacements.next_if(|(place, _)| *place == at) {
+            Some((_, children)) => pairs.extend(children.iter().map(LinkedPage::pair)),
+            None => pairs.push(pair),
+        }
+    }
+    TreePage::split(page.height(), &pairs)
+}
+
+fn merged(leaf: &TreePage, changes: &[TreeChange]) -> Vec<TreePage> {
+    let mut pairs = Vec::with_capacity(leaf.count() + changes.len());
+    let (mut old, mut passed) = (leaf.pairs().peekable(), 0);
+    for (key, value) in changes {
+        let before = leaf.count_while(&|other| other < key);
+        pairs.extend(old.by_ref().take(before - passed));
+        passed = before + usize::from(old.next_if(|it| it.0 == key).is_some());
+        pairs.extend(value.as_deref().map(|value| (&key[..], value)));
+    }
+    pairs.extend(old);
+    TreePage::split(0, &pairs)
+}
+
+impl LinkedPage {
+    fn pair(&self) -> PagePair<'_> {
+        (self.page.pair(0).0, &self.link)
+    }
+}
+
+impl CountedTree<'_> {
+    fn name_of(&self, link: &[u8]) -> Bytes {
+        row_name(&self.start, &[number_at(link, 0)], &[])
+    }
+
+    fn child(&mut self, link: &[u8]) -> TreePage {
+        let bytes = self.rows.get(&self.name_of(link));
+        TreePage::of(bytes.unwrap_or_else(|| self.rows.source.unreadable("a page of a value")))
+    }
+
+    pub(crate) fn get(&mut self, key: &[u8]) -> Option<Bytes> {
+        let mut page = self.root.clone();
+        loop {
+            let at = page.count_while(&|other| other <= key).checked_sub(1)?;
+            let (found, value) = page.pair(at);
+            if page.height() == 0 {
+                return (found == key).then(|| page.bytes().slice_ref(value));
+            }
+            page = self.child(value);
+        }
+    }
+
+    /// The number of keys before the first one for which `is_before` does not hold.
+    pub(crate) fn count_while(&mut self, is_before: &dyn Fn(&[u8]) -> bool) -> usize {
+        let (mut page, mut count) = (self.root.clone(), 0);
+        loop {
+            let passed = page.count_while(is_before);
+            let Some(at) = passed.checked_sub(1).filter(|_| page.height() > 0) else {
+                return count + passed;
+            };
+            count += entries_before(&page, at);
+            page = self.child(page.pair(at).1);
+        }
+    }
+
+    /// The keys and values at these places, as far as the tree has them.
+    pub(crate) fn entries(&mut self, places: Range<usize>) -> Vec<(Bytes, Bytes)> {
+        let mut found = Vec::new();
+        if !places.is_empty() {
+            self.collect(&self.root.clone(), places, &mut found);
+        }
+        found
+    }
+
+    fn collect(&mut self, page: &TreePage, places: Range<usize>, found: &mut Vec<(Bytes, Bytes)>) {
+        if page.height() == 0 {
+            let pairs = (places.start..places.end.min(page.count())).map(|at| page.pair(at));
+            let shared = |part| page.bytes().slice_ref(part);
+            for (key, value) in pairs {
+                self.room = (self.room).saturating_sub(READ_ENTRY_BYTES + key.len() + value.len());
+                found.push((shared(key), shared(value)));
+            }
+            return;
+        }
+        for (_, link, part) in children_within(page, places) {
+            if self.room > 0 {
+                let child = self.child(link);
+                self.collect(&child, part, found);
+            }
+        }
+    }
+
+    /// Applies changes that are sorted by key. No key may come twice. Each page is rewritten at most once.
+    pub(crate) fn edit(&mut self, changes: &[TreeChange]) {
+        let pages = self.edited(&self.root.clone(), changes);
+        self.replace_root(pages);
+    }
+
+    fn edited(&mut self, page: &TreePage, mut changes: &[TreeChange]) -> Vec<TreePage> {
+        if page.height() == 0 {
+            return merged(page, changes);
+        }
+        let mut replacements = Vec::new();
+        while let Some((first, _)) = changes.first() {
+            let at = page.count_while(&|key| key <= first).saturating_sub(1);
+            let is_last = at + 1 == page.count();
+            let count = changes.partition_point(|(key, _)| is_last || key < page.pair(at + 1).0);
+            let link = page.pair(at).1;
+            let child = self.child(link);
+            let pages = self.edited(&child, changes.split_off(..count).unwrap_or_default());
+            replacements.push((at, self.store(pages, Some(link))));
+        }
+        rebuilt(page, &replacements)
+    }
+
+    /// Removes the entries at these places. It reads no leaf that loses all its entries.
+    pub(crate) fn remove(&mut self, places: Range<usize>) {
+        let pages = self.without(&self.root.clone(), places);
+        self.replace_root(pages);
+    }
+
+    fn without(&mut self, page: &TreePage, places: Range<usize>) -> Vec<TreePage> {
+        if page.height() == 0 {
+            let kept = page
+                .pairs()
+                .enumerate()
+                .filter(|it| !places.contains(&it.0));
+            return TreePage::split(0, &Vec::from_iter(kept.map(|(_, pair)| pair)));
+        }
+        let mut replacements = Vec::new();
+        for (at, link, part) in children_within(page, places) {
+            let pages = if page.height() == 1 && part.len() == count_in(link) {
+                Vec::new()
+            } else {
+                let child = self.child(link);
+                self.without(&child, part)
+            };
+            replacements.push((at, self.store(pages, Some(link))));
+        }
+        rebuilt(page, &replacements)
+    }
+
+    /// Stores pages in the place of the one with the link `old`. The first takes its id.
+    fn store(&mut self, pages: Vec<TreePage>, mut old: Option<&[u8]>) -> Vec<LinkedPage> {
+        let mut linked = Vec::with_capacity(pages.len());
+        for page in pages {
+            let id = old
+                .take()
+                .map(|link| number_at(link, 0))
+                .unwrap_or_else(|| {
+                    *self.ids += 1;
+                    *self.ids
+                });
+            let link = (u128::from(id) << 64 | entries_below(&page) as u128).to_be_bytes();
+            let name = self.name_of(&link);
+            self.rows.put(name, Some(page.bytes().clone()));
+            linked.push(LinkedPage { page, link });
+        }
+        if let Some(emptied) = old {
+            self.rows.put(self.name_of(emptied), None);
+        }
+        linked
+    }
+
+    fn replace_root(&mut self, mut pages: Vec<TreePage>) {
+        while let [first, _, ..] = &pages[..] {
+            let height = first.height() + 1;
+            let children = self.store(pages, None);
+            pages = TreePage::split(
+                height,
+                &Vec::from_iter(children.iter().map(LinkedPage::pair)),
+            );
+        }
+        let mut root = pages.pop().unwrap_or_default();
+        while root.height() > 0 && root.count() == 1 {
+            let link = root.pair(0).1;
+            let only = self.child(link);
+            self.rows.put(self.name_of(link), None);
+            root = only;
+        }
+        self.root = root;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use super::*;
+    use crate::fixture::MemoryRows;
+
+    fn random_changes(random: &mut fastrand::Rng) -> BTreeMap<Bytes, Option<Bytes>> {
+        let most = *random.choice(&[1, 3, 200]).unwrap();
+        let change = |_| {
+            let padding = if random.usize(..50) == 0 { 600 } else { 0 };
+            let key = format!("{:03}{}", random.usize(..700), "k".repeat(padding));
+            let length = *random.choice(&[0, 5, 5, 5, 40, 900]).unwrap();
+            let value = (random.usize(..3) > 0).then(|| vec![random.u8(..); length].into());
+            (key.into(), value)
+        };
+        (0..most).map(change).collect()
+    }
+
+    #[test]
+    fn a_tree_answers_as_a_sorted_map_and_leaves_no_page_when_it_is_emptied() {
+        for seed in 0..40 {
+            let mut random = fastrand::Rng::with_seed(seed);
+            let mut rows = LayeredRows::new(Box::new(MemoryRows::default()), 1 << 20);
+            let mut tree = CountedTree {
+                rows: &mut rows,
+                ids: &mut 0,
+                start: [b't'; 18],
+                root: TreePage::default(),
+                room: usize::MAX,
+            };
+            let (mut model, mut tallest) = (BTreeMap::<Bytes, Bytes>::new(), 0);
+            for _ in 0..60 {
+                let start = random.usize(..=model.len());
+                let places = start..start + random.usize(..=(model.len() - start).min(90));
+                let within = model.clone().into_iter().take(places.end).skip(start);
+                let within: Vec<_> = within.collect();
+                assert_eq!(tree.entries(places.clone()), within, "seed {seed}");
+                if random.usize(..5) == 0 {
+                    tree.remove(places);
+                    model.retain(|key, _| within.iter().all(|it| it.0 != key));
+                }
+                let changes = Vec::from_iter(random_changes(&mut random));
+                for (key, _) in changes.iter().take(5) {
+                    assert_eq!(tree.get(key).as_ref(), model.get(key), "seed {seed}");
+                    let before = model.range::<Bytes, _>(..key).count();
+                    assert_eq!(tree.count_while(&|it| it < key), before, "seed {seed}");
+                }
+                tree.edit(&changes);
+                for (key, value) in changes {
+                    model.remove(&key);
+                    model.extend(value.map(|value| (key, value)));
+                }
+                assert_eq!(entries_below(&tree.root), model.len(), "seed {seed}");
+                tallest = tallest.max(tree.root.height());
+            }
+            assert!(tallest >= 2, "seed {seed}");
+            assert_eq!(tree.entries(0..usize::MAX), Vec::from_iter(model));
+            tree.remove(0..usize::MAX);
+            rows.commit_request();
+            let stored = rows.begin_saving().unwrap().changes();
+            assert!(stored.iter().all(|(_, page)| page.is_none()), "seed {seed}");
+        }
+    }
+}
