@@ -12,6 +12,7 @@ mod shared;
 mod signals;
 mod sites;
 mod stopping;
+mod surroundings;
 
 use std::io;
 use std::net::SocketAddr;

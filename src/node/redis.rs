@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use actix::Actor;
 use slog::info;
 use tokio::sync::Semaphore;
 
@@ -10,6 +11,7 @@ use super::shared::named;
 use super::shared::random_u64;
 use crate::actors::channels::sentinel::SentinelBoard;
 use crate::actors::requests::lock_waiter::LockWaiter;
+use crate::actors::shard::forwarder::ShardForwarder;
 use crate::config::{Config, Durability};
 use crate::http::admin_api::AdminApi;
 use crate::listeners::Listeners;
@@ -69,6 +71,7 @@ pub(super) fn listen(
         // It has 52 bits, so that it is exact in Lua and JavaScript.
         first_id: random_u64() >> 44 << 32,
         has_strict_order: config.redis_strict_order,
+        has_shard: worker.shared.shard.is_some(),
         isolates_multi: !config.redis_multi_per_key,
         appendfsync: match config.durability {
             Durability::Always => "always",
@@ -86,12 +89,19 @@ pub(super) fn listen(
     // A few pipelines would fill the node. The other half stays free for the REST API.
     let turns = Arc::new(Semaphore::new(admin.limits.in_flight.div_ceil(2)));
     let in_flight = admin.node.in_flight.clone();
+    let open_pops = server.pops.open_pops();
     listener::listen(listeners, server, move || {
         let router = worker.shared.router("coordinator");
         let (peers, store) = (worker.shared.peers(), worker.shared.store.clone());
         let reader = worker.reader(&router);
         let node = worker.open(router).with_turns(turns.clone());
         let node = node.with_sample_of(in_flight.clone());
-        (node.with_lock_waiter(LockWaiter { peers, store }), reader)
+        let forwarder =
+            |shard| ShardForwarder::new(shard, peers.clone(), open_pops.clone()).start();
+        listener::RedisWorker {
+            shard: worker.shared.shard.clone().map(forwarder),
+            node: node.with_lock_waiter(LockWaiter { peers, store }),
+            reader,
+        }
     });
 }

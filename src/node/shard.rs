@@ -2,22 +2,36 @@
 
 use std::sync::Arc;
 
-use actix::{Actor, Context, Handler, Recipient};
+use actix::Recipient;
 use futures_util::FutureExt;
+use quorate_shard::{ShardMachine, ShardMemory, saved_place};
 use slog::crit;
+use tokio::sync::mpsc;
 
 use super::shared::{Shared, named, random_u64};
+use super::surroundings::{NodeSurroundings, publish_all};
 use super::{EXIT_FATAL, Machine, NodeError};
+use crate::actors::shard::executor::{ExecutorOutlets, ShardExecutor};
 use crate::actors::shard::handle::{ExecutorEnds, META_SHARD, ShardHandle, ShardParts};
 use crate::actors::shard::links::Dial;
-use crate::actors::shard::messages::{CallerEvent, ShardEvent, ToReplica};
+use crate::actors::shard::messages::ToReplica;
+use crate::actors::shard::saver::{ShardSaver, StoredRows};
+use crate::clock::monotonic;
 use crate::config::Config;
 use crate::platform;
-use crate::storage::{Engine, EngineError, ShardRows};
+use crate::storage::Engine;
 use crate::threads::ActorThread;
 
-/// The latest entries of the log take this part of the node's memory.
+/// The parts of the node's memory for the latest entries of the log, for cached rows, for the rows that wait for a
+/// checkpoint, and for one request.
 const RECENT_SHARE: u64 = 64;
+const CACHE_SHARE: u64 = 8;
+const UNSAVED_SHARE: u64 = 16;
+const REQUEST_SHARE: u64 = 8;
+
+/// A start replays the unsaved rows, and the effects of a request must fit into one entry of the log.
+const MOST_UNSAVED_BYTES: usize = 64 << 20;
+const MOST_REQUEST_BYTES: usize = 66 << 20;
 
 /// Returns `None` unless the settings ask for a shard.
 pub(super) fn start(
@@ -36,7 +50,7 @@ pub(super) fn start(
         saved: engine.meta(META_SHARD)?,
         store: shared.store.clone().recipient(),
         fresh_id: random_u64(),
-        recent_bytes: usize::try_from(config.memory.total / RECENT_SHARE).unwrap_or(usize::MAX),
+        recent_bytes: share_of(config, RECENT_SHARE),
         view: shared.view.clone(),
         dial: dial(shared.clone()),
         replica_thread: ActorThread::spawn(),
@@ -47,7 +61,13 @@ pub(super) fn start(
         }),
         logger: named(&shared.log, "shard"),
     };
-    let handle = ShardHandle::start(parts, |replica| start_executor(disk.rows, replica))?;
+    let stored = StoredRows {
+        rows: disk.rows,
+        on_fatal: parts.on_fatal.clone(),
+    };
+    let handle = ShardHandle::start(parts, |replica| {
+        start_executor(stored, replica, config, shared)
+    })?;
     Ok(Some(handle))
 }
 
@@ -59,34 +79,44 @@ fn dial(shared: Shared) -> Dial {
     })
 }
 
-#[expect(clippy::unnecessary_wraps, reason = "an executor reads its checkpoint")]
+/// Starts the executor and the writer of its checkpoints. Each has a thread, since each may be busy for seconds.
 fn start_executor(
-    _rows: Arc<dyn ShardRows>,
-    _replica: Recipient<ToReplica>,
-) -> Result<ExecutorEnds, EngineError> {
-    let executor = ActorThread::spawn().start(|| IdleExecutor);
-    Ok(ExecutorEnds {
-        checkpoint: None,
+    stored: StoredRows,
+    replica: Recipient<ToReplica>,
+    config: &Config,
+    shared: &Shared,
+) -> ExecutorEnds {
+    let memory = ShardMemory {
+        cache: share_of(config, CACHE_SHARE),
+        request: share_of(config, REQUEST_SHARE).min(MOST_REQUEST_BYTES),
+    };
+    let unsaved_bytes = share_of(config, UNSAVED_SHARE).min(MOST_UNSAVED_BYTES);
+    let around = NodeSurroundings {
+        view: shared.view.clone(),
+        boards: shared.boards.clone(),
+        channels: shared.channels.clone(),
+        started: monotonic(),
+    };
+    let (checkpoint, saver) = (saved_place(&stored), ShardSaver::new(stored.clone()));
+    let saver = ActorThread::spawn().start(|| saver);
+    let executor = ActorThread::spawn().start(move || {
+        let (messages, published) = mpsc::unbounded_channel();
+        actix::spawn(publish_all(around.channels.clone(), published));
+        let machine = ShardMachine::open(Box::new(stored), Box::new(around), memory, random_u64());
+        let outlets = ExecutorOutlets {
+            replica,
+            saver,
+            messages,
+        };
+        ShardExecutor::new(machine, outlets, unsaved_bytes)
+    });
+    ExecutorEnds {
+        checkpoint,
         events: executor.clone().recipient(),
         callers: executor.recipient(),
-    })
+    }
 }
 
-/// An executor that drops every event.
-struct IdleExecutor;
-
-impl Actor for IdleExecutor {
-    type Context = Context<Self>;
-}
-
-impl Handler<ShardEvent> for IdleExecutor {
-    type Result = ();
-
-    fn handle(&mut self, _: ShardEvent, _: &mut Context<Self>) {}
-}
-
-impl Handler<CallerEvent> for IdleExecutor {
-    type Result = ();
-
-    fn handle(&mut self, _: CallerEvent, _: &mut Context<Self>) {}
+fn share_of(config: &Config, share: u64) -> usize {
+    usize::try_from(config.memory.total / share).unwrap_or(usize::MAX)
 }

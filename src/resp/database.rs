@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
+use actix::Addr;
 use bytes::Bytes;
 use tokio::time::{Instant, sleep, timeout_at};
 
@@ -15,6 +16,7 @@ use super::server::RespServer;
 use super::workspace::Workspace;
 use crate::actors::requests::handle::NodeHandle;
 use crate::actors::requests::request::{EarlierWaits, Failure, Options, Protocol, Read, Write};
+use crate::actors::shard::forwarder::ShardForwarder;
 use crate::actors::view::off_worker::{are_many, off_worker};
 use crate::commands::arguments::{NO_MEMORY, Parsed, fixed};
 use crate::commands::encoder::RespVersion;
@@ -50,6 +52,8 @@ const STRONG_APART: RespReply = fixed(
 pub struct Database {
     /// The node's actors.
     pub node: Rc<NodeHandle>,
+    /// This worker's way to the shard, if the keys are there.
+    pub(super) shard: Option<Rc<Addr<ShardForwarder>>>,
     pub(super) server: Arc<RespServer>,
     pub(super) client: Arc<RespClient>,
     pub(super) version: RespVersion,
@@ -113,6 +117,10 @@ impl Database {
             return Box::pin(self.run_tracked(tracked, key, commands)).await;
         }
         let writes = commands.iter().any(KeyCommand::writes);
+        if let (Some(_), [command]) = (&self.shard, commands) {
+            self.check(key, if writes { Grant::Write } else { Grant::Read })?;
+            return Ok(vec![Box::pin(self.run_one_on_shard(key, command)).await?]);
+        }
         let key = self.key(key, if writes { Grant::Write } else { Grant::Read })?;
         let (commands, _open_pop) = self.admit_to_queue(&key, commands)?;
         let commands = &*commands;
@@ -352,6 +360,7 @@ mod tests {
         let database = Database {
             node: node_handle(&Stage::new(&["a"], None)).into(),
             server: RespServer::for_tests(crate::connections::Connections::at_most(1)).into(),
+            shard: None,
             client: Arc::default(),
             version: RespVersion::Two,
             number: 0,

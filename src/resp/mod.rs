@@ -13,6 +13,7 @@ mod protocol;
 mod queues;
 mod scripts;
 pub mod server;
+mod shard;
 mod space;
 mod taken;
 mod tracking;

@@ -82,6 +82,8 @@ pub struct RespServer {
     pub has_strict_order: bool,
     /// Whether a MULTI without WATCH that writes several ordinary keys is a transaction.
     pub isolates_multi: bool,
+    /// Whether the keys are on the shard.
+    pub has_shard: bool,
     /// The subscribers.
     pub channels: ChannelHub,
     /// The master for Sentinel clients, if this node serves them.
@@ -128,6 +130,7 @@ impl RespServer {
             write_quorum: 1,
             has_strict_order: false,
             isolates_multi: true,
+            has_shard: false,
             channels: ChannelHub::new(0),
             sentinel: None,
             long_scripts: Arc::new(Semaphore::new(1)),

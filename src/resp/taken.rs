@@ -53,6 +53,11 @@ impl PopBoard {
         (!self.is_stopping()).then_some(open)
     }
 
+    /// Each receiver of this sender keeps a stopping node serving.
+    pub fn open_pops(&self) -> watch::Sender<()> {
+        self.open.clone()
+    }
+
     pub(super) fn is_stopping(&self) -> bool {
         self.is_stopping.load(Relaxed)
     }

@@ -34,7 +34,7 @@ struct LinePlace<'a> {
 }
 
 /// Counts a blocked client until it is dropped.
-struct BlockedCount<'a>(&'a AtomicU64);
+pub(super) struct BlockedCount<'a>(&'a AtomicU64);
 
 impl Drop for BlockedCount<'_> {
     fn drop(&mut self) {
@@ -106,8 +106,7 @@ impl Database {
         if let Some(reply) = try_once(&command, self, None, deadline).await? {
             return Ok(reply);
         }
-        self.server.counts.blocked.fetch_add(1, Relaxed);
-        let _counted = BlockedCount(&self.server.counts.blocked);
+        let _counted = self.count_blocked();
         let places = places.into_iter().zip(&lines);
         let mut turns: FuturesUnordered<_> = places
             .map(|((key, changes), line)| {
@@ -145,6 +144,11 @@ impl Database {
         }
     }
 
+    pub(super) fn count_blocked(&self) -> BlockedCount<'_> {
+        self.server.counts.blocked.fetch_add(1, Relaxed);
+        BlockedCount(&self.server.counts.blocked)
+    }
+
     fn key_to_await(&self, name: &[u8]) -> Parsed<Key> {
         let key = self.key(name, Grant::Read)?;
         self.require_strong(&key, "commands that wait")
@@ -177,7 +181,7 @@ impl Database {
     }
 
     /// Returns when the connection is closing, or the client's token has lost a grant.
-    async fn interruption(&self) -> RespReply {
+    pub(super) async fn interruption(&self) -> RespReply {
         let revocation = async {
             let Some(tokens) = &self.server.tokens else {
                 return pending().await;

@@ -73,7 +73,7 @@ impl ShardHandle {
     /// Starts the executor with its way to the replica, and then the rest.
     pub fn start(
         parts: ShardParts,
-        executor: impl FnOnce(Recipient<ToReplica>) -> Result<ExecutorEnds, EngineError>,
+        executor: impl FnOnce(Recipient<ToReplica>) -> ExecutorEnds,
     ) -> Result<Self, EngineError> {
         let voters = parts.saved.as_deref().map(unpack).transpose();
         let voters = voters.map_err(|why| EngineError::Damaged(why.into()))?;
@@ -92,7 +92,7 @@ impl ShardHandle {
         let board = ShardBoard::new(parts.view.load().me.clone(), report);
         let (address, mailbox) = channel(0);
         let replica = Addr::new(address);
-        let executor = executor(replica.clone().recipient())?;
+        let executor = executor(replica.clone().recipient());
         let door = ExecutorDoor::new(executor.callers);
         let unstarted = ReplicaParts {
             log,

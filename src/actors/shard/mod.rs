@@ -4,7 +4,9 @@
 
 mod board;
 mod entries;
+pub mod executor;
 mod feed;
+pub mod forwarder;
 mod founding;
 pub mod handle;
 mod keeper;
@@ -14,5 +16,6 @@ mod log_writer;
 pub mod messages;
 mod network;
 mod replica;
+pub mod saver;
 #[cfg(test)]
 mod tests;

@@ -369,6 +369,11 @@ impl HealthBoard {
         store(&self.0.sync_us, time);
     }
 
+    /// Whether the disk of any member is full.
+    pub fn has_full_disk(&self) -> bool {
+        self.0.nodes.load().values().any(|node| node.is_full())
+    }
+
     /// Forgets the failures and clocks of former members. A new node may take the name of one.
     pub fn forget_others(&self, is_member: impl Fn(&NodeId) -> bool) {
         let nodes = self.0.nodes.load();

@@ -4,15 +4,17 @@ use std::io;
 use std::rc::Rc;
 use std::sync::Arc;
 
+use actix::Addr;
 use actix_service::fn_service;
 use tokio::io::AsyncWriteExt;
 
 use super::batch::CommandBatch;
 use super::execute::give_way;
-use super::pipeline::{CommandPipeline, RunBatch};
+use super::pipeline::{CommandPipeline, RunBatch, RunOnShard};
 use super::session::RespSession;
 use super::socket::RespConnection;
 use crate::actors::requests::handle::NodeHandle;
+use crate::actors::shard::forwarder::ShardForwarder;
 use crate::actors::watch::reader::WatchReader;
 use crate::clock::monotonic;
 use crate::commands::encoder::RespVersion;
@@ -26,28 +28,33 @@ use crate::security::entrance::Entrance;
 use crate::socket::Socket;
 use crate::wire::trace::TraceId;
 
+/// The actors with which one worker serves Redis clients.
+pub struct RedisWorker {
+    pub node: NodeHandle,
+    pub reader: WatchReader,
+    pub shard: Option<Addr<ShardForwarder>>,
+}
+
 /// Adds the listener. `open` is called once for each worker, on its thread.
 pub fn listen(
     listeners: &mut Listeners,
     server: Arc<RespServer>,
-    open: impl Fn() -> (NodeHandle, WatchReader) + Send + 'static,
+    open: impl Fn() -> RedisWorker + Send + 'static,
 ) {
     let stopping = listeners.stopping();
     listeners.add(server.address, move || {
-        let (node, reader) = open();
-        let node = Rc::new(node);
-        let own = database_of(&node, &server, Arc::default());
-        actix::spawn(server.clone().serve_tracking(reader, own.options()));
-        actix::spawn(own.settle_pops());
-        let run = runner(node.clone(), server.clone());
-        let (server, stopping) = (server.clone(), stopping.clone());
+        let worker = open();
+        let own = database_of(worker.node, worker.shard, &server);
+        actix::spawn(server.clone().serve_tracking(worker.reader, own.options()));
+        actix::spawn(own.clone().settle_pops());
+        let (own, stopping) = (Rc::new(own), stopping.clone());
         fn_service(move |stream: Socket| {
-            let (server, stopping) = (server.clone(), stopping.clone());
-            let (node, run) = (node.clone(), run.clone());
+            let (own, stopping) = (own.clone(), stopping.clone());
             async move {
+                let server = &own.server;
                 // The session needs the rules to decide how a MULTI runs.
                 if server.view.load().ring.is_none() {
-                    Box::pin(node.await_start()).await;
+                    Box::pin(own.node.await_start()).await;
                 }
                 let id = server.first_id + server.counts.opened();
                 // Workers note their jobs over other connections, so all stay open until the pops are settled.
@@ -55,7 +62,7 @@ pub fn listen(
                     server.connections.closing(stopping.notified()).await;
                     Box::pin(server.pops.drain()).await;
                 };
-                let reason = serve(stream, id, &server, run, closing).await;
+                let reason = serve(stream, id, &own, closing).await;
                 server.counts.closed(reason);
                 Ok::<_, io::Error>(())
             }
@@ -66,10 +73,10 @@ pub fn listen(
 async fn serve(
     mut stream: Socket,
     id: u64,
-    server: &Arc<RespServer>,
-    run: RunBatch,
+    own: &Rc<Database>,
     stopping: impl Future<Output = ()>,
 ) -> CloseReason {
+    let server = &own.server;
     let Some(permit) = server.connections.admit() else {
         if matches!(server.entrance, Entrance::Plain) {
             drop(
@@ -86,10 +93,9 @@ async fn serve(
     let Ok(stream) = Box::pin(shaken).await else {
         return CloseReason::Handshake;
     };
-    let (session, pipeline) = (
-        RespSession::new(server.clone(), client),
-        CommandPipeline::new(run),
-    );
+    let session = RespSession::new(server.clone(), client);
+    let on_shard = (own.shard.is_some()).then(|| shard_runner(own.clone(), session.client.clone()));
+    let pipeline = CommandPipeline::new(runner(own.clone())).with_shard(on_shard);
     let connection = RespConnection::new(stream, permit.activity(), session, pipeline);
     let reason = connection.serve(stopping).await;
     if server.pops.is_stopping() {
@@ -98,15 +104,17 @@ async fn serve(
     reason
 }
 
+/// A worker's own handle, from which those of its clients are made.
 fn database_of(
-    node: &Rc<NodeHandle>,
+    node: NodeHandle,
+    shard: Option<Addr<ShardForwarder>>,
     server: &Arc<RespServer>,
-    client: Arc<RespClient>,
 ) -> Database {
     Database {
-        node: node.clone(),
+        node: node.into(),
+        shard: shard.map(Rc::new),
         server: server.clone(),
-        client,
+        client: Arc::default(),
         number: 0,
         caller: None,
         version: RespVersion::Two,
@@ -120,8 +128,31 @@ fn database_of(
     }
 }
 
+fn for_client(own: &Database, client: Arc<RespClient>) -> Database {
+    Database {
+        node: own.node.clone(),
+        shard: own.shard.clone(),
+        server: own.server.clone(),
+        client,
+        caller: None,
+        collection: None,
+        scope: None,
+        seeds: None,
+        tracked: None,
+        trace: TraceId::given_or_new(None),
+        ..*own
+    }
+}
+
+fn shard_runner(own: Rc<Database>, client: Arc<RespClient>) -> RunOnShard {
+    Rc::new(move |mut works| {
+        let mut database = for_client(&own, client.clone());
+        Box::pin(async move { (database.run_on_shard(&mut works).await, works) })
+    })
+}
+
 /// Runs batches on the node, counts their commands, and notes the slow ones.
-fn runner(node: Rc<NodeHandle>, server: Arc<RespServer>) -> RunBatch {
+fn runner(own: Rc<Database>) -> RunBatch {
     Rc::new(move |batch: CommandBatch| {
         let database = Database {
             number: batch.database,
@@ -129,7 +160,7 @@ fn runner(node: Rc<NodeHandle>, server: Arc<RespServer>) -> RunBatch {
             version: batch.version,
             collection: batch.collection,
             tracked: batch.tracked,
-            ..database_of(&node, &server, batch.client)
+            ..for_client(&own, batch.client)
         };
         Box::pin(async move {
             let (began, server) = (monotonic(), &database.server);

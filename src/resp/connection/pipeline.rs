@@ -2,9 +2,10 @@
 //!
 //! Commands on different keys run at the same time, as far as [`super::order`] allows. Those on one key
 //! run in order, and those that have waited for the same key run as one batch. Any other command runs
-//! alone. Answers leave in the order of their commands.
+//! alone. Commands on the shard keep their order in a lane of their own. Answers leave in the order of their commands.
 
 mod running;
+mod shard_lane;
 #[cfg(test)]
 mod tests;
 
@@ -21,12 +22,15 @@ use fnv::FnvHashMap;
 use futures_util::future::LocalBoxFuture;
 
 use self::running::{NumberedWork, RunningWork};
+pub(super) use self::shard_lane::RunOnShard;
+use self::shard_lane::ShardLane;
 use super::batch::CommandBatch;
 use super::order::OrderKinds;
 use crate::commands::encoder::{RespVersion, encoded_bytes};
 use crate::commands::reply::{HeldElements, RespReply};
 use crate::limits::{REDIS_BUFFER_BYTES, REDIS_KEYS_AT_ONCE, REDIS_PIPELINE};
 use crate::resp::protocol::output::RespOutput;
+use crate::resp::shard::ShardWork;
 
 /// An idle connection keeps room for this many commands.
 const KEPT_COMMANDS: usize = 64;
@@ -39,6 +43,7 @@ pub(super) enum CommandWork {
     Nothing,
     OnKey(Bytes, CommandBatch),
     Alone(Vec<CommandBatch>),
+    OnShard(ShardWork),
 }
 
 /// The answer to a command, or how it is made from the results of its work.
@@ -77,6 +82,8 @@ enum Exclusive {
 /// Schedules the unanswered commands of one connection, and returns their answers in the order of the commands.
 pub(super) struct CommandPipeline {
     run: RunBatch,
+    run_on_shard: Option<RunOnShard>,
+    shard: ShardLane,
     unanswered: VecDeque<Unanswered>,
     /// The number of the first unanswered command.
     first: usize,
@@ -102,6 +109,8 @@ impl CommandPipeline {
     pub(super) fn new(run: RunBatch) -> Self {
         Self {
             run,
+            run_on_shard: None,
+            shard: ShardLane::default(),
             unanswered: VecDeque::new(),
             first: 0,
             bytes: 0,
@@ -114,6 +123,18 @@ impl CommandPipeline {
             is_deserted: false,
             has_hung_up: false,
         }
+    }
+
+    pub(super) fn with_shard(self, run_on_shard: Option<RunOnShard>) -> Self {
+        Self {
+            run_on_shard,
+            ..self
+        }
+    }
+
+    /// Whether a command on the shard may be blocked.
+    pub(super) fn may_wait(&self) -> bool {
+        self.shard.may_wait()
     }
 
     /// Whether another command may be pushed.
@@ -142,7 +163,7 @@ impl CommandPipeline {
     }
 
     pub(super) fn is_running(&self) -> bool {
-        !self.running.is_empty()
+        !self.running.is_empty() || self.shard.is_running()
     }
 
     /// Accepts the next command, and starts its work unless that has to wait.
@@ -162,6 +183,7 @@ impl CommandPipeline {
             CommandWork::Alone(all) => {
                 (all.iter().map(CommandBatch::bytes).sum(), OrderKinds::NONE)
             }
+            CommandWork::OnShard(work) => (work.bytes(), OrderKinds::NONE),
         };
         if self.keys.is_empty() {
             self.kinds = OrderKinds::NONE;
@@ -191,6 +213,7 @@ impl CommandPipeline {
                 self.exclusive = Some(Exclusive::Waiting(number, batches));
                 self.start_exclusive();
             }
+            CommandWork::OnShard(work) => self.shard.push(number, work),
         }
     }
 
@@ -199,7 +222,7 @@ impl CommandPipeline {
         for key in take(&mut self.paused) {
             self.start_waiting(key);
         }
-        let mut has_ended = false;
+        let mut has_ended = self.poll_shard(cx);
         while let Some(finished) = self.running.next_finished(cx) {
             has_ended = true;
             let mut results = finished.results.into_iter();
@@ -213,6 +236,24 @@ impl CommandPipeline {
             self.start_exclusive();
         }
         has_ended
+    }
+
+    /// When the pipeline is full, only the command whose answer leaves next may start a batch.
+    fn poll_shard(&mut self, cx: &mut Context<'_>) -> bool {
+        if let (Some(next), Some(run)) = (self.shard.next_to_start(), &self.run_on_shard)
+            && (self.bytes < REDIS_BUFFER_BYTES || next == self.first)
+        {
+            self.shard.start(run);
+        }
+        let Some((numbers, results)) = self.shard.poll(cx) else {
+            return false;
+        };
+        let mut results = results.into_iter();
+        for number in numbers {
+            self.answer(number, &mut results);
+        }
+        self.start_exclusive();
+        true
     }
 
     /// Encodes the answers that are next in order, until `out` is full. Returns whether there were
@@ -295,6 +336,7 @@ impl CommandPipeline {
 
     fn start_exclusive(&mut self) {
         if self.keys.is_empty()
+            && self.shard.is_empty()
             && let Some(Exclusive::Waiting(number, batches)) = self.exclusive.take()
         {
             self.exclusive = Some(Exclusive::Running);

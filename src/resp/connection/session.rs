@@ -31,6 +31,7 @@ use crate::resp::client::RespClient;
 use crate::resp::collection::ReplyCollection;
 use crate::resp::commands::channels::check_topic;
 use crate::resp::server::RespServer;
+use crate::resp::shard::{RoutedCommand, ShardWork};
 
 /// The state that a Redis connection keeps between commands, such as its caller, its database and its open transaction.
 pub(super) struct RespSession {
@@ -169,6 +170,19 @@ impl RespSession {
             Some(_) if command.name == "exec" => self.exec(command, &args),
             _ if matches!(command.run, CommandRun::Connection) => {
                 known(self.answer(command, &args))
+            }
+            _ if self.server.has_shard && !matches!(command.run, CommandRun::Node(_)) => {
+                let work = ShardWork {
+                    caller: self.caller().cloned(),
+                    watched: None,
+                    commands: vec![RoutedCommand::new(
+                        command,
+                        self.database,
+                        self.version,
+                        args,
+                    )],
+                };
+                (CommandWork::OnShard(work), PlannedReply::Result)
             }
             _ => {
                 let key = command.only_key(&args).cloned();

@@ -31,7 +31,8 @@ use super::transaction_meter::TransactionMeter;
 use crate::commands::reply::RespReply;
 use crate::connections::Activity;
 use crate::limits::{
-    REDIS_BUFFER_BYTES, REDIS_FULL_TIMEOUT, REDIS_LINE_BYTES, REDIS_TIMEOUT, UNCOUNTED_BYTES,
+    REDIS_BUFFER_BYTES, REDIS_COMMAND_BYTES, REDIS_FULL_TIMEOUT, REDIS_LINE_BYTES, REDIS_TIMEOUT,
+    UNCOUNTED_BYTES,
 };
 use crate::metrics::redis::CloseReason;
 use crate::resp::protocol::output::RespOutput;
@@ -180,7 +181,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> RespConnection<S> {
         // The close of a client that waits or pops shows only in a read, also if the node is closing the connection.
         let is_watched = (self.has_popped || self.session.may_wait())
             && self.pipeline.is_running()
-            && self.input.len() < READ_BYTES;
+            && self.input.len() < READ_BYTES
+            || self.pipeline.may_wait() && self.input.len() < REDIS_COMMAND_BYTES;
         let may_read = match self.closing {
             None => is_watched || self.needs_input && self.has_room(),
             Some(reason) => {
@@ -266,7 +268,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> RespConnection<S> {
             } else {
                 CloseReason::NoQuorum
             });
-        } else if self.closing.is_some() && self.session.may_wait() {
+        } else if self.closing.is_some() && (self.session.may_wait() || self.pipeline.may_wait()) {
             self.session.client.closing.notify_one();
         }
         hangs_up

@@ -8,3 +8,4 @@ mod import;
 mod lua_libraries;
 mod mixed;
 mod moving;
+mod shard;

@@ -261,11 +261,11 @@ impl ShardGroup {
         let mut replica = None;
         let handle = ShardHandle::start(parts, |address| {
             replica = Some(address);
-            Ok(ExecutorEnds {
+            ExecutorEnds {
                 checkpoint,
                 events: executor.clone().recipient(),
                 callers: executor.clone().recipient(),
-            })
+            }
         });
         let handle = handle.unwrap();
         let listener = (self.started, handle.clone());

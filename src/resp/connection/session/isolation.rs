@@ -21,6 +21,8 @@ pub(super) enum MultiIsolation {
     /// It needs no transaction.
     PerKey,
     Transaction,
+    /// It is one request on the shard.
+    OnShard,
     /// It should be a transaction, but [changes its connection](CHANGES_CONNECTION). It runs key by key.
     FallsBack,
     /// The same with a strong key. It does not run.
@@ -50,7 +52,9 @@ fn named_keys(commands: &[SentCommand], mut selected: u8) -> impl Iterator<Item 
 
 impl RespSession {
     pub(super) fn isolation_of(&self, commands: &[SentCommand]) -> MultiIsolation {
-        if self.server.view.load().ring.is_none() && commands.iter().any(is_on_data) {
+        if self.server.has_shard {
+            return MultiIsolation::OnShard;
+        } else if self.server.view.load().ring.is_none() && commands.iter().any(is_on_data) {
             return MultiIsolation::Undecided;
         }
         let records = named_keys(commands, self.database)

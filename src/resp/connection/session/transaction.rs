@@ -8,7 +8,7 @@ use bytes::Bytes;
 use super::RespSession;
 use super::isolation::{CHANGES_CONNECTION, MultiIsolation};
 use crate::commands::arguments::{Parsed, database_number, fixed};
-use crate::commands::encoder::encoded_bytes;
+use crate::commands::encoder::{RespVersion, encoded_bytes};
 use crate::commands::failures::failure_reply;
 use crate::commands::grants::{authorize, prefix_of, record_of};
 use crate::commands::reply::{RespReply, UNSUPPORTED};
@@ -20,6 +20,7 @@ use crate::resp::client::{WatchedKeys, only_watched};
 use crate::resp::connection::batch::CommandBatch;
 use crate::resp::connection::pipeline::{CommandWork, PlannedReply};
 use crate::resp::queues::needs_strong_key;
+use crate::resp::shard::{RoutedCommand, ShardWork};
 use crate::resp::transaction::{ON_STRONG_KEYS, not_atomic};
 use crate::security::tokens::Caller;
 
@@ -145,7 +146,7 @@ impl RespSession {
     /// Refuses a command on a stream outside a strong prefix when it is queued. If only the EXEC failed, phpredis 6
     /// would raise no error, and phpredis 5 would hang.
     pub(super) fn check_stream(&self, command: &RespCommand, args: &[Bytes]) -> Parsed<()> {
-        if !command.name.starts_with('x') {
+        if !command.name.starts_with('x') || self.server.has_shard {
             return Ok(());
         }
         let view = self.server.view.load();
@@ -188,12 +189,63 @@ impl RespSession {
         };
         let refusal = match (watched, self.isolation_of(&queued.commands)) {
             (Err(why), _) => why,
+            (Ok(watched), MultiIsolation::OnShard) => {
+                return self.shard_work(exec, queued, watched);
+            }
             (_, MultiIsolation::Refused) => not_atomic(ON_STRONG_KEYS, CHANGES_CONNECTION),
             (_, MultiIsolation::Undecided) => failure_reply(&Failure::NotServing),
             (Ok(watched), isolation) => return self.work_of(exec, queued, watched, isolation),
         };
         let reply = PlannedReply::Known(self.refuse(args, refusal));
         (CommandWork::Nothing, reply)
+    }
+
+    /// Answers a queued command that needs no key, and adds the size of its answer to `answered`.
+    fn answer_queued(
+        &mut self,
+        command: &RespCommand,
+        args: &[Bytes],
+        answered: &mut usize,
+    ) -> (Option<RespReply>, RespVersion) {
+        // The answer will be refused for its size, so descriptions are no longer made.
+        let is_skipped = *answered > REDIS_BUFFER_BYTES && command.has(CommandFlag::Describes);
+        let reply = if is_skipped {
+            RespReply::Null
+        } else {
+            self.answer(command, args)
+        };
+        *answered += encoded_bytes(&reply);
+        (Some(reply), self.version)
+    }
+
+    /// The commands on keys are one request, in any databases. They have the grants of the login before the transaction.
+    fn shard_work(
+        &mut self,
+        exec: &'static RespCommand,
+        queued: QueuedCommands,
+        watched: WatchedKeys,
+    ) -> (CommandWork, PlannedReply) {
+        self.server.counts.answered(exec.place, false);
+        let mut work = ShardWork {
+            caller: self.caller().cloned(),
+            watched: Some(watched),
+            commands: Vec::new(),
+        };
+        let (mut replies, mut answered) = (Vec::new(), 0);
+        for (command, args) in queued.commands {
+            if matches!(command.run, CommandRun::Connection) {
+                replies.push(self.answer_queued(command, &args, &mut answered));
+            } else {
+                replies.push((None, self.version));
+                (work.commands).push(RoutedCommand::new(
+                    command,
+                    self.database,
+                    self.version,
+                    args,
+                ));
+            }
+        }
+        (CommandWork::OnShard(work), PlannedReply::Watched(replies))
     }
 
     /// Answers the queued commands that need no key, and returns the others as work. A transaction on
@@ -210,16 +262,7 @@ impl RespSession {
         let mut batches: Vec<CommandBatch> = Vec::new();
         for (command, args) in queued.commands {
             if matches!(command.run, CommandRun::Connection) {
-                // The answer will be refused for its size, so descriptions are no longer made.
-                let is_skipped =
-                    answered > REDIS_BUFFER_BYTES && command.has(CommandFlag::Describes);
-                let reply = if is_skipped {
-                    RespReply::Null
-                } else {
-                    self.answer(command, &args)
-                };
-                answered += encoded_bytes(&reply);
-                replies.push((Some(reply), self.version));
+                replies.push(self.answer_queued(command, &args, &mut answered));
                 continue;
             }
             replies.push((None, self.version));

@@ -341,3 +341,12 @@ fn random_commands_get_the_answers_of_redis() {
         assert_eq!(exercised, table, "the commands that succeeded, and all");
     }
 }
+
+#[test]
+#[ignore = "make test, busy"]
+fn random_commands_get_the_answers_of_redis_from_the_shard() {
+    let (redis, (_cluster, nodes)) = (RedisServer::start(&[]), super::shard::start_shard(&[]));
+    for phrase in ["anywhere", "queued"] {
+        compare(&redis, &nodes, phrase);
+    }
+}

@@ -1,0 +1,198 @@
+//! Runs a replica's [`ShardMachine`] on a thread of its own: it applies the log, and on the leader it executes the
+//! batches of all callers.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use actix::{
+    Actor, ActorFutureExt, Addr, AsyncContext, Context, Handler, Message, Recipient, SpawnHandle,
+    WrapFuture,
+};
+use bytes::Bytes;
+use quorate_shard::{ShardAction, ShardMachine, ShardMessage};
+use tokio::sync::{mpsc, oneshot};
+
+use super::messages::{CallerEvent, ShardEvent, ToReplica};
+use super::saver::{SaveCheckpoint, ShardSaver};
+
+/// A checkpoint is due after so many bytes of the log, which a start replays, and at least this often.
+const LOG_BYTES: usize = 32 << 20;
+const CHECKPOINT_TIME: Duration = Duration::from_secs(10);
+
+/// Where an executor sends what it has decided.
+pub struct ExecutorOutlets {
+    pub replica: Recipient<ToReplica>,
+    pub saver: Addr<ShardSaver>,
+    pub messages: mpsc::UnboundedSender<ShardMessage>,
+}
+
+pub struct ShardExecutor {
+    machine: ShardMachine,
+    outlets: ExecutorOutlets,
+    links: BTreeMap<u64, mpsc::UnboundedSender<Bytes>>,
+    /// A checkpoint is also due when the changed rows take this much memory.
+    unsaved_bytes: usize,
+    /// The place of the last entry, unless a checkpoint has it, and the size of the entries since the last checkpoint.
+    place: Option<Bytes>,
+    log_bytes: usize,
+    /// Entries that are reported as applied only when the disk has caught up. That slows the log down.
+    held_back: Vec<oneshot::Sender<()>>,
+    next_step: NextStep,
+}
+
+enum NextStep {
+    None,
+    /// It follows the messages that wait, so that they share a turn.
+    Queued,
+    Later(SpawnHandle),
+}
+
+impl Actor for ShardExecutor {
+    type Context = Context<Self>;
+
+    fn started(&mut self, ctx: &mut Context<Self>) {
+        ctx.run_interval(CHECKPOINT_TIME, Self::save);
+    }
+}
+
+#[derive(Message)]
+#[rtype(result = "()")]
+struct TakeStep;
+
+impl ShardExecutor {
+    pub fn new(machine: ShardMachine, outlets: ExecutorOutlets, unsaved_bytes: usize) -> Self {
+        Self {
+            machine,
+            outlets,
+            links: BTreeMap::new(),
+            unsaved_bytes,
+            place: None,
+            log_bytes: 0,
+            held_back: Vec::new(),
+            next_step: NextStep::None,
+        }
+    }
+
+    fn step_soon(&mut self, ctx: &mut Context<Self>) {
+        self.perform();
+        match std::mem::replace(&mut self.next_step, NextStep::Queued) {
+            NextStep::Queued => return,
+            NextStep::Later(timer) => {
+                ctx.cancel_future(timer);
+            }
+            NextStep::None => {}
+        }
+        ctx.notify(TakeStep);
+    }
+
+    fn perform(&mut self) {
+        let replica = &self.outlets.replica;
+        for action in self.machine.take_actions() {
+            match action {
+                ShardAction::Propose { term, entry } => replica.do_send(ToReplica::Propose {
+                    term,
+                    payload: entry,
+                }),
+                ShardAction::Confirm { term, round } => {
+                    replica.do_send(ToReplica::Confirm { term, round });
+                }
+                // The end of a broken link is reported by its own event.
+                ShardAction::Send { link, message } => {
+                    drop(self.links.get(&link).map(|replies| replies.send(message)));
+                }
+                ShardAction::Close { link } => drop(self.links.remove(&link)),
+                ShardAction::Publish(message) => drop(self.outlets.messages.send(message)),
+            }
+        }
+    }
+
+    fn is_checkpoint_due(&self) -> bool {
+        self.log_bytes >= LOG_BYTES || self.machine.unsaved_bytes() >= self.unsaved_bytes
+    }
+
+    /// Begins a checkpoint, unless nothing has changed or one is being written.
+    fn save(&mut self, ctx: &mut Context<Self>) {
+        let Some(place) = self.place.clone() else {
+            return;
+        };
+        let Some(checkpoint) = self.machine.begin_checkpoint(place.clone()) else {
+            return;
+        };
+        self.place = None;
+        self.log_bytes = 0;
+        self.held_back.clear();
+        let saving = self.outlets.saver.send(SaveCheckpoint(checkpoint));
+        ctx.spawn(saving.into_actor(self).map(|saved, executor, ctx| {
+            if saved.is_ok() {
+                executor.machine.end_checkpoint();
+                (executor.outlets.replica).do_send(ToReplica::Checkpointed { place });
+                if executor.is_checkpoint_due() {
+                    executor.save(ctx);
+                }
+            }
+        }));
+    }
+}
+
+impl Handler<TakeStep> for ShardExecutor {
+    type Result = ();
+
+    fn handle(&mut self, _: TakeStep, ctx: &mut Context<Self>) {
+        self.next_step = match self.machine.advance() {
+            None => NextStep::None,
+            Some(Duration::ZERO) => {
+                ctx.notify(TakeStep);
+                NextStep::Queued
+            }
+            Some(pause) => NextStep::Later(ctx.notify_later(TakeStep, pause)),
+        };
+        self.perform();
+    }
+}
+
+impl Handler<ShardEvent> for ShardExecutor {
+    type Result = ();
+
+    fn handle(&mut self, event: ShardEvent, ctx: &mut Context<Self>) {
+        match event {
+            ShardEvent::Committed {
+                entries,
+                place,
+                applied,
+            } => {
+                for entry in entries.iter().filter_map(|entry| entry.payload.as_ref()) {
+                    self.log_bytes += entry.len();
+                    self.machine.commit(entry);
+                }
+                self.place = Some(place);
+                if self.is_checkpoint_due() {
+                    self.save(ctx);
+                }
+                if self.machine.unsaved_bytes() >= self.unsaved_bytes {
+                    self.held_back.push(applied);
+                }
+            }
+            ShardEvent::Leads(term) => self.machine.lead(term),
+            ShardEvent::Follows => self.machine.follow(),
+            ShardEvent::Confirmed { term, round } => self.machine.confirm(term, round),
+            ShardEvent::Probe => return,
+        }
+        self.step_soon(ctx);
+    }
+}
+
+impl Handler<CallerEvent> for ShardExecutor {
+    type Result = ();
+
+    fn handle(&mut self, event: CallerEvent, ctx: &mut Context<Self>) {
+        match event {
+            CallerEvent::Opened { link, replies } => {
+                self.links.insert(link, replies);
+                self.machine.open_link(link);
+            }
+            CallerEvent::Received { link, message } => self.machine.receive(link, &message),
+            CallerEvent::Closed { link } => self.machine.close_link(link),
+        }
+        self.step_soon(ctx);
+    }
+}

@@ -1,0 +1,269 @@
+//! Takes the batches of one worker's clients to the leader, and to the next leader if that one fails.
+
+use std::mem::take;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::time::{Duration, Instant};
+
+use actix::{Actor, ActorFutureExt, Addr, AsyncContext, Context, Handler, Message, WrapFuture};
+use bytes::Bytes;
+use quorate_shard::{BatchAnswer, BatchOutcome, ShardBatch, ShardCaller};
+use tokio::sync::{oneshot, watch};
+use tokio::time::sleep;
+
+use super::handle::ShardHandle;
+use super::links::LinkSender;
+use super::messages::Leadership;
+use crate::actors::peers::client::PeerClient;
+use crate::clock::monotonic;
+use crate::commands::reply::{HeldElements, RespReply};
+use crate::dynamo::node_id::NodeId;
+
+/// The pause before a link to the same leader is opened again.
+const RELINK_PAUSE: Duration = Duration::from_millis(20);
+
+/// How often batches without a leader are checked for their deadline.
+const PATIENCE_CHECK: Duration = Duration::from_millis(250);
+
+pub struct ShardForwarder {
+    caller: ShardCaller<BatchReceiver>,
+    shard: ShardHandle,
+    peers: PeerClient,
+    link: Option<LinkSender>,
+    started: Instant,
+    /// Has a receiver for each pop that is not settled yet.
+    open_pops: watch::Sender<()>,
+    settled: Vec<PopSettlement>,
+    is_flush_queued: bool,
+}
+
+enum BatchReceiver {
+    Client(oneshot::Sender<Forwarded>),
+    /// These keep a stopping node serving until the log has them.
+    Settlements(Vec<PopSettlement>),
+}
+
+/// What has become of a batch.
+#[derive(Debug)]
+pub enum Forwarded {
+    /// The replies of its first requests. The others have not run.
+    Replies(Vec<RespReply>),
+    /// It has not run, since these nodes are silent.
+    NoLeader(Vec<NodeId>),
+    /// It may have run.
+    Unknown,
+}
+
+/// The elements of a pop, which the shard holds until this is dropped.
+#[derive(Debug)]
+struct ShardPop {
+    id: u64,
+    is_confirmed: AtomicBool,
+    forwarder: Addr<ShardForwarder>,
+    open: watch::Receiver<()>,
+}
+
+impl Actor for ShardForwarder {
+    type Context = Context<Self>;
+
+    fn started(&mut self, ctx: &mut Context<Self>) {
+        let linking = keep_linked(self.shard.clone(), self.peers.clone(), ctx.address());
+        actix::spawn(linking);
+        ctx.run_interval(PATIENCE_CHECK, |forwarder, ctx| {
+            forwarder.caller.check_patience(forwarder.elapsed());
+            forwarder.deliver(ctx);
+        });
+    }
+}
+
+/// Runs a batch on the shard.
+#[derive(Message)]
+#[rtype(result = "()")]
+pub struct Forward {
+    pub batch: Arc<ShardBatch>,
+    pub done: oneshot::Sender<Forwarded>,
+    /// For a blocking command. Its wait ends when the sender is dropped.
+    pub waits_until: Option<oneshot::Receiver<()>>,
+}
+
+#[derive(Message)]
+#[rtype(result = "()")]
+struct PopSettlement {
+    id: u64,
+    is_confirmed: bool,
+    _open: watch::Receiver<()>,
+}
+
+#[derive(Message)]
+#[rtype(result = "()")]
+enum LinkChange {
+    Opened(LinkSender),
+    Received(Bytes),
+    Ended,
+}
+
+#[derive(Message)]
+#[rtype(result = "()")]
+struct FlushBatches;
+
+/// Keeps a link to the latest leader. One that this node no longer hears from keeps its link while that works.
+async fn keep_linked(shard: ShardHandle, peers: PeerClient, forwarder: Addr<ShardForwarder>) {
+    let mut leadership = shard.leadership();
+    while let Ok(Some(leader)) = (leadership.wait_for(Option::is_some).await).map(|it| it.clone()) {
+        let serving = async {
+            if let Some(mut link) = shard.connect(&peers, &leader.node).await {
+                forwarder.do_send(LinkChange::Opened(link.requests));
+                while let Some(message) = link.replies.recv().await {
+                    forwarder.do_send(LinkChange::Received(message));
+                }
+                forwarder.do_send(LinkChange::Ended);
+            }
+            sleep(RELINK_PAUSE).await;
+        };
+        let is_replaced = |it: &Option<Leadership>| it.as_ref().is_some_and(|it| *it != leader);
+        tokio::select! {
+            biased;
+            () = serving => {}
+            _ = leadership.wait_for(is_replaced) => forwarder.do_send(LinkChange::Ended),
+        }
+    }
+}
+
+impl ShardForwarder {
+    pub fn new(shard: ShardHandle, peers: PeerClient, open_pops: watch::Sender<()>) -> Self {
+        Self {
+            caller: ShardCaller::new(Duration::ZERO),
+            shard,
+            peers,
+            link: None,
+            started: monotonic(),
+            open_pops,
+            settled: Vec::new(),
+            is_flush_queued: false,
+        }
+    }
+
+    fn elapsed(&self) -> Duration {
+        monotonic().saturating_duration_since(self.started)
+    }
+
+    /// Sends one message for all batches that are waiting in the mailbox.
+    fn flush_soon(&mut self, ctx: &mut Context<Self>) {
+        if !std::mem::replace(&mut self.is_flush_queued, true) {
+            ctx.notify(FlushBatches);
+        }
+    }
+
+    fn deliver(&mut self, ctx: &mut Context<Self>) {
+        for (receiver, outcome) in self.caller.take_ended() {
+            match receiver {
+                BatchReceiver::Settlements(settled) => drop(settled),
+                // If the client has gone, dropping its replies returns its elements.
+                BatchReceiver::Client(done) => drop(done.send(match outcome {
+                    BatchOutcome::Answered(answer) => self.replies(answer, ctx),
+                    BatchOutcome::NoLeader => Forwarded::NoLeader(self.shard.silent()),
+                })),
+            }
+        }
+    }
+
+    fn replies(&self, answer: BatchAnswer, ctx: &Context<Self>) -> Forwarded {
+        let is_known = answer.replies.is_some();
+        let encoded = answer.replies.into_iter().flatten();
+        let mut replies = Vec::from_iter(encoded.map(RespReply::Encoded));
+        for (place, id) in answer.pops {
+            let pop = Arc::new(ShardPop {
+                id,
+                is_confirmed: AtomicBool::new(false),
+                forwarder: ctx.address(),
+                open: self.open_pops.subscribe(),
+            });
+            if let Some(reply) = replies.get_mut(place) {
+                *reply = RespReply::Taken(std::mem::replace(reply, RespReply::Null).into(), pop);
+            }
+        }
+        if is_known {
+            Forwarded::Replies(replies)
+        } else {
+            Forwarded::Unknown
+        }
+    }
+}
+
+impl HeldElements for ShardPop {
+    fn confirm(&self) {
+        self.is_confirmed.store(true, Relaxed);
+    }
+}
+
+impl Drop for ShardPop {
+    fn drop(&mut self) {
+        self.forwarder.do_send(PopSettlement {
+            id: self.id,
+            is_confirmed: *self.is_confirmed.get_mut(),
+            _open: self.open.clone(),
+        });
+    }
+}
+
+impl Handler<Forward> for ShardForwarder {
+    type Result = ();
+
+    fn handle(&mut self, forward: Forward, ctx: &mut Context<Self>) {
+        let receiver = BatchReceiver::Client(forward.done);
+        let name = self.caller.submit(forward.batch, receiver, self.elapsed());
+        if let Some(end) = forward.waits_until {
+            ctx.spawn(end.into_actor(self).map(move |_, forwarder, ctx| {
+                forwarder.caller.cancel(name, forwarder.elapsed());
+                forwarder.flush_soon(ctx);
+            }));
+        }
+        self.flush_soon(ctx);
+    }
+}
+
+impl Handler<PopSettlement> for ShardForwarder {
+    type Result = ();
+
+    fn handle(&mut self, settlement: PopSettlement, ctx: &mut Context<Self>) {
+        self.settled.push(settlement);
+        self.flush_soon(ctx);
+    }
+}
+
+impl Handler<LinkChange> for ShardForwarder {
+    type Result = ();
+
+    fn handle(&mut self, change: LinkChange, ctx: &mut Context<Self>) {
+        let now = self.elapsed();
+        self.link = match change {
+            LinkChange::Received(message) if self.caller.receive(&message, now) => {
+                return self.flush_soon(ctx);
+            }
+            LinkChange::Opened(link) => Some(link),
+            LinkChange::Received(_) | LinkChange::Ended => None,
+        };
+        self.caller.relink(now);
+        self.flush_soon(ctx);
+    }
+}
+
+impl Handler<FlushBatches> for ShardForwarder {
+    type Result = ();
+
+    fn handle(&mut self, _: FlushBatches, ctx: &mut Context<Self>) {
+        self.is_flush_queued = false;
+        if !self.settled.is_empty() {
+            let pops = self.settled.iter().map(|it| (it.id, it.is_confirmed));
+            let batch = ShardBatch::settling(pops.collect()).into();
+            let receiver = BatchReceiver::Settlements(take(&mut self.settled));
+            self.caller.submit(batch, receiver, self.elapsed());
+        }
+        while let Some(link) = &self.link
+            && let Some(message) = self.caller.take_message()
+        {
+            link.send(message);
+        }
+        self.deliver(ctx);
+    }
+}

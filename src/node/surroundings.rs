@@ -1,0 +1,67 @@
+//! Gives a shard's executor the node's time, its ring, the state of the disks, and the subscribers.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use quorate_shard::{ShardMessage, ShardSurroundings};
+use tokio::sync::mpsc;
+
+use crate::actors::channels::hub::ChannelHub;
+use crate::actors::channels::{ChannelTopic, TopicKind};
+use crate::actors::view::boards::NodeBoards;
+use crate::actors::view::ring_view::RingView;
+use crate::clock::monotonic;
+use crate::dynamo::ring::Ring;
+
+pub(super) struct NodeSurroundings {
+    pub(super) view: RingView,
+    pub(super) boards: NodeBoards,
+    pub(super) channels: ChannelHub,
+    pub(super) started: Instant,
+}
+
+fn topic_of(message: &ShardMessage) -> ChannelTopic {
+    let kind = if message.is_sharded {
+        TopicKind::Shard
+    } else {
+        TopicKind::Channel
+    };
+    kind.named(message.channel.clone())
+}
+
+/// Publishes the messages of committed requests, in their order.
+pub(super) async fn publish_all(
+    channels: ChannelHub,
+    mut messages: mpsc::UnboundedReceiver<ShardMessage>,
+) {
+    while let Some(message) = messages.recv().await {
+        channels.publish(&topic_of(&message), &message.text).await;
+    }
+}
+
+impl ShardSurroundings for NodeSurroundings {
+    fn now(&self) -> Option<u64> {
+        self.boards.time().now()
+    }
+
+    fn script_micros(&self, now: u64) -> u64 {
+        self.boards.time().next_script_time(now)
+    }
+
+    fn elapsed(&self) -> Duration {
+        monotonic().saturating_duration_since(self.started)
+    }
+
+    fn ring(&self) -> Option<Arc<Ring>> {
+        self.view.load().ring.clone()
+    }
+
+    /// Every voter has all data, so one full disk is enough.
+    fn is_full(&self) -> bool {
+        self.boards.health().has_full_disk()
+    }
+
+    fn receivers(&self, message: &ShardMessage) -> usize {
+        self.channels.receivers(&topic_of(message))
+    }
+}

@@ -1,0 +1,304 @@
+//! Runs a connection's commands on the shard. The node resolves scripts and answers what needs no key.
+
+use std::collections::VecDeque;
+use std::pin::pin;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use quorate_shard::{ShardBatch, ShardCommand, ShardKeyName, ShardRequest};
+use tokio::sync::oneshot;
+
+use super::client::WatchedKeys;
+use super::database::Database;
+use crate::actors::shard::forwarder::{Forward, Forwarded};
+use crate::clock::monotonic;
+use crate::commands::arguments::{Parsed, SYNTAX, fixed, is, script_parts};
+use crate::commands::encoder::RespVersion;
+use crate::commands::reply::RespReply;
+use crate::commands::row::{CommandFlag, CommandRun, RespCommand};
+use crate::dynamo::command::{KeyCommand, Returned};
+use crate::security::tokens::{Caller, Grant};
+
+/// A batch takes no further command once its words have this size.
+const BATCH_BYTES: usize = 1 << 20;
+
+/// One command, or one transaction.
+pub(super) struct ShardWork {
+    pub(super) caller: Option<Arc<Caller>>,
+    /// Present for a transaction, whose first result is `OK` if its commands have run.
+    pub(super) watched: Option<WatchedKeys>,
+    pub(super) commands: Vec<RoutedCommand>,
+}
+
+pub(super) struct RoutedCommand {
+    row: &'static RespCommand,
+    sent: ShardCommand,
+    route: CommandRoute,
+}
+
+enum CommandRoute {
+    Shard,
+    /// It names a script that this node has not checked yet.
+    Unresolved,
+    /// It runs at this node, after the transaction that it is a part of.
+    Node,
+    Refused(RespReply),
+}
+
+impl RoutedCommand {
+    pub(super) fn new(
+        row: &'static RespCommand,
+        database: u8,
+        version: RespVersion,
+        words: Vec<Bytes>,
+    ) -> Self {
+        let route = match row.run {
+            CommandRun::Script => CommandRoute::Unresolved,
+            _ if row.runs_at_once() => CommandRoute::Shard,
+            _ => CommandRoute::Node,
+        };
+        let sent = ShardCommand {
+            database,
+            is_resp3: version == RespVersion::Three,
+            words,
+        };
+        Self { row, sent, route }
+    }
+
+    fn is_sent(&self) -> bool {
+        matches!(self.route, CommandRoute::Shard)
+    }
+}
+
+impl ShardWork {
+    /// The memory that its arguments take.
+    pub(super) fn bytes(&self) -> usize {
+        let words = self.commands.iter().flat_map(|it| &it.sent.words);
+        words.map(|word| size_of::<Bytes>() + word.len()).sum()
+    }
+
+    pub(super) fn may_wait(&self) -> bool {
+        self.commands.first().is_some_and(|it| it.row.may_wait())
+    }
+
+    /// `None` for a command that this node has refused.
+    fn request(&self) -> Option<ShardRequest> {
+        let sent = self.commands.iter().filter(|it| it.is_sent());
+        let mut sent = sent.map(|it| it.sent.clone());
+        let Some(watched) = &self.watched else {
+            return sent.next().map(ShardRequest::Command);
+        };
+        let watched = watched.iter().map(|((database, key), version)| {
+            let (database, key) = (*database, key.clone());
+            (ShardKeyName { database, key }, *version)
+        });
+        Some(ShardRequest::Transaction(watched.collect(), sent.collect()))
+    }
+}
+
+/// How many of these works go into the next batch.
+fn batch_length(works: &VecDeque<ShardWork>) -> usize {
+    let Some(first) = works.front().filter(|it| !it.may_wait()) else {
+        return works.len().min(1);
+    };
+    let mut bytes = 0;
+    let joins = |work: &&ShardWork| {
+        let has_room = bytes < BATCH_BYTES;
+        bytes += work.bytes();
+        has_room && !work.may_wait() && work.caller == first.caller
+    };
+    works.iter().take_while(joins).count()
+}
+
+impl Database {
+    /// Runs the first of these works as one batch. Removes those that have ended, and returns their results. If the
+    /// connection must close, no later work may run, since the client has sent them in an order.
+    pub(super) async fn run_on_shard(
+        &mut self,
+        works: &mut VecDeque<ShardWork>,
+    ) -> Parsed<Vec<RespReply>> {
+        let (began, count) = (monotonic(), batch_length(works));
+        let may_wait = works.front().is_some_and(ShardWork::may_wait);
+        self.caller = works.front().and_then(|it| it.caller.clone());
+        for command in works.range_mut(..count).flat_map(|it| &mut it.commands) {
+            if command.row.is_alone && self.server.pops.is_stopping() {
+                return Err(RespReply::HangUp);
+            } else if !matches!(command.route, CommandRoute::Shard) {
+                Box::pin(self.resolve(command)).await;
+            }
+        }
+        let requests = works.range(..count).filter_map(ShardWork::request);
+        let mut replies = match self.forward(requests.collect(), may_wait).await {
+            Ok(replies) => Ok(replies.into_iter()),
+            Err(RespReply::HangUp) => return Err(RespReply::HangUp),
+            Err(refusal) => Err(refusal),
+        };
+        let mut results = Vec::with_capacity(count);
+        for place in 0..count {
+            let Some(work) = works.front() else { break };
+            let mut next = || match &mut replies {
+                Ok(replies) => replies.next(),
+                Err(refusal) => Some(refusal.clone()),
+            };
+            if !self.finish(work, &mut next, &mut results).await {
+                break;
+            }
+            if let Some(first) = work.commands.first().filter(|_| place == 0 && !may_wait) {
+                let sender = (self.caller.as_ref(), &*self.client);
+                (self.server.slowlog).note(&first.sent.words, monotonic() - began, sender);
+            }
+            works.pop_front();
+        }
+        Ok(results)
+    }
+
+    /// Gives a script its source. One that an earlier command of its transaction loads is known by then.
+    async fn resolve(&self, command: &mut RoutedCommand) {
+        match (&command.route, &command.sent.words[..]) {
+            (CommandRoute::Node, [name, word, source])
+                if is(name, "script") && is(word, "load") =>
+            {
+                drop(self.server.scripts.remember(source));
+            }
+            (CommandRoute::Unresolved, _) => {
+                let resolved = self
+                    .insert_source(command.row, &mut command.sent.words)
+                    .await;
+                command.route =
+                    resolved.map_or_else(CommandRoute::Refused, |()| CommandRoute::Shard);
+            }
+            _ => {}
+        }
+    }
+
+    async fn insert_source(&self, row: &RespCommand, words: &mut [Bytes]) -> Parsed<()> {
+        script_parts(words)?;
+        let [name, script, ..] = words else {
+            return Err(SYNTAX);
+        };
+        if !row.has(CommandFlag::ByHash) {
+            return self.server.scripts.remember(script).map(drop);
+        }
+        let source = self.find_script(script).await?;
+        *script = source.ok_or(fixed("NOSCRIPT No matching script. Please use EVAL."))?;
+        *name = Bytes::from(if row.grant == Some(Grant::Read) {
+            "eval_ro"
+        } else {
+            "eval"
+        });
+        Ok(())
+    }
+
+    /// Adds the results of a work. Returns false if the shard has not run it.
+    async fn finish(
+        &self,
+        work: &ShardWork,
+        next_reply: &mut impl FnMut() -> Option<RespReply>,
+        results: &mut Vec<RespReply>,
+    ) -> bool {
+        if work.watched.is_some() {
+            let Some(verdict) = next_reply() else {
+                return false;
+            };
+            let has_run = matches!(&verdict, RespReply::Encoded(it) if it == "+OK\r\n");
+            let has_changed = matches!(&verdict, RespReply::Encoded(it) if it == "*-1\r\n");
+            if !has_run {
+                results.push(if has_changed {
+                    RespReply::NullArray
+                } else {
+                    verdict
+                });
+                return true;
+            }
+            results.push(RespReply::OK);
+        }
+        for RoutedCommand { row, sent, route } in &work.commands {
+            let reply = match route {
+                CommandRoute::Refused(refusal) => Some(refusal.clone()),
+                CommandRoute::Node => {
+                    let database = Self {
+                        number: sent.database,
+                        ..self.clone()
+                    };
+                    Box::pin(database.execute(&[(row, sent.words.clone())]))
+                        .await
+                        .pop()
+                }
+                CommandRoute::Shard | CommandRoute::Unresolved => next_reply(),
+            };
+            let Some(reply) = reply else { return false };
+            let sender = (self.caller.as_ref(), &*self.client);
+            (self.server).note_answer((Some(row), &sent.words), &reply, sender);
+            results.push(reply);
+        }
+        true
+    }
+
+    /// The error is [`RespReply::HangUp`] if the requests may have run.
+    async fn forward(&self, requests: Vec<ShardRequest>, may_wait: bool) -> Parsed<Vec<RespReply>> {
+        self.check_token()?;
+        if requests.is_empty() {
+            return Ok(Vec::new());
+        }
+        let shard = self.shard.as_ref().ok_or(RespReply::HangUp)?;
+        let grants = self.caller.clone();
+        let (done, outcome) = oneshot::channel();
+        let (waiting, waits_until) = may_wait.then(oneshot::channel).unzip();
+        shard.do_send(Forward {
+            batch: ShardBatch { grants, requests }.into(),
+            done,
+            waits_until,
+        });
+        let (mut outcome, mut interruption) = (pin!(outcome), RespReply::HangUp);
+        let outcome = if may_wait {
+            let _counted = self.count_blocked();
+            tokio::select! {
+                biased;
+                outcome = &mut outcome => outcome,
+                why = self.interruption() => {
+                    interruption = why;
+                    drop(waiting);
+                    outcome.await
+                }
+            }
+        } else {
+            outcome.await
+        };
+        match outcome {
+            Ok(Forwarded::Replies(replies)) if !replies.is_empty() => Ok(replies),
+            Ok(Forwarded::NoLeader(silent)) => Err(no_leader(&silent)),
+            Ok(Forwarded::Replies(_)) => Err(interruption),
+            Ok(Forwarded::Unknown) | Err(_) => Err(RespReply::HangUp),
+        }
+    }
+
+    /// Runs a command whose grant has been checked.
+    pub(super) async fn run_one_on_shard(
+        &self,
+        key: &[u8],
+        command: &KeyCommand,
+    ) -> Parsed<Returned> {
+        let name = ShardKeyName {
+            database: self.number,
+            key: Bytes::copy_from_slice(key),
+        };
+        let request = ShardRequest::OnKey(name, command.clone().into());
+        match &self.forward(vec![request], false).await?[..] {
+            [RespReply::Encoded(reply)] => rmp_serde::from_slice(reply).or(Err(RespReply::HangUp)),
+            _ => Err(RespReply::HangUp),
+        }
+    }
+}
+
+/// Clients wait for a server that answers `LOADING`, and send their commands again.
+fn no_leader(silent: &[impl ToString]) -> RespReply {
+    let names = Vec::from_iter(silent.iter().map(ToString::to_string));
+    RespReply::error(format!(
+        "LOADING the shard has had no leader for 10 s, and nothing was applied; it needs a majority of its voters, and the silent ones are: {}",
+        if names.is_empty() {
+            "none".to_owned()
+        } else {
+            names.join(", ")
+        }
+    ))
+}
