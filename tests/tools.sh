@@ -196,6 +196,9 @@ get_release() {
 	# With today's profile and, where the release allows them, today's versions of the dependencies.
 	# Otherwise none that is compiled could be used again.
 	cp Cargo.lock "$source"
+	# These lines give shared dependencies the features of today, without which most would be compiled again.
+	printf '\n[target."cfg(unix)".dev-dependencies]\n' >>"$source/Cargo.toml"
+	grep -E '^(log|openraft|tokio|tracing) = \{ version' Cargo.toml >>"$source/Cargo.toml"
 	# The releases' lsm-tree does not compile with a later one.
 	cargo update --quiet --manifest-path "$source/Cargo.toml" sfa --precise 1.0.0
 	sed -i '/^\[profile\.dev/,/^$/d' "$source/Cargo.toml"
