@@ -233,7 +233,7 @@ fn p1_p2_p3_p4_p6_p7_hold_while_nodes_are_killed_and_paused() {
 }
 
 #[test]
-#[ignore = "make test, busy"]
+#[ignore = "make test-full, busy"]
 fn p14_writes_without_a_clock_have_one_order_while_nothing_fails() {
     let dir = tempfile::tempdir().unwrap();
     let words = "--nemesis none --workloads w7 --seconds 8 --settle 1 --seed 1";

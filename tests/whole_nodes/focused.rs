@@ -12,7 +12,7 @@ use quorate_lab::verify::Workload::{W1, W2, W3, W5, W7, W10, W12, W13, W14, W15,
 use serde_json::Value;
 
 use crate::mixed::{choose, focus, run};
-use crate::seeds::for_seeds;
+use crate::seeds::{by_tier, for_seeds};
 use crate::workloads::{caches, hyperloglogs, tracking, transactions};
 use crate::world::World;
 
@@ -29,7 +29,7 @@ fn changes(world: &World, is_such: fn(&Value) -> bool) -> usize {
 
 #[test]
 fn p14_p18_without_faults_all_writes_take_effect_as_on_a_single_server() {
-    for_seeds(1..=2, |world| async move {
+    for_seeds(by_tier(1..=1, 1..=2), |world| async move {
         let options = VerifyOptions {
             time: Duration::from_secs(6),
             pause_factor: 1,
@@ -63,7 +63,7 @@ fn p9_nothing_is_lost_while_nodes_join_leave_are_replaced_and_forgotten() {
 /// One of the receivers is slow, and the clients of W2 also list their keys.
 #[test]
 fn p9_no_request_fails_while_several_nodes_join_or_leave_in_one_commit() {
-    for_seeds(1..=2, |world| async move {
+    for_seeds(by_tier(1..=1, 1..=2), |world| async move {
         run(&world, focus(&world, 3, &[Reshape], &[W2, W7])).await
     });
 }
@@ -107,7 +107,7 @@ fn p18_transfers_count_once_and_leave_no_lock_while_nodes_are_killed_and_cut_off
 
 #[test]
 fn p2_p7_p19_conditions_hold_and_evicted_values_are_whole_through_planned_steps() {
-    for_seeds(1..=2, |world| async move {
+    for_seeds(by_tier(1..=1, 1..=2), |world| async move {
         let faults = [Restart, [Join, Steer][world.seed as usize % 2]];
         let options = focus(&world, 3, &faults, &[W7, W10]);
         world.workloads.replace(vec![caches::WORKLOAD]);

@@ -9,7 +9,7 @@ use quorate_lab::verify::FaultKind::{
 use quorate_lab::verify::{RulePlan, VerifyOptions};
 
 use crate::mixed::{choose, focus, run};
-use crate::seeds::{SeedOutcome, for_seeds};
+use crate::seeds::{SeedOutcome, by_tier, for_seeds};
 use crate::workloads::huge::WORKLOAD;
 use crate::world::World;
 
@@ -42,7 +42,7 @@ pub async fn under_any_faults(world: Rc<World>) -> SeedOutcome {
 
 #[test]
 fn p20_huge_keys_lose_nothing_while_nodes_fail_and_lose_their_disks() {
-    for_seeds(1..=3, |world| async move {
+    for_seeds(by_tier(1..=1, 1..=3), |world| async move {
         let faults = [[Kill, Pause], [Wipe, OldDisk], [PowerLoss, Split]];
         with_huge_keys(
             &world,

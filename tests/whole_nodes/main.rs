@@ -39,7 +39,7 @@ use quorate::limits::SizedAllocator;
 use quorate_lab::harness::SIMULATED_LOG;
 use quorate_lab::verify::{FaultKind, VerifyOptions, Workload};
 
-use crate::seeds::{OUTPUT, directory, for_seeds, run_apart, run_if_chosen};
+use crate::seeds::{OUTPUT, by_tier, directory, for_seeds, run_apart, run_if_chosen};
 use crate::workloads::FURTHER;
 
 #[global_allocator]
@@ -47,12 +47,12 @@ static ALLOCATOR: SizedAllocator = SizedAllocator;
 
 #[test]
 fn the_promises_hold_under_any_features_and_faults() {
-    for_seeds(1..=20, mixed::anything);
+    for_seeds(by_tier(1..=10, 1..=20), mixed::anything);
 }
 
 #[test]
 fn p22_queues_keep_their_jobs_beside_any_features_and_faults() {
-    for_seeds(1..=3, mixed::anything_with_queues);
+    for_seeds(by_tier(1..=1, 1..=3), mixed::anything_with_queues);
 }
 
 /// Every fifth seed has queues.

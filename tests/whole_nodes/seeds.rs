@@ -4,6 +4,7 @@
 //! With the variable `SIMULATED_SEED`, a test runs that seed alone, in its own process, and keeps its files.
 
 use std::fs::{self, File};
+use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::rc::Rc;
@@ -148,6 +149,12 @@ pub fn run_apart(seed: u64) -> Result<SeedOutcome, String> {
             ))
         }
     }
+}
+
+/// The seeds of a long test: those of the gate, or all if the variable `ALL_SEEDS` is set, as in `make test-full`.
+/// A test that a mutant names must not use this, since the gate could then miss the mutant.
+pub fn by_tier(in_gate: RangeInclusive<u64>, all: RangeInclusive<u64>) -> RangeInclusive<u64> {
+    env::var_os("ALL_SEEDS").map_or(in_gate, |_| all)
 }
 
 /// Runs the seeds on all cores, and fails unless each passes. One in five may be inconclusive.

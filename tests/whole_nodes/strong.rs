@@ -12,7 +12,7 @@ use quorate_lab::verify::{FaultKind, RulePlan, VerifyOptions};
 
 use crate::mixed::{focus, report_of, run};
 use crate::network::network;
-use crate::seeds::for_seeds;
+use crate::seeds::{by_tier, for_seeds};
 use crate::world::World;
 
 fn options(world: &Rc<World>, nodes: u16, faults: &[FaultKind], plan: RulePlan) -> VerifyOptions {
@@ -30,14 +30,14 @@ fn plan_of(world: &World) -> RulePlan {
 
 #[test]
 fn p20_keys_keep_one_order_and_other_nodes_serve_while_nodes_are_killed_and_paused() {
-    for_seeds(1..=2, |world| async move {
+    for_seeds(by_tier(2..=2, 1..=2), |world| async move {
         run(&world, options(&world, 3, &[Kill, Pause], plan_of(&world))).await
     });
 }
 
 #[test]
 fn p20_keys_keep_one_order_while_links_are_cut_and_the_cluster_is_split() {
-    for_seeds(1..=3, |world| async move {
+    for_seeds(by_tier(2..=3, 1..=3), |world| async move {
         let (nodes, fault) =
             [(3, OneLink), (3, Partition), (5, Partition)][world.seed as usize % 3];
         let options = options(&world, nodes, &[fault, Split], plan_of(&world));
@@ -47,7 +47,7 @@ fn p20_keys_keep_one_order_while_links_are_cut_and_the_cluster_is_split() {
 
 #[test]
 fn p20_keys_keep_one_order_while_nodes_join_leave_and_are_replaced() {
-    for_seeds(1..=2, |world| async move {
+    for_seeds(by_tier(1..=1, 1..=2), |world| async move {
         let options = options(&world, 4, &[Join, Leave, Replace], plan_of(&world));
         run(&world, options).await
     });
@@ -55,7 +55,7 @@ fn p20_keys_keep_one_order_while_nodes_join_leave_and_are_replaced() {
 
 #[test]
 fn p20_keys_keep_one_order_while_disks_are_wiped_and_rolled_back() {
-    for_seeds(1..=2, |world| async move {
+    for_seeds(by_tier(1..=1, 1..=2), |world| async move {
         run(
             &world,
             options(&world, 3, &[Wipe, OldDisk], plan_of(&world)),
@@ -66,7 +66,7 @@ fn p20_keys_keep_one_order_while_disks_are_wiped_and_rolled_back() {
 
 #[test]
 fn p20_an_expired_lock_stays_so_while_clocks_jump() {
-    for_seeds(1..=2, |world| async move {
+    for_seeds(by_tier(1..=1, 1..=2), |world| async move {
         run(&world, options(&world, 3, &[ClockJump, Kill], Steady)).await
     });
 }
@@ -74,7 +74,7 @@ fn p20_an_expired_lock_stays_so_while_clocks_jump() {
 /// On slow links a transaction is nearly always under way, so that each fault meets one.
 #[test]
 fn p21_transactions_stay_whole_and_in_one_order_while_faults_interrupt_them() {
-    for_seeds(1..=3, |world| async move {
+    for_seeds(by_tier(2..=3, 1..=3), |world| async move {
         let faults = [[Kill, Pause], [OneLink, Split], [PowerLoss, Partition]];
         let faults = faults[world.seed as usize % 3];
         let options = VerifyOptions {
@@ -89,7 +89,7 @@ fn p21_transactions_stay_whole_and_in_one_order_while_faults_interrupt_them() {
 /// Both sides of a split have a write quorum, so ordinary keys get two orders.
 #[test]
 fn the_same_clients_find_no_order_on_an_ordinary_prefix() {
-    for_seeds(1..=2, |world| async move {
+    for_seeds(by_tier(1..=1, 1..=2), |world| async move {
         let (_, report) = report_of(&world, options(&world, 5, &[Split], Never)).await;
         let violations = report["violations"].as_array().unwrap();
         let unordered = violations.iter().filter(|it| it["kind"] == "UNORDERED");

@@ -185,7 +185,7 @@ fn p15_siblings_that_merges_took_beyond_the_limits_are_imported_whole() {
 
 /// It runs alone, because each piece of the map must be written within the deadline of a request.
 #[test]
-#[ignore = "make test, alone"]
+#[ignore = "make test-full, alone"]
 fn p15_a_map_that_merges_took_beyond_the_limit_is_imported_whole_beside_its_sibling() {
     let map: Value = (0..10).map(|n| (n.to_string(), megabyte(n))).collect();
     let fields = format!(r#""value":["plain",{map}],"types":[null,"map"]"#);

@@ -117,7 +117,7 @@ fn p17_a_small_change_of_a_large_record_costs_few_bytes_whatever_came_before() {
 }
 
 #[test]
-#[ignore = "make test, busy"]
+#[ignore = "make test-full, busy"]
 fn p17_a_small_change_of_a_large_record_costs_few_bytes_whichever_node_decides_it() {
     let eu = TestSite::start("eu", 3, &[]);
     let mut sites = MeteredSites::link(eu, TestSite::start("us", 1, &[]));
