@@ -113,7 +113,7 @@ soak-nodes: programs release
 # Whole nodes on virtual time, with new seeds for MINUTES. SEED=n repeats one seed, of TEST if that is given.
 TEST = new_seeds
 simulate: rust
-	SIMULATED_SEED=$(SEED) MINUTES=$(MINUTES) cargo test --config .cargo/optimised.toml --test whole_nodes -- --exact --include-ignored --nocapture $(TEST)
+	SIMULATED_SEED=$(SEED) MINUTES=$(MINUTES) cargo test --config .cargo/linted.toml --test whole_nodes -- --exact --include-ignored --nocapture $(TEST)
 
 # Do the tests notice? One fault of logic after the other; most of them share one build.
 # SINCE=COMMIT runs only the mutants whose files have changed since then.

@@ -1,16 +1,17 @@
 #!/bin/sh
 # Runs the tests of all clients side by side: clients/test.sh BINARY CACHE
 # BINARY is the program quorate. The folder CACHE keeps the Python environment for the next run.
+# With --prepare in place of BINARY, it only installs the packages and runs the lints.
 set -eu
 [ $# = 2 ] || { echo "Usage: $0 BINARY CACHE" >&2; exit 2; }
-[ -f "$1" ] && [ -x "$1" ] || { echo "$1 is not a program" >&2; exit 2; }
+[ "$1" = --prepare ] || { [ -f "$1" ] && [ -x "$1" ]; } || { echo "$1 is not a program" >&2; exit 2; }
 
 for program in node npm python3 "${CHROMIUM:-/usr/bin/chromium}"; do
   command -v "$program" >/dev/null || { echo "$program is missing: make test-clients installs it" >&2; exit 2; }
 done
 
 mkdir -p "$2"
-QUORATE=$(realpath "$1") cache=$(realpath "$2") TMPDIR=$(mktemp -d)
+QUORATE=$(realpath -- "$1") cache=$(realpath "$2") TMPDIR=$(mktemp -d)
 export QUORATE TMPDIR
 cd "$(dirname "$0")"
 
@@ -40,6 +41,7 @@ if ! cmp -s python/pyproject.toml "$cache/installed"; then
   cp python/pyproject.toml "$cache/installed"
 fi
 quietly ./lint.sh "$cache/venv"
+[ "$1" != --prepare ] || exit 0
 
 start() { # FOLDER COMMAND...
   folder=$1 && shift

@@ -8,13 +8,13 @@ set -uo pipefail
 cd "$(dirname "$0")/.." || exit
 case ${1:-} in
 test) tier='make test' is_full=false ;;
-test-full) tier='make test(-full)?' is_full=true ;;
+test-full) tier='make test(-full)?' is_full=true && export ALL_SEEDS=1 ;;
 *) echo "usage: $0 test|test-full [STAGE...]" >&2 && exit 2 ;;
 esac
 shift
-stages=(program tools units lint models release nodes waiting busy clients redis packages alone)
+stages=(program tools models lint libraries release nodes units waiting busy clients redis packages alone)
 # These only compute, and most later ones wait. So these run beside them, with the time that they leave.
-background=' lint models release nodes '
+background=' models lint libraries release nodes '
 [ $# -gt 0 ] || set -- "${stages[@]}"
 for stage; do
 	[[ " ${stages[*]} pages " == *" $stage "* ]] || { echo "no such stage: $stage; choose from ${stages[*]} pages" >&2 && exit 2; }
@@ -27,33 +27,44 @@ rm -rf "$logs" && mkdir -p "$logs" || exit
 # All stages share one build. Rust's test harness prints times only as an unstable option. The runner
 # allows it for the test programs, and not for the compiler.
 cargo_test() {
-	cargo test --no-fail-fast --config .cargo/optimised.toml --config 'target."cfg(unix)".runner="env RUSTC_BOOTSTRAP=1"' \
+	cargo test --no-fail-fast --config .cargo/linted.toml --config 'target."cfg(unix)".runner="env RUSTC_BOOTSTRAP=1"' \
 		"$@" -Zunstable-options --report-time
 }
 
-# THREADS SUFFIX FLAG...: runs the tests of this tier whose reason in #[ignore] has the suffix.
+# Without cargo, which would wait while a stage in the background compiles.
+process_tests() { RUSTC_BOOTSTRAP=1 "$(<"$logs/processes")" "$@" -Zunstable-options --report-time; }
+
+# THREADS SUFFIX COMMAND...: runs the command's tests of this tier whose reason in #[ignore] has the suffix.
 # If `modules` is set, their names must begin with that pattern.
 ignored_tests() {
 	local threads=$1 suffix=$2 names && shift 2
-	names=$(cargo_test "$@" -- --list --format json |
+	names=$("$@" --list --format json |
 		sed -En "s/.*\"name\": \"((${modules:-.})[^\"]*)\".*\"ignore_message\": \"$tier$suffix\".*/\1/p") || return
 	[ -n "$names" ] || { echo "no test is marked \"$tier$suffix\"" >&2 && return 1; }
 	# shellcheck disable=SC2086
-	cargo_test "$@" -- --test-threads "$threads" --ignored --exact $names
+	"$@" --test-threads "$threads" --ignored --exact $names
 }
 
+# THREADS SUFFIX [COMMAND...]
 processes() {
-	stage_program && PROGRAM_UNDER_TEST=$program ignored_tests "$@" --test processes
+	[ $# -gt 2 ] || set -- "$@" process_tests
+	stage_program && PROGRAM_UNDER_TEST=$program ignored_tests "$@"
 }
 
-# In a directory of its own, since cargo would lock the other stages out.
-stage_lint() { CARGO_TARGET_DIR=${CARGO_TARGET_DIR:-target}/lint make --no-print-directory lint; }
+# The targets of `make lint`. Clippy has compiled nearly all of them in the stage `program`, and cargo repeats its warnings.
+stage_lint() {
+	local build=(cargo build --config .cargo/linted.toml --config 'build.warnings="deny"' --keep-going --workspace)
+	cargo fmt --all --check && "${build[@]}" --all-targets && "${build[@]}" --test '*'
+}
 
-# Cargo builds the program beside any test of its package. `cargo build` would give the dependencies
-# other features, and compile them again.
+# Builds once in a run, and notes the path of the tests with processes. Cargo builds the program beside any test of
+# its package. `cargo build` would give the dependencies other features, and compile them again.
 stage_program() {
-	cargo test --quiet --no-run --config .cargo/optimised.toml --lib --test '*' &&
-		cp -f "${CARGO_TARGET_DIR:-target}/debug/quorate" "$program"
+	[ ! -s "$logs/processes" ] || return 0
+	local built
+	built=$(cargo test --quiet --no-run --config .cargo/linted.toml --message-format json-render-diagnostics --lib --test '*') &&
+		cp -f "${CARGO_TARGET_DIR:-target}/debug/quorate" "$program" &&
+		sed -En 's#.*"executable":"([^"]*/processes-[0-9a-f]+)".*#\1#p' <<<"$built" >"$logs/processes"
 }
 
 # The lock waits for the installation that began with the run.
@@ -65,8 +76,14 @@ stage_tools() {
 # The release from which a test of the stage `alone` upgrades.
 stage_release() { tests/tools.sh quorate-0.7.0; }
 
-stage_units() { ALL_SEEDS=1 cargo_test --; }
-stage_models() { ignored_tests 2 '' --test model; }
+stage_units() { cargo_test --; }
+
+# The mutants of the simulation need all its seeds. In the full tier, the stage `units` runs those.
+stage_models() {
+	local status=0
+	$is_full || ALL_SEEDS=1 cargo_test --test simulation -- || status=1
+	ignored_tests 2 '' cargo_test --test model -- && return $status
+}
 
 stage_nodes() {
 	! $is_full || set -- --include-ignored --skip new_seeds
@@ -75,13 +92,22 @@ stage_nodes() {
 
 stage_waiting() { BESIDE_OTHER_TESTS=1 processes 7 ''; }
 stage_busy() { BESIDE_OTHER_TESTS=1 processes 3 ', busy'; }
-stage_alone() { processes 1 ', alone' --lib; }
+stage_alone() { processes 1 ', alone' cargo_test --lib --test processes --; }
 
-stage_clients() { stage_program && clients/test.sh "$program" "$tools/clients"; }
+# COMMAND...: runs it while no other stage installs or uses the packages of Python and Node.js.
+with_libraries() { flock --close "$logs/libraries.lock" "$@"; }
+
+# The stages `clients` and `redis` would do this themselves, while the other core is idle.
+stage_libraries() {
+	with_libraries clients/test.sh --prepare "$tools/clients" &&
+		with_libraries tests/redis_programs/test.sh --prepare "$tools/clients"
+}
+
+stage_clients() { stage_program && with_libraries clients/test.sh "$program" "$tools/clients"; }
 
 stage_redis() {
 	$is_full || set -- --without-redis
-	stage_program && tests/redis_programs/test.sh "$program" "$tools/clients" --durations 3 "$@"
+	stage_program && with_libraries tests/redis_programs/test.sh "$program" "$tools/clients" --durations 3 "$@"
 }
 
 stage_packages() {

@@ -6,9 +6,10 @@
 # BINARY is the program quorate. The folder CACHE keeps the Python environment and a newer PHP for the next run.
 # The argument --without-redis skips the runs against Redis, and the slow tests, which are marked `full`.
 # The argument more.py chooses go-redis and the sessions of Spring and PHP instead.
+# With --prepare in place of BINARY, it only installs the packages and checks the types.
 set -eu
 [ $# -ge 2 ] || { echo "Usage: $0 BINARY CACHE [ARGUMENTS OF PYTEST]" >&2; exit 2; }
-[ -f "$1" ] && [ -x "$1" ] || { echo "$1 is not a program" >&2; exit 2; }
+[ "$1" = --prepare ] || { [ -f "$1" ] && [ -x "$1" ]; } || { echo "$1 is not a program" >&2; exit 2; }
 
 for program in node npm python3 javac mvn; do
   command -v $program >/dev/null || { echo "$program is missing: make test-clients installs it" >&2; exit 2; }
@@ -24,9 +25,9 @@ done
 [ -z "$missing" ] || { echo "Debian packages are missing: apt install$missing" >&2; exit 2; }
 
 mkdir -p "$2"
-QUORATE=$(realpath "$1") CACHE=$(realpath "$2")
+QUORATE=$(realpath -- "$1") CACHE=$(realpath "$2")
 export QUORATE CACHE
-venv=$CACHE/redis-venv
+venv=$CACHE/redis-venv mode=$1
 shift 2
 cd "$(dirname "$0")"
 
@@ -40,5 +41,6 @@ if ! cmp -s requirements.txt "$venv/installed"; then
   cp requirements.txt "$venv/installed"
 fi
 "$venv/bin/mypy" --cache-dir "$venv/mypy" --no-error-summary
+[ "$mode" != --prepare ] || exit 0
 case " $* " in *" --without-redis "*) seconds=900 ;; *) seconds=7200 ;; esac
 exec timeout -k 15 "$seconds" "$venv/bin/pytest" "$@"
