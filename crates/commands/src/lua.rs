@@ -41,8 +41,8 @@ const COMPILED_BYTES: usize = 128 << 10;
 /// The same for a machine that keeps all scripts of several job queues.
 const MANY_COMPILED_BYTES: usize = 4 << 20;
 
-/// Such a machine is replaced if a script leaves more memory in use.
-const LARGE_MACHINE_BYTES: usize = 64 << 20;
+/// A machine is replaced if a script leaves more memory in use. The next script could take that beyond its own limit.
+const LARGE_MACHINE_BYTES: usize = 16 << 20;
 
 /// Making a machine costs as much as ten short scripts.
 type KeptMachine = RefCell<Option<LuaMachine>>;
