@@ -52,10 +52,12 @@ impl RoutedCommand {
         version: RespVersion,
         words: Vec<Bytes>,
     ) -> Self {
-        let route = match row.run {
-            CommandRun::Script => CommandRoute::Unresolved,
-            _ if row.runs_at_once() => CommandRoute::Shard,
-            _ => CommandRoute::Node,
+        let route = if matches!(row.run, CommandRun::Script) {
+            CommandRoute::Unresolved
+        } else if row.runs_at_once() {
+            CommandRoute::Shard
+        } else {
+            CommandRoute::Node
         };
         let sent = ShardCommand {
             database,

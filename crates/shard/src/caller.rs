@@ -194,7 +194,7 @@ impl<T> ShardCaller<T> {
             match one {
                 FromLeader::Welcome(id) => self.resume(id, now),
                 FromLeader::Answer(name, answer) => {
-                    self.end(name, BatchOutcome::Answered(answer), now)
+                    self.end(name, BatchOutcome::Answered(answer), now);
                 }
                 FromLeader::Parked(name, words) => {
                     let batch = self.unanswered(name).map(|it| Arc::make_mut(&mut it.batch));

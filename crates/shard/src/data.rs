@@ -81,14 +81,14 @@ impl RecentDeletions {
 }
 
 impl ShardData {
-    pub(crate) fn new(rows: LayeredRows, totals: ShardTotals) -> Self {
+    pub(crate) fn new(rows: LayeredRows, totals: &ShardTotals) -> Self {
         let deletions = RecentDeletions {
             forgotten: totals.last_creation,
             ..RecentDeletions::default()
         };
         Self {
             rows,
-            totals,
+            totals: *totals,
             deletions,
         }
     }
@@ -100,8 +100,10 @@ impl ShardData {
 
     /// What the names of a database's rows of this kind begin with.
     pub(crate) fn start_of(&self, kind: u8, database: u8) -> [u8; 10] {
-        let [a, b, c, d, e, f, g, h] = self.database(database).generation.to_be_bytes();
-        [kind, database, a, b, c, d, e, f, g, h]
+        let mut start = [kind, database, 0, 0, 0, 0, 0, 0, 0, 0];
+        let [_, _, generation @ ..] = &mut start;
+        *generation = self.database(database).generation.to_be_bytes();
+        start
     }
 
     pub(crate) fn load(&mut self, name: ShardKeyName) -> LoadedKey {

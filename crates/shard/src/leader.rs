@@ -107,7 +107,7 @@ impl ShardLeader {
         batch: &ShardBatch,
     ) {
         let stored = (attempt != BatchAttempt::First).then(|| self.stored_answer(to));
-        let waited = match (stored.flatten(), attempt) {
+        let time_spent = match (stored.flatten(), attempt) {
             (Some(answer), _) => return self.tell(to, answer),
             (None, BatchAttempt::Cancelled) => return self.tell(to, BatchAnswer::unrun()),
             (None, BatchAttempt::First) => Duration::ZERO,
@@ -133,7 +133,7 @@ impl ShardLeader {
             self.serve_waiters();
             // A command may wait only as a batch of its own. Otherwise it counts as not run, and comes again.
             match waiter {
-                Some(waiter) if place == 0 => return self.park(waiter, began, waited),
+                Some(waiter) if place == 0 => return self.park(waiter, began, time_spent),
                 Some(_) => break,
                 None => {}
             }
@@ -271,8 +271,8 @@ impl ShardLeader {
         request.notes.stop.set(None);
     }
 
-    fn park(&mut self, mut waiter: ShardWaiter, now: Duration, waited: Duration) {
-        let left = waiter.deadline.map(|time| time.saturating_sub(waited));
+    fn park(&mut self, mut waiter: ShardWaiter, now: Duration, time_spent: Duration) {
+        let left = waiter.deadline.map(|time| time.saturating_sub(time_spent));
         waiter.deadline = left.and_then(|left| now.checked_add(left));
         let AnswerAddress { link, batch, .. } = waiter.address;
         if waiter.reads_stream() {

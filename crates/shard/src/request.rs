@@ -90,7 +90,7 @@ impl RequestStop {
         let megabytes = memory.request >> 20;
         match self {
             Self::TimeUnknown => "TRYAGAIN this command needs the cluster's time, and too few other nodes confirm the clock of the shard's leader; nothing was applied".to_owned(),
-            Self::LongString => "UNSUPPORTED a string has at most 64 MiB; nothing was applied".to_owned(),
+            Self::LongString => "UNSUPPORTED value too large: a string has at most 64 MiB; nothing was applied".to_owned(),
             Self::ManyEffects => format!("UNSUPPORTED a request may change at most {megabytes} MiB, and nothing was applied; change less at once, or raise --memory"),
             Self::ManyEntries => format!("UNSUPPORTED a command may read at most {} MiB of a key, and nothing was applied; read it in parts, or raise --memory", 2 * megabytes),
             Self::DisksFull => "OOM the disks of too many replicas are full".to_owned(),

@@ -39,7 +39,7 @@ impl ShardState {
     pub(crate) fn open(source: Box<dyn RowSource>, cache_bytes: usize) -> Self {
         let totals = SavedTotals::read(&*source).map_or_default(|it| it.totals);
         Self {
-            data: ShardData::new(LayeredRows::new(source, cache_bytes), totals),
+            data: ShardData::new(LayeredRows::new(source, cache_bytes), &totals),
             committed: totals,
             proposed: VecDeque::new(),
             kept: totals,

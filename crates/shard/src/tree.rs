@@ -216,13 +216,12 @@ impl CountedTree<'_> {
     fn store(&mut self, pages: Vec<TreePage>, mut old: Option<&[u8]>) -> Vec<LinkedPage> {
         let mut linked = Vec::with_capacity(pages.len());
         for page in pages {
-            let id = old
-                .take()
-                .map(|link| number_at(link, 0))
-                .unwrap_or_else(|| {
-                    *self.ids += 1;
-                    *self.ids
-                });
+            let id = if let Some(link) = old.take() {
+                number_at(link, 0)
+            } else {
+                *self.ids += 1;
+                *self.ids
+            };
             let link = (u128::from(id) << 64 | entries_below(&page) as u128).to_be_bytes();
             let name = self.name_of(&link);
             self.rows.put(name, Some(page.bytes().clone()));

@@ -93,22 +93,7 @@ pub(super) fn run(key: &mut dyn OrderedKey, command: &ListCommand) -> Outcome<Re
             list.remove(found.into_iter().map(|(_, name)| name).collect())?;
             removed
         }
-        ListCommand::Trim(from, to)
-            if list.key.at_once().is_some() && list.span(*from, *to).is_empty() =>
-        {
-            list.key
-                .write(&KeyCommand::Delete)
-                .map(|()| ReplyTree::Done)?
-        }
-        ListCommand::Trim(from, to) => {
-            let kept = list.span(*from, *to);
-            let ends = [0..kept.start, kept.end..list.length];
-            list.before_hiding(list.length - kept.len())?;
-            let ends = ends.map(|places| query_of(ListEnd::Left, places));
-            list.key
-                .remove_found(LIST, &ends)
-                .map(|()| ReplyTree::Done)?
-        }
+        ListCommand::Trim(from, to) => list.trim(*from, *to).map(|()| ReplyTree::Done)?,
     }))
 }
 
@@ -298,6 +283,16 @@ impl OpenList<'_> {
                 is_confirmed: false,
             },
         })))
+    }
+
+    fn trim(&mut self, from: i64, to: i64) -> Outcome<()> {
+        let kept = self.span(from, to);
+        if self.key.at_once().is_some() && kept.is_empty() {
+            return self.key.write(&KeyCommand::Delete);
+        }
+        self.before_hiding(self.length - kept.len())?;
+        let ends = [0..kept.start, kept.end..self.length];
+        (self.key).remove_found(LIST, &ends.map(|places| query_of(ListEnd::Left, places)))
     }
 
     fn remove(&mut self, names: Vec<Bytes>) -> Outcome<()> {

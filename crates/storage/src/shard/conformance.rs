@@ -139,6 +139,7 @@ fn rows_are_set_replaced_and_removed(mut it: OpenedReplica) {
     }
 }
 
+#[expect(clippy::needless_pass_by_value, reason = "the signature of the suite")]
 fn a_scan_visits_its_range_in_order_until_it_is_stopped(it: OpenedReplica) {
     let names: [&[u8]; 6] = [b"", &[0], b"a", b"ab", &[255], &[255, 255]];
     let rows = names.iter().rev().map(|name| set(name, name.to_vec()));
@@ -149,6 +150,7 @@ fn a_scan_visits_its_range_in_order_until_it_is_stopped(it: OpenedReplica) {
     assert!(it.names(b"a", b"a", 9).is_empty() && it.names(b"z", b"a", 9).is_empty());
 }
 
+#[expect(clippy::needless_pass_by_value, reason = "the signature of the suite")]
 fn a_scan_sees_a_commit_whole_or_not_at_all(it: OpenedReplica) {
     let has_ended = AtomicBool::new(false);
     let rows = &*it.0.rows;

@@ -343,7 +343,7 @@ fn random_commands_get_the_answers_of_redis() {
 }
 
 #[test]
-#[ignore = "make test, busy"]
+#[ignore = "make test-full, busy"]
 fn random_commands_get_the_answers_of_redis_from_the_shard() {
     let (redis, (_cluster, nodes)) = (RedisServer::start(&[]), super::shard::start_shard(&[]));
     for phrase in ["anywhere", "queued"] {
