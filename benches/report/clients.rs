@@ -16,6 +16,8 @@ pub(crate) const VALUE_BYTES: usize = 100;
 const PIPELINE: u32 = 16;
 const JOBS: &str = "jobs";
 const TWO_KEYS: &str = "redis.call('INCR',KEYS[1]) return redis.call('INCR',KEYS[2])";
+const FOUR_KEYS: &str = "redis.call('HSET',KEYS[1],'data',ARGV[1]) redis.call('ZADD',KEYS[2],redis.call('INCR',KEYS[3]),'m') \
+    return redis.call('INCR',KEYS[4])";
 /// Longer than a node's own deadline, so that the node reports the reason.
 const ANSWER_WITHIN: Duration = Duration::from_secs(30);
 
@@ -28,6 +30,12 @@ pub(crate) enum Op {
     Pipeline,
     /// A script that increments two keys
     Script,
+    /// A script that writes a hash, a sorted set and two counters
+    LongScript,
+    /// MULTI with four SETs
+    Multi,
+    /// MGET of four keys
+    Mget,
     /// LPUSH and then RPOP, on one list that all clients share
     Job,
     /// PUT at /kv/, without a clock
@@ -44,6 +52,9 @@ impl Op {
             Self::Get => "GET",
             Self::Pipeline => "SET, pipelines of 16",
             Self::Script => "script on two keys",
+            Self::LongScript => "script on four keys",
+            Self::Multi => "MULTI on four keys",
+            Self::Mget => "MGET of four keys",
             Self::Job => "job: LPUSH, RPOP",
             Self::HttpPut => "HTTP PUT",
             Self::HttpGet => "HTTP GET",
@@ -55,7 +66,7 @@ impl Op {
     }
 
     pub(crate) fn is_write(self) -> bool {
-        !matches!(self, Self::Get | Self::HttpGet)
+        !matches!(self, Self::Get | Self::Mget | Self::HttpGet)
     }
 
     /// The number of commands in one request.
@@ -143,6 +154,10 @@ pub(crate) fn random_key() -> usize {
     fastrand::usize(..KEYS)
 }
 
+fn four_strings() -> [String; 4] {
+    std::array::from_fn(|_| format!("s:{}", random_key()))
+}
+
 /// A JSON string of random letters.
 fn value() -> [u8; VALUE_BYTES] {
     let mut value = [0; VALUE_BYTES];
@@ -170,13 +185,38 @@ async fn redis(client: &mut RedisClient, op: Op, key: usize) -> Outcome<()> {
                 let keys = [format!("a:{key}"), format!("b:{}", random_key())];
                 write_command(&mut out, &["EVAL", TWO_KEYS, "2", &keys[0], &keys[1]]);
             }
+            Op::LongScript => {
+                let [a, b, c, d] = ["h", "z", "a", "b"].map(|it| format!("{it}:{}", random_key()));
+                let data = String::from_utf8_lossy(&value()).into_owned();
+                write_command(&mut out, &["EVAL", FOUR_KEYS, "4", &a, &b, &c, &d, &data]);
+            }
+            Op::Multi => {
+                write_command(&mut out, &["MULTI"]);
+                for key in four_strings() {
+                    write_command(&mut out, &[b"SET", key.as_bytes(), &value()]);
+                }
+                write_command(&mut out, &["EXEC"]);
+            }
+            Op::Mget => {
+                let [a, b, c, d] = four_strings();
+                write_command(&mut out, &["MGET", &a, &b, &c, &d]);
+            }
         }
     }
     client.send(&out).await?;
+    // The reply to EXEC is an error unless these are OK and QUEUED.
+    for _ in 0..if op == Op::Multi { 5 } else { 0 } {
+        client.receive().await?;
+    }
     for _ in 0..op.commands() {
         match (op, client.receive().await?.value) {
             (Op::Set | Op::Pipeline, RedisValue::Simple(_))
-            | (Op::Incr | Op::Script | Op::Job, RedisValue::Integer(_)) => {}
+            | (Op::Incr | Op::Script | Op::LongScript | Op::Job, RedisValue::Integer(_)) => {}
+            (Op::Multi | Op::Mget, RedisValue::Array(all))
+                if all.len() == 4
+                    && all
+                        .iter()
+                        .all(|it| matches!(it, RedisValue::Simple(_) | RedisValue::Bulk(_))) => {}
             (Op::Get, RedisValue::Bulk(value)) if value.len() == VALUE_BYTES => {}
             (_, RedisValue::Error(why)) => return Err(why.into()),
             (_, other) => return Err(format!("unexpected reply {other:?}").into()),

@@ -28,6 +28,8 @@ pub(crate) enum StoreKind {
     Quorate,
     /// Another cluster of Quorate, whose keys are strong
     Strong,
+    /// Another cluster of Quorate, whose Redis keys are on a shard
+    Shard,
     Etcd,
     /// Another cluster of etcd, with etcd's own Go client
     EtcdGo,
@@ -63,13 +65,14 @@ impl StoreKind {
     }
 
     fn is_quorate(self) -> bool {
-        matches!(self, Self::Quorate | Self::Strong)
+        matches!(self, Self::Quorate | Self::Strong | Self::Shard)
     }
 
     pub(crate) fn name(self) -> &'static str {
         match self {
             Self::Quorate => "Quorate",
             Self::Strong => "strong keys",
+            Self::Shard => "shard",
             Self::Etcd => "etcd",
             Self::EtcdGo => "etcd, Go client",
             Self::Valkey => "Valkey",
@@ -82,7 +85,7 @@ impl StoreKind {
             Self::Quorate => true,
             Self::Strong => matches!(op, Op::Set | Op::Incr | Op::Get | Op::Job),
             Self::Etcd | Self::EtcdGo => matches!(op, Op::Set | Op::Get),
-            Self::Valkey | Self::Redis => !op.is_http(),
+            Self::Shard | Self::Valkey | Self::Redis => !op.is_http(),
         }
     }
 
@@ -94,6 +97,7 @@ impl StoreKind {
             Self::Strong => {
                 "Another cluster like that of Quorate, with its keys under a strong rule"
             }
+            Self::Shard => "Another cluster like that of Quorate, with its Redis keys on a shard",
             Self::Etcd => {
                 "Three members. `Put` and linearizable `Range` over gRPC. Clients use all members"
             }
@@ -113,7 +117,9 @@ impl StoreProgram {
     /// Finds the program of a store. For Quorate, it uses the path `quorate`.
     pub(crate) fn find(kind: StoreKind, quorate: &Path) -> Outcome<Self> {
         let (path, advice) = match kind {
-            StoreKind::Quorate | StoreKind::Strong => (quorate.to_owned(), "cargo build --release"),
+            StoreKind::Quorate | StoreKind::Strong | StoreKind::Shard => {
+                (quorate.to_owned(), "cargo build --release")
+            }
             StoreKind::Etcd | StoreKind::EtcdGo => (installed("etcd"), INSTALL),
             StoreKind::Valkey => (installed("valkey-server"), INSTALL),
             StoreKind::Redis => (installed("redis-server"), INSTALL),
@@ -142,17 +148,19 @@ impl StoreProgram {
     /// Starts the store, and waits until it accepts writes. `nodes` applies only to Quorate.
     pub(crate) async fn start(&self, place: &Place, nodes: u16) -> Outcome<RunningStore> {
         let mut cluster = place.reserve(match self.kind {
-            StoreKind::Quorate | StoreKind::Strong => nodes,
+            StoreKind::Quorate | StoreKind::Strong | StoreKind::Shard => nodes,
             StoreKind::Etcd | StoreKind::EtcdGo | StoreKind::Valkey => 3,
             StoreKind::Redis => 1,
         })?;
         for index in cluster.members() {
             let mut command = place.command(&self.path);
             match self.kind {
-                StoreKind::Quorate | StoreKind::Strong => {
+                StoreKind::Quorate | StoreKind::Strong | StoreKind::Shard => {
                     cluster.process(index).program = place.launch(&self.path);
                     let zone = format!("z{}", index % ZONES);
-                    cluster.start_node_with(index, &["--zone", &zone], &[])?;
+                    let mut flags = vec!["--zone", &zone];
+                    flags.extend((self.kind == StoreKind::Shard).then_some("--redis-shard"));
+                    cluster.start_node_with(index, &flags, &[])?;
                     continue;
                 }
                 StoreKind::Etcd | StoreKind::EtcdGo => etcd(&mut command, &mut cluster, index),
@@ -208,12 +216,14 @@ impl RunningStore {
     pub(crate) fn addresses(&self, op: Op) -> Vec<String> {
         let nodes = self.cluster.member_nodes();
         match self.program.kind {
-            StoreKind::Quorate | StoreKind::Strong if !op.is_http() => {
+            StoreKind::Quorate | StoreKind::Strong | StoreKind::Shard if !op.is_http() => {
                 nodes.filter_map(NodeProcess::redis).collect()
             }
-            StoreKind::Quorate | StoreKind::Strong | StoreKind::Etcd | StoreKind::EtcdGo => {
-                nodes.map(NodeProcess::client).collect()
-            }
+            StoreKind::Quorate
+            | StoreKind::Strong
+            | StoreKind::Shard
+            | StoreKind::Etcd
+            | StoreKind::EtcdGo => nodes.map(NodeProcess::client).collect(),
             StoreKind::Valkey | StoreKind::Redis => {
                 let address = |node: &NodeProcess| format!("{LOOPBACK}:{}", node.peer_port());
                 nodes.take(1).map(address).collect()

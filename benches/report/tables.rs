@@ -16,10 +16,10 @@ pub(crate) struct Comparison {
 }
 
 impl Comparison {
-    /// The place of the strong keys among the results.
+    /// The place of the strong keys among the results. Those of the shard count if it runs.
     fn strong(&self) -> Option<usize> {
-        let mut names = self.results.iter().map(|(name, _)| name);
-        names.position(|name| name == StoreKind::Strong.name())
+        let place = |kind: StoreKind| self.results.iter().position(|it| it.0 == kind.name());
+        place(StoreKind::Shard).or_else(|| place(StoreKind::Strong))
     }
 
     /// The rate of the store at the place `ours`, divided by that at `theirs`. It is empty for the same store.
