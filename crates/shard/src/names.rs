@@ -34,7 +34,9 @@ pub(crate) fn is_ordered(name: &[u8]) -> bool {
 pub(crate) fn row_name(start: &[u8], numbers: &[u64], end: &[u8]) -> Bytes {
     let mut name = Vec::with_capacity(start.len() + 8 * numbers.len() + end.len());
     name.extend_from_slice(start);
-    name.extend(numbers.iter().flat_map(|number| number.to_be_bytes()));
+    for number in numbers {
+        name.extend_from_slice(&number.to_be_bytes());
+    }
     name.extend_from_slice(end);
     name.into()
 }

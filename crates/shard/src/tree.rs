@@ -9,7 +9,7 @@ use std::ops::Range;
 use bytes::Bytes;
 
 use crate::names::{number_at, row_name};
-use crate::page::{PagePair, TreePage};
+use crate::page::{PageDraft, TreePage};
 use crate::rows::LayeredRows;
 
 /// About the memory that an entry takes on its way into a reply, beside its own bytes.
@@ -38,8 +38,9 @@ struct LinkedPage {
 /// The children that take the place of some children of a branch, by their places.
 type Replacements = Vec<(usize, Vec<LinkedPage>)>;
 
-fn count_in(link: &[u8]) -> usize {
-    usize::try_from(number_at(link, 8)).unwrap_or(0)
+/// The number of entries below each pair of a branch.
+fn counts(branch: &TreePage) -> impl Iterator<Item = usize> {
+    (branch.last_numbers()).map(|count| usize::try_from(count).unwrap_or(0))
 }
 
 /// The number of entries below the first pairs of a page.
@@ -47,57 +48,58 @@ fn entries_before(page: &TreePage, place: usize) -> usize {
     if page.height() == 0 {
         return place;
     }
-    page.pairs().take(place).map(|it| count_in(it.1)).sum()
+    counts(page).take(place).sum()
 }
 
 pub(crate) fn entries_below(page: &TreePage) -> usize {
     entries_before(page, page.count())
 }
 
-/// The children of a branch that have some of these places. Each has its own place, its link, and its part of them.
-fn children_within(
-    page: &TreePage,
-    places: Range<usize>,
-) -> impl Iterator<Item = (usize, &[u8], Range<usize>)> {
-    let links = page.pairs().enumerate();
-    let parts = links.scan(0, move |start, (at, (_, link))| {
-        let within = |place: usize| place.saturating_sub(*start).min(count_in(link));
-        let part = (*start < places.end).then(|| within(places.start)..within(places.end))?;
-        *start += count_in(link);
-        Some((at, link, part))
-    });
-    parts.filter(|(_, _, part)| !part.is_empty())
+/// The children of a branch that have some of these places. Each has its own place, its part of them, and whether that
+/// is all of it.
+fn children_within(page: &TreePage, places: Range<usize>) -> Vec<(usize, Range<usize>, bool)> {
+    let (mut children, mut start) = (Vec::new(), 0);
+    for (at, count) in counts(page).enumerate() {
+        if start >= places.end {
+            break;
+        } else if start + count > places.start {
+            let part = places.start.saturating_sub(start)..count.min(places.end - start);
+            children.push((at, part.clone(), part.len() == count));
+        }
+        start += count;
+    }
+    children
 }
 
 fn rebuilt(page: &TreePage, replacements: &Replacements) -> Vec<TreePage> {
-    let mut replacements = replacements.iter().peekable();
-    let mut pairs = Vec::with_capacity(page.count() + 1);
-    for (at, pair) in page.pairs().enumerate() {
-        match replacements.next_if(|(place, _)| *place == at) {
-            Some((_, children)) => pairs.extend(children.iter().map(LinkedPage::pair)),
-            None => pairs.push(pair),
-        }
+    let (mut draft, mut passed) = (PageDraft::new(page.height()), 0);
+    for (at, children) in replacements {
+        draft.copy(page, passed..*at);
+        link_all(&mut draft, children);
+        passed = at + 1;
     }
-    TreePage::split(page.height(), &pairs)
+    draft.copy(page, passed..page.count());
+    draft.into_pages()
+}
+
+fn link_all(branch: &mut PageDraft, children: &[LinkedPage]) {
+    for child in children {
+        branch.push(child.page.pair(0).0, &child.link);
+    }
 }
 
 fn merged(leaf: &TreePage, changes: &[TreeChange]) -> Vec<TreePage> {
-    let mut pairs = Vec::with_capacity(leaf.count() + changes.len());
-    let (mut old, mut passed) = (leaf.pairs().peekable(), 0);
+    let (mut draft, mut passed) = (PageDraft::new(0), 0);
     for (key, value) in changes {
         let before = leaf.count_while(&|other| other < key);
-        pairs.extend(old.by_ref().take(before - passed));
-        passed = before + usize::from(old.next_if(|it| it.0 == key).is_some());
-        pairs.extend(value.as_deref().map(|value| (&key[..], value)));
+        draft.copy(leaf, passed..before);
+        passed = before + usize::from(before < leaf.count() && leaf.pair(before).0 == key);
+        if let Some(value) = value {
+            draft.push(key, value);
+        }
     }
-    pairs.extend(old);
-    TreePage::split(0, &pairs)
-}
-
-impl LinkedPage {
-    fn pair(&self) -> PagePair<'_> {
-        (self.page.pair(0).0, &self.link)
-    }
+    draft.copy(leaf, passed..leaf.count());
+    draft.into_pages()
 }
 
 impl CountedTree<'_> {
@@ -154,9 +156,9 @@ impl CountedTree<'_> {
             }
             return;
         }
-        for (_, link, part) in children_within(page, places) {
+        for (at, part, _) in children_within(page, places) {
             if self.room > 0 {
-                let child = self.child(link);
+                let child = self.child(page.pair(at).1);
                 self.collect(&child, part, found);
             }
         }
@@ -193,15 +195,15 @@ impl CountedTree<'_> {
 
     fn without(&mut self, page: &TreePage, places: Range<usize>) -> Vec<TreePage> {
         if page.height() == 0 {
-            let kept = page
-                .pairs()
-                .enumerate()
-                .filter(|it| !places.contains(&it.0));
-            return TreePage::split(0, &Vec::from_iter(kept.map(|(_, pair)| pair)));
+            let mut draft = PageDraft::new(0);
+            draft.copy(page, 0..places.start.min(page.count()));
+            draft.copy(page, places.end.min(page.count())..page.count());
+            return draft.into_pages();
         }
         let mut replacements = Vec::new();
-        for (at, link, part) in children_within(page, places) {
-            let pages = if page.height() == 1 && part.len() == count_in(link) {
+        for (at, part, is_whole) in children_within(page, places) {
+            let link = page.pair(at).1;
+            let pages = if page.height() == 1 && is_whole {
                 Vec::new()
             } else {
                 let child = self.child(link);
@@ -235,12 +237,9 @@ impl CountedTree<'_> {
 
     fn replace_root(&mut self, mut pages: Vec<TreePage>) {
         while let [first, _, ..] = &pages[..] {
-            let height = first.height() + 1;
-            let children = self.store(pages, None);
-            pages = TreePage::split(
-                height,
-                &Vec::from_iter(children.iter().map(LinkedPage::pair)),
-            );
+            let mut draft = PageDraft::new(first.height() + 1);
+            link_all(&mut draft, &self.store(pages, None));
+            pages = draft.into_pages();
         }
         let mut root = pages.pop().unwrap_or_default();
         while root.height() > 0 && root.count() == 1 {

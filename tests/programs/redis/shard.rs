@@ -5,9 +5,12 @@ use std::net::Shutdown;
 use std::time::Duration;
 
 use crate::support::redis::{Frame, RedisConnection, RedisServer, encode, start_cluster};
-use crate::support::{Cluster, eventually};
+use crate::support::{Cluster, Node, eventually};
 
 const PATIENCE: Duration = Duration::from_secs(30);
+
+/// Returns what its three clients have seen.
+type ShardScenario = fn(&mut [RedisConnection; 3]) -> Vec<String>;
 
 pub(super) fn start_shard(extra: &[&str]) -> (Cluster, Vec<String>) {
     start_cluster(3, &[&["--redis-shard"], extra].concat())
@@ -22,7 +25,7 @@ fn script(connection: &mut RedisConnection, source: &str) -> String {
 }
 
 /// Runs scenarios on three connections: to Redis, and then to each node. Requires the same results, and no error in them.
-fn compare(scenarios: &[fn(&mut [RedisConnection; 3]) -> Vec<String>]) {
+fn compare(scenarios: &[ShardScenario]) {
     let (redis, (_cluster, nodes)) = (RedisServer::start(&[]), start_shard(&["--memory", "1GiB"]));
     for (number, scenario) in scenarios.iter().enumerate() {
         let [expected, got] = [&vec![redis.address.clone(); 3], &nodes].map(|addresses| {
@@ -249,7 +252,7 @@ fn p20_without_a_majority_a_command_is_refused_with_the_names_of_the_silent_node
     let (mut cluster, nodes) = start_shard(&[]);
     let mut client = RedisConnection::to(&nodes[0]);
     assert_eq!(ask(&mut client, "INCR n").integer(), Some(1));
-    cluster.nodes[1..].iter_mut().for_each(|node| node.kill());
+    cluster.nodes[1..].iter_mut().for_each(Node::kill);
     // An attempt that was still sent to the former leader closes its connection.
     eventually(PATIENCE, "a command is refused", || {
         let mut client = RedisConnection::to(&nodes[0]);
