@@ -234,11 +234,9 @@ impl Node {
         let (reaper, remover, evictor) = shared.start_removals(config, directory.as_ref());
         let retired_partitions = shared.start_custodian(&background, config, kept);
         let sites = sites::start(&shared, &control, &lifecycle, &reaper);
-        let known = (handoff, retired_partitions.clone());
-        let query = |node| ClusterQuery::new(node, known);
         shared.send_rings_to([readiness.clone().recipient(), lifecycle.clone().recipient()]);
         Ok(Self {
-            cluster_query: shared.start(&control, "cluster_query", query),
+            cluster_query: shared.start_queries(handoff, retired_partitions.clone()),
             presence: discovery::start(&control, config, &shared, &lifecycle),
             transfer_source: shared.start(&background, "transfer_source", TransferSource),
             terms: shared.start_terms(&background, &lifecycle, &sites.keeper),

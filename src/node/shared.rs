@@ -12,6 +12,7 @@ use crate::actors::channels::hub::ChannelHub;
 use crate::actors::channels::relay::ChannelRelay;
 use crate::actors::channels::sentinel::{SentinelBoard, SentinelKeeper};
 use crate::actors::handles::admin_handle::AdminHandle;
+use crate::actors::handles::cluster_query::ClusterQuery;
 use crate::actors::handles::heartbeat::Heartbeat;
 use crate::actors::handles::watcher::Watcher;
 use crate::actors::peers::client::PeerClient;
@@ -272,6 +273,17 @@ impl Shared {
         let quarantine = config.quarantine;
         self.start(thread, "custodian", move |node| {
             RetiredPartitions::new(node, quarantine, past)
+        })
+    }
+
+    /// Starts the actor for operators' queries of all members.
+    pub(super) fn start_queries(
+        &self,
+        handoff: Addr<Handoff>,
+        retired: Addr<RetiredPartitions>,
+    ) -> Addr<ClusterQuery> {
+        self.start(&self.control, "cluster_query", |node| {
+            ClusterQuery::new(node, (handoff, retired))
         })
     }
 

@@ -109,8 +109,7 @@ impl Duplex {
         let output = BufWriter::with_capacity(BUFFER_BYTES, output);
         let silent_beats = Cell::new(0);
         let watch = async {
-            while silent_beats.replace(silent_beats.get() + 1) <= SILENT_BEATS
-                && (self.is_trusted)()
+            while silent_beats.replace(silent_beats.get() + 1) < SILENT_BEATS && (self.is_trusted)()
             {
                 sleep(BEAT).await;
             }

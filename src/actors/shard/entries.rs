@@ -111,7 +111,7 @@ pub(super) fn weight(entry: &RaftEntry) -> usize {
 }
 
 /// What a log keeps beside its entries.
-#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
 pub(super) struct LogNote {
     /// The random id of the replica. It is lost together with the log.
     pub(super) replica: u64,
@@ -128,6 +128,19 @@ struct StoredVote {
 }
 
 impl LogNote {
+    pub(super) fn of_replica(replica: u64) -> Self {
+        Self {
+            replica,
+            vote: None,
+            cut: None,
+        }
+    }
+
+    /// The index of the first entry that was not cut.
+    pub(super) fn after_cut(&self) -> u64 {
+        self.cut.map_or(0, |StoredId(_, index)| index + 1)
+    }
+
     pub(super) fn vote(&self) -> Option<RaftVote> {
         self.vote.map(|vote| RaftVote {
             leader_id: LeaderId {
@@ -171,9 +184,9 @@ pub(super) fn decode_place(stored: &[u8]) -> io::Result<LogPlace> {
     })
 }
 
-/// Encodes plain data as `MessagePack`, which cannot fail.
+/// Encodes plain data as `MessagePack` with named fields, which cannot fail.
 pub(super) fn pack(value: &impl Serialize) -> Bytes {
-    rmp_serde::to_vec(value).unwrap_or_default().into()
+    rmp_serde::to_vec_named(value).unwrap_or_default().into()
 }
 
 pub(super) fn unpack<T: DeserializeOwned>(bytes: &[u8]) -> io::Result<T> {

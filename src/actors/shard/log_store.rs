@@ -46,16 +46,14 @@ impl OpenedLog {
         let note = if let Some(stored) = log.note() {
             unpack(&stored).map_err(|why| EngineError::Damaged(why.into()))?
         } else {
-            let mut note = LogNote::default();
-            note.replica = fresh;
+            let note = LogNote::of_replica(fresh);
             log.write(&[LogChange::Note(pack(&note))])?;
             note
         };
-        let after_cut = note.cut.map(EntryId::from).next_index();
         let (reports, synced) = mpsc::unbounded_channel();
         Ok(Self {
+            end: log.indexes().end.max(note.after_cut()),
             note,
-            end: log.indexes().end.max(after_cut),
             recent_bytes,
             writer: thread.start(|| LogWriter::new(log, reports, on_fatal)),
             synced,
@@ -226,7 +224,7 @@ impl LogStore {
             Bound::Excluded(index) => *index,
             Bound::Unbounded => u64::MAX,
         };
-        let after_cut = self.tail.borrow().note.cut.map(EntryId::from).next_index();
+        let after_cut = self.tail.borrow().note.after_cut();
         let first = (self.clone(), start.max(after_cut));
         let batches = stream::try_unfold(first, move |(store, next)| async move {
             let batch = store.read(next..end).await?;

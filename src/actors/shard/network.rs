@@ -24,7 +24,7 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::task::unconstrained;
 use tokio::time::sleep;
 
-use super::entries::{EntryId, EntryParts, RaftTypes, RaftVote, pack, unpack};
+use super::entries::{EntryId, EntryParts, RaftTypes, RaftVote, unpack};
 use super::feed::EntryFeed;
 use super::founding::ShardVoters;
 use super::links::{Dial, LinkPurpose, REDIAL_PAUSE};
@@ -89,6 +89,11 @@ impl AppendAnswer {
             Self::HigherVote(vote) => Err(AppendError::HigherVote(vote)),
         }
     }
+}
+
+/// Every entry and every confirmation needs several calls, so their fields have no names.
+fn pack(message: &impl Serialize) -> Bytes {
+    rmp_serde::to_vec(message).unwrap_or_default().into()
 }
 
 fn encode_append(call: &AppendCall) -> Vec<Bytes> {

@@ -229,12 +229,13 @@ impl ShardReplica {
         {
             self.board.report(|own| own.leads = None);
             self.executor.do_send(ShardEvent::Follows);
-            let message = "this node no longer leads the shard";
             if self.is_stopping {
-                info!(self.logger, "{}", message; "event.action" => "leadership-lost",
+                info!(self.logger, "this node no longer leads the shard";
+                    "event.action" => "leadership-lost",
                     "quorate.shard.term" => term);
             } else {
-                warn!(self.logger, "{}", message; "event.action" => "leadership-lost",
+                warn!(self.logger, "this node no longer leads the shard";
+                    "event.action" => "leadership-lost",
                     "quorate.shard.term" => term, "error.message" => why);
             }
         }

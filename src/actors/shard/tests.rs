@@ -22,9 +22,15 @@ const VOTERS: [usize; 3] = [0, 1, 2];
 /// Simulated time in which several elections could take place.
 const A_WHILE: Duration = Duration::from_secs(10);
 
+/// Pauses the time, and starts so many nodes. The first three are voters.
+fn start(size: usize) -> ShardGroup {
+    tokio::time::pause();
+    ShardGroup::of(size)
+}
+
 #[actix::test]
 async fn proposals_reach_every_voter_in_order_and_only_in_their_term() {
-    let group = ShardGroup::start(4);
+    let group = start(4);
     let (leader, term) = group.leader().await;
     let payloads: Vec<String> = (0..200).map(|number| number.to_string()).collect();
     for payload in &payloads {
@@ -40,7 +46,7 @@ async fn proposals_reach_every_voter_in_order_and_only_in_their_term() {
 }
 
 async fn commits_and_confirms(size: usize) {
-    let mut group = ShardGroup::start(size);
+    let mut group = start(size);
     let (leader, term) = group.leader().await;
     group.runs[leader].propose(term, "a");
     group.until_all_have(&VOTERS[..size], &["a"]).await;
@@ -71,7 +77,7 @@ async fn two_nodes_commit_confirm_and_restart() {
 
 #[actix::test]
 async fn a_leader_that_is_cut_off_confirms_nothing_and_is_replaced() {
-    let group = ShardGroup::start(4);
+    let group = start(4);
     let (old, term) = group.leader().await;
     group.runs[old].propose(term, "a");
     group.until_all_have(&[old], &["a"]).await;
@@ -102,7 +108,7 @@ async fn a_leader_that_is_cut_off_confirms_nothing_and_is_replaced() {
 
 #[actix::test]
 async fn an_idle_leader_without_a_majority_gives_up() {
-    let group = ShardGroup::start(3);
+    let group = start(3);
     let (leader, _) = group.leader().await;
     group.cut(leader);
     (group.within(1000, "it follows", || group.runs[leader].leads().is_none())).await;
@@ -110,7 +116,7 @@ async fn an_idle_leader_without_a_majority_gives_up() {
 
 #[actix::test]
 async fn a_proposal_without_a_recent_majority_is_refused_at_once() {
-    let group = ShardGroup::start(3);
+    let group = start(3);
     let (leader, term) = group.leader().await;
     group.cut(leader);
     sleep(Duration::from_millis(600)).await;
@@ -121,7 +127,7 @@ async fn a_proposal_without_a_recent_majority_is_refused_at_once() {
 
 #[actix::test]
 async fn after_a_refusal_the_leader_goes_on_once_its_accepted_proposals_are_committed() {
-    let group = ShardGroup::start(3);
+    let group = start(3);
     let (leader, term) = group.leader().await;
     let run = &group.runs[leader];
     let slow = Bytes::from(vec![1; 4 * SLOW_PIECE]);
@@ -135,7 +141,7 @@ async fn after_a_refusal_the_leader_goes_on_once_its_accepted_proposals_are_comm
 
 #[actix::test]
 async fn an_entry_that_takes_seconds_to_send_causes_no_election() {
-    let group = ShardGroup::start(3);
+    let group = start(3);
     let (leader, term) = group.leader().await;
     let large = Bytes::from(vec![1; 40 * SLOW_PIECE]);
     let began = Instant::now();
@@ -148,7 +154,7 @@ async fn an_entry_that_takes_seconds_to_send_causes_no_election() {
 
 #[actix::test]
 async fn a_log_is_cut_only_when_every_voter_has_it_and_a_restart_follows_the_checkpoint() {
-    let mut group = ShardGroup::start(3);
+    let mut group = start(3);
     let (leader, term) = group.leader().await;
     let behind = (leader + 1) % 3;
     group.runs[behind].log.set_full(true);
@@ -180,7 +186,7 @@ async fn a_log_is_cut_only_when_every_voter_has_it_and_a_restart_follows_the_che
 
 #[actix::test]
 async fn a_log_that_ends_before_its_checkpoint_ends_the_node() {
-    let mut group = ShardGroup::start(1);
+    let mut group = start(1);
     group.leader().await;
     let place = group.runs[0].notes().place.clone();
     let mut log = group.runs[0].log.clone();
@@ -193,7 +199,7 @@ async fn a_log_that_ends_before_its_checkpoint_ends_the_node() {
 
 /// The entry is only on the leader, which is gone, and on the node that loses its files.
 async fn elects_nobody_after_a_loss(lost: LostFiles) {
-    let mut group = ShardGroup::start(3);
+    let mut group = start(3);
     let (leader, term) = group.leader().await;
     let [behind, emptied] = [1, 2].map(|step| (leader + step) % 3);
     group.cut(behind);
@@ -225,7 +231,7 @@ async fn a_node_with_an_empty_disk_cannot_elect() {
 
 #[actix::test]
 async fn a_single_node_that_has_lost_its_shard_founds_no_second_one() {
-    let mut group = ShardGroup::start(1);
+    let mut group = start(1);
     group.leader().await;
     group.restart(0, LostFiles::Shard, None);
     sleep(A_WHILE).await;
@@ -235,7 +241,7 @@ async fn a_single_node_that_has_lost_its_shard_founds_no_second_one() {
 
 #[actix::test]
 async fn a_replica_answers_only_links_to_its_own_id_and_shard() {
-    let group = ShardGroup::start(2);
+    let group = start(2);
     group.leader().await;
     for (shard, replica, lasts) in [(1, 2, true), (1, 3, false), (3, 2, false)] {
         let link = (group.runs[0].dial)(id("n2"), LinkPurpose::Raft { shard, replica });
@@ -247,7 +253,7 @@ async fn a_replica_answers_only_links_to_its_own_id_and_shard() {
 
 #[actix::test]
 async fn a_stopping_leader_hands_over_at_once_and_goes_on_following() {
-    let group = ShardGroup::start(4);
+    let group = start(4);
     let (old, term) = group.leader().await;
     let began = Instant::now();
     group.runs[old].propose(term, "a");
@@ -260,7 +266,7 @@ async fn a_stopping_leader_hands_over_at_once_and_goes_on_following() {
 
 #[actix::test]
 async fn a_stopping_leader_without_a_successor_goes_on_leading() {
-    let group = ShardGroup::start(1);
+    let group = start(1);
     let (_, term) = group.leader().await;
     group.runs[0].handle.hand_over().await;
     group.runs[0].propose(term, "a");
@@ -269,7 +275,7 @@ async fn a_stopping_leader_without_a_successor_goes_on_leading() {
 
 #[actix::test]
 async fn a_leader_whose_disk_is_full_commits_nothing_unsynced_and_gives_up() {
-    let group = ShardGroup::start(3);
+    let group = start(3);
     let (old, term) = group.leader().await;
     group.runs[old].log.set_full(true);
     group.runs[old].propose(term, "a");
@@ -285,7 +291,7 @@ async fn a_leader_whose_disk_is_full_commits_nothing_unsynced_and_gives_up() {
 
 #[actix::test]
 async fn a_leader_outlasts_a_long_script_but_not_a_hanging_executor() {
-    let group = ShardGroup::start(3);
+    let group = start(3);
     let (old, term) = group.leader().await;
     group.runs[old]
         .executor
@@ -298,7 +304,7 @@ async fn a_leader_outlasts_a_long_script_but_not_a_hanging_executor() {
 
 #[actix::test]
 async fn a_callers_link_carries_messages_in_order_until_either_end_goes() {
-    let group = ShardGroup::start(2);
+    let group = start(2);
     group.leader().await;
     let remote = async || {
         let duplex = (group.runs[1].dial)(id("n1"), LinkPurpose::Caller).await;

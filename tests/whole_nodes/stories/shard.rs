@@ -74,6 +74,7 @@ async fn leaders_fail_in_turn(world: Rc<World>) {
     let links: Vec<_> = (0..4).flat_map(|it| [(it, third), (third, it)]).collect();
     cluster.treat(&links, Treatment::Cut);
     let fourth = elections.after("cut off", third, FAILOVER).await;
+    settle().await;
     let lost = lines_with(&world, "this node no longer leads the shard");
     assert_eq!(
         lost.iter().map(|it| it.1).collect::<Vec<_>>(),

@@ -217,9 +217,8 @@ pub(super) struct ShardGroup {
 }
 
 impl ShardGroup {
-    /// Pauses the time, and starts so many nodes. The first three are voters.
-    pub(super) fn start(size: usize) -> Self {
-        tokio::time::pause();
+    /// The caller must `pause()` the time first.
+    pub(super) fn of(size: usize) -> Self {
         let mut group = Self {
             size,
             ..Self::default()
