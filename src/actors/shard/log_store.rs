@@ -280,8 +280,15 @@ impl RaftLogStorage<RaftTypes> for LogStore {
         self.clone()
     }
 
+    /// The news that a synced vote has won need not be awaited, since only reads under a lease depend on it. That takes
+    /// two syncs out of each election.
     async fn save_vote(&mut self, vote: &RaftVote) -> io::Result<()> {
+        let synced = self.tail.borrow().note.vote();
         let note = self.change_note(|note| note.set_vote(vote));
+        if synced.is_some_and(|synced| synced.leader_id == vote.leader_id) {
+            self.write(WriteLog::Note(note), 0, || {});
+            return Ok(());
+        }
         self.write_and_wait(WriteLog::Note(note)).await
     }
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::stream::pending;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, timeout};
 
 use self::group::{BeBusy, LostFiles, NAMES, Noted, SLOW_PIECE, ShardGroup};
 use super::links::{LeaderLink, LinkPurpose};
@@ -22,15 +22,9 @@ const VOTERS: [usize; 3] = [0, 1, 2];
 /// Simulated time in which several elections could take place.
 const A_WHILE: Duration = Duration::from_secs(10);
 
-/// Pauses the time, and starts so many nodes. The first three are voters.
-fn start(size: usize) -> ShardGroup {
-    tokio::time::pause();
-    ShardGroup::of(size)
-}
-
 #[actix::test]
 async fn proposals_reach_every_voter_in_order_and_only_in_their_term() {
-    let group = start(4);
+    let group = ShardGroup::start(4);
     let (leader, term) = group.leader().await;
     let payloads: Vec<String> = (0..200).map(|number| number.to_string()).collect();
     for payload in &payloads {
@@ -40,17 +34,17 @@ async fn proposals_reach_every_voter_in_order_and_only_in_their_term() {
     }
     let payloads: Vec<&str> = payloads.iter().map(String::as_str).collect();
     group.until_all_have(&VOTERS, &payloads).await;
-    sleep(A_WHILE).await;
+    group.let_pass(A_WHILE).await;
     assert_eq!(group.runs[leader].notes().events.len(), 1 + payloads.len());
     assert_eq!(group.runs[3].notes().events, []);
 }
 
 async fn commits_and_confirms(size: usize) {
-    let mut group = start(size);
+    let mut group = ShardGroup::start(size);
     let (leader, term) = group.leader().await;
     group.runs[leader].propose(term, "a");
     group.until_all_have(&VOTERS[..size], &["a"]).await;
-    sleep(A_WHILE).await;
+    group.let_pass(A_WHILE).await;
     let run = &group.runs[leader];
     run.replica.do_send(ToReplica::Confirm { term, round: 7 });
     let events = [
@@ -77,7 +71,7 @@ async fn two_nodes_commit_confirm_and_restart() {
 
 #[actix::test]
 async fn a_leader_that_is_cut_off_confirms_nothing_and_is_replaced() {
-    let group = start(4);
+    let group = ShardGroup::start(4);
     let (old, term) = group.leader().await;
     group.runs[old].propose(term, "a");
     group.until_all_have(&[old], &["a"]).await;
@@ -93,7 +87,7 @@ async fn a_leader_that_is_cut_off_confirms_nothing_and_is_replaced() {
         [a.clone(), Noted::Leads(later)]
     );
     group.runs[new].propose(later, "b");
-    sleep(A_WHILE).await;
+    group.let_pass(A_WHILE).await;
     assert_eq!(
         group.runs[old].notes().events,
         [Noted::Leads(term), a, Noted::Follows]
@@ -108,7 +102,7 @@ async fn a_leader_that_is_cut_off_confirms_nothing_and_is_replaced() {
 
 #[actix::test]
 async fn an_idle_leader_without_a_majority_gives_up() {
-    let group = start(3);
+    let group = ShardGroup::start(3);
     let (leader, _) = group.leader().await;
     group.cut(leader);
     (group.within(1000, "it follows", || group.runs[leader].leads().is_none())).await;
@@ -116,10 +110,10 @@ async fn an_idle_leader_without_a_majority_gives_up() {
 
 #[actix::test]
 async fn a_proposal_without_a_recent_majority_is_refused_at_once() {
-    let group = start(3);
+    let group = ShardGroup::start(3);
     let (leader, term) = group.leader().await;
     group.cut(leader);
-    sleep(Duration::from_millis(600)).await;
+    group.let_pass(Duration::from_millis(600)).await;
     assert_eq!(group.runs[leader].leads(), Some(term));
     group.runs[leader].propose(term, "a");
     (group.within(10, "it follows", || group.runs[leader].leads().is_none())).await;
@@ -127,21 +121,21 @@ async fn a_proposal_without_a_recent_majority_is_refused_at_once() {
 
 #[actix::test]
 async fn after_a_refusal_the_leader_goes_on_once_its_accepted_proposals_are_committed() {
-    let group = start(3);
+    let group = ShardGroup::start(3);
     let (leader, term) = group.leader().await;
     let run = &group.runs[leader];
     let slow = Bytes::from(vec![1; 4 * SLOW_PIECE]);
     run.propose(term, slow.clone());
     run.propose(term, vec![0; MAX_DUPLEX_BYTES + 1]);
     run.propose(term, "after the refusal");
-    sleep(A_WHILE).await;
+    group.let_pass(A_WHILE).await;
     let leads = Noted::Leads(term);
     assert!(run.notes().events == [leads.clone(), Noted::Follows, Noted::Entry(slow), leads]);
 }
 
 #[actix::test]
 async fn an_entry_that_takes_seconds_to_send_causes_no_election() {
-    let group = start(3);
+    let group = ShardGroup::start(3);
     let (leader, term) = group.leader().await;
     let large = Bytes::from(vec![1; 40 * SLOW_PIECE]);
     let began = Instant::now();
@@ -154,7 +148,7 @@ async fn an_entry_that_takes_seconds_to_send_causes_no_election() {
 
 #[actix::test]
 async fn a_log_is_cut_only_when_every_voter_has_it_and_a_restart_follows_the_checkpoint() {
-    let mut group = start(3);
+    let mut group = ShardGroup::start(3);
     let (leader, term) = group.leader().await;
     let behind = (leader + 1) % 3;
     group.runs[behind].log.set_full(true);
@@ -170,11 +164,11 @@ async fn a_log_is_cut_only_when_every_voter_has_it_and_a_restart_follows_the_che
         place: place.clone(),
     });
     run.propose(term, "b");
-    sleep(A_WHILE).await;
+    group.let_pass(A_WHILE).await;
     assert!(run.log.indexes().start < checkpointed.end - 29);
 
     group.runs[behind].log.set_full(false);
-    sleep(A_WHILE).await;
+    group.let_pass(A_WHILE).await;
     assert_eq!(run.log.indexes().start, checkpointed.end);
     assert_eq!(group.runs[behind].log.indexes().start, 0);
 
@@ -186,20 +180,21 @@ async fn a_log_is_cut_only_when_every_voter_has_it_and_a_restart_follows_the_che
 
 #[actix::test]
 async fn a_log_that_ends_before_its_checkpoint_ends_the_node() {
-    let mut group = start(1);
+    let mut group = ShardGroup::start(1);
     group.leader().await;
     let place = group.runs[0].notes().place.clone();
     let mut log = group.runs[0].log.clone();
     log.write(&[crate::storage::LogChange::Truncate(1)])
         .unwrap();
     group.restart(0, LostFiles::Nothing, place);
-    sleep(A_WHILE).await;
+    let has_ended = || !group.fatal.lock().unwrap().is_empty();
+    group.within(1000, "it ends", has_ended).await;
     assert!(group.fatal.lock().unwrap()[0].contains("synced entries are lost"));
 }
 
 /// The entry is only on the leader, which is gone, and on the node that loses its files.
 async fn elects_nobody_after_a_loss(lost: LostFiles) {
-    let mut group = start(3);
+    let mut group = ShardGroup::start(3);
     let (leader, term) = group.leader().await;
     let [behind, emptied] = [1, 2].map(|step| (leader + step) % 3);
     group.cut(behind);
@@ -208,7 +203,7 @@ async fn elects_nobody_after_a_loss(lost: LostFiles) {
     group.cut(leader);
     group.restart(emptied, lost, None);
     group.heal(behind);
-    sleep(A_WHILE).await;
+    group.let_pass(A_WHILE).await;
     assert_eq!(group.runs[behind].notes().events, []);
     assert_eq!(group.runs[behind].handle.silent().len(), 2);
 
@@ -231,17 +226,17 @@ async fn a_node_with_an_empty_disk_cannot_elect() {
 
 #[actix::test]
 async fn a_single_node_that_has_lost_its_shard_founds_no_second_one() {
-    let mut group = start(1);
+    let mut group = ShardGroup::start(1);
     group.leader().await;
     group.restart(0, LostFiles::Shard, None);
-    sleep(A_WHILE).await;
+    group.let_pass(A_WHILE).await;
     assert_eq!(group.runs[0].notes().events, []);
     assert_eq!(group.runs[0].handle.silent(), [id("n1")]);
 }
 
 #[actix::test]
 async fn a_replica_answers_only_links_to_its_own_id_and_shard() {
-    let group = start(2);
+    let group = ShardGroup::start(2);
     group.leader().await;
     for (shard, replica, lasts) in [(1, 2, true), (1, 3, false), (3, 2, false)] {
         let link = (group.runs[0].dial)(id("n2"), LinkPurpose::Raft { shard, replica });
@@ -253,7 +248,7 @@ async fn a_replica_answers_only_links_to_its_own_id_and_shard() {
 
 #[actix::test]
 async fn a_stopping_leader_hands_over_at_once_and_goes_on_following() {
-    let group = start(4);
+    let group = ShardGroup::start(4);
     let (old, term) = group.leader().await;
     let began = Instant::now();
     group.runs[old].propose(term, "a");
@@ -265,8 +260,23 @@ async fn a_stopping_leader_hands_over_at_once_and_goes_on_following() {
 }
 
 #[actix::test]
+async fn a_vote_counts_only_once_it_is_synced() {
+    let group = ShardGroup::start(3);
+    let (old, _) = group.leader().await;
+    let [candidate, full] = [1, 2].map(|step| &group.runs[(old + step) % 3]);
+    let before = candidate.log.indexes();
+    full.log.set_full(true);
+    group.cut(old);
+    group.let_pass(A_WHILE).await;
+    // An elected leader would have appended its blank entry.
+    assert_eq!(candidate.log.indexes(), before);
+    full.log.set_full(false);
+    group.leader_of(&group.others(old), 5000).await;
+}
+
+#[actix::test]
 async fn a_stopping_leader_without_a_successor_goes_on_leading() {
-    let group = start(1);
+    let group = ShardGroup::start(1);
     let (_, term) = group.leader().await;
     group.runs[0].handle.hand_over().await;
     group.runs[0].propose(term, "a");
@@ -275,7 +285,7 @@ async fn a_stopping_leader_without_a_successor_goes_on_leading() {
 
 #[actix::test]
 async fn a_leader_whose_disk_is_full_commits_nothing_unsynced_and_gives_up() {
-    let group = start(3);
+    let group = ShardGroup::start(3);
     let (old, term) = group.leader().await;
     group.runs[old].log.set_full(true);
     group.runs[old].propose(term, "a");
@@ -291,12 +301,12 @@ async fn a_leader_whose_disk_is_full_commits_nothing_unsynced_and_gives_up() {
 
 #[actix::test]
 async fn a_leader_outlasts_a_long_script_but_not_a_hanging_executor() {
-    let group = start(3);
+    let group = ShardGroup::start(3);
     let (old, term) = group.leader().await;
     group.runs[old]
         .executor
         .do_send(BeBusy(Duration::from_secs(6)));
-    sleep(A_WHILE).await;
+    group.let_pass(A_WHILE).await;
     assert_eq!(group.runs[old].notes().events, [Noted::Leads(term)]);
     group.runs[old].executor.do_send(BeBusy(A_WHILE * 100));
     group.leader_of(&group.others(old), 10_000).await;
@@ -304,7 +314,7 @@ async fn a_leader_outlasts_a_long_script_but_not_a_hanging_executor() {
 
 #[actix::test]
 async fn a_callers_link_carries_messages_in_order_until_either_end_goes() {
-    let group = start(2);
+    let group = ShardGroup::start(2);
     group.leader().await;
     let remote = async || {
         let duplex = (group.runs[1].dial)(id("n1"), LinkPurpose::Caller).await;
@@ -316,7 +326,7 @@ async fn a_callers_link_carries_messages_in_order_until_either_end_goes() {
     for mut link in [local.unwrap(), remote().await] {
         link.requests.send("a".into());
         link.requests.send("b".into());
-        sleep(A_WHILE).await;
+        group.let_pass(A_WHILE).await;
         assert_eq!(link.replies.recv().await.unwrap(), "a");
         assert_eq!(link.replies.recv().await.unwrap(), "b");
     }

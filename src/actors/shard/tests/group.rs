@@ -217,8 +217,9 @@ pub(super) struct ShardGroup {
 }
 
 impl ShardGroup {
-    /// The caller must `pause()` the time first.
-    pub(super) fn of(size: usize) -> Self {
+    /// Pauses the time, and starts so many nodes. The first three are voters.
+    pub(super) fn start(size: usize) -> Self {
+        tokio::time::pause();
         let mut group = Self {
             size,
             ..Self::default()
@@ -337,6 +338,12 @@ impl ShardGroup {
         let saved = former.notes().saved.clone();
         let saved = saved.filter(|_| lost != LostFiles::All);
         self.runs[node] = self.run(node, log, saved, checkpoint);
+    }
+
+    /// Lets the nodes run for this simulated time, in which none may end.
+    pub(super) async fn let_pass(&self, time: Duration) {
+        sleep(time).await;
+        assert_eq!(*self.fatal.lock().unwrap(), [""; 0]);
     }
 
     /// Waits until the condition holds, for at most so many milliseconds.
