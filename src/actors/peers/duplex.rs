@@ -215,7 +215,7 @@ mod tests {
         tokio::join!(
             async {
                 near.run(&mut iter(sent.iter().map(halves)), &mut drop)
-                    .await
+                    .await;
             },
             async { far.run(&mut pending(), &mut |it| received.push(it)).await },
         );

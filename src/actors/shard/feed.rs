@@ -88,6 +88,10 @@ impl EntryFeed {
     }
 }
 
+#[expect(
+    clippy::unused_async_trait_impl,
+    reason = "the trait has async methods"
+)]
 impl RaftStateMachine<RaftTypes> for EntryFeed {
     type SnapshotData = ();
     type SnapshotBuilder = FeedMarks;
@@ -148,6 +152,10 @@ impl RaftStateMachine<RaftTypes> for EntryFeed {
     }
 }
 
+#[expect(
+    clippy::unused_async_trait_impl,
+    reason = "the trait has async methods"
+)]
 impl RaftSnapshotBuilder<RaftTypes> for FeedMarks {
     type SnapshotData = ();
 

@@ -236,6 +236,10 @@ impl LogStore {
     }
 }
 
+#[expect(
+    clippy::unused_async_trait_impl,
+    reason = "the trait has async methods"
+)]
 impl RaftLogReader<RaftTypes> for LogStore {
     async fn entries_stream<R: RangeBounds<u64>>(
         &mut self,
@@ -264,6 +268,10 @@ impl RaftLogReader<RaftTypes> for LogStore {
     }
 }
 
+#[expect(
+    clippy::unused_async_trait_impl,
+    reason = "the trait has async methods"
+)]
 impl RaftLogStorage<RaftTypes> for LogStore {
     type LogReader = Self;
 

@@ -221,6 +221,10 @@ impl ShardNetwork {
     }
 }
 
+#[expect(
+    clippy::unused_async_trait_impl,
+    reason = "the trait has async methods"
+)]
 impl RaftNetworkFactory<RaftTypes> for ShardNetwork {
     type Network = VoterLinks;
 
@@ -238,6 +242,10 @@ impl RaftNetworkFactory<RaftTypes> for ShardNetwork {
     }
 }
 
+#[expect(
+    clippy::unused_async_trait_impl,
+    reason = "the trait has async methods"
+)]
 impl RaftNetworkV2<RaftTypes> for VoterLinks {
     type SnapshotData = ();
 
@@ -251,11 +259,11 @@ impl RaftNetworkV2<RaftTypes> for VoterLinks {
     }
 
     /// Leaves out the calls that only announce a commit. The next entry or heartbeat announces it too.
-    fn stream_append<'s, S: Stream<Item = AppendCall> + Unpin + 'static>(
-        &'s mut self,
+    fn stream_append<S: Stream<Item = AppendCall> + Unpin + 'static>(
+        &mut self,
         calls: S,
         _: RPCOption,
-    ) -> LocalBoxFuture<'s, RaftAnswer<LocalBoxStream<'s, RaftAnswer<AppendResult<RaftTypes>>>>>
+    ) -> LocalBoxFuture<'_, RaftAnswer<LocalBoxStream<'_, RaftAnswer<AppendResult<RaftTypes>>>>>
     {
         let mut calls = calls.fuse();
         let mut last_sent = None;

@@ -86,7 +86,7 @@ impl Handler<CallerEvent> for NotingExecutor {
         let callers = &mut self.0.lock().unwrap().callers;
         match event {
             CallerEvent::Opened { link, replies } => {
-                assert!(callers.insert(link, replies).is_none())
+                assert!(callers.insert(link, replies).is_none());
             }
             CallerEvent::Received { link, message } => callers[&link].send(message).unwrap(),
             CallerEvent::Closed { link } => assert!(callers.remove(&link).is_some()),
