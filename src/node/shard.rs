@@ -9,7 +9,7 @@ use slog::crit;
 use tokio::sync::mpsc;
 
 use super::shared::{Shared, named, random_u64};
-use super::surroundings::{NodeSurroundings, publish_all};
+use super::surroundings::{NodeSurroundings, dismiss_at_elections, publish_all};
 use super::{EXIT_FATAL, Machine, NodeError};
 use crate::actors::shard::executor::{ExecutorOutlets, ShardExecutor};
 use crate::actors::shard::handle::{ExecutorEnds, META_SHARD, ShardHandle, ShardParts};
@@ -68,6 +68,10 @@ pub(super) fn start(
     let handle = ShardHandle::start(parts, |replica| {
         start_executor(stored, replica, config, shared)
     })?;
+    actix::spawn(dismiss_at_elections(
+        shared.channels.clone(),
+        handle.clone(),
+    ));
     Ok(Some(handle))
 }
 

@@ -8,6 +8,7 @@ use tokio::sync::mpsc;
 
 use crate::actors::channels::hub::ChannelHub;
 use crate::actors::channels::{ChannelTopic, TopicKind};
+use crate::actors::shard::handle::ShardHandle;
 use crate::actors::view::boards::NodeBoards;
 use crate::actors::view::ring_view::RingView;
 use crate::clock::monotonic;
@@ -36,6 +37,19 @@ pub(super) async fn publish_all(
 ) {
     while let Some(message) = messages.recv().await {
         channels.publish(&topic_of(&message), &message.text).await;
+    }
+}
+
+/// A leader publishes a message only when its entry is committed, and the next leader does not publish it. So
+/// subscribers learn of each election as of any other gap: their connections close.
+pub(super) async fn dismiss_at_elections(channels: ChannelHub, shard: ShardHandle) {
+    let mut leadership = shard.leadership();
+    let mut latest = leadership.borrow_and_update().as_ref().map(|it| it.term);
+    while leadership.changed().await.is_ok() {
+        let term = leadership.borrow_and_update().as_ref().map(|it| it.term);
+        if term.is_some_and(|term| latest.replace(term).is_some_and(|former| former != term)) {
+            channels.dismiss_all();
+        }
     }
 }
 

@@ -217,6 +217,13 @@ impl<F: AsyncFn(&FeedCall) -> Option<Option<FeedReply>>> ChannelLink<F> {
     }
 }
 
+impl ChannelHub {
+    /// Dismisses all subscribers that count on messages, since some may have been lost.
+    pub fn dismiss_all(&self) {
+        dismiss_since(&self.lock(), Some(Instant::now()));
+    }
+}
+
 /// Dismisses the subscribers who counted on messages at this moment.
 fn dismiss_since(state: &ChannelState, moment: Option<Instant>) {
     for mailbox in state.mailboxes() {

@@ -221,9 +221,11 @@ fn no_command_is_refused_because_its_key_is_large() {
 #[ignore = "make test"]
 fn p20_each_increment_counts_once_and_none_fails_while_each_other_node_is_killed_in_turn() {
     let (mut cluster, nodes) = start_shard(&[]);
-    let mut count = 0;
+    let (mut count, mut dismissed) = (0, 0);
     for victim in [0, 1, 2, 0] {
         let mut client = RedisConnection::to(&nodes[(victim + 1) % 3]);
+        let mut subscriber = RedisConnection::to(&nodes[(victim + 2) % 3]);
+        ask(&mut subscriber, "SUBSCRIBE news");
         for round in 0..3 {
             client.send_raw(&encode(&["INCR", "n"]).repeat(200));
             if round == 1 {
@@ -236,7 +238,13 @@ fn p20_each_increment_counts_once_and_none_fails_while_each_other_node_is_killed
         }
         cluster.spawn_dead();
         cluster.wait_ready();
+        subscriber.send(&["PING"]);
+        dismissed += usize::from(subscriber.try_receive().is_err());
     }
+    assert!(
+        dismissed > 0,
+        "an election closes the subscribers, which may have missed a message"
+    );
     cluster.kill_all();
     cluster.spawn_all();
     cluster.wait_ready();
