@@ -294,7 +294,7 @@ fn lifetimes_are_judged_at_the_time_and_caches_are_left_alone() {
 }
 
 #[test]
-#[ignore = "make test, busy"]
+#[ignore = "make test-full, busy"]
 fn a_record_beyond_one_request_goes_back_and_its_later_copies_are_announced_as_late() {
     let cluster = Cluster::start(1);
     let backup = FollowedBackup::of(&cluster);

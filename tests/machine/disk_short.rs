@@ -33,7 +33,7 @@ fn set_all(client: &mut RedisConnection, keys: std::ops::Range<usize>, value: &s
 }
 
 #[test]
-#[ignore = "make test, busy"]
+#[ignore = "make test-full, busy"]
 fn p13_a_node_starts_with_any_free_space_and_its_deletes_free_the_disk() {
     let disks = [Disk::new("100m")];
     let (mut cluster, address) = start_on(&disks);

@@ -155,7 +155,7 @@ fn a_cache_that_answers_oom_is_found_through_every_node() {
 }
 
 #[test]
-#[ignore = "make test, alone"]
+#[ignore = "make test-full, alone"]
 fn a_node_that_runs_a_ninth_of_the_time_is_found_slow() {
     let cluster = Cluster::start(3);
     let [asked, writing, slow] = [0, 1, 2].map(|at| &cluster.nodes[at]);

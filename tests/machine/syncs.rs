@@ -49,7 +49,7 @@ fn last_sync_began(log: &PathBuf) -> Option<f64> {
 
 /// Creates are decided by a key's first owner, which is another node for two of three coordinators.
 #[test]
-#[ignore = "make test, alone"]
+#[ignore = "make test-full, alone"]
 fn on_slow_disks_all_owners_sync_a_write_at_the_same_time_wherever_it_is_decided() {
     const SYNC: Duration = Duration::from_millis(100);
     let delay = format!("inject=fdatasync:delay_enter={}", SYNC.as_micros());

@@ -69,7 +69,7 @@ fn a_set_and_a_get_keep_within_their_allocations_and_their_bytes_between_nodes()
 }
 
 #[test]
-#[ignore = "make test, busy"]
+#[ignore = "make test-full, busy"]
 fn a_script_that_runs_command_by_command_samples_its_locked_key_without_fetching_it() {
     const DRAWS: &str = "redis.call('dbsize') local n = 0 \
         for _ = 1, 10 do n = n + #redis.call('hrandfield', KEYS[1], 2) end return n";

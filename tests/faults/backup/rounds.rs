@@ -126,7 +126,7 @@ fn a_restore_fails_if_later_rounds_are_lost_until_it_is_given_a_time() {
 }
 
 #[test]
-#[ignore = "make test, busy"]
+#[ignore = "make test-full, busy"]
 fn a_restore_names_the_large_keys_whose_last_changes_it_lacks() {
     let (cluster, redis) = start_cluster(1, &[]);
     let backup = FollowedBackup::of(&cluster);

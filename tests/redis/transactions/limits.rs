@@ -10,7 +10,7 @@ use crate::support::wait::stopwatch;
 const APART: &str = "quorate_redis_scripts_not_atomic_total";
 
 #[test]
-#[ignore = "make test, busy"]
+#[ignore = "make test-full, busy"]
 fn thousands_of_keys_are_atomic_and_a_script_that_scans_is_named() {
     const FLUSH: &str = "local n, cursor = 0, '0' repeat local page = redis.call('scan', cursor) cursor = page[1] \
         for _, key in pairs(page[2]) do redis.call('del', key) n = n + 1 end until cursor == '0' return n";
@@ -62,7 +62,7 @@ fn thousands_of_keys_are_atomic_and_a_script_that_scans_is_named() {
 }
 
 #[test]
-#[ignore = "make test, alone"]
+#[ignore = "make test-full, alone"]
 fn p18_bad_scripts_vanishing_clients_and_opposite_orders_harm_no_other_key() {
     let (cluster, addresses) = start_cluster(3, &["--memory", "256MiB"]);
     let start = |n: usize, command: &[&str]| {

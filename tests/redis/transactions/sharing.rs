@@ -16,7 +16,7 @@ const BUY: &str = "local n = (redis.call('get', KEYS[1]) or 0) + 1 \
 /// Each buyer has its own connection, because a pipeline starts scripts concurrently only if they have the same keys.
 /// Meanwhile a full cache in another database refuses writes, which must not affect the buyers.
 #[test]
-#[ignore = "make test, busy"]
+#[ignore = "make test-full, busy"]
 fn p18_many_buyers_of_one_stock_are_all_served_and_share_their_commits() {
     const BUYERS: usize = 200;
     const ROUNDS: usize = 5;
@@ -135,7 +135,7 @@ fn a_transaction_after_watch_applies_nothing_if_a_limit_refuses_one_of_its_comma
 }
 
 #[test]
-#[ignore = "make test, busy"]
+#[ignore = "make test-full, busy"]
 fn p18_with_the_strict_order_a_multi_on_several_keys_is_a_transaction() {
     let ((_cluster, addresses), seen) = (
         start_cluster(3, &["--redis-strict-order"]),

@@ -64,7 +64,7 @@ fn assert_has(redis: &mut RedisConnection, expected: &[String]) {
 }
 
 #[test]
-#[ignore = "make test, busy"]
+#[ignore = "make test-full, busy"]
 fn huge_keys_move_in_parts_from_redis_and_back_once_they_have_a_rule() {
     let mut both = BothStores::start(&[]);
     fill(&mut both.redis);
@@ -92,7 +92,7 @@ fn huge_keys_move_in_parts_from_redis_and_back_once_they_have_a_rule() {
 }
 
 #[test]
-#[ignore = "make test, busy"]
+#[ignore = "make test-full, busy"]
 fn an_export_fails_if_it_has_only_the_beginning_of_a_huge_key() {
     let mut both = BothStores::start(&[]);
     let commands = FollowedBackup::of(&both.cluster);
@@ -166,7 +166,7 @@ fn huge_keys_are_exported_in_parts_from_a_cluster_and_from_a_backup_and_an_undo_
 }
 
 #[test]
-#[ignore = "make test, busy"]
+#[ignore = "make test-full, busy"]
 fn the_other_commands_name_a_huge_key_and_go_on() {
     let mut both = BothStores::start(&[]);
     let commands = FollowedBackup::of(&both.cluster);
