@@ -26,5 +26,6 @@ pub use quorate_commands as commands;
 pub use quorate_core::{decision, dynamo, executor, text, verdict, wire};
 use quorate_lab as lab;
 pub use quorate_lab::{client, terminal};
+pub use quorate_shard as shard;
 pub use quorate_storage as storage;
 pub use quorate_system::{clock, crash_point, limits, names, platform, security, socket};

@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use actix::Recipient;
 use futures_util::FutureExt;
-use quorate_shard::{ShardMachine, ShardMemory, saved_place};
 use slog::crit;
 use tokio::sync::mpsc;
 
@@ -19,6 +18,7 @@ use crate::actors::shard::saver::{ShardSaver, StoredRows};
 use crate::clock::monotonic;
 use crate::config::Config;
 use crate::platform;
+use crate::shard::{ShardMachine, ShardMemory, saved_place};
 use crate::storage::Engine;
 use crate::threads::ActorThread;
 

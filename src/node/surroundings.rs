@@ -3,7 +3,6 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use quorate_shard::{ShardMessage, ShardSurroundings};
 use tokio::sync::mpsc;
 
 use crate::actors::channels::hub::ChannelHub;
@@ -13,6 +12,7 @@ use crate::actors::view::boards::NodeBoards;
 use crate::actors::view::ring_view::RingView;
 use crate::clock::monotonic;
 use crate::dynamo::ring::Ring;
+use crate::shard::{ShardMessage, ShardSurroundings};
 
 pub(super) struct NodeSurroundings {
     pub(super) view: RingView,

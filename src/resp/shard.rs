@@ -5,7 +5,6 @@ use std::pin::pin;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use quorate_shard::{ShardBatch, ShardCommand, ShardKeyName, ShardRequest};
 use tokio::sync::oneshot;
 
 use super::client::WatchedKeys;
@@ -18,6 +17,7 @@ use crate::commands::reply::RespReply;
 use crate::commands::row::{CommandFlag, CommandRun, RespCommand};
 use crate::dynamo::command::{KeyCommand, Returned};
 use crate::security::tokens::{Caller, Grant};
+use crate::shard::{ShardBatch, ShardCommand, ShardKeyName, ShardRequest};
 
 /// A batch takes no further command once its words have this size.
 const BATCH_BYTES: usize = 1 << 20;

@@ -61,6 +61,7 @@ const ROOMS: &[Room] = &[
     Room {
         name: "actors",
         may: &[
+            "shard",
             "commands",
             "decision",
             "dynamo",
@@ -104,6 +105,7 @@ const ROOMS: &[Room] = &[
     Room {
         name: "resp",
         may: &[
+            "shard",
             "commands",
             "dynamo",
             "wire",
@@ -259,7 +261,9 @@ pub(crate) fn owners(source: &Source) -> Vec<String> {
     let (path, code) = (source.path.as_str(), source.shipped());
     let mut out = Vec::new();
     let room = source.room().unwrap_or("");
-    let keeps_store = path.starts_with("src/actors/store/store_keeper");
+    // The rows of a shard have a writer of their own.
+    let keeps_store =
+        path.starts_with("src/actors/store/store_keeper") || path == "src/actors/shard/saver.rs";
     // No node can open a store while it is being restored.
     let restores = path.starts_with("src/cli/restore/");
     if path.starts_with("src/") && !keeps_store && !restores && code.contains(".commit(") {

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use crate::data::ShardTotals;
 use crate::effect::encoded;
 use crate::names::{GARBAGE, TOTALS, end_of};
-use crate::rows::{RowChanges, RowLayer, RowSource};
+use crate::rows::{RowChanges, RowLayer, SavedRows};
 
 /// One step of a sweep removes about so many rows.
 const SWEPT_ROWS: usize = if cfg!(test) { 8 } else { 4096 };
@@ -26,14 +26,14 @@ pub struct ShardCheckpoint {
 }
 
 impl SavedTotals {
-    pub(crate) fn read(source: &dyn RowSource) -> Option<Self> {
+    pub(crate) fn read(source: &dyn SavedRows) -> Option<Self> {
         let row = source.get(TOTALS)?;
         Some(rmp_serde::from_slice(&row).unwrap_or_else(|_| source.unreadable("the checkpoint")))
     }
 }
 
 /// The place in the log up to which the stored rows have all entries.
-pub fn saved_place(source: &dyn RowSource) -> Option<Bytes> {
+pub fn saved_place(source: &dyn SavedRows) -> Option<Bytes> {
     SavedTotals::read(source).map(|saved| saved.place)
 }
 
@@ -50,7 +50,7 @@ impl ShardCheckpoint {
 /// The next step of removing the rows of deleted values, flushed databases and ended callers. It is empty when there are
 /// none. `names` lists up to so many stored names of a range.
 pub fn sweep_step(
-    source: &dyn RowSource,
+    source: &dyn SavedRows,
     names: impl Fn(&[u8], &[u8], usize) -> Vec<Bytes>,
 ) -> RowChanges {
     let mut changes = Vec::new();

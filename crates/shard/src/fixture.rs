@@ -64,7 +64,7 @@ impl MemoryRows {
     }
 }
 
-impl RowSource for MemoryRows {
+impl SavedRows for MemoryRows {
     fn get(&self, name: &[u8]) -> Option<Bytes> {
         self.0.borrow().get(name).cloned()
     }
@@ -141,7 +141,7 @@ impl TestReplica {
         let mut machine = ShardMachine::open(source, around, memory, 7);
         let applied =
             saved_place(&rows).map_or(0, |it| str::from_utf8(&it).unwrap().parse().unwrap());
-        log[applied..].iter().for_each(|it| machine.commit(it));
+        log[applied..].iter().for_each(|it| machine.apply_entry(it));
         Self { machine, rows }
     }
 }
@@ -214,7 +214,7 @@ impl TestShard {
 
     pub(crate) fn commit(&mut self, action: ShardAction) {
         if let ShardAction::Propose { entry, .. } = action {
-            (self.replicas.iter_mut()).for_each(|it| it.machine.commit(&entry));
+            (self.replicas.iter_mut()).for_each(|it| it.machine.apply_entry(&entry));
             self.log.push(entry);
         } else if let ShardAction::Confirm { term, round } = action {
             self.machine().confirm(term, round);

@@ -33,5 +33,5 @@ pub use effect::ShardKeyName;
 pub use machine::{CALLER_SILENCE, ShardMachine};
 pub use protocol::{BatchAnswer, BatchName, ShardBatch, ShardCommand, ShardRequest};
 pub use request::{ShardMemory, ShardMessage, ShardSurroundings};
-pub use rows::{RowChanges, RowSource};
+pub use rows::{RowChanges, SavedRows};
 pub use turns::ShardAction;

@@ -16,7 +16,7 @@ use crate::leader::ShardLeader;
 use crate::names::{CALLER, HELD, end_of, number_at, row_name};
 use crate::protocol::{FromLeader, ToLeader};
 use crate::request::{RequestNotes, RunningRequest, ShardMemory, ShardSurroundings};
-use crate::rows::RowSource;
+use crate::rows::SavedRows;
 use crate::state::{EntryOutcome, ShardState};
 use crate::turns::ShardAction;
 use crate::waiters::AnswerAddress;
@@ -60,7 +60,7 @@ enum CallerPresence {
 impl ShardMachine {
     /// Its first entry is the one after the [place of the rows](crate::saved_place).
     pub fn open(
-        rows: Box<dyn RowSource>,
+        rows: Box<dyn SavedRows>,
         around: Box<dyn ShardSurroundings>,
         memory: ShardMemory,
         seed: u64,
@@ -94,7 +94,7 @@ impl ShardMachine {
     }
 
     /// Takes the next entry of the log.
-    pub fn commit(&mut self, entry: &[u8]) {
+    pub fn apply_entry(&mut self, entry: &[u8]) {
         let outcome = self.request().state.commit(entry);
         match (outcome, &mut self.run) {
             (EntryOutcome::Own(name), Some(run)) => {

@@ -23,7 +23,7 @@ const KEPT_ROWS: usize = 256;
 pub type RowChanges = Vec<(Bytes, Option<Bytes>)>;
 
 /// The rows of the latest checkpoint. A read that fails ends the node.
-pub trait RowSource {
+pub trait SavedRows {
     fn get(&self, name: &[u8]) -> Option<Bytes>;
 
     /// The first `limit` rows from `from` on and below `to`.
@@ -56,7 +56,7 @@ pub(crate) struct LayeredRows {
     /// The rows that were used lately, and those that were used before them.
     cached: [RowLayer; 2],
     cache_bytes: usize,
-    pub(crate) source: Box<dyn RowSource>,
+    pub(crate) source: Box<dyn SavedRows>,
 }
 
 impl RowLayer {
@@ -100,7 +100,7 @@ impl RowLayer {
 }
 
 impl LayeredRows {
-    pub(crate) fn new(source: Box<dyn RowSource>, cache_bytes: usize) -> Self {
+    pub(crate) fn new(source: Box<dyn SavedRows>, cache_bytes: usize) -> Self {
         Self {
             request: RowLayer::default(),
             open: RowLayer::default(),

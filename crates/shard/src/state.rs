@@ -8,7 +8,7 @@ use serde::Deserialize;
 use crate::checkpoint::{SavedTotals, ShardCheckpoint};
 use crate::data::{LoadedKey, ShardData, ShardTotals};
 use crate::effect::{EntryHeader, EntryName, KeyEffect, ShardEffect, append_encoded};
-use crate::rows::{LayeredRows, RowSource};
+use crate::rows::{LayeredRows, SavedRows};
 
 /// The buffer of the open entry keeps this capacity.
 const KEPT_BYTES: usize = 1 << 20;
@@ -36,7 +36,7 @@ pub(crate) struct ShardState {
 }
 
 impl ShardState {
-    pub(crate) fn open(source: Box<dyn RowSource>, cache_bytes: usize) -> Self {
+    pub(crate) fn open(source: Box<dyn SavedRows>, cache_bytes: usize) -> Self {
         let totals = SavedTotals::read(&*source).map_or_default(|it| it.totals);
         Self {
             data: ShardData::new(LayeredRows::new(source, cache_bytes), &totals),

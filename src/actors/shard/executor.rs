@@ -9,11 +9,11 @@ use actix::{
     WrapFuture,
 };
 use bytes::Bytes;
-use quorate_shard::{ShardAction, ShardMachine, ShardMessage};
 use tokio::sync::{mpsc, oneshot};
 
 use super::messages::{CallerEvent, ShardEvent, ToReplica};
 use super::saver::{SaveCheckpoint, ShardSaver};
+use crate::shard::{ShardAction, ShardMachine, ShardMessage};
 
 /// A checkpoint is due after so many bytes of the log, which a start replays, and at least this often.
 const LOG_BYTES: usize = 32 << 20;
@@ -37,10 +37,10 @@ pub struct ShardExecutor {
     log_bytes: usize,
     /// Entries that are reported as applied only when the disk has caught up. That slows the log down.
     held_back: Vec<oneshot::Sender<()>>,
-    next_step: NextStep,
+    next_step: ExecutorStep,
 }
 
-enum NextStep {
+enum ExecutorStep {
     None,
     /// It follows the messages that wait, so that they share a turn.
     Queued,
@@ -69,18 +69,18 @@ impl ShardExecutor {
             place: None,
             log_bytes: 0,
             held_back: Vec::new(),
-            next_step: NextStep::None,
+            next_step: ExecutorStep::None,
         }
     }
 
     fn step_soon(&mut self, ctx: &mut Context<Self>) {
         self.perform();
-        match std::mem::replace(&mut self.next_step, NextStep::Queued) {
-            NextStep::Queued => return,
-            NextStep::Later(timer) => {
+        match std::mem::replace(&mut self.next_step, ExecutorStep::Queued) {
+            ExecutorStep::Queued => return,
+            ExecutorStep::Later(timer) => {
                 ctx.cancel_future(timer);
             }
-            NextStep::None => {}
+            ExecutorStep::None => {}
         }
         ctx.notify(TakeStep);
     }
@@ -139,12 +139,12 @@ impl Handler<TakeStep> for ShardExecutor {
 
     fn handle(&mut self, _: TakeStep, ctx: &mut Context<Self>) {
         self.next_step = match self.machine.advance() {
-            None => NextStep::None,
+            None => ExecutorStep::None,
             Some(Duration::ZERO) => {
                 ctx.notify(TakeStep);
-                NextStep::Queued
+                ExecutorStep::Queued
             }
-            Some(pause) => NextStep::Later(ctx.notify_later(TakeStep, pause)),
+            Some(pause) => ExecutorStep::Later(ctx.notify_later(TakeStep, pause)),
         };
         self.perform();
     }
@@ -162,7 +162,7 @@ impl Handler<ShardEvent> for ShardExecutor {
             } => {
                 for entry in entries.iter().filter_map(|entry| entry.payload.as_ref()) {
                     self.log_bytes += entry.len();
-                    self.machine.commit(entry);
+                    self.machine.apply_entry(entry);
                 }
                 self.place = Some(place);
                 if self.is_checkpoint_due() {

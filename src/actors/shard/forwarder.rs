@@ -7,7 +7,6 @@ use std::time::{Duration, Instant};
 
 use actix::{Actor, ActorFutureExt, Addr, AsyncContext, Context, Handler, Message, WrapFuture};
 use bytes::Bytes;
-use quorate_shard::{BatchAnswer, BatchOutcome, ShardBatch, ShardCaller};
 use tokio::sync::{oneshot, watch};
 use tokio::time::sleep;
 
@@ -18,6 +17,7 @@ use crate::actors::peers::client::PeerClient;
 use crate::clock::monotonic;
 use crate::commands::reply::{HeldElements, RespReply};
 use crate::dynamo::node_id::NodeId;
+use crate::shard::{BatchAnswer, BatchOutcome, ShardBatch, ShardCaller};
 
 /// The pause before a link to the same leader is opened again.
 const RELINK_PAUSE: Duration = Duration::from_millis(20);

@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use actix::{Actor, AsyncContext, Context, Handler, Message, ResponseFuture};
 use bytes::Bytes;
-use quorate_shard::{RowSource, ShardCheckpoint, sweep_step};
 use tokio::time::sleep;
 
 use super::log_writer::OnFatal;
+use crate::shard::{SavedRows, ShardCheckpoint, sweep_step};
 use crate::storage::{EngineError, ShardRows};
 
 /// The pause between two steps of a sweep, and before a write to a full disk is tried again.
@@ -68,7 +68,7 @@ impl StoredRows {
     }
 }
 
-impl RowSource for StoredRows {
+impl SavedRows for StoredRows {
     fn get(&self, name: &[u8]) -> Option<Bytes> {
         self.rows.get(name).unwrap_or_else(|why| self.fail(&why))
     }

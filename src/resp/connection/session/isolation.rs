@@ -54,7 +54,8 @@ impl RespSession {
     pub(super) fn isolation_of(&self, commands: &[SentCommand]) -> MultiIsolation {
         if self.server.has_shard {
             return MultiIsolation::OnShard;
-        } else if self.server.view.load().ring.is_none() && commands.iter().any(is_on_data) {
+        }
+        if self.server.view.load().ring.is_none() && commands.iter().any(is_on_data) {
             return MultiIsolation::Undecided;
         }
         let records = named_keys(commands, self.database)
