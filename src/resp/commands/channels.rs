@@ -170,8 +170,8 @@ pub(super) async fn unsubscribe(db: Database, args: Vec<Bytes>) -> Parsed<RespRe
 }
 
 /// PUBSUB, whose subcommand has been checked. It tells of the whole cluster.
-pub(super) async fn pubsub(db: Database, args: Vec<Bytes>) -> Parsed<RespReply> {
-    let [_, name, rest @ ..] = &args[..] else {
+pub(super) fn pubsub(db: &Database, args: &[Bytes]) -> Parsed<RespReply> {
+    let [_, name, rest @ ..] = args else {
         return Err(SYNTAX);
     };
     let (hub, check) = (&db.server.channels, |name: &[u8]| {
@@ -183,7 +183,7 @@ pub(super) async fn pubsub(db: Database, args: Vec<Bytes>) -> Parsed<RespReply> 
         let pair = |channel: &Bytes| {
             [
                 RespReply::Bulk(channel.clone()),
-                count(hub.subscribers(&topic_of(&db, kind, channel))),
+                count(hub.subscribers(&topic_of(db, kind, channel))),
             ]
         };
         return Ok(RespReply::Array(rest.iter().flat_map(pair).collect()));

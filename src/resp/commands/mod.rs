@@ -30,7 +30,7 @@ pub(super) async fn run_on_node(
         NodeCommand::Watch => watch::watch(db, args).await,
         NodeCommand::Script => script_store::script(db, args).await,
         NodeCommand::Publish => channels::publish(db, args).await,
-        NodeCommand::Pubsub => channels::pubsub(db, args).await,
+        NodeCommand::Pubsub => channels::pubsub(&db, &args),
         NodeCommand::Subscribe => channels::subscribe(db, args).await,
         NodeCommand::Unsubscribe => channels::unsubscribe(db, args).await,
         NodeCommand::ClientList => client_list::list_clients(db, args).await,

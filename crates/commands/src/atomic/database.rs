@@ -85,11 +85,15 @@ fn stored(returned: Returned) -> Parsed<Returned> {
     let Returned::Refused(why) = &returned else {
         return Ok(returned);
     };
-    match RespReply::from(why.clone()) {
-        _ if *why == CommandError::TooLarge => Err(TOO_LARGE),
-        error if error.is_unsupported() => Err(error),
-        _ => Ok(returned),
+    let error = if *why == CommandError::TooLarge {
+        TOO_LARGE
+    } else {
+        why.clone().into()
+    };
+    if error.is_unsupported() {
+        return Err(error);
     }
+    Ok(returned)
 }
 
 impl AtomicDatabase {
