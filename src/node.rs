@@ -61,6 +61,7 @@ use crate::discovery::DiscoveryHandle;
 use crate::dynamo::membership::lifecycle::{Expect, Me, Refusal};
 use crate::dynamo::membership::rollback_detection::Boot;
 use crate::dynamo::ring::{ClusterId, Member};
+use crate::dynamo::shard_scope::ShardRefusal;
 use crate::limits::{Traffic, lower_thread_priority, peer_streams};
 use crate::logging::{LogControl, hide_keys_with};
 use crate::platform;
@@ -102,6 +103,9 @@ pub enum NodeError {
     /// The other nodes refuse this one.
     #[error("this node cannot join the cluster: {0}")]
     Refused(Refusal),
+    /// The stored ring has a rule that the shard would ignore.
+    #[error("{0}. The cluster has that, so start the node without the setting")]
+    Shard(#[from] ShardRefusal),
 }
 
 /// Serves until SIGTERM or Ctrl-C, then drains; must run in an actix `System`.

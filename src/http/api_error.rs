@@ -15,6 +15,7 @@ use crate::actors::requests::request::Applied;
 use crate::actors::view::standing::GoingDown;
 use crate::dynamo::quorum::{Acks, Shortfall};
 use crate::dynamo::record::{State, Unfit, ValueType};
+use crate::dynamo::shard_scope::ShardRefusal;
 use crate::wire::value::TooLong;
 
 /// The most bytes of a client's input that an error repeats.
@@ -284,6 +285,12 @@ impl From<Unfit> for ApiError {
             Unfit::Overflow => Code::Overflow.into(),
             Unfit::TooManyEntries => Code::TooManyEntries.into(),
         }
+    }
+}
+
+impl From<ShardRefusal> for ApiError {
+    fn from(why: ShardRefusal) -> Self {
+        Code::ParameterInvalid.saying(format!("The request was refused: {why}"))
     }
 }
 

@@ -351,6 +351,7 @@ impl ClientApi {
             Failure::DeadlineExceeded(applied) => Code::DeadlineExceeded.after(applied),
             Failure::Overloaded => Code::Overloaded.into(),
             Failure::NotStrong => Code::NotStrong.into(),
+            Failure::OnShard(why) => why.into(),
             Failure::Huge(of) => ApiError::from(Code::HugeKey).with("type", of.as_str()),
             Failure::NotServing => ApiError::not_ready(self.node.readiness()),
             Failure::TimeUnknown => Code::NotReady

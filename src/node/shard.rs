@@ -11,7 +11,7 @@ use super::shared::{Shared, named, random_u64};
 use super::surroundings::{NodeSurroundings, dismiss_at_elections, publish_all};
 use super::{EXIT_FATAL, Machine, NodeError};
 use crate::actors::shard::executor::{ExecutorOutlets, ShardExecutor};
-use crate::actors::shard::handle::{ExecutorEnds, META_SHARD, ShardHandle, ShardParts};
+use crate::actors::shard::handle::{ExecutorEnds, ShardHandle, ShardParts};
 use crate::actors::shard::links::Dial;
 use crate::actors::shard::messages::ToReplica;
 use crate::actors::shard::saver::{ShardSaver, StoredRows};
@@ -19,7 +19,7 @@ use crate::clock::monotonic;
 use crate::config::Config;
 use crate::platform;
 use crate::shard::{ShardMachine, ShardMemory, saved_place};
-use crate::storage::Engine;
+use crate::storage::{Engine, META_SHARD};
 use crate::threads::ActorThread;
 
 /// The parts of the node's memory for the latest entries of the log, for cached rows, for the rows that wait for a
@@ -42,6 +42,10 @@ pub(super) fn start(
 ) -> Result<Option<ShardHandle>, NodeError> {
     if !config.redis_shard {
         return Ok(None);
+    }
+    shared.boards.keep_redis_keys_on_shard();
+    if let Some(ring) = &shared.view.load().ring {
+        shared.boards.shard_scope().check_ring(ring)?;
     }
     let disk = machine.open_shard(config)?;
     let fatal = shared.log.clone();

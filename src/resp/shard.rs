@@ -237,7 +237,11 @@ impl Database {
     }
 
     /// The error is [`RespReply::HangUp`] if the requests may have run.
-    async fn forward(&self, requests: Vec<ShardRequest>, may_wait: bool) -> Parsed<Vec<RespReply>> {
+    pub(super) async fn forward(
+        &self,
+        requests: Vec<ShardRequest>,
+        may_wait: bool,
+    ) -> Parsed<Vec<RespReply>> {
         self.check_token()?;
         if requests.is_empty() {
             return Ok(Vec::new());

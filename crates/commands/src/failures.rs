@@ -49,6 +49,7 @@ _ if failure.applied() == Applied::Unknown => {
         }
         Failure::Locked(_) => "TRYAGAIN the key is locked by a transaction, and nothing was applied".to_owned(),
         Failure::StorageFull(_) => "OOM the disks of too many replicas are full".to_owned(),
+        Failure::OnShard(why) => format!("UNSUPPORTED {why}"),
         Failure::CacheFull(why) => format!("OOM {why}"),
         Failure::AwaitsLevel(member) => format!("TRYAGAIN {}", awaiting_level(member)),
         Failure::Huge(of) => format!(

@@ -98,6 +98,11 @@ impl ShardData {
         totals.copied().unwrap_or_default()
     }
 
+    /// The number of keys in each database, and the number of those that expire.
+    pub(crate) fn key_counts(&self) -> [(u64, u64); DATABASES] {
+        self.totals.databases.map(|it| (it.keys, it.expiring))
+    }
+
     /// What the names of a database's rows of this kind begin with.
     pub(crate) fn start_of(&self, kind: u8, database: u8) -> [u8; 10] {
         let mut start = [kind, database, 0, 0, 0, 0, 0, 0, 0, 0];
@@ -166,6 +171,7 @@ impl ShardData {
             ShardEffect::Answered(caller, slot, answer) => {
                 (self.rows).put(row_name(&[ANSWER], &[caller, slot], &[]), Some(answer));
             }
+            ShardEffect::Keyed(write) => write.store(&mut self.rows, writes),
             ShardEffect::Hold(caller, pop) => self.hold(caller, pop),
             ShardEffect::Release(caller, pop) => self.release(caller, pop),
         }

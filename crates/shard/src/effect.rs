@@ -9,6 +9,7 @@ use quorate_core::dynamo::record::ValueType;
 use quorate_core::dynamo::record::list::ListEnd;
 use serde::{Deserialize, Serialize};
 
+use crate::keyed_writes::IdempotentWrite;
 use crate::tree::TreeChange;
 
 /// A key as a Redis client names it.
@@ -57,6 +58,9 @@ pub(crate) enum ShardEffect {
     /// A caller and its pop, whose elements can no longer return.
     #[serde(rename = "l")]
     Release(u64, u64),
+    /// The write before it had an `Idempotency-Key`.
+    #[serde(rename = "i")]
+    Keyed(IdempotentWrite),
 }
 
 #[derive(Debug, Serialize, Deserialize)]

@@ -193,7 +193,7 @@ impl ShardKey<'_> {
 /// The commands have checked that the JSON is a number, and that the sum fits.
 fn sum(json: Option<&[u8]>, amount: i64) -> Bytes {
     let sum = json
-        .and_then(whole_number)
+        .and_then(|json| whole_number(json.trim_ascii()))
         .unwrap_or(0)
         .wrapping_add(amount);
     Bytes::copy_from_slice(itoa::Buffer::new().format(sum).as_bytes())

@@ -178,6 +178,8 @@ impl ShardLeader {
             ShardRequest::OnKey(name, command) => {
                 draft.push(encoded(&self.access.run(name.database, &name.key, command)));
             }
+            ShardRequest::Versioned(it) => draft.push(encoded(&self.request().run_versioned(it))),
+            ShardRequest::KeyCounts => draft.push(encoded(&self.request().state.data.key_counts())),
             ShardRequest::Settle(pops) => {
                 self.settle(sender.address.caller, pops.clone());
                 draft.push(Bytes::new());

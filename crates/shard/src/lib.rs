@@ -6,12 +6,14 @@
 mod caller;
 mod checkpoint;
 mod collection;
+mod conditional;
 mod data;
 mod effect;
 #[cfg(test)]
 mod fixture;
 mod head;
 mod key;
+mod keyed_writes;
 mod keyspace;
 mod leader;
 mod machine;
@@ -25,6 +27,7 @@ mod state;
 mod tests;
 mod tree;
 mod turns;
+mod versioned;
 mod waiters;
 
 pub use caller::{BatchOutcome, LEADER_PATIENCE, ShardCaller};
@@ -35,3 +38,4 @@ pub use protocol::{BatchAnswer, BatchName, ShardBatch, ShardCommand, ShardReques
 pub use request::{ShardMemory, ShardMessage, ShardSurroundings};
 pub use rows::{RowChanges, SavedRows};
 pub use turns::ShardAction;
+pub use versioned::{VersionedReply, VersionedRequest, VersionedValue};

@@ -8,6 +8,8 @@
 //! | `X` | database, generation, expiry, key | nothing. It orders the keys that expire |
 //! | `C` | caller | nothing. The caller is open |
 //! | `a` | caller, slot | the answer to the slot's latest batch that wrote |
+//! | `i` | the hash of a key, a request's id | a [write with an `Idempotency-Key`](crate::keyed_writes) |
+//! | `j` | slot | the name of the slot's latest row of the kind `i` |
 //! | `H` | caller, pop | elements that return to their list unless the caller confirms them |
 //! | `G` | the beginning of other names | the name up to which those rows, which nothing uses, were removed |
 //! | `m` | nothing | the totals, and the place of the checkpoint in the log |
@@ -22,6 +24,8 @@ pub(crate) const POSITION: u8 = b'P';
 pub(crate) const EXPIRY: u8 = b'X';
 pub(crate) const CALLER: u8 = b'C';
 pub(crate) const ANSWER: u8 = b'a';
+pub(crate) const KEYED: u8 = b'i';
+pub(crate) const KEYED_SLOT: u8 = b'j';
 pub(crate) const HELD: u8 = b'H';
 pub(crate) const GARBAGE: u8 = b'G';
 pub(crate) const TOTALS: &[u8] = b"m";

@@ -11,6 +11,7 @@ use quorate_system::security::tokens::Caller;
 use serde::{Deserialize, Serialize};
 
 use crate::effect::ShardKeyName;
+use crate::versioned::VersionedRequest;
 
 /// A message of a caller is a list of these.
 #[derive(Debug, Serialize, Deserialize)]
@@ -77,6 +78,11 @@ pub enum ShardRequest {
     /// Its reply is a `Returned` as MessagePack. The caller has checked the grant.
     #[serde(rename = "k")]
     OnKey(ShardKeyName, Box<KeyCommand>),
+    #[serde(rename = "v")]
+    Versioned(Box<VersionedRequest>),
+    /// Its reply is a list in MessagePack. For each database, it has the number of keys and of those that expire.
+    #[serde(rename = "n")]
+    KeyCounts,
     /// Ends pops, each with whether its client has the elements. Its reply is empty.
     #[serde(rename = "s")]
     Settle(Vec<(u64, bool)>),

@@ -28,7 +28,8 @@ pub use counts::{Counts, Presence};
 pub use digests::{digests_change, stored_digests};
 pub use directory::{
     DataDirectory, DirectoryError, FormatMarker, META_ACCEPTOR, META_FOUNDING, META_RING,
-    Readmission, Restoration, Separation, SeparationError, create_empty, is_unused_cluster,
+    META_SHARD, Readmission, Restoration, Separation, SeparationError, create_empty,
+    is_unused_cluster,
 };
 pub use engine::{
     Disk, DiskUsage, Engine, EngineError, EngineMoment, EngineSnapshot, Entry, KeySource,

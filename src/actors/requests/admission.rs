@@ -1,6 +1,7 @@
 //! Admits as many requests as the node allows, and starts a coordinator for each. Every key of a request is
 //! admitted by itself.
 
+use std::rc::Rc;
 use std::time::Duration;
 
 use actix::prelude::{Actor, AsyncContext, Context, Handler, Message, ResponseFuture};
@@ -18,11 +19,14 @@ use crate::actors::requests::request::{
     AnswerTo, Failure, List, ListAnswer, Options, Read, ReadAnswer, Write, WriteAnswer,
 };
 use crate::actors::requests::sample::SampledRequest;
+use crate::actors::requests::shard_coordinator::{KeyOnShard, ShardAccess};
 use crate::actors::requests::strong_coordinator::KeyStrong;
 use crate::actors::requests::write_coordinator::KeyWrite;
 use crate::actors::view::background::Background;
 use crate::actors::view::deferred::Deferred;
 use crate::actors::view::replica::UNBOUNDED;
+use crate::dynamo::key::Key;
+use crate::dynamo::shard_scope::ShardScope;
 use crate::dynamo::sites::{KeyUse, SiteRefusal};
 use crate::dynamo::version::RequestId;
 use crate::metrics::operations::Operation;
@@ -51,6 +55,7 @@ pub struct Admission {
     reads: OpenChunk<KeyRead>,
     writes: OpenChunk<KeyWrite>,
     strong: OpenChunk<KeyStrong>,
+    shard: Option<Rc<ShardAccess>>,
 }
 
 /// Starts the last coordinators once the mailbox is empty.
@@ -79,6 +84,7 @@ impl Admission {
             reads: OpenChunk::new(),
             writes: OpenChunk::new(),
             strong: OpenChunk::new(),
+            shard: None,
         }
     }
 
@@ -87,6 +93,23 @@ impl Admission {
     pub fn with_sites(self, sites: OtherSites) -> Self {
         self.router.sites().get_or_init(|| sites);
         self
+    }
+
+    /// Adds the way to the shard, if the node has one.
+    #[must_use]
+    pub fn with_shard(mut self, shard: Option<ShardAccess>) -> Self {
+        self.shard = shard.map(Rc::new);
+        self
+    }
+
+    fn on_shard(&self, key: &Key) -> Option<KeyOnShard> {
+        self.shard.as_ref()?.key(key)
+    }
+
+    /// Refuses a list that would lack the keys on the shard.
+    fn check_list(&self, list: &List) -> Result<(), Failure> {
+        let scope = (self.shard.as_ref()).map_or(ShardScope::NoKeys, |_| ShardScope::RedisKeys);
+        Ok(scope.check_prefixes(&list.within, "a list of keys that covers them")?)
     }
 
     fn start_chunks_later(&self, ctx: &mut Context<Self>) {
@@ -102,6 +125,9 @@ impl Admission {
         deadline: Instant,
         ends: AnswerTo<WriteAnswer>,
     ) {
+        if let Some(key) = self.on_shard(&write.operation.key) {
+            return key.write(write, deadline, ends);
+        }
         self.next_request = self.next_request.wrapping_add(1);
         let anonymous = RequestId {
             id: self.next_request,
@@ -192,8 +218,9 @@ impl Handler<Read> for Admission {
         self.router.note_use(&view, &read.key);
         let home = home_of(&view, &read.key, usage, &read.options);
         let (began, background) = (request.began, self.background.clone());
+        let on_shard = self.on_shard(&read.key);
         // A strong read may need a write.
-        let is_strong = view.is_strong(&read.key);
+        let is_strong = on_shard.is_some() || view.is_strong(&read.key);
         let time = if is_strong {
             self.deadlines.write
         } else {
@@ -224,7 +251,9 @@ impl Handler<Read> for Admission {
             (Ok(_), _) => {
                 self.start_chunks_later(ctx);
                 let (origin, router) = (ChunkOrigin::of(&read.options), self.router.clone());
-                if is_strong {
+                if let Some(key) = on_shard {
+                    key.read(read, deadline, ends);
+                } else if is_strong {
                     let read = KeyStrong::read(router, read, deadline, ends, KeyRead::take_over);
                     self.strong.push(origin, Box::new(read));
                 } else {
@@ -257,7 +286,7 @@ impl Handler<Write> for Admission {
         let view = self.router.view();
         let home = home_of(&view, key, KeyUse::Write, &write.options).map_err(Failure::Site);
         let home = (self.router.admit_to_cache(&view, &write.operation)).and(home);
-        let is_strong = view.is_strong(key);
+        let is_strong = view.is_strong(key) || self.on_shard(key).is_some();
         let home = if write.options.needs_strong && !is_strong {
             Err(Failure::NotStrong)
         } else {
@@ -319,7 +348,7 @@ impl Handler<List> for Admission {
         let permit = if lacking.is_some_and(|it| it.list.shared.overlaps(&list.range.prefix)) {
             Err(Failure::Site(SiteRefusal::Copying))
         } else {
-            self.take_permit(&request)
+            (self.check_list(&list)).and_then(|()| self.take_permit(&request))
         };
         let deadline = began + self.deadlines.read;
         let until = began + self.deadlines.read / 2;

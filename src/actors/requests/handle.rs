@@ -29,6 +29,7 @@ use crate::dynamo::handover::WriteGate;
 use crate::dynamo::key::Key;
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::replica_state::View;
+use crate::dynamo::shard_scope::ShardScope;
 use crate::dynamo::transaction::LockWait;
 use crate::limits::Traffic;
 use crate::metrics::operations::{Operation, Outcome};
@@ -312,6 +313,11 @@ impl NodeHandle {
 
     async fn turn(&self) -> Option<SemaphorePermit<'_>> {
         self.turns.as_ref()?.acquire().await.ok()
+    }
+
+    /// The keys that are not on the ring.
+    pub fn shard_scope(&self) -> ShardScope {
+        self.boards.shard_scope()
     }
 
     /// The time by which values expire.

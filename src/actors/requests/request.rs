@@ -306,6 +306,7 @@ impl From<&Failure> for Outcome {
             Failure::NotServing
             | Failure::TimeUnknown
             | Failure::Site(_)
+            | Failure::OnShard(_)
             | Failure::AwaitsLevel(_) => Self::NotServing,
             Failure::StorageFull(_) | Failure::CacheFull(_) => Self::StorageFull,
             Failure::NotStrong => Self::ConditionFailed,

@@ -12,7 +12,6 @@ use tokio::time::timeout;
 use super::board::ShardBoard;
 use super::entries::unpack;
 use super::founding::{ShardReport, ShardVoters};
-pub use super::keeper::META_SHARD;
 use super::keeper::{ServeLink, ShardKeeper};
 use super::links::{Dial, ExecutorDoor, LeaderLink, LinkPurpose};
 use super::log_store::OpenedLog;
@@ -33,7 +32,7 @@ const HAND_OVER_TIME: Duration = Duration::from_millis(1500);
 /// What a node's part in the shard is made of.
 pub struct ShardParts {
     pub log: Box<dyn ShardLog>,
-    /// The store's metadata of the name [`META_SHARD`].
+    /// The store's metadata of the name [`META_SHARD`](crate::storage::META_SHARD).
     pub saved: Option<Bytes>,
     pub store: Recipient<SaveMeta>,
     /// A random number, which becomes the id of a new log.
@@ -124,6 +123,12 @@ impl ShardHandle {
     pub fn id(&self) -> Option<u64> {
         let own = self.board.own();
         own.borrow().voters.as_ref().map(ShardVoters::id)
+    }
+
+    /// The number of voters that commit an entry. It is 1 until the shard is founded.
+    pub fn majority(&self) -> usize {
+        let own = self.board.own();
+        own.borrow().voters.as_ref().map_or(0, |it| it.0.len()) / 2 + 1
     }
 
     /// Opens a link to a node's executor, on the calling thread. A link to this node uses no socket and no further thread.

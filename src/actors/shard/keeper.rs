@@ -22,10 +22,7 @@ use crate::actors::peers::duplex::{AcceptedDuplex, Duplex};
 use crate::actors::store::store_keeper::SaveMeta;
 use crate::actors::view::ring_view::RingView;
 use crate::dynamo::node_id::NodeId;
-
-/// The name of the voters in the store's metadata. They are not kept with the shard's files, so that a node that has lost
-/// those files still knows that the shard exists.
-pub const META_SHARD: &str = "shard";
+use crate::storage::META_SHARD;
 
 /// How often a node without a shard looks at its ring and the reports.
 const SEARCH_EVERY: Duration = Duration::from_millis(50);

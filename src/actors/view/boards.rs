@@ -2,6 +2,7 @@
 //! could not wait for one.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 use super::act_board::ActBoard;
 use super::cache_board::CacheBoard;
@@ -12,6 +13,7 @@ use super::handover_board::HandoverBoard;
 use super::health::HealthBoard;
 use super::key_board::KeyBoard;
 use super::term_board::TermBoard;
+use crate::dynamo::shard_scope::ShardScope;
 
 /// A handle to all boards of one node. Cheap to clone.
 #[derive(Debug, Clone, Default)]
@@ -28,6 +30,7 @@ struct AllBoards {
     terms: TermBoard,
     keys: KeyBoard,
     clients: ClientBoard,
+    has_shard: AtomicBool,
 }
 
 impl NodeBoards {
@@ -82,5 +85,19 @@ impl NodeBoards {
     /// The Redis clients of this node.
     pub fn clients(&self) -> &ClientBoard {
         &self.0.clients
+    }
+
+    /// A node with a shard calls this before it serves.
+    pub fn keep_redis_keys_on_shard(&self) {
+        self.0.has_shard.store(true, Relaxed);
+    }
+
+    /// The keys that are not on the ring.
+    pub fn shard_scope(&self) -> ShardScope {
+        if self.0.has_shard.load(Relaxed) {
+            ShardScope::RedisKeys
+        } else {
+            ShardScope::NoKeys
+        }
     }
 }

@@ -72,6 +72,8 @@ impl RoundReader {
         within: &[Bytes],
         mut cursor: RoundCursor,
     ) -> Result<ChangesAnswer, Failure> {
+        let scope = self.0.boards.shard_scope();
+        scope.check_prefixes(within, "a feed of changes that covers them")?;
         let (ring, mut interest) = (self.ring()?, Interest::default());
         for prefix in within {
             interest.widen(prefix);

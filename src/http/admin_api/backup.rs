@@ -19,7 +19,14 @@ use crate::http::answer::line;
 use crate::http::api_error::{ApiError, Code};
 use crate::wire::backup::{BACKUP_START, BackupBlock, BackupRoster};
 
+/// Refuses a backup that would lack the keys on the shard.
+fn check_complete(api: &Api) -> Result<(), ApiError> {
+    let scope = api.node.boards.shard_scope();
+    Ok(scope.check_prefixes(&[""], "a backup")?)
+}
+
 pub(super) async fn roster(api: Api) -> Answer {
+    check_complete(&api)?;
     let ring = api.ring()?;
     let members = ring.members.iter();
     let members = members.map(|member| (member.id.clone(), member.addresses.admin.clone()));
@@ -35,6 +42,7 @@ pub(super) async fn roster(api: Api) -> Answer {
 }
 
 pub(super) async fn hold(api: Api) -> Answer {
+    check_complete(&api)?;
     begin(api.node.records.backup_holds(), HOLD_TIME)
 }
 

@@ -47,6 +47,7 @@ pub(super) async fn ring(api: Api) -> Result<HttpResponse, ApiError> {
 /// `/ring/{key}`: the nodes that a key belongs to.
 pub(super) async fn home(request: HttpRequest, api: Api) -> Result<HttpResponse, ApiError> {
     let key = key_below("/ring/", request.uri().path())?;
+    (api.node.boards.shard_scope()).check_key(&key, "a look at the ring's owners")?;
     let ring = api.ring()?;
     let partition = key.hash().partition();
     let row = ring.placement(partition);
@@ -94,6 +95,7 @@ struct SiblingAnswer {
 /// `/replica/{key}`: this node's copy of a record.
 pub(super) async fn replica(request: HttpRequest, api: Api) -> Result<HttpResponse, ApiError> {
     let key = key_below("/replica/", request.uri().path())?;
+    (api.node.boards.shard_scope()).check_key(&key, "a look at the ring's replicas")?;
     let held = api.node.replica(&key).or(Err(GoingDown))?;
     let state = held.unwrap_or_default();
     let vector = state.context.vector().iter();

@@ -25,6 +25,8 @@ pub(super) async fn usage(request: HttpRequest, api: Api) -> Answer {
         let allowed = caller.authorize(Grant::Read, Some(&query.prefix));
         allowed.map_err(|refused| Code::Forbidden.saying(refused.to_string()))?;
     }
+    let scope = api.node.boards.shard_scope();
+    scope.check_prefixes(&[&query.prefix], "a report of usage that covers them")?;
     let survey = survey(&api, query.clone()).await?;
     let mut report = survey.total();
     report.keep_largest(limit);

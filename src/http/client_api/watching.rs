@@ -61,6 +61,7 @@ impl ClientApi {
         is_refused: impl Fn(&State) -> bool,
         request: &HttpRequest,
     ) -> Result<ReadAnswer, ApiError> {
+        (self.node.shard_scope()).check_key(&read.key, "a wait for a change")?;
         let (watches, headers) = (watches(request)?, request.headers());
         activity_of(request).inspect(|connection| connection.waiting(time));
         let is_awaited = |state: &State| {
@@ -93,6 +94,7 @@ impl ClientApi {
         request: &HttpRequest,
         clocks: Arc<ClockCodec>,
     ) -> Result<HttpResponse, ApiError> {
+        (self.node.shard_scope()).check_prefixes(&list.within, "a watch that covers them")?;
         let (watches, connection) = (watches(request)?, activity_of(request));
         connection.as_ref().inspect(|one| one.waiting(LONGEST_WAIT));
         let watch = watches.watch(list.clone()).await;

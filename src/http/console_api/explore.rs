@@ -43,6 +43,7 @@ pub(super) async fn explore(
     let key = key(encoded, || {
         Code::ParameterInvalid.about("key must not be empty")
     })?;
+    (api.node.boards.shard_scope()).check_key(&key, "a look at the ring's replicas")?;
     let ring = api.ring()?;
     let partition = key.hash().partition();
     // Inspect the replicas first, because a read repairs them.

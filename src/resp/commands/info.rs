@@ -21,6 +21,7 @@ use crate::metrics::process::Process;
 use crate::resp::database::Database;
 use crate::resp::server::{DatabaseLines, RespServer, eviction_settings};
 use crate::security::tokens::Grant;
+use crate::shard::ShardRequest;
 
 /// A client waits at most this long for a count, and otherwise gets the last one.
 const COUNT_TIME: Duration = Duration::from_millis(500);
@@ -75,7 +76,27 @@ async fn keyspace(db: &Database) -> String {
         .collect()
 }
 
+/// The shard counts its keys exactly. It does not know their mean lifetime, which Redis then shows as 0 too.
+async fn count_on_shard(db: &Database) -> Parsed<DatabaseLines> {
+    let replies = db.forward(vec![ShardRequest::KeyCounts], false).await?;
+    let [RespReply::Encoded(reply)] = &replies[..] else {
+        return Err(RespReply::HangUp);
+    };
+    let counts: Vec<(u64, u64)> = rmp_serde::from_slice(reply).or(Err(RespReply::HangUp))?;
+    let used = (0..DATABASES)
+        .zip(counts)
+        .filter(|(_, (keys, _))| *keys > 0);
+    let lines = used.map(|(number, (keys, expires))| {
+        let line = format!("db{number}:keys={keys},expires={expires},avg_ttl=0\n");
+        (number, line)
+    });
+    Ok(lines.collect())
+}
+
 async fn count_keys(mut db: Database) -> Parsed<DatabaseLines> {
+    if db.server.has_shard {
+        return count_on_shard(&db).await;
+    }
     let mut list = list_of(&db, Grant::Read, b"*")?;
     (list.within, list.range.delimiter, list.range.base) =
         (vec!["redis/".into()], "/".into(), "redis/".len());

@@ -17,3 +17,4 @@ pub use cache::{KeptOrder, LargeRecordCache, OrderSlot, OrderStatus};
 pub use decider::{Decider, DecisionClock, check_room, rows_for_write};
 pub use editor::RecordEditor;
 pub use open_record::{OpenRecord, digest_entry, weight_of_stored};
+pub use wrapped::wraps;

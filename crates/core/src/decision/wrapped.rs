@@ -3,7 +3,7 @@
 use crate::dynamo::record::{Body, State};
 
 /// Whether a value is the list of the current values, as a read shows it, apart from white space.
-pub(super) fn wraps(body: &Body, state: &State) -> bool {
+pub fn wraps(body: &Body, state: &State) -> bool {
     let json = body.value().filter(|_| body.media().is_none());
     let list = json.and_then(|value| value.strip_prefix(b"["));
     let Some(list) = list.and_then(|list| list.trim_ascii_end().strip_suffix(b"]")) else {

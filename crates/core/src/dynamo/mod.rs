@@ -23,6 +23,7 @@ pub mod reaping;
 pub mod record;
 pub mod replica_state;
 pub mod ring;
+pub mod shard_scope;
 pub mod sites;
 pub mod terms;
 pub mod time;

@@ -198,10 +198,12 @@ impl From<Failure> for HomeAnswer {
             }
             Failure::DeadlineExceeded(applied) => Self::DeadlineExceeded(applied),
             Failure::Overloaded | Failure::Locked(_) => Self::Overloaded,
-            // No shared key is huge.
-            Failure::NotServing | Failure::TimeUnknown | Failure::NotStrong | Failure::Huge(_) => {
-                Self::NotServing
-            }
+            // No shared key is huge, or on the shard.
+            Failure::NotServing
+            | Failure::TimeUnknown
+            | Failure::NotStrong
+            | Failure::Huge(_)
+            | Failure::OnShard(_) => Self::NotServing,
             Failure::StorageFull(applied) => Self::StorageFull(applied),
             Failure::CacheFull(_) => Self::StorageFull(Applied::No),
             Failure::AwaitsLevel(member) => Self::MemberTooOld(member),

@@ -17,6 +17,9 @@ pub const META_RING: &str = "ring";
 pub const META_ACCEPTOR: &str = "acceptor";
 /// Name of the stored promise to take part in the founding of a cluster.
 pub const META_FOUNDING: &str = "founding";
+/// Name of the shard's stored voters. They are not kept with the shard's files, so that a node that has lost those files
+/// still knows that the shard exists.
+pub const META_SHARD: &str = "shard";
 
 /// Whether another node name may take over the directory. An unreadable store counts as used.
 pub(super) fn is_unused(path: &Path) -> bool {
@@ -26,7 +29,7 @@ pub(super) fn is_unused(path: &Path) -> bool {
     !path.join(LEFT).exists() && (!records.exists() || is_empty())
 }
 
-/// Whether the store has no record or hint, and no other node relies on its membership, vote or
+/// Whether the store has no record, hint or shard, and no other node relies on its membership, vote or
 /// promise. A single-node cluster in its first epoch never had another member.
 fn holds_nothing(engine: &dyn Engine) -> Result<bool, EngineError> {
     for partition in Partition::all() {
@@ -34,7 +37,10 @@ fn holds_nothing(engine: &dyn Engine) -> Result<bool, EngineError> {
             return Ok(false);
         }
     }
-    if !engine.hint_targets()?.is_empty() || engine.meta(META_ACCEPTOR)?.is_some() {
+    if !engine.hint_targets()?.is_empty()
+        || engine.meta(META_ACCEPTOR)?.is_some()
+        || engine.meta(META_SHARD)?.is_some()
+    {
         return Ok(false);
     }
     Ok(match engine.meta(META_RING)? {
@@ -168,6 +174,7 @@ mod tests {
             (vec![], false),
             (vec![alone()], true),
             (vec![alone(), put], false),
+            (vec![alone(), meta(META_SHARD)], false),
             (vec![stored(&ring(&["n2", "typo"]))], false),
         ];
         for (changes, is_given_up) in rows {

@@ -9,6 +9,7 @@ use crate::dynamo::eviction::CacheRefusal;
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::quorum::{Acks, LockRefusal, Shortfall};
 use crate::dynamo::record::{State, ValueType};
+use crate::dynamo::shard_scope::ShardRefusal;
 use crate::dynamo::sites::SiteRefusal;
 use crate::dynamo::update::WriteRefusal;
 use crate::dynamo::version::Clock;
@@ -114,6 +115,14 @@ pub enum Failure {
     SitesLate,
     /// A transaction holds the key. An ordinary write has waited for half of its time.
     Locked(LockRefusal),
+    /// The request concerns keys on the shard, which does not support it.
+    OnShard(ShardRefusal),
+}
+
+impl From<ShardRefusal> for Failure {
+    fn from(why: ShardRefusal) -> Self {
+        Self::OnShard(why)
+    }
 }
 
 impl Failure {
@@ -140,7 +149,9 @@ impl Failure {
             Self::Huge(_) => "huge_key",
             Self::DeadlineExceeded(_) | Self::SitesLate | Self::Locked(_) => "deadline_exceeded",
             Self::Overloaded => "overloaded",
-            Self::Site(SiteRefusal::TooFewSites(_) | SiteRefusal::NotShared) => "parameter_invalid",
+            Self::Site(SiteRefusal::TooFewSites(_) | SiteRefusal::NotShared) | Self::OnShard(_) => {
+                "parameter_invalid"
+            }
             Self::NotServing | Self::TimeUnknown | Self::Site(_) | Self::AwaitsLevel(_) => {
                 "not_ready"
             }
@@ -177,6 +188,7 @@ impl Failure {
             | Self::Locked(_)
             | Self::Huge(_)
             | Self::NotStrong
+            | Self::OnShard(_)
             | Self::CacheFull(_)
             | Self::AwaitsLevel(_) => Applied::No,
         }

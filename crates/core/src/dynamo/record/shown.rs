@@ -9,7 +9,7 @@ use fnv::FnvHasher;
 use super::expiry::latest;
 use super::lifetime::NEVER;
 use super::{Body, Content, Entries, Item, Sibling, State, ValueType};
-use crate::dynamo::version::{Dot, RequestId};
+use crate::dynamo::version::{Dot, RequestId, ShardVersion};
 
 /// One of the concurrent values of a key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -186,8 +186,12 @@ impl State {
         !self.at(now.unwrap_or(0)).is_live()
     }
 
-    /// Identifies the values that a reader sees. Other values have another tag. A renewal keeps it, unless the record is huge.
+    /// Identifies the values that a reader sees. Other values have another tag. A renewal keeps it, unless the record is huge
+    /// or on a shard.
     pub fn tag(&self) -> u64 {
+        if let Some(version) = ShardVersion::of(&self.context) {
+            return version.tag();
+        }
         let plain = tag_of(self.live().iter().map(|(sibling, _)| sibling.request));
         let mut tag = FnvHasher::with_key(plain);
         // The head of a huge record lacks the entries, but each change of them adds to its context.

@@ -9,6 +9,7 @@ mod context;
 mod intent;
 mod ledger;
 mod remembered;
+mod shard_version;
 mod stamp;
 
 pub use clock::Clock;
@@ -17,6 +18,7 @@ pub use intent::{AnchorVerdict, Intent, TransactionMarks};
 pub use ledger::{Ledger, Precedent, Receipt, receipt_id};
 pub(super) use remembered::trim;
 pub use remembered::{Reason, Remembered, RequestId};
+pub use shard_version::ShardVersion;
 pub use stamp::{Term, WriteStamp};
 
 use super::node_id::Incarnation;

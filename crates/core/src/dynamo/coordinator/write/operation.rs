@@ -92,7 +92,8 @@ impl WriteOperation {
     }
 
     /// Turns a clock that was read from a counter, a set or a map into its condition.
-    pub(in crate::dynamo::coordinator) fn with_clock_as_condition(mut self) -> Self {
+    #[must_use]
+    pub fn with_clock_as_condition(mut self) -> Self {
         if let Some(tag) = self.clock.as_ref().and_then(|clock| clock.tag) {
             (self.clock, self.condition) = (None, self.condition.and_exactly(tag));
         }
@@ -282,12 +283,7 @@ impl WriteOperation {
     }
 
     /// The answer to a refusal. It shows the judged state as a reader sees it at `now`.
-    pub(in crate::dynamo::coordinator) fn refusal(
-        &self,
-        mut refusal: WriteRefusal,
-        acks: Acks,
-        now: u64,
-    ) -> Failure {
+    pub fn refusal(&self, mut refusal: WriteRefusal, acks: Acks, now: u64) -> Failure {
         let is_create = self.op.kind() == WriteKind::Create && self.condition == Condition::Any;
         if refusal.kind == RefusalKind::ConditionFailed && is_create {
             refusal.kind = RefusalKind::AlreadyExists;

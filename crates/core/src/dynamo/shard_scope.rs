@@ -1,0 +1,92 @@
+//! The keys that a shard holds instead of the ring, and the refusal of work that would look for them on the ring.
+
+use bytes::Bytes;
+
+use super::key::Key;
+use super::ring::Ring;
+
+/// The prefix of each Redis database.
+const DATABASES: [&str; 16] = [
+    "redis/0/",
+    "redis/1/",
+    "redis/2/",
+    "redis/3/",
+    "redis/4/",
+    "redis/5/",
+    "redis/6/",
+    "redis/7/",
+    "redis/8/",
+    "redis/9/",
+    "redis/10/",
+    "redis/11/",
+    "redis/12/",
+    "redis/13/",
+    "redis/14/",
+    "redis/15/",
+];
+
+/// Which keys of a node are on the shard.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ShardScope {
+    NoKeys,
+    /// The keys of all Redis databases. The record of the scripts is not among them.
+    RedisKeys,
+}
+
+/// The shard does not support this operation, which is named by a noun. Nothing was done.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "--redis-shard keeps the keys under redis/0/ to redis/15/ on the shard, which does not support {0}"
+)]
+pub struct ShardRefusal(pub &'static str);
+
+impl ShardScope {
+    fn prefixes(self) -> impl Iterator<Item = &'static [u8]> {
+        let prefixes: &[&str] = match self {
+            Self::NoKeys => &[],
+            Self::RedisKeys => &DATABASES,
+        };
+        prefixes.iter().map(|prefix| prefix.as_bytes())
+    }
+
+    /// The database of a key on the shard, and its name there.
+    pub fn split(self, key: &Key) -> Option<(u8, Bytes)> {
+        let record = key.as_bytes();
+        let mut databases = (0..).zip(self.prefixes());
+        let (number, prefix) = databases.find(|(_, prefix)| record.starts_with(prefix))?;
+        Some((number, record.slice(prefix.len()..)))
+    }
+
+    /// Refuses an operation on a key of the shard.
+    pub fn check_key(self, key: &Key, operation: &'static str) -> Result<(), ShardRefusal> {
+        (self.split(key)).map_or(Ok(()), |_| Err(ShardRefusal(operation)))
+    }
+
+    /// Refuses an operation on all keys with these prefixes, if the shard may hold one of them.
+    pub fn check_prefixes(
+        self,
+        prefixes: &[impl AsRef<[u8]>],
+        operation: &'static str,
+    ) -> Result<(), ShardRefusal> {
+        let overlaps = |prefix: &[u8]| {
+            (self.prefixes()).any(|own| own.starts_with(prefix) || prefix.starts_with(own))
+        };
+        if prefixes.iter().any(|prefix| overlaps(prefix.as_ref())) {
+            return Err(ShardRefusal(operation));
+        }
+        Ok(())
+    }
+
+    /// Refuses a ring under which keys of the shard would be evicted, or shared with other sites.
+    pub fn check_ring(self, ring: &Ring) -> Result<(), ShardRefusal> {
+        for prefix in self.prefixes() {
+            if (ring.membership.linking.iter()).any(|it| it.list.shared.overlaps(prefix)) {
+                return Err(ShardRefusal("sharing them with other sites"));
+            }
+            if ring.cache_rules_within(prefix).next().is_some() {
+                return Err(ShardRefusal("a cache rule that covers them"));
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,199 @@
+//! The leader's side of a [`VersionedRequest`]. The ring's rules judge a write on the entries that it names, and the
+//! same request applies it.
+
+use bytes::Bytes;
+use quorate_core::decision::wraps;
+use quorate_core::dynamo::command::KeyContent;
+use quorate_core::dynamo::coordinator::FOREVER;
+use quorate_core::dynamo::record::{Body, State, TimeAndLimits, ValueChange, ValueType};
+use quorate_core::dynamo::update::{DecideRequest, RefusalKind, WriteOp, decide};
+use quorate_core::dynamo::version::{Context, RequestId, ShardVersion};
+use quorate_core::executor::{ContentPart, OpenKey, Outcome};
+use quorate_core::limits::{ENTRIES_BYTES, ENTRIES_MAX};
+
+use crate::effect::ShardEffect;
+use crate::keyed_writes::IdempotentWrite;
+use crate::request::{RequestStop, RunningRequest};
+use crate::versioned::{
+    VersionedOp, VersionedReply, VersionedRequest, VersionedValue, VersionedWrite,
+};
+
+/// Differs from the request of every value that a write is judged on, so that no write counts as a repetition.
+const JUDGED: RequestId = RequestId {
+    id: 1,
+    fingerprint: 0,
+};
+
+/// The error is the type of a key that is too large to be shown whole.
+type UnlessHuge<T> = Result<T, ValueType>;
+
+impl VersionedWrite {
+    fn to_decide(&self, shard: u64) -> DecideRequest {
+        let op = match &self.op {
+            VersionedOp::Put {
+                is_create,
+                value,
+                media,
+                expires,
+            } => {
+                let body = Body::of(Some(value.clone()), *expires).with_media(media.clone());
+                if *is_create {
+                    WriteOp::Create(body)
+                } else {
+                    WriteOp::Put(body)
+                }
+            }
+            VersionedOp::Delete => WriteOp::Delete,
+            VersionedOp::Change(edit) => WriteOp::Change(Box::new(ValueChange {
+                edit: edit.clone(),
+                ..ValueChange::default()
+            })),
+        };
+        let seen = self.covered.map(|writes| ShardVersion { shard, writes });
+        let seen = seen.map_or_else(Context::empty, ShardVersion::context);
+        let mut write = DecideRequest::new(op, seen.into(), JUDGED);
+        write.exact = self.covered.is_some();
+        write.terms.condition = self.condition.clone();
+        write
+    }
+}
+
+/// Applies a write that has been judged.
+fn apply(key: &mut impl OpenKey, op: &WriteOp, ttl_ms: Option<u64>) -> Outcome<()> {
+    let wanted = ttl_ms.map(|ttl| match ttl {
+        FOREVER => FOREVER,
+        ttl => key.now().saturating_add(ttl),
+    });
+    if let Some(change) = op.change() {
+        if let Some(edit) = &change.edit {
+            key.apply(edit.clone())?;
+        }
+        let Some(wanted) = wanted.filter(|_| key.expiry().is_some()) else {
+            return Ok(());
+        };
+        let expires = key.allowed(wanted);
+        return key.renew(expires);
+    }
+    let body = op.body();
+    if *body == Body::Tombstone {
+        return key.remove();
+    }
+    let expires = key.ruled(wanted.or(body.expires()));
+    key.put(body.until(expires.filter(|end| *end < FOREVER)))
+}
+
+fn refusal_of(state: &State, write: &DecideRequest, shard: u64) -> Option<RefusalKind> {
+    let writer = || ShardVersion::writer_of(shard);
+    let decided = decide(state, None, write, TimeAndLimits::NONE, writer);
+    decided.err().map(|refusal| refusal.kind)
+}
+
+impl RunningRequest {
+    /// Runs the request and ends it.
+    pub(crate) fn run_versioned(&mut self, request: &VersionedRequest) -> VersionedReply {
+        let outcome = match &request.write {
+            Some(write) => self.write_versioned(request, write),
+            None => (self.shown(request, request.shown.as_deref()))
+                .map(|key| VersionedReply::Done { key, wraps: false }),
+        };
+        match (self.end(outcome.is_err()).stop.get(), outcome) {
+            (Some(RequestStop::TimeUnknown), _) => VersionedReply::TimeUnknown,
+            (Some(RequestStop::DisksFull), _) => VersionedReply::DisksFull,
+            (_, Err(of)) => VersionedReply::Huge(of),
+            (Some(_), Ok(_)) => VersionedReply::TooLarge,
+            (None, Ok(reply)) => reply,
+        }
+    }
+
+    fn write_versioned(
+        &mut self,
+        request: &VersionedRequest,
+        write: &VersionedWrite,
+    ) -> UnlessHuge<VersionedReply> {
+        let keyed =
+            (write.request).map(|(id, it)| IdempotentWrite::new(&request.name.record(), id, it));
+        if let Some(keyed) = &keyed
+            && let Some(earlier) = keyed.earlier(&mut self.state.data.rows)
+        {
+            if earlier.fingerprint != keyed.fingerprint {
+                return Ok(VersionedReply::RequestReused);
+            }
+            return self.done(request, earlier.writes, false);
+        }
+        let asked = write.to_decide(request.shard);
+        let names = asked.op.change().into_iter().flat_map(ValueChange::names);
+        let names = Vec::from_iter(names.cloned());
+        let before = self.shown(request, Some(&names))?;
+        let state = before.clone().into_state();
+        match refusal_of(&state, &asked, request.shard) {
+            None => {}
+            Some(RefusalKind::NotFound(_)) => return Ok(VersionedReply::NotFound(before)),
+            Some(RefusalKind::Unfit(why)) => return Ok(VersionedReply::Unfit(why)),
+            Some(_) => return (self.shown(request, None)).map(VersionedReply::ConditionFailed),
+        }
+        self.notes.adds_data |= asked.op.may_grow();
+        if apply(&mut self.key(request.name.clone()), &asked.op, write.ttl_ms).is_err() {
+            self.stop(RequestStop::LongString);
+        }
+        let writes = self.version_of(request).writes;
+        if let Some(keyed) = keyed {
+            (self.state).emit(ShardEffect::Keyed(IdempotentWrite { writes, ..keyed }));
+        }
+        self.done(request, writes, wraps(asked.op.body(), &state))
+    }
+
+    /// A change shows the key as it is now. Another write has only the version that it has made, so that the clock of a
+    /// repetition covers no later write.
+    fn done(
+        &mut self,
+        request: &VersionedRequest,
+        writes: u64,
+        wraps: bool,
+    ) -> UnlessHuge<VersionedReply> {
+        let op = request.write.as_ref().map(|write| &write.op);
+        let key = if matches!(op, Some(VersionedOp::Change(_))) {
+            self.shown(request, request.shown.as_deref())?
+        } else {
+            let shard = request.shard;
+            versioned(ShardVersion { shard, writes }, None)
+        };
+        Ok(VersionedReply::Done { key, wraps })
+    }
+
+    fn version_of(&mut self, request: &VersionedRequest) -> ShardVersion {
+        let head = self.open(request.name.clone()).head;
+        let now = self.state.data.totals.writes;
+        ShardVersion {
+            shard: request.shard,
+            writes: head.value.map_or(now, |_| head.version),
+        }
+    }
+
+    /// The key with the entries of these names, or with all.
+    fn shown(
+        &mut self,
+        request: &VersionedRequest,
+        names: Option<&[Bytes]>,
+    ) -> UnlessHuge<VersionedValue> {
+        let version = self.version_of(request);
+        let mut key = self.key(request.name.clone());
+        let part = key.content(ContentPart::Named(names.unwrap_or_default()));
+        let of = part.as_ref().and_then(|it| it.value.value_type());
+        let (Some(of), None) = (of, names) else {
+            return Ok(versioned(version, part));
+        };
+        let whole = part.filter(|it| it.count() <= ENTRIES_MAX);
+        let whole = whole.and_then(|_| key.content(ContentPart::Whole));
+        let whole = whole.filter(|it| it.size() <= ENTRIES_BYTES).ok_or(of)?;
+        Ok(versioned(version, Some(whole)))
+    }
+}
+
+fn versioned(version: ShardVersion, content: Option<KeyContent>) -> VersionedValue {
+    VersionedValue {
+        version,
+        expires: content.as_ref().and_then(|it| it.expires),
+        omitted: content.as_ref().and_then(|it| it.omitted).unwrap_or(0),
+        value: content.map(|it| it.value),
+    }
+}

@@ -1,0 +1,240 @@
+//! The read or the write of one key with its version, as HTTP has them. The node makes the request from the operation
+//! that the ring would get, and makes the ring's kind of answer from the reply.
+
+use bytes::Bytes;
+use quorate_core::dynamo::command::HeldValue;
+use quorate_core::dynamo::coordinator::{
+    Applied, Failure, ReadAnswer, WriteAnswer, WriteOperation,
+};
+use quorate_core::dynamo::quorum::Acks;
+use quorate_core::dynamo::record::{
+    BEFORE_INTERVALS, Body, Condition, Content, Edit, EntryTotals, Item, ItemSlot, Lifetime,
+    Sibling, State, Unfit, ValueType, Wanted,
+};
+use quorate_core::dynamo::shard_scope::ShardRefusal;
+use quorate_core::dynamo::update::{RefusalKind, WriteKind, WriteOp, WriteRefusal};
+use quorate_core::dynamo::version::{RequestId, ShardVersion};
+use quorate_core::wire::state::encode_state;
+use serde::{Deserialize, Serialize};
+
+use crate::effect::ShardKeyName;
+
+/// Its reply is a [`VersionedReply`] as MessagePack. The caller has checked the grant.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct VersionedRequest {
+    pub(crate) name: ShardKeyName,
+    /// The shard's founding id.
+    pub(crate) shard: u64,
+    /// The entries that a read or a change shows; `None` for all.
+    pub(crate) shown: Option<Vec<Bytes>>,
+    pub(crate) write: Option<VersionedWrite>,
+}
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct VersionedWrite {
+    pub(crate) op: VersionedOp,
+    pub(crate) condition: Condition,
+    /// The count of writes that the client's clock covers, if it has sent one.
+    pub(crate) covered: Option<u64>,
+    pub(crate) ttl_ms: Option<u64>,
+    /// The id and the fingerprint of a write with an `Idempotency-Key`.
+    pub(crate) request: Option<([u8; 16], u64)>,
+}
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) enum VersionedOp {
+    Put {
+        is_create: bool,
+        value: Bytes,
+        media: Option<Bytes>,
+        expires: Option<u64>,
+    },
+    Delete,
+    /// Without an edit, it only renews the key.
+    Change(Option<Edit>),
+}
+
+/// A key at one version.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct VersionedValue {
+    pub(crate) version: ShardVersion,
+    /// `None` if the key is absent, or the answer does not show it.
+    pub(crate) value: Option<HeldValue>,
+    pub(crate) expires: Option<u64>,
+    /// The number of entries that the value leaves out.
+    pub(crate) omitted: usize,
+}
+
+/// Only [`Self::Done`] has changed anything.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub enum VersionedReply {
+    Done {
+        key: VersionedValue,
+        /// See [`WriteAnswer::wraps`].
+        wraps: bool,
+    },
+    ConditionFailed(VersionedValue),
+    NotFound(VersionedValue),
+    Unfit(Unfit),
+    RequestReused,
+    /// The answer would show all entries of a key that has too many.
+    Huge(ValueType),
+    TimeUnknown,
+    DisksFull,
+    /// It has passed the memory limit of one request.
+    TooLarge,
+}
+
+impl VersionedRequest {
+    pub fn read(name: ShardKeyName, shard: u64, wanted: &Wanted) -> Self {
+        let shown = if let Wanted::Entries(names) = wanted {
+            Some(names.clone())
+        } else {
+            None
+        };
+        Self {
+            name,
+            shard,
+            shown,
+            write: None,
+        }
+    }
+
+    /// Refuses the writes that only the ring has.
+    pub fn write(
+        name: ShardKeyName,
+        shard: u64,
+        operation: &WriteOperation,
+    ) -> Result<Self, ShardRefusal> {
+        // Every write of an import may race.
+        if operation.may_race {
+            return Err(ShardRefusal("an import or an undo"));
+        }
+        let operation = operation.clone().with_clock_as_condition();
+        let op = match &operation.op {
+            WriteOp::Create(body) | WriteOp::Put(body) => VersionedOp::Put {
+                is_create: operation.op.kind() == WriteKind::Create,
+                value: body.value().cloned().unwrap_or_default(),
+                media: body.media().cloned(),
+                expires: body.expires(),
+            },
+            WriteOp::Delete => VersionedOp::Delete,
+            WriteOp::Change(change) => VersionedOp::Change(change.edit.clone()),
+            WriteOp::Commands(_) => return Err(ShardRefusal("the commands of the ring")),
+        };
+        let names = operation.op.names().filter(|_| operation.accepts_excerpt);
+        let shown = names.map(|names| names.into_iter().cloned().collect());
+        let writer = ShardVersion::writer_of(shard);
+        let write = VersionedWrite {
+            op,
+            condition: operation.condition,
+            covered: operation.clock.map(|clock| clock.seen.highest(writer)),
+            ttl_ms: operation.ttl_ms,
+            request: (operation.request).map(|it| (it.id.to_be_bytes(), it.fingerprint)),
+        };
+        Ok(Self {
+            name,
+            shard,
+            shown,
+            write: Some(write),
+        })
+    }
+}
+
+impl VersionedValue {
+    /// The state that the ring would hold if one write had made this value.
+    pub(crate) fn into_state(self) -> State {
+        let dot = self.version.dot();
+        let mut state = State {
+            context: self.version.context(),
+            ..State::default()
+        };
+        let (of, entries) = match self.value {
+            None => return state,
+            Some(HeldValue::Plain(value, media)) => {
+                state.siblings.push(Sibling {
+                    dot,
+                    body: Body::of(Some(value), self.expires).with_media(media),
+                    request: RequestId::default(),
+                    written: 0,
+                });
+                return state;
+            }
+            Some(HeldValue::Set(members)) => {
+                let members = members.into_iter().map(|name| (name, Bytes::new()));
+                (ValueType::Set, members.collect())
+            }
+            Some(HeldValue::SortedSet(members)) => {
+                let members = members.into_iter().map(|(name, it)| (name, it.json()));
+                (ValueType::SortedSet, members.collect())
+            }
+            Some(HeldValue::Map(fields)) => (ValueType::Map, fields),
+            Some(HeldValue::Ordered(of, entries)) => (of, entries),
+        };
+        let item = |(name, json)| Item {
+            slot: ItemSlot { of, name },
+            dot,
+            written: 0,
+            born: BEFORE_INTERVALS,
+            content: Content::Value(json),
+        };
+        state.entries.items = entries.into_iter().map(item).collect();
+        let lifetime = self.expires.map(|end| Lifetime::new(dot, 0, Some(end)));
+        state.entries.lifetimes.extend(lifetime);
+        if self.omitted == 0 {
+            return state;
+        }
+        let items = &state.entries.items;
+        let totals = EntryTotals {
+            slots: ValueType::ALL.map(|it| usize::from(it == of) * (items.len() + self.omitted)),
+            oldest: BEFORE_INTERVALS,
+            ..EntryTotals::default()
+        };
+        let names = items.iter().map(|it| it.slot.name.clone());
+        state.excerpt(&totals, names.collect(), items.iter())
+    }
+}
+
+impl VersionedReply {
+    /// The key's state, and whether the new value wraps the previous one.
+    fn into_outcome(self, acks: Acks) -> Result<(State, bool), Failure> {
+        let refusal = match self {
+            Self::Done { key, wraps } => return Ok((key.into_state(), wraps)),
+            Self::ConditionFailed(key) => RefusalKind::ConditionFailed.of(key.into_state()),
+            Self::NotFound(key) => WriteRefusal::not_found(key.into_state()),
+            Self::Unfit(why) => RefusalKind::Unfit(why).into(),
+            Self::RequestReused => RefusalKind::RequestReused.into(),
+            Self::Huge(of) => return Err(Failure::Huge(of)),
+            Self::TimeUnknown => return Err(Failure::TimeUnknown),
+            Self::DisksFull => return Err(Failure::StorageFull(Applied::No)),
+            Self::TooLarge => {
+                return Err(ShardRefusal("a request beyond an eighth of --memory").into());
+            }
+        };
+        Err(Failure::Refused(refusal, acks))
+    }
+
+    pub fn into_read(self, wanted: &Wanted, acks: Acks) -> Result<ReadAnswer, Failure> {
+        if matches!((&self, wanted), (Self::Huge(_), Wanted::Part(_))) {
+            return Err(ShardRefusal("a read of a huge key in parts").into());
+        }
+        Ok(ReadAnswer::of(self.into_outcome(acks)?.0, acks))
+    }
+
+    pub fn into_write(self, write: &WriteOperation, acks: Acks) -> Result<WriteAnswer, Failure> {
+        let (state, wraps) = match self.into_outcome(acks) {
+            Err(Failure::Refused(refusal, _)) => return Err(write.refusal(refusal, acks, 0)),
+            outcome => outcome?,
+        };
+        let is_put = *write.op.body() != Body::Tombstone;
+        Ok(WriteAnswer {
+            clock: state.context.clone().into(),
+            siblings: usize::from(is_put || state.is_live()),
+            wraps,
+            tag: is_put.then(|| state.tag()),
+            state: encode_state(&state),
+            returned: Vec::new(),
+            acks,
+        })
+    }
+}

@@ -1,0 +1,191 @@
+//! What a coordinator does for the read or the write of a key on the shard. It sends one request to the leader, through
+//! the forwarder of its worker.
+
+use std::cell::OnceCell;
+use std::rc::Rc;
+use std::time::Duration;
+
+use actix::{Actor, Addr};
+use bytes::Bytes;
+use tokio::sync::{oneshot, watch};
+use tokio::time::{Instant, timeout_at};
+
+use super::calls::PendingCalls;
+use super::coordinator::KeyOperation;
+use super::request::{AnswerTo, Applied, Failure, Read, ReadAnswer, Write, WriteAnswer};
+use crate::actors::peers::client::PeerClient;
+use crate::actors::shard::forwarder::{Forward, Forwarded, ShardForwarder};
+use crate::actors::shard::handle::ShardHandle;
+use crate::actors::view::off_worker::off_worker;
+use crate::commands::reply::RespReply;
+use crate::dynamo::key::Key;
+use crate::dynamo::quorum::{Acks, Shortfall};
+use crate::dynamo::shard_scope::ShardScope;
+use crate::shard::{ShardBatch, ShardKeyName, ShardRequest, VersionedReply, VersionedRequest};
+
+/// A request is cancelled so long before its deadline. The forwarder then reports one that has never been sent.
+const CANCEL_TIME: Duration = Duration::from_millis(50);
+
+/// A longer reply is decoded on another thread.
+const LONG_REPLY_BYTES: usize = 32 << 10;
+
+const UNKNOWN: Failure = Failure::DeadlineExceeded(Applied::Unknown);
+
+/// One worker's way to the keys on the shard.
+pub struct ShardAccess {
+    shard: ShardHandle,
+    peers: PeerClient,
+    /// It starts with the first request, since the log keeps track of each forwarder.
+    forwarder: OnceCell<Addr<ShardForwarder>>,
+}
+
+/// A key on the shard, with the way to it.
+pub(super) struct KeyOnShard {
+    access: Rc<ShardAccess>,
+    name: ShardKeyName,
+}
+
+/// Owns one client's request on such a key. Its only call sends the answer.
+struct ShardOperation(PendingCalls<()>);
+
+impl ShardAccess {
+    pub fn new(shard: ShardHandle, peers: PeerClient) -> Self {
+        Self {
+            shard,
+            peers,
+            forwarder: OnceCell::new(),
+        }
+    }
+
+    /// `None` for a key on the ring.
+    pub(super) fn key(self: &Rc<Self>, key: &Key) -> Option<KeyOnShard> {
+        let (database, key) = ShardScope::RedisKeys.split(key)?;
+        Some(KeyOnShard {
+            access: self.clone(),
+            name: ShardKeyName { database, key },
+        })
+    }
+
+    /// The shard's id. A node that does not know it yet waits for the first leader.
+    async fn id(&self, deadline: Instant) -> Result<u64, Failure> {
+        if let Some(id) = self.shard.id() {
+            return Ok(id);
+        }
+        let mut leadership = self.shard.leadership();
+        drop(timeout_at(deadline, leadership.wait_for(Option::is_some)).await);
+        self.shard.id().ok_or_else(|| self.no_leader())
+    }
+
+    /// The failure of a request that has not run, and never will.
+    fn no_leader(&self) -> Failure {
+        let needed = self.shard.majority();
+        Failure::NoMajority(
+            Shortfall { needed, got: 0 },
+            Applied::No,
+            self.shard.silent(),
+        )
+    }
+
+    async fn send(&self, request: VersionedRequest, deadline: Instant) -> Result<Bytes, Failure> {
+        let forwarder = self.forwarder.get_or_init(|| {
+            // No request of this forwarder pops elements.
+            let open_pops = watch::Sender::new(());
+            ShardForwarder::new(self.shard.clone(), self.peers.clone(), open_pops).start()
+        });
+        let (done, mut outcome) = oneshot::channel();
+        let (waiting, waits_until) = oneshot::channel();
+        let batch = ShardBatch {
+            grants: None,
+            requests: vec![ShardRequest::Versioned(request.into())],
+        };
+        forwarder.do_send(Forward {
+            batch: batch.into(),
+            done,
+            waits_until: Some(waits_until),
+        });
+        let mut ended = timeout_at(deadline - CANCEL_TIME, &mut outcome).await;
+        drop(waiting);
+        if ended.is_err() {
+            ended = timeout_at(deadline, outcome).await;
+        }
+        match ended {
+            Ok(Ok(Forwarded::Replies(mut replies))) => match replies.pop() {
+                Some(RespReply::Encoded(reply)) => Ok(reply),
+                Some(_) => Err(UNKNOWN),
+                None => Err(self.no_leader()),
+            },
+            Ok(Ok(Forwarded::NoLeader(_))) => Err(self.no_leader()),
+            Ok(Ok(Forwarded::Unknown) | Err(_)) | Err(_) => Err(UNKNOWN),
+        }
+    }
+
+    /// Runs a request, and makes the answer from its reply.
+    async fn ask<T: Send + 'static>(
+        &self,
+        request: VersionedRequest,
+        deadline: Instant,
+        answer: impl FnOnce(VersionedReply, Acks) -> Result<T, Failure> + Send + 'static,
+    ) -> Result<T, Failure> {
+        let reply = self.send(request, deadline).await?;
+        let acks = Acks {
+            home: self.shard.majority(),
+            ..Acks::default()
+        };
+        off_worker(reply.len() > LONG_REPLY_BYTES, move || {
+            answer(rmp_serde::from_slice(&reply).or(Err(UNKNOWN))?, acks)
+        })
+        .await
+    }
+}
+
+impl KeyOnShard {
+    pub(super) fn read(self, read: Read, deadline: Instant, ends: AnswerTo<ReadAnswer>) {
+        let Self { access, name } = self;
+        let wanted = read.wanted;
+        let reading = async move {
+            let request = VersionedRequest::read(name, access.id(deadline).await?, &wanted);
+            let answer = move |reply: VersionedReply, acks| reply.into_read(&wanted, acks);
+            let found = access.ask(request, deadline, answer).await;
+            found.map_err(Failure::without_effect)
+        };
+        ShardOperation::run(reading, ends);
+    }
+
+    pub(super) fn write(self, write: Write, deadline: Instant, ends: AnswerTo<WriteAnswer>) {
+        let Self { access, name } = self;
+        let operation = write.operation;
+        let writing = async move {
+            let request = VersionedRequest::write(name, access.id(deadline).await?, &operation)?;
+            let answer = move |reply: VersionedReply, acks| reply.into_write(&operation, acks);
+            access.ask(request, deadline, answer).await
+        };
+        ShardOperation::run(writing, ends);
+    }
+}
+
+impl ShardOperation {
+    fn run<T: 'static>(
+        call: impl Future<Output = Result<T, Failure>> + 'static,
+        ends: AnswerTo<T>,
+    ) {
+        let mut calls = PendingCalls::new();
+        calls.add(Box::pin(async move { ends.send(call.await) }));
+        Self(calls).start();
+    }
+}
+
+impl KeyOperation for ShardOperation {
+    type Event = ();
+
+    fn begin(&mut self) {}
+
+    fn calls(&mut self) -> &mut PendingCalls<()> {
+        &mut self.0
+    }
+
+    fn handle(&mut self, (): ()) {}
+
+    fn is_done(&self) -> bool {
+        self.0.is_empty()
+    }
+}
