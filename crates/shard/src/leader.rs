@@ -176,7 +176,13 @@ impl ShardLeader {
                 end = self.run_transaction(sender, watched, commands, draft);
             }
             ShardRequest::OnKey(name, command) => {
-                draft.push(encoded(&self.access.run(name.database, &name.key, command)));
+                // A result leaves out the fields that it lacks, so the others need their names.
+                let returned = self.access.run(name.database, &name.key, command);
+                draft.push(
+                    rmp_serde::to_vec_named(&returned)
+                        .unwrap_or_default()
+                        .into(),
+                );
             }
             ShardRequest::Versioned(it) => draft.push(encoded(&self.request().run_versioned(it))),
             ShardRequest::KeyCounts => draft.push(encoded(&self.request().state.data.key_counts())),
