@@ -89,6 +89,14 @@ impl SimulatedHost {
     pub fn runs(&self) -> bool {
         self.process.is_some()
     }
+
+    /// Lets its wall clock be so many seconds ahead.
+    pub fn set_clock_error(&mut self, seconds: i64) {
+        self.wall_offset.1 = seconds * 1_000_000_000;
+        if let Some(process) = self.process {
+            scheduler().set_wall_offset(process, self.wall_offset.0 + self.wall_offset.1);
+        }
+    }
 }
 
 impl Hosts {
@@ -248,7 +256,7 @@ impl Hosts {
         if begins && fault.ends_node() {
             self.signal(node, Signal::KILL);
         }
-        let (mut host, second) = (self.of(node), 1_000_000_000);
+        let mut host = self.of(node);
         let disk = host.disk.clone();
         let mut disk = disk.state();
         match fault {
@@ -262,10 +270,7 @@ impl Hosts {
             MachineFault::SlowDisk => disk.is_slow = begins,
             MachineFault::ClockJump => {
                 let jump = fastrand::choice([-86_400, -3600, -3, 3, 3600, 86_400]).unwrap();
-                host.wall_offset.1 = if begins { jump * second } else { 0 };
-                if let Some(process) = host.process {
-                    scheduler().set_wall_offset(process, host.wall_offset.0 + host.wall_offset.1);
-                }
+                host.set_clock_error(if begins { jump } else { 0 });
             }
         }
     }

@@ -25,6 +25,7 @@ mod network;
 mod queues;
 mod scheduler;
 mod seeds;
+mod shard;
 mod stories;
 mod strong;
 mod system_calls;
@@ -55,15 +56,15 @@ fn p22_queues_keep_their_jobs_beside_any_features_and_faults() {
     for_seeds(by_tier(1..=1, 1..=3), mixed::anything_with_queues);
 }
 
-/// Every fifth seed has queues.
+/// Every fifth seed has queues under a strong rule, and another fifth has a shard.
 #[test]
 #[ignore = "make simulate"]
 fn new_seeds() {
     for_seeds(further_seeds(), |world| async move {
-        if world.seed.is_multiple_of(5) {
-            mixed::anything_with_queues(world).await
-        } else {
-            mixed::anything(world).await
+        match world.seed % 5 {
+            0 => mixed::anything_with_queues(world).await,
+            1 => shard::beside_anything(world).await,
+            _ => mixed::anything(world).await,
         }
     });
 }
@@ -73,6 +74,12 @@ fn new_seeds() {
 #[ignore = "make simulate"]
 fn new_seeds_of_queues() {
     for_seeds(further_seeds(), queues::under_any_faults);
+}
+
+#[test]
+#[ignore = "make simulate"]
+fn new_seeds_of_the_shard() {
+    for_seeds(further_seeds(), shard::beside_anything);
 }
 
 /// Keys are huge from 160 entries on.

@@ -20,7 +20,7 @@ use crate::workloads::{FURTHER, REPAIR_TIME, StageConditions};
 use crate::world::World;
 
 /// The faults that keep the members of a cluster. `Clock` needs a process, and `ClockJump` takes its place.
-const FAULTS: [FaultKind; 17] = {
+pub const FAULTS: [FaultKind; 17] = {
     use FaultKind as Kind;
     [
         Kind::Kill,
@@ -64,7 +64,7 @@ const LEAST_TIME: Duration = Duration::from_secs(20);
 const LEAST_REQUESTS: u64 = 300;
 const LEAST_FAULTS: u64 = 2;
 
-fn some_of<T: Copy>(all: &[T], count: usize) -> Vec<T> {
+pub fn some_of<T: Copy>(all: &[T], count: usize) -> Vec<T> {
     fastrand::choose_multiple(all.iter().copied(), count)
 }
 

@@ -6,8 +6,9 @@ pub mod caches;
 mod flushes;
 pub mod huge;
 pub mod hyperloglogs;
+pub mod pipelines;
 pub mod progress;
-mod rounds;
+pub mod rounds;
 pub mod tracking;
 pub mod transactions;
 

@@ -101,8 +101,17 @@ pub struct VerifyOptions {
 impl VerifyOptions {
     /// Whether the time suffices for each kind of fault to happen in a single cluster.
     pub fn has_time_for_faults(&self) -> bool {
-        let steps = self.schedule();
-        (self.faults.iter()).all(|kind| steps.iter().any(|step| step.kind == *kind))
+        self.faults.iter().all(|kind| self.schedules(*kind))
+    }
+
+    /// Whether a fault of this kind happens in a single cluster.
+    pub fn schedules(&self, kind: FaultKind) -> bool {
+        self.schedule().iter().any(|step| step.kind == kind)
+    }
+
+    /// Whether the nodes keep all Redis keys in a shard, where they are strong without a rule.
+    fn has_shard(&self) -> bool {
+        self.flags.iter().any(|flag| flag == "--redis-shard")
     }
 
     fn schedule(&self) -> Vec<ScheduledFault> {

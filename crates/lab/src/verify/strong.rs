@@ -4,6 +4,7 @@
 
 mod banks;
 mod calls;
+mod groups;
 mod queues;
 mod rule;
 mod setting;
@@ -26,7 +27,6 @@ use tokio::time::{Instant, sleep};
 use turns::{ClientTurn, KeyKind, SharedKeys};
 
 use super::redis::RedisCaller;
-use super::schedule::FaultKind;
 use crate::Error;
 
 /// The prefix of the rule, and of all keys of these clients.
@@ -71,7 +71,7 @@ impl<'a> StrongClients<'a> {
         Ok(Some(Self {
             run,
             rule: rule.map_err(Error::Rule)?,
-            keys: RefCell::default(),
+            keys: RefCell::new(SharedKeys::new(run.options.has_shard())),
             bank_turns: Cell::new(0),
             unread: RefCell::default(),
         }))
@@ -147,9 +147,7 @@ impl<'a> StrongClients<'a> {
     }
 
     fn caller(&self, session: u32) -> StrongCaller<'a> {
-        let is_of_clock = |it: &FaultKind| matches!(it, FaultKind::Clock | FaultKind::ClockJump);
-        let has_wrong_clocks = self.run.options.faults.iter().any(is_of_clock);
-        StrongCaller::new(self.run.recorder, session, has_wrong_clocks)
+        StrongCaller::new(self.run, session)
     }
 
     /// Reads every key from every node, and audits every bank.

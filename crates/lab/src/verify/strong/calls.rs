@@ -9,12 +9,15 @@ use quorate_check::history::{ClientAction, ClientOutcome, HistoryLine, micros};
 use quorate_core::dynamo::record::ValueType;
 use serde_json::{Value, json};
 
+use super::groups::GroupCall;
+use super::setting::ClientSetting;
 use crate::client::connection::segment;
 use crate::client::redis::RedisValue;
 use crate::client::{Client, Request};
 use crate::verify::answer::{ObservedAnswer, ask};
 use crate::verify::recorder::Recorder;
 use crate::verify::redis::{self, PREFIX, RedisCaller, Words};
+use crate::verify::schedule::FaultKind;
 
 /// The field of a hash that is a counter. Those before it hold padded values.
 pub(super) const COUNT_FIELD: usize = FIELDS - 1;
@@ -37,6 +40,7 @@ pub(super) enum ClientCall {
     Redis(RedisCall),
     /// With whether it has `?mode=strong`.
     Http(HttpCall, bool),
+    Group(GroupCall),
 }
 
 /// A Redis command. A number is the value that the key must have, or a field.
@@ -71,6 +75,21 @@ pub(super) enum HttpCall {
     Lock,
 }
 
+impl HttpCall {
+    /// The Redis command that takes its place. A client without an `ETag` has no condition on a value.
+    fn over_redis(&self) -> RedisCall {
+        match self {
+            Self::Get => RedisCall::Get,
+            Self::GetFields => RedisCall::GetFields,
+            Self::Put | Self::Replace(..) => RedisCall::Set,
+            Self::Create => RedisCall::Create,
+            Self::Delete(_) => RedisCall::Delete,
+            Self::Increment => RedisCall::Increment,
+            Self::Lock => RedisCall::Lock,
+        }
+    }
+}
+
 /// What a client learns from a request.
 pub(super) struct CallReply {
     pub(super) result: ClientOutcome,
@@ -85,20 +104,20 @@ pub(super) struct StrongCaller<'a> {
     recorder: &'a RefCell<Recorder>,
     session: u32,
     has_wrong_clocks: bool,
+    /// Only Redis commands reach a shard.
+    has_shard: bool,
     http: Client,
     redis: RedisCaller,
 }
 
 impl<'a> StrongCaller<'a> {
-    pub(super) fn new(
-        recorder: &'a RefCell<Recorder>,
-        session: u32,
-        has_wrong_clocks: bool,
-    ) -> Self {
+    pub(super) fn new(run: ClientSetting<'a>, session: u32) -> Self {
+        let is_of_clock = |it: &FaultKind| matches!(it, FaultKind::Clock | FaultKind::ClockJump);
         Self {
-            recorder,
+            recorder: run.recorder,
             session,
-            has_wrong_clocks,
+            has_wrong_clocks: run.options.faults.iter().any(is_of_clock),
+            has_shard: run.options.has_shard(),
             http: Client::new(""),
             redis: RedisCaller::default(),
         }
@@ -124,6 +143,10 @@ impl<'a> StrongCaller<'a> {
         };
         let answer = match call {
             ClientCall::Redis(call) => self.ask_redis(&mut request, call).await,
+            ClientCall::Group(call) => self.ask_group(&mut request, call).await,
+            ClientCall::Http(call, _) if self.has_shard => {
+                self.ask_redis(&mut request, call.over_redis()).await
+            }
             ClientCall::Http(call, requires_rule) => {
                 let sent = http_request(&mut request, call, requires_rule);
                 let reply = ask(&mut self.http, &sent).await;
@@ -169,6 +192,26 @@ impl<'a> StrongCaller<'a> {
                 }
                 redis::observed(ValueType::Map, None)
             }
+            Err(failure) => failure.observed(),
+        };
+        request.result = answer.result;
+        answer
+    }
+
+    async fn ask_group(&mut self, request: &mut CheckedRequest, call: GroupCall) -> ObservedAnswer {
+        let commands = call.commands(request);
+        let replies = self.redis.exchange(&request.endpoint, &commands).await;
+        let result = replies.map(|all| Vec::from_iter(all.into_iter().nth(1)));
+        let answer = match result.and_then(redis::without_errors).as_deref() {
+            Ok([RedisValue::Array(values)]) => {
+                let numbers = |value| {
+                    let value = Some(redis::json(ValueType::Map, value)).filter(|it| !it.is_null());
+                    Vec::from_iter(value.map(|it| number(&it).unwrap_or(FOREIGN)))
+                };
+                request.shown = values.iter().map(numbers).collect();
+                redis::observed(ValueType::Map, None)
+            }
+            Ok(_) => redis::observed(ValueType::Map, None),
             Err(failure) => failure.observed(),
         };
         request.result = answer.result;

@@ -77,13 +77,18 @@ impl<'a> RuleOperator<'a> {
     ) -> Result<Self, String> {
         let operator = Self {
             prefix,
-            plan,
+            plan: if run.options.has_shard() {
+                RulePlan::Steady
+            } else {
+                plan
+            },
             endpoints: run.endpoints,
             recorder: run.recorder,
             record: RefCell::default(),
             turn: Cell::new(0),
         };
-        match plan {
+        match operator.plan {
+            RulePlan::Steady if run.options.has_shard() => operator.open_window(),
             RulePlan::Steady => operator.set(&|| true).await?,
             RulePlan::Changing => {}
             // The checker then holds ordinary keys to P20.

@@ -7,6 +7,7 @@ use tokio::time::sleep;
 
 use super::STRONG_PREFIX;
 use super::calls::{COUNT_FIELD, CallReply, ClientCall, HttpCall, RedisCall, StrongCaller};
+use super::groups::{GROUPS, GroupCall};
 
 /// A key is replaced by a new one after this many turns, on average.
 const TURNS_PER_KEY: usize = 120;
@@ -30,20 +31,22 @@ pub(super) enum KeyKind {
     /// Redis and HTTP show the expired siblings of an ordinary key differently, so each has its own locks.
     RedisLock,
     HttpLock,
+    /// Several strings, which only a shard changes and reads at one moment.
+    Group,
 }
 
-const KINDS: [KeyKind; 6] = [
+const KINDS: [KeyKind; 7] = [
     KeyKind::Register,
     KeyKind::Counter,
     KeyKind::Total,
     KeyKind::Hash,
     KeyKind::RedisLock,
     KeyKind::HttpLock,
+    KeyKind::Group,
 ];
 
 /// For each kind, the number of the key that is in use. Those with lower numbers are only read.
-#[derive(Default)]
-pub(super) struct SharedKeys([usize; KINDS.len()]);
+pub(super) struct SharedKeys(Vec<usize>);
 
 /// What a turn does with its key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -64,6 +67,7 @@ impl KeyKind {
         match self {
             Self::Hash => ClientCall::Redis(RedisCall::GetFields),
             Self::RedisLock => ClientCall::Redis(RedisCall::Get),
+            Self::Group => ClientCall::Group(GroupCall::Get),
             Self::Register | Self::Counter | Self::Total | Self::HttpLock => {
                 ClientCall::Http(HttpCall::Get, false)
             }
@@ -72,9 +76,13 @@ impl KeyKind {
 }
 
 impl SharedKeys {
+    pub(super) fn new(has_groups: bool) -> Self {
+        Self(vec![0; KINDS.len() - usize::from(!has_groups)])
+    }
+
     /// The key of the next turn. Registers have the most kinds of requests, and get twice as many turns.
     pub(super) fn pick(&mut self, random: &mut Random) -> (KeyKind, String, KeyAge) {
-        let place = random.below(KINDS.len() + 1) % KINDS.len();
+        let place = random.below(self.0.len() + 1) % self.0.len();
         let Some((kind, number)) = KINDS.into_iter().zip(&mut self.0).nth(place) else {
             return (KeyKind::Register, KeyKind::Register.key(0), KeyAge::Retired);
         };
@@ -82,7 +90,7 @@ impl SharedKeys {
             return (kind, kind.key(random.below(*number)), KeyAge::Retired);
         }
         let key = kind.key(*number);
-        if random.below(TURNS_PER_KEY) > 0 {
+        if random.below(TURNS_PER_KEY) > 0 || kind == KeyKind::Group && *number + 1 == GROUPS {
             return (kind, key, KeyAge::InUse);
         }
         *number += 1;
@@ -91,7 +99,7 @@ impl SharedKeys {
 
     /// All keys that were used.
     pub(super) fn all(&self) -> impl Iterator<Item = (String, KeyKind)> {
-        let kinds = KINDS.into_iter().zip(self.0);
+        let kinds = KINDS.into_iter().zip(self.0.iter().copied());
         kinds.flat_map(|(kind, last)| (0..=last).map(move |number| (kind.key(number), kind)))
     }
 }
@@ -121,6 +129,10 @@ impl ClientTurn<'_, '_> {
             (_, KeyKind::Hash) => self.use_hash().await,
             (_, KeyKind::RedisLock) => self.use_redis_lock().await,
             (_, KeyKind::HttpLock) => self.use_http_lock().await,
+            (_, KeyKind::Group) => {
+                let call = GroupCall::any(self.random);
+                self.call(ClientCall::Group(call)).await
+            }
         }
     }
 

@@ -1,0 +1,56 @@
+//! Commands on several keys of a shard (P21). A group is a few strings, which have a Redis database to themselves. The
+//! checker takes them for the fields of one key, so it accepts only an order in which each command is whole.
+
+use quorate_check::history::strong::{CheckedAction, CheckedRequest, FIELDS};
+use quorate_check::random::Random;
+
+use crate::verify::redis::Words;
+
+/// The groups of a run. They have the last databases.
+pub(super) const GROUPS: usize = 6;
+const FIRST_DATABASE: usize = 16 - GROUPS;
+
+/// A command, with the strings that it names.
+pub(super) enum GroupCall {
+    Get,
+    Set(Vec<usize>),
+    Delete(Vec<usize>),
+    Flush,
+}
+
+impl GroupCall {
+    pub(super) fn any(random: &mut Random) -> Self {
+        let spared = random.below(FIELDS + 1);
+        let most = (0..FIELDS).filter(|it| *it != spared).collect();
+        match random.below(12) {
+            0 => Self::Flush,
+            1 => Self::Delete(most),
+            2..7 => Self::Set(most),
+            _ => Self::Get,
+        }
+    }
+
+    /// The command between two of `SELECT`. Notes in `request` what it asks for. Its key ends with the group's number.
+    pub(super) fn commands(self, request: &mut CheckedRequest) -> Vec<Words> {
+        let all = || (0..FIELDS).collect();
+        let (name, action, fields) = match self {
+            Self::Get => ("MGET", CheckedAction::Read, all()),
+            Self::Set(fields) => ("MSET", CheckedAction::Write, fields),
+            Self::Delete(fields) => ("DEL", CheckedAction::Write, fields),
+            Self::Flush => ("FLUSHDB", CheckedAction::Write, all()),
+        };
+        request.value = i64::try_from(request.id).ok().filter(|_| name == "MSET");
+        let mut words = vec![name.to_owned()];
+        for field in fields.iter().filter(|_| name != "FLUSHDB") {
+            words.push(format!("f{field}"));
+            words.extend(request.value.map(|id| format!("v{id}")));
+        }
+        name.clone_into(&mut request.command);
+        request.action = action;
+        request.fields = fields;
+        let group = request.key.rsplit('-').next();
+        let group = group.and_then(|it| it.parse().ok()).unwrap_or(0);
+        let select = |database: usize| vec!["SELECT".to_owned(), database.to_string()];
+        vec![select(FIRST_DATABASE + group), words, select(0)]
+    }
+}

@@ -1,0 +1,85 @@
+//! Runs in which a shard has all Redis keys. The clients of strong keys, banks and queues check P20 to P22 there.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use quorate_lab::verify::FaultKind::{
+    ClockJump, FullDisk, Join, Kill, Leave, Lossy, OldDisk, OneLink, Partition, Pause, PowerLoss,
+    Restart, RestartStorm, SlowDisk, Split, Wipe,
+};
+use quorate_lab::verify::{FaultKind, RulePlan, VerifyOptions, Workload};
+
+use crate::mixed::{FAULTS, choose, focus, run, some_of};
+use crate::network::network;
+use crate::seeds::{SeedOutcome, for_seeds};
+use crate::workloads::{hyperloglogs, pipelines, rounds, transactions};
+use crate::world::World;
+
+fn with_shard(world: &World, mut options: VerifyOptions) -> VerifyOptions {
+    options.flags.push("--redis-shard".to_owned());
+    options.strong = Some(RulePlan::Steady);
+    options.queues = Some(RulePlan::Steady);
+    world.workloads.borrow_mut().push(pipelines::WORKLOAD);
+    options
+}
+
+/// The seed chooses the cluster, the other features and the faults. The voters stay the same, and keep their disks.
+pub async fn beside_anything(world: Rc<World>) -> SeedOutcome {
+    let mut faults = [&FAULTS[..], &[Join]].concat();
+    faults.retain(|it| ![Wipe, OldDisk].contains(it));
+    let mut options = VerifyOptions {
+        faults: some_of(&faults, fastrand::usize(2..=3)),
+        ..choose(&world, false)
+    };
+    // These read their Redis keys over HTTP.
+    options.workloads.retain(|it| !it.uses_redis());
+    if options.workloads.is_empty() {
+        options.workloads.push(Workload::W6);
+    }
+    // A schedule that has run out of spare nodes lets a member leave.
+    while !options.has_time_for_faults() || options.schedules(Leave) {
+        if options.schedules(Leave) {
+            options.faults.retain(|it| *it != Join);
+        }
+        options.time += Duration::from_secs(1);
+    }
+    let further = [
+        hyperloglogs::WORKLOAD,
+        rounds::WORKLOAD,
+        transactions::WORKLOAD,
+    ];
+    world.workloads.replace(some_of(&further, 1));
+    run(&world, with_shard(&world, options)).await
+}
+
+/// Only the shard's clients work. On slow links a request is nearly always under way, so that each fault meets one.
+async fn under_chosen_faults(world: Rc<World>) -> SeedOutcome {
+    let rows: [(u16, &[FaultKind]); 6] = [
+        (3, &[Kill, Pause, PowerLoss]),
+        (3, &[Partition, OneLink]),
+        (5, &[Partition, Split]),
+        (3, &[Lossy, RestartStorm]),
+        (3, &[FullDisk, SlowDisk, ClockJump]),
+        (4, &[Restart]),
+    ];
+    let (nodes, faults) = rows[world.seed as usize % rows.len()];
+    let options = focus(&world, nodes, faults, &[]);
+    network(|it| [it.delay, it.jitter] = [Duration::from_millis(3); 2]);
+    run(&world, with_shard(&world, options)).await
+}
+
+#[test]
+fn p20_to_p22_hold_on_a_shard_beside_any_features_and_faults() {
+    for_seeds(2..=2, beside_anything);
+}
+
+#[test]
+fn p20_to_p22_hold_on_a_shard_while_nodes_are_killed_and_paused() {
+    for_seeds(6..=6, under_chosen_faults);
+}
+
+#[test]
+#[ignore = "make test-full"]
+fn p20_to_p22_hold_on_a_shard_under_the_other_faults() {
+    for_seeds(1..=5, under_chosen_faults);
+}
