@@ -22,6 +22,9 @@ use crate::shard::{BatchAnswer, BatchOutcome, ShardBatch, ShardCaller};
 /// The pause before a link to the same leader is opened again.
 const RELINK_PAUSE: Duration = Duration::from_millis(20);
 
+/// The pause before each attempt to reach the leader through another node.
+const DETOUR_PAUSE: Duration = Duration::from_millis(200);
+
 /// How often batches without a leader are checked for their deadline.
 const PATIENCE_CHECK: Duration = Duration::from_millis(250);
 
@@ -106,12 +109,26 @@ enum LinkChange {
 #[rtype(result = "()")]
 struct FlushBatches;
 
-/// Keeps a link to the latest leader. One that this node no longer hears from keeps its link while that works.
+/// Keeps a link to the latest leader. One that this node no longer hears from keeps its link while that works. A node
+/// that hears no leader tries the other voters in turn, since the fault may be only in its own way to the leader.
 async fn keep_linked(shard: ShardHandle, peers: PeerClient, forwarder: Addr<ShardForwarder>) {
     let mut leadership = shard.leadership();
-    while let Ok(Some(leader)) = (leadership.wait_for(Option::is_some).await).map(|it| it.clone()) {
+    for turn in 0.. {
+        let leader = leadership.borrow_and_update().clone();
+        let connecting = async {
+            let Some(leader) = &leader else {
+                sleep(DETOUR_PAUSE).await;
+                return shard.connect_by_detour(&peers, turn).await;
+            };
+            shard.connect(&peers, &leader.node).await
+        };
+        let link = tokio::select! {
+            biased;
+            link = connecting => link,
+            Ok(()) = leadership.changed() => continue,
+        };
         let serving = async {
-            if let Some(mut link) = shard.connect(&peers, &leader.node).await {
+            if let Some(mut link) = link {
                 forwarder.do_send(LinkChange::Opened(link.requests));
                 while let Some(message) = link.replies.recv().await {
                     forwarder.do_send(LinkChange::Received(message));
@@ -120,7 +137,7 @@ async fn keep_linked(shard: ShardHandle, peers: PeerClient, forwarder: Addr<Shar
             }
             sleep(RELINK_PAUSE).await;
         };
-        let is_replaced = |it: &Option<Leadership>| it.as_ref().is_some_and(|it| *it != leader);
+        let is_replaced = |it: &Option<Leadership>| it.is_some() && *it != leader;
         tokio::select! {
             biased;
             () = serving => {}

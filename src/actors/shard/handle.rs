@@ -140,6 +140,15 @@ impl ShardHandle {
         Some(LeaderLink::over(duplex))
     }
 
+    /// Opens a link to the leader through one of the other voters that this node hears. `turn` chooses among them.
+    pub async fn connect_by_detour(&self, peers: &PeerClient, turn: usize) -> Option<LeaderLink> {
+        let mut heard = Vec::from_iter(self.board.reports().keys().cloned());
+        heard.retain(|node| *node != self.board.me);
+        let node = heard.get(turn.checked_rem(heard.len())?)?;
+        let duplex = LinkPurpose::Detour.open(peers, &self.view, node).await?;
+        Some(LeaderLink::over(duplex))
+    }
+
     /// The voters that are silent or have lost their replicas. Before the shard is founded, the silent members.
     pub fn silent(&self) -> Vec<NodeId> {
         let voters = self.board.own().borrow().voters.clone();
@@ -159,6 +168,7 @@ impl ShardHandle {
         match purpose {
             LinkPurpose::Reports => self.keeper.do_send(ServeLink::Reports(duplex)),
             LinkPurpose::Caller => self.keeper.do_send(ServeLink::Caller(duplex)),
+            LinkPurpose::Detour => self.keeper.do_send(ServeLink::Detour(duplex)),
             LinkPurpose::Raft { shard, replica } => self.replica.do_send(AnswerVoter {
                 shard,
                 replica,

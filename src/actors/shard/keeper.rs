@@ -16,7 +16,7 @@ use tokio::time::sleep;
 use super::board::ShardBoard;
 use super::entries::{pack, unpack};
 use super::founding::{ShardVoters, choose_voters};
-use super::links::{Dial, ExecutorDoor, LinkPurpose, REDIAL_PAUSE};
+use super::links::{Dial, ExecutorDoor, LeaderLink, LinkPurpose, REDIAL_PAUSE};
 use super::replica::{ReplicaParts, ShardReplica};
 use crate::actors::peers::duplex::{AcceptedDuplex, Duplex};
 use crate::actors::store::store_keeper::SaveMeta;
@@ -149,6 +149,25 @@ async fn send_reports(board: ShardBoard, duplex: Duplex) {
     duplex.run(&mut reports.boxed_local(), &mut drop).await;
 }
 
+/// Connects a caller with the leader on a third node, for as long as this node hears that leader.
+async fn serve_detour(board: ShardBoard, dial: Dial, duplex: Duplex) {
+    let mut leadership = board.leadership();
+    let leader = leadership.borrow_and_update().clone();
+    let Some(leader) = leader.filter(|it| it.node != board.me) else {
+        return;
+    };
+    let serving = async {
+        if let Some(onward) = dial(leader.node, LinkPurpose::Caller).await {
+            LeaderLink::over(onward).serve(duplex).await;
+        }
+    };
+    tokio::select! {
+        biased;
+        () = serving => {}
+        _ = leadership.changed() => {}
+    }
+}
+
 impl Actor for ShardKeeper {
     type Context = Context<Self>;
 
@@ -167,6 +186,7 @@ impl Actor for ShardKeeper {
 pub(super) enum ServeLink {
     Reports(AcceptedDuplex),
     Caller(AcceptedDuplex),
+    Detour(AcceptedDuplex),
 }
 
 impl Handler<ServeLink> for ShardKeeper {
@@ -178,8 +198,11 @@ impl Handler<ServeLink> for ShardKeeper {
                 accepted().map(|duplex| actix::spawn(send_reports(self.board.clone(), duplex)))
             }
             ServeLink::Caller(accepted) => {
-                accepted().map(|duplex| actix::spawn(self.door.clone().serve(duplex)))
+                accepted().map(|duplex| actix::spawn(self.door.open().serve(duplex)))
             }
+            ServeLink::Detour(accepted) => accepted().map(|duplex| {
+                actix::spawn(serve_detour(self.board.clone(), self.dial.clone(), duplex))
+            }),
         };
     }
 }

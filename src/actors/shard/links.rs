@@ -32,6 +32,8 @@ pub enum LinkPurpose {
     Reports,
     /// A worker calls the executor.
     Caller,
+    /// A worker that hears no leader calls the one that the called node hears. Without one, that node closes the link.
+    Detour,
     /// A voter calls the replica with this id. Any other replica closes the link.
     Raft { shard: u64, replica: u64 },
 }
@@ -42,6 +44,7 @@ impl LinkPurpose {
         match path.strip_prefix(PATH)? {
             "reports" => Some(Self::Reports),
             "caller" => Some(Self::Caller),
+            "detour" => Some(Self::Detour),
             other => {
                 let (shard, replica) = other.strip_prefix("raft/")?.split_once('/')?;
                 Some(Self::Raft {
@@ -56,6 +59,7 @@ impl LinkPurpose {
         match self {
             Self::Reports => format!("{PATH}reports"),
             Self::Caller => format!("{PATH}caller"),
+            Self::Detour => format!("{PATH}detour"),
             Self::Raft { shard, replica } => format!("{PATH}raft/{shard}/{replica}"),
         }
     }
@@ -118,6 +122,12 @@ impl LeaderLink {
         let requests = LinkSender(LinkTarget::Remote(requests));
         Self { requests, replies }
     }
+
+    /// Connects a caller on another node with the executor, until either closes the link.
+    pub(super) async fn serve(self, duplex: Duplex) {
+        let Self { requests, replies } = self;
+        relay(duplex, replies, |request| requests.send(request)).await;
+    }
 }
 
 /// Opens links to this node's executor.
@@ -142,12 +152,6 @@ impl ExecutorDoor {
         });
         let requests = LinkSender(LinkTarget::Local(link, self.executor.clone()));
         LeaderLink { requests, replies }
-    }
-
-    /// Connects a caller on another node with the executor, until either closes the link.
-    pub(super) async fn serve(self, duplex: Duplex) {
-        let LeaderLink { requests, replies } = self.open();
-        relay(duplex, replies, |request| requests.send(request)).await;
     }
 }
 
