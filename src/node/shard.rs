@@ -1,6 +1,6 @@
 //! Starts the node's part in the shard: its disk, its executor and its replica.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use actix::Recipient;
 use futures_util::FutureExt;
@@ -69,14 +69,15 @@ pub(super) fn start(
         rows: disk.rows,
         on_fatal: parts.on_fatal.clone(),
     };
+    let started = Arc::new(OnceLock::new());
     let handle = ShardHandle::start(parts, |replica| {
-        start_executor(stored, replica, config, shared)
+        start_executor(stored, replica, started.clone(), config, shared)
     })?;
     actix::spawn(dismiss_at_elections(
         shared.channels.clone(),
         handle.clone(),
     ));
-    Ok(Some(handle))
+    Ok(Some(started.get_or_init(|| handle).clone()))
 }
 
 fn dial(shared: Shared) -> Dial {
@@ -91,6 +92,7 @@ fn dial(shared: Shared) -> Dial {
 fn start_executor(
     stored: StoredRows,
     replica: Recipient<ToReplica>,
+    handle: Arc<OnceLock<ShardHandle>>,
     config: &Config,
     shared: &Shared,
 ) -> ExecutorEnds {
@@ -104,6 +106,7 @@ fn start_executor(
         boards: shared.boards.clone(),
         channels: shared.channels.clone(),
         started: monotonic(),
+        shard: handle,
     };
     let (checkpoint, saver) = (saved_place(&stored), ShardSaver::new(stored.clone()));
     let saver = ActorThread::spawn().start(|| saver);

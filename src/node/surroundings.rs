@@ -1,6 +1,6 @@
 //! Gives a shard's executor the node's time, its ring, the state of the disks, and the subscribers.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use tokio::sync::mpsc;
@@ -19,6 +19,8 @@ pub(super) struct NodeSurroundings {
     pub(super) boards: NodeBoards,
     pub(super) channels: ChannelHub,
     pub(super) started: Instant,
+    /// The shard starts after its executor.
+    pub(super) shard: Arc<OnceLock<ShardHandle>>,
 }
 
 fn topic_of(message: &ShardMessage) -> ChannelTopic {
@@ -70,9 +72,10 @@ impl ShardSurroundings for NodeSurroundings {
         self.view.load().ring.clone()
     }
 
-    /// Every voter has all data, so one full disk is enough.
+    /// Every voter has all data, so the full disk of one is enough. Other nodes store nothing for the shard.
     fn is_full(&self) -> bool {
-        self.boards.health().has_full_disk()
+        let is_voter = |node: &_| self.shard.get().is_none_or(|it| it.is_voter(node));
+        self.boards.health().has_full_disk(is_voter)
     }
 
     fn receivers(&self, message: &ShardMessage) -> usize {

@@ -149,6 +149,11 @@ impl ShardHandle {
         Some(LeaderLink::over(duplex))
     }
 
+    pub fn is_voter(&self, node: &NodeId) -> bool {
+        let own = self.board.own();
+        (own.borrow().voters.as_ref()).is_some_and(|it| it.0.contains_key(node))
+    }
+
     /// The voters that are silent or have lost their replicas. Before the shard is founded, the silent members.
     pub fn silent(&self) -> Vec<NodeId> {
         let voters = self.board.own().borrow().voters.clone();

@@ -369,9 +369,10 @@ impl HealthBoard {
         store(&self.0.sync_us, time);
     }
 
-    /// Whether the disk of any member is full.
-    pub fn has_full_disk(&self) -> bool {
-        self.0.nodes.load().values().any(|node| node.is_full())
+    /// Whether the disk of any such member is full.
+    pub fn has_full_disk(&self, is_such: impl Fn(&NodeId) -> bool) -> bool {
+        let nodes = self.0.nodes.load();
+        nodes.iter().any(|(id, node)| node.is_full() && is_such(id))
     }
 
     /// Forgets the failures and clocks of former members. A new node may take the name of one.

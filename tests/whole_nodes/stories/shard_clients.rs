@@ -368,3 +368,22 @@ fn p22_queues_that_have_filled_the_disks_can_be_drained() {
         within(10, "a push is taken", is_taken).await;
     });
 }
+
+#[test]
+fn only_the_full_disk_of_a_voter_stops_the_writes_of_a_shard() {
+    for_seeds(1..=1, |world| async move {
+        let story = ShardStory::with(world, 4).await;
+        let mut client = story.client(story.leader()).await;
+        let mut refusals = 0;
+        for node in story.cluster.all_nodes() {
+            let disk = story.world.hosts.of(&node.name).disk.clone();
+            disk.state().left = Some(24 << 20);
+            sleep(3 * SECOND).await;
+            refusals += usize::from(client.say("RPUSH q a").await.starts_with("-OOM"));
+            disk.state().left = None;
+            let is_taken = async || client.say("RPUSH q a").await.starts_with(':');
+            within(10, "a push is taken", is_taken).await;
+        }
+        assert_eq!(refusals, 3);
+    });
+}
