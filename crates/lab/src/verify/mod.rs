@@ -114,6 +114,11 @@ impl VerifyOptions {
         self.flags.iter().any(|flag| flag == "--redis-shard")
     }
 
+    /// The keys of a shard have no records to compare.
+    fn is_on_ring(&self, key: &str) -> bool {
+        !(self.has_shard() && key.starts_with(redis::PREFIX))
+    }
+
     fn schedule(&self) -> Vec<ScheduledFault> {
         schedule::schedule(&self.faults, self.nodes.into(), self.seed, self.time)
     }
@@ -325,9 +330,9 @@ async fn with_faults(
         writeln!(streams.stderr, "comparing the replicas")?;
         let mut keys = recorder.borrow().all_keys();
         keys.extend(moves::keys(&recorder.borrow().moved));
+        keys.retain(|key| options.is_on_ring(key));
         let converged = final_reads::converge(&keys, &cluster.admins(), options.converge).await;
-        let line = HistoryLine::Convergence(converged);
-        recorder.borrow_mut().record(line);
+        (recorder.borrow_mut()).record(HistoryLine::Convergence(converged));
     }
     if let Some(queues) = queues {
         writeln!(streams.stderr, "draining the queues")?;

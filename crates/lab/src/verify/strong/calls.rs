@@ -104,7 +104,7 @@ pub(super) struct StrongCaller<'a> {
     recorder: &'a RefCell<Recorder>,
     session: u32,
     has_wrong_clocks: bool,
-    /// Only Redis commands reach a shard.
+    /// The clients of a shard send only Redis commands.
     has_shard: bool,
     http: Client,
     redis: RedisCaller,
