@@ -11,9 +11,16 @@ use crate::support::running::Running;
 use crate::support::tools::this_build;
 use crate::support::{Client, Cluster, eventually};
 
+/// Runs its arguments with no signal ignored, although the tests themselves may run under nohup.
+fn heeding_signals(backup: &FollowedBackup) -> Command {
+    let mut command = backup.prepared(Command::new("env"));
+    command.arg("--default-signal");
+    command
+}
+
 fn command(backup: &FollowedBackup, words: &str) -> Command {
-    let mut command = backup.prepared(Command::new(this_build()));
-    command.args(words.split(' '));
+    let mut command = heeding_signals(backup);
+    command.arg(this_build()).args(words.split(' '));
     command
 }
 
@@ -80,8 +87,8 @@ fn an_import_says_how_to_go_on_after_a_signal_but_outlives_its_terminal_under_no
     let lines = lines.collect::<Vec<_>>().join("\n");
     std::fs::write(cluster.dir.path().join("lines"), lines).unwrap();
     let signalled = |program: &str, signal| {
-        let mut command = backup.prepared(Command::new(program));
-        command.arg(this_build());
+        let mut command = heeding_signals(&backup);
+        command.arg(program).arg(this_build());
         let mut import = Running::of(command.args(["import", "lines", "--timeout", "60"]));
         import.has_said("warning: line 1", 1);
         import.signal(signal);
