@@ -12,7 +12,6 @@ use crate::actors::requests::handle::NodeHandle;
 use crate::actors::requests::in_flight::InFlight;
 use crate::actors::requests::other_sites::OtherSites;
 use crate::actors::requests::replica_router::ReplicaRouter;
-use crate::actors::requests::shard_coordinator::ShardAccess;
 use crate::actors::watch::reader::WatchReader;
 use crate::actors::watch::watch_handle::{WatchHandle, WatchPlaces};
 use crate::config::LogActions;
@@ -41,6 +40,7 @@ impl ClientWorker {
     pub(super) fn reader(&self, router: &ReplicaRouter) -> WatchReader {
         WatchReader::new(
             router.clone(),
+            self.shared.shard_access(),
             self.deadlines.read,
             self.in_flight.traffic().clone(),
         )
@@ -60,9 +60,8 @@ impl ClientWorker {
         };
         let (in_flight, means) = (self.in_flight.clone(), (shared.background.clone(), actions));
         let admission = Admission::new(router, in_flight, self.deadlines, means, salt);
-        let access = |shard| ShardAccess::new(shard, shared.peers());
         let admission = admission
-            .with_shard(shared.shard.clone().map(access))
+            .with_shard(shared.shard_access())
             .with_sites(OtherSites::of(&self.sites.keeper))
             .start();
         let (read, write) = (admission.clone().recipient(), admission.clone().recipient());

@@ -67,6 +67,7 @@ pub(super) fn listen(
             worker.shared.watches.clone(),
             worker.in_flight.traffic().clone(),
             config.memory.total,
+            random_u64(),
         ),
         // It has 52 bits, so that it is exact in Lua and JavaScript.
         first_id: random_u64() >> 44 << 32,

@@ -88,7 +88,8 @@ impl Node {
                 let router = worker.shared.router("coordinator");
                 let handle = worker.watches(&router, &places);
                 let app = client_api::app(records(worker.open(router.clone())));
-                let rounds = RoundReader(worker.shared.clone().context("coordinator"), router);
+                let context = worker.shared.clone().context("coordinator");
+                let rounds = RoundReader(context, router, handle.reader.shard.clone());
                 app.app_data(handle).app_data(stop_probe()).app_data(rounds)
             }
         };
@@ -99,9 +100,11 @@ impl Node {
                 let console = shared.console(watcher.clone());
                 let records = records(worker.open(console.router.clone()));
                 let context = shared.clone().context("coordinator");
-                let rounds = RoundReader(context, console.router.clone());
+                let handle = worker.watches(&console.router, &places);
+                let shard = handle.reader.shard.clone();
+                let rounds = RoundReader(context, console.router.clone(), shard);
                 admin_api::app(admin.clone())
-                    .app_data(worker.watches(&console.router, &places))
+                    .app_data(handle)
                     .app_data(rounds)
                     .configure(|config| console_api::configure(config, console, records))
             }

@@ -10,6 +10,7 @@ use tokio::sync::mpsc;
 use super::shared::{Shared, named, random_u64};
 use super::surroundings::{NodeSurroundings, dismiss_at_elections, publish_all};
 use super::{EXIT_FATAL, Machine, NodeError};
+use crate::actors::requests::shard_coordinator::ShardAccess;
 use crate::actors::shard::executor::{ExecutorOutlets, ShardExecutor};
 use crate::actors::shard::handle::{ExecutorEnds, ShardHandle, ShardParts};
 use crate::actors::shard::links::Dial;
@@ -78,6 +79,13 @@ pub(super) fn start(
         handle.clone(),
     ));
     Ok(Some(started.get_or_init(|| handle).clone()))
+}
+
+impl Shared {
+    /// A way to the shard's keys for the calling thread.
+    pub(super) fn shard_access(&self) -> Option<ShardAccess> {
+        Some(ShardAccess::new(self.shard.clone()?, self.peers()))
+    }
 }
 
 fn dial(shared: Shared) -> Dial {

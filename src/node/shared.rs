@@ -192,8 +192,9 @@ impl Shared {
         });
         let (hub, traffic) = (self.watches.clone(), self.traffic.clone());
         let (listening, channels) = (ActorThread::spawn(), self.channels.clone());
-        self.start(&listening, "subscriber", |node| {
-            Subscriber::new(node, hub, traffic)
+        let shared = self.clone();
+        self.start(&listening, "subscriber", move |node| {
+            Subscriber::new(node, shared.shard_access(), hub, traffic)
         });
         self.start(&listening, "subscriber", |node| {
             ChannelRelay::new(node, channels)

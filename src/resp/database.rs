@@ -113,7 +113,7 @@ impl Database {
 
     /// Runs commands on a key together, if the client has the grant for them.
     pub(super) async fn run(&self, key: &[u8], commands: &[KeyCommand]) -> Parsed<Vec<Returned>> {
-        if let Some(tracked) = &self.tracked {
+        if let (Some(tracked), None) = (&self.tracked, &self.shard) {
             return Box::pin(self.run_tracked(tracked, key, commands)).await;
         }
         let writes = commands.iter().any(KeyCommand::writes);

@@ -142,7 +142,7 @@ impl RespServer {
             pops: Arc::default(),
             lines: WaitingLines::new(WatchHub::default()).into(),
             workers: WorkedPrefixes::default(),
-            tracker: CacheTracker::new(WatchHub::default(), Arc::default(), 1 << 30),
+            tracker: CacheTracker::new(WatchHub::default(), Arc::default(), 1 << 30, 0),
             first_id: 0,
         }
     }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use tokio::sync::oneshot;
 
-use super::client::WatchedKeys;
+use super::client::{TrackedCommands, WatchedKeys};
 use super::database::Database;
 use crate::actors::shard::forwarder::{Forward, Forwarded};
 use crate::clock::monotonic;
@@ -17,7 +17,7 @@ use crate::commands::reply::RespReply;
 use crate::commands::row::{CommandFlag, CommandRun, RespCommand};
 use crate::dynamo::command::{KeyCommand, Returned};
 use crate::security::tokens::{Caller, Grant};
-use crate::shard::{ShardBatch, ShardCommand, ShardKeyName, ShardRequest};
+use crate::shard::{ShardBatch, ShardCommand, ShardKeyName, ShardRequest, TrackedReport};
 
 /// A batch takes no further command once its words have this size.
 const BATCH_BYTES: usize = 1 << 20;
@@ -25,6 +25,7 @@ const BATCH_BYTES: usize = 1 << 20;
 /// One command, or one transaction.
 pub(super) struct ShardWork {
     pub(super) caller: Option<Arc<Caller>>,
+    pub(super) tracked: Option<TrackedCommands>,
     /// Present for a transaction, whose first result is `OK` if its commands have run.
     pub(super) watched: Option<WatchedKeys>,
     pub(super) commands: Vec<RoutedCommand>,
@@ -83,6 +84,14 @@ impl ShardWork {
         self.commands.first().is_some_and(|it| it.row.may_wait())
     }
 
+    fn tracking_number(&self) -> Option<u64> {
+        self.tracked.as_ref().map(|it| it.tracking.number)
+    }
+
+    fn is_sent(&self) -> bool {
+        self.watched.is_some() || self.commands.iter().any(RoutedCommand::is_sent)
+    }
+
     /// `None` for a command that this node has refused.
     fn request(&self) -> Option<ShardRequest> {
         let sent = self.commands.iter().filter(|it| it.is_sent());
@@ -107,7 +116,10 @@ fn batch_length(works: &VecDeque<ShardWork>) -> usize {
     let joins = |work: &&ShardWork| {
         let has_room = bytes < BATCH_BYTES;
         bytes += work.bytes();
-        has_room && !work.may_wait() && work.caller == first.caller
+        has_room
+            && !work.may_wait()
+            && work.caller == first.caller
+            && work.tracking_number() == first.tracking_number()
     };
     works.iter().take_while(joins).count()
 }
@@ -129,8 +141,12 @@ impl Database {
                 Box::pin(self.resolve(command)).await;
             }
         }
-        let requests = works.range(..count).filter_map(ShardWork::request);
-        let mut replies = match self.forward(requests.collect(), may_wait).await {
+        let requests = Vec::from_iter(works.range(..count).filter_map(ShardWork::request));
+        let replies = match works.front().and_then(|it| it.tracked.as_ref()) {
+            None => self.forward(requests, may_wait).await,
+            Some(first) => Box::pin(self.forward_tracked(requests, may_wait, first, works)).await,
+        };
+        let mut replies = match replies {
             Ok(replies) => Ok(replies.into_iter()),
             Err(RespReply::HangUp) => return Err(RespReply::HangUp),
             Err(refusal) => Err(refusal),
@@ -236,22 +252,56 @@ impl Database {
         true
     }
 
+    /// Forwards the requests of the first works, and notes their keys for the client's cache.
+    async fn forward_tracked(
+        &self,
+        requests: Vec<ShardRequest>,
+        may_wait: bool,
+        first: &TrackedCommands,
+        works: &VecDeque<ShardWork>,
+    ) -> Parsed<Vec<RespReply>> {
+        let tracker = &self.server.tracker;
+        tracker.begin(&first.tracking).await;
+        let clears = tracker.clears();
+        let author = tracker.author_of(&first.tracking);
+        let (replies, reports) = self.forward_as(Some(author), requests, may_wait).await?;
+        let sent = works.iter().filter(|it| it.is_sent());
+        for (report, tracked) in reports.into_iter().zip(sent.flat_map(|it| &it.tracked)) {
+            tracker.note_report(report, tracked, clears);
+        }
+        Ok(replies)
+    }
+
     /// The error is [`RespReply::HangUp`] if the requests may have run.
     pub(super) async fn forward(
         &self,
         requests: Vec<ShardRequest>,
         may_wait: bool,
     ) -> Parsed<Vec<RespReply>> {
+        Ok(self.forward_as(None, requests, may_wait).await?.0)
+    }
+
+    async fn forward_as(
+        &self,
+        author: Option<u64>,
+        requests: Vec<ShardRequest>,
+        may_wait: bool,
+    ) -> Parsed<(Vec<RespReply>, Vec<TrackedReport>)> {
         self.check_token()?;
         if requests.is_empty() {
-            return Ok(Vec::new());
+            return Ok(Default::default());
         }
         let shard = self.shard.as_ref().ok_or(RespReply::HangUp)?;
         let grants = self.caller.clone();
         let (done, outcome) = oneshot::channel();
         let (waiting, waits_until) = may_wait.then(oneshot::channel).unzip();
         shard.do_send(Forward {
-            batch: ShardBatch { grants, requests }.into(),
+            batch: ShardBatch {
+                grants,
+                requests,
+                author,
+            }
+            .into(),
             done,
             waits_until,
         });
@@ -271,9 +321,11 @@ impl Database {
             outcome.await
         };
         match outcome {
-            Ok(Forwarded::Replies(replies)) if !replies.is_empty() => Ok(replies),
+            Ok(Forwarded::Replies(replies, reports)) if !replies.is_empty() => {
+                Ok((replies, reports))
+            }
             Ok(Forwarded::NoLeader(silent)) => Err(no_leader(&silent)),
-            Ok(Forwarded::Replies(_)) => Err(interruption),
+            Ok(Forwarded::Replies(..)) => Err(interruption),
             Ok(Forwarded::Unknown) | Err(_) => Err(RespReply::HangUp),
         }
     }

@@ -12,6 +12,11 @@ fn names() -> BTreeSet<String> {
     (0..KEYS).map(|n| format!("k{n}")).collect()
 }
 
+fn on_both_engines(test: fn(&RedisNode)) {
+    test(&RedisNode::start(&[]));
+    test(&RedisNode::start(&["--redis-shard"]));
+}
+
 /// A connection that has turned tracking on with these options, and has read all keys.
 fn caching(address: &str, options: &str) -> RedisConnection {
     let mut connection = RedisConnection::to(address);
@@ -62,7 +67,10 @@ fn each_cached_key_is_named_when_another_node_stops() {
 #[test]
 #[ignore = "make test"]
 fn each_cached_key_is_named_at_a_flush_and_at_the_end_of_a_redirection() {
-    let node = RedisNode::start(&[]);
+    on_both_engines(flush_and_end_a_redirection);
+}
+
+fn flush_and_end_a_redirection(node: &RedisNode) {
     let (mut subscriber, redirect) = target(&node.address);
     drop(caching(&node.address, &redirect));
     assert_all_are_named_first(&mut subscriber, "the end of a redirection");
@@ -77,7 +85,10 @@ fn each_cached_key_is_named_at_a_flush_and_at_the_end_of_a_redirection() {
 #[test]
 #[ignore = "make test"]
 fn each_cached_key_is_named_to_a_client_that_reads_late() {
-    let node = RedisNode::start(&[]);
+    on_both_engines(read_late);
+}
+
+fn read_late(node: &RedisNode) {
     let large = "x".repeat(1_000_000);
     let mut all = ["", "BCAST PREFIX k"].map(|options| caching(&node.address, options));
     for connection in &mut all {

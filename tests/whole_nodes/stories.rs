@@ -15,6 +15,7 @@ mod scripts;
 mod shard;
 mod shard_clients;
 mod shard_http;
+mod shard_notices;
 mod shared_keys;
 mod sites;
 mod strong;

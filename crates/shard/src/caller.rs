@@ -30,6 +30,7 @@ impl BatchOutcome {
     pub const UNKNOWN: Self = Self::Answered(BatchAnswer {
         replies: None,
         pops: Vec::new(),
+        reports: Vec::new(),
     });
 }
 

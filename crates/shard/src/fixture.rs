@@ -275,11 +275,15 @@ impl TestShard {
 
     /// Returns the batch's ticket. The leader does not get it yet.
     pub(crate) fn submit(&mut self, caller: usize, requests: Vec<ShardRequest>) -> usize {
-        let (ticket, now) = (self.outcomes.len(), self.now());
         let batch = ShardBatch {
-            grants: None,
             requests,
+            ..ShardBatch::default()
         };
+        self.submit_batch(caller, batch)
+    }
+
+    pub(crate) fn submit_batch(&mut self, caller: usize, batch: ShardBatch) -> usize {
+        let (ticket, now) = (self.outcomes.len(), self.now());
         self.outcomes.push(None);
         let name = self.callers[caller]
             .caller

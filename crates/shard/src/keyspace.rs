@@ -67,7 +67,8 @@ impl AtomicKeys for ShardKeys {
 
     fn run(&self, database: u8, key: &[u8], command: &KeyCommand) -> Returned {
         let mut request = self.0.borrow_mut();
-        let returned = request.key(name(database, key)).run(command);
+        let run = |request: &mut RunningRequest| request.key(name(database, key)).run(command);
+        let returned = request.tracked(database, &[key], || !command.writes(), run);
         let returned = request.notes.stop.get().map_or(returned, |_| Err(STOPPED));
         returned.unwrap_or_else(Returned::Refused)
     }
@@ -83,7 +84,8 @@ impl AtomicKeys for ShardKeys {
         request
             .changed
             .extend([source.name.clone(), target.clone()]);
-        (request.state).emit(ShardEffect::Rename(source.name, target.key.clone()));
+        let effect = ShardEffect::Rename(source.name, target.key.clone());
+        request.tracked(database, &[from, to], || false, |it| it.state.emit(effect));
         let expiry = request.ruled(&target, source.head.expires.or(Some(u64::MAX)));
         let expires = expiry.filter(|expiry| *expiry < u64::MAX);
         if expires != source.head.expires {

@@ -18,10 +18,12 @@ use quorate_system::security::tokens::Caller;
 use crate::effect::{EntryName, ShardEffect, ShardKeyName, encoded};
 use crate::keyspace::ShardKeys;
 use crate::names::{ANSWER, row_name};
+use crate::notices::NoticeListeners;
 use crate::protocol::{
     BatchAnswer, BatchAttempt, FromLeader, ShardBatch, ShardCommand, ShardRequest,
 };
-use crate::request::RunningRequest;
+use crate::request::{RequestNotes, RunningRequest};
+use crate::tracking::{TrackedDraft, TrackedReport};
 use crate::turns::LeaderTurns;
 use crate::waiters::{AnswerAddress, ShardLines, ShardWaiter};
 
@@ -37,6 +39,7 @@ const STORED_BYTES: usize = 8 << 20;
 struct RequestSender<'a> {
     address: AnswerAddress,
     grants: Option<&'a Arc<Caller>>,
+    author: Option<u64>,
     /// The key whose change has woken a blocked command.
     woken_by: Option<&'a [u8]>,
 }
@@ -47,6 +50,7 @@ pub(crate) struct ShardLeader {
     random: fastrand::Rng,
     pub(crate) turns: LeaderTurns,
     pub(crate) lines: ShardLines,
+    pub(crate) listeners: NoticeListeners,
 }
 
 /// The answer to a batch while it runs.
@@ -54,6 +58,7 @@ pub(crate) struct ShardLeader {
 struct AnswerDraft {
     replies: Vec<Bytes>,
     pops: Vec<(usize, u64)>,
+    reports: Vec<TrackedReport>,
     bytes: usize,
     /// Whether a second run would repeat something.
     has_acted: bool,
@@ -79,6 +84,17 @@ impl AnswerDraft {
         self.replies.push(reply);
     }
 
+    /// Reports the keys of a request that has ended at this count of writes. One that was taken back has none.
+    fn report(&mut self, notes: &mut RequestNotes, moment: u64) {
+        let tracked = notes.tracked.take();
+        self.bytes += tracked.as_ref().map_or(0, |it| it.bytes);
+        self.reports.push(TrackedReport {
+            moment,
+            has_flushed: !notes.flushed.is_empty(),
+            keys: tracked.map_or_default(|it| it.keys),
+        });
+    }
+
     fn reply(&mut self, version: RespVersion, reply: RespReply) {
         let fits = self.bytes + encoded_bytes(&reply) <= REDIS_BUFFER_BYTES + BATCH_BYTES;
         self.push(version.encoded(if fits { reply } else { RespReply::too_large() }));
@@ -93,6 +109,7 @@ impl ShardLeader {
             random: fastrand::Rng::with_seed(seed),
             turns: LeaderTurns::after(latest),
             lines: ShardLines::default(),
+            listeners: NoticeListeners::default(),
         }
     }
 
@@ -114,10 +131,16 @@ impl ShardLeader {
             (None, BatchAttempt::Again(millis)) => Duration::from_millis(millis),
         };
         let (began, mut draft) = (self.request().around.elapsed(), AnswerDraft::default());
+        if let [ShardRequest::Notices(query)] = &batch.requests[..]
+            && query.waits
+        {
+            return self.listeners.add(to, query.clone(), began);
+        }
         let effects = self.request().state.open_bytes();
         let sender = RequestSender {
             address: to,
             grants: batch.grants.as_ref(),
+            author: batch.author,
             woken_by: None,
         };
         for (place, request) in batch.requests.iter().enumerate() {
@@ -141,17 +164,14 @@ impl ShardLeader {
         self.answer(to, draft);
     }
 
-    /// Returns a waiter if it is a blocking command that has found nothing. Its deadline is still its timeout.
-    fn run_request(
+    /// Runs a request, but does not end it.
+    fn execute(
         &mut self,
         sender: RequestSender<'_>,
         request: &ShardRequest,
         draft: &mut AnswerDraft,
-    ) -> Option<ShardWaiter> {
-        let (first, writes) = (draft.replies.len(), self.request().state.data.totals.writes);
+    ) -> (RequestEnd, Option<ShardWaiter>) {
         let (mut end, mut waiter) = (RequestEnd::Replies, None);
-        let changed = self.request().changed.len();
-        self.request().caller = sender.address.caller;
         match request {
             ShardRequest::Command(command) => match self.run_command(sender, command, true) {
                 AtomicOutcome::Reply(reply) => draft.reply(version_of(command), reply),
@@ -165,6 +185,7 @@ impl ShardLeader {
                     waiter = Some(ShardWaiter {
                         address: sender.address,
                         grants: sender.grants.cloned(),
+                        author: sender.author,
                         command: ShardCommand { words, ..*command },
                         keys,
                         deadline: Some(timeout).filter(|it| !it.is_zero()),
@@ -186,13 +207,32 @@ impl ShardLeader {
             }
             ShardRequest::Versioned(it) => draft.push(encoded(&self.request().run_versioned(it))),
             ShardRequest::KeyCounts => draft.push(encoded(&self.request().state.data.key_counts())),
+            ShardRequest::Notices(it) => draft.push(encoded(&self.request().notice_page(it))),
             ShardRequest::Settle(pops) => {
                 self.settle(sender.address.caller, pops.clone());
                 draft.push(Bytes::new());
             }
         }
+        (end, waiter)
+    }
+
+    /// Returns a waiter if it is a blocking command that has found nothing. Its deadline is still its timeout.
+    fn run_request(
+        &mut self,
+        sender: RequestSender<'_>,
+        request: &ShardRequest,
+        draft: &mut AnswerDraft,
+    ) -> Option<ShardWaiter> {
+        let (first, writes) = (draft.replies.len(), self.request().state.data.totals.writes);
+        let changed = self.request().changed.len();
+        self.request().caller = sender.address.caller;
+        self.request().notes.tracked = sender.author.map(TrackedDraft::by);
+        let (end, waiter) = self.execute(sender, request, draft);
         let mut running = self.keys.0.borrow_mut();
-        let notes = running.end(matches!(end, RequestEnd::Undone(_)));
+        let mut notes = running.end(matches!(end, RequestEnd::Undone(_)));
+        if sender.author.is_some() && waiter.is_none() {
+            draft.report(&mut notes, running.state.data.totals.writes);
+        }
         draft.has_acted |= running.state.data.totals.writes > writes || !notes.messages.is_empty();
         draft.pops.extend(notes.pop.map(|pop| (first, pop)));
         self.turns.open.messages.extend(notes.messages);
@@ -327,6 +367,7 @@ impl ShardLeader {
             let sender = RequestSender {
                 address: to,
                 grants: grants.as_ref(),
+                author: waiter.author,
                 woken_by: Some(&name.key),
             };
             if self.run_request(sender, &request, &mut draft).is_none() {
@@ -347,6 +388,7 @@ impl ShardLeader {
     }
 
     pub(crate) fn cancel(&mut self, to: AnswerAddress) {
+        self.listeners.cancel(to);
         if self.lines.remove(to).is_some() {
             self.tell(to, BatchAnswer::unrun());
         }
@@ -357,10 +399,12 @@ impl ShardLeader {
         let answer = BatchAnswer {
             replies: Some(draft.replies),
             pops: draft.pops,
+            reports: draft.reports,
         };
         if draft.has_acted {
             let replies = (answer.replies.as_ref()).filter(|_| draft.bytes <= STORED_BYTES);
-            let stored = encoded(&(to.batch.number, (replies, &answer.pops)));
+            let reports = replies.map_or(&[][..], |_| &answer.reports);
+            let stored = encoded(&(to.batch.number, (replies, &answer.pops, reports)));
             let mut request = self.request();
             (request.state).emit(ShardEffect::Answered(to.caller, to.batch.slot, stored));
             request.state.keep_request();

@@ -193,8 +193,10 @@ impl ShardMachine {
             self.take_message(link, message);
             now = self.elapsed();
         }
-        let turns = &mut self.run.as_mut()?.leader.turns;
+        let leader = &mut self.run.as_mut()?.leader;
+        let turns = &mut leader.turns;
         let state = &mut self.keys.0.borrow_mut().state;
+        leader.listeners.serve(state, &mut turns.open, now);
         if turns.closes_at(state).is_some_and(|at| at <= now) {
             self.actions.push(turns.close(state, now));
         }

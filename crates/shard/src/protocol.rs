@@ -11,6 +11,8 @@ use quorate_system::security::tokens::Caller;
 use serde::{Deserialize, Serialize};
 
 use crate::effect::ShardKeyName;
+use crate::notices::NoticeQuery;
+use crate::tracking::TrackedReport;
 use crate::versioned::VersionedRequest;
 
 /// A message of a caller is a list of these.
@@ -65,6 +67,8 @@ pub struct ShardBatch {
     /// What the client may do, if the node has tokens.
     pub grants: Option<Arc<Caller>>,
     pub requests: Vec<ShardRequest>,
+    /// Names a client with `CLIENT TRACKING`. The notices of its writes carry the name, and the answer has reports.
+    pub author: Option<u64>,
 }
 
 /// Each takes effect at one moment, and has one reply.
@@ -86,6 +90,8 @@ pub enum ShardRequest {
     /// Ends pops, each with whether its client has the elements. Its reply is empty.
     #[serde(rename = "s")]
     Settle(Vec<(u64, bool)>),
+    #[serde(rename = "o")]
+    Notices(NoticeQuery),
 }
 
 /// A command as its client has sent it. A script has its source in the place of its hash.
@@ -103,14 +109,16 @@ pub struct BatchAnswer {
     pub replies: Option<Vec<Bytes>>,
     /// The pops that the shard holds until they are settled, each after the place of its reply.
     pub pops: Vec<(usize, u64)>,
+    /// If the batch has an author, one for each request that has run. A wait that has timed out has none.
+    pub reports: Vec<TrackedReport>,
 }
 
 impl ShardBatch {
     /// A batch of one [`ShardRequest::Settle`].
     pub fn settling(pops: Vec<(u64, bool)>) -> Self {
         Self {
-            grants: None,
             requests: vec![ShardRequest::Settle(pops)],
+            ..Self::default()
         }
     }
 }
@@ -121,6 +129,7 @@ impl BatchAnswer {
         Self {
             replies: Some(Vec::new()),
             pops: Vec::new(),
+            reports: Vec::new(),
         }
     }
 }

@@ -10,6 +10,7 @@ use quorate_core::dynamo::ring::Ring;
 use crate::data::LoadedKey;
 use crate::effect::{KeyEffect, ShardKeyName};
 use crate::state::ShardState;
+use crate::tracking::TrackedDraft;
 
 /// What a shard needs to know of its node.
 pub trait ShardSurroundings {
@@ -55,6 +56,7 @@ pub(crate) enum RequestStop {
     LongString,
     ManyEffects,
     ManyEntries,
+    ManyTrackedKeys,
     DisksFull,
 }
 
@@ -70,6 +72,7 @@ pub(crate) struct RequestNotes {
     pub(crate) messages: Vec<ShardMessage>,
     /// The databases that it has flushed.
     pub(crate) flushed: Vec<u8>,
+    pub(crate) tracked: Option<TrackedDraft>,
 }
 
 /// The leader's data, with the request that runs on it.
@@ -93,6 +96,7 @@ impl RequestStop {
             Self::LongString => "UNSUPPORTED value too large: a string has at most 64 MiB; nothing was applied".to_owned(),
             Self::ManyEffects => format!("UNSUPPORTED a request may change at most {megabytes} MiB, and nothing was applied; change less at once, or raise --memory"),
             Self::ManyEntries => format!("UNSUPPORTED a command may read at most {} MiB of a key, and nothing was applied; read it in parts, or raise --memory", 2 * megabytes),
+            Self::ManyTrackedKeys => format!("UNSUPPORTED with CLIENT TRACKING, the names of a request's keys may take at most {megabytes} MiB, and nothing was applied; use fewer keys at once, or raise --memory"),
             Self::DisksFull => "OOM the disks of too many replicas are full".to_owned(),
         }
     }

@@ -8,6 +8,7 @@ use serde::Deserialize;
 use crate::checkpoint::{SavedTotals, ShardCheckpoint};
 use crate::data::{LoadedKey, ShardData, ShardTotals};
 use crate::effect::{EntryHeader, EntryName, KeyEffect, ShardEffect, append_encoded};
+use crate::notices::NoticeLog;
 use crate::rows::{LayeredRows, SavedRows};
 
 /// The buffer of the open entry keeps this capacity.
@@ -33,6 +34,8 @@ pub(crate) struct ShardState {
     /// The effects of the open entry. Those of the running request begin at `kept_bytes`.
     effects: Vec<u8>,
     kept_bytes: usize,
+    /// Only a leader has it, and only while some node listens.
+    pub(crate) notices: Option<NoticeLog>,
 }
 
 impl ShardState {
@@ -45,21 +48,30 @@ impl ShardState {
             kept: totals,
             effects: Vec::new(),
             kept_bytes: 0,
+            notices: None,
         }
     }
 
     /// Adds an effect to the running request. Returns the count of writes, which names what it has made.
     pub(crate) fn emit(&mut self, effect: ShardEffect) -> u64 {
-        append_encoded(&mut self.effects, &effect);
+        self.append(&effect);
         self.data.apply(effect);
         self.data.totals.writes
     }
 
     pub(crate) fn emit_on(&mut self, key: &mut LoadedKey, effect: KeyEffect) {
         let effect = ShardEffect::OnKey(key.name.clone(), effect);
-        append_encoded(&mut self.effects, &effect);
+        self.append(&effect);
         if let ShardEffect::OnKey(_, effect) = effect {
             self.data.change(key, effect);
+        }
+    }
+
+    /// Adds an effect to the open entry, before it is applied.
+    fn append(&mut self, effect: &ShardEffect) {
+        append_encoded(&mut self.effects, effect);
+        if let Some(log) = &mut self.notices {
+            log.note(effect, self.data.totals.writes + 1, self.kept.writes);
         }
     }
 
@@ -84,6 +96,9 @@ impl ShardState {
         self.data.rows.drop_request();
         self.data.totals = self.kept;
         self.effects.truncate(self.kept_bytes);
+        if let Some(log) = &mut self.notices {
+            log.take_back(self.kept.writes);
+        }
     }
 
     /// Closes the open entry, and returns it for the log.
@@ -108,6 +123,7 @@ impl ShardState {
     pub(crate) fn drop_uncommitted(&mut self) {
         self.data.rows.drop_uncommitted();
         self.proposed.clear();
+        self.notices = None;
         self.kept = self.committed;
         self.kept_bytes = 0;
         self.drop_request();

@@ -22,6 +22,7 @@ pub(crate) struct AnswerAddress {
 pub(crate) struct ShardWaiter {
     pub(crate) address: AnswerAddress,
     pub(crate) grants: Option<Arc<Caller>>,
+    pub(crate) author: Option<u64>,
     pub(crate) command: ShardCommand,
     pub(crate) keys: Vec<Bytes>,
     pub(crate) deadline: Option<Duration>,

@@ -2,6 +2,7 @@
 //! the forwarder of its worker.
 
 use std::cell::OnceCell;
+use std::future::pending;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -21,7 +22,10 @@ use crate::commands::reply::RespReply;
 use crate::dynamo::key::Key;
 use crate::dynamo::quorum::{Acks, Shortfall};
 use crate::dynamo::shard_scope::ShardScope;
-use crate::shard::{ShardBatch, ShardKeyName, ShardRequest, VersionedReply, VersionedRequest};
+use crate::shard::{
+    NoticePage, NoticeQuery, ShardBatch, ShardKeyName, ShardRequest, VersionedReply,
+    VersionedRequest,
+};
 
 /// A request is cancelled so long before its deadline. The forwarder then reports one that has never been sent.
 const CANCEL_TIME: Duration = Duration::from_millis(50);
@@ -32,6 +36,7 @@ const LONG_REPLY_BYTES: usize = 32 << 10;
 const UNKNOWN: Failure = Failure::DeadlineExceeded(Applied::Unknown);
 
 /// One worker's way to the keys on the shard.
+#[derive(Debug)]
 pub struct ShardAccess {
     shard: ShardHandle,
     peers: PeerClient,
@@ -40,7 +45,7 @@ pub struct ShardAccess {
 }
 
 /// A key on the shard, with the way to it.
-pub(super) struct KeyOnShard {
+pub struct KeyOnShard {
     access: Rc<ShardAccess>,
     name: ShardKeyName,
 }
@@ -58,7 +63,7 @@ impl ShardAccess {
     }
 
     /// `None` for a key on the ring.
-    pub(super) fn key(self: &Rc<Self>, key: &Key) -> Option<KeyOnShard> {
+    pub fn key(self: &Rc<Self>, key: &Key) -> Option<KeyOnShard> {
         let (database, key) = ShardScope::RedisKeys.split(key)?;
         Some(KeyOnShard {
             access: self.clone(),
@@ -86,7 +91,13 @@ impl ShardAccess {
         )
     }
 
-    async fn send(&self, request: VersionedRequest, deadline: Instant) -> Result<Bytes, Failure> {
+    /// A request that waits at the leader ends early when `cancel` is ready.
+    async fn send(
+        &self,
+        request: ShardRequest,
+        deadline: Instant,
+        cancel: impl Future<Output = ()>,
+    ) -> Result<Bytes, Failure> {
         let forwarder = self.forwarder.get_or_init(|| {
             // No request of this forwarder pops elements.
             let open_pops = watch::Sender::new(());
@@ -95,21 +106,24 @@ impl ShardAccess {
         let (done, mut outcome) = oneshot::channel();
         let (waiting, waits_until) = oneshot::channel();
         let batch = ShardBatch {
-            grants: None,
-            requests: vec![ShardRequest::Versioned(request.into())],
+            requests: vec![request],
+            ..ShardBatch::default()
         };
         forwarder.do_send(Forward {
             batch: batch.into(),
             done,
             waits_until: Some(waits_until),
         });
-        let mut ended = timeout_at(deadline - CANCEL_TIME, &mut outcome).await;
-        drop(waiting);
-        if ended.is_err() {
-            ended = timeout_at(deadline, outcome).await;
-        }
+        let ended = tokio::select! {
+            biased;
+            ended = &mut outcome => Ok(ended),
+            _ = timeout_at(deadline - CANCEL_TIME, cancel) => {
+                drop(waiting);
+                timeout_at(deadline, outcome).await
+            }
+        };
         match ended {
-            Ok(Ok(Forwarded::Replies(mut replies))) => match replies.pop() {
+            Ok(Ok(Forwarded::Replies(mut replies, _))) => match replies.pop() {
                 Some(RespReply::Encoded(reply)) => Ok(reply),
                 Some(_) => Err(UNKNOWN),
                 None => Err(self.no_leader()),
@@ -119,6 +133,20 @@ impl ShardAccess {
         }
     }
 
+    /// Asks which keys have changed. A query that waits is answered early when `cancel` is ready.
+    pub async fn notices(
+        &self,
+        query: NoticeQuery,
+        deadline: Instant,
+        cancel: impl Future<Output = ()>,
+    ) -> Result<NoticePage, Failure> {
+        let reply = self
+            .send(ShardRequest::Notices(query), deadline, cancel)
+            .await;
+        let page = reply.and_then(|it| rmp_serde::from_slice(&it).or(Err(UNKNOWN)));
+        page.map_err(Failure::without_effect)
+    }
+
     /// Runs a request, and makes the answer from its reply.
     async fn ask<T: Send + 'static>(
         &self,
@@ -126,7 +154,8 @@ impl ShardAccess {
         deadline: Instant,
         answer: impl FnOnce(VersionedReply, Acks) -> Result<T, Failure> + Send + 'static,
     ) -> Result<T, Failure> {
-        let reply = self.send(request, deadline).await?;
+        let request = ShardRequest::Versioned(request.into());
+        let reply = self.send(request, deadline, pending()).await?;
         let acks = Acks {
             home: self.shard.majority(),
             ..Acks::default()
@@ -139,7 +168,7 @@ impl ShardAccess {
 }
 
 impl KeyOnShard {
-    pub(super) fn read(self, read: Read, deadline: Instant, ends: AnswerTo<ReadAnswer>) {
+    pub fn read(self, read: Read, deadline: Instant, ends: AnswerTo<ReadAnswer>) {
         let Self { access, name } = self;
         let wanted = read.wanted;
         let reading = async move {

@@ -17,7 +17,7 @@ use crate::actors::peers::client::PeerClient;
 use crate::clock::monotonic;
 use crate::commands::reply::{HeldElements, RespReply};
 use crate::dynamo::node_id::NodeId;
-use crate::shard::{BatchAnswer, BatchOutcome, ShardBatch, ShardCaller};
+use crate::shard::{BatchAnswer, BatchOutcome, ShardBatch, ShardCaller, TrackedReport};
 
 /// The pause before a link to the same leader is opened again.
 const RELINK_PAUSE: Duration = Duration::from_millis(20);
@@ -49,8 +49,8 @@ enum BatchReceiver {
 /// What has become of a batch.
 #[derive(Debug)]
 pub enum Forwarded {
-    /// The replies of its first requests. The others have not run.
-    Replies(Vec<RespReply>),
+    /// The replies of its first requests, and their reports if it has an author. The others have not run.
+    Replies(Vec<RespReply>, Vec<TrackedReport>),
     /// It has not run, since these nodes are silent.
     NoLeader(Vec<NodeId>),
     /// It may have run.
@@ -200,7 +200,7 @@ impl ShardForwarder {
             }
         }
         if is_known {
-            Forwarded::Replies(replies)
+            Forwarded::Replies(replies, answer.reports)
         } else {
             Forwarded::Unknown
         }

@@ -10,9 +10,11 @@ use tokio::sync::{Notify, OwnedSemaphorePermit, watch};
 use tokio::time::timeout;
 
 use crate::dynamo::key::Key;
+use crate::dynamo::shard_scope::ShardScope;
 use crate::dynamo::watch::{BACKLOG_KEYS, Backlog, Interest, ResetReason, prefixes_of};
 use crate::limits::Traffic;
 use crate::metrics::counter::Counters;
+use crate::shard::ShardNotice;
 
 /// The most keys in a backlog while the node's memory is under pressure.
 const PRESSURE_BACKLOG_KEYS: usize = 64;
@@ -30,6 +32,8 @@ struct HubState {
     /// Changes only under the lock of `watchers`.
     interest: watch::Sender<Interest>,
     coverage: watch::Sender<Coverage>,
+    /// Whether each further change on the shard is followed by a notice or a reset.
+    follows_shard: watch::Sender<bool>,
     resets: Counters,
     registered: AtomicU64,
 }
@@ -80,6 +84,7 @@ impl Default for HubState {
             watchers: Mutex::default(),
             interest: watch::Sender::default(),
             coverage: watch::Sender::new(Coverage::Pending),
+            follows_shard: watch::Sender::new(false),
             resets: Counters::new(ResetReason::ALL.len()),
             registered: AtomicU64::new(0),
         }
@@ -140,6 +145,30 @@ impl WatchHub {
         );
     }
 
+    /// The same for the shard.
+    pub(super) async fn await_shard(&self) {
+        let mut follows = self.0.follows_shard.subscribe();
+        drop(timeout(CONTACT_TIME, follows.wait_for(|it| *it)).await);
+    }
+
+    /// Passes on the next result of a [`ShardFollower`](super::shard_follower::ShardFollower).
+    pub(super) fn take_from_shard(&self, notices: Option<Vec<ShardNotice>>, traffic: &Traffic) {
+        let Some(mut notices) = notices else {
+            self.reset(|it| ShardScope::RedisKeys.overlaps(&it.name));
+            self.0.follows_shard.send_replace(true);
+            return;
+        };
+        // A flush does not name its keys.
+        for flush in notices.extract_if(.., |it| it.is_flush) {
+            self.reset(|it| it.name.starts_with(&flush.name) || flush.name.starts_with(&it.name));
+        }
+        self.notify(notices.into_iter().map(|it| it.name).collect(), traffic);
+    }
+
+    pub(super) fn leave_shard(&self) {
+        self.0.follows_shard.send_replace(false);
+    }
+
     /// Every later commit is followed by a notice or a reset.
     pub(super) fn register(
         &self,
@@ -188,15 +217,15 @@ impl WatchHub {
 
     /// Empties the caches of Redis clients. Unlike a watcher, a cache does not wait for a member's late reports.
     pub(super) fn reset_caches(&self) {
-        self.reset(|topic| matches!(topic, Topic::Cached));
+        self.reset(|it| matches!(it.topic, Topic::Cached));
     }
 
-    fn reset(&self, is_meant: impl Fn(&Topic) -> bool) {
+    fn reset(&self, is_meant: impl Fn(&Inbox) -> bool) {
         let watchers = locked(&self.0.watchers);
         for inbox in watchers
             .values()
             .flat_map(BTreeMap::values)
-            .filter(|it| is_meant(&it.topic))
+            .filter(|it| is_meant(it))
         {
             inbox.update(|backlog| backlog.require_reset(ResetReason::Missed));
         }

@@ -17,6 +17,7 @@ use crate::actors::requests::replica_router::ReplicaRouter;
 use crate::actors::requests::request::{
     Applied, Failure, List, ListAnswer, Options, Read, ReadAnswer,
 };
+use crate::actors::requests::shard_coordinator::ShardAccess;
 use crate::dynamo::key::Key;
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::record::Wanted;
@@ -43,6 +44,8 @@ const ABANDONED: Failure = Failure::DeadlineExceeded(Applied::No);
 #[derive(Debug, Clone)]
 pub struct WatchReader {
     router: ReplicaRouter,
+    /// The way to the shard, if the node has one.
+    pub shard: Option<Rc<ShardAccess>>,
     deadline: Duration,
     traffic: Arc<Traffic>,
     reads: Rc<SharedCalls<Question<Key>, Result<ReadAnswer, Failure>>>,
@@ -77,9 +80,15 @@ impl<T> Question<T> {
 
 impl WatchReader {
     /// `deadline` is the time for each read and each page.
-    pub fn new(router: ReplicaRouter, deadline: Duration, traffic: Arc<Traffic>) -> Self {
+    pub fn new(
+        router: ReplicaRouter,
+        shard: Option<ShardAccess>,
+        deadline: Duration,
+        traffic: Arc<Traffic>,
+    ) -> Self {
         Self {
             router,
+            shard: shard.map(Rc::new),
             deadline,
             traffic,
             reads: SharedCalls::at_most(READS),
@@ -97,6 +106,11 @@ impl WatchReader {
     pub async fn read(&self, read: Read) -> Result<ReadAnswer, Failure> {
         let (this, question) = (self.clone(), Question::new(read.key.clone(), &read.options));
         let call = async move {
+            if let Some(key) = this.shard.as_ref().and_then(|it| it.key(&read.key)) {
+                let (reply, found) = oneshot::channel();
+                key.read(read, Instant::now() + this.deadline, reply.into());
+                return found.await.unwrap_or(Err(ABANDONED));
+            }
             let view = this.router.view();
             let home = (view.ring.as_ref()).map(|it| it.route(read.key.as_bytes(), KeyUse::Read));
             if matches!(home, Some(Ok(Some(_)))) {

@@ -2,6 +2,8 @@
 //! any node can serve the next request.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::future::pending;
+use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,6 +15,7 @@ use tokio::time::Instant;
 use crate::actors::requests::read_coordinator::KeyRead;
 use crate::actors::requests::replica_router::ReplicaRouter;
 use crate::actors::requests::request::{Applied, Failure, Options, Read};
+use crate::actors::requests::shard_coordinator::ShardAccess;
 use crate::actors::ring::node_context::NodeContext;
 use crate::actors::store::store_keeper::Settle;
 use crate::actors::view::off_worker::off_worker;
@@ -22,7 +25,8 @@ use crate::dynamo::quorum::{ListQuorum, SERVES, SERVES_NEXT, Shortfall, has_role
 use crate::dynamo::record::{LONG_REQUEST_STEPS, sync_since};
 use crate::dynamo::ring::Ring;
 use crate::dynamo::sites::KeyUse;
-use crate::dynamo::watch::{Interest, NoticeCall, RoundCursor, round_quorum};
+use crate::dynamo::watch::{Interest, NoticeCall, RoundCursor, RoundProgress, round_quorum};
+use crate::shard::NoticeQuery;
 use crate::wire::export::KeyName;
 use crate::wire::rounds::{
     COPIES_PATH, ChangesAnswer, CopiesCall, CursorToken, FollowedCluster, LOG_PAGE_PATH, LogAnswer,
@@ -38,7 +42,11 @@ const STRONG_READS: usize = 64;
 
 /// Serves the requests of rounds on one worker: lists the changed keys, and reads their states.
 #[derive(Debug, Clone)]
-pub struct RoundReader(pub NodeContext, pub ReplicaRouter);
+pub struct RoundReader(
+    pub NodeContext,
+    pub ReplicaRouter,
+    pub Option<Rc<ShardAccess>>,
+);
 
 /// The answer of each member that has given one.
 type MemberAnswers<T> = BTreeMap<NodeId, T>;
@@ -72,8 +80,6 @@ impl RoundReader {
         within: &[Bytes],
         mut cursor: RoundCursor,
     ) -> Result<ChangesAnswer, Failure> {
-        let scope = self.0.boards.shard_scope();
-        scope.check_prefixes(within, "a feed of changes that covers them")?;
         let (ring, mut interest) = (self.ring()?, Interest::default());
         for prefix in within {
             interest.widen(prefix);
@@ -100,13 +106,15 @@ impl RoundReader {
             let shortfall = Shortfall { needed, got };
             return Err(Failure::QuorumNotMet(shortfall, Applied::No, silent));
         };
+        let (of_shard, shard_progress) = self.on_shard(interest, &mut cursor).await?;
         let keys = pages.into_values().filter_map(|page| page.notices.keys);
+        let keys = keys.chain([of_shard]);
         let is_wanted = |key: &Bytes| within.iter().any(|prefix| key.starts_with(prefix));
         let keys: BTreeSet<Bytes> = keys.flatten().filter(is_wanted).collect();
         Ok(ChangesAnswer {
             keys: keys.iter().map(|key| KeyName::of(key)).collect(),
             cursor: CursorToken(cursor),
-            progress,
+            progress: progress.max(shard_progress),
             silent,
             flushes,
             cluster: FollowedCluster {
@@ -115,6 +123,35 @@ impl RoundReader {
                 ..FollowedCluster::default()
             },
         })
+    }
+
+    /// The next changed keys on the shard. A flush does not name its keys, so it is a gap.
+    async fn on_shard(
+        &self,
+        interest: Interest,
+        cursor: &mut RoundCursor,
+    ) -> Result<(Vec<Bytes>, RoundProgress), Failure> {
+        let scope = self.0.boards.shard_scope();
+        let is_asked = interest.prefixes().iter().any(|it| scope.overlaps(it));
+        let Some(shard) = self.2.as_ref().filter(|_| is_asked) else {
+            return Ok((Vec::new(), RoundProgress::Complete));
+        };
+        let query = NoticeQuery {
+            after: cursor.shard,
+            interest,
+            waits: false,
+        };
+        let page = (shard.notices(query, Instant::now() + CALL_TIME, pending())).await?;
+        cursor.shard = Some(page.end);
+        let Some(notices) = page.notices.filter(|all| !all.iter().any(|it| it.is_flush)) else {
+            return Ok((Vec::new(), RoundProgress::Gap));
+        };
+        let progress = if page.is_last {
+            RoundProgress::Complete
+        } else {
+            RoundProgress::Behind
+        };
+        Ok((notices.into_iter().map(|it| it.name).collect(), progress))
     }
 
     async fn log_page(&self, ring: &Ring, member: &NodeId, call: NoticeCall) -> Option<LogAnswer> {

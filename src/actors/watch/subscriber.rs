@@ -1,4 +1,4 @@
-//! Polls every member for its commits while this node has watchers. All watchers share these calls.
+//! Polls every member and the shard for their commits while this node has watchers. All watchers share these calls.
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -13,11 +13,14 @@ use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 
 use super::hub::{Coverage, WatchHub};
+use super::shard_follower::ShardFollower;
+use crate::actors::requests::shard_coordinator::ShardAccess;
 use crate::actors::ring::node_context::{NodeContext, follow_members};
 use crate::actors::store::commit_feed::{NOTICES_PATH, POLL_TIME};
 use crate::actors::store::store_keeper::Settle;
 use crate::dynamo::node_id::NodeId;
-use crate::dynamo::watch::{LogCursor, NoticeCall, Notices};
+use crate::dynamo::shard_scope::ShardScope;
+use crate::dynamo::watch::{Interest, LogCursor, NoticeCall, Notices};
 use crate::limits::Traffic;
 
 /// The interval at which the ring is checked for new members, and a failed call is repeated.
@@ -27,12 +30,13 @@ const NARROW_EVERY: Duration = Duration::from_secs(20);
 /// The time for a call beyond its wait.
 const CALL_MARGIN: Duration = Duration::from_secs(3);
 /// The pause between two calls to a member. Under load, each reply then covers many commits.
-const CALL_PAUSE: Duration = Duration::from_millis(2);
+pub(super) const CALL_PAUSE: Duration = Duration::from_millis(2);
 
 /// One for each node.
 #[derive(Debug, Clone)]
 pub struct Subscriber {
     node: NodeContext,
+    shard: Option<Rc<ShardAccess>>,
     hub: WatchHub,
     traffic: Arc<Traffic>,
     /// Signals that the state of a subscription has changed.
@@ -52,15 +56,24 @@ impl Actor for Subscriber {
     fn started(&mut self, ctx: &mut Self::Context) {
         ctx.run_interval(NARROW_EVERY, |this, _| this.hub.narrow_interest());
         ctx.spawn(self.clone().run().into_actor(self));
+        if let Some(access) = self.shard.clone() {
+            ctx.spawn(self.clone().follow_shard(access).into_actor(self));
+        }
     }
 }
 
 impl Subscriber {
     /// A subscriber for the watchers of this hub.
-    pub fn new(node: NodeContext, hub: WatchHub, traffic: Arc<Traffic>) -> Self {
+    pub fn new(
+        node: NodeContext,
+        shard: Option<ShardAccess>,
+        hub: WatchHub,
+        traffic: Arc<Traffic>,
+    ) -> Self {
         let changed = Rc::default();
         Self {
             node,
+            shard: shard.map(Rc::new),
             hub,
             traffic,
             changed,
@@ -77,6 +90,21 @@ impl Subscriber {
                 let _changed_or_over = timeout(CHECK_EVERY, self.changed.notified()).await;
             }
             self.hub.cover(Coverage::Pending);
+        }
+    }
+
+    /// Follows the shard while a watcher may want one of its keys.
+    async fn follow_shard(self, access: Rc<ShardAccess>) {
+        let is_wanted =
+            |now: &Interest| (now.prefixes().iter()).any(|it| ShardScope::RedisKeys.overlaps(it));
+        let mut interest = self.hub.interest();
+        while interest.wait_for(is_wanted).await.is_ok() {
+            let mut follower = ShardFollower::new(access.clone(), interest.clone());
+            while is_wanted(&interest.borrow()) {
+                self.hub
+                    .take_from_shard(follower.next().await, &self.traffic);
+            }
+            self.hub.leave_shard();
         }
     }
 

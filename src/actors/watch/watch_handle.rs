@@ -12,6 +12,7 @@ use super::prefix_watch::PrefixWatch;
 use super::reader::WatchReader;
 use crate::actors::requests::request::{Failure, List, Read, ReadAnswer};
 use crate::dynamo::record::State;
+use crate::dynamo::shard_scope::ShardScope;
 use crate::wire::state::size_hint;
 
 /// A waiting request keeps a state up to this size. It reads a larger one again when it ends.
@@ -116,6 +117,9 @@ impl WatchHandle {
     pub async fn watch(&self, list: List) -> Result<PrefixWatch, WatchEnd> {
         let notices = self.register(&list.range.prefix, Topic::Within(list.within.clone()))?;
         self.hub.await_contact().await;
+        if self.reader.shard.is_some() && ShardScope::RedisKeys.overlaps(&list.range.prefix) {
+            self.hub.await_shard().await;
+        }
         tokio::select! {
             biased;
             end = self.ended() => Err(end),

@@ -33,7 +33,10 @@ pub(in crate::http) async fn for_backup(
     request: HttpRequest,
     payload: web::Payload,
 ) -> Answer {
-    let all = |prefix: &[u8]| Ok(vec![Bytes::copy_from_slice(prefix)]);
+    let all = |prefix: &[u8]| {
+        (api.node.shard_scope()).check_prefixes(&[prefix], "a backup")?;
+        Ok(vec![Bytes::copy_from_slice(prefix)])
+    };
     let mut answer = changes(&api, &request, payload, all).await?;
     let ring = reader(&request)?.ring().map_err(refusal(&api))?;
     let admins = ring.members.iter().map(|it| it.addresses.admin.clone());

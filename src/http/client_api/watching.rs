@@ -61,7 +61,6 @@ impl ClientApi {
         is_refused: impl Fn(&State) -> bool,
         request: &HttpRequest,
     ) -> Result<ReadAnswer, ApiError> {
-        (self.node.shard_scope()).check_key(&read.key, "a wait for a change")?;
         let (watches, headers) = (watches(request)?, request.headers());
         activity_of(request).inspect(|connection| connection.waiting(time));
         let is_awaited = |state: &State| {

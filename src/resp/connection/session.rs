@@ -174,6 +174,7 @@ impl RespSession {
             _ if self.server.has_shard && !matches!(command.run, CommandRun::Node(_)) => {
                 let work = ShardWork {
                     caller: self.caller().cloned(),
+                    tracked: self.tracked(),
                     watched: None,
                     commands: vec![RoutedCommand::new(
                         command,

@@ -1,5 +1,6 @@
 //! Follows the changes of all Redis keys while some client of this node caches them.
 
+mod shard;
 mod state;
 
 use std::collections::BTreeMap;
@@ -67,6 +68,8 @@ pub struct CacheTracker {
     hub: WatchHub,
     traffic: Arc<Traffic>,
     most_bytes: usize,
+    /// A random number, which makes the numbers of clients unique in the cluster.
+    salt: u64,
     state: Mutex<TrackerState>,
     /// Wakes the task that follows the changes.
     changed: Notify,
@@ -76,8 +79,8 @@ pub struct CacheTracker {
 }
 
 impl CacheTracker {
-    /// A tracker for a node with so much memory.
-    pub fn new(hub: WatchHub, traffic: Arc<Traffic>, memory: u64) -> Self {
+    /// A tracker for a node with so much memory. `salt` is random.
+    pub fn new(hub: WatchHub, traffic: Arc<Traffic>, memory: u64, salt: u64) -> Self {
         let state = TrackerState {
             table: TrackedKeys::default(),
             charge: traffic.retained.charge(0),
@@ -86,11 +89,13 @@ impl CacheTracker {
             due: Vec::new(),
             is_wanted: false,
             last_number: 0,
+            last_flush: 0,
         };
         Self {
             hub,
             traffic,
             most_bytes: usize::try_from(memory / MEMORY_FRACTION).unwrap_or(usize::MAX),
+            salt,
             state: Mutex::new(state),
             changed: Notify::new(),
             is_following: watch::Sender::new(false),
@@ -357,6 +362,10 @@ impl RespServer {
         loop {
             while !tracker.lock().is_wanted {
                 tracker.changed.notified().await;
+            }
+            if let Some(shard) = &reader.shard {
+                tracker.follow_shard(shard.clone()).await;
+                continue;
             }
             let notices = tracker.hub.listen_for_caches(b"redis/").await;
             tracker.change(|state| state.invalidate_all(|it| it.has_begun.load(Relaxed)));

@@ -19,7 +19,7 @@ use crate::world::World;
 const FAILOVER: f64 = 2.0;
 
 /// The time in seconds and the node's index of each line of the log with this text.
-fn lines_with(world: &World, text: &str) -> Vec<(f64, usize)> {
+pub(super) fn lines_with(world: &World, text: &str) -> Vec<(f64, usize)> {
     let log = fs::read_to_string(world.dir.join(SIMULATED_LOG)).unwrap();
     let lines = log.lines().filter(|line| line.contains(text));
     let parse = |line: &str| {

@@ -17,12 +17,12 @@ use crate::world::World;
 const DEADLINE: Duration = Duration::from_millis(4500);
 
 /// A listener of one node.
-struct HttpTalk(String);
+pub(super) struct HttpTalk(pub(super) String);
 
 impl HttpTalk {
     /// Sends a method, a path and a body, which spaces separate. Returns the answer's fields, with its status and its
     /// `ETag`.
-    async fn with(&self, header: &str, line: &str) -> Value {
+    pub(super) async fn with(&self, header: &str, line: &str) -> Value {
         let mut words = line.splitn(3, ' ');
         let method = words.next().unwrap();
         let methods = ["GET", "PUT", "POST", "PATCH", "DELETE"];
@@ -181,7 +181,7 @@ async fn no_answer_shows_a_huge_key_whole(http: &HttpTalk, redis: &mut RedisTalk
     http.expect("DELETE ~huge", status(200)).await;
 }
 
-async fn work_that_would_miss_the_keys_is_refused(cluster: &Cluster, redis: &mut RedisTalk) {
+async fn work_that_would_miss_the_keys_is_refused(cluster: &Cluster) {
     let node = &cluster.all_nodes()[0];
     let (http, admin) = (HttpTalk(node.client()), HttpTalk(node.admin()));
     let undo = "x-quorate-flush: prefix=red&undo=true";
@@ -190,11 +190,10 @@ async fn work_that_would_miss_the_keys_is_refused(cluster: &Cluster, redis: &mut
         (&http, "", "GET /v1/"),
         (&http, "", "GET /v1/?prefix=redis/15/a"),
         (&http, "", "GET /v1/?prefix=redis/&watch=true"),
-        (&http, "", "GET ~text?wait=1"),
-        (&http, "", r#"POST /v1/?many=changes {"prefix":"r"}"#),
         (&http, undo, r#"PATCH /v1/?many=write {"writes":[]}"#),
         (&admin, "", "GET /backup"),
         (&admin, "", "POST /backup"),
+        (&admin, "", "POST /backup/changes {}"),
         (&admin, "", "GET /usage"),
         (&admin, "", "GET /replica/redis/0/text"),
         (&admin, "", cache),
@@ -207,8 +206,6 @@ async fn work_that_would_miss_the_keys_is_refused(cluster: &Cluster, redis: &mut
     let import = r#"POST /v1/?import=replace {"key":"redis/0/new","value":[1]}"#;
     let report = http.with("", import).await.to_string();
     assert!(report.contains("--redis-shard"), "{report}");
-    let tracking = redis.say("CLIENT TRACKING on").await;
-    assert!(tracking.contains("--redis-shard"), "{tracking}");
 
     let (other, listed) = ("redis/16/a", "GET /v1/?prefix=redis/16");
     let create = format!(r#"POST /v1/{other} {{"value":1}}"#);
@@ -246,7 +243,7 @@ async fn both_protocols(world: Rc<World>) {
     one_of_racing_writes_wins(&nodes, &mut redis).await;
     a_repeated_write_is_applied_once(&nodes).await;
     no_answer_shows_a_huge_key_whole(&nodes[0], &mut redis).await;
-    work_that_would_miss_the_keys_is_refused(&cluster, &mut redis).await;
+    work_that_would_miss_the_keys_is_refused(&cluster).await;
     let brief = r#"POST ~brief?ttl=1 {"value":1}"#;
     nodes[0].expect(brief, status(201)).await;
     sleep(Duration::from_millis(1100)).await;

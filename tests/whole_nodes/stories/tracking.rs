@@ -17,11 +17,20 @@ use crate::workloads::{ask, of_admin, words};
 /// The invalidation of all keys.
 const ALL: &str = "*";
 
+/// The flags of a cluster, and how many milliseconds later it may tell an expiry. A shard looks for those at intervals.
+fn engine(has_shard: bool) -> (&'static str, u64) {
+    if has_shard {
+        ("--redis-shard", 100)
+    } else {
+        ("", 0)
+    }
+}
+
 /// A connection that keeps the invalidations which arrive between its replies.
-struct TrackingTalk(RedisTalk, Vec<String>);
+pub(super) struct TrackingTalk(RedisTalk, pub(super) Vec<String>);
 
 impl TrackingTalk {
-    async fn to(node: &NodeProcess, commands: &str) -> Self {
+    pub(super) async fn to(node: &NodeProcess, commands: &str) -> Self {
         let mut this = Self(RedisTalk::to(node).await, Vec::new());
         let reply = this.say(commands).await;
         assert!(reply.is_some_and(|it| !it.starts_with('-')), "{commands}");
@@ -29,7 +38,7 @@ impl TrackingTalk {
     }
 
     /// The reply to the last of these commands. `None` if the connection is closed.
-    async fn say(&mut self, commands: &str) -> Option<String> {
+    pub(super) async fn say(&mut self, commands: &str) -> Option<String> {
         let mut reply = String::new();
         for command in commands.split('|') {
             let mut answer = self.0.0.call(&words(command)).await.ok()?;
@@ -56,22 +65,24 @@ impl TrackingTalk {
     }
 
     /// The keys of which it is told within so many milliseconds.
-    async fn told_within(&mut self, millis: u64) -> String {
+    pub(super) async fn told_within(&mut self, millis: u64) -> String {
         sleep(Duration::from_millis(millis)).await;
         self.say("PING").await.unwrap();
         std::mem::take(&mut self.1).join(" ")
     }
 
-    async fn told(&mut self) -> String {
+    pub(super) async fn told(&mut self) -> String {
         self.told_within(200).await
     }
 }
 
 #[test]
 fn a_client_is_told_once_of_each_change_of_a_key_that_it_has_read() {
-    for_seeds(1..=2, |world| async move {
+    for_seeds(1..=3, |world| async move {
         network(|it| it.jitter = Duration::from_millis(4));
-        let cluster = start(&world, 3, "").await;
+        let has_shard = world.seed == 3;
+        let (flags, late) = engine(has_shard);
+        let cluster = start(&world, 3, flags).await;
         let [here, there, _] = cluster.all_nodes() else {
             panic!()
         };
@@ -103,16 +114,22 @@ fn a_client_is_told_once_of_each_change_of_a_key_that_it_has_read() {
         talk(there, "SET k 7 PX 1000").await;
         assert_eq!(client.told().await, "k");
         client.say("GET k").await;
-        assert_eq!(
-            [client.told_within(700).await, client.told_within(150).await],
-            ["", "k"]
-        );
+        assert_eq!(client.told_within(700).await, "");
+        assert_eq!(client.told_within(150 + late).await, "k");
         client.say("SET k 8|GET k").await;
         talk(there, "FLUSHDB").await;
-        assert_eq!(client.told().await, "k");
+        let of_other_node = client.told().await;
         talk(here, "FLUSHALL").await;
-        assert_eq!(client.told().await, "other *");
-        if world.seed == 2 {
+        let told = format!("{of_other_node}, {}", client.told().await);
+        assert_eq!(
+            told,
+            if has_shard {
+                "k other *, *"
+            } else {
+                "k, other *"
+            }
+        );
+        if world.seed > 1 {
             client.say("GET k").await;
             client.0.0.send(b"BLPOP none 1\r\n").await.unwrap();
             talk(there, "SET k 9").await;
@@ -134,9 +151,10 @@ fn a_client_is_told_once_of_each_change_of_a_key_that_it_has_read() {
 
 #[test]
 fn the_options_choose_the_keys_of_which_a_client_is_told() {
-    for_seeds(1..=1, |world| async move {
+    for_seeds(1..=2, |world| async move {
         network(|it| it.jitter = Duration::from_millis(4));
-        let cluster = start(&world, 3, "").await;
+        let (flags, late) = engine(world.seed == 2);
+        let cluster = start(&world, 3, flags).await;
         let [here, there, _] = cluster.all_nodes() else {
             panic!()
         };
@@ -174,10 +192,8 @@ fn the_options_choose_the_keys_of_which_a_client_is_told() {
         }
         let mut client = TrackingTalk::to(here, "HELLO 3|CLIENT TRACKING ON BCAST").await;
         talk(there, "SET a 1 PX 1000").await;
-        assert_eq!(
-            [client.told_within(900).await, client.told_within(150).await],
-            ["a", "a"]
-        );
+        assert_eq!(client.told_within(900).await, "a");
+        assert_eq!(client.told_within(150 + late).await, "a");
     });
 }
 
@@ -281,12 +297,14 @@ fn what_fallbacks_have_answered_is_not_cached_for_long() {
 
 #[test]
 fn invalidations_are_redirected_to_a_client_of_any_node_which_learns_when_they_end() {
-    for_seeds(1..=3, |world| async move {
-        let cluster = start(&world, 3, "--drain-delay 0").await;
+    for_seeds(1..=6, |world| async move {
+        let case = (world.seed - 1) % 3 + 1;
+        let flags = format!("--drain-delay 0 {}", engine(world.seed > 3).0);
+        let cluster = start(&world, 3, &flags).await;
         let [here, there, third] = cluster.all_nodes() else {
             panic!()
         };
-        let mut target = TrackingTalk::to(if world.seed == 1 { here } else { there }, "PING").await;
+        let mut target = TrackingTalk::to(if case == 1 { here } else { there }, "PING").await;
         let tracking = format!(
             "CLIENT TRACKING ON REDIRECT {}",
             target.0.number("CLIENT ID").await
@@ -295,7 +313,7 @@ fn invalidations_are_redirected_to_a_client_of_any_node_which_learns_when_they_e
             talk(here, &tracking)
                 .await
                 .starts_with("-ERR The client ID you want redirect to does not exist"),
-            world.seed > 1
+            case > 1
         );
         assert_eq!(
             target.say("SUBSCRIBE __redis__:invalidate").await.unwrap(),
@@ -319,7 +337,7 @@ fn invalidations_are_redirected_to_a_client_of_any_node_which_learns_when_they_e
             "c *",
             "a tracking connection has ended"
         );
-        if world.seed == 1 {
+        if case == 1 {
             drop(target);
             talk(third, "SET b 1").await;
             assert!(
@@ -330,7 +348,7 @@ fn invalidations_are_redirected_to_a_client_of_any_node_which_learns_when_they_e
         }
         world.hosts.signal(
             &here.name,
-            if world.seed == 2 {
+            if case == 2 {
                 Signal::TERM
             } else {
                 Signal::KILL

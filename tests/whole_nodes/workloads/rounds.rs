@@ -10,9 +10,11 @@ use tokio::time::sleep;
 use super::{FurtherWorkload, REPAIR_TIME, Stage, ask, until_right};
 
 const PREFIX: &str = "followed-";
+const SHARD_PREFIX: &str = "redis/10/followed-";
 
 #[derive(Default)]
 struct RoundFollower {
+    prefix: &'static str,
     cursor: Value,
     /// The keys that a later round must name.
     owed: BTreeSet<String>,
@@ -22,18 +24,27 @@ struct RoundFollower {
 pub const WORKLOAD: FurtherWorkload = FurtherWorkload {
     name: "rounds",
     prefixes: &[PREFIX],
-    run: |stage| Box::pin(run(stage)),
+    run: |stage| Box::pin(run(stage, PREFIX)),
 };
 
-async fn run(stage: Stage) -> Vec<String> {
-    let mut follower = RoundFollower::default();
+pub const ON_SHARD: FurtherWorkload = FurtherWorkload {
+    name: "rounds on the shard",
+    prefixes: &[SHARD_PREFIX],
+    run: |stage| Box::pin(run(stage, SHARD_PREFIX)),
+};
+
+async fn run(stage: Stage, prefix: &'static str) -> Vec<String> {
+    let mut follower = RoundFollower {
+        prefix,
+        ..RoundFollower::default()
+    };
     for number in (0..).take_while(|_| !stage.is_over()) {
         sleep(Duration::from_millis(fastrand::u64(20..200))).await;
         if number % 4 == 0 {
             follower.step(&stage.any_endpoint()).await;
             continue;
         }
-        let key = format!("{PREFIX}{number}");
+        let key = format!("{prefix}{number}");
         let (path, body) = (format!("/v1/{key}?mode=strict"), json!({"value": number}));
         if let Some((200..300, _)) = ask(&stage.any_endpoint(), "POST", &path, Some(&body)).await {
             follower.owed.insert(key);
@@ -46,9 +57,9 @@ async fn run(stage: Stage) -> Vec<String> {
     };
     let mut wrong = Vec::from_iter(until_right(REPAIR_TIME, last_round).await);
     // Without a fault, there must be no gap.
-    let (path, body) = (format!("/v1/{PREFIX}last?mode=strict"), json!({"value": 0}));
+    let (path, body) = (format!("/v1/{prefix}last?mode=strict"), json!({"value": 0}));
     ask(&stage.any_endpoint(), "POST", &path, Some(&body)).await;
-    follower.owed.insert(format!("{PREFIX}last"));
+    follower.owed.insert(format!("{prefix}last"));
     if follower.step(&stage.any_endpoint()).await != Some(true) {
         wrong.push("a round is not complete although there is no fault".to_owned());
     }
@@ -58,7 +69,7 @@ async fn run(stage: Stage) -> Vec<String> {
 impl RoundFollower {
     /// Asks for the next changes. Returns whether the round is complete, if there is an answer.
     async fn step(&mut self, at: &str) -> Option<bool> {
-        let query = json!({"prefix": PREFIX, "cursor": self.cursor});
+        let query = json!({"prefix": self.prefix, "cursor": self.cursor});
         let answer = ask(at, "POST", "/v1/?many=changes", Some(&query)).await;
         let (_, answer) = answer.filter(|(status, _)| *status == 200)?;
         self.cursor = answer["cursor"].clone();

@@ -57,6 +57,11 @@ impl ShardScope {
         Some((number, record.slice(prefix.len()..)))
     }
 
+    /// Whether the shard may hold a key with this prefix.
+    pub fn overlaps(self, prefix: &[u8]) -> bool {
+        (self.prefixes()).any(|own| own.starts_with(prefix) || prefix.starts_with(own))
+    }
+
     /// Refuses an operation on a key of the shard.
     pub fn check_key(self, key: &Key, operation: &'static str) -> Result<(), ShardRefusal> {
         (self.split(key)).map_or(Ok(()), |_| Err(ShardRefusal(operation)))
@@ -68,10 +73,7 @@ impl ShardScope {
         prefixes: &[impl AsRef<[u8]>],
         operation: &'static str,
     ) -> Result<(), ShardRefusal> {
-        let overlaps = |prefix: &[u8]| {
-            (self.prefixes()).any(|own| own.starts_with(prefix) || prefix.starts_with(own))
-        };
-        if prefixes.iter().any(|prefix| overlaps(prefix.as_ref())) {
+        if prefixes.iter().any(|prefix| self.overlaps(prefix.as_ref())) {
             return Err(ShardRefusal(operation));
         }
         Ok(())

@@ -7,10 +7,8 @@ use bytes::Bytes;
 use super::RespSession;
 use crate::commands::arguments::{Parsed, SYNTAX, fixed, is};
 use crate::commands::encoder::RespVersion;
-use crate::commands::failures::failure_reply;
 use crate::commands::reply::RespReply;
 use crate::dynamo::key::Key;
-use crate::dynamo::shard_scope::ShardRefusal;
 use crate::resp::client::{TrackedCommands, TrackingOptions, invalidation};
 use crate::security::tokens::Grant;
 
@@ -36,9 +34,6 @@ impl RespSession {
     pub(super) fn set_tracking(&mut self, words: &[Bytes]) -> Parsed<RespReply> {
         let old = self.client.state().tracking.clone();
         let options = TrackingOptions::parse(words, old.as_ref().map(|it| &it.options))?;
-        if self.server.has_shard && options.is_some() {
-            return Err(failure_reply(&ShardRefusal("CLIENT TRACKING").into()));
-        }
         self.server.track(&self.client, self.caller(), options);
         self.has_opted = false;
         // Within a transaction the command cannot wait until the node follows the changes.

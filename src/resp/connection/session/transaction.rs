@@ -228,6 +228,7 @@ impl RespSession {
         self.server.counts.answered(exec.place, false);
         let mut work = ShardWork {
             caller: self.caller().cloned(),
+            tracked: None,
             watched: Some(watched),
             commands: Vec::new(),
         };
@@ -237,6 +238,11 @@ impl RespSession {
                 replies.push(self.answer_queued(command, &args, &mut answered));
             } else {
                 replies.push((None, self.version));
+                // A queued command may change the options. All keys are tracked if those of one command are.
+                if let Some(mut tracked) = self.tracked() {
+                    tracked.are_cached |= work.tracked.as_ref().is_some_and(|it| it.are_cached);
+                    work.tracked = Some(tracked);
+                }
                 (work.commands).push(RoutedCommand::new(
                     command,
                     self.database,

@@ -21,6 +21,8 @@ pub(super) struct TrackerState {
     pub(super) due: Vec<(Key, CheckCause)>,
     pub(super) is_wanted: bool,
     pub(super) last_number: u64,
+    /// The moment of the latest flush on the shard of which the clients were told.
+    pub(super) last_flush: u64,
 }
 
 /// Why a key is read.

@@ -20,6 +20,10 @@ impl Interest {
         self.0.is_empty()
     }
 
+    pub fn prefixes(&self) -> &[Bytes] {
+        &self.0
+    }
+
     /// Whether the key begins with one of the prefixes.
     pub fn covers(&self, key: &[u8]) -> bool {
         let before = self.0.partition_point(|prefix| &prefix[..] <= key);

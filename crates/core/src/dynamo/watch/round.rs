@@ -28,6 +28,9 @@ pub struct RoundCursor {
     epoch: u64,
     /// The members of the ring with that epoch, each with the reader's position in its log.
     members: BTreeMap<NodeId, Option<LogMark>>,
+    /// The end of the last page of the shard's notices, if the shard may hold some of the keys.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub shard: Option<u64>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -37,8 +40,8 @@ struct LogMark {
     counts: bool,
 }
 
-/// Which writes are covered by the keys that have been reported so far.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+/// Which writes are covered by the keys that have been reported so far. Of two sources, the greater one counts.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum RoundProgress {
     /// The reported keys cover every write that owners acknowledged after the last gap and before this step.

@@ -2,6 +2,9 @@
 //!
 //! Every replica reports a write, and reports may arrive after a client has read that write. So a report only makes the
 //! node read the key, and a client is told if it has seen another version. Telling a client too often is always safe.
+//!
+//! A shard orders all changes, so its keys need no such read. A client's version is then the *moment* of its first read,
+//! and it is told of a change with a later moment.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -30,9 +33,20 @@ pub struct TrackedKeys {
     by_age: [BTreeMap<u64, Key>; 2],
     by_end: BTreeSet<(u64, Key)>,
     notices: BTreeMap<u64, u64>,
+    /// Keys share these as they share the counters of notices.
+    moments: BTreeMap<u64, LatestChanges>,
     clears: u64,
     changes: u64,
     bytes: usize,
+}
+
+/// The moments of the latest changes of some keys on a shard.
+#[derive(Debug, Default)]
+struct LatestChanges {
+    of_anybody: u64,
+    /// The client with `NOLOOP` that has made that change, and the latest one that it has not made.
+    spared: Option<u64>,
+    of_others: u64,
 }
 
 #[derive(Debug, Default)]
@@ -160,6 +174,53 @@ impl TrackedKeys {
             let is_same = it.take_reader(client).is_none_or(|old| old.1 == version);
             it.set_reader(client, version.filter(|_| is_same));
         });
+    }
+
+    /// How often all keys were forgotten.
+    pub fn clears(&self) -> u64 {
+        self.clears
+    }
+
+    /// Notes a client's read of a key on a shard. Returns false if the notice of a later change may have overtaken it, so
+    /// that the client must be told at once.
+    #[must_use]
+    pub fn read_at(&mut self, key: &Key, client: u64, moment: u64) -> bool {
+        let latest = self.moments.get(&(key.hash().as_u64() % COUNTERS));
+        let changed = latest.map_or(0, |it| {
+            if it.spared == Some(client) {
+                it.of_others
+            } else {
+                it.of_anybody
+            }
+        });
+        if changed > moment {
+            return false;
+        }
+        self.edit(key, |it| {
+            if it.place_of(client).is_err() {
+                it.set_reader(client, Some(moment.cast_signed()));
+            }
+        });
+        true
+    }
+
+    /// Takes the next change of a key on a shard, of which the client `spared` is not told. Returns the clients to tell,
+    /// sorted.
+    pub fn change_at(&mut self, key: &Key, moment: u64, spared: Option<u64>) -> Vec<u64> {
+        let latest = (self.moments.entry(key.hash().as_u64() % COUNTERS)).or_default();
+        if std::mem::replace(&mut latest.spared, spared) != spared {
+            latest.of_others = latest.of_anybody;
+        }
+        latest.of_anybody = moment;
+        if !self.has(key) {
+            return Vec::new();
+        }
+        self.edit(key, |it| {
+            let stale = it.readers.extract_if(.., |(client, seen)| {
+                Some(*client) != spared && *seen < Some(moment.cast_signed())
+            });
+            stale.map(|(client, _)| client).collect()
+        })
     }
 
     /// Notes that a value of the key expires.
@@ -329,6 +390,28 @@ mod tests {
         assert_eq!(at(table, 5, &[]), NOBODY);
         assert_eq!(table.observe(&key("k"), None, &[]), [1]);
         assert_eq!((table.bytes(), table.notice(&key("k"))), (0, false));
+    }
+
+    #[test]
+    fn on_a_shard_a_reader_is_told_of_a_change_after_its_first_read() {
+        let (table, k) = (&mut TrackedKeys::default(), &key("k"));
+        for (client, moment) in [(1, 4), (1, 5), (2, 5), (3, 4)] {
+            assert!(table.read_at(k, client, moment));
+        }
+        assert_eq!(table.change_at(k, 5, Some(3)), [1]);
+        assert_eq!(table.change_at(k, 6, None), [2, 3]);
+        assert_eq!(table.bytes(), 0);
+    }
+
+    #[test]
+    fn on_a_shard_a_notice_that_overtakes_a_read_is_not_lost() {
+        let (table, k) = (&mut TrackedKeys::default(), &key("k"));
+        for (moment, spared) in [(5, None), (6, Some(7)), (8, Some(7))] {
+            assert_eq!(table.change_at(k, moment, spared), NOBODY);
+        }
+        let reads = [(1, 7), (2, 8), (7, 4), (7, 5)];
+        let are_current = reads.map(|(client, moment)| table.read_at(k, client, moment));
+        assert_eq!(are_current, [false, true, false, true]);
     }
 
     #[test]
