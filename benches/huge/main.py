@@ -11,11 +11,12 @@ from pathlib import Path
 from faults import faults
 from moves import moves
 from nodes import DIVISOR, GIB, WORK, missed, processes, say
+from shards import shard, uuids
 from sizes import churn, largest, speed
 
-RUNS = {it.__name__: it for it in (speed, churn, largest, faults, moves)}
+RUNS = {it.__name__: it for it in (speed, churn, largest, faults, moves, shard, uuids)}
 # The runs of one step keep one core busy each, and take each of their ratios from alternating rounds.
-STEPS = [("faults",), ("speed", "churn"), ("largest", "moves")]
+STEPS = [("faults",), ("speed", "churn"), ("largest", "moves"), ("shard",), ("uuids",)]
 DISK = 25 * GIB // DIVISOR
 
 

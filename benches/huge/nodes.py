@@ -156,6 +156,13 @@ class Node:
         """Waits until it takes requests."""
         return until(f"{self.name} is ready", lambda: self.get(self.client, "/readyz"))
 
+    def reads_keys(self) -> bool:
+        """Whether it answers a Redis command on a key."""
+        try:
+            return Redis(self.redis)("EXISTS", "big") in (0, 1)
+        except OSError:
+            return False
+
     def is_well(self) -> bool:
         """Whether the verdict on its cluster has no finding."""
         return bool(json.loads(self.get(self.admin, "/figures") or "{}").get("verdict", {}).get("well"))
@@ -199,13 +206,17 @@ class Node:
         shutil.rmtree(self.dir)
 
 
-def cluster(names: str, memory: int = 512) -> list[Node]:
-    """New nodes, on which the Redis keys that begin with `big` are strong."""
+def cluster(names: str, memory: int = 512, has_shard: bool = False) -> list[Node]:
+    """New nodes, on which the Redis keys that begin with `big` are strong, or all are on a shard."""
     nodes = [Node(name, memory) for name in names.split()]
     for node in nodes:
         node.flags = ["--seeds", ",".join(f"127.0.0.1:{it.peer}" for it in nodes), "--quarantine", "1"]
+        node.flags += ["--redis-shard"] if has_shard else []
         node.start()
     for node in nodes:
         node.until_ready()
-    until("the rule is set", lambda: nodes[0].run("strong", "set", "redis/0/big"))
+    if has_shard:
+        until("the shard has a leader", nodes[0].reads_keys)
+    else:
+        until("the rule is set", lambda: nodes[0].run("strong", "set", "redis/0/big"))
     return nodes

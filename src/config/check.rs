@@ -44,7 +44,7 @@ pub(super) fn check(settings: Settings) -> Result<Config, ConfigError> {
         let why = "--log-format off requires --log-file, or nothing would be logged";
         return Err(ConfigError(why.to_owned()));
     }
-    let memory = memory(settings.memory, &mut notices)?;
+    let memory = memory(&settings, &mut notices)?;
     Ok(Config {
         name: name("--name", "a name", &own_name(settings.name)?)?,
         zone: name("--zone", "a zone", zone)?.to_string(),
@@ -130,7 +130,8 @@ fn name(flag: &str, what: &str, value: &str) -> Result<NodeId, ConfigError> {
     NodeId::new(value).map_err(|_invalid| ConfigError(why()))
 }
 
-fn memory(given: Option<ByteSize>, notices: &mut Vec<String>) -> Result<MemoryBudget, ConfigError> {
+fn memory(settings: &Settings, notices: &mut Vec<String>) -> Result<MemoryBudget, ConfigError> {
+    let given = settings.memory;
     let limits = MemoryLimits::current();
     let total = given.map_or_else(|| limits.default_total(), |ByteSize(bytes)| bytes);
     if given.is_some() && total < MIN_MEMORY {
@@ -152,6 +153,9 @@ fn memory(given: Option<ByteSize>, notices: &mut Vec<String>) -> Result<MemoryBu
             memory.total >> 20,
             available >> 20
         ));
+    }
+    if settings.redis_shard == Some(true) {
+        return Ok(memory.with_shard());
     }
     Ok(memory)
 }

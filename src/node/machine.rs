@@ -117,7 +117,7 @@ impl Machine for RealMachine {
     fn open_shard(&self, config: &Config) -> Result<ShardDisk, NodeError> {
         let path = DataDirectory::shard(&config.data_dir);
         Ok(match config.storage {
-            Storage::Fjall => ShardDisk::open(&path, config.memory.total / 8)?,
+            Storage::Fjall => ShardDisk::open(&path, config.memory.shard_parts().engine)?,
             Storage::Memory => ShardDisk::in_memory(),
         })
     }

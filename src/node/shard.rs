@@ -23,15 +23,8 @@ use crate::shard::{ShardMachine, ShardMemory, saved_place};
 use crate::storage::{Engine, META_SHARD};
 use crate::threads::ActorThread;
 
-/// The parts of the node's memory for the latest entries of the log, for cached rows, for the rows that wait for a
-/// checkpoint, and for one request.
-const RECENT_SHARE: u64 = 64;
-const CACHE_SHARE: u64 = 8;
-const UNSAVED_SHARE: u64 = 16;
+/// The part of the node's memory for one request, whose effects must also fit into one entry of the log.
 const REQUEST_SHARE: u64 = 8;
-
-/// A start replays the unsaved rows, and the effects of a request must fit into one entry of the log.
-const MOST_UNSAVED_BYTES: usize = 64 << 20;
 const MOST_REQUEST_BYTES: usize = 66 << 20;
 
 /// Returns `None` unless the settings ask for a shard.
@@ -55,7 +48,7 @@ pub(super) fn start(
         saved: engine.meta(META_SHARD)?,
         store: shared.store.clone().recipient(),
         fresh_id: random_u64(),
-        recent_bytes: share_of(config, RECENT_SHARE),
+        recent_bytes: in_memory(config.memory.shard_parts().recent),
         view: shared.view.clone(),
         dial: dial(shared.clone()),
         replica_thread: ActorThread::spawn(),
@@ -104,11 +97,12 @@ fn start_executor(
     config: &Config,
     shared: &Shared,
 ) -> ExecutorEnds {
+    let parts = config.memory.shard_parts();
     let memory = ShardMemory {
-        cache: share_of(config, CACHE_SHARE),
-        request: share_of(config, REQUEST_SHARE).min(MOST_REQUEST_BYTES),
+        cache: in_memory(parts.cache),
+        request: in_memory(config.memory.total / REQUEST_SHARE).min(MOST_REQUEST_BYTES),
     };
-    let unsaved_bytes = share_of(config, UNSAVED_SHARE).min(MOST_UNSAVED_BYTES);
+    let unsaved_bytes = in_memory(parts.unsaved);
     let around = NodeSurroundings {
         view: shared.view.clone(),
         boards: shared.boards.clone(),
@@ -136,6 +130,6 @@ fn start_executor(
     }
 }
 
-fn share_of(config: &Config, share: u64) -> usize {
-    usize::try_from(config.memory.total / share).unwrap_or(usize::MAX)
+fn in_memory(bytes: u64) -> usize {
+    usize::try_from(bytes).unwrap_or(usize::MAX)
 }

@@ -7,7 +7,7 @@
 //! | sorted set | 0, the name's position, the name | the score |
 //! | | 1, the score in sortable form, the member as its client has written it | the score |
 //!
-//! Positions make the cursor of a scan independent of other entries.
+//! [Positions](crate::position) make the cursor of a scan independent of other entries.
 
 use std::collections::BTreeSet;
 use std::convert::Infallible;
@@ -17,11 +17,12 @@ use bytes::Bytes;
 use quorate_core::dynamo::command::HeldValue;
 use quorate_core::dynamo::key::fmix64;
 use quorate_core::dynamo::record::{
-    EntrySample, MemberOrder, NamedEntries, RankQuery, Ranked, Score, ValueType, position_of,
+    EntrySample, MIN_PAGE, MemberOrder, NamedEntries, RankQuery, Ranked, Score, ValueType,
 };
 use quorate_core::text::{name_of, stored_name};
 
 use crate::names::{number_at, row_name};
+use crate::position::entry_position;
 use crate::tree::{CountedTree, TreeChange, entries_below};
 
 const BY_NAME: u8 = 0;
@@ -47,10 +48,13 @@ pub(crate) fn score_in(content: &[u8]) -> Score {
 }
 
 /// Negative numbers have all bits flipped, and others their sign, so that the bits sort as the numbers do.
-fn score_key(content: &[u8], name: &Bytes) -> Bytes {
+fn sortable_score(content: &[u8]) -> u64 {
     let bits = (score_in(content).get() + 0.0).to_bits();
-    let sortable = bits ^ ((bits.cast_signed() >> 63).cast_unsigned() | 1 << 63);
-    row_name(&[BY_SCORE], &[sortable], &name_of(name))
+    bits ^ ((bits.cast_signed() >> 63).cast_unsigned() | 1 << 63)
+}
+
+fn score_key(content: &[u8], name: &Bytes) -> Bytes {
+    row_name(&[BY_SCORE], &[sortable_score(content)], &name_of(name))
 }
 
 fn score_in_key(key: &[u8]) -> Score {
@@ -68,7 +72,7 @@ impl ValueEntries<'_> {
         if self.is_sequence() {
             return name.clone();
         }
-        row_name(&[BY_NAME], &[position_of(name)], name)
+        row_name(&[BY_NAME], &[entry_position(name)], name)
     }
 
     pub(crate) fn count(&self) -> usize {
@@ -89,23 +93,47 @@ impl ValueEntries<'_> {
         self.tree.get(&self.key_of(name))
     }
 
+    /// The keys of these names in their order, each with what came with its name.
+    fn sorted_keys<'n, T>(&self, names: impl Iterator<Item = (&'n Bytes, T)>) -> Vec<(Bytes, T)> {
+        let mut keys = Vec::from_iter(names.map(|(name, with)| (self.key_of(name), with)));
+        keys.sort_unstable_by(|a, b| a.0.cmp(&b.0));
+        keys
+    }
+
+    /// What `read` makes of the content of each of these entries, if it is there.
+    pub(crate) fn get_all<'n, T: Clone>(
+        &mut self,
+        names: impl Iterator<Item = &'n Bytes>,
+        read: impl Fn(&[u8]) -> T,
+    ) -> Vec<Option<T>> {
+        let keys = self.sorted_keys(names.zip(0..));
+        let mut found = vec![None; keys.len()];
+        self.tree
+            .find_all(&keys, |(_, place): &(_, usize), content| {
+                if let Some(own) = found.get_mut(*place) {
+                    *own = Some(read(content));
+                }
+            });
+        found
+    }
+
     /// Gives entries their contents, or removes them. No name may come twice.
     pub(crate) fn edit(&mut self, entries: &[TreeChange]) {
-        let mut changes = Vec::with_capacity(entries.len());
-        for (name, content) in entries {
-            let key = self.key_of(name);
-            if self.of == ValueType::SortedSet {
-                let old = self.tree.get(&key).map(|old| score_key(&old, name));
-                let new = content.as_ref().map(|new| score_key(new, name));
-                changes.extend(
-                    old.filter(|old| Some(old) != new.as_ref())
-                        .map(|it| (it, None)),
-                );
-                changes.extend(new.map(|new| (new, content.clone())));
-            }
-            changes.push((key, content.clone()));
+        let mut changes = self.sorted_keys(entries.iter().map(|(name, new)| (name, new.clone())));
+        if self.of == ValueType::SortedSet {
+            let added = entries
+                .iter()
+                .filter_map(|(name, new)| Some((score_key(new.as_ref()?, name), new.clone())));
+            let mut by_score = Vec::from_iter(added);
+            self.tree.find_all(&changes, |(key, new), old| {
+                // The scores 0 and -0 have the same key.
+                if new.as_deref().map(sortable_score) != Some(sortable_score(old)) {
+                    by_score.push((score_key(old, &key.slice(BEFORE_NAME..)), None));
+                }
+            });
+            by_score.sort_unstable_by(|a, b| a.0.cmp(&b.0));
+            changes.append(&mut by_score);
         }
-        changes.sort_unstable_by(|a, b| a.0.cmp(&b.0));
         self.tree.edit(&changes);
     }
 
@@ -146,27 +174,51 @@ impl ValueEntries<'_> {
             .collect()
     }
 
-    /// The entries of a sample. A page has one more than it needs, which shows where the next one begins.
-    pub(crate) fn sample(&mut self, sample: EntrySample) -> NamedEntries {
+    /// The entries of a sample. Those of a page come with the cursor of the next one.
+    pub(crate) fn sample(&mut self, sample: EntrySample) -> (NamedEntries, Option<u64>) {
         let (total, expected) = (self.count(), sample.expected());
         match sample {
             // The caller refuses a list or a stream by its type.
-            _ if self.is_sequence() => Vec::new(),
-            _ if total / 2 <= expected => self.at(0..total),
+            _ if self.is_sequence() => (Vec::new(), None),
+            EntrySample::Page { .. } if total <= MIN_PAGE => (self.at(0..total), Some(0)),
             EntrySample::Page { cursor, .. } | EntrySample::Slice { cursor, .. } => {
-                let start = row_name(&[BY_NAME], &[cursor], &[]);
-                let first = self.tree.count_while(&|key| key < start);
-                self.at(first..first + expected + 1)
+                let (places, next) = self.page(cursor, expected);
+                (self.at(places), Some(next))
             }
+            EntrySample::Draw { .. } if total / 2 <= expected => (self.at(0..total), None),
             EntrySample::Draw { count, seed } => {
                 let (wanted, mut places) = (if count == 1 { 1 } else { expected }, BTreeSet::new());
                 let mut rolls = (0..).map(|n| fmix64(seed ^ fmix64(n)) % total as u64);
                 while places.len() < wanted {
                     places.extend(rolls.next().and_then(|it| usize::try_from(it).ok()));
                 }
-                (places.into_iter().flat_map(|at| self.at(at..at + 1))).collect()
+                let drawn = places.into_iter().flat_map(|at| self.at(at..at + 1));
+                (drawn.collect(), None)
             }
         }
+    }
+
+    /// The places of up to `most` entries from a position on, and the next position or 0. The entries of one position
+    /// are never divided, even if they are more.
+    fn page(&mut self, cursor: u64, most: usize) -> (Range<usize>, u64) {
+        let (first, total) = (self.place_of(cursor), self.count());
+        if total - first <= most {
+            return (first..total, 0);
+        }
+        let next = (self.position_at(first + most)).max(self.position_at(first) + 1);
+        let end = self.place_of(next);
+        (first..end, if end < total { next } else { 0 })
+    }
+
+    /// The number of entries below a position.
+    fn place_of(&mut self, position: u64) -> usize {
+        let start = row_name(&[BY_NAME], &[position], &[]);
+        self.tree.count_while(&|key| key < start)
+    }
+
+    fn position_at(&mut self, place: usize) -> u64 {
+        let found = self.tree.entries(place..place + 1);
+        found.first().map_or(0, |(key, _)| number_at(key, 1))
     }
 
     /// Some of its entries as a read returns them.
@@ -226,5 +278,39 @@ impl MemberOrder for ValueEntries<'_> {
             )
         };
         Ok(found.into_iter().map(member).collect())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::fixture::MemoryRows;
+    use crate::page::TreePage;
+    use crate::rows::LayeredRows;
+
+    #[test]
+    fn pages_of_one_entry_pass_a_position_that_has_several() {
+        let mut rows = LayeredRows::new(Box::new(MemoryRows::default()), 1 << 20);
+        let tree = CountedTree {
+            rows: &mut rows,
+            ids: &mut 0,
+            start: [b't'; 18],
+            root: TreePage::default(),
+            room: usize::MAX,
+        };
+        let mut set = ValueEntries {
+            of: ValueType::Set,
+            tree,
+        };
+        let member = |it| (format!("member{it:03}").into(), Some(Bytes::new()));
+        set.edit(&Vec::from_iter((0..1000).map(member)));
+        let (mut passed, mut cursor, mut pages) = (0, 0, 0);
+        while pages == 0 || cursor != 0 {
+            let (places, next) = set.page(cursor, 1);
+            assert!(places.start == passed && !places.is_empty(), "{places:?}");
+            (passed, cursor) = (places.end, next);
+            pages += 1;
+        }
+        assert!(passed == 1000 && pages < 1000, "{passed} in {pages} pages");
     }
 }

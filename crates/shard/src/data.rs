@@ -154,7 +154,7 @@ impl ShardData {
 
     pub(crate) fn apply(&mut self, effect: ShardEffect) {
         if let ShardEffect::OnKey(name, effect) = effect {
-            let mut key = self.load(name);
+            let mut key = self.load_for(name, &effect);
             return self.change(&mut key, effect);
         }
         self.totals.writes += 1;
@@ -177,11 +177,23 @@ impl ShardData {
         }
     }
 
+    /// Loads as much of a key as an effect needs.
+    fn load_for(&mut self, name: ShardKeyName, effect: &KeyEffect) -> LoadedKey {
+        let KeyEffect::Put(.., Some(replaced)) = effect else {
+            return self.load(name);
+        };
+        LoadedKey {
+            row: row_name(&self.start_of(HEAD, name.database), &[], &name.key),
+            head: replaced.stand_in(),
+            name,
+        }
+    }
+
     /// Applies an effect on a key that is loaded already.
     pub(crate) fn change(&mut self, key: &mut LoadedKey, effect: KeyEffect) {
         self.totals.writes += 1;
         let head = match effect {
-            KeyEffect::Put(value, media, expires) => {
+            KeyEffect::Put(value, media, expires, _) => {
                 self.discard_pages(key);
                 KeyHead {
                     expires,

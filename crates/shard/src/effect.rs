@@ -9,6 +9,7 @@ use quorate_core::dynamo::record::ValueType;
 use quorate_core::dynamo::record::list::ListEnd;
 use serde::{Deserialize, Serialize};
 
+use crate::head::ReplacedKey;
 use crate::keyed_writes::IdempotentWrite;
 use crate::tree::TreeChange;
 
@@ -65,9 +66,9 @@ pub(crate) enum ShardEffect {
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum KeyEffect {
-    /// Replaces the key by JSON, or by bytes of a media type, with this expiry.
+    /// Replaces the key by JSON, or by bytes of a media type, with this expiry. The leader adds what it has replaced.
     #[serde(rename = "p")]
-    Put(Bytes, Option<Bytes>, Option<u64>),
+    Put(Bytes, Option<Bytes>, Option<u64>, Option<ReplacedKey>),
     /// Sets or removes entries. It creates an absent key, and removes one that loses its last entry.
     #[serde(rename = "e")]
     Edit(ValueType, Vec<TreeChange>),

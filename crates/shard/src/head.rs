@@ -6,6 +6,7 @@
 
 use bytes::{Buf, BufMut, Bytes};
 use quorate_core::dynamo::record::ValueType;
+use serde::{Deserialize, Serialize};
 
 use crate::page::TreePage;
 
@@ -50,7 +51,33 @@ pub(crate) struct TreeRoot {
     pub(crate) page: TreePage,
 }
 
+/// All that a replica must know of a string or an absent key to replace it, so that it need not read its row.
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+pub(crate) struct ReplacedKey {
+    exists: bool,
+    expires: Option<u64>,
+}
+
+impl ReplacedKey {
+    /// A head whose replacement changes the same rows and counts.
+    pub(crate) fn stand_in(self) -> KeyHead {
+        KeyHead {
+            expires: self.expires,
+            value: (self.exists).then(|| HeadValue::Plain(Bytes::new(), None)),
+            ..KeyHead::default()
+        }
+    }
+}
+
 impl KeyHead {
+    /// `None` for a value with entries, whose pages must be discarded.
+    pub(crate) fn as_replaced(&self) -> Option<ReplacedKey> {
+        self.root().is_none().then_some(ReplacedKey {
+            exists: self.value.is_some(),
+            expires: self.expires,
+        })
+    }
+
     pub(crate) fn root(&self) -> Option<&TreeRoot> {
         match &self.value {
             Some(HeadValue::Entries(root)) => Some(root),

@@ -134,6 +134,16 @@ impl ShardKey<'_> {
         self.read(|entries| entries.get(name))?
     }
 
+    /// What `read` makes of the content of each of these entries, if it is there.
+    fn stored_all<'n, T: Clone>(
+        &mut self,
+        mut names: impl Iterator<Item = &'n Bytes>,
+        read: impl Fn(&[u8]) -> T,
+    ) -> Vec<Option<T>> {
+        let found = self.read(|entries| entries.get_all(&mut names, read));
+        found.unwrap_or_else(|| vec![None; names.count()])
+    }
+
     fn change(&mut self, effect: KeyEffect) {
         self.request.notes.removes_data |= match &effect {
             KeyEffect::Edit(_, changes) => changes.iter().any(|it| it.1.is_none()),
@@ -164,11 +174,13 @@ impl ShardKey<'_> {
         let mut changes = Vec::with_capacity(steps.len());
         for (name, step) in steps {
             let content = self.content_after(of, &name, step);
-            // As in Redis, adding a member that is there already fails no WATCH.
-            let has_members = matches!(of, ValueType::Set | ValueType::SortedSet);
-            if !has_members || content != self.stored(&name) {
-                changes.push((name, content));
-            }
+            changes.push((name, content));
+        }
+        // As in Redis, adding a member that is there already fails no WATCH.
+        if matches!(of, ValueType::Set | ValueType::SortedSet) {
+            let names = changes.iter().map(|(name, _)| name);
+            let mut stored = self.stored_all(names, Bytes::copy_from_slice).into_iter();
+            changes.retain(|(_, content)| *content != stored.next().flatten());
         }
         if !changes.is_empty() {
             self.change(KeyEffect::Edit(of, changes));
@@ -232,6 +244,7 @@ impl OpenKey for ShardKey<'_> {
     }
 
     fn content(&mut self, part: ContentPart<'_>) -> Option<KeyContent> {
+        let mut next_page = None;
         let (value, omitted) = match self.key.head.value.as_ref()? {
             HeadValue::Plain(value, media) => {
                 (HeldValue::Plain(value.clone(), media.clone()), None)
@@ -240,7 +253,11 @@ impl OpenKey for ShardKey<'_> {
                 let found = match part {
                     ContentPart::Whole => entries.at(0..usize::MAX),
                     ContentPart::Named(names) => entries.named(names),
-                    ContentPart::Sample(sample) => entries.sample(sample),
+                    ContentPart::Sample(sample) => {
+                        let (found, next) = entries.sample(sample);
+                        next_page = next;
+                        found
+                    }
                 };
                 let omitted = entries.count() - found.len();
                 (
@@ -256,11 +273,13 @@ impl OpenKey for ShardKey<'_> {
             read_at: expires.map(|_| self.now()),
             omitted,
             at_once: None,
+            next_page,
         })
     }
 
     fn present(&mut self, _: ValueType, names: &mut dyn Iterator<Item = &Bytes>) -> Vec<bool> {
-        names.map(|name| self.stored(name).is_some()).collect()
+        let found = self.stored_all(names, |_| ());
+        found.iter().map(Option::is_some).collect()
     }
 
     fn field(&mut self, name: &Bytes) -> Option<Bytes> {
@@ -268,8 +287,7 @@ impl OpenKey for ShardKey<'_> {
     }
 
     fn scores(&mut self, names: &mut dyn Iterator<Item = &Bytes>) -> Vec<Option<Score>> {
-        let score = |name| self.stored(name).as_deref().map(score_in);
-        names.map(score).collect()
+        self.stored_all(names, score_in)
     }
 
     fn put(&mut self, body: Body) -> Outcome<()> {
@@ -278,7 +296,7 @@ impl OpenKey for ShardKey<'_> {
             return self.remove();
         }
         let value = body.value().cloned().unwrap_or_default();
-        self.change(KeyEffect::Put(value, body.media().cloned(), expires));
+        self.change(KeyEffect::Put(value, body.media().cloned(), expires, None));
         Ok(())
     }
 
@@ -309,7 +327,7 @@ impl OpenKey for ShardKey<'_> {
                 Some(HeadValue::Plain(json, _)) => Some(&json[..]),
                 Some(HeadValue::Entries(_)) | None => None,
             };
-            self.change(KeyEffect::Put(sum(json, *amount), None, expires));
+            self.change(KeyEffect::Put(sum(json, *amount), None, expires, None));
         } else {
             self.edit_until(edit, expires);
         }

@@ -20,6 +20,7 @@ mod machine;
 mod names;
 mod notices;
 mod page;
+mod position;
 mod protocol;
 mod request;
 mod rows;

@@ -94,16 +94,27 @@ impl TreePage {
 
     /// The number of keys before the first one for which `is_before` does not hold.
     pub(crate) fn count_while(&self, is_before: &(impl Fn(&[u8]) -> bool + ?Sized)) -> usize {
+        let (table, bytes) = (self.table(), &self.bytes[..]);
         let mut places = 0..self.count;
         while !places.is_empty() {
             let middle = places.start.midpoint(places.end);
-            if is_before(self.pair(middle).0) {
+            let start = table
+                .get(middle.wrapping_sub(1))
+                .map_or(0, |row| value_end(*row));
+            let end = table.get(middle).map_or(0, |row| key_end(*row));
+            if is_before(bytes.get(start..end).unwrap_or_default()) {
                 places.start = middle + 1;
             } else {
                 places.end = middle;
             }
         }
         places.start
+    }
+
+    /// The number of keys below this one, and whether it is there itself.
+    pub(crate) fn search(&self, key: &[u8]) -> (usize, bool) {
+        let at = self.count_while(&|other| other < key);
+        (at, at < self.count && self.pair(at).0 == key)
     }
 
     /// The size of the pairs at these places, with their rows in the table.

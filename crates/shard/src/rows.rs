@@ -19,6 +19,9 @@ const ROW_BYTES: usize = 144;
 /// An emptied layer keeps room for so many rows.
 const KEPT_ROWS: usize = 256;
 
+/// A row that would take more than this part of the cache is not cached.
+const CACHED_ROW_SHARE: usize = 4;
+
 /// Rows to set or to remove.
 pub type RowChanges = Vec<(Bytes, Option<Bytes>)>;
 
@@ -34,7 +37,7 @@ pub trait SavedRows {
 }
 
 /// Rows that were set or removed.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(crate) struct RowLayer {
     points: HashMap<Bytes, Option<Bytes>>,
     ordered: BTreeMap<Bytes, Option<Bytes>>,
@@ -78,6 +81,19 @@ impl RowLayer {
             self.points.insert(name, content)
         };
         self.bytes -= old.map_or(0, |old| overhead + length(&old));
+    }
+
+    fn remove(&mut self, name: &[u8]) {
+        if let Some(old) = self.points.remove(name) {
+            self.bytes -= ROW_BYTES + name.len() + old.map_or(0, |it| it.len());
+        }
+    }
+
+    /// Takes its rows, and leaves room for as many. A table that grows would hash all names again.
+    fn take_full(&mut self) -> Self {
+        let full = take(self);
+        self.points.reserve(full.points.len());
+        full
     }
 
     /// Moves its rows into the layer below it.
@@ -138,9 +154,13 @@ impl LayeredRows {
 
     fn cache(&mut self, name: Bytes, content: Option<Bytes>) {
         let [recent, older] = &mut self.cached;
+        if content.as_ref().map_or(0, Bytes::len) > self.cache_bytes / CACHED_ROW_SHARE {
+            recent.remove(&name);
+            return older.remove(&name);
+        }
         recent.put(name, content);
         if recent.bytes > self.cache_bytes / 2 {
-            *older = take(recent);
+            *older = recent.take_full();
         }
     }
 
@@ -184,6 +204,10 @@ impl LayeredRows {
         self.request.bytes
     }
 
+    pub(crate) fn open_bytes(&self) -> usize {
+        self.open.bytes
+    }
+
     /// The memory of the committed changes that no checkpoint has taken yet.
     pub(crate) fn committed_bytes(&self) -> usize {
         self.committed.bytes
@@ -223,15 +247,15 @@ impl LayeredRows {
         if self.saving.is_some() {
             return None;
         }
-        self.saving = Some(Arc::new(take(&mut self.committed)));
+        self.saving = Some(Arc::new(self.committed.take_full()));
         self.saving.clone()
     }
 
     /// The disk has the rows of the checkpoint, which replace their older versions in the cache.
     pub(crate) fn end_saving(&mut self) {
-        let saved = self.saving.take();
-        for (name, content) in saved.iter().flat_map(|layer| &layer.points) {
-            self.cache(name.clone(), content.clone());
+        let saved = self.saving.take().map_or_default(Arc::unwrap_or_clone);
+        for (name, content) in saved.points {
+            self.cache(name, content);
         }
     }
 }

@@ -59,7 +59,10 @@ impl ShardState {
         self.data.totals.writes
     }
 
-    pub(crate) fn emit_on(&mut self, key: &mut LoadedKey, effect: KeyEffect) {
+    pub(crate) fn emit_on(&mut self, key: &mut LoadedKey, mut effect: KeyEffect) {
+        if let KeyEffect::Put(.., replaced) = &mut effect {
+            *replaced = key.head.as_replaced();
+        }
         let effect = ShardEffect::OnKey(key.name.clone(), effect);
         self.append(&effect);
         if let ShardEffect::OnKey(_, effect) = effect {
@@ -82,6 +85,11 @@ impl ShardState {
 
     pub(crate) fn open_bytes(&self) -> usize {
         self.effects.len()
+    }
+
+    /// The size of the open entry, by the same rule as that of a request. A few bytes of effects can change many pages.
+    pub(crate) fn open_size(&self) -> usize {
+        self.effects.len().max(self.data.rows.open_bytes() / 2)
     }
 
     pub(crate) fn keep_request(&mut self) {

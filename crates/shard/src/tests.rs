@@ -1,6 +1,7 @@
 //! The rules of a shard, each on three replicas whose log the test controls.
 
 mod keys;
+mod large;
 mod notices;
 mod order;
 mod queues;

@@ -71,6 +71,18 @@ fn children_within(page: &TreePage, places: Range<usize>) -> Vec<(usize, Range<u
     children
 }
 
+/// Takes from sorted keys those that belong below the same child of a branch as the first. Returns them with its place.
+fn next_share<'a, T>(
+    branch: &TreePage,
+    keys: &mut &'a [(Bytes, T)],
+) -> Option<(usize, &'a [(Bytes, T)])> {
+    let (first, _) = keys.first()?;
+    let at = branch.count_while(&|key| key <= first).saturating_sub(1);
+    let next = (at + 1 < branch.count()).then(|| branch.pair(at + 1).0);
+    let count = keys.partition_point(|(key, _)| next.is_none_or(|next| key < next));
+    Some((at, keys.split_off(..count)?))
+}
+
 fn rebuilt(page: &TreePage, replacements: &Replacements) -> Vec<TreePage> {
     let (mut draft, mut passed) = (PageDraft::new(page.height()), 0);
     for (at, children) in replacements {
@@ -91,9 +103,9 @@ fn link_all(branch: &mut PageDraft, children: &[LinkedPage]) {
 fn merged(leaf: &TreePage, changes: &[TreeChange]) -> Vec<TreePage> {
     let (mut draft, mut passed) = (PageDraft::new(0), 0);
     for (key, value) in changes {
-        let before = leaf.count_while(&|other| other < key);
+        let (before, is_there) = leaf.search(key);
         draft.copy(leaf, passed..before);
-        passed = before + usize::from(before < leaf.count() && leaf.pair(before).0 == key);
+        passed = before + usize::from(is_there);
         if let Some(value) = value {
             draft.push(key, value);
         }
@@ -121,6 +133,35 @@ impl CountedTree<'_> {
                 return (found == key).then(|| page.bytes().slice_ref(value));
             }
             page = self.child(value);
+        }
+    }
+
+    /// Calls `found` with the value of each of these sorted keys that it has. Each page is read at most once.
+    pub(crate) fn find_all<T>(
+        &mut self,
+        keys: &[(Bytes, T)],
+        mut found: impl FnMut(&(Bytes, T), &[u8]),
+    ) {
+        self.find_below(&self.root.clone(), keys, &mut found);
+    }
+
+    fn find_below<T>(
+        &mut self,
+        page: &TreePage,
+        mut keys: &[(Bytes, T)],
+        found: &mut impl FnMut(&(Bytes, T), &[u8]),
+    ) {
+        if page.height() == 0 {
+            for wanted in keys {
+                if let (at, true) = page.search(&wanted.0) {
+                    found(wanted, page.pair(at).1);
+                }
+            }
+            return;
+        }
+        while let Some((at, share)) = next_share(page, &mut keys) {
+            let child = self.child(page.pair(at).1);
+            self.find_below(&child, share, found);
         }
     }
 
@@ -175,13 +216,10 @@ impl CountedTree<'_> {
             return merged(page, changes);
         }
         let mut replacements = Vec::new();
-        while let Some((first, _)) = changes.first() {
-            let at = page.count_while(&|key| key <= first).saturating_sub(1);
-            let is_last = at + 1 == page.count();
-            let count = changes.partition_point(|(key, _)| is_last || key < page.pair(at + 1).0);
+        while let Some((at, share)) = next_share(page, &mut changes) {
             let link = page.pair(at).1;
             let child = self.child(link);
-            let pages = self.edited(&child, changes.split_off(..count).unwrap_or_default());
+            let pages = self.edited(&child, share);
             replacements.push((at, self.store(pages, Some(link))));
         }
         rebuilt(page, &replacements)
@@ -300,6 +338,13 @@ mod tests {
                     let before = model.range::<Bytes, _>(..key).count();
                     assert_eq!(tree.count_while(&|it| it < key), before, "seed {seed}");
                 }
+                let mut found = Vec::new();
+                tree.find_all(&changes, |(key, _), value| {
+                    found.push((key.clone(), value.to_vec()))
+                });
+                let known = (changes.iter())
+                    .filter_map(|(key, _)| Some((key.clone(), model.get(key)?.to_vec())));
+                assert_eq!(found, Vec::from_iter(known), "seed {seed}");
                 tree.edit(&changes);
                 for (key, value) in changes {
                     model.remove(&key);

@@ -87,7 +87,7 @@ impl LeaderTurns {
     }
 
     pub(crate) fn is_full(&self, state: &ShardState) -> bool {
-        state.open_bytes() + self.open.bytes >= OPEN_BYTES
+        state.open_size() + self.open.bytes >= OPEN_BYTES
     }
 
     /// When the open turn may be closed. `None` if it is empty, or an earlier one must end first.
@@ -105,7 +105,7 @@ impl LeaderTurns {
         self.latest.number += 1;
         let EntryName { term, number } = self.latest;
         let is_entry = state.open_bytes() > 0;
-        self.open.bytes += state.open_bytes();
+        self.open.bytes += state.open_size();
         self.closed.push_back(ClosedTurn {
             held: take(&mut self.open),
             number,

@@ -16,11 +16,14 @@ use tokio::sync::oneshot::error::TryRecvError;
 use tokio::sync::{oneshot, watch};
 
 use super::entries::{EntryId, LogPlace, Proposed, RaftTypes, encode_place, weight};
-use super::log_store::BATCH_BYTES;
 use super::messages::{CommittedEntry, ShardEvent};
 
-/// No further event is sent while the executor has this many bytes of entries to apply.
-const UNAPPLIED_BYTES: usize = 8 << 20;
+/// No further event is sent while the executor has this many bytes of entries to apply. It applies them even if its
+/// checkpoint is late, and entries with random names change pages of sixty times their size.
+const UNAPPLIED_BYTES: usize = 256 << 10;
+
+/// An event ends at this size, since a checkpoint can begin only between two events.
+const EVENT_BYTES: usize = UNAPPLIED_BYTES / 2;
 
 type RaftSnapshot = SnapshotOf<RaftTypes, ()>;
 
@@ -110,7 +113,7 @@ impl RaftStateMachine<RaftTypes> for EntryFeed {
         let mut bytes = 0;
         let mut responders = Vec::new();
         while let Some((entry, responder)) = committed.try_next().await? {
-            if bytes >= BATCH_BYTES {
+            if bytes >= EVENT_BYTES {
                 let batch = std::mem::take(&mut entries);
                 self.send(batch, std::mem::take(&mut bytes)).await?;
             }

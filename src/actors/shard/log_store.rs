@@ -21,7 +21,7 @@ use crate::storage::{EngineError, LogChange, ShardLog};
 use crate::threads::ActorThread;
 
 /// One read, one message to a follower, and one event take no further entry once they have this size.
-pub(super) const BATCH_BYTES: usize = 1 << 20;
+const BATCH_BYTES: usize = 1 << 20;
 
 /// A log whose writer runs, and which no replica uses yet.
 pub(super) struct OpenedLog {

@@ -171,6 +171,7 @@ async fn store_value(db: &KeyAccess, to: &[u8], value: HeldValue) -> Parsed<Resp
         read_at: None,
         omitted: None,
         at_once: None,
+        next_page: None,
     };
     let size = content.count();
     let command = if size == 0 {

@@ -114,6 +114,7 @@ pub fn content(state: &State) -> Option<KeyContent> {
         read_at: None,
         omitted: state.entries.excerpt.as_ref().map(|it| it.omitted),
         at_once: state.huge().map(|it| it.at_once),
+        next_page: None,
     })
 }
 

@@ -25,6 +25,7 @@ impl FileRows {
             memtables,
             in_flight: 0,
             other: 0,
+            shard: 0,
         };
         let engine = FjallEngine::with_memory(path, memory);
         engine.map(Self).map_err(|error| error.within(path))

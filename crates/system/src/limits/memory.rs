@@ -22,6 +22,9 @@ const MEMTABLES: u64 = 6;
 /// A larger memtable saves few writes, and a start replays it from the journal.
 const MAX_MEMTABLE: u64 = 128 * MIB;
 
+/// A start replays the changes of a shard that no checkpoint has.
+const MAX_UNSAVED: u64 = 64 * MIB;
+
 /// The table of the row cache is allocated at the start.
 const MAX_ROW_CACHE: u64 = 128 * MIB;
 
@@ -49,6 +52,30 @@ pub struct MemoryBudget {
     pub in_flight: u64,
     /// The program, its connections, and what the allocator has not returned yet.
     pub other: u64,
+    /// The rows and the log of a shard, if the node has one.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub shard: u64,
+}
+
+/// The parts of [`MemoryBudget::shard`], in bytes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct ShardBudget {
+    /// The latest entries of the log.
+    pub recent: u64,
+    /// The changed rows that make a checkpoint due. They count twice, since more collect while those are written.
+    pub unsaved: u64,
+    /// The memtables and the block cache of its storage engine.
+    pub engine: u64,
+    /// Rows that the disk has too.
+    pub cache: u64,
+}
+
+#[expect(
+    clippy::trivially_copy_pass_by_ref,
+    reason = "serde passes a reference"
+)]
+fn is_zero(bytes: &u64) -> bool {
+    *bytes == 0
 }
 
 /// How near a node's resident memory is to its budget. The limits of all parts add up to more than
@@ -90,6 +117,35 @@ impl MemoryBudget {
             memtables,
             in_flight,
             other,
+            shard: 0,
+        }
+    }
+
+    /// Gives a shard two thirds of the ring's caches and memtables.
+    #[must_use]
+    pub fn with_shard(self) -> Self {
+        let [block_cache, row_cache, memtables] =
+            [self.block_cache, self.row_cache, self.memtables].map(|part| part / 3);
+        let kept = block_cache + row_cache + memtables + self.in_flight + self.other;
+        Self {
+            block_cache,
+            row_cache,
+            memtables,
+            shard: self.total - kept,
+            ..self
+        }
+    }
+
+    pub fn shard_parts(&self) -> ShardBudget {
+        let recent = self.shard / 20;
+        let unsaved = (self.shard / 10).min(MAX_UNSAVED);
+        // Each checkpoint fills a memtable, and up to three of those are in memory.
+        let engine = (4 * unsaved).max(self.shard / 8);
+        ShardBudget {
+            recent,
+            unsaved,
+            engine,
+            cache: self.shard - recent - 2 * unsaved - engine,
         }
     }
 
@@ -172,7 +228,11 @@ impl fmt::Display for MemoryBudget {
             self.memtables / MIB,
             self.in_flight / MIB,
             self.other / MIB
-        )
+        )?;
+        if self.shard > 0 {
+            write!(f, ", and {} for the shard", self.shard / MIB)?;
+        }
+        Ok(())
     }
 }
 
@@ -290,6 +350,24 @@ mod tests {
         }
         assert_eq!(MemoryBudget::of(0), MemoryBudget::of(MIN_MEMORY));
         assert_eq!(MemoryBudget::of(u64::MAX).memtable(), MAX_MEMTABLE);
+    }
+
+    #[test]
+    fn a_shard_takes_its_parts_from_those_of_the_ring() {
+        // In MiB: total, the ring's caches and memtables, recent entries, unsaved rows, engine, cache.
+        for row in [
+            [256, 29, 2, 5, 23, 20],
+            [512, 82, 8, 16, 66, 57],
+            [4096, 829, 82, 64, 256, 1191],
+        ] {
+            let budget = MemoryBudget::of(row[0] * MIB).with_shard();
+            let ring = budget.block_cache + budget.row_cache + budget.memtables;
+            let shard = budget.shard_parts();
+            let parts = [ring, shard.recent, shard.unsaved, shard.engine, shard.cache];
+            assert_eq!(parts.map(|part| part / MIB), row[1..]);
+            let rest = shard.unsaved + budget.in_flight + budget.other;
+            assert_eq!(parts.iter().sum::<u64>() + rest, budget.total);
+        }
     }
 
     #[test]

@@ -22,6 +22,9 @@ pub struct KeyContent {
     /// If the key is huge: the most members or fields of a page.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub at_once: Option<usize>,
+    /// If its engine has chosen exactly the entries of a page: the cursor of the next one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub next_page: Option<u64>,
 }
 
 /// The value of a [`KeyContent`].
@@ -100,6 +103,9 @@ impl KeyContent {
 
     /// The members or fields of a page, and the cursor of the next one.
     pub fn page(self, page: EntrySample) -> (Self, u64) {
+        if let Some(cursor) = self.next_page {
+            return (self, cursor);
+        }
         let page = page.narrowed(self.at_once);
         let (mut spans, most) = (page.spans(self.count()), page.expected());
         match &self.value {

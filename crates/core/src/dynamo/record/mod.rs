@@ -32,7 +32,7 @@ pub use expiry::{ONLY_EXPIRED, majority_expired};
 pub use huge::HugeMark;
 pub use lifetime::{BEFORE_INTERVALS, Lifetime, UNSTAMPED};
 pub use ranks::{MemberOrder, RankQuery, RankSpan, Ranked, Ranking};
-pub use sample::{EntrySample, PositionSpans, position_of};
+pub use sample::{EntrySample, MIN_PAGE, PositionSpans, position_of};
 pub use score::Score;
 pub use shown::{FieldValue, Shape, ShownValue, tag_of};
 pub use state::{Body, Sibling, State};

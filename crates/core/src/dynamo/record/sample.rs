@@ -14,7 +14,7 @@ const POSITION_BITS: u32 = 53;
 const POSITIONS: u64 = 1 << POSITION_BITS;
 
 /// The least size of a page. As in Redis, a value of up to so many entries is one page for any cursor.
-const MIN_PAGE: usize = 128;
+pub const MIN_PAGE: usize = 128;
 /// About how many entries are read for each that is drawn. More would make the draw more even.
 const PER_DRAW: usize = 32;
 

@@ -78,6 +78,7 @@ fn contents() -> [KeyContent; 5] {
         read_at: None,
         omitted: None,
         at_once: None,
+        next_page: None,
     };
     [
         content(HeldValue::Plain("1".into(), None)),
@@ -90,6 +91,7 @@ fn contents() -> [KeyContent; 5] {
             read_at: Some(NOW),
             omitted: Some(2),
             at_once: None,
+            next_page: None,
         },
     ]
 }
