@@ -173,7 +173,7 @@ fn a_listener_that_may_have_missed_a_change_has_a_gap() {
 fn pages_leave_out_no_notice() {
     let shard = &mut TestShard::new();
     let mut listener = TestListener::start(shard, "");
-    shard.run("mset a 1 b 1 c 1; rename c d; set e 1");
+    shard.run("set a 1; set b 1; set c 1; rename c d; set e 1");
     assert_eq!(listener.next(shard), "a b c c d …");
     assert_eq!(listener.next(shard), "e");
 }
