@@ -100,7 +100,7 @@ fn start_executor(
     let parts = config.memory.shard_parts();
     let memory = ShardMemory {
         cache: in_memory(parts.cache),
-        request: in_memory(config.memory.total / REQUEST_SHARE).min(MOST_REQUEST_BYTES),
+        request: request_bytes(config),
     };
     let unsaved_bytes = in_memory(parts.unsaved);
     let around = NodeSurroundings {
@@ -128,6 +128,11 @@ fn start_executor(
         events: executor.clone().recipient(),
         callers: executor.recipient(),
     }
+}
+
+/// The memory for the effects of one request. It also limits the size of a command.
+pub(super) fn request_bytes(config: &Config) -> usize {
+    in_memory(config.memory.total / REQUEST_SHARE).min(MOST_REQUEST_BYTES)
 }
 
 fn in_memory(bytes: u64) -> usize {

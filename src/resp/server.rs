@@ -39,7 +39,6 @@ use crate::connections::Connections;
 use crate::dynamo::key::Key;
 use crate::dynamo::ring::CacheRule;
 use crate::executor::glob;
-use crate::limits::REDIS_COMMAND_BYTES;
 use crate::metrics::redis::RedisCounts;
 use crate::security::entrance::Entrance;
 use crate::security::tokens::Tokens;
@@ -84,6 +83,8 @@ pub struct RespServer {
     pub isolates_multi: bool,
     /// Whether the keys are on the shard.
     pub has_shard: bool,
+    /// The limit on the size of a command, or of all commands of a transaction.
+    pub command_bytes: usize,
     /// The subscribers.
     pub channels: ChannelHub,
     /// The master for Sentinel clients, if this node serves them.
@@ -131,6 +132,7 @@ impl RespServer {
             has_strict_order: false,
             isolates_multi: true,
             has_shard: false,
+            command_bytes: crate::limits::REDIS_COMMAND_BYTES,
             channels: ChannelHub::new(0),
             sentinel: None,
             long_scripts: Arc::new(Semaphore::new(1)),
@@ -197,7 +199,7 @@ impl RespServer {
             ("maxmemory-policy", policy.to_owned()),
             ("notify-keyspace-events", String::new()),
             ("port", self.address.port().to_string()),
-            ("proto-max-bulk-len", REDIS_COMMAND_BYTES.to_string()),
+            ("proto-max-bulk-len", self.command_bytes.to_string()),
             ("replica-read-only", "yes".to_owned()),
             ("save", String::new()),
             ("slave-read-only", "yes".to_owned()),

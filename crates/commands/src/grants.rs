@@ -6,7 +6,6 @@ use bytes::Bytes;
 
 use crate::arguments::{Parsed, fixed};
 use crate::dynamo::key::{Key, MAX_KEY_BYTES};
-use crate::limits::MESSAGE_BYTES;
 use crate::reply::RespReply;
 use crate::security::tokens::{Caller, Grant};
 
@@ -95,10 +94,15 @@ pub fn granted_prefixes(
     }
 }
 
-/// Checks that the caller may publish this message.
-pub fn check_message(caller: Option<&Arc<Caller>>, channel: &[u8], message: &[u8]) -> Parsed<()> {
+/// Checks that the caller may publish this message, and that it is within the limit.
+pub fn check_message(
+    caller: Option<&Arc<Caller>>,
+    channel: &[u8],
+    message: &[u8],
+    limit: usize,
+) -> Parsed<()> {
     check_channel(caller, Grant::Write, channel)?;
-    check_length("message", message, MESSAGE_BYTES).map_err(|why| why.unsupported_if(true))
+    check_length("message", message, limit).map_err(|why| why.unsupported_if(true))
 }
 
 /// For grants, a channel counts as that key of database 0.

@@ -141,7 +141,7 @@ impl AtomicKeys for ShardKeys {
             text: message.clone(),
         };
         let receivers = request.around.receivers(&message);
-        request.notes.messages.push(message);
+        request.hold_message(message);
         receivers
     }
 }

@@ -12,15 +12,16 @@ use quorate_commands::encoder::{RespVersion, encoded_bytes};
 use quorate_commands::reply::RespReply;
 use quorate_commands::table::find;
 use quorate_core::dynamo::command::{CommandError, Returned};
-use quorate_system::limits::REDIS_BUFFER_BYTES;
+use quorate_system::limits::REDIS_REPLY_BYTES;
 use quorate_system::security::tokens::Caller;
 
 use crate::effect::{EntryName, ShardEffect, ShardKeyName, encoded};
 use crate::keyspace::ShardKeys;
 use crate::names::{ANSWER, row_name};
 use crate::notices::NoticeListeners;
+use crate::postponed::PostponedBatches;
 use crate::protocol::{
-    BatchAnswer, BatchAttempt, FromLeader, ShardBatch, ShardCommand, ShardRequest,
+    BatchAnswer, BatchAttempt, FromLeader, ShardBatch, ShardCommand, ShardRequest, ToLeader,
 };
 use crate::request::{RequestNotes, RunningRequest};
 use crate::tracking::{TrackedDraft, TrackedReport};
@@ -51,6 +52,7 @@ pub(crate) struct ShardLeader {
     pub(crate) turns: LeaderTurns,
     pub(crate) lines: ShardLines,
     pub(crate) listeners: NoticeListeners,
+    pub(crate) postponed: PostponedBatches,
 }
 
 /// The answer to a batch while it runs.
@@ -96,7 +98,7 @@ impl AnswerDraft {
     }
 
     fn reply(&mut self, version: RespVersion, reply: RespReply) {
-        let fits = self.bytes + encoded_bytes(&reply) <= REDIS_BUFFER_BYTES + BATCH_BYTES;
+        let fits = self.bytes + encoded_bytes(&reply) <= REDIS_REPLY_BYTES + BATCH_BYTES;
         self.push(version.encoded(if fits { reply } else { RespReply::too_large() }));
     }
 }
@@ -110,6 +112,7 @@ impl ShardLeader {
             turns: LeaderTurns::after(latest),
             lines: ShardLines::default(),
             listeners: NoticeListeners::default(),
+            postponed: PostponedBatches::default(),
         }
     }
 
@@ -121,7 +124,7 @@ impl ShardLeader {
         &mut self,
         to: AnswerAddress,
         attempt: BatchAttempt,
-        batch: &ShardBatch,
+        batch: &Arc<ShardBatch>,
     ) {
         let stored = (attempt != BatchAttempt::First).then(|| self.stored_answer(to));
         let time_spent = match (stored.flatten(), attempt) {
@@ -137,6 +140,7 @@ impl ShardLeader {
             return self.listeners.add(to, query.clone(), began);
         }
         let effects = self.request().state.open_bytes();
+        let deadline = self.postponed.begin(to, began);
         let sender = RequestSender {
             address: to,
             grants: batch.grants.as_ref(),
@@ -144,15 +148,26 @@ impl ShardLeader {
             woken_by: None,
         };
         for (place, request) in batch.requests.iter().enumerate() {
-            let running = self.request();
+            let mut running = self.request();
             if place > 0
                 && (draft.bytes + running.state.open_bytes() - effects >= BATCH_BYTES
                     || running.around.elapsed() >= began + BATCH_TIME)
             {
                 break;
             }
+            running.is_too_early = false;
             drop(running);
+            let first = draft.replies.len();
             let waiter = self.run_request(sender, request, &mut draft);
+            if let Some(deadline) = deadline.filter(|_| self.request().is_too_early) {
+                if place == 0 {
+                    let message = ToLeader::Batch(to.batch, attempt, batch.clone());
+                    return self.postponed.add(to, deadline, message);
+                }
+                draft.replies.truncate(first);
+                draft.reports.truncate(place);
+                break;
+            }
             self.serve_waiters();
             // A command may wait only as a batch of its own. Otherwise it counts as not run, and comes again.
             match waiter {
@@ -389,7 +404,7 @@ impl ShardLeader {
 
     pub(crate) fn cancel(&mut self, to: AnswerAddress) {
         self.listeners.cancel(to);
-        if self.lines.remove(to).is_some() {
+        if self.lines.remove(to).is_some() || self.postponed.remove(to) {
             self.tell(to, BatchAnswer::unrun());
         }
     }

@@ -3,6 +3,7 @@
 //!
 //! A replica is a [`ShardMachine`]. Each worker of a node reaches the leader's through a [`ShardCaller`].
 
+mod backlog;
 mod caller;
 mod checkpoint;
 mod collection;
@@ -21,6 +22,7 @@ mod names;
 mod notices;
 mod page;
 mod position;
+mod postponed;
 mod protocol;
 mod request;
 mod rows;

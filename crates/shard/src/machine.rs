@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
+use crate::backlog::MessageBacklog;
 use crate::checkpoint::ShardCheckpoint;
 use crate::data::DATABASES;
 use crate::effect::{EntryName, ShardEffect};
@@ -71,6 +72,8 @@ impl ShardMachine {
             memory,
             rules: None,
             caller: 0,
+            backlog: MessageBacklog::default(),
+            is_too_early: false,
             notes: RequestNotes::default(),
             changed: Vec::new(),
         };
@@ -173,6 +176,7 @@ impl ShardMachine {
         if let (Some(caller), Some(run)) = (caller, &mut self.run) {
             run.leader.lines.remove_link(link);
             run.callers.insert(caller, CallerPresence::SilentSince(now));
+            run.leader.postponed.remove_link(link);
         }
     }
 
@@ -253,6 +257,8 @@ impl ShardMachine {
     fn upkeep(&mut self, now: Duration) {
         let Some(run) = &mut self.run else { return };
         run.leader.time_out_waiters(now);
+        // They precede any message that cancels them.
+        (run.leader.postponed.take_messages()).for_each(|it| self.inbox.push_front(it));
         let has_ended = |_: &u64, presence: &mut CallerPresence| matches!(*presence, CallerPresence::SilentSince(at) if at + CALLER_SILENCE <= now);
         for (caller, _) in run.callers.extract_if(.., has_ended) {
             let start = row_name(&[HELD], &[caller], &[]);

@@ -7,6 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use quorate_core::dynamo::ring::Ring;
 
+use crate::backlog::MessageBacklog;
 use crate::data::LoadedKey;
 use crate::effect::{KeyEffect, ShardKeyName};
 use crate::state::ShardState;
@@ -57,6 +58,9 @@ pub(crate) enum RequestStop {
     ManyEffects,
     ManyEntries,
     ManyTrackedKeys,
+    ManyMessages,
+    /// The messages of earlier requests leave no room for its own.
+    MessagesWait,
     DisksFull,
 }
 
@@ -70,6 +74,7 @@ pub(crate) struct RequestNotes {
     /// The pop that its caller holds.
     pub(crate) pop: Option<u64>,
     pub(crate) messages: Vec<ShardMessage>,
+    pub(crate) message_bytes: usize,
     /// The databases that it has flushed.
     pub(crate) flushed: Vec<u8>,
     pub(crate) tracked: Option<TrackedDraft>,
@@ -83,6 +88,9 @@ pub(crate) struct RunningRequest {
     /// The ring, if it has expiry rules.
     pub(crate) rules: Option<Arc<Ring>>,
     pub(crate) caller: u64,
+    pub(crate) backlog: MessageBacklog,
+    /// Set when a request ends that was stopped for a reason that soon passes.
+    pub(crate) is_too_early: bool,
     pub(crate) notes: RequestNotes,
     /// The keys that have changed since the waiting clients were last served.
     pub(crate) changed: Vec<ShardKeyName>,
@@ -97,7 +105,9 @@ impl RequestStop {
             Self::ManyEffects => format!("UNSUPPORTED a request may change at most {megabytes} MiB, and nothing was applied; change less at once, or raise --memory"),
             Self::ManyEntries => format!("UNSUPPORTED a command may read at most {} MiB of a key, and nothing was applied; read it in parts, or raise --memory", 2 * megabytes),
             Self::ManyTrackedKeys => format!("UNSUPPORTED with CLIENT TRACKING, the names of a request's keys may take at most {megabytes} MiB, and nothing was applied; use fewer keys at once, or raise --memory"),
-            Self::DisksFull => "OOM the disks of too many replicas are full".to_owned(),
+            Self::ManyMessages => format!("UNSUPPORTED a request may publish at most {megabytes} MiB, and nothing was applied; publish less at once, or raise --memory"),
+            Self::MessagesWait => format!("TRYAGAIN earlier messages still wait for slow subscribers, and may take at most {megabytes} MiB; nothing was applied"),
+            Self::DisksFull => "OOM a node that stores the shard has a full disk, and nothing was applied; delete keys, or free space on the node that `quorate status` names".to_owned(),
         }
     }
 }
@@ -162,6 +172,10 @@ impl RunningRequest {
             return notes;
         }
         self.state.drop_request();
+        self.is_too_early = matches!(
+            notes.stop.get(),
+            Some(RequestStop::TimeUnknown | RequestStop::MessagesWait)
+        );
         RequestNotes {
             stop: notes.stop,
             ..RequestNotes::default()

@@ -4,5 +4,6 @@ mod keys;
 mod large;
 mod notices;
 mod order;
+mod postponing;
 mod queues;
 mod replicas;

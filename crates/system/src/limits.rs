@@ -68,7 +68,7 @@ pub const PRESSURE_BYTES: usize = 4 * 1024 * 1024;
 /// The most arguments of a Redis command, or of all commands of a transaction.
 pub const REDIS_ARGUMENTS: usize = 100_000;
 
-/// The limit on their total size.
+/// The limit on their total size. A node with a shard takes as much as one request may change, which is never less.
 pub const REDIS_COMMAND_BYTES: usize = 16 * 1024 * 1024;
 
 /// The longest inline command, as in Redis.
@@ -81,8 +81,11 @@ pub const REDIS_PIPELINE: usize = 1024;
 pub const REDIS_KEYS_AT_ONCE: usize = 128;
 
 /// A Redis connection reads no further command while its commands and unsent answers have this size.
-/// It is also the size of the longest answer.
+/// It also limits the strings of one answer.
 pub const REDIS_BUFFER_BYTES: usize = 64 * 1024 * 1024;
+
+/// The longest answer. It has room for the longest string, and for the name of its key or channel.
+pub const REDIS_REPLY_BYTES: usize = REDIS_BUFFER_BYTES + 4 * MAX_KEY_BYTES;
 
 /// How long a Redis client may take to finish a command, or to read any of its answers.
 pub const REDIS_TIMEOUT: Duration = Duration::from_secs(30);
@@ -105,7 +108,7 @@ pub const TRANSACTION_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a script that is not atomic may go on sending commands.
 pub const SCRIPT_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The longest published message.
+/// The longest published message on a node without a shard.
 pub const MESSAGE_BYTES: usize = VALUE_BYTES;
 
 /// The longest pattern of channels, and the most that a node's clients may subscribe to. Each message

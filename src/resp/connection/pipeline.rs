@@ -28,7 +28,7 @@ use super::batch::CommandBatch;
 use super::order::OrderKinds;
 use crate::commands::encoder::{RespVersion, encoded_bytes};
 use crate::commands::reply::{HeldElements, RespReply};
-use crate::limits::{REDIS_BUFFER_BYTES, REDIS_KEYS_AT_ONCE, REDIS_PIPELINE};
+use crate::limits::{REDIS_BUFFER_BYTES, REDIS_KEYS_AT_ONCE, REDIS_PIPELINE, REDIS_REPLY_BYTES};
 use crate::resp::protocol::output::RespOutput;
 use crate::resp::shard::ShardWork;
 
@@ -371,7 +371,7 @@ impl CommandPipeline {
             },
         };
         let mut bytes = encoded_bytes(&reply);
-        if bytes > REDIS_BUFFER_BYTES {
+        if bytes > REDIS_REPLY_BYTES {
             reply = RespReply::too_large();
             bytes = encoded_bytes(&reply);
         }

@@ -230,7 +230,8 @@ impl RespSession {
             if !command.has(CommandFlag::Queued) {
                 return Err(fixed("ERR Command not allowed inside a transaction"));
             }
-            transaction.check(command, args, self.database, self.caller())?;
+            let most_bytes = self.server.command_bytes;
+            transaction.check(command, args, self.database, self.caller(), most_bytes)?;
             self.check_beside_watch(command)?;
             self.check_stream(command, args)?;
         }

@@ -96,9 +96,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin> RespConnection<S> {
             activity,
             meter: ConnectionMeter::new(traffic.clone()),
             transaction: TransactionMeter::new(traffic.transactions.clone()),
+            parser: CommandParser::new(session.server().command_bytes),
             session,
             pipeline,
-            parser: CommandParser::default(),
             input: BytesMut::new(),
             needs_input: true,
             output: RespOutput::default(),
@@ -235,9 +235,12 @@ impl<S: AsyncRead + AsyncWrite + Unpin> RespConnection<S> {
                 Ok(None) if self.input.is_empty() => self.discard_input(),
                 Ok(None) => self.needs_input = true,
                 Err(error) => {
-                    let is_own_limit = [ProtocolError::ManyArguments, ProtocolError::ManyBytes];
+                    let is_own_limit = matches!(
+                        error,
+                        ProtocolError::ManyArguments | ProtocolError::ManyBytes(_)
+                    );
                     let reply = RespReply::error(format!("ERR Protocol error: {error}"))
-                        .unsupported_if(is_own_limit.contains(&error));
+                        .unsupported_if(is_own_limit);
                     if reply.is_unsupported() {
                         self.session.count(&[], &reply);
                     }

@@ -119,6 +119,11 @@ impl RespOutput {
             version.encode(item, piece);
             return 0;
         }
+        if let RespReply::Encoded(bytes) = item {
+            let rest = bytes.len();
+            self.parts.push_front(OutputPart::Encoded(bytes));
+            return rest;
+        }
         if let RespReply::Bulk(bytes) = item {
             let pieces = begin_string(bytes, piece);
             let rest = pieces.iter().map(Bytes::len).sum();
@@ -147,7 +152,8 @@ mod tests {
         match kind {
             0 => RespReply::Null,
             1 => RespReply::Text("t".repeat(length / 8)),
-            2 | 3 => RespReply::Bulk(text.slice(..length)),
+            2 => RespReply::Encoded(text.slice(..=length)),
+            3 => RespReply::Bulk(text.slice(..length)),
             4 => RespReply::Array((0..count).map(|_| item()).collect()),
             5 => RespReply::Set((0..count).map(|_| item()).collect()),
             6 => RespReply::Map((0..count).map(|_| (item(), item())).collect()),

@@ -12,7 +12,7 @@ use bytes::{Buf, Bytes, BytesMut};
 use memchr::memchr;
 
 use crate::executor::text::whole_number;
-use crate::limits::{REDIS_ARGUMENTS, REDIS_COMMAND_BYTES, REDIS_LINE_BYTES};
+use crate::limits::{REDIS_ARGUMENTS, REDIS_LINE_BYTES};
 
 /// The most bytes of one read.
 pub(in crate::resp) const READ_BYTES: usize = 16 * 1024;
@@ -46,15 +46,17 @@ pub(in crate::resp) enum ProtocolError {
     LongLength,
     #[error("invalid bulk length")]
     Length,
-    #[error("invalid bulk length: a command has at most {REDIS_COMMAND_BYTES} bytes")]
-    ManyBytes,
+    #[error("invalid bulk length: a command has at most {0} bytes")]
+    ManyBytes(usize),
     #[error("unauthenticated bulk length")]
     AnonymousLength,
 }
 
 /// The part of a command that has been read.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(in crate::resp) struct CommandParser {
+    /// The limit on `bytes`.
+    most_bytes: usize,
     arguments: Vec<Bytes>,
     /// The number of arguments that are announced and not yet read.
     missing: usize,
@@ -65,6 +67,16 @@ pub(in crate::resp) struct CommandParser {
 }
 
 impl CommandParser {
+    pub(in crate::resp) fn new(most_bytes: usize) -> Self {
+        Self {
+            most_bytes,
+            arguments: Vec::new(),
+            missing: 0,
+            length: None,
+            bytes: 0,
+        }
+    }
+
     /// Takes the next command from `input`, or returns `None` if it needs more bytes. A command has
     /// at least its name.
     pub(in crate::resp) fn next(
@@ -96,7 +108,8 @@ impl CommandParser {
             self.arguments.push(argument);
             self.missing -= 1;
         }
-        Ok(Some(std::mem::take(self).arguments))
+        self.bytes = 0;
+        Ok(Some(std::mem::take(&mut self.arguments)))
     }
 
     /// Whether a command has begun and is not complete.
@@ -113,7 +126,7 @@ impl CommandParser {
     pub(in crate::resp) fn expected_bytes(&self) -> usize {
         let announced = self.arguments.len() + usize::from(self.length.is_some());
         let all = self.arguments.len() + self.missing;
-        (self.bytes * all / announced.max(1)).min(REDIS_COMMAND_BYTES) + all * size_of::<Bytes>()
+        (self.bytes * all / announced.max(1)).min(self.most_bytes) + all * size_of::<Bytes>()
     }
 
     fn argument(
@@ -164,8 +177,8 @@ impl CommandParser {
             return Err(ProtocolError::AnonymousLength);
         }
         self.bytes += length;
-        if self.bytes > REDIS_COMMAND_BYTES {
-            return Err(ProtocolError::ManyBytes);
+        if self.bytes > self.most_bytes {
+            return Err(ProtocolError::ManyBytes(self.most_bytes));
         }
         Ok(length)
     }

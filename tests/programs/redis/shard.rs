@@ -4,6 +4,7 @@ use std::io::Write;
 use std::net::Shutdown;
 use std::time::Duration;
 
+use crate::redis::node::{RedisNode, talk};
 use crate::support::redis::{Frame, RedisConnection, RedisServer, encode, start_cluster};
 use crate::support::{Cluster, Node, eventually};
 
@@ -26,7 +27,10 @@ fn script(connection: &mut RedisConnection, source: &str) -> String {
 
 /// Runs scenarios on three connections: to Redis, and then to each node. Requires the same results, and no error in them.
 fn compare(scenarios: &[ShardScenario]) {
-    let (redis, (_cluster, nodes)) = (RedisServer::start(&[]), start_shard(&["--memory", "1GiB"]));
+    let (redis, (_cluster, nodes)) = (
+        RedisServer::start(&["--client-output-buffer-limit", "pubsub 0 0 0"]),
+        start_shard(&["--memory", "1GiB"]),
+    );
     for (number, scenario) in scenarios.iter().enumerate() {
         let [expected, got] = [&vec![redis.address.clone(); 3], &nodes].map(|addresses| {
             let mut clients = std::array::from_fn(|at| RedisConnection::to(&addresses[at]));
@@ -54,6 +58,21 @@ fn racing_msets_never_mix([first, second, reader]: &mut [RedisConnection; 3]) ->
         during[0] != during[1] || after[0] != after[1]
     });
     vec![mixed.count().to_string()]
+}
+
+fn mget_beside_a_transfer_sees_the_right_sum(
+    [payer, reader, _]: &mut [RedisConnection; 3],
+) -> Vec<String> {
+    ask(payer, "MSET a 100 b 0");
+    let transfer: [&[&str]; 4] = [&["MULTI"], &["DECR", "a"], &["INCR", "b"], &["EXEC"]];
+    let wrong = (0..100).filter(|_| {
+        payer.send_raw(&transfer.map(encode).concat());
+        let number = |it: &Frame| str::from_utf8(it.string()?).ok()?.parse::<u8>().ok();
+        let sum: Option<u8> = ask(reader, "MGET a b").items.iter().map(number).sum();
+        assert!(transfer.iter().all(|_| !payer.receive().is_error()));
+        sum != Some(100)
+    });
+    vec![wrong.count().to_string(), ask(reader, "MGET a b").text()]
 }
 
 fn a_pointer_never_precedes_its_item(
@@ -136,15 +155,50 @@ fn a_blocked_client_that_has_gone_takes_no_job(
         .into()
 }
 
+/// The length of a reply's last string, if that has only the letter x.
+fn length_of(mut reply: Frame) -> String {
+    let last = reply.items.pop().unwrap_or(reply);
+    let text = last
+        .string()
+        .filter(|it| it.iter().all(|byte| *byte == b'x'));
+    text.map_or_else(
+        || format!("{:.200}", last.text()),
+        |it| it.len().to_string(),
+    )
+}
+
+/// Stores and publishes a result alone, and then in a transaction, as Celery does.
+fn results_of(
+    bytes: usize,
+    [worker, subscriber, reader]: &mut [RedisConnection; 3],
+) -> Vec<String> {
+    let result = "x".repeat(bytes);
+    let commands: [&[&str]; 2] = [
+        &["SETEX", "task", "100", &result],
+        &["PUBLISH", "task", &result],
+    ];
+    ask(subscriber, "SUBSCRIBE task");
+    let mut results = Vec::from(commands.map(|it| worker.ask(it).text()));
+    results.push(length_of(subscriber.receive()));
+    ask(worker, "MULTI");
+    results.extend(commands.map(|it| worker.ask(it).text()));
+    results.push(ask(worker, "EXEC").text());
+    results.push(length_of(subscriber.receive()));
+    results.push(length_of(ask(reader, "GET task")));
+    results
+}
+
 #[test]
 #[ignore = "make test"]
 fn p21_requests_on_several_keys_end_as_in_redis() {
     compare(&[
         racing_msets_never_mix,
+        mget_beside_a_transfer_sees_the_right_sum,
         a_pointer_never_precedes_its_item,
         a_script_that_lists_keys_admits_one,
         a_transaction_spans_databases_and_publishes,
         a_blocked_client_that_has_gone_takes_no_job,
+        |clients| results_of(2 << 20, clients),
     ]);
 }
 
@@ -215,6 +269,38 @@ fn values_may_have_many_megabytes([client, other, _]: &mut [RedisConnection; 3])
 #[ignore = "make test-full, busy"]
 fn no_command_is_refused_because_its_key_is_large() {
     compare(&[commands_take_large_keys, values_may_have_many_megabytes]);
+}
+
+fn the_longest_string_passes(
+    [client, subscriber, reader]: &mut [RedisConnection; 3],
+) -> Vec<String> {
+    let longest = "x".repeat(64 << 20);
+    ask(subscriber, "SUBSCRIBE s");
+    vec![
+        client.ask(&["SET", "s", &longest]).text(),
+        length_of(ask(reader, "GET s")),
+        client.ask(&["PUBLISH", "s", &longest]).text(),
+        length_of(subscriber.receive()),
+    ]
+}
+
+#[test]
+#[ignore = "make test-full, busy"]
+fn a_string_a_message_and_a_transaction_may_have_64_mib() {
+    compare(&[the_longest_string_passes, |clients| {
+        results_of(32 << 20, clients)
+    }]);
+}
+
+#[test]
+#[ignore = "make test"]
+fn a_command_beyond_an_eighth_of_the_memory_is_refused_before_its_data() {
+    let node = RedisNode::start(&["--redis-shard", "--memory", "256MiB"]);
+    let refusal = talk(&node.address, "*3|$3|SET|$1|k|$33554432");
+    assert!(
+        refusal.ends_with("a command has at most 33554432 bytes|"),
+        "{refusal}"
+    );
 }
 
 #[test]

@@ -324,19 +324,13 @@ fn p12_a_clock_that_is_a_day_ahead_does_not_move_the_ids_of_a_stream() {
             let name = &story.cluster.all_nodes()[node].name;
             for (error, turns) in [(86_400, 50), (0, 30)] {
                 story.world.hosts.of(name).set_clock_error(error);
-                let mut refused = 0;
                 for _ in 0..turns {
                     let reply = client.say("XADD s * a 1").await;
-                    if reply.starts_with("-TRYAGAIN") {
-                        refused += 1;
-                    } else {
-                        let now = first + began.elapsed().as_millis();
-                        assert!(millis(&reply).unwrap().abs_diff(now) < 1000, "{reply}");
-                    }
+                    let now = first + began.elapsed().as_millis();
+                    let is_right = millis(&reply).is_some_and(|it| it.abs_diff(now) < 1000);
+                    assert!(is_right, "{name} is {error} s ahead: {reply}");
                     sleep(SECOND / 10).await;
                 }
-                println!("{name} is {error} s ahead: {refused} of {turns} were refused");
-                assert!(refused <= 20);
             }
         }
     });
@@ -379,7 +373,9 @@ fn only_the_full_disk_of_a_voter_stops_the_writes_of_a_shard() {
             let disk = story.world.hosts.of(&node.name).disk.clone();
             disk.state().left = Some(24 << 20);
             sleep(3 * SECOND).await;
-            refusals += usize::from(client.say("RPUSH q a").await.starts_with("-OOM"));
+            let reply = client.say("RPUSH q a").await;
+            refusals +=
+                usize::from(reply.starts_with("-OOM a node that stores the shard has a full disk"));
             disk.state().left = None;
             let is_taken = async || client.say("RPUSH q a").await.starts_with(':');
             within(10, "a push is taken", is_taken).await;

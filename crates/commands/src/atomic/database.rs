@@ -146,7 +146,8 @@ impl AtomicDatabase {
         let [_, channel, message] = words else {
             return Err(SYNTAX);
         };
-        check_message(self.request.origin.caller.as_ref(), channel, message)?;
+        let caller = self.request.origin.caller.as_ref();
+        check_message(caller, channel, message, REDIS_BUFFER_BYTES)?;
         let is_sharded = command.name == "spublish";
         // The channel of one client continues with a zero byte.
         let rest = channel.strip_prefix(TRACKING_CHANNEL.as_bytes());

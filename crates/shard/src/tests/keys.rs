@@ -106,12 +106,16 @@ fn p12_without_the_time_only_requests_that_need_it_are_refused_and_have_no_effec
     shard.world.is_time_unknown.set(true);
     let script = "EVAL redis.call('del','lasting')~redis.pcall('get','expiring') 0";
     for line in ["GET expiring", "SET a 1 EX 5", "XADD s * f v", script] {
-        assert!(shard.run(line).starts_with("-TRYAGAIN"), "{line}");
+        let ticket = shard.send(0, line);
+        shard.pass(1000);
+        shard.settle();
+        let reply = shard.replies(ticket).unwrap();
+        assert!(reply.starts_with("-TRYAGAIN"), "{line}");
     }
     let reply = shard.run("EVAL return~redis.call('incr','lasting') 0; RPUSH l a; LPOP l; DBSIZE");
     assert_eq!(reply, ":2 :1 a :2");
     shard.world.is_time_unknown.set(false);
-    assert_eq!(shard.run("XADD s * f v"), format!("{}-0", START + 14));
+    assert_eq!(shard.run("XADD s * f v"), format!("{}-0", START + 4014));
 }
 
 #[test]

@@ -15,7 +15,7 @@ use crate::commands::reply::{RespReply, UNSUPPORTED};
 use crate::commands::row::{CommandFlag, CommandRun, RespCommand, SentCommand};
 use crate::dynamo::coordinator::Failure;
 use crate::dynamo::key::Key;
-use crate::limits::{REDIS_ARGUMENTS, REDIS_BUFFER_BYTES, REDIS_COMMAND_BYTES};
+use crate::limits::{REDIS_ARGUMENTS, REDIS_BUFFER_BYTES};
 use crate::resp::client::{WatchedKeys, only_watched};
 use crate::resp::connection::batch::CommandBatch;
 use crate::resp::connection::pipeline::{CommandWork, PlannedReply};
@@ -60,16 +60,17 @@ impl Transaction {
         args: &[Bytes],
         database: u8,
         caller: Option<&Arc<Caller>>,
+        most_bytes: usize,
     ) -> Parsed<()> {
         let Self::Queuing(queued) = self else {
             return Ok(());
         };
         if queued.arguments + args.len() > REDIS_ARGUMENTS
-            || queued.bytes + bytes(args) > REDIS_COMMAND_BYTES
+            || queued.bytes + bytes(args) > most_bytes
         {
             return Err(RespReply::error(format!(
                 "UNSUPPORTED a transaction has at most {REDIS_ARGUMENTS} arguments and \
-                 {REDIS_COMMAND_BYTES} bytes: split it, or send a pipeline without MULTI"
+                 {most_bytes} bytes: split it, or send a pipeline without MULTI"
             )));
         }
         // A script needs only the grants of what it does.

@@ -13,7 +13,7 @@ type Commands = Vec<Vec<Bytes>>;
 
 /// The commands before the first error, when the bytes arrive in pieces of this size.
 fn parse(bytes: &[u8], piece: usize, is_authenticated: bool) -> (Commands, Option<ProtocolError>) {
-    let (mut parser, mut input) = (CommandParser::default(), BytesMut::new());
+    let (mut parser, mut input) = (CommandParser::new(1 << 24), BytesMut::new());
     let mut commands = Vec::new();
     for piece in bytes.chunks(piece) {
         input.extend_from_slice(piece);
@@ -67,7 +67,7 @@ fn malformed_and_oversized_input_is_refused_before_its_data_arrives() {
         ("*1|$-1|", ProtocolError::Length),
         ("*1|$01|", ProtocolError::Length),
         ("*1|$2000000000|", ProtocolError::Length),
-        ("*2|$1|a|$16777216|", ProtocolError::ManyBytes),
+        ("*2|$1|a|$16777216|", ProtocolError::ManyBytes(1 << 24)),
         ("get \"a|", ProtocolError::Quotes),
         ("get 'a'b|", ProtocolError::Quotes),
         (&endless, ProtocolError::LongLine),
