@@ -29,7 +29,7 @@ test-components:
 	@tests/gate.sh test-full tools waiting busy alone
 
 test-clients:
-	@tests/gate.sh test-full tools clients redis
+	@tests/gate.sh test-full tools clients redis shard
 
 test-packages:
 	@tests/gate.sh test-full tools packages
@@ -38,6 +38,7 @@ test-packages:
 test-redis-more: tools
 	@tests/gate.sh test program
 	tests/redis_programs/test.sh target/gate/quorate $(TOOLS)/clients more.py
+	QUORATE_REDIS_SHARD=true tests/redis_programs/test.sh target/gate/quorate $(TOOLS)/clients more.py
 
 # Gitea, n8n and Airflow, against Redis and against three nodes, with kills. Needs micromamba, and says how to get it.
 test-applications: rust

@@ -20,6 +20,8 @@ TOOLS = ROOT / "target/tools/bin"
 # Where a node of `quorate dev` listens for Redis clients, above its base port.
 REDIS_OFFSET = 3
 CACHE_BYTES = 256 * 1024
+# The nodes inherit this variable. It chooses the engine that has their Redis keys.
+ENGINE = "shard" if os.environ.get("QUORATE_REDIS_SHARD") == "true" else "ring"
 # Below the ports of clusters, and below those that the system gives to other programs. Each is used once.
 SINGLE_PORTS = iter(random.sample(range(20_000, 29_000), 9000))
 

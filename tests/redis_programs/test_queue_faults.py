@@ -151,6 +151,7 @@ def test_a_kill_loses_no_job(program: Program, tmp_path: Path) -> None:
 
 
 @pytest.mark.full
+@pytest.mark.only_redis
 def test_redis_runs_each_job_once(program: Program, tmp_path: Path) -> None:
     with redis_server(tmp_path) as ports, redis.Redis(HOST, ports[0]) as store:
         load = JobLoad(program, ports, tmp_path / "jobs")
@@ -160,6 +161,7 @@ def test_redis_runs_each_job_once(program: Program, tmp_path: Path) -> None:
 
 
 @pytest.mark.full
+@pytest.mark.only_redis
 @pytest.mark.parametrize(
     "program", [name for name, it in PROGRAMS.items() if it.strands_jobs or not it.reconnects], indirect=True
 )

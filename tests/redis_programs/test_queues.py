@@ -1,4 +1,4 @@
-"""Without a strong rule, a program that blocks or uses streams gets an error that names the command for the rule."""
+"""On the ring, a program that blocks or uses streams without a strong rule gets an error that names the rule."""
 
 import os
 import re
@@ -22,9 +22,9 @@ def test_celery(server: str, ports: list[int]) -> None:
         assert worker.stdout
         for line in worker.stdout:
             log += line
-            if line.endswith(" ready.\n") and server == "redis":
+            if line.endswith(" ready.\n") and server != "ring":
                 worker.terminate()
-    if server == "redis":
+    if server != "ring":
         assert " ready.\n" in log, log
     else:
         assert worker.returncode == 1, log
@@ -34,7 +34,7 @@ def test_celery(server: str, ports: list[int]) -> None:
 def test_bullmq(server: str, ports: list[int]) -> None:
     command = ["node", str(HERE / "node/queue.js"), f"redis://{HOST}:{ports[0]}"]
     result = subprocess.run(command, capture_output=True, text=True, check=False, timeout=60)
-    if server == "redis":
+    if server != "ring":
         assert (result.returncode, result.stdout) == (0, "welcome\n"), result.stderr
     else:
         assert (result.returncode, result.stdout) == (1, ""), result.stderr
@@ -63,9 +63,10 @@ def test_phpredis_raises_for_a_write_that_is_not_stored(server: str, ports: list
     code = f"$redis = new Redis(); $redis->connect('{HOST}', {ports[0]}); try {{ echo {call} ? 'done' : 'false'; }}"
     code += " catch (RedisException $error) { echo $error->getMessage(); }"
     result = subprocess.run(["php", "-r", code], capture_output=True, text=True, check=True, timeout=60)
-    assert result.stdout.split()[0] == ("done" if server == "redis" else "UNSUPPORTED"), result.stdout
+    is_stored = server == "redis" or (server == "shard" and "geo" not in call)
+    assert result.stdout.split()[0] == ("done" if is_stored else "UNSUPPORTED"), result.stdout
     with redis.Redis(HOST, ports[1]) as client:
-        assert bool(client.keys()) == (server == "redis")
+        assert bool(client.keys()) == is_stored
 
 
 def test_sidekiq(server: str, ports: list[int]) -> None:
@@ -75,7 +76,7 @@ def test_sidekiq(server: str, ports: list[int]) -> None:
         subprocess.run(["ruby", jobs, time], env=env, check=True, timeout=60)
 
     def is_done(log: str) -> bool:
-        if server == "redis":
+        if server != "ring":
             return "welcome now" in log and "welcome later" in log
         return bool(re.search(f"Error fetching job: {ADVICE}", log))
 
@@ -89,8 +90,8 @@ def test_sidekiq(server: str, ports: list[int]) -> None:
         worker.terminate()
         log += worker.stdout.read()
     assert is_done(log), log
-    assert ("welcome" in log) == (server == "redis"), log
+    assert ("welcome" in log) == (server != "ring"), log
     # The jobs wait for the rule.
     client: Any = redis.Redis(HOST, ports[0])
     with client:
-        assert client.llen("queue:default") + client.zcard("schedule") == (0 if server == "redis" else 2)
+        assert client.llen("queue:default") + client.zcard("schedule") == (0 if server != "ring" else 2)

@@ -81,7 +81,7 @@ def test_a_script_that_enqueues_a_delayed_job_does_not_lose_it(
         return redis.call({enqueue}, job)
     """
     at[0].zadd("delayed", {"welcome": 1})
-    if server == "redis" or refusal is None:
+    if server == "redis" or refusal is None or (server == "shard" and "xadd" in enqueue):
         assert at[1].eval(script, 2, "delayed", "ready")
         assert at[2].keys() == ["ready"]
     else:
