@@ -54,8 +54,8 @@ def shard() -> None:
 
     def has(number: int) -> bool:
         name = element(number, SIZE)
-        found = [redis("LINDEX", "big-RPUSH", number), redis("HGET", "big-HSET", name), redis("ZRANK", "big-ZADD", name)]
-        return found == [name, b"", number]
+        reads = [("LINDEX", "big-RPUSH", number), ("HGET", "big-HSET", name), ("ZRANK", "big-ZADD", name)]
+        return [redis(*it) for it in reads] == [name, b"", number]
 
     lengths = {redis("LLEN", "big-RPUSH"), redis("HLEN", "big-HSET"), redis("ZCARD", "big-ZADD")}
     is_right = lengths == {ENTRIES} and all(map(has, random.sample(range(ENTRIES), 1000)))

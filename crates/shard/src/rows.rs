@@ -27,6 +27,7 @@ pub type RowChanges = Vec<(Bytes, Option<Bytes>)>;
 
 /// The rows of the latest checkpoint. A read that fails ends the node.
 pub trait SavedRows {
+    /// The content shares its memory with no other row, since it may stay in the cache.
     fn get(&self, name: &[u8]) -> Option<Bytes>;
 
     /// The first `limit` rows from `from` on and below `to`.
@@ -143,8 +144,7 @@ impl LayeredRows {
             return found.clone();
         }
         drop(layers);
-        // A row from the disk may share its memory with a whole block.
-        let from_disk = || self.source.get(name).map(|it| Bytes::copy_from_slice(&it));
+        let from_disk = || self.source.get(name);
         let found = older.get(name).cloned().unwrap_or_else(from_disk);
         if !is_ordered(name) {
             self.cache(Bytes::copy_from_slice(name), found.clone());
