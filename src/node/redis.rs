@@ -73,11 +73,7 @@ pub(super) fn listen(
         first_id: random_u64() >> 44 << 32,
         has_strict_order: config.redis_strict_order,
         has_shard: worker.shared.shard.is_some(),
-        command_bytes: if config.redis_shard {
-            super::shard::request_bytes(config)
-        } else {
-            crate::limits::REDIS_COMMAND_BYTES
-        },
+        command_bytes: super::shard::command_bytes(config),
         isolates_multi: !config.redis_multi_per_key,
         appendfsync: match config.durability {
             Durability::Always => "always",

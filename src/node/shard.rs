@@ -18,6 +18,7 @@ use crate::actors::shard::messages::ToReplica;
 use crate::actors::shard::saver::{ShardSaver, StoredRows};
 use crate::clock::monotonic;
 use crate::config::Config;
+use crate::limits::REDIS_COMMAND_BYTES;
 use crate::platform;
 use crate::shard::{ShardMachine, ShardMemory, saved_place};
 use crate::storage::{Engine, META_SHARD};
@@ -26,6 +27,9 @@ use crate::threads::ActorThread;
 /// The part of the node's memory for one request, whose effects must also fit into one entry of the log.
 const REQUEST_SHARE: u64 = 8;
 const MOST_REQUEST_BYTES: usize = 66 << 20;
+
+/// The part for one command. On its way into the log, a leader holds about six copies of it.
+const COMMAND_SHARE: u64 = 16;
 
 /// Returns `None` unless the settings ask for a shard.
 pub(super) fn start(
@@ -100,7 +104,7 @@ fn start_executor(
     let parts = config.memory.shard_parts();
     let memory = ShardMemory {
         cache: in_memory(parts.cache),
-        request: request_bytes(config),
+        request: in_memory(config.memory.total / REQUEST_SHARE).min(MOST_REQUEST_BYTES),
     };
     let unsaved_bytes = in_memory(parts.unsaved);
     let around = NodeSurroundings {
@@ -130,9 +134,13 @@ fn start_executor(
     }
 }
 
-/// The memory for the effects of one request. It also limits the size of a command.
-pub(super) fn request_bytes(config: &Config) -> usize {
-    in_memory(config.memory.total / REQUEST_SHARE).min(MOST_REQUEST_BYTES)
+/// The limit on the size of a Redis command, or of a transaction.
+pub(super) fn command_bytes(config: &Config) -> usize {
+    if config.redis_shard {
+        in_memory(config.memory.total / COMMAND_SHARE).min(MOST_REQUEST_BYTES)
+    } else {
+        REDIS_COMMAND_BYTES
+    }
 }
 
 fn in_memory(bytes: u64) -> usize {

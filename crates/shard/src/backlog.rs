@@ -5,11 +5,6 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
 use bytes::Bytes;
 
-use crate::request::{RequestStop, RunningRequest, ShardMessage};
-
-/// About the memory of a message beside its channel and its text.
-const MESSAGE_OVERHEAD: usize = 256;
-
 #[derive(Default)]
 pub(crate) struct MessageBacklog(Arc<AtomicUsize>);
 
@@ -32,23 +27,19 @@ impl Drop for CountedText {
     }
 }
 
-impl RunningRequest {
-    /// Keeps a message until its request is committed. All messages that wait share the memory of one request.
-    pub(crate) fn hold_message(&mut self, message: ShardMessage) {
-        let bytes = MESSAGE_OVERHEAD + message.channel.len() + message.text.len();
-        let backlog = self.backlog.0.clone();
-        self.notes.message_bytes += bytes;
-        if self.notes.message_bytes > self.memory.request {
-            return self.stop(RequestStop::ManyMessages);
-        } else if backlog.load(Relaxed) + bytes > self.memory.request {
-            return self.stop(RequestStop::MessagesWait);
-        }
-        backlog.fetch_add(bytes, Relaxed);
-        let text = Bytes::from_owner(CountedText {
-            text: message.text,
+impl MessageBacklog {
+    pub(crate) fn bytes(&self) -> usize {
+        self.0.load(Relaxed)
+    }
+
+    /// Returns the same text, which now counts with so many bytes.
+    pub(crate) fn count(&self, text: Bytes, bytes: usize) -> Bytes {
+        self.0.fetch_add(bytes, Relaxed);
+        let backlog = self.0.clone();
+        Bytes::from_owner(CountedText {
+            text,
             bytes,
             backlog,
-        });
-        self.notes.messages.push(ShardMessage { text, ..message });
+        })
     }
 }

@@ -13,6 +13,9 @@ use crate::effect::{KeyEffect, ShardKeyName};
 use crate::state::ShardState;
 use crate::tracking::TrackedDraft;
 
+/// About the memory of a message beside its channel and its text.
+const MESSAGE_OVERHEAD: usize = 256;
+
 /// What a shard needs to know of its node.
 pub trait ShardSurroundings {
     /// The cluster's time in milliseconds since 1970, if other nodes confirm it.
@@ -145,6 +148,20 @@ impl RunningRequest {
         }
         if self.state.request_bytes() > self.memory.request {
             self.stop(RequestStop::ManyEffects);
+        }
+    }
+
+    /// Keeps a message until the request is committed. All messages that wait share the memory of one request.
+    pub(crate) fn hold_message(&mut self, message: ShardMessage) {
+        let bytes = MESSAGE_OVERHEAD + message.channel.len() + message.text.len();
+        self.notes.message_bytes += bytes;
+        if self.notes.message_bytes > self.memory.request {
+            self.stop(RequestStop::ManyMessages);
+        } else if self.backlog.bytes() + bytes > self.memory.request {
+            self.stop(RequestStop::MessagesWait);
+        } else {
+            let text = self.backlog.count(message.text, bytes);
+            self.notes.messages.push(ShardMessage { text, ..message });
         }
     }
 

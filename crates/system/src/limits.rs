@@ -68,7 +68,7 @@ pub const PRESSURE_BYTES: usize = 4 * 1024 * 1024;
 /// The most arguments of a Redis command, or of all commands of a transaction.
 pub const REDIS_ARGUMENTS: usize = 100_000;
 
-/// The limit on their total size. A node with a shard takes as much as one request may change, which is never less.
+/// The limit on their total size. With a shard, it grows with the node's memory.
 pub const REDIS_COMMAND_BYTES: usize = 16 * 1024 * 1024;
 
 /// The longest inline command, as in Redis.

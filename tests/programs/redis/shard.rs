@@ -29,7 +29,7 @@ fn script(connection: &mut RedisConnection, source: &str) -> String {
 fn compare(scenarios: &[ShardScenario]) {
     let (redis, (_cluster, nodes)) = (
         RedisServer::start(&["--client-output-buffer-limit", "pubsub 0 0 0"]),
-        start_shard(&["--memory", "1GiB"]),
+        start_shard(&["--memory", "2GiB"]),
     );
     for (number, scenario) in scenarios.iter().enumerate() {
         let [expected, got] = [&vec![redis.address.clone(); 3], &nodes].map(|addresses| {
@@ -294,8 +294,8 @@ fn a_string_a_message_and_a_transaction_may_have_64_mib() {
 
 #[test]
 #[ignore = "make test"]
-fn a_command_beyond_an_eighth_of_the_memory_is_refused_before_its_data() {
-    let node = RedisNode::start(&["--redis-shard", "--memory", "256MiB"]);
+fn a_command_beyond_a_sixteenth_of_the_memory_is_refused_before_its_data() {
+    let node = RedisNode::start(&["--redis-shard", "--memory", "512MiB"]);
     let refusal = talk(&node.address, "*3|$3|SET|$1|k|$33554432");
     assert!(
         refusal.ends_with("a command has at most 33554432 bytes|"),
