@@ -106,6 +106,17 @@ pub enum NodeError {
     /// The stored ring has a rule that the shard would ignore.
     #[error("{0}. The cluster has that, so start the node without the setting")]
     Shard(#[from] ShardRefusal),
+    /// The ring would serve the keys that the shard has.
+    #[error(
+        "this node belongs to a cluster whose Redis keys are on a shard, so start it with --redis-shard"
+    )]
+    HasShard,
+    /// The shard would hide the ring's keys of this Redis database.
+    #[error(
+        "this node has keys under redis/{0}/ on the ring, and --redis-shard would hide them. Start all nodes without \
+         the setting. To use it, first delete the keys of all Redis databases, or begin with empty data directories"
+    )]
+    KeysOnRing(usize),
 }
 
 /// Serves until SIGTERM or Ctrl-C, then drains; must run in an actix `System`.
@@ -293,6 +304,15 @@ fn low_priority_thread() -> ActorThread {
     thread
 }
 
+/// Ends the node with the reason for which it cannot go on.
+fn fatal_exit(log: &Logger) -> impl Fn(&str) + Send + Sync + use<> {
+    let log = log.clone();
+    move |reason| {
+        crit!(log, "the node is exiting"; "error.message" => reason);
+        platform::exit(EXIT_FATAL);
+    }
+}
+
 fn start_store(
     engine: &Arc<dyn Engine>,
     records: &LocalRecords,
@@ -302,7 +322,6 @@ fn start_store(
     config: &Config,
     log: &Logger,
 ) -> Result<Addr<StoreKeeper>, IdentityError> {
-    let fatal = log.clone();
     StoreKeeper::start(StoreParts {
         engine: engine.clone(),
         records: records.clone(),
@@ -312,10 +331,7 @@ fn start_store(
         hint_bytes: config.hint_bytes,
         random: Box::new(random_u64),
         run_script: crate::commands::scripts::host::run_in_store,
-        on_fatal: Box::new(move |reason| {
-            crit!(fatal, "the node is exiting"; "error.message" => reason);
-            platform::exit(EXIT_FATAL);
-        }),
+        on_fatal: Box::new(fatal_exit(log)),
         log: named(log, "store_keeper"),
     })
 }
@@ -367,7 +383,8 @@ fn begin(
 }
 
 fn peer_identity(config: &Config, start: Boot, log: &Logger) -> PeerIdentity {
-    let identity = PeerIdentity::new(config.trust.cluster.clone());
+    let mut identity = PeerIdentity::new(config.trust.cluster.clone());
+    identity.has_shard = config.redis_shard;
     if identity.server().is_some() {
         info!(log, "peer calls without TLS are refused"; "event.action" => "sealed");
     }

@@ -32,7 +32,7 @@ use crate::actors::handles::watcher::{GetEvents, KeepEvents, Watcher};
 use crate::actors::peers::call::PROCESS_PATH;
 use crate::actors::peers::client::{
     CLUSTER_HEADER, LEVEL_HEADER, NO_SECRET, PROCESS_HEADER, PROOF_HEADER, RING_LEVEL_HEADER,
-    TO_HEADER,
+    SHARD_HEADER, TO_HEADER,
 };
 use crate::actors::peers::prober::{PING_PATH, pong};
 use crate::actors::replication::anti_entropy::{AnswerKeys, AnswerLeaves, AnswerRoots, AnswerSync};
@@ -296,7 +296,7 @@ fn header<'a>(request: &'a RequestHead, name: &str) -> Option<&'a str> {
     value.and_then(|value| value.to_str().ok())
 }
 
-/// Refuses callers without the secret, or of another cluster or level. An unknown process
+/// Refuses callers without the secret, or of another cluster, level or engine. An unknown process
 /// with a member's name may make only the calls that introduce it. The key of a TLS connection is
 /// checked for each call, since its secret may have been removed after the handshake.
 fn check(
@@ -336,6 +336,10 @@ fn check(
         return misdirected(format!("this node belongs to cluster {ours}"));
     }
     check_level(request, view.level())?;
+    if header(SHARD_HEADER).is_some() != node.proof.has_shard {
+        let why = "only one of the two nodes has --redis-shard; give it to all nodes or to none";
+        return Err(CallRefusal(StatusCode::PRECONDITION_FAILED, why.to_owned()));
+    }
     let process_id =
         header(PROCESS_HEADER).and_then(|process_id| u64::from_str_radix(process_id, 16).ok());
     match header(FROM_HEADER).filter(|_| !OPEN.contains(&request.uri.path())) {

@@ -4,25 +4,28 @@ use std::sync::{Arc, OnceLock};
 
 use actix::Recipient;
 use futures_util::FutureExt;
-use slog::crit;
 use tokio::sync::mpsc;
 
 use super::shared::{Shared, named, random_u64};
 use super::surroundings::{NodeSurroundings, dismiss_at_elections, publish_all};
-use super::{EXIT_FATAL, Machine, NodeError};
+use super::{Machine, NodeError, fatal_exit};
 use crate::actors::requests::shard_coordinator::ShardAccess;
 use crate::actors::shard::executor::{ExecutorOutlets, ShardExecutor};
 use crate::actors::shard::handle::{ExecutorEnds, ShardHandle, ShardParts};
+use crate::actors::shard::job_runner::ShardJobRunner;
 use crate::actors::shard::links::Dial;
 use crate::actors::shard::messages::ToReplica;
 use crate::actors::shard::saver::{ShardSaver, StoredRows};
-use crate::clock::monotonic;
+use crate::actors::store::key_scanner::summary;
+use crate::clock::{monotonic, wall_micros};
 use crate::config::Config;
 use crate::limits::REDIS_COMMAND_BYTES;
-use crate::platform;
+use crate::dynamo::key::Partition;
+use crate::dynamo::shard_scope::ShardScope;
 use crate::shard::{ShardMachine, ShardMemory, saved_place};
-use crate::storage::{Engine, META_SHARD};
+use crate::storage::{Engine, KeySource, META_SHARD};
 use crate::threads::ActorThread;
+use crate::wire::record::record_parts;
 
 /// The part of the node's memory for one request, whose effects must also fit into one entry of the log.
 const REQUEST_SHARE: u64 = 8;
@@ -38,18 +41,21 @@ pub(super) fn start(
     engine: &dyn Engine,
     shared: &Shared,
 ) -> Result<Option<ShardHandle>, NodeError> {
-    if !config.redis_shard {
-        return Ok(None);
+    let saved = engine.meta(META_SHARD)?;
+    match (config.redis_shard, &saved) {
+        (false, None) => return Ok(None),
+        (false, Some(_)) => return Err(NodeError::HasShard),
+        (true, None) => check_records(engine)?,
+        (true, Some(_)) => {}
     }
     shared.boards.keep_redis_keys_on_shard();
     if let Some(ring) = &shared.view.load().ring {
         shared.boards.shard_scope().check_ring(ring)?;
     }
     let disk = machine.open_shard(config)?;
-    let fatal = shared.log.clone();
     let parts = ShardParts {
         log: disk.log,
-        saved: engine.meta(META_SHARD)?,
+        saved,
         store: shared.store.clone().recipient(),
         fresh_id: random_u64(),
         recent_bytes: in_memory(config.memory.shard_parts().recent),
@@ -57,16 +63,10 @@ pub(super) fn start(
         dial: dial(shared.clone()),
         replica_thread: ActorThread::spawn(),
         log_thread: ActorThread::spawn(),
-        on_fatal: Arc::new(move |reason| {
-            crit!(fatal, "the node is exiting"; "error.message" => reason);
-            platform::exit(EXIT_FATAL);
-        }),
+        on_fatal: Arc::new(fatal_exit(&shared.log)),
         logger: named(&shared.log, "shard"),
     };
-    let stored = StoredRows {
-        rows: disk.rows,
-        on_fatal: parts.on_fatal.clone(),
-    };
+    let stored = StoredRows::new(disk.rows, parts.on_fatal.clone());
     let started = Arc::new(OnceLock::new());
     let handle = ShardHandle::start(parts, |replica| {
         start_executor(stored, replica, started.clone(), config, shared)
@@ -83,6 +83,26 @@ impl Shared {
     pub(super) fn shard_access(&self) -> Option<ShardAccess> {
         Some(ShardAccess::new(self.shard.clone()?, self.peers()))
     }
+}
+
+/// Refuses a store that has a value under a Redis database, also in a hint.
+fn check_records(engine: &dyn Engine) -> Result<(), NodeError> {
+    let mut sources = Vec::from_iter(Partition::all().map(KeySource::Records));
+    for node in engine.hint_targets()? {
+        sources.extend(Partition::all().map(|it| KeySource::Hints(node.clone(), it)));
+    }
+    let (now, mut found) = (wall_micros() / 1000, None);
+    for source in sources {
+        engine.scan(&source, b"redis/", None, &mut |key, record| {
+            let has_value = |_: &usize| {
+                let state = record_parts(record).ok().map(|(_, state)| state);
+                summary(state, now).siblings > 0
+            };
+            found = found.or_else(|| ShardScope::RedisKeys.database_of(key).filter(has_value));
+            found.is_none()
+        })?;
+    }
+    found.map_or(Ok(()), |database| Err(NodeError::KeysOnRing(database)))
 }
 
 fn dial(shared: Shared) -> Dial {
@@ -119,10 +139,12 @@ fn start_executor(
     let executor = ActorThread::spawn().start(move || {
         let (messages, published) = mpsc::unbounded_channel();
         actix::spawn(publish_all(around.channels.clone(), published));
+        let jobs = ShardJobRunner::new(stored.clone(), around.clone());
         let machine = ShardMachine::open(Box::new(stored), Box::new(around), memory, random_u64());
         let outlets = ExecutorOutlets {
             replica,
             saver,
+            jobs,
             messages,
         };
         ShardExecutor::new(machine, outlets, unsaved_bytes)

@@ -14,6 +14,7 @@ use crate::clock::monotonic;
 use crate::dynamo::ring::Ring;
 use crate::shard::{ShardMessage, ShardSurroundings};
 
+#[derive(Clone)]
 pub(super) struct NodeSurroundings {
     pub(super) view: RingView,
     pub(super) boards: NodeBoards,

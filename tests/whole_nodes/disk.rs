@@ -44,6 +44,8 @@ pub struct DiskState {
     pub sync_time: Duration,
     /// The time that a scan waits before it reads. By default it does not wait.
     pub scan_time: Duration,
+    /// The same for each read of the rows of a shard.
+    pub shard_read_time: Duration,
     pub is_slow: bool,
     pub sizes: RowSizes,
     /// The free bytes while another program fills the disk.

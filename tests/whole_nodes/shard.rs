@@ -12,14 +12,19 @@ use quorate_lab::verify::{FaultKind, RulePlan, VerifyOptions, Workload};
 use crate::mixed::{FAULTS, choose, focus, run, some_of};
 use crate::network::network;
 use crate::seeds::{SeedOutcome, for_seeds};
-use crate::workloads::{hyperloglogs, pipelines, rounds, tracking, transactions};
+use crate::workloads::{hyperloglogs, lists, pipelines, rounds, tracking, transactions};
 use crate::world::World;
 
 fn with_shard(world: &World, mut options: VerifyOptions) -> VerifyOptions {
     options.flags.push("--redis-shard".to_owned());
     options.strong = Some(RulePlan::Steady);
     options.queues = Some(RulePlan::Steady);
-    let own = [pipelines::WORKLOAD, rounds::ON_SHARD, tracking::WORKLOAD];
+    let own = [
+        lists::WORKLOAD,
+        pipelines::WORKLOAD,
+        rounds::ON_SHARD,
+        tracking::WORKLOAD,
+    ];
     world.workloads.borrow_mut().extend(own);
     options
 }

@@ -6,6 +6,7 @@ pub mod caches;
 mod flushes;
 pub mod huge;
 pub mod hyperloglogs;
+pub mod lists;
 pub mod pipelines;
 pub mod progress;
 pub mod rounds;

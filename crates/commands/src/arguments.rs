@@ -9,6 +9,7 @@ use crate::dynamo::command::{
     ScriptLimit,
 };
 use crate::dynamo::record::EntrySample;
+pub use crate::dynamo::shard_scope::DATABASES;
 use crate::executor::glob;
 use crate::executor::string;
 use crate::executor::text::{stored_name, whole_number};
@@ -30,9 +31,6 @@ pub const NO_MEMORY: RespReply =
 
 /// Reads a string, or only the type and the expiry of a value with entries.
 pub const NO_ENTRIES: KeyCommand = KeyCommand::ReadEntries(Vec::new());
-
-/// The number of databases.
-pub const DATABASES: u8 = 16;
 
 /// The most members or fields that a command may draw at random.
 const MAX_DRAWN: usize = 100_000;

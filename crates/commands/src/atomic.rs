@@ -48,6 +48,12 @@ pub trait AtomicKeys {
         count: usize,
     ) -> (Vec<(Bytes, Option<ValueType>)>, u64);
 
+    /// Like [`Self::scan`] without the types, for a walk through all keys that has begun in this request.
+    fn walk(&self, database: u8, cursor: u64, count: usize) -> (Vec<Bytes>, u64) {
+        let (found, next) = self.scan(database, cursor, count);
+        (found.into_iter().map(|(key, _)| key).collect(), next)
+    }
+
     /// The number of keys in a database.
     fn count(&self, database: u8) -> usize;
 

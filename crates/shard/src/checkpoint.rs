@@ -48,16 +48,13 @@ impl ShardCheckpoint {
 }
 
 /// The next step of removing the rows of deleted values, flushed databases and ended callers. It is empty when there are
-/// none. `names` lists up to so many stored names of a range.
-pub fn sweep_step(
-    source: &dyn SavedRows,
-    names: impl Fn(&[u8], &[u8], usize) -> Vec<Bytes>,
-) -> RowChanges {
+/// none.
+pub fn sweep_step(source: &dyn SavedRows) -> RowChanges {
     let mut changes = Vec::new();
     for (note, reached) in source.scan(&[GARBAGE], &end_of(&[GARBAGE]), SWEPT_ROWS) {
         let start = note.slice(1..);
         let room = SWEPT_ROWS.saturating_sub(changes.len());
-        let found = names(&reached.max(start.clone()), &end_of(&start), room.max(1));
+        let found = source.names(&reached.max(start.clone()), &end_of(&start), room.max(1));
         let last = found.last().filter(|_| found.len() >= room).cloned();
         changes.extend(found.into_iter().map(|name| (name, None)));
         changes.push((note, last));

@@ -170,7 +170,7 @@ impl RunningRequest {
     }
 
     /// The key with the entries of these names, or with all.
-    fn shown(
+    pub(crate) fn shown(
         &mut self,
         request: &VersionedRequest,
         names: Option<&[Bytes]>,

@@ -6,6 +6,7 @@ use bytes::Bytes;
 use foldhash::HashMap;
 use quorate_core::dynamo::key::KeyHash;
 use quorate_core::dynamo::record::{ValueType, position_of};
+use quorate_core::dynamo::shard_scope;
 use serde::{Deserialize, Serialize};
 
 use crate::collection::ValueEntries;
@@ -16,7 +17,7 @@ use crate::page::TreePage;
 use crate::rows::LayeredRows;
 use crate::tree::CountedTree;
 
-pub(crate) const DATABASES: usize = 16;
+pub(crate) const DATABASES: usize = shard_scope::DATABASES as usize;
 
 /// At least so many of the latest deletions are known exactly.
 const KNOWN_DELETIONS: usize = if cfg!(test) { 8 } else { 1 << 15 };
@@ -111,8 +112,13 @@ impl ShardData {
         start
     }
 
+    /// The name of the row that has a key's head.
+    pub(crate) fn head_name(&self, database: u8, key: &[u8]) -> Bytes {
+        row_name(&self.start_of(HEAD, database), &[], key)
+    }
+
     pub(crate) fn load(&mut self, name: ShardKeyName) -> LoadedKey {
-        let row = row_name(&self.start_of(HEAD, name.database), &[], &name.key);
+        let row = self.head_name(name.database, &name.key);
         let head = self.rows.get(&row).map_or_else(KeyHead::default, |bytes| {
             KeyHead::decode(bytes).unwrap_or_else(|| self.rows.source.unreadable("a key"))
         });
@@ -183,7 +189,7 @@ impl ShardData {
             return self.load(name);
         };
         LoadedKey {
-            row: row_name(&self.start_of(HEAD, name.database), &[], &name.key),
+            row: self.head_name(name.database, &name.key),
             head: replaced.stand_in(),
             name,
         }

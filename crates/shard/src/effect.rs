@@ -5,6 +5,7 @@
 use std::ops::Range;
 
 use bytes::Bytes;
+use quorate_commands::grants::record_of;
 use quorate_core::dynamo::record::ValueType;
 use quorate_core::dynamo::record::list::ListEnd;
 use serde::{Deserialize, Serialize};
@@ -91,15 +92,8 @@ pub(crate) struct HeldPop {
 
 impl ShardKeyName {
     /// The name under which HTTP, grants and rules know the key.
-    pub fn record(&self) -> Vec<u8> {
-        let mut digits = itoa::Buffer::new();
-        [
-            b"redis/",
-            digits.format(self.database).as_bytes(),
-            b"/",
-            &self.key,
-        ]
-        .concat()
+    pub fn record(&self) -> Bytes {
+        record_of(self.database, &self.key)
     }
 }
 

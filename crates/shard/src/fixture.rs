@@ -46,6 +46,8 @@ pub(crate) struct TestShard {
     /// The leader's proposals and confirmations that no majority has answered yet.
     pub(crate) pending: VecDeque<ShardAction>,
     pub(crate) published: Vec<ShardMessage>,
+    /// While this is present, the leader's jobs wait in it.
+    pub(crate) held_jobs: Option<Vec<ShardJob>>,
     /// The outcome of each batch by its ticket.
     pub(crate) outcomes: Vec<Option<BatchOutcome>>,
     names: Vec<BatchName>,
@@ -54,7 +56,7 @@ pub(crate) struct TestShard {
 }
 
 impl MemoryRows {
-    fn commit(&self, changes: RowChanges) {
+    pub(crate) fn commit(&self, changes: RowChanges) {
         assert!(changes.is_sorted_by(|a, b| a.0 < b.0), "a name comes twice");
         let mut rows = self.0.borrow_mut();
         for (name, content) in changes {
@@ -163,6 +165,7 @@ impl TestShard {
             log: Vec::new(),
             pending: VecDeque::new(),
             published: Vec::new(),
+            held_jobs: None,
             outcomes: Vec::new(),
             names: Vec::new(),
             term: 0,
@@ -252,10 +255,24 @@ impl TestShard {
                     }
                 }
             }
+            let mut jobs = machine.take_jobs();
+            if let Some(held) = &mut self.held_jobs {
+                held.append(&mut jobs);
+            }
+            for job in jobs {
+                has_moved = true;
+                let outcome = self.run_job(self.leader, job);
+                self.machine().end_job(outcome);
+            }
             if !has_moved {
                 return;
             }
         }
+    }
+
+    pub(crate) fn run_job(&self, replica: usize, job: ShardJob) -> ShardJobOutcome {
+        let rows = self.replicas[replica].rows.clone();
+        job.run(Box::new(rows), Box::new(self.world.clone()))
     }
 
     /// Goes on until nothing is pending.
@@ -339,10 +356,7 @@ impl TestShard {
         let checkpoint = machine.begin_checkpoint(self.log.len().to_string().into());
         rows.commit(checkpoint.unwrap().into_changes());
         machine.end_checkpoint();
-        let names = |from: &[u8], to: &[u8], limit| {
-            Vec::from_iter(rows.scan(from, to, limit).into_iter().map(|it| it.0))
-        };
-        while let Some(step) = Some(sweep_step(rows, names)).filter(|it| !it.is_empty()) {
+        while let Some(step) = Some(sweep_step(rows)).filter(|it| !it.is_empty()) {
             rows.commit(step);
         }
     }

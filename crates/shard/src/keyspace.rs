@@ -53,6 +53,22 @@ impl RunningRequest {
         *from = page.next.unwrap_or(end);
         has_more
     }
+
+    /// About `count` keys from a position on, among them expired ones, and the next position.
+    pub(crate) fn keys_from(&self, database: u8, cursor: u64, count: usize) -> (Vec<Bytes>, u64) {
+        let start = self.state.data.start_of(POSITION, database);
+        let (from, end) = (row_name(&start, &[cursor], &[]), end_of(&start));
+        let rows = &self.state.data.rows;
+        let mut page = rows.scan(&from, &end, count.clamp(LEAST_SCANNED, MOST_SCANNED));
+        // A page has all keys of its last position.
+        let next = page.next.map_or(0, |rest| {
+            let next = number_at(&rest, NUMBER_AT) + 1;
+            (page.rows).extend(rows.scan_all(&rest, &row_name(&start, &[next], &[])));
+            next
+        });
+        let keys = page.rows.into_iter().map(|(row, _)| row.slice(KEY_AT..));
+        (keys.collect(), next)
+    }
 }
 
 impl AtomicKeys for ShardKeys {
@@ -102,23 +118,27 @@ impl AtomicKeys for ShardKeys {
         count: usize,
     ) -> (Vec<(Bytes, Option<ValueType>)>, u64) {
         let mut request = self.0.borrow_mut();
-        let start = request.state.data.start_of(POSITION, database);
-        let (from, end) = (row_name(&start, &[cursor], &[]), end_of(&start));
-        let rows = &request.state.data.rows;
-        let mut page = rows.scan(&from, &end, count.clamp(LEAST_SCANNED, MOST_SCANNED));
-        // A page has all keys of its last position.
-        let next = page.next.map_or(0, |rest| {
-            let next = number_at(&rest, NUMBER_AT) + 1;
-            (page.rows).extend(rows.scan_all(&rest, &row_name(&start, &[next], &[])));
-            next
-        });
-        let found = page.rows.into_iter().filter_map(|(row, _)| {
-            let key = row.slice(KEY_AT..);
+        let (keys, next) = request.keys_from(database, cursor, count);
+        let found = keys.into_iter().filter_map(|key| {
             let key = request.open(ShardKeyName { database, key });
             let of = key.head.root().map(|root| root.of);
             key.head.value.map(|_| (key.name.key, of))
         });
         (found.collect(), next)
+    }
+
+    /// It first deletes the expired keys, and then needs the head of none.
+    fn walk(&self, database: u8, cursor: u64, count: usize) -> (Vec<Bytes>, u64) {
+        let mut request = self.0.borrow_mut();
+        if cursor == 0 && request.state.data.database(database).expiring > 0 {
+            // Without the time, that stops the request.
+            request.time();
+            let mut from = Bytes::new();
+            while request.notes.stop.get().is_none() && request.delete_expired(database, &mut from)
+            {
+            }
+        }
+        request.keys_from(database, cursor, count)
     }
 
     fn count(&self, database: u8) -> usize {

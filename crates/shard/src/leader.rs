@@ -1,6 +1,7 @@
 //! One run of a leader. It executes the batches of all callers one after another, and serves the blocked clients.
 
 use std::cell::RefMut;
+use std::collections::VecDeque;
 use std::mem::take;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -27,6 +28,7 @@ use crate::request::{RequestNotes, RunningRequest};
 use crate::tracking::{TrackedDraft, TrackedReport};
 use crate::turns::LeaderTurns;
 use crate::waiters::{AnswerAddress, ShardLines, ShardWaiter};
+use crate::walk::KeyWalk;
 
 /// A batch ends early once its replies and its effects have this size, or it has run for this long.
 const BATCH_BYTES: usize = 1 << 20;
@@ -53,6 +55,8 @@ pub(crate) struct ShardLeader {
     pub(crate) lines: ShardLines,
     pub(crate) listeners: NoticeListeners,
     pub(crate) postponed: PostponedBatches,
+    /// The requests that wait for a snapshot. A caller has at most one for each slot.
+    pub(crate) walks: VecDeque<KeyWalk>,
 }
 
 /// The answer to a batch while it runs.
@@ -113,6 +117,7 @@ impl ShardLeader {
             lines: ShardLines::default(),
             listeners: NoticeListeners::default(),
             postponed: PostponedBatches::default(),
+            walks: VecDeque::new(),
         }
     }
 
@@ -158,7 +163,13 @@ impl ShardLeader {
             running.is_too_early = false;
             drop(running);
             let first = draft.replies.len();
-            let waiter = self.run_request(sender, request, &mut draft);
+            // A walk is answered alone. The other requests count as not run, and come again.
+            let waiter = match KeyWalk::of(to, batch, request) {
+                None => self.run_request(sender, request, &mut draft),
+                Some(_) if place > 0 => break,
+                Some(_) if deadline.is_some() && self.request().is_too_early_to_walk() => None,
+                Some(walk) => return self.walks.push_back(walk),
+            };
             if let Some(deadline) = deadline.filter(|_| self.request().is_too_early) {
                 if place == 0 {
                     let message = ToLeader::Batch(to.batch, attempt, batch.clone());
@@ -177,6 +188,29 @@ impl ShardLeader {
             }
         }
         self.answer(to, draft);
+    }
+
+    /// Runs a walk on the data of a snapshot, and returns its answer.
+    pub(crate) fn run_walk(mut self, walk: &KeyWalk) -> BatchAnswer {
+        let sender = RequestSender {
+            address: walk.address,
+            grants: walk.grants.as_ref(),
+            author: walk.author,
+            woken_by: None,
+        };
+        let mut draft = AnswerDraft::default();
+        self.run_request(sender, &walk.request, &mut draft);
+        BatchAnswer {
+            replies: Some(draft.replies),
+            pops: Vec::new(),
+            reports: draft.reports,
+        }
+    }
+
+    pub(crate) fn answer_walk(&mut self, to: AnswerAddress, answer: BatchAnswer) {
+        let replies = answer.replies.iter().flatten();
+        self.turns.open.bytes += replies.map(Bytes::len).sum::<usize>();
+        self.tell(to, answer);
     }
 
     /// Runs a request, but does not end it.
@@ -221,6 +255,7 @@ impl ShardLeader {
                 );
             }
             ShardRequest::Versioned(it) => draft.push(encoded(&self.request().run_versioned(it))),
+            ShardRequest::List(list) => draft.push(encoded(&self.request().list(list))),
             ShardRequest::KeyCounts => draft.push(encoded(&self.request().state.data.key_counts())),
             ShardRequest::Notices(it) => draft.push(encoded(&self.request().notice_page(it))),
             ShardRequest::Settle(pops) => {

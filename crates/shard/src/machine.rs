@@ -1,5 +1,7 @@
 //! One replica of a shard, without I/O. It takes committed entries and the messages of callers, and returns actions.
 
+mod jobs;
+
 use std::cell::{RefCell, RefMut};
 use std::collections::{BTreeMap, VecDeque};
 use std::mem::take;
@@ -8,7 +10,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use crate::backlog::MessageBacklog;
+use self::jobs::ShardJobs;
+pub use self::jobs::{ShardJob, ShardJobOutcome};
 use crate::checkpoint::ShardCheckpoint;
 use crate::data::DATABASES;
 use crate::effect::{EntryName, ShardEffect};
@@ -41,6 +44,7 @@ pub struct ShardMachine {
     last_turn: u64,
     random: fastrand::Rng,
     actions: Vec<ShardAction>,
+    jobs: ShardJobs,
 }
 
 /// What only a leader has.
@@ -66,17 +70,7 @@ impl ShardMachine {
         memory: ShardMemory,
         seed: u64,
     ) -> Self {
-        let request = RunningRequest {
-            state: ShardState::open(rows, memory.cache),
-            around,
-            memory,
-            rules: None,
-            caller: 0,
-            backlog: MessageBacklog::default(),
-            is_too_early: false,
-            notes: RequestNotes::default(),
-            changed: Vec::new(),
-        };
+        let request = RunningRequest::new(ShardState::open(rows, memory.cache), around, memory);
         Self {
             keys: Rc::new(ShardKeys(RefCell::new(request))),
             links: BTreeMap::new(),
@@ -85,6 +79,7 @@ impl ShardMachine {
             last_turn: 0,
             random: fastrand::Rng::with_seed(seed),
             actions: Vec::new(),
+            jobs: ShardJobs::default(),
         }
     }
 
@@ -148,6 +143,7 @@ impl ShardMachine {
         }
         self.request().state.drop_uncommitted();
         self.inbox.clear();
+        self.jobs.loading.clear();
         let links = take(&mut self.links).into_keys();
         (self.actions).extend(links.map(|link| ShardAction::Close { link }));
     }
@@ -171,10 +167,12 @@ impl ShardMachine {
             return;
         };
         self.inbox.retain(|(from, _)| *from != link);
+        self.jobs.loading.retain(|(from, _), _| *from != link);
         self.actions.push(ShardAction::Close { link });
         let now = self.elapsed();
         if let (Some(caller), Some(run)) = (caller, &mut self.run) {
             run.leader.lines.remove_link(link);
+            run.leader.walks.retain(|walk| walk.address.link != link);
             run.callers.insert(caller, CallerPresence::SilentSince(now));
             run.leader.postponed.remove_link(link);
         }
@@ -226,10 +224,15 @@ impl ShardMachine {
         };
         match (message, caller, &mut self.run) {
             (ToLeader::Hello(known), None, _) => self.welcome(link, known),
-            (ToLeader::Batch(name, attempt, batch), Some(caller), Some(run)) => {
-                run.leader.run_batch(address(caller, name), attempt, &batch);
+            (ToLeader::Batch(name, attempt, batch), Some(caller), Some(_)) => {
+                if let Some(attempt) = self.unless_cold((link, name), attempt, &batch)
+                    && let Some(run) = &mut self.run
+                {
+                    run.leader.run_batch(address(caller, name), attempt, &batch);
+                }
             }
             (ToLeader::Cancel(name), Some(caller), Some(run)) => {
+                (self.jobs.loading.entry((link, name))).and_modify(|it| *it = true);
                 run.leader.cancel(address(caller, name));
             }
             _ => self.close_link(link),
@@ -287,13 +290,17 @@ impl ShardMachine {
         self.request().state.data.rows.committed_bytes()
     }
 
-    /// Takes all that is committed, which is the log up to `place`. `None` while the previous one is being written.
+    /// Takes all that is committed, which is the log up to `place`. `None` while the previous one is being written,
+    /// or a snapshot is read.
     pub fn begin_checkpoint(&mut self, place: Bytes) -> Option<ShardCheckpoint> {
+        let snapshots = self.request().state.data.rows.snapshots();
+        self.jobs.is_checkpoint_waiting = snapshots > 0;
         self.request().state.begin_checkpoint(place)
     }
 
     /// The disk has synced the checkpoint.
     pub fn end_checkpoint(&mut self) {
+        self.jobs.checkpoints += 1;
         self.request().state.data.rows.end_saving();
     }
 }

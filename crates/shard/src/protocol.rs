@@ -11,6 +11,7 @@ use quorate_system::security::tokens::Caller;
 use serde::{Deserialize, Serialize};
 
 use crate::effect::ShardKeyName;
+use crate::list_request::ShardList;
 use crate::notices::NoticeQuery;
 use crate::tracking::TrackedReport;
 use crate::versioned::VersionedRequest;
@@ -84,6 +85,8 @@ pub enum ShardRequest {
     OnKey(ShardKeyName, Box<KeyCommand>),
     #[serde(rename = "v")]
     Versioned(Box<VersionedRequest>),
+    #[serde(rename = "l")]
+    List(Box<ShardList>),
     /// Its reply is a list in MessagePack. For each database, it has the number of keys and of those that expire.
     #[serde(rename = "n")]
     KeyCounts,

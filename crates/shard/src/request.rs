@@ -116,6 +116,37 @@ impl RequestStop {
 }
 
 impl RunningRequest {
+    pub(crate) fn new(
+        state: ShardState,
+        around: Box<dyn ShardSurroundings>,
+        memory: ShardMemory,
+    ) -> Self {
+        Self {
+            state,
+            around,
+            memory,
+            rules: None,
+            caller: 0,
+            backlog: MessageBacklog::default(),
+            is_too_early: false,
+            notes: RequestNotes::default(),
+            changed: Vec::new(),
+        }
+    }
+
+    /// Whether a walk might be stopped for lack of the time. That makes it [too early](Self::is_too_early).
+    pub(crate) fn is_too_early_to_walk(&mut self) -> bool {
+        let databases = &self.state.data.totals.databases;
+        let needs_time = databases.iter().any(|it| it.expiring > 0);
+        self.is_too_early = needs_time && self.around.now().is_none();
+        self.is_too_early
+    }
+
+    /// Makes the request run at this time instead of the clock's.
+    pub(crate) fn set_time(&mut self, now: Option<u64>) {
+        self.notes.now = now.into();
+    }
+
     pub(crate) fn known_time(&self) -> Option<u64> {
         *self.notes.now.get_or_init(|| self.around.now())
     }

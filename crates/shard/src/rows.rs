@@ -3,6 +3,8 @@
 //! From the top: the running request, the open entry, the proposed entries, the committed changes, the changes that a
 //! checkpoint is writing, a cache, and the disk. A leader takes back what it has run by dropping layers.
 
+mod shared;
+
 use std::collections::{BTreeMap, VecDeque};
 use std::mem::take;
 use std::ops::Bound::{Excluded, Included};
@@ -11,6 +13,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use foldhash::HashMap;
 
+pub(crate) use self::shared::RowSnapshot;
 use crate::names::is_ordered;
 
 /// About the memory of a row beside its name and its content.
@@ -32,6 +35,11 @@ pub trait SavedRows {
 
     /// The first `limit` rows from `from` on and below `to`.
     fn scan(&self, from: &[u8], to: &[u8], limit: usize) -> Vec<(Bytes, Bytes)>;
+
+    /// The same without their contents.
+    fn names(&self, from: &[u8], to: &[u8], limit: usize) -> Vec<Bytes> {
+        Vec::from_iter(self.scan(from, to, limit).into_iter().map(|row| row.0))
+    }
 
     /// Ends the node, since this stored or committed item cannot be decoded.
     fn unreadable(&self, what: &str) -> !;
@@ -56,6 +64,8 @@ pub(crate) struct LayeredRows {
     open: RowLayer,
     proposed: VecDeque<RowLayer>,
     committed: RowLayer,
+    /// Earlier committed changes, which snapshots are reading. The oldest is the first.
+    shared: Vec<Arc<RowLayer>>,
     saving: Option<Arc<RowLayer>>,
     /// The rows that were used lately, and those that were used before them.
     cached: [RowLayer; 2],
@@ -123,6 +133,7 @@ impl LayeredRows {
             open: RowLayer::default(),
             proposed: VecDeque::new(),
             committed: RowLayer::default(),
+            shared: Vec::new(),
             saving: None,
             cached: Default::default(),
             cache_bytes,
@@ -134,7 +145,8 @@ impl LayeredRows {
     fn layers(&self) -> impl DoubleEndedIterator<Item = &RowLayer> {
         let running = [&self.request, &self.open].into_iter();
         let uncommitted = running.chain(self.proposed.iter().rev());
-        (uncommitted.chain([&self.committed])).chain(self.saving.as_deref())
+        let shared = self.shared.iter().rev().map(|layer| &**layer);
+        (uncommitted.chain([&self.committed]).chain(shared)).chain(self.saving.as_deref())
     }
 
     pub(crate) fn get(&mut self, name: &[u8]) -> Option<Bytes> {
@@ -210,7 +222,7 @@ impl LayeredRows {
 
     /// The memory of the committed changes that no checkpoint has taken yet.
     pub(crate) fn committed_bytes(&self) -> usize {
-        self.committed.bytes
+        self.committed.bytes + self.shared.iter().map(|it| it.bytes).sum::<usize>()
     }
 
     pub(crate) fn keep_request(&mut self) {
@@ -242,9 +254,9 @@ impl LayeredRows {
         self.proposed.clear();
     }
 
-    /// Hands the committed changes to a checkpoint. `None` while the previous one is being written.
+    /// Hands the committed changes to a checkpoint. `None` while the previous one is being written, or a snapshot is read.
     pub(crate) fn begin_saving(&mut self) -> Option<Arc<RowLayer>> {
-        if self.saving.is_some() {
+        if self.saving.is_some() || self.snapshots() > 0 {
             return None;
         }
         self.saving = Some(Arc::new(self.committed.take_full()));

@@ -41,11 +41,15 @@ pub(crate) struct ShardState {
 impl ShardState {
     pub(crate) fn open(source: Box<dyn SavedRows>, cache_bytes: usize) -> Self {
         let totals = SavedTotals::read(&*source).map_or_default(|it| it.totals);
+        Self::of(LayeredRows::new(source, cache_bytes), &totals)
+    }
+
+    pub(crate) fn of(rows: LayeredRows, totals: &ShardTotals) -> Self {
         Self {
-            data: ShardData::new(LayeredRows::new(source, cache_bytes), &totals),
-            committed: totals,
+            data: ShardData::new(rows, totals),
+            committed: *totals,
             proposed: VecDeque::new(),
-            kept: totals,
+            kept: *totals,
             effects: Vec::new(),
             kept_bytes: 0,
             notices: None,

@@ -1,7 +1,9 @@
 //! The rules of a shard, each on three replicas whose log the test controls.
 
+mod jobs;
 mod keys;
 mod large;
+mod lists;
 mod notices;
 mod order;
 mod postponing;

@@ -20,13 +20,13 @@ use crate::actors::requests::request::{
 };
 use crate::actors::requests::sample::SampledRequest;
 use crate::actors::requests::shard_coordinator::{KeyOnShard, ShardAccess};
+use crate::actors::requests::shard_list::ListOnShard;
 use crate::actors::requests::strong_coordinator::KeyStrong;
 use crate::actors::requests::write_coordinator::KeyWrite;
 use crate::actors::view::background::Background;
 use crate::actors::view::deferred::Deferred;
 use crate::actors::view::replica::UNBOUNDED;
 use crate::dynamo::key::Key;
-use crate::dynamo::shard_scope::ShardScope;
 use crate::dynamo::sites::{KeyUse, SiteRefusal};
 use crate::dynamo::version::RequestId;
 use crate::metrics::operations::Operation;
@@ -106,12 +106,6 @@ impl Admission {
         self.shard.as_ref()?.key(key)
     }
 
-    /// Refuses a list that would lack the keys on the shard.
-    fn check_list(&self, list: &List) -> Result<(), Failure> {
-        let scope = (self.shard.as_ref()).map_or(ShardScope::NoKeys, |_| ShardScope::RedisKeys);
-        Ok(scope.check_prefixes(&list.within, "a list of keys that covers them")?)
-    }
-
     fn start_chunks_later(&self, ctx: &mut Context<Self>) {
         if self.reads.is_empty() && self.writes.is_empty() && self.strong.is_empty() {
             ctx.notify(StartChunks);
@@ -125,9 +119,6 @@ impl Admission {
         deadline: Instant,
         ends: AnswerTo<WriteAnswer>,
     ) {
-        if let Some(key) = self.on_shard(&write.operation.key) {
-            return key.write(write, deadline, ends);
-        }
         self.next_request = self.next_request.wrapping_add(1);
         let anonymous = RequestId {
             id: self.next_request,
@@ -286,7 +277,8 @@ impl Handler<Write> for Admission {
         let view = self.router.view();
         let home = home_of(&view, key, KeyUse::Write, &write.options).map_err(Failure::Site);
         let home = (self.router.admit_to_cache(&view, &write.operation)).and(home);
-        let is_strong = view.is_strong(key) || self.on_shard(key).is_some();
+        let on_shard = self.on_shard(key);
+        let is_strong = on_shard.is_some() || view.is_strong(key);
         let home = if write.options.needs_strong && !is_strong {
             Err(Failure::NotStrong)
         } else {
@@ -329,7 +321,10 @@ impl Handler<Write> for Admission {
                     ends = others.after(sites, deadline, ends);
                 }
                 self.start_chunks_later(ctx);
-                self.push_write(write, is_strong, deadline, ends);
+                match on_shard {
+                    Some(key) => key.write(write, deadline, ends),
+                    None => self.push_write(write, is_strong, deadline, ends),
+                }
             }
             (Err(failure), _) => ends.send(Err(failure)),
         }
@@ -348,10 +343,13 @@ impl Handler<List> for Admission {
         let permit = if lacking.is_some_and(|it| it.list.shared.overlaps(&list.range.prefix)) {
             Err(Failure::Site(SiteRefusal::Copying))
         } else {
-            (self.check_list(&list)).and_then(|()| self.take_permit(&request))
+            self.take_permit(&request)
         };
-        let deadline = began + self.deadlines.read;
-        let until = began + self.deadlines.read / 2;
+        let on_shard = (self.shard.as_ref()).and_then(|access| ListOnShard::new(access, &list));
+        // Like a strong read, a page of the shard may have to wait for an election.
+        let Deadlines { read, write } = self.deadlines;
+        let deadline = began + on_shard.as_ref().map_or(read, |_| write);
+        let until = began + read / 2;
         let traffic = self.in_flight.traffic().clone();
         let values = list.limit * usize::from(list.with_values);
         let listing = ListCoordinator::new(self.router.clone(), list, deadline);
@@ -359,7 +357,10 @@ impl Handler<List> for Admission {
             let answer = match permit {
                 Ok(permit) => {
                     let answer = match timeout_at(until, traffic.collect_page(values)).await {
-                        Ok(_held) => listing.run().await,
+                        Ok(_held) => match on_shard {
+                            Some(list) => Box::pin(list.run(listing.run(), deadline)).await,
+                            None => listing.run().await,
+                        },
                         Err(_elapsed) => Err(Failure::Overloaded),
                     };
                     permit.release(&request, &answer, (began.elapsed(), None));

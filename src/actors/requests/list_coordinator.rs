@@ -21,7 +21,9 @@ use crate::actors::requests::request::{
 use crate::actors::view::replica::ReplicaKeys;
 use crate::actors::view::timely::timely;
 use crate::dynamo::key::Key;
-use crate::dynamo::listing::{Candidate, KeyCall, KeyFound, KeyRange, KeyReply, Survey, last_of};
+use crate::dynamo::listing::{
+    Candidate, KeyCall, KeyFound, KeyRange, KeyReply, LISTED_BYTES, Survey, last_of,
+};
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::quorum::Fault;
 use crate::dynamo::record::Wanted;
@@ -39,8 +41,6 @@ const MAX_RESTARTS: usize = 8;
 /// were as long as the longest one.
 const MIN_READS: usize = 16;
 const MAX_READS: usize = 256;
-/// The most bytes of values on a page.
-const PAGE_BYTES: u64 = 4 * 1024 * 1024;
 
 /// Owns one client's page.
 #[derive(Debug)]
@@ -260,8 +260,9 @@ impl ListCoordinator {
         let (mut bytes, mut left) = (0, candidates.len());
         let lengths = candidates
             .iter()
-            .map(|c| c.agreed.as_ref().map_or(PAGE_BYTES, |key| key.bytes));
-        let fitting = usize::try_from(PAGE_BYTES / lengths.fold(1, u64::max)).unwrap_or(MAX_READS);
+            .map(|c| c.agreed.as_ref().map_or(LISTED_BYTES, |key| key.bytes));
+        let fitting =
+            usize::try_from(LISTED_BYTES / lengths.fold(1, u64::max)).unwrap_or(MAX_READS);
         let found = stream::iter(candidates).map(|candidate| async {
             let found = self.found(&candidate).await;
             (candidate, found)
@@ -273,7 +274,7 @@ impl ListCoordinator {
             let with_value = found.iter().filter(|found| found.state.is_some());
             bytes += with_value.map(|found| found.bytes).sum::<u64>();
             let goes_on = page.take(&candidate, found);
-            let is_full = page.count() >= self.list.limit || bytes >= PAGE_BYTES;
+            let is_full = page.count() >= self.list.limit || bytes >= LISTED_BYTES;
             if !goes_on || left > 0 && (is_full || Instant::now() >= half_time) {
                 return Ok(Some(candidate.key.as_bytes().clone()));
             }

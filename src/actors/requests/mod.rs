@@ -27,6 +27,7 @@ pub mod replica_router;
 pub mod request;
 pub mod sample;
 pub mod shard_coordinator;
+pub mod shard_list;
 pub mod strong_coordinator;
 pub mod waits;
 pub mod write_coordinator;

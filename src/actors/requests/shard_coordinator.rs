@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use actix::{Actor, Addr};
 use bytes::Bytes;
+use serde::de::DeserializeOwned;
 use tokio::sync::{oneshot, watch};
 use tokio::time::{Instant, timeout_at};
 
@@ -72,7 +73,7 @@ impl ShardAccess {
     }
 
     /// The shard's id. A node that does not know it yet waits for the first leader.
-    async fn id(&self, deadline: Instant) -> Result<u64, Failure> {
+    pub(super) async fn id(&self, deadline: Instant) -> Result<u64, Failure> {
         if let Some(id) = self.shard.id() {
             return Ok(id);
         }
@@ -148,13 +149,12 @@ impl ShardAccess {
     }
 
     /// Runs a request, and makes the answer from its reply.
-    async fn ask<T: Send + 'static>(
+    pub(super) async fn ask<R: DeserializeOwned, T: Send + 'static>(
         &self,
-        request: VersionedRequest,
+        request: ShardRequest,
         deadline: Instant,
-        answer: impl FnOnce(VersionedReply, Acks) -> Result<T, Failure> + Send + 'static,
+        answer: impl FnOnce(R, Acks) -> Result<T, Failure> + Send + 'static,
     ) -> Result<T, Failure> {
-        let request = ShardRequest::Versioned(request.into());
         let reply = self.send(request, deadline, pending()).await?;
         let acks = Acks {
             home: self.shard.majority(),
@@ -174,6 +174,7 @@ impl KeyOnShard {
         let reading = async move {
             let request = VersionedRequest::read(name, access.id(deadline).await?, &wanted);
             let answer = move |reply: VersionedReply, acks| reply.into_read(&wanted, acks);
+            let request = ShardRequest::Versioned(request.into());
             let found = access.ask(request, deadline, answer).await;
             found.map_err(Failure::without_effect)
         };
@@ -186,6 +187,7 @@ impl KeyOnShard {
         let writing = async move {
             let request = VersionedRequest::write(name, access.id(deadline).await?, &operation)?;
             let answer = move |reply: VersionedReply, acks| reply.into_write(&operation, acks);
+            let request = ShardRequest::Versioned(request.into());
             access.ask(request, deadline, answer).await
         };
         ShardOperation::run(writing, ends);

@@ -11,9 +11,10 @@ use actix::{
 use bytes::Bytes;
 use tokio::sync::{mpsc, oneshot};
 
+use super::job_runner::ShardJobRunner;
 use super::messages::{CallerEvent, ShardEvent, ToReplica};
 use super::saver::{SaveCheckpoint, ShardSaver};
-use crate::shard::{ShardAction, ShardMachine, ShardMessage};
+use crate::shard::{ShardAction, ShardJobOutcome, ShardMachine, ShardMessage};
 
 /// A checkpoint is due after so many bytes of the log, which a start replays, and at least this often.
 const LOG_BYTES: usize = 32 << 20;
@@ -23,6 +24,7 @@ const CHECKPOINT_TIME: Duration = Duration::from_secs(10);
 pub struct ExecutorOutlets {
     pub replica: Recipient<ToReplica>,
     pub saver: Addr<ShardSaver>,
+    pub jobs: ShardJobRunner,
     pub messages: mpsc::UnboundedSender<ShardMessage>,
 }
 
@@ -58,6 +60,10 @@ impl Actor for ShardExecutor {
 #[derive(Message)]
 #[rtype(result = "()")]
 struct TakeStep;
+
+#[derive(Message)]
+#[rtype(result = "()")]
+struct JobEnded(ShardJobOutcome);
 
 impl ShardExecutor {
     pub fn new(machine: ShardMachine, outlets: ExecutorOutlets, unsaved_bytes: usize) -> Self {
@@ -106,6 +112,13 @@ impl ShardExecutor {
         }
     }
 
+    fn start_jobs(&mut self, ctx: &Context<Self>) {
+        for job in self.machine.take_jobs() {
+            let (running, executor) = (self.outlets.jobs.run(job), ctx.address());
+            actix::spawn(async move { executor.do_send(JobEnded(running.await)) });
+        }
+    }
+
     fn is_checkpoint_due(&self) -> bool {
         self.log_bytes >= LOG_BYTES || self.machine.unsaved_bytes() >= self.unsaved_bytes
     }
@@ -138,6 +151,7 @@ impl Handler<TakeStep> for ShardExecutor {
     type Result = ();
 
     fn handle(&mut self, _: TakeStep, ctx: &mut Context<Self>) {
+        (self.machine).set_disk_slow(self.outlets.jobs.stored.is_slow());
         self.next_step = match self.machine.advance() {
             None => ExecutorStep::None,
             Some(Duration::ZERO) => {
@@ -147,6 +161,18 @@ impl Handler<TakeStep> for ShardExecutor {
             Some(pause) => ExecutorStep::Later(ctx.notify_later(TakeStep, pause)),
         };
         self.perform();
+        self.start_jobs(ctx);
+    }
+}
+
+impl Handler<JobEnded> for ShardExecutor {
+    type Result = ();
+
+    fn handle(&mut self, ended: JobEnded, ctx: &mut Context<Self>) {
+        if self.machine.end_job(ended.0) {
+            self.save(ctx);
+        }
+        self.step_soon(ctx);
     }
 }
 

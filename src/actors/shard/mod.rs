@@ -9,6 +9,7 @@ mod feed;
 pub mod forwarder;
 mod founding;
 pub mod handle;
+pub mod job_runner;
 mod keeper;
 pub mod links;
 mod log_store;

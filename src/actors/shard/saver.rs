@@ -1,6 +1,7 @@
 //! The one writer of a shard's rows. It writes checkpoints, and between them removes the rows that nothing uses.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
 use actix::{Actor, AsyncContext, Context, Handler, Message, ResponseFuture};
@@ -8,6 +9,7 @@ use bytes::Bytes;
 use tokio::time::sleep;
 
 use super::log_writer::OnFatal;
+use crate::clock::monotonic;
 use crate::shard::{SavedRows, ShardCheckpoint, sweep_step};
 use crate::storage::{EngineError, ShardRows};
 
@@ -15,11 +17,17 @@ use crate::storage::{EngineError, ShardRows};
 const SWEEP_PAUSE: Duration = Duration::from_millis(20);
 const FULL_PAUSE: Duration = Duration::from_secs(1);
 
+/// Reads that take longer than this on average run up a debt, and faster ones pay it off. The disk counts as slow from
+/// half of the highest debt on, so that one read whose thread had to wait for a core does not suffice.
+const FAST_READ_MICROS: u64 = 25;
+const MOST_DEBT_MICROS: u64 = 20_000;
+
 /// The stored rows. Any failure but a full disk ends the node.
 #[derive(Clone)]
 pub struct StoredRows {
-    pub rows: Arc<dyn ShardRows>,
-    pub on_fatal: OnFatal,
+    rows: Arc<dyn ShardRows>,
+    on_fatal: OnFatal,
+    debt_micros: Arc<AtomicU64>,
 }
 
 pub struct ShardSaver {
@@ -41,6 +49,28 @@ impl Actor for ShardSaver {
 pub struct SaveCheckpoint(pub ShardCheckpoint);
 
 impl StoredRows {
+    /// The disk counts as slow at first, since no cache has its rows yet.
+    pub fn new(rows: Arc<dyn ShardRows>, on_fatal: OnFatal) -> Self {
+        Self {
+            rows,
+            on_fatal,
+            debt_micros: AtomicU64::new(MOST_DEBT_MICROS).into(),
+        }
+    }
+
+    /// Whether the latest reads of single rows have waited for the disk.
+    pub(super) fn is_slow(&self) -> bool {
+        self.debt_micros.load(Relaxed) >= MOST_DEBT_MICROS / 2
+    }
+
+    /// Of two threads that note a read at once, one may be lost.
+    fn note_read(&self, took: Duration) {
+        let took = u64::try_from(took.as_micros()).unwrap_or(u64::MAX);
+        let debt = self.debt_micros.load(Relaxed).saturating_add(took);
+        let debt = debt.saturating_sub(FAST_READ_MICROS).min(MOST_DEBT_MICROS);
+        self.debt_micros.store(debt, Relaxed);
+    }
+
     fn fail(&self, why: &EngineError) -> ! {
         (self.on_fatal)(&format!("the shard's rows have failed: {why}"));
         unreachable!("the node has ended")
@@ -58,11 +88,11 @@ impl StoredRows {
         found
     }
 
-    /// Returns whether the disk had space.
+    /// Returns whether the disk had space. Otherwise it has all changes or none, and may get them again.
     fn commit(&self, changes: Vec<(Bytes, Option<Bytes>)>) -> bool {
         match self.rows.commit(changes) {
             Ok(()) => true,
-            Err(EngineError::Full) => false,
+            Err(EngineError::Full | EngineError::Interrupted(_)) => false,
             Err(why) => self.fail(&why),
         }
     }
@@ -70,7 +100,10 @@ impl StoredRows {
 
 impl SavedRows for StoredRows {
     fn get(&self, name: &[u8]) -> Option<Bytes> {
-        self.rows.get(name).unwrap_or_else(|why| self.fail(&why))
+        let began = monotonic();
+        let row = self.rows.get(name).unwrap_or_else(|why| self.fail(&why));
+        self.note_read(monotonic().saturating_duration_since(began));
+        row
     }
 
     fn scan(&self, from: &[u8], to: &[u8], limit: usize) -> Vec<(Bytes, Bytes)> {
@@ -80,6 +113,10 @@ impl SavedRows for StoredRows {
                 Bytes::copy_from_slice(content),
             )
         })
+    }
+
+    fn names(&self, from: &[u8], to: &[u8], limit: usize) -> Vec<Bytes> {
+        self.list(from, to, limit, |name, _| Bytes::copy_from_slice(name))
     }
 
     fn unreadable(&self, what: &str) -> ! {
@@ -105,9 +142,7 @@ impl ShardSaver {
 
     fn sweep(&mut self, ctx: &mut Context<Self>) {
         let stored = &self.stored;
-        let removals = sweep_step(stored, |from, to, limit| {
-            stored.list(from, to, limit, |name, _| Bytes::copy_from_slice(name))
-        });
+        let removals = sweep_step(stored);
         if removals.is_empty() {
             self.is_sweeping = false;
         } else if stored.commit(removals) {

@@ -241,7 +241,7 @@ impl Scan<'_> {
 
 /// The summary of a record, or of the head of a large one. The key is read if it is damaged or has an intent, or if its
 /// entries differ in type or expiry.
-fn summary(encoded: Option<&[u8]>, now: u64) -> KeyFound {
+pub(crate) fn summary(encoded: Option<&[u8]>, now: u64) -> KeyFound {
     let none = KeyFound::default();
     if encoded.is_some_and(|it| !is_head(it) && is_deleted(it)) {
         return none;

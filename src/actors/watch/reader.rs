@@ -18,6 +18,7 @@ use crate::actors::requests::request::{
     Applied, Failure, List, ListAnswer, Options, Read, ReadAnswer,
 };
 use crate::actors::requests::shard_coordinator::ShardAccess;
+use crate::actors::requests::shard_list::ListOnShard;
 use crate::dynamo::key::Key;
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::record::Wanted;
@@ -169,7 +170,12 @@ impl WatchReader {
             let values = list.limit * usize::from(list.with_values);
             let _room = this.traffic.collect_page(values).await;
             let deadline = Instant::now() + this.deadline;
-            Box::pin(ListCoordinator::new(this.router, list, deadline).run()).await
+            let on_shard = (this.shard.as_ref()).and_then(|it| ListOnShard::new(it, &list));
+            let on_ring = Box::pin(ListCoordinator::new(this.router, list, deadline).run());
+            match on_shard {
+                Some(list) => Box::pin(list.run(on_ring, deadline)).await,
+                None => on_ring.await,
+            }
         };
         let answer = self.lists.join(question, call);
         answer.await.unwrap_or(Err(ABANDONED))

@@ -63,11 +63,10 @@ fn announce_flush(api: &ClientApi, request: &HttpRequest) -> Result<(), ApiError
         }
     }
     let prefix = prefix.ok_or_else(invalid)?;
-    let scope = api.node.shard_scope();
-    scope.check_prefixes(
-        &[&prefix],
-        "a delete or an undo of a prefix that covers them",
-    )?;
+    if is_undo {
+        let scope = api.node.shard_scope();
+        scope.check_prefixes(&[&prefix], "an undo of a prefix that covers them")?;
+    }
     api.node.announce_flush(&FlushNotice {
         command: match (is_undo, prefix.is_empty()) {
             (false, false) => "delete --prefix",

@@ -94,20 +94,31 @@ impl ShardLog for SimulatedFiles<Box<dyn ShardLog>> {
     }
 }
 
-/// Reads take no time, so that any thread may read while it holds a lock.
+impl<T> SimulatedFiles<T> {
+    fn await_read(&self) {
+        let time = self.disk.state().shard_read_time;
+        scheduler().sleep(time);
+    }
+}
+
 impl ShardRows for SimulatedFiles<Arc<dyn ShardRows>> {
     fn get(&self, name: &[u8]) -> Result<Option<Bytes>, EngineError> {
+        self.await_read();
         self.held.get(name)
     }
 
     fn scan(&self, from: &[u8], to: &[u8], visit: Visitor<'_>) -> Result<(), EngineError> {
+        self.await_read();
         self.held.scan(from, to, visit)
     }
 
     /// Other threads see the rows only after the sync, and may see them before the caller goes on.
     fn commit(&self, rows: Vec<(Bytes, Option<Bytes>)>) -> Result<(), EngineError> {
         if self.disk.state().left == Some(0) && rows.iter().any(|(_, value)| value.is_some()) {
-            return Err(EngineError::Full);
+            // The real disk may also fill while it writes.
+            let is_begun = fastrand::bool();
+            let interruption = is_begun.then(|| EngineError::Interrupted("no space".into()));
+            return Err(interruption.unwrap_or(EngineError::Full));
         }
         self.disk
             .store(DiskPart::ShardRows, [ShardCommit::Rows(rows.clone())]);

@@ -64,6 +64,10 @@ impl<'a> GrantedKeys<'a> {
         self.prefixes.iter().any(Vec::is_empty)
     }
 
+    fn has(&self, key: &[u8]) -> bool {
+        self.prefixes.iter().any(|it| key.starts_with(it))
+    }
+
     fn check_time(&self) -> Parsed<()> {
         (monotonic() < self.deadline).then_some(()).ok_or(TOO_SLOW)
     }
@@ -71,15 +75,17 @@ impl<'a> GrantedKeys<'a> {
     fn page(&self, cursor: u64, count: usize) -> Parsed<(Vec<TypedKey>, u64)> {
         self.check_time()?;
         let (mut found, next) = self.keys.scan(self.database, cursor, count);
-        found.retain(|(key, _)| self.prefixes.iter().any(|it| key.starts_with(it)));
+        found.retain(|(key, _)| self.has(key));
         Ok((found, next))
     }
 
     fn for_each(&self, mut visit: impl FnMut(Bytes) -> Parsed<()>) -> Parsed<()> {
         let mut cursor = 0;
         loop {
-            let (found, next) = self.page(cursor, PAGE_KEYS)?;
-            found.into_iter().try_for_each(|(key, _)| visit(key))?;
+            self.check_time()?;
+            let (found, next) = self.keys.walk(self.database, cursor, PAGE_KEYS);
+            let mut granted = found.into_iter().filter(|key| self.has(key));
+            granted.try_for_each(&mut visit)?;
             if next == 0 {
                 return Ok(());
             }

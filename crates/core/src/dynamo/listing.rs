@@ -5,6 +5,7 @@
 //! key, a read would give the same result. Any other key is a [`Candidate`], and a quorum read
 //! decides whether it is live.
 
+mod merge;
 pub mod sweep;
 #[cfg(test)]
 mod tests;
@@ -18,6 +19,9 @@ use super::node_id::NodeId;
 use super::quorum::{ListQuorum, SERVES, has_role};
 use super::record::ValueType;
 use super::ring::Ring;
+
+/// A page ends once its values have this size.
+pub const LISTED_BYTES: u64 = 4 << 20;
 
 /// Which keys a list is about.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -231,7 +235,7 @@ impl<'a> Survey<'a> {
 }
 
 /// Keys and prefixes in their order, as a client gets them.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Page<T> {
     /// The entries of the unfolded keys.
     pub keys: Vec<T>,

@@ -3,10 +3,14 @@
 use bytes::Bytes;
 
 use super::key::Key;
+use super::listing::{KeyRange, last_of};
 use super::ring::Ring;
 
-/// The prefix of each Redis database.
-const DATABASES: [&str; 16] = [
+/// The number of Redis databases.
+pub const DATABASES: u8 = 16;
+
+/// The prefix of each of them.
+const PREFIXES: [&str; DATABASES as usize] = [
     "redis/0/",
     "redis/1/",
     "redis/2/",
@@ -44,7 +48,7 @@ impl ShardScope {
     fn prefixes(self) -> impl Iterator<Item = &'static [u8]> {
         let prefixes: &[&str] = match self {
             Self::NoKeys => &[],
-            Self::RedisKeys => &DATABASES,
+            Self::RedisKeys => &PREFIXES,
         };
         prefixes.iter().map(|prefix| prefix.as_bytes())
     }
@@ -60,6 +64,29 @@ impl ShardScope {
     /// Whether the shard may hold a key with this prefix.
     pub fn overlaps(self, prefix: &[u8]) -> bool {
         (self.prefixes()).any(|own| own.starts_with(prefix) || prefix.starts_with(own))
+    }
+
+    /// The database that has all keys with this prefix, if they are on the shard.
+    pub fn database_of(self, prefix: &[u8]) -> Option<usize> {
+        self.prefixes().position(|own| prefix.starts_with(own))
+    }
+
+    /// The parts of these prefixes that are on the shard and not before the range. They are sorted, and each lies in
+    /// one database.
+    pub fn parts_of(self, within: &[Bytes], range: &KeyRange) -> Vec<Key> {
+        let mut parts = Vec::new();
+        for prefix in within {
+            if self.database_of(prefix).is_some() {
+                parts.push(prefix.clone());
+            } else {
+                let covered = self.prefixes().filter(|own| own.starts_with(prefix));
+                parts.extend(covered.map(Bytes::from_static));
+            }
+        }
+        parts.sort_unstable();
+        let start = range.start();
+        let ahead = parts.into_iter().filter(|part| last_of(part) > start);
+        ahead.filter_map(|part| Key::new(part).ok()).collect()
     }
 
     /// Refuses an operation on a key of the shard.

@@ -69,6 +69,8 @@ pub struct PeerIdentity {
     keys: Arc<Watched<ClusterKeys>>,
     caller: Option<NodeId>,
     process_id: Option<u64>,
+    /// Nodes that differ in this refuse each other.
+    pub has_shard: bool,
 }
 
 /// A process number as it appears in a header.
@@ -133,6 +135,7 @@ impl PeerIdentity {
             keys,
             caller: None,
             process_id: None,
+            has_shard: false,
         }
     }
 

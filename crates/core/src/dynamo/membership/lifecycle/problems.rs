@@ -58,7 +58,10 @@ impl LifecycleMachine {
         let is_misconfigured = |outcome: &SeedOutcome| {
             matches!(
                 outcome,
-                SeedOutcome::OtherSecret | SeedOutcome::OtherRelease | SeedOutcome::WithoutTls
+                SeedOutcome::OtherSecret
+                    | SeedOutcome::OtherRelease
+                    | SeedOutcome::OtherEngine
+                    | SeedOutcome::WithoutTls
             )
         };
         if let Some(outcome) = self.outcome_at(at).filter(is_misconfigured) {

@@ -1,0 +1,71 @@
+//! Loads the heads of a batch's declared keys on another thread, so that the leader does not wait for a slow disk.
+
+use bytes::Bytes;
+use quorate_commands::table::find;
+
+use crate::data::ShardData;
+use crate::protocol::{ShardBatch, ShardCommand, ShardRequest};
+use crate::rows::{RowChanges, SavedRows};
+
+/// One load ends once it has this part of the cache. The leader reads the other rows itself.
+const CACHE_SHARE: usize = 32;
+
+/// The rows that a batch waits for.
+pub(crate) struct ColdRows {
+    names: Vec<Bytes>,
+    most_bytes: usize,
+}
+
+fn keys_of(command: &ShardCommand) -> impl Iterator<Item = (u8, &Bytes)> {
+    let row = find(&command.words).ok().into_iter();
+    let keys = row.flat_map(|row| row.all_keys_of(&command.words));
+    keys.map(|key| (command.database, key))
+}
+
+fn declared_keys(batch: &ShardBatch) -> Vec<(u8, &Bytes)> {
+    let mut keys = Vec::new();
+    for request in &batch.requests {
+        match request {
+            ShardRequest::Command(command) => keys.extend(keys_of(command)),
+            ShardRequest::Transaction(watched, commands) => {
+                keys.extend(watched.iter().map(|(name, _)| (name.database, &name.key)));
+                keys.extend(commands.iter().flat_map(keys_of));
+            }
+            ShardRequest::OnKey(name, _) => keys.push((name.database, &name.key)),
+            ShardRequest::Versioned(it) => keys.push((it.name.database, &it.name.key)),
+            ShardRequest::List(_)
+            | ShardRequest::Notices(_)
+            | ShardRequest::KeyCounts
+            | ShardRequest::Settle(_) => {}
+        }
+    }
+    keys
+}
+
+impl ColdRows {
+    /// `None` if all are in memory.
+    pub(crate) fn of(batch: &ShardBatch, data: &ShardData, cache_bytes: usize) -> Option<Self> {
+        let keys = declared_keys(batch).into_iter();
+        let names = keys.map(|(database, key)| data.head_name(database, key));
+        let mut names = Vec::from_iter(names.filter(|name| data.rows.is_cold(name)));
+        names.sort_unstable();
+        names.dedup();
+        let most_bytes = cache_bytes / CACHE_SHARE;
+        (!names.is_empty()).then_some(Self { names, most_bytes })
+    }
+
+    pub(crate) fn load(self, source: &dyn SavedRows) -> RowChanges {
+        let mut rows = Vec::new();
+        let mut bytes = 0;
+        for name in self.names {
+            // A row from the disk may share its memory with a whole block.
+            let content = source.get(&name).map(|it| Bytes::copy_from_slice(&it));
+            bytes += name.len() + content.as_ref().map_or(0, Bytes::len);
+            rows.push((name, content));
+            if bytes >= self.most_bytes {
+                break;
+            }
+        }
+        rows
+    }
+}

@@ -1,0 +1,51 @@
+//! A node's request for one page of an HTTP list, and the leader's reply.
+
+use bytes::Bytes;
+use quorate_core::dynamo::listing::{KeyRange, Page};
+use quorate_core::dynamo::record::{HugeMark, State, ValueType};
+use serde::{Deserialize, Serialize};
+
+use crate::effect::ShardKeyName;
+use crate::versioned::VersionedValue;
+
+/// Its reply is a [`ShardPage`] as MessagePack. The caller has checked the grants.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct ShardList {
+    /// The shard's founding id.
+    pub shard: u64,
+    pub range: KeyRange,
+    /// The beginnings of the keys, in the order of their records. They do not overlap.
+    pub prefixes: Vec<ShardKeyName>,
+    pub limit: usize,
+    pub with_values: bool,
+    pub with_estimate: bool,
+    /// Whether expired keys are listed too, which needs no time.
+    pub without_time: bool,
+}
+
+/// `None` if a key expires, and the cluster's time is unknown.
+pub type ShardPage = Option<Page<ListedRecord>>;
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct ListedRecord {
+    pub record: Bytes,
+    /// The size of its value as JSON, which is an estimate for a large value with entries.
+    pub bytes: u64,
+    pub of: Option<ValueType>,
+    pub expires: Option<u64>,
+    pub(crate) value: Option<VersionedValue>,
+}
+
+impl ListedRecord {
+    /// Its value, if the list has asked for values. A huge one has no entries.
+    pub fn take_state(&mut self) -> Option<State> {
+        let mut state = self.value.take()?.into_state();
+        if let Some(excerpt) = &mut state.entries.excerpt {
+            excerpt.huge = Some(HugeMark {
+                bytes: usize::try_from(self.bytes).unwrap_or(usize::MAX),
+                ..HugeMark::default()
+            });
+        }
+        Some(state)
+    }
+}
