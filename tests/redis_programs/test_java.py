@@ -11,7 +11,7 @@ import pytest
 import redis
 
 from limiters import visit
-from servers import HOST, cluster, free_port, process_id, run, running, wait_until
+from servers import ENGINE, HOST, cluster, free_port, is_open, process_id, run, running, wait_until
 
 pytestmark = pytest.mark.full
 
@@ -44,6 +44,10 @@ def test_lettuces_cache_sees_the_changes_after_another_node_has_stopped(tmp_path
             assert program.stdout
             assert b"cached\n" in program.stdout
             os.kill(process_id(ports[2]), signal.SIGTERM)
-            wait_until(lambda: near.info("stats")["tracking_total_keys"] == 0, "the node has noticed the stop")
+            if ENGINE == "ring":
+                wait_until(lambda: near.info("stats")["tracking_total_keys"] == 0, "the node has noticed the stop")
+            else:
+                # A shard loses no notice by this stop, so the keys stay tracked.
+                wait_until(lambda: not is_open(ports[2]), "the node has stopped")
             program.communicate(timeout=120)
             assert program.returncode == 0

@@ -75,6 +75,21 @@ async fn under_chosen_faults(world: Rc<World>) -> SeedOutcome {
 }
 
 #[test]
+#[ignore = "make test-full"]
+fn watchers_of_a_shard_end_with_what_a_read_shows() {
+    for_seeds(1..=2, |world| async move {
+        let faults = [[Partition, OneLink], [Kill, Pause]][world.seed as usize % 2];
+        let mut options = VerifyOptions {
+            watches: true,
+            sessions: 3,
+            ..focus(&world, 4, &faults, &[quorate_lab::verify::Workload::W12])
+        };
+        options.flags.push("--redis-shard".to_owned());
+        run(&world, options).await
+    });
+}
+
+#[test]
 fn p20_to_p22_hold_on_a_shard_beside_any_features_and_faults() {
     for_seeds(2..=2, beside_anything);
 }

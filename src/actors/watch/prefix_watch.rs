@@ -15,6 +15,7 @@ use super::hub::{WatchHub, WatchRegistration};
 use super::reader::{RECHECK_TIME, WatchReader};
 use crate::actors::requests::request::{Failure, List, ListAnswer, Listed, Read, page_bytes};
 use crate::dynamo::key::Key;
+use crate::dynamo::listing::KeyRange;
 use crate::dynamo::watch::{Reread, Rereads, ResetReason, SentStates, fingerprint};
 use crate::limits::{PoolCharge, UNCOUNTED_BYTES};
 
@@ -316,11 +317,39 @@ impl PrefixWatch {
 
     async fn read_key(&self, key: &Key) -> Result<WatchedChange, Failure> {
         let read = Read::whole(key.clone(), self.list.options.clone());
-        let found = self.reader.read(read).await?;
+        let found = match self.reader.read(read).await {
+            Err(Failure::Huge(_)) => return Box::pin(self.list_key(key)).await,
+            found => found?,
+        };
         Ok(WatchedChange {
             reread: self.reader.reread(&found, &self.list.options),
             fingerprint: found.state.shows_value().then(|| fingerprint(&found.state)),
             listed: Listed::of(key.clone(), found.state, self.list.with_values),
+        })
+    }
+
+    /// A shard shows a huge key only in a list. Among the keys with its name as their prefix, it is the first.
+    async fn list_key(&self, key: &Key) -> Result<WatchedChange, Failure> {
+        let list = List {
+            range: KeyRange {
+                prefix: key.as_bytes().clone(),
+                ..KeyRange::default()
+            },
+            within: vec![key.as_bytes().clone()],
+            limit: 1,
+            with_values: true,
+            ..self.list.clone()
+        };
+        let page = self.reader.list(list).await?;
+        let mut listed = page.keys.into_iter().find(|it| it.key == *key);
+        let state = listed.as_mut().and_then(|it| it.state.take());
+        Ok(WatchedChange {
+            reread: None,
+            fingerprint: state.as_ref().map(fingerprint),
+            listed: listed.map(|it| Listed {
+                state: state.filter(|_| self.list.with_values),
+                ..it
+            }),
         })
     }
 

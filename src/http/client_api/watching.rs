@@ -93,7 +93,6 @@ impl ClientApi {
         request: &HttpRequest,
         clocks: Arc<ClockCodec>,
     ) -> Result<HttpResponse, ApiError> {
-        (self.node.shard_scope()).check_prefixes(&list.within, "a watch that covers them")?;
         let (watches, connection) = (watches(request)?, activity_of(request));
         connection.as_ref().inspect(|one| one.waiting(LONGEST_WAIT));
         let watch = watches.watch(list.clone()).await;

@@ -187,7 +187,6 @@ async fn work_that_would_miss_the_keys_is_refused(cluster: &Cluster) {
     let undo = "x-quorate-flush: prefix=red&undo=true";
     let cache = r#"POST /cluster/cache {"prefix":"redis/3/a","size":4096}"#;
     for (listener, header, line) in [
-        (&http, "", "GET /v1/?prefix=redis/&watch=true"),
         (&http, undo, r#"PATCH /v1/?many=write {"writes":[]}"#),
         (&admin, "", "GET /backup"),
         (&admin, "", "POST /backup"),

@@ -2,12 +2,14 @@
 
 use std::time::Duration;
 
+use quorate::client::Client;
+use quorate::client::events::EventStream;
 use quorate_lab::harness::Cluster;
 use quorate_lab::harness::node::NodeProcess;
 use quorate_lab::harness::treatment::Treatment;
 use rustix::process::Signal;
 use serde_json::{Value, json};
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::shard::lines_with;
 use super::shard_http::HttpTalk;
@@ -158,5 +160,66 @@ fn a_feed_names_the_changed_keys_of_both_engines() {
         write_unheard(&world, &mut cluster, "SET k 1").await;
         sleep(Duration::from_secs(2)).await;
         assert_eq!(changes(&cluster.all_nodes()[3], cursor).await, "gap");
+    });
+}
+
+/// A stream of events.
+struct WatchTalk(EventStream);
+
+impl WatchTalk {
+    async fn to(node: &NodeProcess, prefix: &str) -> Self {
+        let path = format!("/v1/?watch=true&prefix={prefix}");
+        let client = Client::new(&node.client());
+        let stream = EventStream::open(&client, &path, Duration::from_secs(5)).await;
+        Self(stream.unwrap())
+    }
+
+    /// The events until there is none for a second, each with its key and its value.
+    async fn events(&mut self) -> String {
+        let mut events = Vec::new();
+        while let Ok(event) = timeout(Duration::from_secs(1), self.0.next()).await {
+            let event = event.unwrap();
+            let data: Value = serde_json::from_str(&event.data).unwrap();
+            let fields = ["key", "value", "huge"].map(|name| &data[name]);
+            let fields = fields.iter().filter(|it| !it.is_null());
+            let shown: String = fields.flat_map(|it| [" ".into(), it.to_string()]).collect();
+            events.push(event.name + &shown.replace('"', "").replace("redis/", ""));
+        }
+        events.join(", ")
+    }
+}
+
+#[test]
+fn a_watch_follows_the_keys_of_both_engines() {
+    for_seeds(1..=1, |world| async move {
+        let mut cluster = start(&world, 4, "--redis-shard").await;
+        let nodes = cluster.all_nodes();
+        let mut redis = RedisTalk::to(&nodes[0]).await;
+        let http = HttpTalk(nodes[1].client());
+        let mut of_ring = WatchTalk::to(&nodes[3], "redo").await;
+        assert_eq!(of_ring.events().await, "ready");
+        redis.say("SET a 1").await;
+        let mut both = WatchTalk::to(&nodes[3], "red").await;
+        let mut narrow = WatchTalk::to(&nodes[2], "redis/1/").await;
+        assert_eq!(both.events().await, "put 0/a [1], ready");
+        http.with("", r#"POST /v1/redo {"value":2}"#).await;
+        assert_eq!(both.events().await, "put redo [2]");
+        let huge = r#"EVAL "for i=1,9 do redis.call('hset','h',i,string.rep('x',1000000)) end" 0"#;
+        for (write, events) in [
+            ("RENAME a b", "delete 0/a, put 0/b [1]"),
+            ("SET b 3 PX 500", "put 0/b [3], delete 0/b"),
+            (huge, "put 0/h true"),
+            ("FLUSHDB", "reset, put redo [2], ready"),
+        ] {
+            redis.say(write).await;
+            assert_eq!(both.events().await, events, "{write}");
+        }
+        assert_eq!(of_ring.events().await, "put redo [2]");
+        assert_eq!(narrow.events().await, "ready");
+        write_unheard(&world, &mut cluster, "SET k 4").await;
+        sleep(Duration::from_secs(2)).await;
+        let events = both.events().await;
+        let all = "reset, put 0/k [4], put redo [2], ready";
+        assert!(events.ends_with(all), "{events}");
     });
 }

@@ -199,8 +199,9 @@ fn the_options_choose_the_keys_of_which_a_client_is_told() {
 
 #[test]
 fn a_client_is_told_of_an_eviction_and_of_keys_that_leave_the_full_table() {
-    for_seeds(1..=1, |world| async move {
-        let cluster = start(&world, 3, "--memory 256MiB").await;
+    for_seeds(1..=2, |world| async move {
+        let flags = format!("--memory 256MiB {}", engine(world.seed == 2).0);
+        let cluster = start(&world, 3, &flags).await;
         let [here, there, _] = cluster.all_nodes() else {
             panic!()
         };
