@@ -58,7 +58,10 @@ impl ClientWorker {
                 some == LogActions::Sample,
             ),
         };
-        let (in_flight, means) = (self.in_flight.clone(), (shared.background.clone(), actions));
+        let (in_flight, means) = (
+            self.in_flight.clone(),
+            (shared.background.clone(), actions.clone()),
+        );
         let admission = Admission::new(router, in_flight, self.deadlines, means, salt);
         let admission = admission
             .with_shard(shared.shard_access())
@@ -73,6 +76,7 @@ impl ClientWorker {
                 self.remover.clone().recipient(),
                 FlushLog(named(&shared.log, "coordinator"), shared.keys),
             )
+            .with_actions(actions)
             .with_standing(shared.standing.clone())
             .with_boards(shared.boards.clone())
     }

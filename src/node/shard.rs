@@ -53,6 +53,7 @@ pub(super) fn start(
         shared.boards.shard_scope().check_ring(ring)?;
     }
     let disk = machine.open_shard(config)?;
+    shared.boards.shard().post_rows(Arc::downgrade(&disk.rows));
     let parts = ShardParts {
         log: disk.log,
         saved,
@@ -131,6 +132,7 @@ fn start_executor(
         view: shared.view.clone(),
         boards: shared.boards.clone(),
         channels: shared.channels.clone(),
+        log: named(&shared.log, "shard"),
         started: monotonic(),
         shard: handle,
     };

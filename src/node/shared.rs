@@ -283,8 +283,9 @@ impl Shared {
         handoff: Addr<Handoff>,
         retired: Addr<RetiredPartitions>,
     ) -> Addr<ClusterQuery> {
+        let shard = self.shard.clone();
         self.start(&self.control, "cluster_query", |node| {
-            ClusterQuery::new(node, (handoff, retired))
+            ClusterQuery::new(node, (handoff, retired)).with_shard(shard)
         })
     }
 

@@ -1,24 +1,28 @@
-//! Gives a shard's executor the node's time, its ring, the state of the disks, and the subscribers.
+//! Gives a shard's executor the node's time, its ring, the state of the disks and the subscribers, and takes its figures.
 
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
+use slog::Logger;
 use tokio::sync::mpsc;
 
 use crate::actors::channels::hub::ChannelHub;
 use crate::actors::channels::{ChannelTopic, TopicKind};
 use crate::actors::shard::handle::ShardHandle;
 use crate::actors::view::boards::NodeBoards;
+use crate::actors::view::cache_board::log_refusal;
 use crate::actors::view::ring_view::RingView;
 use crate::clock::monotonic;
+use crate::dynamo::eviction::{CacheRefusal, UseTable};
 use crate::dynamo::ring::Ring;
-use crate::shard::{ShardMessage, ShardSurroundings};
+use crate::shard::{ShardCache, ShardCounts, ShardMessage, ShardSurroundings};
 
 #[derive(Clone)]
 pub(super) struct NodeSurroundings {
     pub(super) view: RingView,
     pub(super) boards: NodeBoards,
     pub(super) channels: ChannelHub,
+    pub(super) log: Logger,
     pub(super) started: Instant,
     /// The shard starts after its executor.
     pub(super) shard: Arc<OnceLock<ShardHandle>>,
@@ -81,5 +85,25 @@ impl ShardSurroundings for NodeSurroundings {
 
     fn receivers(&self, message: &ShardMessage) -> usize {
         self.channels.receivers(&topic_of(message))
+    }
+
+    fn uses(&self) -> &UseTable {
+        self.boards.caches().shard_uses()
+    }
+
+    fn show_counts(&self, counts: ShardCounts) {
+        *self.boards.shard().counts() = counts;
+    }
+
+    fn show_caches(&self, caches: Vec<ShardCache>) {
+        let mut shown = self.boards.shard().caches();
+        for cache in &caches {
+            let has_refused = |it: &ShardCache| it.prefix == cache.prefix && it.refuses_writes;
+            if cache.refuses_writes != shown.iter().any(has_refused) {
+                let refusal = cache.refuses_writes.then_some(CacheRefusal::Overfull);
+                log_refusal(&self.log, &cache.prefix, refusal);
+            }
+        }
+        *shown = caches;
     }
 }

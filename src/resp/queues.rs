@@ -62,7 +62,7 @@ impl Database {
         if commands.iter().any(is_on_stream) {
             self.require_strong(key, "streams")?;
         }
-        (self.server.in_flight.sample()).note_queue(key.as_bytes(), count);
+        (self.server.in_flight.sample()).note_queue(key.as_bytes(), count as u64);
         let mut commands = Cow::Borrowed(commands);
         if !commands.iter().any(KeyCommand::pops_list) {
             return Ok((commands, None));

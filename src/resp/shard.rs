@@ -1,5 +1,7 @@
 //! Runs a connection's commands on the shard. The node resolves scripts and answers what needs no key.
 
+mod record;
+
 use std::collections::VecDeque;
 use std::pin::pin;
 use std::sync::Arc;
@@ -146,9 +148,15 @@ impl Database {
             None => self.forward(requests, may_wait).await,
             Some(first) => Box::pin(self.forward_tracked(requests, may_wait, first, works)).await,
         };
+        let mut batch = self.answered_batch(began);
         let mut replies = match replies {
             Ok(replies) => Ok(replies.into_iter()),
-            Err(RespReply::HangUp) => return Err(RespReply::HangUp),
+            Err(RespReply::HangUp) => {
+                for work in works.range(..count) {
+                    self.record(work, &[RespReply::HangUp], &mut batch);
+                }
+                return Err(RespReply::HangUp);
+            }
             Err(refusal) => Err(refusal),
         };
         let mut results = Vec::with_capacity(count);
@@ -158,12 +166,14 @@ impl Database {
                 Ok(replies) => replies.next(),
                 Err(refusal) => Some(refusal.clone()),
             };
+            let earlier = results.len();
             if !self.finish(work, &mut next, &mut results).await {
                 break;
             }
+            self.record(work, results.get(earlier..).unwrap_or_default(), &mut batch);
             if let Some(first) = work.commands.first().filter(|_| place == 0 && !may_wait) {
                 let sender = (self.caller.as_ref(), &*self.client);
-                (self.server.slowlog).note(&first.sent.words, monotonic() - began, sender);
+                (self.server.slowlog).note(&first.sent.words, batch.took, sender);
             }
             works.pop_front();
         }

@@ -12,7 +12,7 @@ use quorate_lab::verify::{FaultKind, RulePlan, VerifyOptions, Workload};
 use crate::mixed::{FAULTS, choose, focus, run, some_of};
 use crate::network::network;
 use crate::seeds::{SeedOutcome, for_seeds};
-use crate::workloads::{hyperloglogs, lists, pipelines, rounds, tracking, transactions};
+use crate::workloads::{caches, hyperloglogs, lists, pipelines, rounds, tracking, transactions};
 use crate::world::World;
 
 fn with_shard(world: &World, mut options: VerifyOptions) -> VerifyOptions {
@@ -24,6 +24,7 @@ fn with_shard(world: &World, mut options: VerifyOptions) -> VerifyOptions {
         pipelines::WORKLOAD,
         rounds::ON_SHARD,
         tracking::WORKLOAD,
+        caches::ON_SHARD,
     ];
     world.workloads.borrow_mut().extend(own);
     options

@@ -13,6 +13,7 @@ mod queues;
 mod races;
 mod scripts;
 mod shard;
+mod shard_caches;
 mod shard_clients;
 mod shard_http;
 mod shard_lists;

@@ -39,6 +39,9 @@ pub trait AtomicKeys {
     /// Gives an existing key another name and replaces the target, at a cost that does not depend on its size.
     fn rename(&self, database: u8, from: &[u8], to: &[u8]) -> Result<(), CommandError>;
 
+    /// Announces that the next write to `to` stores something that then leaves `from`, and so may need no space.
+    fn expect_move(&self, _database: u8, _from: &[u8], _to: &[u8]) {}
+
     /// About `count` keys from a cursor on (0 begins), each with its type (`None` is a string), and the next cursor
     /// (0 ends). Cursors are positions below 2^53, so a random one serves `RANDOMKEY`.
     fn scan(

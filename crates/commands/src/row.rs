@@ -294,6 +294,11 @@ impl RespCommand {
         }
     }
 
+    /// Whether it only reads keys, and is no script.
+    pub fn only_reads(&self) -> bool {
+        self.grant == Some(Grant::Read) && !matches!(self.run, CommandRun::Script)
+    }
+
     /// Whether it may block its connection.
     pub fn may_wait(&self) -> bool {
         self.is_alone && matches!(self.run, CommandRun::Keys(_))

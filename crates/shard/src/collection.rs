@@ -21,9 +21,10 @@ use quorate_core::dynamo::record::{
 };
 use quorate_core::text::{name_of, stored_name};
 
+use crate::head::TreeRoot;
 use crate::names::{number_at, row_name};
 use crate::position::entry_position;
-use crate::tree::{CountedTree, TreeChange, entries_below};
+use crate::tree::{CountedTree, TreeChange, bytes_below, entries_below};
 
 const BY_NAME: u8 = 0;
 const BY_SCORE: u8 = 1;
@@ -37,6 +38,17 @@ const REMOVED_AT_ONCE: usize = 1 << 14;
 pub(crate) struct ValueEntries<'a> {
     pub(crate) of: ValueType,
     pub(crate) tree: CountedTree<'a>,
+}
+
+/// The bytes of the names and the contents of a value's entries, each counted once.
+pub(crate) fn content_bytes(root: &TreeRoot) -> u64 {
+    let bytes = bytes_below(&root.page);
+    let named = || bytes - (BEFORE_NAME * entries_below(&root.page)) as u64;
+    match root.of {
+        ValueType::List | ValueType::Stream => bytes,
+        ValueType::Set | ValueType::Map | ValueType::Counter => named(),
+        ValueType::SortedSet => named() / 2,
+    }
 }
 
 pub(crate) fn score_content(score: Score) -> Bytes {

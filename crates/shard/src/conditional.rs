@@ -28,7 +28,7 @@ const JUDGED: RequestId = RequestId {
 type UnlessHuge<T> = Result<T, ValueType>;
 
 impl VersionedWrite {
-    fn to_decide(&self, shard: u64) -> DecideRequest {
+    fn to_decide(&self, shard: u64, ignores_clock: bool) -> DecideRequest {
         let op = match &self.op {
             VersionedOp::Put {
                 is_create,
@@ -49,10 +49,11 @@ impl VersionedWrite {
                 ..ValueChange::default()
             })),
         };
-        let seen = self.covered.map(|writes| ShardVersion { shard, writes });
+        let covered = self.covered.filter(|_| !ignores_clock);
+        let seen = covered.map(|writes| ShardVersion { shard, writes });
         let seen = seen.map_or_else(Context::empty, ShardVersion::context);
         let mut write = DecideRequest::new(op, seen.into(), JUDGED);
-        write.exact = self.covered.is_some();
+        write.exact = covered.is_some();
         write.terms.condition = self.condition.clone();
         write
     }
@@ -99,6 +100,7 @@ impl RunningRequest {
         match (self.end(outcome.is_err()).stop.get(), outcome) {
             (Some(RequestStop::TimeUnknown), _) => VersionedReply::TimeUnknown,
             (Some(RequestStop::DisksFull), _) => VersionedReply::DisksFull,
+            (Some(RequestStop::CacheFull), _) => VersionedReply::CacheFull,
             (_, Err(of)) => VersionedReply::Huge(of),
             (Some(_), Ok(_)) => VersionedReply::TooLarge,
             (None, Ok(reply)) => reply,
@@ -120,7 +122,10 @@ impl RunningRequest {
             }
             return self.done(request, earlier.writes, false);
         }
-        let asked = write.to_decide(request.shard);
+        // A cached value may be lost at any time, so its writers need not have seen it.
+        let ignores_clock = matches!(write.op, VersionedOp::Put { .. })
+            && self.state.data.cache_part_of(&request.name).is_some();
+        let asked = write.to_decide(request.shard, ignores_clock);
         let names = asked.op.change().into_iter().flat_map(ValueChange::names);
         let names = Vec::from_iter(names.cloned());
         let before = self.shown(request, Some(&names))?;
@@ -131,7 +136,10 @@ impl RunningRequest {
             Some(RefusalKind::Unfit(why)) => return Ok(VersionedReply::Unfit(why)),
             Some(_) => return (self.shown(request, None)).map(VersionedReply::ConditionFailed),
         }
-        self.notes.adds_data |= asked.op.may_grow();
+        if asked.op.may_grow() {
+            self.notes.adds_data = true;
+            self.note_growth(&request.name);
+        }
         if apply(&mut self.key(request.name.clone()), &asked.op, write.ttl_ms).is_err() {
             self.stop(RequestStop::LongString);
         }

@@ -1,5 +1,7 @@
 //! Applies effects to the rows. Every replica does that in the same order, and so has the same rows.
 
+pub(crate) mod cached;
+
 use std::mem::take;
 
 use bytes::Bytes;
@@ -9,10 +11,14 @@ use quorate_core::dynamo::record::{ValueType, position_of};
 use quorate_core::dynamo::shard_scope;
 use serde::{Deserialize, Serialize};
 
+use self::cached::LoadedCaches;
 use crate::collection::ValueEntries;
 use crate::effect::{EntryName, HeldPop, KeyEffect, ShardEffect, ShardKeyName, encoded};
 use crate::head::{HeadValue, HeldPops, KeyHead, TreeRoot};
-use crate::names::{ANSWER, CALLER, EXPIRY, GARBAGE, HEAD, HELD, PAGE, POSITION, row_name};
+use crate::names::{
+    ANSWER, CACHE_COUNTS, CACHE_QUEUE, CALLER, EXPIRY, GARBAGE, HEAD, HELD, PAGE, POSITION,
+    row_name,
+};
 use crate::page::TreePage;
 use crate::rows::LayeredRows;
 use crate::tree::CountedTree;
@@ -32,6 +38,13 @@ pub(crate) struct ShardTotals {
     last_creation: u64,
     /// The latest id of a tree or a page.
     ids: u64,
+    /// The hash of the table of caches, once there has been one.
+    pub(crate) cache_table: Option<u64>,
+    /// The keys that this process has removed as a leader. They are here to be taken back with their effects.
+    #[serde(skip)]
+    pub(crate) expired: u64,
+    #[serde(skip)]
+    pub(crate) evicted: u64,
     pub(crate) databases: [DatabaseTotals; DATABASES],
 }
 
@@ -62,6 +75,7 @@ struct RecentDeletions {
 pub(crate) struct ShardData {
     pub(crate) rows: LayeredRows,
     pub(crate) totals: ShardTotals,
+    pub(crate) caches: LoadedCaches,
     deletions: RecentDeletions,
 }
 
@@ -90,6 +104,7 @@ impl ShardData {
         Self {
             rows,
             totals: *totals,
+            caches: LoadedCaches::default(),
             deletions,
         }
     }
@@ -178,6 +193,7 @@ impl ShardData {
                 (self.rows).put(row_name(&[ANSWER], &[caller, slot], &[]), Some(answer));
             }
             ShardEffect::Keyed(write) => write.store(&mut self.rows, writes),
+            ShardEffect::Cache(effect) => self.apply_to_caches(effect),
             ShardEffect::Hold(caller, pop) => self.hold(caller, pop),
             ShardEffect::Release(caller, pop) => self.release(caller, pop),
         }
@@ -253,6 +269,9 @@ impl ShardData {
     /// Stores the next version of a key, and keeps the counts and the orders of its database.
     fn replace(&mut self, key: &mut LoadedKey, mut head: KeyHead) {
         head.version = self.totals.writes;
+        if let Some(part) = self.cache_part_of(&key.name) {
+            self.count_cached(part, key, &head);
+        }
         let (database, name) = (key.name.database, &key.name.key);
         let mut totals = self.database(database);
         let exists = head.value.is_some();
@@ -323,7 +342,7 @@ impl ShardData {
     }
 
     fn flush(&mut self, database: u8) {
-        for kind in [HEAD, PAGE, POSITION, EXPIRY] {
+        for kind in [HEAD, PAGE, POSITION, EXPIRY, CACHE_COUNTS, CACHE_QUEUE] {
             self.discard(&self.start_of(kind, database));
         }
         let emptied = DatabaseTotals {

@@ -10,9 +10,11 @@ use quorate_core::dynamo::record::ValueType;
 use quorate_core::dynamo::record::list::ListEnd;
 use serde::{Deserialize, Serialize};
 
+use crate::cache_table::{CachePart, CacheTable};
 use crate::head::ReplacedKey;
 use crate::keyed_writes::IdempotentWrite;
 use crate::tree::TreeChange;
+use crate::weight::WeighedKeys;
 
 /// A key as a Redis client names it.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -63,6 +65,8 @@ pub(crate) enum ShardEffect {
     /// The write before it had an `Idempotency-Key`.
     #[serde(rename = "i")]
     Keyed(IdempotentWrite),
+    #[serde(rename = "c")]
+    Cache(CacheEffect),
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -80,6 +84,18 @@ pub(crate) enum KeyEffect {
     Renew(Option<u64>),
     #[serde(rename = "d")]
     Delete,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) enum CacheEffect {
+    #[serde(rename = "t")]
+    Table(CacheTable),
+    /// Counts the next keys that a part had before its rule.
+    #[serde(rename = "c")]
+    Count(CachePart, WeighedKeys),
+    /// Moves a key's row in the usual queue from one stamp to another, or removes it.
+    #[serde(rename = "q")]
+    Requeue(ShardKeyName, u64, Option<u64>),
 }
 
 /// The elements of a pop that is not final, in the order in which they were popped.

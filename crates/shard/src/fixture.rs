@@ -1,12 +1,13 @@
 //! Three replicas and two callers around a log that the test commits step by step.
 
-use std::cell::{Cell, RefCell};
+use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use quorate_core::dynamo::eviction::UseTable;
 use quorate_core::dynamo::ring::Ring;
 
 use crate::*;
@@ -25,6 +26,10 @@ pub(crate) struct TestWorld {
     pub(crate) is_time_unknown: Cell<bool>,
     pub(crate) is_full: Cell<bool>,
     pub(crate) ring: RefCell<Option<Arc<Ring>>>,
+    pub(crate) uses: OnceCell<UseTable>,
+    /// What any replica has shown last.
+    pub(crate) counts: Cell<ShardCounts>,
+    pub(crate) caches: RefCell<Vec<ShardCache>>,
 }
 
 pub(crate) struct TestReplica {
@@ -107,6 +112,18 @@ impl ShardSurroundings for Rc<TestWorld> {
 
     fn receivers(&self, _: &ShardMessage) -> usize {
         0
+    }
+
+    fn uses(&self) -> &UseTable {
+        self.uses.get_or_init(|| UseTable::new(1 << 18))
+    }
+
+    fn show_counts(&self, counts: ShardCounts) {
+        self.counts.set(counts);
+    }
+
+    fn show_caches(&self, caches: Vec<ShardCache>) {
+        self.caches.replace(caches);
     }
 }
 

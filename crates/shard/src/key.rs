@@ -33,8 +33,10 @@ pub(crate) struct ShardKey<'a> {
 
 impl RunningRequest {
     pub(crate) fn key(&mut self, name: ShardKeyName) -> ShardKey<'_> {
+        let key = self.open(name);
+        self.note_use(&key);
         ShardKey {
-            key: self.open(name),
+            key,
             request: self,
             needs_exact_time: false,
         }
@@ -77,6 +79,11 @@ impl RunningRequest {
 impl ShardKey<'_> {
     pub(crate) fn run(mut self, command: &KeyCommand) -> Outcome<Returned> {
         self.needs_exact_time = matches!(command, KeyCommand::Stream(_));
+        if self.request.notes.counts_lookups {
+            let exists = self.key.head.value.is_some();
+            self.request.hits += u64::from(exists);
+            self.request.misses += u64::from(!exists);
+        }
         let writes = self.request.state.data.totals.writes;
         let returned = if let KeyCommand::List(command) = command
             && let ListCommand::Take(end, count) = **command
@@ -89,7 +96,10 @@ impl ShardKey<'_> {
             self.request.stop(RequestStop::LongString);
         }
         let has_written = self.request.state.data.totals.writes > writes;
-        self.request.notes.adds_data |= has_written && command.may_grow();
+        if has_written && command.may_grow() {
+            self.request.notes.adds_data = true;
+            self.request.note_growth(&self.key.name);
+        }
         returned
     }
 

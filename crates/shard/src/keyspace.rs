@@ -15,8 +15,8 @@ use crate::request::{RunningRequest, ShardMessage};
 const STOPPED: CommandError = CommandError::ScriptLimit(ScriptLimit::Memory);
 
 /// Where the position or the expiry begins in the name of a row that orders keys, and where the key begins.
-const NUMBER_AT: usize = 10;
-const KEY_AT: usize = 18;
+pub(crate) const NUMBER_AT: usize = 10;
+pub(crate) const KEY_AT: usize = 18;
 
 /// The keys of a page of `SCAN`. As in Redis, a few keys are one page, whatever its `COUNT`.
 const LEAST_SCANNED: usize = 100;
@@ -97,6 +97,8 @@ impl AtomicKeys for ShardKeys {
             return Ok(());
         }
         let target = name(database, to);
+        request.expect_move(&source.name, &target);
+        request.note_growth(&target);
         request
             .changed
             .extend([source.name.clone(), target.clone()]);
@@ -109,6 +111,13 @@ impl AtomicKeys for ShardKeys {
             request.change(&mut target, KeyEffect::Renew(expires));
         }
         Ok(())
+    }
+
+    fn expect_move(&self, database: u8, from: &[u8], to: &[u8]) {
+        let mut request = self.0.borrow_mut();
+        if !request.full_caches.is_empty() {
+            request.expect_move(&name(database, from), &name(database, to));
+        }
     }
 
     fn scan(

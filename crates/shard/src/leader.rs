@@ -258,6 +258,8 @@ impl ShardLeader {
             ShardRequest::List(list) => draft.push(encoded(&self.request().list(list))),
             ShardRequest::KeyCounts => draft.push(encoded(&self.request().state.data.key_counts())),
             ShardRequest::Notices(it) => draft.push(encoded(&self.request().notice_page(it))),
+            ShardRequest::CacheFigures => draft.push(encoded(&self.request().caches())),
+            ShardRequest::Weigh(name, at) => draft.push(self.request().weigh_prefix(name, *at)),
             ShardRequest::Settle(pops) => {
                 self.settle(sender.address.caller, pops.clone());
                 draft.push(Bytes::new());
@@ -322,7 +324,9 @@ impl ShardLeader {
             is_alone,
             script_bytes,
         };
-        match (find(&command.words), sender.woken_by) {
+        let row = find(&command.words);
+        self.request().notes.counts_lookups = row.as_ref().is_ok_and(|it| it.only_reads());
+        match (row, sender.woken_by) {
             (Ok(row), None) => run_at_once(&self.access, &origin, row, &command.words),
             (Ok(row), Some(key)) => run_again(&self.access, &origin, row, &command.words, key),
             (Err(refusal), _) => AtomicOutcome::Reply(refusal),

@@ -4,6 +4,7 @@
 //! A replica is a [`ShardMachine`]. Each worker of a node reaches the leader's through a [`ShardCaller`].
 
 mod backlog;
+mod cache_table;
 mod caller;
 mod checkpoint;
 mod cold;
@@ -11,6 +12,7 @@ mod collection;
 mod conditional;
 mod data;
 mod effect;
+mod evictor;
 #[cfg(test)]
 mod fixture;
 mod head;
@@ -39,7 +41,10 @@ mod turns;
 mod versioned;
 mod waiters;
 mod walk;
+mod weighing;
+mod weight;
 
+pub use cache_table::ShardCache;
 pub use caller::{BatchOutcome, LEADER_PATIENCE, ShardCaller};
 pub use checkpoint::{ShardCheckpoint, saved_place, sweep_step};
 pub use effect::ShardKeyName;
@@ -47,8 +52,9 @@ pub use list_request::{ListedRecord, ShardList, ShardPage};
 pub use machine::{CALLER_SILENCE, ShardJob, ShardJobOutcome, ShardMachine};
 pub use notices::{NOTICE_WAIT, NoticePage, NoticeQuery, ShardNotice};
 pub use protocol::{BatchAnswer, BatchName, ShardBatch, ShardCommand, ShardRequest};
-pub use request::{ShardMemory, ShardMessage, ShardSurroundings};
+pub use request::{ShardCounts, ShardMemory, ShardMessage, ShardSurroundings};
 pub use rows::{RowChanges, SavedRows};
 pub use tracking::{TrackedReport, TrackedUse};
 pub use turns::ShardAction;
 pub use versioned::{VersionedReply, VersionedRequest, VersionedValue};
+pub use weight::{ShardWeight, WeighedKeys};

@@ -15,6 +15,7 @@ pub use self::jobs::{ShardJob, ShardJobOutcome};
 use crate::checkpoint::ShardCheckpoint;
 use crate::data::DATABASES;
 use crate::effect::{EntryName, ShardEffect};
+use crate::evictor::ShardEvictor;
 use crate::keyspace::ShardKeys;
 use crate::leader::ShardLeader;
 use crate::names::{CALLER, HELD, end_of, number_at, row_name};
@@ -28,7 +29,7 @@ use crate::waiters::AnswerAddress;
 /// A caller without a link ends after this time, which each leader counts anew.
 pub const CALLER_SILENCE: Duration = Duration::from_secs(15);
 
-/// How often a leader times out waiters, deletes expired keys and ends callers.
+/// How often a leader times out waiters, deletes expired keys, looks at its caches and ends callers.
 const UPKEEP_TIME: Duration = Duration::from_millis(50);
 
 /// After running batches for this long, a leader lets its node deliver what has been committed meanwhile.
@@ -54,6 +55,7 @@ struct LeaderRun {
     next_upkeep: Duration,
     /// For each database, the row up to which expired keys were deleted.
     expired: [Bytes; DATABASES],
+    evictor: ShardEvictor,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -71,6 +73,7 @@ impl ShardMachine {
         seed: u64,
     ) -> Self {
         let request = RunningRequest::new(ShardState::open(rows, memory.cache), around, memory);
+        request.show_counts();
         Self {
             keys: Rc::new(ShardKeys(RefCell::new(request))),
             links: BTreeMap::new(),
@@ -94,6 +97,7 @@ impl ShardMachine {
     /// Takes the next entry of the log.
     pub fn apply_entry(&mut self, entry: &[u8]) {
         let outcome = self.request().state.commit(entry);
+        self.request().show_counts();
         match (outcome, &mut self.run) {
             (EntryOutcome::Own(name), Some(run)) => {
                 (run.leader.turns).release(name.number, true, &mut self.actions);
@@ -133,6 +137,7 @@ impl ShardMachine {
             callers: open.into_iter().map(silent).collect(),
             next_upkeep: now,
             expired: Default::default(),
+            evictor: ShardEvictor::default(),
         });
     }
 
@@ -142,6 +147,7 @@ impl ShardMachine {
             self.last_turn = run.leader.turns.latest.number;
         }
         self.request().state.drop_uncommitted();
+        self.request().around.show_caches(Vec::new());
         self.inbox.clear();
         self.jobs.loading.clear();
         let links = take(&mut self.links).into_keys();
@@ -186,7 +192,9 @@ impl ShardMachine {
         self.request().rules = ring.filter(|ring| !ring.membership.expiry.is_empty());
         let mut now = began;
         while now < began + STEP_TIME && self.has_room() {
-            if self.run.as_ref()?.next_upkeep <= now {
+            if self.run.as_ref()?.next_upkeep <= now
+                || self.request().state.data.caches.needs_evictor
+            {
                 self.upkeep(now);
             }
             let Some((link, message)) = self.inbox.pop_front() else {
@@ -195,6 +203,7 @@ impl ShardMachine {
             self.take_message(link, message);
             now = self.elapsed();
         }
+        self.request().show_counts();
         let leader = &mut self.run.as_mut()?.leader;
         let turns = &mut leader.turns;
         let state = &mut self.keys.0.borrow_mut().state;
@@ -205,6 +214,7 @@ impl ShardMachine {
         let closing = turns.closes_at(state);
         let work = (!turns.is_full(state)).then_some(match self.inbox.front() {
             Some(_) => now,
+            None if state.data.caches.needs_evictor => now,
             None => self.run.as_ref()?.next_upkeep,
         });
         (closing.into_iter().chain(work).min()).map(|at| at.saturating_sub(now))
@@ -274,6 +284,7 @@ impl ShardMachine {
         for (database, from) in (0..).zip(&mut run.expired) {
             has_more |= request.delete_expired(database, from);
         }
+        has_more |= run.evictor.step(&mut request, has_more);
         request.notes = RequestNotes::default();
         request.state.keep_request();
         drop(request);

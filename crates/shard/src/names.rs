@@ -6,6 +6,9 @@
 //! | `t` | database, generation, tree, page | a [page](crate::page) below the root of a large value |
 //! | `P` | database, generation, position, key | nothing. It orders the keys for `SCAN` |
 //! | `X` | database, generation, expiry, key | nothing. It orders the keys that expire |
+//! | `c` | nothing | the [table of caches](crate::cache_table) |
+//! | `q` | database, generation, part | the counts of a part of a cache |
+//! | `Q` | database, generation, part, queue, stamp, key | nothing. It [orders the keys](crate::data::cached) that may be evicted |
 //! | `C` | caller | nothing. The caller is open |
 //! | `a` | caller, slot | the answer to the slot's latest batch that wrote |
 //! | `i` | the hash of a key, a request's id | a [write with an `Idempotency-Key`](crate::keyed_writes) |
@@ -22,6 +25,9 @@ pub(crate) const HEAD: u8 = b'k';
 pub(crate) const PAGE: u8 = b't';
 pub(crate) const POSITION: u8 = b'P';
 pub(crate) const EXPIRY: u8 = b'X';
+pub(crate) const CACHE_TABLE: &[u8] = b"c";
+pub(crate) const CACHE_COUNTS: u8 = b'q';
+pub(crate) const CACHE_QUEUE: u8 = b'Q';
 pub(crate) const CALLER: u8 = b'C';
 pub(crate) const ANSWER: u8 = b'a';
 pub(crate) const KEYED: u8 = b'i';

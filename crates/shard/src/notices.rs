@@ -129,6 +129,7 @@ impl NoticeLog {
             | ShardEffect::Answered(..)
             | ShardEffect::Hold(..)
             | ShardEffect::Release(..)
+            | ShardEffect::Cache(_)
             | ShardEffect::Keyed(_) => {}
         }
     }

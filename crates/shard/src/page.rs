@@ -69,7 +69,7 @@ impl TreePage {
     }
 
     /// Where the pair at this place begins, or the pairs end.
-    fn start(&self, at: usize) -> usize {
+    pub(crate) fn start(&self, at: usize) -> usize {
         let previous = self.table().get(at.wrapping_sub(1));
         previous.map_or(0, |row| value_end(*row))
     }
@@ -83,11 +83,13 @@ impl TreePage {
         )
     }
 
-    /// The number in the last eight bytes of each value.
-    pub(crate) fn last_numbers(&self) -> impl Iterator<Item = u64> {
+    /// The number in the eight bytes of each value that so many bytes follow.
+    pub(crate) fn numbers_before_end(&self, rest: usize) -> impl Iterator<Item = u64> {
         let bytes = &self.bytes[..];
         self.table().iter().map(move |row| {
-            let digits = bytes.get(..value_end(*row)).and_then(<[u8]>::last_chunk);
+            let digits = bytes
+                .get(..value_end(*row) - rest)
+                .and_then(<[u8]>::last_chunk);
             digits.map_or(0, |digits| u64::from_be_bytes(*digits))
         })
     }

@@ -90,6 +90,13 @@ pub enum ShardRequest {
     /// Its reply is a list in MessagePack. For each database, it has the number of keys and of those that expire.
     #[serde(rename = "n")]
     KeyCounts,
+    /// Its reply is a list of [`ShardCache`](crate::ShardCache) as MessagePack.
+    #[serde(rename = "f")]
+    CacheFigures,
+    /// A step of a scan for the keys with a prefix, from a position on. Its reply is [`WeighedKeys`](crate::WeighedKeys)
+    /// as MessagePack. The caller has checked the grant.
+    #[serde(rename = "w")]
+    Weigh(ShardKeyName, u64),
     /// Ends pops, each with whether its client has the elements. Its reply is empty.
     #[serde(rename = "s")]
     Settle(Vec<(u64, bool)>),

@@ -1,13 +1,18 @@
 //! One request while the leader runs it: its time, its limits, and what it leaves beside its effects.
 
+mod cache_use;
+
 use std::cell::{Cell, OnceCell};
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use quorate_core::dynamo::eviction::{CacheRefusal, UseTable};
 use quorate_core::dynamo::ring::Ring;
 
+use self::cache_use::CacheGrowth;
 use crate::backlog::MessageBacklog;
+use crate::cache_table::ShardCache;
 use crate::data::LoadedKey;
 use crate::effect::{KeyEffect, ShardKeyName};
 use crate::state::ShardState;
@@ -34,6 +39,25 @@ pub trait ShardSurroundings {
 
     /// The number of subscribers that a message would reach.
     fn receivers(&self, message: &ShardMessage) -> usize;
+
+    /// The latest uses of cached keys. The node keeps them when it stops.
+    fn uses(&self) -> &UseTable;
+
+    /// Takes the latest figures for the node's reports.
+    fn show_counts(&self, counts: ShardCounts);
+
+    /// The same for the caches. Only a leader has any.
+    fn show_caches(&self, caches: Vec<ShardCache>);
+}
+
+/// The keys of a replica, and what its process has done as a leader.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct ShardCounts {
+    pub keys: u64,
+    pub hits: u64,
+    pub misses: u64,
+    pub expired: u64,
+    pub evicted: u64,
 }
 
 /// A message that a script or a transaction has published.
@@ -65,6 +89,7 @@ pub(crate) enum RequestStop {
     /// The messages of earlier requests leave no room for its own.
     MessagesWait,
     DisksFull,
+    CacheFull,
 }
 
 #[derive(Default)]
@@ -74,6 +99,9 @@ pub(crate) struct RequestNotes {
     pub(crate) stop: Cell<Option<RequestStop>>,
     pub(crate) adds_data: bool,
     pub(crate) removes_data: bool,
+    pub(crate) growth: CacheGrowth,
+    /// Whether the running command is a read, whose keys count as hits or misses.
+    pub(crate) counts_lookups: bool,
     /// The pop that its caller holds.
     pub(crate) pop: Option<u64>,
     pub(crate) messages: Vec<ShardMessage>,
@@ -90,6 +118,10 @@ pub(crate) struct RunningRequest {
     pub(crate) memory: ShardMemory,
     /// The ring, if it has expiry rules.
     pub(crate) rules: Option<Arc<Ring>>,
+    /// The caches that refuse writes.
+    pub(crate) full_caches: Vec<usize>,
+    pub(crate) hits: u64,
+    pub(crate) misses: u64,
     pub(crate) caller: u64,
     pub(crate) backlog: MessageBacklog,
     /// Set when a request ends that was stopped for a reason that soon passes.
@@ -111,6 +143,7 @@ impl RequestStop {
             Self::ManyMessages => format!("UNSUPPORTED a request may publish at most {megabytes} MiB, and nothing was applied; publish less at once, or raise --memory"),
             Self::MessagesWait => format!("TRYAGAIN earlier messages still wait for slow subscribers, and may take at most {megabytes} MiB; nothing was applied"),
             Self::DisksFull => "OOM a node that stores the shard has a full disk, and nothing was applied; delete keys, or free space on the node that `quorate status` names".to_owned(),
+            Self::CacheFull => format!("OOM {}", CacheRefusal::Overfull),
         }
     }
 }
@@ -126,6 +159,9 @@ impl RunningRequest {
             around,
             memory,
             rules: None,
+            full_caches: Vec::new(),
+            hits: 0,
+            misses: 0,
             caller: 0,
             backlog: MessageBacklog::default(),
             is_too_early: false,
@@ -168,6 +204,7 @@ impl RunningRequest {
         let mut key = self.state.data.load(name);
         if key.head.expires.is_some_and(|expiry| expiry <= self.time()) {
             self.change(&mut key, KeyEffect::Delete);
+            self.state.data.totals.expired += 1;
         }
         key
     }
@@ -196,6 +233,17 @@ impl RunningRequest {
         }
     }
 
+    pub(crate) fn show_counts(&self) {
+        let totals = self.state.committed();
+        self.around.show_counts(ShardCounts {
+            keys: totals.databases.iter().map(|it| it.keys).sum(),
+            hits: self.hits,
+            misses: self.misses,
+            expired: totals.expired,
+            evicted: totals.evicted,
+        });
+    }
+
     /// The expiry that the ring's rules make of a wanted one.
     pub(crate) fn ruled(&self, name: &ShardKeyName, wanted: Option<u64>) -> Option<u64> {
         let Some(ring) = &self.rules else {
@@ -214,6 +262,7 @@ impl RunningRequest {
         if self.notes.adds_data && !self.notes.removes_data && self.around.is_full() {
             self.stop(RequestStop::DisksFull);
         }
+        self.check_growth();
         let notes = std::mem::take(&mut self.notes);
         if !is_undone && notes.stop.get().is_none() {
             self.state.keep_request();

@@ -64,7 +64,10 @@ impl ShardState {
     }
 
     pub(crate) fn emit_on(&mut self, key: &mut LoadedKey, mut effect: KeyEffect) {
-        if let KeyEffect::Put(.., replaced) = &mut effect {
+        if let KeyEffect::Put(.., replaced) = &mut effect
+            // A cache counts the size of the former value, so its replicas must read that.
+            && self.data.cache_part_of(&key.name).is_none()
+        {
             *replaced = key.head.as_replaced();
         }
         let effect = ShardEffect::OnKey(key.name.clone(), effect);
@@ -85,6 +88,10 @@ impl ShardState {
     /// The size of the running request: that of its effects, or half that of its rows.
     pub(crate) fn request_bytes(&self) -> usize {
         (self.effects.len() - self.kept_bytes).max(self.data.rows.request_bytes() / 2)
+    }
+
+    pub(crate) fn committed(&self) -> &ShardTotals {
+        &self.committed
     }
 
     pub(crate) fn open_bytes(&self) -> usize {

@@ -1,5 +1,6 @@
 //! The rules of a shard, each on three replicas whose log the test controls.
 
+mod caches;
 mod jobs;
 mod keys;
 mod large;

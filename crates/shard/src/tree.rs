@@ -1,7 +1,7 @@
 //! A counted B+tree, which holds the entries of one value. Ranks, ranges and removals cost what they touch.
 //!
 //! The root is a part of the key's head, so a small value is one row. A pair of a branch has the first key below it,
-//! and a link: the id of the child, and the number of entries below that. Pages are removed when they are empty, and
+//! and a link: the id of the child, and the bytes and the number of the entries below that. Pages are removed when they are empty, and
 //! never merged.
 
 use std::ops::Range;
@@ -32,7 +32,7 @@ pub(crate) struct CountedTree<'a> {
 /// A stored page, as its parent will name it.
 struct LinkedPage {
     page: TreePage,
-    link: [u8; 16],
+    link: [[u8; 8]; 3],
 }
 
 /// The children that take the place of some children of a branch, by their places.
@@ -40,7 +40,7 @@ type Replacements = Vec<(usize, Vec<LinkedPage>)>;
 
 /// The number of entries below each pair of a branch.
 fn counts(branch: &TreePage) -> impl Iterator<Item = usize> {
-    (branch.last_numbers()).map(|count| usize::try_from(count).unwrap_or(0))
+    (branch.numbers_before_end(0)).map(|count| usize::try_from(count).unwrap_or(0))
 }
 
 /// The number of entries below the first pairs of a page.
@@ -53,6 +53,14 @@ fn entries_before(page: &TreePage, place: usize) -> usize {
 
 pub(crate) fn entries_below(page: &TreePage) -> usize {
     entries_before(page, page.count())
+}
+
+/// The bytes of the keys and the values of all entries.
+pub(crate) fn bytes_below(page: &TreePage) -> u64 {
+    if page.height() == 0 {
+        return page.start(page.count()) as u64;
+    }
+    page.numbers_before_end(8).sum()
 }
 
 /// The children of a branch that have some of these places. Each has its own place, its part of them, and whether that
@@ -96,7 +104,7 @@ fn rebuilt(page: &TreePage, replacements: &Replacements) -> Vec<TreePage> {
 
 fn link_all(branch: &mut PageDraft, children: &[LinkedPage]) {
     for child in children {
-        branch.push(child.page.pair(0).0, &child.link);
+        branch.push(child.page.pair(0).0, child.link.as_flattened());
     }
 }
 
@@ -262,8 +270,8 @@ impl CountedTree<'_> {
                 *self.ids += 1;
                 *self.ids
             };
-            let link = (u128::from(id) << 64 | entries_below(&page) as u128).to_be_bytes();
-            let name = self.name_of(&link);
+            let link = [id, bytes_below(&page), entries_below(&page) as u64].map(u64::to_be_bytes);
+            let name = self.name_of(link.as_flattened());
             self.rows.put(name, Some(page.bytes().clone()));
             linked.push(LinkedPage { page, link });
         }
@@ -351,6 +359,8 @@ mod tests {
                     model.extend(value.map(|value| (key, value)));
                 }
                 assert_eq!(entries_below(&tree.root), model.len(), "seed {seed}");
+                let bytes: usize = model.iter().map(|it| it.0.len() + it.1.len()).sum();
+                assert_eq!(bytes_below(&tree.root), bytes as u64, "seed {seed}");
                 tallest = tallest.max(tree.root.height());
             }
             assert!(tallest >= 2, "seed {seed}");

@@ -6,6 +6,7 @@ use quorate_core::dynamo::command::HeldValue;
 use quorate_core::dynamo::coordinator::{
     Applied, Failure, ReadAnswer, WriteAnswer, WriteOperation,
 };
+use quorate_core::dynamo::eviction::CacheRefusal;
 use quorate_core::dynamo::quorum::Acks;
 use quorate_core::dynamo::record::{
     BEFORE_INTERVALS, Body, Condition, Content, Edit, EntryTotals, Item, ItemSlot, Lifetime,
@@ -81,6 +82,7 @@ pub enum VersionedReply {
     Huge(ValueType),
     TimeUnknown,
     DisksFull,
+    CacheFull,
     /// It has passed the memory limit of one request.
     TooLarge,
 }
@@ -207,6 +209,7 @@ impl VersionedReply {
             Self::Huge(of) => return Err(Failure::Huge(of)),
             Self::TimeUnknown => return Err(Failure::TimeUnknown),
             Self::DisksFull => return Err(Failure::StorageFull(Applied::No)),
+            Self::CacheFull => return Err(Failure::CacheFull(CacheRefusal::Overfull)),
             Self::TooLarge => {
                 return Err(ShardRefusal("a request beyond an eighth of --memory").into());
             }

@@ -157,6 +157,11 @@ pub trait ShardRows: Send + Sync {
     /// Visits the rows from `from` on and below `to`, in the order of their names.
     fn scan(&self, from: &[u8], to: &[u8], visit: Visitor<'_>) -> Result<(), EngineError>;
 
+    /// The size of its files, if it has any.
+    fn bytes(&self) -> u64 {
+        0
+    }
+
     /// Sets or removes rows, all or none, and syncs them. No name comes twice.
     ///
     /// # Errors

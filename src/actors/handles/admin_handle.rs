@@ -119,9 +119,12 @@ impl AdminHandle {
         (self.in_flight.count(), self.in_flight.capacity())
     }
 
-    /// The status of the store.
+    /// The status of the store, with the keys and the bytes of the shard.
     pub async fn store(&self) -> Result<StoreStatus, GoingDown> {
-        self.store.send(GetStoreStatus).await.or(Err(GoingDown))
+        let mut store = self.store.send(GetStoreStatus).await.or(Err(GoingDown))?;
+        store.keys += self.boards.shard().counts().keys;
+        store.bytes += self.boards.shard().bytes();
+        Ok(store)
     }
 
     /// The status of anti-entropy.

@@ -1,11 +1,13 @@
 //! Sends an operator's query or setting to all members in parallel.
 
+mod shard_space;
 mod space;
 
 pub use space::USAGE_PATH;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroU64;
+use std::rc::Rc;
 use std::time::Duration;
 
 use actix::Addr;
@@ -19,7 +21,9 @@ use crate::actors::peers::client::To;
 use crate::actors::peers::prober::PING_PATH;
 use crate::actors::replication::handoff::{GetTransfers, Handoff, SetAtOnce};
 use crate::actors::replication::retired_partitions::{GetQuarantineStatus, RetiredPartitions};
+use crate::actors::requests::shard_coordinator::ShardAccess;
 use crate::actors::ring::node_context::NodeContext;
+use crate::actors::shard::handle::ShardHandle;
 use crate::actors::store::local_reader::LocalRecords;
 use crate::actors::store::store_keeper::GetStoreStatus;
 use crate::actors::view::background::{SetLimits, WorkKind};
@@ -40,6 +44,7 @@ pub struct ClusterQuery {
     node: NodeContext,
     handoff: Addr<Handoff>,
     retired_partitions: Addr<RetiredPartitions>,
+    shard: Option<Rc<ShardAccess>>,
 }
 
 /// A member, and its answer if it gave one.
@@ -85,7 +90,15 @@ impl ClusterQuery {
             node,
             handoff,
             retired_partitions,
+            shard: None,
         }
+    }
+
+    /// Adds the way to the shard, if the node has one.
+    #[must_use]
+    pub fn with_shard(mut self, shard: Option<ShardHandle>) -> Self {
+        self.shard = shard.map(|it| ShardAccess::new(it, self.node.peers.clone()).into());
+        self
     }
 
     /// The progress of the partitions that this node gains.

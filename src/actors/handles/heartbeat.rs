@@ -104,8 +104,9 @@ impl Heartbeat {
             }
         }
         let sample = self.sampled.keys.iter().map(|key| self.keys.show(key));
+        let keys = store.keys + self.node.boards.shard().counts().keys;
         info!(self.node.log, "stored keys"; "event.action" => "keys-stored",
-            "quorate.keys.count" => store.keys,
+            "quorate.keys.count" => keys,
             "quorate.keys.sample" => Serde(sample.collect::<Vec<_>>()));
     }
 

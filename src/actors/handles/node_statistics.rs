@@ -15,9 +15,10 @@ use crate::actors::peers::call::{SURVEY_TIME, ask_reachable};
 use crate::actors::peers::client::PeerClient;
 use crate::actors::requests::handle::Readiness;
 use crate::actors::requests::sample::with_waiting;
+use crate::actors::view::boards::NodeBoards;
 use crate::actors::view::standing::GoingDown;
 use crate::clock::millis;
-use crate::dynamo::eviction::{CacheRefusal, PoolReport};
+use crate::dynamo::eviction::CacheRefusal;
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::ring::Ring;
 use crate::metrics::counter::Label;
@@ -108,7 +109,7 @@ impl AdminHandle {
             unconfirmed,
             troubles: vitals.troubles(store.damaged > store.mended),
             stopping: *self.readiness.borrow() == Readiness::Draining,
-            refusing: refusals(self.boards.caches().reports()),
+            refusing: refusals(&self.boards),
             strong: self.term_figures(),
             ..Figures::default()
         };
@@ -257,9 +258,11 @@ fn with_process(figures: Figures) -> Figures {
     }
 }
 
-fn refusals(pools: Vec<PoolReport>) -> BTreeMap<String, CacheRefusal> {
-    let refusing = pools
-        .into_iter()
-        .filter_map(|it| Some((it.prefix, it.refusal?)));
-    refusing.collect()
+fn refusals(boards: &NodeBoards) -> BTreeMap<String, CacheRefusal> {
+    let pools = boards.caches().reports().into_iter();
+    let refusing = pools.filter_map(|it| Some((it.prefix, it.refusal?)));
+    let on_shard = boards.shard().caches();
+    let on_shard = on_shard.iter().filter(|it| it.refuses_writes);
+    let on_shard = on_shard.map(|it| (it.prefix.clone(), CacheRefusal::Overfull));
+    refusing.chain(on_shard).collect()
 }

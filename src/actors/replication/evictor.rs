@@ -14,13 +14,12 @@ use std::time::Duration;
 
 use actix::prelude::{Actor, AsyncContext, Context, WrapFuture};
 use futures_util::future::{join_all, try_join_all};
-use slog::{info, warn};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::removal::BatchRemoval;
 use crate::actors::ring::node_context::NodeContext;
 use crate::actors::store::store_keeper::Settle;
-use crate::actors::view::cache_board::CacheBoard;
+use crate::actors::view::cache_board::{CacheBoard, log_refusal};
 use crate::dynamo::eviction::{CachePool, Evictable, PoolDisk};
 use crate::dynamo::key::{Key, PARTITIONS, Partition};
 use crate::dynamo::ring::{CacheRule, CachedKeys, Ring};
@@ -171,14 +170,8 @@ impl Evictor {
         for pool in self.board().pools().iter_mut() {
             let before = pool.refusal;
             pool.review(disk, self.started.elapsed());
-            match pool.refusal {
-                now if now == before => {}
-                Some(why) => warn!(log, "a cache refuses writes"; "event.action" => "cache-full",
-                    "quorate.cache.prefix" => &pool.rule.prefix, "error.message" => %why),
-                None => {
-                    info!(log, "a cache accepts writes again"; "event.action" => "cache-writable",
-                        "quorate.cache.prefix" => &pool.rule.prefix);
-                }
+            if pool.refusal != before {
+                log_refusal(log, &pool.rule.prefix, pool.refusal);
             }
         }
         self.board().publish_refusals();

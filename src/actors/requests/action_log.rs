@@ -6,16 +6,20 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use slog::{Drain, Level, Logger, Record, Serializer, info, o};
 
 use super::action_sample::{ActionSample, ActionTraits, ChosenLine};
+use super::answered_command::AnsweredCommand;
 use crate::actors::requests::request::{
     Applied, Failure, ListAnswer, Options, Read, ReadAnswer, Write, WriteAnswer,
 };
-use crate::dynamo::key::Key;
+use crate::dynamo::key::{Key, KeyHash};
 use crate::dynamo::quorum::Acks;
 use crate::dynamo::update::WriteKind;
 use crate::logging::{FREQUENT, secret_hash, shown_hash};
+use crate::metrics::operations::Operation;
+use crate::shard::ShardKeyName;
 use crate::text::hex_digits;
 use crate::wire::trace::TraceId;
 
@@ -45,17 +49,17 @@ impl KeyNames {
     /// The key or its hash, as text.
     pub fn show(self, key: &Key) -> String {
         match self {
-            Self::Shown => name(key),
+            Self::Shown => name(key.as_bytes()),
             Self::Hashed => shown_hash(key.hash()),
         }
     }
 }
 
 /// A key as text, with escapes if it is not UTF-8.
-fn name(key: &Key) -> String {
-    match std::str::from_utf8(key.as_bytes()) {
+fn name(key: &[u8]) -> String {
+    match std::str::from_utf8(key) {
         Ok(text) => text.to_owned(),
-        Err(_no_text) => key.as_bytes().escape_ascii().to_string(),
+        Err(_no_text) => key.escape_ascii().to_string(),
     }
 }
 
@@ -77,9 +81,16 @@ pub struct LoggedOperation(Rc<ActionWriter>, BegunAction);
 #[derive(Debug)]
 struct BegunAction {
     name: &'static str,
-    key: Key,
+    key: ActionKey,
     trace: TraceId,
     user: Option<Arc<str>>,
+}
+
+#[derive(Debug)]
+enum ActionKey {
+    Whole(Key),
+    /// Its whole name is made only for a line that is written.
+    OnShard(ShardKeyName),
 }
 
 type ActionLine = (BegunAction, End, Duration);
@@ -123,7 +134,7 @@ impl ActionLog {
 
     /// Starts the log entry of a read.
     pub fn read(&self, read: &Read) -> Option<LoggedOperation> {
-        self.begin("get", &read.key, &read.options)
+        self.begin("get", || ActionKey::Whole(read.key.clone()), &read.options)
     }
 
     /// Starts the log entry of a write.
@@ -135,7 +146,34 @@ impl ActionLog {
             WriteKind::Delete => "delete",
             WriteKind::Change => "change",
         };
-        self.begin(name, &write.operation.key, &write.options)
+        let key = || ActionKey::Whole(write.operation.key.clone());
+        self.begin(name, key, &write.options)
+    }
+
+    /// Logs what a command has done with a key of the shard.
+    pub(super) fn command_ends(&self, command: &AnsweredCommand<'_>, key: &Bytes) {
+        let name = match command.operation {
+            Operation::Get => "get",
+            Operation::Create => "set",
+            Operation::Put => "update",
+            Operation::Delete => "delete",
+            Operation::List => "list",
+            Operation::Change => "change",
+        };
+        let key = || ActionKey::OnShard(command.name_of(key));
+        let Some(operation) = self.begin(name, key, command.options) else {
+            return;
+        };
+        let end = command
+            .answer
+            .as_ref()
+            .map_or_else(End::of, |is_found| End {
+                outcome: "success",
+                result: if *is_found { "ok" } else { "not_found" },
+                siblings: Some(usize::from(*is_found)),
+                acks: None,
+            });
+        operation.write_line(end, command.took.unwrap_or_default());
     }
 
     /// Logs the outcome of a list.
@@ -161,14 +199,19 @@ impl ActionLog {
             "quorate.keys.count" => answer.as_ref().map_or(0, |page| page.keys.len()));
     }
 
-    fn begin(&self, name: &'static str, key: &Key, options: &Options) -> Option<LoggedOperation> {
+    fn begin(
+        &self,
+        name: &'static str,
+        key: impl FnOnce() -> ActionKey,
+        options: &Options,
+    ) -> Option<LoggedOperation> {
         let writer = self
             .0
             .as_ref()
             .filter(|it| it.log.is_enabled(Level::Info))?;
         let action = BegunAction {
             name,
-            key: key.clone(),
+            key: key(),
             trace: options.trace,
             user: options.user.clone(),
         };
@@ -252,7 +295,14 @@ struct OperationFields(ChosenLine<ActionLine>, KeyNames);
 impl slog::KV for OperationFields {
     fn serialize(&self, _: &Record<'_>, out: &mut dyn Serializer) -> slog::Result {
         let Self(((action, end, took), logged_for, count), keys) = self;
-        let hash = action.key.hash();
+        let record;
+        let (key, hash) = match &action.key {
+            ActionKey::Whole(key) => (&key.as_bytes()[..], key.hash()),
+            ActionKey::OnShard(name) => {
+                record = name.record();
+                (&record[..], KeyHash::of(&record))
+            }
+        };
         out.emit_str("event.action", action.name)?;
         out.emit_str("event.outcome", end.outcome)?;
         out.emit_u64("event.duration", nanos(*took))?;
@@ -267,7 +317,7 @@ impl slog::KV for OperationFields {
             str::from_utf8(&digits).unwrap_or_default(),
         )?;
         if *keys == KeyNames::Shown {
-            out.emit_str("quorate.key.name", &name(&action.key))?;
+            out.emit_str("quorate.key.name", &name(key))?;
         }
         out.emit_u64("quorate.partition", hash.partition().number().into())?;
         if let Some(siblings) = end.siblings {

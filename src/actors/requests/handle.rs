@@ -6,10 +6,13 @@ use std::time::Duration;
 
 use actix::Recipient;
 use arc_swap::ArcSwapOption;
+use bytes::Bytes;
 use tokio::sync::{Semaphore, SemaphorePermit, watch};
 use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::actors::peers::call::ask_reachable;
+use crate::actors::requests::action_log::ActionLog;
+use crate::actors::requests::answered_command::AnsweredCommand;
 use crate::actors::requests::flush_log::{FlushLog, FlushNotice};
 use crate::actors::requests::in_flight::InFlight;
 use crate::actors::requests::lock_waiter::LockWaiter;
@@ -33,6 +36,7 @@ use crate::dynamo::shard_scope::ShardScope;
 use crate::dynamo::transaction::LockWait;
 use crate::limits::Traffic;
 use crate::metrics::operations::{Operation, Outcome};
+use crate::shard::ShardCounts;
 use crate::wire::clock::ClockCodec;
 use crate::wire::removal::FlushReply;
 use crate::wire::state::{decode_state_or_excerpt, has_many_entries, size_hint};
@@ -70,6 +74,7 @@ pub struct NodeHandle {
     remover: Option<Recipient<FlushAtOwner>>,
     flush_log: Option<FlushLog>,
     in_flight: Option<InFlight>,
+    actions: ActionLog,
 }
 
 /// Whether the node should be sent requests, and if not, why not.
@@ -141,6 +146,7 @@ impl NodeHandle {
             remover: None,
             flush_log: None,
             in_flight: None,
+            actions: ActionLog::off(),
         }
     }
 
@@ -186,6 +192,25 @@ impl NodeHandle {
         if let Some(in_flight) = &self.in_flight {
             (in_flight.sample()).ended(&request, outcome, Duration::ZERO, None);
         }
+    }
+
+    /// Sets the log of [`Self::note_command`].
+    #[must_use]
+    pub fn with_actions(self, actions: ActionLog) -> Self {
+        Self { actions, ..self }
+    }
+
+    /// Counts, samples and logs what a command has done with a key of the shard. `is_first` holds once for each batch.
+    pub fn note_command(&self, command: &AnsweredCommand<'_>, key: &Bytes, is_first: bool) {
+        if let Some(in_flight) = &self.in_flight {
+            command.note(key, is_first, in_flight);
+        }
+        self.actions.command_ends(command, key);
+    }
+
+    /// What this node's replica of the shard has done.
+    pub fn shard_counts(&self) -> ShardCounts {
+        *self.boards.shard().counts()
     }
 
     /// Sets the node's bytes in flight.

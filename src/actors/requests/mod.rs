@@ -6,6 +6,7 @@
 pub mod action_log;
 mod action_sample;
 pub mod admission;
+pub mod answered_command;
 pub mod calls;
 mod catch_up;
 mod chunk;

@@ -22,7 +22,7 @@ use crate::wire::top::{BusyQueue, HotKey, SampledKey, SlowRequest, SlowWaits, To
 use crate::wire::trace::TraceId;
 
 /// One in so many requests is counted for its key.
-const ONE_IN: u64 = 16;
+pub(super) const ONE_IN: u64 = 16;
 /// The sample consists of periods. A new one replaces the oldest.
 const PERIODS: u64 = 6;
 const PERIOD_SECONDS: u64 = 10;
@@ -37,7 +37,7 @@ pub(super) struct SampledRequest {
     pub(super) operation: Operation,
     pub(super) began: Instant,
     /// Of a list, this is the prefix.
-    key: Bytes,
+    pub(super) key: Bytes,
     protocol: Protocol,
     trace: TraceId,
     /// How long the request waited for admission, and how long for a lock, before it began.
@@ -120,7 +120,14 @@ impl RequestSample {
     /// Counts some requests for their keys. `number` differs for each request. The choice is by its
     /// hash, because clients that repeat a sequence of keys would hide some from a fixed interval.
     pub(super) fn arrived(&self, request: &SampledRequest, number: u64) {
-        if fmix64(number).is_multiple_of(ONE_IN) && request.operation != Operation::List {
+        if fmix64(number).is_multiple_of(ONE_IN) {
+            self.count(request);
+        }
+    }
+
+    /// Counts a request that stands for [`ONE_IN`].
+    pub(super) fn count(&self, request: &SampledRequest) {
+        if request.operation != Operation::List {
             let period = self.period_at(request.began);
             let mut periods = self.lock(period);
             let keys = &mut periods.entry(period).or_default().keys;
@@ -135,12 +142,17 @@ impl RequestSample {
     }
 
     /// Counts commands on a list or a stream.
-    pub fn note_queue(&self, key: &[u8], commands: usize) {
+    pub fn note_queue(&self, key: &[u8], commands: u64) {
         let period = self.period_at(Instant::now());
         let mut periods = self.lock(period);
         if let Some(hits) = place_of(&mut periods.entry(period).or_default().queues, key) {
-            hits.writes += commands as u64;
+            hits.writes += commands;
         }
+    }
+
+    /// Whether a request is among the slowest of its period.
+    pub(super) fn is_slow(&self, ended: Instant, took: Duration) -> bool {
+        rank(self.period_at(ended), took) > self.threshold.load(Ordering::Relaxed)
     }
 
     /// Keeps a request if it is among the slowest of its period. `ran` is the time since the request's admission. If
@@ -154,7 +166,7 @@ impl RequestSample {
     ) {
         let (ended, [admission, lock]) = (request.began + ran, request.earlier);
         let (period, took) = (self.period_at(ended), admission + lock + ran);
-        if rank(period, took) <= self.threshold.load(Ordering::Relaxed) {
+        if !self.is_slow(ended, took) {
             return;
         }
         let whole = WaitLedger::new(Awaited::Replicas, request.began);

@@ -21,6 +21,7 @@ use crate::actors::shard::handle::ShardHandle;
 use crate::actors::view::off_worker::off_worker;
 use crate::commands::reply::RespReply;
 use crate::dynamo::key::Key;
+use crate::dynamo::node_id::NodeId;
 use crate::dynamo::quorum::{Acks, Shortfall};
 use crate::dynamo::shard_scope::ShardScope;
 use crate::shard::{
@@ -80,6 +81,11 @@ impl ShardAccess {
         let mut leadership = self.shard.leadership();
         drop(timeout_at(deadline, leadership.wait_for(Option::is_some)).await);
         self.shard.id().ok_or_else(|| self.no_leader())
+    }
+
+    pub fn leader(&self) -> Option<NodeId> {
+        let leadership = self.shard.leadership();
+        leadership.borrow().as_ref().map(|it| it.node.clone())
     }
 
     /// The failure of a request that has not run, and never will.
@@ -149,7 +155,7 @@ impl ShardAccess {
     }
 
     /// Runs a request, and makes the answer from its reply.
-    pub(super) async fn ask<R: DeserializeOwned, T: Send + 'static>(
+    pub async fn ask<R: DeserializeOwned, T: Send + 'static>(
         &self,
         request: ShardRequest,
         deadline: Instant,

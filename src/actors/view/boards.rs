@@ -12,6 +12,7 @@ use super::flush_board::FlushBoard;
 use super::handover_board::HandoverBoard;
 use super::health::HealthBoard;
 use super::key_board::KeyBoard;
+use super::shard_figures::ShardFigures;
 use super::term_board::TermBoard;
 use crate::dynamo::shard_scope::ShardScope;
 
@@ -30,6 +31,7 @@ struct AllBoards {
     terms: TermBoard,
     keys: KeyBoard,
     clients: ClientBoard,
+    shard: ShardFigures,
     has_shard: AtomicBool,
 }
 
@@ -85,6 +87,11 @@ impl NodeBoards {
     /// The Redis clients of this node.
     pub fn clients(&self) -> &ClientBoard {
         &self.0.clients
+    }
+
+    /// The figures of this node's replica of the shard.
+    pub fn shard(&self) -> &ShardFigures {
+        &self.0.shard
     }
 
     /// A node with a shard calls this before it serves.

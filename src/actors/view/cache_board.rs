@@ -4,6 +4,7 @@
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::Relaxed};
 use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 
+use slog::{Logger, info, warn};
 use tokio::sync::Notify;
 
 use crate::dynamo::eviction::{
@@ -27,6 +28,8 @@ pub struct CacheBoard {
     /// The table of last uses. It is allocated at the first use, so it takes no memory in a cluster
     /// without cache rules.
     uses: OnceLock<UseTable>,
+    /// The same for the keys of the shard, whose times are its counts of writes.
+    shard_uses: OnceLock<UseTable>,
     pools: Mutex<Vec<CachePool>>,
     /// Whether any pool refuses writes. While none does, a write need not lock `pools`.
     has_refusal: AtomicBool,
@@ -65,14 +68,31 @@ impl CacheBoard {
         self.uses.get_or_init(|| UseTable::new(self.memory()))
     }
 
-    /// All uses that this node knows.
+    pub fn shard_uses(&self) -> &UseTable {
+        self.shard_uses.get_or_init(|| UseTable::new(self.memory()))
+    }
+
+    /// All uses of the shard's keys that this node knows.
+    pub fn shard_use_pages(&self) -> impl Iterator<Item = UsePage> {
+        let pages = self.shard_uses.get().into_iter().flat_map(UseTable::pages);
+        pages.map(|page| UsePage {
+            is_of_shard: true,
+            ..page
+        })
+    }
+
+    /// All other uses that this node knows.
     pub fn use_pages(&self) -> impl Iterator<Item = UsePage> {
         self.uses.get().into_iter().flat_map(UseTable::pages)
     }
 
     /// Adds uses that another node, or an earlier run of this one, has noted.
     pub fn keep_uses(&self, page: &UsePage) {
-        self.uses().merge(page);
+        if page.is_of_shard {
+            self.shard_uses().merge(page);
+        } else {
+            self.uses().merge(page);
+        }
     }
 
     /// When a client of this node has last used each of the keys with these hashes; 0 if that is not known.
@@ -157,6 +177,17 @@ impl CacheBoard {
     pub fn refusal(&self, view: &View, key: &Key) -> Option<CacheRefusal> {
         let rule = self.has_refusal().then(|| rule_of(view, key))?;
         self.with_pool(rule?, |pool| pool.refusal_of(key))?
+    }
+}
+
+/// Logs that a cache's refusal of writes has begun, changed or ended.
+pub fn log_refusal(log: &Logger, prefix: &str, refusal: Option<CacheRefusal>) {
+    if let Some(why) = refusal {
+        warn!(log, "a cache refuses writes"; "event.action" => "cache-full",
+            "quorate.cache.prefix" => prefix, "error.message" => %why);
+    } else {
+        info!(log, "a cache accepts writes again"; "event.action" => "cache-writable",
+            "quorate.cache.prefix" => prefix);
     }
 }
 

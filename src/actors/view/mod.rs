@@ -22,6 +22,7 @@ pub mod open_keys;
 pub mod pull_board;
 pub mod replica;
 pub mod ring_view;
+pub mod shard_figures;
 pub mod site_board;
 pub mod standing;
 pub mod term_board;

@@ -206,15 +206,28 @@ fn caches(page: &mut MetricsPage, node: &AdminHandle) {
         node.boards.caches(),
         node.in_flight.counts().hits_and_misses(),
     );
-    page.count(is::HITS, &[], hits);
-    page.count(is::MISSES, &[], misses);
-    page.count(is::EXPIRED, &[], board.expired.load(Relaxed));
-    page.count(is::EVICTED, &[], board.evicted.load(Relaxed));
+    let shard = *node.boards.shard().counts();
+    page.count(is::HITS, &[], hits + shard.hits);
+    page.count(is::MISSES, &[], misses + shard.misses);
+    page.count(
+        is::EXPIRED,
+        &[],
+        board.expired.load(Relaxed) + shard.expired,
+    );
+    page.count(
+        is::EVICTED,
+        &[],
+        board.evicted.load(Relaxed) + shard.evicted,
+    );
+    let on_shard = node.boards.shard().caches().clone();
     for pool in board.pools().iter() {
         let prefix = [pool.rule.prefix.as_str()];
         page.count(is::CACHE_SIZE, &prefix, pool.rule.size.unwrap_or(0));
-        page.count(is::CACHE_USED, &prefix, pool.figures().bytes);
-        page.flag(is::CACHE_REFUSING, &prefix, pool.refusal.is_some());
+        let own = on_shard.iter().find(|it| it.prefix == pool.rule.prefix);
+        let used = pool.figures().bytes + own.map_or(0, |it| it.bytes);
+        let refuses = pool.refusal.is_some() || own.is_some_and(|it| it.refuses_writes);
+        page.count(is::CACHE_USED, &prefix, used);
+        page.flag(is::CACHE_REFUSING, &prefix, refuses);
     }
 }
 

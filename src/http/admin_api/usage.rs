@@ -25,8 +25,6 @@ pub(super) async fn usage(request: HttpRequest, api: Api) -> Answer {
         let allowed = caller.authorize(Grant::Read, Some(&query.prefix));
         allowed.map_err(|refused| Code::Forbidden.saying(refused.to_string()))?;
     }
-    let scope = api.node.boards.shard_scope();
-    scope.check_prefixes(&[&query.prefix], "a report of usage that covers them")?;
     let survey = survey(&api, query.clone()).await?;
     let mut report = survey.total();
     report.keep_largest(limit);
@@ -55,6 +53,8 @@ pub(super) async fn usage(request: HttpRequest, api: Api) -> Answer {
 #[derive(Default)]
 pub(super) struct UsageSurvey {
     pub(super) reports: Vec<UsageReport>,
+    /// The report on the keys of the shard, which is extrapolated already.
+    pub(super) on_shard: Option<UsageReport>,
     /// The members that have sent no report.
     pub(super) silent: Vec<NodeId>,
     /// The members that have reported on some partitions, although they may lack writes.
@@ -67,12 +67,31 @@ impl UsageSurvey {
         let mut all = UsageReport::default();
         self.reports.iter().for_each(|it| all.merge(it.clone()));
         all.extrapolate(PARTITIONS.into());
-        all
+        match self.on_shard.clone() {
+            Some(on_shard) if self.reports.is_empty() => on_shard,
+            Some(on_shard) => all.beside(on_shard),
+            None => all,
+        }
     }
 }
 
 pub(super) async fn survey(api: &AdminApi, query: UsageQuery) -> Result<UsageSurvey, ApiError> {
     api.ring()?;
+    let asked = query.clone();
+    let on_shard = api.node.survey(move |it| it.shard_usage(asked));
+    let (on_ring, on_shard) = tokio::join!(survey_ring(api, query), on_shard);
+    let message = "The shard's leader has not answered in time: try again";
+    let on_shard = on_shard?.map_err(|_silent| Code::QuorumNotMet.saying(message.to_owned()))?;
+    Ok(UsageSurvey {
+        on_shard,
+        ..on_ring?
+    })
+}
+
+async fn survey_ring(api: &AdminApi, query: UsageQuery) -> Result<UsageSurvey, ApiError> {
+    if api.node.boards.shard_scope().has_all(&query.prefix) {
+        return Ok(UsageSurvey::default());
+    }
     let answers = api.node.survey(move |it| it.usage(query));
     let (answers, behind) = tokio::try_join!(answers, api.node.members_behind())?;
     let mut survey = UsageSurvey::default();

@@ -21,7 +21,7 @@ use crate::metrics::process::Process;
 use crate::resp::database::Database;
 use crate::resp::server::{DatabaseLines, RespServer, eviction_settings};
 use crate::security::tokens::Grant;
-use crate::shard::ShardRequest;
+use crate::shard::{ShardCache, ShardRequest};
 
 /// A client waits at most this long for a count, and otherwise gets the last one.
 const COUNT_TIME: Duration = Duration::from_millis(500);
@@ -39,7 +39,12 @@ pub(super) async fn info(db: Database, args: Vec<Bytes>) -> Parsed<RespReply> {
     } else {
         None
     };
-    let mut sections = db.server.sections(&db);
+    let on_shard = if is_usual || is_asked("memory") {
+        caches_on_shard(&db).await.unwrap_or_default()
+    } else {
+        Vec::new()
+    };
+    let mut sections = db.server.sections(&db, &on_shard);
     sections.retain(|(title, _)| is_usual || is_asked(title));
     if is_complete || is_asked("commandstats") {
         sections.push(("Commandstats", db.server.command_counts()));
@@ -91,6 +96,17 @@ async fn count_on_shard(db: &Database) -> Parsed<DatabaseLines> {
         (number, line)
     });
     Ok(lines.collect())
+}
+
+async fn caches_on_shard(db: &Database) -> Option<Vec<ShardCache>> {
+    if !db.server.has_shard || db.server.cache_rules(db.number).is_empty() {
+        return None;
+    }
+    let asked = db.forward(vec![ShardRequest::CacheFigures], false);
+    match &timeout(COUNT_TIME, asked).await.ok()?.ok()?[..] {
+        [RespReply::Encoded(reply)] => rmp_serde::from_slice(reply).ok(),
+        _ => None,
+    }
 }
 
 async fn count_keys(mut db: Database) -> Parsed<DatabaseLines> {
@@ -147,7 +163,7 @@ fn operating_system() -> String {
 }
 
 impl RespServer {
-    fn sections(&self, db: &Database) -> Vec<(&'static str, String)> {
+    fn sections(&self, db: &Database, on_shard: &[ShardCache]) -> Vec<(&'static str, String)> {
         let uptime = monotonic().duration_since(self.started).as_secs();
         let server = format!(
             "redis_version:{REDIS_VERSION}\nquorate_version:{}\nredis_mode:standalone\nos:{}\narch_bits:{}\n\
@@ -170,7 +186,7 @@ impl RespServer {
         vec![
             ("Server", server),
             ("Clients", clients),
-            ("Memory", self.memory(db)),
+            ("Memory", self.memory(db, on_shard)),
             ("Persistence", format!("loading:{loading}\n")),
             ("Stats", self.stats(db)),
             (
@@ -183,14 +199,18 @@ impl RespServer {
 
     /// The memory section. If the database has cache rules, `used_memory` is the size of the cached
     /// data instead of the resident memory, because monitoring tools compare it with `maxmemory`.
-    fn memory(&self, db: &Database) -> String {
+    fn memory(&self, db: &Database, on_shard: &[ShardCache]) -> String {
         let (rules, resident) = (self.cache_rules(db.number), Process::resident());
         let held = |rule| {
             db.node
                 .caches()
                 .with_pool(rule, |it| it.figures_of_all().of_cluster())?
         };
-        let cached = rules.iter().filter_map(held).map(|it| it.bytes).sum();
+        let is_own = |it: &&ShardCache| rules.iter().any(|rule| rule.prefix == it.prefix);
+        let on_shard = on_shard.iter().filter(is_own).map(|it| it.bytes);
+        let cached = (rules.iter().filter_map(held).map(|it| it.bytes))
+            .chain(on_shard)
+            .sum();
         let used = if rules.is_empty() {
             resident
         } else {
@@ -221,6 +241,9 @@ impl RespServer {
         ]
         .map(|it| it.load(Relaxed));
         let [hits, misses] = self.in_flight.counts().hits_and_misses();
+        let shard = db.node.shard_counts();
+        let [expired, evicted] = [expired + shard.expired, evicted + shard.evicted];
+        let [hits, misses] = [hits + shard.hits, misses + shard.misses];
         let [channels, patterns, shards] =
             [Channel, Pattern, Shard].map(|kind| self.channels.own_topics(kind));
         let [_, keys, prefixes] = self.tracker.counts();

@@ -185,15 +185,12 @@ async fn work_that_would_miss_the_keys_is_refused(cluster: &Cluster) {
     let node = &cluster.all_nodes()[0];
     let (http, admin) = (HttpTalk(node.client()), HttpTalk(node.admin()));
     let undo = "x-quorate-flush: prefix=red&undo=true";
-    let cache = r#"POST /cluster/cache {"prefix":"redis/3/a","size":4096}"#;
     for (listener, header, line) in [
         (&http, undo, r#"PATCH /v1/?many=write {"writes":[]}"#),
         (&admin, "", "GET /backup"),
         (&admin, "", "POST /backup"),
         (&admin, "", "POST /backup/changes {}"),
-        (&admin, "", "GET /usage"),
         (&admin, "", "GET /replica/redis/0/text"),
-        (&admin, "", cache),
     ] {
         let refusal = json!({"outcome": "not_applied"});
         let answer = listener.expect_with(header, line, refusal).await;
@@ -208,7 +205,6 @@ async fn work_that_would_miss_the_keys_is_refused(cluster: &Cluster) {
     let create = format!(r#"POST /v1/{other} {{"value":1}}"#);
     http.expect(&create, status(201)).await;
     assert_eq!(http.with("", listed).await["keys"][0]["key"], other);
-    admin.expect(&cache.replace('3', "16"), status(200)).await;
 }
 
 /// The first write may have reached the leader. The second finds none, and so must never be applied.

@@ -2,19 +2,25 @@
 
 use std::time::Duration;
 
-use quorate_lab::verify::CacheClients;
+use quorate_lab::verify::{CACHES_ON_SHARD, CacheClients};
 
 use super::{FurtherWorkload, REPAIR_TIME, Stage, of_admin, until_right};
 
 pub const WORKLOAD: FurtherWorkload = FurtherWorkload {
     name: "caches",
     prefixes: &["cache/", "mixed/", "session/"],
-    run: |stage| Box::pin(run(stage)),
+    run: |stage| Box::pin(run(stage, "")),
 };
 
-async fn run(stage: Stage) -> Vec<String> {
+pub const ON_SHARD: FurtherWorkload = FurtherWorkload {
+    name: "caches on the shard",
+    prefixes: &[CACHES_ON_SHARD],
+    run: |stage| Box::pin(run(stage, CACHES_ON_SHARD)),
+};
+
+async fn run(stage: Stage, root: &'static str) -> Vec<String> {
     let prepared = CacheClients::prepare(
-        stage.endpoints.clone(),
+        (stage.endpoints.clone(), root),
         (2, stage.seed),
         stage.conditions.is_ordered,
     );

@@ -258,7 +258,8 @@ impl KeyEngine for AtomicDatabase {
         Box::pin(async { job() })
     }
 
-    fn for_move(&self, _: &[u8], _: &[u8]) -> Parsed<KeyAccess> {
+    fn for_move(&self, from: &[u8], to: &[u8]) -> Parsed<KeyAccess> {
+        self.request.keys.expect_move(self.number, from, to);
         Ok(self.access())
     }
 

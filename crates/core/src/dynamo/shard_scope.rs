@@ -4,7 +4,7 @@ use bytes::Bytes;
 
 use super::key::Key;
 use super::listing::{KeyRange, last_of};
-use super::ring::Ring;
+use super::ring::{CacheRule, Ring};
 
 /// The number of Redis databases.
 pub const DATABASES: u8 = 16;
@@ -106,14 +106,29 @@ impl ShardScope {
         Ok(())
     }
 
-    /// Refuses a ring under which keys of the shard would be evicted, or shared with other sites.
+    /// Each database that may have keys with this prefix, and what their names there begin with.
+    pub fn split_prefix(self, prefix: &[u8]) -> impl Iterator<Item = (u8, Bytes)> {
+        (0..).zip(self.prefixes()).filter_map(move |(number, own)| {
+            let rest = (prefix.strip_prefix(own)).or(own.starts_with(prefix).then_some(&[][..]));
+            Some((number, Bytes::copy_from_slice(rest?)))
+        })
+    }
+
+    /// Whether the shard has all keys with this prefix.
+    pub fn has_all(self, prefix: &[u8]) -> bool {
+        self.prefixes().any(|own| prefix.starts_with(own))
+    }
+
+    /// Whether keys of the shard may be evicted under this rule of the ring.
+    pub fn has_cache(self, ring: &Ring, rule: &CacheRule) -> bool {
+        (self.prefixes()).any(|own| ring.cache_rules_within(own).any(|it| it == rule))
+    }
+
+    /// Refuses a ring under which keys of the shard would be shared with other sites.
     pub fn check_ring(self, ring: &Ring) -> Result<(), ShardRefusal> {
         for prefix in self.prefixes() {
             if (ring.membership.linking.iter()).any(|it| it.list.shared.overlaps(prefix)) {
                 return Err(ShardRefusal("sharing them with other sites"));
-            }
-            if ring.cache_rules_within(prefix).next().is_some() {
-                return Err(ShardRefusal("a cache rule that covers them"));
             }
         }
         Ok(())

@@ -117,6 +117,18 @@ impl UsageReport {
         }
     }
 
+    /// Joins two reports on different keys, each of which has been extrapolated. The smaller sample describes both.
+    #[must_use]
+    pub fn beside(mut self, mut other: Self) -> Self {
+        let partitions = self.partitions.min(other.partitions);
+        self.permanent_bytes += other.permanent_bytes;
+        self.largest.append(&mut other.largest);
+        (self.largest).sort_by_key(|it| Reverse(it.evictable_bytes(false)));
+        self.largest.truncate(LARGEST_KEYS);
+        self.merge(other);
+        Self { partitions, ..self }
+    }
+
     /// The groups, the largest first.
     pub fn ranked(&self) -> Vec<(Bytes, UsageSum)> {
         let mut groups = Vec::from_iter(self.groups.clone());
@@ -152,6 +164,7 @@ impl UsageReport {
         }
         self.other.add(more(unnamed));
         self.tombstones.add(more(self.tombstones));
+        self.permanent_bytes += self.permanent_bytes * partitions.saturating_sub(scanned) / scanned;
     }
 
     /// All keys with a value.

@@ -37,6 +37,9 @@ const SIZE: u64 = 32 * 1024;
 /// The cache whose size is checked at the end.
 const CACHE: &str = "cache/";
 
+/// What all keys and rules begin with if the cluster has a shard.
+pub const CACHES_ON_SHARD: &str = "redis/9/";
+
 /// The groups of keys. Each has a prefix, the number of keys per client, the query parameter that sets their lifetime,
 /// and whether they may be evicted.
 const GROUPS: [(&str, usize, &str, bool); 6] = [
@@ -76,6 +79,7 @@ struct CacheReport {
 /// The clients of the caches.
 pub struct CacheClients {
     all: Vec<CacheClient>,
+    root: &'static str,
     endpoints: Endpoints,
     report: Rc<RefCell<CacheReport>>,
 }
@@ -101,7 +105,12 @@ pub(super) async fn run(
     let recorder = RefCell::new(Recorder::create(&dir.join("faults.jsonl"))?);
     let are_planned = options.faults.iter().all(|kind| kind.is_planned());
     let sessions = (options.sessions, options.seed);
-    let mut clients = CacheClients::prepare(cluster.endpoints(), sessions, are_planned).await?;
+    let has_shard = options.flags.iter().any(|it| it == "--redis-shard");
+    let place = (
+        cluster.endpoints(),
+        if has_shard { CACHES_ON_SHARD } else { "" },
+    );
+    let mut clients = CacheClients::prepare(place, sessions, are_planned).await?;
     let (end, are_over) = (Instant::now() + options.time, Cell::new(false));
     let failing = async {
         let faults = Faults {
@@ -134,16 +143,17 @@ pub(super) async fn run(
 }
 
 impl CacheClients {
-    /// Sets the rules, and makes so many clients from a seed. `is_ordered` says that all faults will be planned steps.
+    /// Sets the rules, and makes so many clients from a seed. All keys begin with `root`. `is_ordered` says that all
+    /// faults will be planned steps.
     pub async fn prepare(
-        endpoints: Endpoints,
+        (endpoints, root): (Endpoints, &'static str),
         (sessions, seed): (u32, u64),
         is_ordered: bool,
     ) -> Result<Self, Error> {
-        set_rules(&endpoints).await?;
+        set_rules(&endpoints, root).await?;
         let report = Rc::<RefCell<CacheReport>>::default();
         let client = |session| CacheClient {
-            keys: keys_of(session, is_ordered),
+            keys: keys_of(root, session, is_ordered),
             random: Random::new(seed ^ u64::from(session) << 32),
             endpoints: endpoints.clone(),
             connections: BTreeMap::new(),
@@ -151,6 +161,7 @@ impl CacheClients {
         };
         Ok(Self {
             all: (0..sessions).map(client).collect(),
+            root,
             endpoints,
             report,
         })
@@ -178,7 +189,7 @@ impl CacheClients {
     }
 
     async fn finish(mut self, fits_within: Duration) -> CacheReport {
-        let bytes = until_it_fits(&self.endpoints, fits_within).await;
+        let bytes = until_it_fits(&self.endpoints, self.root, fits_within).await;
         let are_read = join_all(self.all.iter_mut().map(CacheClient::read_all)).await;
         let mut report = self.report.take();
         (report.cache_bytes, report.cache_size) = (bytes.unwrap_or(0), SIZE);
@@ -199,11 +210,11 @@ fn first_admin(endpoints: &Endpoints) -> String {
     admin.unwrap_or_default()
 }
 
-fn keys_of(session: u32, is_ordered: bool) -> Vec<CachedKey> {
+fn keys_of(root: &str, session: u32, is_ordered: bool) -> Vec<CachedKey> {
     let kinds = [CachedKind::Value, CachedKind::Counter, CachedKind::Set];
     let group = |(prefix, count, lifetime, is_evictable): (&'static str, _, _, _)| {
         let key = move |(number, kind)| {
-            let name = format!("{prefix}{session}-{number}");
+            let name = format!("{root}{prefix}{session}-{number}");
             CachedKey::new((name, lifetime), kind, is_evictable, is_ordered)
         };
         (0..count).zip(kinds.into_iter().cycle()).map(key)
@@ -211,12 +222,12 @@ fn keys_of(session: u32, is_ordered: bool) -> Vec<CachedKey> {
     GROUPS.into_iter().flat_map(group).collect()
 }
 
-async fn set_rules(endpoints: &Endpoints) -> Result<(), Error> {
+async fn set_rules(endpoints: &Endpoints, root: &str) -> Result<(), Error> {
     let until = Instant::now() + PATIENCE;
     for rule in [
-        json!({"prefix": "cache/kept/", "exempt": true}),
-        json!({"prefix": CACHE, "size": SIZE}),
-        json!({"prefix": "mixed/", "size": SIZE, "only_expiring": true}),
+        json!({"prefix": format!("{root}cache/kept/"), "exempt": true}),
+        json!({"prefix": format!("{root}{CACHE}"), "size": SIZE}),
+        json!({"prefix": format!("{root}mixed/"), "size": SIZE, "only_expiring": true}),
     ] {
         while !send(&first_admin(endpoints), "POST", "/cluster/cache", &rule).await {
             if Instant::now() > until {
@@ -230,10 +241,10 @@ async fn set_rules(endpoints: &Endpoints) -> Result<(), Error> {
 
 /// The bytes under the rule, once they fit the cache's size or `limit` has passed. The figure comes from a usage scan,
 /// and not from the evictor's own counts.
-async fn until_it_fits(endpoints: &Endpoints, limit: Duration) -> Option<u64> {
+async fn until_it_fits(endpoints: &Endpoints, root: &str, limit: Duration) -> Option<u64> {
     let (until, path) = (
         Instant::now() + limit,
-        format!("/usage?prefix={}", segment(CACHE)),
+        format!("/usage?prefix={}", segment(&format!("{root}{CACHE}"))),
     );
     loop {
         let usage: Option<Value> = get_json(&first_admin(endpoints), &path).await;

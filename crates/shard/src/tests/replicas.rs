@@ -39,7 +39,7 @@ const LINES: [&str; 30] = [
     "LRANGE l -N -1",
 ];
 
-fn random_line(random: &mut fastrand::Rng) -> String {
+pub(super) fn random_line(random: &mut fastrand::Rng) -> String {
     let line = random.choice(LINES).unwrap().split(' ');
     let words = line.enumerate().map(|(place, word)| match word {
         _ if place == 0 => word.to_owned(),
@@ -52,7 +52,7 @@ fn random_line(random: &mut fastrand::Rng) -> String {
 }
 
 /// The kinds of the stored rows, after a checkpoint.
-fn stored_kinds(shard: &mut TestShard, replica: usize) -> String {
+pub(super) fn stored_kinds(shard: &mut TestShard, replica: usize) -> String {
     shard.save(replica);
     let rows = shard.replicas[replica].rows.0.borrow();
     let kinds = BTreeSet::from_iter(rows.keys().map(|name| char::from(name[0])));

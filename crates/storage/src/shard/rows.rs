@@ -41,6 +41,10 @@ impl ShardRows for FileRows {
         self.0.scan_named(from, to, visit)
     }
 
+    fn bytes(&self) -> u64 {
+        self.0.bytes()
+    }
+
     /// Each commit first reopens an engine that a full disk has stopped, and takes a step in reclaiming space.
     fn commit(&self, rows: Vec<(Bytes, Option<Bytes>)>) -> Result<(), EngineError> {
         check_names(&rows)?;

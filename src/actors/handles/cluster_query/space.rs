@@ -21,7 +21,7 @@ use crate::wire::removal::CACHES_PATH;
 pub const USAGE_PATH: &str = "/peer/v1/usage";
 
 /// A member starts no further partition once its scan has run this long. The scanned partitions are then its sample.
-const SAMPLE_TIME: Duration = Duration::from_secs(1);
+pub(super) const SAMPLE_TIME: Duration = Duration::from_secs(1);
 /// The report fails if a partition is still being scanned this long after the start of the whole scan.
 const SCAN_TIME: Duration = Duration::from_secs(3);
 /// The time allowed for the call to another member, in addition to `SCAN_TIME`.

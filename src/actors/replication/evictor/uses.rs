@@ -16,7 +16,7 @@ use tokio::time::timeout;
 use super::Evictor;
 use crate::actors::peers::call::AskError;
 use crate::actors::view::cache_board::CacheBoard;
-use crate::dynamo::eviction::Evictable;
+use crate::dynamo::eviction::{Evictable, UsePage};
 use crate::dynamo::key::Key;
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::ring::Ring;
@@ -67,15 +67,23 @@ impl Evictor {
         let Some(ring) = view.ring.as_deref() else {
             return;
         };
+        // Any member may be the shard's next leader.
+        let to_each = |member| self.send_uses((ring, member), self.board().shard_use_pages());
+        join_all(self.others(ring).map(to_each)).await;
         for member in self.others(ring) {
-            if self.send_uses((ring, member)).await.is_ok() {
+            let pages = self.board().use_pages();
+            if self.send_uses((ring, member), pages).await.is_ok() {
                 return;
             }
         }
     }
 
-    async fn send_uses(&self, to: (&Ring, &NodeId)) -> Result<(), AskError> {
-        for page in self.board().use_pages() {
+    async fn send_uses(
+        &self,
+        to: (&Ring, &NodeId),
+        pages: impl Iterator<Item = UsePage>,
+    ) -> Result<(), AskError> {
+        for page in pages {
             (self.node.ask::<_, ()>(to, KEEP_USES_PATH, &page, PAGE_TIME)).await?;
         }
         Ok(())
@@ -107,7 +115,7 @@ impl Handler<LeaveUses> for Evictor {
 
 /// Writes the pages one after the other. It does not sync, since a lost page only makes eviction less accurate.
 pub(super) fn save_uses(board: &CacheBoard, path: &Path) -> io::Result<()> {
-    let mut pages = board.use_pages().peekable();
+    let mut pages = board.use_pages().chain(board.shard_use_pages()).peekable();
     if pages.peek().is_none() {
         return Ok(());
     }

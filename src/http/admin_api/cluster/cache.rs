@@ -8,7 +8,7 @@ use super::answered;
 use super::plan::{mark_dry_run, next_ring};
 use super::proposing::propose_on_latest;
 use crate::actors::handles::cluster_query::ClusterQuery;
-use crate::dynamo::eviction::CacheFigures;
+use crate::dynamo::eviction::{CacheFigures, CacheRefusal};
 use crate::dynamo::key::{MAX_KEY_BYTES, PARTITIONS, further_databases};
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::ring::{CacheRule, Change, Ring, SCRIPTS_RECORD};
@@ -25,7 +25,10 @@ const LEAST_SIZE: u64 = 1024;
 pub(super) async fn list(api: Api) -> Answer {
     let ring = api.ring()?;
     let answers = api.node.survey(ClusterQuery::caches);
-    let (answers, mut behind) = tokio::try_join!(answers, api.node.members_behind())?;
+    let on_shard = api.node.survey(ClusterQuery::shard_caches);
+    let (answers, mut behind, on_shard) =
+        tokio::try_join!(answers, api.node.members_behind(), on_shard)?;
+    let scope = api.node.boards.shard_scope();
     let has_counted = |member: &NodeId| {
         let own = answers.iter().filter(|(node, _)| node == member);
         let mut pools = own.flat_map(|(_, pools)| pools).flatten();
@@ -40,12 +43,29 @@ pub(super) async fn list(api: Api) -> Answer {
                 refusing.extend(pool.refusal.map(|why| json!({"node": node, "reason": why})));
             }
         }
-        let (mut shown, all) = (json!(rule), figures.of_cluster());
+        let (mut shown, mut all) = (json!(rule), figures.of_cluster());
+        let mut is_estimated =
+            all.is_some_and(|it| it.partitions != u64::from(PARTITIONS) || !behind.is_empty());
+        if scope.has_cache(&ring, rule) {
+            if scope.has_all(rule.prefix.as_bytes()) {
+                (all, is_estimated) = (Some(CacheFigures::default()), false);
+            }
+            let (leader, caches) = on_shard.clone().unwrap_or_default();
+            let own = caches.into_iter().find(|it| it.prefix == rule.prefix);
+            all = all.zip(own.as_ref()).map(|(all, own)| CacheFigures {
+                keys: all.keys + own.keys,
+                bytes: all.bytes + own.bytes,
+                ..all
+            });
+            is_estimated |= own.as_ref().is_some_and(|it| !it.is_counted);
+            let refusal = json!({"node": leader, "reason": CacheRefusal::Overfull});
+            refusing.extend(own.filter(|it| it.refuses_writes).map(|_| refusal));
+        }
         let more = json!({
             "keys": all.map(|it| it.keys),
             "bytes": all.map(|it| it.bytes),
             "tombstone_bytes": all.map(|it| it.tombstone_bytes),
-            "estimated": all.is_some_and(|it| it.partitions != u64::from(PARTITIONS) || !behind.is_empty()),
+            "estimated": is_estimated,
             "refusing": refusing,
             "shared": ring.is_shared(rule.prefix.as_bytes()),
         });
@@ -154,7 +174,14 @@ pub(super) async fn cache_of(api: &Api, ring: &Ring, prefix: &str) -> Result<Val
         except: except.chain([SCRIPTS_RECORD.into()]).collect(),
     };
     let survey = survey(api, query).await?;
-    let (all, forecast) = (survey.total(), CacheForecast::of(rule, &survey.reports));
+    let (all, mut forecast) = (survey.total(), CacheForecast::of(rule, &survey.reports));
+    if let Some(mut report) = survey.on_shard {
+        // The shard has the whole size, like a member that decides all partitions.
+        report.partitions = PARTITIONS.into();
+        let on_shard = CacheForecast::of(rule, &[report]);
+        forecast.evicted_bytes += on_shard.evicted_bytes;
+        forecast.is_blocked |= on_shard.is_blocked;
+    }
     let is_further = |group: &Bytes| further_databases(&rule.prefix).any(|it| it == *group);
     let further = all.groups.iter().filter(|(group, _)| is_further(group));
     let mut shown = json!(rule);

@@ -24,6 +24,8 @@ pub struct UsePage {
     pub buckets: u64,
     /// For each used slot, 4 bytes with the number of its bucket, and then the slot's 8 bytes. Both are big-endian.
     pub slots: Bytes,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_of_shard: bool,
 }
 
 /// A table of fixed size. A new key takes the least recently used slot of its bucket, so the table
@@ -68,6 +70,7 @@ impl UseTable {
             (!slots.is_empty()).then(|| UsePage {
                 buckets,
                 slots: slots.into(),
+                is_of_shard: false,
             })
         })
     }
