@@ -9,9 +9,8 @@ use tokio::time::timeout;
 
 use super::Outcome;
 use super::etcd::EtcdClient;
-use super::stores::StoreKind;
+use super::stores::{RunningStore, StoreKind};
 
-pub(crate) const KEYS: usize = 10_000;
 pub(crate) const VALUE_BYTES: usize = 100;
 const PIPELINE: u32 = 16;
 const JOBS: &str = "jobs";
@@ -79,6 +78,8 @@ impl Op {
 pub(crate) struct StoreClient {
     kind: StoreKind,
     address: String,
+    /// The number of keys among which it draws.
+    keys: usize,
     connection: Option<StoreConnection>,
 }
 
@@ -89,10 +90,11 @@ enum StoreConnection {
 }
 
 impl StoreClient {
-    pub(crate) fn new(kind: StoreKind, address: String) -> Self {
+    pub(crate) fn new(store: &RunningStore, address: String) -> Self {
         Self {
-            kind,
+            kind: store.program.kind,
             address,
+            keys: store.keys,
             connection: None,
         }
     }
@@ -114,6 +116,11 @@ impl StoreClient {
         answered.unwrap_or_else(|_| Err(format!("no answer in {ANSWER_WITHIN:?}").into()))
     }
 
+    /// Performs the operation on random keys.
+    pub(crate) async fn perform_on_any(&mut self, op: Op) -> Outcome<()> {
+        self.perform(op, fastrand::usize(..self.keys)).await
+    }
+
     async fn exchange(&mut self, op: Op, key: usize) -> Outcome<()> {
         let address = &self.address;
         // The connection is put back only on success, so an error or a timeout drops it.
@@ -128,7 +135,7 @@ impl StoreClient {
         match &mut connection {
             StoreConnection::Redis(client) => {
                 let waits = self.kind == StoreKind::Valkey && op.is_write();
-                redis(client, op, key).await?;
+                redis(client, op, key, self.keys).await?;
                 if waits {
                     wait_for_syncs(client, 1).await?;
                 }
@@ -150,14 +157,6 @@ impl StoreClient {
     }
 }
 
-pub(crate) fn random_key() -> usize {
-    fastrand::usize(..KEYS)
-}
-
-fn four_strings() -> [String; 4] {
-    std::array::from_fn(|_| format!("s:{}", random_key()))
-}
-
 /// A JSON string of random letters.
 fn value() -> [u8; VALUE_BYTES] {
     let mut value = [0; VALUE_BYTES];
@@ -169,7 +168,9 @@ fn value() -> [u8; VALUE_BYTES] {
 }
 
 /// Sends the commands in one write.
-async fn redis(client: &mut RedisClient, op: Op, key: usize) -> Outcome<()> {
+async fn redis(client: &mut RedisClient, op: Op, key: usize, keys: usize) -> Outcome<()> {
+    let random_key = || fastrand::usize(..keys);
+    let four_strings = || [(); 4].map(|()| format!("s:{}", random_key()));
     let mut out = Vec::with_capacity(256);
     let keys = std::iter::once(key).chain(std::iter::repeat_with(random_key));
     for (_, key) in (0..op.commands()).zip(keys) {

@@ -1,6 +1,6 @@
 //! The command line. Each report has its own defaults.
 
-use std::num::{NonZeroU16, NonZeroU32};
+use std::num::{NonZeroU16, NonZeroU32, NonZeroUsize};
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -20,9 +20,9 @@ pub(crate) struct ReportFlags {
     pub(crate) report: ReportKind,
     /// The program of Quorate
     pub(crate) program: PathBuf,
-    /// Another program of Quorate, which takes turns with the first
+    /// Another program of Quorate, which also runs as the first of the stores
     pub(crate) second: Option<PathBuf>,
-    /// The stores to run; Quorate always runs (for waits: quorate,strong,etcd)
+    /// The stores to run (for waits: quorate,strong,etcd)
     #[arg(
         long,
         value_delimiter = ',',
@@ -52,6 +52,9 @@ pub(crate) struct ReportFlags {
     #[arg(default_value = "set,incr,get,pipeline,job,http-put,http-get")]
     #[arg(default_value_if("report", "waits", "set,incr,get,script,http-put,http-get"))]
     pub(crate) ops: Vec<Op>,
+    /// The number of keys, each of which is written once before the measurement
+    #[arg(long, default_value = "10000")]
+    pub(crate) keys: NonZeroUsize,
     /// The numbers of clients, each with one request at a time (for waits: 1,24,200)
     #[arg(long, value_delimiter = ',', default_value = "1,64")]
     #[arg(default_value_if("report", "waits", "1,24,200"))]

@@ -7,7 +7,7 @@ use std::time::{Duration, UNIX_EPOCH};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, sleep_until};
 
-use super::clients::{KEYS, Op, StoreClient, VALUE_BYTES, random_key};
+use super::clients::{Op, StoreClient, VALUE_BYTES};
 use super::stores::{RunningStore, StoreKind, installed};
 use super::{Outcome, output};
 
@@ -57,7 +57,7 @@ fn connections(store: &RunningStore, load: ClientLoad, client: usize) -> Vec<Sto
     let count = load.clients.max(addresses.len());
     let all = addresses.into_iter().cycle().take(count);
     let own = all.skip(client).step_by(load.clients);
-    own.map(|address| StoreClient::new(store.program.kind, address))
+    own.map(|address| StoreClient::new(store, address))
         .collect()
 }
 
@@ -66,10 +66,11 @@ pub(crate) async fn fill(store: &RunningStore, op: Op) -> Outcome<Vec<String>> {
     let mut tasks = JoinSet::new();
     let addresses = store.addresses(op).into_iter().cycle();
     for (first, address) in addresses.take(FILLERS).enumerate() {
-        let mut client = StoreClient::new(store.program.kind, address);
+        let mut client = StoreClient::new(store, address);
+        let keys = (first..store.keys).step_by(FILLERS);
         tasks.spawn(async move {
             let mut failures = Vec::new();
-            for key in (first..KEYS).step_by(FILLERS) {
+            for key in keys {
                 for attempt in 1..=ATTEMPTS {
                     match client.perform(op, key).await {
                         Ok(()) => break,
@@ -147,7 +148,7 @@ fn go_client(
     command
         .arg(store.addresses(load.op).join(","))
         .arg(if load.op.is_write() { "put" } else { "get" });
-    command.args([load.clients, KEYS, VALUE_BYTES].map(|it| it.to_string()));
+    command.args([load.clients, store.keys, VALUE_BYTES].map(|it| it.to_string()));
     command.args([begin, begin + time].map(|it| it.as_micros().to_string()));
     Ok(command)
 }
@@ -175,7 +176,7 @@ async fn repeat(
     while sent < counted.end
         && let Some(connection) = connections.first_mut()
     {
-        let result = connection.perform(op, random_key()).await;
+        let result = connection.perform_on_any(op).await;
         let answered = Instant::now();
         match result {
             Ok(()) => {

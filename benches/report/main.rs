@@ -26,7 +26,7 @@ use rustix::process::{Resource, getrlimit, setrlimit};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::sleep;
 
-use clients::{KEYS, Op, VALUE_BYTES};
+use clients::{Op, VALUE_BYTES};
 use flags::{PlaceKind, ReportFlags, ReportKind};
 use load::{ClientLoad, Measurement};
 use place::{Delays, Place};
@@ -88,16 +88,14 @@ async fn run(flags: &ReportFlags) -> Outcome<()> {
     Err(format!("the run had failures:\n- {}", failures.join("\n- ")).into())
 }
 
-/// Finds the programs of the stores that are measured. Quorate's program comes first.
+/// Finds the programs of the stores that are measured.
 fn programs(flags: &ReportFlags) -> Outcome<Vec<StoreProgram>> {
-    let mut programs = vec![StoreProgram::find(StoreKind::Quorate, &flags.program)?];
-    if let Some(path) = &flags.second {
-        let mut second = StoreProgram::find(StoreKind::Quorate, path)?;
+    let find = |kind: &StoreKind| StoreProgram::find(*kind, &flags.program);
+    let mut programs: Vec<_> = flags.stores.iter().map(find).collect::<Outcome<_>>()?;
+    if let (Some(path), Some(kind)) = (&flags.second, flags.stores.first()) {
+        let mut second = StoreProgram::find(*kind, path)?;
         "second program".clone_into(&mut second.name);
-        programs.push(second);
-    }
-    for kind in flags.stores.iter().filter(|it| **it != StoreKind::Quorate) {
-        programs.push(StoreProgram::find(*kind, &flags.program)?);
+        programs.insert(1, second);
     }
     Ok(programs)
 }
@@ -128,9 +126,10 @@ fn introduction(flags: &ReportFlags, programs: &[StoreProgram]) -> Outcome<Strin
     rows.extend(programs.iter().map(StoreProgram::describe));
     Ok(format!(
         "All nodes and clients share {cores} cores of {processor} and {gib:.0} GiB, on {system}.\n\
-         Keys are random among {KEYS}, and values have {VALUE_BYTES} bytes. Each client has one \
+         Keys are random among {}, and values have {VALUE_BYTES} bytes. Each client has one \
          request under way, and no delay to its node.\n\
          Each store is measured under each load for {} × {:.2} s, each time after a warm-up.\n{legend}\n\n{}",
+        flags.keys,
         flags.rounds,
         flags.round().as_secs_f64(),
         tables::markdown(&rows)
@@ -158,7 +157,7 @@ async fn sections(
             };
             let mut stores = Vec::new();
             for program in programs {
-                let started = program.start(&place, nodes).await;
+                let started = program.start(&place, nodes, flags.keys.get()).await;
                 let name = &program.name;
                 stores.push(started.map_err(|why| format!("{name} did not start: {why}"))?);
             }

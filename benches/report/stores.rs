@@ -51,6 +51,8 @@ pub(crate) struct StoreProgram {
 pub(crate) struct RunningStore {
     pub(crate) program: StoreProgram,
     pub(crate) cluster: Cluster,
+    /// The number of keys that its clients use.
+    pub(crate) keys: usize,
 }
 
 /// The path of a program that [`INSTALL`] provides.
@@ -146,7 +148,12 @@ impl StoreProgram {
     }
 
     /// Starts the store, and waits until it accepts writes. `nodes` applies only to Quorate.
-    pub(crate) async fn start(&self, place: &Place, nodes: u16) -> Outcome<RunningStore> {
+    pub(crate) async fn start(
+        &self,
+        place: &Place,
+        nodes: u16,
+        keys: usize,
+    ) -> Outcome<RunningStore> {
         let mut cluster = place.reserve(match self.kind {
             StoreKind::Quorate | StoreKind::Strong | StoreKind::Shard => nodes,
             StoreKind::Etcd | StoreKind::EtcdGo | StoreKind::Valkey => 3,
@@ -171,6 +178,7 @@ impl StoreProgram {
         let mut store = RunningStore {
             program: self.clone(),
             cluster,
+            keys,
         };
         store.ready().await?;
         Ok(store)
@@ -237,7 +245,7 @@ impl RunningStore {
         }
         let deadline = Instant::now() + READY_WITHIN;
         for address in self.addresses(Op::Set) {
-            let mut client = StoreClient::new(self.program.kind, address);
+            let mut client = StoreClient::new(self, address);
             while let Err(why) = client.check_ready().await {
                 self.cluster.check()?;
                 if Instant::now() > deadline {

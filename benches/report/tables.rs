@@ -9,17 +9,20 @@ use super::stores::StoreKind;
 /// Stands for a latency if no request was answered in the counted time.
 const NO_ANSWER: &str = "no answer";
 
-/// One load, and the results of each store that offers its operation. Quorate is the first.
+/// One load, and the results of each store that offers its operation.
 pub(crate) struct Comparison {
     pub(crate) load: ClientLoad,
     pub(crate) results: Vec<(String, Measurement)>,
 }
 
 impl Comparison {
+    fn place(&self, kind: StoreKind) -> Option<usize> {
+        self.results.iter().position(|it| it.0 == kind.name())
+    }
+
     /// The place of the strong keys among the results. Those of the shard count if it runs.
     fn strong(&self) -> Option<usize> {
-        let place = |kind: StoreKind| self.results.iter().position(|it| it.0 == kind.name());
-        place(StoreKind::Shard).or_else(|| place(StoreKind::Strong))
+        (self.place(StoreKind::Shard)).or_else(|| self.place(StoreKind::Strong))
     }
 
     /// The rate of the store at the place `ours`, divided by that at `theirs`. It is empty for the same store.
@@ -87,7 +90,7 @@ pub(crate) fn stores(comparisons: &[Comparison]) -> String {
                 latency(50),
                 latency(99),
                 format!("{:.0}", 1000.0 * ms(result.cpu) / result.operations),
-                comparison.relative(Some(0), store),
+                comparison.relative(comparison.place(StoreKind::Quorate), store),
                 comparison.relative(comparison.strong(), store),
             ]);
         }
