@@ -15,7 +15,7 @@ use crate::actors::view::ring_view::RingView;
 use crate::clock::monotonic;
 use crate::dynamo::eviction::{CacheRefusal, UseTable};
 use crate::dynamo::ring::Ring;
-use crate::shard::{ShardCache, ShardCounts, ShardMessage, ShardSurroundings};
+use crate::shard::{LatestVote, ShardCache, ShardCounts, ShardMessage, ShardSurroundings};
 
 #[derive(Clone)]
 pub(super) struct NodeSurroundings {
@@ -75,6 +75,10 @@ impl ShardSurroundings for NodeSurroundings {
 
     fn ring(&self) -> Option<Arc<Ring>> {
         self.view.load().ring.clone()
+    }
+
+    fn is_majority_with(&self, other: LatestVote, term: u64) -> bool {
+        (self.shard.get()).is_some_and(|it| it.is_majority_with(other, term))
     }
 
     /// Every voter has all data, so the full disk of one is enough. Other nodes store nothing for the shard.

@@ -8,7 +8,8 @@ use bytes::Bytes;
 
 use crate::effect::append_encoded;
 use crate::protocol::{
-    BatchAnswer, BatchAttempt, BatchName, FromLeader, ShardBatch, ShardRequest, ToLeader,
+    BatchAnswer, BatchAttempt, BatchName, FromLeader, LatestVote, ShardBatch, ShardRequest,
+    ToLeader,
 };
 
 /// Without a leader, a batch waits for this long.
@@ -16,6 +17,9 @@ pub const LEADER_PATIENCE: Duration = Duration::from_secs(10);
 
 /// A message takes no further batch once it has this size.
 const MESSAGE_BYTES: usize = 1 << 20;
+
+/// Reads wait for at most this long for the answer to earlier reads, and then share one message.
+pub const GATHER_TIME: Duration = Duration::from_millis(5);
 
 /// How a batch has ended.
 #[derive(Debug, PartialEq, Eq)]
@@ -43,6 +47,13 @@ pub struct ShardCaller<T> {
     free: Vec<u64>,
     last_number: u64,
     outbox: Vec<ToLeader>,
+    /// Whether the outbox has more than reads.
+    is_urgent: bool,
+    /// The last batch of the latest message, if that only reads, and the time until which further reads wait for it.
+    awaited: Option<(BatchName, Duration)>,
+    /// The number of the latest [`FromLeader::AskVote`] on this link, and whether the leader still waits for it.
+    asked: u64,
+    owes_vote: bool,
     ended: Vec<(T, BatchOutcome)>,
 }
 
@@ -77,6 +88,10 @@ impl<T> ShardCaller<T> {
             free: Vec::new(),
             last_number: 0,
             outbox: Vec::new(),
+            is_urgent: false,
+            awaited: None,
+            asked: 0,
+            owes_vote: false,
             ended: Vec::new(),
         }
     }
@@ -105,6 +120,7 @@ impl<T> ShardCaller<T> {
             attempt: BatchAttempt::First,
         };
         if self.is_linked() {
+            self.is_urgent = self.is_urgent || !unanswered.batch.only_reads();
             self.outbox.push(unanswered.next_attempt(now));
         }
         if let Some(place) = self.slot(slot) {
@@ -127,6 +143,7 @@ impl<T> ShardCaller<T> {
             return;
         };
         self.free.push(name.slot);
+        self.awaited.take_if(|(awaited, _)| *awaited == name);
         match (ended.waiter, outcome) {
             (Some(waiter), outcome) => self.ended.push((waiter, outcome)),
             (None, BatchOutcome::Answered(answer)) if !answer.pops.is_empty() => {
@@ -152,6 +169,7 @@ impl<T> ShardCaller<T> {
                 it.attempt = BatchAttempt::Cancelled;
                 if self.is_linked() {
                     self.outbox.push(ToLeader::Cancel(name));
+                    self.is_urgent = true;
                 }
             }
             None => {}
@@ -162,6 +180,8 @@ impl<T> ShardCaller<T> {
     pub fn relink(&mut self, now: Duration) {
         self.unlinked_since.get_or_insert(now);
         self.outbox = vec![ToLeader::Hello(self.id)];
+        self.is_urgent = true;
+        self.asked = 0;
     }
 
     /// Gives up the batches that have had no leader for too long. One that was sent may have run. Pops are settled
@@ -197,6 +217,10 @@ impl<T> ShardCaller<T> {
                 FromLeader::Answer(name, answer) => {
                     self.end(name, BatchOutcome::Answered(answer), now);
                 }
+                FromLeader::AskVote(number) => {
+                    self.asked = number;
+                    self.owes_vote = true;
+                }
                 FromLeader::Parked(name, words) => {
                     let batch = self.unanswered(name).map(|it| Arc::make_mut(&mut it.batch));
                     if let Some(ShardRequest::Command(command)) =
@@ -221,12 +245,19 @@ impl<T> ShardCaller<T> {
         let mut unanswered = Vec::from_iter(self.slots.iter_mut().flatten());
         unanswered.sort_unstable_by_key(|it| it.name.number);
         (self.outbox).extend(unanswered.into_iter().map(|it| it.next_attempt(now)));
+        self.is_urgent = !self.outbox.is_empty();
     }
 
-    /// The next message for the link.
-    pub fn take_message(&mut self) -> Option<Bytes> {
+    /// The next message for the link, with the vote that this node has now.
+    pub fn take_message(&mut self, vote: Option<LatestVote>, now: Duration) -> Option<Bytes> {
+        let gathers = !self.is_urgent && self.awaited.is_some_and(|(_, until)| now < until);
+        if !take(&mut self.owes_vote) && (gathers || self.outbox.is_empty()) {
+            return None;
+        }
+        let mut message = Vec::with_capacity(64 * (self.outbox.len() + 1));
         // The head of a list whose length follows in four bytes.
-        let mut message = vec![0xdd, 0, 0, 0, 0];
+        message.extend([0xdd, 0, 0, 0, 0]);
+        append_encoded(&mut message, &ToLeader::Vote(vote, self.asked));
         let mut count = 0_u32;
         for one in &self.outbox {
             if message.len() >= MESSAGE_BYTES {
@@ -235,9 +266,17 @@ impl<T> ShardCaller<T> {
             append_encoded(&mut message, one);
             count += 1;
         }
-        self.outbox.drain(..count as usize);
-        message.get_mut(1..5)?.copy_from_slice(&count.to_be_bytes());
-        (count > 0).then(|| message.into())
+        if let Some(ToLeader::Batch(name, ..)) = self.outbox.drain(..count as usize).next_back() {
+            self.awaited = (!self.is_urgent).then_some((name, now + GATHER_TIME));
+        }
+        self.is_urgent = !self.outbox.is_empty();
+        (message.get_mut(1..5)?).copy_from_slice(&(count + 1).to_be_bytes());
+        Some(message.into())
+    }
+
+    /// Whether reads wait for the answer to earlier ones.
+    pub fn is_gathering(&self) -> bool {
+        !self.is_urgent && !self.outbox.is_empty()
     }
 
     pub fn take_ended(&mut self) -> Vec<(T, BatchOutcome)> {

@@ -119,7 +119,8 @@ pub(crate) fn append_encoded(out: &mut Vec<u8>, value: &impl Serialize) {
     rmp_serde::encode::write(out, value).expect("a value of MessagePack");
 }
 
-pub(crate) fn encoded(value: &impl Serialize) -> Bytes {
+/// A value as `MessagePack`, without the names of its fields.
+pub fn encoded(value: &impl Serialize) -> Bytes {
     let mut out = Vec::with_capacity(64);
     append_encoded(&mut out, value);
     out.into()

@@ -40,6 +40,8 @@ pub(crate) struct TestReplica {
 pub(crate) struct TestCaller {
     pub(crate) caller: ShardCaller<usize>,
     pub(crate) link: Option<u64>,
+    /// That of its node, if that is another voter.
+    pub(crate) vote: Option<LatestVote>,
 }
 
 pub(crate) struct TestShard {
@@ -104,6 +106,10 @@ impl ShardSurroundings for Rc<TestWorld> {
 
     fn ring(&self) -> Option<Arc<Ring>> {
         self.ring.borrow().clone()
+    }
+
+    fn is_majority_with(&self, other: LatestVote, term: u64) -> bool {
+        other.term <= term
     }
 
     fn is_full(&self) -> bool {
@@ -173,6 +179,7 @@ impl TestShard {
         let caller = |_| TestCaller {
             caller: ShardCaller::new(Duration::ZERO),
             link: None,
+            vote: None,
         };
         let mut shard = Self {
             replicas: (0..3).map(replica).collect(),
@@ -246,10 +253,10 @@ impl TestShard {
         loop {
             let (mut has_moved, now) = (false, self.now());
             let machine = &mut self.replicas[self.leader].machine;
-            for TestCaller { caller, link } in &mut self.callers {
+            for TestCaller { caller, link, vote } in &mut self.callers {
                 caller.check_patience(now);
                 while let Some((link, message)) =
-                    link.and_then(|it| Some((it, caller.take_message()?)))
+                    link.and_then(|it| Some((it, caller.take_message(*vote, now)?)))
                 {
                     machine.receive(link, &message);
                 }

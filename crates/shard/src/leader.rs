@@ -187,7 +187,9 @@ impl ShardLeader {
                 None => {}
             }
         }
+        let needed_majority = self.turns.open.needs_majority;
         self.answer(to, draft);
+        self.turns.open.needs_majority = needed_majority || !self.turns.witnesses.has(to.link);
     }
 
     /// Runs a walk on the data of a snapshot, and returns its answer.

@@ -100,7 +100,7 @@ impl ShardMachine {
         self.request().show_counts();
         match (outcome, &mut self.run) {
             (EntryOutcome::Own(name), Some(run)) => {
-                (run.leader.turns).release(name.number, true, &mut self.actions);
+                run.leader.turns.release(name.number, true);
             }
             // What this leader has run is gone, and so are the answers that rest on it.
             (EntryOutcome::Applied, Some(run)) => {
@@ -116,7 +116,7 @@ impl ShardMachine {
         if let Some(run) = &mut self.run
             && run.leader.turns.latest.term == term
         {
-            run.leader.turns.release(round, false, &mut self.actions);
+            run.leader.turns.release(round, false);
         }
     }
 
@@ -143,7 +143,8 @@ impl ShardMachine {
 
     /// Ends the run, and takes back all that is not committed. The callers then send their batches again.
     pub fn follow(&mut self) {
-        if let Some(run) = self.run.take() {
+        if let Some(mut run) = self.run.take() {
+            run.leader.turns.send_released(&mut self.actions);
             self.last_turn = run.leader.turns.latest.number;
         }
         self.request().state.drop_uncommitted();
@@ -176,6 +177,9 @@ impl ShardMachine {
         self.jobs.loading.retain(|(from, _), _| *from != link);
         self.actions.push(ShardAction::Close { link });
         let now = self.elapsed();
+        if let Some(run) = &mut self.run {
+            run.leader.turns.witnesses.note(link, false);
+        }
         if let (Some(caller), Some(run)) = (caller, &mut self.run) {
             run.leader.lines.remove_link(link);
             run.leader.walks.retain(|walk| walk.address.link != link);
@@ -208,16 +212,14 @@ impl ShardMachine {
         let turns = &mut leader.turns;
         let state = &mut self.keys.0.borrow_mut().state;
         leader.listeners.serve(state, &mut turns.open, now);
-        if turns.closes_at(state).is_some_and(|at| at <= now) {
-            self.actions.push(turns.close(state, now));
-        }
-        let closing = turns.closes_at(state);
+        self.actions.extend(turns.advance(state, now));
+        let closing = [turns.closes_at(state), turns.witnesses.deadline()];
         let work = (!turns.is_full(state)).then_some(match self.inbox.front() {
             Some(_) => now,
             None if state.data.caches.needs_evictor => now,
             None => self.run.as_ref()?.next_upkeep,
         });
-        (closing.into_iter().chain(work).min()).map(|at| at.saturating_sub(now))
+        (closing.into_iter().flatten().chain(work).min()).map(|at| at.saturating_sub(now))
     }
 
     fn has_room(&self) -> bool {
@@ -233,6 +235,16 @@ impl ShardMachine {
             batch,
         };
         match (message, caller, &mut self.run) {
+            (ToLeader::Vote(vote, asked), _, Some(run)) => {
+                let turns = &mut run.leader.turns;
+                let around = &self.keys.0.borrow().around;
+                let confirms = |vote| around.is_majority_with(vote, turns.latest.term);
+                let is_witness = vote.is_some_and(confirms);
+                turns.witnesses.note(link, is_witness);
+                if is_witness {
+                    turns.release(asked, false);
+                }
+            }
             (ToLeader::Hello(known), None, _) => self.welcome(link, known),
             (ToLeader::Batch(name, attempt, batch), Some(caller), Some(_)) => {
                 if let Some(attempt) = self.unless_cold((link, name), attempt, &batch)
@@ -293,6 +305,9 @@ impl ShardMachine {
     }
 
     pub fn take_actions(&mut self) -> Vec<ShardAction> {
+        if let Some(run) = &mut self.run {
+            run.leader.turns.send_released(&mut self.actions);
+        }
         take(&mut self.actions)
     }
 

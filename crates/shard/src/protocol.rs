@@ -6,8 +6,10 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use quorate_commands::row::RespCommand;
+use quorate_commands::table::find;
 use quorate_core::dynamo::command::KeyCommand;
-use quorate_system::security::tokens::Caller;
+use quorate_system::security::tokens::{Caller, Grant};
 use serde::{Deserialize, Serialize};
 
 use crate::effect::ShardKeyName;
@@ -19,6 +21,10 @@ use crate::versioned::VersionedRequest;
 /// A message of a caller is a list of these.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum ToLeader {
+    /// Begins each message. The caller's node had this vote after the message's batches had arrived, and after the
+    /// [`FromLeader::AskVote`] with this number.
+    #[serde(rename = "v")]
+    Vote(Option<LatestVote>, u64),
     /// With the caller's id, once it has one.
     #[serde(rename = "h")]
     Hello(Option<u64>),
@@ -40,6 +46,16 @@ pub(crate) enum FromLeader {
     /// A blocking command waits. A further attempt must send these words, which name the ids that `$` stood for.
     #[serde(rename = "p")]
     Parked(BatchName, Vec<Bytes>),
+    /// Asks for a message at once, whose vote confirms the leader for the turns up to this number.
+    #[serde(rename = "v")]
+    AskVote(u64),
+}
+
+/// A voter's replica, and the latest term in which it has voted or followed a leader.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LatestVote {
+    pub replica: u64,
+    pub term: u64,
 }
 
 /// A slot of a caller has one batch at a time. So the shard needs to store only one answer for each slot.
@@ -124,6 +140,14 @@ pub struct BatchAnswer {
 }
 
 impl ShardBatch {
+    /// Whether it has only commands that read and never block.
+    pub(crate) fn only_reads(&self) -> bool {
+        let reads = |row: &RespCommand| row.grant == Some(Grant::Read) && !row.may_wait();
+        self.requests.iter().all(|request| {
+            matches!(request, ShardRequest::Command(it) if find(&it.words).is_ok_and(reads))
+        })
+    }
+
     /// A batch of one [`ShardRequest::Settle`].
     pub fn settling(pops: Vec<(u64, bool)>) -> Self {
         Self {

@@ -15,6 +15,7 @@ use crate::backlog::MessageBacklog;
 use crate::cache_table::ShardCache;
 use crate::data::LoadedKey;
 use crate::effect::{KeyEffect, ShardKeyName};
+use crate::protocol::LatestVote;
 use crate::state::ShardState;
 use crate::tracking::TrackedDraft;
 
@@ -33,6 +34,9 @@ pub trait ShardSurroundings {
     fn elapsed(&self) -> Duration;
 
     fn ring(&self) -> Option<Arc<Ring>>;
+
+    /// Whether this replica and that voter are a majority, and neither has voted after this term.
+    fn is_majority_with(&self, other: LatestVote, term: u64) -> bool;
 
     /// Whether the disks have no space for more data.
     fn is_full(&self) -> bool;

@@ -9,4 +9,5 @@ mod notices;
 mod order;
 mod postponing;
 mod queues;
+mod reads;
 mod replicas;

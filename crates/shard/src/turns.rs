@@ -1,7 +1,8 @@
 //! Holds back what a leader has to say, until all that its requests have seen or written is committed.
 //!
 //! The requests of one turn share an entry of the log. A turn without effects asks a majority to confirm the leader
-//! instead. Both happen after its requests have arrived, so no clock is involved.
+//! instead. Both happen after its requests have arrived, so no clock is involved. A turn needs neither if
+//! all its requests came from [witnesses](crate::witnesses).
 
 use std::collections::{BTreeMap, VecDeque};
 use std::mem::take;
@@ -13,6 +14,7 @@ use crate::effect::{EntryName, encoded};
 use crate::protocol::FromLeader;
 use crate::request::ShardMessage;
 use crate::state::ShardState;
+use crate::witnesses::LeaderWitnesses;
 
 /// While an earlier turn is on its way, a turn stays open for this long, or until its effects have this size. So a
 /// busy leader makes few large entries, and a distant majority still costs only one round trip.
@@ -52,6 +54,8 @@ pub(crate) struct OpenTurn {
     pub(crate) messages: Vec<ShardMessage>,
     /// The size of its replies.
     pub(crate) bytes: usize,
+    /// Whether it answers a request that came without a vote for this leader.
+    pub(crate) needs_majority: bool,
 }
 
 struct ClosedTurn {
@@ -68,11 +72,15 @@ pub(crate) struct LeaderTurns {
     confirmed: u64,
     /// The number of the latest turn.
     pub(crate) latest: EntryName,
+    pub(crate) witnesses: LeaderWitnesses,
+    /// What may be sent on each link, and published.
+    released: OpenTurn,
 }
 
 impl OpenTurn {
     pub(crate) fn tell(&mut self, link: u64, message: FromLeader) {
         self.answers.entry(link).or_default().push(message);
+        self.needs_majority = true;
     }
 }
 
@@ -83,6 +91,8 @@ impl LeaderTurns {
             closed: VecDeque::new(),
             confirmed: latest.number,
             latest,
+            witnesses: LeaderWitnesses::default(),
+            released: OpenTurn::default(),
         }
     }
 
@@ -101,11 +111,17 @@ impl LeaderTurns {
         Some(previous.map_or(Duration::ZERO, |turn| turn.closed_at + OPEN_TIME))
     }
 
-    pub(crate) fn close(&mut self, state: &mut ShardState, now: Duration) -> ShardAction {
+    /// Closes the open turn if that is due, and has the leader confirmed.
+    pub(crate) fn advance(&mut self, state: &mut ShardState, now: Duration) -> Option<ShardAction> {
+        if self.witnesses.take_overdue(now) {
+            return Some(self.confirmation());
+        }
+        self.closes_at(state).filter(|at| *at <= now)?;
         self.latest.number += 1;
         let EntryName { term, number } = self.latest;
         let is_entry = state.open_bytes() > 0;
         self.open.bytes += state.open_size();
+        let needs_majority = self.open.needs_majority;
         self.closed.push_back(ClosedTurn {
             held: take(&mut self.open),
             number,
@@ -114,24 +130,51 @@ impl LeaderTurns {
         });
         if is_entry {
             let entry = state.propose(self.latest);
-            return ShardAction::Propose { term, entry };
+            return Some(ShardAction::Propose { term, entry });
+        } else if !needs_majority {
+            self.release(self.confirmed, false);
+            return None;
         }
-        let round = number;
-        ShardAction::Confirm { term, round }
+        let answers = |link| self.released.answers.get(&link).map_or(0, Vec::len);
+        let Some(link) = self.witnesses.ask(number, now, answers) else {
+            return Some(self.confirmation());
+        };
+        self.released.tell(link, FromLeader::AskVote(number));
+        None
+    }
+
+    fn confirmation(&self) -> ShardAction {
+        ShardAction::Confirm {
+            term: self.latest.term,
+            round: self.latest.number,
+        }
     }
 
     /// The turn with this number was committed or confirmed. That confirms the leader for all earlier turns too.
-    pub(crate) fn release(&mut self, number: u64, is_entry: bool, actions: &mut Vec<ShardAction>) {
+    pub(crate) fn release(&mut self, number: u64, is_entry: bool) {
         self.confirmed = self.confirmed.max(number);
+        self.witnesses.end_question(number);
         let is_done = |turn: &mut ClosedTurn| {
-            turn.number <= self.confirmed && (!turn.is_entry || is_entry && turn.number == number)
+            if turn.is_entry {
+                return is_entry && turn.number == number;
+            }
+            turn.number <= self.confirmed || !turn.held.needs_majority
         };
         while let Some(turn) = self.closed.pop_front_if(is_done) {
-            actions.extend(turn.held.messages.into_iter().map(ShardAction::Publish));
+            self.released.messages.extend(turn.held.messages);
             for (link, answers) in turn.held.answers {
-                let message = encoded(&answers);
-                actions.push(ShardAction::Send { link, message });
+                (self.released.answers.entry(link).or_default()).extend(answers);
             }
+        }
+    }
+
+    /// Adds what has been released, with one message for each link.
+    pub(crate) fn send_released(&mut self, actions: &mut Vec<ShardAction>) {
+        let released = take(&mut self.released);
+        actions.extend(released.messages.into_iter().map(ShardAction::Publish));
+        for (link, answers) in released.answers {
+            let message = encoded(&answers);
+            actions.push(ShardAction::Send { link, message });
         }
     }
 }

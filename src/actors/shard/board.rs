@@ -32,6 +32,10 @@ impl ShardBoard {
         self.own.subscribe()
     }
 
+    pub(super) fn own_now(&self) -> watch::Ref<'_, ShardReport> {
+        self.own.borrow()
+    }
+
     pub(super) fn leadership(&self) -> watch::Receiver<Option<Leadership>> {
         self.leadership.subscribe()
     }

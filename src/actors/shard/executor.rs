@@ -2,7 +2,7 @@
 //! batches of all callers.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use actix::{
     Actor, ActorFutureExt, Addr, AsyncContext, Context, Handler, Message, Recipient, SpawnHandle,
@@ -14,11 +14,15 @@ use tokio::sync::{mpsc, oneshot};
 use super::job_runner::ShardJobRunner;
 use super::messages::{CallerEvent, ShardEvent, ToReplica};
 use super::saver::{SaveCheckpoint, ShardSaver};
+use crate::clock::monotonic;
 use crate::shard::{ShardAction, ShardJobOutcome, ShardMachine, ShardMessage};
 
 /// A checkpoint is due after so many bytes of the log, which a start replays, and at least this often.
 const LOG_BYTES: usize = 32 << 20;
 const CHECKPOINT_TIME: Duration = Duration::from_secs(10);
+
+/// The precision of Tokio's timers.
+const ALARM_PRECISION: Duration = Duration::from_millis(1);
 
 /// Where an executor sends what it has decided.
 pub struct ExecutorOutlets {
@@ -39,14 +43,10 @@ pub struct ShardExecutor {
     log_bytes: usize,
     /// Entries that are reported as applied only when the disk has caught up. That slows the log down.
     held_back: Vec<oneshot::Sender<()>>,
-    next_step: ExecutorStep,
-}
-
-enum ExecutorStep {
-    None,
-    /// It follows the messages that wait, so that they share a turn.
-    Queued,
-    Later(SpawnHandle),
+    /// A queued step follows the messages that wait, so that they share a turn.
+    is_step_queued: bool,
+    /// When a step is due even if no message arrives.
+    alarm: Option<(Instant, SpawnHandle)>,
 }
 
 impl Actor for ShardExecutor {
@@ -75,20 +75,31 @@ impl ShardExecutor {
             place: None,
             log_bytes: 0,
             held_back: Vec::new(),
-            next_step: ExecutorStep::None,
+            is_step_queued: false,
+            alarm: None,
         }
     }
 
     fn step_soon(&mut self, ctx: &mut Context<Self>) {
         self.perform();
-        match std::mem::replace(&mut self.next_step, ExecutorStep::Queued) {
-            ExecutorStep::Queued => return,
-            ExecutorStep::Later(timer) => {
-                ctx.cancel_future(timer);
-            }
-            ExecutorStep::None => {}
+        if !std::mem::replace(&mut self.is_step_queued, true) {
+            ctx.notify(TakeStep);
         }
-        ctx.notify(TakeStep);
+    }
+
+    /// An earlier alarm stays, since setting one costs a system call.
+    fn step_within(&mut self, pause: Duration, ctx: &mut Context<Self>) {
+        let due = monotonic() + pause;
+        if let Some((_, later)) = self.alarm.take_if(|(at, _)| *at > due + ALARM_PRECISION) {
+            ctx.cancel_future(later);
+        }
+        self.alarm.get_or_insert_with(|| {
+            let ring = |executor: &mut Self, ctx: &mut Context<Self>| {
+                executor.alarm = None;
+                executor.step_soon(ctx);
+            };
+            (due, ctx.run_later(pause, ring))
+        });
     }
 
     fn perform(&mut self) {
@@ -152,14 +163,12 @@ impl Handler<TakeStep> for ShardExecutor {
 
     fn handle(&mut self, _: TakeStep, ctx: &mut Context<Self>) {
         (self.machine).set_disk_slow(self.outlets.jobs.stored.is_slow());
-        self.next_step = match self.machine.advance() {
-            None => ExecutorStep::None,
-            Some(Duration::ZERO) => {
-                ctx.notify(TakeStep);
-                ExecutorStep::Queued
-            }
-            Some(pause) => ExecutorStep::Later(ctx.notify_later(TakeStep, pause)),
-        };
+        self.is_step_queued = false;
+        match self.machine.advance() {
+            None => {}
+            Some(Duration::ZERO) => self.step_soon(ctx),
+            Some(pause) => self.step_within(pause, ctx),
+        }
         self.perform();
         self.start_jobs(ctx);
     }

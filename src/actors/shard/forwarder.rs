@@ -17,7 +17,9 @@ use crate::actors::peers::client::PeerClient;
 use crate::clock::monotonic;
 use crate::commands::reply::{HeldElements, RespReply};
 use crate::dynamo::node_id::NodeId;
-use crate::shard::{BatchAnswer, BatchOutcome, ShardBatch, ShardCaller, TrackedReport};
+use crate::shard::{
+    BatchAnswer, BatchOutcome, GATHER_TIME, ShardBatch, ShardCaller, TrackedReport,
+};
 
 /// The pause before a link to the same leader is opened again.
 const RELINK_PAUSE: Duration = Duration::from_millis(20);
@@ -38,6 +40,8 @@ pub struct ShardForwarder {
     open_pops: watch::Sender<()>,
     settled: Vec<PopSettlement>,
     is_flush_queued: bool,
+    /// Whether a timer will send the reads that wait for earlier ones.
+    has_alarm: bool,
 }
 
 enum BatchReceiver {
@@ -157,6 +161,7 @@ impl ShardForwarder {
             open_pops,
             settled: Vec::new(),
             is_flush_queued: false,
+            has_alarm: false,
         }
     }
 
@@ -277,9 +282,15 @@ impl Handler<FlushBatches> for ShardForwarder {
             self.caller.submit(batch, receiver, self.elapsed());
         }
         while let Some(link) = &self.link
-            && let Some(message) = self.caller.take_message()
+            && let Some(message) = self.caller.take_message(self.shard.vote(), self.elapsed())
         {
             link.send(message);
+        }
+        if self.caller.is_gathering() && !std::mem::replace(&mut self.has_alarm, true) {
+            ctx.run_later(GATHER_TIME, |forwarder, ctx| {
+                forwarder.has_alarm = false;
+                forwarder.flush_soon(ctx);
+            });
         }
         self.deliver(ctx);
     }

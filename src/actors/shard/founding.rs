@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::ring::Ring;
+use crate::shard::LatestVote;
 
 /// The voters of a shard, each with the id of its replica.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -29,12 +30,31 @@ pub(super) struct ShardReport {
     /// The epoch of its ring, while it knows of no shard and its log is unused.
     pub(super) blank_at: Option<u64>,
     pub(super) voters: Option<ShardVoters>,
+    /// The term of its latest vote, once it runs as a voter. It changes before any other node can learn of the vote.
+    pub(super) term: Option<u64>,
     /// The term in which its executor leads.
     pub(super) leads: Option<u64>,
     /// Whether it is a voter that can take over the leadership.
     pub(super) may_lead: bool,
     /// It has synced the entries below this index, and knows that they are committed.
     pub(super) kept: u64,
+}
+
+impl ShardReport {
+    pub(super) fn vote(&self) -> Option<LatestVote> {
+        let replica = self.replica;
+        self.term.map(|term| LatestVote { replica, term })
+    }
+
+    /// Whether this replica and that voter are a majority, and neither has voted after this term.
+    pub(super) fn is_majority_with(&self, other: LatestVote, term: u64) -> bool {
+        let are_enough = |ShardVoters(all): &ShardVoters| {
+            all.len() <= 3 && all.values().any(|it| *it == other.replica)
+        };
+        other.replica != self.replica
+            && self.voters.as_ref().is_some_and(are_enough)
+            && self.term.is_some_and(|own| own.max(other.term) <= term)
+    }
 }
 
 /// The voters that a node without a shard saves, if it can know them yet. The reports include its own.
@@ -70,6 +90,25 @@ mod tests {
             ..ShardReport::default()
         };
         NAMES.map(id).into_iter().zip((1..).map(report)).collect()
+    }
+
+    #[test]
+    fn only_another_of_three_voters_in_no_later_term_confirms_a_leader() {
+        let confirms = |voters, own, replica, term| {
+            let report = ShardReport {
+                replica: 1,
+                voters: Some(ShardVoters(
+                    NAMES.map(id).into_iter().zip(1..=voters).collect(),
+                )),
+                term: Some(own),
+                ..ShardReport::default()
+            };
+            report.is_majority_with(LatestVote { replica, term }, 7)
+        };
+        assert!(confirms(3, 7, 2, 7) && confirms(2, 7, 2, 6));
+        assert!(!confirms(4, 7, 2, 7));
+        assert!(!confirms(3, 8, 2, 7) && !confirms(3, 7, 2, 8));
+        assert!(!confirms(3, 7, 1, 7) && !confirms(3, 7, 4, 7));
     }
 
     #[test]

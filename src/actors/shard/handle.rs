@@ -23,6 +23,7 @@ use crate::actors::peers::duplex::AcceptedDuplex;
 use crate::actors::store::store_keeper::SaveMeta;
 use crate::actors::view::ring_view::RingView;
 use crate::dynamo::node_id::NodeId;
+use crate::shard::LatestVote;
 use crate::storage::{EngineError, ShardLog};
 use crate::threads::ActorThread;
 
@@ -147,6 +148,16 @@ impl ShardHandle {
         let node = heard.get(turn.checked_rem(heard.len())?)?;
         let duplex = LinkPurpose::Detour.open(peers, &self.view, node).await?;
         Some(LeaderLink::over(duplex))
+    }
+
+    /// This node's vote, if it is a voter.
+    pub fn vote(&self) -> Option<LatestVote> {
+        self.board.own_now().vote()
+    }
+
+    /// Whether this replica and that voter are a majority, and neither has voted after this term.
+    pub fn is_majority_with(&self, other: LatestVote, term: u64) -> bool {
+        self.board.own_now().is_majority_with(other, term)
     }
 
     pub fn is_voter(&self, node: &NodeId) -> bool {

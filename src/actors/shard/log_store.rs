@@ -13,6 +13,7 @@ use openraft::storage::{IOFlushed, RaftLogStorage};
 use openraft::{LogIdOptionExt, LogState, RaftLogReader};
 use tokio::sync::{mpsc, oneshot, watch};
 
+use super::board::ShardBoard;
 use super::entries::{
     EntryId, EntryParts, LogNote, RaftEntry, RaftTypes, RaftVote, pack, unpack, weight,
 };
@@ -72,6 +73,8 @@ pub(super) struct LogStore {
     writer: Addr<LogWriter>,
     /// The entries below this index are synced.
     synced: watch::Sender<u64>,
+    /// Shows the term of the latest vote to the other threads.
+    board: ShardBoard,
 }
 
 struct LogTail {
@@ -113,7 +116,9 @@ impl LogTail {
 }
 
 impl LogStore {
-    pub(super) fn start(mut opened: OpenedLog) -> Self {
+    pub(super) fn start(mut opened: OpenedLog, board: ShardBoard) -> Self {
+        let term = opened.note.vote().map_or(0, |vote| vote.leader_id.term);
+        board.report(|own| own.term = Some(term));
         let store = Self {
             tail: Rc::new(RefCell::new(LogTail {
                 note: opened.note,
@@ -126,6 +131,7 @@ impl LogStore {
             })),
             writer: opened.writer,
             synced: watch::Sender::new(opened.end),
+            board,
         };
         let this = store.clone();
         actix::spawn(async move {
@@ -291,6 +297,8 @@ impl RaftLogStorage<RaftTypes> for LogStore {
     /// The news that a synced vote has won need not be awaited, since only reads under a lease depend on it. That takes
     /// two syncs out of each election.
     async fn save_vote(&mut self, vote: &RaftVote) -> io::Result<()> {
+        self.board
+            .report(|own| own.term = Some(vote.leader_id.term));
         let synced = self.tail.borrow().note.vote();
         let note = self.change_note(|note| note.set_vote(vote));
         if synced.is_some_and(|synced| synced.leader_id == vote.leader_id) {

@@ -30,6 +30,7 @@ use super::founding::ShardVoters;
 use super::links::{Dial, LinkPurpose, REDIAL_PAUSE};
 use crate::actors::peers::duplex::Duplex;
 use crate::dynamo::node_id::NodeId;
+use crate::shard::encoded;
 
 /// A follower gets no further entries while it has this many calls or bytes to acknowledge.
 const WINDOW_CALLS: usize = 64;
@@ -91,11 +92,6 @@ impl AppendAnswer {
     }
 }
 
-/// Every entry and every confirmation needs several calls, so their fields have no names.
-fn pack(message: &impl Serialize) -> Bytes {
-    rmp_serde::to_vec(message).unwrap_or_default().into()
-}
-
 fn encode_append(call: &AppendCall) -> Vec<Bytes> {
     let parts: Vec<_> = call.entries.iter().map(EntryParts::of).collect();
     let heads = parts.iter().map(|entry| EntryHead {
@@ -103,7 +99,7 @@ fn encode_append(call: &AppendCall) -> Vec<Bytes> {
         kind: entry.kind,
         bytes: entry.body.len(),
     });
-    let head = pack(&RaftCall::Append {
+    let head = encoded(&RaftCall::Append {
         vote: call.vote,
         after: call.prev_log_id,
         committed: call.leader_commit,
@@ -145,11 +141,11 @@ async fn answer(raft: &ShardRaft, mut message: Bytes) -> Option<Bytes> {
                 leader_commit: committed,
                 entries: entries.collect::<Option<_>>()?,
             };
-            pack(&AppendAnswer::of(raft.append_entries(call).await.ok()?))
+            encoded(&AppendAnswer::of(raft.append_entries(call).await.ok()?))
         }
-        RaftCall::PreVote(call) => pack(&raft.pre_vote(call).await.ok()?),
-        RaftCall::Vote(call) => pack(&raft.vote(call).await.ok()?),
-        RaftCall::Transfer(call) => pack(&raft.handle_transfer_leader(call).await.ok()?),
+        RaftCall::PreVote(call) => encoded(&raft.pre_vote(call).await.ok()?),
+        RaftCall::Vote(call) => encoded(&raft.vote(call).await.ok()?),
+        RaftCall::Transfer(call) => encoded(&raft.handle_transfer_leader(call).await.ok()?),
     })
 }
 
@@ -302,7 +298,9 @@ impl RaftNetworkV2<RaftTypes> for VoterLinks {
         call: VoteRequest<RaftTypes>,
         _: RPCOption,
     ) -> RaftAnswer<VoteResponse<RaftTypes>> {
-        self.urgent.call(vec![pack(&RaftCall::PreVote(call))]).await
+        self.urgent
+            .call(vec![encoded(&RaftCall::PreVote(call))])
+            .await
     }
 
     async fn vote(
@@ -310,7 +308,7 @@ impl RaftNetworkV2<RaftTypes> for VoterLinks {
         call: VoteRequest<RaftTypes>,
         _: RPCOption,
     ) -> RaftAnswer<VoteResponse<RaftTypes>> {
-        self.urgent.call(vec![pack(&RaftCall::Vote(call))]).await
+        self.urgent.call(vec![encoded(&RaftCall::Vote(call))]).await
     }
 
     async fn transfer_leader(
@@ -319,7 +317,7 @@ impl RaftNetworkV2<RaftTypes> for VoterLinks {
         _: RPCOption,
     ) -> RaftAnswer<TransferLeaderResponse<RaftTypes>> {
         self.urgent
-            .call(vec![pack(&RaftCall::Transfer(call))])
+            .call(vec![encoded(&RaftCall::Transfer(call))])
             .await
     }
 

@@ -112,7 +112,7 @@ impl ShardReplica {
     ) -> Result<Self, Box<dyn Error>> {
         let id = parts.log.note.replica;
         let is_blank = parts.log.is_blank();
-        let store = LogStore::start(parts.log);
+        let store = LogStore::start(parts.log, parts.board.clone());
         let checkpoint = parts.checkpoint.as_deref().map(decode_place).transpose()?;
         let checkpoint = checkpoint.unwrap_or_default();
         if checkpoint.last_log_id.next_index() > store.end() {

@@ -101,6 +101,17 @@ async fn a_leader_that_is_cut_off_confirms_nothing_and_is_replaced() {
 }
 
 #[actix::test]
+async fn each_voter_shows_its_latest_term_and_another_member_shows_none() {
+    let group = ShardGroup::start(4);
+    let (old, term) = group.leader().await;
+    group.cut(old);
+    let (new, later) = group.leader_of(&group.others(old), 3000).await;
+    let shown = |node: usize| group.runs[node].handle.vote().map(|it| it.term);
+    assert_eq!([old, new, 3].map(shown), [Some(term), Some(later), None]);
+    assert_eq!(shown(3 - old - new), Some(later));
+}
+
+#[actix::test]
 async fn an_idle_leader_without_a_majority_gives_up() {
     let group = ShardGroup::start(3);
     let (leader, _) = group.leader().await;

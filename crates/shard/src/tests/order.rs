@@ -58,7 +58,8 @@ fn p20_an_attempt_that_arrives_after_its_retry_does_not_run() {
     let mut shard = TestShard::new();
     let ticket = shard.submit(0, vec![ShardRequest::Command(command("INCR n"))]);
     let old_link = shard.callers[0].link.unwrap();
-    let late = shard.callers[0].caller.take_message().unwrap();
+    let now = shard.now();
+    let late = shard.callers[0].caller.take_message(None, now).unwrap();
     shard.link(0);
     shard.settle();
     assert_eq!(shard.replies(ticket).unwrap(), ":1");
