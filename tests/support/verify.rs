@@ -16,8 +16,8 @@ pub fn run(words: &str, dir: &Path) -> Value {
 
 /// Like `run`, but uses `command`, for which the caller can set the environment.
 pub fn run_as(mut command: Command, words: &str, dir: &Path) -> Value {
-    command.arg("verify").args(words.split_whitespace());
-    command.args(["-o", "json", "--dir"]).arg(dir);
+    command.args(["verify", "-o", "json", "--dir"]).arg(dir);
+    command.args(words.split_whitespace());
     let output = command.output().unwrap();
     let (data, chatter) = (output.stdout, String::from_utf8(output.stderr).unwrap());
     let data = String::from_utf8(data).unwrap();

@@ -1,7 +1,7 @@
-// Gives the history of a run of `quorate verify --strong` to Porcupine, and prints its verdict for each key: Ok,
-// Illegal, or Unknown if its time ran out. The rule must not have changed during the run.
+// Gives the history of a run of `quorate verify --strong --queues` to Porcupine, and prints its verdict for each key, bank
+// and queue: Ok, Illegal, or Unknown if its time ran out. The rule must not have changed during the run.
 //
-// crates/check/src/history/strong.rs documents the lines. The model here shares no code with that crate.
+// crates/check/src/history/strong.rs documents the lines. The models here share no code with that crate.
 package main
 
 import (
@@ -20,116 +20,111 @@ import (
 
 const timePerKey = time.Minute
 
+type request struct {
+	ID, After           int64
+	Session             int
+	Key, Action, Result string
+	Fields              []int
+	Value               *int64
+	Condition           *condition
+	LastsUntil          *int64 `json:"lasts_until"`
+	Invoked, Completed  int64
+	Refused             bool
+	Shown               [][]int64
+}
+
 type line struct {
-	Line, Key, Action, Result string
-	Fields                    []int
-	Value                     *int64
-	Condition                 *condition
-	LastsUntil                *int64 `json:"lasts_until"`
-	Invoked, Completed        int64
-	Refused                   bool
-	Shown                     [][]int64
-	Windows                   []struct{ Until *int64 }
+	Line string
+	request
+	// The lines of banks and queues have their request in a field.
+	Request  *request
+	Reads    map[string][]int64
+	Writes   []string
+	Step     string
+	Elements []int64
+	Windows  []struct{ Until *int64 }
 }
 
-type condition struct {
-	Kind  string
-	Value int64
-}
-
-// The state of a key. An absent field is 0, since ids and sums begin at 1.
-type state struct {
-	fields     [5]int64
-	expires    bool
-	lastsUntil int64
-}
-
-// Whether a write may get this answer while its field holds the value.
-func (c *condition) allows(held int64, refused bool) bool {
-	switch {
-	case c == nil:
-		return true
-	case c.Kind == "absent":
-		return (held == 0) != refused
-	case c.Kind == "present":
-		return (held != 0) != refused
-	case c.Kind == "covers" && held == 0:
-		return true
-	default:
-		return (held == c.Value) != refused
-	}
-}
-
-// Runs a request on one server. Returns whether that gives the recorded answer, and the next state.
-func apply(key state, request *line) (bool, state) {
-	if !request.Condition.allows(key.fields[request.Fields[0]], request.Refused) {
-		return false, key
-	}
-	for place, field := range request.Fields {
-		if request.Action == "increment" {
-			key.fields[field]++
-		}
-		if place < len(request.Shown) {
-			held := []int64{key.fields[field]}
-			if held[0] == 0 {
-				held = nil
-			}
-			if !slices.Equal(request.Shown[place], held) {
-				return false, key
-			}
-		}
-		if request.Action == "write" && !request.Refused {
-			key.fields[field] = orZero(request.Value)
-			key.expires = request.LastsUntil != nil
-			key.lastsUntil = orZero(request.LastsUntil)
-		}
-	}
-	return true, key
-}
-
-func orZero(number *int64) int64 {
-	if number == nil {
-		return 0
-	}
-	return *number
-}
-
-func step(before, input, _ any) (bool, any) {
-	key, request := before.(state), input.(*line)
-	if fits, after := apply(key, request); fits {
-		return true, after
-	}
-	if key.expires && key.lastsUntil <= request.Completed {
-		if fits, after := apply(state{}, request); fits {
-			return true, after
-		}
-	}
-	// A write without an answer may have been refused.
-	return request.Result == "info", key
-}
+var models = map[string]porcupine.Model{"strong": keyModel, "transaction": bankModel, "queue": queueModel}
 
 // Reads the requests on each key that may have taken effect.
 func read(file io.Reader) map[string][]porcupine.Operation {
 	keys := map[string][]porcupine.Operation{}
 	for decoder := json.NewDecoder(file); decoder.More(); {
-		request := new(line)
-		if err := decoder.Decode(request); err != nil {
-			log.Fatalf("the file is not a history of quorate verify --strong: %v", err)
-		}
-		if request.Line == "rule" && (len(request.Windows) != 1 || request.Windows[0].Until != nil) {
-			log.Fatal("the rule changed during the run: use --strong steady or --strong never")
-		}
-		if request.Line != "strong" || request.Result == "fail" {
+		var raw json.RawMessage
+		var kind struct{ Line string }
+		check(decoder.Decode(&raw))
+		check(json.Unmarshal(raw, &kind))
+		if _, isModelled := models[kind.Line]; !isModelled && kind.Line != "rule" {
 			continue
 		}
-		// Such a write never returns, so it may also come after all others, where it has no effect.
-		if request.Result == "info" {
-			request.Completed = math.MaxInt64
+		next := new(line)
+		check(json.Unmarshal(raw, next))
+		if next.Line == "rule" && (len(next.Windows) != 1 || next.Windows[0].Until != nil) {
+			log.Fatal("the rule changed during the run: use --strong steady or --strong never")
 		}
-		operation := porcupine.Operation{Input: request, Call: request.Invoked, Return: request.Completed}
-		keys[request.Key] = append(keys[request.Key], operation)
+		if next.Request != nil {
+			next.request = *next.Request
+		}
+		if next.Line == "rule" || next.Result == "fail" || next.Key == poppedQueue {
+			continue
+		}
+		switch {
+		case next.Result == "ok" && next.Step == "deliver":
+			for _, element := range next.Elements {
+				deliveries[element] = next
+			}
+		case next.Result == "info" && next.Line == "queue":
+			// The model keeps such a request in mind from its start.
+			next.Completed = next.Invoked
+		case next.Result == "info":
+			// Such a write never returns, so it may also come after all others, where it has no effect.
+			next.Completed = math.MaxInt64
+		}
+		keys[next.Key] = append(keys[next.Key], porcupine.Operation{Input: next, Call: next.Invoked, Return: next.Completed})
 	}
 	return keys
+}
+
+// The ids of the writes that an answer shows or rests on.
+func (l *line) witnessed() []int64 {
+	ids := slices.Concat(append(slices.Collect(maps.Values(l.Reads)), l.Shown...)...)
+	if l.Condition != nil && !l.Refused {
+		ids = append(ids, l.Condition.Value)
+	}
+	return ids
+}
+
+// Each write without an answer multiplies the search. This guesses the outcome of those that store their id: such a write
+// has taken effect before the first answer that shows it, or else never. An order of the guess is one of the history too.
+func guess(history []porcupine.Operation) (guessed []porcupine.Operation) {
+	shownBy := map[int64]int64{}
+	for _, operation := range history {
+		request := operation.Input.(*line)
+		for _, id := range request.witnessed() {
+			if first, isKnown := shownBy[id]; request.Result == "ok" && (!isKnown || operation.Return < first) {
+				shownBy[id] = operation.Return
+			}
+		}
+	}
+	for _, operation := range history {
+		request := operation.Input.(*line)
+		if request.Result == "info" && (request.Line == "transaction" || orZero(request.Value) == request.ID) {
+			end, isShown := shownBy[request.ID]
+			if !isShown {
+				continue
+			}
+			operation.Return = max(end, operation.Call)
+		}
+		guessed = append(guessed, operation)
+	}
+	return guessed
+}
+
+func check(err error) {
+	if err != nil {
+		log.Fatalf("cannot read a history of quorate verify: %v", err)
+	}
 }
 
 func main() {
@@ -137,12 +132,14 @@ func main() {
 		log.Fatal("usage: porcupine HISTORY")
 	}
 	file, err := os.Open(os.Args[1])
-	if err != nil {
-		log.Fatal(err)
-	}
+	check(err)
 	keys := read(file)
-	model := porcupine.Model{Init: func() any { return state{} }, Step: step}
 	for _, key := range slices.Sorted(maps.Keys(keys)) {
-		fmt.Println(porcupine.CheckOperationsTimeout(model, keys[key], timePerKey), key)
+		model := models[keys[key][0].Input.(*line).Line]
+		verdict := porcupine.CheckOperationsTimeout(model, guess(keys[key]), timePerKey)
+		if verdict != porcupine.Ok {
+			verdict = porcupine.CheckOperationsTimeout(model, keys[key], timePerKey)
+		}
+		fmt.Println(verdict, key)
 	}
 }

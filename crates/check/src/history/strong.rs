@@ -37,6 +37,9 @@ pub struct CheckedRequest {
     /// If the value expires: the time until which it must last, or 0 in a run with wrong clocks.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lasts_until: Option<u64>,
+    /// In a pipeline: the id of the answered request on the same key that it must follow. Both have the same times.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub after: Option<u64>,
     pub invoked: u64,
     pub completed: u64,
     /// `Ok` also for a write that was refused for its condition.

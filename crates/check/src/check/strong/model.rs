@@ -308,6 +308,7 @@ pub(super) fn describe(request: &CheckedRequest) -> String {
         CheckedCondition::Is(value) => format!("if it has {value}"),
         CheckedCondition::Covers(value) => format!("with the clock of {value}"),
     }));
+    words.extend(request.after.map(|id| format!("behind request {id}")));
     let mut result = vec![answer.clone()];
     result.extend(request.refused.then(|| "refused".to_owned()));
     result.extend((request.shown.first()).map(|_| format!("shows {:?}", request.shown)));

@@ -91,6 +91,7 @@ pub(in crate::check) fn check(
         let queue = CheckedQueue::of(history, key, &requests);
         queue.check_elements(&mut tally, findings);
         queue.check_order(findings);
+        queue.check_order_within_pushes(findings);
         queue.check_patience(findings);
         void.extend(queue.why_void());
     }
@@ -206,6 +207,20 @@ impl<'a> CheckedQueue<'a> {
             if let Some(first) = latest.filter(|it| delivery.completed < it.1.invoked) {
                 let text = "an element was delivered before one that was pushed earlier";
                 let requests = [first.0, push, delivery, first.1];
+                return self.note(Breach::QueueUnordered, text, &requests, findings);
+            }
+        }
+    }
+
+    fn check_order_within_pushes(&self, findings: &mut Findings) {
+        let delivery = |element| self.lives.get(element)?.answered(QueueStep::Deliver);
+        for push in self.requests.iter().filter(|it| it.step == QueueStep::Push) {
+            let deliveries = Vec::from_iter(push.elements.iter().filter_map(delivery));
+            let mut pairs = deliveries.array_windows();
+            if let Some([first, next]) = pairs.find(|[first, next]| next.completed < first.invoked)
+            {
+                let text = "an element was delivered before an earlier one of its push";
+                let requests = [&push.request, next, first];
                 return self.note(Breach::QueueUnordered, text, &requests, findings);
             }
         }

@@ -1,11 +1,11 @@
-//! Searches for one order of a key's steps that respects real time.
+//! Searches for one order of a key's steps that respects real time, and the order within each pipeline.
 //!
 //! A position is the key's content, the answered requests that have their place, and the unknown writes that were used.
 //! These rules keep the search small, and none of them loses an order:
 //!
 //! - An answer that fits the content and changes nothing is placed at once.
 //! - A value is not replaced while a request still needs it, since values are unique.
-//! - Of interchangeable writes, only the most urgent one is tried.
+//! - Of interchangeable writes, only the most urgent one is tried. A write that another request must follow is unique.
 //! - An unknown write of one field is tried only when a request that is due needs another content there.
 //! - Positions with fewer unknown writes come first. One that differs only by using more of them is dropped.
 
@@ -137,20 +137,31 @@ impl<'a, 'b> OrderSearch<'a, 'b> {
         ends.min().unwrap_or(u64::MAX)
     }
 
+    /// Whether the request before it in its pipeline has its place. That one is due no later than the step itself.
+    fn is_next_of_its_client(&self, prefix: &OrderPrefix, step: &CertainStep<'_>) -> bool {
+        let is_due = |id| self.due(prefix).any(|(_, it)| it.request.id == id);
+        !step.request.after.is_some_and(is_due)
+    }
+
     /// The position after this prefix, and after all answers that then fit and change nothing.
     fn position(&self, mut prefix: OrderPrefix, used: Vec<usize>) -> OrderPosition {
         let state = prefix.state;
-        let fits = |step: &CertainStep<'_>| {
+        let fits = |step: &CertainStep<'_>, earlier: &OrderPrefix| {
             step.transition.effect == FieldEffect::Nothing
                 && state.after(&step.transition, 0) == Some(state)
+                && self.is_next_of_its_client(earlier, step)
         };
         let certain = &self.steps.certain;
-        (prefix.due).retain(|index| !certain.get(*index).is_some_and(fits));
+        for index in std::mem::take(&mut prefix.due) {
+            if !certain.get(index).is_some_and(|step| fits(step, &prefix)) {
+                prefix.due.push(index);
+            }
+        }
         let mut deadline = self.deadline(&prefix);
         while let Some(step) = certain.get(prefix.waiting_from)
             && step.request.invoked <= deadline
         {
-            if !fits(step) {
+            if !fits(step, &prefix) {
                 prefix.due.push(prefix.waiting_from);
                 deadline = deadline.min(step.request.completed);
             }
@@ -172,8 +183,11 @@ impl<'a, 'b> OrderSearch<'a, 'b> {
         let deadline = self.deadline(prefix);
         let mut tried = Vec::new();
         for (index, step) in due {
-            if !tried.contains(&&step.transition) {
-                tried.push(&step.transition);
+            let id = Some(step.request.id);
+            let has_follower = self.due(prefix).any(|(_, it)| it.request.after == id);
+            let kind = (&step.transition, id.filter(|_| has_follower));
+            if self.is_next_of_its_client(prefix, step) && !tried.contains(&kind) {
+                tried.push(kind);
                 let mut rest = prefix.clone();
                 rest.due.retain(|other| *other != index);
                 let after = self.after(rest, &step.transition, deadline);

@@ -42,6 +42,7 @@ fn request(place: usize, text: &str) -> CheckedRequest {
             "until" => request.lasts_until = Some(numbers()[0].unsigned_abs()),
             "field" => request.fields = vec![usize::try_from(numbers()[0]).unwrap()],
             "all" => request.fields = (0..FIELDS).collect(),
+            "behind" => request.after = Some(numbers()[0].unsigned_abs()),
             "refused" => request.refused = true,
             "failed" => request.result = ClientOutcome::Fail,
             "unknown" => request.result = ClientOutcome::Info,
@@ -96,6 +97,8 @@ fn histories_that_one_server_could_give_are_accepted() {
         "incr to 1; incr to 2; del unknown; incr to 3; incr to 1",
         "set 1 until 150; get 1; get -; set 2 if-absent until 0; set 3 if-absent until 0",
         "set 1 all; del all unknown; set 2 field 1; get - field 2; get 2 field 1",
+        "0-9 set 1; 0-9 get 2 behind 0; 0-9 set 3 behind 1; 0-9 set 2; get 3",
+        "0-8 del; 0-9 del; 0-9 set 1 behind 1; 0-9 get 1 behind 2; get -",
     ] {
         assert_eq!(breaches(&history(parsed(text), &[ALWAYS])), [], "{text}");
     }
@@ -130,6 +133,17 @@ fn histories_that_no_server_could_give_are_rejected() {
         ),
         ("a permanent value ends", "set 1; get -"),
         ("half a write", "set 1 all unknown; get 1; get - field 3"),
+        (
+            "half a flush",
+            "set 1 all; 60-999 del all; get -; get 1 field 3",
+        ),
+        ("a write overtakes", "0-9 set 1; 0-9 set 2 behind 0; get 1"),
+        ("a read overtakes", "0-9 set 1; 0-9 get - behind 0"),
+        ("a read is overtaken", "0-9 get 1; 0-9 set 1 behind 0"),
+        (
+            "a pointer precedes its item",
+            "0-999 set 1; 0-999 set 2 field 1 behind 0; get 2 field 1; get -",
+        ),
     ] {
         let found = breaches(&history(parsed(text), &[ALWAYS]));
         assert_eq!(found, [Breach::StrongUnordered], "{why}");

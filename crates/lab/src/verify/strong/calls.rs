@@ -9,7 +9,7 @@ use quorate_check::history::{ClientAction, ClientOutcome, HistoryLine, micros};
 use quorate_core::dynamo::record::ValueType;
 use serde_json::{Value, json};
 
-use super::groups::GroupCall;
+use super::groups::{self, GroupCall};
 use super::setting::ClientSetting;
 use crate::client::connection::segment;
 use crate::client::redis::RedisValue;
@@ -40,7 +40,8 @@ pub(super) enum ClientCall {
     Redis(RedisCall),
     /// With whether it has `?mode=strong`.
     Http(HttpCall, bool),
-    Group(GroupCall),
+    /// A pipeline.
+    Group(Vec<GroupCall>),
 }
 
 /// A Redis command. A number is the value that the key must have, or a field.
@@ -75,22 +76,8 @@ pub(super) enum HttpCall {
     Lock,
 }
 
-impl HttpCall {
-    /// The Redis command that takes its place. A client without an `ETag` has no condition on a value.
-    fn over_redis(&self) -> RedisCall {
-        match self {
-            Self::Get => RedisCall::Get,
-            Self::GetFields => RedisCall::GetFields,
-            Self::Put | Self::Replace(..) => RedisCall::Set,
-            Self::Create => RedisCall::Create,
-            Self::Delete(_) => RedisCall::Delete,
-            Self::Increment => RedisCall::Increment,
-            Self::Lock => RedisCall::Lock,
-        }
-    }
-}
-
 /// What a client learns from a request.
+#[derive(Default)]
 pub(super) struct CallReply {
     pub(super) result: ClientOutcome,
     /// The value that it has written, or the only one that a read showed.
@@ -104,8 +91,6 @@ pub(super) struct StrongCaller<'a> {
     recorder: &'a RefCell<Recorder>,
     session: u32,
     has_wrong_clocks: bool,
-    /// The clients of a shard send only Redis commands.
-    has_shard: bool,
     http: Client,
     redis: RedisCaller,
 }
@@ -117,7 +102,6 @@ impl<'a> StrongCaller<'a> {
             recorder: run.recorder,
             session,
             has_wrong_clocks: run.options.faults.iter().any(is_of_clock),
-            has_shard: run.options.has_shard(),
             http: Client::new(""),
             redis: RedisCaller::default(),
         }
@@ -129,24 +113,25 @@ impl<'a> StrongCaller<'a> {
         }
     }
 
-    /// Sends the request once, and records it.
-    pub(super) async fn perform(&mut self, key: &str, call: ClientCall) -> CallReply {
-        let id = self.recorder.borrow_mut().next_id();
-        let mut request = CheckedRequest {
-            id,
+    fn begin(&self, key: &str, invoked: u64) -> CheckedRequest {
+        CheckedRequest {
+            id: self.recorder.borrow_mut().next_id(),
             session: self.session,
             endpoint: self.http.endpoint.clone(),
             key: key.to_owned(),
             fields: vec![0],
-            invoked: self.recorder.borrow().now(),
+            invoked,
             ..CheckedRequest::default()
-        };
+        }
+    }
+
+    /// Sends the request once, and records it.
+    pub(super) async fn perform(&mut self, key: &str, call: ClientCall) -> CallReply {
+        let invoked = self.recorder.borrow().now();
+        let mut request = self.begin(key, invoked);
         let answer = match call {
             ClientCall::Redis(call) => self.ask_redis(&mut request, call).await,
-            ClientCall::Group(call) => self.ask_group(&mut request, call).await,
-            ClientCall::Http(call, _) if self.has_shard => {
-                self.ask_redis(&mut request, call.over_redis()).await
-            }
+            ClientCall::Group(calls) => return self.perform_pipeline(key, calls).await,
             ClientCall::Http(call, requires_rule) => {
                 let sent = http_request(&mut request, call, requires_rule);
                 let reply = ask(&mut self.http, &sent).await;
@@ -156,6 +141,10 @@ impl<'a> StrongCaller<'a> {
             }
         };
         request.completed = self.recorder.borrow().now();
+        self.end(request, answer)
+    }
+
+    fn end(&self, mut request: CheckedRequest, answer: ObservedAnswer) -> CallReply {
         request.answer = answer.text;
         if request.action == CheckedAction::Read && request.result == ClientOutcome::Info {
             request.result = ClientOutcome::Fail;
@@ -198,24 +187,42 @@ impl<'a> StrongCaller<'a> {
         answer
     }
 
-    async fn ask_group(&mut self, request: &mut CheckedRequest, call: GroupCall) -> ObservedAnswer {
-        let commands = call.commands(request);
-        let replies = self.redis.exchange(&request.endpoint, &commands).await;
-        let result = replies.map(|all| Vec::from_iter(all.into_iter().nth(1)));
-        let answer = match result.and_then(redis::without_errors).as_deref() {
-            Ok([RedisValue::Array(values)]) => {
-                let numbers = |value| {
-                    let value = Some(redis::json(ValueType::Map, value)).filter(|it| !it.is_null());
-                    Vec::from_iter(value.map(|it| number(&it).unwrap_or(FOREIGN)))
-                };
-                request.shown = values.iter().map(numbers).collect();
-                redis::observed(ValueType::Map, None)
+    /// Sends a pipeline, and records each of its commands as a request. Returns the reply to the last one.
+    async fn perform_pipeline(&mut self, key: &str, calls: Vec<GroupCall>) -> CallReply {
+        let invoked = self.recorder.borrow().now();
+        let mut requests = Vec::from_iter(calls.iter().map(|_| self.begin(key, invoked)));
+        let commands = groups::pipeline(key, calls, &mut requests);
+        let replies = self.redis.exchange(&self.http.endpoint, &commands).await;
+        let completed = self.recorder.borrow().now();
+        let mut reply = CallReply::default();
+        let mut last_answered = None;
+        for (mut request, place) in requests.into_iter().zip(1..) {
+            let answer = match &replies {
+                Ok(all) => note_group_reply(&mut request, all.get(place)),
+                Err(failure) => failure.observed(),
+            };
+            request.result = answer.result;
+            request.completed = completed;
+            if answer.result == ClientOutcome::Ok {
+                request.after = last_answered.replace(request.id);
             }
-            Ok(_) => redis::observed(ValueType::Map, None),
-            Err(failure) => failure.observed(),
-        };
-        request.result = answer.result;
-        answer
+            reply = self.end(request, answer);
+        }
+        reply
+    }
+}
+
+fn note_group_reply(request: &mut CheckedRequest, reply: Option<&RedisValue>) -> ObservedAnswer {
+    let numbers = |value| {
+        let value = Some(redis::json(ValueType::Map, value)).filter(|it| !it.is_null());
+        Vec::from_iter(value.map(|it| number(&it).unwrap_or(FOREIGN)))
+    };
+    if let Some(RedisValue::Array(values)) = reply {
+        request.shown = values.iter().map(numbers).collect();
+    }
+    match redis::without_errors(Vec::from_iter(reply.cloned())) {
+        Ok(_) => redis::observed(ValueType::Map, None),
+        Err(failure) => failure.observed(),
     }
 }
 

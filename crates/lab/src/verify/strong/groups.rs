@@ -1,5 +1,6 @@
 //! Commands on several keys of a shard (P21). A group is a few strings, which have a Redis database to themselves. The
-//! checker takes them for the fields of one key, so it accepts only an order in which each command is whole.
+//! checker takes them for the fields of one key, so it accepts only an order in which each command is whole, and
+//! follows the earlier ones of its pipeline.
 
 use quorate_check::history::strong::{CheckedAction, CheckedRequest, FIELDS};
 use quorate_check::random::Random;
@@ -18,8 +19,29 @@ pub(super) enum GroupCall {
     Flush,
 }
 
+/// The commands between two of `SELECT`. Notes in each request what it asks for. The key ends with the group's number.
+pub(super) fn pipeline(
+    key: &str,
+    calls: Vec<GroupCall>,
+    requests: &mut [CheckedRequest],
+) -> Vec<Words> {
+    let group = key.rsplit('-').next();
+    let group = group.and_then(|it| it.parse().ok()).unwrap_or(0);
+    let select = |database: usize| vec!["SELECT".to_owned(), database.to_string()];
+    let mut commands = vec![select(FIRST_DATABASE + group)];
+    commands.extend((calls.into_iter().zip(requests)).map(|(call, request)| call.words(request)));
+    commands.push(select(0));
+    commands
+}
+
 impl GroupCall {
-    pub(super) fn any(random: &mut Random) -> Self {
+    /// One command, or sometimes two or three.
+    pub(super) fn some(random: &mut Random) -> Vec<Self> {
+        let count = random.below(6).saturating_sub(2).max(1);
+        (0..count).map(|_| Self::any(random)).collect()
+    }
+
+    fn any(random: &mut Random) -> Self {
         let spared = random.below(FIELDS + 1);
         let most = (0..FIELDS).filter(|it| *it != spared).collect();
         match random.below(12) {
@@ -30,8 +52,7 @@ impl GroupCall {
         }
     }
 
-    /// The command between two of `SELECT`. Notes in `request` what it asks for. Its key ends with the group's number.
-    pub(super) fn commands(self, request: &mut CheckedRequest) -> Vec<Words> {
+    fn words(self, request: &mut CheckedRequest) -> Words {
         let all = || (0..FIELDS).collect();
         let (name, action, fields) = match self {
             Self::Get => ("MGET", CheckedAction::Read, all()),
@@ -48,9 +69,6 @@ impl GroupCall {
         name.clone_into(&mut request.command);
         request.action = action;
         request.fields = fields;
-        let group = request.key.rsplit('-').next();
-        let group = group.and_then(|it| it.parse().ok()).unwrap_or(0);
-        let select = |database: usize| vec!["SELECT".to_owned(), database.to_string()];
-        vec![select(FIRST_DATABASE + group), words, select(0)]
+        words
     }
 }

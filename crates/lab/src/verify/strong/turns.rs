@@ -67,7 +67,7 @@ impl KeyKind {
         match self {
             Self::Hash => ClientCall::Redis(RedisCall::GetFields),
             Self::RedisLock => ClientCall::Redis(RedisCall::Get),
-            Self::Group => ClientCall::Group(GroupCall::Get),
+            Self::Group => ClientCall::Group(vec![GroupCall::Get]),
             Self::Register | Self::Counter | Self::Total | Self::HttpLock => {
                 ClientCall::Http(HttpCall::Get, false)
             }
@@ -130,8 +130,8 @@ impl ClientTurn<'_, '_> {
             (_, KeyKind::RedisLock) => self.use_redis_lock().await,
             (_, KeyKind::HttpLock) => self.use_http_lock().await,
             (_, KeyKind::Group) => {
-                let call = GroupCall::any(self.random);
-                self.call(ClientCall::Group(call)).await
+                let calls = GroupCall::some(self.random);
+                self.call(ClientCall::Group(calls)).await
             }
         }
     }

@@ -104,6 +104,7 @@ fn each_kind_of_violation_is_found() {
             "push 1; deliver 1; acknowledge 1 nothing; audit 1",
             QueueLost,
         ),
+        ("push 1 2; deliver 2; deliver 1; audit 1 2", QueueUnordered),
         ("pop 1; audit", QueuePhantom),
         ("push 1 failed; audit 1", QueuePhantom),
         ("pop 1; push 1; audit", QueuePhantom),
