@@ -1,6 +1,5 @@
 //! Networks that drop packets: five nodes in network namespaces of their own.
 
-use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
@@ -32,20 +31,8 @@ impl World {
     fn start_in(zones: [&str; NODES]) -> Self {
         let network = Network::enter(NODES);
         let mut cluster = Cluster::prepare(NODES, &[]);
-        let secret = cluster.dir.path().join("secret");
-        std::fs::write(&secret, "one-secret-of-one-cluster\n").expect("a file");
-        private(&secret);
-        let peer = |node| format!("{}:8082", Network::address(node));
-        let seeds: Vec<String> = (0..NODES).map(peer).collect();
+        network.host(&mut cluster);
         for (i, node) in cluster.nodes.iter_mut().enumerate() {
-            node.before = network.inside(i);
-            node.client = format!("{}:8080", Network::address(i));
-            "127.0.0.1:8081".clone_into(&mut node.admin);
-            node.peer = peer(i);
-            node.seeds.clone_from(&seeds);
-            node.extra.push("--client-without-tokens".to_owned());
-            node.extra.push("--cluster-secret-file".to_owned());
-            node.extra.push(secret.display().to_string());
             node.extra
                 .extend(["--zone".to_owned(), zones[i].to_owned()]);
             node.spawn();
@@ -91,13 +78,6 @@ impl World {
             || (0..NODES).all(|node| self.get(node, key).values() == values),
         );
     }
-}
-
-#[cfg(unix)]
-fn private(file: &Path) {
-    use std::os::unix::fs::PermissionsExt;
-    let only_me = std::fs::Permissions::from_mode(0o600);
-    std::fs::set_permissions(file, only_me).expect("permissions");
 }
 
 /// Every pair from one side to the other, both ways.

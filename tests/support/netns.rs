@@ -9,6 +9,8 @@ use std::sync::atomic::{AtomicU32, Ordering};
 
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 
+use super::Cluster;
+
 /// Counts the networks created by this process, whose tests run in parallel.
 static MADE: AtomicU32 = AtomicU32::new(0);
 
@@ -47,6 +49,20 @@ impl Network {
         let kind = Some(LinkNameSpaceType::Network);
         move_into_link_name_space(hub.as_fd(), kind).expect("to move into the namespace");
         network
+    }
+
+    /// Prepares each node of the cluster to run in its namespace. Only its admin port stays on loopback.
+    pub fn host(&self, cluster: &mut Cluster) {
+        let peer = |node| format!("{}:8082", Self::address(node));
+        for (i, node) in cluster.nodes.iter_mut().enumerate() {
+            node.before = self.inside(i);
+            node.client = format!("{}:8080", Self::address(i));
+            "127.0.0.1:8081".clone_into(&mut node.admin);
+            node.peer = peer(i);
+            node.seeds = (0..self.nodes).map(peer).collect();
+            node.extra.push("--client-without-tokens".to_owned());
+            node.use_secret();
+        }
     }
 
     /// The command prefix that runs a program in this node's namespace. Nodes count from 0.

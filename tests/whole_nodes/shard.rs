@@ -1,17 +1,20 @@
 //! Runs in which a shard has all Redis keys. The clients of strong keys, banks and queues check P20 to P22 there.
 
+use std::fs;
+use std::path::Path;
+use std::process::Command;
 use std::rc::Rc;
 use std::time::Duration;
 
 use quorate_lab::verify::FaultKind::{
-    ClockJump, FullDisk, Join, Kill, Leave, Lossy, OldDisk, OneLink, Partition, Pause, PowerLoss,
-    Restart, RestartStorm, SlowDisk, Split, Wipe,
+    Blackout, ClockJump, FullDisk, Join, Kill, Leave, Lossy, OldDisk, OneLink, Partition, Pause,
+    PowerLoss, Restart, RestartStorm, SlowDisk, Split, Wipe,
 };
-use quorate_lab::verify::{FaultKind, RulePlan, VerifyOptions, Workload};
+use quorate_lab::verify::{FaultKind, RulePlan, VerifyOptions};
 
 use crate::mixed::{FAULTS, choose, focus, run, some_of};
 use crate::network::network;
-use crate::seeds::{SeedOutcome, for_seeds};
+use crate::seeds::{SeedOutcome, directory, for_seeds, run_apart, run_if_chosen};
 use crate::workloads::{caches, hyperloglogs, lists, pipelines, rounds, tracking, transactions};
 use crate::world::World;
 
@@ -32,17 +35,12 @@ fn with_shard(world: &World, mut options: VerifyOptions) -> VerifyOptions {
 
 /// The seed chooses the cluster, the other features and the faults. The voters stay the same, and keep their disks.
 pub async fn beside_anything(world: Rc<World>) -> SeedOutcome {
-    let mut faults = [&FAULTS[..], &[Join]].concat();
+    let mut faults = [&FAULTS[..], &[Join, Blackout]].concat();
     faults.retain(|it| ![Wipe, OldDisk].contains(it));
     let mut options = VerifyOptions {
         faults: some_of(&faults, fastrand::usize(2..=3)),
         ..choose(&world, false)
     };
-    // These read their Redis keys over HTTP.
-    options.workloads.retain(|it| !it.uses_redis());
-    if options.workloads.is_empty() {
-        options.workloads.push(Workload::W6);
-    }
     // A schedule that has run out of spare nodes lets a member leave.
     while !options.has_time_for_faults() || options.schedules(Leave) {
         if options.schedules(Leave) {
@@ -61,13 +59,14 @@ pub async fn beside_anything(world: Rc<World>) -> SeedOutcome {
 
 /// Only the shard's clients work. On slow links a request is nearly always under way, so that each fault meets one.
 async fn under_chosen_faults(world: Rc<World>) -> SeedOutcome {
-    let rows: [(u16, &[FaultKind]); 6] = [
+    let rows: [(u16, &[FaultKind]); 7] = [
         (3, &[Kill, Pause, PowerLoss]),
         (3, &[Partition, OneLink]),
         (5, &[Partition, Split]),
         (3, &[Lossy, RestartStorm]),
         (3, &[FullDisk, SlowDisk, ClockJump]),
         (4, &[Restart]),
+        (3, &[Blackout, Kill]),
     ];
     let (nodes, faults) = rows[world.seed as usize % rows.len()];
     let options = focus(&world, nodes, faults, &[]);
@@ -97,11 +96,24 @@ fn p20_to_p22_hold_on_a_shard_beside_any_features_and_faults() {
 
 #[test]
 fn p20_to_p22_hold_on_a_shard_while_nodes_are_killed_and_paused() {
-    for_seeds(6..=6, under_chosen_faults);
+    for_seeds(7..=7, under_chosen_faults);
 }
 
+/// The stage `tools` of the full tier has installed Porcupine.
 #[test]
 #[ignore = "make test-full"]
-fn p20_to_p22_hold_on_a_shard_under_the_other_faults() {
-    for_seeds(1..=5, under_chosen_faults);
+fn p20_to_p22_hold_on_a_shard_under_each_kind_of_fault_also_for_porcupine() {
+    run_if_chosen(under_chosen_faults);
+    let porcupine = Path::new(env!("CARGO_MANIFEST_DIR")).join("target/tools/bin/porcupine");
+    for seed in 1..=7 {
+        run_apart(seed).unwrap_or_else(|failure| panic!("{failure}"));
+        let history = directory(seed).join("history.jsonl");
+        let judged = Command::new(&porcupine).arg(history).output();
+        let judged = judged.expect("this test needs Porcupine: run `tests/tools.sh porcupine`");
+        let said = String::from_utf8(judged.stdout).unwrap();
+        let has_all = ["register", "group", "bank", "queue"].map(|it| said.contains(it));
+        let is_accepted = said.lines().all(|line| line.starts_with("Ok "));
+        assert!(is_accepted && has_all == [true; 4], "seed {seed}: {said}");
+        fs::remove_dir_all(directory(seed)).unwrap();
+    }
 }

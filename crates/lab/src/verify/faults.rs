@@ -218,7 +218,7 @@ fn target(cluster: &Cluster, fault: &InjectedFault) -> String {
         | InjectedFault::Steer(node) => cluster.name(*node).to_owned(),
         InjectedFault::Crash(node, at) => format!("{} at {}", cluster.name(*node), at.name()),
         InjectedFault::Clock(node, days) => format!("{} by {days} days", cluster.name(*node)),
-        InjectedFault::RestartStorm => "all nodes".to_owned(),
+        InjectedFault::RestartStorm | InjectedFault::Blackout => "all nodes".to_owned(),
         InjectedFault::Links(links, _) => link_names(cluster, links),
         InjectedFault::Change(change, _) => {
             let both = change.departing().into_iter().chain(change.joining());
@@ -263,6 +263,14 @@ impl ActiveFault {
                 }
                 all
             }
+            InjectedFault::Blackout => {
+                let mut all = true;
+                for node in cluster.members() {
+                    all &=
+                        cluster.harm(node, MachineFault::PowerLoss, true) || cluster.kill(node)?;
+                }
+                all
+            }
             InjectedFault::Links(links, treatment) => {
                 cluster.treat(links, *treatment);
                 true
@@ -304,6 +312,13 @@ impl ActiveFault {
                 cluster.harm(*node, *fault, false);
                 if fault.ends_node() {
                     cluster.start_node(*node)?;
+                }
+                Ok(true)
+            }
+            InjectedFault::Blackout => {
+                for node in cluster.members() {
+                    cluster.harm(node, MachineFault::PowerLoss, false);
+                    cluster.start_node(node)?;
                 }
                 Ok(true)
             }

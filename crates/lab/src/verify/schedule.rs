@@ -82,6 +82,9 @@ pub enum FaultKind {
     Restore,
     /// With --sites: a site is cut off and forgotten, and rejoins
     Rejoin,
+    /// SIGKILL to all nodes at once, which are restarted later. Simulated machines also lose power
+    #[value(hide = true)]
+    Blackout,
     /// In a simulation: one direction of one link is cut, slow or lossy
     #[value(hide = true)]
     OneLink,
@@ -112,6 +115,7 @@ pub(super) enum InjectedFault {
     Restart(usize),
     Steer(usize),
     RestartStorm,
+    Blackout,
     /// With the offset in days.
     Clock(usize, i8),
     Machine(usize, MachineFault),
@@ -133,13 +137,14 @@ impl InjectedFault {
         }
     }
 
-    /// Whether it only kills or pauses a node, or cuts links.
+    /// Whether it only kills or pauses nodes, or cuts links.
     pub(super) fn is_outage(&self) -> bool {
         matches!(
             self,
             Self::Kill(_)
                 | Self::Crash(..)
                 | Self::Pause(_)
+                | Self::Blackout
                 | Self::Machine(_, MachineFault::PowerLoss)
                 | Self::Links(_, Treatment::Cut)
         )
@@ -177,7 +182,11 @@ impl InjectedFault {
             | Self::Steer(node)
             | Self::Machine(node, _)
             | Self::Clock(node, _) => Some(node),
-            Self::RestartStorm | Self::Links(..) | Self::Change(..) | Self::Reshape(_) => None,
+            Self::RestartStorm
+            | Self::Blackout
+            | Self::Links(..)
+            | Self::Change(..)
+            | Self::Reshape(_) => None,
         }
     }
 }
@@ -257,17 +266,15 @@ impl FaultKind {
     }
 
     /// Whether `other` may begin during this fault. The relay applies one treatment at a time, a
-    /// storm hits every node, and an interrupted change already has a second fault.
+    /// storm or a blackout hits every node, and an interrupted change already has a second fault.
     fn may_overlap(self, other: Self) -> bool {
         let keeps_disk = other.of_machine().is_some() && other != Self::OldDisk;
         let is_single =
             matches!(other, Self::Kill | Self::Pause) || other.needs_relay() || keeps_disk;
-        self != other
-            && self != Self::RestartStorm
-            && !self.interrupts_change()
-            && is_single
-            && !other.changes_members()
-            && !(self.needs_relay() && other.needs_relay())
+        let stays_alone =
+            matches!(self, Self::RestartStorm | Self::Blackout) || self.interrupts_change();
+        let share_relay = self.needs_relay() && other.needs_relay();
+        is_single && !(self == other || stays_alone || share_relay || other.changes_members())
     }
 }
 
@@ -436,6 +443,7 @@ fn single(kind: FaultKind, node: usize, nodes: &[usize], random: &mut Random) ->
         FaultKind::Restart => InjectedFault::Restart(node),
         FaultKind::Steer => InjectedFault::Steer(node),
         FaultKind::RestartStorm => InjectedFault::RestartStorm,
+        FaultKind::Blackout => InjectedFault::Blackout,
         FaultKind::Clock => InjectedFault::Clock(node, if random.below(2) == 0 { -1 } else { 1 }),
         FaultKind::Partition => {
             let place = nodes.iter().position(|n| *n == node).unwrap_or(0);
