@@ -44,7 +44,11 @@ fn write_tokens(file: &Path, callers: &[Caller]) {
 
 /// Starts a node with these callers, and returns it with their file.
 fn with_tokens(callers: &[Caller]) -> (RedisNode, PathBuf) {
-    let mut node = RedisNode::prepare(&["--sentinel-name", "m"]);
+    with_flags_and_tokens(&["--sentinel-name", "m"], callers)
+}
+
+fn with_flags_and_tokens(flags: &[&str], callers: &[Caller]) -> (RedisNode, PathBuf) {
+    let mut node = RedisNode::prepare(flags);
     let file = node.cluster.dir.path().join("tokens");
     write_tokens(&file, callers);
     let flag = [
@@ -177,6 +181,30 @@ fn a_revocation_and_client_kill_end_what_a_connection_has_started() {
     assert_eq!(as_ops("publish c 1"), "+OK|:1|");
     assert_eq!(kept.receive().items[3].string(), Some(&b"1"[..]));
     assert_eq!(as_ops("mget a b"), counts);
+}
+
+#[test]
+#[ignore = "make test"]
+fn a_shard_checks_the_undeclared_keys_of_a_script_and_ends_the_wait_of_a_revoked_token() {
+    let ops = || caller("ops", "o", "read,write *");
+    let app = caller("app", "t", "read,write redis/0/a");
+    let (node, file) = with_flags_and_tokens(&["--redis-shard"], &[ops(), app]);
+    let mut worker = node.connect();
+    worker.ask(&["AUTH", "t"]);
+    let hash = worker.ask(&["SCRIPT", "LOAD", "return redis.pcall('incr', ARGV[1])"]);
+    let hash = str::from_utf8(hash.string().unwrap()).unwrap();
+    let [granted, other] = ["a1", "b"].map(|key| worker.ask(&["EVALSHA", hash, "0", key]).text());
+    assert_eq!(granted, ":1\r\n");
+    assert!(other.starts_with("-NOPERM"), "{other}");
+
+    let as_ops = |lines: &str| talk(&node.address, &format!("auth o|{lines}"));
+    worker.send(&["BLPOP", "a", "0"]);
+    eventually(SOON, "the worker waits", || {
+        as_ops("info clients").contains("blocked_clients:1")
+    });
+    write_tokens(&file, &[ops()]);
+    assert!(worker.receive().is_error());
+    assert_eq!(as_ops("rpush a 1|llen a|exists b"), "+OK|:1|:1|:0|");
 }
 
 #[test]

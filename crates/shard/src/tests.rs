@@ -11,3 +11,4 @@ mod postponing;
 mod queues;
 mod reads;
 mod replicas;
+mod retries;

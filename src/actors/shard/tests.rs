@@ -167,16 +167,22 @@ async fn a_log_is_cut_only_when_every_voter_has_it_and_a_restart_follows_the_che
     for payload in first {
         group.runs[leader].propose(term, payload);
     }
-    group.until_all_have(&[leader], &first).await;
+    let other = (leader + 2) % 3;
+    group.until_all_have(&[leader, other], &first).await;
     let run = &group.runs[leader];
     let place = run.notes().place.clone().unwrap();
     let checkpointed = run.log.indexes();
-    run.replica.do_send(ToReplica::Checkpointed {
-        place: place.clone(),
-    });
+    // A follower needs the entries too, since it may become the leader.
+    let up_to_date = [run, &group.runs[other]];
+    for run in up_to_date {
+        let place = place.clone();
+        run.replica.do_send(ToReplica::Checkpointed { place });
+    }
     run.propose(term, "b");
     group.let_pass(A_WHILE).await;
-    assert!(run.log.indexes().start < checkpointed.end - 29);
+    for run in up_to_date {
+        assert!(run.log.indexes().start < checkpointed.end - 29);
+    }
 
     group.runs[behind].log.set_full(false);
     group.let_pass(A_WHILE).await;

@@ -11,12 +11,13 @@ use quorate_lab::harness::simulator::Simulator;
 use quorate_lab::harness::treatment::Treatment;
 use quorate_lab::harness::{Cluster, SIMULATED_LOG};
 use rustix::process::Signal;
+use serde_json::json;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{RedisTalk, start, talk, within};
 use crate::scheduler::up_to;
 use crate::seeds::{OUTPUT, directory, for_seeds, run_apart, run_if_chosen};
-use crate::workloads::{pipelines, words};
+use crate::workloads::{ask, pipelines, words};
 use crate::world::World;
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -124,13 +125,33 @@ async fn count_for(time: Duration, mut client: RedisTalk) -> Duration {
     longest
 }
 
-/// One of the four nodes is no voter.
+/// The same over HTTP, with a read after each write.
+async fn count_over_http(time: Duration, at: String) -> Duration {
+    let path = format!("/v1/redis/0/{}", fastrand::u64(..));
+    let until = Instant::now() + time;
+    let mut longest = Duration::ZERO;
+    for count in (1..).take_while(|_| Instant::now() < until) {
+        for (method, body) in [("PATCH", Some(json!({"add": 1}))), ("GET", None)] {
+            let began = Instant::now();
+            let (_, answer) = ask(&at, method, &path, body.as_ref()).await.unwrap();
+            assert_eq!(answer["value"], json!([count]), "{method}: {answer}");
+            longest = longest.max(began.elapsed());
+            sleep(up_to(MOMENT / 10)).await;
+        }
+    }
+    longest
+}
+
+/// An odd seed has a fourth node, which is no voter.
 async fn leaders_fail_under_load(world: Rc<World>) {
     use LeaderFault::{CutOff, Frozen, Killed, Stopped, WithoutPower};
-    let mut story = ShardStory::with(world, 4).await;
+    let nodes = 3 + u16::from(world.seed % 2 == 1);
+    let mut story = ShardStory::with(world, nodes).await;
     for fault in [Killed, Frozen, CutOff, WithoutPower, Stopped] {
         let (leader, follower) = (story.leader(), story.follower());
         let clients = join_all(story.others(leader).into_iter().map(|it| story.client(it))).await;
+        let others = story.others(leader).into_iter();
+        let endpoints = Vec::from_iter(others.map(|it| story.cluster.all_nodes()[it].client()));
         let mut worker = story.client(follower).await;
         send(&mut worker, "BLPOP jobs 0").await;
         let failing = async {
@@ -139,7 +160,9 @@ async fn leaders_fail_under_load(world: Rc<World>) {
         };
         let time = SECOND * if fault == Stopped { 8 } else { 3 };
         let counting = join_all(clients.into_iter().map(|it| count_for(time, it)));
-        let longest = tokio::join!(failing, counting).1.into_iter().max().unwrap();
+        let asking = join_all(endpoints.into_iter().map(|at| count_over_http(time, at)));
+        let ((), of_redis, of_http) = tokio::join!(failing, counting, asking);
+        let longest = of_redis.into_iter().chain(of_http).max().unwrap();
         println!("{fault:?}: the longest wait is {longest:.3?}");
         assert!(longest <= Duration::from_millis(if fault == Stopped { 100 } else { 2000 }));
         assert_ne!(story.leader(), leader);
@@ -153,6 +176,12 @@ async fn leaders_fail_under_load(world: Rc<World>) {
 #[test]
 fn p20_the_failure_of_a_leader_costs_the_clients_of_other_nodes_a_short_wait_and_no_error() {
     for_seeds(1..=1, leaders_fail_under_load);
+}
+
+#[test]
+#[ignore = "make test-full"]
+fn p20_the_failure_of_a_leader_costs_no_more_with_further_seeds() {
+    for_seeds(2..=12, leaders_fail_under_load);
 }
 
 #[test]
@@ -216,6 +245,65 @@ fn p20_without_a_leader_an_unknown_outcome_closes_the_connection_and_others_get_
         sleep(3 * SECOND).await;
         let pushed = story.client(own).await.strings("LRANGE q 0 -1").await;
         assert!(pushed.is_empty() || pushed == ["unknown"], "{pushed:?}");
+    });
+}
+
+/// The write has reached the leader, and is being synced when the links are cut.
+#[test]
+fn p20_an_http_write_whose_answer_is_lost_has_an_unknown_outcome() {
+    for_seeds(1..=1, |world| async move {
+        world.hosts.sync_time.set(MOMENT / 2);
+        let story = ShardStory::with(world, 3).await;
+        let own = story.follower();
+        let at = story.cluster.all_nodes()[own].client();
+        let add = async || ask(&at, "PATCH", "/v1/redis/0/n", Some(&json!({"add": 1}))).await;
+        add().await;
+        let cut = async {
+            sleep(MOMENT / 4).await;
+            story.cut_off(own, &story.others(own));
+        };
+        let (_, answer) = tokio::join!(add(), cut).0.unwrap();
+        assert_eq!(answer["outcome"], "unknown", "{answer}");
+        assert_eq!(story.client(story.leader()).await.number("GET n").await, 2);
+    });
+}
+
+/// Only its log has the key when a follower loses power, between the end of a full disk and its next checkpoint.
+#[test]
+fn p20_a_log_is_not_cut_while_its_checkpoint_finds_no_space() {
+    for_seeds(1..=3, |world| async move {
+        let mut story = ShardStory::with(world, 3).await;
+        let own = story.follower();
+        assert_eq!(story.client(own).await.say("SET a 1").await, "+OK|");
+        sleep(SECOND).await;
+        let name = &story.cluster.all_nodes()[own].name;
+        let disk = story.world.hosts.of(name).disk.clone();
+        disk.state().left = Some(0);
+        sleep(12 * SECOND + SECOND / 3 * story.world.seed as u32).await;
+        disk.state().left = None;
+        sleep(2 * MOMENT).await;
+        story.begin(LeaderFault::WithoutPower, own).await;
+        story.end(LeaderFault::WithoutPower, own).await;
+        story.cluster.check().unwrap();
+    });
+}
+
+/// The leader hands over because its log takes no write.
+#[test]
+fn an_election_closes_the_subscribers_although_no_link_has_failed() {
+    for_seeds(1..=1, |world| async move {
+        let story = ShardStory::with(world, 3).await;
+        let leader = story.leader();
+        let mut subscriber = story.client(story.follower()).await;
+        let mut client = story.client(story.follower()).await;
+        subscriber.say("SUBSCRIBE news").await;
+        assert_eq!(client.say("SET a 1").await, "+OK|");
+        let name = &story.cluster.all_nodes()[leader].name;
+        story.world.hosts.of(name).disk.state().left = Some(0);
+        assert_eq!(client.say("DEL a").await, ":1|");
+        assert_ne!(story.leader(), leader);
+        let end = timeout(SECOND, subscriber.0.receive()).await;
+        assert!(end.unwrap().is_err());
     });
 }
 

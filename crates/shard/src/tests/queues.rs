@@ -93,7 +93,7 @@ fn p22_each_group_gets_an_entry_once_and_its_consumers_learn_of_a_flush() {
 fn p22_elements_that_are_given_back_regain_their_places_and_wake_a_waiter() {
     let mut shard = TestShard::new();
     shard.run("RPUSH q a b c d e");
-    let pops = ["LPOP q", "LPOP q 2", "RPOP q", "LPOP q"].map(|it| pop(&mut shard, 0, it));
+    let pops = ["RPOP q", "LPOP q", "LPOP q 2", "LPOP q"].map(|it| pop(&mut shard, 0, it));
     let waiting = shard.send(1, "BLPOP q 0");
     shard.elect(1, 0);
     let settled = pops.into_iter().zip([false, false, false, true]);
