@@ -36,6 +36,8 @@ fn declared_keys(batch: &ShardBatch) -> Vec<(u8, &Bytes)> {
             ShardRequest::List(_)
             | ShardRequest::Notices(_)
             | ShardRequest::KeyCounts
+            | ShardRequest::CacheFigures
+            | ShardRequest::Weigh(..)
             | ShardRequest::Settle(_) => {}
         }
     }

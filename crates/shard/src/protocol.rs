@@ -9,7 +9,7 @@ use bytes::Bytes;
 use quorate_commands::row::RespCommand;
 use quorate_commands::table::find;
 use quorate_core::dynamo::command::KeyCommand;
-use quorate_system::security::tokens::{Caller, Grant};
+use quorate_system::security::tokens::Caller;
 use serde::{Deserialize, Serialize};
 
 use crate::effect::ShardKeyName;
@@ -142,7 +142,7 @@ pub struct BatchAnswer {
 impl ShardBatch {
     /// Whether it has only commands that read and never block.
     pub(crate) fn only_reads(&self) -> bool {
-        let reads = |row: &RespCommand| row.grant == Some(Grant::Read) && !row.may_wait();
+        let reads = |row: &RespCommand| row.only_reads() && !row.may_wait();
         self.requests.iter().all(|request| {
             matches!(request, ShardRequest::Command(it) if find(&it.words).is_ok_and(reads))
         })
