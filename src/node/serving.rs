@@ -101,8 +101,8 @@ impl Node {
                 let records = records(worker.open(console.router.clone()));
                 let context = shared.clone().context("coordinator");
                 let handle = worker.watches(&console.router, &places);
-                let shard = handle.reader.shard.clone();
-                let rounds = RoundReader(context, console.router.clone(), shard);
+                let access = handle.reader.shard.clone();
+                let rounds = RoundReader(context, console.router.clone(), access);
                 admin_api::app(admin.clone())
                     .app_data(handle)
                     .app_data(rounds)

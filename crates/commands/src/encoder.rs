@@ -19,7 +19,7 @@ pub enum RespVersion {
 
 impl RespVersion {
     pub fn encoded(self, reply: RespReply) -> Bytes {
-        let mut encoded = BytesMut::new();
+        let mut encoded = BytesMut::with_capacity(encoded_bytes(&reply));
         self.encode(reply, &mut encoded);
         encoded.freeze()
     }

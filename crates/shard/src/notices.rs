@@ -101,7 +101,7 @@ impl NoticeLog {
         let author = self.author;
         let changed = |key: &ShardKeyName| ShardNotice {
             moment,
-            name: key.record().into(),
+            name: key.record(),
             is_flush: false,
             author,
         };

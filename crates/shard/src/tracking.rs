@@ -69,7 +69,7 @@ impl RunningRequest {
         let is_read = is_read();
         let is_written = self.state.data.totals.writes > writes;
         for name in names.iter().filter(|_| is_read || is_written) {
-            let known = draft.keys.entry(name.record().into()).or_insert_with(|| {
+            let known = draft.keys.entry(name.record()).or_insert_with(|| {
                 draft.bytes += KEY_BYTES + name.key.len();
                 TrackedUse::default()
             });

@@ -45,7 +45,7 @@ impl AnsweredCommand<'_> {
         };
         counts.ended(self.operation, outcome);
         let request = || {
-            let record = Bytes::from(self.name_of(key).record());
+            let record = self.name_of(key).record();
             let mut request = SampledRequest::new(self.operation, &record, self.options);
             request.began = self.began;
             request

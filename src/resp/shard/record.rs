@@ -109,7 +109,7 @@ impl Database {
             is_on_queue: is_on_queue(row),
             answer,
             began: batch.began.into(),
-            took: Some(batch.took).filter(|_| !row.may_wait()),
+            took: (!row.may_wait()).then_some(batch.took),
             options: &batch.options,
         };
         let mut note = |answered: &AnsweredCommand<'_>, key: &Bytes| {
