@@ -19,6 +19,7 @@ import redis
 
 from queue_load import IDLE_SECONDS, JobLoad, Program
 from servers import (
+    ENGINE,
     HERE,
     HOST,
     REDIS_OFFSET,
@@ -240,14 +241,23 @@ def test_celery_consumes_again_after_two_kills_within_seconds(tmp_path: Path) ->
     suffer(PROGRAMS["celery"], 60, [("kill", 0), ("kill", 1)], tmp_path)
 
 
+def holder_of_rq(directory: Path, ports: list[int]) -> str:
+    """The name of the node that orders the commands on RQ's queue, or nothing. On the shard, that is the leader."""
+    if ENGINE == "shard":
+        taken = r"leadership-taken, quorate\.shard\.term: (\d+)"
+        terms = {int(term): log.stem for log in directory.glob("n?.log") for term in re.findall(taken, log.read_text())}
+        return terms[max(terms)] if terms else ""
+    ring = [os.environ["QUORATE"], "ring", "redis/0/rq:queue:default", "--admin", admin_address(ports)]
+    return json.loads(subprocess.check_output(ring, timeout=60))["holder"] or ""
+
+
 @pytest.mark.full
 def test_fifty_workers_of_rq_lose_none_of_few_jobs_when_the_holder_is_killed(tmp_path: Path) -> None:
     """rq/rq#580 and #2061. The clients use the two other nodes."""
     pool = dataclasses.replace(PROGRAMS["rq"], worker=python("rq.cli worker-pool --num-workers 25"), most_waiting=3)
     with cluster(tmp_path, "--strong", "redis/0/") as ports:
-        ring = [os.environ["QUORATE"], "ring", "redis/0/rq:queue:default", "--admin", admin_address(ports)]
-        wait_until(lambda: json.loads(subprocess.check_output(ring, timeout=60))["holder"], "the queue has a holder")
-        holder = int(json.loads(subprocess.check_output(ring, timeout=60))["holder"].removeprefix("n")) - 1
+        wait_until(lambda: holder_of_rq(tmp_path, ports), "the queue has a holder")
+        holder = int(holder_of_rq(tmp_path, ports).removeprefix("n")) - 1
         others = [port for port in ports if port != ports[holder]]
         load = JobLoad(pool, others * 2, tmp_path / "jobs")
         with load.running(90), redis.Redis(HOST, others[0]) as store:
