@@ -348,7 +348,7 @@ mod tests {
                 }
                 let mut found = Vec::new();
                 tree.find_all(&changes, |(key, _), value| {
-                    found.push((key.clone(), value.to_vec()))
+                    found.push((key.clone(), value.to_vec()));
                 });
                 let known = (changes.iter())
                     .filter_map(|(key, _)| Some((key.clone(), model.get(key)?.to_vec())));
