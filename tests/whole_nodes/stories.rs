@@ -18,6 +18,7 @@ mod shard_clients;
 mod shard_http;
 mod shard_lists;
 mod shard_notices;
+mod shard_pipelines;
 mod shard_starts;
 mod shared_keys;
 mod sites;

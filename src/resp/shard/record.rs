@@ -9,6 +9,7 @@ use crate::actors::requests::answered_command::AnsweredCommand;
 use crate::actors::requests::flush_log::FlushNotice;
 use crate::actors::requests::request::{Applied, Failure, Options};
 use crate::clock::monotonic;
+use crate::commands::encoder::encoded_bytes;
 use crate::commands::grants::prefix_of;
 use crate::commands::reply::RespReply;
 use crate::commands::row::{CommandRun, RespCommand};
@@ -100,6 +101,8 @@ impl Database {
         batch: &mut AnsweredBatch,
     ) {
         let RoutedCommand { row, sent, .. } = command;
+        // Until a node has seen small answers, it expects large ones, and admits few commands of a pipeline at once.
+        self.node.traffic().saw_record(encoded_bytes(reply));
         let Some(answer) = answer_of(row, reply) else {
             return;
         };
