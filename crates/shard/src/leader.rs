@@ -18,14 +18,14 @@ use quorate_system::security::tokens::Caller;
 
 use crate::effect::{EntryName, ShardEffect, ShardKeyName, encoded};
 use crate::keyspace::ShardKeys;
+use crate::listeners::NoticeListeners;
 use crate::names::{ANSWER, row_name};
-use crate::notices::NoticeListeners;
 use crate::postponed::PostponedBatches;
 use crate::protocol::{
     BatchAnswer, BatchAttempt, FromLeader, ShardBatch, ShardCommand, ShardRequest, ToLeader,
 };
 use crate::request::{RequestNotes, RunningRequest};
-use crate::tracking::{TrackedDraft, TrackedReport};
+use crate::tracked_report::{TrackedDraft, TrackedReport};
 use crate::turns::LeaderTurns;
 use crate::waiters::{AnswerAddress, ShardLines, ShardWaiter};
 use crate::walk::KeyWalk;

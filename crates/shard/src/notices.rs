@@ -11,18 +11,7 @@ use quorate_commands::grants::prefix_of;
 use quorate_core::dynamo::watch::Interest;
 use serde::{Deserialize, Serialize};
 
-use crate::effect::{ShardEffect, ShardKeyName, encoded};
-use crate::protocol::{BatchAnswer, FromLeader};
-use crate::request::RunningRequest;
-use crate::state::ShardState;
-use crate::turns::OpenTurn;
-use crate::waiters::AnswerAddress;
-
-/// How long a query waits for a notice. Its empty answer then shows that the leader is still there.
-pub const NOTICE_WAIT: Duration = Duration::from_secs(2);
-
-/// The leader records notices for this long after the latest query.
-const RECORD_TIME: Duration = Duration::from_secs(30);
+use crate::effect::{ShardEffect, ShardKeyName};
 
 /// The limit of the log, and the memory of a notice without its name. A listener that is further behind has a gap.
 const LOG_BYTES: usize = if cfg!(test) { 1 << 10 } else { 8 << 20 };
@@ -69,19 +58,9 @@ pub(crate) struct NoticeLog {
     bytes: usize,
     /// It has all notices after this count of writes.
     since: u64,
-    last_query: Duration,
+    pub(crate) last_query: Duration,
     /// The author of the next notices.
     pub(crate) author: Option<u64>,
-}
-
-/// The queries that wait for a notice.
-#[derive(Default)]
-pub(crate) struct NoticeListeners(Vec<NoticeListener>);
-
-struct NoticeListener {
-    address: AnswerAddress,
-    query: NoticeQuery,
-    deadline: Duration,
 }
 
 impl ShardNotice {
@@ -96,6 +75,17 @@ impl ShardNotice {
 }
 
 impl NoticeLog {
+    /// An empty log that begins after this count of writes.
+    pub(crate) fn after(writes: u64) -> Self {
+        Self {
+            notices: VecDeque::new(),
+            bytes: 0,
+            since: writes,
+            last_query: Duration::ZERO,
+            author: None,
+        }
+    }
+
     /// Notes the effect that makes this count of writes. Its request began at the count `kept`.
     pub(crate) fn note(&mut self, effect: &ShardEffect, moment: u64, kept: u64) {
         let author = self.author;
@@ -159,7 +149,7 @@ impl NoticeLog {
         self.since = self.since.min(kept);
     }
 
-    fn page(&self, query: &NoticeQuery, writes: u64) -> NoticePage {
+    pub(crate) fn page(&self, query: &NoticeQuery, writes: u64) -> NoticePage {
         let Some(after) = query.after.filter(|it| (self.since..=writes).contains(it)) else {
             return NoticePage {
                 notices: None,
@@ -178,66 +168,5 @@ impl NoticeLog {
             end,
             is_last: end == writes,
         }
-    }
-}
-
-impl RunningRequest {
-    pub(crate) fn notice_page(&mut self, query: &NoticeQuery) -> NoticePage {
-        self.state.notice_page(query, self.around.elapsed())
-    }
-}
-
-impl ShardState {
-    /// Answers a query between two requests. It starts the recording, or prolongs it.
-    fn notice_page(&mut self, query: &NoticeQuery, now: Duration) -> NoticePage {
-        let writes = self.data.totals.writes;
-        let log = self.notices.get_or_insert_with(|| NoticeLog {
-            notices: VecDeque::new(),
-            bytes: 0,
-            since: writes,
-            last_query: now,
-            author: None,
-        });
-        log.last_query = now;
-        log.page(query, writes)
-    }
-}
-
-impl NoticeListeners {
-    pub(crate) fn add(&mut self, address: AnswerAddress, query: NoticeQuery, now: Duration) {
-        self.0.push(NoticeListener {
-            address,
-            query,
-            deadline: now + NOTICE_WAIT,
-        });
-    }
-
-    /// Ends a wait. Its query gets the page that there is.
-    pub(crate) fn cancel(&mut self, address: AnswerAddress) {
-        if let Some(listener) = self.0.iter_mut().find(|it| it.address == address) {
-            listener.deadline = Duration::ZERO;
-        }
-    }
-
-    /// Answers in the open turn the queries that have news, or whose time is over.
-    pub(crate) fn serve(&mut self, state: &mut ShardState, turn: &mut OpenTurn, now: Duration) {
-        self.0.retain_mut(|listener| {
-            let page = state.notice_page(&listener.query, now);
-            let is_empty = page.is_last && page.notices.as_ref().is_some_and(Vec::is_empty);
-            if is_empty && now < listener.deadline {
-                listener.query.after = Some(page.end);
-                return true;
-            }
-            let reply = encoded(&page);
-            turn.bytes += reply.len();
-            let answer = BatchAnswer {
-                replies: Some(vec![reply]),
-                ..BatchAnswer::unrun()
-            };
-            let AnswerAddress { link, batch, .. } = listener.address;
-            turn.tell(link, FromLeader::Answer(batch, answer));
-            false
-        });
-        (state.notices).take_if(|log| log.last_query + RECORD_TIME <= now);
     }
 }

@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 use crate::effect::ShardKeyName;
 use crate::list_request::ShardList;
 use crate::notices::NoticeQuery;
-use crate::tracking::TrackedReport;
+use crate::tracked_report::TrackedReport;
 use crate::versioned::VersionedRequest;
 
 /// A message of a caller is a list of these.

@@ -17,7 +17,7 @@ use crate::data::LoadedKey;
 use crate::effect::{KeyEffect, ShardKeyName};
 use crate::protocol::LatestVote;
 use crate::state::ShardState;
-use crate::tracking::TrackedDraft;
+use crate::tracked_report::TrackedDraft;
 
 /// About the memory of a message beside its channel and its text.
 const MESSAGE_OVERHEAD: usize = 256;

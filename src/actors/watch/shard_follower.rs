@@ -6,13 +6,15 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
-use super::subscriber::CALL_PAUSE;
 use crate::actors::requests::shard_coordinator::ShardAccess;
 use crate::dynamo::watch::Interest;
 use crate::shard::{NOTICE_WAIT, NoticeQuery, ShardNotice};
 
 /// Without an answer for this long, changes may be missing. It leaves room for an election.
 const SILENCE: Duration = NOTICE_WAIT.saturating_add(Duration::from_secs(3));
+
+/// The pause between two queries. Under load, each page then covers many changes.
+const QUERY_PAUSE: Duration = Duration::from_millis(2);
 
 /// The pause before a query that has failed is repeated.
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
@@ -37,7 +39,7 @@ impl ShardFollower {
     /// always the first result. Each change after a result is followed by its notice, or by `None`.
     pub async fn next(&mut self) -> Option<Vec<ShardNotice>> {
         let deadline = Instant::now() + SILENCE;
-        sleep(CALL_PAUSE).await;
+        sleep(QUERY_PAUSE).await;
         while Instant::now() < deadline {
             let query = NoticeQuery {
                 after: self.after,

@@ -30,7 +30,7 @@ const NARROW_EVERY: Duration = Duration::from_secs(20);
 /// The time for a call beyond its wait.
 const CALL_MARGIN: Duration = Duration::from_secs(3);
 /// The pause between two calls to a member. Under load, each reply then covers many commits.
-pub(super) const CALL_PAUSE: Duration = Duration::from_millis(2);
+const CALL_PAUSE: Duration = Duration::from_millis(2);
 
 /// One for each node.
 #[derive(Debug, Clone)]
