@@ -29,6 +29,8 @@ async fn write_unheard(world: &World, cluster: &mut Cluster, commands: &str) {
     let (_, leader) = *leaders().last().unwrap();
     let other = (leader + 1) % 3;
     cluster.treat(&both_ways(&[(3, 0), (3, 1), (3, 2)]), Treatment::Cut);
+    // The answer to a waiting query may still arrive after the cut, so another key uses that query up.
+    talk(&cluster.all_nodes()[other], "SET kk 1|DEL kk").await;
     talk(&cluster.all_nodes()[other], commands).await;
     cluster.kill(leader).unwrap();
     talk(&cluster.all_nodes()[other], "GET k").await;
@@ -63,7 +65,7 @@ fn no_invalidation_is_lost_by_overtaking_its_read() {
         let cluster = start(&world, 4, "--redis-shard").await;
         let nodes = cluster.all_nodes();
         let mut client = TrackingTalk::to(&nodes[3], "HELLO 3|CLIENT TRACKING ON|GET k").await;
-        let mut writer = RedisTalk::to(&nodes[1]).await;
+        let mut writer = RedisTalk::to(&nodes[3]).await;
         network(|it| it.jitter = Duration::from_millis(20));
         let mut stale = 0;
         for round in 0..100 {
@@ -169,7 +171,7 @@ struct WatchTalk(EventStream);
 impl WatchTalk {
     async fn to(node: &NodeProcess, prefix: &str) -> Self {
         let path = format!("/v1/?watch=true&prefix={prefix}");
-        let client = Client::new(&node.client());
+        let client = Client::new(node.client());
         let stream = EventStream::open(&client, &path, Duration::from_secs(5)).await;
         Self(stream.unwrap())
     }
