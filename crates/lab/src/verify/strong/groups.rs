@@ -7,9 +7,9 @@ use quorate_check::random::Random;
 
 use crate::verify::redis::Words;
 
-/// The groups of a run. They have the last databases.
-pub(super) const GROUPS: usize = 6;
-const FIRST_DATABASE: usize = 16 - GROUPS;
+/// The groups of a run. They flush their databases, so no other workload may use those.
+pub(super) const GROUPS: usize = 4;
+const FIRST_DATABASE: usize = 1;
 
 /// A command, with the strings that it names.
 pub(super) enum GroupCall {
