@@ -51,7 +51,7 @@ pub use cache_table::ShardCache;
 pub use caller::{BatchOutcome, GATHER_TIME, LEADER_PATIENCE, ShardCaller};
 pub use checkpoint::{ShardCheckpoint, saved_place, sweep_step};
 pub use effect::{ShardKeyName, encoded};
-pub use list_request::{ListedRecord, ShardList, ShardPage};
+pub use list_request::{ShardList, ShardListEntry, ShardPage};
 pub use listeners::NOTICE_WAIT;
 pub use machine::{CALLER_SILENCE, ShardJob, ShardJobOutcome, ShardMachine};
 pub use notices::{NoticePage, NoticeQuery, ShardNotice};

@@ -24,10 +24,10 @@ pub struct ShardList {
 }
 
 /// `None` if a key expires, and the cluster's time is unknown.
-pub type ShardPage = Option<Page<ListedRecord>>;
+pub type ShardPage = Option<Page<ShardListEntry>>;
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub struct ListedRecord {
+pub struct ShardListEntry {
     pub record: Bytes,
     /// The size of its value as JSON, which is an estimate for a large value with entries.
     pub bytes: u64,
@@ -36,7 +36,7 @@ pub struct ListedRecord {
     pub(crate) value: Option<VersionedValue>,
 }
 
-impl ListedRecord {
+impl ShardListEntry {
     /// Its value, if the list has asked for values. A huge one has no entries.
     pub fn take_state(&mut self) -> Option<State> {
         let mut state = self.value.take()?.into_state();

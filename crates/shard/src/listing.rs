@@ -13,7 +13,7 @@ use quorate_core::wire::value::length;
 use crate::data::LoadedKey;
 use crate::effect::ShardKeyName;
 use crate::head::TreeRoot;
-use crate::list_request::{ListedRecord, ShardList, ShardPage};
+use crate::list_request::{ShardList, ShardListEntry, ShardPage};
 use crate::names::end_of;
 use crate::request::{RequestStop, RunningRequest};
 use crate::rows::{RowSnapshot, SavedRows};
@@ -47,7 +47,7 @@ struct HeadNames<'a> {
 /// A page while it is filled.
 #[derive(Default)]
 struct ListDraft {
-    page: Page<ListedRecord>,
+    page: Page<ShardListEntry>,
     /// The lowest record that may follow, and the latest one that was looked at.
     from: Bytes,
     last: Option<Bytes>,
@@ -184,7 +184,7 @@ impl RunningRequest {
             None => MEASURED_BYTES,
         };
         let shown = || whole.or_else(|| self.shown(&read, Some(&[])).ok());
-        let listed = ListedRecord {
+        let listed = ShardListEntry {
             record,
             bytes: measured.or(sampled).unwrap_or(0),
             of: key.head.root().map(|root| root.of),

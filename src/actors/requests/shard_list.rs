@@ -10,7 +10,7 @@ use super::request::{Failure, List, ListAnswer, Listed};
 use super::shard_coordinator::ShardAccess;
 use crate::dynamo::key::Key;
 use crate::dynamo::shard_scope::ShardScope;
-use crate::shard::{ListedRecord, ShardKeyName, ShardList, ShardPage, ShardRequest};
+use crate::shard::{ShardKeyName, ShardList, ShardListEntry, ShardPage, ShardRequest};
 
 const SCOPE: ShardScope = ShardScope::RedisKeys;
 
@@ -22,7 +22,7 @@ pub struct ListOnShard {
     parts: Vec<Key>,
 }
 
-fn listed(mut found: ListedRecord) -> Option<Listed> {
+fn listed(mut found: ShardListEntry) -> Option<Listed> {
     Some(Listed {
         state: found.take_state(),
         key: Key::new(found.record).ok()?,
