@@ -3,10 +3,17 @@
 use crate::fixture::TestShard;
 use crate::*;
 
+/// Sends reads to the leader, even if earlier ones have no answer yet.
+fn read(shard: &mut TestShard, lines: &str) -> usize {
+    let ticket = shard.send(1, lines);
+    shard.pass(GATHER_TIME.as_millis().try_into().unwrap());
+    ticket
+}
+
 /// Sends commands whose job does not run yet. Returns their ticket, and that job.
 fn held(shard: &mut TestShard, lines: &str) -> (usize, ShardJob) {
     shard.held_jobs = Some(Vec::new());
-    let ticket = shard.send(1, lines);
+    let ticket = read(shard, lines);
     (ticket, shard.held_jobs.take().unwrap().remove(0))
 }
 
@@ -55,7 +62,7 @@ fn p20_a_walk_sees_one_moment_while_others_write_and_delays_a_checkpoint() {
     shard.replicas[0].rows.commit(saving.into_changes());
     shard.machine().end_checkpoint();
     assert!(shard.machine().begin_checkpoint("0".into()).is_none());
-    let third = shard.send(1, "KEYS l*");
+    let third = read(&mut shard, "KEYS l*");
     assert!(finish(&mut shard, first_job) && finish(&mut shard, second_job));
     shard.settle();
     let all = "*4 committed proposed saving stored";
@@ -74,6 +81,7 @@ fn p20_a_walk_shows_nothing_that_is_not_committed() {
     let mut shard = TestShard::new();
     shard.send(0, "SET lost 1");
     let early = shard.send(1, "KEYS *");
+    assert_eq!(shard.replies(early), None);
     let (late, job) = held(&mut shard, "KEYS *");
     shard.cut(0);
     shard.elect(0, 0);
