@@ -46,7 +46,7 @@ fn figure(text: &str, name: &str) -> u64 {
 async fn sums(cluster: &Cluster, field: &str, metric: &str) -> [u64; 2] {
     let mut sums = [0; 2];
     for node in cluster.all_nodes() {
-        let (mut client, request) = (Client::new(&node.admin()), Request::get("/metrics"));
+        let (mut client, request) = (Client::new(node.admin()), Request::get("/metrics"));
         let page = client.ask(&request, REPAIR_TIME).await.unwrap().body;
         sums[0] += figure(&talk(node, "INFO").await, field);
         sums[1] += figure(str::from_utf8(&page).unwrap(), metric);
