@@ -16,7 +16,7 @@ use super::VerifyOptions;
 use super::answer::{ListedPage, ask_json};
 use super::recorder::{Payload, Recorder, perform};
 use super::redis::{self, RedisCaller};
-use super::strong::{QUEUE_PREFIX, STRONG_PREFIX};
+use super::strong::{QUEUE_PREFIX, STRONG_PREFIX, is_of_group};
 use crate::client::connection::segment;
 use crate::client::{Client, Request};
 
@@ -147,7 +147,7 @@ pub(super) async fn read_all(
         let is_further = |key: &str| options.simulator.iter().any(|it| it.is_further_key(key));
         let aside = [&aside, STRONG_PREFIX, QUEUE_PREFIX];
         let is_aside = |key: &str| aside.iter().any(|it| key.starts_with(it));
-        listed.retain(|key, _| !is_further(key) && !is_aside(key));
+        listed.retain(|key, _| !is_further(key) && !is_aside(key) && !is_of_group(key));
         for key in keys {
             listed.entry(key.clone()).or_default();
         }

@@ -17,6 +17,7 @@ use std::time::Duration;
 use banks::{BankCaller, BankPlan};
 use calls::StrongCaller;
 use futures_util::future::join_all;
+pub(super) use groups::is_of_group;
 pub(super) use queues::{QUEUE_PREFIX, QueueClients};
 use quorate_check::history::{ClientOutcome, HistoryLine};
 use quorate_check::random::Random;

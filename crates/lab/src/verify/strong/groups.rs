@@ -19,6 +19,12 @@ pub(super) enum GroupCall {
     Flush,
 }
 
+/// Whether this is the name of a record in the database of a group.
+pub(in crate::verify) fn is_of_group(key: &str) -> bool {
+    let mut databases = FIRST_DATABASE..FIRST_DATABASE + GROUPS;
+    databases.any(|it| key.starts_with(&format!("redis/{it}/")))
+}
+
 /// The commands between two of `SELECT`. Notes in each request what it asks for. The key ends with the group's number.
 pub(super) fn pipeline(
     key: &str,
