@@ -1,4 +1,5 @@
-from celery import Celery
+from celery import Celery, current_task
+from celery.exceptions import Ignore
 
 import workers
 
@@ -8,7 +9,18 @@ app.conf.update(
     # The defaults would restore the tasks of a broken connection only after an hour.
     broker_transport_options={"visibility_timeout": 20, "unacked_mutex_expire": 5},
 )
-square = app.task(name="square", autoretry_for=[RuntimeError], default_retry_delay=1)(workers.square)
+
+
+def square_or_retry(number: int) -> int:
+    """Store no state for a retry. After a broken connection, Celery repeats that write over the later result."""
+    try:
+        return workers.square(number)
+    except RuntimeError as error:
+        current_task.retry(exc=error, countdown=1, throw=False)
+        raise Ignore from error
+
+
+square = app.task(name="square")(square_or_retry)
 
 if __name__ == "__main__":
     workers.produce(
