@@ -116,6 +116,17 @@ fn a_wait_ends_with_each_kind_of_change_on_any_node() {
             assert_eq!(answer["status"], status, "{write}: {answer}");
             assert!(ended < written + NOTICE_TIME, "{write}");
         }
+        // The notices of these long names push that of the first key out of the leader's log.
+        let flood = "redis.call('set','k',6) local long = string.rep('x',900) \
+            for n = 1,1e4 do redis.call('set',long..n%2,n) end";
+        let flooding = async {
+            sleep(Duration::from_secs(1)).await;
+            redis.0.call(&["EVAL", flood, "0"]).await.unwrap();
+            Instant::now()
+        };
+        let ((answer, ended), written) = tokio::join!(wait(&nodes[3]), flooding);
+        assert_eq!(answer["value"], json!([6]), "{answer}");
+        assert!(ended < written + NOTICE_TIME);
         let writing = async {
             sleep(Duration::from_millis(500)).await;
             write_unheard(&world, &mut cluster, "SET k 7").await;
