@@ -60,8 +60,7 @@ impl ColdRows {
         let mut rows = Vec::new();
         let mut bytes = 0;
         for name in self.names {
-            // A row from the disk may share its memory with a whole block.
-            let content = source.get(&name).map(|it| Bytes::copy_from_slice(&it));
+            let content = source.get(&name);
             bytes += name.len() + content.as_ref().map_or(0, Bytes::len);
             rows.push((name, content));
             if bytes >= self.most_bytes {

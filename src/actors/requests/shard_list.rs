@@ -51,7 +51,7 @@ impl ListOnShard {
         deadline: Instant,
     ) -> Result<ListAnswer, Failure> {
         let List { range, within, .. } = &self.list;
-        if within.iter().all(|it| SCOPE.database_of(it).is_some()) {
+        if within.iter().all(|it| SCOPE.has_all(it)) {
             return self.page(deadline).await;
         }
         // The engine that has the page's beginning comes first. Mostly its page ends before the other has a key.

@@ -122,14 +122,14 @@ impl ShardHandle {
 
     /// The shard's random id. It is known before the first event or leader.
     pub fn id(&self) -> Option<u64> {
-        let own = self.board.own();
-        own.borrow().voters.as_ref().map(ShardVoters::id)
+        let own = self.board.own_now();
+        own.voters.as_ref().map(ShardVoters::id)
     }
 
     /// The number of voters that commit an entry. It is 1 until the shard is founded.
     pub fn majority(&self) -> usize {
-        let own = self.board.own();
-        own.borrow().voters.as_ref().map_or(0, |it| it.0.len()) / 2 + 1
+        let own = self.board.own_now();
+        own.voters.as_ref().map_or(0, |it| it.0.len()) / 2 + 1
     }
 
     /// Opens a link to a node's executor, on the calling thread. A link to this node uses no socket and no further thread.
@@ -161,13 +161,13 @@ impl ShardHandle {
     }
 
     pub fn is_voter(&self, node: &NodeId) -> bool {
-        let own = self.board.own();
-        (own.borrow().voters.as_ref()).is_some_and(|it| it.0.contains_key(node))
+        let own = self.board.own_now();
+        (own.voters.as_ref()).is_some_and(|it| it.0.contains_key(node))
     }
 
     /// The voters that are silent or have lost their replicas. Before the shard is founded, the silent members.
     pub fn silent(&self) -> Vec<NodeId> {
-        let voters = self.board.own().borrow().voters.clone();
+        let voters = self.board.own_now().voters.clone();
         let reports = self.board.reports();
         let Some(ShardVoters(mut voters)) = voters else {
             let view = self.view.load();

@@ -172,7 +172,7 @@ impl Actor for ShardKeeper {
     type Context = Context<Self>;
 
     fn started(&mut self, ctx: &mut Context<Self>) {
-        let saved = self.board.own().borrow().voters.clone();
+        let saved = self.board.own_now().voters.clone();
         match saved {
             Some(voters) => self.take_part(voters, ctx),
             None => self.search(ctx),

@@ -116,7 +116,7 @@ impl ShardScope {
 
     /// Whether the shard has all keys with this prefix.
     pub fn has_all(self, prefix: &[u8]) -> bool {
-        self.prefixes().any(|own| prefix.starts_with(own))
+        self.database_of(prefix).is_some()
     }
 
     /// Whether keys of the shard may be evicted under this rule of the ring.
