@@ -8,6 +8,7 @@ use std::sync::{Arc, Mutex};
 use actix_web::web::{Bytes, Data, Query};
 use actix_web::{App, HttpResponse, HttpServer, web};
 use serde_json::{Value, json};
+use tokio::sync::watch;
 use tokio::time::timeout;
 
 use super::agent::{ANSWER_TIME, ConsulError};
@@ -135,7 +136,8 @@ impl Memory {
 pub(in crate::discovery) struct FakeAgent {
     pub(in crate::discovery) address: String,
     memory: Arc<Mutex<Memory>>,
-    asked: Arc<Mutex<Vec<String>>>,
+    /// The requests that it has answered since the last look.
+    asked: watch::Sender<Vec<String>>,
 }
 
 impl FakeAgent {
@@ -144,7 +146,7 @@ impl FakeAgent {
         let agent = Self {
             address: socket.local_addr().unwrap().to_string(),
             memory: Arc::default(),
-            asked: Arc::default(),
+            asked: watch::Sender::default(),
         };
         let data = agent.clone();
         let app = move || {
@@ -172,15 +174,12 @@ impl FakeAgent {
         self.memory.lock().unwrap().refusal = with;
     }
 
-    /// Waits for a request that begins so, among those that have come since the last look.
+    /// Waits for a request that begins so, among those that were answered since the last look.
     async fn is_asked(&self, what: &str) {
+        let mut changes = self.asked.subscribe();
         let asked = async {
-            loop {
-                let asked: Vec<String> = std::mem::take(&mut *self.asked.lock().unwrap());
-                if asked.iter().any(|line| line.starts_with(what)) {
-                    return;
-                }
-                tokio::task::yield_now().await;
+            while !(self.asked.send_replace(Vec::new()).iter()).any(|it| it.starts_with(what)) {
+                drop(changes.wait_for(|asked| !asked.is_empty()).await);
             }
         };
         timeout(SOON, asked)
@@ -197,8 +196,9 @@ async fn answer(
 ) -> HttpResponse {
     let (method, path) = (request.method().as_str(), request.path());
     let line = format!("{method} {path}?{}", request.query_string());
-    agent.asked.lock().unwrap().push(line);
     let mut memory = agent.memory.lock().unwrap();
+    // While the memory is locked, so that a test's next change follows this request.
+    agent.asked.send_modify(|asked| asked.push(line));
     if let Some((status, text)) = memory.refusal {
         let status = actix_web::http::StatusCode::from_u16(status).unwrap();
         return HttpResponse::build(status).body(text);
