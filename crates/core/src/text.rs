@@ -5,6 +5,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use bytes::Bytes;
+use memchr::memchr2;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_encode};
 
 /// Reads a text file.
@@ -56,17 +57,24 @@ pub fn percent_decoded(text: &str) -> Option<Vec<u8>> {
     Some(out)
 }
 
-/// Appends a text as a JSON string. Most need no escapes, and are copied at once.
+/// Appends a text as a JSON string. Most have no control character, and are copied in long pieces.
 #[inline]
 pub fn append_string(out: &mut Vec<u8>, text: &str) {
     // A search without an early exit takes many bytes in each step.
-    let is_special = |byte| matches!(byte, ..b' ' | b'"' | b'\\');
-    if (text.bytes()).fold(false, |found, byte| found | is_special(byte)) {
+    if text.bytes().fold(u8::MAX, u8::min) < b' ' {
         let _never_fails = serde_json::to_writer(out, text);
         return;
     }
     out.push(b'"');
-    out.extend_from_slice(text.as_bytes());
+    let mut rest = text.as_bytes();
+    while let Some(at) = memchr2(b'"', b'\\', rest)
+        && let (plain, [special, after @ ..]) = rest.split_at(at)
+    {
+        out.extend_from_slice(plain);
+        out.extend_from_slice(&[b'\\', *special]);
+        rest = after;
+    }
+    out.extend_from_slice(rest);
     out.push(b'"');
 }
 

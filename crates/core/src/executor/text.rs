@@ -12,13 +12,17 @@ use crate::wire::value::{json, unwrapped};
 
 const BYTES: &[u8] = b"application/octet-stream";
 
+/// Room for the quotes and the escapes of a JSON string.
+const USUAL_MARKS: usize = 16;
+
 /// The value to store for a string.
 pub fn stored_string(text: Bytes) -> Body {
     if whole_number(&text).is_some() {
         return Body::Value(text);
     }
-    let json = str::from_utf8(&text).ok().map(|text| {
-        let mut json = Vec::with_capacity(text.len() + 2);
+    let short = (text.len() <= VALUE_BYTES).then(|| str::from_utf8(&text).ok());
+    let json = short.flatten().map(|text| {
+        let mut json = Vec::with_capacity(text.len() + USUAL_MARKS);
         append_string(&mut json, text);
         json
     });
@@ -38,11 +42,27 @@ pub fn stored_field(text: &[u8]) -> Bytes {
 pub fn string_of(json: &Bytes) -> Bytes {
     let text = match json.trim_ascii() {
         [b'"', plain @ .., b'"'] if memchr(b'\\', plain).is_none() => Some(json.slice_ref(plain)),
+        [b'"', escaped @ .., b'"'] if let Some(text) = without_backslashes(escaped) => Some(text),
         [b'"', ..] => serde_json::from_slice::<String>(json).ok().map(Bytes::from),
         [b'{', ..] => unwrapped(json).map(|(_, bytes)| bytes),
         _ => None,
     };
     text.unwrap_or_else(|| json.clone())
+}
+
+/// The content of a JSON string whose only escapes are those of quotes and backslashes, as in a stored JSON document.
+fn without_backslashes(mut escaped: &[u8]) -> Option<Bytes> {
+    let mut text = Vec::with_capacity(escaped.len());
+    while let Some(at) = memchr(b'\\', escaped) {
+        let (plain, [_, special @ (b'"' | b'\\'), rest @ ..]) = escaped.split_at(at) else {
+            return None;
+        };
+        text.extend_from_slice(plain);
+        text.push(*special);
+        escaped = rest;
+    }
+    text.extend_from_slice(escaped);
+    Some(text.into_boxed_slice().into())
 }
 
 /// Parses a 64-bit number in its only form: no plus, no leading zero, no white space.
@@ -142,6 +162,14 @@ mod tests {
             assert!(serde_json::from_slice::<serde_json::Value>(&field).is_ok());
             assert!(str::from_utf8(&name).is_ok());
             assert_eq!([string_of(&field), name_of(&name)], [&bytes[..], &bytes]);
+        }
+
+        #[test]
+        fn a_text_is_escaped_as_serde_json_does_and_comes_back(text in r#"["\\a/é]{0,40}\n?"#) {
+            let mut json = Vec::new();
+            append_string(&mut json, &text);
+            assert_eq!(&json, &serde_json::to_vec(&text).unwrap());
+            assert_eq!(string_of(&json.into()), text);
         }
 
         #[test]
