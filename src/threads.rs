@@ -7,10 +7,10 @@
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::future::pending;
-use std::io;
 use std::pin::pin;
 use std::sync::{Arc, Condvar, Mutex, PoisonError};
 use std::task::{self, Poll, Wake, Waker};
+use std::{fmt, io};
 
 use actix::dev::channel::channel;
 use actix::{Actor, Addr, Arbiter, ArbiterHandle, Context};
@@ -25,6 +25,12 @@ const MAILBOX: usize = 16;
 /// A thread that runs actors until the node ends.
 #[derive(Clone)]
 pub struct ActorThread(EventLoop);
+
+impl fmt::Debug for ActorThread {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("ActorThread")
+    }
+}
 
 impl ActorThread {
     /// Starts a thread.
@@ -49,8 +55,13 @@ impl ActorThread {
     /// Changes a setting of the operating system for this thread. A simulated thread has none.
     pub fn configure(&self, change: impl FnOnce() + Send + 'static) {
         if simulated().is_none() {
-            (self.0)(Box::new(change));
+            self.run(change);
         }
+    }
+
+    /// Runs a short job on this thread, which may start tasks there.
+    pub fn run(&self, job: impl FnOnce() + Send + 'static) {
+        (self.0)(Box::new(job));
     }
 
     /// Makes an actor on this thread, and starts it there.
@@ -59,9 +70,9 @@ impl ActorThread {
         make: impl FnOnce() -> A + Send + 'static,
     ) -> Addr<A> {
         let (address, mailbox) = channel(MAILBOX);
-        (self.0)(Box::new(move || {
+        self.run(move || {
             actix::spawn(Context::with_receiver(mailbox).into_future(make()));
-        }));
+        });
         Addr::new(address)
     }
 }

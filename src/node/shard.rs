@@ -136,9 +136,12 @@ fn start_executor(
         started: monotonic(),
         shard: handle,
     };
-    let (checkpoint, saver) = (saved_place(&stored), ShardSaver::new(stored.clone()));
+    let checkpoint = saved_place(&stored);
+    let own = shared.boards.health().of(&config.name);
+    let saver = ShardSaver::new(stored.clone(), move || own.is_full());
     let saver = ActorThread::spawn().start(|| saver);
-    let executor = ActorThread::spawn().start(move || {
+    let thread = ActorThread::spawn();
+    let executor = thread.start(move || {
         let (messages, published) = mpsc::unbounded_channel();
         actix::spawn(publish_all(around.channels.clone(), published));
         let jobs = ShardJobRunner::new(stored.clone(), around.clone());
@@ -155,6 +158,7 @@ fn start_executor(
         checkpoint,
         events: executor.clone().recipient(),
         callers: executor.recipient(),
+        thread,
     }
 }
 

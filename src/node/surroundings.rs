@@ -82,9 +82,11 @@ impl ShardSurroundings for NodeSurroundings {
     }
 
     /// Every voter has all data, so the full disk of one is enough. Other nodes store nothing for the shard.
+    /// A replica reports its own need at once, and a node's health follows within seconds.
     fn is_full(&self) -> bool {
         let is_voter = |node: &_| self.shard.get().is_none_or(|it| it.is_voter(node));
         self.boards.health().has_full_disk(is_voter)
+            || self.shard.get().is_some_and(ShardHandle::is_full)
     }
 
     fn receivers(&self, message: &ShardMessage) -> usize {

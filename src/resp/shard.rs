@@ -35,7 +35,7 @@ pub(super) struct ShardWork {
 
 pub(super) struct RoutedCommand {
     row: &'static RespCommand,
-    sent: ShardCommand,
+    sent: Arc<ShardCommand>,
     route: CommandRoute,
 }
 
@@ -62,11 +62,11 @@ impl RoutedCommand {
         } else {
             CommandRoute::Node
         };
-        let sent = ShardCommand {
+        let sent = Arc::new(ShardCommand {
             database,
             is_resp3: version == RespVersion::Three,
             words,
-        };
+        });
         Self { row, sent, route }
     }
 
@@ -189,9 +189,8 @@ impl Database {
                 drop(self.server.scripts.remember(source));
             }
             (CommandRoute::Unresolved, _) => {
-                let resolved = self
-                    .insert_source(command.row, &mut command.sent.words)
-                    .await;
+                let words = &mut Arc::make_mut(&mut command.sent).words;
+                let resolved = self.insert_source(command.row, words).await;
                 command.route =
                     resolved.map_or_else(CommandRoute::Refused, |()| CommandRoute::Shard);
             }

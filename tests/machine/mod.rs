@@ -8,6 +8,7 @@ mod discovery;
 mod disk_freed;
 mod disk_full;
 mod disk_refusals;
+mod disk_shard;
 mod disk_short;
 mod events;
 mod failover;

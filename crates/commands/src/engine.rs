@@ -7,10 +7,12 @@ use std::sync::mpsc::sync_channel;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::future::LocalBoxFuture;
+use futures_util::FutureExt;
+use futures_util::future::{LocalBoxFuture, ready};
 
-use crate::arguments::Parsed;
+use crate::arguments::{NO_ENTRIES, Parsed, content};
 use crate::dynamo::command::{CommandError, KeyCommand, Returned};
+use crate::executor::string;
 use crate::failures::UNKNOWN;
 use crate::reply::RespReply;
 use crate::security::tokens::Grant;
@@ -66,6 +68,16 @@ pub trait KeyEngine {
     /// Gives a key another name, and returns whether it has moved. An absent key is an error.
     fn rename<'a>(&'a self, from: &'a [u8], to: &'a [u8], replaces: bool) -> EngineCall<'a, bool>;
 
+    /// The result of `string` without a future, on an engine that [answers at once](Self::answers_at_once).
+    fn string_now(&self, _key: &Bytes) -> Option<Parsed<Option<Bytes>>> {
+        None
+    }
+
+    /// Whether each of its calls is ready when it is first polled.
+    fn answers_at_once(&self) -> bool {
+        false
+    }
+
     /// Whether a pop from several keys saves time if it first reads all of them at once.
     fn reads_ahead(&self) -> bool;
 
@@ -114,6 +126,21 @@ impl dyn KeyEngine {
             .await?
             .pop()
             .ok_or(UNKNOWN)
+    }
+
+    /// The string that a key holds. A key of another type has none.
+    pub(crate) fn string<'a>(
+        &'a self,
+        key: &'a Bytes,
+    ) -> impl Future<Output = Parsed<Option<Bytes>>> + 'a {
+        let reading = async {
+            let found = content(self.one(key, NO_ENTRIES).await?)?;
+            Ok(string(found.as_ref()).ok().flatten())
+        };
+        match self.string_now(key) {
+            Some(found) => ready(found).left_future(),
+            None => Box::pin(reading).right_future(),
+        }
     }
 
     /// Like [`KeyEngine::run_job`], for a job with a result.

@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use crate::effect::append_encoded;
+use crate::gathering::ReadGathering;
+use crate::link_format::{append_value, read_values};
 use crate::protocol::{
     BatchAnswer, BatchAttempt, BatchName, FromLeader, LatestVote, ShardBatch, ShardRequest,
     ToLeader,
@@ -17,9 +18,6 @@ pub const LEADER_PATIENCE: Duration = Duration::from_secs(10);
 
 /// A message takes no further batch once it has this size.
 const MESSAGE_BYTES: usize = 1 << 20;
-
-/// Reads wait for at most this long for the answer to earlier reads, and then share one message.
-pub const GATHER_TIME: Duration = Duration::from_millis(5);
 
 /// How a batch has ended.
 #[derive(Debug, PartialEq, Eq)]
@@ -49,8 +47,7 @@ pub struct ShardCaller<T> {
     outbox: Vec<ToLeader>,
     /// Whether the outbox has more than reads.
     is_urgent: bool,
-    /// The last batch of the latest message, if that only reads, and the time until which further reads wait for it.
-    awaited: Option<(BatchName, Duration)>,
+    gathering: ReadGathering,
     /// The number of the latest [`FromLeader::AskVote`] on this link, and whether the leader still waits for it.
     asked: u64,
     owes_vote: bool,
@@ -89,7 +86,7 @@ impl<T> ShardCaller<T> {
             last_number: 0,
             outbox: Vec::new(),
             is_urgent: false,
-            awaited: None,
+            gathering: ReadGathering::default(),
             asked: 0,
             owes_vote: false,
             ended: Vec::new(),
@@ -143,7 +140,7 @@ impl<T> ShardCaller<T> {
             return;
         };
         self.free.push(name.slot);
-        self.awaited.take_if(|(awaited, _)| *awaited == name);
+        self.gathering.note_answer(name, self.outbox.len(), now);
         match (ended.waiter, outcome) {
             (Some(waiter), outcome) => self.ended.push((waiter, outcome)),
             (None, BatchOutcome::Answered(answer)) if !answer.pops.is_empty() => {
@@ -208,30 +205,24 @@ impl<T> ShardCaller<T> {
 
     /// Takes a message of the leader. Returns whether it could be read.
     pub fn receive(&mut self, message: &[u8], now: Duration) -> bool {
-        let Ok(all) = rmp_serde::from_slice::<Vec<FromLeader>>(message) else {
-            return false;
-        };
-        for one in all {
-            match one {
-                FromLeader::Welcome(id) => self.resume(id, now),
-                FromLeader::Answer(name, answer) => {
-                    self.end(name, BatchOutcome::Answered(answer), now);
-                }
-                FromLeader::AskVote(number) => {
-                    self.asked = number;
-                    self.owes_vote = true;
-                }
-                FromLeader::Parked(name, words) => {
-                    let batch = self.unanswered(name).map(|it| Arc::make_mut(&mut it.batch));
-                    if let Some(ShardRequest::Command(command)) =
-                        batch.and_then(|it| it.requests.first_mut())
-                    {
-                        command.words = words;
-                    }
+        read_values(message, |one| match one {
+            FromLeader::Welcome(id) => self.resume(id, now),
+            FromLeader::Answer(name, answer) => {
+                self.end(name, BatchOutcome::Answered(answer), now);
+            }
+            FromLeader::AskVote(number) => {
+                self.asked = number;
+                self.owes_vote = true;
+            }
+            FromLeader::Parked(name, words) => {
+                let batch = self.unanswered(name).map(|it| Arc::make_mut(&mut it.batch));
+                if let Some(ShardRequest::Command(command)) =
+                    batch.and_then(|it| it.requests.first_mut())
+                {
+                    Arc::make_mut(command).words = words;
                 }
             }
-        }
-        true
+        })
     }
 
     /// The answers of an ended caller are gone, so its batches must not be sent again.
@@ -250,31 +241,29 @@ impl<T> ShardCaller<T> {
 
     /// The next message for the link, with the vote that this node has now.
     pub fn take_message(&mut self, vote: Option<LatestVote>, now: Duration) -> Option<Bytes> {
-        let gathers = !self.is_urgent && self.awaited.is_some_and(|(_, until)| now < until);
+        let gathers = !self.is_urgent && self.gathering.holds(self.outbox.len(), now);
         if !take(&mut self.owes_vote) && (gathers || self.outbox.is_empty()) {
             return None;
         }
-        let mut message = Vec::with_capacity(64 * (self.outbox.len() + 1));
-        // The head of a list whose length follows in four bytes.
-        message.extend([0xdd, 0, 0, 0, 0]);
-        append_encoded(&mut message, &ToLeader::Vote(vote, self.asked));
-        let mut count = 0_u32;
+        let mut message = Vec::with_capacity(128 * (self.outbox.len() + 1));
+        append_value(&mut message, &ToLeader::Vote(vote, self.asked));
+        let mut count = 0;
         for one in &self.outbox {
             if message.len() >= MESSAGE_BYTES {
                 break;
             }
-            append_encoded(&mut message, one);
+            append_value(&mut message, one);
             count += 1;
         }
-        if let Some(ToLeader::Batch(name, ..)) = self.outbox.drain(..count as usize).next_back() {
-            self.awaited = (!self.is_urgent).then_some((name, now + GATHER_TIME));
+        if let Some(ToLeader::Batch(name, ..)) = self.outbox.drain(..count).next_back() {
+            let last_read = (!self.is_urgent).then_some(name);
+            self.gathering.note_message(last_read, count, now);
         }
         self.is_urgent = !self.outbox.is_empty();
-        (message.get_mut(1..5)?).copy_from_slice(&(count + 1).to_be_bytes());
         Some(message.into())
     }
 
-    /// Whether reads wait for the answer to earlier ones.
+    /// Whether reads wait for others.
     pub fn is_gathering(&self) -> bool {
         !self.is_urgent && !self.outbox.is_empty()
     }

@@ -6,7 +6,6 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use crate::data::ShardTotals;
-use crate::effect::encoded;
 use crate::names::{GARBAGE, TOTALS, end_of};
 use crate::rows::{RowChanges, RowLayer, SavedRows};
 
@@ -22,7 +21,8 @@ pub(crate) struct SavedTotals {
 /// The changes since the previous checkpoint.
 pub struct ShardCheckpoint {
     pub(crate) rows: Arc<RowLayer>,
-    pub(crate) saved: SavedTotals,
+    /// The encoded [`SavedTotals`].
+    pub(crate) totals: Bytes,
 }
 
 impl SavedTotals {
@@ -39,10 +39,10 @@ pub fn saved_place(source: &dyn SavedRows) -> Option<Bytes> {
 
 impl ShardCheckpoint {
     /// The disk must take all of them or none.
-    pub fn into_changes(self) -> RowChanges {
-        let mut changes = self.rows.changes();
-        changes.push((TOTALS.into(), Some(encoded(&self.saved))));
-        changes.sort_unstable_by(|a, b| a.0.cmp(&b.0));
+    pub fn changes(&self) -> Vec<(&[u8], Option<&[u8]>)> {
+        let mut changes = Vec::from_iter(self.rows.changes());
+        changes.push((TOTALS, Some(&self.totals)));
+        changes.sort_unstable_by_key(|(name, _)| *name);
         changes
     }
 }

@@ -1,4 +1,5 @@
-//! Loads the heads of a batch's declared keys on another thread, so that the leader does not wait for a slow disk.
+//! Fetches the heads of declared keys before their batch runs. Another thread loads them from a slow disk, and those in
+//! memory are brought into the processor's cache.
 
 use bytes::Bytes;
 use quorate_commands::table::find;
@@ -9,6 +10,9 @@ use crate::rows::{RowChanges, SavedRows};
 
 /// One load ends once it has this part of the cache. The leader reads the other rows itself.
 const CACHE_SHARE: usize = 32;
+
+/// The rows of more keys would push each other out of the processor's cache.
+const PREFETCHED_KEYS: usize = 384;
 
 /// The rows that a batch waits for.
 pub(crate) struct ColdRows {
@@ -22,14 +26,21 @@ fn keys_of(command: &ShardCommand) -> impl Iterator<Item = (u8, &Bytes)> {
     keys.map(|key| (command.database, key))
 }
 
-fn declared_keys(batch: &ShardBatch) -> Vec<(u8, &Bytes)> {
-    let mut keys = Vec::new();
-    for request in &batch.requests {
+/// The first keys that some requests declare. It looks at no further request once it has `enough`.
+fn declared_keys<'a>(
+    requests: impl Iterator<Item = &'a ShardRequest>,
+    enough: usize,
+) -> Vec<(u8, &'a Bytes)> {
+    let mut keys = Vec::with_capacity(enough.min(PREFETCHED_KEYS));
+    for request in requests {
+        if keys.len() >= enough {
+            break;
+        }
         match request {
             ShardRequest::Command(command) => keys.extend(keys_of(command)),
             ShardRequest::Transaction(watched, commands) => {
                 keys.extend(watched.iter().map(|(name, _)| (name.database, &name.key)));
-                keys.extend(commands.iter().flat_map(keys_of));
+                keys.extend(commands.iter().flat_map(|it| keys_of(it)));
             }
             ShardRequest::OnKey(name, _) => keys.push((name.database, &name.key)),
             ShardRequest::Versioned(it) => keys.push((it.name.database, &it.name.key)),
@@ -44,10 +55,20 @@ fn declared_keys(batch: &ShardBatch) -> Vec<(u8, &Bytes)> {
     keys
 }
 
+/// A look-up among a million keys waits for memory several times. For many keys at once, those waits overlap.
+pub(crate) fn prefetch<'a>(requests: impl Iterator<Item = &'a ShardRequest>, data: &mut ShardData) {
+    if data.rows.is_worth_prefetching() {
+        let keys = declared_keys(requests, PREFETCHED_KEYS);
+        let keys = keys.iter().take(PREFETCHED_KEYS);
+        let hashes = Vec::from_iter(keys.map(|(database, key)| data.head_hash(*database, key)));
+        data.rows.prefetch(&hashes);
+    }
+}
+
 impl ColdRows {
     /// `None` if all are in memory.
     pub(crate) fn of(batch: &ShardBatch, data: &ShardData, cache_bytes: usize) -> Option<Self> {
-        let keys = declared_keys(batch).into_iter();
+        let keys = declared_keys(batch.requests.iter(), usize::MAX).into_iter();
         let names = keys.map(|(database, key)| data.head_name(database, key));
         let mut names = Vec::from_iter(names.filter(|name| data.rows.is_cold(name)));
         names.sort_unstable();

@@ -20,7 +20,7 @@ use crate::names::{
     row_name,
 };
 use crate::page::TreePage;
-use crate::rows::LayeredRows;
+use crate::rows::{LayeredRows, NameHash};
 use crate::tree::CountedTree;
 
 pub(crate) const DATABASES: usize = shard_scope::DATABASES as usize;
@@ -59,7 +59,6 @@ pub(crate) struct DatabaseTotals {
 /// A key with its head.
 pub(crate) struct LoadedKey {
     pub(crate) name: ShardKeyName,
-    row: Bytes,
     pub(crate) head: KeyHead,
 }
 
@@ -77,6 +76,8 @@ pub(crate) struct ShardData {
     pub(crate) totals: ShardTotals,
     pub(crate) caches: LoadedCaches,
     deletions: RecentDeletions,
+    /// The latest name of a head. Reusing it saves each command an allocation.
+    head_row: Vec<u8>,
 }
 
 impl RecentDeletions {
@@ -106,6 +107,7 @@ impl ShardData {
             totals: *totals,
             caches: LoadedCaches::default(),
             deletions,
+            head_row: Vec::new(),
         }
     }
 
@@ -132,21 +134,40 @@ impl ShardData {
         row_name(&self.start_of(HEAD, database), &[], key)
     }
 
+    pub(crate) fn head_hash(&mut self, database: u8, key: &[u8]) -> NameHash {
+        self.name_head(database, key);
+        NameHash::of(&self.head_row)
+    }
+
+    fn name_head(&mut self, database: u8, key: &[u8]) {
+        let start = self.start_of(HEAD, database);
+        self.head_row.clear();
+        self.head_row.extend_from_slice(&start);
+        self.head_row.extend_from_slice(key);
+    }
+
     pub(crate) fn load(&mut self, name: ShardKeyName) -> LoadedKey {
-        let row = self.head_name(name.database, &name.key);
-        let head = self.rows.get(&row).map_or_else(KeyHead::default, |bytes| {
+        self.name_head(name.database, &name.key);
+        let row = self.rows.get(&self.head_row);
+        let head = row.map_or_else(KeyHead::default, |bytes| {
             KeyHead::decode(bytes).unwrap_or_else(|| self.rows.source.unreadable("a key"))
         });
-        LoadedKey { name, row, head }
+        LoadedKey { name, head }
+    }
+
+    fn store(&mut self, key: &LoadedKey) {
+        self.name_head(key.name.database, &key.name.key);
+        self.rows.put(&self.head_row, key.head.encode());
     }
 
     /// The count of writes up to which a key may have changed.
     pub(crate) fn last_change(&self, key: &LoadedKey) -> u64 {
-        match key.head.value {
-            Some(_) => key.head.version,
-            // A deletion that was taken back may lie beyond the present.
-            None => self.deletions.latest(&key.row).min(self.totals.writes),
+        if key.head.value.is_some() {
+            return key.head.version;
         }
+        let row = self.head_name(key.name.database, &key.name.key);
+        // A deletion that was taken back may lie beyond the present.
+        self.deletions.latest(&row).min(self.totals.writes)
     }
 
     fn tree_start(&self, database: u8, id: u64) -> [u8; 18] {
@@ -184,13 +205,13 @@ impl ShardData {
             ShardEffect::OnKey(..) => {}
             ShardEffect::Rename(from, to) => self.rename(from, to),
             ShardEffect::Flush(database) => self.flush(database),
-            ShardEffect::OpenCaller => self.mark(row_name(&[CALLER], &[writes], &[]), true),
+            ShardEffect::OpenCaller => self.mark(&row_name(&[CALLER], &[writes], &[]), true),
             ShardEffect::EndCaller(caller) => {
-                self.mark(row_name(&[CALLER], &[caller], &[]), false);
+                self.mark(&row_name(&[CALLER], &[caller], &[]), false);
                 self.discard(&row_name(&[ANSWER], &[caller], &[]));
             }
             ShardEffect::Answered(caller, slot, answer) => {
-                (self.rows).put(row_name(&[ANSWER], &[caller, slot], &[]), Some(answer));
+                (self.rows).put(&row_name(&[ANSWER], &[caller, slot], &[]), Some(answer));
             }
             ShardEffect::Keyed(write) => write.store(&mut self.rows, writes),
             ShardEffect::Cache(effect) => self.apply_to_caches(effect),
@@ -205,7 +226,6 @@ impl ShardData {
             return self.load(name);
         };
         LoadedKey {
-            row: self.head_name(name.database, &name.key),
             head: replaced.stand_in(),
             name,
         }
@@ -277,29 +297,30 @@ impl ShardData {
         let exists = head.value.is_some();
         if exists != key.head.value.is_some() {
             let start = self.start_of(POSITION, database);
-            self.mark(row_name(&start, &[position_of(name)], name), exists);
+            self.mark(&row_name(&start, &[position_of(name)], name), exists);
             if exists {
                 totals.keys += 1;
                 self.totals.last_creation = self.totals.writes;
             } else {
                 totals.keys -= 1;
-                self.deletions.note(&key.row, self.totals.writes);
+                let row = self.head_name(database, name);
+                self.deletions.note(&row, self.totals.writes);
             }
         }
         if head.expires != key.head.expires {
             let start = self.start_of(EXPIRY, database);
             if let Some(old) = key.head.expires {
                 totals.expiring -= 1;
-                self.mark(row_name(&start, &[old], name), false);
+                self.mark(&row_name(&start, &[old], name), false);
             }
             if let Some(new) = head.expires {
                 totals.expiring += 1;
-                self.mark(row_name(&start, &[new], name), true);
+                self.mark(&row_name(&start, &[new], name), true);
             }
         }
         self.set_database(database, totals);
-        self.rows.put(key.row.clone(), head.encode());
         key.head = head;
+        self.store(key);
     }
 
     fn set_database(&mut self, number: u8, totals: DatabaseTotals) {
@@ -308,13 +329,13 @@ impl ShardData {
         }
     }
 
-    fn mark(&mut self, name: Bytes, is_there: bool) {
+    fn mark(&mut self, name: &[u8], is_there: bool) {
         self.rows.put(name, is_there.then(Bytes::new));
     }
 
     /// Has the rows with this beginning removed, once a checkpoint no longer needs them.
     fn discard(&mut self, start: &[u8]) {
-        self.mark(row_name(&[GARBAGE], &[], start), true);
+        self.mark(&row_name(&[GARBAGE], &[], start), true);
     }
 
     fn discard_pages(&mut self, key: &LoadedKey) {
@@ -355,26 +376,26 @@ impl ShardData {
 
     fn hold(&mut self, caller: u64, pop: HeldPop) {
         let id = self.totals.writes;
-        (self.rows).put(row_name(&[HELD], &[caller, id], &[]), Some(encoded(&pop)));
+        (self.rows).put(&row_name(&[HELD], &[caller, id], &[]), Some(encoded(&pop)));
         let mut list = self.load(pop.list);
         let none = HeldPops {
             first: id,
             count: 0,
         };
         list.head.held.get_or_insert(none).count += 1;
-        self.rows.put(list.row, list.head.encode());
+        self.store(&list);
     }
 
     fn release(&mut self, caller: u64, id: u64) {
         let Some(pop) = self.held_pop(caller, id) else {
             return;
         };
-        self.mark(row_name(&[HELD], &[caller, id], &[]), false);
+        self.mark(&row_name(&[HELD], &[caller, id], &[]), false);
         let mut list = self.load(pop.list);
         if let Some(mut held) = list.head.held.filter(|held| held.first <= id) {
             held.count -= 1;
             list.head.held = Some(held).filter(|held| held.count > 0);
-            self.rows.put(list.row, list.head.encode());
+            self.store(&list);
         }
     }
 }

@@ -63,12 +63,14 @@ pub(crate) struct TestShard {
 }
 
 impl MemoryRows {
-    pub(crate) fn commit(&self, changes: RowChanges) {
-        assert!(changes.is_sorted_by(|a, b| a.0 < b.0), "a name comes twice");
+    pub(crate) fn commit(&self, changes: &[(impl AsRef<[u8]>, Option<impl AsRef<[u8]>>)]) {
+        let is_sorted = changes.is_sorted_by(|a, b| a.0.as_ref() < b.0.as_ref());
+        assert!(is_sorted, "a name comes twice");
         let mut rows = self.0.borrow_mut();
         for (name, content) in changes {
+            let name = Bytes::copy_from_slice(name.as_ref());
             rows.remove(&name);
-            rows.extend(content.map(|content| (name, content)));
+            rows.extend((content.as_ref()).map(|it| (name, Bytes::copy_from_slice(it.as_ref()))));
         }
     }
 }
@@ -134,16 +136,20 @@ impl ShardSurroundings for Rc<TestWorld> {
 }
 
 /// Splits at spaces. A `~` within a word stands for a space.
-pub(crate) fn command(line: &str) -> ShardCommand {
+pub(crate) fn command(line: &str) -> Arc<ShardCommand> {
+    command_in(0, line)
+}
+
+pub(crate) fn command_in(database: u8, line: &str) -> Arc<ShardCommand> {
     let word = |word: &str| match word {
         "~" => Bytes::from("~"),
         word => word.replace('~', " ").into(),
     };
-    ShardCommand {
-        database: 0,
+    Arc::new(ShardCommand {
+        database,
         is_resp3: false,
         words: line.split(' ').map(word).collect(),
-    }
+    })
 }
 
 /// Replies as their lines without the lengths of strings, with spaces between them.
@@ -378,10 +384,10 @@ impl TestShard {
     pub(crate) fn save(&mut self, replica: usize) {
         let TestReplica { machine, rows } = &mut self.replicas[replica];
         let checkpoint = machine.begin_checkpoint(self.log.len().to_string().into());
-        rows.commit(checkpoint.unwrap().into_changes());
+        rows.commit(&checkpoint.unwrap().changes());
         machine.end_checkpoint();
         while let Some(step) = Some(sweep_step(rows)).filter(|it| !it.is_empty()) {
-            rows.commit(step);
+            rows.commit(&step);
         }
     }
 

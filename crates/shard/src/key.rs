@@ -12,7 +12,7 @@ use quorate_core::dynamo::record::{
 };
 use quorate_core::executor::text::whole_number;
 use quorate_core::executor::{
-    ContentPart, OpenKey, OrderedKey, Outcome, SteppedKey, run_composite, run_simple,
+    ContentPart, OpenKey, OrderedKey, Outcome, SteppedKey, plain_string, run_composite, run_simple,
 };
 
 use crate::collection::{ValueEntries, score_content, score_in};
@@ -77,13 +77,25 @@ impl RunningRequest {
 }
 
 impl ShardKey<'_> {
-    pub(crate) fn run(mut self, command: &KeyCommand) -> Outcome<Returned> {
-        self.needs_exact_time = matches!(command, KeyCommand::Stream(_));
+    fn count_lookup(&mut self) {
         if self.request.notes.counts_lookups {
             let exists = self.key.head.value.is_some();
             self.request.hits += u64::from(exists);
             self.request.misses += u64::from(!exists);
         }
+    }
+
+    pub(crate) fn string(mut self) -> Option<Bytes> {
+        self.count_lookup();
+        match self.key.head.value.as_ref()? {
+            HeadValue::Plain(value, media) => Some(plain_string(value, media.as_ref())),
+            HeadValue::Entries(_) => None,
+        }
+    }
+
+    pub(crate) fn run(mut self, command: &KeyCommand) -> Outcome<Returned> {
+        self.needs_exact_time = matches!(command, KeyCommand::Stream(_));
+        self.count_lookup();
         let writes = self.request.state.data.totals.writes;
         let returned = if let KeyCommand::List(command) = command
             && let ListCommand::Take(end, count) = **command

@@ -46,10 +46,10 @@ impl IdempotentWrite {
     pub(crate) fn store(self, rows: &mut LayeredRows, now: u64) {
         let slot = row_name(&[KEYED_SLOT], &[now % SLOTS], &[]);
         if let Some(oldest) = rows.get(&slot) {
-            rows.put(oldest, None);
+            rows.put(&oldest, None);
         }
-        rows.put(slot, Some(self.row.clone()));
+        rows.put(&slot, Some(self.row.clone()));
         let content = row_name(&[], &[self.fingerprint, self.writes], &[]);
-        rows.put(self.row, Some(content));
+        rows.put(&self.row, Some(content));
     }
 }

@@ -89,6 +89,20 @@ impl AtomicKeys for ShardKeys {
         returned.unwrap_or_else(Returned::Refused)
     }
 
+    fn string(&self, database: u8, key: &Bytes) -> Result<Option<Bytes>, CommandError> {
+        let mut request = self.0.borrow_mut();
+        let name = ShardKeyName {
+            database,
+            key: key.clone(),
+        };
+        let string = request.tracked(database, &[key], || true, |it| it.key(name).string());
+        request
+            .notes
+            .stop
+            .get()
+            .map_or(Ok(string), |_| Err(STOPPED))
+    }
+
     fn rename(&self, database: u8, from: &[u8], to: &[u8]) -> Result<(), CommandError> {
         let mut request = self.0.borrow_mut();
         let source = request.open(name(database, from));

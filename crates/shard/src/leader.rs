@@ -237,7 +237,7 @@ impl ShardLeader {
                         address: sender.address,
                         grants: sender.grants.cloned(),
                         author: sender.author,
-                        command: ShardCommand { words, ..*command },
+                        command: ShardCommand { words, ..**command },
                         keys,
                         deadline: Some(timeout).filter(|it| !it.is_zero()),
                         on_timeout: version_of(command).encoded(on_timeout),
@@ -339,7 +339,7 @@ impl ShardLeader {
         &mut self,
         sender: RequestSender<'_>,
         watched: &[(ShardKeyName, i64)],
-        commands: &[ShardCommand],
+        commands: &[Arc<ShardCommand>],
         draft: &mut AnswerDraft,
     ) -> RequestEnd {
         let has_changed = |(name, version): &(ShardKeyName, i64)| {
@@ -381,7 +381,9 @@ impl ShardLeader {
         let AnswerAddress { link, batch, .. } = waiter.address;
         if waiter.reads_stream() {
             let words = waiter.command.words.clone();
-            self.turns.open.tell(link, FromLeader::Parked(batch, words));
+            self.turns
+                .open
+                .tell(link, &FromLeader::Parked(batch, words));
         }
         self.lines.add(waiter);
     }
@@ -418,7 +420,7 @@ impl ShardLeader {
                 continue;
             }
             let (to, grants) = (waiter.address, waiter.grants.clone());
-            let request = ShardRequest::Command(waiter.command.clone());
+            let request = ShardRequest::Command(waiter.command.clone().into());
             let mut draft = AnswerDraft::default();
             let sender = RequestSender {
                 address: to,
@@ -478,6 +480,6 @@ impl ShardLeader {
     }
 
     fn tell(&mut self, to: AnswerAddress, answer: BatchAnswer) {
-        (self.turns.open).tell(to.link, FromLeader::Answer(to.batch, answer));
+        (self.turns.open).tell(to.link, &FromLeader::Answer(to.batch, answer));
     }
 }

@@ -15,11 +15,13 @@ mod effect;
 mod evictor;
 #[cfg(test)]
 mod fixture;
+mod gathering;
 mod head;
 mod key;
 mod keyed_writes;
 mod keyspace;
 mod leader;
+mod link_format;
 mod list_request;
 mod listeners;
 mod listing;
@@ -48,9 +50,10 @@ mod weight;
 mod witnesses;
 
 pub use cache_table::ShardCache;
-pub use caller::{BatchOutcome, GATHER_TIME, LEADER_PATIENCE, ShardCaller};
+pub use caller::{BatchOutcome, LEADER_PATIENCE, ShardCaller};
 pub use checkpoint::{ShardCheckpoint, saved_place, sweep_step};
 pub use effect::{ShardKeyName, encoded};
+pub use gathering::{FILL_TIME, GATHER_TIME};
 pub use list_request::{ShardList, ShardListEntry, ShardPage};
 pub use listeners::NOTICE_WAIT;
 pub use machine::{CALLER_SILENCE, ShardJob, ShardJobOutcome, ShardMachine};

@@ -74,7 +74,7 @@ impl NoticeListeners {
                 ..BatchAnswer::unrun()
             };
             let AnswerAddress { link, batch, .. } = listener.address;
-            turn.tell(link, FromLeader::Answer(batch, answer));
+            turn.tell(link, &FromLeader::Answer(batch, answer));
             false
         });
         (state.notices).take_if(|log| log.last_query + RECORD_TIME <= now);

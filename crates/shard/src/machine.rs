@@ -13,11 +13,13 @@ use bytes::Bytes;
 use self::jobs::ShardJobs;
 pub use self::jobs::{ShardJob, ShardJobOutcome};
 use crate::checkpoint::ShardCheckpoint;
+use crate::cold::prefetch;
 use crate::data::DATABASES;
 use crate::effect::{EntryName, ShardEffect};
 use crate::evictor::ShardEvictor;
 use crate::keyspace::ShardKeys;
 use crate::leader::ShardLeader;
+use crate::link_format::read_values;
 use crate::names::{CALLER, HELD, end_of, number_at, row_name};
 use crate::protocol::{FromLeader, ToLeader};
 use crate::request::{RequestNotes, RunningRequest, ShardMemory, ShardSurroundings};
@@ -160,12 +162,13 @@ impl ShardMachine {
     }
 
     pub fn receive(&mut self, link: u64, message: &[u8]) {
-        match rmp_serde::from_slice::<Vec<ToLeader>>(message) {
-            Ok(all) if self.links.contains_key(&link) => {
-                self.inbox.extend(all.into_iter().map(|one| (link, one)));
-            }
-            Ok(_) | Err(_) => self.close_link(link),
+        let earlier = self.inbox.len();
+        let take = |one| self.inbox.push_back((link, one));
+        if self.links.contains_key(&link) && !read_values(message, take) {
+            return self.close_link(link);
         }
+        let requests = self.inbox.range(earlier..).flat_map(|it| it.1.requests());
+        prefetch(requests, &mut self.request().state.data);
     }
 
     /// Drops what the link has sent and has not run yet, and its waiters.
@@ -275,7 +278,7 @@ impl ShardMachine {
         self.links.insert(link, Some(caller));
         if let Some(run) = &mut self.run {
             run.callers.insert(caller, CallerPresence::Linked(link));
-            (run.leader.turns.open).tell(link, FromLeader::Welcome(caller));
+            (run.leader.turns.open).tell(link, &FromLeader::Welcome(caller));
         }
     }
 
@@ -314,6 +317,11 @@ impl ShardMachine {
     /// The memory of the committed rows that no checkpoint has taken yet.
     pub fn unsaved_bytes(&self) -> usize {
         self.request().state.data.rows.committed_bytes()
+    }
+
+    /// The same with the rows that a checkpoint is writing.
+    pub fn unwritten_bytes(&self) -> usize {
+        self.request().state.data.rows.unwritten_bytes()
     }
 
     /// Takes all that is committed, which is the log up to `place`. `None` while the previous one is being written,

@@ -13,41 +13,38 @@ use quorate_system::security::tokens::Caller;
 use serde::{Deserialize, Serialize};
 
 use crate::effect::ShardKeyName;
+use crate::link_format::{nested, shared};
 use crate::list_request::ShardList;
 use crate::notices::NoticeQuery;
 use crate::tracked_report::TrackedReport;
 use crate::versioned::VersionedRequest;
 
-/// A message of a caller is a list of these.
+/// A message of a caller is a sequence of these.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum ToLeader {
     /// Begins each message. The caller's node had this vote after the message's batches had arrived, and after the
     /// [`FromLeader::AskVote`] with this number.
-    #[serde(rename = "v")]
     Vote(Option<LatestVote>, u64),
     /// With the caller's id, once it has one.
-    #[serde(rename = "h")]
     Hello(Option<u64>),
-    #[serde(rename = "b")]
-    Batch(BatchName, BatchAttempt, Arc<ShardBatch>),
+    Batch(
+        BatchName,
+        BatchAttempt,
+        #[serde(deserialize_with = "shared")] Arc<ShardBatch>,
+    ),
     /// Ends the wait of a blocking command. Its answer has no reply, unless it was served before.
-    #[serde(rename = "c")]
     Cancel(BatchName),
 }
 
-/// A message of the leader is a list of these.
+/// A message of the leader is a sequence of these.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum FromLeader {
     /// The caller's id. It is a new one if the log has ended the caller.
-    #[serde(rename = "w")]
     Welcome(u64),
-    #[serde(rename = "a")]
     Answer(BatchName, BatchAnswer),
     /// A blocking command waits. A further attempt must send these words, which name the ids that `$` stood for.
-    #[serde(rename = "p")]
     Parked(BatchName, Vec<Bytes>),
     /// Asks for a message at once, whose vote confirms the leader for the turns up to this number.
-    #[serde(rename = "v")]
     AskVote(u64),
 }
 
@@ -68,13 +65,10 @@ pub struct BatchName {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum BatchAttempt {
-    #[serde(rename = "f")]
     First,
     /// An earlier attempt may have run. A blocking command has already waited for so many milliseconds.
-    #[serde(rename = "a")]
     Again(u64),
     /// The same, but the batch must not run any more.
-    #[serde(rename = "c")]
     Cancelled,
 }
 
@@ -91,33 +85,23 @@ pub struct ShardBatch {
 /// Each takes effect at one moment, and has one reply.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub enum ShardRequest {
-    #[serde(rename = "c")]
-    Command(ShardCommand),
+    Command(#[serde(deserialize_with = "shared")] Arc<ShardCommand>),
     /// The watched keys with their versions, and the commands. If its reply is `OK`, those of the commands follow.
-    #[serde(rename = "t")]
-    Transaction(Vec<(ShardKeyName, i64)>, Vec<ShardCommand>),
+    Transaction(Vec<(ShardKeyName, i64)>, Vec<Arc<ShardCommand>>),
     /// Its reply is a `Returned` as MessagePack. The caller has checked the grant.
-    #[serde(rename = "k")]
-    OnKey(ShardKeyName, Box<KeyCommand>),
-    #[serde(rename = "v")]
-    Versioned(Box<VersionedRequest>),
-    #[serde(rename = "l")]
-    List(Box<ShardList>),
+    OnKey(ShardKeyName, #[serde(with = "nested")] Box<KeyCommand>),
+    Versioned(#[serde(with = "nested")] Box<VersionedRequest>),
+    List(#[serde(with = "nested")] Box<ShardList>),
     /// Its reply is a list in MessagePack. For each database, it has the number of keys and of those that expire.
-    #[serde(rename = "n")]
     KeyCounts,
     /// Its reply is a list of [`ShardCache`](crate::ShardCache) as MessagePack.
-    #[serde(rename = "f")]
     CacheFigures,
     /// A step of a scan for the keys with a prefix, from a position on. Its reply is [`WeighedKeys`](crate::WeighedKeys)
     /// as MessagePack. The caller has checked the grant.
-    #[serde(rename = "w")]
     Weigh(ShardKeyName, u64),
     /// Ends pops, each with whether its client has the elements. Its reply is empty.
-    #[serde(rename = "s")]
     Settle(Vec<(u64, bool)>),
-    #[serde(rename = "o")]
-    Notices(NoticeQuery),
+    Notices(#[serde(with = "nested")] NoticeQuery),
 }
 
 /// A command as its client has sent it. A script has its source in the place of its hash.
@@ -137,6 +121,15 @@ pub struct BatchAnswer {
     pub pops: Vec<(usize, u64)>,
     /// If the batch has an author, one for each request that has run. A wait that has timed out has none.
     pub reports: Vec<TrackedReport>,
+}
+
+impl ToLeader {
+    pub(crate) fn requests(&self) -> &[ShardRequest] {
+        match self {
+            Self::Batch(.., batch) => &batch.requests,
+            Self::Vote(..) | Self::Hello(_) | Self::Cancel(_) => &[],
+        }
+    }
 }
 
 impl ShardBatch {

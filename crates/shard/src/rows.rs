@@ -1,9 +1,12 @@
 //! The rows of a shard, as layers of changes over its latest checkpoint.
 //!
 //! From the top: the running request, the open entry, the proposed entries, the committed changes, the changes that a
-//! checkpoint is writing, a cache, and the disk. A leader takes back what it has run by dropping layers.
+//! checkpoint is writing, and the disk. A leader takes back what it has run by dropping layers.
+//!
+//! A cache has the committed contents of the rows that were read lately. Each commit updates it.
 
 mod shared;
+mod table;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::mem::take;
@@ -11,19 +14,17 @@ use std::ops::Bound::{Excluded, Included};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use foldhash::HashMap;
 
 pub(crate) use self::shared::RowSnapshot;
+pub(crate) use self::table::NameHash;
+use self::table::{HashedName, ROW_OVERHEAD, RowContent, RowTable};
 use crate::names::is_ordered;
-
-/// About the memory of a row beside its name and its content.
-const ROW_BYTES: usize = 144;
-
-/// An emptied layer keeps room for so many rows.
-const KEPT_ROWS: usize = 256;
 
 /// A row that would take more than this part of the cache is not cached.
 const CACHED_ROW_SHARE: usize = 4;
+
+/// Fewer cached rows than this stay in the processor's caches.
+const PREFETCH_BYTES: usize = 8 << 20;
 
 /// Rows to set or to remove.
 pub type RowChanges = Vec<(Bytes, Option<Bytes>)>;
@@ -48,9 +49,17 @@ pub trait SavedRows {
 /// Rows that were set or removed.
 #[derive(Clone, Default)]
 pub(crate) struct RowLayer {
-    points: HashMap<Bytes, Option<Bytes>>,
+    points: RowTable,
     ordered: BTreeMap<Bytes, Option<Bytes>>,
-    bytes: usize,
+    ordered_bytes: usize,
+}
+
+/// The rows that were used lately, and those that were used before them. Only the first may have the latest content of a
+/// row that both have.
+struct RowCache {
+    recent: RowTable,
+    older: RowTable,
+    most_bytes: usize,
 }
 
 /// Some rows of a range in their order, which may be none, and the name from which the range goes on.
@@ -67,62 +76,69 @@ pub(crate) struct LayeredRows {
     /// Earlier committed changes, which snapshots are reading. The oldest is the first.
     shared: Vec<Arc<RowLayer>>,
     saving: Option<Arc<RowLayer>>,
-    /// The rows that were used lately, and those that were used before them.
-    cached: [RowLayer; 2],
-    cache_bytes: usize,
+    cache: RowCache,
     pub(crate) source: Box<dyn SavedRows>,
 }
 
 impl RowLayer {
-    fn get(&self, name: &[u8]) -> Option<&Option<Bytes>> {
-        if is_ordered(name) {
-            self.ordered.get(name)
-        } else {
-            self.points.get(name)
-        }
+    fn bytes(&self) -> usize {
+        self.points.bytes() + self.ordered_bytes
     }
 
-    fn put(&mut self, name: Bytes, content: Option<Bytes>) {
-        let length = |content: &Option<Bytes>| content.as_ref().map_or(0, Bytes::len);
-        let overhead = ROW_BYTES + name.len();
-        self.bytes += overhead + length(&content);
-        let old = if is_ordered(&name) {
-            self.ordered.insert(name, content)
-        } else {
-            self.points.insert(name, content)
-        };
-        self.bytes -= old.map_or(0, |old| overhead + length(&old));
-    }
-
-    fn remove(&mut self, name: &[u8]) {
-        if let Some(old) = self.points.remove(name) {
-            self.bytes -= ROW_BYTES + name.len() + old.map_or(0, |it| it.len());
-        }
-    }
-
-    /// Takes its rows, and leaves room for as many. A table that grows would hash all names again.
-    fn take_full(&mut self) -> Self {
-        let full = take(self);
-        self.points.reserve(full.points.len());
-        full
+    fn put_ordered(&mut self, name: Bytes, content: Option<Bytes>) {
+        let overhead = ROW_OVERHEAD + name.len();
+        self.ordered_bytes += overhead + RowContent::from(&content).len();
+        let old = self.ordered.insert(name, content);
+        self.ordered_bytes -= old.map_or(0, |old| overhead + RowContent::from(&old).len());
     }
 
     /// Moves its rows into the layer below it.
     fn move_into(&mut self, below: &mut Self) {
-        if self.bytes == 0 {
-            return;
+        for (name, content) in self.points.rows() {
+            below.points.put(name, content);
         }
-        for (name, content) in self.points.drain().chain(take(&mut self.ordered)) {
-            below.put(name, content);
+        for (name, content) in take(&mut self.ordered) {
+            below.put_ordered(name, content);
         }
-        self.points.shrink_to(KEPT_ROWS);
-        self.bytes = 0;
+        self.points.clear();
+        self.ordered_bytes = 0;
     }
 
-    pub(crate) fn changes(&self) -> RowChanges {
-        let all = self.points.iter().chain(&self.ordered);
-        all.map(|(name, content)| (name.clone(), content.clone()))
-            .collect()
+    pub(crate) fn changes(&self) -> impl Iterator<Item = (&[u8], Option<&[u8]>)> {
+        let points = self.points.rows().map(|it| (it.0.bytes, it.1.as_slice()));
+        points.chain(self.ordered.iter().map(|it| (&it.0[..], it.1.as_deref())))
+    }
+}
+
+impl RowCache {
+    fn put(&mut self, name: HashedName<'_>, content: RowContent<'_>) {
+        if content.len() > self.most_bytes / CACHED_ROW_SHARE {
+            self.recent.forget(name);
+            return self.older.forget(name);
+        }
+        self.recent.put(name, content);
+        if self.recent.bytes() > self.most_bytes / 2 {
+            let empty = self.recent.successor();
+            self.older = std::mem::replace(&mut self.recent, empty);
+        }
+    }
+
+    /// A row of the older half is copied only when that half will soon be dropped. So rows that take up to three
+    /// quarters of the memory all stay where they are.
+    fn get(&self, name: HashedName<'_>) -> Option<RowContent<'_>> {
+        let is_older_safe = self.recent.bytes() < self.most_bytes / 4;
+        (self.recent.get(name)).or_else(|| is_older_safe.then(|| self.older.get(name))?)
+    }
+
+    /// A follower replaces strings without reading them, and so spends no time on caching them.
+    fn update(&mut self, committed: &RowLayer) {
+        for (name, content) in committed.points.rows() {
+            if self.recent.get(name).is_some() {
+                self.put(name, content);
+            } else {
+                self.older.forget(name);
+            }
+        }
     }
 }
 
@@ -135,49 +151,64 @@ impl LayeredRows {
             committed: RowLayer::default(),
             shared: Vec::new(),
             saving: None,
-            cached: Default::default(),
-            cache_bytes,
+            cache: RowCache {
+                recent: RowTable::default(),
+                older: RowTable::default(),
+                most_bytes: cache_bytes,
+            },
             source,
         }
     }
 
-    /// The layers above the cache, from the top.
-    fn layers(&self) -> impl DoubleEndedIterator<Item = &RowLayer> {
+    /// From the top.
+    fn uncommitted(&self) -> impl DoubleEndedIterator<Item = &RowLayer> {
         let running = [&self.request, &self.open].into_iter();
-        let uncommitted = running.chain(self.proposed.iter().rev());
-        let shared = self.shared.iter().rev().map(|layer| &**layer);
-        (uncommitted.chain([&self.committed]).chain(shared)).chain(self.saving.as_deref())
+        running.chain(self.proposed.iter().rev())
+    }
+
+    /// The committed layers, from the top.
+    fn unsaved(&self) -> impl DoubleEndedIterator<Item = &RowLayer> {
+        let shared = self.shared.iter().rev().chain(&self.saving);
+        ([&self.committed].into_iter()).chain(shared.map(|layer| &**layer))
+    }
+
+    fn layers(&self) -> impl DoubleEndedIterator<Item = &RowLayer> {
+        self.uncommitted().chain(self.unsaved())
     }
 
     pub(crate) fn get(&mut self, name: &[u8]) -> Option<Bytes> {
-        let [recent, older] = &self.cached;
-        let mut layers = self.layers().chain([recent]);
-        if let Some(found) = layers.find_map(|layer| layer.get(name)) {
-            return found.clone();
-        }
-        drop(layers);
         let from_disk = || self.source.get(name);
-        let found = older.get(name).cloned().unwrap_or_else(from_disk);
-        if !is_ordered(name) {
-            self.cache(Bytes::copy_from_slice(name), found.clone());
+        if is_ordered(name) {
+            let changed = self.layers().find_map(|layer| layer.ordered.get(name));
+            return changed.cloned().unwrap_or_else(from_disk);
         }
+        let name = HashedName::new(name);
+        let changed = self.uncommitted().find_map(|layer| layer.points.get(name));
+        if let Some(found) = changed.or_else(|| self.cache.get(name)) {
+            return found.to_bytes();
+        }
+        let unsaved = || self.unsaved().find_map(|layer| layer.points.get(name));
+        let found = self.cache.older.get(name).or_else(unsaved);
+        let found = found.map_or_else(from_disk, RowContent::to_bytes);
+        self.cache.put(name, (&found).into());
         found
     }
 
-    fn cache(&mut self, name: Bytes, content: Option<Bytes>) {
-        let [recent, older] = &mut self.cached;
-        if content.as_ref().map_or(0, Bytes::len) > self.cache_bytes / CACHED_ROW_SHARE {
-            recent.remove(&name);
-            return older.remove(&name);
-        }
-        recent.put(name, content);
-        if recent.bytes > self.cache_bytes / 2 {
-            *older = recent.take_full();
-        }
+    pub(crate) fn is_worth_prefetching(&self) -> bool {
+        self.cache.recent.bytes() + self.cache.older.bytes() > PREFETCH_BYTES
     }
 
-    pub(crate) fn put(&mut self, name: Bytes, content: Option<Bytes>) {
-        self.request.put(name, content);
+    pub(crate) fn prefetch(&self, hashes: &[NameHash]) {
+        self.cache.recent.prefetch(hashes);
+        self.cache.older.prefetch(hashes);
+    }
+
+    pub(crate) fn put(&mut self, name: &[u8], content: Option<Bytes>) {
+        if is_ordered(name) {
+            (self.request).put_ordered(Bytes::copy_from_slice(name), content);
+        } else {
+            (self.request.points).put(HashedName::new(name), (&content).into());
+        }
     }
 
     /// Lists rows of an ordered kind. It looks at up to `limit` rows of each layer.
@@ -213,16 +244,20 @@ impl LayeredRows {
     }
 
     pub(crate) fn request_bytes(&self) -> usize {
-        self.request.bytes
+        self.request.bytes()
     }
 
     pub(crate) fn open_bytes(&self) -> usize {
-        self.open.bytes
+        self.open.bytes()
     }
 
     /// The memory of the committed changes that no checkpoint has taken yet.
     pub(crate) fn committed_bytes(&self) -> usize {
-        self.committed.bytes + self.shared.iter().map(|it| it.bytes).sum::<usize>()
+        self.committed.bytes() + self.shared.iter().map(|it| it.bytes()).sum::<usize>()
+    }
+
+    pub(crate) fn unwritten_bytes(&self) -> usize {
+        self.unsaved().map(RowLayer::bytes).sum()
     }
 
     pub(crate) fn keep_request(&mut self) {
@@ -235,6 +270,7 @@ impl LayeredRows {
 
     /// Commits the changes of the running request, with no uncommitted layer below it.
     pub(crate) fn commit_request(&mut self) {
+        self.cache.update(&self.request);
         self.request.move_into(&mut self.committed);
     }
 
@@ -244,6 +280,7 @@ impl LayeredRows {
 
     pub(crate) fn commit_proposed(&mut self) {
         if let Some(mut oldest) = self.proposed.pop_front() {
+            self.cache.update(&oldest);
             oldest.move_into(&mut self.committed);
         }
     }
@@ -259,15 +296,17 @@ impl LayeredRows {
         if self.saving.is_some() || self.snapshots() > 0 {
             return None;
         }
-        self.saving = Some(Arc::new(self.committed.take_full()));
+        // A table that grows would move all its rows again.
+        let empty = RowLayer {
+            points: self.committed.points.successor(),
+            ..RowLayer::default()
+        };
+        self.saving = Some(std::mem::replace(&mut self.committed, empty).into());
         self.saving.clone()
     }
 
-    /// The disk has the rows of the checkpoint, which replace their older versions in the cache.
+    /// The disk has the rows of the checkpoint.
     pub(crate) fn end_saving(&mut self) {
-        let saved = self.saving.take().map_or_default(Arc::unwrap_or_clone);
-        for (name, content) in saved.points {
-            self.cache(name, content);
-        }
+        self.saving = None;
     }
 }

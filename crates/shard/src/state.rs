@@ -7,7 +7,7 @@ use serde::Deserialize;
 
 use crate::checkpoint::{SavedTotals, ShardCheckpoint};
 use crate::data::{LoadedKey, ShardData, ShardTotals};
-use crate::effect::{EntryHeader, EntryName, KeyEffect, ShardEffect, append_encoded};
+use crate::effect::{EntryHeader, EntryName, KeyEffect, ShardEffect, append_encoded, encoded};
 use crate::notices::NoticeLog;
 use crate::rows::{LayeredRows, SavedRows};
 
@@ -181,7 +181,7 @@ impl ShardState {
         let totals = self.committed;
         Some(ShardCheckpoint {
             rows: self.data.rows.begin_saving()?,
-            saved: SavedTotals { totals, place },
+            totals: encoded(&SavedTotals { totals, place }),
         })
     }
 }

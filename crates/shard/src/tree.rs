@@ -272,11 +272,11 @@ impl CountedTree<'_> {
             };
             let link = [id, bytes_below(&page), entries_below(&page) as u64].map(u64::to_be_bytes);
             let name = self.name_of(link.as_flattened());
-            self.rows.put(name, Some(page.bytes().clone()));
+            self.rows.put(&name, Some(page.bytes().clone()));
             linked.push(LinkedPage { page, link });
         }
         if let Some(emptied) = old {
-            self.rows.put(self.name_of(emptied), None);
+            self.rows.put(&self.name_of(emptied), None);
         }
         linked
     }
@@ -291,7 +291,7 @@ impl CountedTree<'_> {
         while root.height() > 0 && root.count() == 1 {
             let link = root.pair(0).1;
             let only = self.child(link);
-            self.rows.put(self.name_of(link), None);
+            self.rows.put(&self.name_of(link), None);
             root = only;
         }
         self.root = root;
@@ -367,8 +367,8 @@ mod tests {
             assert_eq!(tree.entries(0..usize::MAX), Vec::from_iter(model));
             tree.remove(0..usize::MAX);
             rows.commit_request();
-            let stored = rows.begin_saving().unwrap().changes();
-            assert!(stored.iter().all(|(_, page)| page.is_none()), "seed {seed}");
+            let stored = rows.begin_saving().unwrap();
+            assert!(stored.changes().all(|it| it.1.is_none()), "seed {seed}");
         }
     }
 }

@@ -10,7 +10,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use crate::effect::{EntryName, encoded};
+use crate::effect::EntryName;
+use crate::link_format::append_value;
 use crate::protocol::FromLeader;
 use crate::request::ShardMessage;
 use crate::state::ShardState;
@@ -20,6 +21,9 @@ use crate::witnesses::LeaderWitnesses;
 /// busy leader makes few large entries, and a distant majority still costs only one round trip.
 const OPEN_TIME: Duration = Duration::from_millis(2);
 const OPEN_BYTES: usize = 1 << 20;
+
+/// The first size of the buffer for the answers on one link.
+const ANSWERS_BYTES: usize = 2048;
 
 /// The limits of the turns that are on their way.
 const MOST_TURNS: usize = 32;
@@ -50,7 +54,8 @@ pub enum ShardAction {
 
 #[derive(Default)]
 pub(crate) struct OpenTurn {
-    answers: BTreeMap<u64, Vec<FromLeader>>,
+    /// The encoded answers for each link.
+    answers: BTreeMap<u64, Vec<u8>>,
     pub(crate) messages: Vec<ShardMessage>,
     /// The size of its replies.
     pub(crate) bytes: usize,
@@ -78,8 +83,12 @@ pub(crate) struct LeaderTurns {
 }
 
 impl OpenTurn {
-    pub(crate) fn tell(&mut self, link: u64, message: FromLeader) {
-        self.answers.entry(link).or_default().push(message);
+    pub(crate) fn tell(&mut self, link: u64, message: &FromLeader) {
+        let answers = self.answers.entry(link);
+        append_value(
+            answers.or_insert_with(|| Vec::with_capacity(ANSWERS_BYTES)),
+            message,
+        );
         self.needs_majority = true;
     }
 }
@@ -139,7 +148,7 @@ impl LeaderTurns {
         let Some(link) = self.witnesses.ask(number, now, answers) else {
             return Some(self.confirmation());
         };
-        self.released.tell(link, FromLeader::AskVote(number));
+        self.released.tell(link, &FromLeader::AskVote(number));
         None
     }
 
@@ -163,7 +172,9 @@ impl LeaderTurns {
         while let Some(turn) = self.closed.pop_front_if(is_done) {
             self.released.messages.extend(turn.held.messages);
             for (link, answers) in turn.held.answers {
-                (self.released.answers.entry(link).or_default()).extend(answers);
+                (self.released.answers.entry(link))
+                    .and_modify(|earlier| earlier.extend_from_slice(&answers))
+                    .or_insert(answers);
             }
         }
     }
@@ -173,7 +184,7 @@ impl LeaderTurns {
         let released = take(&mut self.released);
         actions.extend(released.messages.into_iter().map(ShardAction::Publish));
         for (link, answers) in released.answers {
-            let message = encoded(&answers);
+            let message = answers.into();
             actions.push(ShardAction::Send { link, message });
         }
     }

@@ -182,6 +182,9 @@ pub trait Engine: Send + std::marker::Sync + 'static {
         None
     }
 
+    /// Adds these bytes to its [reserve](Disk::reserve), for another user of the same disk.
+    fn reserve_for_others(&self, _bytes: u64) {}
+
     /// Requests a compaction, in which [`Engine::compact`] reclaims the space of removed records.
     fn want_compaction(&self) {}
 

@@ -57,6 +57,7 @@ pub struct FjallEngine {
     memory: MemoryBudget,
     /// See [`Disk::reserve`].
     reserve: AtomicU64,
+    others_reserve: AtomicU64,
     sizes: space::RecentSizes,
     overdraft: space::Overdraft,
     /// Locked for writing only while the database reopens; `None` until that succeeds.
@@ -88,6 +89,7 @@ impl FjallEngine {
             path: path.to_owned(),
             memory,
             reserve: AtomicU64::new(space::RESERVE),
+            others_reserve: AtomicU64::new(0),
             sizes: space::RecentSizes::default(),
             overdraft: space::Overdraft::default(),
             opened: RwLock::new(Some(open(path, is_full, &memory, None)?)),
@@ -135,7 +137,7 @@ impl FjallEngine {
     }
 
     fn reserve(&self) -> u64 {
-        self.reserve.load(Ordering::Relaxed)
+        self.reserve.load(Ordering::Relaxed) + self.others_reserve.load(Ordering::Relaxed)
     }
 
     fn room(&self) -> Result<Room, EngineError> {
@@ -338,6 +340,10 @@ impl Engine for FjallEngine {
     fn keep_open(&self) -> Option<MutexGuard<'_, ()>> {
         let reopening = self.reopening.lock();
         Some(reopening.unwrap_or_else(PoisonError::into_inner))
+    }
+
+    fn reserve_for_others(&self, bytes: u64) {
+        self.others_reserve.store(bytes, Ordering::Relaxed);
     }
 
     fn want_compaction(&self) {

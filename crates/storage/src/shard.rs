@@ -19,7 +19,7 @@ use bytes::Bytes;
 use self::log::{FileLog, SEGMENT};
 use self::memory::{MemoryLog, MemoryShardRows};
 use self::rows::FileRows;
-use crate::engine::{EngineError, Visitor};
+use crate::engine::{Disk, EngineError, Visitor};
 use crate::fjall::is_full;
 
 const LOG: &str = "log";
@@ -107,7 +107,7 @@ fn file_error(path: &Path) -> impl FnOnce(io::Error) -> EngineError {
     }
 }
 
-fn check_names(rows: &[(Bytes, Option<Bytes>)]) -> Result<(), EngineError> {
+fn check_names(rows: &[RowChange<'_>]) -> Result<(), EngineError> {
     let longest = rows.iter().map(|(name, _)| name.len()).max().unwrap_or(0);
     if longest > LONGEST_NAME {
         let why = format!("a row's name has {longest} bytes, and the limit is {LONGEST_NAME}");
@@ -150,6 +150,9 @@ pub trait ShardLog: Send {
     fn cut(&mut self, index: u64) -> Result<(), EngineError>;
 }
 
+/// The name of a row, and its content unless it is removed.
+pub type RowChange<'a> = (&'a [u8], Option<&'a [u8]>);
+
 /// Rows by their names, which have up to 65 534 bytes. Any thread may read, and one thread commits at a time.
 pub trait ShardRows: Send + Sync {
     fn get(&self, name: &[u8]) -> Result<Option<Bytes>, EngineError>;
@@ -162,10 +165,21 @@ pub trait ShardRows: Send + Sync {
         0
     }
 
+    /// Its disk, if it has one. The reserve is for its next merge, and for the entries on their way into the log.
+    fn disk(&self) -> Option<Disk> {
+        None
+    }
+
+    /// Takes a step in reclaiming space. The committing thread calls it each second. If the node's disk `is_full`, it
+    /// reclaims the space of all removed rows.
+    fn tend(&self, _is_full: bool) -> Result<(), EngineError> {
+        Ok(())
+    }
+
     /// Sets or removes rows, all or none, and syncs them. No name comes twice.
     ///
     /// # Errors
     /// [`EngineError::Full`] when nothing was applied; [`EngineError::Interrupted`] when the outcome is unknown. The commit
     /// may be repeated after both.
-    fn commit(&self, rows: Vec<(Bytes, Option<Bytes>)>) -> Result<(), EngineError>;
+    fn commit(&self, rows: &[RowChange<'_>]) -> Result<(), EngineError>;
 }

@@ -409,6 +409,10 @@ impl Engine for WriteBehind {
         self.engine.keep_open()
     }
 
+    fn reserve_for_others(&self, bytes: u64) {
+        self.engine.reserve_for_others(bytes);
+    }
+
     fn want_compaction(&self) {
         self.engine.want_compaction();
     }

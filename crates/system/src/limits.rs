@@ -10,7 +10,9 @@ mod unsent;
 use std::time::Duration;
 
 pub use allocator::{PageReturner, SizedAllocator};
-pub use memory::{MIN_MEMORY, MemoryBudget, MemoryLimits, MemoryPressure, ShardBudget};
+pub use memory::{
+    MAX_UNSAVED, MIN_MEMORY, MemoryBudget, MemoryLimits, MemoryPressure, ShardBudget,
+};
 pub use pool::{BytePool, PoolCharge, PoolOverdraft, UNCOUNTED_BYTES};
 use quorate_core::dynamo::key::MAX_KEY_BYTES;
 pub use quorate_core::dynamo::transaction::{DELETED_KEYS, TRANSACTION_KEYS};

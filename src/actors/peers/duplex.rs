@@ -29,6 +29,8 @@ const SLACK_BYTES: usize = 4 << 20;
 const BEAT: Duration = Duration::from_millis(200);
 /// A connection is broken after so many beats without input. Beats are counted, so a pause of this process is only one.
 const SILENT_BEATS: u32 = 5;
+/// The limit while the other side is known to run, and may be too busy to send. A script may take five seconds.
+const EXCUSED_BEATS: u32 = 40;
 /// A length that no message follows.
 const KEEP_ALIVE: u32 = u32::MAX;
 
@@ -49,6 +51,7 @@ pub struct Duplex {
     /// The input that arrived with the answer to the upgrade.
     unread: Bytes,
     is_trusted: Box<dyn Fn() -> bool>,
+    is_excused: Box<dyn Fn() -> bool>,
 }
 
 /// Makes the accepted end of a connection on the thread that will run it.
@@ -65,7 +68,15 @@ impl Duplex {
             io: Box::new(io),
             unread,
             is_trusted: Box::new(is_trusted),
+            is_excused: Box::new(|| false),
         }
+    }
+
+    /// Allows the other side a longer silence while `is_excused` returns true.
+    #[must_use]
+    pub fn excusing(self, is_excused: impl Fn() -> bool + 'static) -> Self {
+        let is_excused = Box::new(is_excused);
+        Self { is_excused, ..self }
     }
 
     /// Connects to a node. The connection ends when the secrets change, so that both sides authenticate again.
@@ -108,9 +119,9 @@ impl Duplex {
         let input = BufReader::with_capacity(BUFFER_BYTES, self.unread.as_ref().chain(input));
         let output = BufWriter::with_capacity(BUFFER_BYTES, output);
         let silent_beats = Cell::new(0);
+        let may_last = |beats| beats < SILENT_BEATS || beats < EXCUSED_BEATS && (self.is_excused)();
         let watch = async {
-            while silent_beats.replace(silent_beats.get() + 1) < SILENT_BEATS && (self.is_trusted)()
-            {
+            while may_last(silent_beats.replace(silent_beats.get() + 1)) && (self.is_trusted)() {
                 sleep(BEAT).await;
             }
         };
@@ -239,6 +250,18 @@ mod tests {
         let began = Instant::now();
         idle(near, || true).await;
         assert!((1000..1300).contains(&began.elapsed().as_millis()));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn an_excused_silence_lasts_while_its_excuse_does_and_at_most_eight_seconds() {
+        for (excused, lasted) in [(3000, 3000..3300), (60_000, 8000..8300)] {
+            let (near, _far) = duplex(1000);
+            let began = Instant::now();
+            let end = Duplex::new(near, Bytes::new(), || true);
+            let end = end.excusing(move || began.elapsed().as_millis() < excused);
+            end.run(&mut pending(), &mut drop).await;
+            assert!(lasted.contains(&began.elapsed().as_millis()));
+        }
     }
 
     #[tokio::test(start_paused = true)]

@@ -27,6 +27,14 @@ pub struct AnsweredCommand<'a> {
     pub options: &'a Options,
 }
 
+/// Where a key stands among those that the commands of a batch name.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum KeyPlace {
+    FirstOfBatch,
+    FirstOfCommand,
+    Further,
+}
+
 impl AnsweredCommand<'_> {
     pub(super) fn name_of(&self, key: &Bytes) -> ShardKeyName {
         ShardKeyName {
@@ -35,15 +43,14 @@ impl AnsweredCommand<'_> {
         }
     }
 
-    /// The commands of a batch share their time, so only its first key may be listed among the slowest requests.
-    pub(super) fn note(&self, key: &Bytes, is_first: bool, in_flight: &InFlight) {
+    /// A command is one operation. Those of a batch share their time, so only the first may be listed among the slowest.
+    pub(super) fn note(&self, key: &Bytes, place: KeyPlace, in_flight: &InFlight) {
         let (counts, sample) = (in_flight.counts(), in_flight.sample());
         let outcome = match &self.answer {
             Ok(true) => Outcome::Done,
             Ok(false) => Outcome::NotFound,
             Err(failure) => failure.into(),
         };
-        counts.ended(self.operation, outcome);
         let request = || {
             let record = self.name_of(key).record();
             let mut request = SampledRequest::new(self.operation, &record, self.options);
@@ -57,9 +64,13 @@ impl AnsweredCommand<'_> {
                 sample.note_queue(&request.key, ONE_IN);
             }
         }
+        if place == KeyPlace::Further {
+            return;
+        }
+        counts.ended(self.operation, outcome);
         if let Some(took) = self.took {
             counts.took(self.operation, took);
-            if is_first && sample.is_slow(self.began + took, took) {
+            if place == KeyPlace::FirstOfBatch && sample.is_slow(self.began + took, took) {
                 sample.ended(&request(), outcome, took, None);
             }
         }

@@ -12,7 +12,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::actors::peers::call::ask_reachable;
 use crate::actors::requests::action_log::ActionLog;
-use crate::actors::requests::answered_command::AnsweredCommand;
+use crate::actors::requests::answered_command::{AnsweredCommand, KeyPlace};
 use crate::actors::requests::flush_log::{FlushLog, FlushNotice};
 use crate::actors::requests::in_flight::InFlight;
 use crate::actors::requests::lock_waiter::LockWaiter;
@@ -201,9 +201,9 @@ impl NodeHandle {
     }
 
     /// Counts, samples and logs what a command has done with a key of the shard. `is_first` holds once for each batch.
-    pub fn note_command(&self, command: &AnsweredCommand<'_>, key: &Bytes, is_first: bool) {
+    pub fn note_command(&self, command: &AnsweredCommand<'_>, key: &Bytes, place: KeyPlace) {
         if let Some(in_flight) = &self.in_flight {
-            command.note(key, is_first, in_flight);
+            command.note(key, place, in_flight);
         }
         self.actions.command_ends(command, key);
     }

@@ -1,5 +1,5 @@
 //! Runs a replica's [`ShardMachine`] on a thread of its own: it applies the log, and on the leader it executes the
-//! batches of all callers.
+//! batches of all callers. The links of other nodes' callers run on the same thread.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -10,16 +10,23 @@ use actix::{
 };
 use bytes::Bytes;
 use tokio::sync::{mpsc, oneshot};
+use tokio::task::yield_now;
 
 use super::job_runner::ShardJobRunner;
 use super::messages::{CallerEvent, ShardEvent, ToReplica};
 use super::saver::{SaveCheckpoint, ShardSaver};
+use super::space::ReplicaSpace;
 use crate::clock::monotonic;
 use crate::shard::{ShardAction, ShardJobOutcome, ShardMachine, ShardMessage};
 
-/// A checkpoint is due after so many bytes of the log, which a start replays, and at least this often.
-const LOG_BYTES: usize = 32 << 20;
+/// A checkpoint is due at least this often.
 const CHECKPOINT_TIME: Duration = Duration::from_secs(10);
+
+/// The disk is measured this often, and after each commit.
+const MEASURE_TIME: Duration = Duration::from_secs(1);
+
+/// After a step that has taken this long, the thread reads its links before the next one.
+const LONG_STEP: Duration = Duration::from_millis(1);
 
 /// The precision of Tokio's timers.
 const ALARM_PRECISION: Duration = Duration::from_millis(1);
@@ -36,15 +43,17 @@ pub struct ShardExecutor {
     machine: ShardMachine,
     outlets: ExecutorOutlets,
     links: BTreeMap<u64, mpsc::UnboundedSender<Bytes>>,
-    /// A checkpoint is also due when the changed rows take this much memory.
+    /// The memory for the changed rows that no checkpoint has taken.
     unsaved_bytes: usize,
+    space: ReplicaSpace,
     /// The place of the last entry, unless a checkpoint has it, and the size of the entries since the last checkpoint.
     place: Option<Bytes>,
     log_bytes: usize,
     /// Entries that are reported as applied only when the disk has caught up. That slows the log down.
     held_back: Vec<oneshot::Sender<()>>,
-    /// A queued step follows the messages that wait, so that they share a turn.
+    /// A queued step follows the messages that wait, so that they share a turn, and the writes of the links.
     is_step_queued: bool,
+    was_step_long: bool,
     /// When a step is due even if no message arrives.
     alarm: Option<(Instant, SpawnHandle)>,
 }
@@ -54,6 +63,7 @@ impl Actor for ShardExecutor {
 
     fn started(&mut self, ctx: &mut Context<Self>) {
         ctx.run_interval(CHECKPOINT_TIME, Self::save);
+        ctx.run_interval(MEASURE_TIME, |executor, _| executor.measure_disk());
     }
 }
 
@@ -72,10 +82,12 @@ impl ShardExecutor {
             outlets,
             links: BTreeMap::new(),
             unsaved_bytes,
+            space: ReplicaSpace::on(None, 0, unsaved_bytes),
             place: None,
             log_bytes: 0,
             held_back: Vec::new(),
             is_step_queued: false,
+            was_step_long: false,
             alarm: None,
         }
     }
@@ -83,7 +95,14 @@ impl ShardExecutor {
     fn step_soon(&mut self, ctx: &mut Context<Self>) {
         self.perform();
         if !std::mem::replace(&mut self.is_step_queued, true) {
-            ctx.notify(TakeStep);
+            let executor = ctx.address();
+            let reads_links = self.was_step_long;
+            actix::spawn(async move {
+                if reads_links {
+                    yield_now().await;
+                }
+                executor.do_send(TakeStep);
+            });
         }
     }
 
@@ -130,8 +149,16 @@ impl ShardExecutor {
         }
     }
 
+    fn measure_disk(&mut self) {
+        let disk = self.outlets.jobs.stored.disk();
+        let space = ReplicaSpace::on(disk, self.machine.unwritten_bytes(), self.unsaved_bytes);
+        if std::mem::replace(&mut self.space, space).is_full != space.is_full {
+            (self.outlets.replica).do_send(ToReplica::DiskFull(space.is_full));
+        }
+    }
+
     fn is_checkpoint_due(&self) -> bool {
-        self.log_bytes >= LOG_BYTES || self.machine.unsaved_bytes() >= self.unsaved_bytes
+        self.log_bytes.max(self.machine.unsaved_bytes()) >= self.space.checkpoint_bytes
     }
 
     /// Begins a checkpoint, unless nothing has changed or one is being written.
@@ -149,6 +176,7 @@ impl ShardExecutor {
         ctx.spawn(saving.into_actor(self).map(|saved, executor, ctx| {
             if saved.is_ok() {
                 executor.machine.end_checkpoint();
+                executor.measure_disk();
                 (executor.outlets.replica).do_send(ToReplica::Checkpointed { place });
                 if executor.is_checkpoint_due() {
                     executor.save(ctx);
@@ -164,7 +192,10 @@ impl Handler<TakeStep> for ShardExecutor {
     fn handle(&mut self, _: TakeStep, ctx: &mut Context<Self>) {
         (self.machine).set_disk_slow(self.outlets.jobs.stored.is_slow());
         self.is_step_queued = false;
-        match self.machine.advance() {
+        let began = monotonic();
+        let pause = self.machine.advance();
+        self.was_step_long = monotonic() >= began + LONG_STEP;
+        match pause {
             None => {}
             Some(Duration::ZERO) => self.step_soon(ctx),
             Some(pause) => self.step_within(pause, ctx),
@@ -200,6 +231,7 @@ impl Handler<ShardEvent> for ShardExecutor {
                     self.machine.apply_entry(entry);
                 }
                 self.place = Some(place);
+                self.measure_disk();
                 if self.is_checkpoint_due() {
                     self.save(ctx);
                 }

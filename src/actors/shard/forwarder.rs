@@ -17,9 +17,7 @@ use crate::actors::peers::client::PeerClient;
 use crate::clock::monotonic;
 use crate::commands::reply::{HeldElements, RespReply};
 use crate::dynamo::node_id::NodeId;
-use crate::shard::{
-    BatchAnswer, BatchOutcome, GATHER_TIME, ShardBatch, ShardCaller, TrackedReport,
-};
+use crate::shard::{BatchAnswer, BatchOutcome, FILL_TIME, ShardBatch, ShardCaller, TrackedReport};
 
 /// The pause before a link to the same leader is opened again.
 const RELINK_PAUSE: Duration = Duration::from_millis(20);
@@ -40,7 +38,7 @@ pub struct ShardForwarder {
     open_pops: watch::Sender<()>,
     settled: Vec<PopSettlement>,
     is_flush_queued: bool,
-    /// Whether a timer will send the reads that wait for earlier ones.
+    /// Whether a timer will send the reads that wait for others.
     has_alarm: bool,
 }
 
@@ -287,7 +285,7 @@ impl Handler<FlushBatches> for ShardForwarder {
             link.send(message);
         }
         if self.caller.is_gathering() && !std::mem::replace(&mut self.has_alarm, true) {
-            ctx.run_later(GATHER_TIME, |forwarder, ctx| {
+            ctx.run_later(FILL_TIME, |forwarder, ctx| {
                 forwarder.has_alarm = false;
                 forwarder.flush_soon(ctx);
             });

@@ -36,6 +36,8 @@ pub(super) struct ShardReport {
     pub(super) leads: Option<u64>,
     /// Whether it is a voter that can take over the leadership.
     pub(super) may_lead: bool,
+    /// Whether it is a voter whose disk lacks the space for more data.
+    pub(super) is_full: bool,
     /// It has synced the entries below this index, and knows that they are committed.
     pub(super) kept: u64,
 }

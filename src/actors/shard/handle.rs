@@ -42,7 +42,7 @@ pub struct ShardParts {
     pub recent_bytes: usize,
     pub view: RingView,
     pub dial: Dial,
-    /// The thread of Raft and of all links that other nodes open.
+    /// The thread of Raft and of the links between voters.
     pub replica_thread: ActorThread,
     /// The thread that waits for the disk.
     pub log_thread: ActorThread,
@@ -56,6 +56,7 @@ pub struct ExecutorEnds {
     pub checkpoint: Option<Bytes>,
     pub events: Recipient<ShardEvent>,
     pub callers: Recipient<CallerEvent>,
+    pub thread: ActorThread,
 }
 
 /// A node's part in the shard. Cheap to clone.
@@ -93,7 +94,7 @@ impl ShardHandle {
         let (address, mailbox) = channel(0);
         let replica = Addr::new(address);
         let executor = executor(replica.clone().recipient());
-        let door = ExecutorDoor::new(executor.callers);
+        let door = ExecutorDoor::new(executor.callers, executor.thread);
         let unstarted = ReplicaParts {
             log,
             checkpoint: executor.checkpoint,
@@ -104,8 +105,7 @@ impl ShardHandle {
             logger: parts.logger,
         };
         let view = parts.view.clone();
-        let keepers_door = door.clone();
-        let keeper = || ShardKeeper::new(view, parts.store, keepers_door, unstarted, mailbox);
+        let keeper = || ShardKeeper::new(view, parts.store, unstarted, mailbox);
         Ok(Self {
             keeper: parts.replica_thread.start(keeper),
             view: parts.view,
@@ -138,7 +138,11 @@ impl ShardHandle {
             return Some(self.door.open());
         }
         let duplex = LinkPurpose::Caller.open(peers, &self.view, node).await?;
-        Some(LeaderLink::over(duplex))
+        Some(LeaderLink::to_executor(
+            duplex,
+            node.clone(),
+            self.board.clone(),
+        ))
     }
 
     /// Opens a link to the leader through one of the other voters that this node hears. `turn` chooses among them.
@@ -158,6 +162,11 @@ impl ShardHandle {
     /// Whether this replica and that voter are a majority, and neither has voted after this term.
     pub fn is_majority_with(&self, other: LatestVote, term: u64) -> bool {
         self.board.own_now().is_majority_with(other, term)
+    }
+
+    /// Whether a voter has reported a full disk.
+    pub fn is_full(&self) -> bool {
+        self.board.reports().values().any(|report| report.is_full)
     }
 
     pub fn is_voter(&self, node: &NodeId) -> bool {
@@ -183,7 +192,7 @@ impl ShardHandle {
     pub fn accept(&self, purpose: LinkPurpose, duplex: AcceptedDuplex) {
         match purpose {
             LinkPurpose::Reports => self.keeper.do_send(ServeLink::Reports(duplex)),
-            LinkPurpose::Caller => self.keeper.do_send(ServeLink::Caller(duplex)),
+            LinkPurpose::Caller => self.door.serve(duplex),
             LinkPurpose::Detour => self.keeper.do_send(ServeLink::Detour(duplex)),
             LinkPurpose::Raft { shard, replica } => self.replica.do_send(AnswerVoter {
                 shard,

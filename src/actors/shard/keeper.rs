@@ -1,5 +1,5 @@
 //! Every node's part in the shard. It exchanges reports, learns the voters, starts the replica if this node is one of them,
-//! and connects other nodes' callers with the executor.
+//! and connects other nodes' callers with a leader that they cannot reach.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -16,7 +16,7 @@ use tokio::time::sleep;
 use super::board::ShardBoard;
 use super::entries::{pack, unpack};
 use super::founding::{ShardVoters, choose_voters};
-use super::links::{Dial, ExecutorDoor, LeaderLink, LinkPurpose, REDIAL_PAUSE};
+use super::links::{Dial, LeaderLink, LinkPurpose, REDIAL_PAUSE};
 use super::replica::{ReplicaParts, ShardReplica};
 use crate::actors::peers::duplex::{AcceptedDuplex, Duplex};
 use crate::actors::store::store_keeper::SaveMeta;
@@ -31,7 +31,6 @@ pub(super) struct ShardKeeper {
     view: RingView,
     store: Recipient<SaveMeta>,
     board: ShardBoard,
-    door: ExecutorDoor,
     dial: Dial,
     /// The replica and its mailbox, until the voters are known.
     unstarted: Option<(ReplicaParts, AddressReceiver<ShardReplica>)>,
@@ -42,7 +41,6 @@ impl ShardKeeper {
     pub(super) fn new(
         view: RingView,
         store: Recipient<SaveMeta>,
-        door: ExecutorDoor,
         replica: ReplicaParts,
         mailbox: AddressReceiver<ShardReplica>,
     ) -> Self {
@@ -50,7 +48,6 @@ impl ShardKeeper {
             view,
             store,
             board: replica.board.clone(),
-            door,
             dial: replica.dial.clone(),
             unstarted: Some((replica, mailbox)),
             listeners: BTreeMap::new(),
@@ -157,8 +154,9 @@ async fn serve_detour(board: ShardBoard, dial: Dial, duplex: Duplex) {
         return;
     };
     let serving = async {
-        if let Some(onward) = dial(leader.node, LinkPurpose::Caller).await {
-            LeaderLink::over(onward).serve(duplex).await;
+        if let Some(onward) = dial(leader.node.clone(), LinkPurpose::Caller).await {
+            let onward = LeaderLink::to_executor(onward, leader.node, board);
+            onward.serve(duplex).await;
         }
     };
     tokio::select! {
@@ -185,7 +183,6 @@ impl Actor for ShardKeeper {
 #[rtype(result = "()")]
 pub(super) enum ServeLink {
     Reports(AcceptedDuplex),
-    Caller(AcceptedDuplex),
     Detour(AcceptedDuplex),
 }
 
@@ -196,9 +193,6 @@ impl Handler<ServeLink> for ShardKeeper {
         match link {
             ServeLink::Reports(accepted) => {
                 accepted().map(|duplex| actix::spawn(send_reports(self.board.clone(), duplex)))
-            }
-            ServeLink::Caller(accepted) => {
-                accepted().map(|duplex| actix::spawn(self.door.open().serve(duplex)))
             }
             ServeLink::Detour(accepted) => accepted().map(|duplex| {
                 actix::spawn(serve_detour(self.board.clone(), self.dial.clone(), duplex))

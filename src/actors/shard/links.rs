@@ -10,11 +10,13 @@ use futures_util::future::LocalBoxFuture;
 use futures_util::{StreamExt, stream};
 use tokio::sync::mpsc;
 
+use super::board::ShardBoard;
 use super::messages::CallerEvent;
 use crate::actors::peers::client::{PeerClient, To};
-use crate::actors::peers::duplex::Duplex;
+use crate::actors::peers::duplex::{AcceptedDuplex, Duplex};
 use crate::actors::view::ring_view::RingView;
 use crate::dynamo::node_id::NodeId;
+use crate::threads::ActorThread;
 
 /// The pause before a broken link is opened again.
 pub(super) const REDIAL_PAUSE: Duration = Duration::from_millis(200);
@@ -123,6 +125,11 @@ impl LeaderLink {
         Self { requests, replies }
     }
 
+    /// The same for a link straight to the executor. A busy one sends no keep-alive, but its node still sends reports.
+    pub(super) fn to_executor(duplex: Duplex, node: NodeId, board: ShardBoard) -> Self {
+        Self::over(duplex.excusing(move || board.reports().contains_key(&node)))
+    }
+
     /// Connects a caller on another node with the executor, until either closes the link.
     pub(super) async fn serve(self, duplex: Duplex) {
         let Self { requests, replies } = self;
@@ -134,13 +141,27 @@ impl LeaderLink {
 #[derive(Debug, Clone)]
 pub(super) struct ExecutorDoor {
     executor: Recipient<CallerEvent>,
+    thread: ActorThread,
     links: Arc<AtomicU64>,
 }
 
 impl ExecutorDoor {
-    pub(super) fn new(executor: Recipient<CallerEvent>) -> Self {
-        let links = Arc::default();
-        Self { executor, links }
+    pub(super) fn new(executor: Recipient<CallerEvent>, thread: ActorThread) -> Self {
+        Self {
+            executor,
+            thread,
+            links: Arc::default(),
+        }
+    }
+
+    /// Serves another node's caller on the executor's thread, so that its messages wake no further thread.
+    pub(super) fn serve(&self, accepted: AcceptedDuplex) {
+        let door = self.clone();
+        self.thread.run(move || {
+            if let Some(duplex) = accepted() {
+                actix::spawn(door.open().serve(duplex));
+            }
+        });
     }
 
     pub(super) fn open(&self) -> LeaderLink {

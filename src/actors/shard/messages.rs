@@ -48,6 +48,8 @@ pub enum ToReplica {
     Confirm { term: u64, round: u64 },
     /// A synced checkpoint has this place.
     Checkpointed { place: Bytes },
+    /// Whether the disk lacks the space for more data.
+    DiskFull(bool),
 }
 
 /// The node whose executor has been told that it leads.

@@ -18,5 +18,6 @@ pub mod messages;
 mod network;
 mod replica;
 pub mod saver;
+mod space;
 #[cfg(test)]
 mod tests;

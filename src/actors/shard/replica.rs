@@ -381,6 +381,7 @@ impl Handler<ToReplica> for ShardReplica {
                 if self.role != ReplicaRole::Leading(term) => {}
             ToReplica::Propose { term, payload } => self.propose(term, payload, ctx),
             ToReplica::Confirm { term, round } => self.confirm(term, round, ctx),
+            ToReplica::DiskFull(is_full) => self.board.report(|own| own.is_full = is_full),
             ToReplica::Checkpointed { place } => match decode_place(&place) {
                 Ok(place) => *self.marks.checkpoint.borrow_mut() = place,
                 Err(why) => (self.on_fatal)(&format!("the shard's checkpoint is damaged: {why}")),

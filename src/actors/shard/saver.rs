@@ -11,11 +11,14 @@ use tokio::time::sleep;
 use super::log_writer::OnFatal;
 use crate::clock::monotonic;
 use crate::shard::{SavedRows, ShardCheckpoint, sweep_step};
-use crate::storage::{EngineError, ShardRows};
+use crate::storage::{Disk, EngineError, RowChange, ShardRows};
 
 /// The pause between two steps of a sweep, and before a write to a full disk is tried again.
 const SWEEP_PAUSE: Duration = Duration::from_millis(20);
 const FULL_PAUSE: Duration = Duration::from_secs(1);
+
+/// How often the rows may reclaim space.
+const TEND_TIME: Duration = Duration::from_secs(1);
 
 /// Reads that take longer than this on average run up a debt, and faster ones pay it off. The disk counts as slow from
 /// half of the highest debt on, so that one read whose thread had to wait for a core does not suffice.
@@ -32,6 +35,7 @@ pub struct StoredRows {
 
 pub struct ShardSaver {
     stored: StoredRows,
+    is_disk_full: Box<dyn Fn() -> bool + Send>,
     is_sweeping: bool,
 }
 
@@ -40,6 +44,9 @@ impl Actor for ShardSaver {
 
     fn started(&mut self, ctx: &mut Context<Self>) {
         self.begin_sweep(ctx);
+        ctx.run_interval(TEND_TIME, |saver, _| {
+            (saver.stored).had_space(saver.stored.rows.tend((saver.is_disk_full)()));
+        });
     }
 }
 
@@ -56,6 +63,10 @@ impl StoredRows {
             on_fatal,
             debt_micros: AtomicU64::new(MOST_DEBT_MICROS).into(),
         }
+    }
+
+    pub(super) fn disk(&self) -> Option<Disk> {
+        self.rows.disk()
     }
 
     /// Whether the latest reads of single rows have waited for the disk.
@@ -89,8 +100,12 @@ impl StoredRows {
     }
 
     /// Returns whether the disk had space. Otherwise it has all changes or none, and may get them again.
-    fn commit(&self, changes: Vec<(Bytes, Option<Bytes>)>) -> bool {
-        match self.rows.commit(changes) {
+    fn commit(&self, changes: &[RowChange<'_>]) -> bool {
+        self.had_space(self.rows.commit(changes))
+    }
+
+    fn had_space(&self, outcome: Result<(), EngineError>) -> bool {
+        match outcome {
             Ok(()) => true,
             Err(EngineError::Full | EngineError::Interrupted(_)) => false,
             Err(why) => self.fail(&why),
@@ -127,9 +142,10 @@ impl SavedRows for StoredRows {
 }
 
 impl ShardSaver {
-    pub fn new(stored: StoredRows) -> Self {
+    pub fn new(stored: StoredRows, is_disk_full: impl Fn() -> bool + Send + 'static) -> Self {
         Self {
             stored,
+            is_disk_full: Box::new(is_disk_full),
             is_sweeping: false,
         }
     }
@@ -143,9 +159,10 @@ impl ShardSaver {
     fn sweep(&mut self, ctx: &mut Context<Self>) {
         let stored = &self.stored;
         let removals = sweep_step(stored);
+        let removals = Vec::from_iter(removals.iter().map(|it| (&it.0[..], it.1.as_deref())));
         if removals.is_empty() {
             self.is_sweeping = false;
-        } else if stored.commit(removals) {
+        } else if stored.commit(&removals) {
             ctx.run_later(SWEEP_PAUSE, Self::sweep);
         } else {
             ctx.run_later(FULL_PAUSE, Self::sweep);
@@ -158,9 +175,10 @@ impl Handler<SaveCheckpoint> for ShardSaver {
 
     fn handle(&mut self, save: SaveCheckpoint, ctx: &mut Context<Self>) -> Self::Result {
         self.begin_sweep(ctx);
-        let (stored, changes) = (self.stored.clone(), save.0.into_changes());
+        let stored = self.stored.clone();
         Box::pin(async move {
-            while !stored.commit(changes.clone()) {
+            let changes = save.0.changes();
+            while !stored.commit(&changes) {
                 sleep(FULL_PAUSE).await;
             }
         })

@@ -1,6 +1,6 @@
 //! What the node's replica of the shard holds and has done, for `INFO`, the status, the metrics and the findings.
 
-use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError, Weak};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
 
 use crate::shard::{ShardCache, ShardCounts};
 use crate::storage::ShardRows;
@@ -27,9 +27,18 @@ impl ShardFigures {
         self.rows.get_or_init(|| rows);
     }
 
+    fn rows(&self) -> Option<Arc<dyn ShardRows>> {
+        self.rows.get().and_then(Weak::upgrade)
+    }
+
     /// The size of the stored rows.
     pub fn bytes(&self) -> u64 {
-        let rows = self.rows.get().and_then(Weak::upgrade);
-        rows.map_or(0, |rows| rows.bytes())
+        self.rows().map_or(0, |rows| rows.bytes())
+    }
+
+    /// The free space that the replica needs.
+    pub fn reserve(&self) -> u64 {
+        let disk = self.rows().and_then(|rows| rows.disk());
+        disk.map_or(0, |disk| disk.reserve)
     }
 }

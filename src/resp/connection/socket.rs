@@ -18,7 +18,9 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
+use futures_util::StreamExt;
 use futures_util::future::LocalBoxFuture;
+use futures_util::stream::FuturesUnordered;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadBuf};
 use tokio::task::yield_now;
 use tokio::time::{Sleep, sleep, timeout};
@@ -115,14 +117,20 @@ impl<S: AsyncRead + AsyncWrite + Unpin> RespConnection<S> {
     /// Serves the client until the connection ends. After `stopping`, or when the node is cut off, it
     /// answers what it has read.
     pub(super) async fn serve(mut self, stopping: impl Future<Output = ()>) -> CloseReason {
-        let mut stopping = pin!(stopping);
-        let mut cut_off = pin!(self.session.server().cut_off());
-        let serving = poll_fn(|cx| {
-            if self.closing.is_none() && stopping.as_mut().poll(cx).is_ready() {
-                self.closing = Some(CloseReason::Stopping);
+        let cut_off = self.session.server().cut_off();
+        // The set polls its future only when that was woken, and not for each command.
+        let mut ending = FuturesUnordered::from_iter([async {
+            tokio::select! {
+                biased;
+                () = stopping => CloseReason::Stopping,
+                () = cut_off => CloseReason::NoQuorum,
             }
-            if self.closing.is_none() && cut_off.as_mut().poll(cx).is_ready() {
-                self.closing = Some(CloseReason::NoQuorum);
+        }]);
+        let serving = poll_fn(|cx| {
+            if self.closing.is_none()
+                && let Poll::Ready(reason) = ending.poll_next_unpin(cx)
+            {
+                self.closing = reason;
             }
             let client = &self.session.client;
             client.waker.register(cx.waker());
@@ -329,6 +337,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin> RespConnection<S> {
     /// A large command waits for the turn of its transaction before it reserves its own memory, which
     /// the transaction that has the turn may need.
     fn meter_transaction(&mut self, cx: &mut Context<'_>) -> bool {
+        if self.transaction.is_unused() && self.session.queued_bytes().is_none() {
+            return false;
+        }
         let is_overdue = self.transaction.poll_overdue(cx);
         if is_overdue {
             self.session.give_up_transaction();

@@ -42,6 +42,10 @@ impl TransactionMeter {
         }
     }
 
+    pub(super) fn is_unused(&self) -> bool {
+        matches!(self.turn, TransactionTurn::None) && self.charge.bytes() == 0
+    }
+
     /// Whether the connection may take more commands.
     pub(super) fn has_room(&self) -> bool {
         matches!(

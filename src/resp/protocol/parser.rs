@@ -18,6 +18,8 @@ use crate::limits::{REDIS_ARGUMENTS, REDIS_LINE_BYTES};
 pub(in crate::resp) const READ_BYTES: usize = 16 * 1024;
 
 /// The most arguments before AUTH, as in Redis.
+/// Room for further arguments is made only when they arrive.
+const RESERVED_ARGUMENTS: usize = 16;
 const ANONYMOUS_ARGUMENTS: usize = 10;
 /// The longest argument before AUTH, as in Redis.
 const ANONYMOUS_BYTES: usize = 16 * 1024;
@@ -91,6 +93,7 @@ impl CommandParser {
                     return Ok(None);
                 };
                 self.missing = count(line.number, is_authenticated)?;
+                (self.arguments).reserve_exact(self.missing.min(RESERVED_ARGUMENTS));
                 continue;
             }
             let Some(end) = line_end(input, b'\n', ProtocolError::LongLine)? else {

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 
 use super::{RoutedCommand, ShardWork};
-use crate::actors::requests::answered_command::AnsweredCommand;
+use crate::actors::requests::answered_command::{AnsweredCommand, KeyPlace};
 use crate::actors::requests::flush_log::FlushNotice;
 use crate::actors::requests::request::{Applied, Failure, Options};
 use crate::clock::monotonic;
@@ -22,7 +22,7 @@ pub(super) struct AnsweredBatch {
     began: Instant,
     pub(super) took: Duration,
     options: Options,
-    has_noted_key: bool,
+    next_key: KeyPlace,
 }
 
 fn operation_of(row: &RespCommand) -> Operation {
@@ -72,7 +72,7 @@ impl Database {
             began,
             took: monotonic().saturating_duration_since(began),
             options: self.options(),
-            has_noted_key: false,
+            next_key: KeyPlace::FirstOfBatch,
         }
     }
 
@@ -115,9 +115,12 @@ impl Database {
             took: (!row.may_wait()).then_some(batch.took),
             options: &batch.options,
         };
+        if batch.next_key == KeyPlace::Further {
+            batch.next_key = KeyPlace::FirstOfCommand;
+        }
         let mut note = |answered: &AnsweredCommand<'_>, key: &Bytes| {
-            let is_first = !std::mem::replace(&mut batch.has_noted_key, true);
-            self.node.note_command(answered, key, is_first);
+            let place = std::mem::replace(&mut batch.next_key, KeyPlace::Further);
+            self.node.note_command(answered, key, place);
         };
         let mut has_keys = false;
         for key in row.all_keys_of(&sent.words) {

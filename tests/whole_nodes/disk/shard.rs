@@ -4,7 +4,9 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use quorate::storage::{EngineError, LogChange, ShardDisk, ShardLog, ShardRows, Visitor};
+use quorate::storage::{
+    EngineError, LogChange, RowChange, ShardDisk, ShardLog, ShardRows, Visitor,
+};
 
 use super::{DiskChange, DiskPart, SimulatedDisk};
 use crate::scheduler::scheduler;
@@ -33,7 +35,10 @@ impl SimulatedDisk {
             match change {
                 ShardCommit::Log(change) => log.write(std::slice::from_ref(change)).unwrap(),
                 ShardCommit::Cut(index) => log.cut(*index).unwrap(),
-                ShardCommit::Rows(changed) => rows.commit(changed.clone()).unwrap(),
+                ShardCommit::Rows(changed) => {
+                    let changed = changed.iter().map(|it| (&it.0[..], it.1.as_deref()));
+                    rows.commit(&Vec::from_iter(changed)).unwrap();
+                }
             }
             commit.is_synced = true;
         }
@@ -113,15 +118,17 @@ impl ShardRows for SimulatedFiles<Arc<dyn ShardRows>> {
     }
 
     /// Other threads see the rows only after the sync, and may see them before the caller goes on.
-    fn commit(&self, rows: Vec<(Bytes, Option<Bytes>)>) -> Result<(), EngineError> {
+    fn commit(&self, rows: &[RowChange<'_>]) -> Result<(), EngineError> {
         if self.disk.state().left == Some(0) && rows.iter().any(|(_, value)| value.is_some()) {
             // The real disk may also fill while it writes.
             let is_begun = fastrand::bool();
             let interruption = is_begun.then(|| EngineError::Interrupted("no space".into()));
             return Err(interruption.unwrap_or(EngineError::Full));
         }
+        let copy = Bytes::copy_from_slice;
+        let copies = rows.iter().map(|it| (copy(it.0), it.1.map(copy)));
         self.disk
-            .store(DiskPart::ShardRows, [ShardCommit::Rows(rows.clone())]);
+            .store(DiskPart::ShardRows, [ShardCommit::Rows(copies.collect())]);
         self.held.commit(rows)?;
         scheduler().give_way();
         Ok(())

@@ -382,6 +382,31 @@ fn p22_the_unconfirmed_pops_of_a_killed_node_return_after_15_s() {
     });
 }
 
+/// The script reads a key that it does not declare, so the executor itself waits for the disk, and sends no keep-alive.
+#[test]
+fn p22_a_worker_keeps_its_place_in_the_line_while_the_executor_is_busy_for_seconds() {
+    for_seeds(1..=1, |world| async move {
+        let story = ShardStory::with(world, 3).await;
+        let leader = story.leader();
+        let mut first = story.client(story.follower()).await;
+        let mut second = story.client(leader).await;
+        for worker in [&mut first, &mut second] {
+            send(worker, "BLPOP q 30").await;
+            sleep(MOMENT).await;
+        }
+        let name = &story.cluster.all_nodes()[leader].name;
+        let set_read_time = |time| story.world.hosts.of(name).disk.state().shard_read_time = time;
+        set_read_time(3 * SECOND);
+        let mut other = story.client(leader).await;
+        let script = "EVAL return(redis.call('exists','cold')) 0";
+        assert_eq!(other.say(script).await, ":0|");
+        set_read_time(Duration::ZERO);
+        sleep(SECOND).await;
+        assert_eq!(other.say("RPUSH q a b").await, ":2|");
+        assert_eq!(second.say("PING").await, "*2|$1|q|$1|b|");
+    });
+}
+
 /// A sync takes longer than the first client waits.
 #[test]
 fn p22_a_client_that_has_left_takes_no_job_and_no_place_in_the_line() {

@@ -267,6 +267,15 @@ impl KeyEngine for AtomicDatabase {
         Box::pin(ready(self.rename_now(from, to, replaces)))
     }
 
+    fn string_now(&self, key: &Bytes) -> Option<Parsed<Option<Bytes>>> {
+        let granted = self.check(key, Grant::Read);
+        Some(granted.and_then(|()| Ok(self.request.keys.string(self.number, key)?)))
+    }
+
+    fn answers_at_once(&self) -> bool {
+        true
+    }
+
     fn reads_ahead(&self) -> bool {
         false
     }

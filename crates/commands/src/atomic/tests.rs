@@ -52,6 +52,14 @@ impl AtomicKeys for KeysInMemory {
         )
     }
 
+    fn string(&self, database: u8, key: &Bytes) -> Result<Option<Bytes>, CommandError> {
+        let found =
+            crate::arguments::content(self.run(database, key, &crate::arguments::NO_ENTRIES));
+        Ok(crate::executor::string(found.unwrap().as_ref())
+            .ok()
+            .flatten())
+    }
+
     fn rename(&self, database: u8, from: &[u8], to: &[u8]) -> Result<(), CommandError> {
         self.calls.borrow_mut().push("rename".into());
         let mut records = self.records.borrow_mut();

@@ -1,6 +1,7 @@
 //! The commands on several keys. On the ring each key is an operation of its own, so only `MSETNX` is atomic there.
 
 use std::collections::BTreeSet;
+use std::convert::identity;
 
 use bytes::Bytes;
 use futures_util::stream::{self, Stream, StreamExt, TryStreamExt};
@@ -39,6 +40,19 @@ pub(crate) const ROWS: &[RespCommand] = &[
 pub(super) const TOO_MUCH: RespReply =
     fixed("ERR these keys hold over 64 MiB in total; request fewer at once");
 
+/// The results of some calls. Running several at once costs allocations, and helps only an engine that waits.
+fn in_order<S: Stream<Item: Future>>(
+    db: &KeyAccess,
+    calls: S,
+    at_once: usize,
+) -> impl Stream<Item = <S::Item as Future>::Output> + use<S> {
+    if db.answers_at_once() {
+        calls.then(identity).left_stream()
+    } else {
+        calls.buffered(at_once).right_stream()
+    }
+}
+
 /// Runs a read on each key, and gives what they hold in their order.
 pub(super) fn read<'a>(
     db: &'a KeyAccess,
@@ -49,7 +63,7 @@ pub(super) fn read<'a>(
         let command = command.clone();
         async move { content(db.one(key, command).await?) }
     });
-    found.buffered(KEYS_AT_ONCE)
+    in_order(db, found, KEYS_AT_ONCE)
 }
 
 /// Runs a write on each key, if the caller may write all of them. Returns the sum of their results.
@@ -58,7 +72,7 @@ pub(super) async fn write(db: &KeyAccess, writes: Vec<(&Bytes, KeyCommand)>) -> 
         db.check(key, Grant::Write)?;
     }
     let done = stream::iter(writes).map(async |(key, command)| plain(db.one(key, command).await?));
-    let done: Vec<_> = done.buffered(REDIS_KEYS_AT_ONCE).collect().await;
+    let done: Vec<_> = in_order(db, done, REDIS_KEYS_AT_ONCE).collect().await;
     let Some(error) = done.iter().find_map(|reply| reply.as_ref().err()) else {
         let applied = done
             .iter()
@@ -104,13 +118,11 @@ pub(super) fn set(value: &Bytes, only_new: bool) -> KeyCommand {
 }
 
 async fn mget(db: KeyAccess, args: Vec<Bytes>) -> Parsed<RespReply> {
-    let (mut found, mut values, mut bytes) = (
-        std::pin::pin!(read(&db, after_name(&args), NO_ENTRIES)),
-        Vec::new(),
-        0,
-    );
-    while let Some(content) = found.try_next().await? {
-        let text = string(content.as_ref()).ok().flatten();
+    let strings = stream::iter(after_name(&args)).map(|key| db.string(key));
+    let mut found = std::pin::pin!(in_order(&db, strings, KEYS_AT_ONCE));
+    let mut values = Vec::new();
+    let mut bytes = 0;
+    while let Some(text) = found.try_next().await? {
         bytes += text.as_ref().map_or(0, Bytes::len);
         db.check_answer(bytes, TOO_MUCH)?;
         values.push(bulk_or_null(text));
@@ -125,7 +137,7 @@ async fn exists(db: KeyAccess, args: Vec<Bytes>) -> Parsed<RespReply> {
 
 async fn existing(db: &KeyAccess, keys: impl Iterator<Item = &Bytes>) -> Parsed<usize> {
     let head = async |key: &Bytes| content(db.one(key, NO_ENTRIES).await?);
-    let found = stream::iter(keys).map(head).buffered(KEYS_AT_ONCE);
+    let found = in_order(db, stream::iter(keys).map(head), KEYS_AT_ONCE);
     (found.try_fold(0, async |sum, content| {
         Ok(sum + usize::from(content.is_some()))
     }))

@@ -145,12 +145,16 @@ pub(super) fn field_json(value: FieldValue<'_>) -> Bytes {
     }
 }
 
+/// The string of a value without entries, which is JSON unless it has a media type.
+pub fn plain_string(value: &Bytes, media: Option<&Bytes>) -> Bytes {
+    media.map_or_else(|| string_of(value), |_| value.clone())
+}
+
 /// The string that a key holds.
 pub fn string(content: Option<&KeyContent>) -> Result<Option<Bytes>, CommandError> {
     match content.map(|content| &content.value) {
         None => Ok(None),
-        Some(HeldValue::Plain(json, None)) => Ok(Some(string_of(json))),
-        Some(HeldValue::Plain(bytes, Some(_))) => Ok(Some(bytes.clone())),
+        Some(HeldValue::Plain(value, media)) => Ok(Some(plain_string(value, media.as_ref()))),
         Some(_) => Err(CommandError::WrongType),
     }
 }

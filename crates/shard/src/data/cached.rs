@@ -100,7 +100,7 @@ impl ShardData {
 
     fn set_part_counts(&mut self, part: CachePart, counts: Option<&PartCounts>) {
         let name = self.part_start(CACHE_COUNTS, part);
-        self.rows.put(name, counts.map(encoded));
+        self.rows.put(&name, counts.map(encoded));
     }
 
     /// Counts the next version of a key.
@@ -143,7 +143,7 @@ impl ShardData {
         }
         if let Some(queue) = queue {
             let row = row_name(&self.queue_start(part, queue), &[weight.version], key);
-            self.mark(row, is_added);
+            self.mark(&row, is_added);
         }
     }
 
@@ -163,9 +163,9 @@ impl ShardData {
                     return;
                 };
                 let start = self.queue_start(part, CacheQueue::Usual);
-                self.mark(row_name(&start, &[from], &name.key), false);
+                self.mark(&row_name(&start, &[from], &name.key), false);
                 if let Some(to) = to {
-                    self.mark(row_name(&start, &[to], &name.key), true);
+                    self.mark(&row_name(&start, &[to], &name.key), true);
                 }
             }
         }
@@ -187,6 +187,6 @@ impl ShardData {
         }
         let row = encoded(table);
         self.totals.cache_table = Some(KeyHash::of(&row).as_u64());
-        self.rows.put(CACHE_TABLE.into(), Some(row));
+        self.rows.put(CACHE_TABLE, Some(row));
     }
 }

@@ -6,6 +6,7 @@
 use std::mem::take;
 use std::sync::Arc;
 
+use super::table::HashedName;
 use super::{LayeredRows, RowChanges, RowLayer, SavedRows};
 
 /// A snapshot's own cache, for the upper pages of trees.
@@ -24,8 +25,8 @@ impl RowSnapshot {
 
     /// The names of the rows that any layer sets and that are of no ordered kind. They come in any order.
     pub(crate) fn unordered_names(&self) -> impl Iterator<Item = &[u8]> {
-        let rows = self.0.iter().flat_map(|layer| &layer.points);
-        rows.filter_map(|(name, content)| content.as_ref().map(|_| &name[..]))
+        let rows = self.0.iter().flat_map(|layer| layer.points.rows());
+        rows.filter_map(|(name, content)| content.as_slice().map(|_| name.bytes))
     }
 }
 
@@ -33,9 +34,8 @@ impl LayeredRows {
     /// It copies only the changes that are not committed. No request may be running.
     pub(crate) fn snapshot(&mut self) -> RowSnapshot {
         let mut uncommitted = RowLayer::default();
-        let layers = self.proposed.iter().chain([&self.open]);
-        for (name, content) in layers.flat_map(RowLayer::changes) {
-            uncommitted.put(name, content);
+        for layer in self.uncommitted().rev() {
+            layer.clone().move_into(&mut uncommitted);
         }
         self.shared.push(Arc::new(take(&mut self.committed)));
         let committed = self.saving.iter().chain(&self.shared).cloned();
@@ -61,16 +61,20 @@ impl LayeredRows {
         }
     }
 
-    /// Whether only the disk can tell the content of this row.
+    /// Whether only the disk can tell the content of this row, which is of no ordered kind.
     pub(crate) fn is_cold(&self, name: &[u8]) -> bool {
-        let mut layers = self.layers().chain(&self.cached);
-        layers.all(|layer| layer.get(name).is_none())
+        let name = HashedName::new(name);
+        let changed = self.layers().map(|layer| &layer.points);
+        let mut tables = changed.chain([&self.cache.recent, &self.cache.older]);
+        tables.all(|table| table.get(name).is_none())
     }
 
-    /// Caches rows that were read from the disk since the latest checkpoint has ended.
+    /// Caches rows that were read from the disk since the latest checkpoint has ended, unless they have changed.
     pub(crate) fn cache_loaded(&mut self, rows: RowChanges) {
         for (name, content) in rows {
-            self.cache(name, content);
+            if self.is_cold(&name) {
+                self.cache.put(HashedName::new(&name), (&content).into());
+            }
         }
     }
 }

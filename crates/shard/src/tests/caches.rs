@@ -7,7 +7,7 @@ use quorate_core::dynamo::fixture::{cache_rule, ring};
 use quorate_core::dynamo::ring::{CacheRule, Change, plan};
 
 use super::replicas::{random_line, stored_kinds};
-use crate::fixture::{TestShard, command};
+use crate::fixture::{TestShard, command_in};
 use crate::*;
 
 fn sized(prefix: &str, size: u64) -> Change {
@@ -170,9 +170,7 @@ fn a_rule_counts_and_evicts_existing_keys_in_steps_while_clients_write() {
 fn the_databases_of_a_rule_share_its_size_and_a_flush_frees_its_part() {
     let mut shard = TestShard::new();
     let in_second = |shard: &mut TestShard, line: &str| {
-        let mut command = command(line);
-        command.database = 1;
-        let ticket = shard.request(0, ShardRequest::Command(command));
+        let ticket = shard.request(0, ShardRequest::Command(command_in(1, line)));
         shard.replies(ticket).unwrap()
     };
     shard.under(&sized("redis/", 10_000));

@@ -59,7 +59,7 @@ fn p20_a_walk_sees_one_moment_while_others_write_and_delays_a_checkpoint() {
     assert_eq!(shard.run("FLUSHALL; SET later 1; GET later"), "+OK +OK 1");
     let (second, second_job) = held(&mut shard, "SCAN 0");
     shard.run("SET latest 1");
-    shard.replicas[0].rows.commit(saving.into_changes());
+    shard.replicas[0].rows.commit(&saving.changes());
     shard.machine().end_checkpoint();
     assert!(shard.machine().begin_checkpoint("0".into()).is_none());
     let third = read(&mut shard, "KEYS l*");
@@ -132,15 +132,23 @@ fn a_batch_waits_alone_for_a_cold_key_that_it_declares() {
 }
 
 #[test]
-fn p20_a_load_that_a_checkpoint_has_overtaken_is_not_used() {
-    let mut shard = with_cold_key();
-    let (ticket, job) = held(&mut shard, "GET cold");
-    let outdated = shard.run_job(0, job);
-    shard.run("SET cold 2");
-    shard.save(0);
-    shard.machine().end_job(outdated);
-    shard.settle();
-    assert_eq!(shard.replies(ticket).unwrap(), "2");
+fn p20_a_load_that_a_write_or_a_checkpoint_has_overtaken_is_not_used() {
+    for is_saved in [false, true] {
+        let mut shard = with_cold_key();
+        let (ticket, job) = held(&mut shard, "GET cold");
+        let outdated = shard.run_job(0, job);
+        shard.run("SET cold 2");
+        if is_saved {
+            shard.save(0);
+            // These push the key out of the cache.
+            for key in 0..1000 {
+                shard.run(&format!("GET {key}"));
+            }
+        }
+        shard.machine().end_job(outdated);
+        shard.settle();
+        assert_eq!(shard.replies(ticket).unwrap(), "2");
+    }
 }
 
 #[test]

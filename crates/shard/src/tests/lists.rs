@@ -7,7 +7,7 @@ use quorate_core::dynamo::listing::KeyRange;
 use quorate_core::dynamo::record::ValueType;
 use quorate_core::dynamo::shard_scope::ShardScope;
 
-use crate::fixture::{START, TestShard, command};
+use crate::fixture::{START, TestShard, command_in};
 use crate::*;
 
 fn list_of(prefix: &'static str, delimiter: &'static str, limit: usize) -> ShardList {
@@ -77,10 +77,7 @@ fn a_list_has_each_key_and_folder_once_and_in_order_wherever_its_rows_lie() {
                 records.remove(&record);
                 format!("DEL {key}")
             };
-            let sent = ShardCommand {
-                database,
-                ..command(&line)
-            };
+            let sent = command_in(database, &line);
             shard.request(0, ShardRequest::Command(sent));
         }
         if random.usize(..4) == 0 {

@@ -1,12 +1,14 @@
 //! Rows under names of any bytes, for a database that holds them in place of records.
 
+use std::sync::atomic::Ordering::Relaxed;
+
 use bytes::Bytes;
 use fjall::{PersistMode, Readable};
 
 use super::opened::{ITEM_BYTES, Opened};
 use super::preallocation::SPARE;
-use super::{FjallEngine, value_of};
-use crate::{Engine, EngineError, Visitor};
+use super::{FjallEngine, space, value_of};
+use crate::{Disk, Engine, EngineError, RowChange, Visitor};
 
 /// The byte before each name. The engine takes no empty key, and compactions remove some that begin with 0 or 255.
 const FRONT: [u8; 1] = [1];
@@ -16,6 +18,12 @@ fn key_of(name: &[u8]) -> Vec<u8> {
 }
 
 impl FjallEngine {
+    /// Unlike [`Engine::disk`], it never waits for a commit. `added` is a further reserve.
+    pub(crate) fn disk_with(&self, added: u64) -> Option<Disk> {
+        let sizes = self.sizes.of(&self.path).ok()?;
+        Some(space::disk(&sizes, self.reserve() + added, true))
+    }
+
     /// Uses the database, and waits if it is reopening.
     fn when_open<T>(
         &self,
@@ -53,12 +61,9 @@ impl FjallEngine {
     }
 
     /// Sets or removes rows, all or none, and syncs them.
-    pub(crate) fn commit_named(
-        &self,
-        rows: Vec<(Bytes, Option<Bytes>)>,
-    ) -> Result<(), EngineError> {
+    pub(crate) fn commit_named(&self, rows: &[RowChange<'_>]) -> Result<(), EngineError> {
         let sizes = rows.iter().map(|(name, value)| {
-            let added = value.as_ref().map(|value| name.len() + value.len());
+            let added = value.map(|value| name.len() + value.len());
             (added, ITEM_BYTES + added.unwrap_or(name.len()))
         });
         let added = sizes.clone().filter_map(|it| it.0).reduce(|a, b| a + b);
@@ -69,13 +74,16 @@ impl FjallEngine {
             opened.reserve_journal(journaled as u64, SPARE)?;
             let batch = opened.database.batch();
             let mut batch = batch.durability(Some(PersistMode::SyncData));
-            for (name, value) in rows {
+            for &(name, value) in rows {
+                let key = key_of(name);
                 match value {
-                    Some(value) => batch.insert(&opened.records, key_of(&name), &*value),
-                    None => batch.remove(&opened.records, key_of(&name)),
+                    Some(value) => batch.insert(&opened.records, key, value),
+                    None => batch.remove(&opened.records, key),
                 }
             }
-            opened.apply(batch, |_| {})
+            opened.apply(batch, |_| {})?;
+            self.reserve.store(opened.space_needed(), Relaxed);
+            Ok(())
         })
     }
 }

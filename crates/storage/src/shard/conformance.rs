@@ -50,8 +50,8 @@ fn append(index: u64, entry: &'static str) -> LogChange {
     Append(index, entry.into())
 }
 
-fn set(name: &[u8], value: impl Into<Bytes>) -> (Bytes, Option<Bytes>) {
-    (Bytes::copy_from_slice(name), Some(value.into()))
+fn set<'a>(name: &'a [u8], value: &'a [u8]) -> RowChange<'a> {
+    (name, Some(value))
 }
 
 fn changes_of_a_log_apply_in_their_order(mut it: OpenedReplica) {
@@ -124,13 +124,14 @@ fn a_cut_keeps_the_note_and_the_later_entries(mut it: OpenedReplica) {
 fn rows_are_set_replaced_and_removed(mut it: OpenedReplica) {
     let longest = vec![255; LONGEST_NAME];
     let large = Bytes::from(vec![7; 5 << 20]);
-    let first = vec![set(b"a", "1"), set(b"b", "2"), set(&longest, large.clone())];
-    it.0.rows.commit(first).unwrap();
-    let second = vec![set(b"a", ""), ("b".into(), None), ("c".into(), None)];
-    it.0.rows.commit(second).unwrap();
-    it.0.rows.commit(Vec::new()).unwrap();
-    let too_long = vec![set(b"b", "3"), set(&vec![0; LONGEST_NAME + 1], "")];
-    assert!(it.0.rows.commit(too_long).is_err());
+    let first = [set(b"a", b"1"), set(b"b", b"2"), set(&longest, &large)];
+    it.0.rows.commit(&first).unwrap();
+    let second = [set(b"a", b""), (b"b", None), (b"c", None)];
+    it.0.rows.commit(&second).unwrap();
+    it.0.rows.commit(&[]).unwrap();
+    let too_long = vec![0; LONGEST_NAME + 1];
+    let refused = [set(b"b", b"3"), set(&too_long, b"")];
+    assert!(it.0.rows.commit(&refused).is_err());
     for _ in 0..2 {
         assert_eq!(it.0.rows.get(b"a").unwrap().unwrap(), "");
         assert_eq!(it.0.rows.get(b"b").unwrap(), None);
@@ -142,8 +143,8 @@ fn rows_are_set_replaced_and_removed(mut it: OpenedReplica) {
 #[expect(clippy::needless_pass_by_value, reason = "the signature of the suite")]
 fn a_scan_visits_its_range_in_order_until_it_is_stopped(it: OpenedReplica) {
     let names: [&[u8]; 6] = [b"", &[0], b"a", b"ab", &[255], &[255, 255]];
-    let rows = names.iter().rev().map(|name| set(name, name.to_vec()));
-    it.0.rows.commit(rows.collect()).unwrap();
+    let rows = names.iter().rev().map(|name| set(name, name));
+    it.0.rows.commit(&Vec::from_iter(rows)).unwrap();
     assert_eq!(it.names(b"", &[255; 3], 9), names);
     assert_eq!(it.names(b"a", &[255], 9), names[2..4]);
     assert_eq!(it.names(b"", b"z", 2), names[..2]);
@@ -156,8 +157,11 @@ fn a_scan_sees_a_commit_whole_or_not_at_all(it: OpenedReplica) {
     let rows = &*it.0.rows;
     std::thread::scope(|scope| {
         scope.spawn(|| {
-            let batch = |round: u8| (0..100).map(|name| set(&[name], vec![round])).collect();
-            let committed = (0..20).try_for_each(|round| rows.commit(batch(round)));
+            let names = Vec::from_iter(0..100);
+            let committed = (0..20).try_for_each(|round| {
+                let value = [round];
+                rows.commit(&Vec::from_iter(names.chunks(1).map(|it| set(it, &value))))
+            });
             has_ended.store(true, Ordering::Relaxed);
             committed.unwrap();
         });

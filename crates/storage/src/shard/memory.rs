@@ -7,7 +7,7 @@ use std::sync::{Arc, PoisonError, RwLock};
 use bytes::Bytes;
 
 use super::entries::LogEntries;
-use super::{LogChange, ShardLog, ShardRows, check_names};
+use super::{LogChange, RowChange, ShardLog, ShardRows, check_names};
 use crate::{EngineError, Visitor};
 
 #[derive(Default)]
@@ -71,14 +71,16 @@ impl ShardRows for MemoryShardRows {
         Ok(())
     }
 
-    fn commit(&self, rows: Vec<(Bytes, Option<Bytes>)>) -> Result<(), EngineError> {
-        check_names(&rows)?;
+    fn commit(&self, rows: &[RowChange<'_>]) -> Result<(), EngineError> {
+        check_names(rows)?;
         let mut held = self.0.write().unwrap_or_else(PoisonError::into_inner);
         let held = Arc::make_mut(&mut held);
         for (name, value) in rows {
             match value {
-                Some(value) => held.insert(name, value),
-                None => held.remove(&name),
+                Some(value) => {
+                    held.insert(Bytes::copy_from_slice(name), Bytes::copy_from_slice(value))
+                }
+                None => held.remove(*name),
             };
         }
         Ok(())

@@ -22,8 +22,8 @@ const MEMTABLES: u64 = 6;
 /// A larger memtable saves few writes, and a start replays it from the journal.
 const MAX_MEMTABLE: u64 = 128 * MIB;
 
-/// A start replays the changes of a shard that no checkpoint has.
-const MAX_UNSAVED: u64 = 64 * MIB;
+/// A start replays the changes of a shard that no checkpoint has. But a larger checkpoint writes a row once for more changes.
+pub const MAX_UNSAVED: u64 = 128 * MIB;
 
 /// The table of the row cache is allocated at the start.
 const MAX_ROW_CACHE: u64 = 128 * MIB;
@@ -358,7 +358,7 @@ mod tests {
         for row in [
             [256, 29, 2, 5, 23, 20],
             [512, 82, 8, 16, 66, 57],
-            [4096, 829, 82, 64, 256, 1191],
+            [4096, 829, 82, 128, 512, 807],
         ] {
             let budget = MemoryBudget::of(row[0] * MIB).with_shard();
             let ring = budget.block_cache + budget.row_cache + budget.memtables;

@@ -265,6 +265,7 @@ impl ShardGroup {
                 checkpoint,
                 events: executor.clone().recipient(),
                 callers: executor.clone().recipient(),
+                thread: ActorThread::current(),
             }
         });
         let handle = handle.unwrap();

@@ -93,6 +93,7 @@ impl StoreKeeper {
         if self.ended.is_some() {
             return;
         }
+        (self.store.engine).reserve_for_others(self.store.boards.shard().reserve());
         self.resume();
         if self.ended.is_none()
             && !self.store.outdated

@@ -11,6 +11,9 @@ use crate::commands::arguments::Parsed;
 use crate::commands::reply::RespReply;
 use crate::resp::shard::ShardWork;
 
+/// An idle connection keeps room for this many works.
+const KEPT_WORKS: usize = 4;
+
 /// The results of the first works, and the works that have not run. An error means that none of those may run.
 pub(in crate::resp) type ShardProgress = (Parsed<Vec<RespReply>>, VecDeque<ShardWork>);
 
@@ -72,12 +75,11 @@ impl ShardLane {
         });
         let ended = self.numbers.drain(..self.numbers.len() - unrun.len());
         let ended = ended.map(|(number, _)| number).collect();
-        // An idle connection holds no buffer.
         if unrun.is_empty() {
-            self.numbers = VecDeque::new();
-        } else {
-            self.waiting = unrun;
+            unrun.shrink_to(KEPT_WORKS);
+            self.numbers.shrink_to(KEPT_WORKS);
         }
+        self.waiting = unrun;
         Some((ended, results))
     }
 }
