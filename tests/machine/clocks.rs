@@ -1,7 +1,6 @@
 //! One node's wall clock is wrong, by libfaketime. Values expire by the cluster's time all the same.
 
 use std::path::PathBuf;
-use std::process::Command;
 use std::time::Duration;
 
 use quorate::clock::{Stamp, stamp};
@@ -14,13 +13,8 @@ const TIME: Duration = Duration::from_secs(30);
 
 /// The value of `LD_PRELOAD` that gives a program a wrong clock.
 pub(super) fn libfaketime() -> String {
-    let preload = Command::new("faketime")
-        .args(["now", "printenv", "LD_PRELOAD"])
-        .output();
-    let preload = preload
-        .expect("faketime is needed: apt install faketime")
-        .stdout;
-    String::from_utf8_lossy(&preload).trim().to_owned()
+    let path = quorate_lab::harness::libfaketime();
+    (path.expect("faketime is needed: apt install faketime")).to_owned()
 }
 
 /// Three nodes, of which the first takes the offset of its clock from the returned file.
@@ -85,7 +79,7 @@ fn keeps_the_time(wrong: &Node, right: &Node, prefix: &str) {
 #[test]
 #[ignore = "make test"]
 fn p12_a_clock_that_is_behind_and_then_jumps_ahead_shortens_and_hides_nothing() {
-    let (mut cluster, offset) = with_a_wrong_clock("-3600");
+    let (cluster, offset) = with_a_wrong_clock("-3600");
     let [wrong, right, _] = &cluster.nodes[..] else {
         panic!("three nodes");
     };
@@ -102,8 +96,6 @@ fn p12_a_clock_that_is_behind_and_then_jumps_ahead_shortens_and_hides_nothing() 
     std::fs::rename(ahead, offset).expect("the offset");
     keeps_the_time(wrong, right, "ahead-");
     assert_eq!(correction().map(|ms| (ms - 500) / 1000), Some(-3600));
-    // A killed process would leave the shared memory of libfaketime behind.
-    cluster.nodes[0].stop();
 }
 
 #[test]

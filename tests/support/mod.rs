@@ -8,6 +8,7 @@ use std::process::{Child, Command, ExitStatus, Stdio};
 use std::thread;
 use std::time::Duration;
 
+use quorate_lab::harness::node::remove_faketime_memory;
 use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process, waitid};
 use serde_json::Value;
 use tempfile::TempDir;
@@ -325,6 +326,7 @@ impl Node {
         if let Some(mut child) = self.child.take() {
             child.kill().expect("SIGKILL");
             child.wait().expect("the end of the process");
+            remove_faketime_memory(child.id()).expect("a removal");
         }
     }
 
@@ -473,6 +475,7 @@ impl Drop for Node {
             // The test is over, so an error here cannot be reported.
             drop(child.kill());
             drop(child.wait());
+            drop(remove_faketime_memory(child.id()));
         }
         if thread::panicking() {
             eprintln!("--- log of {}:\n{}", self.name, tail(&self.log_text()));

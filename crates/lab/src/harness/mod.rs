@@ -347,10 +347,14 @@ pub(super) async fn not_ready(
     waiting
 }
 
+/// The path of libfaketime, if it is installed.
+pub fn libfaketime() -> Option<&'static str> {
+    FAKE_TIME.into_iter().find(|path| Path::new(path).exists())
+}
+
 /// The environment that shifts a process's clock by `days`, if libfaketime is installed.
 pub(super) fn fake_time(days: i8) -> Result<[(&'static str, String); 3], Error> {
-    let library = FAKE_TIME.into_iter().find(|path| Path::new(path).exists());
-    let library = library.ok_or(Error::Usage(
+    let library = libfaketime().ok_or(Error::Usage(
         "--nemesis clock requires libfaketime: install it (apt install faketime)",
     ))?;
     Ok([

@@ -337,19 +337,13 @@ impl NodeProcess {
         Ok(runs)
     }
 
-    /// Kills the process; `false` if there was none. Also removes libfaketime's shared memory,
-    /// which would block a later process with the same id.
+    /// Kills the process; `false` if there was none.
     pub(crate) fn kill(&mut self) -> io::Result<bool> {
         let runs = self.signal(Signal::KILL)?;
         if let Some(process) = self.process.as_mut().filter(|_| runs) {
             process.wait()?;
         }
-        for shared in ["faketime_shm_", "sem.faketime_sem_"] {
-            match fs::remove_file(format!("/dev/shm/{shared}{}", self.pid())) {
-                Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-                Ok(()) | Err(_) => {}
-            }
-        }
+        remove_faketime_memory(self.pid())?;
         Ok(runs)
     }
 
@@ -402,6 +396,17 @@ fn beside(client: &str, offset: u16) -> Option<String> {
 
 fn address(port: u16) -> String {
     format!("127.0.0.1:{port}")
+}
+
+/// Removes the shared memory that libfaketime leaves in a killed process. It would block a later one with the same id.
+pub fn remove_faketime_memory(pid: u32) -> io::Result<()> {
+    for shared in ["faketime_shm_", "sem.faketime_sem_"] {
+        match fs::remove_file(format!("/dev/shm/{shared}{pid}")) {
+            Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
+            Ok(()) | Err(_) => {}
+        }
+    }
+    Ok(())
 }
 
 /// Defaults for nodes that share a machine. The user's variables and flags override them.
