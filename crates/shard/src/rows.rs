@@ -56,7 +56,7 @@ pub(crate) struct RowLayer {
 
 /// The rows that were used lately, and those that were used before them. Only the first may have the latest content of a
 /// row that both have.
-struct RowCache {
+struct CachedRows {
     recent: RowTable,
     older: RowTable,
     most_bytes: usize,
@@ -76,7 +76,7 @@ pub(crate) struct LayeredRows {
     /// Earlier committed changes, which snapshots are reading. The oldest is the first.
     shared: Vec<Arc<RowLayer>>,
     saving: Option<Arc<RowLayer>>,
-    cache: RowCache,
+    cache: CachedRows,
     pub(crate) source: Box<dyn SavedRows>,
 }
 
@@ -110,7 +110,7 @@ impl RowLayer {
     }
 }
 
-impl RowCache {
+impl CachedRows {
     fn put(&mut self, name: HashedName<'_>, content: RowContent<'_>) {
         if content.len() > self.most_bytes / CACHED_ROW_SHARE {
             self.recent.forget(name);
@@ -151,7 +151,7 @@ impl LayeredRows {
             committed: RowLayer::default(),
             shared: Vec::new(),
             saving: None,
-            cache: RowCache {
+            cache: CachedRows {
                 recent: RowTable::default(),
                 older: RowTable::default(),
                 most_bytes: cache_bytes,

@@ -7,7 +7,7 @@ use super::*;
 use crate::arguments::{NO_ENTRIES, content};
 use crate::dynamo::command::ListCommand;
 use crate::dynamo::record::State;
-use crate::executor::{ExecutorHooks, RecordCopy};
+use crate::executor::{ExecutorHooks, RecordCopy, string};
 use crate::lua::with_kept_large;
 use crate::security::tokens::Grant;
 use crate::table::{COMMANDS, find, named};
@@ -53,11 +53,10 @@ impl AtomicKeys for KeysInMemory {
     }
 
     fn string(&self, database: u8, key: &Bytes) -> Result<Option<Bytes>, CommandError> {
-        let found =
-            crate::arguments::content(self.run(database, key, &crate::arguments::NO_ENTRIES));
-        Ok(crate::executor::string(found.unwrap().as_ref())
-            .ok()
-            .flatten())
+        match self.run(database, key, &NO_ENTRIES) {
+            Returned::Refused(why) => Err(why),
+            found => Ok(string(content(found).unwrap().as_ref()).ok().flatten()),
+        }
     }
 
     fn rename(&self, database: u8, from: &[u8], to: &[u8]) -> Result<(), CommandError> {

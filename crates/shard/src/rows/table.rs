@@ -49,11 +49,11 @@ pub(super) enum RowContent<'a> {
 #[derive(Clone, Default)]
 pub(super) struct RowTable {
     places: HashTable<(NameHash, RowPlace)>,
-    stored: StoredRows,
+    stored: RowChunks,
 }
 
 #[derive(Clone, Default)]
-struct StoredRows {
+struct RowChunks {
     chunks: Vec<Vec<u8>>,
     unpacked: Vec<(Box<[u8]>, Option<Bytes>)>,
     /// The memory of all rows, with the parts of chunks that replaced rows have left unused.
@@ -128,7 +128,7 @@ impl<'a> RowContent<'a> {
     clippy::cast_possible_truncation,
     reason = "only these methods make places, within the limits of rows and chunks"
 )]
-impl StoredRows {
+impl RowChunks {
     fn row(&self, place: RowPlace) -> (&[u8], RowContent<'_>) {
         match place {
             RowPlace::Packed(place) => {
@@ -212,7 +212,7 @@ impl RowTable {
     pub(super) fn successor(&self) -> Self {
         Self {
             places: HashTable::with_capacity(self.places.len()),
-            stored: StoredRows::default(),
+            stored: RowChunks::default(),
         }
     }
 
