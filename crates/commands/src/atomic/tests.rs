@@ -53,10 +53,11 @@ impl AtomicKeys for KeysInMemory {
     }
 
     fn string(&self, database: u8, key: &Bytes) -> Result<Option<Bytes>, CommandError> {
-        match self.run(database, key, &NO_ENTRIES) {
-            Returned::Refused(why) => Err(why),
-            found => Ok(string(content(found).unwrap().as_ref()).ok().flatten()),
+        let found = self.run(database, key, &NO_ENTRIES);
+        if let Returned::Refused(why) = found {
+            return Err(why);
         }
+        Ok(string(content(found).unwrap().as_ref()).ok().flatten())
     }
 
     fn rename(&self, database: u8, from: &[u8], to: &[u8]) -> Result<(), CommandError> {
