@@ -330,6 +330,19 @@ async fn a_leader_outlasts_a_long_script_but_not_a_hanging_executor() {
 }
 
 #[actix::test]
+async fn the_leader_learns_at_once_that_the_disk_of_a_follower_is_full_and_that_it_has_space_again()
+{
+    let group = ShardGroup::start(3);
+    let (leader, _) = group.leader().await;
+    let follower = &group.runs[group.others(leader)[0]];
+    for is_full in [true, false] {
+        follower.replica.do_send(ToReplica::DiskFull(is_full));
+        let is_known = || group.runs[leader].handle.is_full() == is_full;
+        group.within(10, "reported", is_known).await;
+    }
+}
+
+#[actix::test]
 async fn a_callers_link_carries_messages_in_order_until_either_end_goes() {
     let group = ShardGroup::start(2);
     group.leader().await;

@@ -112,7 +112,7 @@ fn a_follower_replaces_a_string_without_reading_it() {
 #[test]
 fn a_row_that_is_too_large_for_the_cache_leaves_no_earlier_version_there() {
     // Some numbers of other keys move the earlier version into the older half of the cache.
-    for others in 0..20 {
+    for others in (0..100).step_by(5) {
         let mut shard = TestShard::new();
         shard.run("SET a small");
         shard.save(0);
