@@ -36,7 +36,7 @@ pub trait AtomicKeys {
     /// is a `Returned::Tree`. A refusal that begins with `UNSUPPORTED` ends the request as [`AtomicOutcome::Undone`].
     fn run(&self, database: u8, key: &[u8], command: &KeyCommand) -> Returned;
 
-    /// The string that a key holds. A key of another type has none. It saves `MGET` half the cost of [`Self::run`].
+    /// The string that a key holds. A key of another type has none. Unlike [`Self::run`], it builds no command.
     fn string(&self, database: u8, key: &Bytes) -> Result<Option<Bytes>, CommandError>;
 
     /// Gives an existing key another name and replaces the target, at a cost that does not depend on its size.

@@ -1,5 +1,5 @@
 //! The encoding of the messages between callers and the leader. A message is a sequence of values in postcard's format,
-//! which takes a third of the instructions of MessagePack.
+//! which takes about half the instructions of MessagePack.
 
 use std::convert::Infallible;
 use std::sync::Arc;

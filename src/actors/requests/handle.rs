@@ -200,7 +200,7 @@ impl NodeHandle {
         Self { actions, ..self }
     }
 
-    /// Counts, samples and logs what a command has done with a key of the shard. `is_first` holds once for each batch.
+    /// Counts, samples and logs what a command has done with a key of the shard.
     pub fn note_command(&self, command: &AnsweredCommand<'_>, key: &Bytes, place: KeyPlace) {
         if let Some(in_flight) = &self.in_flight {
             command.note(key, place, in_flight);
