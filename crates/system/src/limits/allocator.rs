@@ -8,12 +8,16 @@
 
 #![expect(unsafe_code, reason = "an allocator has no safe interface")]
 
+mod recent;
+
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::ops::RangeInclusive;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use mimalloc::MiMalloc;
 use tokio::time::Instant;
+
+use self::recent::{SmallSize, return_recent_blocks};
 
 /// The sizes that mimalloc 3 keeps in its medium and large pages.
 const MEDIUM_BYTES: RangeInclusive<usize> = 10 * 1024 + 1..=512 * 1024;
@@ -52,11 +56,14 @@ fn is_medium(bytes: usize) -> bool {
 // SAFETY: a block is freed or resized with the size that it has, so it reaches the allocator that made
 // it. Each call passes its caller's guarantees on unchanged.
 unsafe impl GlobalAlloc for SizedAllocator {
+    #[inline]
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         count_block();
-        if is_medium(layout.size()) {
+        if let Some(size) = SmallSize::of(layout.size(), layout.align()) {
+            size.allocate()
+        } else if is_medium(layout.size()) {
             unsafe { System.alloc(layout) }
-        } else if layout.align() <= MALLOC_ALIGN.min(layout.size()) {
+        } else if layout.align() <= MALLOC_ALIGN {
             unsafe { libmimalloc_sys::mi_malloc(layout.size()).cast() }
         } else {
             unsafe { MiMalloc.alloc(layout) }
@@ -65,15 +72,24 @@ unsafe impl GlobalAlloc for SizedAllocator {
 
     unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
         count_block();
-        if is_medium(layout.size()) {
+        if let Some(size) = SmallSize::of(layout.size(), layout.align()) {
+            let block = size.allocate();
+            if !block.is_null() {
+                unsafe { block.write_bytes(0, layout.size()) };
+            }
+            block
+        } else if is_medium(layout.size()) {
             unsafe { System.alloc_zeroed(layout) }
         } else {
             unsafe { MiMalloc.alloc_zeroed(layout) }
         }
     }
 
+    #[inline]
     unsafe fn dealloc(&self, block: *mut u8, layout: Layout) {
-        if is_medium(layout.size()) {
+        if let Some(size) = SmallSize::of(layout.size(), layout.align()) {
+            unsafe { size.free(block) }
+        } else if is_medium(layout.size()) {
             unsafe { System.dealloc(block, layout) }
         } else {
             unsafe { MiMalloc.dealloc(block, layout) }
@@ -81,13 +97,17 @@ unsafe impl GlobalAlloc for SizedAllocator {
     }
 
     unsafe fn realloc(&self, block: *mut u8, layout: Layout, size: usize) -> *mut u8 {
-        count_block();
-        match (is_medium(layout.size()), is_medium(size)) {
-            (true, true) => unsafe { System.realloc(block, layout, size) },
-            (false, false) if layout.align() <= MALLOC_ALIGN.min(size) => unsafe {
-                libmimalloc_sys::mi_realloc(block.cast(), size).cast()
-            },
-            (false, false) => unsafe { MiMalloc.realloc(block, layout, size) },
+        let small = [layout.size(), size].map(|bytes| SmallSize::of(bytes, layout.align()));
+        match (small, is_medium(layout.size()), is_medium(size)) {
+            ([Some(old), Some(new)], ..) if old == new => block,
+            (_, true, true) => {
+                count_block();
+                unsafe { System.realloc(block, layout, size) }
+            }
+            ([None, None], false, false) => {
+                count_block();
+                unsafe { MiMalloc.realloc(block, layout, size) }
+            }
             // SAFETY: the caller guarantees that the new layout is valid. Both blocks hold the bytes
             // that are copied, and the old one stays if there is no new one.
             _ => unsafe {
@@ -112,6 +132,7 @@ pub struct PageReturner {
 impl PageReturner {
     /// Returns what can be returned now.
     pub fn return_free_pages(&mut self) {
+        return_recent_blocks();
         mimalloc::collect(true);
         let start = Instant::now();
         if self.next_trim.is_none_or(|next| next <= start) {
@@ -144,7 +165,18 @@ mod tests {
     #[test]
     fn a_block_keeps_its_bytes_and_its_alignment_between_any_two_sizes() {
         let (least, most) = MEDIUM_BYTES.into_inner();
-        let sizes = [1, least - 1, least, most, most + 1, 4 * most];
+        let sizes = [
+            1,
+            16,
+            17,
+            1024,
+            1025,
+            least - 1,
+            least,
+            most,
+            most + 1,
+            4 * most,
+        ];
         for align in [1, 64, 4096] {
             for (before, after) in sizes.into_iter().flat_map(|a| sizes.map(|b| (a, b))) {
                 let layout = |size| Layout::from_size_align(size, align).unwrap();
