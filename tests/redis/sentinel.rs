@@ -87,13 +87,15 @@ fn a_starting_node_says_that_it_knows_neither_the_master_nor_the_keys() {
         TcpStream::connect(&address).is_ok()
     });
     let rows = [
-        ("sentinel get-master-addr-by-name m", "-IDONTKNOW "),
         ("sentinel get-master-addr-by-name x", "*-1|"),
         ("sentinel masters", "*0|"),
     ];
     for (line, expected) in rows {
         let reply = talk(&address, line);
         assert!(reply.starts_with(expected), "{line}: {reply}");
+    }
+    for line in ["get-master-addr-by-name m", "master m"] {
+        assert_eq!(talk(&address, &format!("sentinel {line}|ping")), "");
     }
     assert!(talk(&address, "info").contains("|quorate_keys_counted:0|"));
 }

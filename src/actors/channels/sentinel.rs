@@ -44,9 +44,18 @@ pub struct SentinelState {
     pub master: Option<Nomination>,
     /// The Redis addresses of the other ready nodes.
     pub others: Vec<String>,
+    /// Whether each member has answered once, or was found silent.
+    has_polled: bool,
     /// Whether fewer members answer than a write needs.
     is_isolated: bool,
     own: SentinelReport,
+}
+
+impl SentinelState {
+    /// Whether another node may know a master that this node cannot know.
+    pub fn is_uninformed(&self) -> bool {
+        !self.has_polled || self.is_isolated
+    }
 }
 
 impl SentinelBoard {
@@ -99,6 +108,7 @@ impl Actor for SentinelKeeper {
     type Context = Context<Self>;
 
     fn started(&mut self, ctx: &mut Self::Context) {
+        self.poll_all(ctx);
         ctx.run_interval(POLL_EVERY, Self::poll_all);
     }
 }
@@ -188,6 +198,7 @@ impl SentinelKeeper {
         SentinelState {
             master,
             others,
+            has_polled: true,
             is_isolated,
             own,
         }

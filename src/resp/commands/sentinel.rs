@@ -44,8 +44,11 @@ pub(in crate::resp) fn answer(
     });
     match &asked.to_ascii_lowercase()[..] {
         b"get-master-addr-by-name" if !is_known => Ok(RespReply::NullArray),
-        // If no master is known, the reply is an error, after which clients ask another Sentinel. A nil reply would
-        // mean that the name is wrong.
+        // Every client asks another Sentinel after a closed connection, but redis-rb does not after an error.
+        b"get-master-addr-by-name" | b"master" if is_known && state.is_uninformed() => {
+            Err(RespReply::HangUp)
+        }
+        // A nil reply would mean that the name is wrong.
         b"get-master-addr-by-name" => {
             let master = state.master.ok_or(fixed(
                 "IDONTKNOW this node knows no ready node; ask another node",
