@@ -166,6 +166,11 @@ impl CommandPipeline {
         !self.running.is_empty() || self.shard.is_running()
     }
 
+    /// Whether it has no command, or only one that the shard has yet to answer.
+    pub(super) fn is_at_rest(&self) -> bool {
+        self.unanswered.len() == usize::from(self.shard.is_running())
+    }
+
     /// Accepts the next command, and starts its work unless that has to wait.
     pub(super) fn push(
         &mut self,

@@ -174,7 +174,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> RespConnection<S> {
                 self.activity.answering();
                 self.activity.answered();
             }
-            if !steps.contains(&true) {
+            if !steps.contains(&true) || self.is_at_rest(cx) {
                 let reason = ready!(self.poll_limits(cx));
                 self.abandon(reason);
             }
@@ -182,6 +182,18 @@ impl<S: AsyncRead + AsyncWrite + Unpin> RespConnection<S> {
         // Unlike a plain wake, this lets the worker look at its other sockets first.
         let _pending = pin!(yield_now()).poll(cx);
         Poll::Pending
+    }
+
+    /// Whether a further round would change nothing. That saves a client with one plain command at a time half of its rounds.
+    fn is_at_rest(&mut self, cx: &mut Context<'_>) -> bool {
+        let client = &self.session.client;
+        self.closing.is_none()
+            && self.needs_input
+            && self.writing == Writing::Flushed
+            && self.pipeline.is_at_rest()
+            && self.transaction.is_unused()
+            && !(self.has_popped || client.has_subscribed.load(Relaxed) || client.stale.is_due())
+            && !self.read(cx)
     }
 
     /// Returns whether anything has happened, as the other steps do.
