@@ -9,8 +9,8 @@ use bytes::Bytes;
 use crate::gathering::ReadGathering;
 use crate::link_format::{append_value, read_values};
 use crate::protocol::{
-    BatchAnswer, BatchAttempt, BatchName, FromLeader, LatestVote, ShardBatch, ShardRequest,
-    ToLeader,
+    BatchAnswer, BatchAttempt, BatchName, CallerVote, FromLeader, LatestVote, ShardBatch,
+    ShardRequest, ToLeader,
 };
 
 /// Without a leader, a batch waits for this long.
@@ -242,11 +242,23 @@ impl<T> ShardCaller<T> {
     /// The next message for the link, with the vote that this node has now.
     pub fn take_message(&mut self, vote: Option<LatestVote>, now: Duration) -> Option<Bytes> {
         let gathers = !self.is_urgent && self.gathering.holds(self.outbox.len(), now);
-        if !take(&mut self.owes_vote) && (gathers || self.outbox.is_empty()) {
+        let is_busy = self.gathering.is_busy();
+        let is_due = if self.owes_vote {
+            !(gathers && is_busy)
+        } else {
+            !gathers && !self.outbox.is_empty()
+        };
+        if !is_due {
             return None;
         }
+        self.owes_vote = false;
         let mut message = Vec::with_capacity(128 * (self.outbox.len() + 1));
-        append_value(&mut message, &ToLeader::Vote(vote, self.asked));
+        let vote = CallerVote {
+            vote,
+            asked: self.asked,
+            is_busy,
+        };
+        append_value(&mut message, &ToLeader::Vote(vote));
         let mut count = 0;
         for one in &self.outbox {
             if message.len() >= MESSAGE_BYTES {
@@ -258,14 +270,16 @@ impl<T> ShardCaller<T> {
         if let Some(ToLeader::Batch(name, ..)) = self.outbox.drain(..count).next_back() {
             let last_read = (!self.is_urgent).then_some(name);
             self.gathering.note_message(last_read, count, now);
+        } else {
+            self.gathering.note_wait(now);
         }
         self.is_urgent = !self.outbox.is_empty();
         Some(message.into())
     }
 
-    /// Whether reads wait for others.
+    /// Whether reads or a vote wait for further reads.
     pub fn is_gathering(&self) -> bool {
-        !self.is_urgent && !self.outbox.is_empty()
+        !self.is_urgent && (self.owes_vote || !self.outbox.is_empty())
     }
 
     pub fn take_ended(&mut self) -> Vec<(T, BatchOutcome)> {

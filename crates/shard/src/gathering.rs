@@ -38,15 +38,19 @@ impl ReadGathering {
         reads: usize,
         now: Duration,
     ) {
-        // The load has fallen if the reads have waited in vain.
-        if self.awaited.is_none() && now >= self.deadline {
-            self.peaks = self.peaks.map(|peak| peak / 2);
-        }
+        self.note_wait(now);
         self.awaited = last_read.map(|name| (name, reads));
         self.deadline = last_read.map_or(now, |_| now + GATHER_TIME);
         self.messages += 1;
         if self.messages.is_multiple_of(PERIOD_MESSAGES) {
             self.peaks = [0, self.peaks[0]];
+        }
+    }
+
+    /// A message leaves. The load has fallen if it has waited in vain.
+    pub(crate) fn note_wait(&mut self, now: Duration) {
+        if self.awaited.is_none() && now >= self.deadline {
+            self.peaks = self.peaks.map(|peak| peak / 2);
         }
     }
 
@@ -57,10 +61,17 @@ impl ReadGathering {
         }
     }
 
+    fn peak(&self) -> usize {
+        self.peaks[0].max(self.peaks[1])
+    }
+
+    pub(crate) fn is_busy(&self) -> bool {
+        self.peak() >= BUSY_READS
+    }
+
     /// Whether so many reads go on waiting.
     pub(crate) fn holds(&self, waiting: usize, now: Duration) -> bool {
-        let peak = self.peaks[0].max(self.peaks[1]);
-        let is_short = peak >= BUSY_READS && waiting < peak / 2;
+        let is_short = self.is_busy() && waiting < self.peak() / 2;
         now < self.deadline && (self.awaited.is_some() || is_short)
     }
 }

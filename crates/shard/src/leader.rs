@@ -90,6 +90,14 @@ impl AnswerDraft {
         self.replies.push(reply);
     }
 
+    fn into_answer(self) -> BatchAnswer {
+        BatchAnswer {
+            replies: Some(self.replies),
+            pops: self.pops,
+            reports: self.reports,
+        }
+    }
+
     /// Reports the keys of a request that has ended at this count of writes. One that was taken back has none.
     fn report(&mut self, notes: &mut RequestNotes, moment: u64) {
         let tracked = notes.tracked.take();
@@ -187,9 +195,12 @@ impl ShardLeader {
                 None => {}
             }
         }
-        let needed_majority = self.turns.open.needs_majority;
-        self.answer(to, draft);
-        self.turns.open.needs_majority = needed_majority || !self.turns.witnesses.has(to.link);
+        if draft.has_acted {
+            return self.answer(to, draft);
+        }
+        let turn = self.turns.turn_for(to.link, &self.keys.0.borrow().state);
+        turn.bytes += draft.bytes;
+        turn.tell(to.link, &FromLeader::Answer(to.batch, draft.into_answer()));
     }
 
     /// Runs a walk on the data of a snapshot, and returns its answer.
@@ -202,11 +213,7 @@ impl ShardLeader {
         };
         let mut draft = AnswerDraft::default();
         self.run_request(sender, &walk.request, &mut draft);
-        BatchAnswer {
-            replies: Some(draft.replies),
-            pops: Vec::new(),
-            reports: draft.reports,
-        }
+        draft.into_answer()
     }
 
     pub(crate) fn answer_walk(&mut self, to: AnswerAddress, answer: BatchAnswer) {
@@ -454,21 +461,16 @@ impl ShardLeader {
 
     /// The answer goes into the entry of the batch's effects, so a retry finds both or neither.
     fn answer(&mut self, to: AnswerAddress, draft: AnswerDraft) {
-        let answer = BatchAnswer {
-            replies: Some(draft.replies),
-            pops: draft.pops,
-            reports: draft.reports,
-        };
         if draft.has_acted {
-            let replies = (answer.replies.as_ref()).filter(|_| draft.bytes <= STORED_BYTES);
-            let reports = replies.map_or(&[][..], |_| &answer.reports);
-            let stored = encoded(&(to.batch.number, (replies, &answer.pops, reports)));
+            let replies = (draft.bytes <= STORED_BYTES).then_some(&draft.replies);
+            let reports = replies.map_or(&[][..], |_| &draft.reports);
+            let stored = encoded(&(to.batch.number, (replies, &draft.pops, reports)));
             let mut request = self.request();
             (request.state).emit(ShardEffect::Answered(to.caller, to.batch.slot, stored));
             request.state.keep_request();
         }
         self.turns.open.bytes += draft.bytes;
-        self.tell(to, answer);
+        self.tell(to, draft.into_answer());
     }
 
     fn stored_answer(&self, to: AnswerAddress) -> Option<BatchAnswer> {

@@ -181,7 +181,7 @@ impl ShardMachine {
         self.actions.push(ShardAction::Close { link });
         let now = self.elapsed();
         if let Some(run) = &mut self.run {
-            run.leader.turns.witnesses.note(link, false);
+            run.leader.turns.witnesses.remove(link);
         }
         if let (Some(caller), Some(run)) = (caller, &mut self.run) {
             run.leader.lines.remove_link(link);
@@ -215,7 +215,8 @@ impl ShardMachine {
         let turns = &mut leader.turns;
         let state = &mut self.keys.0.borrow_mut().state;
         leader.listeners.serve(state, &mut turns.open, now);
-        self.actions.extend(turns.advance(state, now));
+        self.actions.extend(turns.close(state, now));
+        self.actions.extend(turns.ask_witness(now));
         let closing = [turns.closes_at(state), turns.witnesses.deadline()];
         let work = (!turns.is_full(state)).then_some(match self.inbox.front() {
             Some(_) => now,
@@ -238,14 +239,15 @@ impl ShardMachine {
             batch,
         };
         match (message, caller, &mut self.run) {
-            (ToLeader::Vote(vote, asked), _, Some(run)) => {
+            (ToLeader::Vote(said), _, Some(run)) => {
                 let turns = &mut run.leader.turns;
                 let around = &self.keys.0.borrow().around;
                 let confirms = |vote| around.is_majority_with(vote, turns.latest.term);
-                let is_witness = vote.is_some_and(confirms);
-                turns.witnesses.note(link, is_witness);
-                if is_witness {
-                    turns.release(asked, false);
+                if said.vote.is_some_and(confirms) {
+                    turns.witnesses.add(link, said.is_busy);
+                    turns.release(said.asked, false);
+                } else {
+                    turns.witnesses.remove(link);
                 }
             }
             (ToLeader::Hello(known), None, _) => self.welcome(link, known),

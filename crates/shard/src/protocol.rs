@@ -22,9 +22,8 @@ use crate::versioned::VersionedRequest;
 /// A message of a caller is a sequence of these.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum ToLeader {
-    /// Begins each message. The caller's node had this vote after the message's batches had arrived, and after the
-    /// [`FromLeader::AskVote`] with this number.
-    Vote(Option<LatestVote>, u64),
+    /// Begins each message.
+    Vote(CallerVote),
     /// With the caller's id, once it has one.
     Hello(Option<u64>),
     Batch(
@@ -44,8 +43,18 @@ pub(crate) enum FromLeader {
     Answer(BatchName, BatchAnswer),
     /// A blocking command waits. A further attempt must send these words, which name the ids that `$` stood for.
     Parked(BatchName, Vec<Bytes>),
-    /// Asks for a message at once, whose vote confirms the leader for the turns up to this number.
+    /// Asks for a message, whose vote confirms the leader for the turns up to this number.
     AskVote(u64),
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct CallerVote {
+    /// The caller's node had it after the message's batches had arrived, and after the question `asked`.
+    pub(crate) vote: Option<LatestVote>,
+    /// The number of the latest [`FromLeader::AskVote`] on this link.
+    pub(crate) asked: u64,
+    /// Whether the caller has so many reads that further messages will soon follow.
+    pub(crate) is_busy: bool,
 }
 
 /// A voter's replica, and the latest term in which it has voted or followed a leader.

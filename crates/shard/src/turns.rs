@@ -1,8 +1,8 @@
 //! Holds back what a leader has to say, until all that its requests have seen or written is committed.
 //!
 //! The requests of one turn share an entry of the log. A turn without effects asks a majority to confirm the leader
-//! instead. Both happen after its requests have arrived, so no clock is involved. A turn needs neither if
-//! all its requests came from [witnesses](crate::witnesses).
+//! instead. Both happen after its requests have arrived, so no clock is involved. The reads of
+//! [witnesses](crate::witnesses) need no turn of their own, and wait only for the entries that they may have seen.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::mem::take;
@@ -15,7 +15,7 @@ use crate::link_format::append_value;
 use crate::protocol::FromLeader;
 use crate::request::ShardMessage;
 use crate::state::ShardState;
-use crate::witnesses::LeaderWitnesses;
+use crate::witnesses::{LeaderWitnesses, WitnessStep};
 
 /// While an earlier turn is on its way, a turn stays open for this long, or until its effects have this size. So a
 /// busy leader makes few large entries, and a distant majority still costs only one round trip.
@@ -59,8 +59,6 @@ pub(crate) struct OpenTurn {
     pub(crate) messages: Vec<ShardMessage>,
     /// The size of its replies.
     pub(crate) bytes: usize,
-    /// Whether it answers a request that came without a vote for this leader.
-    pub(crate) needs_majority: bool,
 }
 
 struct ClosedTurn {
@@ -89,7 +87,6 @@ impl OpenTurn {
             answers.or_insert_with(|| Vec::with_capacity(ANSWERS_BYTES)),
             message,
         );
-        self.needs_majority = true;
     }
 }
 
@@ -120,17 +117,24 @@ impl LeaderTurns {
         Some(previous.map_or(Duration::ZERO, |turn| turn.closed_at + OPEN_TIME))
     }
 
-    /// Closes the open turn if that is due, and has the leader confirmed.
-    pub(crate) fn advance(&mut self, state: &mut ShardState, now: Duration) -> Option<ShardAction> {
-        if self.witnesses.take_overdue(now) {
-            return Some(self.confirmation());
+    /// The turn that holds back the answer to a batch which has just run.
+    pub(crate) fn turn_for(&mut self, link: u64, state: &ShardState) -> &mut OpenTurn {
+        let entry = self.closed.iter_mut().rfind(|turn| turn.is_entry);
+        let earliest = entry.map_or(&mut self.released, |turn| &mut turn.held);
+        if self.witnesses.has(link) && state.open_bytes() == 0 && earliest.bytes < OPEN_BYTES {
+            earliest
+        } else {
+            &mut self.open
         }
+    }
+
+    /// Closes the open turn if that is due.
+    pub(crate) fn close(&mut self, state: &mut ShardState, now: Duration) -> Option<ShardAction> {
         self.closes_at(state).filter(|at| *at <= now)?;
         self.latest.number += 1;
         let EntryName { term, number } = self.latest;
         let is_entry = state.open_bytes() > 0;
         self.open.bytes += state.open_size();
-        let needs_majority = self.open.needs_majority;
         self.closed.push_back(ClosedTurn {
             held: take(&mut self.open),
             number,
@@ -140,16 +144,20 @@ impl LeaderTurns {
         if is_entry {
             let entry = state.propose(self.latest);
             return Some(ShardAction::Propose { term, entry });
-        } else if !needs_majority {
-            self.release(self.confirmed, false);
-            return None;
         }
+        (!self.witnesses.take_on(number, now)).then(|| self.confirmation())
+    }
+
+    /// Has the leader confirmed for the closed turns without effects.
+    pub(crate) fn ask_witness(&mut self, now: Duration) -> Option<ShardAction> {
         let answers = |link| self.released.answers.get(&link).map_or(0, Vec::len);
-        let Some(link) = self.witnesses.ask(number, now, answers) else {
-            return Some(self.confirmation());
-        };
-        self.released.tell(link, &FromLeader::AskVote(number));
-        None
+        match self.witnesses.step(now, answers)? {
+            WitnessStep::Ask { link, turn } => {
+                self.released.tell(link, &FromLeader::AskVote(turn));
+                None
+            }
+            WitnessStep::AskAllVoters => Some(self.confirmation()),
+        }
     }
 
     fn confirmation(&self) -> ShardAction {
@@ -167,7 +175,7 @@ impl LeaderTurns {
             if turn.is_entry {
                 return is_entry && turn.number == number;
             }
-            turn.number <= self.confirmed || !turn.held.needs_majority
+            turn.number <= self.confirmed
         };
         while let Some(turn) = self.closed.pop_front_if(is_done) {
             self.released.messages.extend(turn.held.messages);
