@@ -40,10 +40,7 @@ pub fn saved_place(source: &dyn SavedRows) -> Option<Bytes> {
 impl ShardCheckpoint {
     /// The disk must take all of them or none.
     pub fn changes(&self) -> Vec<(&[u8], Option<&[u8]>)> {
-        let mut changes = Vec::from_iter(self.rows.changes());
-        changes.push((TOTALS, Some(&self.totals)));
-        changes.sort_unstable_by_key(|(name, _)| *name);
-        changes
+        self.rows.changes_with((TOTALS, &self.totals))
     }
 }
 

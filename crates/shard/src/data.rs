@@ -222,13 +222,16 @@ impl ShardData {
 
     /// Loads as much of a key as an effect needs.
     fn load_for(&mut self, name: ShardKeyName, effect: &KeyEffect) -> LoadedKey {
-        let KeyEffect::Put(.., Some(replaced)) = effect else {
-            return self.load(name);
+        let head = match effect {
+            KeyEffect::Put(.., Some(replaced)) => replaced.stand_in(),
+            KeyEffect::Edit(.., true) => KeyHead::default(),
+            KeyEffect::Put(..)
+            | KeyEffect::Edit(..)
+            | KeyEffect::Remove(_)
+            | KeyEffect::Renew(_)
+            | KeyEffect::Delete => return self.load(name),
         };
-        LoadedKey {
-            head: replaced.stand_in(),
-            name,
-        }
+        LoadedKey { name, head }
     }
 
     /// Applies an effect on a key that is loaded already.
@@ -251,7 +254,7 @@ impl ShardData {
                 expires,
                 ..key.head.clone()
             },
-            KeyEffect::Edit(of, changes) => self.edited(key, of, |it| it.edit(&changes)),
+            KeyEffect::Edit(of, changes, _) => self.edited(key, of, |it| it.edit(&changes)),
             KeyEffect::Remove(places) => {
                 let of = key.head.root().map_or(ValueType::List, |root| root.of);
                 self.edited(key, of, |entries| entries.remove(places))

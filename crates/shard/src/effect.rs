@@ -74,9 +74,10 @@ pub(crate) enum KeyEffect {
     /// Replaces the key by JSON, or by bytes of a media type, with this expiry. The leader adds what it has replaced.
     #[serde(rename = "p")]
     Put(Bytes, Option<Bytes>, Option<u64>, Option<ReplacedKey>),
-    /// Sets or removes entries. It creates an absent key, and removes one that loses its last entry.
+    /// Sets or removes entries. It creates an absent key, and removes one that loses its last entry. The leader adds
+    /// whether the key had no row.
     #[serde(rename = "e")]
-    Edit(ValueType, Vec<TreeChange>),
+    Edit(ValueType, Vec<TreeChange>, bool),
     /// Removes these places of the value's order.
     #[serde(rename = "r")]
     Remove(Range<usize>),

@@ -78,6 +78,11 @@ impl KeyHead {
         })
     }
 
+    /// Whether it has no row.
+    pub(crate) fn is_absent(&self) -> bool {
+        self.value.is_none() && self.held.is_none()
+    }
+
     pub(crate) fn root(&self) -> Option<&TreeRoot> {
         match &self.value {
             Some(HeadValue::Entries(root)) => Some(root),

@@ -168,7 +168,7 @@ impl ShardKey<'_> {
 
     fn change(&mut self, effect: KeyEffect) {
         self.request.notes.removes_data |= match &effect {
-            KeyEffect::Edit(_, changes) => changes.iter().any(|it| it.1.is_none()),
+            KeyEffect::Edit(_, changes, _) => changes.iter().any(|it| it.1.is_none()),
             KeyEffect::Remove(_) | KeyEffect::Delete => true,
             KeyEffect::Put(..) | KeyEffect::Renew(_) => false,
         };
@@ -205,7 +205,7 @@ impl ShardKey<'_> {
             changes.retain(|(_, content)| *content != stored.next().flatten());
         }
         if !changes.is_empty() {
-            self.change(KeyEffect::Edit(of, changes));
+            self.change(KeyEffect::Edit(of, changes, self.key.head.is_absent()));
         }
         if self.key.head.value.is_some() && self.key.head.expires != expires {
             self.change(KeyEffect::Renew(expires));

@@ -40,6 +40,17 @@ pub(crate) fn is_ordered(name: &[u8]) -> bool {
     name.first().is_some_and(u8::is_ascii_uppercase)
 }
 
+/// The first 32 bytes of a name. Names have the order of their fronts, which compare without a look at other memory.
+pub(crate) type NameFront = [u64; 4];
+
+pub(crate) fn front_of(name: &[u8]) -> NameFront {
+    let mut front = [[0; 8]; 4];
+    for (place, byte) in front.as_flattened_mut().iter_mut().zip(name) {
+        *place = *byte;
+    }
+    front.map(u64::from_be_bytes)
+}
+
 /// A name made of its beginning, some numbers, and its end.
 pub(crate) fn row_name(start: &[u8], numbers: &[u64], end: &[u8]) -> Bytes {
     let mut name = Vec::with_capacity(start.len() + 8 * numbers.len() + end.len());

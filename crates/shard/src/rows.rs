@@ -10,7 +10,6 @@ mod table;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::mem::take;
-use std::ops::Bound::{Excluded, Included};
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -18,7 +17,7 @@ use bytes::Bytes;
 pub(crate) use self::shared::RowSnapshot;
 pub(crate) use self::table::NameHash;
 use self::table::{HashedName, ROW_OVERHEAD, RowContent, RowTable};
-use crate::names::is_ordered;
+use crate::names::{NameFront, front_of, is_ordered};
 
 /// A row that would take more than this part of the cache is not cached.
 const CACHED_ROW_SHARE: usize = 4;
@@ -46,11 +45,17 @@ pub trait SavedRows {
     fn unreadable(&self, what: &str) -> !;
 }
 
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+struct OrderedName {
+    front: NameFront,
+    bytes: Bytes,
+}
+
 /// Rows that were set or removed.
 #[derive(Clone, Default)]
 pub(crate) struct RowLayer {
     points: RowTable,
-    ordered: BTreeMap<Bytes, Option<Bytes>>,
+    ordered: BTreeMap<OrderedName, Option<Bytes>>,
     ordered_bytes: usize,
 }
 
@@ -80,13 +85,22 @@ pub(crate) struct LayeredRows {
     pub(crate) source: Box<dyn SavedRows>,
 }
 
+impl OrderedName {
+    fn new(name: &[u8]) -> Self {
+        Self {
+            front: front_of(name),
+            bytes: Bytes::copy_from_slice(name),
+        }
+    }
+}
+
 impl RowLayer {
     fn bytes(&self) -> usize {
         self.points.bytes() + self.ordered_bytes
     }
 
-    fn put_ordered(&mut self, name: Bytes, content: Option<Bytes>) {
-        let overhead = ROW_OVERHEAD + name.len();
+    fn put_ordered(&mut self, name: OrderedName, content: Option<Bytes>) {
+        let overhead = ROW_OVERHEAD + size_of::<NameFront>() + name.bytes.len();
         self.ordered_bytes += overhead + RowContent::from(&content).len();
         let old = self.ordered.insert(name, content);
         self.ordered_bytes -= old.map_or(0, |old| overhead + RowContent::from(&old).len());
@@ -104,9 +118,19 @@ impl RowLayer {
         self.ordered_bytes = 0;
     }
 
-    pub(crate) fn changes(&self) -> impl Iterator<Item = (&[u8], Option<&[u8]>)> {
+    /// Its rows and one more, in the order of their names.
+    pub(crate) fn changes_with<'a>(
+        &'a self,
+        more: (&'a [u8], &'a [u8]),
+    ) -> Vec<(&'a [u8], Option<&'a [u8]>)> {
         let points = self.points.rows().map(|it| (it.0.bytes, it.1.as_slice()));
-        points.chain(self.ordered.iter().map(|it| (&it.0[..], it.1.as_deref())))
+        let points = points.chain([(more.0, Some(more.1))]);
+        let mut points = Vec::from_iter(points.map(|row| (front_of(row.0), row)));
+        points.sort_unstable_by(|a, b| (&a.0, a.1.0).cmp(&(&b.0, b.1.0)));
+        // Upper case comes first.
+        let ordered = self.ordered.iter();
+        let ordered = ordered.map(|(name, content)| (&name.bytes[..], content.as_deref()));
+        ordered.chain(points.into_iter().map(|it| it.1)).collect()
     }
 }
 
@@ -179,7 +203,8 @@ impl LayeredRows {
     pub(crate) fn get(&mut self, name: &[u8]) -> Option<Bytes> {
         let from_disk = || self.source.get(name);
         if is_ordered(name) {
-            let changed = self.layers().find_map(|layer| layer.ordered.get(name));
+            let name = OrderedName::new(name);
+            let changed = self.layers().find_map(|layer| layer.ordered.get(&name));
             return changed.cloned().unwrap_or_else(from_disk);
         }
         let name = HashedName::new(name);
@@ -205,7 +230,7 @@ impl LayeredRows {
 
     pub(crate) fn put(&mut self, name: &[u8], content: Option<Bytes>) {
         if is_ordered(name) {
-            (self.request).put_ordered(Bytes::copy_from_slice(name), content);
+            (self.request).put_ordered(OrderedName::new(name), content);
         } else {
             (self.request.points).put(HashedName::new(name), (&content).into());
         }
@@ -215,10 +240,10 @@ impl LayeredRows {
     pub(crate) fn scan(&self, from: &[u8], to: &[u8], limit: usize) -> RowPage {
         let stored = self.source.scan(from, to, limit).into_iter();
         let stored = stored.map(|(name, content)| (name, Some(content)));
+        let [from, to] = [from, to.max(from)].map(OrderedName::new);
         let changed = self.layers().rev().map(|layer| {
-            let range = (Included(from), Excluded(to.max(from)));
-            let rows = layer.ordered.range::<[u8], _>(range).take(limit);
-            RowChanges::from_iter(rows.map(|(name, content)| (name.clone(), content.clone())))
+            let rows = layer.ordered.range(&from..&to).take(limit);
+            RowChanges::from_iter(rows.map(|it| (it.0.bytes.clone(), it.1.clone())))
         });
         let mut merged = BTreeMap::new();
         let mut next: Option<Bytes> = None;

@@ -13,6 +13,9 @@ use crate::{Disk, Engine, EngineError, RowChange, Visitor};
 /// The byte before each name. The engine takes no empty key, and compactions remove some that begin with 0 or 255.
 const FRONT: [u8; 1] = [1];
 
+/// The memtable is flushed after a commit of so many rows. It has no filter, so each look-up would search it.
+const FLUSHED_ROWS: usize = 1 << 14;
+
 fn key_of(name: &[u8]) -> Vec<u8> {
     [&FRONT, name].concat()
 }
@@ -82,6 +85,9 @@ impl FjallEngine {
                 }
             }
             opened.apply(batch, |_| {})?;
+            if rows.len() >= FLUSHED_ROWS && !opened.no_workers {
+                opened.rotate(&opened.records)?;
+            }
             self.reserve.store(opened.space_needed(), Relaxed);
             Ok(())
         })
