@@ -277,6 +277,11 @@ impl<T> ShardCaller<T> {
         Some(message.into())
     }
 
+    /// Whether it has lately had so many reads under way that they wait for each other.
+    pub fn is_busy(&self, now: Duration) -> bool {
+        self.gathering.is_busy() && !self.gathering.has_rested(now)
+    }
+
     /// Whether reads or a vote wait for further reads.
     pub fn is_gathering(&self) -> bool {
         !self.is_urgent && (self.owes_vote || !self.outbox.is_empty())

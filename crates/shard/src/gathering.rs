@@ -69,6 +69,11 @@ impl ReadGathering {
         self.peak() >= BUSY_READS
     }
 
+    /// Whether no message has left or been answered for a while.
+    pub(crate) fn has_rested(&self, now: Duration) -> bool {
+        now > self.deadline + GATHER_TIME
+    }
+
     /// Whether so many reads go on waiting.
     pub(crate) fn holds(&self, waiting: usize, now: Duration) -> bool {
         let is_short = self.is_busy() && waiting < self.peak() / 2;

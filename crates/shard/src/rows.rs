@@ -23,7 +23,7 @@ use crate::names::{NameFront, front_of, is_ordered};
 const CACHED_ROW_SHARE: usize = 4;
 
 /// Fewer cached rows than this stay in the processor's caches.
-const PREFETCH_BYTES: usize = 8 << 20;
+const PREFETCH_BYTES: usize = 512 << 10;
 
 /// Rows to set or to remove.
 pub type RowChanges = Vec<(Bytes, Option<Bytes>)>;

@@ -23,7 +23,7 @@ pub use quorate_core::limits::{
 };
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use serde::{Serialize, Serializer};
-pub use system::{lower_thread_priority, macos_sysctl};
+pub use system::{PatientWakes, lower_thread_priority, macos_sysctl};
 pub use traffic::Traffic;
 pub use unsent::{UnsentAnswers, UnsentBytes};
 

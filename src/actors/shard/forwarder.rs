@@ -17,6 +17,8 @@ use crate::actors::peers::client::PeerClient;
 use crate::clock::monotonic;
 use crate::commands::reply::{HeldElements, RespReply};
 use crate::dynamo::node_id::NodeId;
+use crate::limits::PatientWakes;
+use crate::platform::simulated;
 use crate::shard::{BatchAnswer, BatchOutcome, FILL_TIME, ShardBatch, ShardCaller, TrackedReport};
 
 /// The pause before a link to the same leader is opened again.
@@ -25,7 +27,7 @@ const RELINK_PAUSE: Duration = Duration::from_millis(20);
 /// The pause before each attempt to reach the leader through another node.
 const DETOUR_PAUSE: Duration = Duration::from_millis(200);
 
-/// How often batches without a leader are checked for their deadline.
+/// How often batches without a leader are checked for their deadline, and the caller for its load.
 const PATIENCE_CHECK: Duration = Duration::from_millis(250);
 
 pub struct ShardForwarder {
@@ -40,6 +42,8 @@ pub struct ShardForwarder {
     is_flush_queued: bool,
     /// Whether a timer will send the reads that wait for others.
     has_alarm: bool,
+    /// Held while the caller is busy. Its reads then wait for each other, so no single one is worth a switch of threads.
+    wakes: Option<PatientWakes>,
 }
 
 enum BatchReceiver {
@@ -77,6 +81,7 @@ impl Actor for ShardForwarder {
         ctx.run_interval(PATIENCE_CHECK, |forwarder, ctx| {
             forwarder.caller.check_patience(forwarder.elapsed());
             forwarder.deliver(ctx);
+            forwarder.choose_wakes();
         });
     }
 }
@@ -160,11 +165,21 @@ impl ShardForwarder {
             settled: Vec::new(),
             is_flush_queued: false,
             has_alarm: false,
+            wakes: None,
         }
     }
 
     fn elapsed(&self) -> Duration {
         monotonic().saturating_duration_since(self.started)
+    }
+
+    fn choose_wakes(&mut self) {
+        let is_busy = self.caller.is_busy(self.elapsed()) && simulated().is_none();
+        self.wakes = self
+            .wakes
+            .take()
+            .filter(|_| is_busy)
+            .or_else(|| is_busy.then(PatientWakes::begin)?);
     }
 
     /// Sends one message for all batches that are waiting in the mailbox.
