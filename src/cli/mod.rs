@@ -39,6 +39,7 @@ mod restore;
 mod ring;
 mod rules;
 mod server;
+mod shards;
 mod site;
 mod status;
 mod strong;
@@ -110,6 +111,7 @@ const TASKS: [(&str, &[&str]); 6] = [
             "top",
             "usage",
             "ring",
+            "shards",
             "cluster",
             "site",
             "backup",
@@ -192,6 +194,8 @@ enum Verb {
     /// Make key prefixes safe for locks and ids: their keys behave as on one server, or give an error
     #[command(subcommand)]
     Strong(strong::Verb),
+    /// Show the leader and the replicas of the shard, or recover it after the loss of a majority
+    Shards(shards::Args),
     /// Show or set a node's log level
     LogLevel(log_level::Args),
     /// Inspect clocks
@@ -298,6 +302,7 @@ fn only_shows(verb: &Verb) -> bool {
             | Verb::Members(_)
             | Verb::Top(_)
             | Verb::Ring(_)
+            | Verb::Shards(shards::Args { verb: None, .. })
             | Verb::Usage(_)
             | Verb::Clock(_)
             | Verb::Completions { .. }
@@ -348,6 +353,7 @@ fn perform(Cli { verb, warning }: Cli, streams: &mut Streams<'_>) -> Result<(), 
         Verb::Expiry(verb) => block_on(expiry::run(verb, streams)),
         Verb::Cache(verb) => block_on(cache::run(verb, streams)),
         Verb::Strong(verb) => block_on(strong::run(verb, streams)),
+        Verb::Shards(args) => block_on(shards::run(args, streams)),
         Verb::Usage(args) => block_on(usage::run(args, streams)),
         Verb::LogLevel(args) => block_on(log_level::run(args, streams)),
         Verb::Clock(verb) => clock::run(&verb, streams),

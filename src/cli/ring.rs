@@ -58,10 +58,18 @@ fn placement(answer: &Value) -> Vec<Vec<String>> {
         };
         vec![name.to_owned(), value]
     };
-    let of_strong_key = ["strength", "holder"].into_iter();
-    let of_strong_key = of_strong_key.filter(|name| answer.get(name).is_some());
-    let names = ["partition", "hash", "owners", "fallbacks"].into_iter();
-    names.chain(of_strong_key).map(fact).collect()
+    let names = [
+        "partition",
+        "shard",
+        "hash",
+        "owners",
+        "fallbacks",
+        "leader",
+        "strength",
+        "holder",
+    ];
+    let known = names.into_iter().filter(|name| answer.get(name).is_some());
+    known.map(fact).collect()
 }
 
 #[cfg(test)]

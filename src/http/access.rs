@@ -73,6 +73,8 @@ pub(super) const ADMIN_PATHS: &Table = &[
     ("/timeline", Need::ToOperate),
     ("/ring", Need::ToOperate),
     ("/ring/", Need::ToOperate),
+    ("/shards", Need::ToOperate),
+    ("/shards/", Need::ToOperate),
     ("/merkle", Need::ToOperate),
     ("/log-level", Need::ToOperate),
     ("/background", Need::ToOperate),

@@ -6,6 +6,7 @@ mod cluster;
 mod metrics;
 pub(super) mod records;
 mod settings;
+mod shards;
 mod sites;
 pub(super) mod status;
 #[cfg(test)]
@@ -51,6 +52,8 @@ pub fn app(
         .service(resource("/ring/{key:.+}", "GET").get(records::home))
         .service(resource("/replica/{key:.+}", "GET").get(records::replica))
         .service(resource("/merkle", "GET").get(records::merkle))
+        .service(resource("/shards", "GET").get(shards::list))
+        .service(resource("/shards/recover", "POST").post(shards::recover))
         .service(resource("/usage", "GET").get(usage::usage))
         .service(
             log_level

@@ -171,6 +171,16 @@ catalogue! {
         "Times that this node has taken a partition over from another holder";
     STRONG_WITHOUT_MAJORITY Gauge "quorate_strong_partitions_without_majority" []
         "Partitions of this node for which it reaches no majority of owners, so that their strong keys are unavailable";
+    SHARD_WITHOUT_LEADER Gauge "quorate_shard_without_leader" []
+        "1 while the cluster has a shard and this node hears no leader of it";
+    SHARD_TERM Gauge "quorate_shard_term" []
+        "The term of the shard's leader, which rises with each election";
+    SHARD_CATCHING_UP Gauge "quorate_shard_catching_up" []
+        "1 while this node's replica of the shard is being rebuilt or is far behind";
+    SHARD_ENTRIES_BEHIND Gauge "quorate_shard_entries_behind" []
+        "Committed entries of the shard's log that this node's replica lacks";
+    SHARD_LOG_BYTES Gauge "quorate_shard_log_bytes" []
+        "The size of this node's log of the shard";
     HUGE_PULLS Gauge "quorate_huge_pulls" []
         "Huge keys on which this node is catching up";
     HUGE_PULLED Counter "quorate_huge_pulled_bytes" ["way"]

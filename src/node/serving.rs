@@ -241,6 +241,7 @@ impl Node {
     fn admin_handle(&self, config: &Config, in_flight: InFlight) -> AdminHandle {
         let shared = &self.shared;
         AdminHandle {
+            shard: self.shared.shard.clone(),
             view: shared.view.clone(),
             readiness: shared.is_ready.clone(),
             standing: shared.standing.clone(),

@@ -2,7 +2,7 @@
 
 use std::sync::{Arc, OnceLock};
 
-use actix::Recipient;
+use actix::{Addr, Recipient};
 use futures_util::FutureExt;
 use tokio::sync::mpsc;
 
@@ -22,7 +22,7 @@ use crate::config::Config;
 use crate::dynamo::key::Partition;
 use crate::dynamo::shard_scope::ShardScope;
 use crate::limits::REDIS_COMMAND_BYTES;
-use crate::shard::{ShardMachine, ShardMemory, saved_place};
+use crate::shard::{ShardMachine, ShardMemory};
 use crate::storage::{Engine, KeySource, META_SHARD};
 use crate::threads::ActorThread;
 use crate::wire::record::record_parts;
@@ -41,8 +41,8 @@ pub(super) fn start(
     engine: &dyn Engine,
     shared: &Shared,
 ) -> Result<Option<ShardHandle>, NodeError> {
-    let saved = engine.meta(META_SHARD)?;
-    match (config.redis_shard, &saved) {
+    let roster = engine.meta(META_SHARD)?;
+    match (config.redis_shard, &roster) {
         (false, None) => return Ok(None),
         (false, Some(_)) => return Err(NodeError::HasShard),
         (true, None) => check_records(engine)?,
@@ -54,23 +54,29 @@ pub(super) fn start(
     }
     let disk = machine.open_shard(config)?;
     shared.boards.shard().post_rows(Arc::downgrade(&disk.rows));
+    let on_fatal = Arc::new(fatal_exit(&shared.log));
+    let stored = StoredRows::new(disk.rows.clone(), on_fatal.clone());
+    let own = shared.boards.health().of(&config.name);
+    let saver = ShardSaver::new(stored.clone(), move || own.is_full());
+    let saver = ActorThread::spawn().start(|| saver);
     let parts = ShardParts {
         log: disk.log,
-        saved,
+        rows: disk.rows,
+        saver: saver.clone(),
+        saved: roster,
         store: shared.store.clone().recipient(),
-        fresh_id: random_u64(),
+        fresh_id: random_u64,
         recent_bytes: in_memory(config.memory.shard_parts().recent),
         view: shared.view.clone(),
         dial: dial(shared.clone()),
         replica_thread: ActorThread::spawn(),
         log_thread: ActorThread::spawn(),
-        on_fatal: Arc::new(fatal_exit(&shared.log)),
+        on_fatal,
         logger: named(&shared.log, "shard"),
     };
-    let stored = StoredRows::new(disk.rows, parts.on_fatal.clone());
     let started = Arc::new(OnceLock::new());
     let handle = ShardHandle::start(parts, |replica| {
-        start_executor(stored, replica, started.clone(), config, shared)
+        start_executor(stored, saver, replica, started.clone(), config, shared)
     })?;
     actix::spawn(dismiss_at_elections(
         shared.channels.clone(),
@@ -107,16 +113,17 @@ fn check_records(engine: &dyn Engine) -> Result<(), NodeError> {
 }
 
 fn dial(shared: Shared) -> Dial {
-    Arc::new(move |node, purpose| {
+    Arc::new(move |node, former, purpose| {
         let peers = shared.peers();
         let view = shared.view.clone();
-        async move { purpose.open(&peers, &view, &node).await }.boxed_local()
+        async move { purpose.open(&peers, &view, &node, former).await }.boxed_local()
     })
 }
 
-/// Starts the executor and the writer of its checkpoints. Each has a thread, since each may be busy for seconds.
+/// The executor has a thread of its own, since it may be busy for seconds.
 fn start_executor(
     stored: StoredRows,
+    saver: Addr<ShardSaver>,
     replica: Recipient<ToReplica>,
     handle: Arc<OnceLock<ShardHandle>>,
     config: &Config,
@@ -136,10 +143,6 @@ fn start_executor(
         started: monotonic(),
         shard: handle,
     };
-    let checkpoint = saved_place(&stored);
-    let own = shared.boards.health().of(&config.name);
-    let saver = ShardSaver::new(stored.clone(), move || own.is_full());
-    let saver = ActorThread::spawn().start(|| saver);
     let thread = ActorThread::spawn();
     let executor = thread.start(move || {
         let (messages, published) = mpsc::unbounded_channel();
@@ -155,7 +158,6 @@ fn start_executor(
         ShardExecutor::new(machine, outlets, unsaved_bytes)
     });
     ExecutorEnds {
-        checkpoint,
         events: executor.clone().recipient(),
         callers: executor.recipient(),
         thread,

@@ -146,6 +146,7 @@ impl Shared {
             HandoverKeeper::new(node, machine)
         });
         let parts = LifecycleParts {
+            shard: self.shard.clone(),
             seeds: config.seeds.clone(),
             permitted: match config.consul {
                 Some(_) => Consul::AT_FIRST,

@@ -81,6 +81,10 @@ impl ShardSurroundings for NodeSurroundings {
         (self.shard.get()).is_some_and(|it| it.is_majority_with(other, term))
     }
 
+    fn generation(&self) -> u64 {
+        self.shard.get().map_or(0, ShardHandle::generation)
+    }
+
     /// Every voter has all data, so the full disk of one is enough. Other nodes store nothing for the shard.
     /// A replica reports its own need at once, and a node's health follows within seconds.
     fn is_full(&self) -> bool {

@@ -160,6 +160,7 @@ impl FakeNode {
         };
         let handovers = HandoverKeeper::new(apart, HandoverMachine::new(Arc::default())).start();
         let parts = LifecycleParts {
+            shard: None,
             handovers: handovers.clone(),
             seeds: Vec::new(),
             permitted: Permission::ALL,

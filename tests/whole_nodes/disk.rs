@@ -46,6 +46,8 @@ pub struct DiskState {
     pub scan_time: Duration,
     /// The same for each read of the rows of a shard.
     pub shard_read_time: Duration,
+    /// The space that an entry of a shard's log takes. The more it is, the sooner a replica must copy rows.
+    pub entry_bytes: u64,
     pub is_slow: bool,
     pub sizes: RowSizes,
     /// The free bytes while another program fills the disk.

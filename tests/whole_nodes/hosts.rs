@@ -50,6 +50,8 @@ pub struct Hosts {
     log: Arc<File>,
     /// The usual time of a sync on the disks of further machines.
     pub sync_time: Cell<Duration>,
+    /// The same for the space of an entry of a shard's log.
+    pub entry_bytes: Cell<u64>,
     /// The sizes of paged records on further machines.
     pub sizes: Cell<RowSizes>,
     computed: Cell<Duration>,
@@ -104,6 +106,7 @@ impl Hosts {
         Self {
             all: RefCell::new(vec![SimulatedHost::default()]),
             log: Arc::new(log),
+            entry_bytes: Cell::new(0),
             sync_time: Cell::new(Duration::from_micros(100)),
             sizes: Cell::default(),
             computed: Cell::default(),
@@ -128,6 +131,7 @@ impl Hosts {
                     ..SimulatedHost::default()
                 };
                 host.disk.state().sync_time = self.sync_time.get();
+                host.disk.state().entry_bytes = self.entry_bytes.get();
                 host.disk.state().sizes = self.sizes.get();
                 all.push(host);
                 all.len() - 1

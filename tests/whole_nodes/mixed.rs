@@ -44,7 +44,7 @@ pub const FAULTS: [FaultKind; 17] = {
 };
 
 /// The faults that change the members.
-const CHANGES: [FaultKind; 7] = {
+pub const CHANGES: [FaultKind; 7] = {
     use FaultKind as Kind;
     [
         Kind::Join,

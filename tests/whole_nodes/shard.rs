@@ -7,12 +7,12 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use quorate_lab::verify::FaultKind::{
-    Blackout, ClockJump, FullDisk, Join, Kill, Leave, Lossy, OldDisk, OneLink, Partition, Pause,
-    PowerLoss, Restart, RestartStorm, SlowDisk, Split, Wipe,
+    Blackout, ClockJump, Forget, FullDisk, Join, Kill, KillDuringMove, Leave, Lossy, OldDisk,
+    OneLink, Partition, Pause, PowerLoss, Replace, Restart, RestartStorm, SlowDisk, Split, Wipe,
 };
 use quorate_lab::verify::{FaultKind, RulePlan, VerifyOptions};
 
-use crate::mixed::{FAULTS, choose, focus, run, some_of};
+use crate::mixed::{CHANGES, FAULTS, choose, focus, run, some_of};
 use crate::network::network;
 use crate::seeds::{SeedOutcome, directory, for_seeds, run_apart, run_if_chosen};
 use crate::workloads::{caches, hyperloglogs, lists, pipelines, rounds, tracking, transactions};
@@ -20,6 +20,11 @@ use crate::world::World;
 
 fn with_shard(world: &World, mut options: VerifyOptions) -> VerifyOptions {
     options.flags.push("--redis-shard".to_owned());
+    // Half of the runs cut the log behind a silent replica, which must then copy the rows.
+    world
+        .hosts
+        .entry_bytes
+        .set(u64::from(fastrand::bool()) << 20);
     options.strong = Some(RulePlan::Steady);
     options.queues = Some(RulePlan::Steady);
     let own = [
@@ -33,21 +38,13 @@ fn with_shard(world: &World, mut options: VerifyOptions) -> VerifyOptions {
     options
 }
 
-/// The seed chooses the cluster, the other features and the faults. The voters stay the same, and keep their disks.
+/// The seed chooses the cluster, the other features and the faults.
 pub async fn beside_anything(world: Rc<World>) -> SeedOutcome {
-    let mut faults = [&FAULTS[..], &[Join, Blackout]].concat();
-    faults.retain(|it| ![Wipe, OldDisk].contains(it));
-    let mut options = VerifyOptions {
+    let faults = [&FAULTS[..], &CHANGES, &[Blackout]].concat();
+    let options = VerifyOptions {
         faults: some_of(&faults, fastrand::usize(2..=3)),
         ..choose(&world, false)
     };
-    // A schedule that has run out of spare nodes lets a member leave.
-    while !options.has_time_for_faults() || options.schedules(Leave) {
-        if options.schedules(Leave) {
-            options.faults.retain(|it| *it != Join);
-        }
-        options.time += Duration::from_secs(1);
-    }
     let further = [
         hyperloglogs::WORKLOAD,
         rounds::WORKLOAD,
@@ -59,7 +56,7 @@ pub async fn beside_anything(world: Rc<World>) -> SeedOutcome {
 
 /// Only the shard's clients work. On slow links a request is nearly always under way, so that each fault meets one.
 async fn under_chosen_faults(world: Rc<World>) -> SeedOutcome {
-    let rows: [(u16, &[FaultKind]); 7] = [
+    let rows: [(u16, &[FaultKind]); 10] = [
         (3, &[Kill, Pause, PowerLoss]),
         (3, &[Partition, OneLink]),
         (5, &[Partition, Split]),
@@ -67,6 +64,9 @@ async fn under_chosen_faults(world: Rc<World>) -> SeedOutcome {
         (3, &[FullDisk, SlowDisk, ClockJump]),
         (4, &[Restart]),
         (3, &[Blackout, Kill]),
+        (3, &[Wipe, OldDisk]),
+        (4, &[Join, Leave, Replace]),
+        (5, &[Forget, KillDuringMove]),
     ];
     let (nodes, faults) = rows[world.seed as usize % rows.len()];
     let options = focus(&world, nodes, faults, &[]);
@@ -96,7 +96,7 @@ fn p20_to_p22_hold_on_a_shard_beside_any_features_and_faults() {
 
 #[test]
 fn p20_to_p22_hold_on_a_shard_while_nodes_are_killed_and_paused() {
-    for_seeds(7..=7, under_chosen_faults);
+    for_seeds(10..=10, under_chosen_faults);
 }
 
 /// The stage `tools` of the full tier has installed Porcupine.
@@ -105,7 +105,7 @@ fn p20_to_p22_hold_on_a_shard_while_nodes_are_killed_and_paused() {
 fn p20_to_p22_hold_on_a_shard_under_each_kind_of_fault_also_for_porcupine() {
     run_if_chosen(under_chosen_faults);
     let porcupine = Path::new(env!("CARGO_MANIFEST_DIR")).join("target/tools/bin/porcupine");
-    for seed in 1..=7 {
+    for seed in 1..=10 {
         run_apart(seed).unwrap_or_else(|failure| panic!("{failure}"));
         let history = directory(seed).join("history.jsonl");
         let judged = Command::new(&porcupine).arg(history).output();

@@ -25,6 +25,9 @@ use crate::tree::CountedTree;
 
 pub(crate) const DATABASES: usize = shard_scope::DATABASES as usize;
 
+/// The count of writes has the generation above so many bits.
+pub(crate) const WRITE_BITS: u32 = 44;
+
 /// At least so many of the latest deletions are known exactly.
 const KNOWN_DELETIONS: usize = if cfg!(test) { 8 } else { 1 << 15 };
 
@@ -215,6 +218,7 @@ impl ShardData {
             }
             ShardEffect::Keyed(write) => write.store(&mut self.rows, writes),
             ShardEffect::Cache(effect) => self.apply_to_caches(effect),
+            ShardEffect::Generation(number) => self.totals.writes = number << WRITE_BITS,
             ShardEffect::Hold(caller, pop) => self.hold(caller, pop),
             ShardEffect::Release(caller, pop) => self.release(caller, pop),
         }

@@ -67,6 +67,9 @@ pub(crate) enum ShardEffect {
     Keyed(IdempotentWrite),
     #[serde(rename = "c")]
     Cache(CacheEffect),
+    /// The shard was recovered for this time. The count of writes leaps beyond any that the lost entries had.
+    #[serde(rename = "g")]
+    Generation(u64),
 }
 
 #[derive(Debug, Serialize, Deserialize)]

@@ -25,6 +25,7 @@ pub(crate) struct TestWorld {
     pub(crate) lag: Cell<u64>,
     pub(crate) is_time_unknown: Cell<bool>,
     pub(crate) is_full: Cell<bool>,
+    pub(crate) generation: Cell<u64>,
     pub(crate) ring: RefCell<Option<Arc<Ring>>>,
     pub(crate) uses: OnceCell<UseTable>,
     /// What any replica has shown last.
@@ -108,6 +109,10 @@ impl ShardSurroundings for Rc<TestWorld> {
 
     fn ring(&self) -> Option<Arc<Ring>> {
         self.ring.borrow().clone()
+    }
+
+    fn generation(&self) -> u64 {
+        self.generation.get()
     }
 
     fn is_majority_with(&self, other: LatestVote, term: u64) -> bool {
@@ -339,10 +344,15 @@ impl TestShard {
         ticket
     }
 
+    /// The same for commands, which `; ` separates.
+    pub(crate) fn submit_later(&mut self, caller: usize, lines: &str) -> usize {
+        let requests = lines.split("; ").map(command).map(ShardRequest::Command);
+        self.submit(caller, requests.collect())
+    }
+
     /// Has the leader run commands, which `; ` separates, in a turn of their own.
     pub(crate) fn send(&mut self, caller: usize, lines: &str) -> usize {
-        let requests = lines.split("; ").map(command).map(ShardRequest::Command);
-        let ticket = self.submit(caller, requests.collect());
+        let ticket = self.submit_later(caller, lines);
         self.pass(2);
         ticket
     }

@@ -16,7 +16,7 @@ use quorate_core::executor::{
 };
 
 use crate::collection::{ValueEntries, score_content, score_in};
-use crate::data::LoadedKey;
+use crate::data::{LoadedKey, WRITE_BITS};
 use crate::effect::{HeldPop, KeyEffect, ShardEffect, ShardKeyName};
 use crate::head::HeadValue;
 use crate::request::{RequestStop, RunningRequest};
@@ -47,7 +47,12 @@ impl RunningRequest {
         let key = self.open(name);
         let version = version.cast_unsigned();
         let has_existed = version % 2 == 1;
-        has_existed != key.head.value.is_some() || self.state.data.last_change(&key) > version / 2
+        // A recovery may have lost the watched value.
+        let is_of_earlier_generation =
+            (version / 2) >> WRITE_BITS < self.state.data.totals.writes >> WRITE_BITS;
+        is_of_earlier_generation
+            || has_existed != key.head.value.is_some()
+            || self.state.data.last_change(&key) > version / 2
     }
 
     /// Ends a pop. Unless it is confirmed, its elements return to the end that they came from.

@@ -33,6 +33,7 @@ mod position;
 mod postponed;
 mod protocol;
 mod request;
+mod roster;
 mod rows;
 mod snapshot;
 mod state;
@@ -57,9 +58,13 @@ pub use gathering::{FILL_TIME, GATHER_TIME};
 pub use list_request::{ShardList, ShardListEntry, ShardPage};
 pub use listeners::NOTICE_WAIT;
 pub use machine::{CALLER_SILENCE, ShardJob, ShardJobOutcome, ShardMachine};
+pub use names::TOTALS;
 pub use notices::{NoticePage, NoticeQuery, ShardNotice};
 pub use protocol::{BatchAnswer, BatchName, LatestVote, ShardBatch, ShardCommand, ShardRequest};
 pub use request::{ShardCounts, ShardMemory, ShardMessage, ShardSurroundings};
+pub use roster::{
+    HeardReplica, ReplicaHome, ReplicaProgress, RosterFacts, RosterStep, ShardRoster, VOTER_SILENCE,
+};
 pub use rows::{RowChanges, SavedRows};
 pub use tracked_report::{TrackedReport, TrackedUse};
 pub use turns::ShardAction;

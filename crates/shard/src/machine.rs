@@ -14,7 +14,7 @@ use self::jobs::ShardJobs;
 pub use self::jobs::{ShardJob, ShardJobOutcome};
 use crate::checkpoint::ShardCheckpoint;
 use crate::cold::prefetch;
-use crate::data::DATABASES;
+use crate::data::{DATABASES, WRITE_BITS};
 use crate::effect::{EntryName, ShardEffect};
 use crate::evictor::ShardEvictor;
 use crate::keyspace::ShardKeys;
@@ -88,6 +88,15 @@ impl ShardMachine {
         }
     }
 
+    /// Forgets all that it has in memory, since the stored rows were replaced. No job or checkpoint may be running.
+    pub fn reload(&mut self, rows: Box<dyn SavedRows>) {
+        self.follow();
+        self.jobs = ShardJobs::default();
+        let mut request = self.request();
+        request.state = ShardState::open(rows, request.memory.cache);
+        request.show_counts();
+    }
+
     fn request(&self) -> RefMut<'_, RunningRequest> {
         self.keys.0.borrow_mut()
     }
@@ -131,6 +140,11 @@ impl ShardMachine {
             term,
             number: self.last_turn,
         };
+        let generation = self.request().around.generation();
+        if self.request().state.data.totals.writes >> WRITE_BITS < generation {
+            (self.request().state).emit(ShardEffect::Generation(generation));
+            self.request().state.keep_request();
+        }
         let (now, end) = (self.elapsed(), end_of(&[CALLER]));
         let open = self.request().state.data.rows.scan_all(&[CALLER], &end);
         let silent = |(row, _): (Bytes, _)| (number_at(&row, 1), CallerPresence::SilentSince(now));

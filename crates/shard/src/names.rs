@@ -34,7 +34,8 @@ pub(crate) const KEYED: u8 = b'i';
 pub(crate) const KEYED_SLOT: u8 = b'j';
 pub(crate) const HELD: u8 = b'H';
 pub(crate) const GARBAGE: u8 = b'G';
-pub(crate) const TOTALS: &[u8] = b"m";
+/// The row that says up to which entry the others have the log.
+pub const TOTALS: &[u8] = b"m";
 
 pub(crate) fn is_ordered(name: &[u8]) -> bool {
     name.first().is_some_and(u8::is_ascii_uppercase)

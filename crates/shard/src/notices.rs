@@ -120,6 +120,7 @@ impl NoticeLog {
             | ShardEffect::Hold(..)
             | ShardEffect::Release(..)
             | ShardEffect::Cache(_)
+            | ShardEffect::Generation(_)
             | ShardEffect::Keyed(_) => {}
         }
     }

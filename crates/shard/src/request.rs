@@ -38,6 +38,9 @@ pub trait ShardSurroundings {
     /// Whether this replica and that voter are a majority, and neither has voted after this term.
     fn is_majority_with(&self, other: LatestVote, term: u64) -> bool;
 
+    /// The number of times that the shard was recovered without a majority.
+    fn generation(&self) -> u64;
+
     /// Whether the disks have no space for more data.
     fn is_full(&self) -> bool;
 

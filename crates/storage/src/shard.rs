@@ -148,10 +148,18 @@ pub trait ShardLog: Send {
     /// Allows the log to drop the entries below this index. It may keep some of them, and only
     /// [`LogChange::Truncate`] is sure to empty it.
     fn cut(&mut self, index: u64) -> Result<(), EngineError>;
+
+    /// About the size of the files that have its entries, if it has any.
+    fn bytes(&self) -> u64 {
+        0
+    }
 }
 
 /// The name of a row, and its content unless it is removed.
 pub type RowChange<'a> = (&'a [u8], Option<&'a [u8]>);
+
+/// The names and the contents of all rows as of one commit, in order. It must not be read further after an error.
+pub type RowCursor = Box<dyn Iterator<Item = Result<(Bytes, Bytes), EngineError>> + Send>;
 
 /// Rows by their names, which have up to 65 534 bytes. Any thread may read, and one thread commits at a time.
 pub trait ShardRows: Send + Sync {
@@ -159,6 +167,9 @@ pub trait ShardRows: Send + Sync {
 
     /// Visits the rows from `from` on and below `to`, in the order of their names.
     fn scan(&self, from: &[u8], to: &[u8], visit: Visitor<'_>) -> Result<(), EngineError>;
+
+    /// Commits go on while the cursor is read, and it keeps the files that it began with.
+    fn cursor(&self) -> Result<RowCursor, EngineError>;
 
     /// The size of its files, if it has any.
     fn bytes(&self) -> u64 {

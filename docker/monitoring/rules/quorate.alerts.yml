@@ -135,6 +135,24 @@ groups:
           summary: "{{ $labels.instance }} reaches no majority for the strong keys of {{ $value }} partitions"
           description: "Their reads and writes get 503 or TRYAGAIN. Run quorate status for the missing owners."
 
+      - alert: QuorateShardUnavailable
+        expr: quorate_shard_without_leader > 0
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.instance }} hears no leader of the shard"
+          description: "Commands on Redis keys get LOADING or 503. Run quorate shards for the missing voters."
+
+      - alert: QuorateShardBehind
+        expr: quorate_shard_catching_up > 0
+        for: 30m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The shard's replica on {{ $labels.instance }} has been catching up for half an hour"
+          description: "Run quorate shards for its progress, and stop no other voter meanwhile."
+
       - alert: QuorateStrongPending
         expr: max by (job, prefix, state) (quorate_strong_rules{state!="strong"})
         for: 10m

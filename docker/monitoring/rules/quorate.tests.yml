@@ -93,6 +93,39 @@ tests:
               summary: "a:1 refuses writes to the cache redis/"
               description: "Run quorate cache list for the reason. Writes under other prefixes still work."
 
+  - name: the shard has an election, and then no leader and a replica that stays behind
+    interval: 15s
+    input_series:
+      - series: 'quorate_shard_without_leader{job="quorate",instance="a:1"}'
+        values: '0x7 1 0x10 1x160'
+      - series: 'quorate_shard_catching_up{job="quorate",instance="a:1"}'
+        values: '0x19 1x160'
+    alert_rule_test:
+      - eval_time: 2m15s
+        alertname: QuorateShardUnavailable
+      - eval_time: 7m
+        alertname: QuorateShardUnavailable
+        exp_alerts:
+          - exp_labels:
+              severity: critical
+              instance: a:1
+              job: quorate
+            exp_annotations:
+              summary: "a:1 hears no leader of the shard"
+              description: "Commands on Redis keys get LOADING or 503. Run quorate shards for the missing voters."
+      - eval_time: 30m
+        alertname: QuorateShardBehind
+      - eval_time: 36m
+        alertname: QuorateShardBehind
+        exp_alerts:
+          - exp_labels:
+              severity: warning
+              instance: a:1
+              job: quorate
+            exp_annotations:
+              summary: "The shard's replica on a:1 has been catching up for half an hour"
+              description: "Run quorate shards for its progress, and stop no other voter meanwhile."
+
   - name: strong keys lack a majority for a moment, and then for minutes
     interval: 15s
     input_series:

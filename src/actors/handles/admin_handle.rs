@@ -20,6 +20,7 @@ use crate::actors::requests::handle::Readiness;
 use crate::actors::requests::in_flight::InFlight;
 use crate::actors::requests::read_counts::{ReadCounts, ReadTotals};
 use crate::actors::ring::lifecycle::{Lifecycle, ProposeChange};
+use crate::actors::shard::handle::ShardHandle;
 use crate::actors::store::local_reader::LocalRecords;
 use crate::actors::store::store_keeper::{
     GetLeaves, GetRoots, GetStoreStatus, StoreKeeper, StoreStatus,
@@ -85,6 +86,7 @@ pub struct AdminHandle {
     pub cluster_query: Addr<ClusterQuery>,
     /// Proposes ring changes.
     pub lifecycle: Addr<Lifecycle>,
+    pub shard: Option<ShardHandle>,
     /// The links to other sites.
     pub sites: SiteAdmin,
     /// The node's memory.

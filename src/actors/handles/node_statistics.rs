@@ -27,6 +27,7 @@ use crate::metrics::process::Process;
 use crate::verdict::{Freshness, HealthSurvey, Vitals, symptoms};
 use crate::wire::events::{ClusterEvent, EVENTS_PATH};
 use crate::wire::figures::{Figures, HintFigures, OperationFigures, TermFigures};
+use crate::wire::shard_figures::ReplicaFigures;
 use crate::wire::top::TopReport;
 
 /// The path at which a node serves its statistics.
@@ -111,9 +112,20 @@ impl AdminHandle {
             stopping: *self.readiness.borrow() == Readiness::Draining,
             refusing: refusals(&self.boards),
             strong: self.term_figures(),
+            shard: self.replica_figures(),
             ..Figures::default()
         };
         Ok((figures, vitals))
+    }
+
+    /// This node's part in the shard, if the cluster has one.
+    pub fn replica_figures(&self) -> Option<ReplicaFigures> {
+        let keys = self.boards.shard().counts().keys;
+        Some(ReplicaFigures {
+            keys,
+            bytes: self.boards.shard().bytes(),
+            ..self.shard.as_ref()?.figures()
+        })
     }
 
     fn term_figures(&self) -> TermFigures {

@@ -68,12 +68,36 @@ impl StopSafety {
                 "without {me}, {partitions} would lack a quorum of owners"
             ));
         }
+        let shard_may_pass = judge_shard(me, &answers, &mut reasons);
         Self {
             safe: reasons.is_empty(),
             reasons,
-            may_pass: short(&|_| true) == 0,
+            may_pass: short(&|_| true) == 0 && shard_may_pass,
         }
     }
+}
+
+/// Adds the reasons why the shard needs this node. Returns false if it has too few replicas to do without any.
+fn judge_shard(me: &NodeId, answers: &Answers<Figures>, reasons: &mut Vec<String>) -> bool {
+    let replicas = || {
+        answers
+            .iter()
+            .filter_map(|(id, it)| Some((id, it.as_ref()?.shard.as_ref()?)))
+    };
+    let Some((_, own)) = replicas().find(|(id, own)| *id == me && own.is_voter()) else {
+        return true;
+    };
+    let others = || replicas().filter(|(id, _)| *id != me);
+    let behind = others().filter(|(_, it)| it.is_behind());
+    reasons
+        .extend(behind.map(|(id, _)| format!("the shard's replica on {id} is still catching up")));
+    let current = others().filter(|(_, it)| it.is_voter() && !it.is_behind());
+    if 2 * current.count() <= own.voters.len() {
+        reasons.push(format!(
+            "without {me}, the shard would lack a majority of its voters"
+        ));
+    }
+    own.voters.len() + own.learners.len() > 2
 }
 
 #[cfg(test)]
@@ -81,6 +105,7 @@ mod tests {
     use super::*;
     use crate::dynamo::fixture::{id, ring};
     use crate::wire::figures::HintFigures;
+    use crate::wire::shard_figures::{ReplicaFigures, ShardRole};
 
     /// Judges whether node `a` may stop, when there is a hint for node `behind` and node `away` does not answer.
     fn judged(names: &[&str], away: &str, behind: &str) -> (String, bool) {
@@ -98,6 +123,37 @@ mod tests {
         let safety = StopSafety::of(&id("a"), &ring(names), 2, &answers);
         assert_eq!(safety.safe, safety.reasons.is_empty());
         (safety.reasons.join("; "), safety.may_pass)
+    }
+
+    #[test]
+    fn a_voter_may_stop_only_if_a_majority_of_the_shard_is_current_without_it() {
+        let names = ["a", "b", "c", "d"];
+        let judged = |roles: [ShardRole; 4]| {
+            let answer = |(name, role)| {
+                let shard = ReplicaFigures {
+                    role,
+                    voters: names[..3].iter().map(|it| id(it)).collect(),
+                    ..ReplicaFigures::default()
+                };
+                let figures = Figures {
+                    state: "READY".to_owned(),
+                    shard: Some(shard),
+                    ..Figures::default()
+                };
+                (id(name), Some(figures))
+            };
+            let answers = names.into_iter().zip(roles).map(answer).collect();
+            StopSafety::of(&id("a"), &ring(&names), 2, &answers)
+                .reasons
+                .join("; ")
+        };
+        let [voter, learner, none] = [ShardRole::Voter, ShardRole::Learner, ShardRole::None];
+        let short = "without a, the shard would lack a majority of its voters";
+        assert_eq!(judged([voter, voter, voter, none]), "");
+        assert_eq!(judged([voter, voter, none, none]), short);
+        assert_eq!(judged([none, voter, voter, learner]), "");
+        let behind = format!("the shard's replica on c is still catching up; {short}");
+        assert_eq!(judged([voter, voter, learner, none]), behind);
     }
 
     #[test]

@@ -30,6 +30,7 @@ use crate::actors::ring::node_context::NodeContext;
 use crate::actors::ring::proposal::{Ballots, propose};
 use crate::actors::ring::ring_keeper::{RingChanged, Vouched};
 use crate::actors::ring::rollback_detection::RollbackDetector;
+use crate::actors::shard::handle::ShardHandle;
 use crate::actors::store::store_keeper::{SaveMeta, Settle};
 use crate::actors::view::standing::StandingPublisher;
 use crate::discovery::{PeersFound, Permitted};
@@ -62,6 +63,7 @@ pub struct LifecycleParts {
     pub exit: mpsc::Sender<Refusal>,
     /// Runs the handover that precedes a new ring.
     pub handovers: Addr<HandoverKeeper>,
+    pub shard: Option<ShardHandle>,
 }
 
 /// Drives the [`LifecycleMachine`].
@@ -311,6 +313,16 @@ impl Lifecycle {
         self.handle_event(LifecycleEvent::KeepsForOthers(keeps), ctx);
     }
 
+    /// Until this node knows the shard, any member may have a replica.
+    fn report_replicas(&mut self, ctx: &mut Context<Self>) {
+        if let Some(shard) = &self.parts.shard {
+            let members = self.ring.iter().flat_map(|ring| &ring.members);
+            let nodes = (shard.replica_nodes())
+                .unwrap_or_else(|| members.map(|it| it.id.clone()).collect());
+            self.handle_event(LifecycleEvent::ShardReplicas(nodes), ctx);
+        }
+    }
+
     fn start_transfers(&self) {
         if let (Some(handoff), Some(transfers)) = (&self.handoff, self.transfers) {
             handoff.do_send(transfers);
@@ -361,6 +373,7 @@ impl Lifecycle {
         ctx.run_interval(TICK, |act, ctx| {
             let (now, dice) = (act.started.elapsed(), (act.parts.dice)());
             act.report_recovery(ctx);
+            act.report_replicas(ctx);
             act.report_hints(ctx);
             act.handle_event(LifecycleEvent::Tick { now, dice }, ctx);
             act.finish_rollback_check();

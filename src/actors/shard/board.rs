@@ -5,9 +5,11 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use tokio::sync::watch;
 
-use super::founding::ShardReport;
 use super::messages::Leadership;
+use super::report::ShardReport;
 use crate::dynamo::node_id::NodeId;
+use crate::shard::ShardRoster;
+use crate::wire::shard_figures::ReplicaFigures;
 
 #[derive(Debug, Clone)]
 pub(super) struct ShardBoard {
@@ -16,6 +18,10 @@ pub(super) struct ShardBoard {
     /// It has this node's report too. That of another node is removed when its link breaks.
     reports: Arc<Mutex<BTreeMap<NodeId, ShardReport>>>,
     leadership: watch::Sender<Option<Leadership>>,
+    /// The latest roster that this node's replica knows to be committed.
+    committed: watch::Sender<Option<ShardRoster>>,
+    /// The figures that only the replica knows.
+    pub(super) measured: watch::Sender<ReplicaFigures>,
 }
 
 impl ShardBoard {
@@ -25,6 +31,8 @@ impl ShardBoard {
             me,
             own: watch::Sender::new(own),
             leadership: watch::Sender::default(),
+            committed: watch::Sender::default(),
+            measured: watch::Sender::default(),
         }
     }
 
@@ -42,6 +50,35 @@ impl ShardBoard {
 
     pub(super) fn reports(&self) -> MutexGuard<'_, BTreeMap<NodeId, ShardReport>> {
         self.reports.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn commit_roster(&self, roster: ShardRoster) {
+        self.committed.send_replace(Some(roster));
+    }
+
+    /// The latest committed roster of this node's shard that any node knows, if it is later than the saved one.
+    pub(super) fn later_roster(&self) -> Option<ShardRoster> {
+        let reports = self.reports();
+        let committed = self.committed.borrow();
+        let saved = reports.get(&self.me)?.roster.as_ref()?;
+        let known = reports
+            .values()
+            .flat_map(|it| &it.roster)
+            .chain(&*committed);
+        let later = known.filter(|it| it.supersedes(saved));
+        later.max_by_key(|it| (it.generation, it.since)).cloned()
+    }
+
+    /// The address that the saved roster has for a node.
+    pub(super) fn address_of(&self, node: &NodeId) -> Option<String> {
+        Some(
+            self.own_now()
+                .roster
+                .as_ref()?
+                .home_on(node)?
+                .address
+                .clone(),
+        )
     }
 
     /// Changes this node's report.
@@ -63,7 +100,7 @@ impl ShardBoard {
         };
         let own = self.own.borrow();
         let claims = reports.iter().filter_map(|(node, report)| {
-            let term = report.leads.filter(|_| report.voters == own.voters)?;
+            let term = report.leads.filter(|_| report.lineage() == own.lineage())?;
             let node = node.clone();
             Some(Leadership { node, term })
         });

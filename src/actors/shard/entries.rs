@@ -1,20 +1,24 @@
 //! The types that `openraft` works with, and their stored forms. No stored form depends on that crate's own.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::{fmt, io};
 
 use bytes::{Buf, Bytes};
-use openraft::type_config::alias::{EntryOf, LogIdOf, MembershipOf, SnapshotMetaOf, VoteOf};
+use openraft::type_config::alias::{
+    EntryOf, LogIdOf, MembershipOf, SnapshotMetaOf, StoredMembershipOf, VoteOf,
+};
 use openraft::vote::leader_id_std::{CommittedLeaderId, LeaderId};
-use openraft::{EmptyNode, EntryPayload, StoredMembership};
+use openraft::{EntryPayload, StoredMembership};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+
+use crate::shard::{ReplicaHome, ShardRoster};
 
 openraft::declare_raft_types!(
     pub(super) RaftTypes:
         D = Proposed,
         R = (),
-        Node = EmptyNode,
+        Node = ReplicaHome,
         LeaderId = LeaderId<u64, u64>,
 );
 
@@ -23,7 +27,7 @@ pub(super) type EntryId = LogIdOf<RaftTypes>;
 pub(super) type RaftVote = VoteOf<RaftTypes>;
 /// An entry's id, and the voters as of that entry.
 pub(super) type LogPlace = SnapshotMetaOf<RaftTypes>;
-type Voters = MembershipOf<RaftTypes>;
+pub(super) type RaftMembership = MembershipOf<RaftTypes>;
 
 /// The kinds of entries.
 const BLANK: u8 = 0;
@@ -45,7 +49,7 @@ impl fmt::Display for Proposed {
 
 /// The term and the index of an entry.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
-pub(super) struct StoredId(u64, u64);
+pub(super) struct StoredId(pub(super) u64, pub(super) u64);
 
 impl From<EntryId> for StoredId {
     fn from(id: EntryId) -> Self {
@@ -57,6 +61,50 @@ impl From<StoredId> for EntryId {
     fn from(StoredId(term, index): StoredId) -> Self {
         Self::new(CommittedLeaderId::new(term), index)
     }
+}
+
+/// The voters, and the homes of all replicas.
+#[derive(Serialize, Deserialize)]
+struct StoredReplicas {
+    voters: BTreeSet<u64>,
+    homes: BTreeMap<u64, ReplicaHome>,
+}
+
+impl StoredReplicas {
+    fn of(membership: &RaftMembership) -> Self {
+        Self {
+            voters: membership.voter_ids().collect(),
+            homes: (membership.nodes().map(|(id, home)| (*id, home.clone()))).collect(),
+        }
+    }
+
+    fn membership(self) -> io::Result<RaftMembership> {
+        RaftMembership::new(vec![self.voters], self.homes).map_err(io::Error::other)
+    }
+}
+
+pub(super) fn membership_of(roster: &ShardRoster) -> io::Result<RaftMembership> {
+    let replicas = StoredReplicas {
+        voters: roster.voters.keys().copied().collect(),
+        homes: (roster.replicas().map(|(id, home)| (id, home.clone()))).collect(),
+    };
+    replicas.membership()
+}
+
+/// The roster of an entry, with the shard and the generation of another one.
+pub(super) fn roster_of(
+    entry: &StoredMembershipOf<RaftTypes>,
+    like: &ShardRoster,
+) -> Option<ShardRoster> {
+    let stored = StoredReplicas::of(entry.membership());
+    let (voters, learners) =
+        (stored.homes.into_iter()).partition(|(id, _)| stored.voters.contains(id));
+    Some(ShardRoster {
+        since: entry.log_id().as_ref()?.index,
+        voters,
+        learners,
+        ..*like
+    })
 }
 
 /// An entry without its index.
@@ -71,7 +119,7 @@ impl EntryParts {
         let (kind, body) = match &entry.payload {
             EntryPayload::Blank => (BLANK, Bytes::new()),
             EntryPayload::Normal(Proposed(payload)) => (PROPOSED, payload.clone()),
-            EntryPayload::Membership(voters) => (VOTERS, pack(voters.get_joint_config())),
+            EntryPayload::Membership(voters) => (VOTERS, pack(&StoredReplicas::of(voters))),
         };
         let term = entry.log_id.leader_id.term;
         Self { term, kind, body }
@@ -81,7 +129,7 @@ impl EntryParts {
         let payload = match self.kind {
             BLANK => EntryPayload::Blank,
             PROPOSED => EntryPayload::Normal(Proposed(self.body)),
-            VOTERS => EntryPayload::Membership(Voters::new_with_defaults(unpack(&self.body)?, [])),
+            VOTERS => EntryPayload::Membership(unpack::<StoredReplicas>(&self.body)?.membership()?),
             kind => return Err(io::Error::other(format!("unknown kind of entry {kind}"))),
         };
         let log_id = StoredId(self.term, index).into();
@@ -118,6 +166,18 @@ pub(super) struct LogNote {
     vote: Option<StoredVote>,
     /// The last entry that was cut.
     pub(super) cut: Option<StoredId>,
+    pub(super) rows: StoredRowsState,
+}
+
+/// What the stored rows are to the log.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum StoredRowsState {
+    /// They have all entries up to their checkpoint.
+    Whole,
+    /// They are being replaced by those of another replica. Only the row that names a checkpoint is valid.
+    Partial,
+    /// They and the log's entries belong to a former id, and must be removed.
+    Void,
 }
 
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
@@ -133,6 +193,7 @@ impl LogNote {
             replica,
             vote: None,
             cut: None,
+            rows: StoredRowsState::Whole,
         }
     }
 
@@ -164,20 +225,20 @@ impl LogNote {
 struct StoredPlace {
     entry: Option<StoredId>,
     voters_since: Option<StoredId>,
-    voters: Vec<BTreeSet<u64>>,
+    replicas: StoredReplicas,
 }
 
 pub(super) fn encode_place(place: &LogPlace) -> Bytes {
     pack(&StoredPlace {
         entry: place.last_log_id.map(Into::into),
         voters_since: place.last_membership.log_id().map(Into::into),
-        voters: place.last_membership.get_joint_config().clone(),
+        replicas: StoredReplicas::of(place.last_membership.membership()),
     })
 }
 
 pub(super) fn decode_place(stored: &[u8]) -> io::Result<LogPlace> {
     let place: StoredPlace = unpack(stored)?;
-    let voters = Voters::new_with_defaults(place.voters, []);
+    let voters = place.replicas.membership()?;
     Ok(LogPlace {
         last_log_id: place.entry.map(Into::into),
         last_membership: StoredMembership::new(place.voters_since.map(Into::into), voters),

@@ -17,7 +17,7 @@ use super::messages::{CallerEvent, ShardEvent, ToReplica};
 use super::saver::{SaveCheckpoint, ShardSaver};
 use super::space::ReplicaSpace;
 use crate::clock::monotonic;
-use crate::shard::{ShardAction, ShardJobOutcome, ShardMachine, ShardMessage};
+use crate::shard::{ShardAction, ShardJobOutcome, ShardMachine, ShardMessage, saved_place};
 
 /// A checkpoint is due at least this often.
 const CHECKPOINT_TIME: Duration = Duration::from_secs(10);
@@ -51,6 +51,9 @@ pub struct ShardExecutor {
     log_bytes: usize,
     /// Entries that are reported as applied only when the disk has caught up. That slows the log down.
     held_back: Vec<oneshot::Sender<()>>,
+    /// The jobs and checkpoints under way, and those who wait for their end.
+    running: usize,
+    suspensions: Vec<oneshot::Sender<()>>,
     /// A queued step follows the messages that wait, so that they share a turn, and the writes of the links.
     is_step_queued: bool,
     was_step_long: bool,
@@ -86,6 +89,8 @@ impl ShardExecutor {
             place: None,
             log_bytes: 0,
             held_back: Vec::new(),
+            running: 0,
+            suspensions: Vec::new(),
             is_step_queued: false,
             was_step_long: false,
             alarm: None,
@@ -144,8 +149,28 @@ impl ShardExecutor {
 
     fn start_jobs(&mut self, ctx: &Context<Self>) {
         for job in self.machine.take_jobs() {
+            self.running += 1;
             let (running, executor) = (self.outlets.jobs.run(job), ctx.address());
             actix::spawn(async move { executor.do_send(JobEnded(running.await)) });
+        }
+    }
+
+    fn end_work(&mut self) {
+        self.running -= 1;
+        if self.running == 0 {
+            self.suspensions.clear();
+        }
+    }
+
+    fn suspend(&mut self, done: oneshot::Sender<()>) {
+        self.machine.follow();
+        // A load that has not begun would read the rows later.
+        drop(self.machine.take_jobs());
+        self.place = None;
+        self.log_bytes = 0;
+        self.held_back.clear();
+        if self.running > 0 {
+            self.suspensions.push(done);
         }
     }
 
@@ -172,6 +197,7 @@ impl ShardExecutor {
         self.place = None;
         self.log_bytes = 0;
         self.held_back.clear();
+        self.running += 1;
         let saving = self.outlets.saver.send(SaveCheckpoint(checkpoint));
         ctx.spawn(saving.into_actor(self).map(|saved, executor, ctx| {
             if saved.is_ok() {
@@ -182,6 +208,7 @@ impl ShardExecutor {
                     executor.save(ctx);
                 }
             }
+            executor.end_work();
         }));
     }
 }
@@ -212,6 +239,7 @@ impl Handler<JobEnded> for ShardExecutor {
         if self.machine.end_job(ended.0) {
             self.save(ctx);
         }
+        self.end_work();
         self.step_soon(ctx);
     }
 }
@@ -242,6 +270,12 @@ impl Handler<ShardEvent> for ShardExecutor {
             ShardEvent::Leads(term) => self.machine.lead(term),
             ShardEvent::Follows => self.machine.follow(),
             ShardEvent::Confirmed { term, round } => self.machine.confirm(term, round),
+            ShardEvent::Suspend(done) => self.suspend(done),
+            ShardEvent::Reload(place) => {
+                let stored = &self.outlets.jobs.stored;
+                self.machine.reload(Box::new(stored.clone()));
+                drop(place.send(saved_place(stored)));
+            }
             ShardEvent::Probe => return,
         }
         self.step_soon(ctx);

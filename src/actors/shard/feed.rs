@@ -1,6 +1,7 @@
 //! Raft's state machine, which hands the committed entries to the executor.
 //!
-//! Raft cuts a log only below a snapshot. The executor's checkpoint stands in for one, and is never sent.
+//! Raft cuts a log only below a snapshot. The executor's checkpoint stands in for one. Raft never sends it: a replica
+//! that is behind the cut [copies the rows](super::row_copy) itself.
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
@@ -15,7 +16,10 @@ use openraft::{EntryPayload, LogIdOptionExt, RaftSnapshotBuilder, StoredMembersh
 use tokio::sync::oneshot::error::TryRecvError;
 use tokio::sync::{oneshot, watch};
 
-use super::entries::{EntryId, LogPlace, Proposed, RaftTypes, encode_place, weight};
+use super::entries::{
+    EntryId, LogPlace, Proposed, RaftTypes, StoredRowsState, encode_place, weight,
+};
+use super::log_store::LogStore;
 use super::messages::{CommittedEntry, ShardEvent};
 
 /// No further event is sent while the executor has this many bytes of entries to apply. It applies them even if its
@@ -33,12 +37,15 @@ pub(super) struct FeedMarks {
     /// The entries below this index have been sent to it.
     pub(super) sent: Rc<Cell<u64>>,
     pub(super) checkpoint: Rc<RefCell<LogPlace>>,
+    /// Whether entries only count as sent, because the rows cannot take them.
+    pub(super) is_muted: Rc<Cell<bool>>,
 }
 
 pub(super) struct EntryFeed {
     executor: Recipient<ShardEvent>,
     place: LogPlace,
     marks: FeedMarks,
+    store: LogStore,
     synced: watch::Receiver<u64>,
     /// The events that the executor may still be applying, with their sizes.
     unapplied: VecDeque<(oneshot::Receiver<()>, usize)>,
@@ -48,16 +55,18 @@ impl EntryFeed {
     pub(super) fn new(
         executor: Recipient<ShardEvent>,
         checkpoint: LogPlace,
-        synced: watch::Receiver<u64>,
+        store: LogStore,
     ) -> Self {
         Self {
             executor,
             marks: FeedMarks {
                 sent: Rc::new(Cell::new(checkpoint.last_log_id.next_index())),
                 checkpoint: Rc::new(RefCell::new(checkpoint.clone())),
+                is_muted: Rc::new(Cell::new(store.rows() != StoredRowsState::Whole)),
             },
             place: checkpoint,
-            synced,
+            synced: store.synced(),
+            store,
             unapplied: VecDeque::new(),
         }
     }
@@ -78,6 +87,10 @@ impl EntryFeed {
         {
             done.await.unwrap_or_default();
         }
+        self.marks.sent.set(end);
+        if self.marks.is_muted.get() {
+            return Ok(());
+        }
         let (applied, done) = oneshot::channel();
         self.unapplied
             .push_back((done, bytes.max(UNAPPLIED_BYTES / 256)));
@@ -86,7 +99,6 @@ impl EntryFeed {
             place: encode_place(&self.place),
             applied,
         });
-        self.marks.sent.set(end);
         Ok(())
     }
 }
@@ -149,8 +161,10 @@ impl RaftStateMachine<RaftTypes> for EntryFeed {
         Err(io::Error::other("a shard has no snapshots"))
     }
 
+    /// It ends at the cut, so a replica needs no more than the entries that the log no longer has.
     async fn get_current_snapshot(&mut self) -> io::Result<Option<RaftSnapshot>> {
-        let snapshot = self.marks.build_snapshot().await?;
+        let mut snapshot = self.marks.build_snapshot().await?;
+        snapshot.meta.last_log_id = self.store.cut();
         Ok(snapshot.meta.last_log_id.is_some().then_some(snapshot))
     }
 }

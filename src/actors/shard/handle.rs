@@ -1,5 +1,9 @@
 //! Starts a node's part in the shard, and is the way to it from all threads.
 
+use std::cell::Cell;
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
 use actix::dev::channel::channel;
@@ -11,20 +15,21 @@ use tokio::time::timeout;
 
 use super::board::ShardBoard;
 use super::entries::unpack;
-use super::founding::{ShardReport, ShardVoters};
 use super::keeper::{ServeLink, ShardKeeper};
-use super::links::{Dial, ExecutorDoor, LeaderLink, LinkPurpose};
-use super::log_store::OpenedLog;
+use super::links::{Dial, ExecutorDoor, LeaderLink, LinkPurpose, RosterDial};
+use super::log_store::{LogStore, OpenedLog};
 pub use super::log_writer::OnFatal;
 use super::messages::{CallerEvent, Leadership, ShardEvent, ToReplica};
-use super::replica::{AnswerVoter, GiveUpLead, ReplicaParts, ShardReplica};
+use super::replica::{AnswerVoter, GiveUpLead, RecoverShard, ReplicaParts, ShardReplica};
+use super::report::ShardReport;
+use super::saver::ShardSaver;
 use crate::actors::peers::client::PeerClient;
 use crate::actors::peers::duplex::AcceptedDuplex;
 use crate::actors::store::store_keeper::SaveMeta;
 use crate::actors::view::ring_view::RingView;
 use crate::dynamo::node_id::NodeId;
-use crate::shard::LatestVote;
-use crate::storage::{EngineError, ShardLog};
+use crate::shard::{LatestVote, ShardRoster};
+use crate::storage::{EngineError, ShardLog, ShardRows};
 use crate::threads::ActorThread;
 
 /// How long a stopping node waits for the next leader. It suffices for an election if the chosen voter does not answer.
@@ -33,11 +38,13 @@ const HAND_OVER_TIME: Duration = Duration::from_millis(1500);
 /// What a node's part in the shard is made of.
 pub struct ShardParts {
     pub log: Box<dyn ShardLog>,
+    pub rows: Arc<dyn ShardRows>,
+    pub saver: Addr<ShardSaver>,
     /// The store's metadata of the name [`META_SHARD`](crate::storage::META_SHARD).
     pub saved: Option<Bytes>,
     pub store: Recipient<SaveMeta>,
-    /// A random number, which becomes the id of a new log.
-    pub fresh_id: u64,
+    /// Draws the id of a new replica.
+    pub fresh_id: fn() -> u64,
     /// The memory for the latest entries.
     pub recent_bytes: usize,
     pub view: RingView,
@@ -52,8 +59,6 @@ pub struct ShardParts {
 
 /// A started executor.
 pub struct ExecutorEnds {
-    /// The place of its checkpoint. Its first entry is the one after it.
-    pub checkpoint: Option<Bytes>,
     pub events: Recipient<ShardEvent>,
     pub callers: Recipient<CallerEvent>,
     pub thread: ActorThread,
@@ -62,11 +67,12 @@ pub struct ExecutorEnds {
 /// A node's part in the shard. Cheap to clone.
 #[derive(Debug, Clone)]
 pub struct ShardHandle {
-    view: RingView,
-    board: ShardBoard,
+    pub(super) view: RingView,
+    pub(super) board: ShardBoard,
+    dial: RosterDial,
     door: ExecutorDoor,
     keeper: Addr<ShardKeeper>,
-    /// Its mailbox is closed on a node that is no voter.
+    /// It takes messages once the node knows the shard.
     replica: Addr<ShardReplica>,
 }
 
@@ -76,18 +82,18 @@ impl ShardHandle {
         parts: ShardParts,
         executor: impl FnOnce(Recipient<ToReplica>) -> ExecutorEnds,
     ) -> Result<Self, EngineError> {
-        let voters = parts.saved.as_deref().map(unpack).transpose();
-        let voters = voters.map_err(|why| EngineError::Damaged(why.into()))?;
+        let roster = parts.saved.as_deref().map(unpack).transpose();
+        let roster = roster.map_err(|why| EngineError::Damaged(why.into()))?;
         let log = OpenedLog::new(
             parts.log,
-            parts.fresh_id,
+            (parts.fresh_id)(),
             parts.recent_bytes,
             &parts.log_thread,
             parts.on_fatal.clone(),
         )?;
         let report = ShardReport {
             replica: log.note.replica,
-            voters,
+            roster,
             ..ShardReport::default()
         };
         let board = ShardBoard::new(parts.view.load().me.clone(), report);
@@ -95,24 +101,48 @@ impl ShardHandle {
         let replica = Addr::new(address);
         let executor = executor(replica.clone().recipient());
         let door = ExecutorDoor::new(executor.callers, executor.thread);
-        let unstarted = ReplicaParts {
-            log,
-            checkpoint: executor.checkpoint,
-            executor: executor.events,
-            board: board.clone(),
+        let dial = RosterDial {
             dial: parts.dial,
-            on_fatal: parts.on_fatal,
-            logger: parts.logger,
+            board: board.clone(),
         };
-        let view = parts.view.clone();
-        let keeper = || ShardKeeper::new(view, parts.store, unstarted, mailbox);
+        let keeper = ShardKeeper {
+            view: parts.view.clone(),
+            store: parts.store,
+            rows: parts.rows,
+            board: board.clone(),
+            dial: dial.clone(),
+            listeners: BTreeMap::new(),
+        };
+        let keeper = parts.replica_thread.start(move || {
+            let replica = ReplicaParts {
+                store: LogStore::start(log, keeper.board.clone()),
+                rows: keeper.rows.clone(),
+                saver: parts.saver,
+                executor: executor.events,
+                board: keeper.board.clone(),
+                view: keeper.view.clone(),
+                dial: keeper.dial.clone(),
+                floors: Rc::default(),
+                copied_bytes: Cell::new(0),
+                fresh_id: parts.fresh_id,
+                on_fatal: parts.on_fatal,
+                logger: parts.logger,
+            };
+            actix::spawn(ShardReplica::serve(replica, mailbox));
+            keeper
+        });
         Ok(Self {
-            keeper: parts.replica_thread.start(keeper),
             view: parts.view,
             board,
+            dial,
             door,
+            keeper,
             replica,
         })
+    }
+
+    fn of_roster<T>(&self, read: impl FnOnce(&ShardRoster) -> T) -> Option<T> {
+        self.board.own_now().roster.as_ref().map(read)
     }
 
     /// The leader, while this node hears from one. A receiver may miss a short gap within one term.
@@ -122,14 +152,22 @@ impl ShardHandle {
 
     /// The shard's random id. It is known before the first event or leader.
     pub fn id(&self) -> Option<u64> {
-        let own = self.board.own_now();
-        own.voters.as_ref().map(ShardVoters::id)
+        self.of_roster(|it| it.shard)
+    }
+
+    /// The number of times that the shard was recovered.
+    pub fn generation(&self) -> u64 {
+        self.of_roster(|it| it.generation).unwrap_or(0)
     }
 
     /// The number of voters that commit an entry. It is 1 until the shard is founded.
     pub fn majority(&self) -> usize {
-        let own = self.board.own_now();
-        own.voters.as_ref().map_or(0, |it| it.0.len()) / 2 + 1
+        self.of_roster(ShardRoster::majority).unwrap_or(1)
+    }
+
+    /// The nodes that have a replica. `None` until this node knows the shard.
+    pub fn replica_nodes(&self) -> Option<Vec<NodeId>> {
+        self.of_roster(|it| it.replicas().map(|(_, home)| home.node.clone()).collect())
     }
 
     /// Opens a link to a node's executor, on the calling thread. A link to this node uses no socket and no further thread.
@@ -137,7 +175,9 @@ impl ShardHandle {
         if *node == self.board.me {
             return Some(self.door.open());
         }
-        let duplex = LinkPurpose::Caller.open(peers, &self.view, node).await?;
+        let duplex = LinkPurpose::Caller
+            .open(peers, &self.view, node, self.board.address_of(node))
+            .await?;
         Some(LeaderLink::to_executor(
             duplex,
             node.clone(),
@@ -145,12 +185,14 @@ impl ShardHandle {
         ))
     }
 
-    /// Opens a link to the leader through one of the other voters that this node hears. `turn` chooses among them.
+    /// Opens a link to the leader through one of the other nodes that this node hears. `turn` chooses among them.
     pub async fn connect_by_detour(&self, peers: &PeerClient, turn: usize) -> Option<LeaderLink> {
         let mut heard = Vec::from_iter(self.board.reports().keys().cloned());
         heard.retain(|node| *node != self.board.me);
         let node = heard.get(turn.checked_rem(heard.len())?)?;
-        let duplex = LinkPurpose::Detour.open(peers, &self.view, node).await?;
+        let duplex = LinkPurpose::Detour
+            .open(peers, &self.view, node, self.board.address_of(node))
+            .await?;
         Some(LeaderLink::over(duplex))
     }
 
@@ -166,26 +208,24 @@ impl ShardHandle {
 
     /// Whether a voter has reported a full disk.
     pub fn is_full(&self) -> bool {
-        self.board.reports().values().any(|report| report.is_full)
+        let reports = self.board.reports();
+        (reports.iter()).any(|(node, report)| report.is_full && self.is_voter(node))
     }
 
     pub fn is_voter(&self, node: &NodeId) -> bool {
-        let own = self.board.own_now();
-        (own.voters.as_ref()).is_some_and(|it| it.0.contains_key(node))
+        self.of_roster(|it| it.voters.values().any(|home| home.node == *node)) == Some(true)
     }
 
-    /// The voters that are silent or have lost their replicas. Before the shard is founded, the silent members.
-    pub fn silent(&self) -> Vec<NodeId> {
-        let voters = self.board.own_now().voters.clone();
-        let reports = self.board.reports();
-        let Some(ShardVoters(mut voters)) = voters else {
-            let view = self.view.load();
-            let members = view.ring.iter().flat_map(|ring| &ring.members);
-            let silent = members.filter(|member| !reports.contains_key(&member.id));
-            return silent.map(|member| member.id.clone()).collect();
-        };
-        voters.retain(|node, replica| reports.get(node).is_none_or(|it| it.replica != *replica));
-        voters.into_keys().collect()
+    /// Asks a node to continue the shard of this generation from its replica alone. Returns whether it was reached.
+    pub async fn recover_at(&self, node: &NodeId, generation: u64) -> bool {
+        if *node == self.board.me {
+            self.replica.do_send(RecoverShard(generation));
+            return true;
+        }
+        self.dial
+            .to(node, LinkPurpose::Recovery { generation })
+            .await
+            .is_some()
     }
 
     /// Serves a link that another node has opened.
@@ -194,11 +234,9 @@ impl ShardHandle {
             LinkPurpose::Reports => self.keeper.do_send(ServeLink::Reports(duplex)),
             LinkPurpose::Caller => self.door.serve(duplex),
             LinkPurpose::Detour => self.keeper.do_send(ServeLink::Detour(duplex)),
-            LinkPurpose::Raft { shard, replica } => self.replica.do_send(AnswerVoter {
-                shard,
-                replica,
-                duplex,
-            }),
+            LinkPurpose::Rows { replica } => self.keeper.do_send(ServeLink::Rows(replica, duplex)),
+            LinkPurpose::Raft(greeting) => self.replica.do_send(AnswerVoter { greeting, duplex }),
+            LinkPurpose::Recovery { generation } => self.replica.do_send(RecoverShard(generation)),
         }
     }
 

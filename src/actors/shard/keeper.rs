@@ -1,132 +1,103 @@
-//! Every node's part in the shard. It exchanges reports, learns the voters, starts the replica if this node is one of them,
-//! and connects other nodes' callers with a leader that they cannot reach.
+//! Every node's part in the shard. It exchanges reports, saves the latest roster, serves the copies of its rows, and
+//! connects other nodes' callers with a leader that they cannot reach.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 
-use actix::dev::channel::AddressReceiver;
 use actix::{
     Actor, ActorFutureExt, AsyncContext, Context, Handler, Message, Recipient, SpawnHandle,
     WrapFuture,
 };
-use futures_util::{StreamExt, stream};
-use slog::error;
+use futures_util::{FutureExt, StreamExt, stream};
 use tokio::time::sleep;
 
 use super::board::ShardBoard;
 use super::entries::{pack, unpack};
-use super::founding::{ShardVoters, choose_voters};
-use super::links::{Dial, LeaderLink, LinkPurpose, REDIAL_PAUSE};
-use super::replica::{ReplicaParts, ShardReplica};
+use super::founding::first_roster;
+use super::links::{LeaderLink, LinkPurpose, REDIAL_PAUSE, RosterDial};
+use super::row_copy::send_rows;
 use crate::actors::peers::duplex::{AcceptedDuplex, Duplex};
 use crate::actors::store::store_keeper::SaveMeta;
 use crate::actors::view::ring_view::RingView;
 use crate::dynamo::node_id::NodeId;
-use crate::storage::META_SHARD;
+use crate::dynamo::ring::Ring;
+use crate::shard::ShardRoster;
+use crate::storage::{META_SHARD, ShardRows};
 
-/// How often a node without a shard looks at its ring and the reports.
-const SEARCH_EVERY: Duration = Duration::from_millis(50);
+/// How often it looks at its ring and the reports.
+const REVIEW_EVERY: Duration = Duration::from_millis(50);
 
 pub(super) struct ShardKeeper {
-    view: RingView,
-    store: Recipient<SaveMeta>,
-    board: ShardBoard,
-    dial: Dial,
-    /// The replica and its mailbox, until the voters are known.
-    unstarted: Option<(ReplicaParts, AddressReceiver<ShardReplica>)>,
-    listeners: BTreeMap<NodeId, SpawnHandle>,
+    pub(super) view: RingView,
+    pub(super) store: Recipient<SaveMeta>,
+    pub(super) rows: Arc<dyn ShardRows>,
+    pub(super) board: ShardBoard,
+    pub(super) dial: RosterDial,
+    pub(super) listeners: BTreeMap<NodeId, SpawnHandle>,
 }
 
 impl ShardKeeper {
-    pub(super) fn new(
-        view: RingView,
-        store: Recipient<SaveMeta>,
-        replica: ReplicaParts,
-        mailbox: AddressReceiver<ShardReplica>,
-    ) -> Self {
-        Self {
-            view,
-            store,
-            board: replica.board.clone(),
-            dial: replica.dial.clone(),
-            unstarted: Some((replica, mailbox)),
-            listeners: BTreeMap::new(),
-        }
-    }
-
-    /// Follows the reports of these nodes, and of no others.
-    fn listen_to(&mut self, nodes: &[&NodeId], ctx: &mut Context<Self>) {
+    /// Follows the reports of the replicas. The leader also needs those of the other members, and so does a node that
+    /// hears no leader, since its roster may be outdated.
+    fn listen(&mut self, ring: &Ring, ctx: &mut Context<Self>) {
+        let leader = self.board.leadership().borrow().clone().map(|it| it.node);
+        let needs_all = leader.as_ref().is_none_or(|it| *it == self.board.me);
+        let members = ring.members.iter().filter(|_| needs_all);
+        let mut nodes = BTreeSet::from_iter(members.map(|it| it.id.clone()).chain(leader));
+        let own = self.board.own_now();
+        let replicas = own.roster.iter().flat_map(ShardRoster::replicas);
+        nodes.extend(replicas.map(|(_, home)| home.node.clone()));
+        drop(own);
+        nodes.remove(&self.board.me);
         for (node, listener) in self
             .listeners
-            .extract_if(.., |node, _| !nodes.contains(&node))
+            .extract_if(.., |node, _| !nodes.contains(node))
         {
             ctx.cancel_future(listener);
             self.board.hear(&node, None);
         }
-        for &node in nodes {
-            if *node != self.board.me && !self.listeners.contains_key(node) {
-                let listener = listen(node.clone(), self.dial.clone(), self.board.clone());
+        for node in nodes {
+            if !self.listeners.contains_key(&node) {
+                let listener = follow_reports(node.clone(), self.dial.clone(), self.board.clone());
                 let listener = ctx.spawn(listener.into_actor(self));
-                self.listeners.insert(node.clone(), listener);
+                self.listeners.insert(node, listener);
             }
         }
     }
 
-    fn search(&mut self, ctx: &mut Context<Self>) {
-        let Some(voters) = self.choose(ctx) else {
-            ctx.run_later(SEARCH_EVERY, Self::search);
+    /// The roster to save next.
+    fn news(&mut self, ctx: &mut Context<Self>) -> Option<ShardRoster> {
+        let ring = self.view.load().ring.clone()?;
+        self.listen(&ring, ctx);
+        if self.board.own_now().epoch != ring.epoch {
+            self.board.report(|own| own.epoch = ring.epoch);
+        }
+        if self.board.own_now().roster.is_some() {
+            return self.board.later_roster();
+        }
+        first_roster(&ring, &self.board.me, &self.board.reports())
+    }
+
+    /// A roster is saved before the node reports it or acts on it.
+    fn review(&mut self, ctx: &mut Context<Self>) {
+        let Some(roster) = self.news(ctx) else {
+            ctx.run_later(REVIEW_EVERY, Self::review);
             return;
         };
-        let saving = self.store.send(SaveMeta(vec![(META_SHARD, pack(&voters))]));
+        let saving = self.store.send(SaveMeta(vec![(META_SHARD, pack(&roster))]));
         ctx.spawn(saving.into_actor(self).map(|saved, this, ctx| {
             if matches!(saved, Ok(Ok(()))) {
-                this.take_part(voters, ctx);
-            } else {
-                ctx.run_later(SEARCH_EVERY, Self::search);
+                this.board.report(|own| own.roster = Some(roster));
             }
+            ctx.run_later(REVIEW_EVERY, Self::review);
         }));
-    }
-
-    fn choose(&mut self, ctx: &mut Context<Self>) -> Option<ShardVoters> {
-        let ring = self.view.load().ring.clone()?;
-        let members: Vec<_> = ring.members.iter().map(|member| &member.id).collect();
-        self.listen_to(&members, ctx);
-        let is_blank = self.unstarted.as_ref()?.0.log.is_blank();
-        (self.board).report(|own| own.blank_at = is_blank.then_some(ring.epoch));
-        choose_voters(&ring, &self.board.me, &self.board.reports())
-    }
-
-    /// Acts on voters that are saved.
-    fn take_part(&mut self, voters: ShardVoters, ctx: &mut Context<Self>) {
-        self.board.report(|own| {
-            own.blank_at = None;
-            own.voters = Some(voters.clone());
-        });
-        self.listen_to(&voters.0.keys().collect::<Vec<_>>(), ctx);
-        let Some((parts, mailbox)) = self.unstarted.take() else {
-            return;
-        };
-        let Some(&replica) = voters.0.get(&self.board.me) else {
-            return;
-        };
-        if replica != parts.log.note.replica {
-            error!(parts.logger, "this node has lost its replica of the shard, and no longer votes";
-                "event.action" => "replica-lost");
-            return;
-        }
-        actix::spawn(async move {
-            let on_fatal = parts.on_fatal.clone();
-            match Box::pin(ShardReplica::open(parts, voters)).await {
-                Ok(replica) => Context::with_receiver(mailbox).into_future(replica).await,
-                Err(why) => on_fatal(&format!("cannot start the shard's replica: {why}")),
-            }
-        });
     }
 }
 
-async fn listen(node: NodeId, dial: Dial, board: ShardBoard) {
+async fn follow_reports(node: NodeId, dial: RosterDial, board: ShardBoard) {
     loop {
-        if let Some(duplex) = dial(node.clone(), LinkPurpose::Reports).await {
+        if let Some(duplex) = dial.to(&node, LinkPurpose::Reports).await {
             let mut receive = |report: bytes::Bytes| board.hear(&node, unpack(&report).ok());
             duplex.run(&mut stream::pending(), &mut receive).await;
             board.hear(&node, None);
@@ -147,14 +118,14 @@ async fn send_reports(board: ShardBoard, duplex: Duplex) {
 }
 
 /// Connects a caller with the leader on a third node, for as long as this node hears that leader.
-async fn serve_detour(board: ShardBoard, dial: Dial, duplex: Duplex) {
+async fn serve_detour(board: ShardBoard, dial: RosterDial, duplex: Duplex) {
     let mut leadership = board.leadership();
     let leader = leadership.borrow_and_update().clone();
     let Some(leader) = leader.filter(|it| it.node != board.me) else {
         return;
     };
     let serving = async {
-        if let Some(onward) = dial(leader.node.clone(), LinkPurpose::Caller).await {
+        if let Some(onward) = dial.to(&leader.node, LinkPurpose::Caller).await {
             let onward = LeaderLink::to_executor(onward, leader.node, board);
             onward.serve(duplex).await;
         }
@@ -170,11 +141,7 @@ impl Actor for ShardKeeper {
     type Context = Context<Self>;
 
     fn started(&mut self, ctx: &mut Context<Self>) {
-        let saved = self.board.own_now().voters.clone();
-        match saved {
-            Some(voters) => self.take_part(voters, ctx),
-            None => self.search(ctx),
-        }
+        self.review(ctx);
     }
 }
 
@@ -184,6 +151,8 @@ impl Actor for ShardKeeper {
 pub(super) enum ServeLink {
     Reports(AcceptedDuplex),
     Detour(AcceptedDuplex),
+    /// For the rows of the replica with this id.
+    Rows(u64, AcceptedDuplex),
 }
 
 impl Handler<ServeLink> for ShardKeeper {
@@ -196,6 +165,11 @@ impl Handler<ServeLink> for ShardKeeper {
             }
             ServeLink::Detour(accepted) => accepted().map(|duplex| {
                 actix::spawn(serve_detour(self.board.clone(), self.dial.clone(), duplex))
+            }),
+            ServeLink::Rows(replica, accepted) => accepted().map(|duplex| {
+                actix::spawn(
+                    send_rows(self.rows.clone(), self.board.clone(), replica, duplex).map(drop),
+                )
             }),
         };
     }

@@ -12,6 +12,7 @@ use tokio::sync::mpsc;
 
 use super::board::ShardBoard;
 use super::messages::CallerEvent;
+use super::report::ReplicaFloor;
 use crate::actors::peers::client::{PeerClient, To};
 use crate::actors::peers::duplex::{AcceptedDuplex, Duplex};
 use crate::actors::view::ring_view::RingView;
@@ -23,9 +24,46 @@ pub(super) const REDIAL_PAUSE: Duration = Duration::from_millis(200);
 
 const PATH: &str = "/peer/v1/shard/";
 
-/// Opens a link to a node, on the calling thread.
-pub type Dial =
-    Arc<dyn Fn(NodeId, LinkPurpose) -> LocalBoxFuture<'static, Option<Duplex>> + Send + Sync>;
+/// Opens a link to a node, on the calling thread. The address is for a node that is no member of the ring.
+pub type Dial = Arc<
+    dyn Fn(NodeId, Option<String>, LinkPurpose) -> LocalBoxFuture<'static, Option<Duplex>>
+        + Send
+        + Sync,
+>;
+
+/// Also reaches the former members that still have a replica.
+#[derive(Clone)]
+pub(super) struct RosterDial {
+    pub(super) dial: Dial,
+    pub(super) board: ShardBoard,
+}
+
+impl RosterDial {
+    pub(super) fn to(
+        &self,
+        node: &NodeId,
+        purpose: LinkPurpose,
+    ) -> LocalBoxFuture<'static, Option<Duplex>> {
+        (self.dial)(node.clone(), self.board.address_of(node), purpose)
+    }
+}
+
+impl std::fmt::Debug for RosterDial {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("RosterDial")
+    }
+}
+
+/// What one replica tells another when it opens a link for Raft's calls.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct RaftGreeting {
+    pub(super) shard: u64,
+    pub(super) generation: u64,
+    pub(super) from: u64,
+    /// Any other replica closes the link.
+    pub(super) to: u64,
+    pub(super) floor: ReplicaFloor,
+}
 
 /// What a link is for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -36,25 +74,41 @@ pub enum LinkPurpose {
     Caller,
     /// A worker that hears no leader calls the one that the called node hears. Without one, that node closes the link.
     Detour,
-    /// A voter calls the replica with this id. Any other replica closes the link.
-    Raft { shard: u64, replica: u64 },
+    Raft(RaftGreeting),
+    /// A replica copies the rows of the one with this id.
+    Rows {
+        replica: u64,
+    },
+    /// An operator continues the shard from the called node's replica, unless that has left this generation.
+    Recovery {
+        generation: u64,
+    },
 }
 
 impl LinkPurpose {
     /// The purpose that the path of an upgrade names.
     pub fn of_path(path: &str) -> Option<Self> {
-        match path.strip_prefix(PATH)? {
-            "reports" => Some(Self::Reports),
-            "caller" => Some(Self::Caller),
-            "detour" => Some(Self::Detour),
-            other => {
-                let (shard, replica) = other.strip_prefix("raft/")?.split_once('/')?;
-                Some(Self::Raft {
-                    shard: shard.parse().ok()?,
-                    replica: replica.parse().ok()?,
-                })
-            }
-        }
+        let mut parts = path.strip_prefix(PATH)?.split('/');
+        let name = parts.next()?;
+        let numbers: Vec<u64> = parts.map(|it| it.parse().ok()).collect::<Option<_>>()?;
+        Some(match (name, &numbers[..]) {
+            ("reports", []) => Self::Reports,
+            ("caller", []) => Self::Caller,
+            ("detour", []) => Self::Detour,
+            ("rows", &[replica]) => Self::Rows { replica },
+            ("recovery", &[generation]) => Self::Recovery { generation },
+            ("raft", &[shard, generation, from, to, term, end, kept]) => Self::Raft(RaftGreeting {
+                shard,
+                generation,
+                from,
+                to,
+                floor: ReplicaFloor {
+                    acknowledged: (term, end),
+                    kept,
+                },
+            }),
+            _ => return None,
+        })
     }
 
     fn path(self) -> String {
@@ -62,14 +116,37 @@ impl LinkPurpose {
             Self::Reports => format!("{PATH}reports"),
             Self::Caller => format!("{PATH}caller"),
             Self::Detour => format!("{PATH}detour"),
-            Self::Raft { shard, replica } => format!("{PATH}raft/{shard}/{replica}"),
+            Self::Rows { replica } => format!("{PATH}rows/{replica}"),
+            Self::Recovery { generation } => format!("{PATH}recovery/{generation}"),
+            Self::Raft(RaftGreeting {
+                shard,
+                generation,
+                from,
+                to,
+                floor,
+            }) => {
+                let ReplicaFloor {
+                    acknowledged: (term, end),
+                    kept,
+                } = floor;
+                format!("{PATH}raft/{shard}/{generation}/{from}/{to}/{term}/{end}/{kept}")
+            }
         }
     }
 
-    /// Opens such a link to a member of the ring.
-    pub async fn open(self, peers: &PeerClient, view: &RingView, node: &NodeId) -> Option<Duplex> {
-        let ring = view.load().ring.clone()?;
-        let address = &ring.member(node)?.addresses.peer;
+    /// Opens such a link to a node. `former` is its address if this node knows it neither as a member nor as a parting one.
+    pub async fn open(
+        self,
+        peers: &PeerClient,
+        view: &RingView,
+        node: &NodeId,
+        former: Option<String>,
+    ) -> Option<Duplex> {
+        let view = view.load();
+        let ring = view.ring.as_ref()?;
+        let mut known = ring.members.iter().chain(&view.parting);
+        let member = known.find(|member| member.id == *node);
+        let address = member.map(|it| &it.addresses.peer).or(former.as_ref())?;
         let to = To::node(Some(ring.cluster), node);
         Duplex::open(peers, address, &self.path(), to).await
     }
@@ -115,7 +192,7 @@ impl Drop for LinkSender {
 }
 
 impl LeaderLink {
-    /// A link to another node's executor, which runs on the calling thread.
+    /// A link to another node, which runs on the calling thread.
     pub(super) fn over(duplex: Duplex) -> Self {
         let (requests, outgoing) = mpsc::unbounded_channel();
         let (received, replies) = mpsc::unbounded_channel();

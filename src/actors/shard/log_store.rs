@@ -1,5 +1,7 @@
 //! The log as Raft sees it, on the replica's thread. Recent entries are in memory, and the [`LogWriter`] has all.
 
+mod renewal;
+
 use std::cell::RefCell;
 use std::collections::VecDeque;
 use std::future::pending;
@@ -8,16 +10,17 @@ use std::ops::{Bound, Range, RangeBounds};
 use std::rc::Rc;
 
 use actix::Addr;
-use futures_util::{Stream, TryStreamExt, stream};
+use futures_util::{Stream, TryFutureExt, TryStreamExt, stream};
 use openraft::storage::{IOFlushed, RaftLogStorage};
 use openraft::{LogIdOptionExt, LogState, RaftLogReader};
 use tokio::sync::{mpsc, oneshot, watch};
 
 use super::board::ShardBoard;
 use super::entries::{
-    EntryId, EntryParts, LogNote, RaftEntry, RaftTypes, RaftVote, pack, unpack, weight,
+    EntryId, EntryParts, LogNote, RaftEntry, RaftTypes, RaftVote, StoredRowsState, pack, unpack,
+    weight,
 };
-use super::log_writer::{LogWriter, OnFatal, ReadLog, WriteLog};
+use super::log_writer::{LogSync, LogWriter, OnFatal, ReadLog, WriteLog};
 use crate::storage::{EngineError, LogChange, ShardLog};
 use crate::threads::ActorThread;
 
@@ -32,7 +35,8 @@ pub(super) struct OpenedLog {
     /// The bytes of entries that stay in memory.
     recent_bytes: usize,
     writer: Addr<LogWriter>,
-    synced: mpsc::UnboundedReceiver<usize>,
+    file_bytes: u64,
+    synced: mpsc::UnboundedReceiver<LogSync>,
 }
 
 impl OpenedLog {
@@ -56,14 +60,10 @@ impl OpenedLog {
             end: log.indexes().end.max(note.after_cut()),
             note,
             recent_bytes,
+            file_bytes: log.bytes(),
             writer: thread.start(|| LogWriter::new(log, reports, on_fatal)),
             synced,
         })
-    }
-
-    /// Whether it has never been part of a shard.
-    pub(super) fn is_blank(&self) -> bool {
-        self.end == 0 && self.note.vote().is_none()
     }
 }
 
@@ -85,6 +85,7 @@ struct LogTail {
     recent: VecDeque<RaftEntry>,
     bytes: usize,
     most_bytes: usize,
+    file_bytes: u64,
     unsynced: VecDeque<UnsyncedWrite>,
     /// The calls of [`LogStore::stall`] that have found an unsynced write since the last sync.
     stalled: usize,
@@ -117,8 +118,6 @@ impl LogTail {
 
 impl LogStore {
     pub(super) fn start(mut opened: OpenedLog, board: ShardBoard) -> Self {
-        let term = opened.note.vote().map_or(0, |vote| vote.leader_id.term);
-        board.report(|own| own.term = Some(term));
         let store = Self {
             tail: Rc::new(RefCell::new(LogTail {
                 note: opened.note,
@@ -126,6 +125,7 @@ impl LogStore {
                 recent: VecDeque::new(),
                 bytes: 0,
                 most_bytes: opened.recent_bytes,
+                file_bytes: opened.file_bytes,
                 unsynced: VecDeque::new(),
                 stalled: 0,
             })),
@@ -133,13 +133,54 @@ impl LogStore {
             synced: watch::Sender::new(opened.end),
             board,
         };
+        store.report();
         let this = store.clone();
         actix::spawn(async move {
-            while let Some(writes) = opened.synced.recv().await {
-                this.note_sync(writes);
+            while let Some(sync) = opened.synced.recv().await {
+                this.note_sync(&sync);
             }
         });
         store
+    }
+
+    /// Shows its id and its vote to the other threads and nodes.
+    fn report(&self) {
+        let vote = self.tail.borrow().note.vote();
+        self.board.report(|own| {
+            own.replica = self.replica();
+            own.is_blank = self.is_blank();
+            own.term = vote.map(|vote| vote.leader_id.term);
+        });
+    }
+
+    pub(super) fn replica(&self) -> u64 {
+        self.tail.borrow().note.replica
+    }
+
+    /// The term of its latest vote.
+    pub(super) fn term(&self) -> u64 {
+        (self.tail.borrow().note.vote()).map_or(0, |vote| vote.leader_id.term)
+    }
+
+    pub(super) fn rows(&self) -> StoredRowsState {
+        self.tail.borrow().note.rows
+    }
+
+    /// Whether it has never been part of a shard.
+    pub(super) fn is_blank(&self) -> bool {
+        self.end() == 0
+            && self.tail.borrow().note.vote().is_none()
+            && self.rows() == StoredRowsState::Whole
+    }
+
+    /// The last entry that was cut.
+    pub(super) fn cut(&self) -> Option<EntryId> {
+        self.tail.borrow().note.cut.map(EntryId::from)
+    }
+
+    /// The size of its files.
+    pub(super) fn bytes(&self) -> u64 {
+        self.tail.borrow().file_bytes
     }
 
     /// The index of the next entry.
@@ -160,9 +201,10 @@ impl LogStore {
         tail.stalled.saturating_sub(waiting / bytes_per_call)
     }
 
-    fn note_sync(&self, writes: usize) {
+    fn note_sync(&self, sync: &LogSync) {
         let mut tail = self.tail.borrow_mut();
-        for write in tail.unsynced.drain(..writes) {
+        tail.file_bytes = sync.bytes;
+        for write in tail.unsynced.drain(..sync.writes) {
             self.synced.send_replace(write.end);
             (write.then)();
         }
@@ -178,10 +220,11 @@ impl LogStore {
         self.writer.do_send(write);
     }
 
-    async fn write_and_wait(&self, write: WriteLog) -> io::Result<()> {
+    /// The write begins at once.
+    fn write_and_wait(&self, write: WriteLog) -> impl Future<Output = io::Result<()>> + use<> {
         let (done, is_done) = oneshot::channel();
         self.write(write, 0, || done.send(()).unwrap_or_default());
-        is_done.await.map_err(io::Error::other)
+        is_done.map_err(io::Error::other)
     }
 
     fn change_note(&self, change: impl FnOnce(&mut LogNote)) -> bytes::Bytes {
@@ -282,7 +325,7 @@ impl RaftLogStorage<RaftTypes> for LogStore {
     type LogReader = Self;
 
     async fn get_log_state(&mut self) -> io::Result<LogState<RaftTypes>> {
-        let cut = self.tail.borrow().note.cut.map(EntryId::from);
+        let cut = self.cut();
         let last = self.try_get_log_entries(self.end().saturating_sub(1)..);
         Ok(LogState {
             last_log_id: last.await?.last().map(|entry| entry.log_id).or(cut),
@@ -297,10 +340,9 @@ impl RaftLogStorage<RaftTypes> for LogStore {
     /// The news that a synced vote has won need not be awaited, since only reads under a lease depend on it. That takes
     /// two syncs out of each election.
     async fn save_vote(&mut self, vote: &RaftVote) -> io::Result<()> {
-        self.board
-            .report(|own| own.term = Some(vote.leader_id.term));
         let synced = self.tail.borrow().note.vote();
         let note = self.change_note(|note| note.set_vote(vote));
+        self.report();
         if synced.is_some_and(|synced| synced.leader_id == vote.leader_id) {
             self.write(WriteLog::Note(note), 0, || {});
             return Ok(());

@@ -17,6 +17,13 @@ const FULL_PAUSE: Duration = Duration::from_millis(100);
 /// Ends the node, with the reason.
 pub type OnFatal = Arc<dyn Fn(&str) + Send + Sync>;
 
+pub(super) struct LogSync {
+    /// The number of [`WriteLog`] messages that it has covered.
+    pub(super) writes: usize,
+    /// The size of the log after it.
+    pub(super) bytes: u64,
+}
+
 pub(super) struct LogWriter {
     log: Box<dyn ShardLog>,
     changes: Vec<LogChange>,
@@ -24,15 +31,14 @@ pub(super) struct LogWriter {
     writes: usize,
     /// The index below which the log is cut once `changes` are synced.
     cut: Option<u64>,
-    /// Gets the number of writes that each sync has covered.
-    synced: mpsc::UnboundedSender<usize>,
+    synced: mpsc::UnboundedSender<LogSync>,
     on_fatal: OnFatal,
 }
 
 impl LogWriter {
     pub(super) fn new(
         log: Box<dyn ShardLog>,
-        synced: mpsc::UnboundedSender<usize>,
+        synced: mpsc::UnboundedSender<LogSync>,
         on_fatal: OnFatal,
     ) -> Self {
         Self {
@@ -50,10 +56,19 @@ impl LogWriter {
             self.log.write(&self.changes)?;
             self.changes.clear();
         }
-        if self.writes > 0 {
-            let _gone = self.synced.send(std::mem::take(&mut self.writes));
+        self.report();
+        if let Some(index) = self.cut.take() {
+            self.log.cut(index)?;
+            self.report();
         }
-        self.cut.take().map_or(Ok(()), |index| self.log.cut(index))
+        Ok(())
+    }
+
+    fn report(&mut self) {
+        let _gone = self.synced.send(LogSync {
+            writes: std::mem::take(&mut self.writes),
+            bytes: self.log.bytes(),
+        });
     }
 }
 

@@ -25,6 +25,10 @@ pub enum ShardEvent {
     Follows,
     /// A majority has confirmed the leader of this term after the `Confirm` with this round arrived.
     Confirmed { term: u64, round: u64 },
+    /// No entry follows until `Reload`. The executor drops the sender once no job reads the stored rows and no checkpoint writes them.
+    Suspend(oneshot::Sender<()>),
+    /// The executor forgets what it has in memory, and answers with the place of the stored rows.
+    Reload(oneshot::Sender<Option<Bytes>>),
     /// Needs no action. Its handling shows that the executor runs, and has seen all earlier events.
     Probe,
 }

@@ -6,6 +6,7 @@ mod board;
 mod entries;
 pub mod executor;
 mod feed;
+mod figures;
 pub mod forwarder;
 mod founding;
 pub mod handle;
@@ -17,6 +18,8 @@ mod log_writer;
 pub mod messages;
 mod network;
 mod replica;
+mod report;
+mod row_copy;
 pub mod saver;
 mod space;
 #[cfg(test)]

@@ -1,11 +1,13 @@
-//! Raft's calls between voters. A voter has two links to each other one, so that no heartbeat or vote waits behind a
+//! Raft's calls between replicas. A replica has two links to each other one, so that no heartbeat or vote waits behind a
 //! large entry. The calls on a link are answered in their order.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
+use std::rc::Rc;
 use std::task::{Poll, ready};
 
+use actix::{Message, Recipient};
 use bytes::{Buf, Bytes};
 use futures_util::future::{LocalBoxFuture, ready};
 use futures_util::stream::{self, LocalBoxStream};
@@ -17,20 +19,20 @@ use openraft::raft::{
     TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use openraft::type_config::alias::SnapshotOf;
-use openraft::{EmptyNode, LogIdOptionExt, Raft, RaftNetworkFactory, RaftNetworkV2};
+use openraft::{LogIdOptionExt, Raft, RaftNetworkFactory, RaftNetworkV2};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::unconstrained;
 use tokio::time::sleep;
 
 use super::entries::{EntryId, EntryParts, RaftTypes, RaftVote, unpack};
 use super::feed::EntryFeed;
-use super::founding::ShardVoters;
-use super::links::{Dial, LinkPurpose, REDIAL_PAUSE};
+use super::links::REDIAL_PAUSE;
+use super::report::ReplicaFloor;
 use crate::actors::peers::duplex::Duplex;
 use crate::dynamo::node_id::NodeId;
-use crate::shard::encoded;
+use crate::shard::{ReplicaHome, ShardRoster, encoded};
 
 /// A follower gets no further entries while it has this many calls or bytes to acknowledge.
 const WINDOW_CALLS: usize = 64;
@@ -39,6 +41,21 @@ const WINDOW_BYTES: usize = 8 << 20;
 pub(super) type ShardRaft = Raft<RaftTypes, EntryFeed>;
 type AppendCall = AppendEntriesRequest<RaftTypes>;
 type RaftAnswer<T> = Result<T, RPCError<RaftTypes>>;
+
+/// What this process knows that the other replicas have synced, by their ids.
+pub(super) type ReplicaFloors = Rc<RefCell<BTreeMap<u64, ReplicaFloor>>>;
+
+/// Opens a link to the replica with this id on a node.
+pub(super) type VoterDial = Rc<dyn Fn(&NodeId, u64) -> LocalBoxFuture<'static, Option<Duplex>>>;
+
+/// The leader of a term no longer has the entries below `end`. The answer is whether this replica has them.
+#[derive(Message, Serialize, Deserialize)]
+#[rtype(result = "bool")]
+pub(super) struct EntriesAreCut {
+    pub(super) replica: u64,
+    pub(super) term: u64,
+    pub(super) end: u64,
+}
 
 #[derive(Serialize, Deserialize)]
 enum RaftCall {
@@ -52,6 +69,7 @@ enum RaftCall {
     PreVote(VoteRequest<RaftTypes>),
     Vote(VoteRequest<RaftTypes>),
     Transfer(TransferLeaderRequest<RaftTypes>),
+    Cut(EntriesAreCut),
 }
 
 #[derive(Serialize, Deserialize)]
@@ -109,21 +127,35 @@ fn encode_append(call: &AppendCall) -> Vec<Bytes> {
     std::iter::once(head).chain(bodies).collect()
 }
 
-/// Answers the calls of another voter until its link breaks.
-pub(super) async fn answer_calls(raft: ShardRaft, duplex: Duplex) {
+/// The called end of the links of other replicas.
+pub(super) struct RaftCallee {
+    pub(super) raft: ShardRaft,
+    pub(super) replica: Recipient<EntriesAreCut>,
+    /// Calls wait until it is true.
+    pub(super) is_trusted: watch::Receiver<bool>,
+}
+
+/// Answers the calls of another replica until its link breaks.
+pub(super) async fn answer_calls(callee: RaftCallee, duplex: Duplex) {
     let (received, mut calls) = mpsc::unbounded_channel();
     // Without a budget of Tokio's, each call reaches Raft when it is first polled, and so in its order.
     let answers = stream::poll_fn(|cx| calls.poll_recv(cx))
-        .map(|call| unconstrained(answer(&raft, call)))
+        .map(|call| unconstrained(answer(&callee, call)))
         .buffered(WINDOW_CALLS);
-    let mut answers = answers.scan((), |(), answer| ready(answer.map(|it| vec![it])));
+    let answers = answers.scan((), |(), answer| ready(answer.map(|it| vec![it])));
+    let mut is_trusted = callee.is_trusted.clone();
+    let trusted = is_trusted.wait_for(|it| *it).map(|_| answers);
     let mut receive = |call| received.send(call).unwrap_or_default();
-    duplex.run(&mut answers, &mut receive).await;
+    duplex
+        .run(&mut std::pin::pin!(trusted.flatten_stream()), &mut receive)
+        .await;
 }
 
 /// `None` closes the link.
-async fn answer(raft: &ShardRaft, mut message: Bytes) -> Option<Bytes> {
+async fn answer(callee: &RaftCallee, mut message: Bytes) -> Option<Bytes> {
+    let raft = &callee.raft;
     Some(match rmp_serde::from_read((&mut message).reader()).ok()? {
+        RaftCall::Cut(cut) => encoded(&callee.replica.send(cut).await.ok()?),
         RaftCall::Append {
             vote,
             after,
@@ -154,11 +186,11 @@ async fn answer(raft: &ShardRaft, mut message: Bytes) -> Option<Bytes> {
 struct CallLink(mpsc::UnboundedSender<(Vec<Bytes>, oneshot::Sender<Bytes>)>);
 
 impl CallLink {
-    fn start(dial: Dial, node: NodeId, purpose: LinkPurpose) -> Self {
+    fn start(dial: VoterDial, node: NodeId, replica: u64) -> Self {
         let (link, mut calls) = mpsc::unbounded_channel();
         actix::spawn(async move {
             while !calls.is_closed() {
-                if let Some(duplex) = dial(node.clone(), purpose).await {
+                if let Some(duplex) = dial(&node, replica).await {
                     let waiting = RefCell::new(VecDeque::<oneshot::Sender<Bytes>>::new());
                     let outgoing = stream::poll_fn(|cx| calls.poll_recv(cx));
                     let mut outgoing = outgoing.map(|(call, caller)| {
@@ -193,27 +225,51 @@ impl CallLink {
     }
 }
 
-/// The links to one voter.
+/// The links to one replica.
 #[derive(Clone)]
 pub(super) struct VoterLinks {
+    replica: u64,
     entries: CallLink,
     urgent: CallLink,
+    floors: ReplicaFloors,
 }
 
-/// The links to all other voters, by the ids of their replicas.
-pub(super) struct ShardNetwork(BTreeMap<u64, VoterLinks>);
+/// The links to the other replicas, by their ids.
+#[derive(Clone)]
+pub(super) struct ShardNetwork {
+    dial: VoterDial,
+    floors: ReplicaFloors,
+    links: Rc<RefCell<BTreeMap<u64, VoterLinks>>>,
+}
 
 impl ShardNetwork {
-    pub(super) fn start(dial: &Dial, voters: &ShardVoters, me: &NodeId) -> Self {
-        let shard = voters.id();
-        let others = voters.0.iter().filter(|(node, _)| *node != me);
-        let links = others.map(|(node, &replica)| {
-            let purpose = LinkPurpose::Raft { shard, replica };
-            let [entries, urgent] =
-                [(); 2].map(|()| CallLink::start(dial.clone(), node.clone(), purpose));
-            (replica, VoterLinks { entries, urgent })
+    pub(super) fn new(dial: VoterDial, floors: ReplicaFloors) -> Self {
+        let links = Rc::default();
+        Self {
+            dial,
+            floors,
+            links,
+        }
+    }
+
+    fn links_to(&self, replica: u64, home: &ReplicaHome) -> VoterLinks {
+        let link = || CallLink::start(self.dial.clone(), home.node.clone(), replica);
+        let mut links = self.links.borrow_mut();
+        let links = links.entry(replica).or_insert_with(|| VoterLinks {
+            replica,
+            entries: link(),
+            urgent: link(),
+            floors: self.floors.clone(),
         });
-        Self(links.collect())
+        links.clone()
+    }
+
+    /// Keeps links between the replicas of a roster open before Raft needs them. Others last while Raft uses them.
+    pub(super) fn follow(&self, roster: &ShardRoster, me: u64) {
+        self.links.borrow_mut().retain(|id, _| roster.has(*id));
+        for (replica, home) in roster.replicas().filter(|it| roster.has(me) && it.0 != me) {
+            self.links_to(replica, home);
+        }
     }
 }
 
@@ -224,24 +280,17 @@ impl ShardNetwork {
 impl RaftNetworkFactory<RaftTypes> for ShardNetwork {
     type Network = VoterLinks;
 
-    async fn new_client(&mut self, replica: u64, _: &EmptyNode) -> VoterLinks {
-        self.0.get(&replica).cloned().unwrap_or_else(|| {
-            let [entries, urgent] = [(); 2].map(|()| CallLink(mpsc::unbounded_channel().0));
-            VoterLinks { entries, urgent }
-        })
+    async fn new_client(&mut self, replica: u64, home: &ReplicaHome) -> VoterLinks {
+        self.links_to(replica, home)
     }
 
-    async fn new_heartbeat_client(&mut self, replica: u64, node: &EmptyNode) -> VoterLinks {
-        let urgent = self.new_client(replica, node).await.urgent;
-        let entries = urgent.clone();
-        VoterLinks { entries, urgent }
+    async fn new_heartbeat_client(&mut self, replica: u64, home: &ReplicaHome) -> VoterLinks {
+        let links = self.links_to(replica, home);
+        let entries = links.urgent.clone();
+        VoterLinks { entries, ..links }
     }
 }
 
-#[expect(
-    clippy::unused_async_trait_impl,
-    reason = "the trait has async methods"
-)]
 impl RaftNetworkV2<RaftTypes> for VoterLinks {
     type SnapshotData = ();
 
@@ -275,10 +324,11 @@ impl RaftNetworkV2<RaftTypes> for VoterLinks {
                     let message = encode_append(&call);
                     let size: usize = message.iter().map(Bytes::len).sum();
                     bytes += size;
-                    waiting.push_back((self.entries.call::<AppendAnswer>(message), size));
+                    let term = call.vote.leader_id.term;
+                    waiting.push_back((self.entries.call::<AppendAnswer>(message), size, term));
                 }
             }
-            let Some((answer, size)) = waiting.front_mut() else {
+            let Some((answer, size, term)) = waiting.front_mut() else {
                 return if calls.is_done() {
                     Poll::Ready(None)
                 } else {
@@ -286,6 +336,11 @@ impl RaftNetworkV2<RaftTypes> for VoterLinks {
                 };
             };
             let answer = ready!(answer.poll_unpin(cx));
+            if let Ok(AppendAnswer::Synced(last)) = &answer {
+                let mut floors = self.floors.borrow_mut();
+                let floor = floors.entry(self.replica).or_default();
+                floor.acknowledged = floor.acknowledged.max((*term, last.next_index()));
+            }
             bytes -= *size;
             waiting.pop_front();
             Poll::Ready(Some(answer.map(AppendAnswer::into_result)))
@@ -321,14 +376,23 @@ impl RaftNetworkV2<RaftTypes> for VoterLinks {
             .await
     }
 
+    /// Sends no data. Raft repeats the call until the replica has copied the rows.
     async fn full_snapshot(
         &mut self,
-        _: RaftVote,
-        _: SnapshotOf<RaftTypes, ()>,
+        vote: RaftVote,
+        snapshot: SnapshotOf<RaftTypes, ()>,
         _: impl Future<Output = ReplicationClosed> + 'static,
         _: RPCOption,
     ) -> Result<SnapshotResponse<RaftTypes>, StreamingError<RaftTypes>> {
-        let why = io::Error::other("a shard has no snapshots");
+        let cut = RaftCall::Cut(EntriesAreCut {
+            replica: self.replica,
+            term: vote.leader_id.term,
+            end: snapshot.meta.last_log_id.next_index(),
+        });
+        if matches!(self.entries.call(vec![encoded(&cut)]).await, Ok(true)) {
+            return Ok(SnapshotResponse::new(vote));
+        }
+        let why = io::Error::other("the replica lacks entries that were cut");
         Err(StreamingError::Unreachable(Unreachable::new(&why)))
     }
 }

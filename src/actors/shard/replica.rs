@@ -1,32 +1,46 @@
-//! A voter of the shard. It runs Raft, decides when the executor leads, and cuts the log.
+//! A node's replica of the shard. It runs Raft, and decides when the executor leads. One that is in no roster stays blank.
 
-use std::collections::BTreeSet;
-use std::error::Error;
+mod catching_up;
+mod members;
+mod opening;
+mod runs;
+
+use std::cell::Cell;
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+use actix::dev::channel::AddressReceiver;
 use actix::{
-    Actor, ActorFutureExt, AsyncContext, Context, Handler, Message, Recipient, WrapFuture,
+    Actor, ActorFutureExt, Addr, AsyncContext, Context, Handler, Message, Recipient, SpawnHandle,
+    WrapFuture,
 };
 use bytes::Bytes;
 use futures_util::FutureExt;
 use openraft::async_runtime::WatchReceiver;
 use openraft::impls::ProgressResponder;
 use openraft::vote::leader_id_std::CommittedLeaderId;
-use openraft::{Config, Instant, LogIdOptionExt, ReadPolicy, SnapshotPolicy};
+use openraft::{Instant, ReadPolicy};
 use slog::{Logger, info, warn};
+use tokio::sync::watch;
 use tokio::task::unconstrained;
 
+use self::opening::ReplicaRun;
+pub(super) use self::runs::{AnswerVoter, RecoverShard};
 use super::board::ShardBoard;
-use super::entries::{Proposed, decode_place};
-use super::feed::{EntryFeed, FeedMarks};
-use super::founding::ShardVoters;
-use super::links::Dial;
-use super::log_store::{LogStore, OpenedLog};
+use super::entries::{Proposed, StoredRowsState, decode_place};
+use super::links::RosterDial;
+use super::log_store::LogStore;
 use super::log_writer::OnFatal;
 use super::messages::{ShardEvent, ToReplica};
-use super::network::{ShardNetwork, ShardRaft, answer_calls};
-use crate::actors::peers::duplex::{AcceptedDuplex, MAX_DUPLEX_BYTES};
+use super::network::{ReplicaFloors, ShardRaft};
+use super::saver::ShardSaver;
+use crate::actors::peers::duplex::MAX_DUPLEX_BYTES;
+use crate::actors::view::ring_view::RingView;
+use crate::clock::{millis, monotonic};
+use crate::dynamo::node_id::NodeId;
+use crate::storage::ShardRows;
 
 /// Raft's times, in milliseconds. A follower campaigns after `LEASE` and a random time from `ELECTION` to `LEASE` without
 /// a message of its leader. A leader refuses proposals after `LEASE` without a majority.
@@ -47,31 +61,44 @@ const EXECUTOR_TICKS: usize = 80;
 
 /// What a replica is made of.
 pub(super) struct ReplicaParts {
-    pub(super) log: OpenedLog,
-    pub(super) checkpoint: Option<Bytes>,
+    pub(super) store: LogStore,
+    pub(super) rows: Arc<dyn ShardRows>,
+    pub(super) saver: Addr<ShardSaver>,
     pub(super) executor: Recipient<ShardEvent>,
     pub(super) board: ShardBoard,
-    pub(super) dial: Dial,
+    pub(super) view: RingView,
+    pub(super) dial: RosterDial,
+    pub(super) floors: ReplicaFloors,
+    /// The bytes of the latest copy of rows.
+    pub(super) copied_bytes: Cell<u64>,
+    pub(super) fresh_id: fn() -> u64,
     pub(super) on_fatal: OnFatal,
     pub(super) logger: Logger,
 }
 
+#[expect(clippy::struct_excessive_bools, reason = "each is a fact of its own")]
 pub(super) struct ShardReplica {
-    raft: ShardRaft,
-    voters: ShardVoters,
-    store: LogStore,
-    marks: FeedMarks,
-    executor: Recipient<ShardEvent>,
-    board: ShardBoard,
+    parts: Rc<ReplicaParts>,
+    run: ReplicaRun,
+    /// Whether Raft has stopped, and the next run is being opened.
+    is_ending: bool,
     role: ReplicaRole,
     /// Rises with each change of the role, so that the late outcomes of an earlier one are ignored.
     turn: u64,
+    ticks: usize,
     /// The ticks since the executor last handled a probe.
     unprobed: usize,
     disk_hangs: bool,
     is_stopping: bool,
-    on_fatal: OnFatal,
-    logger: Logger,
+    /// The voters that have opened a link since the start, and whether those are enough to vote.
+    vouchers: BTreeSet<u64>,
+    is_trusted: watch::Sender<bool>,
+    is_changing_roster: bool,
+    silent_since: BTreeMap<NodeId, std::time::Instant>,
+    /// A recent moment, and the committed entries that the replica had then.
+    earlier_kept: (std::time::Instant, u64),
+    copying: Option<SpawnHandle>,
+    failed_copies: usize,
 }
 
 /// What the executor is to Raft's leader of a term.
@@ -85,84 +112,79 @@ enum ReplicaRole {
     Yielding(u64),
 }
 
-fn raft_config() -> Config {
-    Config {
-        heartbeat_interval: HEARTBEAT,
-        // Entries serve as heartbeats.
-        heartbeat_min_interval: Some(HEARTBEAT / 2),
-        election_timeout_min: ELECTION,
-        election_timeout_max: LEASE,
-        enable_pre_vote: Some(true),
-        enable_leader_restore: Some(false),
-        backoff: Some("100ms 100ms 100ms".to_owned()),
-        max_payload_entries: 4096,
-        // Only `cut_log` cuts the log.
-        snapshot_policy: SnapshotPolicy::Never,
-        max_in_snapshot_log_to_keep: u64::MAX,
-        // A full queue would stop Raft while the executor is busy. Its items are only ranges of indexes.
-        state_machine_channel_size: Some(1 << 20),
-        ..Config::default()
-    }
-}
-
 impl ShardReplica {
-    pub(super) async fn open(
-        parts: ReplicaParts,
-        voters: ShardVoters,
-    ) -> Result<Self, Box<dyn Error>> {
-        let id = parts.log.note.replica;
-        let is_blank = parts.log.is_blank();
-        let store = LogStore::start(parts.log, parts.board.clone());
-        let checkpoint = parts.checkpoint.as_deref().map(decode_place).transpose()?;
-        let checkpoint = checkpoint.unwrap_or_default();
-        if checkpoint.last_log_id.next_index() > store.end() {
-            return Err("its log ends before its checkpoint, so synced entries are lost".into());
-        }
-        let feed = EntryFeed::new(parts.executor.clone(), checkpoint, store.synced());
-        let marks = feed.marks();
-        let network = ShardNetwork::start(&parts.dial, &voters, &parts.board.me);
-        let config = Arc::new(raft_config().validate()?);
-        let raft = ShardRaft::new(id, config, network, store.clone(), feed).await?;
-        if is_blank {
-            // Every voter writes the same first entry.
-            let ids: BTreeSet<u64> = voters.0.values().copied().collect();
-            raft.initialize(ids).await?;
-        }
-        Ok(Self {
-            raft,
-            voters,
-            store,
-            marks,
-            executor: parts.executor,
-            board: parts.board,
+    /// Runs the replica once the node has saved a roster.
+    pub(super) async fn serve(parts: ReplicaParts, mailbox: AddressReceiver<Self>) {
+        let run = match Box::pin(parts.open(None)).await {
+            Ok(run) => run,
+            Err(why) => {
+                return (parts.on_fatal)(&format!("cannot start the shard's replica: {why}"));
+            }
+        };
+        let replica = Self {
+            parts: parts.into(),
+            run,
+            is_ending: false,
             role: ReplicaRole::Following,
             turn: 0,
+            ticks: 0,
             unprobed: 0,
             disk_hangs: false,
             is_stopping: false,
-            on_fatal: parts.on_fatal,
-            logger: parts.logger,
-        })
+            vouchers: BTreeSet::new(),
+            is_trusted: watch::Sender::new(false),
+            is_changing_roster: false,
+            silent_since: BTreeMap::new(),
+            earlier_kept: (monotonic(), 0),
+            copying: None,
+            failed_copies: 0,
+        };
+        Context::with_receiver(mailbox).into_future(replica).await;
     }
 
     fn tick(&mut self, ctx: &mut Context<Self>) {
-        if let Err(why) = &self.raft.metrics().borrow_watched().running_state {
-            return (self.on_fatal)(&format!("the shard's replica has failed: {why}"));
+        ctx.run_later(TICK, Self::tick);
+        if self.is_ending {
+            return;
+        } else if let Err(why) = &self.run.raft.metrics().borrow_watched().running_state {
+            return (self.parts.on_fatal)(&format!("the shard's replica has failed: {why}"));
         }
-        self.disk_hangs = self.store.stall(DISK_BYTES_PER_TICK) > DISK_TICKS;
+        self.disk_hangs = self.parts.store.stall(DISK_BYTES_PER_TICK) > DISK_TICKS;
+        self.ticks += 1;
         self.unprobed += 1;
         if self.unprobed == PROBE_TICKS {
-            let probe = self.executor.send(ShardEvent::Probe).into_actor(self);
+            let probe = self.parts.executor.send(ShardEvent::Probe).into_actor(self);
             ctx.spawn(probe.map(|handled, this, _| {
                 if handled.is_ok() {
                     this.unprobed = 0;
                 }
             }));
         }
-        self.board.report(|own| own.kept = self.marks.sent.get());
+        self.report();
+        self.end_doubt();
         self.review(ctx);
         self.cut_log();
-        ctx.run_later(TICK, Self::tick);
+        self.copy_rows(0, ctx);
+        self.change_roster(ctx);
+        self.follow_roster(ctx);
+    }
+
+    fn report(&self) {
+        let store = &self.parts.store;
+        let is_whole = store.rows() == StoredRowsState::Whole;
+        self.parts.board.report(|own| {
+            own.kept = self.run.marks.sent.get();
+            own.saved = is_whole.then(|| self.checkpoint_end());
+        });
+        let last = self.run.raft.data_metrics().borrow_watched().last_log;
+        self.parts.board.measured.send_modify(|figures| {
+            figures.reach.generation = self.run.roster.generation;
+            figures.reach.term = last.map_or(0, |it| it.leader_id.term);
+            figures.reach.entries = store.end();
+            figures.copied_bytes = (!is_whole).then(|| self.parts.copied_bytes.get());
+            figures.stall_ms = millis(TICK) * self.unprobed.saturating_sub(PROBE_TICKS) as u64;
+            figures.log_bytes = store.bytes();
+        });
     }
 
     /// Why this replica cannot serve.
@@ -170,36 +192,41 @@ impl ShardReplica {
         if self.disk_hangs {
             return Some("the disk is full, or does not finish a write");
         }
+        if self.parts.store.rows() != StoredRowsState::Whole {
+            return Some("its rows are incomplete");
+        }
         (self.unprobed > EXECUTOR_TICKS).then_some("the executor does not answer")
     }
 
     /// Brings the role in line with Raft and with this node's health.
     fn review(&mut self, ctx: &mut Context<Self>) {
+        if self.is_ending {
+            return;
+        }
         let stop = self.is_stopping.then_some("the node is stopping");
         let obstacle = self.hang().or(stop);
-        self.board.report(|own| own.may_lead = obstacle.is_none());
-        if self.raft.runtime_config().is_elect_enabled() != obstacle.is_none() {
-            self.raft.runtime_config().elect(obstacle.is_none());
+        let may_lead = obstacle.is_none() && *self.is_trusted.borrow();
+        self.parts.board.report(|own| own.may_lead = may_lead);
+        if self.run.raft.runtime_config().is_elect_enabled() != may_lead {
+            self.run.raft.runtime_config().elect(may_lead);
         }
-        let Ok(leader) = self.raft.as_leader() else {
+        let Ok(leader) = self.run.raft.as_leader() else {
             return self.follow("another election has begun");
         };
         let term = leader.term();
         if self.role == ReplicaRole::Yielding(term) {
             return;
         }
-        if let Some(why) = obstacle
-            && let Some(successor) = self.successor()
-        {
-            self.follow(why);
-            self.role = ReplicaRole::Yielding(term);
-            let raft = self.raft.clone();
-            actix::spawn(async move { raft.trigger().transfer_leader(successor).await });
-        } else if let Some(why) = self.hang() {
+        if obstacle.is_some_and(|why| self.yield_lead(term, why)) {
+            return;
+        }
+        if let Some(why) = self.hang() {
             self.follow(why);
         } else if self.role == ReplicaRole::Leading(term) {
             let silence = leader.last_quorum_acked().map(|at| at.elapsed());
-            if self.voters.0.len() > 1 && silence > Some(Duration::from_millis(LEASE + ELECTION)) {
+            if self.run.raft.voter_ids().count() > 1
+                && silence > Some(Duration::from_millis(LEASE + ELECTION))
+            {
                 self.follow("no majority answers");
             }
         } else if self.role != ReplicaRole::Preparing(term) {
@@ -208,11 +235,26 @@ impl ShardReplica {
         }
     }
 
+    /// Asks another voter to take over. Returns false if none can.
+    fn yield_lead(&mut self, term: u64, why: &str) -> bool {
+        let Some(successor) = self.successor() else {
+            return false;
+        };
+        self.step_down(why, self.hang().is_none());
+        self.role = ReplicaRole::Yielding(term);
+        let raft = self.run.raft.clone();
+        actix::spawn(async move { raft.trigger().transfer_leader(successor).await });
+        true
+    }
+
     /// The voter that can take over, has the longest log, and has answered last.
     fn successor(&self) -> Option<u64> {
-        let metrics = self.raft.metrics().borrow_watched().clone();
-        let reports = self.board.reports();
-        let able = reports.values().filter(|report| report.may_lead);
+        let metrics = self.run.raft.metrics().borrow_watched().clone();
+        let reports = self.parts.board.reports();
+        let mut voters = BTreeSet::from_iter(self.run.raft.voter_ids());
+        voters.remove(self.run.raft.node_id());
+        let able =
+            (reports.values()).filter(|report| report.may_lead && voters.contains(&report.replica));
         let progress = able.filter_map(|report| {
             let id = report.replica;
             let synced = *metrics.replication.as_ref()?.get(&id)?;
@@ -223,18 +265,26 @@ impl ShardReplica {
     }
 
     fn follow(&mut self, why: &str) {
+        self.step_down(why, self.is_stopping);
+    }
+
+    fn step_down(&mut self, why: &str, is_planned: bool) {
         self.turn += 1;
+        self.is_changing_roster = false;
         if let ReplicaRole::Leading(term) =
             std::mem::replace(&mut self.role, ReplicaRole::Following)
         {
-            self.board.report(|own| own.leads = None);
-            self.executor.do_send(ShardEvent::Follows);
-            if self.is_stopping {
-                info!(self.logger, "this node no longer leads the shard";
+            self.parts.board.report(|own| {
+                own.leads = None;
+                own.witnesses.clear();
+            });
+            self.parts.executor.do_send(ShardEvent::Follows);
+            if is_planned {
+                info!(self.parts.logger, "this node no longer leads the shard";
                     "event.action" => "leadership-lost",
                     "quorate.shard.term" => term);
             } else {
-                warn!(self.logger, "this node no longer leads the shard";
+                warn!(self.parts.logger, "this node no longer leads the shard";
                     "event.action" => "leadership-lost",
                     "quorate.shard.term" => term, "error.message" => why);
             }
@@ -245,8 +295,8 @@ impl ShardReplica {
     /// `Follows`, so its earlier proposals are in the mailbox before the outcome, and are dropped.
     fn prepare(&mut self, term: u64, ctx: &mut Context<Self>) {
         self.role = ReplicaRole::Preparing(term);
-        let probe = self.executor.send(ShardEvent::Probe);
-        let raft = self.raft.clone();
+        let probe = self.parts.executor.send(ShardEvent::Probe);
+        let raft = self.run.raft.clone();
         let is_prepared = async move {
             probe.await.is_ok()
                 && is_confirmed(&raft, term).await
@@ -269,7 +319,7 @@ impl ShardReplica {
             return self.follow("an entry is too large");
         }
         let (responder, outcome) = ProgressResponder::complete_only();
-        let write = self.raft.write(Proposed(payload)).responder(responder);
+        let write = self.run.raft.write(Proposed(payload)).responder(responder);
         let write = write.with_leader(CommittedLeaderId::new(term));
         // It enters Raft's queue now or never, which keeps the order.
         let is_queued = matches!(
@@ -286,36 +336,18 @@ impl ShardReplica {
     }
 
     fn confirm(&self, term: u64, round: u64, ctx: &mut Context<Self>) {
-        let raft = self.raft.clone();
+        let raft = self.run.raft.clone();
         let turn = self.turn;
         let confirming = async move { is_confirmed(&raft, term).await }.into_actor(self);
         ctx.spawn(confirming.map(move |is_confirmed, this, _| {
             if this.turn == turn && is_confirmed {
-                this.executor.do_send(ShardEvent::Confirmed { term, round });
+                this.parts
+                    .executor
+                    .do_send(ShardEvent::Confirmed { term, round });
             } else if this.turn == turn {
                 this.follow("no majority answers");
             }
         }));
-    }
-
-    /// No snapshot can replace a cut entry, so the log keeps all that some voter has not reported as kept.
-    fn cut_log(&self) {
-        let checkpoint = self.marks.checkpoint.borrow().last_log_id;
-        let reports = self.board.reports();
-        let kept = |(node, replica)| {
-            let report = reports.get(node).filter(|it| it.replica == replica);
-            report.map_or(0, |report| report.kept)
-        };
-        let voters = self.voters.0.iter().map(|(node, replica)| (node, *replica));
-        let end = voters.map(kept).fold(checkpoint.next_index(), u64::min);
-        let metrics = self.raft.metrics();
-        let metrics = metrics.borrow_watched();
-        let raft = self.raft.clone();
-        if metrics.snapshot < checkpoint {
-            actix::spawn(async move { raft.trigger().snapshot().await });
-        } else if metrics.purged.next_index() < end {
-            actix::spawn(async move { raft.trigger().purge_log(end - 1).await });
-        }
     }
 }
 
@@ -329,28 +361,9 @@ impl Actor for ShardReplica {
     type Context = Context<Self>;
 
     fn started(&mut self, ctx: &mut Context<Self>) {
-        let mut metrics = self.raft.server_metrics();
-        let address = ctx.address();
-        actix::spawn(async move {
-            let mut known = None;
-            while metrics.changed().await.is_ok() {
-                let now = metrics.borrow_watched();
-                if known.replace((now.vote, now.state)) != Some((now.vote, now.state)) {
-                    address.do_send(ReviewRole);
-                }
-            }
-        });
+        self.begin_run(ctx);
         self.tick(ctx);
     }
-}
-
-/// Another voter has opened a link for the replica with this id.
-#[derive(Message)]
-#[rtype(result = "()")]
-pub(super) struct AnswerVoter {
-    pub(super) shard: u64,
-    pub(super) replica: u64,
-    pub(super) duplex: AcceptedDuplex,
 }
 
 /// The node is stopping. Answers whether another voter was asked to take over.
@@ -381,24 +394,13 @@ impl Handler<ToReplica> for ShardReplica {
                 if self.role != ReplicaRole::Leading(term) => {}
             ToReplica::Propose { term, payload } => self.propose(term, payload, ctx),
             ToReplica::Confirm { term, round } => self.confirm(term, round, ctx),
-            ToReplica::DiskFull(is_full) => self.board.report(|own| own.is_full = is_full),
+            ToReplica::DiskFull(is_full) => self.parts.board.report(|own| own.is_full = is_full),
             ToReplica::Checkpointed { place } => match decode_place(&place) {
-                Ok(place) => *self.marks.checkpoint.borrow_mut() = place,
-                Err(why) => (self.on_fatal)(&format!("the shard's checkpoint is damaged: {why}")),
+                Ok(place) => *self.run.marks.checkpoint.borrow_mut() = place,
+                Err(why) => {
+                    (self.parts.on_fatal)(&format!("the shard's checkpoint is damaged: {why}"));
+                }
             },
-        }
-    }
-}
-
-impl Handler<AnswerVoter> for ShardReplica {
-    type Result = ();
-
-    fn handle(&mut self, link: AnswerVoter, _: &mut Context<Self>) {
-        if link.shard == self.voters.id()
-            && link.replica == *self.raft.node_id()
-            && let Some(duplex) = (link.duplex)()
-        {
-            actix::spawn(answer_calls(self.raft.clone(), duplex));
         }
     }
 }
@@ -430,9 +432,10 @@ impl Handler<EndOfStep> for ShardReplica {
             TurnOutcome::Failed(why) => self.follow(why),
             TurnOutcome::Prepared(term) => {
                 self.role = ReplicaRole::Leading(term);
-                self.executor.do_send(ShardEvent::Leads(term));
-                self.board.report(|own| own.leads = Some(term));
-                info!(self.logger, "this node leads the shard";
+                self.earlier_kept = (monotonic(), self.run.marks.sent.get());
+                self.parts.executor.do_send(ShardEvent::Leads(term));
+                self.parts.board.report(|own| own.leads = Some(term));
+                info!(self.parts.logger, "this node leads the shard";
                     "event.action" => "leadership-taken", "quorate.shard.term" => term);
             }
         }

@@ -1,10 +1,13 @@
-//! The one writer of a shard's rows. It writes checkpoints, and between them removes the rows that nothing uses.
+//! The one writer of a shard's rows. It writes checkpoints and copied rows, and removes the rows that nothing uses.
 
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
-use actix::{Actor, AsyncContext, Context, Handler, Message, ResponseFuture};
+use actix::{
+    Actor, AsyncContext, AtomicResponse, Context, Handler, Message, ResponseFuture, WrapFuture,
+};
 use bytes::Bytes;
 use tokio::time::sleep;
 
@@ -16,6 +19,9 @@ use crate::storage::{Disk, EngineError, RowChange, ShardRows};
 /// The pause between two steps of a sweep, and before a write to a full disk is tried again.
 const SWEEP_PAUSE: Duration = Duration::from_millis(20);
 const FULL_PAUSE: Duration = Duration::from_secs(1);
+
+/// The most rows that one commit of a replacement removes.
+const REMOVED_ROWS: usize = 4096;
 
 /// How often the rows may reclaim space.
 const TEND_TIME: Duration = Duration::from_secs(1);
@@ -37,6 +43,8 @@ pub struct ShardSaver {
     stored: StoredRows,
     is_disk_full: Box<dyn Fn() -> bool + Send>,
     is_sweeping: bool,
+    /// Whether rows were replaced since the last checkpoint. The notes of a sweep may then not fit the other rows.
+    has_replaced: bool,
 }
 
 impl Actor for ShardSaver {
@@ -54,6 +62,16 @@ impl Actor for ShardSaver {
 #[derive(Message)]
 #[rtype(result = "()")]
 pub struct SaveCheckpoint(pub ShardCheckpoint);
+
+/// Makes these rows, which are sorted, the only ones in a range of names. It is answered when that is synced.
+#[derive(Message)]
+#[rtype(result = "()")]
+pub(super) struct ReplaceRows {
+    pub(super) names: Range<Bytes>,
+    pub(super) rows: Vec<(Bytes, Bytes)>,
+    /// The name of a row that stays as it is.
+    pub(super) spared: Option<&'static [u8]>,
+}
 
 impl StoredRows {
     /// The disk counts as slow at first, since no cache has its rows yet.
@@ -104,6 +122,43 @@ impl StoredRows {
         self.had_space(self.rows.commit(changes))
     }
 
+    async fn commit_patiently(&self, changes: &[RowChange<'_>]) {
+        while !changes.is_empty() && !self.commit(changes) {
+            sleep(FULL_PAUSE).await;
+        }
+    }
+
+    async fn replace(&self, wanted: ReplaceRows) {
+        let mut changed = Vec::from_iter(wanted.rows.iter().map(Some));
+        let mut from = Some(wanted.names.start.clone());
+        while let Some(start) = from.take() {
+            let mut removed = Vec::new();
+            let comparing = self
+                .rows
+                .scan(&start, &wanted.names.end, &mut |name, content| {
+                    match wanted.rows.binary_search_by_key(&name, |row| &row.0) {
+                        Ok(place) => drop(
+                            changed
+                                .get_mut(place)
+                                .map(|it| it.take_if(|row| row.1 == content)),
+                        ),
+                        Err(_) if wanted.spared == Some(name) => {}
+                        Err(_) => removed.push(Bytes::copy_from_slice(name)),
+                    }
+                    removed.len() < REMOVED_ROWS
+                });
+            comparing.unwrap_or_else(|why| self.fail(&why));
+            from = removed.get(REMOVED_ROWS - 1).cloned();
+            let removals = Vec::from_iter(removed.iter().map(|name| (&name[..], None)));
+            self.commit_patiently(&removals).await;
+        }
+        let changed = changed
+            .into_iter()
+            .flatten()
+            .map(|row| (&row.0[..], Some(&row.1[..])));
+        self.commit_patiently(&Vec::from_iter(changed)).await;
+    }
+
     fn had_space(&self, outcome: Result<(), EngineError>) -> bool {
         match outcome {
             Ok(()) => true,
@@ -147,6 +202,7 @@ impl ShardSaver {
             stored,
             is_disk_full: Box::new(is_disk_full),
             is_sweeping: false,
+            has_replaced: false,
         }
     }
 
@@ -158,7 +214,11 @@ impl ShardSaver {
 
     fn sweep(&mut self, ctx: &mut Context<Self>) {
         let stored = &self.stored;
-        let removals = sweep_step(stored);
+        let removals = if self.has_replaced {
+            Vec::new()
+        } else {
+            sweep_step(stored)
+        };
         let removals = Vec::from_iter(removals.iter().map(|it| (&it.0[..], it.1.as_deref())));
         if removals.is_empty() {
             self.is_sweeping = false;
@@ -174,13 +234,21 @@ impl Handler<SaveCheckpoint> for ShardSaver {
     type Result = ResponseFuture<()>;
 
     fn handle(&mut self, save: SaveCheckpoint, ctx: &mut Context<Self>) -> Self::Result {
+        self.has_replaced = false;
         self.begin_sweep(ctx);
         let stored = self.stored.clone();
-        Box::pin(async move {
-            let changes = save.0.changes();
-            while !stored.commit(&changes) {
-                sleep(FULL_PAUSE).await;
-            }
-        })
+        Box::pin(async move { stored.commit_patiently(&save.0.changes()).await })
+    }
+}
+
+impl Handler<ReplaceRows> for ShardSaver {
+    type Result = AtomicResponse<Self, ()>;
+
+    fn handle(&mut self, wanted: ReplaceRows, _: &mut Context<Self>) -> Self::Result {
+        self.has_replaced = true;
+        let stored = self.stored.clone();
+        AtomicResponse::new(Box::pin(
+            async move { stored.replace(wanted).await }.into_actor(self),
+        ))
     }
 }

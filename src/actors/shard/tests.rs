@@ -9,12 +9,12 @@ use futures_util::stream::pending;
 use tokio::time::{Instant, timeout};
 
 use self::group::{BeBusy, LostFiles, NAMES, Noted, SLOW_PIECE, ShardGroup};
-use super::links::{LeaderLink, LinkPurpose};
+use super::links::{LeaderLink, LinkPurpose, RaftGreeting};
 use super::messages::ToReplica;
 use crate::actors::peers::client::PeerClient;
 use crate::actors::peers::duplex::MAX_DUPLEX_BYTES;
 use crate::dynamo::fixture::id;
-use crate::storage::ShardLog;
+use crate::storage::{LogChange, ShardLog};
 use crate::testing::fake_node::proof;
 
 const VOTERS: [usize; 3] = [0, 1, 2];
@@ -201,8 +201,7 @@ async fn a_log_that_ends_before_its_checkpoint_ends_the_node() {
     group.leader().await;
     let place = group.runs[0].notes().place.clone();
     let mut log = group.runs[0].log.clone();
-    log.write(&[crate::storage::LogChange::Truncate(1)])
-        .unwrap();
+    log.write(&[LogChange::Truncate(1)]).unwrap();
     group.restart(0, LostFiles::Nothing, place);
     let has_ended = || !group.fatal.lock().unwrap().is_empty();
     group.within(1000, "it ends", has_ended).await;
@@ -223,12 +222,11 @@ async fn elects_nobody_after_a_loss(lost: LostFiles) {
     group.let_pass(A_WHILE).await;
     assert_eq!(group.runs[behind].notes().events, []);
     assert_eq!(group.runs[behind].handle.silent().len(), 2);
+    assert_eq!(group.runs[emptied].log.indexes(), 0..0);
 
     group.heal(leader);
-    group.leader_of(&VOTERS, 5000).await;
-    group.until_all_have(&[behind], &["a"]).await;
-    assert_eq!(group.runs[emptied].notes().events, []);
-    assert_eq!(group.runs[emptied].log.indexes(), 0..0);
+    group.leader().await;
+    group.until_all_have(&VOTERS, &["a"]).await;
 }
 
 #[actix::test]
@@ -239,6 +237,69 @@ async fn a_node_that_has_lost_its_shard_cannot_elect() {
 #[actix::test]
 async fn a_node_with_an_empty_disk_cannot_elect() {
     elects_nobody_after_a_loss(LostFiles::All).await;
+}
+
+/// The entry is only on the leader, which can reach only the node that is rolled back, and on that node.
+#[actix::test]
+async fn a_node_that_has_lost_an_acknowledged_entry_takes_a_new_id() {
+    let mut group = ShardGroup::start(3);
+    let (leader, term) = group.leader().await;
+    let [behind, rolled_back] = [1, 2].map(|step| (leader + step) % 3);
+    let former = group.runs[rolled_back].handle.vote().unwrap().replica;
+    let end = group.runs[rolled_back].log.indexes().end;
+    group.cut(behind);
+    group.runs[leader].propose(term, "a");
+    group.until_all_have(&[leader], &["a"]).await;
+    let mut log = group.runs[rolled_back].log.clone();
+    log.write(&[LogChange::Truncate(end)]).unwrap();
+    group.restart(rolled_back, LostFiles::Nothing, None);
+    group.let_pass(A_WHILE).await;
+    group.cut(leader);
+    group.heal(behind);
+    group.let_pass(A_WHILE).await;
+    assert_eq!(group.runs[behind].notes().events, []);
+
+    group.heal(leader);
+    group.leader().await;
+    group.until_all_have(&VOTERS, &["a"]).await;
+    assert_ne!(
+        group.runs[rolled_back].handle.vote().unwrap().replica,
+        former
+    );
+}
+
+#[actix::test]
+async fn a_restarted_replica_votes_only_when_the_other_voters_have_had_time_to_check_it() {
+    let mut group = ShardGroup::start(3);
+    let (leader, _) = group.leader().await;
+    let [other, restarted] = [1, 2].map(|step| (leader + step) % 3);
+    group.cut(leader);
+    group.cut(restarted);
+    group.let_pass(A_WHILE).await;
+    let term = group.runs[restarted].handle.vote();
+    group.restart(restarted, LostFiles::Nothing, None);
+    group.let_pass(Duration::from_millis(750)).await;
+    assert_eq!(group.runs[restarted].handle.vote(), term);
+    group.leader_of(&[other, restarted], 3000).await;
+}
+
+/// The leader's first entry of a change stays uncommitted, since no other voter can store it.
+#[actix::test]
+async fn no_single_vote_confirms_a_leader_while_its_roster_changes() {
+    let mut group = ShardGroup::start(3);
+    let (leader, term) = group.leader().await;
+    let [witness, emptied] = [1, 2].map(|step| (leader + step) % 3);
+    let vote = group.runs[witness].handle.vote().unwrap();
+    assert!(group.runs[leader].handle.is_majority_with(vote, term));
+    group.runs[witness].log.set_full(true);
+    let end = group.runs[leader].log.indexes().end;
+    group.restart(emptied, LostFiles::Shard, None);
+    let run = &group.runs[leader];
+    group
+        .within(3000, "a change begins", || run.log.indexes().end > end)
+        .await;
+    assert_eq!(run.leads(), Some(term));
+    assert!(!run.handle.is_majority_with(vote, term));
 }
 
 #[actix::test]
@@ -255,11 +316,23 @@ async fn a_single_node_that_has_lost_its_shard_founds_no_second_one() {
 async fn a_replica_answers_only_links_to_its_own_id_and_shard() {
     let group = ShardGroup::start(2);
     group.leader().await;
-    for (shard, replica, lasts) in [(1, 2, true), (1, 3, false), (3, 2, false)] {
-        let link = (group.runs[0].dial)(id("n2"), LinkPurpose::Raft { shard, replica });
+    let [shard, replica] = [0, 1].map(|node| group.runs[node].handle.vote().unwrap().replica);
+    for (shard, generation, to, lasts) in [
+        (shard, 0, replica, true),
+        (shard, 0, shard, false),
+        (shard, 1, replica, false),
+        (replica, 0, replica, false),
+    ] {
+        let greeting = RaftGreeting {
+            shard,
+            generation,
+            to,
+            ..RaftGreeting::default()
+        };
+        let link = (group.runs[0].dial)(id("n2"), None, LinkPurpose::Raft(greeting));
         let link = link.await.unwrap();
         let ended = timeout(A_WHILE, link.run(&mut pending(), &mut drop)).await;
-        assert_eq!(ended.is_err(), lasts, "{shard} {replica}");
+        assert_eq!(ended.is_err(), lasts, "{greeting:?}");
     }
 }
 
@@ -347,7 +420,7 @@ async fn a_callers_link_carries_messages_in_order_until_either_end_goes() {
     let group = ShardGroup::start(2);
     group.leader().await;
     let remote = async || {
-        let duplex = (group.runs[1].dial)(id("n1"), LinkPurpose::Caller).await;
+        let duplex = (group.runs[1].dial)(id("n1"), None, LinkPurpose::Caller).await;
         LeaderLink::over(duplex.unwrap())
     };
     let peers = PeerClient::new(proof());

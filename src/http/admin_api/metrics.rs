@@ -53,6 +53,7 @@ pub(super) async fn metrics(
     );
     caches(&mut page, node);
     strong(&mut page, node);
+    shard(&mut page, node);
     hints(&mut page, &store, api.limits.hint_bytes);
     repair(&mut page, &node.entropy().await?, &node.reaping().await?);
     ring(&mut page, &api);
@@ -257,6 +258,17 @@ fn strong(page: &mut MetricsPage, node: &AdminHandle) {
         &[],
         own.without_majority as u64,
     );
+}
+
+fn shard(page: &mut MetricsPage, node: &AdminHandle) {
+    let own = node.replica_figures();
+    let lacks_leader = own.as_ref().is_some_and(|it| it.leader.is_none());
+    let own = own.unwrap_or_default();
+    page.count(is::SHARD_WITHOUT_LEADER, &[], lacks_leader.into());
+    page.count(is::SHARD_TERM, &[], own.term);
+    page.count(is::SHARD_CATCHING_UP, &[], own.is_behind().into());
+    page.count(is::SHARD_ENTRIES_BEHIND, &[], own.entries_behind);
+    page.count(is::SHARD_LOG_BYTES, &[], own.log_bytes);
 }
 
 fn hints(page: &mut MetricsPage, store: &StoreStatus, limit: u64) {

@@ -47,15 +47,20 @@ pub(super) async fn ring(api: Api) -> Result<HttpResponse, ApiError> {
 /// `/ring/{key}`: the nodes that a key belongs to.
 pub(super) async fn home(request: HttpRequest, api: Api) -> Result<HttpResponse, ApiError> {
     let key = key_below("/ring/", request.uri().path())?;
-    (api.node.boards.shard_scope()).check_key(&key, "a look at the ring's owners")?;
     let ring = api.ring()?;
-    let partition = key.hash().partition();
-    let row = ring.placement(partition);
     // Any other caller could compare the hashes of guessed keys with those in the logs.
     let may_read = caller_of(&request).is_none_or(|it| it.may(Grant::Read, key.as_bytes()));
+    let hash = may_read.then(|| shown_hash(key.hash()));
+    let is_on_shard = api.node.boards.shard_scope().split(&key).is_some();
+    if let Some(own) = api.node.replica_figures().filter(|_| is_on_shard) {
+        let shown = json!({"shard": 0, "hash": hash, "owners": own.voters, "leader": own.leader});
+        return Ok(line(&shown));
+    }
+    let partition = key.hash().partition();
+    let row = ring.placement(partition);
     let mut shown = json!({
         "partition": partition.number(),
-        "hash": may_read.then(|| shown_hash(key.hash())),
+        "hash": hash,
         "owners": names(&row.owners),
         "incoming": row.incoming.as_deref().map(names),
         "fallbacks": names(&ring.fallbacks(partition)),

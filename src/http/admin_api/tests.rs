@@ -46,6 +46,7 @@ pub(super) async fn api(token: Option<&[u8]>) -> (FakeNode, AdminApi) {
 /// The admin API of a node that reaches all members.
 pub(super) fn api_of(node: &FakeNode, token: Option<&[u8]>) -> AdminApi {
     let handle = AdminHandle {
+        shard: None,
         view: node.view.clone(),
         standing: StandingPublisher::default().view(),
         readiness: tokio::sync::watch::channel(crate::actors::requests::handle::Readiness::Ready).1,

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use quorate::storage::{
-    EngineError, LogChange, RowChange, ShardDisk, ShardLog, ShardRows, Visitor,
+    EngineError, LogChange, RowChange, RowCursor, ShardDisk, ShardLog, ShardRows, Visitor,
 };
 
 use super::{DiskChange, DiskPart, SimulatedDisk};
@@ -90,6 +90,11 @@ impl ShardLog for SimulatedFiles<Box<dyn ShardLog>> {
         self.held.read(indexes, bytes)
     }
 
+    fn bytes(&self) -> u64 {
+        let indexes = self.held.indexes();
+        (indexes.end - indexes.start) * self.disk.state().entry_bytes
+    }
+
     /// Half of the cuts keep a few more entries, as the real log keeps whole segments.
     fn cut(&mut self, index: u64) -> Result<(), EngineError> {
         let index = index.saturating_sub(fastrand::u64(0..8).saturating_sub(3));
@@ -115,6 +120,11 @@ impl ShardRows for SimulatedFiles<Arc<dyn ShardRows>> {
     fn scan(&self, from: &[u8], to: &[u8], visit: Visitor<'_>) -> Result<(), EngineError> {
         self.await_read();
         self.held.scan(from, to, visit)
+    }
+
+    fn cursor(&self) -> Result<RowCursor, EngineError> {
+        self.await_read();
+        self.held.cursor()
     }
 
     /// Other threads see the rows only after the sync, and may see them before the caller goes on.

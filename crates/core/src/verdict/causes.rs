@@ -57,6 +57,7 @@ const OF_ITS_SUBJECT: [Causation; 4] = [
             Kind::Silent,
             Kind::OldRing,
             Kind::Behind,
+            Kind::ShardBehind,
             Kind::WithoutHandover,
             Kind::ReplicasDiffer,
             Kind::Logged,
@@ -79,6 +80,7 @@ const OF_ANY_SUBJECT: [Causation; 6] = [
         &[
             Kind::StrongUnavailable,
             Kind::StrongPending,
+            Kind::ShardUnavailable,
             Kind::MoveStuck,
             Kind::HintsNearLimit,
             Kind::TombstonesKept,

@@ -34,6 +34,10 @@ const EXACT: Smoothing = Smoothing {
     pause: 0,
     kept: 0,
 };
+const PASSING: Smoothing = Smoothing {
+    delay: 3 * SECOND,
+    ..EXACT
+};
 const REMEMBERED: Smoothing = Smoothing {
     kept: 5 * MINUTE,
     ..EXACT
@@ -50,7 +54,7 @@ const COUNTED: Smoothing = Smoothing {
     ..REMEMBERED
 };
 
-const SMOOTHED: [(Kind, Smoothing); 10] = [
+const SMOOTHED: [(Kind, Smoothing); 13] = [
     // One late answer makes the failure detector rate a member as slow for three seconds.
     (
         Kind::Slow,
@@ -82,6 +86,10 @@ const SMOOTHED: [(Kind, Smoothing); 10] = [
             ..EXACT
         },
     ),
+    // An election takes about a second, and a restarted replica catches up as quickly.
+    (Kind::ShardUnavailable, PASSING),
+    (Kind::ShardBehind, PASSING),
+    (Kind::ShardStalled, FLICKERING),
     (Kind::CacheFull, FLICKERING),
     (Kind::CacheTombstones, FLICKERING),
     (Kind::OrdersDisplaced, COUNTED),

@@ -19,6 +19,7 @@ mod inquiry;
 mod journal;
 mod news;
 mod reports;
+mod shard;
 mod sites;
 mod strong;
 mod strong_prefix;

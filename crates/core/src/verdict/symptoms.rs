@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::CLUSTER;
+use super::shard::shard_symptoms;
 use super::sites::site_symptoms;
 use super::strong::strong_symptoms;
 use super::vitals::{MemberVitals, RecentCounts, Vitals};
@@ -27,6 +28,7 @@ pub fn symptoms(vitals: &Vitals, figures: &Figures) -> Vec<Symptom> {
     found.extend(of_replicas(vitals, figures));
     found.extend(of_ring(vitals, figures));
     found.extend(strong_symptoms(vitals, figures));
+    found.extend((figures.shard.iter()).flat_map(|it| shard_symptoms(&vitals.node, it)));
     found.extend(of_programs(vitals, figures));
     let recent = vitals.recent.unwrap_or_default();
     found.extend(of_counts(&vitals.node, recent).into_iter().flatten());

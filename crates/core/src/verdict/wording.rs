@@ -2,7 +2,7 @@
 
 use super::inquiry::Inquiry;
 use super::reports::JointSymptom;
-use super::{CLUSTER, REQUEST_WINDOW, strong};
+use super::{CLUSTER, REQUEST_WINDOW, shard, strong};
 use crate::text::{counted, span};
 use crate::wire::findings::{Finding, FindingKind as Kind, Symptom};
 
@@ -94,11 +94,8 @@ fn cause(joint: &JointSymptom) -> String {
     } = &joint.gravest;
     let by = names(&joint.by);
     let is_over = joint.gravest.ended_ms_ago.is_some();
-    let [is, refuses] = if is_over {
-        ["was", "refused"]
-    } else {
-        ["is", "refuses"]
-    };
+    let is = if is_over { "was" } else { "is" };
+    let refuses = if is_over { "refused" } else { "refuses" };
     let operations = operations(joint);
     match joint.gravest.kind {
         Kind::Refused
@@ -126,6 +123,9 @@ fn cause(joint: &JointSymptom) -> String {
         Kind::NoMajority => format!("{by} reaches no majority"),
         Kind::StrongUnavailable => format!("strong keys lack a majority of their owners at {by}"),
         Kind::StrongPending => format!("the strong prefix \"{it}\" {is} still {detail}"),
+        Kind::ShardUnavailable => format!("the shard has no leader for the clients of {by}"),
+        Kind::ShardBehind => format!("the shard's replica on {it} is catching up"),
+        Kind::ShardStalled => format!("a request has stalled the shard on {it}"),
         Kind::MoveStuck => "partitions are moving, but no data is transferred".to_owned(),
         Kind::OldRing => format!("{it} still has the ring of {detail}"),
         Kind::Behind if *amount > 0 => format!("{it} is behind"),
@@ -179,6 +179,10 @@ const ADVICE: &[(Kind, &str)] = &[
         "requests may miss their quorum, and the members cannot change. If the others are \
          permanently lost, restore the cluster from a backup, or save what is left: \
          quorate export --quorum 1",
+    ),
+    (
+        Kind::ShardStalled,
+        "all Redis clients wait meanwhile. SLOWLOG GET names a long script or command; otherwise check its disk",
     ),
     (Kind::OldRing, "its log says why it refuses the newer one"),
     (
@@ -285,6 +289,8 @@ fn advice(symptom: &Symptom, inquiry: &Inquiry<'_>) -> String {
         Kind::Staged => "it waits for a commit".to_owned(),
         Kind::Behind => format!("it {detail}"),
         Kind::StrongUnavailable => strong::lack_of_majority(&inquiry.figures),
+        Kind::ShardUnavailable => shard::lack_of_leader(&inquiry.figures),
+        Kind::ShardBehind => format!("it {detail}; stop no other voter until it is current"),
         Kind::StrongPending => strong::delay(&inquiry.figures),
         Kind::LevelHeldBack => lack_of_level(inquiry),
         Kind::RedisUnsupported => format!("{detail}; its log names the callers"),
@@ -329,6 +335,7 @@ fn command(kind: Kind, member: Option<&str>, inquiry: &Inquiry<'_>) -> String {
             "quorate cluster transfers"
         }
         (Kind::StrongUnavailable | Kind::StrongPending, _) => "quorate strong list",
+        (Kind::ShardUnavailable | Kind::ShardBehind | Kind::ShardStalled, _) => "quorate shards",
         (Kind::Staged, _) => "quorate cluster plan",
         (Kind::SiteAway | Kind::SiteProblem | Kind::SiteLags | Kind::SiteCleanup, _) => {
             "quorate site status"

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::findings::Symptom;
+use super::shard_figures::ReplicaFigures;
 use crate::dynamo::eviction::CacheRefusal;
 use crate::dynamo::node_id::NodeId;
 
@@ -81,6 +82,9 @@ pub struct Figures {
     /// Its part in the strong keys.
     #[serde(skip_serializing_if = "TermFigures::is_empty")]
     pub strong: TermFigures,
+    /// Its part in the shard, if the cluster has one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub shard: Option<ReplicaFigures>,
 }
 
 /// A node's part in the strong keys.

@@ -21,6 +21,7 @@ pub mod removal;
 pub mod request_id;
 pub mod ring;
 pub mod rounds;
+pub mod shard_figures;
 pub mod site;
 pub mod site_status;
 pub mod split;

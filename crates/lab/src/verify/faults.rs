@@ -10,7 +10,9 @@ use tokio::time::{Instant, sleep, sleep_until};
 use super::final_reads::converge;
 use super::members::MembershipChange;
 use super::move_fault::{inject, link_names, throttle};
-use super::operator::{Operator, are_all_up, describe, status, steer, until_agreed};
+use super::operator::{
+    Operator, are_all_up, describe, is_shard_unsettled, status, steer, until_agreed,
+};
 use super::recorder::Recorder;
 use super::schedule::{FaultKind, InjectedFault, ScheduledFault};
 use crate::Error;
@@ -200,7 +202,9 @@ impl Faults<'_, '_> {
 async fn have_caught_up(admins: &[(String, String)]) -> bool {
     for (_, admin) in admins {
         let status = status(admin).await;
-        if status.is_none_or(|status| !status.hints.is_empty() || status.vote_suspended) {
+        if status.is_none_or(|status| !status.hints.is_empty() || status.vote_suspended)
+            || is_shard_unsettled(admin).await
+        {
             return false;
         }
     }

@@ -358,6 +358,12 @@ pub(super) async fn status(admin: &str) -> Option<Status> {
     get_json(admin, "/status").await
 }
 
+/// Whether the cluster has a shard that lacks a leader or a current replica.
+pub(super) async fn is_shard_unsettled(admin: &str) -> bool {
+    let shown: Option<Value> = get_json(admin, "/shards").await;
+    shown.is_some_and(|it| it.pointer("/shards/0/settled") == Some(&Value::Bool(false)))
+}
+
 /// Whether every member is ready, reaches every other one, and knows the time.
 pub(super) async fn are_all_up(cluster: &Cluster) -> bool {
     for (_, admin) in cluster.admins() {

@@ -221,7 +221,11 @@ impl RowTable {
         self.stored.bytes
     }
 
+    #[inline]
     pub(super) fn get(&self, name: HashedName<'_>) -> Option<RowContent<'_>> {
+        if self.places.is_empty() {
+            return None;
+        }
         let found = (self.places).find(name.hash.widened(), self.stored.has_at(name));
         found.map(|&(_, place)| self.stored.row(place).1)
     }

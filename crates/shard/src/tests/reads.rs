@@ -86,3 +86,52 @@ fn reads_wait_briefly_for_earlier_reads_and_writes_do_not() {
     shard.send(0, "SET c 1");
     assert_eq!(shard.pending.len(), 3);
 }
+
+/// The caller 1 is a witness that has just had so many reads under way that it gathers further ones.
+fn with_busy_witness() -> TestShard {
+    let mut shard = with_witness(1);
+    for _ in 0..2 {
+        for _ in 0..20 {
+            shard.submit_later(1, "GET a");
+        }
+        shard.exchange();
+    }
+    shard
+}
+
+#[test]
+fn the_vote_of_a_busy_witness_travels_with_its_reads() {
+    let mut shard = with_busy_witness();
+    let other = shard.send(0, "GET a");
+    for _ in 0..2 {
+        assert_eq!(shard.replies(other), None);
+        let reads = [(); 10].map(|()| shard.submit_later(1, "GET a"));
+        shard.exchange();
+        assert_eq!(shard.replies(reads[9]).unwrap(), "$-1");
+    }
+    assert_eq!(shard.replies(other).unwrap(), "$-1");
+    assert!(shard.pending.is_empty());
+}
+
+#[test]
+fn a_busy_witness_that_falls_idle_delays_a_read_only_briefly() {
+    let mut shard = with_busy_witness();
+    let other = shard.send(0, "GET a");
+    shard.pass(2);
+    assert_eq!(shard.replies(other).unwrap(), "$-1");
+    assert!(shard.pending.is_empty());
+}
+
+#[test]
+fn p20_a_witness_sees_no_write_of_the_open_turn() {
+    let mut shard = with_witness(1);
+    shard.send(0, "SET a 1");
+    shard.send(0, "SET a 2");
+    let read = shard.send(1, "GET a");
+    let first = shard.pending.pop_front().unwrap();
+    shard.commit(first);
+    shard.exchange();
+    assert_eq!(shard.replies(read), None);
+    shard.settle();
+    assert_eq!(shard.replies(read).unwrap(), "2");
+}

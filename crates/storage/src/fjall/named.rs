@@ -1,5 +1,6 @@
 //! Rows under names of any bytes, for a database that holds them in place of records.
 
+use std::ops::Bound::Unbounded;
 use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::Bytes;
@@ -7,8 +8,9 @@ use fjall::{PersistMode, Readable};
 
 use super::opened::{ITEM_BYTES, Opened};
 use super::preallocation::SPARE;
+use super::snapshot::OpenedMoment;
 use super::{FjallEngine, space, value_of};
-use crate::{Disk, Engine, EngineError, RowChange, Visitor};
+use crate::{Disk, Engine, EngineError, RowChange, RowCursor, Visitor};
 
 /// The byte before each name. The engine takes no empty key, and compactions remove some that begin with 0 or 255.
 const FRONT: [u8; 1] = [1];
@@ -61,6 +63,16 @@ impl FjallEngine {
             Ok(())
         });
         scanned.map_err(|error| error.within(&self.path))
+    }
+
+    pub(crate) fn named_cursor(&self) -> Result<RowCursor, EngineError> {
+        self.when_open(|opened| {
+            let rows = OpenedMoment::new(opened).entries(&opened.records, (Unbounded, Unbounded));
+            let name_of =
+                |key: &[u8]| Bytes::copy_from_slice(key.get(FRONT.len()..).unwrap_or_default());
+            let rows = rows.map(move |row| row.map(|(key, content)| (name_of(&key), content)));
+            Ok(opened.snapshots.register(Box::new(rows)))
+        })
     }
 
     /// Sets or removes rows, all or none, and syncs them.

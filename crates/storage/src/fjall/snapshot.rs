@@ -40,7 +40,7 @@ impl<'a> OpenedMoment<'a> {
             .map(|it| copied(&it)))
     }
 
-    fn entries(
+    pub(super) fn entries(
         &self,
         keyspace: &Keyspace,
         range: keys::Range,

@@ -151,6 +151,16 @@ fn a_scan_visits_its_range_in_order_until_it_is_stopped(it: OpenedReplica) {
     assert!(it.names(b"a", b"a", 9).is_empty() && it.names(b"z", b"a", 9).is_empty());
 }
 
+fn a_cursor_has_the_rows_of_its_beginning(it: OpenedReplica) {
+    let OpenedReplica(ShardDisk { rows, .. }, _folder) = it;
+    rows.commit(&[set(b"a", b"1"), set(b"b", b"2")]).unwrap();
+    let cursor = rows.cursor().unwrap();
+    rows.commit(&[(b"a", None), set(b"b", b"3"), set(b"c", b"4")])
+        .unwrap();
+    let expected: [(Bytes, Bytes); 2] = [("a".into(), "1".into()), ("b".into(), "2".into())];
+    assert_eq!(Vec::from_iter(cursor.map(Result::unwrap)), expected);
+}
+
 #[expect(clippy::needless_pass_by_value, reason = "the signature of the suite")]
 fn a_scan_sees_a_commit_whole_or_not_at_all(it: OpenedReplica) {
     let has_ended = AtomicBool::new(false);
@@ -195,6 +205,7 @@ suite!(
     a_cut_keeps_the_note_and_the_later_entries,
     rows_are_set_replaced_and_removed,
     a_scan_visits_its_range_in_order_until_it_is_stopped,
+    a_cursor_has_the_rows_of_its_beginning,
     a_scan_sees_a_commit_whole_or_not_at_all,
 );
 

@@ -272,6 +272,10 @@ impl ShardLog for FileLog {
         }
     }
 
+    fn bytes(&self) -> u64 {
+        (self.state.segment - self.oldest + 1) * (self.folder.sectors * SECTOR) as u64
+    }
+
     fn read(&mut self, indexes: Range<u64>, bytes: usize) -> Result<Vec<Bytes>, EngineError> {
         let places = (self.state.entries).to_read(indexes, bytes, |it| it.length as usize)?;
         let are_near = |a: &&EntryPlace, b: &&EntryPlace| {

@@ -7,7 +7,7 @@ use std::sync::{Arc, PoisonError, RwLock};
 use bytes::Bytes;
 
 use super::entries::LogEntries;
-use super::{LogChange, RowChange, ShardLog, ShardRows, check_names};
+use super::{LogChange, RowChange, RowCursor, ShardLog, ShardRows, check_names};
 use crate::{EngineError, Visitor};
 
 #[derive(Default)]
@@ -69,6 +69,11 @@ impl ShardRows for MemoryShardRows {
             }
         }
         Ok(())
+    }
+
+    fn cursor(&self) -> Result<RowCursor, EngineError> {
+        let rows = self.0.read().unwrap_or_else(PoisonError::into_inner);
+        Ok(Box::new(BTreeMap::clone(&rows).into_iter().map(Ok)))
     }
 
     fn commit(&self, rows: &[RowChange<'_>]) -> Result<(), EngineError> {

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use bytes::Bytes;
 use quorate_system::limits::{MAX_UNSAVED, MemoryBudget};
 
-use super::{RowChange, ShardRows, check_names};
+use super::{RowChange, RowCursor, ShardRows, check_names};
 use crate::{Disk, Engine, EngineError, FjallEngine, Visitor};
 
 /// The most memory for memtables, filters and indexes. A start after a kill refills the memtables from the journal, so
@@ -52,6 +52,10 @@ impl ShardRows for FileRows {
 
     fn scan(&self, from: &[u8], to: &[u8], visit: Visitor<'_>) -> Result<(), EngineError> {
         self.engine.scan_named(from, to, visit)
+    }
+
+    fn cursor(&self) -> Result<RowCursor, EngineError> {
+        self.engine.named_cursor()
     }
 
     fn bytes(&self) -> u64 {

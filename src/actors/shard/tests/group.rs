@@ -15,9 +15,10 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep};
 
 use crate::actors::peers::duplex::Duplex;
-use crate::actors::shard::handle::{ExecutorEnds, ShardHandle, ShardParts};
+use crate::actors::shard::handle::{ExecutorEnds, OnFatal, ShardHandle, ShardParts};
 use crate::actors::shard::links::Dial;
 use crate::actors::shard::messages::{CallerEvent, ShardEvent, ToReplica};
+use crate::actors::shard::saver::{ShardSaver, StoredRows};
 use crate::actors::store::store_keeper::SaveMeta;
 use crate::actors::view::ring_view::{RingPublisher, View};
 use crate::dynamo::fixture::{id, ring};
@@ -47,6 +48,7 @@ pub(super) struct ExecutorNotes {
     pub(super) place: Option<Bytes>,
     pub(super) callers: BTreeMap<u64, mpsc::UnboundedSender<Bytes>>,
     saved: Option<Bytes>,
+    checkpoint: Option<Bytes>,
 }
 
 /// It also stands in for the store, and sends each message of a caller back.
@@ -74,7 +76,8 @@ impl Handler<ShardEvent> for NotingExecutor {
             ShardEvent::Leads(term) => notes.events.push(Noted::Leads(term)),
             ShardEvent::Follows => notes.events.push(Noted::Follows),
             ShardEvent::Confirmed { round, .. } => notes.events.push(Noted::Confirmed(round)),
-            ShardEvent::Probe => {}
+            ShardEvent::Reload(place) => drop(place.send(notes.checkpoint.clone())),
+            ShardEvent::Probe | ShardEvent::Suspend(_) => {}
         }
     }
 }
@@ -220,6 +223,7 @@ impl ShardGroup {
     /// Pauses the time, and starts so many nodes. The first three are voters.
     pub(super) fn start(size: usize) -> Self {
         tokio::time::pause();
+        fastrand::seed(114);
         let mut group = Self {
             size,
             ..Self::default()
@@ -243,26 +247,31 @@ impl ShardGroup {
         view.ring = Some(Arc::new(ring(&NAMES[..self.size])));
         let notes = Arc::new(Mutex::new(ExecutorNotes::default()));
         notes.lock().unwrap().saved.clone_from(&saved);
+        notes.lock().unwrap().checkpoint = checkpoint;
         let executor = NotingExecutor(notes.clone()).start();
         let fatal = self.fatal.clone();
+        let on_fatal: OnFatal = Arc::new(move |why| fatal.lock().unwrap().push(why.to_owned()));
+        let rows = ShardDisk::in_memory().rows;
         let parts = ShardParts {
+            saver: ShardSaver::new(StoredRows::new(rows.clone(), on_fatal.clone()), || false)
+                .start(),
+            rows,
             log: Box::new(log.clone()),
             saved,
             store: executor.clone().recipient(),
-            fresh_id: self.started,
+            fresh_id: || fastrand::u64(..),
             recent_bytes: 1000,
             view: RingPublisher::new(view).view(),
             dial: self.dial(),
             replica_thread: ActorThread::current(),
             log_thread: ActorThread::current(),
-            on_fatal: Arc::new(move |why| fatal.lock().unwrap().push(why.to_owned())),
+            on_fatal,
             logger: Logger::root(Discard, o!()),
         };
         let mut replica = None;
         let handle = ShardHandle::start(parts, |address| {
             replica = Some(address);
             ExecutorEnds {
-                checkpoint,
                 events: executor.clone().recipient(),
                 callers: executor.clone().recipient(),
                 thread: ActorThread::current(),
@@ -290,7 +299,7 @@ impl ShardGroup {
         let from = self.started;
         let listening = self.listening.clone();
         let cut = self.cut.clone();
-        Arc::new(move |node, purpose| {
+        Arc::new(move |node, _, purpose| {
             let listener = listening.lock().unwrap().get(&node).cloned();
             let mut cut = cut.subscribe();
             async move {

@@ -6,6 +6,7 @@ use serde_json::json;
 
 use super::*;
 use crate::wire::findings::FindingKind as Kind;
+use crate::wire::shard_figures::ReplicaFigures;
 
 /// A kind, the alerts that its situation raises, and that situation.
 type Situation = (Kind, &'static str, fn(&mut Ward));
@@ -36,6 +37,9 @@ const SITUATIONS: &[Situation] = &[
     (Kind::NoMajority, "ManyNodesDown", |it| it.kill(0)),
     (Kind::StrongUnavailable, "StrongUnavailable", |it| it.figures[1].strong.without_majority = 7),
     (Kind::StrongPending, "StrongPending", |it| it.strong_rule(Strength::Starting)),
+    (Kind::ShardUnavailable, "ShardUnavailable", |it| replica(it).leader = None),
+    (Kind::ShardBehind, "ShardBehind", |it| replica(it).copied_bytes = Some(7)),
+    (Kind::ShardStalled, "", |it| replica(it).stall_ms = 1000),
     (Kind::MoveBlocked, "MoveStuck", |it| { it.kill(2); it.blocked.blocked.push(7); }),
     (Kind::MoveStuck, "MoveStuck", |it| it.ring(|ring| ring.moving = 7)),
     (Kind::OldRing, "RingsDiffer", |it| it.figures[1].epoch = 2),
@@ -66,6 +70,15 @@ const SITUATIONS: &[Situation] = &[
     }),
     (Kind::Other, "", |it| it.vitals[2].warnings.push(Symptom::new(Kind::Other, "n3"))),
 ];
+
+/// The replica of the shard on n3, which is current.
+fn replica(ward: &mut Ward) -> &mut ReplicaFigures {
+    ward.figures[2].shard.insert(ReplicaFigures {
+        leader: Some(id("n1")),
+        voters: ["n1", "n2", "n3"].map(id).into(),
+        ..ReplicaFigures::default()
+    })
+}
 
 fn link(ward: &mut Ward, state: &str, lag_ms: u64) {
     let us = json!({"name": "us", "state": state, "lag_ms": lag_ms, "addresses": [], "backlog": 0, "sent_bytes": 0});

@@ -141,6 +141,7 @@ impl LifecycleMachine {
         let gainers = ring.gainers();
         if gainers.is_empty()
             || ring.is_leaving(me)
+            || self.shard_replicas.iter().any(|id| ring.is_leaving(id))
             || !gainers.iter().all(|id| self.has_pulled(ring, id))
         {
             self.retirable_since = None;
@@ -307,6 +308,42 @@ mod tests {
                 waits(&joiner, "quorate cluster zone");
             }
         }
+    }
+
+    #[test]
+    fn a_leave_ends_and_the_former_member_exits_only_when_the_shard_has_moved() {
+        let mut changes = vec![Change::Stage(leave()), Change::Commit(vec![leave()])];
+        let replicas =
+            |nodes: &[&str]| LifecycleEvent::ShardReplicas(nodes.iter().map(|it| id(it)).collect());
+        let replace = MemberChange::Replace {
+            old: id("n4"),
+            new: member("n5"),
+        };
+        let moving = after(&[
+            Change::Stage(replace.clone()),
+            Change::Commit(vec![replace]),
+        ]);
+        let mut gainer = machine("n5", moving.clone());
+        gainer.handle(replicas(&["n1", "n4"]));
+        let epoch = moving.move_epoch();
+        gainer.handle(LifecycleEvent::TransfersDone { epoch });
+        assert!(!gainer.may_retire(&moving));
+        waits(&gainer, "the shard to move away from n4");
+        gainer.shard_replicas.pop();
+        assert!(gainer.may_retire(&moving));
+
+        changes.push(Change::Retire);
+        let mut gone = machine("n4", after(&changes));
+        let exits = |effects: Vec<Effect>| effects.iter().any(|it| matches!(it, Effect::Exit(_)));
+        gone.handle(replicas(&["n4"]));
+        gone.handle(LifecycleEvent::KeepsForOthers(false));
+        assert!(!exits(tick(&mut gone, 1)));
+        assert!(exits(
+            [gone.handle(replicas(&[])), tick(&mut gone, 2)]
+                .into_iter()
+                .flatten()
+                .collect()
+        ));
     }
 
     #[test]

@@ -111,6 +111,9 @@ pub enum LifecycleEvent {
     },
     /// Whether this node holds undelivered hints.
     KeepsForOthers(bool),
+    /// The nodes that have a replica of the shard. A move does not end while one of them is leaving, and a former member
+    /// keeps running while it is one of them.
+    ShardReplicas(Vec<NodeId>),
     /// The number of owned partitions that must be recovered after the loss of the store.
     Recovering(usize),
     /// What a rollback of its store means for this node's vote on the next ring.
@@ -244,6 +247,7 @@ pub struct LifecycleMachine {
     join_cancelled: bool,
     /// It holds undelivered hints.
     holds_hints: bool,
+    shard_replicas: Vec<NodeId>,
     /// Since when the move under way could end.
     retirable_since: Option<Duration>,
     raising: Raising,
@@ -282,6 +286,7 @@ impl LifecycleMachine {
             asked: false,
             join_cancelled: false,
             holds_hints: true,
+            shard_replicas: Vec::new(),
             retirable_since: None,
             raising: Raising::default(),
         };
@@ -321,6 +326,7 @@ impl LifecycleMachine {
             LifecycleEvent::Marked(level) => self.raising.marked = level,
             LifecycleEvent::Permitted(permission) => self.permitted = permission,
             LifecycleEvent::KeepsForOthers(keeps) => self.holds_hints = keeps,
+            LifecycleEvent::ShardReplicas(nodes) => self.shard_replicas = nodes,
             LifecycleEvent::Drain => self.draining = true,
         }
         self.show_state(&mut out);
@@ -400,7 +406,8 @@ impl LifecycleMachine {
     /// hints are delivered.
     fn exit_reason(&self) -> Option<Refusal> {
         let gone = self.departure()?;
-        let waits = self.holds_hints && gone.how != Departure::Forgotten;
+        let is_needed = self.holds_hints || self.shard_replicas.contains(&gone.id);
+        let waits = is_needed && gone.how != Departure::Forgotten;
         (!waits).then(|| Refusal::departed(gone))
     }
 

@@ -9,6 +9,9 @@ impl LifecycleMachine {
     /// The reason for waiting; `None` when the node is leaving, or READY and not isolated.
     pub fn waiting_for(&self) -> Option<String> {
         let waiting = match self.state() {
+            NodeState::Leaving if self.departure().is_some() && !self.holds_hints => {
+                "no longer a member: waiting for the shard to move away: see quorate shards"
+            }
             NodeState::Leaving if self.departure().is_some() => {
                 "no longer a member: delivering its hints to their owners"
             }
@@ -62,7 +65,14 @@ impl LifecycleMachine {
             let gains = partitions(gains);
             return format!("fetching {gains}: see quorate cluster transfers");
         }
-        if pulling.is_empty() {
+        let mut leaving = self.shard_replicas.clone();
+        leaving.retain(|id| self.ring.iter().any(|ring| ring.is_leaving(id)));
+        if pulling.is_empty() && !leaving.is_empty() {
+            let leaving = list(&leaving);
+            return format!(
+                "waiting for the shard to move away from {leaving}: see quorate shards"
+            );
+        } else if pulling.is_empty() {
             let voters = list(&self.voters());
             return format!(
                 "waiting for a majority of {voters} to complete the change in progress"
