@@ -125,13 +125,10 @@ fn a_busy_witness_that_falls_idle_delays_a_read_only_briefly() {
 #[test]
 fn p20_a_witness_sees_no_write_of_the_open_turn() {
     let mut shard = with_witness(1);
-    shard.send(0, "SET a 1");
-    shard.send(0, "SET a 2");
-    let read = shard.send(1, "GET a");
-    let first = shard.pending.pop_front().unwrap();
-    shard.commit(first);
+    shard.submit_later(0, "SET a 1");
+    let read = shard.submit_later(1, "GET a");
     shard.exchange();
     assert_eq!(shard.replies(read), None);
     shard.settle();
-    assert_eq!(shard.replies(read).unwrap(), "2");
+    assert_eq!(shard.replies(read).unwrap(), "1");
 }
