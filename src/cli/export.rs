@@ -19,6 +19,7 @@ use super::key_parts::{KeyParts, ListedRecord};
 use super::pages::{PAGE_RECORDS, RangeArgs, shown};
 use super::past_time::PastTime;
 use super::records::{QuorumArgs, one_line};
+use crate::dynamo::shard_scope::ShardScope;
 use crate::terminal::{Progress, Streams, line, printable};
 use crate::text::counted;
 use crate::wire::export::{ExportLine, KeyName, PartCounter};
@@ -33,6 +34,9 @@ const OF_LINES: [&str; 6] = ["prefix", "exact", "backup", "time", "file", "resum
 
 const RESCUE: &str = "Even with --quorum 1, each key needs one of its owners, and a strong key a majority of them. \
     To rescue what is left, run `quorate backup DIR --without NAMES` with the names of the lost nodes, and then `quorate export --backup DIR`";
+
+const ON_SHARD: &str = "the keys under redis/0/ to redis/15/ were on the shard, so only a restore reads them. \
+    Give a prefix without them, or restore the backup with --separate, and export from that cluster";
 
 /// The arguments of `export`.
 #[derive(Debug, clap::Args)]
@@ -104,6 +108,7 @@ pub(super) async fn run(mut args: Args, streams: &mut Streams<'_>) -> Result<(),
     time.map_or(Ok(()), |time| time.explain(streams.stderr))?;
     let backup = (args.backup.as_deref()).map(|dir| BackupSource::open(dir, time, None));
     let backup = backup.transpose()?;
+    (backup.iter()).try_for_each(|it| check_readable(it, &args.range.prefix))?;
     let (mut after, mut file) = (None, None);
     if let Some(path) = &args.file {
         let (last_key, opened) =
@@ -133,6 +138,14 @@ pub(super) async fn run(mut args: Args, streams: &mut Streams<'_>) -> Result<(),
     BackupShortfall::of(&backup, nodes, |key| args.wants(key))?.check("All else was exported")
 }
 
+fn check_readable(backup: &BackupSource, prefix: &str) -> Result<(), CliError> {
+    let mut nodes = backup.base.manifest.nodes.iter();
+    if nodes.any(|it| it.head.has_shard) && ShardScope::RedisKeys.overlaps(prefix.as_bytes()) {
+        return Err(CliError::Backup(ON_SHARD.to_owned()));
+    }
+    Ok(())
+}
+
 /// Exports a prefix of a backup to a file, but only names its huge keys. Fails if the backup lacks any of its keys.
 pub(super) fn backed_up(
     backup: &BackupSource,
@@ -140,6 +153,7 @@ pub(super) fn backed_up(
     file: File,
     streams: &mut Streams<'_>,
 ) -> Result<(), CliError> {
+    check_readable(backup, prefix)?;
     let mut out = ExportOutput::new(Some(file), streams);
     out.names_huge_keys = true;
     backup.describe(prefix, out.streams.stderr)?;

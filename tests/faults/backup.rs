@@ -3,6 +3,7 @@
 mod exports;
 mod refusals;
 mod rounds;
+mod shard;
 mod strong;
 
 use std::path::Path;

@@ -11,7 +11,7 @@ use crate::versioned::VersionedValue;
 /// Its reply is a [`ShardPage`] as MessagePack. The caller has checked the grants.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct ShardList {
-    /// The shard's founding id.
+    /// The random id of the shard's generation.
     pub shard: u64,
     pub range: KeyRange,
     /// The beginnings of the keys, in the order of their records. They do not overlap.

@@ -31,8 +31,10 @@ pub struct ReplicaHome {
 pub struct ShardRoster {
     /// The shard's id, which is that of its founder's replica.
     pub shard: u64,
-    /// The number of times that an operator has continued the shard without a majority.
+    /// The number of times that the shard has continued from one replica or from a backup.
     pub generation: u64,
+    /// The random id of that generation in the clocks of keys. Two restores of one backup differ only in this.
+    pub era: u64,
     /// The index of the entry.
     pub since: u64,
     pub voters: BTreeMap<u64, ReplicaHome>,

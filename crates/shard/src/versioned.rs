@@ -24,7 +24,7 @@ use crate::effect::ShardKeyName;
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct VersionedRequest {
     pub(crate) name: ShardKeyName,
-    /// The shard's founding id.
+    /// The random id of the shard's generation.
     pub(crate) shard: u64,
     /// The entries that a read or a change shows; `None` for all.
     pub(crate) shown: Option<Vec<Bytes>>,

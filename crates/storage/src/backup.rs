@@ -52,6 +52,7 @@ pub fn begin_backup(
         data_id: identity.data_id,
         boot: identity.boot,
         estimate: counts.live + counts.deleted + hints + rows,
+        has_shard: false,
     };
     Ok((head, Box::new(notes.into_iter().chain(items))))
 }
@@ -73,6 +74,7 @@ pub fn load(engine: &dyn Engine, items: Vec<StoredItem>) -> Result<(), Cause> {
         StoredItem::Hint(target, bytes, record) => {
             key(bytes).map(|key| Mutation::PutHint(target, key, record))
         }
+        StoredItem::ShardRow(..) => Err(not_a_key()),
     });
     Ok(engine.commit(changes.collect::<Result<_, _>>()?, Sync::Os)?)
 }

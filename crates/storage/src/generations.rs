@@ -82,7 +82,7 @@ pub(super) fn without_garbage(
         Ok(StoredItem::Row(generation, number, _)) => {
             named.contains(generation) && *number < LOG_ROWS
         }
-        Ok(StoredItem::Note(..) | StoredItem::Hint(..)) | Err(_) => true,
+        Ok(StoredItem::Note(..) | StoredItem::Hint(..) | StoredItem::ShardRow(..)) | Err(_) => true,
     })
 }
 

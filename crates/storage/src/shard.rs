@@ -1,5 +1,6 @@
 //! What a replica of a shard keeps on its disk: a log, and the rows of its latest checkpoint.
 
+pub(crate) mod backup;
 #[cfg(test)]
 mod conformance;
 mod entries;

@@ -73,7 +73,7 @@ impl ShardAccess {
         })
     }
 
-    /// The shard's id. A node that does not know it yet waits for the first leader.
+    /// The id of the shard's generation. A node that does not know it yet waits for the first leader.
     pub(super) async fn id(&self, deadline: Instant) -> Result<u64, Failure> {
         if let Some(id) = self.shard.id() {
             return Ok(id);

@@ -65,12 +65,12 @@ impl From<StoredId> for EntryId {
 
 /// The voters, and the homes of all replicas.
 #[derive(Serialize, Deserialize)]
-struct StoredReplicas {
+struct StoredMembers {
     voters: BTreeSet<u64>,
     homes: BTreeMap<u64, ReplicaHome>,
 }
 
-impl StoredReplicas {
+impl StoredMembers {
     fn of(membership: &RaftMembership) -> Self {
         Self {
             voters: membership.voter_ids().collect(),
@@ -84,7 +84,7 @@ impl StoredReplicas {
 }
 
 pub(super) fn membership_of(roster: &ShardRoster) -> io::Result<RaftMembership> {
-    let replicas = StoredReplicas {
+    let replicas = StoredMembers {
         voters: roster.voters.keys().copied().collect(),
         homes: (roster.replicas().map(|(id, home)| (id, home.clone()))).collect(),
     };
@@ -96,7 +96,7 @@ pub(super) fn roster_of(
     entry: &StoredMembershipOf<RaftTypes>,
     like: &ShardRoster,
 ) -> Option<ShardRoster> {
-    let stored = StoredReplicas::of(entry.membership());
+    let stored = StoredMembers::of(entry.membership());
     let (voters, learners) =
         (stored.homes.into_iter()).partition(|(id, _)| stored.voters.contains(id));
     Some(ShardRoster {
@@ -119,7 +119,7 @@ impl EntryParts {
         let (kind, body) = match &entry.payload {
             EntryPayload::Blank => (BLANK, Bytes::new()),
             EntryPayload::Normal(Proposed(payload)) => (PROPOSED, payload.clone()),
-            EntryPayload::Membership(voters) => (VOTERS, pack(&StoredReplicas::of(voters))),
+            EntryPayload::Membership(voters) => (VOTERS, pack(&StoredMembers::of(voters))),
         };
         let term = entry.log_id.leader_id.term;
         Self { term, kind, body }
@@ -129,7 +129,7 @@ impl EntryParts {
         let payload = match self.kind {
             BLANK => EntryPayload::Blank,
             PROPOSED => EntryPayload::Normal(Proposed(self.body)),
-            VOTERS => EntryPayload::Membership(unpack::<StoredReplicas>(&self.body)?.membership()?),
+            VOTERS => EntryPayload::Membership(unpack::<StoredMembers>(&self.body)?.membership()?),
             kind => return Err(io::Error::other(format!("unknown kind of entry {kind}"))),
         };
         let log_id = StoredId(self.term, index).into();
@@ -178,6 +178,8 @@ pub(super) enum StoredRowsState {
     Partial,
     /// They and the log's entries belong to a former id, and must be removed.
     Void,
+    /// They are from a backup, and the log is empty. Whether they count depends on the other members.
+    Restored,
 }
 
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
@@ -225,14 +227,14 @@ impl LogNote {
 struct StoredPlace {
     entry: Option<StoredId>,
     voters_since: Option<StoredId>,
-    replicas: StoredReplicas,
+    replicas: StoredMembers,
 }
 
 pub(super) fn encode_place(place: &LogPlace) -> Bytes {
     pack(&StoredPlace {
         entry: place.last_log_id.map(Into::into),
         voters_since: place.last_membership.log_id().map(Into::into),
-        replicas: StoredReplicas::of(place.last_membership.membership()),
+        replicas: StoredMembers::of(place.last_membership.membership()),
     })
 }
 

@@ -276,6 +276,7 @@ impl Handler<ShardEvent> for ShardExecutor {
                 self.machine.reload(Box::new(stored.clone()));
                 drop(place.send(saved_place(stored)));
             }
+            ShardEvent::Save => self.save(ctx),
             ShardEvent::Probe => return,
         }
         self.step_soon(ctx);

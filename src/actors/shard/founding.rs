@@ -1,4 +1,4 @@
-//! The rule by which a shard gets its first voters, once.
+//! The rules by which a shard gets its first voters: once, and again after a restore of all members.
 //!
 //! The first member of a ring founds the shard when every member has reported, under that same ring, that it knows of none.
 //! A node takes a founding only from a member of its present ring, saves it before it reports it, and never takes another.
@@ -31,10 +31,34 @@ pub(super) fn first_roster(
     Some(ShardRoster {
         shard,
         generation: 0,
+        era: shard,
         since: 0,
         voters: all.into_iter().take(ring.replicas).collect(),
         learners: BTreeMap::new(),
     })
+}
+
+/// What becomes of the rows that a node was restored with.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum RestoredRowsFate {
+    /// Another member has a replica, which may have later writes.
+    Outdated,
+    /// The shard continues from them, with a replica at this home.
+    OnlyCopy(ReplicaHome),
+}
+
+/// `None` while a member that may have a replica is silent, or may know of further members.
+pub(super) fn restored_rows_fate(
+    ring: &Ring,
+    me: &NodeId,
+    reports: &BTreeMap<NodeId, ShardReport>,
+) -> Option<RestoredRowsFate> {
+    if reports.iter().any(|(node, it)| node != me && !it.is_blank) {
+        return Some(RestoredRowsFate::Outdated);
+    }
+    let agrees = |it: &Member| reports.get(&it.id).is_some_and(|it| it.epoch == ring.epoch);
+    let own = ring.members.iter().find(|it| it.id == *me)?;
+    (ring.members.iter().all(agrees)).then(|| RestoredRowsFate::OnlyCopy(ReplicaHome::of(own)))
 }
 
 #[cfg(test)]
@@ -85,5 +109,22 @@ mod tests {
         reports.get_mut(&id("n4")).unwrap().roster = known.clone();
         assert_eq!(first_roster(&ring(&NAMES), &id("n2"), &reports), known);
         assert_eq!(first_roster(&ring(&NAMES[..3]), &id("n2"), &reports), None);
+    }
+
+    #[test]
+    fn restored_rows_count_only_when_every_other_member_is_known_to_have_no_replica() {
+        let ring = ring(&NAMES);
+        let fate = |change: fn(&mut BTreeMap<NodeId, ShardReport>)| {
+            let mut reports = blank_reports(&ring);
+            reports.get_mut(&id("n2")).unwrap().is_blank = false;
+            change(&mut reports);
+            restored_rows_fate(&ring, &id("n2"), &reports)
+        };
+        let home = ReplicaHome::of(&ring.members[1]);
+        assert_eq!(fate(|_| {}), Some(RestoredRowsFate::OnlyCopy(home)));
+        assert_eq!(fate(|all| drop(all.remove(&id("n4")))), None);
+        assert_eq!(fate(|all| all.get_mut(&id("n4")).unwrap().epoch += 1), None);
+        let beside_a_replica = fate(|all| all.get_mut(&id("n4")).unwrap().is_blank = false);
+        assert_eq!(beside_a_replica, Some(RestoredRowsFate::Outdated));
     }
 }

@@ -10,7 +10,7 @@ use actix::dev::channel::channel;
 use actix::{Addr, Recipient};
 use bytes::Bytes;
 use slog::Logger;
-use tokio::sync::watch;
+use tokio::sync::{oneshot, watch};
 use tokio::time::timeout;
 
 use super::board::ShardBoard;
@@ -20,7 +20,9 @@ use super::links::{Dial, ExecutorDoor, LeaderLink, LinkPurpose, RosterDial};
 use super::log_store::{LogStore, OpenedLog};
 pub use super::log_writer::OnFatal;
 use super::messages::{CallerEvent, Leadership, ShardEvent, ToReplica};
-use super::replica::{AnswerVoter, GiveUpLead, RecoverShard, ReplicaParts, ShardReplica};
+use super::replica::{
+    AnswerVoter, GiveUpLead, ReadLatestRows, RecoverShard, ReplicaParts, ShardReplica,
+};
 use super::report::ShardReport;
 use super::saver::ShardSaver;
 use crate::actors::peers::client::PeerClient;
@@ -28,8 +30,8 @@ use crate::actors::peers::duplex::AcceptedDuplex;
 use crate::actors::store::store_keeper::SaveMeta;
 use crate::actors::view::ring_view::RingView;
 use crate::dynamo::node_id::NodeId;
-use crate::shard::{LatestVote, ShardRoster};
-use crate::storage::{EngineError, ShardLog, ShardRows};
+use crate::shard::{LatestVote, ShardRoster, TOTALS};
+use crate::storage::{EngineError, RowCursor, ShardLog, ShardRows};
 use crate::threads::ActorThread;
 
 /// How long a stopping node waits for the next leader. It suffices for an election if the chosen voter does not answer.
@@ -86,7 +88,7 @@ impl ShardHandle {
         let roster = roster.map_err(|why| EngineError::Damaged(why.into()))?;
         let log = OpenedLog::new(
             parts.log,
-            (parts.fresh_id)(),
+            ((parts.fresh_id)(), parts.rows.get(TOTALS)?.is_some()),
             parts.recent_bytes,
             &parts.log_thread,
             parts.on_fatal.clone(),
@@ -150,12 +152,12 @@ impl ShardHandle {
         self.board.leadership()
     }
 
-    /// The shard's random id. It is known before the first event or leader.
+    /// The random id of the shard's generation. It is known before the first event or leader.
     pub fn id(&self) -> Option<u64> {
-        self.of_roster(|it| it.shard)
+        self.of_roster(|it| it.era)
     }
 
-    /// The number of times that the shard was recovered.
+    /// The number of times that the shard was recovered or restored.
     pub fn generation(&self) -> u64 {
         self.of_roster(|it| it.generation).unwrap_or(0)
     }
@@ -226,6 +228,14 @@ impl ShardHandle {
             .to(node, LinkPurpose::Recovery { generation })
             .await
             .is_some()
+    }
+
+    /// If this node leads, it will send rows that have every write which was acknowledged before this call, or give up.
+    pub fn latest_rows(&self) -> Option<oneshot::Receiver<RowCursor>> {
+        self.board.own_now().leads?;
+        let (answer, rows) = oneshot::channel();
+        self.replica.do_send(ReadLatestRows(answer));
+        Some(rows)
     }
 
     /// Serves a link that another node has opened.

@@ -41,9 +41,10 @@ pub(super) struct OpenedLog {
 
 impl OpenedLog {
     /// Starts the writer on a thread. A new log first gets the id `fresh`, which is synced before any node learns it.
+    /// Rows beside a new log are those of a backup.
     pub(super) fn new(
         mut log: Box<dyn ShardLog>,
-        fresh: u64,
+        (fresh, has_rows): (u64, bool),
         recent_bytes: usize,
         thread: &ActorThread,
         on_fatal: OnFatal,
@@ -51,7 +52,10 @@ impl OpenedLog {
         let note = if let Some(stored) = log.note() {
             unpack(&stored).map_err(|why| EngineError::Damaged(why.into()))?
         } else {
-            let note = LogNote::of_replica(fresh);
+            let mut note = LogNote::of_replica(fresh);
+            if has_rows {
+                note.rows = StoredRowsState::Restored;
+            }
             log.write(&[LogChange::Note(pack(&note))])?;
             note
         };

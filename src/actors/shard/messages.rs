@@ -29,6 +29,8 @@ pub enum ShardEvent {
     Suspend(oneshot::Sender<()>),
     /// The executor forgets what it has in memory, and answers with the place of the stored rows.
     Reload(oneshot::Sender<Option<Bytes>>),
+    /// The executor begins a checkpoint, if it can.
+    Save,
     /// Needs no action. Its handling shows that the executor runs, and has seen all earlier events.
     Probe,
 }

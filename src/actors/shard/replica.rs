@@ -1,5 +1,6 @@
 //! A node's replica of the shard. It runs Raft, and decides when the executor leads. One that is in no roster stays blank.
 
+mod backups;
 mod catching_up;
 mod members;
 mod opening;
@@ -26,6 +27,7 @@ use slog::{Logger, info, warn};
 use tokio::sync::watch;
 use tokio::task::unconstrained;
 
+pub(super) use self::backups::ReadLatestRows;
 use self::opening::ReplicaRun;
 pub(super) use self::runs::{AnswerVoter, RecoverShard};
 use super::board::ShardBoard;

@@ -46,7 +46,22 @@ fn next_piece(cursor: &mut RowCursor) -> Option<Bytes> {
     Some(encoded(&rows))
 }
 
-/// Answers each message with the next piece, if this node's replica has this id and all its rows.
+/// The rows of the latest checkpoint, if this node's replica has this id and all its rows.
+pub(super) async fn whole_rows(
+    rows: Arc<dyn ShardRows>,
+    board: &ShardBoard,
+    replica: u64,
+) -> Option<RowCursor> {
+    let is_whole = || {
+        let own = board.own_now();
+        (own.replica == replica && own.saved.is_some()).then_some(())
+    };
+    is_whole()?;
+    let cursor = spawn_blocking(move || rows.cursor()).await.ok()?.ok()?;
+    is_whole().map(|()| cursor)
+}
+
+/// Answers each message with the next piece of those rows.
 pub(super) async fn send_rows(
     rows: Arc<dyn ShardRows>,
     board: ShardBoard,
@@ -54,13 +69,7 @@ pub(super) async fn send_rows(
     duplex: Duplex,
 ) -> Option<()> {
     let mut link = LeaderLink::over(duplex);
-    let is_whole = || {
-        let own = board.own_now();
-        (own.replica == replica && own.saved.is_some()).then_some(())
-    };
-    is_whole()?;
-    let mut cursor = spawn_blocking(move || rows.cursor()).await.ok()?.ok()?;
-    is_whole()?;
+    let mut cursor = whole_rows(rows, &board, replica).await?;
     loop {
         link.replies.recv().await?;
         let reading = spawn_blocking(move || Some((next_piece(&mut cursor)?, cursor)));

@@ -140,6 +140,7 @@ impl Manifest {
             }
             shown.push(json!({
                 "node": name, "records": totals.records, "hints": totals.hints,
+                "shard_rows": totals.shard_rows,
                 "damaged": totals.damaged, "bytes": node.bytes,
                 "data_dir": data_dir.map(Path::to_string_lossy),
             }));

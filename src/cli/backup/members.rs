@@ -24,6 +24,9 @@ const PAUSE: Duration = Duration::from_secs(1);
 /// How long a node may send nothing of its snapshot.
 const SILENCE: Duration = Duration::from_mins(2);
 
+const NO_LEADER: &str =
+    "a backup needs the leader of the shard, and none of its nodes leads; see quorate shards";
+
 /// The means to call admin listeners.
 struct AdminCalls<'a> {
     given: &'a [String],
@@ -83,6 +86,10 @@ pub(super) async fn snapshots(
         }
         let (opened, were_paused) = calls.open(&endpoints, roster.has_strong_keys).await?;
         let mut heads = opened.iter().map(|snapshot| &snapshot.head);
+        if roster.has_shard && heads.clone().filter(|head| head.has_shard).count() != 1 {
+            NO_LEADER.clone_into(&mut obstacle);
+            continue;
+        }
         let Some(head) = heads.find(|head| head.epoch != roster.epoch) else {
             let may_split =
                 roster.has_strong_keys && (!were_paused || endpoints.len() < roster.members.len());
@@ -90,6 +97,9 @@ pub(super) async fn snapshots(
         };
         let (node, found, wanted) = (&head.node, head.epoch, roster.epoch);
         obstacle = format!("the ring of {node} is at epoch {found}, not {wanted}");
+    }
+    if obstacle == NO_LEADER {
+        return Err(CliError::Backup(obstacle));
     }
     Err(CliError::Backup(format!(
         "the members are changing: {obstacle}; try again when the change has ended, or leave that \

@@ -130,7 +130,7 @@ pub(super) fn export(
 /// a value whose tombstone was reaped.
 fn current(view: &View, item: StoredItem) -> Option<(Bytes, Bytes)> {
     match item {
-        StoredItem::Note(..) | StoredItem::Row(..) => None,
+        StoredItem::Note(..) | StoredItem::Row(..) | StoredItem::ShardRow(..) => None,
         StoredItem::Hint(_, key, record) => view.trusts_its_hints().then_some((key, record)),
         StoredItem::Record(key, record) => match view.replica(KeyHash::of(&key).partition()) {
             ReplicaState::Held(Records::Outdated, _)

@@ -12,6 +12,7 @@ use slog::o;
 use super::api::{Answer, Api};
 use crate::actors::handles::cluster_query::ClusterQuery;
 use crate::actors::requests::handle::{NodeHandle, Readiness};
+use crate::actors::shard::handle::ShardHandle;
 use crate::actors::store::local_reader::SnapshotRefusal;
 use crate::actors::view::backup_holds::{BackupHolds, HOLD_TIME, PAUSE_TIME};
 use crate::http::access::caller_of;
@@ -19,14 +20,7 @@ use crate::http::answer::line;
 use crate::http::api_error::{ApiError, Code};
 use crate::wire::backup::{BACKUP_START, BackupBlock, BackupRoster};
 
-/// Refuses a backup that would lack the keys on the shard.
-fn check_complete(api: &Api) -> Result<(), ApiError> {
-    let scope = api.node.boards.shard_scope();
-    Ok(scope.check_prefixes(&[""], "a backup")?)
-}
-
 pub(super) async fn roster(api: Api) -> Answer {
-    check_complete(&api)?;
     let ring = api.ring()?;
     let members = ring.members.iter();
     let members = members.map(|member| (member.id.clone(), member.addresses.admin.clone()));
@@ -38,11 +32,11 @@ pub(super) async fn roster(api: Api) -> Answer {
         parting: api.node.survey(ClusterQuery::still_parting).await?,
         time_ms: api.node.boards.time().now(),
         has_strong_keys: ring.has_strong_rules(),
+        has_shard: api.node.shard.is_some(),
     }))
 }
 
 pub(super) async fn hold(api: Api) -> Answer {
-    check_complete(&api)?;
     begin(api.node.records.backup_holds(), HOLD_TIME)
 }
 
@@ -73,7 +67,8 @@ pub(super) async fn snapshot(request: HttpRequest, api: Api, hold: web::Path<Str
         None => api.node.log.clone(),
     };
     let (me, traffic) = (api.node.view().me.clone(), api.connections.traffic());
-    let blocks = api.node.records.back_up(me, hold, traffic, log).await?;
+    let rows = api.node.shard.as_ref().and_then(ShardHandle::latest_rows);
+    let blocks = (api.node.records.back_up(me, hold, rows, traffic, log)).await?;
     let blocks = unfold(Some((blocks, request, api)), async |state| {
         let (mut blocks, request, api) = state?;
         let block = blocks.recv().await?;

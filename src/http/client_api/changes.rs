@@ -34,7 +34,7 @@ pub(in crate::http) async fn for_backup(
     payload: web::Payload,
 ) -> Answer {
     let all = |prefix: &[u8]| {
-        (api.node.shard_scope()).check_prefixes(&[prefix], "a backup")?;
+        (api.node.shard_scope()).check_prefixes(&[prefix], "a following backup")?;
         Ok(vec![Bytes::copy_from_slice(prefix)])
     };
     let mut answer = changes(&api, &request, payload, all).await?;

@@ -187,8 +187,6 @@ async fn work_that_would_miss_the_keys_is_refused(cluster: &Cluster) {
     let undo = "x-quorate-flush: prefix=red&undo=true";
     for (listener, header, line) in [
         (&http, undo, r#"PATCH /v1/?many=write {"writes":[]}"#),
-        (&admin, "", "GET /backup"),
-        (&admin, "", "POST /backup"),
         (&admin, "", "POST /backup/changes {}"),
         (&admin, "", "GET /replica/redis/0/text"),
     ] {

@@ -46,6 +46,9 @@ pub struct BackupRoster {
     /// Whether the backup must pause the writes of strong keys.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_strong_keys: bool,
+    /// Whether one snapshot must have the rows of a shard.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_shard: bool,
 }
 
 /// Identifies a snapshot.
@@ -63,6 +66,9 @@ pub struct BackupHead {
     pub boot: u64,
     /// About its number of records, hints and rows just before the snapshot, for showing progress.
     pub estimate: u64,
+    /// Whether the node leads the shard, and so sends its rows after all other items.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_shard: bool,
 }
 
 /// One piece of a store. Values are as the engine keeps them.
@@ -80,6 +86,9 @@ pub enum StoredItem {
     /// The generation of a row of a paged record, its number and the row. Such items follow the records.
     #[serde(rename = "p")]
     Row(u64, u64, Bytes),
+    /// The name of a row of the shard, and its content. A large content goes on in further items with that name.
+    #[serde(rename = "s")]
+    ShardRow(Bytes, Bytes),
 }
 
 /// The numbers of items.
@@ -93,6 +102,8 @@ pub struct BackupTotals {
     /// Rows of paged records. Release 0.6.0 has none.
     #[serde(default, skip_serializing_if = "super::is_zero")]
     pub rows: u64,
+    #[serde(default, skip_serializing_if = "super::is_zero")]
+    pub shard_rows: u64,
     /// The items among these that were already damaged in the store.
     pub damaged: u64,
 }
@@ -138,6 +149,7 @@ impl StoredItem {
             Self::Note(name, value) => name.len() + value.len(),
             Self::Record(key, record) | Self::Hint(_, key, record) => key.len() + record.len(),
             Self::Row(.., row) => 16 + row.len(),
+            Self::ShardRow(name, content) => 16 + name.len() + content.len(),
         }
     }
 }
@@ -145,7 +157,7 @@ impl StoredItem {
 impl BackupTotals {
     /// The number of items apart from metadata.
     pub fn items(&self) -> u64 {
-        self.records + self.hints + self.rows
+        self.records + self.hints + self.rows + self.shard_rows
     }
 
     /// Counts an item. Returns whether it is intact.
@@ -155,6 +167,7 @@ impl BackupTotals {
             StoredItem::Record(_, record) => (&mut self.records, record_parts(record).is_ok()),
             StoredItem::Hint(_, _, record) => (&mut self.hints, record_parts(record).is_ok()),
             StoredItem::Row(.., row) => (&mut self.rows, record_parts(row).is_ok()),
+            StoredItem::ShardRow(..) => (&mut self.shard_rows, true),
         };
         *count += 1;
         self.damaged += u64::from(!is_intact);
@@ -285,11 +298,13 @@ mod tests {
             data_id: 2,
             boot: 3,
             estimate: 4,
+            has_shard: false,
         };
         let totals = BackupTotals {
             notes: 1,
             records: 2,
             rows: 0,
+            shard_rows: 0,
             hints: 1,
             damaged: 1,
         };

@@ -33,6 +33,7 @@ impl RosterTrial {
             roster: ShardRoster {
                 shard: 1,
                 generation: 0,
+                era: 1,
                 since: 0,
                 voters: (1..).zip(homes).take(voters).collect(),
                 learners: BTreeMap::new(),

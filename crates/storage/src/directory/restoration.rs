@@ -11,10 +11,11 @@ use quorate_core::wire::ring::decode_ring;
 use super::ownership::{give_to_owner, inherit_owner};
 use super::separation::separate;
 use super::{
-    DirectoryError, DirectoryLock, FORMAT, LITTER, LOCK, META_RING, NODE, RECORDS, create_private,
-    format, io_error, remove_if_there, sync, take_lock, write_whole,
+    DirectoryError, DirectoryLock, FORMAT, LITTER, LOCK, META_RING, NODE, RECORDS, SHARD,
+    create_private, format, io_error, remove_if_there, sync, take_lock, write_whole,
 };
 use crate::engine::Cause;
+use crate::shard::backup::ShardLoader;
 use crate::{Engine, EngineError, FjallEngine, backup};
 
 /// The file that marks an unfinished restore.
@@ -101,9 +102,12 @@ impl Restoration {
         // The directory above may have existed, and be readable by others.
         create_private(&records).map_err(io_error("create", &records))?;
         let engine = FjallEngine::open(&records).map_err(|why| self.failed(&why.into()))?;
+        let mut shard = ShardLoader::new(self.path.join(SHARD));
         for items in blocks {
-            backup::load(&engine, items?).map_err(|why| self.failed(&why))?;
+            let items = shard.take(items?).map_err(|why| self.failed(&why.into()))?;
+            backup::load(&engine, items).map_err(|why| self.failed(&why))?;
         }
+        shard.commit().map_err(|why| self.failed(&why.into()))?;
         amend(&engine)?;
         let ring = prepare(&engine, heads, separate_as).map_err(|why| self.failed(&why))?;
         write_whole(&self.path.join(NODE), &format!("{}\n", self.node))?;
@@ -147,10 +151,11 @@ fn prepare(
 /// Errors are ignored: the marker goes last, so a directory with remains is still refused.
 impl Drop for Restoration {
     fn drop(&mut self) {
-        let records = self.path.join(RECORDS);
-        if !self.path.join(RESTORING).exists()
-            || records.exists() && std::fs::remove_dir_all(records).is_err()
-        {
+        let stays = |name| {
+            let folder = self.path.join(name);
+            folder.exists() && std::fs::remove_dir_all(folder).is_err()
+        };
+        if !self.path.join(RESTORING).exists() || stays(RECORDS) || stays(SHARD) {
             return;
         }
         for name in [FORMAT, NODE, LOCK, RESTORING] {

@@ -16,7 +16,7 @@ use crate::actors::shard::links::{LinkPurpose, RaftGreeting};
 use crate::actors::shard::messages::ShardEvent;
 use crate::actors::shard::network::{ShardNetwork, ShardRaft, VoterDial};
 use crate::actors::shard::row_copy::remove_all_rows;
-use crate::shard::ShardRoster;
+use crate::shard::{ReplicaHome, ShardRoster};
 
 pub(super) type OpeningError = Box<dyn Error>;
 
@@ -71,7 +71,7 @@ impl ReplicaParts {
     }
 
     /// Returns the place of the stored rows.
-    async fn reload_executor(&self) -> Result<LogPlace, OpeningError> {
+    pub(super) async fn reload_executor(&self) -> Result<LogPlace, OpeningError> {
         let (done, place) = oneshot::channel();
         self.executor.do_send(ShardEvent::Reload(done));
         let place = place.await?.as_deref().map(decode_place).transpose()?;
@@ -79,7 +79,7 @@ impl ReplicaParts {
     }
 
     /// Waits until the keeper has saved such a roster.
-    async fn saved_roster(
+    pub(super) async fn saved_roster(
         &self,
         is_wanted: impl Fn(&ShardRoster) -> bool,
     ) -> Result<ShardRoster, OpeningError> {
@@ -88,23 +88,34 @@ impl ReplicaParts {
         Ok(own.await?.roster.clone().ok_or("it has no roster")?)
     }
 
-    /// Makes a roster of the next generation, whose only voter is this replica.
-    async fn recover(&self, former: ShardRoster) -> Result<ShardRoster, OpeningError> {
-        self.store.flush().await?;
-        let me = former
-            .replicas()
-            .filter(|(id, _)| *id == self.store.replica());
+    /// Saves a roster of the next generation, whose only voter is this replica. Its entry will have the index `since`.
+    pub(super) async fn begin_generation(
+        &self,
+        former: &ShardRoster,
+        home: ReplicaHome,
+        since: u64,
+    ) -> Result<ShardRoster, OpeningError> {
         let generation = former.generation + 1;
         self.board.commit_roster(ShardRoster {
             shard: former.shard,
             generation,
-            since: self.store.end(),
-            voters: me.map(|(id, home)| (id, home.clone())).collect(),
+            era: (self.fresh_id)(),
+            since,
+            voters: [(self.store.replica(), home)].into(),
             learners: BTreeMap::new(),
         });
+        self.saved_roster(|it| it.generation >= generation).await
+    }
+
+    async fn recover(&self, former: ShardRoster) -> Result<ShardRoster, OpeningError> {
+        self.store.flush().await?;
+        let own = (former.replicas()).find(|(id, _)| *id == self.store.replica());
+        let Some((_, home)) = own else {
+            return Ok(former);
+        };
         warn!(self.logger, "the shard continues from this replica alone, and writes that only others had are lost";
             "event.action" => "shard-recovered");
-        self.saved_roster(|it| it.generation >= generation).await
+        (self.begin_generation(&former, home.clone(), self.store.end())).await
     }
 
     /// Gives the replica a new id and no data if it must not go on under its id, or finishes that after a crash.
@@ -150,6 +161,9 @@ impl ReplicaParts {
 
     /// `end` is that of the previous run, whose executor is suspended.
     pub(super) async fn open(&self, end: Option<RunEnd>) -> Result<ReplicaRun, OpeningError> {
+        while self.store.rows() == StoredRowsState::Restored {
+            self.review_restored_rows().await?;
+        }
         let mut roster = self.saved_roster(|_| true).await?;
         if end == Some(RunEnd::Recovery) {
             roster = self.recover(roster).await?;

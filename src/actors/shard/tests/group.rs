@@ -77,7 +77,7 @@ impl Handler<ShardEvent> for NotingExecutor {
             ShardEvent::Follows => notes.events.push(Noted::Follows),
             ShardEvent::Confirmed { round, .. } => notes.events.push(Noted::Confirmed(round)),
             ShardEvent::Reload(place) => drop(place.send(notes.checkpoint.clone())),
-            ShardEvent::Probe | ShardEvent::Suspend(_) => {}
+            ShardEvent::Probe | ShardEvent::Save | ShardEvent::Suspend(_) => {}
         }
     }
 }

@@ -13,7 +13,7 @@ use crate::dynamo::key::{Key, Partition};
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::quorum::Fault;
 use crate::limits::{Traffic, lower_thread_priority};
-use crate::storage::{EngineSnapshot, begin_backup};
+use crate::storage::{RowCursor, begin_backup, shard_items};
 use crate::threads::{spawn_thread, wait_for};
 use crate::wire::backup::{BLOCK_BYTES, BackupBlock, BackupHead, BackupTotals, StoredItem};
 use crate::wire::record::record_parts;
@@ -118,11 +118,12 @@ impl LocalRecords {
     }
 
     /// Takes a snapshot, ends the hold, and returns the encoded blocks of this node's backup. Dropping the
-    /// receiver releases the snapshot.
+    /// receiver releases the snapshot. The rows of the shard follow the store's items.
     pub async fn back_up(
         &self,
         node: NodeId,
         hold: u64,
+        shard_rows: Option<oneshot::Receiver<RowCursor>>,
         traffic: &Traffic,
         log: Logger,
     ) -> Result<mpsc::Receiver<Bytes>, SnapshotRefusal> {
@@ -135,7 +136,10 @@ impl LocalRecords {
             });
             let was_held = records.backups.holds.end(hold);
             match taken.and_then(|taken| was_held.then_some(taken).ok_or(SnapshotRefusal::NoHold)) {
-                Ok((_permit, (head, items))) => {
+                Ok((_permit, (mut head, items))) => {
+                    head.has_shard = shard_rows.is_some();
+                    let items = items.map(|item| item.map_err(|why| why.to_string()));
+                    let items = items.chain(shard_rows.into_iter().flat_map(await_rows));
                     let (blocks, receiver) = mpsc::channel(QUEUED_BLOCKS);
                     // If the caller has gone, this drops the receiver.
                     drop(answer.send(Ok(receiver)));
@@ -151,7 +155,7 @@ impl LocalRecords {
     fn send_and_log(
         &self,
         head: BackupHead,
-        items: EngineSnapshot,
+        items: impl Iterator<Item = Result<StoredItem, String>>,
         blocks: &mpsc::Sender<Bytes>,
         log: &Logger,
     ) {
@@ -172,7 +176,7 @@ impl LocalRecords {
     fn send_snapshot(
         &self,
         head: BackupHead,
-        items: EngineSnapshot,
+        items: impl Iterator<Item = Result<StoredItem, String>>,
         blocks: &mpsc::Sender<Bytes>,
     ) -> Result<(), String> {
         let send = |bytes| {
@@ -182,7 +186,7 @@ impl LocalRecords {
         send(BackupBlock::Head(head).encode())?;
         let (mut totals, mut block, mut bytes) = (BackupTotals::default(), Vec::new(), 0);
         for item in items {
-            let item = item.map_err(|why| why.to_string())?;
+            let item = item?;
             if !totals.count(&item) {
                 self.note_damaged_item(&item);
             }
@@ -206,6 +210,16 @@ impl LocalRecords {
             self.note_damage(&key, &why);
         }
     }
+}
+
+fn await_rows(
+    rows: oneshot::Receiver<RowCursor>,
+) -> impl Iterator<Item = Result<StoredItem, String>> {
+    let rows = wait_for(rows).ok();
+    let why = "it has ceased to lead the shard, or its disk has not taken a checkpoint";
+    let failure = rows.is_none().then(|| Err(why.to_owned()));
+    let items = rows.into_iter().flat_map(shard_items);
+    (items.map(|item| item.map_err(|why| why.to_string()))).chain(failure)
 }
 
 fn failed(why: &dyn std::fmt::Display) -> SnapshotRefusal {
@@ -248,7 +262,7 @@ mod tests {
             records.backup_holds().begin(HOLD_TIME).unwrap(),
             records.log.clone(),
         );
-        records.back_up(id("n1"), hold, traffic, log).await
+        records.back_up(id("n1"), hold, None, traffic, log).await
     }
 
     #[tokio::test]
@@ -280,7 +294,7 @@ mod tests {
     async fn a_snapshot_needs_a_hold_and_a_place_which_a_lost_receiver_frees() {
         let records = store();
         let (traffic, log) = (Traffic::default(), records.log.clone());
-        let unheld = records.back_up(id("n1"), 7, &traffic, log).await;
+        let unheld = records.back_up(id("n1"), 7, None, &traffic, log).await;
         assert!(matches!(unheld, Err(SnapshotRefusal::NoHold)));
         let all = u32::try_from(MAX_SNAPSHOTS).unwrap();
         let all_ended = async || drop(records.backups.permits.acquire_many(all).await);

@@ -12,7 +12,7 @@ const SHARD_ORDINAL: u64 = u64::MAX;
 /// A shard orders all writes of its keys, so it is their only writer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ShardVersion {
-    /// The shard's founding id.
+    /// The random id of the shard's generation.
     pub shard: u64,
     /// The shard's count of writes at the key's latest change. For an absent key, it is the count at the read.
     pub writes: u64,

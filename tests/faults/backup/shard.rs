@@ -1,0 +1,105 @@
+//! Backups of clusters whose Redis keys are on the shard.
+
+use std::sync::atomic::{AtomicBool, AtomicI64, Ordering::SeqCst};
+use std::thread;
+
+use serde_json::json;
+
+use super::refusals::fails;
+use super::{PATIENCE, destroy, succeeds};
+use crate::support::load::{Stop, paced};
+use crate::support::redis::{RedisConnection, start_cluster};
+use crate::support::{Client, Cluster, eventually};
+
+const TRANSFER: &str = "redis.call('DECR', 'from') return redis.call('INCR', 'to')";
+
+fn await_three_voters(cluster: &Cluster) {
+    eventually(PATIENCE, "the shard has three voters", || {
+        let shard = &succeeds(cluster, "shards")["shards"][0];
+        shard["settled"] == true && shard["voters"].as_array().unwrap().len() == 3
+    });
+}
+
+fn add(address: &str, key: &str, amount: &str) -> i64 {
+    let answer = RedisConnection::to(address).ask(&["INCRBY", key, amount]);
+    answer.integer().expect(key)
+}
+
+/// Returns the number of transfers that were acknowledged before the backup began.
+fn back_up_beside_transfers(cluster: &Cluster, address: &str) -> i64 {
+    let (stop, acknowledged) = (AtomicBool::new(false), AtomicI64::new(0));
+    thread::scope(|scope| {
+        let _stop = Stop(&stop);
+        scope.spawn(|| {
+            let mut client = RedisConnection::to(address);
+            for _ in paced(&stop) {
+                let answer = client.ask(&["EVAL", TRANSFER, "0"]);
+                acknowledged.store(answer.integer().unwrap(), SeqCst);
+            }
+        });
+        eventually(PATIENCE, "the load runs", || acknowledged.load(SeqCst) > 20);
+        let before = acknowledged.load(SeqCst);
+        succeeds(cluster, "backup taken --timeout 60");
+        before
+    })
+}
+
+#[test]
+#[ignore = "make test"]
+fn p13_a_restore_of_all_members_has_the_acknowledged_transactions_of_the_shard_whole() {
+    let (mut cluster, addresses) = start_cluster(3, &["--redis-shard"]);
+    let (http, large) = (Client::new(), "x".repeat(3 << 20));
+    let on_ring = cluster.nodes[0].url("cart");
+    assert_eq!(http.post(&on_ring, &json!(1)).status, 201);
+    let mut client = RedisConnection::to(&addresses[0]);
+    assert!(!client.ask(&["SET", "large", &large]).is_error());
+    let before = back_up_beside_transfers(&cluster, &addresses[1]);
+    add(&addresses[0], "later", "1");
+    fails(&cluster, "export --backup taken", &["shard", "--separate"]);
+    assert_eq!(
+        succeeds(&cluster, "export --backup taken cart")["key"],
+        "cart"
+    );
+    let mut clocks = Vec::new();
+    for how in [
+        "restore taken --to .",
+        "restore taken --to . --separate other",
+    ] {
+        destroy(&mut cluster.nodes);
+        succeeds(&cluster, how);
+        cluster.spawn_all();
+        cluster.wait_ready();
+        await_three_voters(&cluster);
+        let [from, to, later] = ["from", "to", "later"].map(|key| add(&addresses[2], key, "0"));
+        assert!(to >= before && from == -to, "{from} {to} {before}");
+        assert_eq!(later, 0);
+        let restored = RedisConnection::to(&addresses[1]).ask(&["GET", "large"]);
+        assert!(restored.string() == Some(large.as_bytes()));
+        assert_eq!(http.get(&on_ring).json()["value"], json!([1]));
+        let read = http.get(&cluster.nodes[0].url("redis/0/large"));
+        clocks.push(read.json()["clock"].clone());
+    }
+    assert_ne!(clocks[0], clocks[1]);
+}
+
+#[test]
+#[ignore = "make test"]
+fn p13_a_restored_leader_waits_for_the_other_replicas_and_takes_their_later_writes() {
+    let (mut cluster, addresses) = start_cluster(3, &["--redis-shard"]);
+    add(&addresses[0], "counter", "1");
+    let taken = succeeds(&cluster, "backup taken --timeout 60");
+    let mut nodes = taken["nodes"].as_array().unwrap().iter();
+    let leader = nodes.position(|it| it["shard_rows"] != 0).unwrap();
+    add(&addresses[0], "counter", "1");
+    cluster
+        .nodes
+        .iter_mut()
+        .for_each(crate::support::Node::kill);
+    destroy(&mut cluster.nodes[leader..=leader]);
+    let name = cluster.nodes[leader].name.clone();
+    succeeds(&cluster, &format!("restore taken --node {name} --to ."));
+    cluster.spawn_all();
+    cluster.wait_ready();
+    await_three_voters(&cluster);
+    assert_eq!(add(&addresses[leader], "counter", "1"), 3);
+}
