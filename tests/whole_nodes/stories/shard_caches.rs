@@ -157,7 +157,8 @@ async fn reports_of_commands(world: Rc<World>) {
         .say("SELECT 2|MSET hot 1 other 2|SET brief 1 PX 1|MGET other absent")
         .await;
     redis.say(&["GET hot"; 400].join("|")).await;
-    redis.say(&["RPUSH jobs 1"; 200].join("|")).await;
+    // Hot keys are sampled, so the two counts must lie far apart.
+    redis.say(&["RPUSH jobs 1"; 100].join("|")).await;
     redis
         .say("MULTI|GET missing|DEL other|EXEC|GET too many|SELECT 3|FLUSHDB")
         .await;
