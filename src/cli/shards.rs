@@ -46,14 +46,7 @@ pub(super) async fn run(args: Args, streams: &mut Streams<'_>) -> Result<(), Cli
         return args.admin.print("/shards", show, streams).await;
     };
     let mut answer = (admin.send("POST", RECOVERY_PATH, Some(&json!({})), streams)).await?;
-    writeln!(
-        streams.stderr,
-        "the replica on {} is the most advanced one, with {}. Acknowledged writes that only {} had are lost. \
-         If those nodes return, they delete their replicas, so start them instead if their disks are intact",
-        cell(answer.get("from")),
-        counted(number(&answer, "keys"), "key"),
-        joined(list(&answer, "lost"), " and "),
-    )?;
+    writeln!(streams.stderr, "{}", warning(&answer))?;
     if !dry_run {
         if !yes {
             confirm(
@@ -68,13 +61,30 @@ pub(super) async fn run(args: Args, streams: &mut Streams<'_>) -> Result<(), Cli
     Ok(admin.output.report(&answer, show_recovery, streams)?)
 }
 
+/// What a recovery would keep and lose.
+fn warning(answer: &Value) -> String {
+    let from = cell(answer.get("from"));
+    let keys = counted(number(answer, "keys"), "key");
+    if flag(answer, "from_backup") {
+        return format!(
+            "{from} has a backup with {keys}, and no member that answers has a replica. \
+             If another member returns with one, it deletes that, and all writes since the backup are lost"
+        );
+    }
+    format!(
+        "the replica on {from} is the most advanced one, with {keys}. Acknowledged writes that only {} had are lost. \
+         If those nodes return, they delete their replicas, so start them instead if their disks are intact",
+        joined(list(answer, "lost"), " and "),
+    )
+}
+
 fn show_recovery(answer: &Value, streams: &mut Streams<'_>) -> io::Result<()> {
     let from = cell(answer.get("from"));
     match (flag(answer, "dry_run"), flag(answer, "has_leader")) {
         (true, _) => writeln!(streams.data, "the shard would continue from {from}"),
         (false, true) => writeln!(
             streams.data,
-            "{from} leads the shard, and rebuilds the other replicas; see quorate shards"
+            "{from} leads the shard, and rebuilds replicas on the members that run; see quorate status"
         ),
         (false, false) => writeln!(
             streams.data,
@@ -98,7 +108,9 @@ fn row(shard: &Value, member: &Value) -> Vec<String> {
     };
     let role = cell(replica.get("role"));
     if role == "none" {
-        let state = if is_among("voters") {
+        let state = if flag(replica, "has_backup") {
+            "has a backup, and waits for all members"
+        } else if is_among("voters") {
             "has lost its replica"
         } else {
             "forwards"
@@ -116,6 +128,9 @@ fn row(shard: &Value, member: &Value) -> Vec<String> {
 }
 
 fn show(answer: &Value, streams: &mut Streams<'_>) -> io::Result<()> {
+    if list(answer, "shards").is_empty() {
+        writeln!(streams.data, "this cluster has no shard")?;
+    }
     for shard in list(answer, "shards") {
         let voters = list(shard, "voters").len();
         let answering = voters.saturating_sub(list(shard, "silent").len());
@@ -130,8 +145,7 @@ fn show(answer: &Value, streams: &mut Streams<'_>) -> io::Result<()> {
         let majority = voters / 2 + 1;
         writeln!(
             streams.data,
-            "{leader}; {answering} of {} answer, and a majority is {majority}",
-            counted(voters, "voter")
+            "{leader}; voters that answer: {answering} of {voters}; a majority is {majority}"
         )?;
         let head = [
             "NODE",

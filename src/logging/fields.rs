@@ -131,7 +131,7 @@ fields! {
     "quorate.ring.refused_hash" Keyword "the hash of a ring that was refused",
     "quorate.ring.replicas" Long "N, the number of replicas of a key",
     "quorate.seed" Keyword "an address of `--seeds`",
-    "quorate.shard.learners" Keyword "the nodes of the shard's learners, separated by commas",
+    "quorate.shard.learners" Keyword "the nodes of the shard's learners, separated by commas, or `none`",
     "quorate.shard.term" Long "the Raft term of the shard's leader",
     "quorate.shard.voters" Keyword "the nodes of the shard's voters, separated by commas",
     "quorate.siblings" Long "number of values of the key",

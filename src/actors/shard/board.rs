@@ -22,6 +22,8 @@ pub(super) struct ShardBoard {
     committed: watch::Sender<Option<ShardRoster>>,
     /// The figures that only the replica knows.
     pub(super) measured: watch::Sender<ReplicaFigures>,
+    /// Whether an operator lets the shard continue from restored rows although a member is silent.
+    pub(super) is_backup_accepted: watch::Sender<bool>,
 }
 
 impl ShardBoard {
@@ -33,6 +35,7 @@ impl ShardBoard {
             leadership: watch::Sender::default(),
             committed: watch::Sender::default(),
             measured: watch::Sender::default(),
+            is_backup_accepted: watch::Sender::default(),
         }
     }
 

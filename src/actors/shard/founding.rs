@@ -47,18 +47,21 @@ pub(super) enum RestoredRowsFate {
     OnlyCopy(ReplicaHome),
 }
 
-/// `None` while a member that may have a replica is silent, or may know of further members.
+/// `None` while a member that may have a replica is silent, or may know of further members, unless an operator has
+/// accepted the rows.
 pub(super) fn restored_rows_fate(
     ring: &Ring,
     me: &NodeId,
     reports: &BTreeMap<NodeId, ShardReport>,
+    is_accepted: bool,
 ) -> Option<RestoredRowsFate> {
     if reports.iter().any(|(node, it)| node != me && !it.is_blank) {
         return Some(RestoredRowsFate::Outdated);
     }
     let agrees = |it: &Member| reports.get(&it.id).is_some_and(|it| it.epoch == ring.epoch);
     let own = ring.members.iter().find(|it| it.id == *me)?;
-    (ring.members.iter().all(agrees)).then(|| RestoredRowsFate::OnlyCopy(ReplicaHome::of(own)))
+    (is_accepted || ring.members.iter().all(agrees))
+        .then(|| RestoredRowsFate::OnlyCopy(ReplicaHome::of(own)))
 }
 
 #[cfg(test)]
@@ -118,7 +121,7 @@ mod tests {
             let mut reports = blank_reports(&ring);
             reports.get_mut(&id("n2")).unwrap().is_blank = false;
             change(&mut reports);
-            restored_rows_fate(&ring, &id("n2"), &reports)
+            restored_rows_fate(&ring, &id("n2"), &reports, false)
         };
         let home = ReplicaHome::of(&ring.members[1]);
         assert_eq!(fate(|_| {}), Some(RestoredRowsFate::OnlyCopy(home)));

@@ -218,10 +218,18 @@ impl ShardHandle {
         self.of_roster(|it| it.voters.values().any(|home| home.node == *node)) == Some(true)
     }
 
+    fn recover(&self, generation: u64) {
+        if self.board.measured.borrow().has_backup {
+            self.board.is_backup_accepted.send_replace(true);
+        } else {
+            self.replica.do_send(RecoverShard(generation));
+        }
+    }
+
     /// Asks a node to continue the shard of this generation from its replica alone. Returns whether it was reached.
     pub async fn recover_at(&self, node: &NodeId, generation: u64) -> bool {
         if *node == self.board.me {
-            self.replica.do_send(RecoverShard(generation));
+            self.recover(generation);
             return true;
         }
         self.dial
@@ -246,7 +254,7 @@ impl ShardHandle {
             LinkPurpose::Detour => self.keeper.do_send(ServeLink::Detour(duplex)),
             LinkPurpose::Rows { replica } => self.keeper.do_send(ServeLink::Rows(replica, duplex)),
             LinkPurpose::Raft(greeting) => self.replica.do_send(AnswerVoter { greeting, duplex }),
-            LinkPurpose::Recovery { generation } => self.replica.do_send(RecoverShard(generation)),
+            LinkPurpose::Recovery { generation } => self.recover(generation),
         }
     }
 

@@ -21,7 +21,7 @@ use crate::clock::Stamp;
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::replica_state::View;
 use crate::storage::{MemoryEngine, load_backup};
-use crate::terminal::{OutputArgs, Progress, Streams, cell, list, table, with_head};
+use crate::terminal::{OutputArgs, Progress, Streams, cell, list, number, table, with_head};
 use crate::text::{counted, hex};
 use crate::wire::backup::{
     BLOCK_BYTES, BackupDecoder, BackupHead, BackupRoster, BackupTotals, StoredItem,
@@ -163,6 +163,10 @@ fn show(report: &Value, streams: &mut Streams<'_>) -> io::Result<()> {
         .any(|node| node.get("data_dir").is_some_and(Value::is_string));
     let mut columns = vec!["node", "records", "hints", "bytes"];
     let mut head = vec!["NODE", "RECORDS", "HINTS", "BYTES"];
+    if nodes.iter().any(|node| number(node, "shard_rows") > 0) {
+        columns.push("shard_rows");
+        head.push("ROWS OF THE SHARD");
+    }
     if is_restored {
         columns.push("data_dir");
         head.push("DATA DIRECTORY");

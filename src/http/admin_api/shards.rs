@@ -35,6 +35,9 @@ async fn replicas(api: &Api) -> Result<Answers<ReplicaFigures>, ApiError> {
 }
 
 pub(super) async fn list(api: Api) -> Answer {
+    if api.node.shard.is_none() {
+        return Ok(line(&json!({"shards": []})));
+    }
     let replicas = replicas(&api).await?;
     let known = || replicas.iter().filter_map(|it| it.1.as_ref());
     let latest = known().max_by_key(|it| (it.role == ShardRole::Leader, it.term, it.reach));
@@ -53,7 +56,7 @@ pub(super) async fn list(api: Api) -> Answer {
     }]})))
 }
 
-/// The replica with the most advanced log among those that have all their rows.
+/// The replica with the most advanced log among those that have all their rows, or else the rows of a backup.
 fn survivor(replicas: &Answers<ReplicaFigures>) -> Result<(&NodeId, &ReplicaFigures), ApiError> {
     let known = || {
         replicas
@@ -61,15 +64,15 @@ fn survivor(replicas: &Answers<ReplicaFigures>) -> Result<(&NodeId, &ReplicaFigu
             .filter_map(|(node, it)| Some((node, it.as_ref()?)))
     };
     if let Some((node, _)) = known().find(|(_, it)| it.hears_majority()) {
-        return Err(Code::ChangeRefused.about(format!(
+        return Err(Code::ChangeRefused.saying(format!(
             "{node} hears a majority of the shard's voters, so the shard needs no recovery; see quorate shards"
         )));
     }
     let whole = known().filter(|(_, it)| it.reach.entries > 0 && it.copied_bytes.is_none());
-    whole.max_by_key(|(_, it)| it.reach).ok_or_else(|| {
-        Code::ChangeRefused
-            .about("no member that answers has a whole replica of the shard; start one that has")
-    })
+    let restored = || known().find(|(_, it)| it.has_backup);
+    let why = "no member that answers has a whole replica of the shard; start one that has, or restore a backup";
+    let found = whole.max_by_key(|(_, it)| it.reach).or_else(restored);
+    found.ok_or_else(|| Code::ChangeRefused.saying(why.to_owned()))
 }
 
 pub(super) async fn recover(
@@ -85,7 +88,7 @@ pub(super) async fn recover(
             let why = format!(
                 "the replica on {from} does not answer, or is not the most advanced; repeat the command"
             );
-            return Err(Code::ChangeRefused.about(why));
+            return Err(Code::ChangeRefused.saying(why));
         }
         let text = format!("the shard was recovered from the replica on {node}");
         (api.node).record_act(
@@ -101,6 +104,7 @@ pub(super) async fn recover(
         "dry_run": wanted.from.is_none(),
         "from": node,
         "entries": replica.reach.entries,
+        "from_backup": replica.has_backup,
         "keys": replica.keys,
         "lost": replica.silent,
         "has_leader": has_leader,

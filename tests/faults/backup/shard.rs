@@ -6,7 +6,7 @@ use std::thread;
 use serde_json::json;
 
 use super::refusals::fails;
-use super::{PATIENCE, destroy, succeeds};
+use super::{PATIENCE, command, destroy, succeeds};
 use crate::support::load::{Stop, paced};
 use crate::support::redis::{RedisConnection, start_cluster};
 use crate::support::{Client, Cluster, eventually};
@@ -102,4 +102,26 @@ fn p13_a_restored_leader_waits_for_the_other_replicas_and_takes_their_later_writ
     cluster.wait_ready();
     await_three_voters(&cluster);
     assert_eq!(add(&addresses[leader], "counter", "1"), 3);
+}
+
+#[test]
+#[ignore = "make test"]
+fn a_restored_shard_goes_on_without_a_member_only_when_an_operator_says_so() {
+    let (mut cluster, addresses) = start_cluster(3, &["--redis-shard"]);
+    add(&addresses[0], "counter", "1");
+    let taken = succeeds(&cluster, "backup taken --timeout 60");
+    let mut nodes = taken["nodes"].as_array().unwrap().iter();
+    let leader = nodes.position(|it| it["shard_rows"] != 0).unwrap();
+    destroy(&mut cluster.nodes);
+    succeeds(&cluster, "restore taken --to .");
+    for node in [0, leader.max(1)] {
+        cluster.nodes[node].spawn();
+    }
+    eventually(PATIENCE, "the verdict names the backup", || {
+        let status = command(&cluster, "status").output().unwrap();
+        String::from_utf8_lossy(&status.stdout).contains("has the keys of a backup")
+    });
+    let recovered = succeeds(&cluster, "shards recover --yes --timeout 60");
+    assert_eq!(recovered["from_backup"], true, "{recovered}");
+    assert_eq!(add(&addresses[0], "counter", "1"), 2);
 }

@@ -43,7 +43,13 @@ pub(super) fn lack_of_leader(figures: &BTreeMap<&str, &Figures>) -> String {
         .collect();
     let silent = Vec::from_iter(silent).join(", ");
     let effect = "commands on Redis keys wait, and then get LOADING or 503";
-    if all().all(|it| it.voters.is_empty()) {
+    let has_backup = |it: &Figures| it.shard.as_ref().is_some_and(|it| it.has_backup);
+    if let Some((node, _)) = figures.iter().find(|(_, it)| has_backup(it)) {
+        format!(
+            "{effect}. {node} has the keys of a backup, and waits for all members. Start the missing ones, \
+             with an empty directory if the backup left them out. Or go on without them: quorate shards recover"
+        )
+    } else if all().all(|it| it.voters.is_empty()) {
         format!("{effect}. The shard is founded once all members run")
     } else if all().any(ReplicaFigures::hears_majority) {
         format!("{effect}. A majority of the voters runs, so check their disks and the network")

@@ -48,6 +48,8 @@ pub struct ReplicaFigures {
     pub entries_behind: u64,
     /// While its rows are incomplete, the bytes that it has copied from another replica.
     pub copied_bytes: Option<u64>,
+    /// Whether it has the rows of a backup, and waits to hear that no member has a replica.
+    pub has_backup: bool,
     /// For how long its executor has been busy with one request.
     pub stall_ms: u64,
     pub keys: u64,

@@ -49,8 +49,19 @@ impl Handler<ReadLatestRows> for ShardReplica {
 }
 
 impl ReplicaParts {
-    /// Takes one step, or waits a little for the other members. A crash may interrupt it.
-    pub(super) async fn review_restored_rows(&self) -> Result<(), OpeningError> {
+    /// Returns once the rows of a backup are either the shard's or void. A crash may interrupt it.
+    pub(super) async fn settle_restored_rows(&self) -> Result<(), OpeningError> {
+        info!(self.logger, "this node has a backup of the shard, and waits for the other members";
+            "event.action" => "shard-restoring");
+        self.board.measured.send_modify(|it| it.has_backup = true);
+        while self.store.rows() == StoredRowsState::Restored {
+            self.review_restored_rows().await?;
+        }
+        self.board.measured.send_modify(|it| it.has_backup = false);
+        Ok(())
+    }
+
+    async fn review_restored_rows(&self) -> Result<(), OpeningError> {
         let roster = self.saved_roster(|_| true).await?;
         if roster.voters.contains_key(&self.store.replica()) {
             let last = self.reload_executor().await?.last_log_id;
@@ -60,7 +71,9 @@ impl ReplicaParts {
             return Ok(self.store.set_rows(StoredRowsState::Whole).await?);
         }
         let ring = self.view.load().ring.clone();
-        match ring.and_then(|it| restored_rows_fate(&it, &self.board.me, &self.board.reports())) {
+        let is_accepted = *self.board.is_backup_accepted.borrow();
+        let me = &self.board.me;
+        match ring.and_then(|it| restored_rows_fate(&it, me, &self.board.reports(), is_accepted)) {
             Some(RestoredRowsFate::OnlyCopy(home)) => {
                 let since = self.reload_executor().await?.last_log_id.next_index();
                 self.begin_generation(&roster, home, since).await?;

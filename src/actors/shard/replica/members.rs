@@ -166,7 +166,10 @@ impl ShardReplica {
         let [voters, learners] = [&roster.voters, &roster.learners].map(|replicas| {
             let mut nodes = Vec::from_iter(replicas.values().map(|home| home.node.as_str()));
             nodes.sort_unstable();
-            (!nodes.is_empty()).then(|| nodes.join(","))
+            if nodes.is_empty() {
+                nodes.push("none");
+            }
+            nodes.join(",")
         });
         info!(self.parts.logger, "the shard's replicas have changed"; "event.action" => "replicas-changed",
             "quorate.shard.voters" => voters, "quorate.shard.learners" => learners);

@@ -161,8 +161,8 @@ impl ReplicaParts {
 
     /// `end` is that of the previous run, whose executor is suspended.
     pub(super) async fn open(&self, end: Option<RunEnd>) -> Result<ReplicaRun, OpeningError> {
-        while self.store.rows() == StoredRowsState::Restored {
-            self.review_restored_rows().await?;
+        if self.store.rows() == StoredRowsState::Restored {
+            self.settle_restored_rows().await?;
         }
         let mut roster = self.saved_roster(|_| true).await?;
         if end == Some(RunEnd::Recovery) {
