@@ -218,7 +218,8 @@ async fn elects_nobody_after_a_loss(lost: LostFiles) {
     group.until_all_have(&[leader], &["a"]).await;
     group.cut(leader);
     group.restart(emptied, lost, None);
-    group.heal(behind);
+    // It forgets what the other node had synced, which would show the loss too.
+    group.restart(behind, LostFiles::Nothing, None);
     group.let_pass(A_WHILE).await;
     assert_eq!(group.runs[behind].notes().events, []);
     assert_eq!(group.runs[behind].handle.silent().len(), 2);

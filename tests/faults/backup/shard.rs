@@ -53,6 +53,8 @@ fn p13_a_restore_of_all_members_has_the_acknowledged_transactions_of_the_shard_w
     assert_eq!(http.post(&on_ring, &json!(1)).status, 201);
     let mut client = RedisConnection::to(&addresses[0]);
     assert!(!client.ask(&["SET", "large", &large]).is_error());
+    // The leader then has a checkpoint without the transfers.
+    succeeds(&cluster, "backup earlier --timeout 60");
     let before = back_up_beside_transfers(&cluster, &addresses[1]);
     add(&addresses[0], "later", "1");
     fails(&cluster, "export --backup taken", &["shard", "--separate"]);
@@ -61,12 +63,9 @@ fn p13_a_restore_of_all_members_has_the_acknowledged_transactions_of_the_shard_w
         "cart"
     );
     let mut clocks = Vec::new();
-    for how in [
-        "restore taken --to .",
-        "restore taken --to . --separate other",
-    ] {
+    for how in ["", "", " --separate other"] {
         destroy(&mut cluster.nodes);
-        succeeds(&cluster, how);
+        succeeds(&cluster, &format!("restore taken --to .{how}"));
         cluster.spawn_all();
         cluster.wait_ready();
         await_three_voters(&cluster);

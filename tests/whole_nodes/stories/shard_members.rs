@@ -237,10 +237,12 @@ fn p9_a_shard_moves_before_all_its_voters_are_replaced() {
     });
 }
 
-/// The ring drops the joining node at once, and the shard still needs its vote to remove it.
+/// The ring drops the joining node at once, and the shard still needs its vote to remove it. With the second seed, both
+/// nodes restart meanwhile, so only the roster has that node's address.
 #[test]
 fn p9_a_shard_shrinks_again_when_a_join_is_cancelled() {
-    for_seeds(1..=1, |world| async move {
+    for_seeds(1..=2, |world| async move {
+        let restarts = world.seed % 2 == 0;
         let mut story = MemberStory::with(world, 1, 1).await;
         story.fill(0, 1).await;
         story.world.hosts.of("n1").disk.state().scan_time = 60 * SECOND;
@@ -250,8 +252,18 @@ fn p9_a_shard_shrinks_again_when_a_join_is_cancelled() {
             .call(0, "POST", "/cluster/cancel", Some(json!({"force": true})))
             .await;
         assert_eq!(status, 200, "{answer}");
-        story.settle(0, &[0]).await;
-        story.cluster.kill(1).unwrap();
+        if restarts {
+            story.cluster.kill(0).unwrap();
+            story.cluster.kill(1).unwrap();
+            story.cluster.start_node(0).unwrap();
+            story.cluster.start_node(1).unwrap();
+            // The restarted node then joins anew.
+            let has_shrunk = async || !lines_with(&story.world, "removed its replica").is_empty();
+            within(10, "n2 is no voter", has_shrunk).await;
+        } else {
+            story.settle(0, &[0]).await;
+            story.cluster.kill(1).unwrap();
+        }
         story.has_round(0, 1).await;
     });
 }
