@@ -225,7 +225,8 @@ def test_a_rolling_restart_in_sentinel_mode_sends_no_error(
     program: Program, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """sidekiq/sidekiq#4940 and taskforcesh/bullmq#648."""
-    with cluster(tmp_path, "--strong", "redis/0/", "--", "--drain-delay", "0", "--sentinel-name", "mymaster") as ports:
+    # The nodes name another master within the drain delay.
+    with cluster(tmp_path, "--strong", "redis/0/", "--", "--drain-delay", "2", "--sentinel-name", "mymaster") as ports:
         monkeypatch.setenv("SENTINEL_PORTS", " ".join(map(str, ports)))
         load = JobLoad(program, ports, tmp_path / "jobs")
         with load.running(500):
