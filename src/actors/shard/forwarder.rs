@@ -174,12 +174,11 @@ impl ShardForwarder {
     }
 
     fn choose_wakes(&mut self) {
-        let is_busy = self.caller.is_busy(self.elapsed()) && simulated().is_none();
-        self.wakes = self
-            .wakes
-            .take()
-            .filter(|_| is_busy)
-            .or_else(|| is_busy.then(PatientWakes::begin)?);
+        if !self.caller.is_busy(self.elapsed()) {
+            self.wakes = None;
+        } else if self.wakes.is_none() && simulated().is_none() {
+            self.wakes = PatientWakes::begin();
+        }
     }
 
     /// Sends one message for all batches that are waiting in the mailbox.

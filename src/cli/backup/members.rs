@@ -81,7 +81,9 @@ pub(super) async fn snapshots(
         }
         let (roster, endpoints) = calls.discover(without).await?;
         if let Some(node) = roster.parting.iter().find(|node| !without.contains(node)) {
-            obstacle = format!("{node} has left, and is still handing over its hints");
+            obstacle = changing_members(&format!(
+                "{node} has left, and is still handing over its hints"
+            ));
             continue;
         }
         let (opened, were_paused) = calls.open(&endpoints, roster.has_strong_keys).await?;
@@ -96,15 +98,18 @@ pub(super) async fn snapshots(
             return Ok((roster, opened, may_split));
         };
         let (node, found, wanted) = (&head.node, head.epoch, roster.epoch);
-        obstacle = format!("the ring of {node} is at epoch {found}, not {wanted}");
+        obstacle = changing_members(&format!(
+            "the ring of {node} is at epoch {found}, not {wanted}"
+        ));
     }
-    if obstacle == NO_LEADER {
-        return Err(CliError::Backup(obstacle));
-    }
-    Err(CliError::Backup(format!(
-        "the members are changing: {obstacle}; try again when the change has ended, or leave that \
+    Err(CliError::Backup(obstacle))
+}
+
+fn changing_members(why: &str) -> String {
+    format!(
+        "the members are changing: {why}; try again when the change has ended, or leave that \
         node out with --without"
-    )))
+    )
 }
 
 impl AdminCalls<'_> {

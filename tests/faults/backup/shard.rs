@@ -25,6 +25,13 @@ fn add(address: &str, key: &str, amount: &str) -> i64 {
     answer.integer().expect(key)
 }
 
+/// Returns the node whose file has the rows of the shard.
+fn back_up(cluster: &Cluster) -> usize {
+    let taken = succeeds(cluster, "backup taken --timeout 60");
+    let mut nodes = taken["nodes"].as_array().unwrap().iter();
+    nodes.position(|it| it["shard_rows"] != 0).unwrap()
+}
+
 /// Returns the number of transfers that were acknowledged before the backup began.
 fn back_up_beside_transfers(cluster: &Cluster, address: &str) -> i64 {
     let (stop, acknowledged) = (AtomicBool::new(false), AtomicI64::new(0));
@@ -39,7 +46,7 @@ fn back_up_beside_transfers(cluster: &Cluster, address: &str) -> i64 {
         });
         eventually(PATIENCE, "the load runs", || acknowledged.load(SeqCst) > 20);
         let before = acknowledged.load(SeqCst);
-        succeeds(cluster, "backup taken --timeout 60");
+        back_up(cluster);
         before
     })
 }
@@ -86,9 +93,7 @@ fn p13_a_restore_of_all_members_has_the_acknowledged_transactions_of_the_shard_w
 fn p13_a_restored_leader_waits_for_the_other_replicas_and_takes_their_later_writes() {
     let (mut cluster, addresses) = start_cluster(3, &["--redis-shard"]);
     add(&addresses[0], "counter", "1");
-    let taken = succeeds(&cluster, "backup taken --timeout 60");
-    let mut nodes = taken["nodes"].as_array().unwrap().iter();
-    let leader = nodes.position(|it| it["shard_rows"] != 0).unwrap();
+    let leader = back_up(&cluster);
     add(&addresses[0], "counter", "1");
     cluster
         .nodes
@@ -108,9 +113,7 @@ fn p13_a_restored_leader_waits_for_the_other_replicas_and_takes_their_later_writ
 fn a_restored_shard_goes_on_without_a_member_only_when_an_operator_says_so() {
     let (mut cluster, addresses) = start_cluster(3, &["--redis-shard"]);
     add(&addresses[0], "counter", "1");
-    let taken = succeeds(&cluster, "backup taken --timeout 60");
-    let mut nodes = taken["nodes"].as_array().unwrap().iter();
-    let leader = nodes.position(|it| it["shard_rows"] != 0).unwrap();
+    let leader = back_up(&cluster);
     destroy(&mut cluster.nodes);
     succeeds(&cluster, "restore taken --to .");
     for node in [0, leader.max(1)] {
