@@ -27,7 +27,11 @@ impl RespVersion {
     /// Appends an answer to `out`.
     pub fn encode(self, reply: RespReply, out: &mut BytesMut) {
         for item in self.begin(reply, out) {
-            self.encode(item, out);
+            if let RespReply::Bulk(bytes) = item {
+                string(b'$', b"", &bytes, out);
+            } else {
+                self.encode(item, out);
+            }
         }
     }
 
@@ -128,9 +132,11 @@ pub fn head(kind: u8, number: impl itoa::Integer, out: &mut BytesMut) {
 
 fn string(kind: u8, format: &[u8], bytes: &[u8], out: &mut BytesMut) {
     head(kind, format.len() + bytes.len(), out);
-    for part in [format, bytes, b"\r\n"] {
-        out.extend_from_slice(part);
+    if !format.is_empty() {
+        out.extend_from_slice(format);
     }
+    out.extend_from_slice(bytes);
+    out.extend_from_slice(b"\r\n");
 }
 
 #[cfg(test)]

@@ -7,8 +7,7 @@ use std::sync::mpsc::sync_channel;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::FutureExt;
-use futures_util::future::{LocalBoxFuture, ready};
+use futures_util::future::LocalBoxFuture;
 
 use crate::arguments::{NO_ENTRIES, Parsed, content};
 use crate::dynamo::command::{CommandError, KeyCommand, Returned};
@@ -129,18 +128,9 @@ impl dyn KeyEngine {
     }
 
     /// The string that a key holds. A key of another type has none.
-    pub(crate) fn string<'a>(
-        &'a self,
-        key: &'a Bytes,
-    ) -> impl Future<Output = Parsed<Option<Bytes>>> + 'a {
-        let reading = async {
-            let found = content(self.one(key, NO_ENTRIES).await?)?;
-            Ok(string(found.as_ref()).ok().flatten())
-        };
-        match self.string_now(key) {
-            Some(found) => ready(found).left_future(),
-            None => Box::pin(reading).right_future(),
-        }
+    pub(crate) async fn string(&self, key: &Bytes) -> Parsed<Option<Bytes>> {
+        let found = content(self.one(key, NO_ENTRIES).await?)?;
+        Ok(string(found.as_ref()).ok().flatten())
     }
 
     /// Like [`KeyEngine::run_job`], for a job with a result.

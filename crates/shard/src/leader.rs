@@ -138,6 +138,7 @@ impl ShardLeader {
         to: AnswerAddress,
         attempt: BatchAttempt,
         batch: &Arc<ShardBatch>,
+        began: Duration,
     ) {
         let stored = (attempt != BatchAttempt::First).then(|| self.stored_answer(to));
         let time_spent = match (stored.flatten(), attempt) {
@@ -146,7 +147,7 @@ impl ShardLeader {
             (None, BatchAttempt::First) => Duration::ZERO,
             (None, BatchAttempt::Again(millis)) => Duration::from_millis(millis),
         };
-        let (began, mut draft) = (self.request().around.elapsed(), AnswerDraft::default());
+        let mut draft = AnswerDraft::default();
         if let [ShardRequest::Notices(query)] = &batch.requests[..]
             && query.waits
         {

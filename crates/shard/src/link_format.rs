@@ -4,9 +4,13 @@
 use std::convert::Infallible;
 use std::sync::Arc;
 
+use bytes::Bytes;
 use postcard::ser_flavors::Flavor;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Deserializer, Serialize};
+
+/// A word that is kept may keep so many bytes of its command.
+const SHARED_BYTES: usize = 256;
 
 /// Unlike postcard's own outputs, it appends a string with one copy also in an unoptimised build.
 struct MessageEnd<'a>(&'a mut Vec<u8>);
@@ -56,6 +60,18 @@ pub(crate) fn shared<'de, T: Deserialize<'de>, D: Deserializer<'de>>(
     input: D,
 ) -> Result<Arc<T>, D::Error> {
     T::deserialize(input).map(Arc::new)
+}
+
+/// The words of a short command share one block of memory, so that copies of them need none.
+pub(crate) fn words<'de, D: Deserializer<'de>>(input: D) -> Result<Vec<Bytes>, D::Error> {
+    let words = Vec::<&[u8]>::deserialize(input)?;
+    if words.iter().map(|word| word.len()).sum::<usize>() > SHARED_BYTES {
+        return Ok(words.into_iter().map(Bytes::copy_from_slice).collect());
+    }
+    let mut block = Bytes::from(words.concat());
+    Ok(Vec::from_iter(
+        words.iter().map(|word| block.split_to(word.len())),
+    ))
 }
 
 /// Nests a value as MessagePack. Postcard cannot read a type that leaves out some of its fields.

@@ -217,11 +217,12 @@ impl ShardMachine {
                 || self.request().state.data.caches.needs_evictor
             {
                 self.upkeep(now);
+                now = self.elapsed();
             }
             let Some((link, message)) = self.inbox.pop_front() else {
                 break;
             };
-            self.take_message(link, message);
+            self.take_message(link, message, now);
             now = self.elapsed();
         }
         self.request().show_counts();
@@ -245,7 +246,7 @@ impl ShardMachine {
         (self.run.as_ref()).is_some_and(|run| !run.leader.turns.is_full(state))
     }
 
-    fn take_message(&mut self, link: u64, message: ToLeader) {
+    fn take_message(&mut self, link: u64, message: ToLeader, now: Duration) {
         let caller = self.links.get(&link).copied().flatten();
         let address = |caller, batch| AnswerAddress {
             link,
@@ -269,7 +270,8 @@ impl ShardMachine {
                 if let Some(attempt) = self.unless_cold((link, name), attempt, &batch)
                     && let Some(run) = &mut self.run
                 {
-                    run.leader.run_batch(address(caller, name), attempt, &batch);
+                    run.leader
+                        .run_batch(address(caller, name), attempt, &batch, now);
                 }
             }
             (ToLeader::Cancel(name), Some(caller), Some(run)) => {

@@ -13,7 +13,7 @@ use quorate_system::security::tokens::Caller;
 use serde::{Deserialize, Serialize};
 
 use crate::effect::ShardKeyName;
-use crate::link_format::{nested, shared};
+use crate::link_format::{nested, shared, words};
 use crate::list_request::ShardList;
 use crate::notices::NoticeQuery;
 use crate::tracked_report::TrackedReport;
@@ -118,6 +118,7 @@ pub enum ShardRequest {
 pub struct ShardCommand {
     pub database: u8,
     pub is_resp3: bool,
+    #[serde(deserialize_with = "words")]
     pub words: Vec<Bytes>,
 }
 

@@ -39,7 +39,8 @@ pub struct ShardForwarder {
     /// Has a receiver for each pop that is not settled yet.
     open_pops: watch::Sender<()>,
     settled: Vec<PopSettlement>,
-    is_flush_queued: bool,
+    /// When a flush was queued, until it runs.
+    flush_queued: Option<Duration>,
     /// Whether a timer will send the reads that wait for others.
     has_alarm: bool,
     /// Held while the caller is busy. Its reads then wait for each other, so no single one is worth a switch of threads.
@@ -163,7 +164,7 @@ impl ShardForwarder {
             started: monotonic(),
             open_pops,
             settled: Vec::new(),
-            is_flush_queued: false,
+            flush_queued: None,
             has_alarm: false,
             wakes: None,
         }
@@ -181,11 +182,13 @@ impl ShardForwarder {
         }
     }
 
-    /// Sends one message for all batches that are waiting in the mailbox.
-    fn flush_soon(&mut self, ctx: &mut Context<Self>) {
-        if !std::mem::replace(&mut self.is_flush_queued, true) {
+    /// Sends one message for all batches that are waiting in the mailbox. Returns the time that those share.
+    fn flush_soon(&mut self, ctx: &mut Context<Self>) -> Duration {
+        let queued = self.flush_queued.unwrap_or_else(|| {
             ctx.notify(FlushBatches);
-        }
+            self.elapsed()
+        });
+        *self.flush_queued.insert(queued)
     }
 
     fn deliver(&mut self, ctx: &mut Context<Self>) {
@@ -245,14 +248,14 @@ impl Handler<Forward> for ShardForwarder {
 
     fn handle(&mut self, forward: Forward, ctx: &mut Context<Self>) {
         let receiver = BatchReceiver::Client(forward.done);
-        let name = self.caller.submit(forward.batch, receiver, self.elapsed());
+        let now = self.flush_soon(ctx);
+        let name = self.caller.submit(forward.batch, receiver, now);
         if let Some(end) = forward.waits_until {
             ctx.spawn(end.into_actor(self).map(move |_, forwarder, ctx| {
                 forwarder.caller.cancel(name, forwarder.elapsed());
                 forwarder.flush_soon(ctx);
             }));
         }
-        self.flush_soon(ctx);
     }
 }
 
@@ -272,7 +275,8 @@ impl Handler<LinkChange> for ShardForwarder {
         let now = self.elapsed();
         self.link = match change {
             LinkChange::Received(message) if self.caller.receive(&message, now) => {
-                return self.flush_soon(ctx);
+                self.flush_soon(ctx);
+                return;
             }
             LinkChange::Opened(link) => Some(link),
             LinkChange::Received(_) | LinkChange::Ended => None,
@@ -286,7 +290,7 @@ impl Handler<FlushBatches> for ShardForwarder {
     type Result = ();
 
     fn handle(&mut self, _: FlushBatches, ctx: &mut Context<Self>) {
-        self.is_flush_queued = false;
+        self.flush_queued = None;
         if !self.settled.is_empty() {
             let pops = self.settled.iter().map(|it| (it.id, it.is_confirmed));
             let batch = ShardBatch::settling(pops.collect()).into();

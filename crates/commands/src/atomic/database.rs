@@ -1,7 +1,7 @@
 //! [`AtomicKeys`] as the engine of the handlers. Each of its futures is ready when it is first polled.
 
 use std::any::Any;
-use std::cell::{Cell, RefCell};
+use std::cell::{Cell, OnceCell, RefCell};
 use std::future::ready;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
@@ -31,7 +31,8 @@ const TOO_LARGE: RespReply = fixed("UNSUPPORTED value too large: a string has at
 pub(super) struct AtomicRequest {
     pub(super) keys: Rc<dyn AtomicKeys>,
     pub(super) origin: CommandOrigin,
-    pub(super) deadline: Instant,
+    /// The time that it may take, and the deadline once a part of it has asked for that.
+    time: (Duration, OnceCell<Instant>),
     /// The key whose write has ended the command's wait.
     written: Option<Bytes>,
     seeds: RefCell<fastrand::Rng>,
@@ -46,6 +47,13 @@ pub(super) struct AtomicRequest {
 pub(super) struct AtomicDatabase {
     pub(super) request: Rc<AtomicRequest>,
     number: u8,
+}
+
+impl AtomicRequest {
+    pub(super) fn deadline(&self) -> Instant {
+        let (time, deadline) = &self.time;
+        *deadline.get_or_init(|| monotonic() + *time)
+    }
 }
 
 /// Runs a command on one key in the origin's database.
@@ -106,7 +114,7 @@ impl AtomicDatabase {
         let request = AtomicRequest {
             keys: keys.clone(),
             origin: origin.clone(),
-            deadline: monotonic() + time,
+            time: (time, OnceCell::new()),
             written,
             seeds: fastrand::Rng::with_seed(origin.seed).into(),
             refusal: Cell::new(None),
@@ -191,7 +199,12 @@ impl AtomicDatabase {
     fn granted(&self, database: u8, grant: Grant) -> Parsed<GrantedKeys<'_>> {
         let request = &*self.request;
         let caller = request.origin.caller.as_deref();
-        GrantedKeys::new(&*request.keys, database, (caller, grant), request.deadline)
+        GrantedKeys::new(
+            &*request.keys,
+            database,
+            (caller, grant),
+            request.deadline(),
+        )
     }
 
     fn flush_now(&self, is_all: bool) -> Parsed<()> {

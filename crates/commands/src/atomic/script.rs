@@ -39,7 +39,7 @@ pub(super) fn run(
     };
     let micros = db.request.keys.micros();
     let ran = with_kept_large(|machine| {
-        machine.set_deadline(db.request.deadline);
+        machine.set_deadline(db.request.deadline());
         let extend = machine.time_extender();
         let mut left = SCRIPT_ALLOWANCE.0;
         all_or_nothing(

@@ -118,14 +118,25 @@ pub(super) fn set(value: &Bytes, only_new: bool) -> KeyCommand {
 }
 
 async fn mget(db: KeyAccess, args: Vec<Bytes>) -> Parsed<RespReply> {
-    let strings = stream::iter(after_name(&args)).map(|key| db.string(key));
-    let mut found = std::pin::pin!(in_order(&db, strings, KEYS_AT_ONCE));
-    let mut values = Vec::new();
+    let mut keys = after_name(&args);
+    let mut values = Vec::with_capacity(keys.len());
     let mut bytes = 0;
-    while let Some(text) = found.try_next().await? {
+    let mut add = |text: Option<Bytes>| {
         bytes += text.as_ref().map_or(0, Bytes::len);
-        db.check_answer(bytes, TOO_MUCH)?;
         values.push(bulk_or_null(text));
+        db.check_answer(bytes, TOO_MUCH)
+    };
+    while let [key, rest @ ..] = keys
+        && let Some(found) = db.string_now(key)
+    {
+        add(found?)?;
+        keys = rest;
+    }
+    if !keys.is_empty() {
+        let mut found = (stream::iter(keys).map(|key| db.string(key))).buffered(KEYS_AT_ONCE);
+        while let Some(text) = found.try_next().await? {
+            add(text)?;
+        }
     }
     Ok(RespReply::Array(values))
 }

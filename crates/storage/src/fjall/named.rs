@@ -2,11 +2,13 @@
 
 use std::ops::Bound::Unbounded;
 use std::sync::atomic::Ordering::Relaxed;
+use std::thread::sleep;
 
 use bytes::Bytes;
-use fjall::{PersistMode, Readable};
+use fjall::{AbstractTree, PersistMode, Readable};
+use lsm_tree::{InternalValue, ValueType};
 
-use super::opened::{ITEM_BYTES, Opened};
+use super::opened::{ITEM_BYTES, Opened, PAUSE};
 use super::preallocation::SPARE;
 use super::snapshot::OpenedMoment;
 use super::{FjallEngine, space, value_of};
@@ -15,8 +17,8 @@ use crate::{Disk, Engine, EngineError, RowChange, RowCursor, Visitor};
 /// The byte before each name. The engine takes no empty key, and compactions remove some that begin with 0 or 255.
 const FRONT: [u8; 1] = [1];
 
-/// The memtable is flushed after a commit of so many rows. It has no filter, so each look-up would search it.
-const FLUSHED_ROWS: usize = 1 << 14;
+/// A commit of so many sorted rows becomes a table at once, and so does one that would fill half a memtable.
+const TABLE_ROWS: usize = 1 << 14;
 
 fn key_of(name: &[u8]) -> Vec<u8> {
     [&FRONT, name].concat()
@@ -86,6 +88,16 @@ impl FjallEngine {
         self.with(|opened| {
             added.map_or(Ok(()), |bytes| self.refuse_growth(opened, bytes as u64))?;
             opened.await_keyspaces(&[(&opened.records, true)])?;
+            let is_large =
+                rows.len() >= TABLE_ROWS || journaled as u64 >= opened.tuning.memtable / 2;
+            // On a nearly full disk, only the journal is sure to have space.
+            if is_large
+                && !opened.no_workers
+                && self.room()?.free >= space::PLENTY
+                && rows.is_sorted_by_key(|row| row.0)
+            {
+                return opened.add_table(rows);
+            }
             opened.reserve_journal(journaled as u64, SPARE)?;
             let batch = opened.database.batch();
             let mut batch = batch.durability(Some(PersistMode::SyncData));
@@ -97,11 +109,37 @@ impl FjallEngine {
                 }
             }
             opened.apply(batch, |_| {})?;
-            if rows.len() >= FLUSHED_ROWS && !opened.no_workers {
-                opened.rotate(&opened.records)?;
-            }
             self.reserve.store(opened.space_needed(), Relaxed);
             Ok(())
         })
+    }
+}
+
+impl Opened {
+    /// Writes sorted rows past the journal and the memtable. The engine's own ingestion would not pin their filter.
+    fn add_table(&self, rows: &[RowChange<'_>]) -> Result<(), EngineError> {
+        // A read takes a row of a memtable for the latest one.
+        self.rotate(&self.records)?;
+        let tree = &self.records.tree;
+        while tree.sealed_memtable_count() > 0 {
+            if self.has_stopped()? {
+                return Err(EngineError::Full);
+            }
+            sleep(PAUSE);
+        }
+        let number = self.database.supervisor.seqno.next();
+        let items = rows.iter().map(|&(name, content)| {
+            let key = key_of(name);
+            let kind = content.map_or(ValueType::Tombstone, |_| ValueType::Value);
+            let content = content.unwrap_or_default();
+            Ok(InternalValue::from_components(key, content, number, kind))
+        });
+        let add = || {
+            let (tables, blobs) = tree.flush_to_tables(items)?.unwrap_or_default();
+            tree.register_tables(&tables, blobs.as_deref(), None, &[], self.watermark())?;
+            // Only an ingestion or a flush wakes the workers that merge tables.
+            self.records.start_ingestion()?.finish()
+        };
+        add().map_err(|why| self.failure(why))
     }
 }

@@ -56,7 +56,7 @@ const RUNS_HALT: usize = 30;
 /// one is being sealed.
 const HALT_MARGIN: usize = 2;
 /// The polling interval.
-const PAUSE: Duration = Duration::from_millis(5);
+pub(super) const PAUSE: Duration = Duration::from_millis(5);
 
 /// The open database and its keyspaces.
 pub(super) struct Opened {

@@ -1,5 +1,6 @@
 //! What every log and all rows must do, and how a replica's directory is opened.
 
+use std::collections::BTreeMap;
 use std::os::unix::fs::PermissionsExt;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -187,6 +188,40 @@ fn a_scan_sees_a_commit_whole_or_not_at_all(it: OpenedReplica) {
     });
 }
 
+/// On a disk, the large commits become tables, while the journal still has the small ones.
+fn large_and_small_commits_keep_their_order(mut it: OpenedReplica) {
+    let names = Vec::from_iter((0..20_000_u32).map(u32::to_be_bytes));
+    let mut expected = BTreeMap::new();
+    for round in 0..16 {
+        let (short, long) = ([round], [round; 5000]);
+        let step = [1, 100, 1, 1, 7][usize::from(round % 5)];
+        let change = |(place, name): (usize, _)| match (place + usize::from(round)) % 1000 {
+            0 => set(name, &long),
+            number if number % 3 == 0 => (name, None),
+            _ => set(name, &short),
+        };
+        let changed = names.iter().map(|it| &it[..]).step_by(step);
+        let changes = Vec::from_iter(changed.enumerate().map(change));
+        let before = it.0.rows.cursor().unwrap();
+        it.0.rows.commit(&changes).unwrap();
+        let copied = |(name, content): (Bytes, Bytes)| (name.to_vec(), content.to_vec());
+        assert!(BTreeMap::from_iter(before.map(|row| copied(row.unwrap()))) == expected);
+        for (name, content) in changes {
+            match content {
+                Some(content) => expected.insert(name.to_vec(), content.to_vec()),
+                None => expected.remove(name),
+            };
+        }
+        if round % 3 == 2 {
+            it.restart();
+        }
+        for name in names.iter().step_by(50) {
+            let found = it.0.rows.get(name).unwrap();
+            assert!(found.as_deref() == expected.get(&name[..]).map(Vec::as_slice));
+        }
+    }
+}
+
 macro_rules! suite {
     ($($test:ident),* $(,)?) => {
         mod in_memory {
@@ -207,6 +242,7 @@ suite!(
     a_scan_visits_its_range_in_order_until_it_is_stopped,
     a_cursor_has_the_rows_of_its_beginning,
     a_scan_sees_a_commit_whole_or_not_at_all,
+    large_and_small_commits_keep_their_order,
 );
 
 #[test]
