@@ -8,6 +8,7 @@ mod follow_log;
 pub(super) mod manifest;
 mod members;
 pub(super) mod round_files;
+mod shard_log;
 pub(super) mod shortfall;
 pub(super) mod source;
 mod status;

@@ -19,7 +19,6 @@ use super::key_parts::{KeyParts, ListedRecord};
 use super::pages::{PAGE_RECORDS, RangeArgs, shown};
 use super::past_time::PastTime;
 use super::records::{QuorumArgs, one_line};
-use crate::dynamo::shard_scope::ShardScope;
 use crate::terminal::{Progress, Streams, line, printable};
 use crate::text::counted;
 use crate::wire::export::{ExportLine, KeyName, PartCounter};
@@ -34,9 +33,6 @@ const OF_LINES: [&str; 6] = ["prefix", "exact", "backup", "time", "file", "resum
 
 const RESCUE: &str = "Even with --quorum 1, each key needs one of its owners, and a strong key a majority of them. \
     To rescue what is left, run `quorate backup DIR --without NAMES` with the names of the lost nodes, and then `quorate export --backup DIR`";
-
-const ON_SHARD: &str = "the keys under redis/0/ to redis/15/ were on the shard, so only a restore reads them. \
-    Give a prefix without them, or restore the backup with --separate, and export from that cluster";
 
 /// The arguments of `export`.
 #[derive(Debug, clap::Args)]
@@ -87,8 +83,8 @@ struct ExportOutput<'a, 'b> {
     records: usize,
     /// Whether a map had concurrent values of a field.
     has_field_conflict: bool,
-    /// Whether a huge key gets one line that only names it.
-    names_huge_keys: bool,
+    /// Present for an undo; see [`backed_up`].
+    later_parts: Option<BufWriter<File>>,
 }
 
 /// Exports every record that exists during the whole export, or every record of a backup.
@@ -108,7 +104,6 @@ pub(super) async fn run(mut args: Args, streams: &mut Streams<'_>) -> Result<(),
     time.map_or(Ok(()), |time| time.explain(streams.stderr))?;
     let backup = (args.backup.as_deref()).map(|dir| BackupSource::open(dir, time, None));
     let backup = backup.transpose()?;
-    (backup.iter()).try_for_each(|it| check_readable(it, &args.range.prefix))?;
     let (mut after, mut file) = (None, None);
     if let Some(path) = &args.file {
         let (last_key, opened) =
@@ -131,33 +126,26 @@ pub(super) async fn run(mut args: Args, streams: &mut Streams<'_>) -> Result<(),
     };
     let after = after.and_then(|key| key.bytes()).unwrap_or_default();
     backup.describe(&args.range.prefix, out.streams.stderr)?;
-    let losses = from_backup::export(&backup, |key| args.wants(key) && *key > *after, &mut out)?;
+    let is_wanted = |key: &[u8]| args.wants(key) && *key > *after;
+    let losses = from_backup::export(&backup, &args.range.prefix, is_wanted, &mut out)?;
     out.finish()?;
     losses.check()?;
     let nodes = &backup.base.manifest.nodes;
     BackupShortfall::of(&backup, nodes, |key| args.wants(key))?.check("All else was exported")
 }
 
-fn check_readable(backup: &BackupSource, prefix: &str) -> Result<(), CliError> {
-    let mut nodes = backup.base.manifest.nodes.iter();
-    if nodes.any(|it| it.head.has_shard) && ShardScope::RedisKeys.overlaps(prefix.as_bytes()) {
-        return Err(CliError::Backup(ON_SHARD.to_owned()));
-    }
-    Ok(())
-}
-
-/// Exports a prefix of a backup to a file, but only names its huge keys. Fails if the backup lacks any of its keys.
+/// Exports a prefix of a backup for an undo. A huge key of the ring is only named. One of the shard has its first part in
+/// `lines`, and the others in `later_parts`. Fails if the backup lacks any of its keys.
 pub(super) fn backed_up(
     backup: &BackupSource,
     prefix: &str,
-    file: File,
+    [lines, later_parts]: [File; 2],
     streams: &mut Streams<'_>,
 ) -> Result<(), CliError> {
-    check_readable(backup, prefix)?;
-    let mut out = ExportOutput::new(Some(file), streams);
-    out.names_huge_keys = true;
+    let mut out = ExportOutput::new(Some(lines), streams);
+    out.later_parts = Some(BufWriter::new(later_parts));
     backup.describe(prefix, out.streams.stderr)?;
-    let losses = from_backup::export(backup, |key| key.starts_with(prefix.as_bytes()), &mut out)?;
+    let losses = from_backup::export(backup, prefix, |_| true, &mut out)?;
     out.sync()?;
     out.progress.end(out.streams.stderr)?;
     losses.check()
@@ -272,7 +260,7 @@ impl<'a, 'b> ExportOutput<'a, 'b> {
             progress: Progress::begin(),
             records: 0,
             has_field_conflict: false,
-            names_huge_keys: false,
+            later_parts: None,
         }
     }
 
@@ -283,7 +271,8 @@ impl<'a, 'b> ExportOutput<'a, 'b> {
             self.warn_of_field_conflict(&record.key)?;
         }
         let text = one_line(&text);
-        let out: &mut dyn Write = match &mut self.file {
+        let apart = self.later_parts.as_mut().filter(|_| record.from > Some(0));
+        let out: &mut dyn Write = match apart.or(self.file.as_mut()) {
             Some(file) => file,
             None => self.streams.data,
         };
@@ -346,6 +335,7 @@ impl<'a, 'b> ExportOutput<'a, 'b> {
     }
 
     fn sync(&mut self) -> io::Result<()> {
+        self.later_parts.iter_mut().try_for_each(Write::flush)?;
         let file = self.file.take();
         file.map_or(Ok(()), |file| file.into_inner()?.sync_all())
     }

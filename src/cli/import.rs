@@ -390,7 +390,7 @@ pub(super) async fn send_lines(
 }
 
 /// Sends lines. Lines with transient errors are retried as long as some succeed.
-async fn send(
+pub(super) async fn send(
     client: &mut RetryingClient,
     mut lines: Vec<&Numbered>,
     mode: ImportMode,

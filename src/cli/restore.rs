@@ -1,12 +1,14 @@
 //! `quorate restore`: makes data directories from a backup, or only verifies it.
 
 mod rounds;
+pub(super) mod shard_rows;
 
 use std::cell::RefCell;
 use std::path::PathBuf;
 
 use serde_json::{Map, json};
 
+use self::shard_rows::replay;
 use super::backup::manifest::{BackedUpNode, Manifest, show_progress};
 use super::backup::shortfall::BackupShortfall;
 use super::backup::source::BackupSource;
@@ -80,8 +82,11 @@ pub(super) fn run(args: &Args, streams: &mut Streams<'_>) -> Result<(), CliError
             blocks.try_for_each(|items| items.map(drop))?;
             continue;
         };
-        let amend = |engine: &dyn Engine| {
-            rounds::apply(&source, &shortfall.huge, (engine, &node.head.node), advance)
+        let amend = |engine: &dyn Engine, rows: Option<_>| {
+            rounds::apply(&source, &shortfall.huge, (engine, &node.head.node), advance)?;
+            rows.map_or(Ok(()), |rows| {
+                replay(&source, &rows, || advance(1)).map(drop)
+            })
         };
         let cluster = restoration.fill(blocks, amend, &heads, args.separate.as_ref())?;
         more.insert("cluster".to_owned(), cluster.to_string().into());

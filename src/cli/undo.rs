@@ -5,6 +5,7 @@ mod saved;
 mod sending;
 
 use std::collections::BTreeSet;
+use std::fs::File;
 use std::io::{Seek, Write};
 use std::path::PathBuf;
 
@@ -95,7 +96,7 @@ pub(super) async fn run(args: Args, streams: &mut Streams<'_>) -> Result<(), Cli
 async fn carry_out(
     args: &Args,
     wanted: &WantedKeys,
-    plan: UndoPlan,
+    mut plan: UndoPlan,
     streams: &mut Streams<'_>,
 ) -> Result<(), CliError> {
     let mut sent = LineSender {
@@ -112,6 +113,7 @@ async fn carry_out(
         prefix: wanted.prefix.clone(),
         keys: plan.count(),
     };
+    let first_parts = std::mem::take(&mut plan.first_parts);
     let (before, after) = plan.into_files()?;
     saved::save(&path, head.clone(), &before, &BTreeSet::new()).map_err(|why| {
         CliError::Backup(format!(
@@ -128,7 +130,10 @@ async fn carry_out(
         "the present values are saved; to return to them: quorate undo {shown_path}{flag}"
     )?;
     let mut progress = Progress::begin();
-    let written = sent.send(after, &head, &mut progress, streams.stderr).await;
+    let mut written = sent.send(after, &head, &mut progress, streams.stderr).await;
+    if let Some(parts) = wanted.later_parts.as_ref().filter(|_| written.is_ok()) {
+        written = (sent.complete(parts, first_parts, &mut progress, streams.stderr)).await;
+    }
     let report = &sent.report;
     progress.end(streams.stderr)?;
     let done = report.created + report.replaced + report.unchanged;
@@ -157,6 +162,11 @@ async fn carry_out(
         )));
     }
     outcome
+}
+
+fn temporary_file() -> Result<File, CliError> {
+    let dir = std::env::temp_dir();
+    nameless_file(&dir).map_err(CliError::file(&dir))
 }
 
 impl Args {
@@ -189,9 +199,7 @@ impl Args {
         let (prefix, lines) = if is_backup {
             let prefix = self.prefix.clone().or(self.all.then(String::new));
             let unnamed = CliError::Usage("name the keys with --prefix, or give --all");
-            let temporary = std::env::temp_dir();
-            let lines = nameless_file(&temporary).map_err(CliError::file(&temporary))?;
-            (prefix.ok_or(unnamed)?, lines)
+            (prefix.ok_or(unnamed)?, temporary_file()?)
         } else {
             let (SavedHead { prefix, .. }, lines) = saved::open(path).map_err(failed)?;
             if self.time.is_some() || self.prefix.is_some() || self.all {
@@ -204,6 +212,7 @@ impl Args {
         let cluster = self.cluster(&prefix).await?;
         let mut wanted = WantedKeys {
             lines,
+            later_parts: None,
             prefix,
             now: cluster.time_ms.map_or_else(stamp, Stamp),
             backup: None,
@@ -218,7 +227,10 @@ impl Args {
         };
         if is_backup {
             let backup = self.backup(&wanted.cluster.id, wanted.now, streams.stderr)?;
-            backed_up(&backup, &wanted.prefix, wanted.lines.try_clone()?, streams)?;
+            let later_parts = wanted.later_parts.insert(temporary_file()?);
+            let files = [wanted.lines.try_clone()?, later_parts.try_clone()?];
+            backed_up(&backup, &wanted.prefix, files, streams)?;
+            later_parts.rewind()?;
             wanted.lines.rewind()?;
             wanted.backup = Some(backup);
         }

@@ -3,6 +3,7 @@
 
 mod line;
 mod parts;
+mod report;
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -20,6 +21,7 @@ use self::line::{
     LineContent, Making, NewValue, Step, are_siblings, drop_expired, has_exactly, may_merge,
     missing, record, stays_one_value,
 };
+use self::report::report;
 use super::access::caller_of;
 use super::api_error::{ApiError, Code, excerpt};
 use super::request_parts::{default_options, idempotency_key, parameters};
@@ -30,12 +32,13 @@ use crate::actors::watch::rounds::RoundReader;
 use crate::dynamo::key::Key;
 use crate::dynamo::record::{Body, Condition, OtherValues, State, ValueChange};
 use crate::dynamo::ring::{Ring, Strength};
+use crate::dynamo::shard_scope::ShardScope;
 use crate::dynamo::update::{RefusalKind, WriteKind, WriteOp};
 use crate::dynamo::version::{Clock, RequestId};
 use crate::limits::{IMPORT_AT_ONCE, IMPORT_BYTES, IMPORT_LINES, Limits};
 use crate::security::tokens::{Caller, Grant};
 use crate::text::without_mark;
-use crate::wire::export::{Existing, FailedLine, ImportReport, Imported, SEVERAL_VALUES};
+use crate::wire::export::{Existing, ImportReport, Imported};
 use crate::wire::request_id::AskedWrite;
 
 /// One request may use the node's limit of operations in flight, divided by this.
@@ -72,6 +75,7 @@ pub(super) struct Import {
     caller: Option<Arc<Caller>>,
     /// The ring at the arrival of the request, which tells the strong keys.
     ring: Option<Arc<Ring>>,
+    on_shard: ShardScope,
     options: Options,
 }
 
@@ -154,6 +158,7 @@ impl Import {
             return Err(Code::BodyTooLarge.about(why));
         }
 
+        let reader = request.app_data::<RoundReader>();
         Ok(Self {
             lines,
             existing: existing.unwrap_or(Existing::Merge),
@@ -163,7 +168,8 @@ impl Import {
             id: idempotency_key(headers)?.unwrap_or_else(|| fastrand::u128(..)),
             options: default_options(request),
             caller: caller_of(request),
-            ring: (request.app_data::<RoundReader>()).and_then(|it| it.ring().ok()),
+            ring: reader.and_then(|it| it.ring().ok()),
+            on_shard: reader.map_or(ShardScope::NoKeys, |it| it.0.boards.shard_scope()),
         })
     }
 
@@ -209,7 +215,7 @@ impl Import {
         };
         let (mut by_key, mut outcomes) = (HashMap::<Key, Vec<_>>::new(), Vec::new());
         for (number, line) in (1..).zip(&self.lines).filter(|(_, line)| !line.is_empty()) {
-            match record(line, limits) {
+            match record(line, limits, self.on_shard) {
                 Ok((key, line)) => by_key.entry(key).or_default().push((number, line)),
                 Err(error) => outcomes.push((number, Err(error))),
             }
@@ -244,7 +250,8 @@ impl Import {
 
     /// Whether the key is strong, or may be so before the line is written.
     fn is_strong(&self, key: &Key) -> bool {
-        (self.ring.iter()).any(|ring| ring.strength(key.as_bytes()) != Strength::Ordinary)
+        self.on_shard.has_all(key.as_bytes())
+            || (self.ring.iter()).any(|ring| ring.strength(key.as_bytes()) != Strength::Ordinary)
     }
 
     /// The error for a line that cannot be merged with the values of its key.
@@ -462,31 +469,4 @@ async fn send(node: &NodeHandle, write: Write) -> Result<(), Failure> {
         Err(Failure::Refused(..)) if completes_counter => Ok(()),
         written => written.map(drop),
     }
-}
-
-/// Counts the outcomes of the numbered lines.
-fn report(
-    mut outcomes: Vec<(usize, Result<Imported, ApiError>)>,
-    has_conflict: bool,
-) -> ImportReport {
-    outcomes.sort_by_key(|(number, _)| *number);
-    let mut report = ImportReport {
-        hint: has_conflict.then(|| SEVERAL_VALUES.to_owned()),
-        ..ImportReport::default()
-    };
-    for (line, outcome) in outcomes {
-        match outcome {
-            Ok(imported) => {
-                report.count(imported);
-                (report.kept_lines).extend((imported == Imported::Kept).then_some(line));
-            }
-            Err(error) => report.failed.push(FailedLine {
-                line,
-                code: error.code().as_str().to_owned(),
-                message: error.to_string(),
-                not_applied: error.applied == Applied::No,
-            }),
-        }
-    }
-    report
 }

@@ -22,7 +22,8 @@ use crate::listeners::Listeners;
 use crate::logging::LogControl;
 use crate::security::permissions::{restrict, restriction};
 use crate::storage::{
-    DataDirectory, Engine, FjallEngine, MemoryEngine, Place, ShardDisk, is_unused_cluster,
+    DataDirectory, Engine, FjallEngine, MemoryEngine, Place, ShardDisk, ShardFolder,
+    is_unused_cluster,
 };
 use crate::wire::split::RowSizes;
 
@@ -40,6 +41,11 @@ pub trait Machine {
 
     /// Opens the files of the node's replica of the shard. The store must be open, since it locks the data directory.
     fn open_shard(&self, config: &Config) -> Result<ShardDisk, NodeError>;
+
+    /// The directory of those files, if it has a file system.
+    fn shard_folder(&self, _config: &Config) -> Option<ShardFolder> {
+        None
+    }
 
     /// Starts the worker threads, and accepts connections. `per_worker` limits the open connections of each.
     fn serve(&mut self, config: &Config, listeners: Listeners, per_worker: usize)
@@ -120,6 +126,11 @@ impl Machine for RealMachine {
             Storage::Fjall => ShardDisk::open(&path, config.memory.shard_parts().engine)?,
             Storage::Memory => ShardDisk::in_memory(),
         })
+    }
+
+    fn shard_folder(&self, config: &Config) -> Option<ShardFolder> {
+        let folder = ShardFolder(DataDirectory::shard(&config.data_dir));
+        matches!(config.storage, Storage::Fjall).then_some(folder)
     }
 
     fn serve(

@@ -1,5 +1,7 @@
 //! Starts the node's part in the shard: its disk, its executor and its replica.
 
+mod repair;
+
 use std::sync::{Arc, OnceLock};
 
 use actix::{Addr, Recipient};
@@ -8,7 +10,7 @@ use tokio::sync::mpsc;
 
 use super::shared::{Shared, named, random_u64};
 use super::surroundings::{NodeSurroundings, dismiss_at_elections, publish_all};
-use super::{Machine, NodeError, fatal_exit};
+use super::{Machine, NodeError};
 use crate::actors::requests::shard_coordinator::ShardAccess;
 use crate::actors::shard::executor::{ExecutorOutlets, ShardExecutor};
 use crate::actors::shard::handle::{ExecutorEnds, ShardHandle, ShardParts};
@@ -52,9 +54,10 @@ pub(super) fn start(
     if let Some(ring) = &shared.view.load().ring {
         shared.boards.shard_scope().check_ring(ring)?;
     }
-    let disk = machine.open_shard(config)?;
+    let (log, folder) = (named(&shared.log, "shard"), machine.shard_folder(config));
+    let disk = repair::open_or_replace(machine, config, roster.as_deref(), &log)?;
     shared.boards.shard().post_rows(Arc::downgrade(&disk.rows));
-    let on_fatal = Arc::new(fatal_exit(&shared.log));
+    let on_fatal = repair::suspecting_exit(folder.clone(), &shared.log);
     let stored = StoredRows::new(disk.rows.clone(), on_fatal.clone());
     let own = shared.boards.health().of(&config.name);
     let saver = ShardSaver::new(stored.clone(), move || own.is_full());
@@ -72,7 +75,7 @@ pub(super) fn start(
         replica_thread: ActorThread::spawn(),
         log_thread: ActorThread::spawn(),
         on_fatal,
-        logger: named(&shared.log, "shard"),
+        logger: log.clone(),
     };
     let started = Arc::new(OnceLock::new());
     let handle = ShardHandle::start(parts, |replica| {
@@ -82,6 +85,9 @@ pub(super) fn start(
         shared.channels.clone(),
         handle.clone(),
     ));
+    if let Some(folder) = folder {
+        actix::spawn(repair::remove_damaged(folder, handle.clone(), log));
+    }
     Ok(Some(started.get_or_init(|| handle).clone()))
 }
 

@@ -11,7 +11,7 @@ use tokio::sync::oneshot;
 
 use super::client::{TrackedCommands, WatchedKeys};
 use super::database::Database;
-use crate::actors::shard::forwarder::{Forward, Forwarded};
+use crate::actors::shard::forwarder::{Forward, Forwarded, ForwardedReplies};
 use crate::clock::monotonic;
 use crate::commands::arguments::{Parsed, SYNTAX, fixed, is, script_parts};
 use crate::commands::encoder::RespVersion;
@@ -19,7 +19,7 @@ use crate::commands::reply::RespReply;
 use crate::commands::row::{CommandFlag, CommandRun, RespCommand};
 use crate::dynamo::command::{KeyCommand, Returned};
 use crate::security::tokens::{Caller, Grant};
-use crate::shard::{ShardBatch, ShardCommand, ShardKeyName, ShardRequest, TrackedReport};
+use crate::shard::{ShardBatch, ShardCommand, ShardKeyName, ShardRequest};
 
 /// A batch takes no further command once its words have this size.
 const BATCH_BYTES: usize = 1 << 20;
@@ -145,12 +145,13 @@ impl Database {
         }
         let requests = Vec::from_iter(works.range(..count).filter_map(ShardWork::request));
         let replies = match works.front().and_then(|it| it.tracked.as_ref()) {
-            None => self.forward(requests, may_wait).await,
+            None => self.forward_as(None, requests, may_wait).await,
             Some(first) => Box::pin(self.forward_tracked(requests, may_wait, first, works)).await,
         };
-        let mut batch = self.answered_batch(began);
+        let flushed_at = replies.as_ref().ok().and_then(|it| it.flushed_at);
+        let mut batch = self.answered_batch(began, flushed_at);
         let mut replies = match replies {
-            Ok(replies) => Ok(replies.into_iter()),
+            Ok(answer) => Ok(answer.replies.into_iter()),
             Err(RespReply::HangUp) => {
                 for work in works.range(..count) {
                     self.record(work, &[RespReply::HangUp], &mut batch);
@@ -268,17 +269,21 @@ impl Database {
         may_wait: bool,
         first: &TrackedCommands,
         works: &VecDeque<ShardWork>,
-    ) -> Parsed<Vec<RespReply>> {
+    ) -> Parsed<ForwardedReplies> {
         let tracker = &self.server.tracker;
         tracker.begin(&first.tracking).await;
         let clears = tracker.clears();
         let author = tracker.author_of(&first.tracking);
-        let (replies, reports) = self.forward_as(Some(author), requests, may_wait).await?;
+        let mut answer = self.forward_as(Some(author), requests, may_wait).await?;
         let sent = works.iter().filter(|it| it.is_sent());
-        for (report, tracked) in reports.into_iter().zip(sent.flat_map(|it| &it.tracked)) {
+        for (report, tracked) in answer
+            .reports
+            .drain(..)
+            .zip(sent.flat_map(|it| &it.tracked))
+        {
             tracker.note_report(report, tracked, clears);
         }
-        Ok(replies)
+        Ok(answer)
     }
 
     /// The error is [`RespReply::HangUp`] if the requests may have run.
@@ -287,7 +292,7 @@ impl Database {
         requests: Vec<ShardRequest>,
         may_wait: bool,
     ) -> Parsed<Vec<RespReply>> {
-        Ok(self.forward_as(None, requests, may_wait).await?.0)
+        Ok(self.forward_as(None, requests, may_wait).await?.replies)
     }
 
     async fn forward_as(
@@ -295,10 +300,10 @@ impl Database {
         author: Option<u64>,
         requests: Vec<ShardRequest>,
         may_wait: bool,
-    ) -> Parsed<(Vec<RespReply>, Vec<TrackedReport>)> {
+    ) -> Parsed<ForwardedReplies> {
         self.check_token()?;
         if requests.is_empty() {
-            return Ok(Default::default());
+            return Ok(ForwardedReplies::default());
         }
         let shard = self.shard.as_ref().ok_or(RespReply::HangUp)?;
         let grants = self.caller.clone();
@@ -330,9 +335,7 @@ impl Database {
             outcome.await
         };
         match outcome {
-            Ok(Forwarded::Replies(replies, reports)) if !replies.is_empty() => {
-                Ok((replies, reports))
-            }
+            Ok(Forwarded::Replies(answer)) if !answer.replies.is_empty() => Ok(answer),
             Ok(Forwarded::NoLeader(silent)) => Err(no_leader(&silent)),
             Ok(Forwarded::Replies(..)) => Err(interruption),
             Ok(Forwarded::Unknown) | Err(_) => Err(RespReply::HangUp),
@@ -361,7 +364,7 @@ impl Database {
 fn no_leader(silent: &[impl ToString]) -> RespReply {
     let names = Vec::from_iter(silent.iter().map(ToString::to_string));
     RespReply::error(format!(
-        "LOADING the shard has had no leader for 10 s, and nothing was applied; it needs a majority of its voters, and the silent ones are: {}",
+        "LOADING the shard has had no leader for 10 s, and nothing was applied; it needs a majority of its voters, and these are silent or have lost their replicas: {}",
         if names.is_empty() {
             "none".to_owned()
         } else {

@@ -4,6 +4,7 @@ mod exports;
 mod refusals;
 mod rounds;
 mod shard;
+mod shard_rounds;
 mod strong;
 
 use std::path::Path;

@@ -19,7 +19,7 @@ const MEND_TIME: Duration = Duration::from_secs(30);
 
 /// What is done to a file.
 #[derive(Debug, Clone, Copy)]
-enum Damage {
+pub(super) enum Damage {
     /// Flips one bit, this many thousandths into the file's content.
     Flip(u64),
     /// Truncates the file at this many thousandths of its content.
@@ -51,7 +51,7 @@ fn used(path: &Path) -> u64 {
     last.map_or(0, |at| at as u64 + 1)
 }
 
-fn spoil(path: &Path, damage: Damage) {
+pub(super) fn spoil(path: &Path, damage: Damage) {
     let open = || {
         OpenOptions::new()
             .read(true)

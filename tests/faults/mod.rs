@@ -11,5 +11,6 @@ mod handover;
 mod hints;
 mod liveness;
 mod recovery;
+mod shard_damage;
 mod sites;
 mod undo;

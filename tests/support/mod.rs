@@ -32,6 +32,7 @@ pub mod ports;
 pub mod process;
 pub mod redis;
 pub mod running;
+mod shard;
 pub mod sites;
 pub mod terminal;
 pub mod tools;

@@ -15,7 +15,9 @@ use quorate_lab::verify::{FaultKind, RulePlan, VerifyOptions};
 use crate::mixed::{CHANGES, FAULTS, choose, focus, run, some_of};
 use crate::network::network;
 use crate::seeds::{SeedOutcome, directory, for_seeds, run_apart, run_if_chosen};
-use crate::workloads::{caches, hyperloglogs, lists, pipelines, rounds, tracking, transactions};
+use crate::workloads::{
+    caches, hyperloglogs, lists, pipelines, rounds, shard_log, tracking, transactions,
+};
 use crate::world::World;
 
 fn with_shard(world: &World, mut options: VerifyOptions) -> VerifyOptions {
@@ -31,6 +33,7 @@ fn with_shard(world: &World, mut options: VerifyOptions) -> VerifyOptions {
         lists::WORKLOAD,
         pipelines::WORKLOAD,
         rounds::ON_SHARD,
+        shard_log::WORKLOAD,
         tracking::WORKLOAD,
         caches::ON_SHARD,
     ];

@@ -10,6 +10,7 @@ pub mod lists;
 pub mod pipelines;
 pub mod progress;
 pub mod rounds;
+pub mod shard_log;
 pub mod tracking;
 pub mod transactions;
 

@@ -33,6 +33,7 @@ impl BatchOutcome {
         replies: None,
         pops: Vec::new(),
         reports: Vec::new(),
+        flushed_at: None,
     });
 }
 

@@ -9,6 +9,8 @@
 //!
 //! [Positions](crate::position) make the cursor of a scan independent of other entries.
 
+mod parts;
+
 use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::ops::Range;

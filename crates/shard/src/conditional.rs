@@ -43,6 +43,8 @@ impl VersionedWrite {
                     WriteOp::Put(body)
                 }
             }
+            // Only its condition is judged.
+            VersionedOp::PutEntries(..) => WriteOp::Put(Body::Value(Bytes::new())),
             VersionedOp::Delete => WriteOp::Delete,
             VersionedOp::Change(edit) => WriteOp::Change(Box::new(ValueChange {
                 edit: edit.clone(),
@@ -60,8 +62,12 @@ impl VersionedWrite {
 }
 
 /// Applies a write that has been judged.
-fn apply(key: &mut impl OpenKey, op: &WriteOp, ttl_ms: Option<u64>) -> Outcome<()> {
-    let wanted = ttl_ms.map(|ttl| match ttl {
+fn apply(key: &mut impl OpenKey, write: &VersionedWrite, op: &WriteOp) -> Outcome<()> {
+    if let VersionedOp::PutEntries(edit, expires) = &write.op {
+        let expires = key.ruled(*expires).filter(|end| *end < FOREVER);
+        return key.put_entries(edit.clone(), expires);
+    }
+    let wanted = write.ttl_ms.map(|ttl| match ttl {
         FOREVER => FOREVER,
         ttl => key.now().saturating_add(ttl),
     });
@@ -94,7 +100,8 @@ impl RunningRequest {
     pub(crate) fn run_versioned(&mut self, request: &VersionedRequest) -> VersionedReply {
         let outcome = match &request.write {
             Some(write) => self.write_versioned(request, write),
-            None => (self.shown(request, request.shown.as_deref()))
+            None => self
+                .read_versioned(request)
                 .map(|key| VersionedReply::Done { key, wraps: false }),
         };
         match (self.end(outcome.is_err()).stop.get(), outcome) {
@@ -105,6 +112,32 @@ impl RunningRequest {
             (Some(_), Ok(_)) => VersionedReply::TooLarge,
             (None, Ok(reply)) => reply,
         }
+    }
+
+    fn read_versioned(&mut self, request: &VersionedRequest) -> UnlessHuge<VersionedValue> {
+        let Some(after) = &request.part else {
+            return self.shown(request, request.shown.as_deref());
+        };
+        if after.is_empty()
+            && let Ok(whole) = self.shown(request, None)
+        {
+            return Ok(whole);
+        }
+        (self.notes.stop).update(|why| why.filter(|it| *it != RequestStop::ManyEntries));
+        let head = self.open(request.name.clone()).head;
+        let Some(root) = head.root() else {
+            return self.shown(request, None);
+        };
+        let version = self.version_of(request);
+        let mut entries = self.state.data.entries(request.name.database, root);
+        let (found, next) = entries.part_after(after);
+        Ok(VersionedValue {
+            version,
+            expires: head.expires,
+            omitted: entries.count() - found.len(),
+            value: Some(entries.held_value(found)),
+            next_part: Some(next),
+        })
     }
 
     fn write_versioned(
@@ -140,9 +173,11 @@ impl RunningRequest {
             self.notes.adds_data = true;
             self.note_growth(&request.name);
         }
-        if apply(&mut self.key(request.name.clone()), &asked.op, write.ttl_ms).is_err() {
+        let ignored = self.rules.take_if(|_| write.ignores_rules);
+        if apply(&mut self.key(request.name.clone()), write, &asked.op).is_err() {
             self.stop(RequestStop::LongString);
         }
+        self.rules = ignored.or(self.rules.take());
         let writes = self.version_of(request).writes;
         if let Some(keyed) = keyed {
             (self.state).emit(ShardEffect::Keyed(IdempotentWrite { writes, ..keyed }));
@@ -203,5 +238,6 @@ fn versioned(version: ShardVersion, content: Option<KeyContent>) -> VersionedVal
         expires: content.as_ref().and_then(|it| it.expires),
         omitted: content.as_ref().and_then(|it| it.omitted).unwrap_or(0),
         value: content.map(|it| it.value),
+        next_part: None,
     }
 }

@@ -37,6 +37,9 @@ pub(crate) struct EntryHeader {
     pub(crate) after: EntryName,
     /// The count of writes after its last effect.
     pub(crate) writes: u64,
+    /// The cluster's time when it was proposed, if the leader knew it. An entry with a flush counts as a millisecond later,
+    /// so the time of a flush selects exactly the entries before it.
+    pub(crate) time: Option<u64>,
 }
 
 #[derive(Debug, Serialize, Deserialize)]

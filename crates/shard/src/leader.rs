@@ -65,6 +65,7 @@ struct AnswerDraft {
     replies: Vec<Bytes>,
     pops: Vec<(usize, u64)>,
     reports: Vec<TrackedReport>,
+    flushed_at: Option<u64>,
     bytes: usize,
     /// Whether a second run would repeat something.
     has_acted: bool,
@@ -95,6 +96,7 @@ impl AnswerDraft {
             replies: Some(self.replies),
             pops: self.pops,
             reports: self.reports,
+            flushed_at: self.flushed_at,
         }
     }
 
@@ -303,6 +305,7 @@ impl ShardLeader {
             running.changed.truncate(changed);
         }
         for database in notes.flushed {
+            draft.flushed_at = draft.flushed_at.or_else(|| running.around.now());
             running.changed.extend(self.lines.keys_in(database));
         }
         let stop = notes.stop.get().map(|why| why.error(running.memory));
@@ -465,7 +468,8 @@ impl ShardLeader {
         if draft.has_acted {
             let replies = (draft.bytes <= STORED_BYTES).then_some(&draft.replies);
             let reports = replies.map_or(&[][..], |_| &draft.reports);
-            let stored = encoded(&(to.batch.number, (replies, &draft.pops, reports)));
+            let answer = (replies, &draft.pops, reports, draft.flushed_at);
+            let stored = encoded(&(to.batch.number, answer));
             let mut request = self.request();
             (request.state).emit(ShardEffect::Answered(to.caller, to.batch.slot, stored));
             request.state.keep_request();

@@ -3,6 +3,7 @@
 //!
 //! A replica is a [`ShardMachine`]. Each worker of a node reaches the leader's through a [`ShardCaller`].
 
+mod archive;
 mod backlog;
 mod cache_table;
 mod caller;
@@ -50,6 +51,7 @@ mod weighing;
 mod weight;
 mod witnesses;
 
+pub use archive::{ShardArchive, entry_time};
 pub use cache_table::ShardCache;
 pub use caller::{BatchOutcome, LEADER_PATIENCE, ShardCaller};
 pub use checkpoint::{ShardCheckpoint, saved_place, sweep_step};

@@ -228,9 +228,10 @@ impl ShardMachine {
         self.request().show_counts();
         let leader = &mut self.run.as_mut()?.leader;
         let turns = &mut leader.turns;
-        let state = &mut self.keys.0.borrow_mut().state;
+        let RunningRequest { state, around, .. } = &mut *self.keys.0.borrow_mut();
         leader.listeners.serve(state, &mut turns.open, now);
-        self.actions.extend(turns.close(state, now));
+        self.actions
+            .extend(turns.close(state, now, || around.now()));
         self.actions.extend(turns.ask_witness(now));
         let closing = [turns.closes_at(state), turns.witnesses.deadline()];
         let work = (!turns.is_full(state)).then_some(match self.inbox.front() {

@@ -131,6 +131,8 @@ pub struct BatchAnswer {
     pub pops: Vec<(usize, u64)>,
     /// If the batch has an author, one for each request that has run. A wait that has timed out has none.
     pub reports: Vec<TrackedReport>,
+    /// The leader's time at the batch's first flush. A backup goes by that clock.
+    pub flushed_at: Option<u64>,
 }
 
 impl ToLeader {
@@ -167,6 +169,7 @@ impl BatchAnswer {
             replies: Some(Vec::new()),
             pops: Vec::new(),
             reports: Vec::new(),
+            flushed_at: None,
         }
     }
 }

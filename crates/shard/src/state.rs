@@ -34,6 +34,7 @@ pub(crate) struct ShardState {
     /// The effects of the open entry. Those of the running request begin at `kept_bytes`.
     effects: Vec<u8>,
     kept_bytes: usize,
+    has_flushed: bool,
     /// Only a leader has it, and only while some node listens.
     pub(crate) notices: Option<NoticeLog>,
 }
@@ -52,6 +53,7 @@ impl ShardState {
             kept: *totals,
             effects: Vec::new(),
             kept_bytes: 0,
+            has_flushed: false,
             notices: None,
         }
     }
@@ -80,6 +82,7 @@ impl ShardState {
     /// Adds an effect to the open entry, before it is applied.
     fn append(&mut self, effect: &ShardEffect) {
         append_encoded(&mut self.effects, effect);
+        self.has_flushed |= matches!(effect, ShardEffect::Flush(_));
         if let Some(log) = &mut self.notices {
             log.note(effect, self.data.totals.writes + 1, self.kept.writes);
         }
@@ -121,12 +124,14 @@ impl ShardState {
     }
 
     /// Closes the open entry, and returns it for the log.
-    pub(crate) fn propose(&mut self, name: EntryName) -> Bytes {
+    pub(crate) fn propose(&mut self, name: EntryName, time: Option<u64>) -> Bytes {
         self.keep_request();
+        let has_flushed = std::mem::take(&mut self.has_flushed);
         let header = EntryHeader {
             name,
             after: std::mem::replace(&mut self.data.totals.last_entry, name),
             writes: self.data.totals.writes,
+            time: time.map(|now| now + u64::from(has_flushed)),
         };
         let mut entry = Vec::with_capacity(64 + self.effects.len());
         append_encoded(&mut entry, &header);

@@ -1,5 +1,6 @@
 //! The rules of a shard, each on three replicas whose log the test controls.
 
+mod archives;
 mod caches;
 mod jobs;
 mod keys;

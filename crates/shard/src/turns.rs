@@ -128,8 +128,13 @@ impl LeaderTurns {
         }
     }
 
-    /// Closes the open turn if that is due.
-    pub(crate) fn close(&mut self, state: &mut ShardState, now: Duration) -> Option<ShardAction> {
+    /// Closes the open turn if that is due. `time` tells the cluster's time.
+    pub(crate) fn close(
+        &mut self,
+        state: &mut ShardState,
+        now: Duration,
+        time: impl FnOnce() -> Option<u64>,
+    ) -> Option<ShardAction> {
         self.closes_at(state).filter(|at| *at <= now)?;
         self.latest.number += 1;
         let EntryName { term, number } = self.latest;
@@ -142,7 +147,7 @@ impl LeaderTurns {
             closed_at: now,
         });
         if is_entry {
-            let entry = state.propose(self.latest);
+            let entry = state.propose(self.latest, time());
             return Some(ShardAction::Propose { term, entry });
         }
         (!self.witnesses.take_on(number, now)).then(|| self.confirmation())

@@ -9,8 +9,8 @@ use quorate_core::dynamo::coordinator::{
 use quorate_core::dynamo::eviction::CacheRefusal;
 use quorate_core::dynamo::quorum::Acks;
 use quorate_core::dynamo::record::{
-    BEFORE_INTERVALS, Body, Condition, Content, Edit, EntryTotals, Item, ItemSlot, Lifetime,
-    Sibling, State, Unfit, ValueType, Wanted,
+    BEFORE_INTERVALS, Body, Condition, Content, Edit, EntryTotals, HugeMark, Item, ItemSlot,
+    Lifetime, OtherValues, Sibling, State, Unfit, ValueType, Wanted,
 };
 use quorate_core::dynamo::shard_scope::ShardRefusal;
 use quorate_core::dynamo::update::{RefusalKind, WriteKind, WriteOp, WriteRefusal};
@@ -28,6 +28,8 @@ pub struct VersionedRequest {
     pub(crate) shard: u64,
     /// The entries that a read or a change shows; `None` for all.
     pub(crate) shown: Option<Vec<Bytes>>,
+    /// The cursor, if it reads a huge key in parts.
+    pub(crate) part: Option<Bytes>,
     pub(crate) write: Option<VersionedWrite>,
 }
 
@@ -38,6 +40,7 @@ pub(crate) struct VersionedWrite {
     /// The count of writes that the client's clock covers, if it has sent one.
     pub(crate) covered: Option<u64>,
     pub(crate) ttl_ms: Option<u64>,
+    pub(crate) ignores_rules: bool,
     /// The id and the fingerprint of a write with an `Idempotency-Key`.
     pub(crate) request: Option<([u8; 16], u64)>,
 }
@@ -53,6 +56,8 @@ pub(crate) enum VersionedOp {
     Delete,
     /// Without an edit, it only renews the key.
     Change(Option<Edit>),
+    /// Replaces the key by the entries of an edit, with this expiry.
+    PutEntries(Edit, Option<u64>),
 }
 
 /// A key at one version.
@@ -64,6 +69,8 @@ pub struct VersionedValue {
     pub(crate) expires: Option<u64>,
     /// The number of entries that the value leaves out.
     pub(crate) omitted: usize,
+    /// If it is a part, the cursor of the next one. That is empty after the last.
+    pub(crate) next_part: Option<Bytes>,
 }
 
 /// Only [`Self::Done`] has changed anything.
@@ -89,17 +96,19 @@ pub enum VersionedReply {
 
 impl VersionedRequest {
     pub fn read(name: ShardKeyName, shard: u64, wanted: &Wanted) -> Self {
-        let shown = if let Wanted::Entries(names) = wanted {
-            Some(names.clone())
-        } else {
-            None
-        };
-        Self {
+        let mut request = Self {
             name,
             shard,
-            shown,
+            shown: None,
+            part: None,
             write: None,
+        };
+        if let Wanted::Entries(names) = wanted {
+            request.shown = Some(names.clone());
+        } else if let Wanted::Part(after) = wanted {
+            request.part = Some(after.clone());
         }
+        request
     }
 
     /// Refuses the writes that only the ring has.
@@ -108,11 +117,9 @@ impl VersionedRequest {
         shard: u64,
         operation: &WriteOperation,
     ) -> Result<Self, ShardRefusal> {
-        // Every write of an import may race.
-        if operation.may_race {
-            return Err(ShardRefusal("an import or an undo"));
-        }
-        let operation = operation.clone().with_clock_as_condition();
+        let mut operation = operation.clone().with_clock_as_condition();
+        // On the ring, a write that an import has not seen becomes a sibling. Here the import replaces it.
+        operation.clock.take_if(|_| operation.may_race);
         let op = match &operation.op {
             WriteOp::Create(body) | WriteOp::Put(body) => VersionedOp::Put {
                 is_create: operation.op.kind() == WriteKind::Create,
@@ -121,7 +128,14 @@ impl VersionedRequest {
                 expires: body.expires(),
             },
             WriteOp::Delete => VersionedOp::Delete,
-            WriteOp::Change(change) => VersionedOp::Change(change.edit.clone()),
+            WriteOp::Change(change) => {
+                let is_whole = change.others == OtherValues::Go
+                    || operation.may_race && operation.condition == Condition::NoValue;
+                match change.edit.clone() {
+                    Some(edit) if is_whole => VersionedOp::PutEntries(edit, change.expires),
+                    edit => VersionedOp::Change(edit),
+                }
+            }
             WriteOp::Commands(_) => return Err(ShardRefusal("the commands of the ring")),
         };
         let names = operation.op.names().filter(|_| operation.accepts_excerpt);
@@ -132,12 +146,14 @@ impl VersionedRequest {
             condition: operation.condition,
             covered: operation.clock.map(|clock| clock.seen.highest(writer)),
             ttl_ms: operation.ttl_ms,
+            ignores_rules: operation.ignores_rules,
             request: (operation.request).map(|it| (it.id.to_be_bytes(), it.fingerprint)),
         };
         Ok(Self {
             name,
             shard,
             shown,
+            part: None,
             write: Some(write),
         })
     }
@@ -183,7 +199,7 @@ impl VersionedValue {
         state.entries.items = entries.into_iter().map(item).collect();
         let lifetime = self.expires.map(|end| Lifetime::new(dot, 0, Some(end)));
         state.entries.lifetimes.extend(lifetime);
-        if self.omitted == 0 {
+        if self.omitted == 0 && self.next_part.is_none() {
             return state;
         }
         let items = &state.entries.items;
@@ -193,7 +209,14 @@ impl VersionedValue {
             ..EntryTotals::default()
         };
         let names = items.iter().map(|it| it.slot.name.clone());
-        state.excerpt(&totals, names.collect(), items.iter())
+        let mut state = state.excerpt(&totals, names.collect(), items.iter());
+        if let (Some(excerpt), Some(next)) = (&mut state.entries.excerpt, self.next_part) {
+            excerpt.huge = Some(HugeMark {
+                next: Some(next).filter(|it| !it.is_empty()),
+                ..HugeMark::default()
+            });
+        }
+        state
     }
 }
 
@@ -217,10 +240,7 @@ impl VersionedReply {
         Err(Failure::Refused(refusal, acks))
     }
 
-    pub fn into_read(self, wanted: &Wanted, acks: Acks) -> Result<ReadAnswer, Failure> {
-        if matches!((&self, wanted), (Self::Huge(_), Wanted::Part(_))) {
-            return Err(ShardRefusal("a read of a huge key in parts").into());
-        }
+    pub fn into_read(self, acks: Acks) -> Result<ReadAnswer, Failure> {
         Ok(ReadAnswer::of(self.into_outcome(acks)?.0, acks))
     }
 

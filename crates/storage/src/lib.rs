@@ -43,6 +43,6 @@ pub use memory::MemoryEngine;
 pub use pages::BoundedPage;
 pub use place::Place;
 pub use rows::{EngineRows, FoundRecord};
-pub use shard::backup::shard_items;
-pub use shard::{LogChange, RowChange, RowCursor, ShardDisk, ShardLog, ShardRows};
+pub use shard::backup::{ShardLoader, shard_items};
+pub use shard::{LogChange, RowChange, RowCursor, ShardDisk, ShardFolder, ShardLog, ShardRows};
 pub use write_behind::{SyncProgress, WriteBehind};

@@ -3,6 +3,7 @@
 pub(crate) mod backup;
 #[cfg(test)]
 mod conformance;
+mod damage;
 mod entries;
 mod log;
 mod memory;
@@ -17,6 +18,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+pub use self::damage::ShardFolder;
 use self::log::{FileLog, SEGMENT};
 use self::memory::{MemoryLog, MemoryShardRows};
 use self::rows::FileRows;

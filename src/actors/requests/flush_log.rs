@@ -1,6 +1,7 @@
 //! Records who has begun to delete many keys at once, whatever `--log-actions` says.
 
 use std::net::SocketAddr;
+use std::time::Duration;
 
 use serde_json::json;
 use slog::{Logger, info};
@@ -9,7 +10,7 @@ use super::action_log::KeyNames;
 use super::request::Options;
 use crate::actors::view::act_board::News;
 use crate::actors::view::boards::NodeBoards;
-use crate::clock::Stamp;
+use crate::clock::{Stamp, millis};
 use crate::dynamo::key::Key;
 use crate::text::counted;
 use crate::wire::events::{ClusterEvent, EventGroup, PrivateText, Requester};
@@ -26,8 +27,18 @@ pub struct FlushNotice<'a> {
     pub within: &'a [u8],
     /// The number of keys that the command will change, if it has counted them.
     pub keys: Option<usize>,
+    pub began: FlushBegin,
     pub from: Option<SocketAddr>,
     pub options: &'a Options,
+}
+
+/// The moment before a flush's first write.
+#[derive(Debug, Clone, Copy)]
+pub enum FlushBegin {
+    Now,
+    /// The shard's leader has told the cluster's time.
+    At(u64),
+    Ago(Duration),
 }
 
 /// Writes a log line and posts an event for each flush.
@@ -35,9 +46,14 @@ pub struct FlushNotice<'a> {
 pub struct FlushLog(pub Logger, pub KeyNames);
 
 impl FlushLog {
-    /// Logs a flush and posts it to `board`. `time` is the cluster's time, which backups also use. The timestamp of the
+    /// Logs a flush and posts it to `board`. It gets the cluster's time, which backups also use. The timestamp of the
     /// log line itself comes from this node's clock.
-    pub(super) fn record(&self, notice: &FlushNotice<'_>, time: Stamp, boards: &NodeBoards) {
+    pub(super) fn record(&self, notice: &FlushNotice<'_>, boards: &NodeBoards) {
+        let time = Stamp(match notice.began {
+            FlushBegin::Now => boards.time().estimate(),
+            FlushBegin::At(time) => time,
+            FlushBegin::Ago(ago) => boards.time().estimate().saturating_sub(millis(ago) + 1),
+        });
         let (Self(log, names), user) = (self, notice.options.user.as_deref());
         let address = notice.from.map(|it| it.ip().to_string());
         let prefix = notice.prefix.as_ref().map(|prefix| names.show(prefix));

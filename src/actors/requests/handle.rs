@@ -27,7 +27,6 @@ use crate::actors::view::cluster_time::ClusterTime;
 use crate::actors::view::key_board::KeyBoard;
 use crate::actors::view::off_worker::off_worker;
 use crate::actors::view::standing::{StandingPublisher, StandingView};
-use crate::clock::Stamp;
 use crate::dynamo::handover::WriteGate;
 use crate::dynamo::key::Key;
 use crate::dynamo::node_id::NodeId;
@@ -282,8 +281,7 @@ impl NodeHandle {
     /// Logs a flush before it begins, and records an event about it.
     pub fn announce_flush(&self, notice: &FlushNotice<'_>) {
         if let Some(log) = &self.flush_log {
-            let time = Stamp(self.boards.time().estimate());
-            log.record(notice, time, &self.boards);
+            log.record(notice, &self.boards);
         }
     }
 

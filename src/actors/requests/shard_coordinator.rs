@@ -130,7 +130,7 @@ impl ShardAccess {
             }
         };
         match ended {
-            Ok(Ok(Forwarded::Replies(mut replies, _))) => match replies.pop() {
+            Ok(Ok(Forwarded::Replies(mut answer))) => match answer.replies.pop() {
                 Some(RespReply::Encoded(reply)) => Ok(reply),
                 Some(_) => Err(UNKNOWN),
                 None => Err(self.no_leader()),
@@ -179,9 +179,10 @@ impl KeyOnShard {
         let wanted = read.wanted;
         let reading = async move {
             let request = VersionedRequest::read(name, access.id(deadline).await?, &wanted);
-            let answer = move |reply: VersionedReply, acks| reply.into_read(&wanted, acks);
             let request = ShardRequest::Versioned(request.into());
-            let found = access.ask(request, deadline, answer).await;
+            let found = access
+                .ask(request, deadline, VersionedReply::into_read)
+                .await;
             found.map_err(Failure::without_effect)
         };
         ShardOperation::run(reading, ends);

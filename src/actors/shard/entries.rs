@@ -247,6 +247,12 @@ pub(super) fn decode_place(stored: &[u8]) -> io::Result<LogPlace> {
     })
 }
 
+/// The index of the first entry that the rows of a checkpoint lack, from its stored place.
+pub fn checkpoint_end(place: &[u8]) -> io::Result<u64> {
+    let place: StoredPlace = unpack(place)?;
+    Ok(place.entry.map_or(0, |StoredId(_, index)| index + 1))
+}
+
 /// Encodes plain data as `MessagePack` with named fields, which cannot fail.
 pub(super) fn pack(value: &impl Serialize) -> Bytes {
     rmp_serde::to_vec_named(value).unwrap_or_default().into()

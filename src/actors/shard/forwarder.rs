@@ -56,12 +56,19 @@ enum BatchReceiver {
 /// What has become of a batch.
 #[derive(Debug)]
 pub enum Forwarded {
-    /// The replies of its first requests, and their reports if it has an author. The others have not run.
-    Replies(Vec<RespReply>, Vec<TrackedReport>),
+    Replies(ForwardedReplies),
     /// It has not run, since these nodes are silent.
     NoLeader(Vec<NodeId>),
     /// It may have run.
     Unknown,
+}
+
+/// The replies of a batch's first requests. The others have not run. See [`BatchAnswer`].
+#[derive(Debug, Default)]
+pub struct ForwardedReplies {
+    pub replies: Vec<RespReply>,
+    pub reports: Vec<TrackedReport>,
+    pub flushed_at: Option<u64>,
 }
 
 /// The elements of a pop, which the shard holds until this is dropped.
@@ -220,7 +227,11 @@ impl ShardForwarder {
             }
         }
         if is_known {
-            Forwarded::Replies(replies, answer.reports)
+            Forwarded::Replies(ForwardedReplies {
+                replies,
+                reports: answer.reports,
+                flushed_at: answer.flushed_at,
+            })
         } else {
             Forwarded::Unknown
         }

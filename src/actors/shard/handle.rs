@@ -14,6 +14,7 @@ use tokio::sync::{oneshot, watch};
 use tokio::time::timeout;
 
 use super::board::ShardBoard;
+pub use super::entries::checkpoint_end;
 use super::entries::unpack;
 use super::keeper::{ServeLink, ShardKeeper};
 use super::links::{Dial, ExecutorDoor, LeaderLink, LinkPurpose, RosterDial};
@@ -21,7 +22,7 @@ use super::log_store::{LogStore, OpenedLog};
 pub use super::log_writer::OnFatal;
 use super::messages::{CallerEvent, Leadership, ShardEvent, ToReplica};
 use super::replica::{
-    AnswerVoter, GiveUpLead, ReadLatestRows, RecoverShard, ReplicaParts, ShardReplica,
+    AnswerVoter, GiveUpLead, ReadEntries, ReadLatestRows, RecoverShard, ReplicaParts, ShardReplica,
 };
 use super::report::ShardReport;
 use super::saver::ShardSaver;
@@ -33,6 +34,7 @@ use crate::dynamo::node_id::NodeId;
 use crate::shard::{LatestVote, ShardRoster, TOTALS};
 use crate::storage::{EngineError, RowCursor, ShardLog, ShardRows};
 use crate::threads::ActorThread;
+use crate::wire::rounds::{CommittedEntries, EntriesQuery};
 
 /// How long a stopping node waits for the next leader. It suffices for an election if the chosen voter does not answer.
 const HAND_OVER_TIME: Duration = Duration::from_millis(1500);
@@ -244,6 +246,12 @@ impl ShardHandle {
         let (answer, rows) = oneshot::channel();
         self.replica.do_send(ReadLatestRows(answer));
         Some(rows)
+    }
+
+    /// The next entries for a following backup. `None` unless this node leads.
+    pub async fn committed_entries(&self, query: EntriesQuery) -> Option<CommittedEntries> {
+        self.board.own_now().leads?;
+        self.replica.send(ReadEntries(query)).await.ok()?
     }
 
     /// Serves a link that another node has opened.

@@ -2,6 +2,7 @@
 
 mod backups;
 mod catching_up;
+mod following;
 mod members;
 mod opening;
 mod runs;
@@ -28,6 +29,8 @@ use tokio::sync::watch;
 use tokio::task::unconstrained;
 
 pub(super) use self::backups::ReadLatestRows;
+use self::following::BackupReaders;
+pub(super) use self::following::ReadEntries;
 use self::opening::ReplicaRun;
 pub(super) use self::runs::{AnswerVoter, RecoverShard};
 use super::board::ShardBoard;
@@ -101,6 +104,7 @@ pub(super) struct ShardReplica {
     earlier_kept: (std::time::Instant, u64),
     copying: Option<SpawnHandle>,
     failed_copies: usize,
+    readers: BackupReaders,
 }
 
 /// What the executor is to Raft's leader of a term.
@@ -140,6 +144,7 @@ impl ShardReplica {
             earlier_kept: (monotonic(), 0),
             copying: None,
             failed_copies: 0,
+            readers: BackupReaders::default(),
         };
         Context::with_receiver(mailbox).into_future(replica).await;
     }
@@ -165,6 +170,7 @@ impl ShardReplica {
         self.report();
         self.end_doubt();
         self.review(ctx);
+        self.share_readers();
         self.cut_log();
         self.copy_rows(0, ctx);
         self.change_roster(ctx);

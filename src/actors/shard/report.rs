@@ -25,6 +25,8 @@ pub(super) struct ShardReport {
     pub(super) kept: u64,
     /// Its stored rows have the entries below this index. `None` while they are incomplete.
     pub(super) saved: Option<u64>,
+    /// While it leads, the first entry that a following backup still needs.
+    pub(super) followed: Option<u64>,
     /// While it leads and its roster does not change, the voters of which each is a majority together with it.
     #[serde(skip)]
     pub(super) witnesses: Vec<u64>,

@@ -13,6 +13,7 @@ use super::cluster_clock::{ClusterClock, RoundTime};
 use super::directory_lock::FollowerLock;
 use super::follow_log::FollowLog;
 use super::round_files::{RoundDirectory, RoundWriter, StatePage, name_at};
+use super::shard_log::ShardLogReader;
 use super::source::ONLY_IN_BASES;
 use super::timeline::Round;
 use crate::cli::change_feed::{ChangeFeed, ChangedKeys, MOST_KEYS};
@@ -46,6 +47,7 @@ struct Follower<'a> {
     admins: Vec<String>,
     feed: ChangeFeed,
     reader: RetryingClient,
+    shard: ShardLogReader,
     bases: BaseKeeper,
     writer: Option<RoundWriter>,
     last: Round,
@@ -121,6 +123,7 @@ impl<'a> Follower<'a> {
                 last.cursor.clone(),
             ),
             reader,
+            shard: ShardLogReader::new(),
             bases,
             writer: None,
             due: last.keys_left(),
@@ -211,6 +214,11 @@ impl<'a> Follower<'a> {
             .filter(|_| !self.args.with_caches)
             .unwrap_or_default();
         self.note(&mut changed, &caches).await?;
+        if changed.cluster.has_shard
+            && !self.shard.begin_round(&mut self.reader, &self.last).await?
+        {
+            self.note_gap();
+        }
         self.remove_old_files(time);
         if self.bases.is_due(&caches, changed.cluster.rules, time) {
             self.begin_base(now, caches.clone(), &changed)?;
@@ -304,14 +312,7 @@ impl<'a> Follower<'a> {
         let keys = std::mem::take(&mut changed.keys).into_iter();
         self.due.extend(keys.filter(|key| !caches.has(key)));
         if changed.has_gap || self.due.len() > MOST_KEYS {
-            let had_base = self.bases.current().is_some();
-            self.bases.note_gap();
-            self.due.clear();
-            if had_base {
-                let gap =
-                    "changes were missed, so the backup has a gap until a new base is complete";
-                self.log.say(gap);
-            }
+            self.note_gap();
         }
         if self.cluster.is_none() {
             self.lock.dedicate(&cluster.id)?;
@@ -323,6 +324,15 @@ impl<'a> Follower<'a> {
             self.feed.use_client(client(self.args, &self.admins)?).await;
         }
         Ok(())
+    }
+
+    fn note_gap(&mut self) {
+        if self.bases.current().is_some() {
+            let gap = "changes were missed, so the backup has a gap until a new base is complete";
+            self.log.say(gap);
+        }
+        self.bases.note_gap();
+        self.due.clear();
     }
 
     /// Creates a new pair of files for the next rounds, and returns the name that they share.
@@ -355,6 +365,12 @@ impl<'a> Follower<'a> {
         mut round: Round,
     ) -> Result<(), CliError> {
         let (on_disk, mut large) = (CliError::file(&self.args.dir), Vec::new());
+        while let Some((page, read)) = self.shard.next_page(&mut self.reader).await? {
+            if !page.is_empty() {
+                writer.append(&page).map_err(on_disk)?;
+            }
+            round.shard = Some(read);
+        }
         while !keys.is_empty() {
             let MergedStates { states, silent } =
                 self.read(keys.get(..ROUND_KEYS).unwrap_or(keys)).await?;

@@ -15,6 +15,7 @@ use std::fs::{self, File, OpenOptions};
 use std::io::{self, BufRead, BufReader, Read};
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -22,14 +23,15 @@ use serde::{Deserialize, Serialize};
 use super::manifest::{BackupDirectory, CHECKSUMS, check_length, is_absent, unusable};
 use super::timeline::{Round, Timeline};
 use crate::cli::failure::CliError;
-use crate::clock::Stamp;
+use crate::clock::{Stamp, monotonic};
 
 pub(super) const MARKER: &str = "following.json";
 const FORMAT: u64 = 1;
 const ROUNDS: &str = ".rounds";
 const STATES: &str = ".states";
+const POLL_PAUSE: Duration = Duration::from_millis(250);
 
-/// Keys and their encoded states. The state of an absent record is empty.
+/// Keys and their encoded states. The state of an absent record is empty. An entry of the shard's log has an empty key.
 pub(super) type StatePage = Vec<(Bytes, Bytes)>;
 
 #[derive(Serialize, Deserialize)]
@@ -182,6 +184,16 @@ impl RoundDirectory {
             }
         }
         Ok(Timeline(all))
+    }
+
+    /// Waits for the round that completes the shard's keys up to `time`, unless the follower seems to have stopped.
+    pub(super) fn reaching(&self, mut rounds: Timeline, time: Stamp) -> Result<Timeline, CliError> {
+        let deadline = monotonic() + rounds.patience();
+        while rounds.shard_ends_before(time) && monotonic() < deadline {
+            std::thread::sleep(POLL_PAUSE);
+            rounds = self.timeline("")?;
+        }
+        Ok(rounds)
     }
 
     /// Whether rounds after `last` are lost: a whole line after it is damaged, or later states have no file of rounds.

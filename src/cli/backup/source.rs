@@ -15,6 +15,8 @@ use crate::cli::pages::shown;
 use crate::cli::past_time::PastTime;
 use crate::clock::{Stamp, stamp};
 use crate::dynamo::ring::CachedKeys;
+use crate::dynamo::shard_scope::ShardScope;
+use crate::shard::entry_time;
 use crate::terminal::{printable, span};
 use crate::text::counted;
 
@@ -33,6 +35,8 @@ pub(in crate::cli) struct BackupSource {
     directory: RoundDirectory,
     /// Empty for an ordinary backup.
     pub(super) rounds: Vec<Round>,
+    /// The rounds after those that may have entries of the shard from up to `time`.
+    later: Vec<Round>,
     /// The rounds of all bases, and those without one.
     timeline: Timeline,
     /// The sets of cached keys that `rounds` have left out, each with the number of the last round that did so.
@@ -48,7 +52,7 @@ impl BackupSource {
         wanted: Option<&PastTime>,
         now: Option<Stamp>,
     ) -> Result<Self, CliError> {
-        let mut time = None;
+        let (mut time, mut later) = (None, Vec::new());
         let (base, rounds, timeline) = match RoundDirectory::open(path)? {
             None => (
                 BackupDirectory::open(path)?,
@@ -56,16 +60,18 @@ impl BackupSource {
                 Timeline::default(),
             ),
             Some(directory) => {
-                let all = directory.timeline("")?;
+                let mut all = directory.timeline("")?;
                 if let Some(wanted) = wanted {
                     let last = all.0.last().cloned().unwrap_or_default();
                     let now = now.unwrap_or_else(|| last.cluster_now(stamp()));
                     // A clock that is behind must not hide the last rounds.
                     wanted.check_past(now.max(Stamp(last.ended)))?;
-                    time = Some(wanted.before(now));
+                    all = directory.reaching(all, *time.insert(wanted.before(now)))?;
                 }
                 let place = time.map_or_else(|| all.latest(), |time| all.at(time));
-                let rounds = all.chain(place.map_err(CliError::Backup)?);
+                let place = place.map_err(CliError::Backup)?;
+                let rounds = all.chain(place);
+                later = time.map_or_default(|time| all.later_entries(place, time).to_vec());
                 (directory.base_of(rounds)?, rounds.to_vec(), all)
             }
         };
@@ -91,6 +97,7 @@ impl BackupSource {
             time,
             directory: RoundDirectory(path.to_owned()),
             rounds,
+            later,
             timeline,
             caches,
         })
@@ -133,6 +140,16 @@ impl BackupSource {
 
     fn leaves_out_since(&self, round: u64, key: &[u8]) -> bool {
         (self.caches.iter()).any(|(last, caches)| *last >= round && caches.has(key))
+            && !self.on_shard().has_all(key)
+    }
+
+    /// The keys that were on the shard.
+    pub(in crate::cli) fn on_shard(&self) -> ShardScope {
+        if self.base.manifest.nodes.iter().any(|it| it.head.has_shard) {
+            ShardScope::RedisKeys
+        } else {
+            ShardScope::NoKeys
+        }
     }
 
     /// The large and the damaged keys that had changed since their last copy.
@@ -147,13 +164,48 @@ impl BackupSource {
         mut visit: impl FnMut(Vec<(Bytes, Bytes)>) -> Result<(), CliError>,
     ) -> Result<(), CliError> {
         (self.directory).read_states(&self.rounds, |round, mut states| {
-            states.retain(|(key, _)| !self.leaves_out_since(round.number, key));
+            states.retain(|(key, _)| !key.is_empty() && !self.leaves_out_since(round.number, key));
             visit(states)
         })
     }
 
-    /// Lists the flushes near the wanted time. Marks those before `ended`, the end of the selected round, because that
-    /// round may already include their effect.
+    /// Visits the entries of the shard up to the wanted time. The base has those below the index `end`, and some of them are
+    /// visited too. The caller has verified the rounds with [`Self::read_rounds`].
+    pub(in crate::cli) fn read_entries(
+        &self,
+        mut end: u64,
+        mut visit: impl FnMut(&[u8]) -> Result<(), CliError>,
+    ) -> Result<(), CliError> {
+        let rounds = [&self.rounds[..], &self.later].concat();
+        for round in &rounds {
+            let span = round.shard.as_ref().filter(|it| it.indexes.start <= end);
+            let lack = || {
+                CliError::Backup(format!(
+                    "the backup lacks changes of the shard before {}",
+                    Stamp(round.began)
+                ))
+            };
+            end = end.max(span.ok_or_else(lack)?.indexes.end);
+        }
+        if !self.later.is_empty() {
+            self.directory.read_states(&rounds, |_, _| Ok(()))?;
+        }
+        let (last, mut is_over) = (self.rounds.last().map_or(0, |it| it.number), false);
+        self.directory.read_states(&rounds, |round, page| {
+            for (_, entry) in page.iter().filter(|(key, _)| key.is_empty()) {
+                // The times of earlier rounds may be from before a jump of the cluster's time.
+                if let Some(wanted) = self.time.filter(|_| round.number >= last) {
+                    is_over |= entry_time(entry).map_or(round.number > last, |it| it > wanted.0);
+                }
+                if !is_over {
+                    visit(entry)?;
+                }
+            }
+            Ok(())
+        })
+    }
+
+    /// Lists the flushes near the wanted time. Marks those before `ended`, because the keys may already have their effect.
     fn name_flushes(&self, prefix: &str, ended: Stamp, stderr: &mut dyn Write) -> io::Result<()> {
         let near = self.time.map(|it| self.timeline.flushes_near(it, prefix));
         let Some(near) = near.filter(|it| !it.is_empty()) else {
@@ -170,29 +222,40 @@ impl BackupSource {
         Ok(())
     }
 
+    /// Prints up to which time the keys under `prefix` are complete. The selected round has `began` at that time.
+    fn name_times(&self, prefix: &str, began: Stamp, stderr: &mut dyn Write) -> io::Result<()> {
+        let later = self.later.last().zip(self.time);
+        let of_shard = later.filter(|_| self.on_shard().overlaps(prefix.as_bytes()));
+        let of_shard = of_shard.map(|(last, time)| Stamp(last.began).min(time));
+        let times = match of_shard {
+            Some(exact) if self.on_shard().has_all(prefix.as_bytes()) => vec![("", exact)],
+            Some(exact) => vec![(" of Redis clients", exact), (" of other clients", began)],
+            None => vec![("", began)],
+        };
+        for (whose, complete) in times {
+            let wanted = self.time.filter(|time| *time != complete);
+            let missing = wanted.map_or(0, |time| time.0.saturating_sub(complete.0));
+            let distance = span(Duration::from_millis(missing));
+            let before = wanted.map_or_default(|time| format!(", {distance} before {time}"));
+            writeln!(stderr, "the keys{whose} as of {complete}{before}")?;
+            if missing > USUAL_DISTANCE
+                || self
+                    .time
+                    .is_some_and(|it| self.timeline.shard_ends_before(it))
+            {
+                let late = "the backup has no later round before that time, so the writes between are missing";
+                writeln!(stderr, "warning: {late}")?;
+            }
+        }
+        Ok(())
+    }
+
     /// Prints the time that the selected rounds represent, and what they lack of the keys under `prefix`.
     pub(in crate::cli) fn describe(&self, prefix: &str, stderr: &mut dyn Write) -> io::Result<()> {
         let Some(last) = self.rounds.last() else {
             return Ok(());
         };
-        let before = self.time.map(|time| {
-            let distance = Duration::from_millis(time.0.saturating_sub(last.began));
-            format!(", {} before {time}", span(distance))
-        });
-        writeln!(
-            stderr,
-            "the keys as of {}{}",
-            Stamp(last.began),
-            before.unwrap_or_default()
-        )?;
-        if self
-            .time
-            .is_some_and(|time| time.0 > last.began + USUAL_DISTANCE)
-        {
-            let late =
-                "the backup has no later round before that time, so the writes between are missing";
-            writeln!(stderr, "warning: {late}")?;
-        }
+        self.name_times(prefix, Stamp(last.began), stderr)?;
         for warning in last
             .clock_warning()
             .into_iter()
@@ -200,9 +263,13 @@ impl BackupSource {
         {
             writeln!(stderr, "warning: {warning}")?;
         }
-        self.name_flushes(prefix, Stamp(last.ended), stderr)?;
+        let exact = self
+            .time
+            .filter(|_| !self.later.is_empty() && self.on_shard().overlaps(prefix.as_bytes()));
+        self.name_flushes(prefix, exact.unwrap_or(Stamp(last.ended)), stderr)?;
         let caches = self.caches.iter().flat_map(|(_, it)| it.prefixes());
         let caches = caches.filter(|it| it.starts_with(prefix) || prefix.starts_with(it));
+        let caches = caches.filter(|it| !self.on_shard().has_all(it.as_bytes()));
         for cache in caches.collect::<BTreeSet<_>>() {
             let cache = printable(cache);
             writeln!(

@@ -13,10 +13,12 @@ use crate::dynamo::ring::CachedKeys;
 use crate::terminal::{printable, span};
 use crate::text::counted;
 use crate::wire::export::KeyName;
-use crate::wire::rounds::{CursorToken, FlushRecord};
+use crate::wire::rounds::{CursorToken, FlushRecord, LogSpan};
 
 /// A round covers the times up to this many milliseconds after its start.
 const REACH: u64 = 60_000;
+/// A round usually takes fewer milliseconds than this.
+const ROUND_TIME: u64 = 3000;
 /// A clock offset up to this size causes no warning, because the measured offset includes a node's response time.
 const USUAL_CLOCK_ERROR: Duration = Duration::from_secs(10);
 /// The tolerance in milliseconds for estimates of the cluster's time. An estimate that is earlier than a round's start
@@ -69,6 +71,9 @@ pub(super) struct Round {
     /// The flushes that the follower has learnt of since the round before.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(super) flushes: Vec<FlushRecord>,
+    /// The entries of the shard's log that lie among its states.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) shard: Option<LogSpan>,
     /// The name of its files.
     #[serde(skip)]
     pub(super) file: String,
@@ -237,6 +242,38 @@ impl Timeline {
         near.truncate(NEAREST);
         near.sort_by_key(RecordedFlush::time);
         near
+    }
+
+    /// Whether the shard may have writes from up to `time` that no round has yet.
+    pub(super) fn shard_ends_before(&self, time: Stamp) -> bool {
+        (self.0.last()).is_some_and(|last| last.shard.is_some() && last.began <= time.0)
+    }
+
+    /// The time within which a running follower adds a round, by the pace of the last two.
+    pub(super) fn patience(&self) -> Duration {
+        let pace = (self.0.last_chunk()).map(|[before, last]| last.began.abs_diff(before.began));
+        Duration::from_millis(REACH.min(2 * pace.unwrap_or(REACH) + ROUND_TIME))
+    }
+
+    /// The rounds after the one at `place` that may have entries of the shard from up to `time`.
+    ///
+    /// There are none for the time of a `delete --prefix` or an undo. Another node's clock than the leader's has told that
+    /// time, so the first writes of the command may seem to be earlier.
+    pub(super) fn later_entries(&self, place: usize, time: Stamp) -> &[Round] {
+        let is_inexact =
+            |it: &RecordedFlush| it.time() == time && !it.0.command.starts_with("FLUSH");
+        let rounds = self
+            .0
+            .get(place..)
+            .filter(|_| !self.flushes().iter().any(is_inexact));
+        let rounds = rounds.unwrap_or_default();
+        let goes_on = |[before, next]: &&[Round; 2]| {
+            let spans = before.shard.as_ref().zip(next.shard.as_ref());
+            before.began <= time.0
+                && spans.is_some_and(|(a, b)| a.era == b.era && b.indexes.start <= a.indexes.end)
+        };
+        let count = rounds.array_windows().take_while(goes_on).count();
+        rounds.get(1..=count).unwrap_or_default()
     }
 
     /// The round at index `place`, and all earlier rounds since its base began.

@@ -3,6 +3,7 @@
 //! whose tombstone is gone.
 
 mod intents;
+mod on_shard;
 mod paged;
 #[cfg(test)]
 mod tests;
@@ -12,7 +13,8 @@ use std::io;
 
 use bytes::{Buf, Bytes};
 
-use self::paged::{PagedCopies, PagedRecord, PagedStore};
+use self::on_shard::{ExportedShard, ShardCopy};
+use self::paged::{PagedCopies, PagedStore};
 use super::ExportOutput;
 use super::sorted_runs::SortedRuns;
 use crate::cli::backup::manifest::show_progress;
@@ -21,6 +23,7 @@ use crate::cli::failure::CliError;
 use crate::cli::pages::shown;
 use crate::clock::Stamp;
 use crate::dynamo::key::{KeyHash, PARTITIONS, Partition};
+use crate::dynamo::quorum::Fault;
 use crate::dynamo::record::{Shape, ShownValue, State, sync_since};
 use crate::dynamo::replica_state::{Records, ReplicaState, View};
 use crate::dynamo::ring::Ring;
@@ -63,25 +66,28 @@ impl BackupLosses {
     }
 }
 
-/// Writes the wanted keys. Nothing is written before all files are verified.
+/// Writes the wanted keys with a prefix. Nothing is written before all files are verified.
 pub(super) fn export(
     source: &BackupSource,
+    prefix: &str,
     is_wanted: impl Fn(&[u8]) -> bool,
     out: &mut ExportOutput<'_, '_>,
 ) -> Result<BackupLosses, CliError> {
+    let is_wanted = |key: &[u8]| key.starts_with(prefix.as_bytes()) && is_wanted(key);
     let backup = &source.base;
     let nodes = &backup.manifest.nodes;
     backup.manifest.warn_of_left_out(out.streams.stderr)?;
     let views = nodes.iter().map(|node| backup.view(node));
     let views = views.collect::<Result<Vec<_>, _>>()?;
     let mut runs = SortedRuns::new(&std::env::temp_dir()).map_err(sorting_error)?;
+    let mut shard = ShardCopy::if_wanted(source, prefix)?;
     let expected = (nodes.iter().map(|n| n.totals.items())).sum();
     let (mut done, mut anchors, mut paged) = (0, BTreeSet::new(), PagedCopies::default());
     for (number, (node, view)) in nodes.iter().zip(&views).enumerate() {
         for items in backup.items(node)? {
             let items = items?;
             done += items.len() as u64;
-            for item in items {
+            for item in shard.take(items)? {
                 paged.note_row(number, &item);
                 if let Some((key, record)) =
                     current(view, item).filter(|(key, _)| is_wanted(key) && !source.leaves_out(key))
@@ -114,6 +120,7 @@ pub(super) fn export(
         }
         Ok(())
     })?;
+    let shard = shard.finish(source, is_wanted, &mut runs, out)?;
     // A backup without rounds has no cluster time, and no cluster confirms the local clock. So no value expires in the
     // export of such a backup.
     let time = source.cluster_time().unwrap_or(0);
@@ -122,7 +129,7 @@ pub(super) fn export(
     let newest = newest.and_then(|view| view.ring.as_deref());
     Ok(BackupLosses {
         partitions: Partition::all().filter(is_lost).collect(),
-        keys: write_merged((runs, paged), (newest, &committed), time, out)?,
+        keys: write_merged((runs, paged, shard), (newest, &committed), time, out)?,
     })
 }
 
@@ -148,7 +155,7 @@ fn has_whole(view: &View, partition: Partition) -> bool {
 
 /// Writes each key that has a value. Returns the number of keys without an intact copy.
 fn write_merged(
-    (mut runs, mut paged): (SortedRuns, PagedStore),
+    (mut runs, mut paged, mut shard): (SortedRuns, PagedStore, Option<ExportedShard>),
     (ring, committed): (Option<&Ring>, &BTreeSet<u128>),
     time: u64,
     out: &mut ExportOutput<'_, '_>,
@@ -156,6 +163,15 @@ fn write_merged(
     let (mut keys, mut damaged, mut lost) = (0, 0, 0);
     let mut merge = runs.merge().map_err(sorting_error)?;
     while let Some((key, mut records)) = merge.next_key().map_err(sorting_error)? {
+        keys += 1;
+        if keys % PROGRESS_KEYS == 0 {
+            out.show_progress(None)?;
+        }
+        if let Some(shard) = &mut shard
+            && shard.write(&key, time, out)?
+        {
+            continue;
+        }
         let name = KeyName::of(&key);
         let was_huge = choose_origin(&mut records);
         let copies = records.len();
@@ -178,8 +194,8 @@ fn write_merged(
             }
             (merged, _) => merged.and_then(|it| intents::ended(&key, it, ring, committed)),
         };
-        if out.names_huge_keys && (was_huge || state.as_ref().is_some_and(|it| it.huge().is_some()))
-        {
+        let is_huge = was_huge || state.as_ref().is_some_and(|it| it.huge().is_some());
+        if is_huge && out.later_parts.is_some() {
             out.name_huge_key(&name)?;
         } else if let Some(state) = state {
             damaged += usize::from(is_damaged);
@@ -190,7 +206,7 @@ fn write_merged(
                 ))?;
             }
             match record.filter(|_| state.huge().is_some()) {
-                Some(record) => write_parts(&name, &record, time, out)?,
+                Some(record) => write_parts(&name, |after| record.part(after), time, out)?,
                 None => write_state(name, &state.at(time), out)?,
             }
         } else {
@@ -201,10 +217,6 @@ fn write_merged(
                 "every copy is damaged".to_owned()
             };
             out.warn(&format!("{}: {why}", shown(&name)))?;
-        }
-        keys += 1;
-        if keys % PROGRESS_KEYS == 0 {
-            out.show_progress(None)?;
         }
     }
     if damaged > 0 {
@@ -270,7 +282,7 @@ fn write_state(
 
 fn write_parts(
     key: &KeyName,
-    record: &PagedRecord<'_>,
+    mut part: impl FnMut(Bytes) -> Result<State, Fault>,
     time: u64,
     out: &mut ExportOutput<'_, '_>,
 ) -> Result<(), CliError> {
@@ -282,7 +294,7 @@ fn write_parts(
                 shown(key)
             ))
         };
-        let stored = record.part(after.clone()).map_err(unread)?;
+        let stored = part(after.clone()).map_err(unread)?;
         let state = stored.at(time);
         let [
             ShownValue {

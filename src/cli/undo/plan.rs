@@ -8,14 +8,15 @@ use std::io::{self, BufWriter, Seek, Write};
 use bytes::Bytes;
 
 use super::saved::keyed_lines;
+use super::temporary_file;
 use crate::cli::backup::source::BackupSource;
 use crate::cli::endpoints::EndpointArgs;
-use crate::cli::export::nameless_file;
 use crate::cli::failure::CliError;
 use crate::cli::key_parts::ListedRecord;
 use crate::cli::pages::{PAGE_RECORDS, RangeArgs, shown};
 use crate::cli::records::{QuorumArgs, one_line};
 use crate::clock::Stamp;
+use crate::dynamo::shard_scope::ShardScope;
 use crate::terminal::{Progress, printable, table};
 use crate::text::counted;
 use crate::wire::export::{ExportLine, KeyName, LineValue};
@@ -27,6 +28,8 @@ const EXAMPLES: usize = 3;
 /// The lines of an export, in the order of their keys.
 pub(super) struct WantedKeys {
     pub(super) lines: File,
+    /// The further parts of the huge keys whose first part is in `lines`.
+    pub(super) later_parts: Option<File>,
     pub(super) prefix: String,
     /// The cluster's time at the start of the undo. A value with an earlier expiry time counts as expired.
     pub(super) now: Stamp,
@@ -103,8 +106,13 @@ pub(super) struct UndoPlan {
     after: BufWriter<File>,
     /// For each [`UndoStep`], the number of keys and the names of the first few.
     steps: BTreeMap<UndoStep, (usize, Vec<KeyName>)>,
+    /// The huge keys that it restores, each with the index of the line that has its first part.
+    pub(super) first_parts: BTreeMap<Vec<u8>, usize>,
+    /// For each cache, the number of keys that it puts back there.
+    cached: BTreeMap<String, usize>,
     equal: usize,
-    writes_strong: bool,
+    /// Names the keys that it changes, if they may hold job queues.
+    with_queues: Option<&'static str>,
     /// The number of keys that are absent now, and whose earlier values have expired in the meantime.
     expired: usize,
     /// The keys of which the backup has only an older state than the wanted one.
@@ -126,6 +134,20 @@ pub(super) fn lacks_grant(prefix: &str) -> CliError {
 
 fn text(line: &ExportLine<'_>) -> serde_json::Result<String> {
     Ok(one_line(&serde_json::to_string(line)?) + "\n")
+}
+
+/// The key, if it is huge now or was so then. Only one that is gone, and whose parts the backup has, can be put back.
+fn unreachable_key<'a>(
+    present: Option<&'a ListedRecord<'_>>,
+    wanted: Option<&'a ListedRecord<'_>>,
+) -> Option<&'a KeyName> {
+    let is_huge = |it: &&ListedRecord<'_>| {
+        (it.whole()).is_none_or(|line| line.from.is_some() && present.is_some())
+    };
+    present
+        .filter(is_huge)
+        .or(wanted.filter(is_huge))
+        .map(ListedRecord::key)
 }
 
 impl UndoPlan {
@@ -201,18 +223,15 @@ impl UndoPlan {
     }
 
     fn new(now: Stamp) -> Result<Self, CliError> {
-        let dir = std::env::temp_dir();
-        let file = || {
-            nameless_file(&dir)
-                .map(BufWriter::new)
-                .map_err(CliError::file(&dir))
-        };
+        let file = || temporary_file().map(BufWriter::new);
         Ok(Self {
             before: file()?,
             after: file()?,
             steps: BTreeMap::new(),
+            first_parts: BTreeMap::new(),
+            cached: BTreeMap::new(),
             equal: 0,
-            writes_strong: false,
+            with_queues: None,
             expired: 0,
             outdated: BTreeSet::new(),
             now,
@@ -229,11 +248,7 @@ impl UndoPlan {
         instead: Option<UndoStep>,
     ) -> Result<(), CliError> {
         let wanted = wanted.map(ListedRecord::of).transpose()?;
-        if let Some(ListedRecord::Huge(key)) = present
-            .into_iter()
-            .chain(&wanted)
-            .find(|it| it.whole().is_none())
-        {
+        if let Some(key) = unreachable_key(present, wanted.as_ref()) {
             let wanted_anyway = instead.filter(|it| *it == UndoStep::KeepLater);
             self.note(wanted_anyway.unwrap_or(UndoStep::KeepHuge), key);
             return Ok(());
@@ -261,8 +276,8 @@ impl UndoPlan {
         };
         let before = ExportLine::new(key.clone(), present.map_or_default(ExportLine::values));
         let before = text(&before)?;
-        let is_strong = keys.cluster.is_strong(&key.bytes().unwrap_or_default());
-        let kept = match (is_strong, keys.with_strong) {
+        let record = key.bytes().unwrap_or_default();
+        let kept = match (keys.cluster.is_strong(&record), keys.with_strong) {
             (true, false) => Some(UndoStep::KeepStrong),
             (true, true) => (lasting.len() > 1).then_some(UndoStep::KeepSiblings),
             (false, _) => None,
@@ -276,7 +291,12 @@ impl UndoPlan {
         if !step.writes() {
             return Ok(());
         }
-        self.writes_strong |= is_strong;
+        self.note_write(
+            &keys.cluster,
+            record,
+            step,
+            wanted.is_some_and(|it| it.from.is_some()),
+        );
         // The node that writes the line leaves out the values that have expired by then.
         let mut after = ExportLine::new(key.clone(), had);
         after.if_match = present
@@ -290,6 +310,30 @@ impl UndoPlan {
         self.before.write_all(before.as_bytes())?;
         self.after.write_all(text(&after)?.as_bytes())?;
         Ok(())
+    }
+
+    fn note_write(
+        &mut self,
+        cluster: &FollowedCluster,
+        key: Vec<u8>,
+        step: UndoStep,
+        is_part: bool,
+    ) {
+        if cluster.is_strong(&key) {
+            self.with_queues = Some("strong keys");
+        } else if cluster.has_shard && ShardScope::RedisKeys.has_all(&key) {
+            self.with_queues.get_or_insert("keys of Redis clients");
+        }
+        let caches = cluster
+            .evicting
+            .iter()
+            .filter(|it| key.starts_with(it.as_bytes()));
+        if let Some(cache) = caches.max().filter(|_| !step.deletes()) {
+            *self.cached.entry(cache.clone()).or_default() += 1;
+        }
+        if is_part {
+            self.first_parts.insert(key, self.count() - 1);
+        }
     }
 
     fn note(&mut self, step: UndoStep, key: &KeyName) {
@@ -313,7 +357,7 @@ impl UndoPlan {
         use UndoStep::{KeepHuge, KeepSiblings, KeepStrong};
         let left = self.count_of(|step| matches!(step, KeepStrong | KeepSiblings | KeepHuge));
         let left = (left > 0).then(|| {
-            let keys = counted(left, "strong key");
+            let keys = counted(left, "key");
             format!("it has left out {keys}, for the reasons in the preview")
         });
         let outdated = self.outdated.first().map(|first| {
@@ -371,13 +415,20 @@ impl UndoPlan {
         if self.steps.contains_key(&UndoStep::KeepHuge) {
             writeln!(
                 out,
-                "To put such a large key back, export it with --backup and --exact, and import that with --existing replace."
+                "To put such a large key back, export it with --backup and --exact, and import that with --existing replace. If it was absent then, delete it."
             )?;
         }
-        if self.writes_strong {
+        for (cache, keys) in &self.cached {
+            let (cache, keys) = (printable(cache), counted(*keys, "key"));
             writeln!(
                 out,
-                "This changes strong keys. If they hold job queues, stop the workers first: finished jobs run again, and new ones are deleted."
+                "This puts {keys} into the cache \"{cache}\", which evicts keys when it is full. Its size and its use are in: quorate cache list"
+            )?;
+        }
+        if let Some(keys) = self.with_queues {
+            writeln!(
+                out,
+                "This changes {keys}. If they hold job queues, stop the workers first: finished jobs run again, and new ones are deleted."
             )?;
         }
         if self.steps.is_empty() {

@@ -1,5 +1,6 @@
 //! Writes the lines of an undo, until a request fails or a signal arrives.
 
+use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, Write};
 use std::pin::pin;
@@ -7,17 +8,17 @@ use std::pin::pin;
 use futures_util::future::join_all;
 use serde_json::json;
 
-use super::saved::SavedHead;
+use super::saved::{SavedHead, keyed_lines};
 use crate::cli::endpoints::{EndpointArgs, RetryingClient};
 use crate::cli::failure::{AnswerExt, CliError};
-use crate::cli::import::{ImportMode, send_lines};
+use crate::cli::import::{ImportMode, send, send_lines};
 use crate::cli::interruption::StopSignals;
 use crate::cli::many::flush_header;
 use crate::cli::pages::shown;
 use crate::client::Request;
 use crate::limits::{IMPORT_AT_ONCE, Limits};
 use crate::terminal::{Progress, printable};
-use crate::wire::export::{ExportLine, ImportReport};
+use crate::wire::export::{ExportLine, ImportReport, KeyName};
 
 /// The requests that run at once.
 const REQUESTS: usize = 6;
@@ -98,6 +99,47 @@ impl LineSender<'_> {
             outcome?;
             let (done, percent) = (self.count, (self.count * 100 / all) as u64);
             progress.update(&format!("{done} of {all} keys"), Some(percent), stderr)?;
+        }
+        Ok(())
+    }
+
+    /// Adds the later `parts` to the huge keys that it has created. `first_parts` has the line of each such key.
+    pub(super) async fn complete(
+        &mut self,
+        parts: &File,
+        mut first_parts: BTreeMap<Vec<u8>, usize>,
+        progress: &mut Progress,
+        stderr: &mut dyn Write,
+    ) -> Result<(), CliError> {
+        first_parts.retain(|_, line| {
+            !self.report.kept_lines.contains(line)
+                && !self.report.failed.iter().any(|it| it.line == *line)
+        });
+        let mut client = RetryingClient::new(self.at, 0, progress.retry_notice())?;
+        for part in keyed_lines(parts) {
+            let (key, line) = part?;
+            if !first_parts.contains_key(&key) {
+                continue;
+            }
+            let line = (0, (line + "\n").into_bytes());
+            let sent = tokio::select! {
+                sent = send(&mut client, vec![&line], self.mode) => sent,
+                () = self.signals.next() => Err(CliError::Interrupted),
+            };
+            let why = sent.map(|it| it.failed.first().map(|it| printable(&it.message)));
+            if let Some(why) = why.unwrap_or_else(|why| Some(why.to_string())) {
+                let left = first_parts.split_off(&key).into_keys();
+                let left = Vec::from_iter(left.map(|key| shown(&KeyName::of(&key))));
+                return Err(CliError::Backup(format!(
+                    "{why}; only the first entries of {} are back, so delete that",
+                    left.join(", ")
+                )));
+            }
+            progress.update(
+                &format!("the parts of {}", shown(&KeyName::of(&key))),
+                None,
+                stderr,
+            )?;
         }
         Ok(())
     }

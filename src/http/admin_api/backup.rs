@@ -9,7 +9,7 @@ use futures_util::stream::{StreamExt, once, unfold};
 use serde_json::json;
 use slog::o;
 
-use super::api::{Answer, Api};
+use super::api::{Answer, Api, Json};
 use crate::actors::handles::cluster_query::ClusterQuery;
 use crate::actors::requests::handle::{NodeHandle, Readiness};
 use crate::actors::shard::handle::ShardHandle;
@@ -19,6 +19,7 @@ use crate::http::access::caller_of;
 use crate::http::answer::line;
 use crate::http::api_error::{ApiError, Code};
 use crate::wire::backup::{BACKUP_START, BackupBlock, BackupRoster};
+use crate::wire::rounds::EntriesQuery;
 
 pub(super) async fn roster(api: Api) -> Answer {
     let ring = api.ring()?;
@@ -57,6 +58,18 @@ fn begin(holds: &BackupHolds, time: Duration) -> Answer {
         Code::Overloaded.saying("Too many backups are beginning: try again in 30 s".to_owned())
     })?;
     Ok(line(&json!({"hold": format!("{hold:016x}")})))
+}
+
+/// `/backup/entries`: the next committed entries of the shard. A backup asks the members in turn until one leads.
+pub(super) async fn entries(api: Api, Json(query): Json<EntriesQuery>) -> Answer {
+    let shard = api.node.shard.as_ref();
+    let shard = shard.ok_or_else(|| Code::NoSuchResource.about("this cluster has no shard"))?;
+    let why = "No member that has answered leads the shard; see quorate shards";
+    let entries = shard.committed_entries(query).await;
+    let entries = entries.ok_or_else(|| Code::NotReady.saying(why.to_owned()))?;
+    Ok(HttpResponse::Ok()
+        .content_type("application/octet-stream")
+        .body(rmp_serde::to_vec_named(&entries).unwrap_or_default()))
 }
 
 /// `/backup/{hold}`: streams this node's backup.

@@ -8,6 +8,7 @@ use super::{Api, ClientApi};
 use crate::actors::requests::request::Failure;
 use crate::actors::watch::rounds::RoundReader;
 use crate::dynamo::key::Key;
+use crate::dynamo::shard_scope::ShardScope;
 use crate::http::answer::line;
 use crate::http::api_error::{ApiError, Code};
 use crate::http::{body, listing};
@@ -22,22 +23,22 @@ pub(super) fn are_asked_for(request: &HttpRequest) -> bool {
 /// Returns the changed keys, limited to those that the caller may read.
 pub(super) async fn serve(api: &ClientApi, request: &HttpRequest, payload: web::Payload) -> Answer {
     let readable = |prefix: &[u8]| listing::readable(request, prefix);
-    let mut answer = changes(api, request, payload, readable).await?;
+    let mut answer = changes(api, (request, reader(request)?), payload, readable).await?;
     answer.flushes.clear();
     Ok(line(&answer))
 }
 
-/// Serves `/backup/changes`: returns the changed keys, without limiting them to those that the caller may read.
+/// Serves `/backup/changes`: returns the changed keys, without limiting them to those that the caller may read. The keys
+/// of the shard are left out, since a backup reads its log.
 pub(in crate::http) async fn for_backup(
     api: Api,
     request: HttpRequest,
     payload: web::Payload,
 ) -> Answer {
-    let all = |prefix: &[u8]| {
-        (api.node.shard_scope()).check_prefixes(&[prefix], "a following backup")?;
-        Ok(vec![Bytes::copy_from_slice(prefix)])
-    };
-    let mut answer = changes(&api, &request, payload, all).await?;
+    let all = |prefix: &[u8]| Ok(vec![Bytes::copy_from_slice(prefix)]);
+    let RoundReader(node, router, _) = reader(&request)?.clone();
+    let of_ring = RoundReader(node, router, None);
+    let mut answer = changes(&api, (&request, &of_ring), payload, all).await?;
     let ring = reader(&request)?.ring().map_err(refusal(&api))?;
     let admins = ring.members.iter().map(|it| it.addresses.admin.clone());
     answer.cluster.admins = admins.collect();
@@ -67,7 +68,7 @@ pub(in crate::http) async fn states_for_backup(
 
 async fn changes(
     api: &ClientApi,
-    request: &HttpRequest,
+    (request, reader): (&HttpRequest, &RoundReader),
     payload: web::Payload,
     within: impl Fn(&[u8]) -> Result<Vec<Bytes>, ApiError>,
 ) -> Result<ChangesAnswer, ApiError> {
@@ -78,9 +79,9 @@ async fn changes(
     let query = serde_json::from_slice(&body).map_err(|_misshapen| Code::FieldInvalid.about(why));
     let ChangesQuery { prefix, cursor } = query?;
     let (within, cursor) = (within(prefix.as_bytes())?, cursor.unwrap_or_default().0);
-    let answer = reader(request)?.changes(&within, cursor).await;
+    let answer = reader.changes(&within, cursor).await;
     let mut answer = answer.map_err(refusal(api))?;
-    let ring = reader(request)?.ring().map_err(refusal(api))?;
+    let ring = reader.ring().map_err(refusal(api))?;
     let overlaps =
         |rule: &[u8]| (within.iter()).any(|it| it.starts_with(rule) || rule.starts_with(it));
     for (rule, strength) in ring.strengths() {
@@ -88,6 +89,10 @@ async fn changes(
             answer.cluster.strengths.push((rule.to_owned(), strength));
         }
     }
+    let caches = ring.cached_keys();
+    let evicting = caches.prefixes().filter(|it| overlaps(it.as_bytes()));
+    answer.cluster.evicting = evicting.map(str::to_owned).collect();
+    answer.cluster.has_shard = api.node.shard_scope() != ShardScope::NoKeys;
     Ok(answer)
 }
 

@@ -11,7 +11,7 @@ use serde_json::Value;
 use tokio::time::{Instant, timeout_at};
 
 use super::{ClientApi, log_refusal};
-use crate::actors::requests::flush_log::FlushNotice;
+use crate::actors::requests::flush_log::{FlushBegin, FlushNotice};
 use crate::actors::requests::request::Applied;
 use crate::dynamo::key::Key;
 use crate::http::access::caller_of;
@@ -63,11 +63,8 @@ fn announce_flush(api: &ClientApi, request: &HttpRequest) -> Result<(), ApiError
         }
     }
     let prefix = prefix.ok_or_else(invalid)?;
-    if is_undo {
-        let scope = api.node.shard_scope();
-        scope.check_prefixes(&[&prefix], "an undo of a prefix that covers them")?;
-    }
     api.node.announce_flush(&FlushNotice {
+        began: FlushBegin::Now,
         command: match (is_undo, prefix.is_empty()) {
             (false, false) => "delete --prefix",
             (false, true) => "delete --all",

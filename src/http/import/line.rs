@@ -10,11 +10,12 @@ use serde::de::IgnoredAny;
 use crate::clock::Stamp;
 use crate::dynamo::key::Key;
 use crate::dynamo::record::{Body, Edit, Shape, ShownValue, SlotEdit, State, ValueType, list};
+use crate::dynamo::shard_scope::ShardScope;
 use crate::dynamo::version::{Clock, Context};
 use crate::http::api_error::{ApiError, Code, excerpt};
 use crate::http::request_parts::key_of;
 use crate::http::{body, change, condition};
-use crate::limits::{LONGEST_TTL, Limits};
+use crate::limits::{LONGEST_TTL, Limits, VALUE_BYTES};
 use crate::wire::export::{BadLine, ExportLine};
 use crate::wire::value;
 
@@ -80,7 +81,11 @@ pub(super) fn drop_expired(values: &mut Vec<NewValue>, now: u64) -> Result<(), A
 }
 
 /// Parses a line.
-pub(super) fn record(line: &Bytes, limits: &Limits) -> Result<(Key, LineContent), ApiError> {
+pub(super) fn record(
+    line: &Bytes,
+    limits: &Limits,
+    on_shard: ShardScope,
+) -> Result<(Key, LineContent), ApiError> {
     // The line and its list of values add two levels of nesting.
     body::check_depth(line, limits.body_depth + 2)?;
     std::str::from_utf8(line).map_err(|_no_text| invalid("save the text as UTF-8"))?;
@@ -93,19 +98,26 @@ pub(super) fn record(line: &Bytes, limits: &Limits) -> Result<(Key, LineContent)
     check_conditions(line)?;
     let key = record.key.bytes().ok_or(Code::KeyInvalid)?;
     let key = key_of(key, || invalid("the key is empty"))?;
+    let is_on_shard = on_shard.has_all(key.as_bytes());
+    let most_bytes = if is_on_shard { line.len() } else { VALUE_BYTES };
     let (mut values, mut seen) = (Vec::new(), HashMap::new());
     for value in record.values() {
         let json = line.slice_ref(value.json.get().as_bytes());
         let equals = seen.entry(json.clone()).and_modify(|count| *count += 1);
+        let mut of = value.of;
+        // The shard stores a counter as a plain number.
+        if let Some(counter) = of.take_if(|of| is_on_shard && *of == ValueType::Counter) {
+            change::making(counter, value.json)?;
+        }
         values.push(NewValue {
-            making: match value.of {
-                None => Making::Whole(value::of_json(json.clone())?),
+            making: match of {
+                None => Making::Whole(value::of_json_within(json.clone(), most_bytes)?),
                 Some(of) => {
                     Making::Edit(placed(change::making(of, value.json)?, record.from, &json))
                 }
             },
             json,
-            of: value.of,
+            of,
             equals: *equals.or_insert(0),
             expires: value.expires.as_deref().map(expiry).transpose()?,
         });

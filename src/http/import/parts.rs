@@ -17,7 +17,10 @@ const NOT_UNBOUNDED: &str = "The line is a part of a key with over 100000 entrie
 impl Import {
     /// Refuses a part, also an empty one, unless its key may become huge.
     pub(super) fn check_part(&self, key: &Key, from: Option<u32>) -> Result<(), ApiError> {
-        if from.is_some() && !self.ring.iter().any(|it| it.lets_grow(key.as_bytes())) {
+        let key = key.as_bytes();
+        let may_grow =
+            || self.on_shard.has_all(key) || self.ring.iter().any(|it| it.lets_grow(key));
+        if from.is_some() && !may_grow() {
             return Err(Code::TooManyEntries.saying(NOT_UNBOUNDED.to_owned()));
         }
         Ok(())

@@ -5,7 +5,7 @@ use futures_util::future::join_all;
 use futures_util::stream::{self, StreamExt};
 use tokio::task::yield_now;
 
-use crate::actors::requests::flush_log::FlushNotice;
+use crate::actors::requests::flush_log::{FlushBegin, FlushNotice};
 use crate::actors::requests::request::{FlushAtOwner, List, ListAnswer, Listed};
 use crate::commands::arguments::{DATABASES, NO_ENTRIES, Parsed, content, is, plain};
 use crate::commands::data::{TOO_MANY_KEYS, type_name};
@@ -146,6 +146,7 @@ pub(in crate::resp) async fn flush(db: &Database, is_all: bool) -> Parsed<()> {
         db.prefix()
     };
     db.node.announce_flush(&FlushNotice {
+        began: FlushBegin::Now,
         command: &command,
         prefix: None,
         within: &prefix,

@@ -43,6 +43,8 @@ impl Database {
 
     async fn on_scripts(&self, command: KeyCommand) -> Parsed<Returned> {
         let key = Key::new(SCRIPTS_RECORD.into()).or(Err(UNKNOWN))?;
+        // The commands of the shard need no ring, and so have not waited for the node's start.
+        self.node.await_start().await;
         // This write is allowed even when space is short, because a client must load its script before
         // it can release a lock or delete keys with that script.
         let database = Self {

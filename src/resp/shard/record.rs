@@ -6,7 +6,7 @@ use bytes::Bytes;
 
 use super::{RoutedCommand, ShardWork};
 use crate::actors::requests::answered_command::{AnsweredCommand, KeyPlace};
-use crate::actors::requests::flush_log::FlushNotice;
+use crate::actors::requests::flush_log::{FlushBegin, FlushNotice};
 use crate::actors::requests::request::{Applied, Failure, Options};
 use crate::clock::monotonic;
 use crate::commands::encoder::encoded_bytes;
@@ -23,6 +23,7 @@ pub(super) struct AnsweredBatch {
     pub(super) took: Duration,
     options: Options,
     next_key: KeyPlace,
+    flushed_at: Option<u64>,
 }
 
 fn operation_of(row: &RespCommand) -> Operation {
@@ -67,8 +68,9 @@ fn answer_of(row: &RespCommand, reply: &RespReply) -> Option<Result<bool, Failur
 
 impl Database {
     /// For a batch that has ended just now.
-    pub(super) fn answered_batch(&self, began: Instant) -> AnsweredBatch {
+    pub(super) fn answered_batch(&self, began: Instant, flushed_at: Option<u64>) -> AnsweredBatch {
         AnsweredBatch {
+            flushed_at,
             began,
             took: monotonic().saturating_duration_since(began),
             options: self.options(),
@@ -132,7 +134,7 @@ impl Database {
         }
         match row.name {
             "publish" | "spublish" => return,
-            "flushdb" | "flushall" => return self.log_flush(row, &answered),
+            "flushdb" | "flushall" => return self.log_flush(row, &answered, batch),
             _ if row.only_reads() => answered.operation = Operation::List,
             _ => {}
         }
@@ -140,7 +142,7 @@ impl Database {
     }
 
     /// Only the leader knows whether the client may flush, so the line follows the answer.
-    fn log_flush(&self, row: &RespCommand, answered: &AnsweredCommand<'_>) {
+    fn log_flush(&self, row: &RespCommand, answered: &AnsweredCommand<'_>, batch: &AnsweredBatch) {
         if (answered.answer.as_ref()).is_err_and(|it| it.applied() == Applied::No) {
             return;
         }
@@ -153,6 +155,7 @@ impl Database {
             ),
         };
         self.node.announce_flush(&FlushNotice {
+            began: (batch.flushed_at).map_or(FlushBegin::Ago(batch.took), FlushBegin::At),
             command: &command,
             prefix: None,
             within,

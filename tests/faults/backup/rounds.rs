@@ -11,7 +11,7 @@ fn typed(backup: &FollowedBackup, commands: &str) {
     }
 }
 
-fn ask(address: &str, commands: &str) -> String {
+pub(super) fn ask(address: &str, commands: &str) -> String {
     let mut client = RedisConnection::to(address);
     let one = |it: &str| client.ask(&it.split(' ').collect::<Vec<_>>()).text();
     let replies: String = commands.split('|').map(one).collect();

@@ -5,20 +5,13 @@ use std::thread;
 
 use serde_json::json;
 
-use super::refusals::fails;
 use super::{PATIENCE, command, destroy, succeeds};
+use crate::support::following::{Exported, FollowedBackup};
 use crate::support::load::{Stop, paced};
 use crate::support::redis::{RedisConnection, start_cluster};
 use crate::support::{Client, Cluster, eventually};
 
 const TRANSFER: &str = "redis.call('DECR', 'from') return redis.call('INCR', 'to')";
-
-fn await_three_voters(cluster: &Cluster) {
-    eventually(PATIENCE, "the shard has three voters", || {
-        let shard = &succeeds(cluster, "shards")["shards"][0];
-        shard["settled"] == true && shard["voters"].as_array().unwrap().len() == 3
-    });
-}
 
 fn add(address: &str, key: &str, amount: &str) -> i64 {
     let answer = RedisConnection::to(address).ask(&["INCRBY", key, amount]);
@@ -32,8 +25,8 @@ fn back_up(cluster: &Cluster) -> usize {
     nodes.position(|it| it["shard_rows"] != 0).unwrap()
 }
 
-/// Returns the number of transfers that were acknowledged before the backup began.
-fn back_up_beside_transfers(cluster: &Cluster, address: &str) -> i64 {
+/// Runs `work` while a client makes transfers. It gets the number of those that were acknowledged so far.
+pub(super) fn beside_transfers<T>(address: &str, work: impl FnOnce(&AtomicI64) -> T) -> T {
     let (stop, acknowledged) = (AtomicBool::new(false), AtomicI64::new(0));
     thread::scope(|scope| {
         let _stop = Stop(&stop);
@@ -45,10 +38,12 @@ fn back_up_beside_transfers(cluster: &Cluster, address: &str) -> i64 {
             }
         });
         eventually(PATIENCE, "the load runs", || acknowledged.load(SeqCst) > 20);
-        let before = acknowledged.load(SeqCst);
-        back_up(cluster);
-        before
+        work(&acknowledged)
     })
+}
+
+pub(super) fn transferred(keys: &Exported) -> [i64; 2] {
+    ["redis/0/from", "redis/0/to"].map(|key| keys[key]["value"][0].as_i64().unwrap())
 }
 
 #[test]
@@ -62,20 +57,23 @@ fn p13_a_restore_of_all_members_has_the_acknowledged_transactions_of_the_shard_w
     assert!(!client.ask(&["SET", "large", &large]).is_error());
     // The leader then has a checkpoint without the transfers.
     succeeds(&cluster, "backup earlier --timeout 60");
-    let before = back_up_beside_transfers(&cluster, &addresses[1]);
+    let before = beside_transfers(&addresses[1], |acknowledged| {
+        let before = acknowledged.load(SeqCst);
+        back_up(&cluster);
+        before
+    });
     add(&addresses[0], "later", "1");
-    fails(&cluster, "export --backup taken", &["shard", "--separate"]);
-    assert_eq!(
-        succeeds(&cluster, "export --backup taken cart")["key"],
-        "cart"
-    );
+    let exported = FollowedBackup::of(&cluster).export("--backup taken").0;
+    let [from, to] = transferred(&exported);
+    assert!(to >= before && from == -to, "{from} {to} {before}");
+    assert_eq!(exported.len(), ["cart", "large", "from", "to"].len());
     let mut clocks = Vec::new();
     for how in ["", "", " --separate other"] {
         destroy(&mut cluster.nodes);
         succeeds(&cluster, &format!("restore taken --to .{how}"));
         cluster.spawn_all();
         cluster.wait_ready();
-        await_three_voters(&cluster);
+        cluster.wait_for_three_voters();
         let [from, to, later] = ["from", "to", "later"].map(|key| add(&addresses[2], key, "0"));
         assert!(to >= before && from == -to, "{from} {to} {before}");
         assert_eq!(later, 0);
@@ -104,7 +102,7 @@ fn p13_a_restored_leader_waits_for_the_other_replicas_and_takes_their_later_writ
     succeeds(&cluster, &format!("restore taken --node {name} --to ."));
     cluster.spawn_all();
     cluster.wait_ready();
-    await_three_voters(&cluster);
+    cluster.wait_for_three_voters();
     assert_eq!(add(&addresses[leader], "counter", "1"), 3);
 }
 

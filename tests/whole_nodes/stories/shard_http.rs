@@ -177,27 +177,18 @@ async fn no_answer_shows_a_huge_key_whole(http: &HttpTalk, redis: &mut RedisTalk
     }
     let brief = json!({"value": [{"n": 1}], "entries": 10});
     (http.expect_with("Prefer: return=minimal", change, brief)).await;
-    http.expect("GET ~huge?part=", status(400)).await;
+    let part = http.with("", "GET ~huge?part=").await;
+    assert!(part["value"][0].is_object() && part["next"].is_string());
     http.expect("DELETE ~huge", status(200)).await;
 }
 
 async fn work_that_would_miss_the_keys_is_refused(cluster: &Cluster) {
     let node = &cluster.all_nodes()[0];
     let (http, admin) = (HttpTalk(node.client()), HttpTalk(node.admin()));
-    let undo = "x-quorate-flush: prefix=red&undo=true";
-    for (listener, header, line) in [
-        (&http, undo, r#"PATCH /v1/?many=write {"writes":[]}"#),
-        (&admin, "", "POST /backup/changes {}"),
-        (&admin, "", "GET /replica/redis/0/text"),
-    ] {
-        let refusal = json!({"outcome": "not_applied"});
-        let answer = listener.expect_with(header, line, refusal).await;
-        let message = answer["message"].as_str().unwrap();
-        assert!(message.contains("--redis-shard"), "{line}: {answer}");
-    }
-    let import = r#"POST /v1/?import=replace {"key":"redis/0/new","value":[1]}"#;
-    let report = http.with("", import).await.to_string();
-    assert!(report.contains("--redis-shard"), "{report}");
+    let refusal = json!({"outcome": "not_applied"});
+    let answer = (admin.expect_with("", "GET /replica/redis/0/text", refusal)).await;
+    let message = answer["message"].as_str().unwrap();
+    assert!(message.contains("--redis-shard"), "{answer}");
 
     let (other, listed) = ("redis/16/a", "GET /v1/?prefix=redis/16");
     let create = format!(r#"POST /v1/{other} {{"value":1}}"#);

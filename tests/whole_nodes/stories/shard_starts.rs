@@ -1,14 +1,16 @@
-//! Nodes whose setting for the shard does not fit their data or their cluster, and a disk that fills under a shard.
+//! Starts of nodes with a shard, also with a setting that does not fit their data or their cluster, and a disk that fills under a shard.
 
 use std::fs;
 use std::rc::Rc;
 use std::time::Duration;
 
+use quorate::client::redis::RedisClient;
 use quorate_lab::harness::simulator::Simulator;
 use quorate_lab::harness::{Cluster, SIMULATED_LOG};
 use tokio::time::sleep;
 
-use super::{start, status, talk, within};
+use super::{RedisTalk, start, status, talk, within};
+use crate::network::network;
 use crate::seeds::for_seeds;
 use crate::world::World;
 
@@ -84,5 +86,25 @@ fn p13_a_checkpoint_that_a_full_disk_interrupts_is_repeated() {
         cluster.kill(0).unwrap();
         cluster.resume(0).await.unwrap();
         assert_eq!(talk(&cluster.all_nodes()[0], "GET a").await, "$1|1|");
+    });
+}
+
+/// A balancer may not have noticed a quick restart.
+#[test]
+fn a_node_runs_a_loaded_script_as_soon_as_it_listens_again() {
+    for_seeds(1..=1, |world| async move {
+        let mut cluster = start(&world, 3, "--redis-shard").await;
+        let node = &cluster.all_nodes()[0];
+        let (mut loader, address) = (RedisTalk::to(node).await, node.redis().unwrap());
+        let hash = loader.strings(r#"SCRIPT LOAD "return 7""#).await;
+        network(|it| it.delay = Duration::from_millis(50));
+        restart(&mut cluster, 0, &[]);
+        let mut client = loop {
+            match RedisClient::connect(&address, None).await {
+                Ok(client) => break RedisTalk(client),
+                Err(_) => sleep(Duration::from_millis(2)).await,
+            }
+        };
+        assert_eq!(client.say(&format!("EVALSHA {} 0", hash[0])).await, ":7|");
     });
 }

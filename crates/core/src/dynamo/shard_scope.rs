@@ -94,18 +94,6 @@ impl ShardScope {
         (self.split(key)).map_or(Ok(()), |_| Err(ShardRefusal(operation)))
     }
 
-    /// Refuses an operation on all keys with these prefixes, if the shard may hold one of them.
-    pub fn check_prefixes(
-        self,
-        prefixes: &[impl AsRef<[u8]>],
-        operation: &'static str,
-    ) -> Result<(), ShardRefusal> {
-        if prefixes.iter().any(|prefix| self.overlaps(prefix.as_ref())) {
-            return Err(ShardRefusal(operation));
-        }
-        Ok(())
-    }
-
     /// Each database that may have keys with this prefix, and what their names there begin with.
     pub fn split_prefix(self, prefix: &[u8]) -> impl Iterator<Item = (u8, Bytes)> {
         (0..).zip(self.prefixes()).filter_map(move |(number, own)| {

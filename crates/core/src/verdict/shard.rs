@@ -7,18 +7,20 @@ use crate::dynamo::node_id::NodeId;
 use crate::text::bytes;
 use crate::wire::figures::Figures;
 use crate::wire::findings::{FindingKind as Kind, Severity, Symptom};
-use crate::wire::shard_figures::ReplicaFigures;
+use crate::wire::shard_figures::{ReplicaFigures, ShardRole};
 
 /// The shortest stall that is reported. A script may compute for this long.
 const STALL_MS: u64 = 1000;
 
 pub(super) fn shard_symptoms(node: &str, own: &ReplicaFigures) -> Vec<Symptom> {
-    let lack = match own.copied_bytes {
-        Some(copied) => format!("has copied {} from another replica", bytes(copied)),
-        None => format!("lacks {} of the log's entries", own.entries_behind),
-    };
     // A further voter is no problem until the shard relies on it.
     let is_relied_on = own.voters.iter().any(|voter| voter.as_str() == node);
+    let is_lost = is_relied_on && own.role == ShardRole::None;
+    let lack = match own.copied_bytes {
+        Some(copied) => format!("has copied {} from another replica", bytes(copied)),
+        None if is_lost => "has lost its files, and waits to be rebuilt".to_owned(),
+        None => format!("lacks {} of the log's entries", own.entries_behind),
+    };
     let behind = Symptom::new(Kind::ShardBehind, node).saying(lack);
     let behind = behind.rated(if is_relied_on {
         Severity::Problem
@@ -28,7 +30,7 @@ pub(super) fn shard_symptoms(node: &str, own: &ReplicaFigures) -> Vec<Symptom> {
     let stalled = Symptom::new(Kind::ShardStalled, node).rated(Severity::Notice);
     let found = [
         (own.leader.is_none()).then(|| Symptom::new(Kind::ShardUnavailable, CLUSTER)),
-        own.is_behind().then_some(behind),
+        (is_lost || own.is_behind()).then_some(behind),
         (own.stall_ms >= STALL_MS).then_some(stalled),
     ];
     found.into_iter().flatten().collect()

@@ -1,5 +1,7 @@
 //! The calls by which a client learns which keys have changed, and a following backup reads them.
 
+use std::ops::Range;
+
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use bytes::Bytes;
@@ -122,6 +124,12 @@ pub struct FollowedCluster {
     /// The sorted prefixes at which the strength of the asked keys may change. The longest prefix decides.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub strengths: Vec<(String, Strength)>,
+    /// The prefixes of the caches that may evict some of the asked keys.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub evicting: Vec<String>,
+    /// Whether the keys of Redis clients are on a shard. A backup then reads their changes by an [`EntriesQuery`].
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_shard: bool,
 }
 
 /// A digest of the strong rules in force and of the expiry rules. Only a base holds the rules, so a following backup
@@ -138,6 +146,44 @@ impl FollowedCluster {
         let span = (self.strengths.iter()).rfind(|(prefix, _)| key.starts_with(prefix.as_bytes()));
         span.is_some_and(|(_, it)| *it != Strength::Ordinary) && key != SCRIPTS_RECORD
     }
+}
+
+/// Some consecutive entries of a shard's log, by their indexes.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LogSpan {
+    /// The random id of the shard's generation.
+    pub era: u64,
+    pub indexes: Range<u64>,
+}
+
+impl LogSpan {
+    /// The empty span at its end.
+    #[must_use]
+    pub fn emptied(&self) -> Self {
+        let indexes = self.indexes.end..self.indexes.end;
+        Self { indexes, ..*self }
+    }
+}
+
+/// Asks the leader of the shard for its next committed entries.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct EntriesQuery {
+    /// A random number that tells backups apart.
+    pub reader: u64,
+    /// The entries that it has read for its open round. The replicas keep their logs from the first of those on.
+    pub read: Option<LogSpan>,
+}
+
+/// The answer to an [`EntriesQuery`], in MessagePack.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct CommittedEntries {
+    /// The entries with effects that follow those which were read. `None` if the log lacks them, or is another one.
+    pub entries: Option<Vec<Bytes>>,
+    /// The query's span with those entries added. After `None`, it is empty, and lies behind all committed entries.
+    pub read: LogSpan,
+    /// The entries below this index have every write that was acknowledged before the query.
+    pub committed: u64,
 }
 
 /// Asks an owner for its copies of some keys.

@@ -36,15 +36,23 @@ pub fn of_bytes(media: Bytes, bytes: Bytes) -> Result<Body, TooLong> {
     fits.then_some(body).ok_or(TooLong)
 }
 
-/// The value to store for valid JSON. Bytes in their longer form are stored as bytes, if they will
-/// be shown as the same text or are too long otherwise.
+/// The value to store for valid JSON.
 pub fn of_json(json: Bytes) -> Result<Body, TooLong> {
-    let is_too_long = json.len() > VALUE_BYTES;
+    of_json_within(json, VALUE_BYTES)
+}
+
+/// The same with another limit. Bytes in their longer form are stored as bytes, if they will be shown as the same text or
+/// are too long otherwise.
+pub fn of_json_within(json: Bytes, most_bytes: usize) -> Result<Body, TooLong> {
+    let is_too_long = json.len() > most_bytes;
     let may_be_bytes = is_too_long || json.starts_with(b"{\"type\":");
     if let Some((media, bytes)) = may_be_bytes.then(|| unwrapped(&json)).flatten()
         && (is_too_long || wrapped(&media, &bytes) == json)
     {
-        return of_bytes(media, bytes);
+        let fits = bytes.len() <= most_bytes;
+        return fits
+            .then(|| Body::Value(bytes).with_media(Some(media)))
+            .ok_or(TooLong);
     }
     (!is_too_long).then_some(Body::Value(json)).ok_or(TooLong)
 }

@@ -2,6 +2,7 @@
 
 use std::fs::File;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use quorate_core::dynamo::node_id::NodeId;
 use quorate_core::dynamo::ring::{ClusterId, Ring};
@@ -14,6 +15,7 @@ use super::{
     DirectoryError, DirectoryLock, FORMAT, LITTER, LOCK, META_RING, NODE, RECORDS, SHARD,
     create_private, format, io_error, remove_if_there, sync, take_lock, write_whole,
 };
+use crate::ShardRows;
 use crate::engine::Cause;
 use crate::shard::backup::ShardLoader;
 use crate::{Engine, EngineError, FjallEngine, backup};
@@ -90,11 +92,11 @@ impl Restoration {
 
     /// Writes the node's items, and returns the cluster of the directory. `heads` are those of all
     /// nodes of the backup. With `separate_as`, it belongs to a separate cluster of that name.
-    /// `amend` may change the store once it has all items.
+    /// `amend` may change the store, and the rows of the shard if there are any, once they have all items.
     pub fn fill<E: From<DirectoryError>>(
         &self,
         blocks: impl Iterator<Item = Result<Vec<StoredItem>, E>>,
-        amend: impl FnOnce(&dyn Engine) -> Result<(), E>,
+        amend: impl FnOnce(&dyn Engine, Option<Arc<dyn ShardRows>>) -> Result<(), E>,
         heads: &[BackupHead],
         separate_as: Option<&NodeId>,
     ) -> Result<ClusterId, E> {
@@ -107,8 +109,8 @@ impl Restoration {
             let items = shard.take(items?).map_err(|why| self.failed(&why.into()))?;
             backup::load(&engine, items).map_err(|why| self.failed(&why))?;
         }
-        shard.commit().map_err(|why| self.failed(&why.into()))?;
-        amend(&engine)?;
+        let rows = shard.finish().map_err(|why| self.failed(&why.into()))?;
+        amend(&engine, rows)?;
         let ring = prepare(&engine, heads, separate_as).map_err(|why| self.failed(&why))?;
         write_whole(&self.path.join(NODE), &format!("{}\n", self.node))?;
         write_whole(&self.path.join(FORMAT), &format::text(ring.level()))?;

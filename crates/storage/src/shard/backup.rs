@@ -1,11 +1,12 @@
 //! The rows of a shard as items of a backup.
 
 use std::path::PathBuf;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use quorate_core::wire::backup::{BLOCK_BYTES, StoredItem};
 
-use super::{RowCursor, ShardDisk};
+use super::{RowCursor, ShardDisk, ShardRows};
 use crate::EngineError;
 
 /// A restore commits about so many bytes at once.
@@ -25,7 +26,7 @@ pub fn shard_items(rows: RowCursor) -> impl Iterator<Item = Result<StoredItem, E
 }
 
 /// Writes such items to a new replica, whose log stays empty. It creates no files unless there are any.
-pub(crate) struct ShardLoader {
+pub struct ShardLoader {
     path: PathBuf,
     disk: Option<ShardDisk>,
     rows: Vec<(Bytes, Vec<u8>)>,
@@ -33,7 +34,7 @@ pub(crate) struct ShardLoader {
 }
 
 impl ShardLoader {
-    pub(crate) fn new(path: PathBuf) -> Self {
+    pub fn new(path: PathBuf) -> Self {
         Self {
             path,
             disk: None,
@@ -43,7 +44,7 @@ impl ShardLoader {
     }
 
     /// Returns the items of other kinds.
-    pub(crate) fn take(&mut self, items: Vec<StoredItem>) -> Result<Vec<StoredItem>, EngineError> {
+    pub fn take(&mut self, items: Vec<StoredItem>) -> Result<Vec<StoredItem>, EngineError> {
         let mut others = Vec::new();
         for item in items {
             let size = item.size();
@@ -64,8 +65,14 @@ impl ShardLoader {
         Ok(others)
     }
 
+    /// Returns the synced rows, if it has taken any.
+    pub fn finish(mut self) -> Result<Option<Arc<dyn ShardRows>>, EngineError> {
+        self.commit()?;
+        Ok(self.disk.map(|disk| disk.rows))
+    }
+
     /// Syncs the rows that it has taken. No further part of them may follow.
-    pub(crate) fn commit(&mut self) -> Result<(), EngineError> {
+    fn commit(&mut self) -> Result<(), EngineError> {
         if self.rows.is_empty() {
             return Ok(());
         }

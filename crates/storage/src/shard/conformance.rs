@@ -200,8 +200,8 @@ fn large_and_small_commits_keep_their_order(mut it: OpenedReplica) {
             number if number % 3 == 0 => (name, None),
             _ => set(name, &short),
         };
-        let changed = names.iter().map(|it| &it[..]).step_by(step);
-        let changes = Vec::from_iter(changed.enumerate().map(change));
+        let chosen = names.iter().map(|it| &it[..]).step_by(step);
+        let changes = Vec::from_iter(chosen.enumerate().map(change));
         let before = it.0.rows.cursor().unwrap();
         it.0.rows.commit(&changes).unwrap();
         let copied = |(name, content): (Bytes, Bytes)| (name.to_vec(), content.to_vec());

@@ -18,7 +18,7 @@ use crate::shard::ShardRoster;
 /// rows costs less.
 const KEPT_LOG_BYTES: u64 = 256 << 20;
 
-/// It grows so many times as large for a replica that is catching up.
+/// It grows so many times as large for a replica that is catching up, and for a following backup.
 const CATCH_UP_FACTOR: u64 = 4;
 
 impl ShardReplica {
@@ -26,7 +26,7 @@ impl ShardReplica {
         self.run.marks.checkpoint.borrow().last_log_id.next_index()
     }
 
-    /// The first entry that another replica may need, unless the log is too large to keep it.
+    /// The first entry that another replica or a following backup may need, unless the log is too large to keep it.
     fn first_needed(&self) -> u64 {
         let bytes = self.parts.store.bytes();
         let is_within = |factor: u64| {
@@ -41,7 +41,9 @@ impl ShardReplica {
             Some(report) => is_within(CATCH_UP_FACTOR).then_some(report.kept),
             None => (!own.is_full && is_within(1)).then(|| floors.get(&id).map_or(0, |it| it.kept)),
         });
-        needs.min().unwrap_or(u64::MAX)
+        let followed = self.readers.first_needed();
+        let followed = followed.filter(|_| !own.is_full && is_within(CATCH_UP_FACTOR));
+        needs.chain(followed).min().unwrap_or(u64::MAX)
     }
 
     pub(super) fn cut_log(&self) {

@@ -147,7 +147,7 @@ impl PagedCopies {
     }
 }
 
-fn unstored(why: impl Into<Box<dyn Error + Send + Sync>>) -> CliError {
+pub(super) fn unstored(why: impl Into<Box<dyn Error + Send + Sync>>) -> CliError {
     sorting_error(io::Error::other(why))
 }
 

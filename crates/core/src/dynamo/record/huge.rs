@@ -61,7 +61,7 @@ impl State {
                 ValueType::List => name > cursor,
                 ValueType::Stream => name > cursor || !is_paged(),
                 ValueType::Counter | ValueType::Set | ValueType::Map | ValueType::SortedSet => {
-                    rest.contain(name)
+                    self.huge().is_some() || rest.contain(name)
                 }
             }
         };

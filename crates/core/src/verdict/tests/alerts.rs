@@ -6,7 +6,7 @@ use serde_json::json;
 
 use super::*;
 use crate::wire::findings::FindingKind as Kind;
-use crate::wire::shard_figures::ReplicaFigures;
+use crate::wire::shard_figures::{ReplicaFigures, ShardRole};
 
 /// A kind, the alerts that its situation raises, and that situation.
 type Situation = (Kind, &'static str, fn(&mut Ward));
@@ -74,6 +74,7 @@ const SITUATIONS: &[Situation] = &[
 /// The replica of the shard on n3, which is current.
 fn replica(ward: &mut Ward) -> &mut ReplicaFigures {
     ward.figures[2].shard.insert(ReplicaFigures {
+        role: ShardRole::Voter,
         leader: Some(id("n1")),
         voters: ["n1", "n2", "n3"].map(id).into(),
         ..ReplicaFigures::default()
@@ -138,5 +139,19 @@ fn every_situation_has_a_dated_finding_with_the_severity_and_the_command_of_the_
                 .any(|row| row.starts_with(&start) && row.ends_with(&end)),
             "{start} … {end}"
         );
+    }
+}
+
+#[test]
+fn a_replica_without_files_is_a_problem_only_if_the_shard_counts_on_its_vote() {
+    for voters in [&["n1", "n2", "n3"][..], &["n1"]] {
+        let mut ward = Ward::new();
+        let lost = replica(&mut ward);
+        lost.role = ShardRole::None;
+        lost.voters = voters.iter().map(|it| id(it)).collect();
+        let verdict = ward.after(300);
+        let is_found = (verdict.all_findings()).any(|it| it.kind == Kind::ShardBehind);
+        assert_eq!(is_found, voters.len() == 3, "{verdict:#?}");
+        assert_eq!(verdict.well, !is_found, "{verdict:#?}");
     }
 }
