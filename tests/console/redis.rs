@@ -4,7 +4,7 @@ use serde_json::json;
 
 use super::editing::{create, fill, lists, page_of, shows, write};
 use super::explorer::look_for;
-use super::open;
+use super::{open, told};
 use crate::support::browser::Browser;
 use crate::support::following::FollowedBackup;
 use crate::support::redis::{RedisConnection, start_cluster};
@@ -209,4 +209,24 @@ fn the_unsupported_commands_of_all_nodes_are_shown() {
         shows(&browser, &format!("{notices}[data-subject={name}]"), "sort");
     }
     shows(&browser, "#live.good", "All well");
+}
+
+#[test]
+#[ignore = "make test-full, busy"]
+fn the_console_shows_the_leader_of_the_shard_and_its_election_and_opens_its_keys() {
+    let (mut cluster, redis) = start_cluster(3, &["--redis-shard"]);
+    let leader = cluster.wait_for_three_voters();
+    send(&mut RedisConnection::to(&redis[0]), &["SET user:1 ada"]);
+    cluster.nodes[leader].kill();
+    cluster.spawn_dead();
+    cluster.wait_ready();
+    let leader = cluster.wait_for_three_voters();
+    cluster.nodes.swap(0, leader);
+    let (browser, name) = (page_of(&cluster), &cluster.nodes[0].name);
+    lists(&browser, &format!("[data-member={name}] .role"), "leader");
+    browser.wait(&told(&format!("{name} leads the shard in term")));
+    look_for(&browser, "user:1");
+    lists(&browser, ".sibling pre", "\"ada\"");
+    assert!(browser.text("#found").contains(&format!("{name} leads.")));
+    assert_eq!(browser.complaints(), Vec::<String>::new());
 }

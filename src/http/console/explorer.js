@@ -23,6 +23,12 @@ function preview({ tombstone, type, text, bytes: size }) {
   return (type ? typeName(type) + " " : "") + visible(text);
 }
 
+// Where a key is stored.
+function place({ shard, partition, hash, epoch }) {
+  if (!shard) return `Partition ${partition}, hash ${hash}, epoch ${epoch}. `;
+  return `On the shard, whose voters are ${shard.voters.join(", ")}; ${shard.leader ?? "no node"} leads. `;
+}
+
 // When a value was written, in the form that the commands accept. A counter, set or map has the time of its newest entry.
 function written({ written: time, type }) {
   if (!time) return null;
@@ -157,7 +163,7 @@ export class Explorer {
       make("h3", { tabindex: "-1" }, make("bdi", { class: "key" }, visible(name)), " ",
         make("span", { class: found.failure ? "bad-text" : "quiet" }, this.verdict(found))),
       make("p", { class: "note" },
-        `Partition ${found.partition}, hash ${found.hash}, epoch ${found.epoch}. `,
+        place(found),
         `Read in ${micros(took)}${acks ? ", " + acks : ""}.`),
     ];
     if (siblings.length > 0) {
@@ -167,7 +173,7 @@ export class Explorer {
     } else if (!found.failure) {
       parts.push(make("div", {}, creation(record), record.alert));
     }
-    replace(this.found, parts, outdated, this.replicas(found));
+    replace(this.found, parts, outdated, found.shard ? [] : this.replicas(found));
     Object.assign(this, { record, outdated, state: state(found), untouched: this.inputs() });
   }
 

@@ -51,6 +51,7 @@ export class Members {
         swatch(colour(member.name)),
         make("span", { class: "name" }, member.name),
         member.name === cluster.node ? make("span", { class: "tag", title: "This node serves the page" }, "here") : null,
+        shardRole(figures?.shard),
         make("span", { class: "zone" }, member.zone)),
       cell("State", {}, judged ? state(judged, figures) : "–"),
       cell("Behind", { class: "wide" }, judged?.behind ?? "–"),
@@ -66,6 +67,12 @@ export class Members {
       cell("Disk used · free", { class: "num wide disk" }, figures ? both(bytes(figures.bytes), bytes(figures.free_bytes)) : "–"),
       findings(findingsOf(cluster.verdict, member.name)));
   }
+}
+
+function shardRole(replica) {
+  if (!replica || replica.role === "none") return null;
+  const title = `Its replica of the shard has ${counted(replica.keys, "key")}, and lacks ${count(replica.entries_behind)} entries`;
+  return make("span", { class: "tag role", title }, replica.role);
 }
 
 // Two figures in one cell. A narrow table puts the second below the first.

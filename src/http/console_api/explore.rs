@@ -43,7 +43,12 @@ pub(super) async fn explore(
     let key = key(encoded, || {
         Code::ParameterInvalid.about("key must not be empty")
     })?;
-    (api.node.boards.shard_scope()).check_key(&key, "a look at the ring's replicas")?;
+    if api.node.boards.shard_scope().has_all(key.as_bytes()) {
+        let read = read(&records, &key, trace_of(&request)).await?;
+        let own = api.node.replica_figures().unwrap_or_default();
+        let shard = json!({"leader": own.leader, "voters": own.voters});
+        return Ok(line(&json!({"shard": shard, "replicas": [], "read": read})));
+    }
     let ring = api.ring()?;
     let partition = key.hash().partition();
     // Inspect the replicas first, because a read repairs them.

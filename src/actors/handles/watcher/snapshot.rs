@@ -21,6 +21,7 @@ use crate::verdict::{ring_events, symptom_events};
 use crate::wire::events::ClusterEvent;
 use crate::wire::events::EventGroup::{self, Change, Failure, Process, Routine};
 use crate::wire::findings::Symptom;
+use crate::wire::shard_figures::ShardRole;
 
 /// The action and the start of the text for an increase of each of the [`Snapshot::counters`].
 const COUNTED: [(&str, &str); 6] = [
@@ -50,6 +51,8 @@ pub(super) struct Snapshot {
     /// Counters since the start, in the order of [`COUNTED`].
     counters: [u64; COUNTED.len()],
     symptoms: Vec<Symptom>,
+    /// The term and the voters of the shard, while this node leads it.
+    led: Option<(u64, Vec<NodeId>)>,
 }
 
 impl Snapshot {
@@ -89,6 +92,8 @@ impl Snapshot {
                 ended(Outcome::QuorumNotMet),
                 ended(Outcome::Overloaded),
             ],
+            led: (figures.shard.filter(|it| it.role == ShardRole::Leader))
+                .map(|it| (it.term, it.voters)),
             symptoms: figures.symptoms.unwrap_or_default(),
         })
     }
@@ -115,6 +120,7 @@ impl Snapshot {
         self.conditions(now, &mut news);
         self.sites(now, &mut news);
         self.hints(now, &mut news);
+        news.extend(self.leadership(now));
         let counts = now.counters.iter().zip(self.counters);
         for ((action, text), (count, before)) in COUNTED.iter().zip(counts) {
             if let count @ 1.. = count.saturating_sub(before) {
@@ -129,6 +135,26 @@ impl Snapshot {
             });
         }
         news
+    }
+
+    /// Only the leader tells of an election, or of a change of the voters.
+    fn leadership(&self, now: &Self) -> Option<News> {
+        let (term, voters) = now.led.as_ref().filter(|_| now.led != self.led)?;
+        let (me, names) = (
+            &now.node,
+            Vec::from_iter(voters.iter().map(NodeId::as_str)).join(", "),
+        );
+        let event = if self.led.as_ref().is_some_and(|(before, _)| before == term) {
+            ClusterEvent::new(
+                Change,
+                "voters-changed",
+                format!("the shard's voters are {names}"),
+            )
+        } else {
+            let text = format!("{me} leads the shard in term {term}, with the voters {names}");
+            ClusterEvent::new(Process, "leader-elected", text).about(me)
+        };
+        Some(News::with(event, json!({ "term": term, "voters": voters })))
     }
 
     fn ring(&self, now: &Self, news: &mut Vec<News>) {
@@ -351,5 +377,26 @@ mod tests {
             r#"hints-delivered {"member":"b"}"#,
         ];
         assert_eq!(better, expected);
+    }
+
+    #[test]
+    fn a_leader_tells_of_its_election_and_of_a_change_of_the_voters_once() {
+        let mut before = snapshot();
+        let steps = [
+            (2, "a", "leader-elected"),
+            (2, "b", "voters-changed"),
+            (4, "b", "leader-elected"),
+        ];
+        for (term, voter, action) in steps {
+            let led = Some((term, vec![id(voter)]));
+            let events = told(&before, |now| now.led.clone_from(&led));
+            assert!(
+                matches!(&events[..], [only] if only.starts_with(action)),
+                "{events:?}"
+            );
+            before.led = led;
+            assert!(told(&before, |_| {}).is_empty());
+        }
+        assert!(told(&before, |now| now.led = None).is_empty());
     }
 }
