@@ -80,15 +80,11 @@ fn the_parts_of_a_key_have_all_its_entries_and_only_those_of_a_stream_repeat_any
     }
     shard.run("XREADGROUP GROUP g worker COUNT 5 STREAMS x >");
     let mut archive = replayed(&base_of(&mut shard), START, [].iter());
+    // No part has a stream's lists by consumer, since its pending entries name their consumers.
     let names = |state: &State| {
-        Vec::from_iter(
-            state
-                .entries
-                .named()
-                .0
-                .iter()
-                .map(|it| it.slot.name.clone()),
-        )
+        let all = state.entries.named().0.iter();
+        let all = all.map(|it| it.slot.name.clone());
+        Vec::from_iter(all.filter(|name| !name.starts_with(b"q")))
     };
     for key in [b"l", b"s", b"h", b"z", b"x"] {
         // A key that is not huge comes in parts only after a cursor.
