@@ -62,6 +62,7 @@ pub(super) fn start(
     let own = shared.boards.health().of(&config.name);
     let saver = ShardSaver::new(stored.clone(), move || own.is_full());
     let saver = ActorThread::spawn().start(|| saver);
+    let sentinel = shared.sentinel.clone();
     let parts = ShardParts {
         log: disk.log,
         rows: disk.rows,
@@ -69,6 +70,7 @@ pub(super) fn start(
         saved: roster,
         store: shared.store.clone().recipient(),
         fresh_id: random_u64,
+        master_term: Box::new(move || sentinel.as_ref()?.own_term()),
         recent_bytes: in_memory(config.memory.shard_parts().recent),
         view: shared.view.clone(),
         dial: dial(shared.clone()),

@@ -22,6 +22,9 @@ use crate::world::World;
 
 fn with_shard(world: &World, mut options: VerifyOptions) -> VerifyOptions {
     options.flags.push("--redis-shard".to_owned());
+    if world.seed % 4 == 3 {
+        options.flags.push("--sentinel-name=m".to_owned());
+    }
     // Half of the runs cut the log behind a silent replica, which must then copy the rows.
     world
         .hosts

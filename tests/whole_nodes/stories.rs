@@ -17,6 +17,7 @@ mod shard_caches;
 mod shard_clients;
 mod shard_http;
 mod shard_lists;
+mod shard_masters;
 mod shard_members;
 mod shard_notices;
 mod shard_pipelines;

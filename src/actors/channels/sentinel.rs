@@ -73,6 +73,13 @@ impl SentinelBoard {
         self.state.borrow().clone()
     }
 
+    /// The term of the choice, while this node is the master.
+    pub fn own_term(&self) -> Option<u64> {
+        let state = self.state.borrow();
+        let master = state.master.as_ref()?;
+        (master.address == self.address).then_some(master.term)
+    }
+
     /// Answers another member. A node without this name is never ready for its clients.
     pub fn answer(board: Option<&Self>, name: &str) -> SentinelReport {
         let board = board.filter(|it| it.name == name);

@@ -49,6 +49,8 @@ pub struct ShardParts {
     pub store: Recipient<SaveMeta>,
     /// Draws the id of a new replica.
     pub fresh_id: fn() -> u64,
+    /// Tells the term of the choice that makes this node the master for Sentinel clients.
+    pub master_term: Box<dyn Fn() -> Option<u64> + Send>,
     /// The memory for the latest entries.
     pub recent_bytes: usize,
     pub view: RingView,
@@ -129,6 +131,7 @@ impl ShardHandle {
                 floors: Rc::default(),
                 copied_bytes: Cell::new(0),
                 fresh_id: parts.fresh_id,
+                master_term: parts.master_term,
                 on_fatal: parts.on_fatal,
                 logger: parts.logger,
             };

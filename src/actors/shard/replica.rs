@@ -6,6 +6,7 @@ mod following;
 mod members;
 mod opening;
 mod runs;
+mod successors;
 
 use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -77,6 +78,7 @@ pub(super) struct ReplicaParts {
     /// The bytes of the latest copy of rows.
     pub(super) copied_bytes: Cell<u64>,
     pub(super) fresh_id: fn() -> u64,
+    pub(super) master_term: Box<dyn Fn() -> Option<u64> + Send>,
     pub(super) on_fatal: OnFatal,
     pub(super) logger: Logger,
 }
@@ -105,6 +107,8 @@ pub(super) struct ShardReplica {
     copying: Option<SpawnHandle>,
     failed_copies: usize,
     readers: BackupReaders,
+    /// The latest choice of a master to which this replica has handed over.
+    tried_master_term: Option<u64>,
 }
 
 /// What the executor is to Raft's leader of a term.
@@ -145,6 +149,7 @@ impl ShardReplica {
             copying: None,
             failed_copies: 0,
             readers: BackupReaders::default(),
+            tried_master_term: None,
         };
         Context::with_receiver(mailbox).into_future(replica).await;
     }
@@ -182,6 +187,7 @@ impl ShardReplica {
         let is_whole = store.rows() == StoredRowsState::Whole;
         self.parts.board.report(|own| {
             own.kept = self.run.marks.sent.get();
+            own.master_term = (self.parts.master_term)();
             own.saved = is_whole.then(|| self.checkpoint_end());
         });
         let last = self.run.raft.data_metrics().borrow_watched().last_log;
@@ -241,35 +247,6 @@ impl ShardReplica {
             self.follow("another election has begun");
             self.prepare(term, ctx);
         }
-    }
-
-    /// Asks another voter to take over. Returns false if none can.
-    fn yield_lead(&mut self, term: u64, why: &str) -> bool {
-        let Some(successor) = self.successor() else {
-            return false;
-        };
-        self.step_down(why, self.hang().is_none());
-        self.role = ReplicaRole::Yielding(term);
-        let raft = self.run.raft.clone();
-        actix::spawn(async move { raft.trigger().transfer_leader(successor).await });
-        true
-    }
-
-    /// The voter that can take over, has the longest log, and has answered last.
-    fn successor(&self) -> Option<u64> {
-        let metrics = self.run.raft.metrics().borrow_watched().clone();
-        let reports = self.parts.board.reports();
-        let mut voters = BTreeSet::from_iter(self.run.raft.voter_ids());
-        voters.remove(self.run.raft.node_id());
-        let able =
-            (reports.values()).filter(|report| report.may_lead && voters.contains(&report.replica));
-        let progress = able.filter_map(|report| {
-            let id = report.replica;
-            let synced = *metrics.replication.as_ref()?.get(&id)?;
-            let answered = *metrics.heartbeat.as_ref()?.get(&id)?;
-            Some((synced, answered?.into_inner(), id))
-        });
-        progress.max().map(|(.., id)| id)
     }
 
     fn follow(&mut self, why: &str) {

@@ -19,6 +19,8 @@ pub(super) struct ShardReport {
     pub(super) leads: Option<u64>,
     /// Whether it is a voter that can take over the leadership.
     pub(super) may_lead: bool,
+    /// While it is the master for Sentinel clients, the term of that choice.
+    pub(super) master_term: Option<u64>,
     /// Whether its disk lacks the space for more data.
     pub(super) is_full: bool,
     /// It has synced the entries below this index, and knows that they are committed.

@@ -121,7 +121,7 @@ impl ShardReplica {
         };
         self.name_witnesses();
         let Some(step) = self.next_step(&roster) else {
-            return;
+            return self.yield_to_master(term, &roster);
         };
         if step == RosterStep::HandOver {
             self.yield_lead(term, "its replica moves to another member");

@@ -260,6 +260,7 @@ impl ShardGroup {
             saved,
             store: executor.clone().recipient(),
             fresh_id: || fastrand::u64(..),
+            master_term: Box::new(|| None),
             recent_bytes: 1000,
             view: RingPublisher::new(view).view(),
             dial: self.dial(),
