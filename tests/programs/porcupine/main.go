@@ -95,10 +95,31 @@ func (l *line) witnessed() []int64 {
 	return ids
 }
 
+// For each field, its highest shown value less its answered increments.
+func unexplainedIncrements(history []porcupine.Operation) map[int]int64 {
+	highest, answered := map[int]int64{}, map[int]int64{}
+	for _, operation := range history {
+		request := operation.Input.(*line)
+		for place, field := range request.Fields {
+			if request.Result == "ok" && request.Action == "increment" {
+				answered[field]++
+			}
+			if place < len(request.Shown) && len(request.Shown[place]) > 0 {
+				highest[field] = max(highest[field], request.Shown[place][0])
+			}
+		}
+	}
+	for field, count := range answered {
+		highest[field] -= count
+	}
+	return highest
+}
+
 // Each write without an answer multiplies the search. This guesses the outcome of those that store their id: such a write
-// has taken effect before the first answer that shows it, or else never. An order of the guess is one of the history too.
+// has taken effect before the first answer that shows it, or else never. Of such increments it keeps the earliest ones that
+// the sums need. An order of the guess is one of the history too.
 func guess(history []porcupine.Operation) (guessed []porcupine.Operation) {
-	shownBy := map[int64]int64{}
+	shownBy, unexplained := map[int64]int64{}, unexplainedIncrements(history)
 	for _, operation := range history {
 		request := operation.Input.(*line)
 		for _, id := range request.witnessed() {
@@ -109,7 +130,11 @@ func guess(history []porcupine.Operation) (guessed []porcupine.Operation) {
 	}
 	for _, operation := range history {
 		request := operation.Input.(*line)
-		if request.Result == "info" && (request.Line == "transaction" || orZero(request.Value) == request.ID) {
+		if request.Result == "info" && request.Action == "increment" {
+			if unexplained[request.Fields[0]]--; unexplained[request.Fields[0]] < 0 {
+				continue
+			}
+		} else if request.Result == "info" && (request.Line == "transaction" || orZero(request.Value) == request.ID) {
 			end, isShown := shownBy[request.ID]
 			if !isShown {
 				continue
