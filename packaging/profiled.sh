@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# A profile-guided release build. It compiles Quorate's crates with counters, runs a local cluster under
+# A profile-guided release build. It compiles Quorate's crates with counters, runs local clusters under
 # load, and compiles them again for what was counted. Needs curl, redis-tools, and the llvm-profdata of
 # rustc's LLVM: that of `rustup component add llvm-tools`, that of Debian's llvm-NN, or $PROFDATA.
 #
@@ -45,9 +45,26 @@ train() (
 	redis-cli -p $((port + 3)) flushdb >/dev/null
 )
 
+# The same for Redis keys on a shard. All nodes have clients, since most commands are forwarded to the leader.
+train_shard() (
+	. benches/clusters.sh "$folder/release/quorate" 10000 "$base_port"
+	QUORATE_REDIS_SHARD=true start
+	# at_all_nodes COMMAND...: runs it with the Redis port of each node at once.
+	at_all_nodes() { printf '%s\n' $((port + 3)) $((port + 13)) $((port + 23)) | xargs -P 3 -I PORT "$@" >/dev/null; }
+	load() { at_all_nodes redis-benchmark -q -p PORT -r 100000 -d 100 -n "$records" -c 20 "$@"; }
+	load -t set,get,incr,lpush,rpop,sadd,hset,zadd
+	load -t set,get -P 16 -n $((10 * records))
+	load get key:__rand_int__
+	load mget key:__rand_int__ key:__rand_int__ key:__rand_int__
+	load eval 'redis.call("incr", KEYS[1]) return redis.call("set", KEYS[2], ARGV[1])' 2 n:__rand_int__ s:__rand_int__ value
+	seq 1000 | sed 's/.*/multi\nincr n:&\nset s:& value\nexec/' >"$work/transactions"
+	at_all_nodes sh -c "redis-cli -p PORT --pipe <'$work/transactions'"
+)
+
 rm -rf "$folder" && mkdir -p "$folder"
 build "-Cprofile-generate=$folder/counts"
 train
+train_shard
 "$profdata" merge -o "$folder/profile" "$folder/counts"
 build "-Cprofile-use=$folder/profile"
 install -D "$folder/release/quorate" "$output"
