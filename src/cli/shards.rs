@@ -10,6 +10,9 @@ use super::failure::CliError;
 use crate::terminal::{Streams, cell, flag, joined, list, number, table, with_head};
 use crate::text::{bytes, counted};
 
+const ONLY_A_RESCUE: &str = "half of the members or more do not answer, and a recovery does not change that: no member can be added or replaced, \
+    and a node that is alone closes its Redis connections. Afterwards, copy the keys into a new cluster with `quorate export --quorum 1` and `quorate import`";
+
 const RECOVERY_PATH: &str = "/shards/recover";
 
 #[derive(Debug, clap::Args)]
@@ -47,6 +50,9 @@ pub(super) async fn run(args: Args, streams: &mut Streams<'_>) -> Result<(), Cli
     };
     let mut answer = (admin.send("POST", RECOVERY_PATH, Some(&json!({})), streams)).await?;
     writeln!(streams.stderr, "{}", warning(&answer))?;
+    if flag(&answer, "ring_lacks_majority") {
+        writeln!(streams.stderr, "{ONLY_A_RESCUE}")?;
+    }
     if !dry_run {
         if !yes {
             confirm(

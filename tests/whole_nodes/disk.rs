@@ -22,6 +22,7 @@ use quorate::wire::split::{CopyCheck, LOG_ROWS, RowSizes};
 use quorate::wire::state::decode_stamp;
 
 use self::shard::ShardCommit;
+pub use self::shard::ShardDamage;
 use crate::scheduler::{scheduler, up_to};
 
 const MIB: u64 = 1 << 20;
@@ -48,6 +49,9 @@ pub struct DiskState {
     pub shard_read_time: Duration,
     /// The space that an entry of a shard's log takes. The more it is, the sooner a replica must copy rows.
     pub entry_bytes: u64,
+    pub shard_damage: Option<ShardDamage>,
+    /// Whether the next sync of a shard's log fails.
+    pub fails_log_sync: bool,
     pub is_slow: bool,
     pub sizes: RowSizes,
     /// The free bytes while another program fills the disk.

@@ -23,7 +23,7 @@ use quorate_lab::harness::simulator::MachineFault;
 use rustix::process::Signal;
 use tokio::sync::{Notify, mpsc};
 
-use crate::disk::SimulatedDisk;
+use crate::disk::{ShardDamage, SimulatedDisk};
 use crate::machine::SimulatedMachine;
 use crate::network::{HostId, connect, network};
 use crate::scheduler::{ProcessId, ProcessState, now, scheduler};
@@ -265,6 +265,10 @@ impl Hosts {
         let mut disk = disk.state();
         match fault {
             MachineFault::PowerLoss if begins => disk.lose_power(),
+            // Damage to a shard's log loses its replica too.
+            MachineFault::OldDisk if begins && disk.has_shard() && fastrand::bool() => {
+                disk.shard_damage = Some(ShardDamage::Log);
+            }
             MachineFault::OldDisk if begins => {
                 let age = fastrand::usize(host.copied_from.min(disk.age())..=disk.age());
                 disk.restore(age, fastrand::bool());

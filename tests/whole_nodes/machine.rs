@@ -11,7 +11,7 @@ use quorate::config::Config;
 use quorate::listeners::{ListenerService, Listeners};
 use quorate::node::{DRAIN_TIME, Machine, NodeError, OpenedStore};
 use quorate::socket::Socket;
-use quorate::storage::ShardDisk;
+use quorate::storage::{DataDirectory, ShardDisk, ShardFolder};
 use slog::Logger;
 use tokio::sync::{Notify, mpsc, watch};
 use tokio::task::spawn_local;
@@ -78,8 +78,17 @@ impl Machine for SimulatedMachine {
         Ok(self.disk.open())
     }
 
-    fn open_shard(&self, _: &Config) -> Result<ShardDisk, NodeError> {
-        Ok(self.disk.open_shard())
+    fn open_shard(&self, config: &Config) -> Result<ShardDisk, NodeError> {
+        let folder = DataDirectory::shard(&config.data_dir);
+        Ok(self.disk.open_shard(&folder)?)
+    }
+
+    /// Only a damaged disk has a real folder, since its calls take real time.
+    fn shard_folder(&self, config: &Config) -> Option<ShardFolder> {
+        self.disk.state().shard_damage?;
+        let folder = DataDirectory::shard(&config.data_dir);
+        std::fs::create_dir_all(&folder).unwrap();
+        Some(ShardFolder(folder))
     }
 
     fn serve(&mut self, config: &Config, listeners: Listeners, _: usize) -> io::Result<()> {

@@ -108,5 +108,6 @@ pub(super) async fn recover(
         "keys": replica.keys,
         "lost": replica.silent,
         "has_leader": has_leader,
+        "ring_lacks_majority": 2 * replicas.iter().filter(|it| it.1.is_some()).count() <= replicas.len(),
     })))
 }

@@ -7,7 +7,7 @@ use slog::{Logger, error, warn};
 use crate::actors::shard::handle::{OnFatal, ShardHandle};
 use crate::config::Config;
 use crate::node::{Machine, NodeError, fatal_exit};
-use crate::shard::ShardRoster;
+use crate::shard::{ShardRoster, TOTALS};
 use crate::storage::{EngineError, ShardDisk, ShardFolder};
 use crate::threads::spawn_blocking;
 
@@ -29,7 +29,10 @@ pub(super) fn open_or_replace(
     };
     let open = || {
         let disk = machine.open_shard(config)?;
-        Ok(folder.check(&disk).map(|()| disk)?)
+        folder.check(&disk)?;
+        // A start reads this row before a failed read can mark the replica as suspect.
+        disk.rows.get(TOTALS)?;
+        Ok(disk)
     };
     let opened = open();
     let Err(NodeError::Engine(EngineError::Damaged(why))) = opened else {

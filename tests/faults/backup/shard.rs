@@ -125,3 +125,36 @@ fn a_restored_shard_goes_on_without_a_member_only_when_an_operator_says_so() {
     assert_eq!(recovered["from_backup"], true, "{recovered}");
     assert_eq!(add(&addresses[0], "counter", "1"), 2);
 }
+
+#[test]
+#[ignore = "make test"]
+fn a_recovery_on_the_last_of_three_nodes_advises_an_export_that_has_the_keys() {
+    let (mut cluster, addresses) = start_cluster(3, &["--redis-shard"]);
+    let leader = cluster.wait_for_three_voters();
+    add(&addresses[leader], "counter", "7");
+    cluster.nodes.swap(0, leader);
+    destroy(&mut cluster.nodes[1..]);
+    let mut said = String::new();
+    eventually(PATIENCE, "the shard is recovered", || {
+        let ended = command(&cluster, "shards recover --yes").output().unwrap();
+        said = String::from_utf8(ended.stderr).unwrap();
+        ended.status.success()
+    });
+    let advice = said
+        .split('`')
+        .nth(1)
+        .and_then(|it| it.strip_prefix("quorate "));
+    let mut export = command(&cluster, advice.expect(&said));
+    export.env("QUORATE_ENDPOINTS", &cluster.nodes[0].client);
+    let exported = export.output().unwrap();
+    let lines = String::from_utf8(exported.stdout).unwrap();
+    assert!(
+        exported.status.success(),
+        "{}",
+        String::from_utf8_lossy(&exported.stderr)
+    );
+    assert!(
+        lines.contains("redis/0/counter") && lines.contains("[7]"),
+        "{lines}"
+    );
+}

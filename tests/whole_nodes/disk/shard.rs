@@ -1,6 +1,9 @@
 //! The log and the rows of a shard's replica on the simulated disk.
 
+use std::fs;
+use std::mem::take;
 use std::ops::Range;
+use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -8,7 +11,7 @@ use quorate::storage::{
     EngineError, LogChange, RowChange, RowCursor, ShardDisk, ShardLog, ShardRows, Visitor,
 };
 
-use super::{DiskChange, DiskPart, SimulatedDisk};
+use super::{DiskChange, DiskPart, DiskState, SimulatedDisk};
 use crate::scheduler::scheduler;
 
 pub enum ShardCommit {
@@ -18,15 +21,42 @@ pub enum ShardCommit {
     Rows(Vec<(Bytes, Option<Bytes>)>),
 }
 
+/// What fails its checksum.
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub enum ShardDamage {
+    Log,
+    /// The rows whose names begin with this byte.
+    Rows(u8),
+}
+
 /// One run's log or rows. They are rebuilt in memory from the disk's commits.
 struct SimulatedFiles<T> {
     held: T,
     disk: SimulatedDisk,
 }
 
+fn damaged() -> EngineError {
+    EngineError::Damaged("a wrong checksum".into())
+}
+
+impl DiskState {
+    pub fn has_shard(&self) -> bool {
+        self.commits.iter().any(|it| it.part == DiskPart::ShardLog)
+    }
+}
+
 impl SimulatedDisk {
-    /// Like the real files, it syncs what a killed process has left.
-    pub fn open_shard(&self) -> ShardDisk {
+    /// Like the real files, it syncs what a killed process has left. The real `folder` shows whether the node has set its
+    /// damaged files aside.
+    pub fn open_shard(&self, folder: &Path) -> Result<ShardDisk, EngineError> {
+        if fs::remove_dir(folder.join("damaged")).is_ok() {
+            let mut state = self.state();
+            state.commits.retain(|it| it.part == DiskPart::Records);
+            state.shard_damage = None;
+        }
+        if self.state().shard_damage == Some(ShardDamage::Log) {
+            return Err(damaged());
+        }
         let ShardDisk { mut log, rows } = ShardDisk::in_memory();
         for commit in &mut self.state().commits {
             let DiskChange::Shard(change) = &commit.change else {
@@ -42,10 +72,10 @@ impl SimulatedDisk {
             }
             commit.is_synced = true;
         }
-        ShardDisk {
+        Ok(ShardDisk {
             log: Box::new(self.files(log)),
             rows: Arc::new(self.files(rows)),
-        }
+        })
     }
 
     fn files<T>(&self, held: T) -> SimulatedFiles<T> {
@@ -79,6 +109,9 @@ impl ShardLog for SimulatedFiles<Box<dyn ShardLog>> {
         if self.disk.state().left == Some(0) {
             return Err(EngineError::Full);
         }
+        if take(&mut self.disk.state().fails_log_sync) {
+            return Err(EngineError::Broken("a sync has failed".into()));
+        }
         self.held.write(changes)?;
         let commits = changes.iter().cloned().map(ShardCommit::Log);
         self.disk.store(DiskPart::ShardLog, commits);
@@ -109,22 +142,35 @@ impl<T> SimulatedFiles<T> {
         let time = self.disk.state().shard_read_time;
         scheduler().sleep(time);
     }
+
+    fn check(&self, name: &[u8]) -> Result<(), EngineError> {
+        let damage = self.disk.state().shard_damage;
+        let is_damaged = damage.is_some() && damage == name.first().copied().map(ShardDamage::Rows);
+        if is_damaged { Err(damaged()) } else { Ok(()) }
+    }
 }
 
 impl ShardRows for SimulatedFiles<Arc<dyn ShardRows>> {
     fn get(&self, name: &[u8]) -> Result<Option<Bytes>, EngineError> {
         self.await_read();
+        self.check(name)?;
         self.held.get(name)
     }
 
     fn scan(&self, from: &[u8], to: &[u8], visit: Visitor<'_>) -> Result<(), EngineError> {
         self.await_read();
+        self.check(from)?;
         self.held.scan(from, to, visit)
     }
 
     fn cursor(&self) -> Result<RowCursor, EngineError> {
         self.await_read();
-        self.held.cursor()
+        let files = self.disk.files(());
+        let checked = self
+            .held
+            .cursor()?
+            .map(move |row| row.and_then(|row| files.check(&row.0).map(|()| row)));
+        Ok(Box::new(checked))
     }
 
     /// Other threads see the rows only after the sync, and may see them before the caller goes on.

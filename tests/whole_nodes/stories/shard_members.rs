@@ -1,5 +1,7 @@
 //! A shard whose members change, lose their disks, or fall behind its log (P9, P19, P20).
 
+mod disks;
+
 use std::cell::Cell;
 use std::rc::Rc;
 use std::time::Duration;
@@ -417,7 +419,9 @@ fn only_an_operator_continues_a_shard_that_has_lost_its_majority() {
         let findings = story.findings(3).await;
         assert!(findings.contains("quorate shards recover"), "{findings}");
 
-        assert_eq!(recover(&story, json!({})).await.1["from"], name(survivor));
+        let (_, plan) = recover(&story, json!({})).await;
+        assert_eq!(plan["from"], name(survivor));
+        assert_eq!(plan["ring_lacks_majority"], false);
         assert_eq!(recover(&story, json!({"from": "n4"})).await.0, 409);
         assert_eq!(
             recover(&story, json!({"from": name(survivor)})).await.1["has_leader"],
