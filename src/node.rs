@@ -13,6 +13,7 @@ mod signals;
 mod sites;
 mod stopping;
 mod surroundings;
+mod unused;
 
 use std::io;
 use std::net::SocketAddr;

@@ -17,13 +17,13 @@ use tokio::time::sleep;
 
 use super::NodeError;
 use super::signals::Signals;
+use super::unused::is_unused_cluster;
 use crate::config::{Config, FoundingRule, Storage};
 use crate::listeners::Listeners;
 use crate::logging::LogControl;
 use crate::security::permissions::{restrict, restriction};
 use crate::storage::{
     DataDirectory, Engine, FjallEngine, MemoryEngine, Place, ShardDisk, ShardFolder,
-    is_unused_cluster,
 };
 use crate::wire::split::RowSizes;
 
@@ -213,7 +213,7 @@ fn open_directory(config: &Config, log: &Logger) -> Result<OpenedStore, NodeErro
         warn!(log, "foreign file moved out of the store";
             "file.path" => %from.display(), "quorate.kept" => %to.display());
     }
-    if seeks_others(config) && is_unused_cluster(&engine)? {
+    if seeks_others(config) && is_unused_cluster(&engine, config, log)? {
         drop(engine);
         directory.begin_anew(&config.name)?;
         info!(

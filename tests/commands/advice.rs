@@ -183,3 +183,31 @@ fn rejoin(cluster: &mut Cluster, log: &str) {
     cluster.wait_ready();
     assert_eq!(urls.map(|url| Client::new().get(&url).status), [200, 404]);
 }
+
+/// The Debian package starts each node alone. After a kill only the shard's log has the key.
+#[test]
+#[ignore = "make test"]
+fn a_node_that_has_run_alone_joins_a_cluster_unless_its_shard_has_had_a_key() {
+    let mut cluster = Cluster::start_with(1, &["--redis-shard"]);
+    let node = cluster.add();
+    let seeds = std::mem::replace(&mut node.seeds, vec![node.peer.clone()]);
+    node.spawn();
+    node.wait_ready(SOON);
+    typed(node, "quorate put redis/0/theirs 1");
+    node.kill();
+    node.seeds.clone_from(&seeds);
+    refused_start(node, "belongs to another cluster");
+
+    let node = cluster.add();
+    node.seeds = vec![node.peer.clone()];
+    node.spawn();
+    node.wait_ready(SOON);
+    assert_eq!(Client::new().get(&node.url("redis/0/none")).status, 404);
+    node.stop();
+    node.seeds = seeds;
+    node.spawn();
+    node.wait_ready(SOON);
+    typed(node, "quorate put redis/0/ours 1");
+    let read = Client::new().get(&cluster.nodes[0].url("redis/0/ours"));
+    assert_eq!(read.values(), [1]);
+}

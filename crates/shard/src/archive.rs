@@ -60,6 +60,11 @@ impl ShardArchive {
         self.0.state.commit(entry);
     }
 
+    /// Whether any key has ever been created.
+    pub fn has_had_keys(&self) -> bool {
+        self.0.state.data.totals.last_creation > 0
+    }
+
     /// The memory of the changes since the last [`Self::save`].
     pub fn unsaved_bytes(&self) -> usize {
         self.0.state.data.rows.committed_bytes()

@@ -38,7 +38,7 @@ pub(crate) struct ShardTotals {
     /// The number of effects so far.
     pub(crate) writes: u64,
     /// That number at the latest creation of a key.
-    last_creation: u64,
+    pub(crate) last_creation: u64,
     /// The latest id of a tree or a page.
     ids: u64,
     /// The hash of the table of caches, once there has been one.

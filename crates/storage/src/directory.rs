@@ -35,7 +35,7 @@ use quorate_core::dynamo::node_id::NodeId;
 use quorate_core::dynamo::ring::Level;
 pub use restoration::{Restoration, create_empty};
 pub use separation::{Separation, SeparationError};
-pub use unused::{META_ACCEPTOR, META_FOUNDING, META_RING, META_SHARD, is_unused_cluster};
+pub use unused::{META_ACCEPTOR, META_FOUNDING, META_RING, META_SHARD, is_unused_ring};
 
 use super::engine::ADVICE;
 use crate::Place;

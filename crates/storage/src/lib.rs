@@ -29,7 +29,7 @@ pub use digests::{digests_change, stored_digests};
 pub use directory::{
     DataDirectory, DirectoryError, FormatMarker, META_ACCEPTOR, META_FOUNDING, META_RING,
     META_SHARD, Readmission, Restoration, Separation, SeparationError, create_empty,
-    is_unused_cluster,
+    is_unused_ring,
 };
 pub use engine::{
     Disk, DiskUsage, Engine, EngineError, EngineMoment, EngineSnapshot, Entry, KeySource,

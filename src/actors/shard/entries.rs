@@ -253,6 +253,12 @@ pub fn checkpoint_end(place: &[u8]) -> io::Result<u64> {
     Ok(place.entry.map_or(0, |StoredId(_, index)| index + 1))
 }
 
+/// The effects in a stored entry of the log. The entries of Raft itself have none.
+pub fn stored_effects(stored: Bytes) -> io::Result<Option<Bytes>> {
+    let parts = EntryParts::decode(stored)?;
+    Ok((parts.kind == PROPOSED).then_some(parts.body))
+}
+
 /// Encodes plain data as `MessagePack` with named fields, which cannot fail.
 pub(super) fn pack(value: &impl Serialize) -> Bytes {
     rmp_serde::to_vec_named(value).unwrap_or_default().into()

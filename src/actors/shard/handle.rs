@@ -14,8 +14,8 @@ use tokio::sync::{oneshot, watch};
 use tokio::time::timeout;
 
 use super::board::ShardBoard;
-pub use super::entries::checkpoint_end;
 use super::entries::unpack;
+pub use super::entries::{checkpoint_end, stored_effects};
 use super::keeper::{ServeLink, ShardKeeper};
 use super::links::{Dial, ExecutorDoor, LeaderLink, LinkPurpose, RosterDial};
 use super::log_store::{LogStore, OpenedLog};

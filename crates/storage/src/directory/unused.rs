@@ -24,12 +24,14 @@ pub const META_SHARD: &str = "shard";
 /// Whether another node name may take over the directory. An unreadable store counts as used.
 pub(super) fn is_unused(path: &Path) -> bool {
     let records = path.join(RECORDS);
-    let is_empty =
-        || FjallEngine::open(&records).is_ok_and(|engine| holds_nothing(&engine).unwrap_or(false));
+    let is_free = |engine: FjallEngine| {
+        holds_nothing(&engine).unwrap_or(false) && matches!(engine.meta(META_SHARD), Ok(None))
+    };
+    let is_empty = || FjallEngine::open(&records).is_ok_and(is_free);
     !path.join(LEFT).exists() && (!records.exists() || is_empty())
 }
 
-/// Whether the store has no record, hint or shard, and no other node relies on its membership, vote or
+/// Whether the store has no record or hint, and no other node relies on its membership, vote or
 /// promise. A single-node cluster in its first epoch never had another member.
 fn holds_nothing(engine: &dyn Engine) -> Result<bool, EngineError> {
     for partition in Partition::all() {
@@ -37,10 +39,7 @@ fn holds_nothing(engine: &dyn Engine) -> Result<bool, EngineError> {
             return Ok(false);
         }
     }
-    if !engine.hint_targets()?.is_empty()
-        || engine.meta(META_ACCEPTOR)?.is_some()
-        || engine.meta(META_SHARD)?.is_some()
-    {
+    if !engine.hint_targets()?.is_empty() || engine.meta(META_ACCEPTOR)?.is_some() {
         return Ok(false);
     }
     Ok(match engine.meta(META_RING)? {
@@ -49,8 +48,8 @@ fn holds_nothing(engine: &dyn Engine) -> Result<bool, EngineError> {
     })
 }
 
-/// Whether the node has founded a single-node cluster that was never used.
-pub fn is_unused_cluster(engine: &dyn Engine) -> Result<bool, EngineError> {
+/// Whether the node has founded a single-node cluster whose ring was never used. Its shard may have been.
+pub fn is_unused_ring(engine: &dyn Engine) -> Result<bool, EngineError> {
     // Most stores have no single-node ring, and need no scan.
     let ring = engine
         .meta(META_RING)?
@@ -59,9 +58,8 @@ pub fn is_unused_cluster(engine: &dyn Engine) -> Result<bool, EngineError> {
 }
 
 impl DataDirectory {
-    /// Removes an [unused](is_unused_cluster) store. It is not archived, since a node whose only
-    /// seed is its own alias would add one at every start. The shard is only moved aside, since
-    /// its keys have not been examined.
+    /// Removes an [unused](is_unused_ring) store. It is not archived, since a node whose only
+    /// seed is its own alias would add one at every start. The shard is only moved aside.
     pub fn begin_anew(&self, node: &NodeId) -> Result<(), DirectoryError> {
         match take_over(&self.path, node)? {
             Some(unused) => std::fs::remove_dir_all(&unused).map_err(io_error("remove", &unused)),
@@ -134,6 +132,7 @@ mod tests {
                 vec![Mutation::PutHint(id("n2"), key(), "v".into())],
                 false,
             ),
+            ("a shard", vec![stored(&alone), meta(META_SHARD)], false),
             ("a founding", vec![meta(META_FOUNDING)], false),
             ("a vote", vec![stored(&alone), meta(META_ACCEPTOR)], false),
             (
@@ -174,14 +173,13 @@ mod tests {
             (vec![], false),
             (vec![alone()], true),
             (vec![alone(), put], false),
-            (vec![alone(), meta(META_SHARD)], false),
             (vec![stored(&ring(&["n2", "typo"]))], false),
         ];
         for (changes, is_given_up) in rows {
             let dir = TempDir::new().unwrap();
             store(&dir, changes);
             let engine = FjallEngine::open(&dir.path().join(RECORDS)).unwrap();
-            assert_eq!(is_unused_cluster(&engine).unwrap(), is_given_up);
+            assert_eq!(is_unused_ring(&engine).unwrap(), is_given_up);
         }
     }
 
