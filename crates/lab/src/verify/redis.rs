@@ -182,7 +182,13 @@ pub(super) fn script(verb: &str, commands: &[Words], declares_keys: bool) -> Wor
     [start, keys, vec![serde_json::json!(commands).to_string()]].concat()
 }
 
-/// Only TRYAGAIN and LOADING say that a command was not applied.
+/// Whether an error says that its command was not applied. On the ring, some replicas may have stored a write that got `OOM`.
+pub(super) fn is_refusal(error: &str) -> bool {
+    error.starts_with("TRYAGAIN")
+        || error.starts_with("LOADING")
+        || error.starts_with("OOM") && error.contains("nothing was applied")
+}
+
 pub(super) fn without_errors(results: Vec<RedisValue>) -> Result<Vec<RedisValue>, NoRedisAnswer> {
     let text = results.iter().find_map(|result| {
         let RedisValue::Error(text) = result else {
@@ -193,8 +199,9 @@ pub(super) fn without_errors(results: Vec<RedisValue>) -> Result<Vec<RedisValue>
     let Some(text) = text else {
         return Ok(results);
     };
-    let is_refusal = |result: &RedisValue| matches!(result, RedisValue::Error(text) if text.starts_with("TRYAGAIN") || text.starts_with("LOADING"));
-    let outcome = if results.iter().all(is_refusal) {
+    let is_refused =
+        |result: &RedisValue| matches!(result, RedisValue::Error(text) if is_refusal(text));
+    let outcome = if results.iter().all(is_refused) {
         ClientOutcome::Fail
     } else {
         ClientOutcome::Info
@@ -330,6 +337,11 @@ mod tests {
                 vec![error("TRYAGAIN a"), RedisValue::Null],
                 ClientOutcome::Info,
             ),
+            (
+                vec![error("OOM a, and nothing was applied")],
+                ClientOutcome::Fail,
+            ),
+            (vec![error("OOM the disks are full")], ClientOutcome::Info),
             (
                 vec![error("ERR the outcome is unknown")],
                 ClientOutcome::Info,

@@ -14,7 +14,7 @@ use quorate_check::random::Random;
 use super::STRONG_PREFIX;
 use crate::client::redis::RedisValue;
 use crate::verify::recorder::Recorder;
-use crate::verify::redis::{NoRedisAnswer, PREFIX, RedisCaller, Words};
+use crate::verify::redis::{NoRedisAnswer, PREFIX, RedisCaller, Words, is_refusal};
 
 /// A new bank replaces the last one after this many turns. That bounds the replies and the work of the checker.
 const TURNS_PER_BANK: usize = 80;
@@ -193,8 +193,9 @@ impl BankPlan {
         let last = match replies.pop() {
             Some(RedisValue::Error(text)) if text == "ERR no such key" => return Ok(None),
             Some(RedisValue::Error(text)) => {
-                let refusals = ["TRYAGAIN", "LOADING", "UNSUPPORTED", "EXECABORT"];
-                let outcome = if refusals.iter().any(|it| text.starts_with(it)) {
+                let refusals = ["UNSUPPORTED", "EXECABORT"];
+                let outcome = if is_refusal(&text) || refusals.iter().any(|it| text.starts_with(it))
+                {
                     ClientOutcome::Fail
                 } else {
                     ClientOutcome::Info
