@@ -266,7 +266,7 @@ fn values_may_have_many_megabytes([client, other, _]: &mut [RedisConnection; 3])
 }
 
 #[test]
-#[ignore = "make test-full, busy"]
+#[ignore = "make test-full, alone"]
 fn no_command_is_refused_because_its_key_is_large() {
     compare(&[commands_take_large_keys, values_may_have_many_megabytes]);
 }
