@@ -110,12 +110,15 @@ stage_redis() {
 	stage_program && with_libraries tests/redis_programs/test.sh "$program" "$tools/clients" --durations 3 "$@"
 }
 
-# The comparisons with Redis and the Redis programs again, on nodes whose Redis keys are on the shard.
+# The comparisons with Redis, the Redis programs, the containers and the packages again, on nodes whose Redis keys are on the shard.
 stage_shard() {
 	$is_full || { echo 'the Redis programs on the shard ... ignored, make test-full' && return; }
 	local modules='programs::redis::(conversations|lua_libraries|shard|compared::[a-z_]*shard)' status=0
 	export QUORATE_REDIS_SHARD=true
 	BESIDE_OTHER_TESTS=1 processes 2 '(, busy)?' || status=1
+	modules='docker::p1_' processes 1 ', alone' || status=1
+	modules='docker::(access|hosts)' BESIDE_OTHER_TESTS=1 processes 2 ', busy' || status=1
+	stage_packages || status=1
 	stage_redis && return $status
 }
 

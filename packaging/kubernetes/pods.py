@@ -132,6 +132,7 @@ class Pod:
             else:
                 value = fields[var["valueFrom"]["fieldRef"]["fieldPath"]]
             env[var["name"]] = value.replace("0.0.0.0", self.address)
+        env["QUORATE_REDIS_SHARD"] = os.environ.get("QUORATE_REDIS_SHARD", "false")
         # The commands in a container ask 127.0.0.1, which all pods share here.
         return env | {"QUORATE_ADMIN_ENDPOINTS": f"{self.address}:8081"}
 
@@ -445,6 +446,8 @@ def check_redis(kubernetes: Kubernetes) -> None:
             answer = subprocess.run(command, text=True, capture_output=True).stdout
             if answer.split()[:1] != [expected]:
                 fail(f"{pod.name} answers a Redis client {answer!r}, not {expected}")
+    if os.environ.get("QUORATE_REDIS_SHARD") == "true" and shell("kubectl exec quorate-0 -- quorate shards"):
+        fail("the pods have no shard")
     ok("Redis clients count at every pod, with a token only")
 
 
