@@ -11,12 +11,13 @@ from pathlib import Path
 from faults import faults
 from moves import moves
 from nodes import DIVISOR, GIB, WORK, missed, processes, say
+from rebuilds import rebuild
 from shards import shard, uuids
 from sizes import churn, largest, speed
 
-RUNS = {it.__name__: it for it in (speed, churn, largest, faults, moves, shard, uuids)}
+RUNS = {it.__name__: it for it in (speed, churn, largest, faults, moves, shard, uuids, rebuild)}
 # The runs of one step keep one core busy each, and take each of their ratios from alternating rounds.
-STEPS = [("faults",), ("speed", "churn"), ("largest", "moves"), ("shard",), ("uuids",)]
+STEPS = [("faults",), ("speed", "churn"), ("largest", "moves"), ("shard",), ("uuids",), ("rebuild",)]
 DISK = 25 * GIB // DIVISOR
 
 
