@@ -55,6 +55,7 @@ struct LeaderRun {
     leader: ShardLeader,
     callers: BTreeMap<u64, CallerPresence>,
     next_upkeep: Duration,
+    next_reruns: Duration,
     /// For each database, the row up to which expired keys were deleted.
     expired: [Bytes; DATABASES],
     evictor: ShardEvictor,
@@ -152,6 +153,7 @@ impl ShardMachine {
             leader: ShardLeader::new(self.keys.clone(), latest, self.random.u64(..)),
             callers: open.into_iter().map(silent).collect(),
             next_upkeep: now,
+            next_reruns: now,
             expired: Default::default(),
             evictor: ShardEvictor::default(),
         });
@@ -304,8 +306,12 @@ impl ShardMachine {
     fn upkeep(&mut self, now: Duration) {
         let Some(run) = &mut self.run else { return };
         run.leader.time_out_waiters(now);
-        // They precede any message that cancels them.
-        (run.leader.postponed.take_messages()).for_each(|it| self.inbox.push_front(it));
+        // A postponed batch may itself have called for this upkeep, so it runs again only after a pause.
+        if run.next_reruns <= now {
+            run.next_reruns = now + STEP_TIME;
+            // They precede any message that cancels them.
+            (run.leader.postponed.take_messages()).for_each(|it| self.inbox.push_front(it));
+        }
         let has_ended = |_: &u64, presence: &mut CallerPresence| matches!(*presence, CallerPresence::SilentSince(at) if at + CALLER_SILENCE <= now);
         for (caller, _) in run.callers.extract_if(.., has_ended) {
             let start = row_name(&[HELD], &[caller], &[]);

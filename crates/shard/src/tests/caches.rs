@@ -351,3 +351,20 @@ fn p20_the_counts_match_a_scan_on_all_replicas_through_faults_and_changes_of_rul
         }
     }
 }
+
+/// Each run of the write calls for the evictor before it finds that it needs the time.
+#[test]
+fn a_postponed_write_to_a_full_cache_does_not_hold_up_other_requests() {
+    let mut shard = TestShard::new();
+    shard.under(&sized("redis/0/c:", 2000));
+    shard.run("SET lease 1 EX 100");
+    shard.world.is_time_unknown.set(true);
+    let postponed = shard.send(0, &format!("MSET c:a {} lease 2", "x".repeat(3000)));
+    let other = shard.send(1, "SET plain 1");
+    shard.settle();
+    assert_eq!(shard.replies(other).unwrap(), "+OK");
+    assert_eq!(shard.replies(postponed), None);
+    shard.world.is_time_unknown.set(false);
+    shard.rest();
+    assert_eq!(shard.replies(postponed).unwrap(), "+OK");
+}
