@@ -2,6 +2,7 @@
 
 use std::cell::Cell;
 use std::io;
+use std::path::PathBuf;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -11,7 +12,7 @@ use quorate::config::Config;
 use quorate::listeners::{ListenerService, Listeners};
 use quorate::node::{DRAIN_TIME, Machine, NodeError, OpenedStore};
 use quorate::socket::Socket;
-use quorate::storage::{DataDirectory, ShardDisk, ShardFolder};
+use quorate::storage::{ShardDisk, ShardFolder};
 use slog::Logger;
 use tokio::sync::{Notify, mpsc, watch};
 use tokio::task::spawn_local;
@@ -20,6 +21,7 @@ use tokio::time::{sleep, timeout};
 use crate::disk::SimulatedDisk;
 use crate::network::{HostId, NetworkPort, network};
 use crate::scheduler::scheduler;
+use crate::seeds::directory;
 
 pub struct SimulatedMachine {
     host: HostId,
@@ -73,20 +75,26 @@ impl SimulatedMachine {
     }
 }
 
+/// All simulated nodes have the same data directory in their settings, also those of other runs.
+fn folder_of_shard(config: &Config) -> PathBuf {
+    let seed = std::env::var("SIMULATED_SEED").unwrap();
+    directory(seed.parse().unwrap()).join(format!("{}-shard", config.name))
+}
+
 impl Machine for SimulatedMachine {
     fn open_store(&self, _: &Config, _: &Logger) -> Result<OpenedStore, NodeError> {
         Ok(self.disk.open())
     }
 
     fn open_shard(&self, config: &Config) -> Result<ShardDisk, NodeError> {
-        let folder = DataDirectory::shard(&config.data_dir);
+        let folder = folder_of_shard(config);
         Ok(self.disk.open_shard(&folder)?)
     }
 
     /// Only a damaged disk has a real folder, since its calls take real time.
     fn shard_folder(&self, config: &Config) -> Option<ShardFolder> {
         self.disk.state().shard_damage?;
-        let folder = DataDirectory::shard(&config.data_dir);
+        let folder = folder_of_shard(config);
         std::fs::create_dir_all(&folder).unwrap();
         Some(ShardFolder(folder))
     }
