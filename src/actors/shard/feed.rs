@@ -164,7 +164,8 @@ impl RaftStateMachine<RaftTypes> for EntryFeed {
     /// It ends at the cut, so a replica needs no more than the entries that the log no longer has.
     async fn get_current_snapshot(&mut self) -> io::Result<Option<RaftSnapshot>> {
         let mut snapshot = self.marks.build_snapshot().await?;
-        snapshot.meta.last_log_id = self.store.cut();
+        // Raft may ask before its first cut has reached the store, and fails without a snapshot.
+        snapshot.meta.last_log_id = self.store.cut().or(snapshot.meta.last_log_id);
         Ok(snapshot.meta.last_log_id.is_some().then_some(snapshot))
     }
 }
