@@ -161,15 +161,21 @@ fn a_data_directory_that_is_refused_serves_again_after_the_advised_command() {
     rejoin(&mut cluster, &filled);
 }
 
-/// Prepares one more node, which has stored a key as a cluster of its own.
-fn add_with_own_key(cluster: &mut Cluster) -> &mut Node {
+/// Starts one more node as a cluster of its own. Its next start seeks the others.
+fn add_alone(cluster: &mut Cluster) -> &mut Node {
     let node = cluster.add();
     let seeds = std::mem::replace(&mut node.seeds, vec![node.peer.clone()]);
     node.spawn();
+    node.seeds = seeds;
     node.wait_ready(SOON);
+    node
+}
+
+/// Prepares one more node, which has stored a key as a cluster of its own.
+fn add_with_own_key(cluster: &mut Cluster) -> &mut Node {
+    let node = add_alone(cluster);
     typed(node, "quorate put theirs 1");
     node.stop();
-    node.seeds = seeds;
     node
 }
 
@@ -189,25 +195,17 @@ fn rejoin(cluster: &mut Cluster, log: &str) {
 #[ignore = "make test"]
 fn a_node_that_has_run_alone_joins_a_cluster_unless_its_shard_has_had_a_key() {
     let mut cluster = Cluster::start_with(1, &["--redis-shard"]);
-    let node = cluster.add();
-    let seeds = std::mem::replace(&mut node.seeds, vec![node.peer.clone()]);
-    node.spawn();
-    node.wait_ready(SOON);
-    typed(node, "quorate put redis/0/theirs 1");
-    node.kill();
-    node.seeds.clone_from(&seeds);
-    refused_start(node, "belongs to another cluster");
-
-    let node = cluster.add();
-    node.seeds = vec![node.peer.clone()];
-    node.spawn();
-    node.wait_ready(SOON);
+    let node = add_alone(&mut cluster);
     assert_eq!(Client::new().get(&node.url("redis/0/none")).status, 404);
     node.stop();
-    node.seeds = seeds;
     node.spawn();
     node.wait_ready(SOON);
     typed(node, "quorate put redis/0/ours 1");
     let read = Client::new().get(&cluster.nodes[0].url("redis/0/ours"));
     assert_eq!(read.values(), [1]);
+
+    let node = add_alone(&mut cluster);
+    typed(node, "quorate put redis/0/theirs 1");
+    node.kill();
+    refused_start(node, "belongs to another cluster");
 }
