@@ -150,6 +150,11 @@ report() {
 	# The start of each failure's message, for readers who see only the end of the output.
 	awk '/^---- .* stdout ----$/ { test = $0 } /panicked at / && test { print test; test = ""; left = 6 }
 		left-- > 0 { print substr($0, 1, 600) }' "$logs"/*.log
+	# Other programs than Rust's test harness say at their end what has failed.
+	for stage in $(cat "$logs/failed" 2>/dev/null); do
+		grep -q '^test .* \.\.\. FAILED' "$logs/$stage.log" ||
+			{ echo "---- the end of the stage $stage ----" && tail -n 25 "$logs/$stage.log" | cut -c 1-300; }
+	done
 	# A test is ignored only if no stage has run it.
 	awk '/^test .* \.\.\. ignored/ { ignored[$2] } /^test .* \.\.\. ok/ { passed[$2] }
 		/^test .* \.\.\. FAILED/ { failed[$2]; print "failed: " $2 }

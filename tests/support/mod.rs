@@ -442,7 +442,12 @@ impl Node {
     pub fn wait_ready(&self, time: Duration) {
         let ready = format!("{} is READY", self.name);
         self.during_move(time, &ready, || {
-            assert!(!self.has_exited(), "{} has exited", self.name);
+            assert!(
+                !self.has_exited(),
+                "{} has exited: {}",
+                self.name,
+                self.log_text().lines().last().unwrap_or_default()
+            );
             self.is_ready()
         });
     }

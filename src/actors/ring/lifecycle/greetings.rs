@@ -72,8 +72,11 @@ impl Lifecycle {
             .hello
             .ring
             .is_none_or(|theirs| theirs.cluster == ring.cluster);
-        let is_last = self.is_known_as(&from.id, call.boot.process_id);
-        let is_as_known = is_last && known.addresses.peer == from.addresses.peer;
+        // The ring has the address of an accepted process only after a sync, so the process decides.
+        let is_as_known = match self.processes.get(&from.id) {
+            Some(accepted) => *accepted == call.boot.process_id,
+            None => known.addresses.peer == from.addresses.peer,
+        };
         let is_doubted = known.data_id == from.data_id
             && is_of_ring
             && !is_as_known
@@ -230,6 +233,10 @@ impl Handler<Greet> for Lifecycle {
         };
         let looking = looking.into_actor(self);
         Box::pin(looking.map(move |(answerer, known), act, ctx| {
+            if act.claimed_member(&call).is_none() {
+                // Another greeting of the same process was accepted meanwhile.
+                return act.greeted(call, ctx);
+            }
             let at = call.hello.from.addresses.peer.as_str();
             let claimant = Claimant {
                 process: process_id,
