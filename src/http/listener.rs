@@ -18,8 +18,8 @@ use super::body::{announces_too_much, too_large};
 use super::correlation::answer_with_id;
 use super::exchange::{Exchanges, serve};
 use super::import::body_limit;
-use super::peer_api::stream::{Upgrade, serve_stream};
-use crate::actors::handles::peer_handle::PeerHandle;
+use super::peer_api::stream::Upgrade;
+pub use super::peer_api::stream::UpgradeTaker;
 use crate::connections::{Connections, TimedStream, accept};
 use crate::limits::Limits;
 use crate::listeners::Listeners;
@@ -37,8 +37,8 @@ pub struct HttpListener {
     /// The application's body limit. A client that announces more with `Expect: 100-continue` is
     /// refused at once.
     pub body_bytes: usize,
-    /// With this, other nodes may upgrade a connection to send batches.
-    pub streams: Option<PeerHandle>,
+    /// With this, other nodes or sites may upgrade a connection.
+    pub streams: Option<UpgradeTaker>,
 }
 
 /// Adds a listener. The application is made once for each worker, on its thread.
@@ -72,7 +72,7 @@ pub fn listen<F, I, S, B>(
                 let (node, stopping) = (node.clone(), stopping.clone());
                 Box::pin(async move {
                     // The caller handles a stream that breaks.
-                    drop(serve_stream(&node, upgrade, stopping.notified()).await);
+                    drop(node.serve(upgrade, stopping.notified()).await);
                     Ok::<_, actix_http::Error>(())
                 })
             })
@@ -81,7 +81,7 @@ pub fn listen<F, I, S, B>(
         let app = apply_fn_factory(app(), serve::<S::Service, B>);
         let (connections, entrance) = (connections.clone(), entrance.clone());
         // The batches and transfers of other nodes must not wait for clients.
-        let client_body = streams.is_none().then_some(body_bytes);
+        let client_body = (!matches!(streams, Some(UpgradeTaker::Peers(_)))).then_some(body_bytes);
         let timeouts = (limits.head_timeout, limits.exchange_timeout);
         let http = HttpService::build()
             .graceful_shutdown_signal(move || {

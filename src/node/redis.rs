@@ -4,17 +4,20 @@ use std::sync::Arc;
 
 use actix::Actor;
 use slog::info;
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, watch};
 
 use super::client_worker::ClientWorker;
-use super::shared::named;
-use super::shared::random_u64;
+use super::shared::{Shared, named, random_u64};
+use super::surroundings::message_sink;
 use crate::actors::channels::sentinel::SentinelBoard;
 use crate::actors::requests::lock_waiter::LockWaiter;
 use crate::actors::shard::forwarder::ShardForwarder;
+use crate::actors::sites::home_shards::HomeShards;
+use crate::actors::sites::link::SiteLink;
 use crate::config::{Config, Durability};
 use crate::http::admin_api::AdminApi;
 use crate::listeners::Listeners;
+use crate::resp::ShardWays;
 use crate::resp::connection::listener;
 use crate::resp::server::CacheTracker;
 use crate::resp::server::{
@@ -25,6 +28,15 @@ use crate::security::entrance::Entrance;
 pub(super) fn sentinel_board(config: &Config) -> Option<SentinelBoard> {
     let name = config.sentinel_name.clone()?;
     Some(SentinelBoard::new(name, config.advertise_redis.clone()?))
+}
+
+fn shard_ways(shared: &Shared, open_pops: watch::Sender<()>) -> Option<ShardWays> {
+    let own = ShardForwarder::new(shared.shard.clone()?, shared.peers(), open_pops.clone());
+    let link = SiteLink::new(shared.clone().context("sites"));
+    Some(ShardWays {
+        own: own.start(),
+        homes: HomeShards::new(link, open_pops, Some(message_sink(shared.channels.clone()))),
+    })
 }
 
 /// Adds the listener, if there is an address for it. It uses the limits and counters that `admin` shows.
@@ -98,10 +110,8 @@ pub(super) fn listen(
         let reader = worker.reader(&router);
         let node = worker.open(router).with_turns(turns.clone());
         let node = node.with_sample_of(in_flight.clone());
-        let forwarder =
-            |shard| ShardForwarder::new(shard, peers.clone(), open_pops.clone()).start();
         listener::RedisWorker {
-            shard: worker.shared.shard.clone().map(forwarder),
+            shard: shard_ways(&worker.shared, open_pops.clone()),
             node: node.with_lock_waiter(LockWaiter { peers, store }),
             reader,
         }

@@ -29,7 +29,7 @@ use crate::http::access::{Access, Audience};
 use crate::http::admin_api::AdminApi;
 use crate::http::client_api::ClientApi;
 use crate::http::client_api::safe_to_stop::StopProbe;
-use crate::http::listener::{HttpListener, listen};
+use crate::http::listener::{HttpListener, UpgradeTaker, listen};
 use crate::http::{admin_api, client_api, console_api, peer_api};
 use crate::limits::{Limits, MAX_PEER_MESSAGE_BYTES, open_files, watchers};
 use crate::listeners::Listeners;
@@ -187,7 +187,7 @@ impl Node {
             entrance: Entrance::Peers(self.shared.proof.clone(), refused),
             connections,
             body_bytes: MAX_PEER_MESSAGE_BYTES,
-            streams: Some(self.peer_handle()),
+            streams: Some(UpgradeTaker::Peers(self.peer_handle().into())),
         };
         let peer = self.peer_handle();
         listen(listeners, listener, limits, move || {

@@ -7,6 +7,7 @@ use actix_web::{App, web};
 
 use super::client_worker::ClientWorker;
 use super::shared::{Shared, named};
+use crate::actors::handles::guest_door::GuestDoor;
 use crate::actors::handles::site_admin::SiteAdmin;
 use crate::actors::handles::site_handle::SiteHandle;
 use crate::actors::handles::site_owner::SiteOwner;
@@ -18,7 +19,7 @@ use crate::actors::store::local_reader::LocalRecords;
 use crate::actors::view::site_board::SiteEntrance;
 use crate::config::Config;
 use crate::connections::Connections;
-use crate::http::listener::{self, HttpListener};
+use crate::http::listener::{self, HttpListener, UpgradeTaker};
 use crate::http::peer_api::sites::serve;
 use crate::limits::{Limits, MAX_PEER_MESSAGE_BYTES};
 use crate::listeners::Listeners;
@@ -68,8 +69,11 @@ pub(super) fn start(
         own.as_ref().unwrap_or(control),
         lifecycle.clone().recipient(),
     );
+    let handle = shared.shard.clone();
     SiteAdmin {
-        keeper: shared.start(thread, "sites", |node| SiteKeeper::new(node, proposer)),
+        keeper: shared.start(thread, "sites", |node| {
+            SiteKeeper::new(node, proposer).with_shard(handle)
+        }),
         owner: SiteOwner(reaper.clone()),
     }
 }
@@ -86,6 +90,11 @@ pub(super) fn listen(
     else {
         return;
     };
+    let door = shared.shard.clone().map(|shard| GuestDoor {
+        board: shared.records.sites().clone(),
+        view: shared.view.clone(),
+        shard,
+    });
     let listener = HttpListener {
         address,
         entrance: Entrance::Peers(
@@ -94,7 +103,7 @@ pub(super) fn listen(
         ),
         connections: Connections::sharing(limits.peer_connections, shared.traffic.clone()),
         body_bytes: MAX_PEER_MESSAGE_BYTES,
-        streams: None,
+        streams: door.map(|it| UpgradeTaker::Sites(it.into())),
     };
     listener::listen(listeners, listener, limits, move || {
         let router = worker.shared.router("sites");

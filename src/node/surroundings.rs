@@ -1,5 +1,6 @@
 //! Gives a shard's executor the node's time, its ring, the state of the disks and the subscribers, and takes its figures.
 
+use std::rc::Rc;
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
@@ -8,6 +9,7 @@ use tokio::sync::mpsc;
 
 use crate::actors::channels::hub::ChannelHub;
 use crate::actors::channels::{ChannelTopic, TopicKind};
+use crate::actors::shard::forwarder::MessageSink;
 use crate::actors::shard::handle::ShardHandle;
 use crate::actors::view::boards::NodeBoards;
 use crate::actors::view::cache_board::log_refusal;
@@ -45,6 +47,18 @@ pub(super) async fn publish_all(
     while let Some(message) = messages.recv().await {
         channels.publish(&topic_of(&message), &message.text).await;
     }
+}
+
+/// The same for those that return from the shard of another site.
+pub(super) fn message_sink(channels: ChannelHub) -> MessageSink {
+    Rc::new(move |messages| {
+        let channels = channels.clone();
+        Box::pin(async move {
+            for message in messages {
+                channels.publish(&topic_of(&message), &message.text).await;
+            }
+        })
+    })
 }
 
 /// A leader publishes a message only when its entry is committed, and the next leader does not publish it. So

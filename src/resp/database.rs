@@ -17,6 +17,7 @@ use super::workspace::Workspace;
 use crate::actors::requests::handle::NodeHandle;
 use crate::actors::requests::request::{EarlierWaits, Failure, Options, Protocol, Read, Write};
 use crate::actors::shard::forwarder::ShardForwarder;
+use crate::actors::sites::home_shards::HomeShards;
 use crate::actors::view::off_worker::{are_many, off_worker};
 use crate::commands::arguments::{NO_MEMORY, Parsed, fixed};
 use crate::commands::encoder::RespVersion;
@@ -47,13 +48,19 @@ const STRONG_APART: RespReply = fixed(
     "UNSUPPORTED this script cannot be atomic, and was stopped at a strong key. Its earlier writes stay. The node's log says why it is not atomic.",
 );
 
+/// One worker's ways to the shard of this site, and to those of the homes of shared keys.
+pub struct ShardWays {
+    pub own: Addr<ShardForwarder>,
+    pub homes: HomeShards,
+}
+
 /// One client's access to one database.
 #[derive(Clone)]
 pub struct Database {
     /// The node's actors.
     pub node: Rc<NodeHandle>,
     /// This worker's way to the shard, if the keys are there.
-    pub(super) shard: Option<Rc<Addr<ShardForwarder>>>,
+    pub(super) shard: Option<Rc<ShardWays>>,
     pub(super) server: Arc<RespServer>,
     pub(super) client: Arc<RespClient>,
     pub(super) version: RespVersion,

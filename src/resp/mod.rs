@@ -21,3 +21,5 @@ mod transaction;
 mod waiting;
 mod workers;
 mod workspace;
+
+pub use database::ShardWays;

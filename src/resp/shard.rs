@@ -1,5 +1,6 @@
 //! Runs a connection's commands on the shard. The node resolves scripts and answers what needs no key.
 
+mod homes;
 mod record;
 
 use std::collections::VecDeque;
@@ -9,15 +10,20 @@ use std::sync::Arc;
 use bytes::Bytes;
 use tokio::sync::oneshot;
 
+use self::homes::{HomeSearch, at_home, site_reply};
 use super::client::{TrackedCommands, WatchedKeys};
 use super::database::Database;
 use crate::actors::shard::forwarder::{Forward, Forwarded, ForwardedReplies};
 use crate::clock::monotonic;
 use crate::commands::arguments::{Parsed, SYNTAX, fixed, is, script_parts};
 use crate::commands::encoder::RespVersion;
+use crate::commands::grants::record_of;
 use crate::commands::reply::RespReply;
 use crate::commands::row::{CommandFlag, CommandRun, RespCommand};
 use crate::dynamo::command::{KeyCommand, Returned};
+use crate::dynamo::key::Key;
+use crate::dynamo::shard_scope::ShardScope;
+use crate::dynamo::sites::{KeyUse, Linking, SiteName, SiteRefusal};
 use crate::security::tokens::{Caller, Grant};
 use crate::shard::{ShardBatch, ShardCommand, ShardKeyName, ShardRequest};
 
@@ -94,8 +100,20 @@ impl ShardWork {
         self.watched.is_some() || self.commands.iter().any(RoutedCommand::is_sent)
     }
 
+    /// The other site that runs it, and a record that this one decides.
+    fn home(&self, linking: &Linking) -> Parsed<Option<(SiteName, Bytes)>> {
+        let mut search = HomeSearch::new(linking);
+        for (database, key) in self.watched.iter().flat_map(WatchedKeys::keys) {
+            search.add(record_of(*database, key), KeyUse::FreshRead)?;
+        }
+        for command in self.commands.iter().filter(|it| it.row.runs_at_once()) {
+            search.add_command(command.row, &command.sent)?;
+        }
+        Ok(search.home())
+    }
+
     /// `None` for a command that this node has refused.
-    fn request(&self) -> Option<ShardRequest> {
+    fn request(&self, home: Option<&SiteName>) -> Option<ShardRequest> {
         let sent = self.commands.iter().filter(|it| it.is_sent());
         let mut sent = sent.map(|it| it.sent.clone());
         let Some(watched) = &self.watched else {
@@ -103,7 +121,7 @@ impl ShardWork {
         };
         let watched = watched.iter().map(|((database, key), version)| {
             let (database, key) = (*database, key.clone());
-            (ShardKeyName { database, key }, *version)
+            (ShardKeyName { database, key }, at_home(*version, home))
         });
         Some(ShardRequest::Transaction(watched.collect(), sent.collect()))
     }
@@ -133,7 +151,14 @@ impl Database {
         &mut self,
         works: &mut VecDeque<ShardWork>,
     ) -> Parsed<Vec<RespReply>> {
-        let (began, count) = (monotonic(), batch_length(works));
+        let (began, mut count) = (monotonic(), batch_length(works));
+        let home = self.with_linking(|linking| {
+            let first = works.front().map_or(Ok(None), |it| it.home(linking));
+            let site = |home: Parsed<Option<(SiteName, _)>>| home.map(|it| it.map(|it| it.0));
+            let joins = |work: &&ShardWork| site(work.home(linking)) == site(first.clone());
+            count = works.range(..count).take_while(joins).count();
+            first
+        });
         let may_wait = works.front().is_some_and(ShardWork::may_wait);
         self.caller = works.front().and_then(|it| it.caller.clone());
         for command in works.range_mut(..count).flat_map(|it| &mut it.commands) {
@@ -143,10 +168,9 @@ impl Database {
                 Box::pin(self.resolve(command)).await;
             }
         }
-        let requests = Vec::from_iter(works.range(..count).filter_map(ShardWork::request));
-        let replies = match works.front().and_then(|it| it.tracked.as_ref()) {
-            None => self.forward_as(None, requests, may_wait).await,
-            Some(first) => Box::pin(self.forward_tracked(requests, may_wait, first, works)).await,
+        let replies = match home {
+            Ok(home) => self.forward_works((works, count), home).await,
+            Err(refusal) => Err(refusal),
         };
         let flushed_at = replies.as_ref().ok().and_then(|it| it.flushed_at);
         let mut batch = self.answered_batch(began, flushed_at);
@@ -179,6 +203,42 @@ impl Database {
             works.pop_front();
         }
         Ok(results)
+    }
+
+    /// Finds a home, if the sites share keys of the shard.
+    fn with_linking<T>(
+        &self,
+        find: impl FnOnce(&Linking) -> Parsed<Option<T>>,
+    ) -> Parsed<Option<T>> {
+        let view = self.server.view.load();
+        let linking = view
+            .linking()
+            .filter(|it| ShardScope::RedisKeys.is_shared(it));
+        linking.map_or(Ok(None), find)
+    }
+
+    /// Forwards so many of the first works.
+    async fn forward_works(
+        &self,
+        (works, count): (&VecDeque<ShardWork>, usize),
+        home: Option<(SiteName, Bytes)>,
+    ) -> Parsed<ForwardedReplies> {
+        let (first, site) = (works.front(), home.as_ref().map(|it| &it.0));
+        let may_wait = first.is_some_and(ShardWork::may_wait);
+        let requests = Vec::from_iter(works.range(..count).filter_map(|it| it.request(site)));
+        let replies = match first.and_then(|it| it.tracked.as_ref()) {
+            None => self.forward_as((site, None), requests, may_wait).await,
+            Some(first) => {
+                Box::pin(self.forward_tracked((site, first), requests, may_wait, works)).await
+            }
+        }?;
+        let mut commands = works.range(..count).flat_map(|it| &it.commands);
+        if let Some((site, record)) = home.filter(|_| commands.any(|it| !it.row.only_reads()))
+            && let Ok(key) = Key::new(record)
+        {
+            self.client.state().homes.insert(site, (key, 0));
+        }
+        Ok(replies)
     }
 
     /// Gives a script its source. One that an earlier command of its transaction loads is known by then.
@@ -265,22 +325,25 @@ impl Database {
     /// Forwards the requests of the first works, and notes their keys for the client's cache.
     async fn forward_tracked(
         &self,
+        (home, first): (Option<&SiteName>, &TrackedCommands),
         requests: Vec<ShardRequest>,
         may_wait: bool,
-        first: &TrackedCommands,
         works: &VecDeque<ShardWork>,
     ) -> Parsed<ForwardedReplies> {
         let tracker = &self.server.tracker;
         tracker.begin(&first.tracking).await;
-        let clears = tracker.clears();
+        let (clears, moment) = (tracker.clears(), home.map(|_| tracker.last_notice()));
         let author = tracker.author_of(&first.tracking);
-        let mut answer = self.forward_as(Some(author), requests, may_wait).await?;
+        let mut answer = self
+            .forward_as((home, Some(author)), requests, may_wait)
+            .await?;
         let sent = works.iter().filter(|it| it.is_sent());
-        for (report, tracked) in answer
+        for (mut report, tracked) in answer
             .reports
             .drain(..)
             .zip(sent.flat_map(|it| &it.tracked))
         {
+            report.moment = moment.unwrap_or(report.moment);
             tracker.note_report(report, tracked, clears);
         }
         Ok(answer)
@@ -292,12 +355,15 @@ impl Database {
         requests: Vec<ShardRequest>,
         may_wait: bool,
     ) -> Parsed<Vec<RespReply>> {
-        Ok(self.forward_as(None, requests, may_wait).await?.replies)
+        Ok(self
+            .forward_as((None, None), requests, may_wait)
+            .await?
+            .replies)
     }
 
     async fn forward_as(
         &self,
-        author: Option<u64>,
+        (home, author): (Option<&SiteName>, Option<u64>),
         requests: Vec<ShardRequest>,
         may_wait: bool,
     ) -> Parsed<ForwardedReplies> {
@@ -305,7 +371,11 @@ impl Database {
         if requests.is_empty() {
             return Ok(ForwardedReplies::default());
         }
-        let shard = self.shard.as_ref().ok_or(RespReply::HangUp)?;
+        let ways = self.shard.as_ref().ok_or(RespReply::HangUp)?;
+        let other = home
+            .map(|it| ways.homes.forwarder(it).map_err(site_reply))
+            .transpose()?;
+        let shard = other.as_ref().unwrap_or(&ways.own);
         let grants = self.caller.clone();
         let (done, outcome) = oneshot::channel();
         let (waiting, waits_until) = may_wait.then(oneshot::channel).unzip();
@@ -336,7 +406,10 @@ impl Database {
         };
         match outcome {
             Ok(Forwarded::Replies(answer)) if !answer.replies.is_empty() => Ok(answer),
-            Ok(Forwarded::NoLeader(silent)) => Err(no_leader(&silent)),
+            Ok(Forwarded::NoLeader(silent)) => Err(home.map_or_else(
+                || no_leader(&silent),
+                |it| site_reply(SiteRefusal::HomeAway(it.clone())),
+            )),
             Ok(Forwarded::Replies(..)) => Err(interruption),
             Ok(Forwarded::Unknown) | Err(_) => Err(RespReply::HangUp),
         }
@@ -352,11 +425,29 @@ impl Database {
             database: self.number,
             key: Bytes::copy_from_slice(key),
         };
+        let home = self.with_linking(|it| {
+            it.route(&name.record(), KeyUse::FreshRead)
+                .map(Option::<&_>::cloned)
+                .map_err(site_reply)
+        })?;
         let request = ShardRequest::OnKey(name, command.clone().into());
-        match &self.forward(vec![request], false).await?[..] {
-            [RespReply::Encoded(reply)] => rmp_serde::from_slice(reply).or(Err(RespReply::HangUp)),
-            _ => Err(RespReply::HangUp),
-        }
+        let answer = self
+            .forward_as((home.as_ref(), None), vec![request], false)
+            .await?;
+        let [RespReply::Encoded(reply)] = &answer.replies[..] else {
+            return Err(RespReply::HangUp);
+        };
+        Ok(
+            match (
+                command,
+                rmp_serde::from_slice(reply).or(Err(RespReply::HangUp))?,
+            ) {
+                (KeyCommand::Version, Returned::Number(it)) => {
+                    Returned::Number(at_home(it, home.as_ref()))
+                }
+                (_, returned) => returned,
+            },
+        )
     }
 }
 

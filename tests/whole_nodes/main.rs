@@ -82,6 +82,17 @@ fn new_seeds_of_the_shard() {
     for_seeds(further_seeds(), shard::beside_anything);
 }
 
+#[test]
+#[ignore = "make simulate"]
+fn new_seeds_of_shared_shards() {
+    for_seeds(further_seeds(), |world| async move {
+        if world.seed % 4 == 0 {
+            return shard::across_sites(world).await;
+        }
+        stories::shard_sites::under_moves_of_the_home(world).await
+    });
+}
+
 /// Keys are huge from 160 entries on.
 #[test]
 #[ignore = "make simulate"]

@@ -14,9 +14,9 @@ use quorate_lab::verify::{FaultKind, RulePlan, VerifyOptions};
 
 use crate::mixed::{CHANGES, FAULTS, choose, focus, run, some_of};
 use crate::network::network;
-use crate::seeds::{SeedOutcome, directory, for_seeds, run_apart, run_if_chosen};
+use crate::seeds::{SeedOutcome, by_tier, directory, for_seeds, run_apart, run_if_chosen};
 use crate::workloads::{
-    caches, hyperloglogs, lists, pipelines, rounds, shard_log, tracking, transactions,
+    caches, homes, hyperloglogs, lists, pipelines, rounds, shard_log, tracking, transactions,
 };
 use crate::world::World;
 
@@ -58,6 +58,19 @@ pub async fn beside_anything(world: Rc<World>) -> SeedOutcome {
     ];
     world.workloads.replace(some_of(&further, 1));
     run(&world, with_shard(&world, options)).await
+}
+
+/// Two sites share keys of the shard, beside the features and faults of any run with sites.
+pub async fn across_sites(world: Rc<World>) -> SeedOutcome {
+    let mut options = choose(&world, true);
+    options.flags.push("--redis-shard".to_owned());
+    world.workloads.replace(vec![homes::WORKLOAD]);
+    run(&world, options).await
+}
+
+#[test]
+fn p20_to_p22_hold_for_shared_keys_beside_the_faults_of_sites() {
+    for_seeds(by_tier(1..=1, 1..=3), across_sites);
 }
 
 /// Only the shard's clients work. On slow links a request is nearly always under way, so that each fault meets one.

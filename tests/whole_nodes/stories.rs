@@ -21,6 +21,7 @@ mod shard_masters;
 mod shard_members;
 mod shard_notices;
 mod shard_pipelines;
+pub mod shard_sites;
 mod shard_starts;
 mod shared_keys;
 mod sites;

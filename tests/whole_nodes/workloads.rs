@@ -4,6 +4,7 @@
 
 pub mod caches;
 mod flushes;
+pub mod homes;
 pub mod huge;
 pub mod hyperloglogs;
 pub mod lists;
@@ -14,6 +15,9 @@ pub mod shard_log;
 pub mod tracking;
 pub mod transactions;
 
+use std::cell::RefCell;
+use std::collections::BTreeSet;
+use std::rc::Rc;
 use std::time::Duration;
 
 use futures_util::future::LocalBoxFuture;
@@ -76,6 +80,8 @@ pub struct Stage {
     pub conditions: StageConditions,
     /// The client addresses of the members.
     pub endpoints: Endpoints,
+    /// Those of all nodes that have ever run, in all sites.
+    pub all_nodes: Rc<RefCell<BTreeSet<String>>>,
     pub phase: watch::Receiver<StagePhase>,
 }
 

@@ -1,6 +1,7 @@
 //! One run's simulation, as the harness of `quorate verify` drives it.
 
 use std::cell::{Cell, RefCell};
+use std::collections::BTreeSet;
 use std::fmt;
 use std::io;
 use std::path::PathBuf;
@@ -31,6 +32,7 @@ pub struct World {
     pub conditions: Cell<StageConditions>,
     /// What the workloads and the checks of progress have found wrong.
     pub complaints: RefCell<Vec<String>>,
+    all_nodes: Rc<RefCell<BTreeSet<String>>>,
     phase: watch::Sender<StagePhase>,
     running: RefCell<Vec<JoinHandle<Vec<String>>>>,
 }
@@ -44,6 +46,7 @@ impl World {
             workloads: RefCell::default(),
             conditions: Cell::default(),
             complaints: RefCell::default(),
+            all_nodes: Rc::default(),
             phase: watch::Sender::new(StagePhase::Faults),
             running: RefCell::default(),
         })
@@ -58,6 +61,8 @@ impl fmt::Debug for World {
 
 impl Simulator for World {
     fn start(&self, node: &str, arguments: &[String]) -> io::Result<()> {
+        let client = arguments.iter().skip_while(|it| *it != "--client").nth(1);
+        self.all_nodes.borrow_mut().extend(client.cloned());
         self.hosts.start(node, arguments)
     }
 
@@ -104,6 +109,7 @@ impl Simulator for World {
             seed: self.seed,
             conditions: self.conditions.get(),
             endpoints,
+            all_nodes: self.all_nodes.clone(),
             phase: self.phase.subscribe(),
         };
         let start = |workload: &FurtherWorkload| spawn_local((workload.run)(stage.clone()));

@@ -16,8 +16,8 @@ use crate::cache_table::ShardCache;
 use crate::checkpoint::saved_place;
 use crate::effect::{EntryHeader, ShardKeyName};
 use crate::names::{HEAD, end_of, row_name};
-use crate::protocol::LatestVote;
-use crate::request::{RunningRequest, ShardCounts, ShardMemory, ShardMessage, ShardSurroundings};
+use crate::protocol::{LatestVote, ShardMessage};
+use crate::request::{RequestReach, RunningRequest, ShardCounts, ShardMemory, ShardSurroundings};
 use crate::rows::SavedRows;
 use crate::state::ShardState;
 use crate::versioned::VersionedRequest;
@@ -103,6 +103,7 @@ impl ShardArchive {
     /// The answer to [`Wanted::Part`]. It is the whole key, unless that is huge.
     pub fn part(&mut self, name: ShardKeyName, after: Bytes) -> Option<State> {
         let request = VersionedRequest::read(name, 0, &Wanted::Part(after));
+        self.0.notes.reach = RequestReach::Copies;
         let reply = self.0.run_versioned(&request);
         // A read deletes an expired key.
         self.0.state.drop_uncommitted();

@@ -1,6 +1,8 @@
 //! The ring's cache rules as a shard applies them. The leader puts this table into the log, so all replicas count each
 //! key for the same cache, whichever ring they know.
 
+use std::collections::BTreeSet;
+
 use bytes::Bytes;
 use quorate_commands::arguments::DATABASES;
 use quorate_commands::grants::prefix_of;
@@ -70,11 +72,17 @@ impl CacheTable {
             era: ring.era(),
             ..Self::default()
         };
-        let borders = ring.strengths();
+        // No cache has keys that sites share.
+        let shared = ring
+            .membership
+            .linking
+            .iter()
+            .flat_map(|it| it.list.shared.all());
+        let mut borders = BTreeSet::from_iter(shared.map(String::as_str));
+        borders.extend(ring.strengths().into_iter().map(|it| it.0));
         for database in 0..DATABASES {
             let start = prefix_of(database);
-            let inner =
-                (borders.iter()).filter_map(|(it, _)| it.as_bytes().strip_prefix(&start[..]));
+            let inner = (borders.iter()).filter_map(|it| it.as_bytes().strip_prefix(&start[..]));
             for prefix in [&[][..]].into_iter().chain(inner) {
                 let rule = ring.cache_rule_of(&[&start[..], prefix].concat());
                 let cache = rule.map(|rule| table.place_of(rule));

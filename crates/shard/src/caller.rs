@@ -10,7 +10,7 @@ use crate::gathering::ReadGathering;
 use crate::link_format::{append_value, read_values};
 use crate::protocol::{
     BatchAnswer, BatchAttempt, BatchName, CallerVote, FromLeader, LatestVote, ShardBatch,
-    ShardRequest, ToLeader,
+    ShardMessage, ShardRequest, ToLeader,
 };
 
 /// Without a leader, a batch waits for this long.
@@ -53,6 +53,8 @@ pub struct ShardCaller<T> {
     asked: u64,
     owes_vote: bool,
     ended: Vec<(T, BatchOutcome)>,
+    /// What the requests of a guest have published.
+    pub published: Vec<ShardMessage>,
 }
 
 struct UnansweredBatch<T> {
@@ -91,6 +93,7 @@ impl<T> ShardCaller<T> {
             asked: 0,
             owes_vote: false,
             ended: Vec::new(),
+            published: Vec::new(),
         }
     }
 
@@ -146,7 +149,11 @@ impl<T> ShardCaller<T> {
             (Some(waiter), outcome) => self.ended.push((waiter, outcome)),
             (None, BatchOutcome::Answered(answer)) if !answer.pops.is_empty() => {
                 let pops = answer.pops.iter().map(|(_, pop)| (*pop, false));
-                self.add(ShardBatch::settling(pops.collect()).into(), None, now);
+                self.add(
+                    ShardBatch::of(ShardRequest::Settle(pops.collect())).into(),
+                    None,
+                    now,
+                );
             }
             (None, _) => {}
         }
@@ -211,6 +218,7 @@ impl<T> ShardCaller<T> {
             FromLeader::Answer(name, answer) => {
                 self.end(name, BatchOutcome::Answered(answer), now);
             }
+            FromLeader::Publish(message) => self.published.push(message),
             FromLeader::AskVote(number) => {
                 self.asked = number;
                 self.owes_vote = true;

@@ -13,7 +13,7 @@ use quorate_core::limits::{ENTRIES_BYTES, ENTRIES_MAX};
 
 use crate::effect::ShardEffect;
 use crate::keyed_writes::IdempotentWrite;
-use crate::request::{RequestStop, RunningRequest};
+use crate::request::{RequestReach, RequestStop, RunningRequest};
 use crate::versioned::{
     VersionedOp, VersionedReply, VersionedRequest, VersionedValue, VersionedWrite,
 };
@@ -98,6 +98,10 @@ fn refusal_of(state: &State, write: &DecideRequest, shard: u64) -> Option<Refusa
 impl RunningRequest {
     /// Runs the request and ends it.
     pub(crate) fn run_versioned(&mut self, request: &VersionedRequest) -> VersionedReply {
+        if let Some(why) = self.site_refusal(&request.name, request.write.is_none()) {
+            return VersionedReply::Site(why);
+        }
+        self.notes.reach = RequestReach::Copies;
         let outcome = match &request.write {
             Some(write) => self.write_versioned(request, write),
             None => self
@@ -179,7 +183,8 @@ impl RunningRequest {
         }
         self.rules = ignored.or(self.rules.take());
         let writes = self.version_of(request).writes;
-        if let Some(keyed) = keyed {
+        if let Some((keyed, id)) = keyed.zip(write.request) {
+            self.share_keyed(&request.name, id);
             (self.state).emit(ShardEffect::Keyed(IdempotentWrite { writes, ..keyed }));
         }
         self.done(request, writes, wraps(asked.op.body(), &state))

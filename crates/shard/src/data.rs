@@ -1,8 +1,10 @@
 //! Applies effects to the rows. Every replica does that in the same order, and so has the same rows.
 
 pub(crate) mod cached;
+pub(crate) mod outbox;
 
 use std::mem::take;
+use std::rc::Rc;
 
 use bytes::Bytes;
 use foldhash::HashMap;
@@ -12,6 +14,7 @@ use quorate_core::dynamo::shard_scope;
 use serde::{Deserialize, Serialize};
 
 use self::cached::LoadedCaches;
+use self::outbox::SharingTotals;
 use crate::collection::ValueEntries;
 use crate::effect::{EntryName, HeldPop, KeyEffect, ShardEffect, ShardKeyName, encoded};
 use crate::head::{HeadValue, HeldPops, KeyHead, TreeRoot};
@@ -21,6 +24,7 @@ use crate::names::{
 };
 use crate::page::TreePage;
 use crate::rows::{LayeredRows, NameHash};
+use crate::span_table::SpanTable;
 use crate::tree::CountedTree;
 
 pub(crate) const DATABASES: usize = shard_scope::DATABASES as usize;
@@ -43,6 +47,7 @@ pub(crate) struct ShardTotals {
     ids: u64,
     /// The hash of the table of caches, once there has been one.
     pub(crate) cache_table: Option<u64>,
+    pub(crate) sharing: SharingTotals,
     /// The keys that this process has removed as a leader. They are here to be taken back with their effects.
     #[serde(skip)]
     pub(crate) expired: u64,
@@ -78,6 +83,8 @@ pub(crate) struct ShardData {
     pub(crate) rows: LayeredRows,
     pub(crate) totals: ShardTotals,
     pub(crate) caches: LoadedCaches,
+    /// The table that was read last, after the hash of its row.
+    spans: (u64, Rc<SpanTable>),
     deletions: RecentDeletions,
     /// The latest name of a head. Reusing it saves each command an allocation.
     head_row: Vec<u8>,
@@ -109,6 +116,7 @@ impl ShardData {
             rows,
             totals: *totals,
             caches: LoadedCaches::default(),
+            spans: Default::default(),
             deletions,
             head_row: Vec::new(),
         }
@@ -197,6 +205,13 @@ impl ShardData {
         Some(rmp_serde::from_slice(&row).unwrap_or_else(|_| self.rows.source.unreadable("a pop")))
     }
 
+    /// The default stands for a row that is absent.
+    pub(crate) fn decoded<T: Default + for<'a> Deserialize<'a>>(&mut self, name: &[u8]) -> T {
+        self.rows.get(name).map_or_default(|row| {
+            rmp_serde::from_slice(&row).unwrap_or_else(|_| self.rows.source.unreadable("a table"))
+        })
+    }
+
     pub(crate) fn apply(&mut self, effect: ShardEffect) {
         if let ShardEffect::OnKey(name, effect) = effect {
             let mut key = self.load_for(name, &effect);
@@ -209,6 +224,13 @@ impl ShardData {
             ShardEffect::Rename(from, to) => self.rename(from, to),
             ShardEffect::Flush(database) => self.flush(database),
             ShardEffect::OpenCaller => self.mark(&row_name(&[CALLER], &[writes], &[]), true),
+            ShardEffect::OpenGuest => {
+                (self.rows).put(
+                    &row_name(&[CALLER], &[writes], &[]),
+                    Some(Bytes::from_static(&[1])),
+                );
+            }
+            ShardEffect::Sharing(effect) => self.apply_to_sharing(effect),
             ShardEffect::EndCaller(caller) => {
                 self.mark(&row_name(&[CALLER], &[caller], &[]), false);
                 self.discard(&row_name(&[ANSWER], &[caller], &[]));

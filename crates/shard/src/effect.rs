@@ -17,7 +17,7 @@ use crate::tree::TreeChange;
 use crate::weight::WeighedKeys;
 
 /// A key as a Redis client names it.
-#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct ShardKeyName {
     pub database: u8,
     pub key: Bytes,
@@ -54,6 +54,9 @@ pub(crate) enum ShardEffect {
     /// The new caller's id is the count of writes.
     #[serde(rename = "o")]
     OpenCaller,
+    /// The same for a caller in another site.
+    #[serde(rename = "v")]
+    OpenGuest,
     #[serde(rename = "e")]
     EndCaller(u64),
     /// A caller, one of its slots, and the encoded answer to that slot's batch.
@@ -70,6 +73,8 @@ pub(crate) enum ShardEffect {
     Keyed(IdempotentWrite),
     #[serde(rename = "c")]
     Cache(CacheEffect),
+    #[serde(rename = "s")]
+    Sharing(SharingEffect),
     /// The shard was recovered for this time. The count of writes leaps beyond any that the lost entries had.
     #[serde(rename = "g")]
     Generation(u64),
@@ -105,6 +110,27 @@ pub(crate) enum CacheEffect {
     Requeue(ShardKeyName, u64, Option<u64>),
 }
 
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) enum SharingEffect {
+    /// The encoded table of spans.
+    #[serde(rename = "t")]
+    Table(Bytes),
+    /// Adds a record to the outbox: the leader's run, and the effects of some whole requests.
+    #[serde(rename = "r")]
+    Record(u64, Bytes),
+    /// Removes the records up to this number, which have so many bytes.
+    #[serde(rename = "x")]
+    Trim(u64, u64),
+    /// Sets or removes the row that describes a copy from another site.
+    #[serde(rename = "i")]
+    Inbox(Option<Bytes>),
+    /// The id of a copy, the number of a piece, and its effects.
+    #[serde(rename = "p")]
+    Piece(u64, u64, Bytes),
+    #[serde(rename = "d")]
+    DiscardPieces(u64),
+}
+
 /// The elements of a pop that is not final, in the order in which they were popped.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct HeldPop {
@@ -117,6 +143,14 @@ impl ShardKeyName {
     /// The name under which HTTP, grants and rules know the key.
     pub fn record(&self) -> Bytes {
         record_of(self.database, &self.key)
+    }
+
+    /// Another key of its database.
+    pub(crate) fn renamed(&self, key: &Bytes) -> Self {
+        Self {
+            database: self.database,
+            key: key.clone(),
+        }
     }
 }
 

@@ -1,5 +1,7 @@
 //! Three replicas and two callers around a log that the test commits step by step.
 
+pub(crate) mod sites;
+
 use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
@@ -43,6 +45,7 @@ pub(crate) struct TestCaller {
     pub(crate) link: Option<u64>,
     /// That of its node, if that is another voter.
     pub(crate) vote: Option<LatestVote>,
+    pub(crate) is_guest: bool,
 }
 
 pub(crate) struct TestShard {
@@ -191,6 +194,7 @@ impl TestShard {
             caller: ShardCaller::new(Duration::ZERO),
             link: None,
             vote: None,
+            is_guest: false,
         };
         let mut shard = Self {
             replicas: (0..3).map(replica).collect(),
@@ -224,6 +228,9 @@ impl TestShard {
         self.last_link += 1;
         let (link, now) = (self.last_link, self.now());
         self.machine().open_link(link);
+        if self.callers[caller].is_guest {
+            self.machine().receive(link, &guest_notice());
+        }
         self.callers[caller].link = Some(link);
         self.callers[caller].caller.relink(now);
     }
@@ -264,7 +271,10 @@ impl TestShard {
         loop {
             let (mut has_moved, now) = (false, self.now());
             let machine = &mut self.replicas[self.leader].machine;
-            for TestCaller { caller, link, vote } in &mut self.callers {
+            for TestCaller {
+                caller, link, vote, ..
+            } in &mut self.callers
+            {
                 caller.check_patience(now);
                 while let Some((link, message)) =
                     link.and_then(|it| Some((it, caller.take_message(*vote, now)?)))

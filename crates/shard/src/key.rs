@@ -20,6 +20,7 @@ use crate::data::{LoadedKey, WRITE_BITS};
 use crate::effect::{HeldPop, KeyEffect, ShardEffect, ShardKeyName};
 use crate::head::HeadValue;
 use crate::request::{RequestStop, RunningRequest};
+use crate::span_table::SpanRole;
 use crate::tree::READ_ENTRY_BYTES;
 
 const STRING_BYTES: usize = 64 << 20;
@@ -33,6 +34,7 @@ pub(crate) struct ShardKey<'a> {
 
 impl RunningRequest {
     pub(crate) fn key(&mut self, name: ShardKeyName) -> ShardKey<'_> {
+        self.check_reach(&name);
         let key = self.open(name);
         self.note_use(&key);
         ShardKey {
@@ -44,13 +46,17 @@ impl RunningRequest {
 
     /// Whether a key has changed since [`KeyCommand::Version`] returned this.
     pub(crate) fn has_changed(&mut self, name: ShardKeyName, version: i64) -> bool {
+        self.check_reach(&name);
         let key = self.open(name);
         let version = version.cast_unsigned();
         let has_existed = version % 2 == 1;
         // A recovery may have lost the watched value.
         let is_of_earlier_generation =
             (version / 2) >> WRITE_BITS < self.state.data.totals.writes >> WRITE_BITS;
+        // The key may have been watched at its former home.
+        let is_of_other_site = version / 2 > self.state.data.totals.writes;
         is_of_earlier_generation
+            || is_of_other_site
             || has_existed != key.head.value.is_some()
             || self.state.data.last_change(&key) > version / 2
     }
@@ -60,7 +66,7 @@ impl RunningRequest {
         let Some(pop) = self.state.data.held_pop(caller, id) else {
             return;
         };
-        if !is_confirmed {
+        if !is_confirmed && self.role_of(&pop.list) != Some(SpanRole::Copy) {
             // An expired list is deleted by the next request that knows the time.
             let mut list = ShardKey {
                 key: self.state.data.load(pop.list),
@@ -177,6 +183,7 @@ impl ShardKey<'_> {
             KeyEffect::Remove(_) | KeyEffect::Delete => true,
             KeyEffect::Put(..) | KeyEffect::Renew(_) => false,
         };
+        self.request.check_write(&self.key.name);
         self.request.change(&mut self.key, effect);
     }
 

@@ -9,7 +9,8 @@ use quorate_core::dynamo::record::ValueType;
 
 use crate::effect::{KeyEffect, ShardEffect, ShardKeyName};
 use crate::names::{EXPIRY, POSITION, end_of, number_at, row_name};
-use crate::request::{RunningRequest, ShardMessage};
+use crate::protocol::ShardMessage;
+use crate::request::{RequestReach, RunningRequest};
 
 /// Ends the script of a request that was stopped. Its client gets the reason of the stop instead.
 const STOPPED: CommandError = CommandError::ScriptLimit(ScriptLimit::Memory);
@@ -105,12 +106,15 @@ impl AtomicKeys for ShardKeys {
 
     fn rename(&self, database: u8, from: &[u8], to: &[u8]) -> Result<(), CommandError> {
         let mut request = self.0.borrow_mut();
+        let target = name(database, to);
+        request.check_reach(&name(database, from));
+        request.check_reach(&target);
         let source = request.open(name(database, from));
         source.head.value.as_ref().ok_or(CommandError::NoKey)?;
         if from == to {
             return Ok(());
         }
-        let target = name(database, to);
+        request.share_rename(&source.name, &target);
         request.expect_move(&source.name, &target);
         request.note_growth(&target);
         request
@@ -141,6 +145,7 @@ impl AtomicKeys for ShardKeys {
         count: usize,
     ) -> (Vec<(Bytes, Option<ValueType>)>, u64) {
         let mut request = self.0.borrow_mut();
+        request.check_database(database);
         let (keys, next) = request.keys_from(database, cursor, count);
         let found = keys.into_iter().filter_map(|key| {
             let key = request.open(ShardKeyName { database, key });
@@ -153,6 +158,7 @@ impl AtomicKeys for ShardKeys {
     /// It first deletes the expired keys, and then needs the head of none.
     fn walk(&self, database: u8, cursor: u64, count: usize) -> (Vec<Bytes>, u64) {
         let mut request = self.0.borrow_mut();
+        request.check_database(database);
         if cursor == 0 && request.state.data.database(database).expiring > 0 {
             // Without the time, that stops the request.
             request.time();
@@ -165,12 +171,14 @@ impl AtomicKeys for ShardKeys {
     }
 
     fn count(&self, database: u8) -> usize {
+        self.0.borrow_mut().check_database(database);
         let keys = self.0.borrow().state.data.database(database).keys;
         usize::try_from(keys).unwrap_or(usize::MAX)
     }
 
     fn flush(&self, database: u8) {
         let mut request = self.0.borrow_mut();
+        request.share_flush(database);
         request.state.emit(ShardEffect::Flush(database));
         request.notes.flushed.push(database);
         request.notes.removes_data = true;
@@ -183,7 +191,12 @@ impl AtomicKeys for ShardKeys {
             channel: channel.clone(),
             text: message.clone(),
         };
-        let receivers = request.around.receivers(&message);
+        let is_guest = request.notes.reach == RequestReach::Guest;
+        let receivers = if is_guest {
+            0
+        } else {
+            request.around.receivers(&message)
+        };
         request.hold_message(message);
         receivers
     }

@@ -1,8 +1,9 @@
 //! One run of a leader. It executes the batches of all callers one after another, and serves the blocked clients.
 
+mod blocked;
+
 use std::cell::RefMut;
 use std::collections::VecDeque;
-use std::mem::take;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,7 +25,8 @@ use crate::postponed::PostponedBatches;
 use crate::protocol::{
     BatchAnswer, BatchAttempt, FromLeader, ShardBatch, ShardCommand, ShardRequest, ToLeader,
 };
-use crate::request::{RequestNotes, RunningRequest};
+use crate::request::{RequestNotes, RequestReach, RunningRequest};
+use crate::sharing::SiteExchange;
 use crate::tracked_report::{TrackedDraft, TrackedReport};
 use crate::turns::LeaderTurns;
 use crate::waiters::{AnswerAddress, ShardLines, ShardWaiter};
@@ -55,6 +57,7 @@ pub(crate) struct ShardLeader {
     pub(crate) lines: ShardLines,
     pub(crate) listeners: NoticeListeners,
     pub(crate) postponed: PostponedBatches,
+    pub(crate) sites: SiteExchange,
     /// The requests that wait for a snapshot. A caller has at most one for each slot.
     pub(crate) walks: VecDeque<KeyWalk>,
 }
@@ -127,6 +130,7 @@ impl ShardLeader {
             lines: ShardLines::default(),
             listeners: NoticeListeners::default(),
             postponed: PostponedBatches::default(),
+            sites: SiteExchange::default(),
             walks: VecDeque::new(),
         }
     }
@@ -150,10 +154,12 @@ impl ShardLeader {
             (None, BatchAttempt::Again(millis)) => Duration::from_millis(millis),
         };
         let mut draft = AnswerDraft::default();
-        if let [ShardRequest::Notices(query)] = &batch.requests[..]
-            && query.waits
-        {
-            return self.listeners.add(to, query.clone(), began);
+        match &batch.requests[..] {
+            [ShardRequest::Notices(query)] if query.waits => {
+                return self.listeners.add(to, query.clone(), began);
+            }
+            [ShardRequest::Sharing(request)] => return self.sites.add(to, request.clone()),
+            _ => {}
         }
         let effects = self.request().state.open_bytes();
         let deadline = self.postponed.begin(to, began);
@@ -272,6 +278,7 @@ impl ShardLeader {
             ShardRequest::Notices(it) => draft.push(encoded(&self.request().notice_page(it))),
             ShardRequest::CacheFigures => draft.push(encoded(&self.request().caches())),
             ShardRequest::Weigh(name, at) => draft.push(self.request().weigh_prefix(name, *at)),
+            ShardRequest::Sharing(_) => draft.push(Bytes::new()),
             ShardRequest::Settle(pops) => {
                 self.settle(sender.address.caller, pops.clone());
                 draft.push(Bytes::new());
@@ -291,6 +298,9 @@ impl ShardLeader {
         let changed = self.request().changed.len();
         self.request().caller = sender.address.caller;
         self.request().notes.tracked = sender.author.map(TrackedDraft::by);
+        if sender.address.is_guest {
+            self.request().notes.reach = RequestReach::Guest;
+        }
         let (end, waiter) = self.execute(sender, request, draft);
         let mut running = self.keys.0.borrow_mut();
         let mut notes = running.end(matches!(end, RequestEnd::Undone(_)));
@@ -299,7 +309,10 @@ impl ShardLeader {
         }
         draft.has_acted |= running.state.data.totals.writes > writes || !notes.messages.is_empty();
         draft.pops.extend(notes.pop.map(|pop| (first, pop)));
-        self.turns.open.messages.extend(notes.messages);
+        self.turns.open.publish(
+            sender.address.is_guest.then_some(sender.address.link),
+            notes.messages,
+        );
         if waiter.is_some() {
             // A consumer that finds nothing has only noted that it was there, which must not wake it again.
             running.changed.truncate(changed);
@@ -384,76 +397,6 @@ impl ShardLeader {
             request.settle(caller, pop, is_confirmed);
         }
         request.notes.stop.set(None);
-    }
-
-    fn park(&mut self, mut waiter: ShardWaiter, now: Duration, time_spent: Duration) {
-        let left = waiter.deadline.map(|time| time.saturating_sub(time_spent));
-        waiter.deadline = left.and_then(|left| now.checked_add(left));
-        let AnswerAddress { link, batch, .. } = waiter.address;
-        if waiter.reads_stream() {
-            let words = waiter.command.words.clone();
-            self.turns
-                .open
-                .tell(link, &FromLeader::Parked(batch, words));
-        }
-        self.lines.add(waiter);
-    }
-
-    /// Serves the lines of the keys that have changed, in the entry of that change.
-    pub(crate) fn serve_waiters(&mut self) {
-        if self.lines.is_empty() {
-            return self.request().changed.clear();
-        }
-        loop {
-            let changed = take(&mut self.request().changed);
-            if changed.is_empty() {
-                return;
-            }
-            for name in changed {
-                self.serve_line(&name);
-            }
-        }
-    }
-
-    fn serve_line(&mut self, name: &ShardKeyName) {
-        let (mut ticket, mut exhausted_groups) = (0, Vec::new());
-        while let Some((next, waiter)) = self.lines.behind(name, ticket) {
-            ticket = next;
-            let key = self.request().state.data.load(name.clone());
-            if key.head.value.is_none() && !waiter.reads_stream() {
-                return;
-            }
-            let group = waiter.group().cloned();
-            if group
-                .as_ref()
-                .is_some_and(|it| exhausted_groups.contains(it))
-            {
-                continue;
-            }
-            let (to, grants) = (waiter.address, waiter.grants.clone());
-            let request = ShardRequest::Command(waiter.command.clone().into());
-            let mut draft = AnswerDraft::default();
-            let sender = RequestSender {
-                address: to,
-                grants: grants.as_ref(),
-                author: waiter.author,
-                woken_by: Some(&name.key),
-            };
-            if self.run_request(sender, &request, &mut draft).is_none() {
-                self.lines.remove(to);
-                self.answer(to, draft);
-            } else {
-                exhausted_groups.extend(group);
-            }
-        }
-    }
-
-    pub(crate) fn time_out_waiters(&mut self, now: Duration) {
-        while let Some(waiter) = self.lines.remove_overdue(now) {
-            let mut draft = AnswerDraft::default();
-            draft.push(waiter.on_timeout);
-            self.answer(waiter.address, draft);
-        }
     }
 
     pub(crate) fn cancel(&mut self, to: AnswerAddress) {

@@ -36,7 +36,9 @@ mod protocol;
 mod request;
 mod roster;
 mod rows;
+mod sharing;
 mod snapshot;
+mod span_table;
 mod state;
 #[cfg(test)]
 mod tests;
@@ -62,12 +64,16 @@ pub use listeners::NOTICE_WAIT;
 pub use machine::{CALLER_SILENCE, ShardJob, ShardJobOutcome, ShardMachine};
 pub use names::TOTALS;
 pub use notices::{NoticePage, NoticeQuery, ShardNotice};
-pub use protocol::{BatchAnswer, BatchName, LatestVote, ShardBatch, ShardCommand, ShardRequest};
-pub use request::{ShardCounts, ShardMemory, ShardMessage, ShardSurroundings};
+pub use protocol::{
+    BatchAnswer, BatchName, LatestVote, ShardBatch, ShardCommand, ShardMessage, ShardRequest,
+    SharingRequest, guest_notice,
+};
+pub use request::{ShardCounts, ShardMemory, ShardSurroundings};
 pub use roster::{
     HeardReplica, ReplicaHome, ReplicaProgress, RosterFacts, RosterStep, ShardRoster, VOTER_SILENCE,
 };
 pub use rows::{RowChanges, SavedRows};
+pub use sharing::SharingProgress;
 pub use tracked_report::{TrackedReport, TrackedUse};
 pub use turns::ShardAction;
 pub use versioned::{VersionedReply, VersionedRequest, VersionedValue};

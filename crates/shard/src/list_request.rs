@@ -33,6 +33,8 @@ pub struct ShardListEntry {
     pub bytes: u64,
     pub of: Option<ValueType>,
     pub expires: Option<u64>,
+    /// Whether it is this site's copy of a shared key, which may be outdated.
+    pub is_copy: bool,
     pub(crate) value: Option<VersionedValue>,
 }
 

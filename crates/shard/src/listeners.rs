@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use crate::effect::encoded;
 use crate::notices::{NoticeLog, NoticePage, NoticeQuery};
-use crate::protocol::{BatchAnswer, FromLeader};
 use crate::request::RunningRequest;
 use crate::state::ShardState;
 use crate::turns::OpenTurn;
@@ -67,14 +66,11 @@ impl NoticeListeners {
                 listener.query.after = Some(page.end);
                 return true;
             }
-            let reply = encoded(&page);
-            turn.bytes += reply.len();
-            let answer = BatchAnswer {
-                replies: Some(vec![reply]),
-                ..BatchAnswer::unrun()
-            };
-            let AnswerAddress { link, batch, .. } = listener.address;
-            turn.tell(link, &FromLeader::Answer(batch, answer));
+            turn.reply(
+                listener.address.link,
+                listener.address.batch,
+                encoded(&page),
+            );
             false
         });
         (state.notices).take_if(|log| log.last_query + RECORD_TIME <= now);

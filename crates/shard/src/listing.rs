@@ -15,8 +15,9 @@ use crate::effect::ShardKeyName;
 use crate::head::TreeRoot;
 use crate::list_request::{ShardList, ShardListEntry, ShardPage};
 use crate::names::end_of;
-use crate::request::{RequestStop, RunningRequest};
+use crate::request::{RequestReach, RequestStop, RunningRequest};
 use crate::rows::{RowSnapshot, SavedRows};
+use crate::span_table::SpanRole;
 use crate::versioned::VersionedRequest;
 
 /// A page ends early once it has read about so many bytes. Each key counts at least [`KEY_BYTES`], also a deleted one.
@@ -103,6 +104,7 @@ impl ListDraft {
 
 impl RunningRequest {
     pub(crate) fn list(&mut self, list: &ShardList) -> ShardPage {
+        self.notes.reach = RequestReach::Copies;
         if list.without_time {
             self.set_time(Some(0));
         }
@@ -183,12 +185,16 @@ impl RunningRequest {
             None if is_read => ENTRIES_BYTES as u64,
             None => MEASURED_BYTES,
         };
+        let is_copy = self
+            .role_of(&key.name)
+            .is_some_and(|it| it != SpanRole::Open);
         let shown = || whole.or_else(|| self.shown(&read, Some(&[])).ok());
         let listed = ShardListEntry {
             record,
             bytes: measured.or(sampled).unwrap_or(0),
             of: key.head.root().map(|root| root.of),
             expires: key.head.expires,
+            is_copy,
             value: list.with_values.then(shown).flatten(),
         };
         draft.shown_bytes += u64::from(list.with_values) * listed.bytes;

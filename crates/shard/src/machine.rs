@@ -3,7 +3,7 @@
 mod jobs;
 
 use std::cell::{RefCell, RefMut};
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::mem::take;
 use std::rc::Rc;
 use std::time::Duration;
@@ -22,8 +22,9 @@ use crate::leader::ShardLeader;
 use crate::link_format::read_values;
 use crate::names::{CALLER, HELD, end_of, number_at, row_name};
 use crate::protocol::{FromLeader, ToLeader};
-use crate::request::{RequestNotes, RunningRequest, ShardMemory, ShardSurroundings};
+use crate::request::{RunningRequest, ShardMemory, ShardSurroundings};
 use crate::rows::SavedRows;
+use crate::span_table::SpanRole;
 use crate::state::{EntryOutcome, ShardState};
 use crate::turns::ShardAction;
 use crate::waiters::AnswerAddress;
@@ -41,6 +42,7 @@ pub struct ShardMachine {
     keys: Rc<ShardKeys>,
     /// Each open link, with its caller once that has been welcomed.
     links: BTreeMap<u64, Option<u64>>,
+    guest_links: BTreeSet<u64>,
     inbox: VecDeque<(u64, ToLeader)>,
     run: Option<LeaderRun>,
     /// The number of this process's latest turn.
@@ -59,12 +61,30 @@ struct LeaderRun {
     /// For each database, the row up to which expired keys were deleted.
     expired: [Bytes; DATABASES],
     evictor: ShardEvictor,
+    /// The roles of the spans at the last upkeep.
+    roles: Vec<SpanRole>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum CallerPresence {
     Linked(u64),
     SilentSince(Duration),
+}
+
+impl LeaderRun {
+    /// Returns whether another step is due soon.
+    fn follow_sites(&mut self, keys: &ShardKeys, now: Duration) -> bool {
+        let has_more = self.leader.sites.upkeep(&mut keys.0.borrow_mut(), now);
+        let table = keys.0.borrow_mut().state.data.span_table();
+        let roles = table.iter().flat_map(|it| &it.spans).map(|it| it.role);
+        if !roles.clone().eq(self.roles.iter().copied()) {
+            self.roles = roles.collect();
+            // A span that has opened may have keys that expired earlier.
+            self.expired = Default::default();
+            self.leader.dismiss_waiters();
+        }
+        has_more
+    }
 }
 
 impl ShardMachine {
@@ -80,6 +100,7 @@ impl ShardMachine {
         Self {
             keys: Rc::new(ShardKeys(RefCell::new(request))),
             links: BTreeMap::new(),
+            guest_links: BTreeSet::new(),
             inbox: VecDeque::new(),
             run: None,
             last_turn: 0,
@@ -141,6 +162,7 @@ impl ShardMachine {
             term,
             number: self.last_turn,
         };
+        self.keys.0.borrow_mut().state.run = self.random.u64(..);
         let generation = self.request().around.generation();
         if self.request().state.data.totals.writes >> WRITE_BITS < generation {
             (self.request().state).emit(ShardEffect::Generation(generation));
@@ -156,6 +178,7 @@ impl ShardMachine {
             next_reruns: now,
             expired: Default::default(),
             evictor: ShardEvictor::default(),
+            roles: Vec::new(),
         });
     }
 
@@ -168,6 +191,7 @@ impl ShardMachine {
         self.request().state.drop_uncommitted();
         self.request().around.show_caches(Vec::new());
         self.inbox.clear();
+        self.guest_links.clear();
         self.jobs.loading.clear();
         let links = take(&mut self.links).into_keys();
         (self.actions).extend(links.map(|link| ShardAction::Close { link }));
@@ -192,6 +216,7 @@ impl ShardMachine {
         let Some(caller) = self.links.remove(&link) else {
             return;
         };
+        self.guest_links.remove(&link);
         self.inbox.retain(|(from, _)| *from != link);
         self.jobs.loading.retain(|(from, _), _| *from != link);
         self.actions.push(ShardAction::Close { link });
@@ -212,6 +237,11 @@ impl ShardMachine {
         self.run.as_ref()?;
         let began = self.elapsed();
         let ring = self.request().around.ring();
+        if let (Some(ring), Some(run)) = (&ring, &mut self.run)
+            && (run.leader.sites).follow_ring(&mut self.keys.0.borrow_mut(), ring)
+        {
+            run.next_upkeep = began;
+        }
         self.request().rules = ring.filter(|ring| !ring.membership.expiry.is_empty());
         let mut now = began;
         while now < began + STEP_TIME && self.has_room() {
@@ -230,6 +260,7 @@ impl ShardMachine {
         self.request().show_counts();
         let leader = &mut self.run.as_mut()?.leader;
         let turns = &mut leader.turns;
+        (leader.sites).serve(&mut self.keys.0.borrow_mut(), &mut turns.open, now);
         let RunningRequest { state, around, .. } = &mut *self.keys.0.borrow_mut();
         leader.listeners.serve(state, &mut turns.open, now);
         self.actions
@@ -251,12 +282,19 @@ impl ShardMachine {
 
     fn take_message(&mut self, link: u64, message: ToLeader, now: Duration) {
         let caller = self.links.get(&link).copied().flatten();
+        let is_guest = self.guest_links.contains(&link);
         let address = |caller, batch| AnswerAddress {
             link,
             caller,
             batch,
+            is_guest,
         };
         match (message, caller, &mut self.run) {
+            (ToLeader::Guest, None, _) => drop(self.guest_links.insert(link)),
+            (ToLeader::Vote(_), ..) if is_guest => {}
+            (ToLeader::Batch(.., batch), ..) if is_guest && !batch.suits_guest() => {
+                self.close_link(link);
+            }
             (ToLeader::Vote(said), _, Some(run)) => {
                 let turns = &mut run.leader.turns;
                 let around = &self.keys.0.borrow().around;
@@ -285,14 +323,29 @@ impl ShardMachine {
         }
     }
 
+    /// A guest cannot take the place of a caller of this site, whose stored answers it would get.
     fn welcome(&mut self, link: u64, known: Option<u64>) {
+        let is_guest = self.guest_links.contains(&link);
+        let known = known.filter(|id| {
+            let row = self
+                .request()
+                .state
+                .data
+                .rows
+                .get(&row_name(&[CALLER], &[*id], &[]));
+            row.is_some_and(|it| it.is_empty() != is_guest)
+        });
         let presence = known.and_then(|id| self.run.as_ref()?.callers.get(&id).copied());
         if let Some(CallerPresence::Linked(earlier)) = presence {
             self.close_link(earlier);
         }
         let caller = presence.and(known).unwrap_or_else(|| {
             let state = &mut self.request().state;
-            let caller = state.emit(ShardEffect::OpenCaller);
+            let caller = state.emit(if is_guest {
+                ShardEffect::OpenGuest
+            } else {
+                ShardEffect::OpenCaller
+            });
             state.keep_request();
             caller
         });
@@ -320,13 +373,13 @@ impl ShardMachine {
             run.leader.settle(caller, pops.collect());
             (self.keys.0.borrow_mut().state).emit(ShardEffect::EndCaller(caller));
         }
-        let (mut request, mut has_more) = (self.keys.0.borrow_mut(), false);
+        let mut has_more = run.follow_sites(&self.keys, now);
+        let mut request = self.keys.0.borrow_mut();
         for (database, from) in (0..).zip(&mut run.expired) {
             has_more |= request.delete_expired(database, from);
         }
         has_more |= run.evictor.step(&mut request, has_more);
-        request.notes = RequestNotes::default();
-        request.state.keep_request();
+        request.keep_upkeep();
         drop(request);
         run.leader.serve_waiters();
         run.next_upkeep = now + if has_more { STEP_TIME } else { UPKEEP_TIME };

@@ -9,11 +9,15 @@
 //! | `c` | nothing | the [table of caches](crate::cache_table) |
 //! | `q` | database, generation, part | the counts of a part of a cache |
 //! | `Q` | database, generation, part, queue, stamp, key | nothing. It [orders the keys](crate::data::cached) that may be evicted |
-//! | `C` | caller | nothing. The caller is open |
+//! | `C` | caller | nothing, or one byte if it is in another site. The caller is open |
 //! | `a` | caller, slot | the answer to the slot's latest batch that wrote |
 //! | `i` | the hash of a key, a request's id | a [write with an `Idempotency-Key`](crate::keyed_writes) |
 //! | `j` | slot | the name of the slot's latest row of the kind `i` |
 //! | `H` | caller, pop | elements that return to their list unless the caller confirms them |
+//! | `s` | nothing | the [table of spans](crate::span_table) |
+//! | `o` | number | the run of the previous record, and a record of the [outbox](crate::sharing) |
+//! | `n` | nothing | the state of a copy from another site |
+//! | `p` | copy, number | a piece of that copy |
 //! | `G` | the beginning of other names | the name up to which those rows, which nothing uses, were removed |
 //! | `m` | nothing | the totals, and the place of the checkpoint in the log |
 //!
@@ -33,6 +37,10 @@ pub(crate) const ANSWER: u8 = b'a';
 pub(crate) const KEYED: u8 = b'i';
 pub(crate) const KEYED_SLOT: u8 = b'j';
 pub(crate) const HELD: u8 = b'H';
+pub(crate) const SPAN_TABLE: &[u8] = b"s";
+pub(crate) const OUTBOX: u8 = b'o';
+pub(crate) const INBOX: &[u8] = b"n";
+pub(crate) const PIECE: u8 = b'p';
 pub(crate) const GARBAGE: u8 = b'G';
 /// The row that says up to which entry the others have the log.
 pub const TOTALS: &[u8] = b"m";

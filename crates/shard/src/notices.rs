@@ -98,12 +98,8 @@ impl NoticeLog {
         match effect {
             ShardEffect::OnKey(key, _) => self.push(changed(key), kept),
             ShardEffect::Rename(from, to) => {
-                let target = ShardKeyName {
-                    database: from.database,
-                    key: to.clone(),
-                };
                 self.push(changed(from), kept);
-                self.push(changed(&target), kept);
+                self.push(changed(&from.renamed(to)), kept);
             }
             ShardEffect::Flush(database) => {
                 let flush = ShardNotice {
@@ -115,6 +111,8 @@ impl NoticeLog {
                 self.push(flush, kept);
             }
             ShardEffect::OpenCaller
+            | ShardEffect::OpenGuest
+            | ShardEffect::Sharing(_)
             | ShardEffect::EndCaller(_)
             | ShardEffect::Answered(..)
             | ShardEffect::Hold(..)

@@ -9,11 +9,12 @@ use bytes::Bytes;
 use quorate_commands::row::RespCommand;
 use quorate_commands::table::find;
 use quorate_core::dynamo::command::KeyCommand;
+use quorate_core::dynamo::sites::SiteName;
 use quorate_system::security::tokens::Caller;
 use serde::{Deserialize, Serialize};
 
 use crate::effect::ShardKeyName;
-use crate::link_format::{nested, shared, words};
+use crate::link_format::{append_value, nested, shared, words};
 use crate::list_request::ShardList;
 use crate::notices::NoticeQuery;
 use crate::tracked_report::TrackedReport;
@@ -33,6 +34,8 @@ pub(crate) enum ToLeader {
     ),
     /// Ends the wait of a blocking command. Its answer has no reply, unless it was served before.
     Cancel(BatchName),
+    /// The caller is a *guest*: it is in another site, and reaches only shared keys.
+    Guest,
 }
 
 /// A message of the leader is a sequence of these.
@@ -45,6 +48,16 @@ pub(crate) enum FromLeader {
     Parked(BatchName, Vec<Bytes>),
     /// Asks for a message, whose vote confirms the leader for the turns up to this number.
     AskVote(u64),
+    /// A guest publishes the messages of its requests in its own site.
+    Publish(ShardMessage),
+}
+
+/// A message that a script or a transaction has published.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ShardMessage {
+    pub is_sharded: bool,
+    pub channel: Bytes,
+    pub text: Bytes,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -111,6 +124,20 @@ pub enum ShardRequest {
     /// Ends pops, each with whether its client has the elements. Its reply is empty.
     Settle(Vec<(u64, bool)>),
     Notices(#[serde(with = "nested")] NoticeQuery),
+    /// It is a batch of its own.
+    Sharing(#[serde(with = "nested")] SharingRequest),
+}
+
+/// The steps by which a node carries shared keys from another site's leader to its own. An empty reply means that there is
+/// nothing to carry now.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub enum SharingRequest {
+    /// Gives the leader a site's reply to the previous pull, which may be empty. Its reply is the next pull.
+    Exchange(SiteName, Bytes),
+    /// Gives a pull to the other site's leader.
+    Pull(Bytes),
+    /// Its reply is a [`SharingProgress`](crate::SharingProgress) as MessagePack.
+    Progress,
 }
 
 /// A command as its client has sent it. A script has its source in the place of its hash.
@@ -135,11 +162,18 @@ pub struct BatchAnswer {
     pub flushed_at: Option<u64>,
 }
 
+/// What a node sends to the leader before it passes on the messages of a caller in another site.
+pub fn guest_notice() -> Bytes {
+    let mut message = Vec::new();
+    append_value(&mut message, &ToLeader::Guest);
+    message.into()
+}
+
 impl ToLeader {
     pub(crate) fn requests(&self) -> &[ShardRequest] {
         match self {
             Self::Batch(.., batch) => &batch.requests,
-            Self::Vote(..) | Self::Hello(_) | Self::Cancel(_) => &[],
+            Self::Vote(..) | Self::Hello(_) | Self::Cancel(_) | Self::Guest => &[],
         }
     }
 }
@@ -153,10 +187,24 @@ impl ShardBatch {
         })
     }
 
-    /// A batch of one [`ShardRequest::Settle`].
-    pub fn settling(pops: Vec<(u64, bool)>) -> Self {
+    /// Whether a guest may send it. The leader checks the keys as they are used.
+    pub(crate) fn suits_guest(&self) -> bool {
+        self.requests.iter().all(|request| {
+            matches!(
+                request,
+                ShardRequest::Command(_)
+                    | ShardRequest::Transaction(..)
+                    | ShardRequest::OnKey(..)
+                    | ShardRequest::Settle(_)
+                    | ShardRequest::Sharing(SharingRequest::Pull(_) | SharingRequest::Progress)
+            )
+        })
+    }
+
+    /// A batch of one request, with all grants.
+    pub fn of(request: ShardRequest) -> Self {
         Self {
-            requests: vec![ShardRequest::Settle(pops)],
+            requests: vec![request],
             ..Self::default()
         }
     }

@@ -6,7 +6,6 @@ use std::cell::{Cell, OnceCell};
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use quorate_core::dynamo::eviction::{CacheRefusal, UseTable};
 use quorate_core::dynamo::ring::Ring;
 
@@ -15,7 +14,9 @@ use crate::backlog::MessageBacklog;
 use crate::cache_table::ShardCache;
 use crate::data::LoadedKey;
 use crate::effect::{KeyEffect, ShardKeyName};
-use crate::protocol::LatestVote;
+use crate::head::KeyHead;
+use crate::protocol::{LatestVote, ShardMessage};
+use crate::span_table::SpanRole;
 use crate::state::ShardState;
 use crate::tracked_report::TrackedDraft;
 
@@ -67,14 +68,6 @@ pub struct ShardCounts {
     pub evicted: u64,
 }
 
-/// A message that a script or a transaction has published.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ShardMessage {
-    pub is_sharded: bool,
-    pub channel: Bytes,
-    pub text: Bytes,
-}
-
 /// The memory of a shard, in bytes.
 #[derive(Debug, Clone, Copy)]
 pub struct ShardMemory {
@@ -97,6 +90,24 @@ pub(crate) enum RequestStop {
     MessagesWait,
     DisksFull,
     CacheFull,
+    /// A key is shared, and this site does not decide it now.
+    NotDecided,
+    /// The request comes from another site, and a key is not shared.
+    NotShared,
+    MixesShared,
+    FlushesShared(u8),
+}
+
+/// The keys that a request may use, where sites share some.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) enum RequestReach {
+    /// Those that this site decides.
+    #[default]
+    Own,
+    /// The shared ones among those.
+    Guest,
+    /// All, with this site's copies.
+    Copies,
 }
 
 #[derive(Default)]
@@ -104,6 +115,9 @@ pub(crate) struct RequestNotes {
     /// The clock is read once, and only if a command needs it.
     now: OnceCell<Option<u64>>,
     pub(crate) stop: Cell<Option<RequestStop>>,
+    pub(crate) reach: RequestReach,
+    /// Whether the first key that it has written is shared.
+    pub(crate) writes_shared: Option<bool>,
     pub(crate) adds_data: bool,
     pub(crate) removes_data: bool,
     pub(crate) growth: CacheGrowth,
@@ -151,6 +165,10 @@ impl RequestStop {
             Self::MessagesWait => format!("TRYAGAIN earlier messages still wait for slow subscribers, and may take at most {megabytes} MiB; nothing was applied"),
             Self::DisksFull => "OOM a node that stores the shard has a full disk, and nothing was applied; delete keys, or free space on the node that `quorate status` names".to_owned(),
             Self::CacheFull => format!("OOM {}", CacheRefusal::Overfull),
+            Self::NotDecided => "TRYAGAIN the home of a shared key is opening or is another site, and nothing was applied; see `quorate site status`. A script must name such keys in KEYS".to_owned(),
+            Self::NotShared => "UNSUPPORTED a request that runs in another site may use only shared keys, and nothing was applied".to_owned(),
+            Self::MixesShared => "UNSUPPORTED a request may not write both keys that sites share and other keys, and nothing was applied".to_owned(),
+            Self::FlushesShared(database) => format!("UNSUPPORTED database {database} has keys that sites share, and nothing was applied; use FLUSHDB if one open home decides all its keys, and otherwise delete them with SCAN and DEL"),
         }
     }
 }
@@ -206,17 +224,26 @@ impl RunningRequest {
         self.notes.stop.update(|earlier| earlier.or(Some(why)));
     }
 
-    /// Loads a key, and deletes it if it has expired. So no later leader shows it again, whatever its clock says.
+    /// Loads a key, and deletes it if it has expired. So no later leader shows it again, whatever its clock says. Only its
+    /// home deletes a shared key.
     pub(crate) fn open(&mut self, name: ShardKeyName) -> LoadedKey {
         let mut key = self.state.data.load(name);
         if key.head.expires.is_some_and(|expiry| expiry <= self.time()) {
-            self.change(&mut key, KeyEffect::Delete);
-            self.state.data.totals.expired += 1;
+            if self
+                .role_of(&key.name)
+                .is_none_or(|it| it == SpanRole::Open)
+            {
+                self.change(&mut key, KeyEffect::Delete);
+                self.state.data.totals.expired += 1;
+            } else {
+                key.head = KeyHead::default();
+            }
         }
         key
     }
 
     pub(crate) fn change(&mut self, key: &mut LoadedKey, effect: KeyEffect) {
+        self.share_change(key, &effect);
         self.state.emit_on(key, effect);
         if self.changed.last() != Some(&key.name) {
             self.changed.push(key.name.clone());
@@ -261,6 +288,12 @@ impl RunningRequest {
             self.stop(RequestStop::TimeUnknown);
         }
         ruled
+    }
+
+    /// Keeps what the leader has done by itself. No limit stops that.
+    pub(crate) fn keep_upkeep(&mut self) {
+        self.notes = RequestNotes::default();
+        self.state.keep_request();
     }
 
     /// Keeps the request, or takes it back if it was stopped or `is_undone`. With full disks, a request may add data

@@ -12,7 +12,7 @@ use crate::effect::{EntryName, ShardKeyName};
 use crate::keyspace::ShardKeys;
 use crate::leader::ShardLeader;
 use crate::protocol::BatchAnswer;
-use crate::request::{RequestNotes, RunningRequest, ShardMemory, ShardSurroundings};
+use crate::request::{RunningRequest, ShardMemory, ShardSurroundings};
 use crate::rows::{RowSnapshot, SavedRows};
 use crate::state::ShardState;
 use crate::waiters::AnswerAddress;
@@ -82,7 +82,6 @@ impl EndedWalk {
         for name in take(&mut self.expired) {
             leader.open(name);
         }
-        leader.notes = RequestNotes::default();
-        leader.state.keep_request();
+        leader.keep_upkeep();
     }
 }

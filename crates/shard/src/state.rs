@@ -7,7 +7,9 @@ use serde::Deserialize;
 
 use crate::checkpoint::{SavedTotals, ShardCheckpoint};
 use crate::data::{LoadedKey, ShardData, ShardTotals};
-use crate::effect::{EntryHeader, EntryName, KeyEffect, ShardEffect, append_encoded, encoded};
+use crate::effect::{
+    EntryHeader, EntryName, KeyEffect, ShardEffect, SharingEffect, append_encoded, encoded,
+};
 use crate::notices::NoticeLog;
 use crate::rows::{LayeredRows, SavedRows};
 
@@ -35,6 +37,11 @@ pub(crate) struct ShardState {
     effects: Vec<u8>,
     kept_bytes: usize,
     has_flushed: bool,
+    /// The next record for other sites. The part of the running request begins at `kept_outgoing`.
+    pub(crate) outgoing: Vec<u8>,
+    kept_outgoing: usize,
+    /// Random for each run of a leader.
+    pub(crate) run: u64,
     /// Only a leader has it, and only while some node listens.
     pub(crate) notices: Option<NoticeLog>,
 }
@@ -54,6 +61,9 @@ impl ShardState {
             effects: Vec::new(),
             kept_bytes: 0,
             has_flushed: false,
+            outgoing: Vec::new(),
+            kept_outgoing: 0,
+            run: 0,
             notices: None,
         }
     }
@@ -90,7 +100,8 @@ impl ShardState {
 
     /// The size of the running request: that of its effects, or half that of its rows.
     pub(crate) fn request_bytes(&self) -> usize {
-        (self.effects.len() - self.kept_bytes).max(self.data.rows.request_bytes() / 2)
+        let outgoing = self.outgoing.len() - self.kept_outgoing;
+        (self.effects.len() - self.kept_bytes + outgoing).max(self.data.rows.request_bytes() / 2)
     }
 
     pub(crate) fn committed(&self) -> &ShardTotals {
@@ -103,7 +114,7 @@ impl ShardState {
 
     /// The size of the open entry, by the same rule as that of a request. A few bytes of effects can change many pages.
     pub(crate) fn open_size(&self) -> usize {
-        self.effects.len().max(self.data.rows.open_bytes() / 2)
+        (self.effects.len() + self.outgoing.len()).max(self.data.rows.open_bytes() / 2)
     }
 
     pub(crate) fn keep_request(&mut self) {
@@ -111,13 +122,24 @@ impl ShardState {
             self.data.rows.keep_request();
             self.kept = self.data.totals;
             self.kept_bytes = self.effects.len();
+            self.kept_outgoing = self.outgoing.len();
         }
+    }
+
+    /// Keeps the running request, and adds what other sites must learn to the outbox.
+    pub(crate) fn seal_outgoing(&mut self) {
+        if !self.outgoing.is_empty() {
+            let record = SharingEffect::Record(self.run, std::mem::take(&mut self.outgoing).into());
+            self.emit(ShardEffect::Sharing(record));
+        }
+        self.keep_request();
     }
 
     pub(crate) fn drop_request(&mut self) {
         self.data.rows.drop_request();
         self.data.totals = self.kept;
         self.effects.truncate(self.kept_bytes);
+        self.outgoing.truncate(self.kept_outgoing);
         if let Some(log) = &mut self.notices {
             log.take_back(self.kept.writes);
         }
@@ -125,7 +147,7 @@ impl ShardState {
 
     /// Closes the open entry, and returns it for the log.
     pub(crate) fn propose(&mut self, name: EntryName, time: Option<u64>) -> Bytes {
-        self.keep_request();
+        self.seal_outgoing();
         let has_flushed = std::mem::take(&mut self.has_flushed);
         let header = EntryHeader {
             name,
@@ -149,7 +171,7 @@ impl ShardState {
         self.proposed.clear();
         self.notices = None;
         self.kept = self.committed;
-        self.kept_bytes = 0;
+        (self.kept_bytes, self.kept_outgoing) = (0, 0);
         self.drop_request();
     }
 

@@ -2,6 +2,7 @@
 
 mod archives;
 mod caches;
+mod homes;
 mod jobs;
 mod keys;
 mod large;
@@ -13,3 +14,4 @@ mod queues;
 mod reads;
 mod replicas;
 mod retries;
+mod shipments;

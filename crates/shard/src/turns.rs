@@ -12,8 +12,7 @@ use bytes::Bytes;
 
 use crate::effect::EntryName;
 use crate::link_format::append_value;
-use crate::protocol::FromLeader;
-use crate::request::ShardMessage;
+use crate::protocol::{BatchAnswer, BatchName, FromLeader, ShardMessage};
 use crate::state::ShardState;
 use crate::witnesses::{LeaderWitnesses, WitnessStep};
 
@@ -87,6 +86,27 @@ impl OpenTurn {
             answers.or_insert_with(|| Vec::with_capacity(ANSWERS_BYTES)),
             message,
         );
+    }
+
+    /// The messages of a guest return on its link.
+    pub(crate) fn publish(&mut self, guest: Option<u64>, messages: Vec<ShardMessage>) {
+        let Some(link) = guest else {
+            return self.messages.extend(messages);
+        };
+        for message in messages {
+            self.bytes += message.text.len();
+            self.tell(link, &FromLeader::Publish(message));
+        }
+    }
+
+    /// Answers a batch of one request.
+    pub(crate) fn reply(&mut self, link: u64, batch: BatchName, reply: Bytes) {
+        self.bytes += reply.len();
+        let answer = BatchAnswer {
+            replies: Some(vec![reply]),
+            ..BatchAnswer::unrun()
+        };
+        self.tell(link, &FromLeader::Answer(batch, answer));
     }
 }
 

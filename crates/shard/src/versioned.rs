@@ -13,6 +13,7 @@ use quorate_core::dynamo::record::{
     Lifetime, OtherValues, Sibling, State, Unfit, ValueType, Wanted,
 };
 use quorate_core::dynamo::shard_scope::ShardRefusal;
+use quorate_core::dynamo::sites::SiteRefusal;
 use quorate_core::dynamo::update::{RefusalKind, WriteKind, WriteOp, WriteRefusal};
 use quorate_core::dynamo::version::{RequestId, ShardVersion};
 use quorate_core::wire::state::encode_state;
@@ -92,6 +93,7 @@ pub enum VersionedReply {
     CacheFull,
     /// It has passed the memory limit of one request.
     TooLarge,
+    Site(SiteRefusal),
 }
 
 impl VersionedRequest {
@@ -230,6 +232,7 @@ impl VersionedReply {
             Self::Unfit(why) => RefusalKind::Unfit(why).into(),
             Self::RequestReused => RefusalKind::RequestReused.into(),
             Self::Huge(of) => return Err(Failure::Huge(of)),
+            Self::Site(why) => return Err(Failure::Site(why)),
             Self::TimeUnknown => return Err(Failure::TimeUnknown),
             Self::DisksFull => return Err(Failure::StorageFull(Applied::No)),
             Self::CacheFull => return Err(Failure::CacheFull(CacheRefusal::Overfull)),

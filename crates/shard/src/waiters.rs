@@ -17,6 +17,7 @@ pub(crate) struct AnswerAddress {
     pub(crate) link: u64,
     pub(crate) caller: u64,
     pub(crate) batch: BatchName,
+    pub(crate) is_guest: bool,
 }
 
 pub(crate) struct ShardWaiter {
@@ -100,6 +101,21 @@ impl ShardLines {
         for address in Vec::from_iter(own.copied()) {
             self.remove(address);
         }
+    }
+
+    /// Removes the waiters for the keys that pass this test.
+    pub(crate) fn remove_for(
+        &mut self,
+        mut is_ended: impl FnMut(&ShardKeyName) -> bool,
+    ) -> Vec<AnswerAddress> {
+        let has_ended = |(_, ticket): &(_, &u64)| {
+            (self.waiters.get(ticket)).is_some_and(|it| it.names().any(|it| is_ended(&it)))
+        };
+        let ended = Vec::from_iter(self.tickets.iter().filter(has_ended).map(|it| *it.0));
+        for address in &ended {
+            self.remove(*address);
+        }
+        ended
     }
 
     pub(crate) fn remove_overdue(&mut self, now: Duration) -> Option<ShardWaiter> {

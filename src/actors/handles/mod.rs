@@ -5,6 +5,7 @@
 
 pub mod admin_handle;
 pub mod cluster_query;
+pub mod guest_door;
 pub mod heartbeat;
 pub mod node_statistics;
 pub mod past_figures;

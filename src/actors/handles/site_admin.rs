@@ -4,7 +4,7 @@ use actix::Addr;
 use futures_util::future::join_all;
 
 use super::site_owner::SiteOwner;
-use crate::actors::sites::keeper::{GetSites, SiteKeeper, WithLink};
+use crate::actors::sites::keeper::{GetSites, ShardHoldsAny, SiteKeeper, WithLink};
 use crate::actors::sites::link::SiteLink;
 use crate::actors::sites::members::{answer_member, survey};
 use crate::actors::view::standing::GoingDown;
@@ -72,8 +72,12 @@ impl SiteAdmin {
             .await
     }
 
-    /// Whether a member that answers has a value under these prefixes.
+    /// Whether the shard, or a member that answers, has a value under these prefixes.
     pub async fn holds_any(&self, prefixes: &SharedPrefixes) -> Result<bool, GoingDown> {
+        let on_shard = self.keeper.send(ShardHoldsAny(prefixes.clone())).await;
+        if on_shard.ok().flatten().ok_or(GoingDown)? {
+            return Ok(true);
+        }
         let (owner, call) = (
             self.owner.clone(),
             OwnerCall::HoldsAny(prefixes.all().to_vec()),

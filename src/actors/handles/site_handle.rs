@@ -101,6 +101,7 @@ impl SiteHandle {
             .fence
             .admit(linking, &envelope);
         let answer = match admitted {
+            Ok(()) if envelope.has_shard != own.has_shard => Err(LinkRefusal::OtherEngine),
             Ok(()) if !question.keys().iter().all(|key| linking.shares(key)) => {
                 Err(LinkRefusal::NotShared)
             }

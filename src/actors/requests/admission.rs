@@ -27,7 +27,8 @@ use crate::actors::view::background::Background;
 use crate::actors::view::deferred::Deferred;
 use crate::actors::view::replica::UNBOUNDED;
 use crate::dynamo::key::Key;
-use crate::dynamo::sites::{KeyUse, SiteRefusal};
+use crate::dynamo::record::Wanted;
+use crate::dynamo::sites::{KeyUse, SiteRefusal, SiteStage};
 use crate::dynamo::version::RequestId;
 use crate::metrics::operations::Operation;
 use crate::wire::home::{HomeAnswer, HomeRequest};
@@ -199,17 +200,21 @@ impl Handler<Read> for Admission {
             Err(failure) => return refuse(action, LoggedOperation::read_ends, failure),
         };
         let (reply, deferred) = Deferred::new();
+        let (view, on_shard) = (self.router.view(), self.on_shard(&read.key));
+        // A rejoin exports the parts of a huge key from the copy in its closed site.
+        let is_saved = matches!(read.wanted, Wanted::Part(_))
+            && view
+                .linking()
+                .is_some_and(|it| it.stage == SiteStage::Closed);
         let is_fresh = read.options.strict || read.options.monotonic;
-        let usage = if is_fresh {
+        let usage = if on_shard.as_ref().map_or(is_fresh, |_| !is_saved) {
             KeyUse::FreshRead
         } else {
             KeyUse::Read
         };
-        let view = self.router.view();
         self.router.note_use(&view, &read.key);
         let home = home_of(&view, &read.key, usage, &read.options);
         let (began, background) = (request.began, self.background.clone());
-        let on_shard = self.on_shard(&read.key);
         // A strong read may need a write.
         let is_strong = on_shard.is_some() || view.is_strong(&read.key);
         let time = if is_strong {
@@ -345,7 +350,8 @@ impl Handler<List> for Admission {
         } else {
             self.take_permit(&request)
         };
-        let on_shard = (self.shard.as_ref()).and_then(|access| ListOnShard::new(access, &list));
+        let on_shard =
+            (self.shard.as_ref()).and_then(|access| ListOnShard::new(access, &self.router, &list));
         // Like a strong read, a page of the shard may have to wait for an election.
         let Deadlines { read, write } = self.deadlines;
         let deadline = began + on_shard.as_ref().map_or(read, |_| write);

@@ -14,6 +14,8 @@ use tokio::time::{Instant, timeout_at};
 
 use super::calls::PendingCalls;
 use super::coordinator::KeyOperation;
+use super::other_sites::home_of;
+use super::replica_router::ReplicaRouter;
 use super::request::{AnswerTo, Applied, Failure, Read, ReadAnswer, Write, WriteAnswer};
 use crate::actors::peers::client::PeerClient;
 use crate::actors::shard::forwarder::{Forward, Forwarded, ShardForwarder};
@@ -24,10 +26,12 @@ use crate::dynamo::key::Key;
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::quorum::{Acks, Shortfall};
 use crate::dynamo::shard_scope::ShardScope;
+use crate::dynamo::sites::KeyUse;
 use crate::shard::{
     NoticePage, NoticeQuery, ShardBatch, ShardKeyName, ShardRequest, VersionedReply,
     VersionedRequest,
 };
+use crate::wire::home::{HomeAnswer, HomeRequest};
 
 /// A request is cancelled so long before its deadline. The forwarder then reports one that has never been sent.
 const CANCEL_TIME: Duration = Duration::from_millis(50);
@@ -112,12 +116,8 @@ impl ShardAccess {
         });
         let (done, mut outcome) = oneshot::channel();
         let (waiting, waits_until) = oneshot::channel();
-        let batch = ShardBatch {
-            requests: vec![request],
-            ..ShardBatch::default()
-        };
         forwarder.do_send(Forward {
-            batch: batch.into(),
+            batch: ShardBatch::of(request).into(),
             done,
             waits_until: Some(waits_until),
         });
@@ -174,7 +174,32 @@ impl ShardAccess {
 }
 
 impl KeyOnShard {
-    pub fn read(self, read: Read, deadline: Instant, ends: AnswerTo<ReadAnswer>) {
+    /// Reads it here or at its home, without a place among the requests in flight.
+    pub async fn read_anywhere(
+        self,
+        router: &ReplicaRouter,
+        read: Read,
+        deadline: Instant,
+    ) -> Result<ReadAnswer, Failure> {
+        let (reply, found) = oneshot::channel();
+        let home = home_of(&router.view(), &read.key, KeyUse::FreshRead, &read.options);
+        match (home.map_err(Failure::Site)?, router.sites().get()) {
+            (Some(home), Some(sites)) => {
+                let request = (
+                    home,
+                    HomeRequest::Read(read.key, read.wanted),
+                    &read.options,
+                );
+                sites.forward(request, deadline, HomeAnswer::of_read, reply.into());
+            }
+            _ => self.read(read, deadline, reply.into()),
+        }
+        found
+            .await
+            .unwrap_or(Err(Failure::DeadlineExceeded(Applied::No)))
+    }
+
+    pub(super) fn read(self, read: Read, deadline: Instant, ends: AnswerTo<ReadAnswer>) {
         let Self { access, name } = self;
         let wanted = read.wanted;
         let reading = async move {

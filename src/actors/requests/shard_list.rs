@@ -3,20 +3,26 @@
 use std::mem::swap;
 use std::rc::Rc;
 
-use futures_util::FutureExt;
+use futures_util::{FutureExt, StreamExt, TryStreamExt, stream};
 use tokio::time::Instant;
 
-use super::request::{Failure, List, ListAnswer, Listed};
+use super::replica_router::ReplicaRouter;
+use super::request::{Failure, List, ListAnswer, Listed, Read};
 use super::shard_coordinator::ShardAccess;
 use crate::dynamo::key::Key;
 use crate::dynamo::shard_scope::ShardScope;
+use crate::dynamo::sites::SiteStage;
 use crate::shard::{ShardKeyName, ShardList, ShardListEntry, ShardPage, ShardRequest};
 
 const SCOPE: ShardScope = ShardScope::RedisKeys;
 
+/// The most values that a page reads from their homes at once.
+const READS_AT_ONCE: usize = 16;
+
 /// A list with the way to the shard.
 pub struct ListOnShard {
     access: Rc<ShardAccess>,
+    router: ReplicaRouter,
     list: List,
     /// The prefixes on the shard that the list has not passed yet.
     parts: Vec<Key>,
@@ -35,10 +41,11 @@ fn listed(mut found: ShardListEntry) -> Option<Listed> {
 
 impl ListOnShard {
     /// `None` if the ring has all keys that are left of the list.
-    pub fn new(access: &Rc<ShardAccess>, list: &List) -> Option<Self> {
+    pub fn new(access: &Rc<ShardAccess>, router: &ReplicaRouter, list: &List) -> Option<Self> {
         let parts = SCOPE.parts_of(&list.within, &list.range);
         (!parts.is_empty()).then(|| Self {
             access: access.clone(),
+            router: router.clone(),
             list: list.clone(),
             parts,
         })
@@ -88,15 +95,54 @@ impl ListOnShard {
         };
         let answer = |page: ShardPage, _| {
             let page = page.ok_or(Failure::TimeUnknown)?;
-            Ok(ListAnswer {
+            let copies = Vec::from_iter(
+                page.keys
+                    .iter()
+                    .filter(|it| it.is_copy)
+                    .map(|it| it.record.clone()),
+            );
+            let answer = ListAnswer {
                 keys: page.keys.into_iter().filter_map(listed).collect(),
                 prefixes: page.prefixes,
                 next: page.next,
                 next_position: None,
                 estimate: page.estimate,
-            })
+            };
+            Ok((answer, copies))
         };
         let asking = (self.access).ask(ShardRequest::List(list.into()), deadline, answer);
-        asking.await.map_err(Failure::without_effect)
+        let (mut page, copies) = asking.await.map_err(Failure::without_effect)?;
+        // A rejoin exports what its closed site has of the shared keys.
+        let is_saved =
+            (self.router.view().linking()).is_some_and(|it| it.stage == SiteStage::Closed);
+        if self.list.with_values && !copies.is_empty() && !is_saved {
+            let keys = stream::iter(page.keys).map(async |it| {
+                match copies.binary_search(it.key.as_bytes()) {
+                    Ok(_) => self.read_at_home(it, deadline).await,
+                    Err(_) => Ok(Some(it)),
+                }
+            });
+            let found: Vec<_> = keys.buffered(READS_AT_ONCE).try_collect().await?;
+            page.keys = found.into_iter().flatten().collect();
+        }
+        Ok(page)
+    }
+
+    /// The present value of a key that was found among this site's copies.
+    async fn read_at_home(
+        &self,
+        copy: Listed,
+        deadline: Instant,
+    ) -> Result<Option<Listed>, Failure> {
+        let Some(key) = self.access.key(&copy.key) else {
+            return Ok(Some(copy));
+        };
+        let read = Read::whole(copy.key.clone(), self.list.options.clone());
+        match key.read_anywhere(&self.router, read, deadline).await {
+            Err(Failure::Huge(_)) if copy.state.as_ref().is_some_and(|it| it.huge().is_some()) => {
+                Ok(Some(copy))
+            }
+            found => Ok(Listed::of(copy.key, found?.state, true)),
+        }
     }
 }

@@ -1,17 +1,21 @@
 //! Takes the batches of one worker's clients to the leader, and to the next leader if that one fails.
 
 use std::mem::take;
+use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
-use actix::{Actor, ActorFutureExt, Addr, AsyncContext, Context, Handler, Message, WrapFuture};
+use actix::{
+    Actor, ActorContext, ActorFutureExt, Addr, AsyncContext, Context, Handler, Message, WrapFuture,
+};
 use bytes::Bytes;
+use futures_util::future::LocalBoxFuture;
 use tokio::sync::{oneshot, watch};
 use tokio::time::sleep;
 
 use super::handle::ShardHandle;
-use super::links::LinkSender;
+use super::links::{LeaderLink, LinkSender};
 use super::messages::Leadership;
 use crate::actors::peers::client::PeerClient;
 use crate::clock::monotonic;
@@ -19,7 +23,10 @@ use crate::commands::reply::{HeldElements, RespReply};
 use crate::dynamo::node_id::NodeId;
 use crate::limits::PatientWakes;
 use crate::platform::simulated;
-use crate::shard::{BatchAnswer, BatchOutcome, FILL_TIME, ShardBatch, ShardCaller, TrackedReport};
+use crate::shard::{
+    BatchAnswer, BatchOutcome, FILL_TIME, ShardBatch, ShardCaller, ShardMessage, ShardRequest,
+    TrackedReport,
+};
 
 /// The pause before a link to the same leader is opened again.
 const RELINK_PAUSE: Duration = Duration::from_millis(20);
@@ -30,10 +37,14 @@ const DETOUR_PAUSE: Duration = Duration::from_millis(200);
 /// How often batches without a leader are checked for their deadline, and the caller for its load.
 const PATIENCE_CHECK: Duration = Duration::from_millis(250);
 
+/// Publishes messages in this site.
+pub type MessageSink = Rc<dyn Fn(Vec<ShardMessage>) -> LocalBoxFuture<'static, ()>>;
+
 pub struct ShardForwarder {
     caller: ShardCaller<BatchReceiver>,
-    shard: ShardHandle,
-    peers: PeerClient,
+    /// `None` for the shard of another site. Its user then provides the links.
+    shard: Option<(ShardHandle, PeerClient)>,
+    messages: Option<MessageSink>,
     link: Option<LinkSender>,
     started: Instant,
     /// Has a receiver for each pop that is not settled yet.
@@ -84,8 +95,9 @@ impl Actor for ShardForwarder {
     type Context = Context<Self>;
 
     fn started(&mut self, ctx: &mut Context<Self>) {
-        let linking = keep_linked(self.shard.clone(), self.peers.clone(), ctx.address());
-        actix::spawn(linking);
+        if let Some((shard, peers)) = self.shard.clone() {
+            actix::spawn(keep_linked(shard, peers, ctx.address()));
+        }
         ctx.run_interval(PATIENCE_CHECK, |forwarder, ctx| {
             forwarder.caller.check_patience(forwarder.elapsed());
             forwarder.deliver(ctx);
@@ -118,6 +130,8 @@ enum LinkChange {
     Opened(LinkSender),
     Received(Bytes),
     Ended,
+    /// No link follows. The unanswered batches end as unknown.
+    Retired,
 }
 
 #[derive(Message)]
@@ -143,12 +157,8 @@ async fn keep_linked(shard: ShardHandle, peers: PeerClient, forwarder: Addr<Shar
             Ok(()) = leadership.changed() => continue,
         };
         let serving = async {
-            if let Some(mut link) = link {
-                forwarder.do_send(LinkChange::Opened(link.requests));
-                while let Some(message) = link.replies.recv().await {
-                    forwarder.do_send(LinkChange::Received(message));
-                }
-                forwarder.do_send(LinkChange::Ended);
+            if let Some(link) = link {
+                relay_link(link, &forwarder).await;
             }
             sleep(RELINK_PAUSE).await;
         };
@@ -161,12 +171,46 @@ async fn keep_linked(shard: ShardHandle, peers: PeerClient, forwarder: Addr<Shar
     }
 }
 
+/// Lets a forwarder use a link until that ends.
+pub async fn relay_link(mut link: LeaderLink, forwarder: &Addr<ShardForwarder>) {
+    forwarder.do_send(LinkChange::Opened(link.requests));
+    while let Some(message) = link.replies.recv().await {
+        forwarder.do_send(LinkChange::Received(message));
+    }
+    forwarder.do_send(LinkChange::Ended);
+}
+
+/// Runs a request that may run twice. `None` if it has had no leader for too long.
+pub async fn reply_to(forwarder: &Addr<ShardForwarder>, request: ShardRequest) -> Option<Bytes> {
+    let (done, outcome) = oneshot::channel();
+    forwarder.do_send(Forward {
+        batch: ShardBatch::of(request).into(),
+        done,
+        waits_until: None,
+    });
+    let Forwarded::Replies(mut answer) = outcome.await.ok()? else {
+        return None;
+    };
+    let RespReply::Encoded(reply) = answer.replies.pop()? else {
+        return None;
+    };
+    Some(reply)
+}
+
 impl ShardForwarder {
     pub fn new(shard: ShardHandle, peers: PeerClient, open_pops: watch::Sender<()>) -> Self {
         Self {
+            shard: Some((shard, peers)),
+            ..Self::of_guest(open_pops, None)
+        }
+    }
+
+    /// A caller of another site's shard. It uses the links of [`relay_link`].
+    pub fn of_guest(open_pops: watch::Sender<()>, messages: Option<MessageSink>) -> Self {
+        Self {
             caller: ShardCaller::new(Duration::ZERO),
-            shard,
-            peers,
+            shard: None,
+            messages,
             link: None,
             started: monotonic(),
             open_pops,
@@ -175,6 +219,10 @@ impl ShardForwarder {
             has_alarm: false,
             wakes: None,
         }
+    }
+
+    pub fn retire(forwarder: &Addr<Self>) {
+        forwarder.do_send(LinkChange::Retired);
     }
 
     fn elapsed(&self) -> Duration {
@@ -205,7 +253,9 @@ impl ShardForwarder {
                 // If the client has gone, dropping its replies returns its elements.
                 BatchReceiver::Client(done) => drop(done.send(match outcome {
                     BatchOutcome::Answered(answer) => self.replies(answer, ctx),
-                    BatchOutcome::NoLeader => Forwarded::NoLeader(self.shard.silent()),
+                    BatchOutcome::NoLeader => {
+                        Forwarded::NoLeader(self.shard.as_ref().map_or_default(|it| it.0.silent()))
+                    }
                 })),
             }
         }
@@ -286,9 +336,15 @@ impl Handler<LinkChange> for ShardForwarder {
         let now = self.elapsed();
         self.link = match change {
             LinkChange::Received(message) if self.caller.receive(&message, now) => {
+                let published = take(&mut self.caller.published);
+                if let Some(publish) = self.messages.as_ref().filter(|_| !published.is_empty()) {
+                    // The replies wait meanwhile, which bounds the messages.
+                    ctx.wait(publish(published).into_actor(self));
+                }
                 self.flush_soon(ctx);
                 return;
             }
+            LinkChange::Retired => return ctx.stop(),
             LinkChange::Opened(link) => Some(link),
             LinkChange::Received(_) | LinkChange::Ended => None,
         };
@@ -304,12 +360,15 @@ impl Handler<FlushBatches> for ShardForwarder {
         self.flush_queued = None;
         if !self.settled.is_empty() {
             let pops = self.settled.iter().map(|it| (it.id, it.is_confirmed));
-            let batch = ShardBatch::settling(pops.collect()).into();
+            let batch = ShardBatch::of(ShardRequest::Settle(pops.collect())).into();
             let receiver = BatchReceiver::Settlements(take(&mut self.settled));
             self.caller.submit(batch, receiver, self.elapsed());
         }
         while let Some(link) = &self.link
-            && let Some(message) = self.caller.take_message(self.shard.vote(), self.elapsed())
+            && let Some(message) = self.caller.take_message(
+                self.shard.as_ref().and_then(|it| it.0.vote()),
+                self.elapsed(),
+            )
         {
             link.send(message);
         }

@@ -27,11 +27,11 @@ use super::replica::{
 use super::report::ShardReport;
 use super::saver::ShardSaver;
 use crate::actors::peers::client::PeerClient;
-use crate::actors::peers::duplex::AcceptedDuplex;
+use crate::actors::peers::duplex::{AcceptedDuplex, Duplex};
 use crate::actors::store::store_keeper::SaveMeta;
 use crate::actors::view::ring_view::RingView;
 use crate::dynamo::node_id::NodeId;
-use crate::shard::{LatestVote, ShardRoster, TOTALS};
+use crate::shard::{LatestVote, ShardRoster, TOTALS, guest_notice};
 use crate::storage::{EngineError, RowCursor, ShardLog, ShardRows};
 use crate::threads::ActorThread;
 use crate::wire::rounds::{CommittedEntries, EntriesQuery};
@@ -266,6 +266,31 @@ impl ShardHandle {
             LinkPurpose::Rows { replica } => self.keeper.do_send(ServeLink::Rows(replica, duplex)),
             LinkPurpose::Raft(greeting) => self.replica.do_send(AnswerVoter { greeting, duplex }),
             LinkPurpose::Recovery { generation } => self.recover(generation),
+        }
+    }
+
+    /// Connects a caller of another site with the leader, for as long as this node hears that leader. `count` gets the size
+    /// of each reply.
+    pub async fn serve_guest(&self, duplex: Duplex, count: impl Fn(usize)) {
+        let mut leadership = self.leadership();
+        let Some(Leadership { node: leader, .. }) = leadership.borrow_and_update().clone() else {
+            return;
+        };
+        let serving = async {
+            let onward = if leader == self.board.me {
+                self.door.open()
+            } else {
+                let onward = self.dial.to(&leader, LinkPurpose::Caller).await?;
+                LeaderLink::to_executor(onward, leader, self.board.clone())
+            };
+            onward.requests.send(guest_notice());
+            onward.serve_counting(duplex, count).await;
+            Some(())
+        };
+        tokio::select! {
+            biased;
+            _ = serving => {}
+            _ = leadership.changed() => {}
         }
     }
 

@@ -193,11 +193,11 @@ impl Drop for LinkSender {
 
 impl LeaderLink {
     /// A link to another node, which runs on the calling thread.
-    pub(super) fn over(duplex: Duplex) -> Self {
+    pub fn over(duplex: Duplex) -> Self {
         let (requests, outgoing) = mpsc::unbounded_channel();
         let (received, replies) = mpsc::unbounded_channel();
         let receive = move |reply| received.send(reply).unwrap_or_default();
-        actix::spawn(relay(duplex, outgoing, receive));
+        actix::spawn(relay(duplex, (outgoing, drop), receive));
         let requests = LinkSender(LinkTarget::Remote(requests));
         Self { requests, replies }
     }
@@ -209,8 +209,13 @@ impl LeaderLink {
 
     /// Connects a caller on another node with the executor, until either closes the link.
     pub(super) async fn serve(self, duplex: Duplex) {
+        self.serve_counting(duplex, drop).await;
+    }
+
+    /// The same, and gives `count` the size of each reply.
+    pub(super) async fn serve_counting(self, duplex: Duplex, count: impl Fn(usize)) {
         let Self { requests, replies } = self;
-        relay(duplex, replies, |request| requests.send(request)).await;
+        relay(duplex, (replies, count), |request| requests.send(request)).await;
     }
 }
 
@@ -255,9 +260,11 @@ impl ExecutorDoor {
 
 async fn relay(
     duplex: Duplex,
-    mut outgoing: mpsc::UnboundedReceiver<Bytes>,
+    (mut outgoing, count): (mpsc::UnboundedReceiver<Bytes>, impl Fn(usize)),
     mut receive: impl FnMut(Bytes),
 ) {
-    let mut outgoing = stream::poll_fn(|cx| outgoing.poll_recv(cx)).map(|message| vec![message]);
+    let mut outgoing = stream::poll_fn(|cx| outgoing.poll_recv(cx))
+        .inspect(|it| count(it.len()))
+        .map(|message| vec![message]);
     duplex.run(&mut outgoing, &mut receive).await;
 }

@@ -2,13 +2,15 @@
 //! answers those who wait for other sites.
 
 use std::collections::BTreeMap;
+use std::rc::Rc;
 use std::time::Duration;
 
 use actix::prelude::*;
-use futures_util::future::join3;
+use futures_util::future::{OptionFuture, join, join4};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout_at};
 
+use super::courier::ShardCourier;
 use super::link::SiteLink;
 use super::members::survey;
 use super::sender::SiteSender;
@@ -17,11 +19,12 @@ use super::status::sites_status;
 use crate::actors::requests::request::{AskHome, AwaitSites};
 use crate::actors::ring::lifecycle::ProposeChange;
 use crate::actors::ring::node_context::NodeContext;
+use crate::actors::shard::handle::ShardHandle;
 use crate::actors::view::replica::UNBOUNDED;
 use crate::actors::view::site_board::LinkTrouble;
 use crate::dynamo::coordinator::{Applied, Failure};
 use crate::dynamo::key::Partition;
-use crate::dynamo::sites::{SiteName, SiteRefusal, SiteSurvey};
+use crate::dynamo::sites::{SharedPrefixes, SiteName, SiteRefusal, SiteSurvey};
 use crate::wire::home::HomeAnswer;
 use crate::wire::site::{SiteAnswer, SiteCall, SiteQuestion};
 use crate::wire::site_status::SitesStatus;
@@ -37,6 +40,11 @@ const WAITING_PAUSE: Duration = Duration::from_millis(10);
 #[rtype(result = "SitesStatus")]
 pub struct GetSites(pub bool);
 
+/// Asks whether the shard has a key with one of these prefixes. `None` if it does not answer.
+#[derive(Debug, Message)]
+#[rtype(result = "Option<bool>")]
+pub struct ShardHoldsAny(pub SharedPrefixes);
+
 /// Runs a job with the link, on the thread that owns its connections.
 #[derive(Debug)]
 pub struct WithLink<F>(pub F);
@@ -49,6 +57,7 @@ impl<F: FnOnce(SiteLink) -> R, R: Future<Output: 'static>> Message for WithLink<
 #[derive(Debug)]
 pub struct SiteKeeper {
     link: SiteLink,
+    courier: Option<Rc<ShardCourier>>,
     proposer: Recipient<ProposeChange>,
     /// The work for each other site.
     running: BTreeMap<SiteName, SpawnHandle>,
@@ -78,6 +87,7 @@ impl SiteKeeper {
     pub fn new(node: NodeContext, proposer: Recipient<ProposeChange>) -> Self {
         Self {
             link: SiteLink::new(node),
+            courier: None,
             proposer,
             running: BTreeMap::new(),
             list: None,
@@ -88,6 +98,17 @@ impl SiteKeeper {
             waiting: Vec::new(),
             is_polling: false,
         }
+    }
+
+    #[must_use]
+    pub fn with_shard(mut self, shard: Option<ShardHandle>) -> Self {
+        self.courier = shard.map(|it| ShardCourier::new(self.link.clone(), it).into());
+        self
+    }
+
+    /// Present while the sites share keys of the shard.
+    fn courier(&self) -> Option<&ShardCourier> {
+        self.courier.as_deref().filter(|it| it.is_needed())
     }
 
     /// Starts and ends the work for the sites that have entered and left the list.
@@ -112,8 +133,10 @@ impl SiteKeeper {
         for site in others {
             self.running.entry(site.clone()).or_insert_with(|| {
                 let it = SiteSender::new(self.link.clone(), site.clone());
+                let carrying =
+                    OptionFuture::from(self.courier.clone().map(|it| it.carry(site.clone())));
                 let work = async move {
-                    join3(it.clone().run(), it.clone().greet(), it.compare()).await;
+                    join4(it.clone().run(), it.clone().greet(), it.compare(), carrying).await;
                 };
                 ctx.spawn(fut::wrap_future(work))
             });
@@ -129,12 +152,18 @@ impl SiteKeeper {
         let tokens: Vec<_> = (self.link.board().lock().links.iter())
             .filter_map(|(site, link)| Some((site.clone(), link.remote?)))
             .collect();
-        let asked = async move { survey(&node, None).await };
+        let on_shard = self.courier.clone().map(async |it| it.survey().await);
+        let asked = async move {
+            join(survey(&node, None), OptionFuture::from(on_shard))
+                .await
+                .0
+        };
         asked.into_actor(self).map(move |survey, act, _| {
             for (site, (stage, token)) in tokens {
                 let lags = [survey.lag(&site, token), survey.quorum_lag(&site, token)];
+                let on_shard = act.courier().map_or(Some(began), |it| it.arrived(&site));
                 for (known, lag) in [&mut act.arrived, &mut act.held].into_iter().zip(lags) {
-                    let at = lag.and_then(|lag| began.checked_sub(lag));
+                    let at = lag.and_then(|lag| began.checked_sub(lag)).min(on_shard);
                     let latest = known.remove(&site).max(at.filter(|_| stage.exchanges()));
                     // An incomplete site has discarded what had arrived.
                     let latest = latest.filter(|_| !stage.is_incomplete());
@@ -174,7 +203,9 @@ impl SiteKeeper {
         };
         let stepped = self.ask_members().then(move |(), act, _| {
             let survey = act.survey.clone();
-            async move { (stages.step(&survey, told).await, stages) }.into_actor(act)
+            let has_shard_keys = act.courier().is_none_or(ShardCourier::is_complete);
+            async move { (stages.step(&survey, told, has_shard_keys).await, stages) }
+                .into_actor(act)
         });
         ctx.spawn(stepped.map(move |(copy, stages), act, ctx| {
             act.copy = copy;
@@ -197,7 +228,11 @@ impl SiteKeeper {
             .arrived
             .iter()
             .map(|(site, at)| (site.clone(), asked.saturating_duration_since(*at)));
-        sites_status(&self.link, &self.survey, &lags.collect(), self.copy)
+        let mut status = sites_status(&self.link, &self.survey, &lags.collect(), self.copy);
+        if let Some(courier) = self.courier() {
+            courier.amend(&mut status);
+        }
+        status
     }
 }
 
@@ -241,6 +276,24 @@ impl Handler<AwaitSites> for SiteKeeper {
         }
         let ended = timeout_at(wanted.deadline, arrived).into_actor(self);
         Box::pin(ended.map(move |_, act, _| act.reached(since)))
+    }
+}
+
+impl Handler<ShardHoldsAny> for SiteKeeper {
+    type Result = ResponseFuture<Option<bool>>;
+
+    fn handle(
+        &mut self,
+        ShardHoldsAny(shared): ShardHoldsAny,
+        _: &mut Context<Self>,
+    ) -> Self::Result {
+        let courier = self.courier.clone();
+        Box::pin(async move {
+            match courier {
+                Some(courier) => courier.holds_any(&shared).await,
+                None => Some(false),
+            }
+        })
     }
 }
 

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine};
 use bytes::Bytes;
 use futures_util::future::{join_all, try_join_all};
 use slog::{info, warn};
@@ -9,6 +10,7 @@ use tokio::time::Instant;
 
 use super::members::survey;
 use crate::actors::peers::client::{PeerClient, PeerClientError, To};
+use crate::actors::peers::duplex::Duplex;
 use crate::actors::ring::node_context::NodeContext;
 use crate::actors::view::site_board::{LinkTrouble, SiteBoard};
 use crate::dynamo::sites::{
@@ -17,6 +19,9 @@ use crate::dynamo::sites::{
 use crate::wire::site::{
     INVITATION_PATH, SITE_PATH, SiteAnswer, SiteCall, SiteQuestion, SiteReply,
 };
+
+/// Where a site listener takes the upgrade for a link to its shard. The caller's envelope follows.
+const SHARD_PATH: &str = "/site/v1/shard/";
 
 /// How long a small call may take.
 const CALL_TIME: Duration = Duration::from_secs(6);
@@ -38,6 +43,12 @@ pub struct SiteLink {
 /// The reply does not fit the question.
 pub fn garbled() -> LinkTrouble {
     LinkTrouble::Broken("its answer cannot be read; check that it runs this release".to_owned())
+}
+
+/// The envelope in the path of an upgrade.
+pub fn envelope_in(path: &str) -> Option<Envelope> {
+    let encoded = BASE64_URL_SAFE_NO_PAD.decode(path.strip_prefix(SHARD_PATH)?);
+    rmp_serde::from_slice(&encoded.ok()?).ok()
 }
 
 impl SiteLink {
@@ -67,8 +78,18 @@ impl SiteLink {
         Ok(Envelope {
             settled: SiteRevision::latest([knowledge.settled, Some(first)], token),
             echo: knowledge.links.get(site).and_then(|link| link.settled),
+            has_shard: self.node.boards.shard_scope().is_shared(linking),
             ..knowledge.stored.fence.envelope(linking, site)
         })
+    }
+
+    /// Opens a link to the leader of a site's shard. A way between sites may be silent for longer than one within a site.
+    pub(super) async fn open_to_shard(&self, site: &SiteName, turn: usize) -> Option<Duplex> {
+        let envelope = rmp_serde::to_vec_named(&self.envelope(site).ok()?).ok()?;
+        let path = SHARD_PATH.to_owned() + &BASE64_URL_SAFE_NO_PAD.encode(envelope);
+        let (client, address) = (self.client.as_ref()?, self.address(site, turn));
+        let duplex = Duplex::open(client, &address, &path, To::default()).await?;
+        Some(duplex.excusing(|| true))
     }
 
     /// Asks a question that carries no values.

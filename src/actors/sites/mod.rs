@@ -4,6 +4,8 @@
 //! are answered in `handles`, since they need the actors of `replication` too.
 
 mod comparison;
+mod courier;
+pub mod home_shards;
 pub mod keeper;
 mod large;
 pub mod link;

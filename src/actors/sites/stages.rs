@@ -45,11 +45,12 @@ impl SiteStages {
     }
 
     /// Takes the next step. The floor and the echo are what other sites had told before the survey began.
-    /// Returns the progress of a copy.
+    /// `has_shard_keys` is false while the shard lacks shared keys. Returns the progress of a copy.
     pub(super) async fn step(
         &mut self,
         survey: &SiteSurvey,
         (floor, echo): (u64, Option<SiteRevision>),
+        has_shard_keys: bool,
     ) -> Option<(usize, usize)> {
         let (node, view) = (self.link.node.clone(), self.link.node.view.load());
         let linking = view
@@ -109,7 +110,7 @@ impl SiteStages {
         }
         match linking.stage {
             SiteStage::Clearing => self.clear(survey, linking).await.and(None),
-            SiteStage::Copying => self.copy(survey, linking).await,
+            SiteStage::Copying => self.copy(survey, linking, has_shard_keys).await,
             SiteStage::Linked if !linking.opening.is_empty() => {
                 self.open(survey, linking).await.and(None)
             }
@@ -195,10 +196,15 @@ impl SiteStages {
     }
 
     /// The copy is complete once any site that has all keys has sent them.
-    async fn copy(&self, survey: &SiteSurvey, linking: &Linking) -> Option<(usize, usize)> {
+    async fn copy(
+        &self,
+        survey: &SiteSurvey,
+        linking: &Linking,
+        has_shard_keys: bool,
+    ) -> Option<(usize, usize)> {
         let answers = self.progress(linking).await.into_iter().flatten();
         let (is_complete, progress) = answers.max()?;
-        if is_complete && self.is_first(survey) {
+        if is_complete && has_shard_keys && self.is_first(survey) {
             self.propose(survey, linking, SiteChange::Enter(SiteStage::Linked))
                 .await;
         }

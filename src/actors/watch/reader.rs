@@ -108,9 +108,9 @@ impl WatchReader {
         let (this, question) = (self.clone(), Question::new(read.key.clone(), &read.options));
         let call = async move {
             if let Some(key) = this.shard.as_ref().and_then(|it| it.key(&read.key)) {
-                let (reply, found) = oneshot::channel();
-                key.read(read, Instant::now() + this.deadline, reply.into());
-                return found.await.unwrap_or(Err(ABANDONED));
+                return key
+                    .read_anywhere(&this.router, read, Instant::now() + this.deadline)
+                    .await;
             }
             let view = this.router.view();
             let home = (view.ring.as_ref()).map(|it| it.route(read.key.as_bytes(), KeyUse::Read));
@@ -170,7 +170,8 @@ impl WatchReader {
             let values = list.limit * usize::from(list.with_values);
             let _room = this.traffic.collect_page(values).await;
             let deadline = Instant::now() + this.deadline;
-            let on_shard = (this.shard.as_ref()).and_then(|it| ListOnShard::new(it, &list));
+            let on_shard =
+                (this.shard.as_ref()).and_then(|it| ListOnShard::new(it, &this.router, &list));
             let on_ring = Box::pin(ListCoordinator::new(this.router, list, deadline).run());
             match on_shard {
                 Some(list) => Box::pin(list.run(on_ring, deadline)).await,

@@ -3,7 +3,7 @@
 //! Each batch is checked as if it had been posted with the head that opened the stream. A Close frame
 //! promises that nothing after the last reply was handled.
 //!
-//! A link of the shard begins with the same upgrade and checks, and then leaves the listener.
+//! A link of the shard begins with the same upgrade and checks, and then leaves the listener. So does one from another site.
 
 use std::pin::pin;
 use std::time::Duration;
@@ -17,10 +17,12 @@ use tokio::time::sleep;
 
 use super::intake::BatchIntake;
 use super::{admitted_batch, check};
+use crate::actors::handles::guest_door::GuestDoor;
 use crate::actors::handles::peer_handle::PeerHandle;
 use crate::actors::peers::duplex::{AcceptedDuplex, Duplex};
 use crate::actors::peers::frames::{Arrival, BatchCodec, after_sending};
 use crate::actors::shard::links::LinkPurpose;
+use crate::actors::sites::link::envelope_in;
 use crate::connections::TimedStream;
 use crate::security::stream::Stream;
 use crate::wire::peer::BATCH_PATH;
@@ -31,8 +33,48 @@ const LIFETIME: Duration = Duration::from_secs(75);
 /// An upgrade request and its connection.
 pub(in crate::http) type Upgrade = (Request, Framed<TimedStream<Stream>, h1::Codec>);
 
+/// Who may upgrade the connections of a listener.
+#[derive(Clone)]
+pub enum UpgradeTaker {
+    Peers(Box<PeerHandle>),
+    Sites(Box<GuestDoor>),
+}
+
+impl UpgradeTaker {
+    pub(in crate::http) async fn serve(
+        &self,
+        upgrade: Upgrade,
+        stopping: impl Future<Output = ()>,
+    ) -> Result<(), ProtocolError> {
+        match self {
+            Self::Peers(node) => serve_stream(node, upgrade, stopping).await,
+            Self::Sites(door) => serve_guest(door, upgrade).await,
+        }
+    }
+}
+
+async fn serve_guest(door: &GuestDoor, (request, mut http): Upgrade) -> Result<(), ProtocolError> {
+    let caller = envelope_in(request.path()).zip(http.io_ref().inner().peer_key());
+    let guest = caller.and_then(|(it, key)| Some((it.from.clone(), door.admit(it, key)?)));
+    let (Some((site, is_trusted)), Ok(mut accept)) = (guest, ws::handshake(request.head())) else {
+        let refusal = Response::new(StatusCode::FORBIDDEN).drop_body();
+        return Ok(http
+            .send(h1::Message::Item((refusal, BodySize::Sized(0))))
+            .await?);
+    };
+    http.send(h1::Message::Item((
+        accept.finish().drop_body(),
+        BodySize::Sized(0),
+    )))
+    .await?;
+    let parts = http.into_parts();
+    let duplex = Duplex::new(parts.io.into_inner(), parts.read_buf.freeze(), is_trusted);
+    actix::spawn(door.clone().serve(site, duplex));
+    Ok(())
+}
+
 /// Answers batches until the caller ends the stream, or the node stops.
-pub(in crate::http) async fn serve_stream(
+async fn serve_stream(
     node: &PeerHandle,
     (request, mut http): Upgrade,
     stopping: impl Future<Output = ()>,

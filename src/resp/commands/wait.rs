@@ -11,6 +11,7 @@ use crate::commands::arguments::{Parsed, count, fixed, integer};
 use crate::commands::reply::RespReply;
 use crate::dynamo::command::KeyCommand;
 use crate::dynamo::key::Key;
+use crate::dynamo::sites::SiteName;
 use crate::executor::write_of;
 use crate::resp::database::Database;
 
@@ -52,7 +53,7 @@ async fn reached(db: &Database, AwaitSites { sites, deadline }: AwaitSites) -> u
         let is_home = db.home_of(&key).as_ref() == Some(&home);
         while is_home
             && confirmed < reached.min(sites)
-            && (timeout_at(deadline, spread(db, &key, confirmed + 2)).await).is_ok()
+            && (timeout_at(deadline, spread(db, (&home, &key), confirmed + 2)).await).is_ok()
         {
             confirmed += 1;
         }
@@ -62,9 +63,12 @@ async fn reached(db: &Database, AwaitSites { sites, deadline }: AwaitSites) -> u
     reached
 }
 
-/// Returns when so many sites have all earlier writes of the key's home. The home answers a write only
+/// Returns when so many sites have all earlier writes of the key's home. On the ring, the home answers a write only
 /// then, and this one changes nothing.
-async fn spread(db: &Database, key: &Key, sites: usize) {
+async fn spread(db: &Database, (home, key): (&SiteName, &Key), sites: usize) {
+    if let Some(shard) = &db.shard {
+        return shard.homes.await_copies(home, sites - 1).await;
+    }
     let write = || Write {
         operation: write_of(key.clone(), &[KeyCommand::Version], None),
         options: Options {

@@ -4,7 +4,6 @@ use std::io;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use actix::Addr;
 use actix_service::fn_service;
 use tokio::io::AsyncWriteExt;
 
@@ -14,7 +13,6 @@ use super::pipeline::{CommandPipeline, RunBatch, RunOnShard};
 use super::session::RespSession;
 use super::socket::RespConnection;
 use crate::actors::requests::handle::NodeHandle;
-use crate::actors::shard::forwarder::ShardForwarder;
 use crate::actors::watch::reader::WatchReader;
 use crate::clock::monotonic;
 use crate::commands::encoder::RespVersion;
@@ -22,7 +20,7 @@ use crate::connections::handshake;
 use crate::listeners::Listeners;
 use crate::metrics::redis::CloseReason;
 use crate::resp::client::RespClient;
-use crate::resp::database::Database;
+use crate::resp::database::{Database, ShardWays};
 use crate::resp::server::RespServer;
 use crate::security::entrance::Entrance;
 use crate::socket::Socket;
@@ -32,7 +30,7 @@ use crate::wire::trace::TraceId;
 pub struct RedisWorker {
     pub node: NodeHandle,
     pub reader: WatchReader,
-    pub shard: Option<Addr<ShardForwarder>>,
+    pub shard: Option<ShardWays>,
 }
 
 /// Adds the listener. `open` is called once for each worker, on its thread.
@@ -105,11 +103,7 @@ async fn serve(
 }
 
 /// A worker's own handle, from which those of its clients are made.
-fn database_of(
-    node: NodeHandle,
-    shard: Option<Addr<ShardForwarder>>,
-    server: &Arc<RespServer>,
-) -> Database {
+fn database_of(node: NodeHandle, shard: Option<ShardWays>, server: &Arc<RespServer>) -> Database {
     Database {
         node: node.into(),
         shard: shard.map(Rc::new),

@@ -90,6 +90,7 @@ impl CacheTracker {
             is_wanted: false,
             last_number: 0,
             last_flush: 0,
+            last_notice: 0,
         };
         Self {
             hub,

@@ -164,6 +164,7 @@ fn envelope(from: &TestSite, to: &TestSite) -> Envelope {
         settled: None,
         echo: None,
         generation: 0,
+        has_shard: false,
     }
 }
 

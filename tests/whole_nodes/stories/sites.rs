@@ -16,28 +16,48 @@ use crate::world::World;
 pub(super) struct StorySite {
     world: Rc<World>,
     pub(super) cluster: Cluster,
-    operated: OperatedSite,
+    pub(super) operated: OperatedSite,
+}
+
+/// The first of the sites eu, us and ap, as clusters that do not know each other.
+pub(super) async fn unlinked_sites<const SITES: usize>(
+    world: &Rc<World>,
+    nodes: u16,
+    flags: &str,
+) -> [StorySite; SITES] {
+    let mut sites = Vec::new();
+    for place in 0..SITES {
+        sites.push(StorySite::start(world, (place, SITES), nodes, flags).await);
+    }
+    sites.try_into().ok().unwrap()
 }
 
 /// The sites eu and us, which share database 0.
 pub(super) async fn two_sites(world: &Rc<World>, nodes: u16) -> [StorySite; 2] {
-    prepare_secret(&world.dir).unwrap();
-    let start = async |place| {
-        let wiring = Wiring::Site { place, of: 2 };
-        let cluster = start_wired(world, nodes, "--tombstone-grace 1", wiring).await;
-        StorySite {
-            world: world.clone(),
-            operated: OperatedSite::of(cluster.member_nodes()),
-            cluster,
-        }
-    };
-    let sites = [start(0).await, start(1).await];
+    let sites = unlinked_sites(world, nodes, "--tombstone-grace 1").await;
     let operated = sites.each_ref().map(|it| it.operated.clone());
-    link(&operated, &["redis/0/".to_owned()]).await.unwrap();
+    link(&operated, &["redis/0/".to_owned()], &[])
+        .await
+        .unwrap();
     sites
 }
 
 impl StorySite {
+    pub(super) async fn start(
+        world: &Rc<World>,
+        (place, of): (usize, usize),
+        nodes: u16,
+        flags: &str,
+    ) -> Self {
+        prepare_secret(&world.dir).unwrap();
+        let cluster = start_wired(world, nodes, flags, Wiring::Site { place, of }).await;
+        Self {
+            world: world.clone(),
+            operated: OperatedSite::of(cluster.member_nodes()),
+            cluster,
+        }
+    }
+
     pub(super) async fn say(&self, commands: &str) -> String {
         talk(&self.cluster.all_nodes()[0], commands).await
     }

@@ -37,7 +37,7 @@ impl StorySite {
     }
 
     /// Checks that a change is refused, and that the message names this command.
-    async fn refuses(&self, path: &str, body: Value, command: &str) {
+    pub(super) async fn refuses(&self, path: &str, body: Value, command: &str) {
         let answer = ask(&self.cluster.admin(0), "POST", path, Some(&body)).await;
         let answer = answer.unwrap().1;
         assert_eq!(answer["code"], "change_refused", "{path}: {answer}");

@@ -5,6 +5,7 @@ use bytes::Bytes;
 use super::key::Key;
 use super::listing::{KeyRange, last_of};
 use super::ring::{CacheRule, Ring};
+use super::sites::Linking;
 
 /// The number of Redis databases.
 pub const DATABASES: u8 = 16;
@@ -112,12 +113,28 @@ impl ShardScope {
         (self.prefixes()).any(|own| ring.cache_rules_within(own).any(|it| it == rule))
     }
 
-    /// Refuses a ring under which keys of the shard would be shared with other sites.
+    /// Whether the sites of this list share keys of the shard.
+    pub fn is_shared(self, linking: &Linking) -> bool {
+        linking.list.sites.len() > 1 && self.prefixes().any(|it| linking.list.shared.overlaps(it))
+    }
+
+    /// Refuses a ring under which a shared key of the shard has no home among the sites. A site that is alone needs none.
     pub fn check_ring(self, ring: &Ring) -> Result<(), ShardRefusal> {
-        for prefix in self.prefixes() {
-            if (ring.membership.linking.iter()).any(|it| it.list.shared.overlaps(prefix)) {
-                return Err(ShardRefusal("sharing them with other sites"));
-            }
+        let Some(list) = ring.membership.linking.as_ref().map(|it| &it.list) else {
+            return Ok(());
+        };
+        let named = list.shared.all().iter().chain(list.homes.keys());
+        let borders = self.prefixes().map(|it| -> &[u8] { it });
+        let mut borders = borders.chain(named.map(String::as_bytes));
+        let lacks_home = |border: &[u8]| {
+            let home = list.home_of(border);
+            let has_home = home.map_or(list.sites.len() == 1, |it| list.sites.contains(it.1));
+            self.has_all(border) && list.shared.has(border) && !has_home
+        };
+        if borders.any(lacks_home) {
+            return Err(ShardRefusal(
+                "sharing them without a home; first run `quorate site home PREFIX SITE` with a site that stays",
+            ));
         }
         Ok(())
     }

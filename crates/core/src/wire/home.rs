@@ -14,7 +14,7 @@ use crate::dynamo::coordinator::{Applied, Failure, ReadAnswer, WriteAnswer, Writ
 use crate::dynamo::key::Key;
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::quorum::{Acks, Shortfall};
-use crate::dynamo::record::{Unfit, Wanted};
+use crate::dynamo::record::{Unfit, ValueType, Wanted};
 use crate::dynamo::ring::OwnerSet;
 use crate::dynamo::sites::SiteRefusal;
 use crate::dynamo::update::{DecideRequest, IntentStep, LockStep, RefusalKind, WriteRefusal};
@@ -43,6 +43,8 @@ pub struct HomeCall {
     /// Whether the write ignores expiry rules.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     ignores_rules: bool,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    may_race: bool,
     pub quorum: Option<usize>,
     pub is_strict: bool,
     /// How many sites must hold a write.
@@ -79,6 +81,8 @@ pub enum HomeAnswer {
     SitesLate,
     /// Only a site that knows strong keys gets this, since their rule is in the list.
     NoMajority(Shortfall, Applied, Vec<NodeId>),
+    /// Only a shared key on the shard can be huge.
+    Huge(ValueType),
 }
 
 impl HomeCall {
@@ -91,7 +95,7 @@ impl HomeCall {
                 (call.has_clock, call.has_id) = (it.clock.is_some(), it.request.is_some());
                 let clock = it.clock.unwrap_or_default();
                 (call.tag, call.ttl_ms) = (clock.tag, it.ttl_ms);
-                call.ignores_rules = it.ignores_rules;
+                (call.ignores_rules, call.may_race) = (it.ignores_rules, it.may_race);
                 let mut write = DecideRequest::new(it.op, clock, it.request.unwrap_or_default());
                 (write.terms.condition, write.takes_excerpt) = (it.condition, it.accepts_excerpt);
                 write.terms.restores = it.restores;
@@ -153,7 +157,7 @@ impl HomeCall {
             restores: write.terms.restores,
             ignores_rules: self.ignores_rules,
             has_allowance: false,
-            may_race: false,
+            may_race: self.may_race,
         };
         Some((HomeRequest::Write(operation.into()), trace?))
     }
@@ -198,11 +202,10 @@ impl From<Failure> for HomeAnswer {
             }
             Failure::DeadlineExceeded(applied) => Self::DeadlineExceeded(applied),
             Failure::Overloaded | Failure::Locked(_) => Self::Overloaded,
-            // No shared key is huge, or on the shard.
+            Failure::Huge(of) => Self::Huge(of),
             Failure::NotServing
             | Failure::TimeUnknown
             | Failure::NotStrong
-            | Failure::Huge(_)
             | Failure::OnShard(_) => Self::NotServing,
             Failure::StorageFull(applied) => Self::StorageFull(applied),
             Failure::CacheFull(_) => Self::StorageFull(Applied::No),
@@ -279,6 +282,7 @@ impl HomeAnswer {
             Self::MemberTooOld(member) => Failure::AwaitsLevel(member),
             Self::Site(why) => Failure::Site(why),
             Self::SitesLate => Failure::SitesLate,
+            Self::Huge(of) => Failure::Huge(of),
         })
     }
 }

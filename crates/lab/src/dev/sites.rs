@@ -65,7 +65,7 @@ impl DevSiteOptions {
     /// sites.
     pub(super) async fn link(&self, nodes: &[NodeProcess]) -> Result<Option<DevLink>, Error> {
         let (sites, mut linked) = (admins(nodes), None);
-        link(&sites, &self.share).await?;
+        link(&sites, &self.share, &[]).await?;
         for site in &sites {
             let is_settled = |seen: &SeenSites| is_as_expected(seen, &sites, |_| false);
             let shared = site.until("reach the others", is_settled).await?.shared;

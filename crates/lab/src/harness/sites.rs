@@ -162,8 +162,8 @@ impl OperatedSite {
     }
 }
 
-/// Links the clusters that are no sites yet, one after the other.
-pub async fn link(sites: &[OperatedSite], share: &[String]) -> Result<(), Error> {
+/// Links the clusters that are no sites yet, one after the other. The first one is the home of the prefixes `homed`.
+pub async fn link(sites: &[OperatedSite], share: &[String], homed: &[String]) -> Result<(), Error> {
     let mut listed: Vec<OperatedSite> = Vec::new();
     for site in sites {
         let is_new = site.until("answer", |_| true).await?.site.is_none();
@@ -176,6 +176,10 @@ pub async fn link(sites: &[OperatedSite], share: &[String]) -> Result<(), Error>
         } else if is_new {
             let body = json!({"name": site.name, "share": share});
             site.change("create", &body).await?;
+            for prefix in homed {
+                site.change("home", &json!({"prefix": prefix, "site": site.name}))
+                    .await?;
+            }
         }
         listed.push(site.clone());
         if is_new {

@@ -26,6 +26,7 @@ use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::time::Duration;
 
+pub use self::sites::SHARD_PREFIX;
 pub use cache::{CACHES_ON_SHARD, CacheClients};
 use faults::Faults;
 use futures_util::future::{OptionFuture, join};

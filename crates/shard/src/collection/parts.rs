@@ -1,4 +1,4 @@
-//! Divides a huge value into the parts in which exports and moves copy it.
+//! Divides a huge value into the parts in which exports, moves and other sites copy it.
 
 use std::ops::Range;
 
@@ -31,6 +31,35 @@ impl ValueEntries<'_> {
             }
             count = count.div_ceil(SHRINKING);
         }
+    }
+
+    /// The entries after a key of the tree that about fill this room, and the key of the last one if more follow.
+    pub(crate) fn following(
+        &mut self,
+        after: &Bytes,
+        room: usize,
+    ) -> (NamedEntries, Option<Bytes>) {
+        let first = self.tree.count_while(&|key| key <= after);
+        self.tree.room = room.max(1);
+        let found = self.at(first..usize::MAX);
+        let last = found.last().filter(|_| first + found.len() < self.count());
+        let rest = last.map(|(name, _)| self.key_of(name));
+        (found, rest)
+    }
+
+    /// The keys in the tree of the first and the last of these places in the value's order.
+    pub(crate) fn keys_around(&mut self, places: &Range<usize>) -> Option<(Bytes, Bytes)> {
+        let start = self.order_start();
+        let mut key_at = |place| Some(self.tree.entries(start + place..start + place + 1).pop()?.0);
+        Some((key_at(places.start)?, key_at(places.end.checked_sub(1)?)?))
+    }
+
+    /// The places in the value's order from one key of the tree to another, which need not be there.
+    pub(crate) fn places_between(&mut self, first: &Bytes, last: &Bytes) -> Range<usize> {
+        let start = self.order_start();
+        let before = self.tree.count_while(&|key| key < first);
+        let end = self.tree.count_while(&|key| key <= last);
+        before.saturating_sub(start)..end.saturating_sub(start)
     }
 
     /// Each part of a stream also has its groups, their consumers, and its head.

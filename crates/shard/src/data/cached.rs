@@ -78,12 +78,6 @@ impl ShardData {
         self.cache_table()?.part_of(name.database, &name.key)
     }
 
-    fn decoded<T: Default + for<'a> Deserialize<'a>>(&mut self, name: &[u8]) -> T {
-        self.rows.get(name).map_or_default(|row| {
-            rmp_serde::from_slice(&row).unwrap_or_else(|_| self.rows.source.unreadable("a cache"))
-        })
-    }
-
     fn part_start(&self, kind: u8, part: CachePart) -> Bytes {
         row_name(&self.start_of(kind, part.database), &[part.id], &[])
     }

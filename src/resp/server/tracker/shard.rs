@@ -26,6 +26,12 @@ impl CacheTracker {
         self.lock().table.clears()
     }
 
+    /// Stands in for the moment of a request that another site's shard runs next. Its home has all changes of the notices
+    /// so far, since those come from this site's copies.
+    pub(in crate::resp) fn last_notice(&self) -> u64 {
+        self.lock().last_notice
+    }
+
     /// Notes what a request has done, before its client gets the reply. `clears` is the count from before it was sent.
     pub(in crate::resp) fn note_report(
         &self,
@@ -103,6 +109,7 @@ impl TrackerState {
         // `FLUSHALL` has a notice for each database.
         let last_flush = notices.iter().rposition(|it| it.is_flush);
         for (place, notice) in notices.into_iter().enumerate() {
+            self.last_notice = notice.moment;
             if Some(place) == last_flush {
                 self.flush_at(notice.moment);
             } else if !notice.is_flush

@@ -23,6 +23,8 @@ pub(super) struct TrackerState {
     pub(super) last_number: u64,
     /// The moment of the latest flush on the shard of which the clients were told.
     pub(super) last_flush: u64,
+    /// That of the latest notice.
+    pub(super) last_notice: u64,
 }
 
 /// Why a key is read.

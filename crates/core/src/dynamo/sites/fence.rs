@@ -58,6 +58,9 @@ pub struct Envelope {
     /// See [`Linking::generation`].
     #[serde(default, skip_serializing_if = "is_first_generation")]
     pub generation: u32,
+    /// Whether the sender keeps some shared keys on a shard.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_shard: bool,
 }
 
 /// A number that rises while a site's shared keys change, and that all its members have stored. A site that
@@ -111,6 +114,10 @@ pub enum LinkRefusal {
     Outdated,
     #[error("it refused a key outside the shared prefixes")]
     NotShared,
+    #[error(
+        "only one of the two sites has --redis-shard; sites that share Redis keys need the same setting"
+    )]
+    OtherEngine,
     #[error("its nodes cannot answer at the moment")]
     Unavailable,
 }
@@ -191,6 +198,7 @@ impl Fence {
             settled: None,
             echo: None,
             generation: linking.generation,
+            has_shard: false,
         }
     }
 

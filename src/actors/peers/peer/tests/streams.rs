@@ -10,7 +10,7 @@ use crate::actors::handles::peer_handle::PeerHandle;
 use crate::actors::peers::client::{LEVEL_HEADER, PeerClientError};
 use crate::actors::view::standing::{Standing, StandingPublisher};
 use crate::connections::Connections;
-use crate::http::listener::{HttpListener, listen};
+use crate::http::listener::{HttpListener, UpgradeTaker, listen};
 use crate::http::peer_api;
 use crate::limits::{Limits, MAX_PEER_MESSAGE_BYTES};
 use crate::listeners::Listeners;
@@ -55,7 +55,7 @@ impl Linked {
             entrance: Entrance::Plain,
             connections: Connections::at_most(9),
             body_bytes: MAX_PEER_MESSAGE_BYTES,
-            streams,
+            streams: streams.map(|it| UpgradeTaker::Peers(it.into())),
         };
         let server = Server::build()
             .workers(1)
