@@ -214,10 +214,21 @@ async fn from_cluster(
 }
 
 /// The line for a record as a node has sent it.
-fn sorted<'a>(record: &ExportLine<'a>) -> ExportLine<'a> {
+pub(super) fn sorted<'a>(record: &ExportLine<'a>) -> ExportLine<'a> {
     let mut line = ExportLine::new(record.key.clone(), record.values());
     line.conflicts = record.conflicts;
     line
+}
+
+/// The line for the next part of a huge key, unless that is empty. A key that has only one part gets an ordinary line.
+pub(super) fn numbered_part<'a>(
+    mut part: ExportLine<'a>,
+    counter: &mut PartCounter,
+    is_last: bool,
+) -> Option<ExportLine<'a>> {
+    let json = Some(part.values().first()?.json.get()).filter(|it| !["[]", "{}"].contains(it))?;
+    part.from = Some(counter.count(json)).filter(|from| *from > 0 || !is_last);
+    Some(part)
 }
 
 async fn in_parts(
@@ -280,22 +291,15 @@ impl<'a, 'b> ExportOutput<'a, 'b> {
         Ok(line(out, text.as_bytes())?)
     }
 
-    /// Writes the next part of a huge key, unless it is empty. A key that has only one part gets an ordinary line.
     fn write_part(
         &mut self,
-        mut part: ExportLine<'_>,
+        part: ExportLine<'_>,
         counter: &mut PartCounter,
         is_last: bool,
     ) -> Result<(), CliError> {
-        let Some(json) = part
-            .values()
-            .first()
-            .map(|it| it.json.get())
-            .filter(|it| !["[]", "{}"].contains(it))
-        else {
+        let Some(part) = numbered_part(part, counter, is_last) else {
             return Ok(());
         };
-        part.from = Some(counter.count(json)).filter(|from| *from > 0 || !is_last);
         self.write(&part)?;
         let done = format!(
             "{}, and {} entries of {}",

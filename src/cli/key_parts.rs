@@ -14,14 +14,15 @@ use crate::wire::export::{ExportLine, KeyName};
 /// An entry of a list with values, or a line that an undo compares with one.
 pub(super) enum ListedRecord<'a> {
     Whole(ExportLine<'a>),
-    /// Its entries are left out.
-    Huge(KeyName),
+    /// Its entries are left out. A list may give its etag.
+    Huge(KeyName, Option<String>),
 }
 
 #[derive(Deserialize)]
 struct HugeEntry {
     key: KeyName,
     huge: bool,
+    etag: Option<String>,
 }
 
 /// How far a key has been read.
@@ -40,13 +41,13 @@ impl<'a> ListedRecord<'a> {
     pub(super) fn of(json: &'a str) -> serde_json::Result<Self> {
         serde_json::from_str(json)
             .map(Self::Whole)
-            .or_else(|why| Self::huge(json).map(Self::Huge).ok_or(why))
+            .or_else(|why| Self::huge(json).ok_or(why))
     }
 
-    /// The key of an entry, if it is huge.
-    pub(super) fn huge(json: &str) -> Option<KeyName> {
+    /// `None` unless the entry is huge.
+    pub(super) fn huge(json: &str) -> Option<Self> {
         let entry: HugeEntry = serde_json::from_str(json).ok()?;
-        entry.huge.then_some(entry.key)
+        entry.huge.then_some(Self::Huge(entry.key, entry.etag))
     }
 
     pub(super) fn all(entries: &[&'a RawValue]) -> serde_json::Result<Vec<Self>> {
@@ -56,14 +57,14 @@ impl<'a> ListedRecord<'a> {
     pub(super) fn whole(&self) -> Option<&ExportLine<'a>> {
         match self {
             Self::Whole(line) => Some(line),
-            Self::Huge(_) => None,
+            Self::Huge(..) => None,
         }
     }
 
     pub(super) fn key(&self) -> &KeyName {
         match self {
             Self::Whole(line) => &line.key,
-            Self::Huge(key) => key,
+            Self::Huge(key, _) => key,
         }
     }
 }

@@ -1,5 +1,6 @@
 //! `quorate undo`: puts the keys of a running cluster back to their state in a backup.
 
+mod huge;
 mod plan;
 mod saved;
 mod sending;
@@ -106,21 +107,23 @@ async fn carry_out(
         count: 0,
         report: ImportReport::default(),
     };
-    let time = name_at(stamp());
-    let path = (args.save.clone()).unwrap_or_else(|| format!("quorate-undo-{time}.jsonl").into());
+    let usual = || format!("quorate-undo-{}.jsonl", name_at(stamp())).into();
+    let path = args.save.clone().unwrap_or_else(usual);
     let shown_path = quoted(&path.to_string_lossy());
     let head = SavedHead {
         prefix: wanted.prefix.clone(),
         keys: plan.count(),
     };
     let first_parts = std::mem::take(&mut plan.first_parts);
-    let (before, after) = plan.into_files()?;
-    saved::save(&path, head.clone(), &before, &BTreeSet::new()).map_err(|why| {
+    let [before, before_parts, after] = plan.into_files()?;
+    let before = [&before, &before_parts];
+    saved::save(&path, head.clone(), before, &BTreeSet::new()).map_err(|why| {
         CliError::Backup(format!(
             "cannot save to {shown_path}: {why}; {UNCHANGED}. Name a new file with --save"
         ))
     })?;
-    let flag = if wanted.with_strong && !wanted.cluster.strengths.is_empty() {
+    let has_strong_keys = wanted.with_strong && !wanted.cluster.strengths.is_empty();
+    let flag = if has_strong_keys {
         " --with-strong"
     } else {
         ""
@@ -131,20 +134,18 @@ async fn carry_out(
     )?;
     let mut progress = Progress::begin();
     let mut written = sent.send(after, &head, &mut progress, streams.stderr).await;
-    if let Some(parts) = wanted.later_parts.as_ref().filter(|_| written.is_ok()) {
-        written = (sent.complete(parts, first_parts, &mut progress, streams.stderr)).await;
+    if written.is_ok() {
+        written = (sent.complete(
+            &wanted.later_parts,
+            first_parts,
+            &mut progress,
+            streams.stderr,
+        ))
+        .await;
     }
     let report = &sent.report;
     progress.end(streams.stderr)?;
-    let done = report.created + report.replaced + report.unchanged;
-    writeln!(streams.stderr, "{} put back", counted(done, "key"))?;
-    if report.kept > 0 {
-        let kept = counted(report.kept, "key");
-        writeln!(
-            streams.stderr,
-            "{kept} changed since the preview, and stayed so, as named above"
-        )?;
-    }
+    summarise(report, streams.stderr)?;
     // Remove the keys that this run has not touched from the saved file, so that reverting the undo leaves them alone.
     let kept = report.kept_lines.iter().copied();
     let refused = report.failed.iter().filter(|it| it.not_applied);
@@ -152,7 +153,7 @@ async fn carry_out(
     let untouched: BTreeSet<_> = untouched.chain(sent.count..head.keys).collect();
     let outcome = args.outcome(written, report, wanted.now);
     if !untouched.is_empty()
-        && let Err(why) = saved::save_again(&path, head, &before, &untouched)
+        && let Err(why) = saved::save_again(&path, head, before, &untouched)
     {
         let keys = counted(untouched.len(), "key");
         let earlier = outcome.err().map(|it| format!("{it}. Also: "));
@@ -162,6 +163,19 @@ async fn carry_out(
         )));
     }
     outcome
+}
+
+fn summarise(report: &ImportReport, out: &mut dyn Write) -> std::io::Result<()> {
+    let done = report.created + report.replaced + report.unchanged;
+    writeln!(out, "{} put back", counted(done, "key"))?;
+    if report.kept > 0 {
+        let kept = counted(report.kept, "key");
+        writeln!(
+            out,
+            "{kept} changed since the preview, and stayed so, as named above"
+        )?;
+    }
+    Ok(())
 }
 
 fn temporary_file() -> Result<File, CliError> {
@@ -196,23 +210,25 @@ impl Args {
     async fn wanted(&self, streams: &mut Streams<'_>) -> Result<WantedKeys, CliError> {
         let (path, failed) = (&self.source, CliError::file(&self.source));
         let is_backup = path.metadata().map_err(failed)?.is_dir();
-        let (prefix, lines) = if is_backup {
+        let (lines, later_parts) = (temporary_file()?, temporary_file()?);
+        let prefix = if is_backup {
             let prefix = self.prefix.clone().or(self.all.then(String::new));
             let unnamed = CliError::Usage("name the keys with --prefix, or give --all");
-            (prefix.ok_or(unnamed)?, temporary_file()?)
+            prefix.ok_or(unnamed)?
         } else {
-            let (SavedHead { prefix, .. }, lines) = saved::open(path).map_err(failed)?;
+            let SavedHead { prefix, .. } =
+                saved::open(path, [&lines, &later_parts]).map_err(failed)?;
             if self.time.is_some() || self.prefix.is_some() || self.all {
                 return Err(CliError::Usage(
                     "a saved file names its keys: leave out --at, --prefix and --all",
                 ));
             }
-            (prefix, lines)
+            prefix
         };
         let cluster = self.cluster(&prefix).await?;
         let mut wanted = WantedKeys {
             lines,
-            later_parts: None,
+            later_parts,
             prefix,
             now: cluster.time_ms.map_or_else(stamp, Stamp),
             backup: None,
@@ -227,10 +243,8 @@ impl Args {
         };
         if is_backup {
             let backup = self.backup(&wanted.cluster.id, wanted.now, streams.stderr)?;
-            let later_parts = wanted.later_parts.insert(temporary_file()?);
-            let files = [wanted.lines.try_clone()?, later_parts.try_clone()?];
+            let files = [wanted.lines.try_clone()?, wanted.later_parts.try_clone()?];
             backed_up(&backup, &wanted.prefix, files, streams)?;
-            later_parts.rewind()?;
             wanted.lines.rewind()?;
             wanted.backup = Some(backup);
         }

@@ -27,7 +27,7 @@ use super::api_error::{ApiError, Code, excerpt};
 use super::request_parts::{default_options, idempotency_key, parameters};
 use super::{body, listing};
 use crate::actors::requests::handle::NodeHandle;
-use crate::actors::requests::request::{Applied, Failure, Options, Read, Write, WriteOperation};
+use crate::actors::requests::request::{Applied, Failure, Options, Write, WriteOperation};
 use crate::actors::watch::rounds::RoundReader;
 use crate::dynamo::key::Key;
 use crate::dynamo::record::{Body, Condition, OtherValues, State, ValueChange};
@@ -341,7 +341,7 @@ impl Import {
         values: &[NewValue],
         tag: u64,
     ) -> Result<Imported, Failure> {
-        let stored = node.read(Read::whole(key.clone(), self.options.clone()));
+        let stored = self.stored(node, key);
         let (stored, condition) = (stored.await?.state, Condition::Exactly(vec![tag]));
         if self.may(Grant::Read, key) && has_exactly(&stored, values) {
             return Ok(Imported::Unchanged);

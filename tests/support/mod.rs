@@ -442,12 +442,8 @@ impl Node {
     pub fn wait_ready(&self, time: Duration) {
         let ready = format!("{} is READY", self.name);
         self.during_move(time, &ready, || {
-            assert!(
-                !self.has_exited(),
-                "{} has exited: {}",
-                self.name,
-                self.log_text().lines().last().unwrap_or_default()
-            );
+            let last_line = || self.log_text().lines().last().map(str::to_owned);
+            assert!(!self.has_exited(), "it has exited: {:?}", last_line());
             self.is_ready()
         });
     }

@@ -4,6 +4,7 @@ use std::cell::{Cell, RefCell, RefMut};
 use std::fs::File;
 use std::future::pending;
 use std::io::{self, Write};
+use std::mem::take;
 use std::os::unix::process::ExitStatusExt;
 use std::process::ExitStatus;
 use std::rc::Rc;
@@ -44,7 +45,12 @@ struct ServerLine {
     crash_at: Option<String>,
 }
 
+/// The exit code of a node whose disk has failed.
+const EXIT_FATAL: i32 = 70;
+
 pub struct Hosts {
+    /// Whether a sync of the shard's log may fail after a loss of power.
+    pub fails_syncs: Cell<bool>,
     all: RefCell<Vec<SimulatedHost>>,
     /// The lines of all nodes, and of the faults.
     log: Arc<File>,
@@ -70,6 +76,9 @@ pub struct SimulatedHost {
     wall_offset: (i64, i64),
     /// The crash point of its run, and how often that was passed.
     crash_at: Option<(String, u32)>,
+    /// Starts it as it was started last. A supervisor does that once after a fault of its disk has ended it.
+    restart: Option<Rc<dyn Fn()>>,
+    is_supervised: bool,
 }
 
 /// Begins each line of a node with the simulated time and the node's name.
@@ -107,6 +116,7 @@ impl Hosts {
             all: RefCell::new(vec![SimulatedHost::default()]),
             log: Arc::new(log),
             entry_bytes: Cell::new(0),
+            fails_syncs: Cell::new(false),
             sync_time: Cell::new(Duration::from_micros(100)),
             sizes: Cell::default(),
             computed: Cell::default(),
@@ -184,6 +194,8 @@ impl Hosts {
         let (id, process, mut host) = (self.id(node), scheduler().new_process(), self.of(node));
         assert!(!host.runs(), "{node} runs already");
         (host.process, host.ended, host.stop) = (Some(process), None, Rc::default());
+        let (name, again) = (node.to_owned(), arguments.to_vec());
+        host.restart = Some(Rc::new(move || self.start(&name, &again).unwrap()));
         host.crash_at = crash_at.map(|point| (point, 0));
         scheduler().set_wall_offset(process, host.wall_offset.0 + host.wall_offset.1);
         let mut machine = SimulatedMachine::new(id, host.disk.clone(), host.stop.clone());
@@ -216,7 +228,16 @@ impl Hosts {
 
     /// Ends the calling thread's node, and with it this call.
     fn end_caller(&self, status: ExitStatus) -> ! {
-        self.end(self.calling(), status);
+        let id = self.calling();
+        self.end(id, status);
+        let restart = {
+            let host = &mut self.all.borrow_mut()[id];
+            let is_fatal = status.code() == Some(EXIT_FATAL);
+            (host.restart.clone()).filter(|_| is_fatal && take(&mut host.is_supervised))
+        };
+        if let Some(restart) = restart {
+            restart();
+        }
         loop {
             scheduler().suspend();
         }
@@ -265,9 +286,19 @@ impl Hosts {
         let mut disk = disk.state();
         match fault {
             MachineFault::PowerLoss if begins => disk.lose_power(),
-            // Damage to a shard's log loses its replica too.
+            MachineFault::PowerLoss if disk.has_shard() && self.fails_syncs.get() => {
+                disk.fails_log_sync = fastrand::bool();
+                host.is_supervised |= disk.fails_log_sync;
+            }
+            // Damage loses a shard's replica too. A node finds that in the rows of keys only while it runs.
             MachineFault::OldDisk if begins && disk.has_shard() && fastrand::bool() => {
-                disk.shard_damage = Some(ShardDamage::Log);
+                let all = [
+                    ShardDamage::Log,
+                    ShardDamage::Rows(b'm'),
+                    ShardDamage::Rows(b'k'),
+                ];
+                disk.shard_damage = fastrand::choice(all);
+                host.is_supervised = true;
             }
             MachineFault::OldDisk if begins => {
                 let age = fastrand::usize(host.copied_from.min(disk.age())..=disk.age());

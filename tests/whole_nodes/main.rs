@@ -76,20 +76,17 @@ fn new_seeds_of_queues() {
     for_seeds(further_seeds(), queues::under_any_faults);
 }
 
+/// Of ten seeds, two also have the clients of the ring, and two have sites.
 #[test]
 #[ignore = "make simulate"]
 fn new_seeds_of_the_shard() {
-    for_seeds(further_seeds(), shard::beside_anything);
-}
-
-#[test]
-#[ignore = "make simulate"]
-fn new_seeds_of_shared_shards() {
     for_seeds(further_seeds(), |world| async move {
-        if world.seed % 4 == 0 {
-            return shard::across_sites(world).await;
+        match world.seed % 10 {
+            0 | 5 => shard::beside_anything(world).await,
+            1 => shard::across_sites(world).await,
+            6 => stories::shard_sites::under_moves_of_the_home(world).await,
+            _ => shard::under_any_faults(world).await,
         }
-        stories::shard_sites::under_moves_of_the_home(world).await
     });
 }
 

@@ -30,6 +30,7 @@ fn with_shard(world: &World, mut options: VerifyOptions) -> VerifyOptions {
         .hosts
         .entry_bytes
         .set(u64::from(fastrand::bool()) << 20);
+    world.hosts.fails_syncs.set(true);
     options.strong = Some(RulePlan::Steady);
     options.queues = Some(RulePlan::Steady);
     let own = [
@@ -57,6 +58,19 @@ pub async fn beside_anything(world: Rc<World>) -> SeedOutcome {
         transactions::WORKLOAD,
     ];
     world.workloads.replace(some_of(&further, 1));
+    run(&world, with_shard(&world, options)).await
+}
+
+/// The same with only the shard's clients, so that more seeds fit into the time.
+pub async fn under_any_faults(world: Rc<World>) -> SeedOutcome {
+    let faults = some_of(
+        &[&FAULTS[..], &CHANGES, &[Blackout]].concat(),
+        fastrand::usize(2..=3),
+    );
+    let options = VerifyOptions {
+        sessions: 6,
+        ..focus(&world, some_of(&[3, 3, 3, 4, 5], 1)[0], &faults, &[])
+    };
     run(&world, with_shard(&world, options)).await
 }
 

@@ -107,7 +107,9 @@ async fn keep_linked(
     let is_same =
         || SiteLineage::of(link.node.view.load().linking(), &site).as_ref() == Some(&lineage);
     for turn in (0..).take_while(|_| is_same()) {
-        if let Some(duplex) = link.open_to_shard(&site, turn).await {
+        if link.board().link(&site, |it| it.is_up())
+            && let Some(duplex) = link.open_to_shard(&site, turn).await
+        {
             relay_link(LeaderLink::over(duplex), &forwarder).await;
         }
         sleep(REDIAL_PAUSE).await;

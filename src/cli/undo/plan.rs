@@ -7,6 +7,7 @@ use std::io::{self, BufWriter, Seek, Write};
 
 use bytes::Bytes;
 
+use super::huge::{PresentParts, digests};
 use super::saved::keyed_lines;
 use super::temporary_file;
 use crate::cli::backup::source::BackupSource;
@@ -29,7 +30,7 @@ const EXAMPLES: usize = 3;
 pub(super) struct WantedKeys {
     pub(super) lines: File,
     /// The further parts of the huge keys whose first part is in `lines`.
-    pub(super) later_parts: Option<File>,
+    pub(super) later_parts: File,
     pub(super) prefix: String,
     /// The cluster's time at the start of the undo. A value with an earlier expiry time counts as expired.
     pub(super) now: Stamp,
@@ -68,7 +69,7 @@ enum UndoStep {
     KeepStrong,
     /// No write can give a strong key several values.
     KeepSiblings,
-    /// It is huge now, or was so then.
+    /// It is on the ring, and is huge now or was so then.
     KeepHuge,
 }
 
@@ -102,6 +103,9 @@ impl UndoStep {
 pub(super) struct UndoPlan {
     /// The export lines with the current values of the keys.
     before: BufWriter<File>,
+    before_parts: BufWriter<File>,
+    /// The digest of the later parts of each key in the wanted state, and in the present one.
+    digests: [BTreeMap<Vec<u8>, u64>; 2],
     /// The lines to import in order to put the keys back.
     after: BufWriter<File>,
     /// For each [`UndoStep`], the number of keys and the names of the first few.
@@ -136,18 +140,13 @@ fn text(line: &ExportLine<'_>) -> serde_json::Result<String> {
     Ok(one_line(&serde_json::to_string(line)?) + "\n")
 }
 
-/// The key, if it is huge now or was so then. Only one that is gone, and whose parts the backup has, can be put back.
+/// The key, if it is huge now or was so then, and has come without its parts.
 fn unreachable_key<'a>(
     present: Option<&'a ListedRecord<'_>>,
     wanted: Option<&'a ListedRecord<'_>>,
 ) -> Option<&'a KeyName> {
-    let is_huge = |it: &&ListedRecord<'_>| {
-        (it.whole()).is_none_or(|line| line.from.is_some() && present.is_some())
-    };
-    present
-        .filter(is_huge)
-        .or(wanted.filter(is_huge))
-        .map(ListedRecord::key)
+    let mut both = present.into_iter().chain(wanted);
+    both.find(|it| it.whole().is_none()).map(ListedRecord::key)
 }
 
 impl UndoPlan {
@@ -167,10 +166,7 @@ impl UndoPlan {
         let mut pages = range
             .pages(PAGE_RECORDS, true, None, &progress)?
             .with_etags();
-        let (mut plan, mut lines) = (
-            Self::new(wanted.now)?,
-            keyed_lines(&wanted.lines).peekable(),
-        );
+        let (mut plan, mut lines) = (Self::new(wanted)?, keyed_lines(&wanted.lines).peekable());
         let backup = wanted.backup.as_ref();
         let mut outdated = backup.map_or_default(BackupSource::outdated_keys);
         outdated.retain(|key| key.starts_with(wanted.prefix.as_bytes()));
@@ -200,7 +196,14 @@ impl UndoPlan {
                 if wanted.scope == UndoScope::OnlyMissing {
                     outdated.remove(&*key);
                 }
-                plan.add(wanted, Some(present), own.as_deref(), instead)?;
+                plan.add_present(
+                    wanted,
+                    (&range, &progress),
+                    present,
+                    own.as_deref(),
+                    instead,
+                )
+                .await?;
             }
             let done = counted(plan.count() + plan.equal, "key") + " compared";
             progress.update(&done, pages.percent(), stderr)?;
@@ -222,10 +225,12 @@ impl UndoPlan {
         Ok(plan)
     }
 
-    fn new(now: Stamp) -> Result<Self, CliError> {
+    fn new(wanted: &WantedKeys) -> Result<Self, CliError> {
         let file = || temporary_file().map(BufWriter::new);
         Ok(Self {
             before: file()?,
+            before_parts: file()?,
+            digests: [digests(&wanted.later_parts)?, BTreeMap::new()],
             after: file()?,
             steps: BTreeMap::new(),
             first_parts: BTreeMap::new(),
@@ -234,8 +239,42 @@ impl UndoPlan {
             with_queues: None,
             expired: 0,
             outdated: BTreeSet::new(),
-            now,
+            now: wanted.now,
         })
+    }
+
+    /// Like [`Self::add`] for a key that exists now. It reads a huge key of the shard in its parts.
+    async fn add_present(
+        &mut self,
+        keys: &WantedKeys,
+        (range, progress): (&RangeArgs, &Progress),
+        present: &ListedRecord<'_>,
+        wanted: Option<&str>,
+        instead: Option<UndoStep>,
+    ) -> Result<(), CliError> {
+        let is_on_shard = |key: &KeyName| {
+            keys.cluster.has_shard
+                && ShardScope::RedisKeys.has_all(&key.bytes().unwrap_or_default())
+        };
+        if let ListedRecord::Huge(key, etag) = present
+            && is_on_shard(key)
+            && instead.is_none_or(UndoStep::writes)
+            && let Some(PresentParts { first, mut later }) =
+                PresentParts::read(range, key, progress).await?
+        {
+            let (mut first, count) = (
+                serde_json::from_str::<ExportLine<'_>>(&first)?,
+                self.count(),
+            );
+            first.etag.clone_from(etag);
+            self.digests[1] = digests(&later)?;
+            self.add(keys, Some(&ListedRecord::Whole(first)), wanted, instead)?;
+            if self.count() > count {
+                io::copy(&mut later, &mut self.before_parts)?;
+            }
+            return Ok(());
+        }
+        self.add(keys, Some(present), wanted, instead)
     }
 
     /// Compares a key's current line with its target line. If they differ, adds a step to the plan: `instead` if it is
@@ -274,15 +313,15 @@ impl UndoPlan {
             (Some(_), true) if had.is_empty() => UndoStep::Delete,
             (Some(_), true) => UndoStep::Expire,
         };
-        let before = ExportLine::new(key.clone(), present.map_or_default(ExportLine::values));
-        let before = text(&before)?;
+        let mut before = ExportLine::new(key.clone(), present.map_or_default(ExportLine::values));
         let record = key.bytes().unwrap_or_default();
         let kept = match (keys.cluster.is_strong(&record), keys.with_strong) {
             (true, false) => Some(UndoStep::KeepStrong),
             (true, true) => (lasting.len() > 1).then_some(UndoStep::KeepSiblings),
             (false, _) => None,
         };
-        if before == text(&ExportLine::new(key.clone(), lasting))? {
+        let [then, now] = self.digests.each_ref().map(|it| it.get(&record));
+        if then == now && text(&before)? == text(&ExportLine::new(key.clone(), lasting))? {
             self.equal += 1;
             return Ok(());
         }
@@ -295,7 +334,7 @@ impl UndoPlan {
             &keys.cluster,
             record,
             step,
-            wanted.is_some_and(|it| it.from.is_some()),
+            !step.deletes() && wanted.is_some_and(|it| it.from.is_some()),
         );
         // The node that writes the line leaves out the values that have expired by then.
         let mut after = ExportLine::new(key.clone(), had);
@@ -307,7 +346,8 @@ impl UndoPlan {
             })
             .transpose()
             .map_err(CliError::Answer)?;
-        self.before.write_all(before.as_bytes())?;
+        before.from = present.and_then(|it| it.from);
+        self.before.write_all(text(&before)?.as_bytes())?;
         self.after.write_all(text(&after)?.as_bytes())?;
         Ok(())
     }
@@ -449,12 +489,16 @@ impl UndoPlan {
         )
     }
 
-    /// The present lines and those that put the keys back, each ready to be read.
-    pub(super) fn into_files(self) -> io::Result<(File, File)> {
+    /// The present lines, their later parts, and the lines that put the keys back, each ready to be read.
+    pub(super) fn into_files(self) -> io::Result<[File; 3]> {
         let rewound = |lines: BufWriter<File>| {
             let mut file = lines.into_inner()?;
             file.rewind().map(|()| file)
         };
-        Ok((rewound(self.before)?, rewound(self.after)?))
+        Ok([
+            rewound(self.before)?,
+            rewound(self.before_parts)?,
+            rewound(self.after)?,
+        ])
     }
 }

@@ -1,5 +1,5 @@
 //! The file with the values that an undo replaces: a head, and the lines of an export in the order of their keys.
-//! A key that was absent has no values.
+//! A key that was absent has no values. The later parts of huge keys follow at the end.
 
 use std::collections::BTreeSet;
 use std::fs::{self, File, OpenOptions};
@@ -31,15 +31,15 @@ pub(super) fn keyed_lines(file: &File) -> impl Iterator<Item = io::Result<(Vec<u
         let line = line?;
         let key = ExportLine::checked(line.as_bytes()).map(|it| it.key).ok();
         let key = key
-            .or_else(|| ListedRecord::huge(&line))
+            .or_else(|| Some(ListedRecord::huge(&line)?.key().clone()))
             .and_then(|it| it.bytes());
         let damaged = || io::Error::other(format!("line {number} is damaged or cut off"));
         Ok((key.ok_or_else(damaged)?, line))
     })
 }
 
-/// Checks a whole file, and returns it with its position after the head.
-pub(super) fn open(path: &Path) -> io::Result<(SavedHead, File)> {
+/// Checks a whole file, and copies its line for each key to one file, and the later parts to another.
+pub(super) fn open(path: &Path, copies: [&File; 2]) -> io::Result<SavedHead> {
     let (mut file, mut first) = (File::open(path)?, Vec::new());
     let start = SeekFrom::Start(BufReader::new(&file).read_until(b'\n', &mut first)? as u64);
     let head = serde_json::from_slice::<SavedHead>(without_mark(&first)?).ok();
@@ -47,8 +47,14 @@ pub(super) fn open(path: &Path) -> io::Result<(SavedHead, File)> {
         head.ok_or_else(|| io::Error::other("it is not a file that quorate undo has saved"))?;
     let (mut count, mut last) = (0, Vec::new());
     file.seek(start)?;
+    let [mut lines, mut parts] = copies.map(BufWriter::new);
     for line in keyed_lines(&file) {
-        let (key, _) = line?;
+        let (key, line) = line?;
+        if ExportLine::checked(line.as_bytes()).is_ok_and(|it| it.from > Some(0)) {
+            writeln!(parts, "{line}")?;
+            continue;
+        }
+        writeln!(lines, "{line}")?;
         if key <= last || !key.starts_with(head.prefix.as_bytes()) {
             return Err(io::Error::other(
                 "its keys are not the saved ones in their order",
@@ -62,14 +68,15 @@ pub(super) fn open(path: &Path) -> io::Result<(SavedHead, File)> {
             head.keys
         )));
     }
-    file.seek(start).map(|_| (head, file))
+    lines.rewind()?;
+    parts.rewind().map(|()| head)
 }
 
 /// Writes and syncs a new file that only its owner can read. Omits the lines whose indexes are in `left_out`.
 pub(super) fn save(
     path: &Path,
     mut head: SavedHead,
-    mut lines: &File,
+    [mut lines, mut parts]: [&File; 2],
     left_out: &BTreeSet<usize>,
 ) -> io::Result<()> {
     let mut options = OpenOptions::new();
@@ -87,6 +94,8 @@ pub(super) fn save(
     for (_, line) in lines.filter(|(place, _)| !left_out.contains(place)) {
         writeln!(file, "{}", line?)?;
     }
+    parts.rewind()?;
+    io::copy(&mut parts, &mut file)?;
     file.into_inner()?.sync_all()?;
     File::open(path.canonicalize()?.parent().unwrap_or(path))?.sync_all()
 }
@@ -95,7 +104,7 @@ pub(super) fn save(
 pub(super) fn save_again(
     path: &Path,
     head: SavedHead,
-    lines: &File,
+    lines: [&File; 2],
     left_out: &BTreeSet<usize>,
 ) -> io::Result<()> {
     let new = path.with_added_extension("new");

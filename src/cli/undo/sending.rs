@@ -103,7 +103,7 @@ impl LineSender<'_> {
         Ok(())
     }
 
-    /// Adds the later `parts` to the huge keys that it has created. `first_parts` has the line of each such key.
+    /// Adds the later `parts` to the huge keys that it has written. `first_parts` has the line of each such key.
     pub(super) async fn complete(
         &mut self,
         parts: &File,
@@ -131,7 +131,7 @@ impl LineSender<'_> {
                 let left = first_parts.split_off(&key).into_keys();
                 let left = Vec::from_iter(left.map(|key| shown(&KeyName::of(&key))));
                 return Err(CliError::Backup(format!(
-                    "{why}; only the first entries of {} are back, so delete that",
+                    "{why}; only the first entries of {} are back; run the undo again",
                     left.join(", ")
                 )));
             }

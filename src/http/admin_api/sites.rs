@@ -6,7 +6,7 @@ use std::time::Duration;
 use actix_web::http::uri::Authority;
 use actix_web::web;
 use serde::Deserialize;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use super::api::{ActingOperator, Answer, Api, Json, resource};
 use super::cluster::plan::next_ring;
@@ -20,6 +20,9 @@ use crate::verdict::site_event;
 
 /// How long a ring that another member has may take to reach this node.
 const RING_ARRIVAL: Duration = Duration::from_millis(500);
+
+/// How long the homes of a site that is alone may take to open.
+const OPENING_TIME: Duration = Duration::from_secs(3);
 
 /// Mounts the routes.
 pub(super) fn configure(config: &mut web::ServiceConfig) {
@@ -76,6 +79,12 @@ async fn add(api: Api, by: ActingOperator, Json(wanted): Json<SiteAtRequest>) ->
                 wanted.name
             )));
         }
+    }
+    // A home that has just been named opens within a moment, but afterwards only once the new site has joined.
+    let is_opening = |it: &Linking| it.others().count() == 0 && !it.opening.is_empty();
+    let until = Instant::now() + OPENING_TIME;
+    while api.node.view().linking().is_some_and(is_opening) && Instant::now() < until {
+        sleep(RING_ARRIVAL / 10).await;
     }
     apply(
         api,

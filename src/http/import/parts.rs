@@ -3,7 +3,7 @@
 use super::Import;
 use super::line::Step;
 use crate::actors::requests::handle::NodeHandle;
-use crate::actors::requests::request::{Failure, Read};
+use crate::actors::requests::request::{Failure, Read, ReadAnswer};
 use crate::dynamo::key::Key;
 use crate::dynamo::record::{OtherValues, Wanted};
 use crate::dynamo::update::{RefusalKind, WriteOp};
@@ -43,6 +43,25 @@ impl Import {
         Ok(Imported::Merged)
     }
 
+    /// The values of a key, or its head if it is huge.
+    pub(super) async fn stored(&self, node: &NodeHandle, key: &Key) -> Result<ReadAnswer, Failure> {
+        match node
+            .read(Read::whole(key.clone(), self.options.clone()))
+            .await
+        {
+            Err(Failure::Huge(_)) => self.head(node, key).await,
+            found => found,
+        }
+    }
+
+    async fn head(&self, node: &NodeHandle, key: &Key) -> Result<ReadAnswer, Failure> {
+        let read = Read {
+            wanted: Wanted::Entries(Vec::new()),
+            ..Read::whole(key.clone(), self.options.clone())
+        };
+        node.read(read).await
+    }
+
     /// Writes the value if the key has none. A dry run only reads whether it has one.
     pub(super) async fn create(
         &self,
@@ -50,24 +69,20 @@ impl Import {
         key: &Key,
         step: Step<'_>,
     ) -> Result<(), Failure> {
-        let read = |wanted| Read {
-            wanted,
-            ..Read::whole(key.clone(), self.options.clone())
-        };
         let found = if self.is_dry_run {
-            node.read(read(Wanted::Whole)).await.map(Some)
+            Some(self.stored(node, key).await?)
         } else {
-            node.write(self.step(key, step, None)).await.map(|_| None)
-        };
-        let found = if let Err(Failure::Huge(of)) = found {
-            let head = node.read(read(Wanted::Entries(Vec::new()))).await?;
-            Some(
-                Some(head)
-                    .filter(|it| it.state.is_live())
-                    .ok_or(Failure::Huge(of))?,
-            )
-        } else {
-            found?
+            match node.write(self.step(key, step, None)).await {
+                Err(Failure::Huge(of)) => {
+                    let head = self.head(node, key).await?;
+                    Some(
+                        Some(head)
+                            .filter(|it| it.state.is_live())
+                            .ok_or(Failure::Huge(of))?,
+                    )
+                }
+                written => written.map(|_| None)?,
+            }
         };
         match found.filter(|it| it.state.is_live()) {
             Some(found) => Err(Failure::Refused(

@@ -74,6 +74,22 @@ fn an_undo_of_a_flush_brings_back_every_write_before_it_in_keys_of_any_size() {
     );
     assert!(!said.contains("to go back before it"), "{said}");
     assert!(lines(&backup, "") == wanted);
+
+    // Huge keys that differ only in their last part, that have become small, and that were small or absent.
+    ask(
+        &redis[0],
+        "RPUSH jobs later|COPY pages last REPLACE|RENAME pages new|HSET pages a 1",
+    );
+    let later = lines(&backup, "");
+    let undo = format!("undo DIR {at} --prefix redis/ --yes --timeout 60 --save saved.jsonl");
+    let (preview, _) = backup.run(0, &undo);
+    assert!(
+        preview.contains("changed: redis/0/jobs, redis/0/last, redis/0/pages\n"),
+        "{preview}"
+    );
+    assert!(lines(&backup, "") == wanted);
+    backup.run(0, "undo saved.jsonl --yes --timeout 60");
+    assert!(lines(&backup, "") == later);
 }
 
 /// The nodes save and cut their logs several times between two rounds.

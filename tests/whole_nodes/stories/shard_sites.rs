@@ -28,7 +28,7 @@ async fn linked<const SITES: usize>(
     nodes: u16,
     prefix: &str,
 ) -> [StorySite; SITES] {
-    let sites = unlinked_sites(world, nodes, "--redis-shard").await;
+    let sites = unlinked_sites(world, nodes, "--redis-shard --tombstone-grace 1").await;
     let prefixes = [prefix.to_owned()];
     link(
         &sites.each_ref().map(|it| it.operated.clone()),
@@ -88,8 +88,7 @@ fn cut(world: &World, pair: &[&StorySite]) {
 
 /// The sites learn each new home at their own time, also during cuts and kills.
 pub async fn under_moves_of_the_home(world: Rc<World>) -> SeedOutcome {
-    let mut sites: [_; 3] =
-        linked(&world, 1 + 2 * u16::from(world.seed % 2 == 1), SHARD_PREFIX).await;
+    let mut sites: [_; 3] = linked(&world, 3, SHARD_PREFIX).await;
     world.workloads.replace(vec![workloads::homes::WORKLOAD]);
     world.clients_begin(sites[0].cluster.endpoints());
     for _ in 0..4 {
@@ -99,7 +98,6 @@ pub async fn under_moves_of_the_home(world: Rc<World>) -> SeedOutcome {
             fastrand::usize(..3),
             fastrand::usize(..3),
         );
-        let node = node % sites[harmed].cluster.members().len();
         if harmed != other {
             cut(&world, &[&sites[harmed], &sites[other]]);
         }
@@ -124,7 +122,7 @@ pub async fn under_moves_of_the_home(world: Rc<World>) -> SeedOutcome {
 
 #[test]
 fn p20_to_p22_hold_in_three_sites_while_the_home_moves_through_cuts_and_kills() {
-    for_seeds(by_tier(2..=2, 1..=4), under_moves_of_the_home);
+    for_seeds(by_tier(1..=1, 1..=4), under_moves_of_the_home);
 }
 
 #[test]
@@ -225,6 +223,7 @@ fn a_site_joins_only_without_such_keys_and_serves_once_it_has_all_of_them() {
         eu.refuses("/sites/add", other, "quorate site home").await;
         eu.name_home(ALL, "eu").await;
         eu.operated.add(&us.operated).await.unwrap();
+        assert_eq!(eu.say("GET key1").await, "$1|1|");
         us.say("SET own 1").await;
         let join = json!({"name": "us", "addresses": eu.operated.addresses});
         us.refuses(
@@ -363,14 +362,18 @@ fn p20_http_in_another_site_asks_the_home_also_for_lists_and_watches() {
         };
         assert_eq!(add().await, json!([5]));
 
-        // A site with a full disk keeps its old copies.
-        world.hosts.of("us1").disk.state().set_full(true);
-        sleep(5 * SECOND).await;
-        assert_eq!(eu.say("SET k second|WAIT 1 2000").await, "+OK|:0|");
-        assert_eq!(us.http("", "GET ~k").await["value"], json!(["second"]));
-        let listed = us.http("", "GET /v1/?prefix=redis/0/k&values=true").await;
-        assert_eq!(listed["keys"][0]["value"], json!(["second"]), "{listed}");
-        world.hosts.of("us1").disk.state().set_full(false);
+        let list = "GET /v1/?prefix=redis/0/k&values=true";
+        assert_eq!(
+            us.http("", list).await["keys"][0]["value"],
+            json!(["first"])
+        );
+        eu.refuse_calls(true);
+        assert_eq!(eu.say("SET k second").await, "+OK|");
+        for read in ["GET ~k", "GET ~k?wait=1", list] {
+            let answer = us.http("", read).await;
+            assert!(answer["status"].as_u64() >= Some(503), "{read}: {answer}");
+        }
+        eu.refuse_calls(false);
 
         for site in [eu, us] {
             site.name_home(ALL, "us").await;

@@ -22,9 +22,9 @@ const PAGE_KEYS: usize = 256;
 
 /// The keys that a pull asks for: the beginning of each span, and whether it is wanted.
 #[derive(Debug, Clone, serde::Serialize, serde::Deserialize)]
-pub(super) struct WantedKeys(Vec<(ShardKeyName, bool)>);
+pub(super) struct PulledKeys(Vec<(ShardKeyName, bool)>);
 
-impl WantedKeys {
+impl PulledKeys {
     pub(super) fn of(table: &SpanTable, wanted: &[bool]) -> Self {
         Self(
             table
@@ -82,7 +82,7 @@ impl CopyCursor {
     pub(super) fn add_piece(
         mut self,
         request: &mut RunningRequest,
-        wanted: &WantedKeys,
+        wanted: &PulledKeys,
         effects: &mut Vec<u8>,
     ) -> Option<Self> {
         let (before, mut read) = (effects.len(), 0);

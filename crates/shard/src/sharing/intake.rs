@@ -8,7 +8,7 @@ use quorate_core::dynamo::shard_scope::DATABASES;
 use quorate_core::dynamo::sites::SiteName;
 use serde::{Deserialize, Serialize};
 
-use super::copy::WantedKeys;
+use super::copy::PulledKeys;
 use super::messages::{
     CopyCursor, SharedChange, SharedEffect, SiteShipment, SpanVersions, shared_effects,
 };
@@ -27,7 +27,7 @@ pub(super) struct CopyInbox {
     /// Names the rows of its pieces.
     id: u64,
     pub(super) from: SiteName,
-    pub(super) wanted: WantedKeys,
+    pub(super) wanted: PulledKeys,
     pieces: u64,
     pub(super) step: InboxStep,
 }
@@ -80,7 +80,7 @@ impl RunningRequest {
         shipment: SiteShipment,
     ) -> Option<()> {
         let (wanted, effects) = (
-            WantedKeys::of(&table, marks),
+            PulledKeys::of(&table, marks),
             shared_effects(&shipment.effects)?,
         );
         if shipment.begins_copy {
@@ -160,7 +160,7 @@ impl RunningRequest {
     }
 
     /// Whatever another site sends, it changes only the keys that were asked for.
-    fn apply_shared(&mut self, effects: Vec<SharedEffect>, wanted: &WantedKeys) {
+    fn apply_shared(&mut self, effects: Vec<SharedEffect>, wanted: &PulledKeys) {
         for effect in effects {
             match effect {
                 SharedEffect::OnKey(name, change) if wanted.has(&name) => {

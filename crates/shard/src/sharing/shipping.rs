@@ -1,6 +1,6 @@
 //! What a leader ships for a pull: the next records of its outbox, or a piece of a copy.
 
-use super::copy::WantedKeys;
+use super::copy::PulledKeys;
 use super::messages::{
     CopyCursor, PulledCopy, SharedEffect, SitePull, SiteShipment, SpanVersions, shared_effects,
 };
@@ -169,7 +169,7 @@ impl RunningRequest {
         } = filter;
         let rest = match cursor {
             Some(cursor) if reached == end => {
-                cursor.add_piece(self, &WantedKeys::of(table, wanted), &mut effects)
+                cursor.add_piece(self, &PulledKeys::of(table, wanted), &mut effects)
             }
             cursor => cursor,
         };

@@ -68,10 +68,11 @@ async fn an_accepted_process_is_not_checked_again_while_its_new_address_is_being
         }))
     };
     let _held = engine.hold_commits();
+    let mut ticks = tokio::time::interval(TICK);
     let accepted = async {
         while let HelloReply::Refused(why) = greeting(Copied::AtRest).await.unwrap() {
             assert!(matches!(why, Refusal::NameContested { .. }), "{why}");
-            tokio::time::sleep(TICK).await;
+            ticks.tick().await;
         }
     };
     timeout(PATIENCE, accepted).await.unwrap();
