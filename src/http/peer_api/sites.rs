@@ -1,4 +1,4 @@
-//! The site listener, for the calls of other sites. It has its own secret, and only these two paths.
+//! The site listener, for the calls of other sites. It has its own secret, and only these two paths beside the upgrade in `stream.rs`.
 
 use actix_web::{Error, HttpRequest, HttpResponse, web};
 
