@@ -11,6 +11,7 @@ use tokio::sync::mpsc;
 use super::shared::{Shared, named, random_u64};
 use super::surroundings::{NodeSurroundings, dismiss_at_elections, publish_all};
 use super::{Machine, NodeError};
+use crate::actors::requests::flush_log::FlushLog;
 use crate::actors::requests::shard_coordinator::ShardAccess;
 use crate::actors::shard::executor::{ExecutorOutlets, ShardExecutor};
 use crate::actors::shard::handle::{ExecutorEnds, ShardHandle, ShardParts};
@@ -148,6 +149,7 @@ fn start_executor(
         boards: shared.boards.clone(),
         channels: shared.channels.clone(),
         log: named(&shared.log, "shard"),
+        flushes: FlushLog(named(&shared.log, "coordinator"), shared.keys),
         started: monotonic(),
         shard: handle,
     };

@@ -9,15 +9,19 @@ use tokio::sync::mpsc;
 
 use crate::actors::channels::hub::ChannelHub;
 use crate::actors::channels::{ChannelTopic, TopicKind};
+use crate::actors::requests::flush_log::{FlushBegin, FlushLog, FlushNotice};
+use crate::actors::requests::request::Options;
 use crate::actors::shard::forwarder::MessageSink;
 use crate::actors::shard::handle::ShardHandle;
 use crate::actors::view::boards::NodeBoards;
 use crate::actors::view::cache_board::log_refusal;
 use crate::actors::view::ring_view::RingView;
 use crate::clock::monotonic;
+use crate::commands::grants::prefix_of;
 use crate::dynamo::eviction::{CacheRefusal, UseTable};
 use crate::dynamo::ring::Ring;
 use crate::shard::{LatestVote, ShardCache, ShardCounts, ShardMessage, ShardSurroundings};
+use crate::wire::trace::TraceId;
 
 #[derive(Clone)]
 pub(super) struct NodeSurroundings {
@@ -25,6 +29,7 @@ pub(super) struct NodeSurroundings {
     pub(super) boards: NodeBoards,
     pub(super) channels: ChannelHub,
     pub(super) log: Logger,
+    pub(super) flushes: FlushLog,
     pub(super) started: Instant,
     /// The shard starts after its executor.
     pub(super) shard: Arc<OnceLock<ShardHandle>>,
@@ -113,6 +118,19 @@ impl ShardSurroundings for NodeSurroundings {
 
     fn uses(&self) -> &UseTable {
         self.boards.caches().shard_uses()
+    }
+
+    fn note_guest_flush(&self, database: u8, time: Option<u64>) {
+        let notice = FlushNotice {
+            command: &format!("FLUSHDB of database {database} from another site"),
+            prefix: None,
+            within: &prefix_of(database),
+            keys: None,
+            began: time.map_or(FlushBegin::Now, FlushBegin::At),
+            from: None,
+            options: &Options::new(TraceId::given_or_new(None)),
+        };
+        self.flushes.record(&notice, &self.boards);
     }
 
     fn show_counts(&self, counts: ShardCounts) {

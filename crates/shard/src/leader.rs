@@ -12,6 +12,7 @@ use bytes::Bytes;
 use quorate_commands::atomic::{AtomicKeys, AtomicOutcome, CommandOrigin, run_again, run_at_once};
 use quorate_commands::encoder::{RespVersion, encoded_bytes};
 use quorate_commands::reply::RespReply;
+use quorate_commands::row::CommandRun;
 use quorate_commands::table::find;
 use quorate_core::dynamo::command::{CommandError, Returned};
 use quorate_system::limits::REDIS_REPLY_BYTES;
@@ -319,6 +320,9 @@ impl ShardLeader {
         }
         for database in notes.flushed {
             draft.flushed_at = draft.flushed_at.or_else(|| running.around.now());
+            if sender.address.is_guest {
+                running.around.note_guest_flush(database, draft.flushed_at);
+            }
             running.changed.extend(self.lines.keys_in(database));
         }
         let stop = notes.stop.get().map(|why| why.error(running.memory));
@@ -352,6 +356,11 @@ impl ShardLeader {
         };
         let row = find(&command.words);
         self.request().notes.counts_lookups = row.as_ref().is_ok_and(|it| it.only_reads());
+        if self.request().state.data.totals.sharing.table.is_some() {
+            let script = row.iter().find(|it| matches!(it.run, CommandRun::Script));
+            self.request().notes.named =
+                script.map(|it| it.keys_of(&command.words).cloned().collect());
+        }
         match (row, sender.woken_by) {
             (Ok(row), None) => run_at_once(&self.access, &origin, row, &command.words),
             (Ok(row), Some(key)) => run_again(&self.access, &origin, row, &command.words, key),

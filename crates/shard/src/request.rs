@@ -6,6 +6,7 @@ use std::cell::{Cell, OnceCell};
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use quorate_core::dynamo::eviction::{CacheRefusal, UseTable};
 use quorate_core::dynamo::ring::Ring;
 
@@ -51,6 +52,9 @@ pub trait ShardSurroundings {
     /// The latest uses of cached keys. The node keeps them when it stops.
     fn uses(&self) -> &UseTable;
 
+    /// Tells the operators that a request of another site has flushed a database, at this time of the cluster.
+    fn note_guest_flush(&self, _database: u8, _time: Option<u64>) {}
+
     /// Takes the latest figures for the node's reports.
     fn show_counts(&self, counts: ShardCounts);
 
@@ -92,6 +96,8 @@ pub(crate) enum RequestStop {
     CacheFull,
     /// A key is shared, and this site does not decide it now.
     NotDecided,
+    /// The same for a key of another home that a script has not named.
+    NotNamed,
     /// The request comes from another site, and a key is not shared.
     NotShared,
     MixesShared,
@@ -116,6 +122,8 @@ pub(crate) struct RequestNotes {
     now: OnceCell<Option<u64>>,
     pub(crate) stop: Cell<Option<RequestStop>>,
     pub(crate) reach: RequestReach,
+    /// The keys that the running script has named, if sites share any keys.
+    pub(crate) named: Option<Vec<Bytes>>,
     /// Whether the first key that it has written is shared.
     pub(crate) writes_shared: Option<bool>,
     pub(crate) adds_data: bool,
@@ -165,10 +173,11 @@ impl RequestStop {
             Self::MessagesWait => format!("TRYAGAIN earlier messages still wait for slow subscribers, and may take at most {megabytes} MiB; nothing was applied"),
             Self::DisksFull => "OOM a node that stores the shard has a full disk, and nothing was applied; delete keys, or free space on the node that `quorate status` names".to_owned(),
             Self::CacheFull => format!("OOM {}", CacheRefusal::Overfull),
-            Self::NotDecided => "TRYAGAIN the home of a shared key is opening or is another site, and nothing was applied; see `quorate site status`. A script must name such keys in KEYS".to_owned(),
+            Self::NotDecided => "TRYAGAIN the home of a shared key is moving or opening, and nothing was applied; see `quorate site status`".to_owned(),
+            Self::NotNamed => "UNSUPPORTED the script has used a shared key whose home is another site, and nothing was applied; name that key in KEYS, so that the script runs there".to_owned(),
             Self::NotShared => "UNSUPPORTED a request that runs in another site may use only shared keys, and nothing was applied".to_owned(),
             Self::MixesShared => "UNSUPPORTED a request may not write both keys that sites share and other keys, and nothing was applied".to_owned(),
-            Self::FlushesShared(database) => format!("UNSUPPORTED database {database} has keys that sites share, and nothing was applied; use FLUSHDB if one open home decides all its keys, and otherwise delete them with SCAN and DEL"),
+            Self::FlushesShared(database) => format!("UNSUPPORTED sites share a prefix of database {database}, and nothing was applied; a flush needs one open home for the whole database, and FLUSHALL must be sent there. Otherwise use `quorate delete --prefix redis/{database}/`"),
         }
     }
 }

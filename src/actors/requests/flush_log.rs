@@ -48,7 +48,7 @@ pub struct FlushLog(pub Logger, pub KeyNames);
 impl FlushLog {
     /// Logs a flush and posts it to `board`. It gets the cluster's time, which backups also use. The timestamp of the
     /// log line itself comes from this node's clock.
-    pub(super) fn record(&self, notice: &FlushNotice<'_>, boards: &NodeBoards) {
+    pub fn record(&self, notice: &FlushNotice<'_>, boards: &NodeBoards) {
         let time = Stamp(match notice.began {
             FlushBegin::Now => boards.time().estimate(),
             FlushBegin::At(time) => time,

@@ -13,6 +13,7 @@ use super::cluster::plan::next_ring;
 use super::cluster::proposing::{on_latest_ring, propose_as};
 use crate::dynamo::key::{MAX_KEY_BYTES, fmix64};
 use crate::dynamo::ring::{Change, PlanError, Ring};
+use crate::dynamo::shard_scope::ShardScope;
 use crate::dynamo::sites::{Linking, SharedPrefixes, SiteChange, SiteChangeError, SiteName};
 use crate::http::answer::line;
 use crate::http::api_error::{ApiError, Code};
@@ -215,8 +216,14 @@ async fn apply_to(
     let before = ring.membership.linking.as_deref();
     let event = Some(site_event(&change));
     let removes_home = matches!(change, SiteChange::Home(_, None));
-    let mut next = change.after(before).map_err(refused)?;
-    next_ring(&ring, &Change::Link(next.clone().into()))?;
+    let mut next = change.clone().after(before).map_err(refused)?;
+    let (wanted, scope) = (
+        next_ring(&ring, &Change::Link(next.clone().into()))?,
+        api.node.boards.shard_scope(),
+    );
+    if scope.check_ring(&ring).is_ok() && wanted.is_some_and(|it| scope.check_ring(&it).is_err()) {
+        return Err(refused(lack_of_home(&change, &next)));
+    }
     // In the first generation no shared key has been strong, and a home can be removed during a cut.
     if removes_home
         && before.is_some_and(|it| it.generation > 0 && *it != next)
@@ -229,6 +236,23 @@ async fn apply_to(
         propose_as(api, by, ring, Change::Link(next.into()), event).await?;
     }
     Ok(())
+}
+
+/// Says how to avoid that shared keys of the shard have no home after a change.
+fn lack_of_home(change: &SiteChange, next: &Linking) -> String {
+    let is_homeless = |it: &&String| {
+        ShardScope::RedisKeys.overlaps(it.as_bytes()) && next.list.home_of(it.as_bytes()).is_none()
+    };
+    let prefix = next.list.shared.all().iter().find(is_homeless);
+    match (change, prefix) {
+        (SiteChange::Home(prefix, None), _) => format!(
+            "with --redis-shard, the shared keys under {prefix:?} need a home; to move it, name another site"
+        ),
+        (_, Some(prefix)) => format!(
+            "with --redis-shard, the shared keys under {prefix:?} need a home; first run `quorate site home {prefix:?} SITE` in each linked site"
+        ),
+        (_, None) => "that site is the home of Redis keys; first run `quorate site home PREFIX SITE` with another site, in each remaining site".to_owned(),
+    }
 }
 
 fn refused(why: impl std::fmt::Display) -> ApiError {

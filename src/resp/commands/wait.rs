@@ -49,9 +49,12 @@ async fn reached(db: &Database, AwaitSites { sites, deadline }: AwaitSites) -> u
     let mut reached = db.node.await_sites(AwaitSites { sites, deadline }).await;
     let homes = db.client.state().homes.clone();
     for (home, (key, mut confirmed)) in homes {
-        // Nothing more can be learned from a home that was forgotten or replaced.
-        let is_home = db.home_of(&key).as_ref() == Some(&home);
-        while is_home
+        // Nothing more can be learned from a home that was forgotten, or from one on the ring that was replaced.
+        let is_listed =
+            (db.server.view.load().linking()).is_some_and(|it| it.list.sites.contains(&home));
+        let can_tell =
+            is_listed && (db.shard.is_some() || db.home_of(&key).as_ref() == Some(&home));
+        while can_tell
             && confirmed < reached.min(sites)
             && (timeout_at(deadline, spread(db, (&home, &key), confirmed + 2)).await).is_ok()
         {

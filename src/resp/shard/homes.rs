@@ -13,7 +13,7 @@ use crate::dynamo::sites::{KeyUse, Linking, SiteName, SiteRefusal};
 use crate::shard::ShardCommand;
 
 const SEVERAL_SITES: RespReply = fixed(
-    "UNSUPPORTED different sites decide the keys of this request, and nothing was applied; `quorate site status` shows the homes",
+    "UNSUPPORTED different sites decide the keys of this request, and nothing was applied; a shared key is decided by its home, which `quorate site status` shows, and any other key by this site",
 );
 
 /// The site that decides the records of a request so far, and the first of them.

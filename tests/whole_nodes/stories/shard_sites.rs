@@ -289,7 +289,7 @@ fn p21_redis_clients_of_another_site_get_what_those_of_the_home_get() {
             ),
             (
                 "FLUSHALL",
-                "-UNSUPPORTED database 0 has keys that sites share",
+                "-UNSUPPORTED sites share a prefix of database 0",
             ),
             (
                 "FLUSHDB|WAIT 1 0|SELECT 1|GET a|SELECT 0",
@@ -299,6 +299,16 @@ fn p21_redis_clients_of_another_site_get_what_those_of_the_home_get() {
             let got = client.say(commands).await;
             assert!(got.starts_with(replies), "{commands}: {got}");
         }
+        let events = ask(&eu.cluster.admin(0), "GET", "/events", None)
+            .await
+            .unwrap()
+            .1;
+        assert!(
+            events
+                .to_string()
+                .contains("FLUSHDB of database 0 from another site"),
+            "{events}"
+        );
         let pushing = async {
             sleep(SECOND).await;
             eu.say("RPUSH jobs one").await
@@ -340,6 +350,8 @@ fn p21_redis_clients_of_another_site_get_what_those_of_the_home_get() {
         ))
         .await;
         assert_eq!(client.say("MULTI|SET a 1|EXEC").await, "+OK|+QUEUED|*-1|");
+        // The former home still answers for the writes that it has decided.
+        assert_eq!(client.say("WAIT 1 5000").await, ":1|");
     });
 }
 

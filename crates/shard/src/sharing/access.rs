@@ -21,11 +21,20 @@ impl RunningRequest {
         match (self.role_of(name), self.notes.reach) {
             (_, RequestReach::Copies) | (Some(SpanRole::Open), _) | (None, RequestReach::Own) => {}
             (None, RequestReach::Guest) => self.stop(RequestStop::NotShared),
+            (Some(SpanRole::Copy), _) if self.is_stray(name) => self.stop(RequestStop::NotNamed),
             (Some(SpanRole::Closing | SpanRole::Copy), _) => self.stop(RequestStop::NotDecided),
         }
     }
 
-    /// The same for a request that lists or counts the keys of a database.
+    /// Whether the running script has not named this key, and its home is another site. A repetition would fail too.
+    fn is_stray(&mut self, name: &ShardKeyName) -> bool {
+        let table = self.state.data.span_table().unwrap_or_default();
+        let home = table.span_of(name).and_then(|it| it.home.as_ref());
+        (self.notes.named.as_ref()).is_some_and(|it| !it.contains(&name.key))
+            && home != table.terms.as_ref().map(|it| &it.name)
+    }
+
+    /// Stops a request that may not list or count the keys of a database.
     pub(crate) fn check_database(&mut self, database: u8) {
         if self.notes.reach == RequestReach::Guest
             && !(self.state.data.span_table()).is_some_and(|it| it.shares_all_of(database))

@@ -163,12 +163,21 @@ fn p21_no_request_writes_shared_and_other_keys() {
         ("MSET own 2 both:a 2", "a request may not write both"),
         ("RENAME own both:a", "a request may not write both"),
         ("DEL both:a own", "a request may not write both"),
-        ("FLUSHDB", "database 0 has keys that sites share"),
+        ("FLUSHDB", "sites share a prefix of database 0"),
     ] {
         let reply = home.run(line);
         assert!(reply.contains(refusal), "{line}: {reply}");
     }
-    sites.shards[1].run("SET own 3");
+    let other = &mut sites.shards[1];
+    assert!(
+        other
+            .run("EVAL return~redis.call('GET','both:a') 0")
+            .contains("name that key in KEYS")
+    );
+    assert!(is_closed(
+        &other.run("EVAL return~redis.call('GET',KEYS[1]) 1 both:a")
+    ));
+    other.run("SET own 3");
     sites.carry_all();
     sites.set_home("redis/0/both:", 1);
     sites.carry_all();

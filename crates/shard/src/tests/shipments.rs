@@ -84,7 +84,7 @@ fn p20_no_reply_changes_while_the_homes_of_nested_prefixes_come_move_and_go() {
             let replies = sites.shards.iter_mut().map(|it| it.run(&line));
             let replies = Vec::from_iter(replies.filter(|it| !it.starts_with("-TRYAGAIN")));
             // Any site refuses a wrong argument.
-            if !replies.is_empty() && !line.contains(" -0") {
+            if replies.len() == 1 || replies.iter().any(|it| !it.starts_with("-ERR")) {
                 assert_eq!(replies, [calm.run(&line)], "seed {seed}: {line}");
                 answered += 1;
             }
