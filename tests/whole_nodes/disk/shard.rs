@@ -1,6 +1,7 @@
 //! The log and the rows of a shard's replica on the simulated disk.
 
 use std::fs;
+use std::iter::once_with;
 use std::mem::take;
 use std::ops::Range;
 use std::path::Path;
@@ -163,14 +164,16 @@ impl ShardRows for SimulatedFiles<Arc<dyn ShardRows>> {
         self.held.scan(from, to, visit)
     }
 
+    /// Like the real one, it also fails at a damaged block that has no live row.
     fn cursor(&self) -> Result<RowCursor, EngineError> {
         self.await_read();
-        let files = self.disk.files(());
+        let (files, disk) = (self.disk.files(()), self.disk.clone());
+        let end = once_with(move || disk.state().shard_damage.map(|_| Err(damaged())));
         let checked = self
             .held
             .cursor()?
             .map(move |row| row.and_then(|row| files.check(&row.0).map(|()| row)));
-        Ok(Box::new(checked))
+        Ok(Box::new(checked.chain(end.flatten())))
     }
 
     /// Other threads see the rows only after the sync, and may see them before the caller goes on.
