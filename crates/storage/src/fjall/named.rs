@@ -143,3 +143,44 @@ impl Opened {
         add().map_err(|why| self.failure(why))
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+
+    use super::*;
+    use crate::{ShardDisk, ShardFolder};
+
+    /// A table of the last level reads a part of its filter only for a read of a single row.
+    #[test]
+    fn the_check_of_a_replica_finds_all_damage_that_a_read_of_one_row_finds() {
+        let dir = tempfile::tempdir().unwrap();
+        let open = || ShardDisk::open(dir.path(), 64 << 20);
+        let names = Vec::from_iter((0..TABLE_ROWS).map(usize::to_be_bytes));
+        let rows = Vec::from_iter(names.iter().map(|it| (&it[..], Some(&b"x"[..]))));
+        open().unwrap().rows.commit(&rows).unwrap();
+        let engine = FjallEngine::open(&dir.path().join("rows")).unwrap();
+        let tables = engine.with(|opened| {
+            opened.records.major_compact()?;
+            Ok(opened.records.path().join("tables"))
+        });
+        drop(engine);
+        let tables = fs::read_dir(tables.unwrap()).unwrap();
+        let table = tables.map(|it| it.unwrap().path()).max().unwrap();
+        let (whole, folder) = (fs::read(&table).unwrap(), ShardFolder(dir.path().into()));
+        let mut missed_by_cursors = 0;
+        for place in (0..whole.len()).step_by(whole.len() / 24) {
+            let mut damaged = whole.clone();
+            damaged[place] ^= 1;
+            fs::write(&table, damaged).unwrap();
+            let Ok(disk) = open() else { continue };
+            if names.iter().any(|it| disk.rows.get(it).is_err()) {
+                missed_by_cursors += usize::from(disk.rows.cursor().unwrap().all(|it| it.is_ok()));
+                folder.suspect().unwrap();
+                let found = folder.check(&disk);
+                assert!(matches!(found, Err(EngineError::Damaged(_))), "{found:?}");
+            }
+        }
+        assert!(missed_by_cursors > 0);
+    }
+}

@@ -29,13 +29,15 @@ impl ShardFolder {
         File::create(self.0.join(SUSPECT)).map(drop)
     }
 
-    /// Reads all rows of a suspected replica.
+    /// Reads all rows of a suspected replica, and each one singly too, since a cursor does not read the tables' filters.
     pub fn check(&self, disk: &ShardDisk) -> Result<(), EngineError> {
         let mark = self.0.join(SUSPECT);
         if !mark.exists() {
             return Ok(());
         }
-        disk.rows.cursor()?.try_for_each(|row| row.map(drop))?;
+        for row in disk.rows.cursor()? {
+            disk.rows.get(&row?.0)?;
+        }
         fs::remove_file(&mark).map_err(file_error(&mark))
     }
 
