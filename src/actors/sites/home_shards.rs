@@ -58,7 +58,7 @@ impl HomeShards {
     /// A site that is known to be away gets no request, so that the answer is definite.
     pub fn forwarder(&self, site: &SiteName) -> Result<Addr<ShardForwarder>, SiteRefusal> {
         let lineage = SiteLineage::of(self.link.node.view.load().linking(), site);
-        let lineage = lineage.filter(|_| self.link.board().link(site, |it| it.is_up()));
+        let lineage = lineage.filter(|_| !self.link.board().link(site, |it| it.is_away()));
         let lineage = lineage.ok_or_else(|| SiteRefusal::HomeAway(site.clone()))?;
         let mut forwarders = self.forwarders.borrow_mut();
         let known = forwarders.get(site);

@@ -15,6 +15,9 @@ use crate::dynamo::sites::{
 use crate::security::peers::PeerIdentity;
 use crate::wire::site::StoredLinks;
 
+/// A call also breaks when only its node fails. Another node of the site has this long to answer the next one.
+const DOUBT_TIME: Duration = Duration::from_secs(1);
+
 /// Cheap to clone; the clones share their knowledge.
 #[derive(Debug, Clone)]
 pub struct SiteBoard {
@@ -73,6 +76,8 @@ pub struct SiteLinkState {
     pub settled: Option<SiteRevision>,
     /// The end and the outcome of the last call.
     pub last_call: Option<(Instant, Result<(), LinkTrouble>)>,
+    /// When a broken call has last taken the link down.
+    broke_at: Option<Instant>,
     /// Chooses the address for the next call.
     pub turn: usize,
     pub round_trip: Option<Duration>,
@@ -171,8 +176,11 @@ impl SiteLinkState {
     /// late while others are answered says nothing about the link.
     pub fn note_call(&mut self, began: Instant, outcome: Result<(), LinkTrouble>) -> bool {
         let is_overtaken = matches!(self.last_call, Some((at, Ok(()))) if at > began);
-        if is_overtaken && matches!(outcome, Err(LinkTrouble::Broken(_))) {
-            return false;
+        if matches!(outcome, Err(LinkTrouble::Broken(_))) && self.is_up() {
+            if is_overtaken {
+                return false;
+            }
+            self.broke_at = Some(Instant::now());
         }
         let is_up = outcome.is_ok();
         let before = self.last_call.replace((Instant::now(), outcome));
@@ -182,6 +190,11 @@ impl SiteLinkState {
     /// Whether the last call was answered.
     pub fn is_up(&self) -> bool {
         matches!(self.last_call, Some((_, Ok(()))))
+    }
+
+    /// Whether the link is down, and more than the failure of one node speaks for that.
+    pub fn is_away(&self) -> bool {
+        !self.is_up() && self.broke_at.is_none_or(|it| it.elapsed() > DOUBT_TIME)
     }
 
     /// Whether the site answers, and has all shared keys.
@@ -220,5 +233,22 @@ mod tests {
         assert!(!link.note_call(began, late()) && link.is_up());
         assert!(link.note_call(Instant::now(), late()) && !link.is_up());
         assert!(!link.note_call(Instant::now(), late()));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_site_is_away_only_if_no_node_answers_soon_after_a_broken_call() {
+        let broken = || Err(LinkTrouble::Broken("connection reset".to_owned()));
+        let mut link = SiteLinkState::default();
+        assert!(link.is_away());
+        link.note_call(Instant::now(), Ok(()));
+        for is_away in [false, true] {
+            link.note_call(Instant::now(), broken());
+            tokio::time::advance(DOUBT_TIME).await;
+            assert_eq!(link.is_away(), is_away);
+        }
+        link.note_call(Instant::now(), Ok(()));
+        assert!(!link.is_away());
+        link.note_call(Instant::now(), Err(LinkTrouble::Unreachable(String::new())));
+        assert!(link.is_away());
     }
 }
