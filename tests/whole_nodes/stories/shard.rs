@@ -24,7 +24,8 @@ pub(super) fn lines_with(world: &World, text: &str) -> Vec<(f64, usize)> {
     let lines = log.lines().filter(|line| line.contains(text));
     let parse = |line: &str| {
         let words: Vec<_> = line.split_whitespace().take(2).collect();
-        let number: usize = words[1][1..].parse().unwrap();
+        let number = words[1].trim_start_matches(|it: char| !it.is_ascii_digit());
+        let number: usize = number.parse().unwrap();
         (words[0].parse().unwrap(), number - 1)
     };
     lines.map(parse).collect()

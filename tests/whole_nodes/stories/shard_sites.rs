@@ -10,6 +10,7 @@ use quorate_lab::verify::SHARD_PREFIX;
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
+use super::shard::lines_with;
 use super::shard_http::HttpTalk;
 use super::sites::{StorySite, unlinked_sites};
 use super::tracking::TrackingTalk;
@@ -299,16 +300,8 @@ fn p21_redis_clients_of_another_site_get_what_those_of_the_home_get() {
             let got = client.say(commands).await;
             assert!(got.starts_with(replies), "{commands}: {got}");
         }
-        let events = ask(&eu.cluster.admin(0), "GET", "/events", None)
-            .await
-            .unwrap()
-            .1;
-        assert!(
-            events
-                .to_string()
-                .contains("FLUSHDB of database 0 from another site"),
-            "{events}"
-        );
+        let flushes = lines_with(&world, "FLUSHDB of database 0 from another site");
+        assert_eq!(flushes.len(), 1);
         let pushing = async {
             sleep(SECOND).await;
             eu.say("RPUSH jobs one").await
