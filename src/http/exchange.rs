@@ -15,7 +15,7 @@ use actix_web::HttpRequest;
 use actix_web::web::Bytes;
 use futures_util::stream::{Stream, StreamExt, poll_fn, unfold};
 
-use super::import::body_limit;
+use super::import::BodyLimits;
 use super::upload::Upload;
 use crate::connections::{Activity, TimedStream};
 use crate::limits::{PoolCharge, Traffic, UNCOUNTED_BYTES};
@@ -24,8 +24,8 @@ use crate::limits::{PoolCharge, Traffic, UNCOUNTED_BYTES};
 pub(super) struct Exchanges {
     activity: Arc<Activity>,
     traffic: Arc<Traffic>,
-    /// The size limit of a body, if bodies wait for memory.
-    body_bytes: Option<usize>,
+    /// `None` if bodies do not wait for memory.
+    bodies: Option<BodyLimits>,
     /// The last chunked body. While it is held, actix-http closes the connection after an early
     /// answer. Otherwise it would read the body without limit.
     chunks: RefCell<Option<Rc<RefCell<Payload>>>>,
@@ -33,11 +33,11 @@ pub(super) struct Exchanges {
 }
 
 impl Exchanges {
-    pub(super) fn new<T>(stream: &TimedStream<T>, body_bytes: Option<usize>) -> Rc<Self> {
+    pub(super) fn new<T>(stream: &TimedStream<T>, bodies: Option<BodyLimits>) -> Rc<Self> {
         Rc::new(Self {
             activity: stream.activity(),
             traffic: stream.traffic().clone(),
-            body_bytes,
+            bodies,
             chunks: RefCell::default(),
             buffers: RefCell::new(stream.traffic().retained.charge(0)),
         })
@@ -45,7 +45,7 @@ impl Exchanges {
 
     /// Makes a large body reserve memory, for as long as the result is kept.
     fn meter(&self, request: &mut Request) -> Option<Rc<Upload>> {
-        let limit = body_limit(request.head(), self.body_bytes?);
+        let limit = self.bodies?.of(request.head());
         let is_chunked = request.chunked().unwrap_or(false);
         let length = if is_chunked {
             limit
@@ -71,7 +71,7 @@ impl Exchanges {
             self.activity.unsent().add(bytes);
             self.activity.writes(bytes);
         }
-        self.body_bytes.is_none() || self.keep_buffers()
+        self.bodies.is_none() || self.keep_buffers()
     }
 
     /// Counts buffers that have grown, if the node has room for them. Only a close frees them.
@@ -201,13 +201,17 @@ mod tests {
 
     use super::*;
     use crate::connections::Connections;
-    use crate::limits::REDIS_TIMEOUT;
+    use crate::limits::{Limits, REDIS_TIMEOUT};
+
+    fn bodies() -> BodyLimits {
+        BodyLimits::new(1 << 20, &Limits::default())
+    }
 
     /// A connection that has read a request of this size.
     async fn after_reading(connections: &Arc<Connections>, bytes: usize) -> Rc<Exchanges> {
         let mut stream = TimedStream::new(repeat(0), connections.admit().unwrap(), REDIS_TIMEOUT);
         stream.read_exact(&mut vec![0; bytes]).await.unwrap();
-        Exchanges::new(&stream, Some(1 << 20))
+        Exchanges::new(&stream, Some(bodies()))
     }
 
     #[tokio::test]
@@ -234,7 +238,8 @@ mod tests {
         for is_complete in [false, true] {
             let connections = Connections::at_most(1);
             let stream = TimedStream::new((), connections.admit().unwrap(), REDIS_TIMEOUT);
-            let (exchanges, activity) = (Exchanges::new(&stream, Some(1 << 20)), stream.activity());
+            let (exchanges, activity) =
+                (Exchanges::new(&stream, Some(bodies())), stream.activity());
             activity.serving();
             activity.writes(100_000);
             let body = exchanges.await_end(Bytes::from("{}").into(), usize::MAX);

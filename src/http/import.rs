@@ -35,7 +35,7 @@ use crate::dynamo::ring::{Ring, Strength};
 use crate::dynamo::shard_scope::ShardScope;
 use crate::dynamo::update::{RefusalKind, WriteKind, WriteOp};
 use crate::dynamo::version::{Clock, RequestId};
-use crate::limits::{IMPORT_AT_ONCE, IMPORT_BYTES, IMPORT_LINES, Limits};
+use crate::limits::{IMPORT_AT_ONCE, IMPORT_BYTES, IMPORT_LINES, Limits, import_bytes};
 use crate::security::tokens::{Caller, Grant};
 use crate::text::without_mark;
 use crate::wire::export::{Existing, ImportReport, Imported};
@@ -88,12 +88,33 @@ pub(super) fn is_asked_for(head: &RequestHead) -> bool {
     head.method == Method::POST && head.uri.path() == listing::PATH && names_import()
 }
 
-/// The limit of a request's body, if that of other requests than imports is `usual`.
-pub(super) fn body_limit(head: &RequestHead, usual: usize) -> usize {
-    if is_asked_for(head) {
-        usual.max(IMPORT_BYTES)
-    } else {
-        usual
+/// The limits on the bodies of a listener's requests.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct BodyLimits {
+    usual: usize,
+    /// See [`Limits::string_bytes`].
+    string_bytes: usize,
+}
+
+impl BodyLimits {
+    /// `usual` is the limit of other requests than imports.
+    pub(super) fn new(usual: usize, limits: &Limits) -> Self {
+        let string_bytes = limits.string_bytes;
+        Self {
+            usual,
+            string_bytes,
+        }
+    }
+
+    /// A chunked body reserves memory for its whole limit, so only one with a length may hold a long string.
+    pub(super) fn of(self, head: &RequestHead) -> usize {
+        if !is_asked_for(head) {
+            self.usual
+        } else if body::announced(&head.headers).is_some() {
+            self.usual.max(import_bytes(self.string_bytes))
+        } else {
+            self.usual.max(IMPORT_BYTES)
+        }
     }
 }
 
@@ -241,7 +262,10 @@ impl Import {
         });
         let at_once = (limits.in_flight / SHARE).clamp(1, IMPORT_AT_ONCE);
         outcomes.extend(written.buffered(at_once).concat().await);
-        report(outcomes, has_conflict)
+        ImportReport {
+            string_bytes: Some(limits.string_bytes).filter(|it| *it > limits.value_bytes),
+            ..report(outcomes, has_conflict)
+        }
     }
 
     fn may(&self, grant: Grant, key: &Key) -> bool {

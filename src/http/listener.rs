@@ -17,7 +17,7 @@ use actix_web::{Error, ResponseError};
 use super::body::{announces_too_much, too_large};
 use super::correlation::answer_with_id;
 use super::exchange::{Exchanges, serve};
-use super::import::body_limit;
+use super::import::BodyLimits;
 use super::peer_api::stream::Upgrade;
 pub use super::peer_api::stream::UpgradeTaker;
 use crate::connections::{Connections, TimedStream, accept};
@@ -80,8 +80,9 @@ pub fn listen<F, I, S, B>(
         let stopping = (stopping.clone(), connections.clone());
         let app = apply_fn_factory(app(), serve::<S::Service, B>);
         let (connections, entrance) = (connections.clone(), entrance.clone());
+        let bodies = BodyLimits::new(body_bytes, &limits);
         // The batches and transfers of other nodes must not wait for clients.
-        let client_body = (!matches!(streams, Some(UpgradeTaker::Peers(_)))).then_some(body_bytes);
+        let client_body = (!matches!(streams, Some(UpgradeTaker::Peers(_)))).then_some(bodies);
         let timeouts = (limits.head_timeout, limits.exchange_timeout);
         let http = HttpService::build()
             .graceful_shutdown_signal(move || {
@@ -99,7 +100,7 @@ pub fn listen<F, I, S, B>(
                 }
             })
             .expect(fn_service(move |request: Request| async move {
-                may_continue(request, body_bytes)
+                may_continue(request, bodies)
             }))
             .h1(map_config(
                 app.map_err(|error| error.into().error_response()),
@@ -113,8 +114,8 @@ pub fn listen<F, I, S, B>(
 }
 
 /// Answers `Expect: 100-continue`.
-fn may_continue(request: Request, body_bytes: usize) -> Result<Request, Response<BoxBody>> {
-    let limit = body_limit(request.head(), body_bytes);
+fn may_continue(request: Request, bodies: BodyLimits) -> Result<Request, Response<BoxBody>> {
+    let limit = bodies.of(request.head());
     if !announces_too_much(request.headers(), limit) {
         return Ok(request);
     }

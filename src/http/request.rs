@@ -64,7 +64,7 @@ pub(super) async fn receive(
     limits: &Limits,
 ) -> Result<KeyRequest, ApiError> {
     let (headers, head) = (request.headers(), request.head());
-    let limit = import::body_limit(head, limits.body_bytes());
+    let limit = import::BodyLimits::new(limits.body_bytes(), limits).of(head);
     let body = body::read(headers, payload, limit, limits.body_timeout).await?;
     check_whole(request)?;
     if import::is_asked_for(head) {

@@ -339,6 +339,7 @@ fn limits(config: &Config) -> Limits {
         tombstone_grace: config.tombstone_grace,
         quarantine: config.quarantine,
         hint_bytes: config.hint_bytes,
+        string_bytes: super::shard::string_bytes(config),
         ..by_files
     }
 }

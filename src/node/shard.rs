@@ -24,7 +24,7 @@ use crate::clock::{monotonic, wall_micros};
 use crate::config::Config;
 use crate::dynamo::key::Partition;
 use crate::dynamo::shard_scope::ShardScope;
-use crate::limits::REDIS_COMMAND_BYTES;
+use crate::limits::{REDIS_BUFFER_BYTES, REDIS_COMMAND_BYTES, VALUE_BYTES};
 use crate::shard::{ShardMachine, ShardMemory};
 use crate::storage::{Engine, KeySource, META_SHARD};
 use crate::threads::ActorThread;
@@ -180,6 +180,15 @@ pub(super) fn command_bytes(config: &Config) -> usize {
         in_memory(config.memory.total / COMMAND_SHARE).min(MOST_REQUEST_BYTES)
     } else {
         REDIS_COMMAND_BYTES
+    }
+}
+
+/// The limit on the length of a Redis key's string.
+pub(super) fn string_bytes(config: &Config) -> usize {
+    if config.redis_shard {
+        command_bytes(config).min(REDIS_BUFFER_BYTES)
+    } else {
+        VALUE_BYTES
     }
 }
 

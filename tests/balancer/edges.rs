@@ -265,7 +265,8 @@ fn nginx_has_the_limits_of_the_nodes() {
     let conf = std::fs::read_to_string(lb("nginx.conf")).unwrap();
     let seconds = |of: Duration| format!("{}s", of.as_secs());
     let body = limits.body_bytes().to_string();
-    let longest = [body.clone(), quorate::limits::IMPORT_BYTES.to_string()];
+    let import = quorate::limits::import_bytes(quorate::limits::REDIS_BUFFER_BYTES);
+    let longest = [body.clone(), import.to_string()];
     assert_eq!(directives(&conf, "client_max_body_size"), longest);
     let rows = [
         ("client_body_buffer_size", body),

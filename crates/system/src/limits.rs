@@ -33,8 +33,13 @@ const BODY_SLACK_BYTES: usize = 4 * 1024;
 /// A write that leaves this many live siblings logs a warning.
 pub const SIBLINGS_WARN: usize = 25;
 
-/// The longest body of an import. It holds the line of the largest set or map.
+/// The longest body of an import without a shard. It holds the line of the largest set or map.
 pub const IMPORT_BYTES: usize = ENTRIES_BYTES + VALUE_BYTES;
+
+/// The longest body of an import, on a node that takes strings of this length. It holds one of them in base64.
+pub fn import_bytes(string_bytes: usize) -> usize {
+    IMPORT_BYTES.max(string_bytes.div_ceil(3) * 4 + VALUE_BYTES)
+}
 
 /// The longest lifetime in seconds: a hundred years.
 pub const LONGEST_TTL: u64 = 36_525 * 86_400;
@@ -167,6 +172,8 @@ pub struct Limits {
     pub key_bytes: usize,
     /// Longest value: its JSON, or its bytes.
     pub value_bytes: usize,
+    /// Longest string of a Redis key.
+    pub string_bytes: usize,
     /// The most members of a set, or fields of a map.
     pub entries_max: usize,
     /// Longest clock token that is accepted.
@@ -225,6 +232,7 @@ impl Default for Limits {
         Self {
             key_bytes: MAX_KEY_BYTES,
             value_bytes: VALUE_BYTES,
+            string_bytes: VALUE_BYTES,
             entries_max: ENTRIES_MAX,
             clock_bytes: MAX_TOKEN_BYTES,
             body_depth: 128,

@@ -11,7 +11,7 @@ use crate::cli::endpoints::RetryingClient;
 use crate::cli::failure::CliError;
 use crate::clock::{Stamp, stamp};
 use crate::dynamo::record::ValueType;
-use crate::limits::{ENTRIES_BYTES, IMPORT_BYTES};
+use crate::limits::{ENTRIES_BYTES, IMPORT_BYTES, VALUE_BYTES, import_bytes};
 use crate::wire::export::{
     BadLine, Existing, ExportLine, FailedLine, ImportReport, KeyName, LineValue,
 };
@@ -44,11 +44,21 @@ pub(super) async fn send_in_parts(
     // With `if_match`, the remaining parts must be sent even if the first part leaves the key unchanged.
     let only_creates =
         mode.existing == Existing::Keep && record.as_ref().is_ok_and(|it| it.if_match.is_none());
-    let parts = match record.map(|record| split(&record, stamp().0)) {
-        Ok(Some(parts)) if parts.iter().all(|part| part.len() <= IMPORT_BYTES) => parts,
+    let parts = record.map(|record| split(&record, stamp().0));
+    let longest = parts.iter().flatten().flatten().map(Vec::len).max();
+    let string_bytes = if longest > Some(IMPORT_BYTES) {
+        KeyRoom::ask(client, b"any").await?.string_bytes
+    } else {
+        VALUE_BYTES
+    };
+    let parts = match parts {
+        Ok(Some(parts)) if longest <= Some(import_bytes(string_bytes)) => parts,
         Ok(_) => refuse(
             "value_too_large",
-            "not a record with values of at most 1 MiB, or entries of at most 8 MiB".to_owned(),
+            format!(
+                "not a record with values of at most {} MiB, or entries of at most 8 MiB",
+                string_bytes >> 20
+            ),
         ),
         Err(why @ BadLine::UnknownField(_)) => refuse("field_unknown", why.to_string()),
         Err(why) => refuse("body_invalid", format!("invalid record: {why}")),
@@ -96,18 +106,25 @@ pub(super) async fn send_part(
     })
 }
 
-/// Whether this key may become huge.
-pub(super) async fn takes_parts(client: &mut RetryingClient, key: &[u8]) -> Result<bool, CliError> {
-    let line = json!({"key": KeyName::of(key), "value": [], "from": 0})
-        .to_string()
-        .into_bytes();
-    let report = send(
-        client,
-        vec![&(0, line)],
-        ImportMode::new(Existing::Keep, false),
-    )
-    .await?;
-    Ok(report.failed.is_empty())
+/// What a key of the cluster may hold beyond the limits of ordinary keys.
+#[derive(Clone, Copy)]
+pub(super) struct KeyRoom {
+    /// Whether it may become huge.
+    pub(super) takes_parts: bool,
+    pub(super) string_bytes: usize,
+}
+
+impl KeyRoom {
+    /// Asks with a line that writes nothing.
+    pub(super) async fn ask(client: &mut RetryingClient, key: &[u8]) -> Result<Self, CliError> {
+        let line = json!({"key": KeyName::of(key), "value": [], "from": 0});
+        let line = (0, line.to_string().into_bytes());
+        let report = send(client, vec![&line], ImportMode::new(Existing::Keep, false)).await?;
+        Ok(Self {
+            takes_parts: report.failed.is_empty(),
+            string_bytes: report.string_bytes.unwrap_or(VALUE_BYTES),
+        })
+    }
 }
 
 /// Splits a record into lines, in the order in which a node writes the values of one line. The result of the first line

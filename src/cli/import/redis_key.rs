@@ -328,7 +328,7 @@ impl CopiedValue {
         self.line_with(key, expires, |_| None)
     }
 
-    /// The same for the next part of a huge key.
+    /// The same for the next part of a huge key. A string is its only part.
     pub(super) fn line_of_part(
         &self,
         key: &[u8],
@@ -336,7 +336,7 @@ impl CopiedValue {
         counter: &mut PartCounter,
     ) -> Vec<u8> {
         self.line_with(key, expires, |json| {
-            Some(counter.count(&String::from_utf8_lossy(json)))
+            (self.value_type()).map(|_| counter.count(&String::from_utf8_lossy(json)))
         })
     }
 

@@ -64,7 +64,7 @@ pub(super) struct RedisSource {
     selected: u32,
     /// The keys of the last step that were left out, each with the reason.
     pub(super) skipped: BTreeMap<Bytes, String>,
-    /// The keys of the last step that exceed the limits of ordinary keys, and are no strings.
+    /// The keys of the last step that exceed the limits of ordinary keys.
     too_large: Vec<SourceKey>,
     /// The one of those that is being read.
     running: Option<(RedisParts, PartCounter)>,

@@ -99,7 +99,15 @@ pub(super) fn record(
     let key = record.key.bytes().ok_or(Code::KeyInvalid)?;
     let key = key_of(key, || invalid("the key is empty"))?;
     let is_on_shard = on_shard.has_all(key.as_bytes());
-    let most_bytes = if is_on_shard { line.len() } else { VALUE_BYTES };
+    let most_bytes = if is_on_shard {
+        limits.string_bytes
+    } else {
+        VALUE_BYTES
+    };
+    let too_long = |_| {
+        let why = format!("The value is larger than {} MiB", most_bytes >> 20);
+        Code::ValueTooLarge.saying(why)
+    };
     let (mut values, mut seen) = (Vec::new(), HashMap::new());
     for value in record.values() {
         let json = line.slice_ref(value.json.get().as_bytes());
@@ -111,7 +119,9 @@ pub(super) fn record(
         }
         values.push(NewValue {
             making: match of {
-                None => Making::Whole(value::of_json_within(json.clone(), most_bytes)?),
+                None => Making::Whole(
+                    value::of_json_within(json.clone(), most_bytes).map_err(too_long)?,
+                ),
                 Some(of) => {
                     Making::Edit(placed(change::making(of, value.json)?, record.from, &json))
                 }

@@ -17,10 +17,12 @@ const EACH_TYPE: &str = "SET text a|INCR id|SET lease 1 EX 9000|HSET hash a 1 b 
     |RPUSH list a b|EXPIRE list 9000|PFADD seen a b|XADD log 1-1 f v|XADD log 2-1 f w|XGROUP CREATE log g 0\
     |XREADGROUP GROUP g worker COUNT 1 STREAMS log >|SELECT 10|SET other 1";
 
-/// Adds a list, a hash and a stream of 9 MB each, and a string of 3 MB.
+/// Adds a list, a hash and a stream of 9 MB each, a string of 12 MB, and a hash with such a field.
 fn add_huge_keys(address: &str) {
     let text = "x".repeat(300_000);
-    ask(address, &format!("SET long {}", text.repeat(10)));
+    for command in ["SET long", "HSET wide field"] {
+        ask(address, &format!("{command} {}", text.repeat(40)));
+    }
     for n in 1..=30 {
         let lines =
             format!("RPUSH jobs {n}{text}|HSET pages {n} {text}|XADD events {n}-0 f {text}");
@@ -51,7 +53,7 @@ fn lines(backup: &FollowedBackup, flags: &str) -> String {
 #[test]
 #[ignore = "make test, busy"]
 fn an_undo_of_a_flush_brings_back_every_write_before_it_in_keys_of_any_size() {
-    let (cluster, redis) = start_cluster(3, &["--redis-shard"]);
+    let (cluster, redis) = start_cluster(3, &["--redis-shard", "--memory", "512MiB"]);
     let backup = FollowedBackup::of(&cluster);
     backup.run(0, "cache set redis/0/page: --size 1MiB --yes");
     add_huge_keys(&redis[0]);
@@ -143,7 +145,7 @@ fn p13_a_following_backup_has_each_moment_of_the_shard_through_the_loss_of_its_l
 #[test]
 #[ignore = "make test, busy"]
 fn an_import_writes_each_type_to_the_shard_and_respects_existing_keys() {
-    let (cluster, redis) = start_cluster(1, &["--redis-shard"]);
+    let (cluster, redis) = start_cluster(1, &["--redis-shard", "--memory", "512MiB"]);
     let commands = FollowedBackup::of(&cluster);
     add_huge_keys(&redis[0]);
     ask(&redis[0], EACH_TYPE);

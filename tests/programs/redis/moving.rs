@@ -51,8 +51,13 @@ struct BothStores {
 }
 
 impl BothStores {
-    fn start(flags: &[&str]) -> Self {
-        let (server, (cluster, mut nodes)) = (RedisServer::start(flags), start_cluster(1, &[]));
+    fn start(redis_flags: &[&str]) -> Self {
+        Self::start_with(redis_flags, &[])
+    }
+
+    fn start_with(redis_flags: &[&str], node_flags: &[&str]) -> Self {
+        let server = RedisServer::start(redis_flags);
+        let (cluster, mut nodes) = start_cluster(1, node_flags);
         let (redis, mut node) = (
             RedisConnection::to(&server.address),
             RedisConnection::to(&nodes[0]),

@@ -262,6 +262,9 @@ pub struct ImportReport {
     /// A warning for people.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hint: Option<String>,
+    /// The longest string that the node takes for a Redis key, if that exceeds the limit of other values.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub string_bytes: Option<usize>,
 }
 
 /// Why a line was not imported.
@@ -298,5 +301,6 @@ impl ImportReport {
         self.kept += more.kept;
         self.kept_lines.extend(more.kept_lines);
         self.failed.extend(more.failed);
+        self.string_bytes = more.string_bytes;
     }
 }

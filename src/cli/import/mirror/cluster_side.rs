@@ -12,7 +12,7 @@ use super::holding::{KeyHolding, MirrorWrite, MovedKey};
 use crate::cli::change_feed::{CHANGES_PATH, ChangeFeed};
 use crate::cli::endpoints::RetryingClient;
 use crate::cli::failure::{AnswerExt, CliError};
-use crate::cli::import::parts::takes_parts;
+use crate::cli::import::parts::KeyRoom;
 use crate::cli::import::redis_key::CopiedKey;
 use crate::cli::import::{ImportMode, TRANSIENT, send};
 use crate::cli::key_parts::KeyParts;
@@ -229,9 +229,8 @@ impl ClusterSide {
         Ok(values.first().map(CopiedKey::of).transpose()?)
     }
 
-    /// Whether this key may become huge.
-    pub(super) async fn takes_parts(&mut self, key: &MovedKey) -> Result<bool, CliError> {
-        takes_parts(&mut self.writer, &key.record()).await
+    pub(super) async fn room_of(&mut self, key: &MovedKey) -> Result<KeyRoom, CliError> {
+        KeyRoom::ask(&mut self.writer, &key.record()).await
     }
 
     /// Returns the reason if the line is refused.

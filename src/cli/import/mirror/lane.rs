@@ -79,11 +79,20 @@ impl MirrorLane {
             self.cluster.holdings(keys).await?
         };
         for (key, holding) in keys.iter().zip(&mut holdings) {
-            if matches!(holding, KeyHolding::TooLarge(_))
-                && (!in_redis || self.cluster.takes_parts(key).await?)
-            {
-                *holding = self.digested(in_redis, key, access, checks_fields).await?;
-            }
+            let KeyHolding::TooLarge(reason) = holding else {
+                continue;
+            };
+            let misfit = if in_redis {
+                let room = self.cluster.room_of(key).await?;
+                let misfit = self.redis.misfit(&key.name, room, std::mem::take(reason));
+                misfit.await.map_err(access.failed())?
+            } else {
+                None
+            };
+            *holding = match misfit {
+                Some(reason) => KeyHolding::TooLarge(reason),
+                None => self.digested(in_redis, key, access, checks_fields).await?,
+            };
         }
         Ok(holdings)
     }

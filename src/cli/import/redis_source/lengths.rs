@@ -3,6 +3,7 @@
 use std::io;
 
 use super::{RedisSource, SourceKey};
+use crate::cli::import::parts::KeyRoom;
 use crate::client::redis::RedisValue;
 use crate::limits::{ENTRIES_BYTES, ENTRIES_MAX, VALUE_BYTES};
 
@@ -21,22 +22,41 @@ impl SourceKey {
             (keys, format!("8 MiB or {ENTRIES_MAX} {entries}"))
         })
     }
+
+    /// Why no ordinary key can hold it, if it is too large.
+    pub(super) fn excess(&self) -> String {
+        let (kind, limits) = self.limits();
+        format!("{kind} over {limits}")
+    }
 }
 
 impl RedisSource {
-    /// A string is skipped, and another key is kept for a reading in parts.
+    /// Keeps a key for a reading of its own.
     pub(super) fn too_large(&mut self, key: &SourceKey) {
-        match key.of {
-            Some(_) => self.too_large.push(key.clone()),
-            None => self.skip_too_large(key),
-        }
+        self.too_large.push(key.clone());
     }
 
-    pub(super) fn skip_too_large(&mut self, key: &SourceKey) {
-        let (kind, limits) = key.limits();
+    /// Why the cluster cannot hold such a key; `None` if it can. `reason` is the one for an ordinary key.
+    pub(in crate::cli::import) async fn misfit(
+        &mut self,
+        name: &[u8],
+        room: KeyRoom,
+        reason: String,
+    ) -> io::Result<Option<String>> {
+        let length = self.call(&[b"STRLEN", name]).await?;
+        let is_string = exceeds(&length, 0);
+        Ok(if is_string {
+            let reason = || format!("strings over {} MiB", room.string_bytes >> 20);
+            exceeds(&length, room.string_bytes).then(reason)
+        } else {
+            (!room.takes_parts).then_some(reason)
+        })
+    }
+
+    pub(super) fn skip_too_large(&mut self, key: &SourceKey, reason: String) {
         self.tally
             .send_modify(|tally| tally.notes.extend(key.of.map(|_| NEEDS_RULE)));
-        self.leave_out(format!("{kind} over {limits}"), &key.name);
+        self.leave_out(reason, &key.name);
     }
 
     /// Counts a key that has reached at least half of Quorate's size limit for its type.

@@ -1,4 +1,4 @@
-//! Reads a key of Redis in parts, since it exceeds the limits of ordinary keys.
+//! Reads a key of Redis in parts, since it exceeds the limits of ordinary keys. A string is one part.
 
 use std::io;
 
@@ -6,7 +6,7 @@ use bytes::Bytes;
 
 use super::{RedisSource, SHIFTED, SourceKey, scanned, string, unexpected};
 use crate::cli::endpoints::RetryingClient;
-use crate::cli::import::parts::takes_parts;
+use crate::cli::import::parts::KeyRoom;
 use crate::cli::import::redis_key::CopiedValue;
 use crate::cli::import::redis_queue::{CopiedQueue, entries_in, pending_in, stream_in};
 use crate::client::redis::RedisValue;
@@ -31,6 +31,7 @@ pub(in crate::cli::import) struct RedisParts {
 
 #[derive(Clone)]
 enum PartPosition {
+    WholeString,
     Cursor(Bytes),
     /// The number of elements so far, and the last of them.
     Elements(usize, Option<RedisValue>),
@@ -54,7 +55,8 @@ impl RedisParts {
         let position = match key.of {
             Some(ValueType::List) => PartPosition::Elements(0, None),
             Some(ValueType::Stream) => PartPosition::Entries(StreamId::default()),
-            Some(_) | None => PartPosition::Cursor("0".into()),
+            Some(_) => PartPosition::Cursor("0".into()),
+            None => PartPosition::WholeString,
         };
         Self {
             key,
@@ -88,11 +90,17 @@ impl RedisParts {
             let (asked, bytes) = (self.count, part.as_ref().map_or(0, |it| it.size().1));
             self.count =
                 (asked * AT_ONCE_BYTES / 2 / bytes.max(1)).clamp(1, AT_ONCE_ENTRIES.min(8 * asked));
-            if bytes <= AT_ONCE_BYTES || asked == 1 {
+            if bytes <= AT_ONCE_BYTES || asked == 1 || self.key.of.is_none() {
                 self.position = next;
                 return Ok(part);
             }
         }
+    }
+
+    async fn read_string(&self, source: &mut RedisSource) -> io::Result<Option<CopiedValue>> {
+        let text = Some(source.call(&[b"GET", &self.key.name]).await?);
+        let text = text.filter(|it| *it != RedisValue::Null).map(string);
+        Ok(text.transpose()?.map(CopiedValue::String))
     }
 
     async fn read(
@@ -102,6 +110,7 @@ impl RedisParts {
         let (key, count) = (&self.key.name[..], self.count.to_string());
         Ok(match &self.position {
             PartPosition::End | PartPosition::Lost => (None, self.position.clone()),
+            PartPosition::WholeString => (self.read_string(source).await?, PartPosition::End),
             PartPosition::Cursor(cursor) => {
                 let mut command = self.key.read_from(cursor);
                 command.splice(4.., [count.as_bytes()]);
@@ -117,16 +126,9 @@ impl RedisParts {
             }
             PartPosition::Entries(from) => {
                 let (mut part, from) = (self.stream_head(source).await?, from.to_string());
-                let answer = source
-                    .call(&[
-                        b"XRANGE",
-                        key,
-                        from.as_bytes(),
-                        b"+",
-                        b"COUNT",
-                        count.as_bytes(),
-                    ])
-                    .await?;
+                let (from, count) = (from.as_bytes(), count.as_bytes());
+                let command = [b"XRANGE", key, from, b"+", b"COUNT", count];
+                let answer = source.call(&command).await?;
                 part.entries = entries_in(&answer).ok_or_else(|| unexpected(&answer))?;
                 let next = part.entries.get(self.count - 1).and_then(|it| it.id.next());
                 let next = next.map_or(
@@ -222,10 +224,11 @@ impl RedisSource {
         let mut types = ValueType::ALL
             .into_iter()
             .filter(|of| *of != ValueType::Counter);
-        let Some(of) = types.find(|of| of.form().redis_name.as_bytes() == found) else {
+        let of = types.find(|of| of.form().redis_name.as_bytes() == found);
+        if of.is_none() && found != "string" {
             return Ok(None);
-        };
-        let (key, now) = (SourceKey { name, of: Some(of) }, stamp().0);
+        }
+        let (key, now) = (SourceKey { name, of }, stamp().0);
         let end = self.call(&self.lifetime_of(&key)).await?;
         Ok(Some(RedisParts::new(key, self.expiry_in(&end, now)?)))
     }
@@ -234,7 +237,7 @@ impl RedisSource {
     pub(in crate::cli::import) fn take_too_large(&mut self) -> Vec<Bytes> {
         let keys = std::mem::take(&mut self.too_large);
         for key in &keys {
-            self.skip_too_large(key);
+            self.skip_too_large(key, key.excess());
         }
         keys.into_iter().map(|it| it.name).collect()
     }
@@ -267,14 +270,14 @@ impl RedisSource {
             return Ok(line);
         }
         if let Some(key) = self.too_large.pop() {
-            let is_taken = takes_parts(cluster, &record(&key.name)).await;
-            if is_taken.map_err(|why| io::Error::other(format!("Quorate has failed: {why}")))? {
-                self.running = self
-                    .parts_of(key.name)
-                    .await?
-                    .map(|it| (it, PartCounter::default()));
+            let room = KeyRoom::ask(cluster, &record(&key.name)).await;
+            let room =
+                room.map_err(|why| io::Error::other(format!("Quorate has failed: {why}")))?;
+            if let Some(reason) = self.misfit(&key.name, room, key.excess()).await? {
+                self.skip_too_large(&key, reason);
             } else {
-                self.skip_too_large(&key);
+                let parts = self.parts_of(key.name).await?;
+                self.running = parts.map(|it| (it, PartCounter::default()));
             }
         }
         Ok(None)

@@ -71,7 +71,7 @@ pub(in crate::cli) async fn survey(
             }
             source.measure(keys, is_late).await?;
             for key in std::mem::take(&mut source.too_large) {
-                source.skip_too_large(&key);
+                source.skip_too_large(&key, key.excess());
             }
             source.cursor = next.filter(|_| reads_all || tally.borrow().seen < most && !is_late());
             if source.cursor.is_none() {

@@ -91,6 +91,38 @@ fn huge_keys_move_in_parts_from_redis_and_back_once_they_have_a_rule() {
     assert_has(&mut both.node, &contents(&mut both.redis));
 }
 
+/// Such a node takes strings of 16 MiB.
+#[test]
+#[ignore = "make test, busy"]
+fn long_strings_move_to_the_shard_and_back_up_to_its_limit() {
+    let mut both = BothStores::start_with(&[], &["--redis-shard", "--memory", "256MiB"]);
+    let bytes = |length: usize| Vec::from_iter((0..=255).cycle().take(length));
+    let (text, binary) = ("é".repeat(1 << 20), bytes(10 << 20));
+    let assert_has_both = |redis: &mut RedisConnection, text: &str| {
+        assert!(redis.ask(&["GET", "text"]).string() == Some(text.as_bytes()));
+        assert!(redis.ask(&["GET", "binary"]).string() == Some(&binary[..]));
+        let end = redis.ask(&["PEXPIRETIME", "binary"]).integer();
+        assert_eq!(end, Some(4_000_000_000_000));
+    };
+    both.redis.ask(&["SET", "text", &text]);
+    both.redis.ask(&[&b"SET"[..], b"binary", &binary]);
+    let lines = "PEXPIREAT binary 4000000000000|SETRANGE excess 17000000 x";
+    run(&mut both.redis, lines);
+    both.command("import --from redis://HOST")
+        .ends(1, &["1 skipped: strings over 16 MiB", "2 created"]);
+    assert_has_both(&mut both.node, &text);
+
+    run(&mut both.redis, "FLUSHALL");
+    both.command("export --to redis://HOST")
+        .ends(0, &["2 writes to Redis"]);
+    assert_has_both(&mut both.redis, &text);
+
+    let import = both.following("import --from redis://HOST --overwrite");
+    import.finish_after(&mut both.redis, "APPEND text !");
+    import.ends(0, &["1 write to Quorate", SAFE]);
+    assert_has_both(&mut both.node, &(text + "!"));
+}
+
 #[test]
 #[ignore = "make test-full, busy"]
 fn an_export_fails_if_it_has_only_the_beginning_of_a_huge_key() {
