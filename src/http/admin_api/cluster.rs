@@ -374,6 +374,15 @@ fn refuse_loss(
     if !ring.is_moving() && without < write {
         return Ok(());
     }
+    // Accepting the loss would not help.
+    let heard = answered(burdens, true);
+    let voting = ring.voters().filter(|it| heard.contains(&it.id.as_str()));
+    if 2 * voting.count() <= ring.voters().count() {
+        return Err(Code::NotAgreed.saying(format!(
+            "A change needs a majority of the members, and these do not answer: {}. Start them, or follow the advice of `quorate status`",
+            answered(burdens, false).join(", ")
+        )));
+    }
     let fewer = left_below(ring, &next, usize::MAX, |_| true).len();
     let none = left_below(ring, &next, 1, holds_data).len();
     let risk = if fewer == 0 && ring.is_moving() {

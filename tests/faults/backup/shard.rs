@@ -6,6 +6,7 @@ use std::thread;
 use serde_json::json;
 
 use super::{PATIENCE, command, destroy, succeeds};
+use crate::support::advice::refusal;
 use crate::support::following::{Exported, FollowedBackup};
 use crate::support::load::{Stop, paced};
 use crate::support::redis::{RedisConnection, start_cluster};
@@ -134,7 +135,9 @@ fn a_recovery_on_the_last_of_three_nodes_advises_an_export_that_has_the_keys() {
     add(&addresses[leader], "counter", "7");
     cluster.nodes.swap(0, leader);
     destroy(&mut cluster.nodes[1..]);
-    let mut said = String::new();
+    let forget = format!("quorate cluster forget {}", cluster.nodes[1].name);
+    let mut said = refusal(&cluster.nodes[0], &forget);
+    assert!(said.contains("needs a majority of the members"), "{said}");
     eventually(PATIENCE, "the shard is recovered", || {
         let ended = command(&cluster, "shards recover --yes").output().unwrap();
         said = String::from_utf8(ended.stderr).unwrap();
