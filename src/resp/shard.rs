@@ -156,7 +156,7 @@ impl Database {
             let first = works.front().map_or(Ok(None), |it| it.home(linking));
             let site = |home: Parsed<Option<(SiteName, _)>>| home.map(|it| it.map(|it| it.0));
             let joins = |work: &&ShardWork| site(work.home(linking)) == site(first.clone());
-            count = works.range(..count).take_while(joins).count();
+            count = count.min(1 + works.range(..count).skip(1).take_while(joins).count());
             first
         });
         let may_wait = works.front().is_some_and(ShardWork::may_wait);

@@ -4,6 +4,7 @@ mod cleanup;
 mod large;
 mod limits;
 mod refusals;
+mod shard;
 
 use std::collections::BTreeSet;
 use std::thread;

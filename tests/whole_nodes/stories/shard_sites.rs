@@ -266,7 +266,7 @@ fn sites_refuse_each_other_if_only_one_has_a_shard() {
         sleep(10 * SECOND).await;
         let shown = us.shown().await;
         assert!(
-            shown["stage"] == "copying" && shown.to_string().contains("--redis-shard"),
+            shown["stage"] == "copying" && shown.to_string().contains("it has --redis-shard"),
             "{shown}"
         );
     });

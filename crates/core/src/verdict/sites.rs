@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use crate::dynamo::sites::{SiteName, SiteStage};
-use crate::text::span;
+use crate::text::{quoted, span};
 use crate::wire::findings::{FindingKind as Kind, Symptom};
 use crate::wire::site_status::{LinkStatus, SitesStatus};
 
@@ -28,16 +28,21 @@ pub fn site_symptoms(sites: &SitesStatus) -> Vec<Symptom> {
     found.extend(sites.sites.iter().filter_map(|it| of_link(it, stage)));
     for home in sites.homes.iter().filter(|home| !home.open) {
         let text = format!(
-            "writes under \"{}\" get 503 until all sites name {} as its home, and have sent their \
-             earlier writes",
+            "requests under \"{}\" that need its home get 503 or TRYAGAIN until all sites name {} \
+             as that home, and have sent their earlier writes",
             home.prefix, home.site
         );
         found.push(about(Kind::SiteProblem, own, text));
     }
     for name in &sites.cleanup.blocked_by {
         let is_away = |it: &LinkStatus| it.name == *name && it.state == "unreachable";
-        let advice = (sites.sites.iter().any(is_away))
-            .then(|| format!(". If it is permanently lost: quorate site forget {name}"));
+        let homes = sites.homes.iter().filter(|it| it.site == *name);
+        let moves =
+            homes.map(|it| format!("quorate site home {} {own}, then ", quoted(&it.prefix)));
+        let advice = (sites.sites.iter().any(is_away)).then(|| {
+            let moves = moves.collect::<String>();
+            format!(". If it is permanently lost: {moves}quorate site forget {name}")
+        });
         let text = format!(
             "tombstones and expired values stay on disk until the site {name} is linked{}",
             advice.unwrap_or_default()

@@ -114,10 +114,10 @@ pub enum LinkRefusal {
     Outdated,
     #[error("it refused a key outside the shared prefixes")]
     NotShared,
-    #[error(
-        "only one of the two sites has --redis-shard; sites that share Redis keys need the same setting"
-    )]
-    OtherEngine,
+    #[error("it has --redis-shard, and this site has not; linked sites need the same setting")]
+    HasShard,
+    #[error("it lacks --redis-shard, which this site has; linked sites need the same setting")]
+    LacksShard,
     #[error("its nodes cannot answer at the moment")]
     Unavailable,
 }

@@ -113,7 +113,9 @@ pub enum SiteRefusal {
     Copying,
     #[error("this site takes no writes of shared keys until `quorate site rejoin` has finished")]
     Closed,
-    #[error("the key's home, site {0}, cannot be reached")]
+    #[error(
+        "the key's home, site {0}, cannot be reached, or the sites do not agree on it yet; see `quorate site status`"
+    )]
     HomeAway(SiteName),
     #[error("the key's home, site {0}, waits for the earlier writes of the other sites")]
     HomeWaits(SiteName),
