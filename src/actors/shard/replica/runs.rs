@@ -2,7 +2,7 @@
 
 use actix::{ActorFutureExt, AsyncContext, Context, Handler, Message, WrapFuture};
 use openraft::async_runtime::WatchReceiver;
-use slog::{error, info, warn};
+use slog::{info, warn};
 
 use super::opening::RunEnd;
 use super::{ReviewRole, ShardReplica};
@@ -43,7 +43,7 @@ impl ShardReplica {
         let id = self.parts.store.replica();
         let mut voters = self.run.roster.voters.iter();
         if !self.run.roster.has(id) && voters.any(|(_, home)| home.node == self.parts.board.me) {
-            error!(self.parts.logger, "this node has lost its replica of the shard, and votes again once that is rebuilt";
+            warn!(self.parts.logger, "this node has lost its replica of the shard, and votes again once that is rebuilt";
                 "event.action" => "replica-lost");
         }
     }
