@@ -5,11 +5,12 @@
 #   packaging/debian/test.sh BINARY
 #
 # All of that happens in a copy of this machine that is gone afterwards: an overlay over its files, with
-# its own processes and its own network.
+# its own processes and its own network. With QUORATE_REDIS_SHARD=true, the node has that setting.
 set -eu
 
 . "$(dirname "$0")/common.sh"
 said=/tmp/said
+setting=QUORATE_REDIS_SHARD=${QUORATE_REDIS_SHARD:-false}
 
 outside() {
 	cd "$(dirname "$0")"
@@ -32,7 +33,7 @@ machine() {
 	mount --rbind /dev "$root/dev"
 	mkdir "$root/packages"
 	cp "$1"/packages/* "$root/packages"
-	env -i PATH=/usr/sbin:/usr/bin:/sbin:/bin LC_ALL=C.UTF-8 DEBIAN_FRONTEND=noninteractive \
+	env -i PATH=/usr/sbin:/usr/bin:/sbin:/bin LC_ALL=C.UTF-8 DEBIAN_FRONTEND=noninteractive "$setting" \
 		chroot "$root" /packages/test.sh --inside
 }
 
@@ -48,7 +49,7 @@ set_in_unit() {
 exec_of_unit() {
 	# shellcheck disable=SC2046
 	exec setpriv --reuid "$(set_in_unit User)" --regid "$(set_in_unit Group)" --init-groups \
-		--no-new-privs --bounding-set=-all env -i $(set_in_unit "$1")
+		--no-new-privs --bounding-set=-all env -i "$setting" $(set_in_unit "$1")
 }
 
 start() {
@@ -76,7 +77,8 @@ has() {
 }
 
 holds_value() {
-	[ "$(curl -sS http://127.0.0.1:8080/kv/greeting)" = hello ]
+	[ "$(curl -sS http://127.0.0.1:8080/kv/greeting)" = hello ] &&
+		[ "$(curl -sS http://127.0.0.1:8080/kv/redis/0/greeting)" = hello ]
 }
 
 data_is_kept() {
@@ -154,7 +156,9 @@ inside() {
 	start
 	ok "the node starts as the unit starts it"
 	check "PUT" curl -sSf -X PUT -d hello http://127.0.0.1:8080/kv/greeting
+	check "PUT of a Redis key" curl -sSf -X PUT -d hello http://127.0.0.1:8080/kv/redis/0/greeting
 	check "GET" holds_value
+	[ "$QUORATE_REDIS_SHARD" != true ] || check "the node leads the shard" sh -c 'quorate shards -o table | grep " leader  *runs "'
 
 	echo 'zone = "here"' >>$config
 	check "upgrades while the node runs" dpkg --force-confold -i /packages/next.deb
