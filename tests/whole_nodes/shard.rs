@@ -16,7 +16,8 @@ use crate::mixed::{CHANGES, FAULTS, choose, focus, run, some_of};
 use crate::network::network;
 use crate::seeds::{SeedOutcome, by_tier, directory, for_seeds, run_apart, run_if_chosen};
 use crate::workloads::{
-    caches, homes, hyperloglogs, lists, pipelines, rounds, shard_log, tracking, transactions,
+    caches, homes, hyperloglogs, lists, pipelines, rounds, shard_backups, shard_log, tracking,
+    transactions,
 };
 use crate::world::World;
 
@@ -61,7 +62,7 @@ pub async fn beside_anything(world: Rc<World>) -> SeedOutcome {
     run(&world, with_shard(&world, options)).await
 }
 
-/// The same with only the shard's clients, so that more seeds fit into the time.
+/// The same with only the shard's clients, so that more seeds fit into the time. One of them takes backups.
 pub async fn under_any_faults(world: Rc<World>) -> SeedOutcome {
     let faults = some_of(
         &[&FAULTS[..], &CHANGES, &[Blackout]].concat(),
@@ -71,7 +72,13 @@ pub async fn under_any_faults(world: Rc<World>) -> SeedOutcome {
         sessions: 6,
         ..focus(&world, some_of(&[3, 3, 3, 4, 5], 1)[0], &faults, &[])
     };
+    world.workloads.replace(vec![shard_backups::WORKLOAD]);
     run(&world, with_shard(&world, options)).await
+}
+
+#[test]
+fn p13_backups_and_undos_of_a_shard_have_whole_transactions_under_any_faults() {
+    for_seeds(by_tier(1..=1, 1..=5), under_any_faults);
 }
 
 /// Two sites share keys of the shard, beside the features and faults of any run with sites.

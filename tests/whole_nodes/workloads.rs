@@ -11,6 +11,7 @@ pub mod lists;
 pub mod pipelines;
 pub mod progress;
 pub mod rounds;
+pub mod shard_backups;
 pub mod shard_log;
 pub mod tracking;
 pub mod transactions;

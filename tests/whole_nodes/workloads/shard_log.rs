@@ -62,7 +62,7 @@ impl LogFollower {
         let mut end = None;
         self.read = self.read.as_ref().map(LogSpan::emptied);
         while end.is_none() || self.read.as_ref().map(|it| it.indexes.end) < end {
-            let answer = self.next(stage).await?;
+            let (_, answer) = next_entries(stage, 1, self.read.as_ref()).await?;
             end.get_or_insert(answer.committed);
             self.read = Some(answer.read);
             let Some(entries) = answer.entries else {
@@ -78,20 +78,24 @@ impl LogFollower {
         }
         Some(true)
     }
+}
 
-    async fn next(&self, stage: &Stage) -> Option<CommittedEntries> {
-        let query = json!({"reader": 1, "read": self.read});
-        let request = Request::json("POST", "/backup/entries", Some(&query));
-        let mut members = stage.endpoints.borrow().clone();
-        fastrand::shuffle(&mut members);
-        for member in members {
-            let answer = Client::new(admin_beside(&member).unwrap())
-                .ask(&request, ANSWER_TIME)
-                .await;
-            if let Some(answer) = answer.ok().filter(|it| it.status == 200) {
-                return Some(rmp_serde::from_slice(&answer.body).unwrap());
-            }
+/// The entries behind `read`, and the admin address of the leader that has sent them.
+pub(super) async fn next_entries(
+    stage: &Stage,
+    reader: u64,
+    read: Option<&LogSpan>,
+) -> Option<(String, CommittedEntries)> {
+    let query = json!({"reader": reader, "read": read});
+    let request = Request::json("POST", "/backup/entries", Some(&query));
+    let mut members = stage.endpoints.borrow().clone();
+    fastrand::shuffle(&mut members);
+    for member in members {
+        let admin = admin_beside(&member).unwrap();
+        let answer = Client::new(&admin).ask(&request, ANSWER_TIME).await;
+        if let Some(answer) = answer.ok().filter(|it| it.status == 200) {
+            return Some((admin, rmp_serde::from_slice(&answer.body).unwrap()));
         }
-        None
     }
+    None
 }
