@@ -32,7 +32,8 @@ const COPIED_AT_ONCE: usize = 256;
 const OF_LINES: [&str; 6] = ["prefix", "exact", "backup", "time", "file", "resume"];
 
 const RESCUE: &str = "Even with --quorum 1, each key needs one of its owners, and a strong key a majority of them. \
-    To rescue what is left, run `quorate backup DIR --without NAMES` with the names of the lost nodes, and then `quorate export --backup DIR`";
+    If `quorate status` advises `quorate shards recover`, run that and repeat the export. \
+    Otherwise rescue what is left: run `quorate backup DIR --without NAMES` with the names of the lost nodes, and then `quorate export --backup DIR`";
 
 /// The arguments of `export`.
 #[derive(Debug, clap::Args)]

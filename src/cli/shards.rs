@@ -11,7 +11,13 @@ use crate::terminal::{Streams, cell, flag, joined, list, number, table, with_hea
 use crate::text::{bytes, counted};
 
 const ONLY_A_RESCUE: &str = "half of the members or more do not answer, and a recovery does not change that: no member can be added or replaced, \
-    and a node that is alone closes its Redis connections. Afterwards, copy the keys into a new cluster with `quorate export --quorum 1` and `quorate import`";
+    and a node that is alone closes each Redis connection after a few seconds";
+
+const RESCUE_STEPS: &str = "Stop the clients, since it takes writes again. Then copy the keys into a new cluster with \
+    `quorate export --quorum 1` and `quorate import`";
+
+const WITHOUT_LEADER: &str =
+    "Start the voters that are away. If their disks are lost: quorate shards recover";
 
 const RECOVERY_PATH: &str = "/shards/recover";
 
@@ -64,7 +70,12 @@ pub(super) async fn run(args: Args, streams: &mut Streams<'_>) -> Result<(), Cli
         let wanted = json!({"from": answer.get("from")});
         answer = (admin.send("POST", RECOVERY_PATH, Some(&wanted), streams)).await?;
     }
-    Ok(admin.output.report(&answer, show_recovery, streams)?)
+    admin.output.report(&answer, show_recovery, streams)?;
+    if flag(&answer, "ring_lacks_majority") && flag(&answer, "has_leader") {
+        streams.data.flush()?;
+        writeln!(streams.stderr, "{RESCUE_STEPS}")?;
+    }
+    Ok(())
 }
 
 /// What a recovery would keep and lose.
@@ -78,7 +89,7 @@ fn warning(answer: &Value) -> String {
         );
     }
     format!(
-        "the replica on {from} is the most advanced one, with {keys}. Acknowledged writes that only {} had are lost. \
+        "the replica on {from} is the most advanced one. It has {keys} so far, and will apply the rest of its log. Acknowledged writes that only {} had are lost. \
          If those nodes return, they delete their replicas, so start them instead if their disks are intact",
         joined(list(answer, "lost"), " and "),
     )
@@ -88,6 +99,9 @@ fn show_recovery(answer: &Value, streams: &mut Streams<'_>) -> io::Result<()> {
     let from = cell(answer.get("from"));
     match (flag(answer, "dry_run"), flag(answer, "has_leader")) {
         (true, _) => writeln!(streams.data, "the shard would continue from {from}"),
+        (false, true) if flag(answer, "ring_lacks_majority") => {
+            writeln!(streams.data, "{from} leads the shard")
+        }
         (false, true) => writeln!(
             streams.data,
             "{from} leads the shard, and rebuilds replicas on the members that run; see quorate status"
@@ -168,6 +182,9 @@ fn show(answer: &Value, streams: &mut Streams<'_>) -> io::Result<()> {
             cells
         });
         table(streams.data, &with_head(&head, rows))?;
+        if voters > 0 && answering < majority && shard.get("leader").is_none_or(Value::is_null) {
+            writeln!(streams.data, "{WITHOUT_LEADER}")?;
+        }
     }
     Ok(())
 }

@@ -263,7 +263,7 @@ impl Args {
         let backup = BackupSource::open(&self.source, time, Some(now))?;
         if backup.last_round().is_some() && time.is_none() {
             return Err(CliError::Usage(
-                "give --at the time to go back to, such as 10m",
+                "give --at the time to go back to, such as 10m. To undo a flush, give the exact time that quorate backup DIR --status lists for it",
             ));
         }
         if cluster != backup.base.manifest.cluster {

@@ -10,7 +10,8 @@ use super::round_files::RoundDirectory;
 use super::timeline::RecordedFlush;
 use crate::cli::failure::CliError;
 use crate::clock::{Stamp, stamp};
-use crate::terminal::{OutputArgs, Streams, cell, joined, list, span};
+use crate::terminal::{OutputArgs, Streams, cell, joined, list, printable, span};
+use crate::text::quoted;
 
 /// The number of latest flushes that the text output lists. The JSON output lists all flushes.
 const SHOWN_FLUSHES: usize = 20;
@@ -85,6 +86,17 @@ fn show(
     }
     for flush in flushes.iter().skip(earlier) {
         writeln!(out, "  flush    {flush}")?;
+    }
+    if let Some(flush) = flushes.last() {
+        let keys = match &*flush.0.prefix {
+            "" => "--all".to_owned(),
+            prefix => format!("--prefix {}", quoted(&printable(prefix))),
+        };
+        let time = flush.time();
+        writeln!(
+            out,
+            "to go back before the last of these: quorate undo DIR {keys} --at {time}"
+        )?;
     }
     match list(report, "caches") {
         [] => Ok(()),

@@ -10,6 +10,8 @@ use crate::terminal::{Streams, cell, flag, joined, list, number, table, with_hea
 use crate::text::{bytes, counted, printable, ranges};
 use crate::verdict::BlockedMove;
 
+const SHARD_MOVES: &str = "these figures leave out the shard: a member that becomes a voter copies all of it; see quorate shards";
+
 /// The most reasons for waiting in one progress line.
 const REASONS: usize = 3;
 
@@ -56,6 +58,9 @@ pub(super) fn plan(plan: &Value, streams: &mut Streams<'_>) -> io::Result<()> {
         1 => writeln!(out, "1 partition moves, {cost}"),
         _ => writeln!(out, "{moving} partitions move, {cost}"),
     }?;
+    if flag(plan, "has_shard") {
+        writeln!(out, "{SHARD_MOVES}")?;
+    }
     partition_warnings(plan, out)?;
     let unreachable = "unreachable, but assigned partitions because too few other members remain; \
         the change waits for: ";

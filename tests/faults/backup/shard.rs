@@ -6,7 +6,7 @@ use std::thread;
 use serde_json::json;
 
 use super::{PATIENCE, command, destroy, succeeds};
-use crate::support::advice::refusal;
+use crate::support::advice::{refusal, try_typed, typed};
 use crate::support::following::{Exported, FollowedBackup};
 use crate::support::load::{Stop, paced};
 use crate::support::redis::{RedisConnection, start_cluster};
@@ -133,11 +133,21 @@ fn a_recovery_on_the_last_of_three_nodes_advises_an_export_that_has_the_keys() {
     let (mut cluster, addresses) = start_cluster(3, &["--redis-shard"]);
     let leader = cluster.wait_for_three_voters();
     add(&addresses[leader], "counter", "7");
+    let plan = "quorate cluster weight n1 2 --dry-run -o table";
+    assert!(typed(&cluster.nodes[0], plan).contains("leave out the shard"));
     cluster.nodes.swap(0, leader);
     destroy(&mut cluster.nodes[1..]);
     let forget = format!("quorate cluster forget {}", cluster.nodes[1].name);
     let mut said = refusal(&cluster.nodes[0], &forget);
     assert!(said.contains("needs a majority of the members"), "{said}");
+    let advises = |report: &str, steps: &str| {
+        let report = format!("quorate {report} -o table");
+        eventually(PATIENCE, steps, || {
+            try_typed(&cluster.nodes[0], &report).1.contains(steps)
+        });
+    };
+    advises("status", "quorate shards recover, then quorate export");
+    advises("shards", "disks are lost: quorate shards recover");
     eventually(PATIENCE, "the shard is recovered", || {
         let ended = command(&cluster, "shards recover --yes").output().unwrap();
         said = String::from_utf8(ended.stderr).unwrap();

@@ -9,6 +9,7 @@ use serde_json::Value;
 use super::rounds::ask;
 use super::shard::{beside_transfers, transferred};
 use super::{PATIENCE, destroy};
+use crate::support::advice::advised;
 use crate::support::eventually;
 use crate::support::following::FollowedBackup;
 use crate::support::redis::start_cluster;
@@ -66,10 +67,13 @@ fn an_undo_of_a_flush_brings_back_every_write_before_it_in_keys_of_any_size() {
     // The export must wait for the round that has the last writes.
     let at = format!("--at {}", flush_time(&backup));
     assert!(lines(&backup, &format!("--backup DIR {at}")) == wanted);
-    let (preview, said) = backup.run(
-        0,
-        &format!("undo DIR {at} --prefix redis/ --yes --timeout 60"),
-    );
+    let mut status = String::new();
+    eventually(PATIENCE, "the backup lists the flush", || {
+        status = backup.run(0, "backup DIR --status --max-lag 1h -o table").0;
+        status.contains("undo DIR")
+    });
+    let undo = advised(&status, "undo DIR")[0];
+    let (preview, said) = backup.run(0, &format!("{undo} --yes --timeout 60"));
     assert!(
         preview.contains("1 key into the cache \"redis/0/page:\""),
         "{preview}"

@@ -175,12 +175,6 @@ const ADVICE: &[(Kind, &str)] = &[
     (Kind::Clock, "synchronise the clocks"),
     (Kind::TooFewMembers, "add nodes; see quorate cluster join"),
     (
-        Kind::NoMajority,
-        "requests may miss their quorum, and the members cannot change. If the others are \
-         permanently lost, restore the cluster from a backup, or save what is left: \
-         quorate export --quorum 1",
-    ),
-    (
         Kind::ShardStalled,
         "all Redis clients wait meanwhile. SLOWLOG GET names a long script or command; otherwise check its disk",
     ),
@@ -237,6 +231,18 @@ fn fixed_advice(kind: Kind) -> Option<&'static str> {
     ADVICE.iter().find(|row| row.0 == kind).map(|row| row.1)
 }
 
+/// An export needs a leader of the shard.
+fn lack_of_members(inquiry: &Inquiry<'_>) -> String {
+    let lacks_leader = inquiry.reports.has(Kind::ShardUnavailable, CLUSTER);
+    let first = lacks_leader.then_some("quorate shards recover, then ");
+    format!(
+        "requests may miss their quorum, and the members cannot change. If the others are \
+         permanently lost, restore the cluster from a backup, or save what is left: \
+         {}quorate export --quorum 1",
+        first.unwrap_or_default()
+    )
+}
+
 #[expect(
     clippy::wildcard_enum_match_arm,
     reason = "the other kinds have a fixed advice, or need none"
@@ -289,6 +295,7 @@ fn advice(symptom: &Symptom, inquiry: &Inquiry<'_>) -> String {
         Kind::Staged => "it waits for a commit".to_owned(),
         Kind::Behind => format!("it {detail}"),
         Kind::StrongUnavailable => strong::lack_of_majority(&inquiry.figures),
+        Kind::NoMajority => lack_of_members(inquiry),
         Kind::ShardUnavailable => shard::lack_of_leader(&inquiry.figures),
         Kind::ShardBehind => format!("it {detail}; stop no other voter until it is current"),
         Kind::StrongPending => strong::delay(&inquiry.figures),

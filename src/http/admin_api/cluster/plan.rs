@@ -174,6 +174,9 @@ fn effects(api: &AdminApi, (ring, next): (&Ring, &Ring), burdens: &Answers<Burde
         "silent": silent.collect::<Vec<_>>(),
         "waits_for": waits_for,
     });
+    if api.node.shard.is_some() {
+        extend(&mut effects, json!({"has_shard": true}));
+    }
     // A commit restarts every transfer, so all moving partitions are checked. If there is nothing to
     // commit, none is checked here, because only `/cluster/transfers` knows which transfers are done.
     let is_commit = next.epoch != ring.epoch;
