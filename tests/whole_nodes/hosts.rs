@@ -262,6 +262,7 @@ impl Hosts {
         let mut host = self.of(node);
         host.copied_from = 0;
         host.disk.state().restore(0, false);
+        host.disk.state().fails_log_sync = false;
     }
 
     /// From now on, an old disk is a copy from this moment or a later one.
