@@ -3,7 +3,7 @@
 Each process gets the variables REDIS_URL, JOBS_DIRECTORY and WORKER_NAME, and is started again if it exits.
 The producer answers the line `add NUMBER DELAY_SECONDS` with the job's id, and `result ID` with the job's result.
 A job fails if it can remove the file `fail-NUMBER` from the directory. Otherwise it appends its number to the file
-`runs` there, and returns its square.
+`runs` there, and returns its square. A job that the program itself has put back also appends it to `restored`.
 """
 
 import contextlib
@@ -110,6 +110,7 @@ class JobLoad:
         self.program, self.directory = program, directory
         directory.mkdir()
         (directory / "runs").touch()
+        (directory / "restored").touch()
         self.workers = [Supervised(f"worker{n + 1}", program.worker, ports[n], directory) for n in range(2)]
         self.producer = Supervised("producer", program.producer, ports[2], directory)
         self.ids: list[str] = []
@@ -146,14 +147,18 @@ class JobLoad:
                 return
             self.is_stopped.wait(0.1)
 
+    def noted(self, name: str) -> Counter[int]:
+        return Counter(map(int, (self.directory / name).read_text().split("\n")[:-1]))
+
     def runs(self) -> Counter[int]:
-        return Counter(map(int, (self.directory / "runs").read_text().split("\n")[:-1]))
+        return self.noted("runs")
 
     def missing(self) -> set[int]:
         return set(range(len(self.ids))) - self.runs().keys()
 
     def doubled(self) -> list[int]:
-        return sorted(number for number, count in self.runs().items() if count > 1)
+        """Leave out the runs of jobs that their program has put back, since it could not acknowledge them."""
+        return sorted(number for number, count in (self.runs() - self.noted("restored")).items() if count > 1)
 
     def supervise(self, until: Callable[[], object], what: str) -> None:
         finished, deadline = -1, 0.0

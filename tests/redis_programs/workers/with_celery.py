@@ -13,6 +13,9 @@ app.conf.update(
 
 def square_or_retry(number: int) -> int:
     """Store no state for a retry. After a broken connection, Celery repeats that write over the later result."""
+    if current_task.request.delivery_info["redelivered"]:
+        with (workers.JOBS / "restored").open("a") as restored:
+            restored.write(f"{number}\n")
     try:
         return workers.square(number)
     except RuntimeError as error:
