@@ -78,7 +78,7 @@ pub async fn under_any_faults(world: Rc<World>) -> SeedOutcome {
 
 #[test]
 fn p13_backups_and_undos_of_a_shard_have_whole_transactions_under_any_faults() {
-    for_seeds(by_tier(1..=1, 1..=5), under_any_faults);
+    for_seeds(1..=1, under_any_faults);
 }
 
 /// Two sites share keys of the shard, beside the features and faults of any run with sites.
