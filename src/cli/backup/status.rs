@@ -88,15 +88,13 @@ fn show(
         writeln!(out, "  flush    {flush}")?;
     }
     if let Some(flush) = flushes.last() {
-        let keys = match &*flush.0.prefix {
-            "" => "--all".to_owned(),
-            prefix => format!("--prefix {}", quoted(&printable(prefix))),
+        let (time, prefix) = (flush.time(), quoted(&printable(&flush.0.prefix)));
+        let undo = if flush.0.prefix.is_empty() {
+            format!("quorate undo DIR --all --at {time}")
+        } else {
+            format!("quorate undo DIR --prefix {prefix} --at {time}")
         };
-        let time = flush.time();
-        writeln!(
-            out,
-            "to go back before the last of these: quorate undo DIR {keys} --at {time}"
-        )?;
+        writeln!(out, "to go back before the last of these: {undo}")?;
     }
     match list(report, "caches") {
         [] => Ok(()),

@@ -179,7 +179,7 @@ mod tests {
                 "site eu is copying: shared keys",
             ),
             ("/problems", json!(["a\u{1b}[2J"]), "a\\u{1b}[2J"),
-            ("/homes/0/open", json!(false), "under \"cart/1\" get 503"),
+            ("/homes/0/open", json!(false), "\"cart/1\" that need its"),
             (
                 "/cleanup/blocked_by",
                 json!(["us"]),
