@@ -1,5 +1,6 @@
 //! A cluster whose clients have filled its disks gets well by their deletes, or by expiry.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use super::disk_full::{Disk, noise};
@@ -20,6 +21,8 @@ struct Filled {
     client: RedisConnection,
     /// Acknowledged keys, which are numbered from 0.
     keys: usize,
+    /// The keys of which a write has failed. A later one may have succeeded.
+    failed: BTreeSet<String>,
     disks: [Disk; 3],
 }
 
@@ -35,11 +38,11 @@ impl Filled {
         }
         cluster.wait_ready();
         let (mut client, mut keys) = (RedisConnection::to(&address), 0);
+        let mut failed = BTreeSet::new();
         eventually(FILLING_TIME, "two disks are full for good", || {
-            let numbers = keys..keys + 20;
-            keys += numbers
-                .take_while(|n| set(&mut client, *n, options))
-                .count();
+            let refused = (keys..keys + 20).find(|n| !set(&mut client, *n, options));
+            keys = refused.unwrap_or(keys + 20);
+            failed.extend(refused.map(|n| n.to_string()));
             let full = cluster.nodes.iter().filter(|node| is_full_for_good(node));
             full.count() >= 2
         });
@@ -47,6 +50,7 @@ impl Filled {
             cluster,
             client,
             keys,
+            failed,
             disks,
         }
     }
@@ -133,10 +137,10 @@ fn p13_deletes_work_on_full_disks_and_writes_then_resume() {
     let kept = filled.client.ask(&["GET", "20"]);
     assert!(kept.string() == Some(noise(20, VALUE_BYTES).as_bytes()));
     assert_eq!(filled.client.ask(&["FLUSHALL"]).text(), "+OK\r\n");
-    // A node with space may have stored the last value alone. Its outcome is unknown (P6).
-    let (left, last) = (filled.client.ask(&["KEYS", "*"]).text(), filled.keys);
-    let only_last = format!("*1\r\n${}\r\n{last}\r\n", last.to_string().len());
-    assert!(left == "*0\r\n" || left == only_last, "{left}");
+    // A node with space may have stored a failed write alone. Its outcome is unknown (P6).
+    let (left, failed) = (filled.client.ask(&["KEYS", "*"]).text(), &filled.failed);
+    let mut names = left.lines().filter(|it| !it.starts_with(['*', '$']));
+    assert!(names.all(|it| failed.contains(it)), "{left} {failed:?}");
     filled.disks.iter().for_each(Disk::free);
     filled.await_space();
 }
