@@ -34,11 +34,14 @@ pub fn site_symptoms(sites: &SitesStatus) -> Vec<Symptom> {
         );
         found.push(about(Kind::SiteProblem, own, text));
     }
+    // All remaining sites must name the same new home, or they exchange nothing.
+    let linked = sites.sites.iter().filter(|it| it.state == "linked");
+    let heir = linked.map(|it| &it.name).fold(own, Ord::min);
     for name in &sites.cleanup.blocked_by {
         let is_away = |it: &LinkStatus| it.name == *name && it.state == "unreachable";
         let homes = sites.homes.iter().filter(|it| it.site == *name);
         let moves =
-            homes.map(|it| format!("quorate site home {} {own}, then ", quoted(&it.prefix)));
+            homes.map(|it| format!("quorate site home {} {heir}, then ", quoted(&it.prefix)));
         let advice = (sites.sites.iter().any(is_away)).then(|| {
             let moves = moves.collect::<String>();
             format!(". If it is permanently lost: {moves}quorate site forget {name}")
@@ -114,4 +117,27 @@ pub(super) fn overview(sites: &SitesStatus) -> Option<String> {
         [] => format!("site {own}: no other site is listed"),
         links => format!("site {own}: {}", links.join("; ")),
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn all_remaining_sites_advise_the_same_new_home() {
+        let link = |name, state| json!({"name": name, "addresses": [], "state": state, "lag_ms": 0, "backlog": 0, "sent_bytes": 0});
+        for (own, other) in [("eu", "us"), ("us", "eu")] {
+            let status = serde_json::from_value(json!({
+                "site": own, "stage": "linked", "shared": ["a/"], "strong": [], "silent": [], "problems": [],
+                "homes": [{"prefix": "a/", "site": "ap", "open": true}],
+                "cleanup": {"tombstones": 1, "blocked_by": ["ap"]},
+                "sites": [link("ap", "unreachable"), link(other, "linked")],
+            }));
+            let advice = site_symptoms(&status.unwrap()).pop().unwrap().detail;
+            let steps = "quorate site home a/ eu, then quorate site forget ap";
+            assert!(advice.ends_with(steps), "{own}: {advice}");
+        }
+    }
 }
