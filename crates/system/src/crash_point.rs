@@ -17,7 +17,8 @@ pub const PASSES: u32 = 20;
 /// Lets other threads send what the dying one has handed to them.
 const LINGER: Duration = Duration::from_millis(20);
 
-/// A step of a write.
+/// A step of a write. On a shard, the first two are before and after a node sends its batches to the leader, the next
+/// three before and after a sync of the log, and the last two before a node answers its clients and confirms their pops.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum CrashPoint {
     /// The deciding owner has given the write its dot. No other node has it.

@@ -20,6 +20,7 @@ use super::messages::Leadership;
 use crate::actors::peers::client::PeerClient;
 use crate::clock::monotonic;
 use crate::commands::reply::{HeldElements, RespReply};
+use crate::crash_point::CrashPoint;
 use crate::dynamo::node_id::NodeId;
 use crate::limits::PatientWakes;
 use crate::platform::simulated;
@@ -324,6 +325,7 @@ impl Handler<PopSettlement> for ShardForwarder {
     type Result = ();
 
     fn handle(&mut self, settlement: PopSettlement, ctx: &mut Context<Self>) {
+        CrashPoint::Answered.pass();
         self.settled.push(settlement);
         self.flush_soon(ctx);
     }
@@ -336,6 +338,7 @@ impl Handler<LinkChange> for ShardForwarder {
         let now = self.elapsed();
         self.link = match change {
             LinkChange::Received(message) if self.caller.receive(&message, now) => {
+                CrashPoint::QuorumMet.pass();
                 let published = take(&mut self.caller.published);
                 if let Some(publish) = self.messages.as_ref().filter(|_| !published.is_empty()) {
                     // The replies wait meanwhile, which bounds the messages.
@@ -370,7 +373,9 @@ impl Handler<FlushBatches> for ShardForwarder {
                 self.elapsed(),
             )
         {
+            CrashPoint::Decided.pass();
             link.send(message);
+            CrashPoint::SentAhead.pass();
         }
         if self.caller.is_gathering() && !std::mem::replace(&mut self.has_alarm, true) {
             ctx.run_later(FILL_TIME, |forwarder, ctx| {

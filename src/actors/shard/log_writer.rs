@@ -9,6 +9,7 @@ use bytes::Bytes;
 use tokio::sync::mpsc;
 
 use super::entries::{EntryParts, RaftEntry};
+use crate::crash_point::CrashPoint;
 use crate::storage::{EngineError, LogChange, ShardLog};
 
 /// The pause before a write is repeated on a full disk.
@@ -53,7 +54,10 @@ impl LogWriter {
 
     fn sync(&mut self) -> Result<(), EngineError> {
         if !self.changes.is_empty() {
+            CrashPoint::Received.pass();
             self.log.write(&self.changes)?;
+            CrashPoint::DeciderSynced.pass();
+            CrashPoint::ReplicaSynced.pass();
             self.changes.clear();
         }
         self.report();
