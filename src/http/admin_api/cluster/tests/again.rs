@@ -22,7 +22,7 @@ pub(super) const NOWHERE: &str = "127.0.0.1:1";
 pub(super) struct Four {
     nodes: Vec<FakeNode>,
     pub(super) api: AdminApi,
-    _servers: Vec<ServerHandle>,
+    pub(super) servers: Vec<ServerHandle>,
 }
 
 impl Four {
@@ -37,7 +37,7 @@ impl Four {
         let four = Self {
             nodes,
             api,
-            _servers: servers,
+            servers,
         };
         four.install(ring_of(&members, &["a", "b", "c"], None))
             .await;

@@ -29,6 +29,16 @@ async fn a_loss_is_to_be_accepted_unless_a_member_that_stays_has_every_write() {
 }
 
 #[actix::test]
+async fn a_minority_is_not_asked_to_accept_a_loss() {
+    let four = Four::start().await;
+    for server in &four.servers {
+        server.stop(false).await;
+    }
+    let forget = json!({"change": "forget", "node": "b"});
+    assert_eq!(four.refusal("/cluster/stage", &forget).await, "not_agreed");
+}
+
+#[actix::test]
 async fn a_loss_is_to_be_accepted_while_partitions_move() {
     let four = Four::start().await;
     let weight = json!({"change": "weight", "node": "c", "weight": 2});
