@@ -1,4 +1,4 @@
-//! Starts the threads of a node's actors and requests, so that a simulation can run all of them on one.
+//! Starts the threads of a node and of a command, so that a simulation can run all of them on one.
 //!
 //! Simulated threads share the variables of `thread_local!`, and the parking place of their one real thread. So
 //! state that two nodes must not share belongs in a [`PerThread`], and a thread blocks only on a mutex, on a condition
@@ -14,8 +14,9 @@ use std::{fmt, io};
 
 use actix::dev::channel::channel;
 use actix::{Actor, Addr, Arbiter, ArbiterHandle, Context};
+use tokio::runtime::Builder;
 use tokio::sync::oneshot;
-use tokio::task::{JoinHandle, unconstrained};
+use tokio::task::{JoinHandle, LocalSet, spawn_local, unconstrained};
 
 use crate::platform::{EventLoop, Platform, simulated};
 
@@ -84,6 +85,21 @@ pub fn spawn_thread(name: &str, job: impl FnOnce() + Send + 'static) -> io::Resu
         return thread.spawn(job).map(drop);
     };
     platform.start_thread(Box::new(job));
+    Ok(())
+}
+
+/// Runs a future and its tasks on this thread, which belongs to no runtime yet.
+pub fn run_tasks<F: Future>(first: F) -> io::Result<F::Output> {
+    let runtime = Builder::new_current_thread().enable_all().build()?;
+    Ok(LocalSet::new().block_on(&runtime, first))
+}
+
+/// Starts a thread that ends with its task. If the thread gets no runtime, it drops the task.
+pub fn spawn_task_thread(name: &str, task: impl AsyncFnOnce() + Send + 'static) -> io::Result<()> {
+    let Some(platform) = simulated() else {
+        return spawn_thread(name, move || run_tasks(task()).unwrap_or_default());
+    };
+    platform.start_event_loop()(Box::new(move || drop(spawn_local(async { task().await }))));
     Ok(())
 }
 

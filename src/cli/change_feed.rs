@@ -2,19 +2,19 @@
 //! them on its own thread. That thread keeps polling while the caller is busy or waits for a disk.
 
 use std::collections::BTreeSet;
+use std::io;
 use std::time::Duration;
-use std::{io, thread};
 
 use bytes::Bytes;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep_until};
 
-use super::block_on;
 use super::endpoints::RetryingClient;
 use super::failure::{AnswerExt, CliError};
 use crate::client::Request;
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::watch::RoundProgress;
+use crate::threads::spawn_task_thread;
 use crate::wire::export::KeyName;
 use crate::wire::rounds::{ChangesAnswer, ChangesQuery, CursorToken, FlushRecord, FollowedCluster};
 
@@ -85,17 +85,14 @@ impl ChangeFeed {
         };
         let (calls, received) = mpsc::channel(1);
         let (stop, stopped) = oneshot::channel();
-        let run = move || {
-            block_on(async {
-                tokio::select! {
-                    () = reader.serve(received) => {}
-                    _ = stopped => {}
-                }
-                Ok::<_, CliError>(())
-            })
+        let run = async move || {
+            tokio::select! {
+                () = reader.serve(received) => {}
+                _ = stopped => {}
+            }
         };
         // The error can be ignored here: if the thread does not start, each later request for changes fails.
-        drop(thread::Builder::new().name("changes".into()).spawn(run));
+        drop(spawn_task_thread("changes", run));
         Self { calls, _stop: stop }
     }
 

@@ -1,34 +1,42 @@
 //! What may interrupt a command in the middle of its work: signals, and a closed standard error.
 
-use std::future::poll_fn;
 use std::io::{self, Write};
-use std::task::Poll;
 
-use tokio::signal::unix::{Signal, SignalKind, signal};
+use futures_util::stream::{self, BoxStream, StreamExt};
+use tokio::signal::unix::{SignalKind, signal};
 
 use crate::node::is_hang_up_ignored;
+use crate::platform::simulated;
 
-/// SIGINT, SIGTERM, and SIGHUP unless the command runs under `nohup`.
-pub(super) struct StopSignals(Vec<Signal>);
+/// SIGINT, SIGTERM, and possibly SIGHUP. Once a command listens for them, they no longer end its process.
+pub(super) struct StopSignals(BoxStream<'static, ()>);
 
 impl StopSignals {
-    /// From now on, these signals no longer end the process.
+    /// Includes SIGHUP, unless the command runs under `nohup`.
     pub(super) fn listen() -> io::Result<Self> {
-        let hang_up = (!is_hang_up_ignored()).then(SignalKind::hangup);
+        Self::with((!is_hang_up_ignored()).then(SignalKind::hangup))
+    }
+
+    /// Leaves out SIGHUP, for a command that takes a signal as a decision of its user.
+    pub(super) fn deliberate() -> io::Result<Self> {
+        Self::with(None)
+    }
+
+    fn with(further: Option<SignalKind>) -> io::Result<Self> {
+        if let Some(platform) = simulated() {
+            return Ok(Self(platform.stop_signals()));
+        }
+        let arrivals =
+            |kind| signal(kind).map(|mut it| stream::poll_fn(move |cx| it.poll_recv(cx)));
         let kinds = [SignalKind::interrupt(), SignalKind::terminate()];
-        let signals = kinds.into_iter().chain(hang_up).map(signal);
-        signals.collect::<io::Result<_>>().map(Self)
+        let all = kinds.into_iter().chain(further).map(arrivals);
+        let all = all.collect::<io::Result<Vec<_>>>()?;
+        Ok(Self(stream::select_all(all).boxed()))
     }
 
     /// Waits for the next signal.
     pub(super) async fn next(&mut self) {
-        let arrival = poll_fn(|context| {
-            if self.0.iter_mut().any(|it| it.poll_recv(context).is_ready()) {
-                return Poll::Ready(());
-            }
-            Poll::Pending
-        });
-        arrival.await;
+        self.0.next().await;
     }
 }
 

@@ -60,11 +60,10 @@ use std::process::ExitCode;
 
 use clap::{Command, CommandFactory, FromArgMatches, Parser, Subcommand};
 use clap_complete::Shell;
-use tokio::runtime::Builder;
-use tokio::task::LocalSet;
 
 use crate::lab::dev;
 use crate::terminal::Streams;
+use crate::threads::run_tasks;
 use admin::AdminArgs;
 use failure::CliError;
 
@@ -322,44 +321,55 @@ fn perform(Cli { verb, warning }: Cli, streams: &mut Streams<'_>) -> Result<(), 
         writeln!(streams.stderr, "warning: {warning}")?;
     }
     let unknown = environment::unknown(&Cli::command());
-    if !matches!(verb, Verb::Server(_)) {
-        environment::warn(&unknown, streams)?;
+    if let Verb::Server(args) = verb {
+        return server::run(args, unknown, streams);
     }
+    environment::warn(&unknown, streams)?;
+    run_tasks(Box::pin(perform_verb(verb, streams)))?
+}
+
+/// Runs a command as a task of the caller, as the simulation does. The error is the message of its failure.
+pub async fn run_as_task(cli: Cli, streams: &mut Streams<'_>) -> Result<(), String> {
+    let performed = Box::pin(perform_verb(cli.verb, streams)).await;
+    performed.map_err(|why| why.to_string())
+}
+
+async fn perform_verb(verb: Verb, streams: &mut Streams<'_>) -> Result<(), CliError> {
     match verb {
-        Verb::Server(args) => server::run(args, unknown, streams),
-        Verb::Dev(args) => block_on(dev::run(args, streams)),
-        Verb::Get(args) => block_on(many::get(args, streams)),
-        Verb::Create(args) => block_on(writes::create(args, streams)),
-        Verb::Put(args) => block_on(writes::put(args, streams)),
-        Verb::Delete(args) => block_on(delete::run(args, streams)),
-        Verb::Change(verb) => block_on(changes::run(verb, streams)),
-        Verb::Keys(args) => block_on(keys::run(args, streams)),
-        Verb::Watch(args) => block_on(watch::run(args, streams)),
-        Verb::Export(args) => block_on(export::run(args, streams)),
-        Verb::Import(args) => block_on(import::run(args, streams)),
-        Verb::Doctor(args) => block_on(doctor::run(args, streams)),
-        Verb::Health(args) => block_on(health::run(args, streams)),
-        Verb::Status(args) => block_on(status::run(args, streams)),
-        Verb::Events(args) => block_on(events::run(args, streams)),
-        Verb::Members(args) => block_on(members::run(args, streams)),
-        Verb::Top(args) => block_on(args.print("/top", top::show, streams)),
-        Verb::Ring(args) => block_on(ring::run(args, streams)),
-        Verb::Lb(lb::Verb::Render(args)) => block_on(lb::run(args, streams)),
-        Verb::Cluster(verb) => block_on(cluster::run(verb, streams)),
-        Verb::Site(verb) => block_on(site::run(verb, streams)),
-        Verb::Backup(args) => block_on(backup::run(args, streams)),
+        Verb::Server(_) => Err(CliError::Usage("a node needs a process of its own")),
+        Verb::Dev(args) => Ok(dev::run(args, streams).await?),
+        Verb::Get(args) => many::get(args, streams).await,
+        Verb::Create(args) => writes::create(args, streams).await,
+        Verb::Put(args) => writes::put(args, streams).await,
+        Verb::Delete(args) => delete::run(args, streams).await,
+        Verb::Change(verb) => changes::run(verb, streams).await,
+        Verb::Keys(args) => keys::run(args, streams).await,
+        Verb::Watch(args) => watch::run(args, streams).await,
+        Verb::Export(args) => export::run(args, streams).await,
+        Verb::Import(args) => import::run(args, streams).await,
+        Verb::Doctor(args) => doctor::run(args, streams).await,
+        Verb::Health(args) => health::run(args, streams).await,
+        Verb::Status(args) => status::run(args, streams).await,
+        Verb::Events(args) => events::run(args, streams).await,
+        Verb::Members(args) => members::run(args, streams).await,
+        Verb::Top(args) => args.print("/top", top::show, streams).await,
+        Verb::Ring(args) => ring::run(args, streams).await,
+        Verb::Lb(lb::Verb::Render(args)) => lb::run(args, streams).await,
+        Verb::Cluster(verb) => cluster::run(verb, streams).await,
+        Verb::Site(verb) => site::run(verb, streams).await,
+        Verb::Backup(args) => backup::run(args, streams).await,
         Verb::Restore(args) => restore::run(&args, streams),
-        Verb::Undo(args) => block_on(undo::run(args, streams)),
-        Verb::Expiry(verb) => block_on(expiry::run(verb, streams)),
-        Verb::Cache(verb) => block_on(cache::run(verb, streams)),
-        Verb::Strong(verb) => block_on(strong::run(verb, streams)),
-        Verb::Shards(args) => block_on(shards::run(args, streams)),
-        Verb::Usage(args) => block_on(usage::run(args, streams)),
-        Verb::LogLevel(args) => block_on(log_level::run(args, streams)),
+        Verb::Undo(args) => undo::run(args, streams).await,
+        Verb::Expiry(verb) => expiry::run(verb, streams).await,
+        Verb::Cache(verb) => cache::run(verb, streams).await,
+        Verb::Strong(verb) => strong::run(verb, streams).await,
+        Verb::Shards(args) => shards::run(args, streams).await,
+        Verb::Usage(args) => usage::run(args, streams).await,
+        Verb::LogLevel(args) => log_level::run(args, streams).await,
         Verb::Clock(verb) => clock::run(&verb, streams),
         Verb::Token(token::Verb::New(args)) => token::new(&args, streams),
-        Verb::Bench(args) => block_on(bench::run(args, streams)),
-        Verb::Verify(args) => block_on(verify::run(*args, streams)),
+        Verb::Bench(args) => bench::run(args, streams).await,
+        Verb::Verify(args) => verify::run(*args, streams).await,
         Verb::Completions { shell } => {
             // The generator would panic on a closed pipe, so it writes to memory.
             let mut script = Vec::new();
@@ -370,12 +380,6 @@ fn perform(Cli { verb, warning }: Cli, streams: &mut Streams<'_>) -> Result<(), 
             .and_then(|()| clap_mangen::generate_to(Cli::command(), &dir))
             .map_err(CliError::file(&dir)),
     }
-}
-
-/// Runs a client verb on this thread.
-fn block_on(verb: impl Future<Output = Result<(), impl Into<CliError>>>) -> Result<(), CliError> {
-    let runtime = Builder::new_current_thread().enable_all().build()?;
-    LocalSet::new().block_on(&runtime, verb).map_err(Into::into)
 }
 
 #[cfg(test)]

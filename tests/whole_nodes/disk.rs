@@ -1,6 +1,7 @@
 //! A disk that outlives its node, and the engine on it. The disk is a list of all commits, so it can lose the latest
 //! ones, or return to any earlier state.
 
+mod restored;
 mod shard;
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -13,6 +13,7 @@ use std::time::Duration;
 
 use clap::Parser;
 use futures_util::future::BoxFuture;
+use futures_util::stream::BoxStream;
 use quorate::config::{Config, Settings};
 use quorate::crash_point::PASSES;
 use quorate::logging;
@@ -24,6 +25,7 @@ use quorate_lab::harness::simulator::MachineFault;
 use rustix::process::Signal;
 use tokio::sync::{Notify, mpsc};
 
+use crate::commands;
 use crate::disk::{ShardDamage, SimulatedDisk};
 use crate::machine::SimulatedMachine;
 use crate::network::{HostId, connect, network};
@@ -79,6 +81,8 @@ pub struct SimulatedHost {
     /// Starts it as it was started last. A supervisor does that once after a fault of its disk has ended it.
     restart: Option<Rc<dyn Fn()>>,
     is_supervised: bool,
+    /// While this is set, its node hangs at each start, before it touches the disk or the network.
+    pub is_away: bool,
 }
 
 /// Begins each line of a node with the simulated time and the node's name.
@@ -198,6 +202,9 @@ impl Hosts {
         host.restart = Some(Rc::new(move || self.start(&name, &again).unwrap()));
         host.crash_at = crash_at.map(|point| (point, 0));
         scheduler().set_wall_offset(process, host.wall_offset.0 + host.wall_offset.1);
+        if host.is_away {
+            return Ok(());
+        }
         let mut machine = SimulatedMachine::new(id, host.disk.clone(), host.stop.clone());
         let lines = Box::new(NamedLines(node.to_owned(), self.log.clone()));
         scheduler().spawn_tasks(process, async move {
@@ -255,6 +262,15 @@ impl Hosts {
             Signal::TERM => self.of(node).stop.notify_one(),
             other => panic!("{other:?} is not simulated"),
         }
+    }
+
+    /// Changes a machine between two runs of its node. The harness does not notice, since a running node starts again at once.
+    pub fn reboot(&self, node: &str, change: impl FnOnce()) {
+        let ran = self.of(node).runs();
+        self.signal(node, Signal::KILL);
+        change();
+        let restart = self.of(node).restart.clone().filter(|_| ran);
+        restart.inspect(|restart| restart());
     }
 
     pub fn wipe(&self, node: &str) {
@@ -345,6 +361,10 @@ impl Platform for Hosts {
     fn connect(&self, address: &str) -> BoxFuture<'static, io::Result<Socket>> {
         let from = (self.calling(), scheduler().process());
         Box::pin(connect(from, address.to_owned()))
+    }
+
+    fn stop_signals(&self) -> BoxStream<'static, ()> {
+        commands::stop_signals()
     }
 
     fn pass(&self, point: &str) {

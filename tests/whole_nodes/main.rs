@@ -15,14 +15,18 @@
 #[cfg(not(all(target_os = "linux", target_pointer_width = "64")))]
 compile_error!("the simulation of whole nodes needs 64-bit Linux");
 
+mod commands;
+mod disasters;
 mod disk;
 mod focused;
 mod hosts;
 mod huge;
+mod ledger;
 mod machine;
 mod mixed;
 mod network;
 mod queues;
+mod redis_bridge;
 mod scheduler;
 mod seeds;
 mod shard;
@@ -76,7 +80,7 @@ fn new_seeds_of_queues() {
     for_seeds(further_seeds(), queues::under_any_faults);
 }
 
-/// Of ten seeds, two also have the clients of the ring, and two have sites.
+/// Of ten seeds, two also have the clients of the ring, two have sites, and two need an operator after a disaster.
 #[test]
 #[ignore = "make simulate"]
 fn new_seeds_of_the_shard() {
@@ -85,9 +89,17 @@ fn new_seeds_of_the_shard() {
             0 | 5 => shard::beside_anything(world).await,
             1 => shard::across_sites(world).await,
             6 => stories::shard_sites::under_moves_of_the_home(world).await,
+            2 | 7 => shard::through_disasters(world).await,
             _ => shard::under_any_faults(world).await,
         }
     });
+}
+
+/// Even seeds lose the shard's majority, and odd seeds all disks.
+#[test]
+#[ignore = "make simulate"]
+fn new_seeds_of_disasters() {
+    for_seeds(further_seeds(), shard::through_disasters);
 }
 
 /// Keys are huge from 160 entries on.

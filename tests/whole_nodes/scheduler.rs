@@ -96,6 +96,8 @@ struct SimulatedThread {
     yielder: *const Yielder<(), ()>,
     is_ready: bool,
     has_ended: bool,
+    /// Whether its mutexes are shared with real threads, such as those of an engine on disk.
+    has_real_peers: bool,
 }
 
 struct SimulatedProcess {
@@ -266,6 +268,15 @@ impl Scheduler {
         self.of(self.thread(), |it| it.process)
     }
 
+    /// From now on the calling thread waits for mutexes in real time, and no simulated thread may hold them.
+    pub fn admit_real_peers(&self) {
+        self.of(self.thread(), |it| it.has_real_peers = true);
+    }
+
+    pub fn has_real_peers(&self) -> bool {
+        (self.current.get()).is_some_and(|thread| self.of(thread, |it| it.has_real_peers))
+    }
+
     /// Starts a thread that ends with its job.
     pub fn spawn(&self, process: ProcessId, job: impl FnOnce() + 'static) {
         // A coroutine takes only a small closure.
@@ -282,6 +293,7 @@ impl Scheduler {
             yielder: std::ptr::null(),
             is_ready: false,
             has_ended: false,
+            has_real_peers: false,
         });
         self.wake(thread);
     }

@@ -6,32 +6,36 @@ use std::process::Command;
 use std::rc::Rc;
 use std::time::Duration;
 
+use clap::ValueEnum;
 use quorate_lab::verify::FaultKind::{
-    Blackout, ClockJump, Forget, FullDisk, Join, Kill, KillDuringMove, Leave, Lossy, OldDisk,
-    OneLink, Partition, Pause, PowerLoss, Replace, Restart, RestartStorm, SlowDisk, Split, Wipe,
+    Blackout, ClockJump, Forget, FullDisk, Join, Kill, KillDuringMove, Leave, Lossy, LostCluster,
+    LostMajority, OldDisk, OneLink, Partition, Pause, PowerLoss, Replace, Restart, RestartStorm,
+    SlowDisk, Split, Wipe,
 };
-use quorate_lab::verify::{FaultKind, RulePlan, VerifyOptions};
+use quorate_lab::verify::{FaultKind, RulePlan, VerifyOptions, Workload};
 
-use crate::mixed::{CHANGES, FAULTS, choose, focus, run, some_of};
+use crate::mixed::{CHANGES, FAULTS, choose, focus, run, run_and_count, some_of};
 use crate::network::network;
 use crate::seeds::{SeedOutcome, by_tier, directory, for_seeds, run_apart, run_if_chosen};
 use crate::workloads::{
-    caches, homes, hyperloglogs, lists, pipelines, rounds, shard_backups, shard_log, tracking,
-    transactions,
+    caches, homes, hyperloglogs, ledger, lists, pipelines, redis_moves, rounds, shard_backups,
+    shard_log, tracking, transactions,
 };
 use crate::world::World;
+
+/// Syncs may fail. Half of the runs cut the log behind a silent replica, which must then copy the rows.
+fn harden_disks(world: &World) {
+    let hosts = world.hosts;
+    hosts.entry_bytes.set(u64::from(fastrand::bool()) << 20);
+    hosts.fails_syncs.set(true);
+}
 
 fn with_shard(world: &World, mut options: VerifyOptions) -> VerifyOptions {
     options.flags.push("--redis-shard".to_owned());
     if world.seed % 4 == 3 {
         options.flags.push("--sentinel-name=m".to_owned());
     }
-    // Half of the runs cut the log behind a silent replica, which must then copy the rows.
-    world
-        .hosts
-        .entry_bytes
-        .set(u64::from(fastrand::bool()) << 20);
-    world.hosts.fails_syncs.set(true);
+    harden_disks(world);
     options.strong = Some(RulePlan::Steady);
     options.queues = Some(RulePlan::Steady);
     let own = [
@@ -62,7 +66,8 @@ pub async fn beside_anything(world: Rc<World>) -> SeedOutcome {
     run(&world, with_shard(&world, options)).await
 }
 
-/// The same with only the shard's clients, so that more seeds fit into the time. One of them takes backups.
+/// The same with only the shard's clients, so that more seeds fit into the time. Among them are an operator's backups,
+/// undos and moves with Redis.
 pub async fn under_any_faults(world: Rc<World>) -> SeedOutcome {
     let faults = some_of(
         &[&FAULTS[..], &CHANGES, &[Blackout]].concat(),
@@ -72,13 +77,48 @@ pub async fn under_any_faults(world: Rc<World>) -> SeedOutcome {
         sessions: 6,
         ..focus(&world, some_of(&[3, 3, 3, 4, 5], 1)[0], &faults, &[])
     };
-    world.workloads.replace(vec![shard_backups::WORKLOAD]);
+    world
+        .workloads
+        .replace(vec![shard_backups::WORKLOAD, redis_moves::WORKLOAD]);
     run(&world, with_shard(&world, options)).await
 }
 
 #[test]
-fn p13_backups_and_undos_of_a_shard_have_whole_transactions_under_any_faults() {
-    for_seeds(1..=1, under_any_faults);
+fn p13_undos_and_moves_with_redis_are_exact_under_any_faults() {
+    for_seeds(1..=2, under_any_faults);
+}
+
+/// A disaster strikes among any other faults. The clients of the ring work too, unless it takes their writes.
+pub async fn through_disasters(world: Rc<World>) -> SeedOutcome {
+    let disaster = [LostMajority, LostCluster][world.seed as usize % 2];
+    let mut faults = some_of(&[&FAULTS[..], &CHANGES, &[Blackout]].concat(), 2);
+    faults.push(disaster);
+    let of_ring = Workload::value_variants().iter().copied();
+    let of_ring = of_ring.filter(|it| disaster == LostMajority && !it.uses_redis());
+    let workloads = Vec::from_iter(fastrand::choice(Vec::from_iter(of_ring)));
+    let mut options = VerifyOptions {
+        sessions: 3,
+        ..focus(&world, some_of(&[3, 3, 4, 5], 1)[0], &faults, &workloads)
+    };
+    options.flags.push("--redis-shard".to_owned());
+    harden_disks(&world);
+    world.workloads.replace(vec![ledger::WORKLOAD]);
+    let (_, counts) = run_and_count(&world, options).await;
+    if faults.iter().all(|it| counts["faults"][it.name()].is_u64()) {
+        SeedOutcome::Passed
+    } else {
+        SeedOutcome::Inconclusive
+    }
+}
+
+#[test]
+fn p20_a_shard_is_recovered_from_one_replica_beside_any_faults() {
+    for_seeds((2..=6).step_by(2), through_disasters);
+}
+
+#[test]
+fn p13_a_cluster_with_a_shard_is_restored_to_its_moment_beside_any_faults() {
+    for_seeds((1..=7).step_by(2), through_disasters);
 }
 
 /// Two sites share keys of the shard, beside the features and faults of any run with sites.
@@ -122,7 +162,7 @@ fn watchers_of_a_shard_end_with_what_a_read_shows() {
         let mut options = VerifyOptions {
             watches: true,
             sessions: 3,
-            ..focus(&world, 4, &faults, &[quorate_lab::verify::Workload::W12])
+            ..focus(&world, 4, &faults, &[Workload::W12])
         };
         options.flags.push("--redis-shard".to_owned());
         run(&world, options).await

@@ -89,6 +89,10 @@ unsafe extern "C" fn syscall(
                 ENTROPY.set(Some(random.get_seed()));
                 second
             }
+            (libc::SYS_futex, Some(_)) if scheduler().has_real_peers() => {
+                scheduler().wake_at(first as usize);
+                real_syscall(number, [first, second, third, fourth, fifth, sixth])
+            }
             (libc::SYS_futex, Some(_)) => {
                 let (word, timeout) = (&*(first as *const AtomicU32), fourth as *const timespec);
                 futex(word, second as c_int, third as u32, timeout)

@@ -7,9 +7,11 @@ mod flushes;
 pub mod homes;
 pub mod huge;
 pub mod hyperloglogs;
+pub mod ledger;
 pub mod lists;
 pub mod pipelines;
 pub mod progress;
+pub mod redis_moves;
 pub mod rounds;
 pub mod shard_backups;
 pub mod shard_log;
@@ -18,6 +20,7 @@ pub mod transactions;
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
+use std::path::PathBuf;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -29,6 +32,8 @@ use quorate_lab::harness::node::{admin_beside, redis_beside};
 use serde_json::Value;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
+
+use crate::ledger::Ledger;
 
 #[derive(Clone, Copy)]
 pub struct FurtherWorkload {
@@ -78,6 +83,10 @@ pub struct StageConditions {
 #[derive(Clone)]
 pub struct Stage {
     pub seed: u64,
+    /// The directory for the files of commands.
+    pub dir: PathBuf,
+    /// The keys whose losses the disasters note.
+    pub ledger: Rc<Ledger>,
     pub conditions: StageConditions,
     /// The client addresses of the members.
     pub endpoints: Endpoints,

@@ -10,16 +10,18 @@ use std::rc::Rc;
 
 use futures_util::future::LocalBoxFuture;
 use quorate_lab::harness::Endpoints;
-use quorate_lab::harness::simulator::{MachineFault, Simulator};
+use quorate_lab::harness::simulator::{Disaster, MachineFault, Simulator};
 use quorate_lab::harness::treatment::Treatment;
 use rustix::process::Signal;
 use tokio::sync::watch;
 use tokio::task::{JoinHandle, spawn_local};
 
+use crate::disasters::DisasterDrill;
 use crate::hosts::Hosts;
+use crate::ledger::Ledger;
 use crate::network::network;
 use crate::workloads::{
-    FurtherWorkload, REPAIR_TIME, Stage, StageConditions, StagePhase, progress, until_right,
+    FurtherWorkload, REPAIR_TIME, Stage, StageConditions, StagePhase, ledger, progress, until_right,
 };
 
 pub struct World {
@@ -33,6 +35,8 @@ pub struct World {
     /// What the workloads and the checks of progress have found wrong.
     pub complaints: RefCell<Vec<String>>,
     all_nodes: Rc<RefCell<BTreeSet<String>>>,
+    endpoints: RefCell<Endpoints>,
+    ledger: Rc<Ledger>,
     phase: watch::Sender<StagePhase>,
     running: RefCell<Vec<JoinHandle<Vec<String>>>>,
 }
@@ -47,6 +51,8 @@ impl World {
             conditions: Cell::default(),
             complaints: RefCell::default(),
             all_nodes: Rc::default(),
+            endpoints: RefCell::default(),
+            ledger: Rc::new(Ledger::new(ledger::DATABASE, 0)),
             phase: watch::Sender::new(StagePhase::Faults),
             running: RefCell::default(),
         })
@@ -86,6 +92,18 @@ impl Simulator for World {
         self.hosts.harm(node, fault, begins);
     }
 
+    fn strike(&self, disaster: Disaster, members: Vec<(String, String)>) -> JoinHandle<()> {
+        let drill = DisasterDrill {
+            variant: self.seed / 2,
+            hosts: self.hosts,
+            dir: self.dir.clone(),
+            members,
+            endpoints: self.endpoints.borrow().borrow().clone(),
+            ledger: self.ledger.clone(),
+        };
+        spawn_local(drill.run(disaster))
+    }
+
     fn treat(&self, group: &str, links: Vec<[String; 2]>, treatment: Treatment) {
         let names: Vec<String> = links.iter().map(|link| link.join(">")).collect();
         self.hosts.say(&match &names[..] {
@@ -105,8 +123,11 @@ impl Simulator for World {
     fn clients_begin(&self, endpoints: Endpoints) {
         self.hosts.say("the clients begin");
         self.hosts.begin_copies();
+        self.endpoints.replace(endpoints.clone());
         let stage = Stage {
             seed: self.seed,
+            dir: self.dir.clone(),
+            ledger: self.ledger.clone(),
             conditions: self.conditions.get(),
             endpoints,
             all_nodes: self.all_nodes.clone(),

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
+use futures_util::stream::BoxStream;
 
 use crate::socket::Socket;
 
@@ -38,6 +39,9 @@ pub trait Platform {
 
     /// Connects to `host:port`.
     fn connect(&self, address: &str) -> BoxFuture<'static, io::Result<Socket>>;
+
+    /// The signals that ask a command to stop.
+    fn stop_signals(&self) -> BoxStream<'static, ()>;
 
     /// Notes that a write has reached the crash point of this name. The call never returns if the node is killed there.
     fn pass(&self, point: &str);

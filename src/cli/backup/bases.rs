@@ -2,9 +2,9 @@
 
 use std::collections::BTreeSet;
 use std::io;
-use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
+use tokio::sync::mpsc;
 use tokio::time::Instant;
 
 use super::cluster_clock::RoundTime;
@@ -13,12 +13,12 @@ use super::manifest::is_absent;
 use super::round_files::RoundDirectory;
 use super::timeline::{Round, Timeline};
 use crate::cli::admin::AdminArgs;
-use crate::cli::block_on;
 use crate::cli::failure::CliError;
 use crate::clock::{Stamp, millis};
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::ring::CachedKeys;
 use crate::terminal::{Streams, span};
+use crate::threads::spawn_task_thread;
 
 /// The maximum interval between two bases. An export therefore reads at most a day of rounds.
 const BASE_EVERY: Duration = Duration::from_hours(24);
@@ -63,7 +63,8 @@ pub(super) struct BaseStart {
 /// A base that is being taken. It runs on its own thread, so that the rounds continue meanwhile.
 struct BaseInProgress {
     start: BaseStart,
-    thread: JoinHandle<Result<(), CliError>>,
+    /// Is closed when the thread has ended.
+    outcome: mpsc::UnboundedReceiver<Result<(), CliError>>,
     has_gap: bool,
 }
 
@@ -195,18 +196,19 @@ impl BaseKeeper {
     ) -> io::Result<()> {
         let path = self.directory.0.join(&start.name);
         let began = start.began;
-        let thread = thread::Builder::new().name("base".into()).spawn(move || {
+        let (done, outcome) = mpsc::unbounded_channel();
+        spawn_task_thread("base", async move || {
             let mut streams = Streams {
                 data: &mut io::sink(),
                 stderr: &mut io::sink(),
                 is_terminal: false,
             };
             let taking = super::take(&path, &admin, &without, began, &mut streams);
-            block_on(async { taking.await.map(drop) })
+            let _abandoned = done.send(taking.await.map(drop));
         })?;
         self.taking = Some(BaseInProgress {
             start,
-            thread,
+            outcome,
             has_gap: false,
         });
         Ok(())
@@ -214,17 +216,17 @@ impl BaseKeeper {
 
     /// Whether [`Self::collect`] has a result to take.
     pub(super) fn has_result(&self) -> bool {
-        (self.taking.as_ref()).is_some_and(|it| it.thread.is_finished())
+        (self.taking.as_ref()).is_some_and(|it| it.outcome.is_closed())
     }
 
     /// If the base in progress has completed, makes it the current base. Only rounds that begin afterwards may depend
     /// on it. If it has failed, removes it and schedules the next attempt.
     pub(super) fn collect(&mut self, log: &mut FollowLog<'_>) {
-        let Some(taken) = self.taking.take_if(|it| it.thread.is_finished()) else {
+        let Some(mut taken) = self.taking.take_if(|it| it.outcome.is_closed()) else {
             return;
         };
         let name = taken.start.name.clone();
-        let why = match taken.thread.join() {
+        let why = match taken.outcome.try_recv() {
             Ok(Ok(())) if !taken.has_gap => {
                 (self.current, self.pause) = (Some(taken.start), FIRST_PAUSE);
                 return log.say(format!("the base {name} is complete"));
@@ -234,7 +236,7 @@ impl BaseKeeper {
                 self.note_failure(&why);
                 why.to_string()
             }
-            Err(_panic) => "an internal error".to_owned(),
+            Err(_dropped) => "an internal error".to_owned(),
         };
         let pause = self.pause.as_secs();
         self.next_attempt = Instant::now() + self.pause;

@@ -22,6 +22,7 @@ use crate::cli::failure::CliError;
 use crate::limits::{Limits, SIBLINGS_MAX};
 use crate::terminal::Progress;
 use crate::text::{counted, without_mark};
+use crate::threads::{spawn_thread, wait_for};
 use crate::wire::export::ExportLine;
 
 const EMPTY_PIPE: &str = "the input is empty, so nothing was imported: check the command that \
@@ -165,12 +166,12 @@ impl ImportInput {
     ) -> Result<Self, CliError> {
         let (sender, chunks) = mpsc::channel(1);
         let oddities = matches!(origin, InputOrigin::File { .. }).then(Oddities::default);
-        std::thread::Builder::new().spawn(move || {
-            let emit = |chunk| sender.blocking_send(Ok(chunk)).map_err(io::Error::other);
+        spawn_thread("input", move || {
+            let emit = |chunk| wait_for(sender.send(Ok(chunk))).map_err(io::Error::other);
             let read = lines().and_then(|lines| read(lines, cutting, oddities, emit));
             if let Err(why) = read {
                 // The import may have ended already.
-                drop(sender.blocking_send(Err(why)));
+                drop(wait_for(sender.send(Err(why))));
             }
         })?;
         Ok(Self { chunks, origin })

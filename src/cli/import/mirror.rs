@@ -21,7 +21,6 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::{Instant, sleep, sleep_until};
 
 use self::cluster_side::ClusterListing;
@@ -32,6 +31,7 @@ use self::report::show_parts;
 use super::redis_access::RedisAccess;
 use crate::cli::endpoints::EndpointArgs;
 use crate::cli::failure::CliError;
+use crate::cli::interruption::StopSignals;
 use crate::cli::pages::RangeArgs;
 use crate::cli::records::{Mode, QuorumArgs};
 use crate::limits::IMPORT_AT_ONCE;
@@ -171,13 +171,9 @@ pub(in crate::cli) async fn run(
 
 /// A signal finishes a copy that has caught up, and interrupts any other.
 async fn signals(stage: &Cell<MirrorStage>) -> Result<(), CliError> {
-    let mut interrupt = signal(SignalKind::interrupt())?;
-    let mut terminate = signal(SignalKind::terminate())?;
+    let mut signals = StopSignals::deliberate()?;
     loop {
-        tokio::select! {
-            _ = interrupt.recv() => {}
-            _ = terminate.recv() => {}
-        }
+        signals.next().await;
         if stage.get() != MirrorStage::Following {
             return Err(CliError::Interrupted);
         }

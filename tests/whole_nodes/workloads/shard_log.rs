@@ -62,7 +62,7 @@ impl LogFollower {
         let mut end = None;
         self.read = self.read.as_ref().map(LogSpan::emptied);
         while end.is_none() || self.read.as_ref().map(|it| it.indexes.end) < end {
-            let (_, answer) = next_entries(stage, 1, self.read.as_ref()).await?;
+            let answer = next_entries(stage, self.read.as_ref()).await?;
             end.get_or_insert(answer.committed);
             self.read = Some(answer.read);
             let Some(entries) = answer.entries else {
@@ -80,13 +80,9 @@ impl LogFollower {
     }
 }
 
-/// The entries behind `read`, and the admin address of the leader that has sent them.
-pub(super) async fn next_entries(
-    stage: &Stage,
-    reader: u64,
-    read: Option<&LogSpan>,
-) -> Option<(String, CommittedEntries)> {
-    let query = json!({"reader": reader, "read": read});
+/// The entries behind `read`, from the member that leads.
+async fn next_entries(stage: &Stage, read: Option<&LogSpan>) -> Option<CommittedEntries> {
+    let query = json!({"reader": 1, "read": read});
     let request = Request::json("POST", "/backup/entries", Some(&query));
     let mut members = stage.endpoints.borrow().clone();
     fastrand::shuffle(&mut members);
@@ -94,7 +90,7 @@ pub(super) async fn next_entries(
         let admin = admin_beside(&member).unwrap();
         let answer = Client::new(&admin).ask(&request, ANSWER_TIME).await;
         if let Some(answer) = answer.ok().filter(|it| it.status == 200) {
-            return Some((admin, rmp_serde::from_slice(&answer.body).unwrap()));
+            return Some(rmp_serde::from_slice(&answer.body).unwrap());
         }
     }
     None

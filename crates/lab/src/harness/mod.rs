@@ -20,7 +20,8 @@ use quorate_check::random::Random;
 use quorate_system::crash_point::CrashPoint;
 use relay::Relay;
 use rustix::process::Signal;
-use simulator::{MachineFault, Simulator};
+use simulator::{Disaster, MachineFault, Simulator};
+use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
 use treatment::Treatment;
 
@@ -313,6 +314,11 @@ impl Cluster {
         }
         let harm = |it: &Rc<dyn Simulator>| it.harm(self.name(node), fault, begins);
         self.simulator().map(harm).is_some()
+    }
+
+    /// Returns the task of the repair, or `None` for real machines.
+    pub(super) fn strike(&self, disaster: Disaster) -> Option<JoinHandle<()>> {
+        Some(self.simulator()?.strike(disaster, self.admins()))
     }
 
     fn simulator(&self) -> Option<&Rc<dyn Simulator>> {

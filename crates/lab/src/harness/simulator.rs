@@ -6,6 +6,7 @@ use std::process::ExitStatus;
 
 use futures_util::future::LocalBoxFuture;
 use rustix::process::Signal;
+use tokio::task::JoinHandle;
 
 use super::Endpoints;
 use super::treatment::Treatment;
@@ -32,6 +33,15 @@ impl MachineFault {
     }
 }
 
+/// A loss after which only an operator can continue the shard. It may take acknowledged writes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Disaster {
+    /// All voters but one lose their replicas, and `shards recover` follows.
+    LostMajority,
+    /// All members lose their disks, and a backup is restored.
+    LostCluster,
+}
+
 /// Runs nodes, and the network between them. A node is identified by its name.
 pub trait Simulator: Debug {
     /// Starts a node as `quorate` would with these arguments.
@@ -51,6 +61,10 @@ pub trait Simulator: Debug {
 
     /// Begins or ends a fault of the node's machine.
     fn harm(&self, node: &str, fault: MachineFault, begins: bool);
+
+    /// Lets a disaster strike the members with these names and admin addresses soon. The task ends when an operator has
+    /// repaired it. Further faults may begin meanwhile.
+    fn strike(&self, disaster: Disaster, members: Vec<(String, String)>) -> JoinHandle<()>;
 
     /// Applies the treatment to these directed links, and heals the other links that were given for this network.
     fn treat(&self, network: &str, links: Vec<[String; 2]>, treatment: Treatment);

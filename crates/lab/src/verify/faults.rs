@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use quorate_check::history::RecordedFault;
 use rustix::process::Signal;
+use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::final_reads::converge;
@@ -58,6 +59,8 @@ struct ActiveFault {
     disturbed: u64,
     /// One for each of the fault's membership changes.
     operators: Vec<Operator>,
+    /// The repair of a disaster.
+    rescue: Option<JoinHandle<()>>,
 }
 
 impl Faults<'_, '_> {
@@ -100,6 +103,7 @@ impl Faults<'_, '_> {
         self.cluster.check()?;
         let (kind, fault) = self.avoid_second_disk_loss(step).await?;
         if let InjectedFault::Wipe(_)
+        | InjectedFault::Disaster(_)
         | InjectedFault::Machine(_, MachineFault::OldDisk)
         | InjectedFault::Change(MembershipChange::Forget(_), _) = fault
         {
@@ -118,6 +122,7 @@ impl Faults<'_, '_> {
             began: Instant::now(),
             disturbed: self.cluster.disturbed(),
             operators: Vec::new(),
+            rescue: None,
         };
         active.record.planned = self.are_planned;
         active.record.outage = active.fault.is_outage();
@@ -134,6 +139,9 @@ impl Faults<'_, '_> {
         self.cluster.check()?;
         if let InjectedFault::Reshape(changes) = &active.fault {
             throttle(self.cluster, slow_receiver(self.cluster, changes), None).await;
+        }
+        if let Some(rescue) = active.rescue.take() {
+            rescue.await.map_err(std::io::Error::other)?;
         }
         let mut stuck = None;
         while let Some(operator) = active.operators.pop().filter(|_| stuck.is_none()) {
@@ -222,7 +230,9 @@ fn target(cluster: &Cluster, fault: &InjectedFault) -> String {
         | InjectedFault::Steer(node) => cluster.name(*node).to_owned(),
         InjectedFault::Crash(node, at) => format!("{} at {}", cluster.name(*node), at.name()),
         InjectedFault::Clock(node, days) => format!("{} by {days} days", cluster.name(*node)),
-        InjectedFault::RestartStorm | InjectedFault::Blackout => "all nodes".to_owned(),
+        InjectedFault::RestartStorm | InjectedFault::Blackout | InjectedFault::Disaster(_) => {
+            "all nodes".to_owned()
+        }
         InjectedFault::Links(links, _) => link_names(cluster, links),
         InjectedFault::Change(change, _) => {
             let both = change.departing().into_iter().chain(change.joining());
@@ -253,6 +263,10 @@ impl ActiveFault {
             InjectedFault::Pause(node) => cluster.process(*node).signal(Signal::STOP)?,
             InjectedFault::Wipe(node) => cluster.kill(*node)? && cluster.process(*node).wipe()?,
             InjectedFault::Machine(node, fault) => cluster.harm(*node, *fault, true),
+            InjectedFault::Disaster(disaster) => {
+                self.rescue = cluster.strike(*disaster);
+                self.rescue.is_some()
+            }
             InjectedFault::Clock(node, days) => {
                 let killed = cluster.kill(*node)?;
                 cluster.start_node_with(*node, &[], &fake_time(*days)?)?;
@@ -336,9 +350,10 @@ impl ActiveFault {
                 Ok(cluster.disturbed() > self.disturbed)
             }
             // The operator has waited for the end of a change.
-            InjectedFault::RestartStorm | InjectedFault::Change(..) | InjectedFault::Reshape(_) => {
-                Ok(true)
-            }
+            InjectedFault::RestartStorm
+            | InjectedFault::Disaster(_)
+            | InjectedFault::Change(..)
+            | InjectedFault::Reshape(_) => Ok(true),
         }
     }
 }

@@ -185,9 +185,7 @@ pub async fn run_and_check(
     if kinds.contains(&FaultKind::Clock) {
         fake_time(1)?;
     }
-    let is_simulated =
-        |kind: &FaultKind| *kind == FaultKind::OneLink || kind.of_machine().is_some();
-    if options.simulator.is_none() && kinds.iter().any(is_simulated) {
+    if options.simulator.is_none() && kinds.iter().any(|kind| kind.is_simulated()) {
         return Err(Error::Usage(
             "only the simulation has faults of machines and of single links: run make simulate",
         ));

@@ -7,7 +7,7 @@ use quorate_check::random::Random;
 use quorate_system::crash_point::CrashPoint;
 
 use super::members::{Members, MembershipChange, MoveFault};
-use crate::harness::simulator::MachineFault;
+use crate::harness::simulator::{Disaster, MachineFault};
 use crate::harness::treatment::Treatment;
 
 /// How long the cluster is left alone before the first fault, and after the last one.
@@ -103,6 +103,12 @@ pub enum FaultKind {
     /// In a simulation: the wall clock of a running node jumps
     #[value(hide = true)]
     ClockJump,
+    /// In a simulation: the shard loses its majority, and is recovered
+    #[value(hide = true)]
+    LostMajority,
+    /// In a simulation: all disks are lost, and a backup is restored
+    #[value(hide = true)]
+    LostCluster,
 }
 
 /// One fault. Nodes are given by index.
@@ -119,6 +125,7 @@ pub(super) enum InjectedFault {
     /// With the offset in days.
     Clock(usize, i8),
     Machine(usize, MachineFault),
+    Disaster(Disaster),
     /// A treatment of directed links.
     Links(Vec<(usize, usize)>, Treatment),
     /// Members change, and perhaps something fails in the middle of it.
@@ -184,6 +191,7 @@ impl InjectedFault {
             | Self::Clock(node, _) => Some(node),
             Self::RestartStorm
             | Self::Blackout
+            | Self::Disaster(_)
             | Self::Links(..)
             | Self::Change(..)
             | Self::Reshape(_) => None,
@@ -242,6 +250,12 @@ impl FaultKind {
             Self::ClockJump => Some(MachineFault::ClockJump),
             _ => None,
         }
+    }
+
+    /// Whether only a simulation can cause it.
+    pub(super) fn is_simulated(self) -> bool {
+        matches!(self, Self::OneLink | Self::LostMajority | Self::LostCluster)
+            || self.of_machine().is_some()
     }
 
     /// Whether it is done to whole sites, or to their links.
@@ -444,6 +458,8 @@ fn single(kind: FaultKind, node: usize, nodes: &[usize], random: &mut Random) ->
         FaultKind::Steer => InjectedFault::Steer(node),
         FaultKind::RestartStorm => InjectedFault::RestartStorm,
         FaultKind::Blackout => InjectedFault::Blackout,
+        FaultKind::LostMajority => InjectedFault::Disaster(Disaster::LostMajority),
+        FaultKind::LostCluster => InjectedFault::Disaster(Disaster::LostCluster),
         FaultKind::Clock => InjectedFault::Clock(node, if random.below(2) == 0 { -1 } else { 1 }),
         FaultKind::Partition => {
             let place = nodes.iter().position(|n| *n == node).unwrap_or(0);

@@ -132,7 +132,9 @@ fn only_members_are_hit_and_only_others_join() {
                 InjectedFault::Links(pairs, _) => {
                     assert!(!pairs.is_empty(), "{seed}: {step:?}");
                 }
-                InjectedFault::RestartStorm | InjectedFault::Blackout => {}
+                InjectedFault::RestartStorm
+                | InjectedFault::Blackout
+                | InjectedFault::Disaster(_) => {}
                 InjectedFault::Change(change, fault) => {
                     changes += 1;
                     struck += usize::from(fault.is_some());

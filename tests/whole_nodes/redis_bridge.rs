@@ -1,0 +1,115 @@
+//! A real `redis-server` at an address of the simulated network. The simulation stands still while that answers.
+
+use std::io::{Read, Write};
+use std::os::unix::net::UnixStream;
+use std::path::Path;
+use std::process::{Child, Command, Stdio};
+use std::rc::Rc;
+use std::thread;
+use std::time::Duration;
+
+use quorate::socket::Socket;
+use quorate_lab::harness::node::redis_beside;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::sync::mpsc;
+use tokio::task::spawn_local;
+
+use crate::network::{NetworkPort, network};
+use crate::scheduler::CLIENTS;
+
+/// The server listens beside this address, as a node does beside its client address.
+pub const BRIDGED_REDIS: &str = "127.0.0.1:9000";
+
+/// Dropping it ends the server. So does the end of the simulating thread.
+pub struct RedisBridge(Child);
+
+impl RedisBridge {
+    pub fn start(dir: &Path) -> Self {
+        let server = Command::new("setpriv")
+            .args("--pdeathsig KILL redis-server --port 0 --unixsocket redis.sock".split(' '))
+            .args(["--save", ""])
+            .current_dir(dir)
+            .stdout(Stdio::null())
+            .spawn();
+        let mut bridge = Self(server.unwrap());
+        // The path of the directory is too long for a socket.
+        let path = format!("/proc/{}/cwd/redis.sock", bridge.0.id());
+        while UnixStream::connect(&path).is_err() {
+            let runs = bridge.0.try_wait().unwrap().is_none();
+            assert!(
+                runs,
+                "this test needs redis-server: run `make tools` as root on Debian 12"
+            );
+            thread::sleep(Duration::from_millis(5));
+        }
+        let (inbox, mut accepted) = mpsc::unbounded_channel();
+        let port = NetworkPort {
+            host: 0,
+            is_for_sites: false,
+            listener: Some((CLIENTS, Rc::new(move |socket| drop(inbox.send(socket))))),
+        };
+        network(|it| it.listen(redis_beside(BRIDGED_REDIS).unwrap(), port));
+        spawn_local(async move {
+            while let Some(client) = accepted.recv().await {
+                spawn_local(relay(client, UnixStream::connect(&path).unwrap()));
+            }
+        });
+        bridge
+    }
+}
+
+impl Drop for RedisBridge {
+    fn drop(&mut self) {
+        self.0.kill().unwrap();
+        self.0.wait().unwrap();
+    }
+}
+
+/// Passes on one command at a time. The pushes that Redis has sent meanwhile arrive with its reply.
+async fn relay(mut client: Socket, mut server: UnixStream) -> Option<()> {
+    let mut commands = Vec::new();
+    let mut replies = Vec::new();
+    loop {
+        let Some(command) = take_value(&mut commands) else {
+            (client.read_buf(&mut commands).await.ok()).filter(|count| *count > 0)?;
+            continue;
+        };
+        server.write_all(&command).ok()?;
+        let mut answer = Vec::new();
+        let mut is_answered = false;
+        while !is_answered {
+            if let Some(value) = take_value(&mut replies) {
+                is_answered = value[0] != b'>';
+                answer.extend(value);
+            } else {
+                let mut piece = [0; 4096];
+                let count = server.read(&mut piece).ok().filter(|count| *count > 0)?;
+                replies.extend(&piece[..count]);
+            }
+        }
+        client.write_all(&answer).await.ok()?;
+    }
+}
+
+/// Removes the first value of RESP, if it is complete.
+fn take_value(bytes: &mut Vec<u8>) -> Option<Vec<u8>> {
+    let mut end = 0;
+    let mut missing = 1;
+    while missing > 0 {
+        let line = bytes
+            .get(end..)?
+            .split_inclusive(|it| *it == b'\n')
+            .next()?;
+        let count = str::from_utf8(&line.strip_suffix(b"\r\n")?[1..]).ok();
+        let count = count.and_then(|it| it.parse::<usize>().ok());
+        end += line.len();
+        missing -= 1;
+        match (line[0], count) {
+            (b'$' | b'=', Some(count)) => end += count + 2,
+            (b'*' | b'~' | b'>', Some(count)) => missing += count,
+            (b'%', Some(count)) => missing += 2 * count,
+            _ => {}
+        }
+    }
+    (end <= bytes.len()).then(|| bytes.drain(..end).collect())
+}
