@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use serde::Deserialize;
 use serde_json::json;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout_at};
 
 use super::api::{ActingOperator, Answer, Api, Json};
 use crate::actors::handles::cluster_query::Answers;
@@ -14,8 +14,9 @@ use crate::http::api_error::{ApiError, Code};
 use crate::wire::events::{ClusterEvent, EventGroup};
 use crate::wire::shard_figures::{ReplicaFigures, ShardRole};
 
-/// How long a recovery waits for the leader. The replica goes on after that, since it may have a long log to apply.
-const RECOVERY_TIME: Duration = Duration::from_secs(5);
+/// When a recovery answers without a leader, which is before the command gives up. The replica goes on after that, since
+/// it may have a long log to apply.
+const RECOVERY_TIME: Duration = Duration::from_secs(4);
 
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -80,6 +81,7 @@ pub(super) async fn recover(
     by: ActingOperator,
     Json(wanted): Json<WantedRecovery>,
 ) -> Answer {
+    let deadline = Instant::now() + RECOVERY_TIME;
     let replicas = replicas(&api).await?;
     let (node, replica) = survivor(&replicas)?;
     let mut has_leader = false;
@@ -96,7 +98,7 @@ pub(super) async fn recover(
             &by.0,
         );
         let mut leadership = shard.leadership();
-        has_leader = timeout(RECOVERY_TIME, leadership.wait_for(Option::is_some))
+        has_leader = timeout_at(deadline, leadership.wait_for(Option::is_some))
             .await
             .is_ok();
     }

@@ -16,6 +16,7 @@ use tokio::time::{Instant, sleep};
 
 use super::shard::lines_with;
 use super::{RedisTalk, mark, numbered, talk, within};
+use crate::commands::quorate;
 use crate::scheduler::up_to;
 use crate::seeds::for_seeds;
 use crate::workloads::ask;
@@ -435,5 +436,24 @@ fn only_an_operator_continues_a_shard_that_has_lost_its_majority() {
         let have_gone = async || lines_with(&story.world, "has removed its replica").len() == 2;
         within(10, "the former voters remove their replicas", have_gone).await;
         story.has_round(leader, 1).await;
+    });
+}
+
+#[test]
+fn a_slow_recovery_is_reported_as_under_way() {
+    for_seeds(1..=1, |world| async move {
+        let mut story = MemberStory::with(world, 3, 0).await;
+        story.cluster.kill(1).unwrap();
+        story.cluster.kill(2).unwrap();
+        sleep(3 * SECOND).await;
+        story.world.hosts.of("n1").disk.state().sync_time = 2 * SECOND;
+        let admin = story.cluster.admin(0);
+        let said = quorate(&format!("shards recover --yes -o table --admin {admin}")).await;
+        assert!(said.unwrap().starts_with("n1 does not lead the shard yet"));
+        story.world.hosts.of("n1").disk.state().sync_time = SECOND / 1000;
+        within(60, "n1 leads", async || {
+            story.shard(0).await["leader"] == "n1"
+        })
+        .await;
     });
 }
