@@ -1,12 +1,10 @@
 //! A real `redis-server` at an address of the simulated network. The simulation stands still while that answers.
 
-use std::io::{Read, Write};
+use std::io::{BufRead, BufReader, Read, Write};
 use std::os::unix::net::UnixStream;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::rc::Rc;
-use std::thread;
-use std::time::Duration;
 
 use quorate::socket::Socket;
 use quorate_lab::harness::node::redis_beside;
@@ -29,19 +27,16 @@ impl RedisBridge {
             .args("--pdeathsig KILL redis-server --port 0 --unixsocket redis.sock".split(' '))
             .args(["--save", ""])
             .current_dir(dir)
-            .stdout(Stdio::null())
+            .stdout(Stdio::piped())
             .spawn();
         let mut bridge = Self(server.unwrap());
+        let mut log = BufReader::new(bridge.0.stdout.take().unwrap()).lines();
+        assert!(
+            log.any(|line| line.unwrap().contains("to accept connections")),
+            "this test needs redis-server: run `make tools` as root on Debian 12"
+        );
         // The path of the directory is too long for a socket.
         let path = format!("/proc/{}/cwd/redis.sock", bridge.0.id());
-        while UnixStream::connect(&path).is_err() {
-            let runs = bridge.0.try_wait().unwrap().is_none();
-            assert!(
-                runs,
-                "this test needs redis-server: run `make tools` as root on Debian 12"
-            );
-            thread::sleep(Duration::from_millis(5));
-        }
         let (inbox, mut accepted) = mpsc::unbounded_channel();
         let port = NetworkPort {
             host: 0,

@@ -8,6 +8,7 @@ use rustix::process::Signal;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, sleep_until};
 
+use super::fault_kind::FaultKind;
 use super::final_reads::converge;
 use super::members::MembershipChange;
 use super::move_fault::{inject, link_names, throttle};
@@ -15,7 +16,7 @@ use super::operator::{
     Operator, are_all_up, describe, is_shard_unsettled, status, steer, until_agreed,
 };
 use super::recorder::Recorder;
-use super::schedule::{FaultKind, InjectedFault, ScheduledFault};
+use super::schedule::{InjectedFault, ScheduledFault};
 use crate::Error;
 use crate::harness::node::NodeProcess;
 use crate::harness::simulator::MachineFault;

@@ -3,6 +3,7 @@
 
 mod answer;
 mod cache;
+mod fault_kind;
 mod faults;
 mod final_reads;
 mod increments;
@@ -28,6 +29,7 @@ use std::time::Duration;
 
 pub use self::sites::SHARD_PREFIX;
 pub use cache::{CACHES_ON_SHARD, CacheClients};
+pub use fault_kind::FaultKind;
 use faults::Faults;
 use futures_util::future::{OptionFuture, join};
 use mirrors::Mirrors;
@@ -39,7 +41,6 @@ pub use quorate_check::workload::Workload;
 use quorate_core::text;
 use quorate_core::text::counted;
 use recorder::Recorder;
-pub use schedule::FaultKind;
 use schedule::ScheduledFault;
 use session::Sessions;
 pub use strong::RulePlan;

@@ -2,6 +2,8 @@
 
 use std::collections::BTreeSet;
 
+use clap::ValueEnum;
+
 use super::*;
 
 /// The kinds that `--nemesis` offers for one cluster, except `none`.

@@ -22,11 +22,12 @@ use crate::harness::node::SITES;
 use crate::harness::sites::{OperatedSite, until_linked};
 use crate::terminal::Streams;
 use crate::verify::VerifyOptions;
+use crate::verify::fault_kind::FaultKind;
 use crate::verify::faults::Faults;
 use crate::verify::members::Members;
 use crate::verify::operator::until_all_up;
 use crate::verify::recorder::Recorder;
-use crate::verify::schedule::{self, CALM_MS, FAULT_MS, FaultKind, ScheduledFault};
+use crate::verify::schedule::{self, CALM_MS, FAULT_MS, ScheduledFault};
 
 /// How long a cut lasts, in milliseconds. A site would by then remove a session whose renewals it
 /// has missed: after its lifetime, five seconds of delay, and the pause between two sweeps.

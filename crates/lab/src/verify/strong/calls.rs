@@ -15,9 +15,9 @@ use crate::client::connection::segment;
 use crate::client::redis::RedisValue;
 use crate::client::{Client, Request};
 use crate::verify::answer::{ObservedAnswer, ask};
+use crate::verify::fault_kind::FaultKind;
 use crate::verify::recorder::Recorder;
 use crate::verify::redis::{self, PREFIX, RedisCaller, Words};
-use crate::verify::schedule::FaultKind;
 
 /// The field of a hash that is a counter. Those before it hold padded values.
 pub(super) const COUNT_FIELD: usize = FIELDS - 1;
