@@ -35,7 +35,8 @@ async fn a_minority_is_not_asked_to_accept_a_loss() {
         server.stop(false).await;
     }
     let forget = json!({"change": "forget", "node": "b"});
-    assert_eq!(four.refusal("/cluster/stage", &forget).await, "not_agreed");
+    let (status, said) = four.post("/cluster/stage", &forget).await;
+    assert_eq!((status, &said["code"]), (503, &json!("not_agreed")));
 }
 
 #[actix::test]
