@@ -25,22 +25,25 @@ fn with_home(nodes_of_eu: usize, extra: &[&str]) -> [TestSite; 2] {
 }
 
 /// Only the home can lock the key. Elsewhere a long script runs on a copy, and again if the key has changed.
+/// After 5 s of that it is refused, which happens on a busy machine.
 #[test]
 #[ignore = "make test"]
 fn p17_long_scripts_of_two_sites_on_a_key_with_a_home_lose_no_update() {
     const ADD: &str = "local n = redis.call('get', KEYS[1]) or 0 for _ = 1, 1e6 do end \
         return redis.call('set', KEYS[1], n + 1)";
     let [eu, us] = with_home(1, &[]);
-    thread::scope(|scope| {
-        for mut client in [&eu, &us, &us].map(|site| site.redis(0)) {
-            scope.spawn(move || {
-                for _ in 0..8 {
-                    assert_eq!(client.ask(&["EVAL", ADD, "1", "lock:n"]).text(), "+OK\r\n");
-                }
-            });
-        }
+    let replies = thread::scope(|scope| {
+        let clients = [&eu, &us, &us].map(|site| {
+            let mut client = site.redis(0);
+            scope.spawn(move || [(); 8].map(|()| client.ask(&["EVAL", ADD, "1", "lock:n"]).text()))
+        });
+        clients.map(|it| it.join().unwrap()).concat()
     });
-    assert_eq!(redis(&us, "INCR lock:n"), ":25");
+    let is_contended = |reply: &&String| reply.starts_with("-TRYAGAIN the key changes faster");
+    let added = replies.iter().filter(|it| *it == "+OK\r\n").count();
+    let refused = replies.iter().filter(is_contended).count();
+    assert!(added + refused == 24 && refused < 8, "{replies:?}");
+    assert_eq!(redis(&us, "INCR lock:n"), format!(":{}", added + 1));
 }
 
 #[test]
