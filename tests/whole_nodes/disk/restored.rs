@@ -32,6 +32,7 @@ impl SimulatedDisk {
         let mut state = self.state();
         state.commits = std::mem::take(&mut other.state().commits);
         state.shard_damage = None;
+        state.fails_log_sync = false;
         state.restore(usize::MAX, false);
     }
 }
