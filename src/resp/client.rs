@@ -24,7 +24,7 @@ use crate::commands::arguments::Parsed;
 use crate::commands::encoder::RespVersion;
 use crate::commands::reply::RespReply;
 use crate::dynamo::key::Key;
-use crate::dynamo::sites::SiteName;
+use crate::dynamo::sites::{Fence, ForgottenSites, Linking, SiteName};
 use crate::resp::workers::WorkerMark;
 
 /// The version of each watched key, by its database and its name.
@@ -79,6 +79,8 @@ pub(super) struct ClientState {
     /// A key for each other site that has decided writes of it, and how many further sites are known to
     /// have those.
     pub(super) homes: BTreeMap<SiteName, (Key, usize)>,
+    /// How its site had joined, and which sites were forgotten, when the connection first saw other sites.
+    first_linking: Option<Box<(Fence, ForgottenSites)>>,
     /// The strong prefixes under which it has tried to take a job.
     pub(super) worked: Vec<WorkerMark>,
     pub(super) tracking: Option<Arc<Tracking>>,
@@ -90,6 +92,23 @@ impl ClientState {
         self.tracking
             .as_ref()
             .map_or(-1, |it| it.options.redirect.unwrap_or(0).cast_signed())
+    }
+
+    pub(super) fn note_linking(&mut self, linking: Option<&Linking>) {
+        if let Some(it) = linking.filter(|it| it.others().next().is_some()) {
+            (self.first_linking)
+                .get_or_insert_with(|| Box::new((it.start.clone(), it.list.forgotten.clone())));
+        }
+    }
+
+    /// Whether a rejoin of its own site, or of one of these homes, may have discarded writes of the connection.
+    pub(super) fn may_have_lost_writes(&self, now: &Linking, homes: &[SiteName]) -> bool {
+        self.first_linking
+            .as_deref()
+            .is_some_and(|(start, forgotten)| {
+                let is_forgotten = |home| now.list.forgotten.has_forgotten((home, forgotten));
+                now.start != *start || homes.iter().any(is_forgotten)
+            })
     }
 
     /// Ends the watch, and returns what it means for an EXEC.

@@ -159,7 +159,7 @@ async fn keep_linked(shard: ShardHandle, peers: PeerClient, forwarder: Addr<Shar
         };
         let serving = async {
             if let Some(link) = link {
-                relay_link(link, &forwarder).await;
+                relay_link(link, &forwarder, || true).await;
             }
             sleep(RELINK_PAUSE).await;
         };
@@ -172,10 +172,14 @@ async fn keep_linked(shard: ShardHandle, peers: PeerClient, forwarder: Addr<Shar
     }
 }
 
-/// Lets a forwarder use a link until that ends.
-pub async fn relay_link(mut link: LeaderLink, forwarder: &Addr<ShardForwarder>) {
+/// Lets a forwarder use a link until that ends, or until a reply arrives when its replies no longer count.
+pub async fn relay_link(
+    mut link: LeaderLink,
+    forwarder: &Addr<ShardForwarder>,
+    replies_count: impl Fn() -> bool,
+) {
     forwarder.do_send(LinkChange::Opened(link.requests));
-    while let Some(message) = link.replies.recv().await {
+    while let Some(message) = link.replies.recv().await.filter(|_| replies_count()) {
         forwarder.do_send(LinkChange::Received(message));
     }
     forwarder.do_send(LinkChange::Ended);

@@ -98,7 +98,8 @@ pub(super) async fn sharing_progress(shard: &Addr<ShardForwarder>) -> Option<Sha
     rmp_serde::from_slice(&reply).ok()
 }
 
-/// Any node of the site passes the link on to its leader, or closes it.
+/// Any node of the site passes the link on to its leader, or closes it. A forgotten home still runs the requests that
+/// reach it late, and its rejoin discards them. So its replies count no more.
 async fn keep_linked(
     link: SiteLink,
     (site, lineage): (SiteName, SiteLineage),
@@ -110,7 +111,7 @@ async fn keep_linked(
         if link.board().link(&site, |it| it.is_up())
             && let Some(duplex) = link.open_to_shard(&site, turn).await
         {
-            relay_link(LeaderLink::over(duplex), &forwarder).await;
+            relay_link(LeaderLink::over(duplex), &forwarder, is_same).await;
         }
         sleep(REDIAL_PAUSE).await;
     }

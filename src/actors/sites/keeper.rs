@@ -11,6 +11,7 @@ use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout_at};
 
 use super::courier::ShardCourier;
+use super::home_shards::SiteLineage;
 use super::link::SiteLink;
 use super::members::survey;
 use super::sender::SiteSender;
@@ -320,11 +321,14 @@ impl Handler<AskHome> for SiteKeeper {
             else {
                 return away.into();
             };
+            let lineage = || SiteLineage::of(link.node.view.load().linking(), &home);
+            let asked = lineage();
             match link
                 .call(SiteCall(envelope, SiteQuestion::Home(call)), Some(deadline))
                 .await
             {
-                Ok(SiteAnswer::Home(answer)) => answer,
+                // A home that was forgotten meanwhile will discard the write.
+                Ok(SiteAnswer::Home(answer)) if lineage() == asked => answer,
                 Err(LinkTrouble::Unreachable(_) | LinkTrouble::Refused(_)) => away.into(),
                 Ok(_) | Err(LinkTrouble::Broken(_)) => {
                     Failure::DeadlineExceeded(Applied::Unknown).into()

@@ -46,9 +46,12 @@ pub(super) async fn wait(db: Database, args: Vec<Bytes>) -> Parsed<RespReply> {
 
 /// The number of sites beyond the deciding one that have all writes of the connection.
 async fn reached(db: &Database, AwaitSites { sites, deadline }: AwaitSites) -> usize {
+    (db.client.state()).note_linking(db.server.view.load().linking());
     let mut reached = db.node.await_sites(AwaitSites { sites, deadline }).await;
     let homes = db.client.state().homes.clone();
+    let mut unconfirmed = Vec::new();
     for (home, (key, mut confirmed)) in homes {
+        unconfirmed.extend((confirmed == 0).then(|| home.clone()));
         // Nothing more can be learned from a home that was forgotten, or from one on the ring that was replaced.
         let is_listed =
             (db.server.view.load().linking()).is_some_and(|it| it.list.sites.contains(&home));
@@ -62,6 +65,13 @@ async fn reached(db: &Database, AwaitSites { sites, deadline }: AwaitSites) -> u
         }
         reached = reached.min(confirmed);
         db.client.state().homes.insert(home, (key, confirmed));
+    }
+    // After a rejoin the other sites have all writes that are left. Like Redis after a failover, the node then ends the
+    // connection, since no later count would be true for it either.
+    let may_be_lost = |now| db.client.state().may_have_lost_writes(now, &unconfirmed);
+    if reached > 0 && db.server.view.load().linking().is_some_and(may_be_lost) {
+        db.client.kill();
+        return 0;
     }
     reached
 }

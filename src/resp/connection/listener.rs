@@ -86,6 +86,7 @@ async fn serve(
         return CloseReason::Refused;
     };
     let client = RespClient::new(id, stream.peer_addr());
+    client.state().note_linking(server.view.load().linking());
     let shaken = handshake(stream, &permit, &server.entrance, server.handshake_timeout);
     // Boxed, because TLS needs kilobytes that a connection would keep.
     let Ok(stream) = Box::pin(shaken).await else {

@@ -29,7 +29,21 @@ async fn linked<const SITES: usize>(
     nodes: u16,
     prefix: &str,
 ) -> [StorySite; SITES] {
-    let sites = unlinked_sites(world, nodes, "--redis-shard --tombstone-grace 1").await;
+    with_home(world, nodes, prefix, "--redis-shard --tombstone-grace 1").await
+}
+
+/// The flags of a test whose odd seeds keep the Redis keys on the ring.
+fn ring_or_shard(world: &World) -> &'static str {
+    ["--redis-shard", ""][world.seed as usize % 2]
+}
+
+async fn with_home<const SITES: usize>(
+    world: &Rc<World>,
+    nodes: u16,
+    prefix: &str,
+    flags: &str,
+) -> [StorySite; SITES] {
+    let sites = unlinked_sites(world, nodes, flags).await;
     let prefixes = [prefix.to_owned()];
     link(
         &sites.each_ref().map(|it| it.operated.clone()),
@@ -209,6 +223,68 @@ fn p17_a_forgotten_home_shows_its_own_keys_until_its_rejoin_replaces_them() {
         }
         eu.until_reply("KEYS *|SELECT 1|GET own", "*1|$5|later|+OK|$1|1|")
             .await;
+    });
+}
+
+#[test]
+fn p17_the_late_answer_of_a_forgotten_home_acknowledges_nothing() {
+    for_seeds(1..=2, |world| async move {
+        let [eu, us] = &with_home::<2>(&world, 1, ALL, ring_or_shard(&world)).await;
+        us.until_reply("INCR id|WAIT 1 0", ":1|:1|").await;
+        let mut client = us.client().await;
+        assert_eq!(client.say("GET id").await, "$1|1|");
+        cut(&world, &[eu, us]);
+        let losing = async {
+            sleep(SECOND / 10).await;
+            us.name_home(ALL, "us").await;
+            us.change("forget", json!({"name": "eu"})).await;
+            cut(&world, &[]);
+        };
+        let (late, ()) = tokio::join!(client.0.call(&["INCR", "id"]), losing);
+        assert!(late.ok().is_none_or(|it| it.raw.starts_with(b"-")));
+        us.until_reply("INCR id", ":2|").await;
+        assert_eq!(eu.say("GET id").await, "$1|2|");
+    });
+}
+
+/// One client writes in the home, on the ring or on the shard. With a shard, another one writes through a third site.
+#[test]
+fn p17_a_wait_never_confirms_a_write_that_a_rejoin_has_discarded() {
+    for_seeds(1..=2, |world| async move {
+        let flags = ring_or_shard(&world);
+        let sites: [_; 3] = with_home(&world, 1, ALL, flags).await;
+        let operated = sites.each_ref().map(|it| it.operated.clone());
+        let [eu, us, ap] = &sites;
+        let mut clients = vec![eu.client().await, ap.client().await];
+        clients.truncate(2 - usize::from(flags.is_empty()));
+        us.until_reply("SET sent 1|WAIT 2 0", "+OK|:2|").await;
+        cut(&world, &[eu, us]);
+        // With a full disk, the third site still forwards requests, and takes no copies.
+        let disk = world.hosts.of(&ap.cluster.all_nodes()[0].name).disk.clone();
+        disk.state().left = Some(24 << 20);
+        sleep(5 * SECOND).await;
+        for client in &mut clients {
+            assert_eq!(client.say("SET unsent 1|WAIT 1 1000").await, "+OK|:0|");
+        }
+        for site in [us, ap] {
+            site.name_home(ALL, "us").await;
+            site.change("forget", json!({"name": "eu"})).await;
+        }
+        disk.state().left = None;
+        cut(&world, &[]);
+        for site in [us, ap] {
+            site.operated.add(&eu.operated).await.unwrap();
+        }
+        eu.change("close", json!({})).await;
+        eu.change("rejoin", json!({})).await;
+        until_linked(&operated).await.unwrap();
+        us.until_reply("EXISTS sent unsent", ":1|").await;
+        for client in &mut clients {
+            let reply = client.0.call(&["WAIT", "1", "5000"]).await;
+            assert!(reply.ok().is_none_or(|it| it.raw == b":0\r\n"[..]));
+            assert!(client.0.call(&["PING"]).await.is_err());
+        }
+        assert_eq!(eu.say("SET later 1|WAIT 1 0").await, "+OK|:1|");
     });
 }
 
