@@ -9,8 +9,8 @@ use futures_util::future::join_all;
 use quorate::wire::shard_figures::LogReach;
 use quorate_lab::harness::simulator::Disaster;
 use quorate_lab::harness::treatment::Treatment;
-use serde_json::Value;
-use tokio::time::{Instant, sleep};
+use serde_json::{Value, json};
+use tokio::time::sleep;
 
 use crate::commands::{new_path, quorate, with_real_peers};
 use crate::disk::{ShardDamage, SimulatedDisk};
@@ -18,8 +18,9 @@ use crate::hosts::Hosts;
 use crate::ledger::{Ledger, Loss, Moment};
 use crate::network::network;
 use crate::scheduler::{now, up_to};
+use crate::workloads::ledger::RING_PREFIX;
 use crate::workloads::shard_backups::FollowingBackup;
-use crate::workloads::{REPAIR_TIME, ask};
+use crate::workloads::{ask, eventually};
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -32,18 +33,6 @@ pub struct DisasterDrill {
     pub members: Vec<(String, String)>,
     pub endpoints: Vec<String>,
     pub ledger: Rc<Ledger>,
-}
-
-/// Repeats a step that faults may spoil.
-async fn eventually<T>(what: &str, mut step: impl AsyncFnMut() -> Option<T>) -> T {
-    let until = Instant::now() + REPAIR_TIME;
-    loop {
-        if let Some(result) = step().await {
-            return result;
-        }
-        assert!(Instant::now() < until, "not within {REPAIR_TIME:?}: {what}");
-        sleep(SECOND / 5).await;
-    }
 }
 
 /// The replica of a member, as `/shards` shows it.
@@ -143,14 +132,20 @@ impl DisasterDrill {
             self.set_away(node, true);
         }
         for node in damaged {
-            let damage = || self.hosts.of(node).disk.state().shard_damage = Some(ShardDamage::Log);
+            let damage = || {
+                let disk = self.hosts.of(node).disk.clone();
+                let mut disk = disk.state();
+                disk.shard_damage = Some(ShardDamage::Log);
+                // Without a free byte for a new log, the node exits and says so.
+                disk.left.take_if(|it| *it == 0);
+            };
             self.hosts.reboot(node, damage);
         }
         network(|it| it.treat("disaster", Vec::new(), Treatment::Cut));
         let latest = now();
         let mut taken = Loss::now(Moment { earliest, latest });
         sleep(up_to(5 * SECOND)).await;
-        taken.repair_began = now();
+        (taken.repair_began, taken.reorders) = (now(), true);
         self.ledger.losses.borrow_mut().push(taken);
         self.recover(survivor).await;
         for node in away {
@@ -183,7 +178,9 @@ impl DisasterDrill {
     /// The machines start at different times.
     async fn lose_cluster(&self) {
         self.settled_shard().await;
+        let earlier = self.write_on_ring().await;
         let (restored, back_to) = eventually("a restore", async || self.restored().await).await;
+        let later = self.write_on_ring().await;
         let copy = |node| {
             let directory = PathBuf::from(&restored).join(node);
             with_real_peers(move || SimulatedDisk::copy_of(&directory))
@@ -203,6 +200,30 @@ impl DisasterDrill {
         };
         join_all(self.names().map(start)).await;
         self.interrupt(|| self.any_member().to_owned()).await;
+        for (path, wanted) in [(earlier, 200), (later, 404)] {
+            let strict = format!("{path}?mode=strict");
+            let read = async || self.status("GET", &strict, None).await;
+            assert_eq!(eventually("a read", read).await, wanted, "{path}");
+        }
+    }
+
+    /// The status of a request, unless a fault has spoiled it.
+    async fn status(&self, method: &'static str, path: &str, body: Option<&Value>) -> Option<u16> {
+        let endpoint = fastrand::choice(&self.endpoints)?;
+        Some(ask(endpoint, method, path, body).await?.0).filter(|it| *it < 500)
+    }
+
+    /// Returns the path of a new ordinary key.
+    async fn write_on_ring(&self) -> String {
+        let write = async || {
+            let path = format!("/v1/{RING_PREFIX}{}", fastrand::u32(..));
+            let status = self
+                .status("POST", &path, Some(&json!({"value": 1})))
+                .await?;
+            assert!(status < 300, "POST {path} gets {status}");
+            Some(path)
+        };
+        eventually("a write on the ring", write).await
     }
 
     /// Takes a backup, or follows for a while. Returns a folder with the restored data directories, and their moment.

@@ -1,4 +1,5 @@
-//! A list and a counter that only grow together, and the judge of their history through restores, recoveries and undos.
+//! A list and a counter that only grow together, and the judge of their history through restores, recoveries, undos
+//! and the loss of a home.
 //!
 //! Those steps may take back the last writes. They never take a part of a write, an earlier write, or a later one.
 
@@ -40,6 +41,8 @@ struct LedgerWrite {
     sent: Duration,
     ended: Duration,
     outcome: WriteOutcome,
+    /// Whether `WAIT` has reported it in another site.
+    has_spread: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq)]
@@ -64,6 +67,9 @@ pub struct Loss {
     pub struck_at: Duration,
     /// From the strike until then, no write can succeed.
     pub repair_began: Duration,
+    /// Whether a write that it takes may return at another place. After a recovery it may, since a former leader keeps
+    /// the entries that it could not commit.
+    pub reorders: bool,
 }
 
 impl Loss {
@@ -73,12 +79,16 @@ impl Loss {
             back_to,
             struck_at: now(),
             repair_began: now(),
+            reorders: false,
         }
     }
 
-    /// Such a write may also return at another place, since a former leader keeps entries that it could not commit.
     fn may_take(&self, write: &LedgerWrite) -> bool {
-        write.ended >= self.back_to.earliest && write.sent <= self.struck_at
+        write.ended >= self.back_to.earliest && write.sent <= self.struck_at && !write.has_spread
+    }
+
+    fn may_move(&self, write: &LedgerWrite) -> bool {
+        self.reorders && self.may_take(write)
     }
 
     fn must_take(&self, write: &LedgerWrite) -> bool {
@@ -105,31 +115,64 @@ impl Ledger {
         format!("redis/{}/{}:", self.database, self.name)
     }
 
-    async fn eval(&self, at: &str, script: &str, argument: usize) -> Option<RedisValue> {
+    /// The reply to a script, and to the further commands on its connection.
+    async fn eval_and(
+        &self,
+        at: &str,
+        (script, argument): (&str, usize),
+        further: &[&str],
+    ) -> Option<Vec<RedisValue>> {
         let name = &self.name;
         let select = format!("SELECT {}", self.database);
         let eval = format!("EVAL \"{script}\" 3 {name}:list {name}:count {name}-seal {argument}");
-        ask_redis(at, &[&select, &eval]).await?.pop()
+        let mut replies = ask_redis(at, &[&[&*select, &eval], further].concat()).await?;
+        Some(replies.split_off(1))
+    }
+
+    async fn eval(&self, at: &str, script: &str) -> Option<RedisValue> {
+        self.eval_and(at, (script, 0), &[]).await?.pop()
     }
 
     /// Sends one write. If it is acknowledged, returns the cluster's time of it, and when that time was.
     pub async fn append(&self, at: &str) -> Option<(Stamp, Moment)> {
+        self.append_and(at, &[]).await
+    }
+
+    /// Sends one write, and waits until another site has it.
+    pub async fn append_and_wait(&self, at: &str) {
+        self.append_and(at, &["WAIT 1 9000"]).await;
+    }
+
+    /// How many writes `WAIT` has reported in another site.
+    pub fn spread(&self) -> usize {
+        self.writes
+            .borrow()
+            .iter()
+            .filter(|it| it.has_spread)
+            .count()
+    }
+
+    async fn append_and(&self, at: &str, wait: &[&str]) -> Option<(Stamp, Moment)> {
         let mut write = LedgerWrite {
             sent: now(),
             ended: Duration::MAX,
             outcome: WriteOutcome::Unknown,
+            has_spread: false,
         };
         let number = self.writes.borrow().len();
         self.writes.borrow_mut().push(write);
-        let reply = self.eval(at, APPEND, number).await?;
+        let replies = self.eval_and(at, (APPEND, number), wait).await?;
         write.ended = now();
         write.outcome = WriteOutcome::Refused;
         let mut time = None;
-        if let RedisValue::Array(numbers) = reply {
+        if let RedisValue::Array(numbers) = &replies[0] {
             let [length, count, millis] = [0, 1, 2].map(|it| integer(&numbers[it]));
             assert_eq!(length, count, "the list and the counter of {}", self.name);
             write.outcome = WriteOutcome::Acknowledged(length - 1);
+            write.has_spread = matches!(replies.get(1), Some(RedisValue::Integer(1..)));
             time = Some(Stamp(millis as u64));
+        } else {
+            println!("{:.3?}: {at} refuses a write: {:?}", now(), replies[0]);
         }
         self.writes.borrow_mut()[number] = write;
         let moment = Moment {
@@ -141,19 +184,20 @@ impl Ledger {
 
     /// No write has an effect afterwards.
     pub async fn seal(&self, stage: &Stage) -> Option<()> {
-        let reply = self.eval(&stage.any_endpoint(), SEAL, 0).await?;
+        let reply = self.eval(&stage.any_endpoint(), SEAL).await?;
         (reply == RedisValue::Integer(1)).then_some(())
     }
 
     /// Deletes the keys of a sealed ledger.
     pub async fn delete(&self, stage: &Stage) -> Option<()> {
-        let reply = self.eval(&stage.any_endpoint(), DELETE_ONCE, 0).await?;
+        let reply = self.eval(&stage.any_endpoint(), DELETE_ONCE).await?;
         (reply == RedisValue::Integer(1)).then_some(())
     }
 
     /// Reads the keys through a node, and fails unless they fit all writes and losses. Returns the length of the list.
     pub async fn check(&self, at: &str) -> Option<usize> {
-        let RedisValue::Array(reply) = self.eval(at, READ, 0).await? else {
+        let asked = now();
+        let RedisValue::Array(reply) = self.eval(at, READ).await? else {
             return None;
         };
         let [count, RedisValue::Array(list)] = &reply[..] else {
@@ -171,9 +215,11 @@ impl Ledger {
             let is_right = match (write.outcome, found) {
                 (WriteOutcome::Acknowledged(_), _) if any(Loss::forbids) => false,
                 (WriteOutcome::Acknowledged(place), Some(at)) => {
-                    (place == *at || any(Loss::may_take)) && !any(Loss::must_take)
+                    (place == *at || any(Loss::may_move)) && !any(Loss::must_take)
                 }
-                (WriteOutcome::Acknowledged(_), None) => any(Loss::may_take),
+                (WriteOutcome::Acknowledged(_), None) => {
+                    write.ended >= asked || any(Loss::may_take)
+                }
                 (WriteOutcome::Refused, _) => found.is_none(),
                 (WriteOutcome::Unknown, _) => true,
             };

@@ -22,6 +22,7 @@ mod focused;
 mod hosts;
 mod huge;
 mod ledger;
+mod lost_homes;
 mod machine;
 mod mixed;
 mod network;
@@ -80,7 +81,8 @@ fn new_seeds_of_queues() {
     for_seeds(further_seeds(), queues::under_any_faults);
 }
 
-/// Of ten seeds, two also have the clients of the ring, two have sites, and two need an operator after a disaster.
+/// Of ten seeds, two also have the clients of the ring, two have sites, and three need an operator after a disaster or
+/// the loss of a home.
 #[test]
 #[ignore = "make simulate"]
 fn new_seeds_of_the_shard() {
@@ -90,6 +92,7 @@ fn new_seeds_of_the_shard() {
             1 => shard::across_sites(world).await,
             6 => stories::shard_sites::under_moves_of_the_home(world).await,
             2 | 7 => shard::through_disasters(world).await,
+            3 => lost_homes::through_a_lost_home(world).await,
             _ => shard::under_any_faults(world).await,
         }
     });
@@ -100,6 +103,12 @@ fn new_seeds_of_the_shard() {
 #[ignore = "make simulate"]
 fn new_seeds_of_disasters() {
     for_seeds(further_seeds(), shard::through_disasters);
+}
+
+#[test]
+#[ignore = "make simulate"]
+fn new_seeds_of_lost_homes() {
+    for_seeds(further_seeds(), lost_homes::through_a_lost_home);
 }
 
 /// Keys are huge from 160 entries on.

@@ -57,6 +57,14 @@ pub const CHANGES: [FaultKind; 7] = {
     ]
 };
 
+/// So many kinds of faults for a cluster with a shard.
+pub fn faults_of_shard(count: usize) -> Vec<FaultKind> {
+    some_of(
+        &[&FAULTS[..], &CHANGES, &[FaultKind::Blackout]].concat(),
+        count,
+    )
+}
+
 /// How long the clients work at least. One run in five takes twice as long, so that its faults recur.
 const LEAST_TIME: Duration = Duration::from_secs(20);
 
@@ -165,11 +173,17 @@ pub async fn run_and_count(world: &World, options: VerifyOptions) -> (SeedOutcom
     (outcome, counts.clone())
 }
 
-/// Runs the clients and the faults, and returns the checker's result and its report.
-pub async fn report_of(world: &World, mut options: VerifyOptions) -> (Result<(), Error>, Value) {
+/// Makes a run long enough for each kind of its faults.
+pub fn lengthened(mut options: VerifyOptions) -> VerifyOptions {
     while options.sites.is_none() && !options.has_time_for_faults() {
         options.time += Duration::from_secs(1);
     }
+    options
+}
+
+/// Runs the clients and the faults, and returns the checker's result and its report.
+pub async fn report_of(world: &World, options: VerifyOptions) -> (Result<(), Error>, Value) {
+    let options = lengthened(options);
     let further: Vec<_> = world.workloads.borrow().iter().map(|it| it.name).collect();
     println!(
         "{} nodes, sites {:?}, {:?}, {:?}, {further:?}, strong {:?}, queues {:?}, watches {}, flags {}",

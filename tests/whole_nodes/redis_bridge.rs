@@ -18,6 +18,8 @@ use crate::scheduler::CLIENTS;
 /// The server listens beside this address, as a node does beside its client address.
 pub const BRIDGED_REDIS: &str = "127.0.0.1:9000";
 
+const INFO_BYTES: usize = 8192;
+
 /// Dropping it ends the server. So does the end of the simulating thread.
 pub struct RedisBridge(Child);
 
@@ -75,7 +77,7 @@ async fn relay(mut client: Socket, mut server: UnixStream) -> Option<()> {
         while !is_answered {
             if let Some(value) = take_value(&mut replies) {
                 is_answered = value[0] != b'>';
-                answer.extend(value);
+                answer.extend(steadied(&command, value));
             } else {
                 let mut piece = [0; 4096];
                 let count = server.read(&mut piece).ok().filter(|count| *count > 0)?;
@@ -83,6 +85,30 @@ async fn relay(mut client: Socket, mut server: UnixStream) -> Option<()> {
             }
         }
         client.write_all(&answer).await.ok()?;
+    }
+}
+
+/// Gives a reply the same length and order in each run: `INFO` has the figures of a real process, and `SCAN` follows a
+/// random hash.
+fn steadied(command: &[u8], reply: Vec<u8>) -> Vec<u8> {
+    let name = command.split(|it| *it == b'\n').nth(2).unwrap_or_default();
+    let mut lines = Vec::from_iter(reply.split_inclusive(|it| *it == b'\n'));
+    match (name, reply[0]) {
+        (b"INFO\r", kind @ (b'$' | b'=')) => {
+            let mut text = lines[1..].concat();
+            text.resize(INFO_BYTES, b' ');
+            [
+                format!("{}{INFO_BYTES}\r\n", kind as char).as_bytes(),
+                &text,
+                b"\r\n",
+            ]
+            .concat()
+        }
+        (b"SCAN\r", b'*') => {
+            lines[4..].as_chunks_mut::<2>().0.sort_unstable();
+            lines.concat()
+        }
+        _ => reply,
     }
 }
 

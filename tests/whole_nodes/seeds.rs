@@ -199,3 +199,20 @@ where
         "{summary}"
     );
 }
+
+/// Fails unless two runs of a seed print the same, with the same fingerprint, and their nodes log the same.
+pub fn assert_repeats<F>(seed: u64, run: fn(Rc<World>) -> F)
+where
+    F: Future<Output: Into<SeedOutcome>> + 'static,
+{
+    run_if_chosen(run);
+    let [first, again] = [(); 2].map(|()| {
+        run_apart(seed).unwrap_or_else(|failure| panic!("{failure}"));
+        let read = |name| fs::read_to_string(directory(seed).join(name)).unwrap();
+        [SIMULATED_LOG, OUTPUT].map(read).concat()
+    });
+    let differing = first.lines().zip(again.lines()).find(|(a, b)| a != b);
+    assert_eq!((differing, first.len()), (None, again.len()));
+    assert!(first.contains("fingerprint"));
+    fs::remove_dir_all(directory(seed)).unwrap();
+}

@@ -14,9 +14,11 @@ use quorate_lab::verify::FaultKind::{
 };
 use quorate_lab::verify::{FaultKind, RulePlan, VerifyOptions, Workload};
 
-use crate::mixed::{CHANGES, FAULTS, choose, focus, run, run_and_count, some_of};
+use crate::mixed::{choose, faults_of_shard, focus, run, run_and_count, some_of};
 use crate::network::network;
-use crate::seeds::{SeedOutcome, by_tier, directory, for_seeds, run_apart, run_if_chosen};
+use crate::seeds::{
+    SeedOutcome, assert_repeats, by_tier, directory, for_seeds, run_apart, run_if_chosen,
+};
 use crate::workloads::{
     caches, homes, hyperloglogs, ledger, lists, pipelines, redis_moves, rounds, shard_backups,
     shard_log, tracking, transactions,
@@ -24,7 +26,7 @@ use crate::workloads::{
 use crate::world::World;
 
 /// Syncs may fail. Half of the runs cut the log behind a silent replica, which must then copy the rows.
-fn harden_disks(world: &World) {
+pub fn harden_disks(world: &World) {
     let hosts = world.hosts;
     hosts.entry_bytes.set(u64::from(fastrand::bool()) << 20);
     hosts.fails_syncs.set(true);
@@ -52,9 +54,8 @@ fn with_shard(world: &World, mut options: VerifyOptions) -> VerifyOptions {
 
 /// The seed chooses the cluster, the other features and the faults.
 pub async fn beside_anything(world: Rc<World>) -> SeedOutcome {
-    let faults = [&FAULTS[..], &CHANGES, &[Blackout]].concat();
     let options = VerifyOptions {
-        faults: some_of(&faults, fastrand::usize(2..=3)),
+        faults: faults_of_shard(fastrand::usize(2..=3)),
         ..choose(&world, false)
     };
     let further = [
@@ -69,10 +70,7 @@ pub async fn beside_anything(world: Rc<World>) -> SeedOutcome {
 /// The same with only the shard's clients, so that more seeds fit into the time. Among them are an operator's backups,
 /// undos and moves with Redis.
 pub async fn under_any_faults(world: Rc<World>) -> SeedOutcome {
-    let faults = some_of(
-        &[&FAULTS[..], &CHANGES, &[Blackout]].concat(),
-        fastrand::usize(2..=3),
-    );
+    let faults = faults_of_shard(fastrand::usize(2..=3));
     let options = VerifyOptions {
         sessions: 6,
         ..focus(&world, some_of(&[3, 3, 3, 4, 5], 1)[0], &faults, &[])
@@ -88,23 +86,32 @@ fn p13_undos_and_moves_with_redis_are_exact_under_any_faults() {
     for_seeds(1..=2, under_any_faults);
 }
 
+#[test]
+#[ignore = "make test-full"]
+fn a_seed_with_commands_and_a_real_redis_repeats_byte_for_byte() {
+    assert_repeats(1, under_any_faults);
+}
+
 /// A disaster strikes among any other faults. The clients of the ring work too, unless it takes their writes.
 pub async fn through_disasters(world: Rc<World>) -> SeedOutcome {
     let disaster = [LostMajority, LostCluster][world.seed as usize % 2];
-    let mut faults = some_of(&[&FAULTS[..], &CHANGES, &[Blackout]].concat(), 2);
+    let mut faults = faults_of_shard(2);
     faults.push(disaster);
     let of_ring = Workload::value_variants().iter().copied();
     let of_ring = of_ring.filter(|it| disaster == LostMajority && !it.uses_redis());
     let workloads = Vec::from_iter(fastrand::choice(Vec::from_iter(of_ring)));
     let mut options = VerifyOptions {
-        sessions: 3,
+        sessions: 5,
         ..focus(&world, some_of(&[3, 3, 4, 5], 1)[0], &faults, &workloads)
     };
     options.flags.push("--redis-shard".to_owned());
     harden_disks(&world);
     world.workloads.replace(vec![ledger::WORKLOAD]);
-    let (_, counts) = run_and_count(&world, options).await;
-    if faults.iter().all(|it| counts["faults"][it.name()].is_u64()) {
+    let (outcome, counts) = run_and_count(&world, options).await;
+    // The checker sees no request of the ledger, which demands a length of its own.
+    if !workloads.is_empty() {
+        outcome
+    } else if faults.iter().all(|it| counts["faults"][it.name()].is_u64()) {
         SeedOutcome::Passed
     } else {
         SeedOutcome::Inconclusive

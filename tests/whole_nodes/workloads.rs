@@ -176,3 +176,14 @@ pub async fn until_right(
         sleep(Duration::from_millis(500)).await;
     }
 }
+
+/// Repeats a step that faults may spoil, and fails if it does not succeed within [`REPAIR_TIME`].
+pub async fn eventually<T>(what: &str, mut step: impl AsyncFnMut() -> Option<T>) -> T {
+    let mut result = None;
+    let look = async || {
+        result = step().await;
+        result.is_none().then(|| format!("not true: {what}"))
+    };
+    let wrong = until_right(REPAIR_TIME, look).await;
+    result.ok_or(wrong).unwrap()
+}

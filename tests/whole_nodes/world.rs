@@ -36,7 +36,7 @@ pub struct World {
     pub complaints: RefCell<Vec<String>>,
     all_nodes: Rc<RefCell<BTreeSet<String>>>,
     endpoints: RefCell<Endpoints>,
-    ledger: Rc<Ledger>,
+    pub ledger: Rc<Ledger>,
     phase: watch::Sender<StagePhase>,
     running: RefCell<Vec<JoinHandle<Vec<String>>>>,
 }

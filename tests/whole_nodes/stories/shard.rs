@@ -12,7 +12,7 @@ use tokio::time::sleep;
 
 use super::{start, within};
 use crate::scheduler::now;
-use crate::seeds::{OUTPUT, directory, for_seeds, run_apart, run_if_chosen};
+use crate::seeds::{assert_repeats, for_seeds};
 use crate::world::World;
 
 /// The time in which clients must be served again.
@@ -104,11 +104,5 @@ fn a_shard_has_a_new_leader_in_time_after_each_fault() {
 
 #[test]
 fn the_elections_of_a_shard_repeat_from_their_seed() {
-    run_if_chosen(leaders_fail_in_turn);
-    let [first, again] = [3, 3].map(|seed| {
-        run_apart(seed).unwrap_or_else(|failure| panic!("{failure}"));
-        [SIMULATED_LOG, OUTPUT].map(|name| fs::read_to_string(directory(seed).join(name)).unwrap())
-    });
-    assert!(first[1].contains("fingerprint") && first == again);
-    fs::remove_dir_all(directory(3)).unwrap();
+    assert_repeats(3, leaders_fail_in_turn);
 }

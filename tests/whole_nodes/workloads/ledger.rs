@@ -1,4 +1,4 @@
-//! Three clients write the ledger that the disasters of a run take back.
+//! Three clients write the ledger that the disasters of a run take back. With sites, more clients wait for each write.
 
 use std::time::Duration;
 
@@ -9,22 +9,37 @@ use super::{FurtherWorkload, Stage};
 use crate::scheduler::up_to;
 
 pub const DATABASE: u8 = 13;
+pub const PREFIX: &str = "redis/13/";
+
+/// The ordinary keys that a restore must bring back, or leave out.
+pub const RING_PREFIX: &str = "restored-";
 
 pub const WORKLOAD: FurtherWorkload = FurtherWorkload {
     name: "a ledger",
-    prefixes: &["redis/13/"],
-    run: |stage| Box::pin(run(stage)),
+    prefixes: &[PREFIX, RING_PREFIX],
+    run: |stage| Box::pin(run(stage, 0)),
 };
 
-async fn run(stage: Stage) -> Vec<String> {
-    let client = async |_| {
+pub const ACROSS_SITES: FurtherWorkload = FurtherWorkload {
+    run: |stage| Box::pin(run(stage, 4)),
+    ..WORKLOAD
+};
+
+async fn run(stage: Stage, waiting: usize) -> Vec<String> {
+    let client = async |number| {
         while !stage.is_over() {
-            stage.ledger.append(&stage.any_endpoint()).await;
+            if number < waiting {
+                stage.ledger.append_and_wait(&stage.any_endpoint()).await;
+            } else {
+                stage.ledger.append(&stage.any_endpoint()).await;
+            }
             sleep(up_to(Duration::from_millis(200))).await;
         }
     };
-    join_all((0..3).map(client)).await;
+    join_all((0..waiting + 3).map(client)).await;
     stage.until_repaired().await;
+    // The leader learns a little later than the verdict that a voter's disk has space again.
+    sleep(Duration::from_secs(2)).await;
     let endpoints = stage.endpoints.borrow().clone();
     let mut wrong = Vec::new();
     for at in endpoints {

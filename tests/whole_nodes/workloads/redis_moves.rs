@@ -22,12 +22,15 @@ pub const WORKLOAD: FurtherWorkload = FurtherWorkload {
     run: |stage| Box::pin(run(stage)),
 };
 
+const SORTED_MEMBERS: &str =
+    "EVAL \"local all = redis.call('smembers', KEYS[1]) table.sort(all) return all\" 1 @";
+
 /// For each type, a write and the read of the whole value. `@` stands for the key, and `#` for a rising number.
 const TYPES: [[&str; 2]; 6] = [
     ["SET @ v#", "GET @"],
     ["RPUSH @ #", "LRANGE @ 0 -1"],
     ["HSET @ a # b x#", "HMGET @ a b"],
-    ["SADD @ #", "SINTERCARD 1 @"],
+    ["SADD @ #", SORTED_MEMBERS],
     ["ZADD @ # m#", "ZRANGE @ 0 -1 WITHSCORES"],
     ["XADD @ #-1 f #", "XRANGE @ - +"],
 ];

@@ -4,6 +4,7 @@
 mod answer;
 mod cache;
 mod fault_kind;
+mod faulted;
 mod faults;
 mod final_reads;
 mod increments;
@@ -126,7 +127,7 @@ impl VerifyOptions {
     }
 
     /// Starts a cluster with these flags, and spare nodes for the faults.
-    async fn start_cluster(
+    pub async fn start_cluster(
         &self,
         wiring: Wiring,
         dir: &Path,
