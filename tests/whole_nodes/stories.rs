@@ -19,6 +19,7 @@ mod shard_http;
 mod shard_lists;
 mod shard_masters;
 mod shard_members;
+mod shard_moments;
 mod shard_notices;
 mod shard_pipelines;
 pub mod shard_sites;

@@ -187,22 +187,34 @@ impl BackupSource {
             };
             end = end.max(span.ok_or_else(lack)?.indexes.end);
         }
-        if !self.later.is_empty() {
-            self.directory.read_states(&rounds, |_, _| Ok(()))?;
-        }
-        let (last, mut is_over) = (self.rounds.last().map_or(0, |it| it.number), false);
-        self.directory.read_states(&rounds, |round, page| {
-            for (_, entry) in page.iter().filter(|(key, _)| key.is_empty()) {
-                // The times of earlier rounds may be from before a jump of the cluster's time.
-                if let Some(wanted) = self.time.filter(|_| round.number >= last) {
-                    is_over |= entry_time(entry).map_or(round.number > last, |it| it > wanted.0);
-                }
-                if !is_over {
-                    visit(entry)?;
-                }
+        let mut left = (self.time).map_or(Ok(usize::MAX), |it| self.entries_until(&rounds, it))?;
+        self.directory.read_states(&rounds, |_, page| {
+            for (_, entry) in page.iter().filter(|(key, _)| key.is_empty()).take(left) {
+                left -= 1;
+                visit(entry)?;
             }
             Ok(())
         })
+    }
+
+    /// Verifies these rounds, and counts their entries up to a time.
+    fn entries_until(&self, rounds: &[Round], wanted: Stamp) -> Result<usize, CliError> {
+        let last = self.rounds.last().map_or(0, |it| it.number);
+        let (mut seen, mut count, mut is_over) = (0, 0, false);
+        self.directory.read_states(rounds, |round, page| {
+            for (_, entry) in page.iter().filter(|(key, _)| key.is_empty()) {
+                seen += 1;
+                // The times of earlier rounds may be from before a jump of the cluster's time.
+                let time = (round.number >= last).then(|| entry_time(entry)).flatten();
+                is_over |= time.is_some_and(|it| it > wanted.0);
+                // The leader may not have known the time. Such an entry counts once a later one does.
+                if !is_over && (time.is_some() || round.number <= last) {
+                    count = seen;
+                }
+            }
+            Ok(())
+        })?;
+        Ok(count)
     }
 
     /// Lists the flushes near the wanted time. Marks those before `ended`, because the keys may already have their effect.
