@@ -95,6 +95,12 @@ impl DisasterDrill {
         (self.hosts).reboot(node, || self.hosts.of(node).is_away = is_away);
     }
 
+    /// A node that needs a new log, and has no free byte for it, exits and says so.
+    fn make_room(&self, node: &str) {
+        let disk = self.hosts.of(node).disk.clone();
+        disk.state().left.take_if(|it| *it == 0);
+    }
+
     /// Returns the voters, of which the first has every write that was acknowledged before this call.
     async fn current_voters(&self) -> Vec<String> {
         // The figures of a replica follow its log with a short delay.
@@ -132,13 +138,8 @@ impl DisasterDrill {
             self.set_away(node, true);
         }
         for node in damaged {
-            let damage = || {
-                let disk = self.hosts.of(node).disk.clone();
-                let mut disk = disk.state();
-                disk.shard_damage = Some(ShardDamage::Log);
-                // Without a free byte for a new log, the node exits and says so.
-                disk.left.take_if(|it| *it == 0);
-            };
+            self.make_room(node);
+            let damage = || self.hosts.of(node).disk.state().shard_damage = Some(ShardDamage::Log);
             self.hosts.reboot(node, damage);
         }
         network(|it| it.treat("disaster", Vec::new(), Treatment::Cut));
@@ -196,6 +197,7 @@ impl DisasterDrill {
         self.hosts.begin_copies();
         let start = async |node| {
             sleep(up_to(2 * SECOND)).await;
+            self.make_room(node);
             self.set_away(node, false);
         };
         join_all(self.names().map(start)).await;
