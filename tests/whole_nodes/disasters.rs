@@ -133,6 +133,8 @@ impl DisasterDrill {
         sleep(up_to(3 * SECOND)).await;
         self.hosts
             .say(&format!("only {survivor} keeps its replica"));
+        // An earlier fault may have damaged rows that nobody has read yet. No replica would then be left.
+        self.hosts.of(survivor).disk.state().shard_damage = None;
         let (away, damaged) = lost.split_at(self.variant as usize % 3);
         for node in away {
             self.set_away(node, true);
