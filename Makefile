@@ -88,7 +88,7 @@ bench-large: drivers
 		[ -z "$$failed" ]
 
 # Keys of ten million entries and of 8 GiB: speed, faults, and the ways in and out. Needs 25 GiB of disk in
-# target/huge, or in WORK. RUNS="faults speed churn largest moves shard uuids rebuild" names some of them.
+# target/huge, or in WORK. RUNS="faults speed churn largest moves shard uuids rebuild rules" names some of them.
 bench-huge: release
 	command -v redis-server >/dev/null || tests/packages.sh redis-server
 	python3 -B benches/huge/main.py $(RUNS)

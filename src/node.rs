@@ -32,12 +32,13 @@ use self::stopping::Ending;
 use crate::actors::channels::hub::ChannelHub;
 use crate::actors::handles::cluster_query::ClusterQuery;
 use crate::actors::handles::site_admin::SiteAdmin;
+use crate::actors::moves::key_mover::KeyMover;
 use crate::actors::replication::anti_entropy::AntiEntropy;
 use crate::actors::replication::evictor::Evictor;
 use crate::actors::replication::key_puller::KeyPuller;
 use crate::actors::replication::reaper::Reaper;
 use crate::actors::replication::remover::Remover;
-use crate::actors::replication::retired_partitions::{self, RetiredPartitions};
+use crate::actors::replication::retired_partitions::RetiredPartitions;
 use crate::actors::replication::term_keeper::TermKeeper;
 use crate::actors::replication::transfer_source::TransferSource;
 use crate::actors::requests::action_log::KeyNames;
@@ -180,6 +181,7 @@ struct Node {
     entropy: Addr<AntiEntropy>,
     reaper: Addr<Reaper>,
     remover: Addr<Remover>,
+    mover: Option<Addr<KeyMover>>,
     terms: Addr<TermKeeper>,
     /// It has a thread of normal priority, since a holder may wait for it.
     puller: Addr<KeyPuller>,
@@ -205,7 +207,6 @@ impl Node {
         let me = member(config, &identity, &Counts::read(&*engine)?);
         let start = this_start(&identity);
         let past = StoredLifecycle::restore(&*engine, start, named(log, "lifecycle"))?;
-        let kept = retired_partitions::QuarantineHistory::restore(&*engine)?;
         let publisher = publisher(config, &past, identity.data_id);
         let (view, boards) = (publisher.view(), NodeBoards::new(ClusterTime::unknown()));
         let records = local_records((&engine, opened.sizes), config, start, log)?;
@@ -248,7 +249,7 @@ impl Node {
         let handoff = shared.start_handoff(&background, &lifecycle);
 
         let (reaper, remover, evictor) = shared.start_removals(config, directory.as_ref());
-        let retired_partitions = shared.start_custodian(&background, config, kept);
+        let retired_partitions = shared.start_custodian(&background, config, &*engine)?;
         let sites = sites::start(&shared, &control, &lifecycle, &reaper);
         shared.send_rings_to([readiness.clone().recipient(), lifecycle.clone().recipient()]);
         Ok(Self {
@@ -256,6 +257,7 @@ impl Node {
             presence: discovery::start(&control, config, &shared, &lifecycle),
             transfer_source: shared.start(&background, "transfer_source", TransferSource),
             terms: shared.start_terms(&background, &lifecycle, &sites.keeper),
+            mover: shared.start_mover(&lifecycle),
             entropy: shared.start(&background, "anti_entropy", AntiEntropy::new),
             puller: shared.start(&ActorThread::spawn(), "strong", KeyPuller::new),
             sites,

@@ -12,12 +12,13 @@ from faults import faults
 from moves import moves
 from nodes import DIVISOR, GIB, WORK, missed, processes, say
 from rebuilds import rebuild
+from rules import rules
 from shards import shard, uuids
 from sizes import churn, largest, speed
 
-RUNS = {it.__name__: it for it in (speed, churn, largest, faults, moves, shard, uuids, rebuild)}
+RUNS = {it.__name__: it for it in (speed, churn, largest, faults, moves, shard, uuids, rebuild, rules)}
 # The runs of one step keep one core busy each, and take each of their ratios from alternating rounds.
-STEPS = [("faults",), ("speed", "churn"), ("largest", "moves"), ("shard",), ("uuids",), ("rebuild",)]
+STEPS = [("faults",), ("speed", "churn"), ("largest", "moves"), ("shard",), ("uuids",), ("rebuild",), ("rules",)]
 DISK = 25 * GIB // DIVISOR
 
 

@@ -20,5 +20,7 @@ pub mod replication;
 
 pub mod watch;
 
+pub mod moves;
+
 pub mod channels;
 pub mod handles;

@@ -36,7 +36,7 @@ type FeedReply<T> = oneshot::Sender<Result<T, CliError>>;
 /// A message to the feed's thread. Each variant stands for the [`ChangeFeed`] method of the same name.
 enum ChangeFeedCall {
     Take(FeedReply<ChangedKeys>),
-    Time(FeedReply<Option<u64>>),
+    Cluster(FeedReply<FollowedCluster>),
     Doubt(NodeId),
     UseClient(RetryingClient),
 }
@@ -103,8 +103,8 @@ impl ChangeFeed {
     }
 
     /// The cluster's time at some moment during the call, if the node knows it.
-    pub(super) async fn time(&self) -> Result<Option<u64>, CliError> {
-        self.ask(ChangeFeedCall::Time).await
+    pub(super) async fn cluster(&self) -> Result<FollowedCluster, CliError> {
+        self.ask(ChangeFeedCall::Cluster).await
     }
 
     /// Records in the cursor that keys were read without an answer from this member.
@@ -139,7 +139,7 @@ impl FeedReader {
                 biased;
                 Some(call) = calls.recv() => self.answer(call).await,
                 () = sleep_until(next) => {
-                    // The error can be ignored here: if it persists, the caller's next `take` or `time` returns it.
+                    // The error can be ignored here: if it persists, the caller's next `take` or `cluster` returns it.
                     drop(self.catch_up().await);
                     next = Instant::now() + PAUSE;
                 }
@@ -155,9 +155,9 @@ impl FeedReader {
                     self.found = found;
                 }
             }
-            ChangeFeedCall::Time(reply) => {
+            ChangeFeedCall::Cluster(reply) => {
                 let asked = self.catch_up().await;
-                drop(reply.send(asked.map(|()| self.found.cluster.time_ms)));
+                drop(reply.send(asked.map(|()| self.found.cluster.clone())));
             }
             ChangeFeedCall::Doubt(member) => self.found.cursor.0.doubt(&member),
             ChangeFeedCall::UseClient(client) => self.client = client,

@@ -25,7 +25,7 @@ pub(super) struct RuleArgs {
     #[arg(long)]
     pub(super) dry_run: bool,
     /// Do not ask. Without a terminal, this is required for the empty prefix, for a cache of redis/1, for a cache
-    /// within a strong prefix, and to remove the rule of a queue that is in use
+    /// within a strong prefix, for an exception, and to remove the rule of a queue that is in use
     #[arg(long)]
     yes: bool,
     /// How long to wait until keys have become strong or ordinary on all members; then exit with 1

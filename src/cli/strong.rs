@@ -19,6 +19,10 @@ const TWO_REPLICAS: &str = "warning: each key has 2 replicas, so a strong key is
 const QUEUES_END: &str = "Without the rule, blocking commands and streams are refused, which ends most workers, and a \
     failure can lose or double the elements of a list. The data stays";
 
+const EXCEPTION: &str = "this sets an exception, which moves the keys to the ring. There they are always writable, but \
+    during a failure two clients can win the same lock or get the same number. Streams, blocking commands, and scripts on \
+    several keys are refused";
+
 /// The subcommands of `quorate strong`.
 #[derive(Debug, clap::Subcommand)]
 pub(super) enum Verb {
@@ -52,6 +56,7 @@ pub(super) async fn run(verb: Verb, streams: &mut Streams<'_>) -> Result<(), Cli
     };
     let wanted = json!({"prefix": prefix, "remove": is_removal});
     let mut answer = common.try_out(STRONG_PATH, &wanted, streams).await?;
+    let is_exception = flag(&answer, "exception");
     if flag(&answer, "changed") && is_removal {
         announce_removal(&prefix, &answer, &common, streams)?;
     } else if flag(&answer, "changed") {
@@ -59,14 +64,15 @@ pub(super) async fn run(verb: Verb, streams: &mut Streams<'_>) -> Result<(), Cli
     }
     if !common.dry_run {
         let is_starting = cell(answer.get("state")) == "starting";
+        let needs_rule = !is_removal && answer.get("rule").and_then(Value::as_str) == Some(&prefix);
         let admin = &common.admin;
         answer = (admin.send("POST", STRONG_PATH, Some(&wanted), streams)).await?;
         let listed = common.until_in_force(&answer, streams).await?;
-        if list(&listed, "rules")
+        let own = list(&listed, "rules")
             .iter()
-            .any(|it| prefix_of(it) == prefix)
-            == is_removal
-        {
+            .find(|it| prefix_of(it) == prefix);
+        let is_strong = own.map(|it| cell(it.get("state")) != "ordinary");
+        if is_strong.map_or(is_exception || needs_rule, |it| it == is_removal) {
             return Err(CliError::Reversed);
         }
         if is_starting {
@@ -76,7 +82,7 @@ pub(super) async fn run(verb: Verb, streams: &mut Streams<'_>) -> Result<(), Cli
         }
     }
     let show = |answer: &Value, streams: &mut Streams<'_>| {
-        writeln!(streams.data, "{}", outcome(&wanted, answer))
+        writeln!(streams.data, "{}", outcome(&wanted, answer, is_exception))
     };
     Ok(common.admin.output.report(&answer, show, streams)?)
 }
@@ -127,15 +133,22 @@ fn announce_removal(
     common: &RuleArgs,
     streams: &mut Streams<'_>,
 ) -> Result<(), CliError> {
-    if let queues @ 1.. = number(trial, "busy_queues") {
+    let is_exception = flag(trial, "exception");
+    if is_exception {
+        writeln!(streams.stderr, "{EXCEPTION}")?;
+    }
+    let queues = number(trial, "busy_queues");
+    if queues > 0 {
         writeln!(
             streams.stderr,
             "clients have used {} under this rule in the last minute. {QUEUES_END}",
             counted(queues, "queue")
         )?;
-        if common.asks() {
-            confirm_reversible("Remove the strong rule?", UNCHANGED, streams)?;
-        }
+    }
+    if is_exception && common.asks() {
+        confirm_reversible("Make these keys ordinary?", UNCHANGED, streams)?;
+    } else if queues > 0 && common.asks() {
+        confirm_reversible("Remove the strong rule?", UNCHANGED, streams)?;
     }
     if let Some(rule) = trial.get("rule").and_then(Value::as_str).map(printable) {
         writeln!(
@@ -152,10 +165,10 @@ fn announce_removal(
     Ok(())
 }
 
-fn outcome(wanted: &Value, answer: &Value) -> String {
+fn outcome(wanted: &Value, answer: &Value, is_exception: bool) -> String {
     let what = match (
         flag(answer, "changed"),
-        flag(wanted, "remove"),
+        flag(wanted, "remove") && !is_exception,
         flag(answer, "dry_run"),
     ) {
         (true, false, true) => "would be set",
@@ -167,14 +180,19 @@ fn outcome(wanted: &Value, answer: &Value) -> String {
         (false, true, _) => "does not exist",
     };
     let prefix = cell(wanted.get("prefix"));
-    format!("the strong rule for the prefix \"{prefix}\" {what}")
+    let kind = if is_exception {
+        "exception"
+    } else {
+        "strong rule"
+    };
+    format!("the {kind} for the prefix \"{prefix}\" {what}")
 }
 
 fn show(answer: &Value, streams: &mut Streams<'_>) -> io::Result<()> {
     let rules = list(answer, "rules");
     let row = |rule: &Value| {
         let state = match cell(rule.get("state")) {
-            state if state == "strong" => state,
+            state if state == "strong" || state == "ordinary" => state,
             state => format!("pending: {state}"),
         };
         let caches = match list(rule, "caches") {

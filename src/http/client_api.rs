@@ -367,6 +367,9 @@ impl ClientApi {
             locked @ Failure::Locked(_) => {
                 ApiError::new(Code::DeadlineExceeded, LOCKED, locked.applied())
             }
+            Failure::Moved => {
+                Code::NotReady.about("the key is moving between the ring and the shard")
+            }
             Failure::StorageFull(applied) => Code::StorageFull.after(applied),
             Failure::CacheFull(why) => Code::StorageFull
                 .saying(format!("The write was refused: {why}"))

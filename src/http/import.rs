@@ -31,8 +31,8 @@ use crate::actors::requests::request::{Applied, Failure, Options, Write, WriteOp
 use crate::actors::watch::rounds::RoundReader;
 use crate::dynamo::key::Key;
 use crate::dynamo::record::{Body, Condition, OtherValues, State, ValueChange};
+use crate::dynamo::ring::KeyTable;
 use crate::dynamo::ring::{Ring, Strength};
-use crate::dynamo::shard_scope::ShardScope;
 use crate::dynamo::update::{RefusalKind, WriteKind, WriteOp};
 use crate::dynamo::version::{Clock, RequestId};
 use crate::limits::{IMPORT_AT_ONCE, IMPORT_BYTES, IMPORT_LINES, Limits, import_bytes};
@@ -75,7 +75,7 @@ pub(super) struct Import {
     caller: Option<Arc<Caller>>,
     /// The ring at the arrival of the request, which tells the strong keys.
     ring: Option<Arc<Ring>>,
-    on_shard: ShardScope,
+    key_table: Option<KeyTable>,
     options: Options,
 }
 
@@ -190,7 +190,7 @@ impl Import {
             options: default_options(request),
             caller: caller_of(request),
             ring: reader.and_then(|it| it.ring().ok()),
-            on_shard: reader.map_or(ShardScope::NoKeys, |it| it.0.boards.shard_scope()),
+            key_table: reader.and_then(|it| it.0.boards.key_table(&it.0.view.load()).cloned()),
         })
     }
 
@@ -236,7 +236,7 @@ impl Import {
         };
         let (mut by_key, mut outcomes) = (HashMap::<Key, Vec<_>>::new(), Vec::new());
         for (number, line) in (1..).zip(&self.lines).filter(|(_, line)| !line.is_empty()) {
-            match record(line, limits, self.on_shard) {
+            match record(line, limits, self.key_table.as_ref()) {
                 Ok((key, line)) => by_key.entry(key).or_default().push((number, line)),
                 Err(error) => outcomes.push((number, Err(error))),
             }
@@ -272,9 +272,13 @@ impl Import {
         (self.caller.iter()).all(|caller| caller.may(grant, key.as_bytes()))
     }
 
+    fn is_on_shard(&self, key: &[u8]) -> bool {
+        self.key_table.iter().any(|it| it.in_force.is_strong(key))
+    }
+
     /// Whether the key is strong, or may be so before the line is written.
     fn is_strong(&self, key: &Key) -> bool {
-        self.on_shard.has_all(key.as_bytes())
+        self.is_on_shard(key.as_bytes())
             || (self.ring.iter()).any(|ring| ring.strength(key.as_bytes()) != Strength::Ordinary)
     }
 

@@ -29,6 +29,8 @@ use crate::actors::handles::cluster_query::{ClusterQuery, RunQuery, USAGE_PATH};
 use crate::actors::handles::node_statistics;
 use crate::actors::handles::peer_handle::PeerHandle;
 use crate::actors::handles::watcher::{GetEvents, KeepEvents, Watcher};
+use crate::actors::moves::key_mover::AnswerMove;
+use crate::actors::moves::members::MOVE_PATH;
 use crate::actors::peers::call::PROCESS_PATH;
 use crate::actors::peers::client::{
     CLUSTER_HEADER, LEVEL_HEADER, NO_SECRET, PROCESS_HEADER, PROOF_HEADER, RING_LEVEL_HEADER,
@@ -152,6 +154,9 @@ async fn dispatch(node: &PeerHandle, request: &HttpRequest, body: Bytes) -> Answ
         "/peer/v1/reap" => or_fault(node.reaper.send(AnswerReap(decoded(&body)?)).await?),
         KEY_PULL_PATH => or_fault(node.puller.send(AnswerKeyPull(decoded(&body)?)).await?),
         TERMS_PATH => reply(node.terms.send(AnswerTerms(decoded(&body)?)).await?),
+        MOVE_PATH if let Some(mover) = &node.mover => {
+            reply(mover.send(AnswerMove(decoded(&body)?)).await?)
+        }
         RELAY_PATH => reply(node.terms.send(AnswerRelay(decoded(&body)?)).await?),
         COMPARE_PATH => or_fault(node.remover.send(AnswerCompare(decoded(&body)?)).await?),
         USES_PATH => reply(node.remover.send(AnswerUses(decoded(&body)?)).await?),

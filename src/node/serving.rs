@@ -293,6 +293,7 @@ impl Node {
             reaper: self.reaper.clone(),
             terms: self.terms.clone(),
             puller: self.puller.clone(),
+            mover: self.mover.clone(),
             remover: self.remover.clone(),
             cluster_query: self.cluster_query.clone(),
             log: named(&shared.log, "replica"),

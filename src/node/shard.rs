@@ -23,7 +23,8 @@ use crate::actors::store::key_scanner::summary;
 use crate::clock::{monotonic, wall_micros};
 use crate::config::Config;
 use crate::dynamo::key::Partition;
-use crate::dynamo::shard_scope::ShardScope;
+use crate::dynamo::ring::check_sharing;
+use crate::dynamo::shard_scope::database_of;
 use crate::limits::{REDIS_BUFFER_BYTES, REDIS_COMMAND_BYTES, VALUE_BYTES};
 use crate::shard::{ShardMachine, ShardMemory};
 use crate::storage::{Engine, KeySource, META_SHARD};
@@ -51,9 +52,9 @@ pub(super) fn start(
         (true, None) => check_records(engine)?,
         (true, Some(_)) => {}
     }
-    shared.boards.keep_redis_keys_on_shard();
+    shared.boards.note_shard();
     if let Some(ring) = &shared.view.load().ring {
-        shared.boards.shard_scope().check_ring(ring)?;
+        check_sharing(ring)?;
     }
     let (log, folder) = (named(&shared.log, "shard"), machine.shard_folder(config));
     let disk = repair::open_or_replace(machine, config, roster.as_deref(), &log)?;
@@ -114,7 +115,7 @@ fn check_records(engine: &dyn Engine) -> Result<(), NodeError> {
                 let state = record_parts(record).ok().map(|(_, state)| state);
                 summary(state, now).siblings > 0
             };
-            found = found.or_else(|| ShardScope::RedisKeys.database_of(key).filter(has_value));
+            found = found.or_else(|| database_of(key).map(|it| it.0.into()).filter(has_value));
             found.is_none()
         })?;
     }

@@ -8,6 +8,7 @@ use arc_swap::ArcSwapOption;
 use slog::{Logger, o};
 use tokio::sync::{mpsc, watch};
 
+use super::NodeError;
 use crate::actors::channels::hub::ChannelHub;
 use crate::actors::channels::relay::ChannelRelay;
 use crate::actors::channels::sentinel::{SentinelBoard, SentinelKeeper};
@@ -15,6 +16,7 @@ use crate::actors::handles::admin_handle::AdminHandle;
 use crate::actors::handles::cluster_query::ClusterQuery;
 use crate::actors::handles::heartbeat::Heartbeat;
 use crate::actors::handles::watcher::Watcher;
+use crate::actors::moves::key_mover::KeyMover;
 use crate::actors::peers::client::PeerClient;
 use crate::actors::peers::peer::{Peer, PeerParts};
 use crate::actors::peers::prober::Prober;
@@ -36,6 +38,7 @@ use crate::actors::requests::handle::Readiness;
 use crate::actors::requests::other_sites::OtherSites;
 use crate::actors::requests::read_counts::ReadCounts;
 use crate::actors::requests::replica_router::{Quorums, ReplicaRouter, RouterShared};
+use crate::actors::requests::shard_coordinator::ShardAccess;
 use crate::actors::ring::handover_keeper::HandoverKeeper;
 use crate::actors::ring::lifecycle::{Lifecycle, LifecycleParts, MeetHandoff, StoredLifecycle};
 use crate::actors::ring::node_context::NodeContext;
@@ -52,6 +55,7 @@ use crate::actors::view::replica::Replica;
 use crate::actors::view::ring_view::RingView;
 use crate::actors::view::standing::{StandingPublisher, StandingView};
 use crate::actors::watch::hub::WatchHub;
+use crate::actors::watch::rounds::RoundReader;
 use crate::actors::watch::subscriber::Subscriber;
 use crate::config::Config;
 use crate::discovery::{Consul, Discovery, Seeds};
@@ -63,6 +67,7 @@ use crate::limits::Traffic;
 use crate::logging::LogControl;
 use crate::security::peers::PeerIdentity;
 use crate::storage::DataDirectory;
+use crate::storage::Engine;
 use crate::threads::ActorThread;
 use crate::wire::clock::ClockCodec;
 
@@ -265,17 +270,32 @@ impl Shared {
         self.start(&ActorThread::spawn(), "strong", TermKeeper::new)
     }
 
+    /// Starts the actor that moves keys, if the node has a shard. Its thread has ordinary priority, since clients wait
+    /// for the end of a move.
+    pub(super) fn start_mover(&self, lifecycle: &Addr<Lifecycle>) -> Option<Addr<KeyMover>> {
+        let (shared, handle) = (self.clone(), self.shard.clone()?);
+        let lifecycle = lifecycle.clone().recipient();
+        Some(
+            self.start(&ActorThread::spawn(), "mover", move |node| KeyMover {
+                rounds: RoundReader(node, shared.router("mover"), None),
+                shard: ShardAccess::new(handle, shared.peers()).into(),
+                lifecycle,
+            }),
+        )
+    }
+
     /// Starts the actor that keeps and removes the records of partitions that this node no longer owns.
     pub(super) fn start_custodian(
         &self,
         thread: &ActorThread,
         config: &Config,
-        past: QuarantineHistory,
-    ) -> Addr<RetiredPartitions> {
+        engine: &dyn Engine,
+    ) -> Result<Addr<RetiredPartitions>, NodeError> {
+        let past = QuarantineHistory::restore(engine)?;
         let quarantine = config.quarantine;
-        self.start(thread, "custodian", move |node| {
+        Ok(self.start(thread, "custodian", move |node| {
             RetiredPartitions::new(node, quarantine, past)
-        })
+        }))
     }
 
     /// Starts the actor for operators' queries of all members.

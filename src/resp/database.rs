@@ -36,8 +36,8 @@ use crate::limits::{MemoryPressure, PRESSURE_BYTES, REDIS_BUFFER_BYTES, UNCOUNTE
 use crate::security::tokens::{Caller, Grant};
 use crate::wire::trace::TraceId;
 
-/// How long a command waits for a place among the requests in flight, or for a locked key.
-const PATIENCE: Duration = Duration::from_secs(10);
+/// How long a command waits for a place among the requests in flight, for a locked key, or for a move.
+pub(super) const PATIENCE: Duration = Duration::from_secs(10);
 /// The pause before it asks again.
 const PAUSE: Duration = Duration::from_millis(10);
 
@@ -120,14 +120,12 @@ impl Database {
 
     /// Runs commands on a key together, if the client has the grant for them.
     pub(super) async fn run(&self, key: &[u8], commands: &[KeyCommand]) -> Parsed<Vec<Returned>> {
-        if let (Some(tracked), None) = (&self.tracked, &self.shard) {
+        if self.shard.is_some() {
+            return Box::pin(self.run_in_any_engine(key, commands)).await;
+        } else if let Some(tracked) = &self.tracked {
             return Box::pin(self.run_tracked(tracked, key, commands)).await;
         }
         let writes = commands.iter().any(KeyCommand::writes);
-        if let (Some(_), [command]) = (&self.shard, commands) {
-            self.check(key, if writes { Grant::Write } else { Grant::Read })?;
-            return Ok(vec![Box::pin(self.run_one_on_shard(key, command)).await?]);
-        }
         let key = self.key(key, if writes { Grant::Write } else { Grant::Read })?;
         let (commands, _open_pop) = self.admit_to_queue(&key, commands)?;
         let commands = &*commands;
@@ -344,6 +342,7 @@ impl Database {
             strict: false,
             needs_strong: false,
             is_admitted: false,
+            has_met_move: false,
             monotonic: true,
             patient_until: None,
             sites: 1,

@@ -55,7 +55,7 @@ impl KeyEngine for Database {
     }
 
     fn check_move(&self, from: &[u8], to: &[u8]) -> Parsed<()> {
-        if self.workspace().is_some() {
+        if self.workspace().is_some() || self.server.has_shard {
             return Ok(());
         }
         let records = [self.key(from, Grant::Write)?, self.key(to, Grant::Write)?];

@@ -45,7 +45,9 @@ impl Database {
     fn is_known_as_strong(&self, key: &Key) -> Parsed<bool> {
         let ring = self.server.view.load().ring.clone();
         let ring = ring.ok_or_else(|| failure_reply(&Failure::NotServing))?;
-        Ok(ring.is_strong(key.as_bytes()))
+        let is_on_shard =
+            self.shard.is_some() && ring.key_table().in_force.is_strong(key.as_bytes());
+        Ok(is_on_shard || ring.is_strong(key.as_bytes()))
     }
 
     /// Checks that a key may have these commands on lists and streams. A pop of an ordinary key becomes final.

@@ -1,6 +1,7 @@
 //! Runs a connection's commands on the shard. The node resolves scripts and answers what needs no key.
 
 mod homes;
+mod ordinary;
 mod record;
 
 use std::collections::VecDeque;
@@ -17,14 +18,16 @@ use crate::actors::shard::forwarder::{Forward, Forwarded, ForwardedReplies};
 use crate::clock::monotonic;
 use crate::commands::arguments::{Parsed, SYNTAX, fixed, is, script_parts};
 use crate::commands::encoder::RespVersion;
+use crate::commands::failures::MOVED;
 use crate::commands::grants::record_of;
 use crate::commands::reply::RespReply;
 use crate::commands::row::{CommandFlag, CommandRun, RespCommand};
 use crate::dynamo::command::{KeyCommand, Returned};
 use crate::dynamo::key::Key;
-use crate::dynamo::shard_scope::ShardScope;
+use crate::dynamo::ring::shares_shard_keys;
 use crate::dynamo::sites::{KeyUse, Linking, SiteName, SiteRefusal};
 use crate::security::tokens::{Caller, Grant};
+use crate::shard::refusing_table;
 use crate::shard::{ShardBatch, ShardCommand, ShardKeyName, ShardRequest};
 
 /// A batch takes no further command once its words have this size.
@@ -37,14 +40,18 @@ pub(super) struct ShardWork {
     /// Present for a transaction, whose first result is `OK` if its commands have run.
     pub(super) watched: Option<WatchedKeys>,
     pub(super) commands: Vec<RoutedCommand>,
+    /// The epoch of the table under which the leader has refused it, since it does not serve one of its keys.
+    pub(super) refused_under: Option<u64>,
 }
 
+#[derive(Clone)]
 pub(super) struct RoutedCommand {
     row: &'static RespCommand,
     sent: Arc<ShardCommand>,
     route: CommandRoute,
 }
 
+#[derive(Clone)]
 enum CommandRoute {
     Shard,
     /// It names a script that this node has not checked yet.
@@ -145,13 +152,14 @@ fn batch_length(works: &VecDeque<ShardWork>) -> usize {
 }
 
 impl Database {
-    /// Runs the first of these works as one batch. Removes those that have ended, and returns their results. If the
+    /// Runs up to `most` of the first works as one batch. Removes those that have ended, and returns their results. If the
     /// connection must close, no later work may run, since the client has sent them in an order.
-    pub(super) async fn run_on_shard(
+    async fn run_on_shard(
         &mut self,
         works: &mut VecDeque<ShardWork>,
+        most: usize,
     ) -> Parsed<Vec<RespReply>> {
-        let (began, mut count) = (monotonic(), batch_length(works));
+        let (began, mut count) = (monotonic(), batch_length(works).min(most));
         let home = self.with_linking(|linking| {
             let first = works.front().map_or(Ok(None), |it| it.home(linking));
             let site = |home: Parsed<Option<(SiteName, _)>>| home.map(|it| it.map(|it| it.0));
@@ -186,13 +194,18 @@ impl Database {
         };
         let mut results = Vec::with_capacity(count);
         for place in 0..count {
-            let Some(work) = works.front() else { break };
+            let Some(work) = works.front_mut() else { break };
+            let mut refused_under = None;
             let mut next = || match &mut replies {
-                Ok(replies) => replies.next(),
+                Ok(replies) => replies.next().filter(|it| {
+                    refused_under = table_that_refused(it);
+                    refused_under.is_none()
+                }),
                 Err(refusal) => Some(refusal.clone()),
             };
             let earlier = results.len();
             if !self.finish(work, &mut next, &mut results).await {
+                work.refused_under = refused_under;
                 break;
             }
             self.record(work, results.get(earlier..).unwrap_or_default(), &mut batch);
@@ -211,9 +224,7 @@ impl Database {
         find: impl FnOnce(&Linking) -> Parsed<Option<T>>,
     ) -> Parsed<Option<T>> {
         let view = self.server.view.load();
-        let linking = view
-            .linking()
-            .filter(|it| ShardScope::RedisKeys.is_shared(it));
+        let linking = view.linking().filter(|it| shares_shard_keys(it));
         linking.map_or(Ok(None), find)
     }
 
@@ -416,11 +427,7 @@ impl Database {
     }
 
     /// Runs a command whose grant has been checked.
-    pub(super) async fn run_one_on_shard(
-        &self,
-        key: &[u8],
-        command: &KeyCommand,
-    ) -> Parsed<Returned> {
+    async fn run_one_on_shard(&self, key: &[u8], command: &KeyCommand) -> Parsed<Returned> {
         let name = ShardKeyName {
             database: self.number,
             key: Bytes::copy_from_slice(key),
@@ -437,6 +444,9 @@ impl Database {
         let [RespReply::Encoded(reply)] = &answer.replies[..] else {
             return Err(RespReply::HangUp);
         };
+        if refusing_table(reply).is_some() {
+            return Err(MOVED);
+        }
         Ok(
             match (
                 command,
@@ -449,6 +459,13 @@ impl Database {
             },
         )
     }
+}
+
+fn table_that_refused(reply: &RespReply) -> Option<u64> {
+    let RespReply::Encoded(bytes) = reply else {
+        return None;
+    };
+    refusing_table(bytes)
 }
 
 /// Clients wait for a server that answers `LOADING`, and send their commands again.

@@ -42,6 +42,9 @@ const CROWDED: RespReply =
 /// What an error calls a transaction that may not run command by command.
 pub(super) const ON_STRONG_KEYS: &str = "transaction on strong keys";
 
+/// Why a request is no transaction in a cluster with a shard.
+pub(super) const ORDINARY_KEY: &str = "it uses an ordinary key beside other keys, or without declaring it; `quorate strong list` shows the exceptions";
+
 /// What a transaction does.
 pub(super) enum TransactionBody {
     Script(Box<LuaCall>),
@@ -172,6 +175,9 @@ impl Database {
         &self,
         keys: impl IntoIterator<Item = &'a Key>,
     ) -> Option<&'static str> {
+        if self.server.has_shard {
+            return Some(ORDINARY_KEY);
+        }
         let is_distant = keys.into_iter().any(|key| self.home_of(key).is_some());
         is_distant.then_some("another site is the home of one of its keys")
     }

@@ -317,6 +317,7 @@ pub(crate) fn key(text: &str) -> Key {
 
 pub(crate) fn options() -> Options {
     Options {
+        has_met_move: false,
         quorum: None,
         strict: false,
         needs_strong: false,

@@ -326,6 +326,7 @@ impl FakeNode {
             ring_keeper: self.ring_keeper.clone(),
             lifecycle: self.lifecycle.clone(),
             handovers: self.handovers.clone(),
+            mover: None,
             remover: Remover(self.context()).start(),
             terms: TermKeeper::new(self.context()).start(),
             puller: KeyPuller::new(self.context()).start(),

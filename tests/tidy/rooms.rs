@@ -150,6 +150,7 @@ const ACTOR_ROOMS: [&str; 11] = [
     "sites",
     "replication",
     "watch",
+    "moves",
     "channels",
     "handles",
 ];

@@ -98,6 +98,12 @@ fn new_seeds_of_the_shard() {
     });
 }
 
+#[test]
+#[ignore = "make simulate"]
+fn new_seeds_of_key_moves() {
+    for_seeds(further_seeds(), shard::under_moves_of_keys);
+}
+
 /// Even seeds lose the shard's majority, and odd seeds all disks.
 #[test]
 #[ignore = "make simulate"]

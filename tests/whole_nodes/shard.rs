@@ -20,8 +20,8 @@ use crate::seeds::{
     SeedOutcome, assert_repeats, by_tier, directory, for_seeds, run_apart, run_if_chosen,
 };
 use crate::workloads::{
-    caches, homes, hyperloglogs, ledger, lists, pipelines, redis_moves, rounds, shard_backups,
-    shard_log, tracking, transactions,
+    caches, homes, hyperloglogs, key_moves, ledger, lists, pipelines, redis_moves, rounds,
+    shard_backups, shard_log, tracking, transactions,
 };
 use crate::world::World;
 
@@ -90,6 +90,25 @@ fn p13_undos_and_moves_with_redis_are_exact_under_any_faults() {
 #[ignore = "make test-full"]
 fn a_seed_with_commands_and_a_real_redis_repeats_byte_for_byte() {
     assert_repeats(1, under_any_faults);
+}
+
+/// Keys move both ways among any faults. The clients of single strong keys meet moves too, and check P20 between them.
+pub async fn under_moves_of_keys(world: Rc<World>) -> SeedOutcome {
+    let faults = faults_of_shard(fastrand::usize(2..=3));
+    let mut options = VerifyOptions {
+        sessions: 4,
+        strong: Some(RulePlan::Changing),
+        ..focus(&world, some_of(&[3, 3, 4, 5], 1)[0], &faults, &[])
+    };
+    options.flags.push("--redis-shard".to_owned());
+    harden_disks(&world);
+    world.workloads.replace(vec![key_moves::WORKLOAD]);
+    run(&world, options).await
+}
+
+#[test]
+fn p2_p7_p20_hold_while_keys_move_under_any_faults() {
+    for_seeds(by_tier(1..=3, 1..=12), under_moves_of_keys);
 }
 
 /// A disaster strikes among any other faults. The clients of the ring work too, unless it takes their writes.

@@ -4,9 +4,11 @@
 mod disks;
 mod handovers;
 mod huge;
+mod key_moves;
 mod members;
 mod multi;
 mod order;
+mod ordinary_keys;
 mod outages;
 mod queue_reports;
 mod queues;

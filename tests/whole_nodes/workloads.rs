@@ -7,6 +7,7 @@ mod flushes;
 pub mod homes;
 pub mod huge;
 pub mod hyperloglogs;
+pub mod key_moves;
 pub mod ledger;
 pub mod lists;
 pub mod pipelines;

@@ -22,6 +22,11 @@ pub fn not_atomic(what: &str, why: &str) -> RespReply {
     ))
 }
 
+/// The node sends a command again that has this reply. A client gets it only if that has not helped for some seconds.
+pub const MOVED: RespReply = fixed(
+    "TRYAGAIN a key is moving between the ring and the shard, and nothing was applied; see `quorate strong list`",
+);
+
 /// The answer to a failure. Clients repeat `TRYAGAIN` and `LOADING` by themselves, so only a command
 /// that was not applied gets them.
 pub fn failure_reply(failure: &Failure) -> RespReply {
@@ -38,6 +43,7 @@ _ if failure.applied() == Applied::Unknown => {
             format!("ERR the outcome is unknown: the command may have been applied ({code}){silence}")
         }
         Failure::TimeUnknown => return TIME_UNKNOWN,
+        Failure::Moved => return MOVED,
         Failure::Site(why @ SiteRefusal::Copying) => format!("LOADING {why}"),
         Failure::Site(why) => format!("TRYAGAIN {why}"),
         Failure::NotServing => "LOADING this node is not ready to serve".to_owned(),

@@ -8,6 +8,7 @@ use crate::arguments::{Parsed, fixed};
 use crate::dynamo::key::{Key, MAX_KEY_BYTES};
 use crate::reply::RespReply;
 use crate::security::tokens::{Caller, Grant};
+use quorate_core::dynamo::shard_scope::OTHER_KEYS;
 
 /// The longest key. Its record is longer by the prefix of its database.
 pub const KEY_BYTES: usize = MAX_KEY_BYTES;
@@ -27,6 +28,9 @@ pub fn prefix_of(database: u8) -> Bytes {
 /// The name of the record that holds a key.
 #[inline]
 pub fn record_of(database: u8, key: &[u8]) -> Bytes {
+    if database == OTHER_KEYS {
+        return Bytes::copy_from_slice(key);
+    }
     let mut digits = itoa::Buffer::new();
     let number = digits.format(database).as_bytes();
     [b"redis/", number, b"/", key].concat().into()

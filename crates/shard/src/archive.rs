@@ -10,7 +10,7 @@ use quorate_core::dynamo::eviction::UseTable;
 use quorate_core::dynamo::quorum::Acks;
 use quorate_core::dynamo::record::{State, Wanted};
 use quorate_core::dynamo::ring::Ring;
-use quorate_core::dynamo::shard_scope::DATABASES;
+use quorate_core::dynamo::shard_scope::OTHER_KEYS;
 
 use crate::cache_table::ShardCache;
 use crate::checkpoint::saved_place;
@@ -86,7 +86,7 @@ impl ShardArchive {
     /// Visits the records of the saved keys, each database in their order. Some of them may be absent in a read.
     pub fn visit_keys<E>(&self, mut visit: impl FnMut(Bytes) -> Result<(), E>) -> Result<(), E> {
         let data = &self.0.state.data;
-        for database in 0..DATABASES {
+        for database in 0..=OTHER_KEYS {
             let start = data.start_of(HEAD, database);
             let mut from = Some(Bytes::copy_from_slice(&start));
             while let Some(first) = from {

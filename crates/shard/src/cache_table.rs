@@ -4,9 +4,9 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use quorate_commands::arguments::DATABASES;
 use quorate_commands::grants::prefix_of;
 use quorate_core::dynamo::ring::{CacheRule, Ring};
+use quorate_core::dynamo::shard_scope::{OTHER_KEYS, split_record};
 use serde::{Deserialize, Serialize};
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -80,11 +80,22 @@ impl CacheTable {
             .flat_map(|it| it.list.shared.all());
         let mut borders = BTreeSet::from_iter(shared.map(String::as_str));
         borders.extend(ring.strengths().into_iter().map(|it| it.0));
-        for database in 0..DATABASES {
+        let keys = ring.key_table();
+        borders.extend(
+            keys.wanted
+                .all()
+                .iter()
+                .chain(keys.in_force.all())
+                .map(|it| it.0.as_str()),
+        );
+        for database in 0..=OTHER_KEYS {
             let start = prefix_of(database);
             let inner = (borders.iter()).filter_map(|it| it.as_bytes().strip_prefix(&start[..]));
             for prefix in [&[][..]].into_iter().chain(inner) {
-                let rule = ring.cache_rule_of(&[&start[..], prefix].concat());
+                let border = [&start[..], prefix].concat();
+                let is_here = keys.in_force.covers(&border)
+                    && split_record(&border.clone().into()).0 == database;
+                let rule = ring.cache_rule_of(&border).filter(|_| is_here);
                 let cache = rule.map(|rule| table.place_of(rule));
                 if cache != table.part_of(database, prefix).map(|it| it.cache) {
                     table.spans.push(CacheSpan {

@@ -46,6 +46,7 @@ fn declared_keys<'a>(
             ShardRequest::Versioned(it) => keys.push((it.name.database, &it.name.key)),
             ShardRequest::List(_)
             | ShardRequest::Notices(_)
+            | ShardRequest::Move(_)
             | ShardRequest::Sharing(_)
             | ShardRequest::KeyCounts
             | ShardRequest::CacheFigures

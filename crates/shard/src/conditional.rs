@@ -5,11 +5,13 @@ use bytes::Bytes;
 use quorate_core::decision::wraps;
 use quorate_core::dynamo::command::KeyContent;
 use quorate_core::dynamo::coordinator::FOREVER;
+use quorate_core::dynamo::record::Condition;
 use quorate_core::dynamo::record::{Body, State, TimeAndLimits, ValueChange, ValueType};
 use quorate_core::dynamo::update::{DecideRequest, RefusalKind, WriteOp, decide};
 use quorate_core::dynamo::version::{Context, RequestId, ShardVersion};
 use quorate_core::executor::{ContentPart, OpenKey, Outcome};
 use quorate_core::limits::{ENTRIES_BYTES, ENTRIES_MAX};
+use quorate_core::wire::state::decode_context;
 
 use crate::effect::ShardEffect;
 use crate::keyed_writes::IdempotentWrite;
@@ -100,6 +102,8 @@ impl RunningRequest {
     pub(crate) fn run_versioned(&mut self, request: &VersionedRequest) -> VersionedReply {
         if let Some(why) = self.site_refusal(&request.name, request.write.is_none()) {
             return VersionedReply::Site(why);
+        } else if self.notes.reach != RequestReach::Copies && !self.serves(&request.name) {
+            return VersionedReply::Moved;
         }
         self.notes.reach = RequestReach::Copies;
         let outcome = match &request.write {
@@ -140,6 +144,7 @@ impl RunningRequest {
             expires: head.expires,
             omitted: entries.count() - found.len(),
             value: Some(entries.held_value(found)),
+            conflicts: None,
             next_part: Some(next),
         })
     }
@@ -162,7 +167,8 @@ impl RunningRequest {
         // A cached value may be lost at any time, so its writers need not have seen it.
         let ignores_clock = matches!(write.op, VersionedOp::Put { .. })
             && self.state.data.cache_part_of(&request.name).is_some();
-        let asked = write.to_decide(request.shard, ignores_clock);
+        let mut asked = write.to_decide(request.shard, ignores_clock);
+        self.accept_ring_version(request, write, &mut asked);
         let names = asked.op.change().into_iter().flat_map(ValueChange::names);
         let names = Vec::from_iter(names.cloned());
         let before = self.shown(request, Some(&names))?;
@@ -188,6 +194,42 @@ impl RunningRequest {
             (self.state).emit(ShardEffect::Keyed(IdempotentWrite { writes, ..keyed }));
         }
         self.done(request, writes, wraps(asked.op.body(), &state))
+    }
+
+    /// Lets the `ETag` and the clocks that a key had on the ring stand for its present version, if it has not changed since.
+    fn accept_ring_version(
+        &mut self,
+        request: &VersionedRequest,
+        write: &VersionedWrite,
+        asked: &mut DecideRequest,
+    ) {
+        if write.covered.is_none() && write.condition == Condition::Any {
+            return;
+        }
+        let head = self.open(request.name.clone()).head;
+        let Some(former) = self
+            .state
+            .data
+            .former_record(&head)
+            .and_then(|it| it.version)
+        else {
+            return;
+        };
+        let version = self.version_of(request);
+        asked.terms.condition.rename_tag(former.tag, version.tag());
+        let of_shard = write
+            .covered
+            .map(|writes| ShardVersion { writes, ..version }.context());
+        let seen = write
+            .ring_clock
+            .as_ref()
+            .and_then(|it| decode_context(it).ok());
+        if seen
+            .or(of_shard)
+            .is_some_and(|it| former.is_covered_by(&it))
+        {
+            asked.seen = version.context().into();
+        }
     }
 
     /// A change shows the key as it is now. Another write has only the version that it has made, so that the clock of a
@@ -224,6 +266,15 @@ impl RunningRequest {
         names: Option<&[Bytes]>,
     ) -> UnlessHuge<VersionedValue> {
         let version = self.version_of(request);
+        let head = self.open(request.name.clone()).head;
+        // A write is judged on the value that it changes.
+        let is_judged = names.is_some() && request.write.is_some();
+        if let conflicts @ Some(_) = self.conflicts_of(&head).filter(|_| !is_judged) {
+            return Ok(VersionedValue {
+                conflicts,
+                ..versioned(version, None)
+            });
+        }
         let mut key = self.key(request.name.clone());
         let part = key.content(ContentPart::Named(names.unwrap_or_default()));
         let of = part.as_ref().and_then(|it| it.value.value_type());
@@ -243,6 +294,7 @@ fn versioned(version: ShardVersion, content: Option<KeyContent>) -> VersionedVal
         expires: content.as_ref().and_then(|it| it.expires),
         omitted: content.as_ref().and_then(|it| it.omitted).unwrap_or(0),
         value: content.map(|it| it.value),
+        conflicts: None,
         next_part: None,
     }
 }

@@ -9,7 +9,7 @@ use std::rc::Rc;
 use bytes::Bytes;
 use foldhash::HashMap;
 use quorate_core::dynamo::key::KeyHash;
-use quorate_core::dynamo::record::{ValueType, position_of};
+use quorate_core::dynamo::record::ValueType;
 use quorate_core::dynamo::shard_scope;
 use serde::{Deserialize, Serialize};
 
@@ -18,6 +18,7 @@ use self::outbox::SharingTotals;
 use crate::collection::ValueEntries;
 use crate::effect::{EntryName, HeldPop, KeyEffect, ShardEffect, ShardKeyName, encoded};
 use crate::head::{HeadValue, HeldPops, KeyHead, TreeRoot};
+use crate::moving::ServedKeys;
 use crate::names::{
     ANSWER, CACHE_COUNTS, CACHE_QUEUE, CALLER, EXPIRY, GARBAGE, HEAD, HELD, PAGE, POSITION,
     row_name,
@@ -27,7 +28,7 @@ use crate::rows::{LayeredRows, NameHash};
 use crate::span_table::SpanTable;
 use crate::tree::CountedTree;
 
-pub(crate) const DATABASES: usize = shard_scope::DATABASES as usize;
+pub(crate) const DATABASES: usize = shard_scope::OTHER_KEYS as usize + 1;
 
 /// The count of writes has the generation above so many bits.
 pub(crate) const WRITE_BITS: u32 = 44;
@@ -47,6 +48,8 @@ pub(crate) struct ShardTotals {
     ids: u64,
     /// The hash of the table of caches, once there has been one.
     pub(crate) cache_table: Option<u64>,
+    /// The same for the table of the keys that the shard serves.
+    pub(crate) key_table: Option<u64>,
     pub(crate) sharing: SharingTotals,
     /// The keys that this process has removed as a leader. They are here to be taken back with their effects.
     #[serde(skip)]
@@ -85,6 +88,7 @@ pub(crate) struct ShardData {
     pub(crate) caches: LoadedCaches,
     /// The table that was read last, after the hash of its row.
     spans: (u64, Rc<SpanTable>),
+    pub(crate) served: (u64, Rc<ServedKeys>),
     deletions: RecentDeletions,
     /// The latest name of a head. Reusing it saves each command an allocation.
     head_row: Vec<u8>,
@@ -117,6 +121,7 @@ impl ShardData {
             totals: *totals,
             caches: LoadedCaches::default(),
             spans: Default::default(),
+            served: Default::default(),
             deletions,
             head_row: Vec::new(),
         }
@@ -240,6 +245,7 @@ impl ShardData {
             }
             ShardEffect::Keyed(write) => write.store(&mut self.rows, writes),
             ShardEffect::Cache(effect) => self.apply_to_caches(effect),
+            ShardEffect::KeyTable(table) => self.set_key_table(table),
             ShardEffect::Generation(number) => self.totals.writes = number << WRITE_BITS,
             ShardEffect::Hold(caller, pop) => self.hold(caller, pop),
             ShardEffect::Release(caller, pop) => self.release(caller, pop),
@@ -255,6 +261,7 @@ impl ShardData {
             | KeyEffect::Edit(..)
             | KeyEffect::Remove(_)
             | KeyEffect::Renew(_)
+            | KeyEffect::Former(_)
             | KeyEffect::Delete => return self.load(name),
         };
         LoadedKey { name, head }
@@ -276,8 +283,13 @@ impl ShardData {
                 self.discard_pages(key);
                 KeyHead::default()
             }
+            KeyEffect::Former(record) => KeyHead {
+                former: Some(record),
+                ..key.head.clone()
+            },
             KeyEffect::Renew(expires) => KeyHead {
                 expires,
+                former: self.renewed_record(&key.head, expires),
                 ..key.head.clone()
             },
             KeyEffect::Edit(of, changes, _) => self.edited(key, of, |it| it.edit(&changes)),
@@ -309,6 +321,7 @@ impl ShardData {
         let value = (root.page.count() > 0).then_some(HeadValue::Entries(root));
         KeyHead {
             version: 0,
+            former: None,
             expires: key.head.expires.filter(|_| value.is_some()),
             held: key.head.held.filter(|_| of == ValueType::List),
             value,
@@ -326,7 +339,7 @@ impl ShardData {
         let exists = head.value.is_some();
         if exists != key.head.value.is_some() {
             let start = self.start_of(POSITION, database);
-            self.mark(&row_name(&start, &[position_of(name)], name), exists);
+            self.mark(&row_name(&start, &[key.name.position()], name), exists);
             if exists {
                 totals.keys += 1;
                 self.totals.last_creation = self.totals.writes;

@@ -6,8 +6,10 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use quorate_commands::grants::record_of;
+use quorate_core::dynamo::listing::sweep::RingPosition;
 use quorate_core::dynamo::record::ValueType;
 use quorate_core::dynamo::record::list::ListEnd;
+use quorate_core::dynamo::shard_scope::split_record;
 use serde::{Deserialize, Serialize};
 
 use crate::cache_table::{CachePart, CacheTable};
@@ -75,6 +77,9 @@ pub(crate) enum ShardEffect {
     Cache(CacheEffect),
     #[serde(rename = "s")]
     Sharing(SharingEffect),
+    /// The encoded table of the keys that the shard serves.
+    #[serde(rename = "t")]
+    KeyTable(Bytes),
     /// The shard was recovered for this time. The count of writes leaps beyond any that the lost entries had.
     #[serde(rename = "g")]
     Generation(u64),
@@ -96,6 +101,9 @@ pub(crate) enum KeyEffect {
     Renew(Option<u64>),
     #[serde(rename = "d")]
     Delete,
+    /// Adds the encoded former record of a key that has moved here.
+    #[serde(rename = "c")]
+    Former(Bytes),
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -143,6 +151,16 @@ impl ShardKeyName {
     /// The name under which HTTP, grants and rules know the key.
     pub fn record(&self) -> Bytes {
         record_of(self.database, &self.key)
+    }
+
+    pub fn of_record(record: &Bytes) -> Self {
+        let (database, key) = split_record(record);
+        Self { database, key }
+    }
+
+    /// Its place in the order of `SCAN`, which is the same on the ring.
+    pub(crate) fn position(&self) -> u64 {
+        RingPosition::of(&self.record()).0
     }
 
     /// Another key of its database.

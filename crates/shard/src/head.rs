@@ -1,8 +1,8 @@
 //! The row of a key. It has no dots, context or tombstone.
 //!
-//! It begins with a byte of flags and the kind of its value, and with its version. The expiry and the held pops follow
-//! if their flags are set. The rest is the JSON, or a media type with its length and then the bytes, or the id of a tree
-//! and its root page.
+//! It begins with a byte of flags and the kind of its value, and with its version. The expiry, the held pops and
+//! the length of the former record follow if their flags are set. The rest is the JSON, or a media type with its length and then the bytes, or the id of a tree
+//! and its root page. The former record comes last.
 
 use bytes::{Buf, BufMut, Bytes};
 use quorate_core::dynamo::record::ValueType;
@@ -12,6 +12,7 @@ use crate::page::TreePage;
 
 const EXPIRES: u8 = 0x80;
 const HOLDS: u8 = 0x40;
+const FORMER: u8 = 0x20;
 
 /// The kinds of values. Those from `ENTRIES` on follow the order of [`ValueType::ALL`].
 const ABSENT: u8 = 0;
@@ -26,6 +27,8 @@ pub(crate) struct KeyHead {
     pub(crate) version: u64,
     pub(crate) expires: Option<u64>,
     pub(crate) held: Option<HeldPops>,
+    /// Its encoded [record on the ring](crate::moving::FormerRecord), until its next write.
+    pub(crate) former: Option<Bytes>,
     pub(crate) value: Option<HeadValue>,
 }
 
@@ -103,22 +106,26 @@ impl KeyHead {
                 (kind, Some(root.id), [&[], root.page.bytes()])
             }
         };
-        let flags = self.expires.map_or(0, |_| EXPIRES) | self.held.map_or(0, |_| HOLDS);
+        let flags = self.expires.map_or(0, |_| EXPIRES)
+            | self.held.map_or(0, |_| HOLDS)
+            | self.former.as_ref().map_or(0, |_| FORMER);
         let numbers = [
             Some(self.version),
             self.expires,
             self.held.map(|held| held.first),
             self.held.map(|held| held.count),
+            self.former.as_ref().map(|it| it.len() as u64),
             number,
         ];
         let numbers = numbers.iter().flatten();
-        let [first, second] = parts;
-        let mut row =
-            Vec::with_capacity(1 + 8 * numbers.clone().count() + first.len() + second.len());
+        let ([first, second], former) = (parts, self.former.as_deref().unwrap_or_default());
+        let bytes = former.len() + first.len() + second.len();
+        let mut row = Vec::with_capacity(1 + 8 * numbers.clone().count() + bytes);
         row.push(flags | kind);
         numbers.for_each(|number| row.put_u64(*number));
         row.extend_from_slice(first);
         row.extend_from_slice(second);
+        row.extend_from_slice(former);
         Some(row.into())
     }
 
@@ -136,7 +143,12 @@ impl KeyHead {
             let first = number()?;
             head.held = number().map(|count| HeldPops { first, count });
         }
-        head.value = match flags & !(EXPIRES | HOLDS) {
+        if flags & FORMER != 0 {
+            let length = usize::try_from(number()?).ok()?;
+            head.former = Some(row.split_off(row.len().checked_sub(length)?));
+        }
+        let mut number = || row.try_get_u64().ok();
+        head.value = match flags & !(EXPIRES | HOLDS | FORMER) {
             ABSENT => None,
             JSON => Some(HeadValue::Plain(row, None)),
             RAW => {

@@ -181,7 +181,7 @@ impl ShardKey<'_> {
         self.request.notes.removes_data |= match &effect {
             KeyEffect::Edit(_, changes, _) => changes.iter().any(|it| it.1.is_none()),
             KeyEffect::Remove(_) | KeyEffect::Delete => true,
-            KeyEffect::Put(..) | KeyEffect::Renew(_) => false,
+            KeyEffect::Put(..) | KeyEffect::Renew(_) | KeyEffect::Former(_) => false,
         };
         self.request.check_write(&self.key.name);
         self.request.change(&mut self.key, effect);

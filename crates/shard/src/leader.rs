@@ -21,11 +21,13 @@ use quorate_system::security::tokens::Caller;
 use crate::effect::{EntryName, ShardEffect, ShardKeyName, encoded};
 use crate::keyspace::ShardKeys;
 use crate::listeners::NoticeListeners;
+use crate::moving::refusing_table;
 use crate::names::{ANSWER, row_name};
 use crate::postponed::PostponedBatches;
 use crate::protocol::{
     BatchAnswer, BatchAttempt, FromLeader, ShardBatch, ShardCommand, ShardRequest, ToLeader,
 };
+use crate::request::RequestStop;
 use crate::request::{RequestNotes, RequestReach, RunningRequest};
 use crate::sharing::SiteExchange;
 use crate::tracked_report::{TrackedDraft, TrackedReport};
@@ -198,6 +200,10 @@ impl ShardLeader {
                 break;
             }
             self.serve_waiters();
+            // Later requests must not overtake one that its node sends elsewhere.
+            if (draft.replies.get(first)).is_some_and(|it| refusing_table(it).is_some()) {
+                break;
+            }
             // A command may wait only as a batch of its own. Otherwise it counts as not run, and comes again.
             match waiter {
                 Some(waiter) if place == 0 => return self.park(waiter, began, time_spent),
@@ -279,6 +285,7 @@ impl ShardLeader {
             ShardRequest::Notices(it) => draft.push(encoded(&self.request().notice_page(it))),
             ShardRequest::CacheFigures => draft.push(encoded(&self.request().caches())),
             ShardRequest::Weigh(name, at) => draft.push(self.request().weigh_prefix(name, *at)),
+            ShardRequest::Move(it) => draft.push(encoded(&self.request().run_move(it))),
             ShardRequest::Sharing(_) => draft.push(Bytes::new()),
             ShardRequest::Settle(pops) => {
                 self.settle(sender.address.caller, pops.clone());
@@ -328,6 +335,7 @@ impl ShardLeader {
         let stop = notes.stop.get().map(|why| why.error(running.memory));
         let error = match (stop, end, request) {
             (None, RequestEnd::Replies, _) => return waiter,
+            _ if notes.stop.get() == Some(RequestStop::Moved) => running.moved_reply(),
             (Some(why), _, ShardRequest::OnKey(..)) => {
                 encoded(&Returned::Refused(CommandError::Stated(why)))
             }

@@ -13,6 +13,9 @@ use crate::versioned::VersionedValue;
 pub struct ShardList {
     /// The random id of the shard's generation.
     pub shard: u64,
+    /// The epoch in which keys have last changed their engine, as the node knows it. Without it, the page also has the keys
+    /// that the shard stores and does not serve.
+    pub switched: Option<u64>,
     pub range: KeyRange,
     /// The beginnings of the keys, in the order of their records. They do not overlap.
     pub prefixes: Vec<ShardKeyName>,
@@ -23,12 +26,21 @@ pub struct ShardList {
     pub without_time: bool,
 }
 
-/// `None` if a key expires, and the cluster's time is unknown.
-pub type ShardPage = Option<Page<ShardListEntry>>;
+pub type ShardPage = Result<Page<ShardListEntry>, ListRefusal>;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ListRefusal {
+    /// A key expires, and the cluster's time is unknown.
+    TimeUnknown,
+    /// Some of its keys are closed, or the node does not know where they are.
+    Moved,
+}
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct ShardListEntry {
     pub record: Bytes,
+    /// The number of its concurrent values.
+    pub siblings: usize,
     /// The size of its value as JSON, which is an estimate for a large value with entries.
     pub bytes: u64,
     pub of: Option<ValueType>,

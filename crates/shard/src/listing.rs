@@ -5,14 +5,15 @@ use std::collections::{BinaryHeap, VecDeque};
 
 use bytes::Bytes;
 use quorate_commands::grants::record_of;
+use quorate_core::dynamo::listing::sweep::{RingPosition, RingSweep};
 use quorate_core::dynamo::listing::{LISTED_BYTES, Page, last_of};
 use quorate_core::dynamo::record::{ValueType, Wanted};
 use quorate_core::limits::ENTRIES_BYTES;
 use quorate_core::wire::value::length;
 
-use crate::data::LoadedKey;
 use crate::effect::ShardKeyName;
 use crate::head::TreeRoot;
+use crate::list_request::ListRefusal;
 use crate::list_request::{ShardList, ShardListEntry, ShardPage};
 use crate::names::end_of;
 use crate::request::{RequestReach, RequestStop, RunningRequest};
@@ -105,6 +106,13 @@ impl ListDraft {
 impl RunningRequest {
     pub(crate) fn list(&mut self, list: &ShardList) -> ShardPage {
         self.notes.reach = RequestReach::Copies;
+        let served = self.state.data.served_keys().unwrap_or_default();
+        let is_closed = |it: &ShardKeyName| served.table.has_closed_keys(&it.record());
+        if (list.switched)
+            .is_some_and(|it| it != served.table.switched || list.prefixes.iter().any(is_closed))
+        {
+            return Err(ListRefusal::Moved);
+        }
         if list.without_time {
             self.set_time(Some(0));
         }
@@ -114,6 +122,10 @@ impl RunningRequest {
             from: from.clone(),
             ..ListDraft::default()
         };
+        if let Some(sweep) = list.range.sweep {
+            self.sweep(list, sweep, &mut draft)?;
+            return Ok(draft.page);
+        }
         for prefix in &list.prefixes {
             if self.list_prefix(list, prefix, &mut draft)? {
                 break;
@@ -124,19 +136,34 @@ impl RunningRequest {
             let keys: u64 = databases.map(|it| self.estimate(it, &from)).sum();
             draft.page.estimate = Some(keys.max(draft.page.count() as u64));
         }
-        Some(draft.page)
+        Ok(draft.page)
     }
 
-    /// Adds the keys of one prefix. Returns whether the page has ended, or `None` if it lacks the time.
+    /// Adds the next keys of one database in the order of their positions.
+    fn sweep(
+        &mut self,
+        list: &ShardList,
+        sweep: RingSweep,
+        draft: &mut ListDraft,
+    ) -> Result<(), ListRefusal> {
+        let database = list.prefixes.first().map_or(0, |it| it.database);
+        let (mut keys, next) = self.keys_from(database, sweep.from.0, sweep.enough);
+        keys.retain(|key| list.prefixes.iter().any(|it| key.starts_with(&it.key)));
+        draft.page.next_position = (next > 0).then_some(RingPosition(next));
+        (keys.into_iter())
+            .try_for_each(|key| self.list_key(list, ShardKeyName { database, key }, draft))
+    }
+
+    /// Adds the keys of one prefix. Returns whether the page has ended.
     fn list_prefix(
         &mut self,
         list: &ShardList,
         prefix: &ShardKeyName,
         draft: &mut ListDraft,
-    ) -> Option<bool> {
+    ) -> Result<bool, ListRefusal> {
         let (database, record) = (prefix.database, prefix.record());
         if self.state.data.database(database).keys == 0 {
-            return Some(false);
+            return Ok(false);
         }
         let start = self.state.data.head_name(database, &prefix.key);
         let snapshot = self.state.data.rows.origin();
@@ -145,30 +172,36 @@ impl RunningRequest {
             && let Some(name) = names.first(&[&start, rest].concat(), &*self.state.data.rows.source)
         {
             if draft.ends(list) {
-                return Some(true);
+                return Ok(true);
             }
             let key = name.slice(start.len() - prefix.key.len()..);
-            let key = self.open(ShardKeyName { database, key });
-            // The page's own limits bound its deletions.
-            if self.notes.stop.take() == Some(RequestStop::TimeUnknown) {
-                return None;
-            }
-            self.list_key(list, &key, draft);
+            self.list_key(list, ShardKeyName { database, key }, draft)?;
         }
-        Some(false)
+        Ok(false)
     }
 
-    fn list_key(&mut self, list: &ShardList, key: &LoadedKey, draft: &mut ListDraft) {
+    fn list_key(
+        &mut self,
+        list: &ShardList,
+        name: ShardKeyName,
+        draft: &mut ListDraft,
+    ) -> Result<(), ListRefusal> {
+        let key = self.open(name);
+        // The page's own limits bound its deletions.
+        if self.notes.stop.take() == Some(RequestStop::TimeUnknown) {
+            return Err(ListRefusal::TimeUnknown);
+        }
         let record = key.name.record();
         draft.read_bytes += KEY_BYTES;
         draft.from = following(&record);
         draft.last = Some(record.clone());
-        if key.head.value.is_none() {
-            return;
+        if key.head.value.is_none() || list.switched.is_some() && !self.serves(&key.name) {
+            return Ok(());
         }
         if let Some(prefix) = list.range.folded(&record) {
             draft.from = following(last_of(prefix).as_ref().map_or(&record, |it| it.as_bytes()));
-            return draft.page.prefixes.push(record.slice_ref(prefix));
+            draft.page.prefixes.push(record.slice_ref(prefix));
+            return Ok(());
         }
         let sampled = (key.head.root()).map(|root| self.sampled_bytes(key.name.database, root));
         let read = VersionedRequest::read(key.name.clone(), list.shard, &Wanted::Whole);
@@ -188,8 +221,10 @@ impl RunningRequest {
         let is_copy = self
             .role_of(&key.name)
             .is_some_and(|it| it != SpanRole::Open);
+        let siblings = self.conflicts_of(&key.head).map_or(1, |it| it.0.len());
         let shown = || whole.or_else(|| self.shown(&read, Some(&[])).ok());
         let listed = ShardListEntry {
+            siblings,
             record,
             bytes: measured.or(sampled).unwrap_or(0),
             of: key.head.root().map(|root| root.of),
@@ -199,6 +234,7 @@ impl RunningRequest {
         };
         draft.shown_bytes += u64::from(list.with_values) * listed.bytes;
         draft.page.keys.push(listed);
+        Ok(())
     }
 
     /// About the size of a value as JSON, by its first entries.

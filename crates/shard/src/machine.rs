@@ -242,6 +242,11 @@ impl ShardMachine {
         {
             run.next_upkeep = began;
         }
+        if let (Some(ring), Some(run)) = (&ring, &mut self.run)
+            && self.keys.0.borrow_mut().follow_key_table(ring)
+        {
+            run.leader.dismiss_moved_waiters();
+        }
         self.request().rules = ring.filter(|ring| !ring.membership.expiry.is_empty());
         let mut now = began;
         while now < began + STEP_TIME && self.has_room() {

@@ -14,6 +14,7 @@
 //! | `i` | the hash of a key, a request's id | a [write with an `Idempotency-Key`](crate::keyed_writes) |
 //! | `j` | slot | the name of the slot's latest row of the kind `i` |
 //! | `H` | caller, pop | elements that return to their list unless the caller confirms them |
+//! | `e` | nothing | the [table of the keys that the shard serves](crate::moving) |
 //! | `s` | nothing | the [table of spans](crate::span_table) |
 //! | `o` | number | the run of the previous record, and a record of the [outbox](crate::sharing) |
 //! | `n` | nothing | the state of a copy from another site |
@@ -37,6 +38,7 @@ pub(crate) const ANSWER: u8 = b'a';
 pub(crate) const KEYED: u8 = b'i';
 pub(crate) const KEYED_SLOT: u8 = b'j';
 pub(crate) const HELD: u8 = b'H';
+pub(crate) const KEY_TABLE: &[u8] = b"e";
 pub(crate) const SPAN_TABLE: &[u8] = b"s";
 pub(crate) const OUTBOX: u8 = b'o';
 pub(crate) const INBOX: &[u8] = b"n";

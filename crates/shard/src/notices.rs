@@ -119,6 +119,7 @@ impl NoticeLog {
             | ShardEffect::Release(..)
             | ShardEffect::Cache(_)
             | ShardEffect::Generation(_)
+            | ShardEffect::KeyTable(_)
             | ShardEffect::Keyed(_) => {}
         }
     }

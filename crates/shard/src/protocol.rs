@@ -16,6 +16,7 @@ use serde::{Deserialize, Serialize};
 use crate::effect::ShardKeyName;
 use crate::link_format::{append_value, nested, shared, words};
 use crate::list_request::ShardList;
+use crate::moving::MoveRequest;
 use crate::notices::NoticeQuery;
 use crate::tracked_report::TrackedReport;
 use crate::versioned::VersionedRequest;
@@ -124,6 +125,7 @@ pub enum ShardRequest {
     /// Ends pops, each with whether its client has the elements. Its reply is empty.
     Settle(Vec<(u64, bool)>),
     Notices(#[serde(with = "nested")] NoticeQuery),
+    Move(#[serde(with = "nested")] Box<MoveRequest>),
     /// It is a batch of its own.
     Sharing(#[serde(with = "nested")] SharingRequest),
 }

@@ -102,6 +102,8 @@ pub(crate) enum RequestStop {
     NotShared,
     MixesShared,
     FlushesShared(u8),
+    /// A key is on the ring, or is closed for a move.
+    Moved,
 }
 
 /// The keys that a request may use, where sites share some.
@@ -172,6 +174,7 @@ impl RequestStop {
             Self::ManyMessages => format!("UNSUPPORTED a request may publish at most {megabytes} MiB, and nothing was applied; publish less at once, or raise --memory"),
             Self::MessagesWait => format!("TRYAGAIN earlier messages still wait for slow subscribers, and may take at most {megabytes} MiB; nothing was applied"),
             Self::DisksFull => "OOM a node that stores the shard has a full disk, and nothing was applied; delete keys, or free space on the node that `quorate status` names".to_owned(),
+            Self::Moved => "TRYAGAIN a key is not on the shard, and nothing was applied".to_owned(),
             Self::CacheFull => format!("OOM {}", CacheRefusal::Overfull),
             Self::NotDecided => "TRYAGAIN the home of a shared key is moving or opening, and nothing was applied; see `quorate site status`".to_owned(),
             Self::NotNamed => "UNSUPPORTED the script has used a shared key whose home is another site, and nothing was applied; name that key in KEYS, so that the script runs there".to_owned(),
@@ -242,7 +245,8 @@ impl RunningRequest {
                 .role_of(&key.name)
                 .is_none_or(|it| it == SpanRole::Open)
             {
-                self.change(&mut key, KeyEffect::Delete);
+                let left = self.conflicts_of(&key.head).unwrap_or_default();
+                self.replace(&mut key, &left, None);
                 self.state.data.totals.expired += 1;
             } else {
                 key.head = KeyHead::default();

@@ -4,7 +4,8 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use quorate_core::dynamo::shard_scope::ShardScope;
+use quorate_core::dynamo::ring::{shared_on_shard, shares_shard_keys};
+use quorate_core::dynamo::shard_scope::split_prefix;
 use quorate_core::dynamo::sites::{Fence, Linking, SiteName, SiteStage};
 use serde::{Deserialize, Serialize};
 
@@ -81,7 +82,7 @@ pub(crate) struct SpanTable {
 
 impl SharingTerms {
     pub(crate) fn of(linking: &Linking) -> Option<Self> {
-        ShardScope::RedisKeys.is_shared(linking).then(|| Self {
+        shares_shard_keys(linking).then(|| Self {
             list: linking.list.fingerprint(),
             joined: linking.start.clone(),
             stage: linking.stage,
@@ -219,9 +220,7 @@ impl SpanTable {
 }
 
 fn starts_of(linking: &Linking) -> BTreeSet<ShardKeyName> {
-    let list = &linking.list;
-    let prefixes = list.shared.all().iter().chain(list.homes.keys());
-    let starts = prefixes.flat_map(|it| ShardScope::RedisKeys.split_prefix(it.as_bytes()));
+    let starts = shared_on_shard(linking).flat_map(|it| split_prefix(it.as_bytes()));
     (starts.map(|(database, key)| ShardKeyName { database, key })).collect()
 }
 

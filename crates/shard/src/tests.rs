@@ -7,6 +7,7 @@ mod jobs;
 mod keys;
 mod large;
 mod lists;
+mod moves;
 mod notices;
 mod order;
 mod postponing;

@@ -2,21 +2,21 @@
 //! that the ring would get, and makes the ring's kind of answer from the reply.
 
 use bytes::Bytes;
-use quorate_core::dynamo::command::HeldValue;
+use quorate_core::dynamo::command::{HeldValue, MovedValues};
 use quorate_core::dynamo::coordinator::{
     Applied, Failure, ReadAnswer, WriteAnswer, WriteOperation,
 };
 use quorate_core::dynamo::eviction::CacheRefusal;
 use quorate_core::dynamo::quorum::Acks;
 use quorate_core::dynamo::record::{
-    BEFORE_INTERVALS, Body, Condition, Content, Edit, EntryTotals, HugeMark, Item, ItemSlot,
-    Lifetime, OtherValues, Sibling, State, Unfit, ValueType, Wanted,
+    BEFORE_INTERVALS, Body, Condition, Edit, EntryTotals, HugeMark, OtherValues, State, Unfit,
+    ValueType, Wanted,
 };
 use quorate_core::dynamo::shard_scope::ShardRefusal;
 use quorate_core::dynamo::sites::SiteRefusal;
 use quorate_core::dynamo::update::{RefusalKind, WriteKind, WriteOp, WriteRefusal};
-use quorate_core::dynamo::version::{RequestId, ShardVersion};
-use quorate_core::wire::state::encode_state;
+use quorate_core::dynamo::version::{Dot, ShardVersion};
+use quorate_core::wire::state::{encode_context, encode_state};
 use serde::{Deserialize, Serialize};
 
 use crate::effect::ShardKeyName;
@@ -40,6 +40,8 @@ pub(crate) struct VersionedWrite {
     pub(crate) condition: Condition,
     /// The count of writes that the client's clock covers, if it has sent one.
     pub(crate) covered: Option<u64>,
+    /// That clock's encoded context, if it is not one of this shard.
+    pub(crate) ring_clock: Option<Bytes>,
     pub(crate) ttl_ms: Option<u64>,
     pub(crate) ignores_rules: bool,
     /// The id and the fingerprint of a write with an `Idempotency-Key`.
@@ -68,6 +70,8 @@ pub struct VersionedValue {
     /// `None` if the key is absent, or the answer does not show it.
     pub(crate) value: Option<HeldValue>,
     pub(crate) expires: Option<u64>,
+    /// If present, it is shown in the place of the value.
+    pub(crate) conflicts: Option<MovedValues>,
     /// The number of entries that the value leaves out.
     pub(crate) omitted: usize,
     /// If it is a part, the cursor of the next one. That is empty after the last.
@@ -94,6 +98,7 @@ pub enum VersionedReply {
     /// It has passed the memory limit of one request.
     TooLarge,
     Site(SiteRefusal),
+    Moved,
 }
 
 impl VersionedRequest {
@@ -143,7 +148,10 @@ impl VersionedRequest {
         let names = operation.op.names().filter(|_| operation.accepts_excerpt);
         let shown = names.map(|names| names.into_iter().cloned().collect());
         let writer = ShardVersion::writer_of(shard);
+        let seen = operation.clock.as_ref().map(|it| &it.seen);
+        let of_ring = seen.filter(|it| it.writers().any(|it| it != writer));
         let write = VersionedWrite {
+            ring_clock: of_ring.map(encode_context),
             op,
             condition: operation.condition,
             covered: operation.clock.map(|clock| clock.seen.highest(writer)),
@@ -164,43 +172,14 @@ impl VersionedRequest {
 impl VersionedValue {
     /// The state that the ring would hold if one write had made this value.
     pub(crate) fn into_state(self) -> State {
-        let dot = self.version.dot();
-        let mut state = State {
-            context: self.version.context(),
-            ..State::default()
-        };
-        let (of, entries) = match self.value {
-            None => return state,
-            Some(HeldValue::Plain(value, media)) => {
-                state.siblings.push(Sibling {
-                    dot,
-                    body: Body::of(Some(value), self.expires).with_media(media),
-                    request: RequestId::default(),
-                    written: 0,
-                });
-                return state;
-            }
-            Some(HeldValue::Set(members)) => {
-                let members = members.into_iter().map(|name| (name, Bytes::new()));
-                (ValueType::Set, members.collect())
-            }
-            Some(HeldValue::SortedSet(members)) => {
-                let members = members.into_iter().map(|(name, it)| (name, it.json()));
-                (ValueType::SortedSet, members.collect())
-            }
-            Some(HeldValue::Map(fields)) => (ValueType::Map, fields),
-            Some(HeldValue::Ordered(of, entries)) => (of, entries),
-        };
-        let item = |(name, json)| Item {
-            slot: ItemSlot { of, name },
-            dot,
-            written: 0,
-            born: BEFORE_INTERVALS,
-            content: Content::Value(json),
-        };
-        state.entries.items = entries.into_iter().map(item).collect();
-        let lifetime = self.expires.map(|end| Lifetime::new(dot, 0, Some(end)));
-        state.entries.lifetimes.extend(lifetime);
+        let (context, dot) = (self.version.context(), self.version.dot());
+        if let Some(values) = self.conflicts {
+            return values.into_state(context, Dot { n: 1, ..dot });
+        }
+        let of = self.value.as_ref().and_then(HeldValue::value_type);
+        let values = MovedValues(Vec::from_iter(self.value.map(|it| (it, self.expires))));
+        let state = values.into_state(context, dot);
+        let Some(of) = of else { return state };
         if self.omitted == 0 && self.next_part.is_none() {
             return state;
         }
@@ -233,6 +212,7 @@ impl VersionedReply {
             Self::RequestReused => RefusalKind::RequestReused.into(),
             Self::Huge(of) => return Err(Failure::Huge(of)),
             Self::Site(why) => return Err(Failure::Site(why)),
+            Self::Moved => return Err(Failure::Moved),
             Self::TimeUnknown => return Err(Failure::TimeUnknown),
             Self::DisksFull => return Err(Failure::StorageFull(Applied::No)),
             Self::CacheFull => return Err(Failure::CacheFull(CacheRefusal::Overfull)),

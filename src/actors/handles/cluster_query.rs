@@ -17,8 +17,6 @@ use futures_util::future::join_all;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::actors::peers::client::To;
-use crate::actors::peers::prober::PING_PATH;
 use crate::actors::replication::handoff::{GetTransfers, Handoff, SetAtOnce};
 use crate::actors::replication::retired_partitions::{GetQuarantineStatus, RetiredPartitions};
 use crate::actors::requests::shard_coordinator::ShardAccess;
@@ -29,14 +27,12 @@ use crate::actors::store::store_keeper::GetStoreStatus;
 use crate::actors::view::background::{SetLimits, WorkKind};
 use crate::dynamo::key::Partition;
 use crate::dynamo::node_id::NodeId;
-use crate::dynamo::ring::{Departure, Member, Ring};
+use crate::dynamo::ring::Ring;
 use crate::wire::pulls::HUGE_KEYS_PATH;
 use crate::wire::transfers::{Burden, LimitCall, OldCopies, Transfer};
 
 /// How long a member may take to answer.
 const ASK_TIME: Duration = Duration::from_secs(2);
-/// The timeout for the ping of a former member.
-const PING_TIME: Duration = Duration::from_secs(1);
 
 /// Answers for this node, and asks the other members. Send it a [`RunQuery`].
 #[derive(Debug, Clone)]
@@ -210,19 +206,7 @@ impl ClusterQuery {
     /// The former members that still run, to hand over their hints. A new node with the same name
     /// does not count.
     pub async fn still_parting(self) -> Vec<NodeId> {
-        let view = self.node.view.load();
-        let Some(ring) = view.ring.as_deref() else {
-            return Vec::new();
-        };
-        let went = [Departure::Left, Departure::Replaced];
-        let is_gone = |member: &&Member| went.iter().any(|how| ring.is_gone(&member.id, *how));
-        let asked = view.parting.iter().filter(is_gone).map(async |member| {
-            let peer = &member.addresses.peer;
-            let to = To::node(Some(ring.cluster), &member.id);
-            let answer = (self.node.peers).post(peer, PING_PATH, Vec::new(), to, PING_TIME);
-            answer.await.is_ok().then(|| member.id.clone())
-        });
-        join_all(asked).await.into_iter().flatten().collect()
+        self.node.still_parting().await
     }
 }
 

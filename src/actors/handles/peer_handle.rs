@@ -10,6 +10,7 @@ use tokio::time::Instant;
 use crate::actors::channels::hub::ChannelHub;
 use crate::actors::channels::sentinel::SentinelBoard;
 use crate::actors::handles::cluster_query::ClusterQuery;
+use crate::actors::moves::key_mover::KeyMover;
 use crate::actors::replication::anti_entropy::AntiEntropy;
 use crate::actors::replication::key_puller::KeyPuller;
 use crate::actors::replication::reaper::Reaper;
@@ -81,6 +82,8 @@ pub struct PeerHandle {
     pub reaper: Addr<Reaper>,
     /// For evictions and flushes.
     pub remover: Addr<Remover>,
+    /// For the moves of keys, if the node has a shard.
+    pub mover: Option<Addr<KeyMover>>,
     /// For the terms of strong keys.
     pub terms: Addr<TermKeeper>,
     /// For the pulls of huge keys.

@@ -42,7 +42,7 @@ impl From<Fault> for ExchangeError {
 }
 
 /// Sends keys and their states to an owner, which merges them. The reply is not checked.
-pub(super) async fn send_states(
+pub(crate) async fn send_states(
     node: &NodeContext,
     to: (&Ring, &NodeId),
     records: Vec<(Bytes, Option<Bytes>)>,

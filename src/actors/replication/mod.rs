@@ -5,8 +5,9 @@
 //! alone. What may be removed, and when, is decided in `dynamo`.
 
 pub mod anti_entropy;
+pub(crate) mod delivery;
 pub mod evictor;
-mod exchange;
+pub(crate) mod exchange;
 pub mod expiry;
 pub mod handoff;
 pub mod hint_keeper;

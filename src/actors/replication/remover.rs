@@ -140,6 +140,7 @@ fn next_deletes(
             .iter()
             .all(|it| it.strength(key) == Strength::Ordinary);
         is_ordinary
+            && !view.has_given_up(key)
             && view
                 .linking()
                 .is_none_or(|it| it.route(key, KeyUse::Write) == Ok(None))

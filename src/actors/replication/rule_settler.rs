@@ -15,6 +15,7 @@ use bytes::Bytes;
 use slog::debug;
 use tokio::time::sleep;
 
+use super::delivery::delivery;
 use super::exchange::{ExchangeError, exchange_states};
 use crate::actors::ring::lifecycle::ProposeChange;
 use crate::actors::ring::node_context::NodeContext;
@@ -89,7 +90,8 @@ impl RuleSettler {
         // The terms of the new ring begin soon, and would make a comparison void.
         let has_terms = || Partition::all().all(|it| promises.of(it).era == ring.era());
         if own < RuleProgress::Delivered || view.has_losses() {
-            let progress = self.deliver(view, ring).await?;
+            let is_affected = |key: &[u8]| ring.strength(key).is_pending();
+            let progress = delivery(&self.node, view, is_affected).await?;
             let mut settlement = board.settlement();
             (settlement.epoch, settlement.own) = (ring.epoch, progress);
         } else if own == RuleProgress::Delivered {
@@ -110,37 +112,6 @@ impl RuleSettler {
             let _tried_again = self.lifecycle.send(wanted).await;
         }
         Ok(())
-    }
-
-    /// Says whether this node still holds a write of an affected key that the key's owners may lack.
-    async fn deliver(&self, view: &View, ring: &Ring) -> Result<RuleProgress, Fault> {
-        if ring.is_moving() {
-            return Ok(RuleProgress::Moving);
-        } else if view.has_losses() || view.retired().any(|(_, is_unsent)| is_unsent) {
-            return Ok(RuleProgress::Recovering);
-        }
-        // The store refuses calls under earlier rings, and this ends those that it has accepted.
-        self.node.store.send(Settle).await.or(Err(Fault::Broken))?;
-        let records = &self.node.records;
-        for target in records.hint_targets().iter() {
-            let mut after = None;
-            loop {
-                let page = records.hints(target, after.as_ref(), PAGE)?;
-                if page
-                    .entries
-                    .iter()
-                    .any(|(key, _)| ring.strength(key.as_bytes()).is_pending())
-                {
-                    return Ok(RuleProgress::Hinting);
-                }
-                after = page.next_after;
-                if after.is_none() {
-                    break;
-                }
-                tokio::task::yield_now().await;
-            }
-        }
-        Ok(RuleProgress::Delivered)
     }
 
     /// Exchanges the records of the affected keys with the other owners. Returns how many of those that this node owns

@@ -11,16 +11,17 @@ use crate::actors::requests::action_log::{ActionLog, LoggedOperation};
 use crate::actors::requests::action_sample::SAMPLE_PERIOD;
 use crate::actors::requests::chunk::{ChunkOrigin, OpenChunk};
 use crate::actors::requests::in_flight::{InFlight, RequestPermit};
-use crate::actors::requests::list_coordinator::ListCoordinator;
 use crate::actors::requests::other_sites::{OtherSites, home_of};
 use crate::actors::requests::read_coordinator::KeyRead;
 use crate::actors::requests::replica_router::ReplicaRouter;
+use crate::actors::requests::request::Applied;
 use crate::actors::requests::request::{
     AnswerTo, Failure, List, ListAnswer, Options, Read, ReadAnswer, Write, WriteAnswer,
 };
 use crate::actors::requests::sample::SampledRequest;
+use crate::actors::requests::shard_coordinator::MOVE_PAUSE;
 use crate::actors::requests::shard_coordinator::{KeyOnShard, ShardAccess};
-use crate::actors::requests::shard_list::ListOnShard;
+use crate::actors::requests::shard_list::EngineLists;
 use crate::actors::requests::strong_coordinator::KeyStrong;
 use crate::actors::requests::write_coordinator::KeyWrite;
 use crate::actors::view::background::Background;
@@ -103,8 +104,50 @@ impl Admission {
         self
     }
 
-    fn on_shard(&self, key: &Key) -> Option<KeyOnShard> {
-        self.shard.as_ref()?.key(key)
+    /// `None` for a key on the ring.
+    fn on_shard(&self, key: &Key, options: &Options) -> Result<Option<KeyOnShard>, Failure> {
+        if first_attempt(options)
+            .is_some_and(|it| it.elapsed() + 5 * MOVE_PAUSE >= self.deadlines.write)
+        {
+            return Err(Failure::DeadlineExceeded(Applied::No));
+        }
+        (self.shard.as_ref()).map_or(Ok(None), |it| it.key(&self.router.view(), key))
+    }
+
+    /// The shard takes the commands of Redis clients only as they were sent.
+    fn place_of(&self, write: &Write) -> Result<Option<KeyOnShard>, Failure> {
+        match self.on_shard(&write.operation.key, &write.options) {
+            Ok(Some(_)) if !write.operation.op.commands().is_empty() => Err(Failure::Moved),
+            place => place,
+        }
+    }
+
+    /// A request that will be sent again is not counted yet.
+    fn refuse_unplaced<T: 'static>(
+        &self,
+        operation: Operation,
+        failure: Failure,
+    ) -> Deferred<Result<T, Failure>> {
+        if !matches!(failure, Failure::Moved) {
+            self.in_flight.counts().ended(operation, (&failure).into());
+        }
+        refuse(None, |_, _, _| {}, failure)
+    }
+
+    /// A request on a strong or a moving key has the time of a write.
+    fn deadline_of(
+        &self,
+        (began, time): (Instant, Duration),
+        options: &Options,
+        is_strong: bool,
+    ) -> Instant {
+        let usual = match first_attempt(options) {
+            Some(first) => first + self.deadlines.write,
+            None if is_strong => began + self.deadlines.write,
+            None => began + time,
+        };
+        let later = options.patient_until.filter(|_| is_strong);
+        later.map_or(usual, |later| later.max(usual))
     }
 
     fn start_chunks_later(&self, ctx: &mut Context<Self>) {
@@ -193,6 +236,10 @@ impl Handler<Read> for Admission {
     type Result = Deferred<Result<ReadAnswer, Failure>>;
 
     fn handle(&mut self, read: Read, ctx: &mut Self::Context) -> Self::Result {
+        let on_shard = match self.on_shard(&read.key, &read.options) {
+            Ok(place) => place,
+            Err(failure) => return self.refuse_unplaced(Operation::Get, failure),
+        };
         let action = self.actions.read(&read);
         let request = SampledRequest::new(Operation::Get, read.key.as_bytes(), &read.options);
         let permit = match self.take_permit(&request) {
@@ -200,7 +247,7 @@ impl Handler<Read> for Admission {
             Err(failure) => return refuse(action, LoggedOperation::read_ends, failure),
         };
         let (reply, deferred) = Deferred::new();
-        let (view, on_shard) = (self.router.view(), self.on_shard(&read.key));
+        let view = self.router.view();
         // A rejoin exports the parts of a huge key from the copy in its closed site.
         let is_saved = matches!(read.wanted, Wanted::Part(_))
             && view
@@ -217,14 +264,12 @@ impl Handler<Read> for Admission {
         let (began, background) = (request.began, self.background.clone());
         // A strong read may need a write.
         let is_strong = on_shard.is_some() || view.is_strong(&read.key);
-        let time = if is_strong {
-            self.deadlines.write
-        } else {
-            self.deadlines.read
-        };
-        let deadline = deadline_of(began + time, &read.options, is_strong);
+        let deadline = self.deadline_of((began, self.deadlines.read), &read.options, is_strong);
         let is_local = home == Ok(None);
         let ends = AnswerTo::new(move |answer, waits| {
+            if matches!(answer, Err(Failure::Moved)) {
+                return reply.send(answer);
+            }
             let took = began.elapsed();
             permit.release(&request, &answer, (took, waits));
             if is_local && counts_as_served(&answer) {
@@ -267,6 +312,10 @@ impl Handler<Write> for Admission {
     type Result = Deferred<Result<WriteAnswer, Failure>>;
 
     fn handle(&mut self, mut write: Write, ctx: &mut Self::Context) -> Self::Result {
+        let on_shard = match self.place_of(&write) {
+            Ok(place) => place,
+            Err(failure) => return self.refuse_unplaced(write.counted_as(), failure),
+        };
         let (action, is_counted) = (self.actions.write(&write), write.is_counted());
         let key = write.operation.key.as_bytes();
         let request = SampledRequest::new(write.counted_as(), key, &write.options);
@@ -282,18 +331,17 @@ impl Handler<Write> for Admission {
         let view = self.router.view();
         let home = home_of(&view, key, KeyUse::Write, &write.options).map_err(Failure::Site);
         let home = (self.router.admit_to_cache(&view, &write.operation)).and(home);
-        let on_shard = self.on_shard(key);
         let is_strong = on_shard.is_some() || view.is_strong(key);
         let home = if write.options.needs_strong && !is_strong {
             Err(Failure::NotStrong)
         } else {
             home
         };
-        let deadline = deadline_of(began + self.deadlines.write, &write.options, is_strong);
+        let deadline = self.deadline_of((began, self.deadlines.write), &write.options, is_strong);
         let is_local = matches!(home, Ok(None)) && sites <= 1;
 
         let mut ends = AnswerTo::new(move |answer, waits| {
-            if !is_counted(&answer) {
+            if !is_counted(&answer) || matches!(answer, Err(Failure::Moved)) {
                 return reply.send(answer);
             }
             let took = began.elapsed();
@@ -350,23 +398,21 @@ impl Handler<List> for Admission {
         } else {
             self.take_permit(&request)
         };
-        let on_shard =
-            (self.shard.as_ref()).and_then(|access| ListOnShard::new(access, &self.router, &list));
-        // Like a strong read, a page of the shard may have to wait for an election.
         let Deadlines { read, write } = self.deadlines;
-        let deadline = began + on_shard.as_ref().map_or(read, |_| write);
         let until = began + read / 2;
         let traffic = self.in_flight.traffic().clone();
         let values = list.limit * usize::from(list.with_values);
-        let listing = ListCoordinator::new(self.router.clone(), list, deadline);
+        let listing = EngineLists {
+            shard: self.shard.clone(),
+            router: self.router.clone(),
+            list,
+            with_copies: false,
+        };
         Box::pin(async move {
             let answer = match permit {
                 Ok(permit) => {
                     let answer = match timeout_at(until, traffic.collect_page(values)).await {
-                        Ok(_held) => match on_shard {
-                            Some(list) => Box::pin(list.run(listing.run(), deadline)).await,
-                            None => listing.run().await,
-                        },
+                        Ok(_held) => listing.page(began + read, began + write).await,
                         Err(_elapsed) => Err(Failure::Overloaded),
                     };
                     permit.release(&request, &answer, (began.elapsed(), None));
@@ -380,9 +426,9 @@ impl Handler<List> for Admission {
     }
 }
 
-fn deadline_of(usual: Instant, options: &Options, is_strong: bool) -> Instant {
-    let later = options.patient_until.filter(|_| is_strong);
-    later.map_or(usual, |later| later.max(usual))
+/// When a request that has met a move was first sent.
+fn first_attempt(options: &Options) -> Option<Instant> {
+    options.waited.queued.filter(|_| options.has_met_move)
 }
 
 fn refuse<T: 'static>(

@@ -8,8 +8,11 @@ use actix::Recipient;
 use arc_swap::ArcSwapOption;
 use bytes::Bytes;
 use tokio::sync::{Semaphore, SemaphorePermit, watch};
+use tokio::time::sleep;
 use tokio::time::{Instant, timeout, timeout_at};
 
+use super::request::Protocol;
+use super::shard_coordinator::MOVE_PAUSE;
 use crate::actors::peers::call::ask_reachable;
 use crate::actors::requests::action_log::ActionLog;
 use crate::actors::requests::answered_command::{AnsweredCommand, KeyPlace};
@@ -31,7 +34,6 @@ use crate::dynamo::handover::WriteGate;
 use crate::dynamo::key::Key;
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::replica_state::View;
-use crate::dynamo::shard_scope::ShardScope;
 use crate::dynamo::transaction::LockWait;
 use crate::limits::Traffic;
 use crate::metrics::operations::{Operation, Outcome};
@@ -118,6 +120,13 @@ pub async fn cut_off(mut readiness: watch::Receiver<Readiness>) {
         }
     }
     pending::<()>().await;
+}
+
+/// Pauses before a request whose key is moving is sent again. The admission ends that at the request's deadline. The
+/// Redis listener sends its requests again itself, since the two engines get them in different forms.
+async fn await_move(options: &mut Options) {
+    options.has_met_move = true;
+    Box::pin(sleep(MOVE_PAUSE)).await;
 }
 
 impl NodeHandle {
@@ -338,9 +347,8 @@ impl NodeHandle {
         self.turns.as_ref()?.acquire().await.ok()
     }
 
-    /// The keys that are not on the ring.
-    pub fn shard_scope(&self) -> ShardScope {
-        self.boards.shard_scope()
+    pub fn has_shard(&self) -> bool {
+        self.boards.has_shard()
     }
 
     /// The time by which values expire.
@@ -366,10 +374,15 @@ impl NodeHandle {
     pub async fn read(&self, mut read: Read) -> Result<ReadAnswer, Failure> {
         read.options.waited.queue();
         let _turn = self.turn().await;
-        let ask = || async { self.read.send(read.clone()).await.unwrap_or(Err(ABANDONED)) };
-        self.ask_within_memory(ask, |found| size_hint(&found.state))
-            .await?
-            .complete()
+        loop {
+            let ask = || async { self.read.send(read.clone()).await.unwrap_or(Err(ABANDONED)) };
+            match self.ask_within_memory(ask, |it| size_hint(&it.state)).await {
+                Err(Failure::Moved) if read.options.protocol == Protocol::Http => {
+                    await_move(&mut read.options).await;
+                }
+                answer => return answer?.complete(),
+            }
+        }
     }
 
     /// Changes a key, and returns what a read would show after that.
@@ -395,7 +408,19 @@ impl NodeHandle {
             self.turn().await
         };
         let answers = &self.traffic.answers;
-        match self.write.send(write).await.unwrap_or(Err(ABANDONED)) {
+        let may_move = self.has_shard() && write.options.protocol == Protocol::Http;
+        let outcome = loop {
+            let again = may_move.then(|| write.clone());
+            match (
+                self.write.send(write).await.unwrap_or(Err(ABANDONED)),
+                again,
+            ) {
+                (Err(Failure::Moved), Some(again)) => write = again,
+                (outcome, _) => break outcome,
+            }
+            await_move(&mut write.options).await;
+        };
+        match outcome {
             Err(refusal) if answers.must_hold_back(refused_bytes(&refusal).unwrap_or(0)) => {
                 answers.close_stalled();
                 Err(Failure::Overloaded)

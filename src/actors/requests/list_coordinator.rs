@@ -48,6 +48,7 @@ pub struct ListCoordinator {
     router: ReplicaRouter,
     list: List,
     deadline: Instant,
+    with_copies: bool,
 }
 
 type Asked = (NodeId, Result<KeyReply, Fault>);
@@ -59,6 +60,16 @@ impl ListCoordinator {
             router,
             list,
             deadline,
+            with_copies: false,
+        }
+    }
+
+    /// If `with_copies`, the page has every key of which some owner that answers stores a value, even if the shard serves it.
+    #[must_use]
+    pub fn with_copies(self, with_copies: bool) -> Self {
+        Self {
+            with_copies,
+            ..self
         }
     }
 
@@ -286,6 +297,18 @@ impl ListCoordinator {
     async fn found(&self, candidate: &Candidate) -> Result<Option<Listed>, Failure> {
         let with_values = self.list.with_values && candidate.prefix.is_none();
         let key = candidate.key.clone();
+        if self.with_copies {
+            return Ok(Some(Listed {
+                key,
+                siblings: 1,
+                bytes: candidate.bytes,
+                expiries: Vec::new(),
+                types: Vec::new(),
+                state: None,
+            }));
+        } else if self.router.view().has_given_up(key.as_bytes()) {
+            return Ok(None);
+        }
         let has_passed = |end: &u64| self.router.time().now().is_none_or(|now| *end <= now);
         let is_over = |found: &&KeyFound| found.expiries.iter().flatten().any(has_passed);
         // Owners may agree on a state of a strong key that is not settled.

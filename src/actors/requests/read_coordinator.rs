@@ -58,6 +58,8 @@ pub struct KeyRead {
     purpose: ReadPurpose,
     /// The client's read, if its key is strong or must be. Another coordinator then takes it over.
     strong: Option<Box<Read>>,
+    /// The epoch in which keys had last changed their engine when it began.
+    switched: u64,
     /// The time by which values have expired, if it is not the cluster time.
     now: Option<u64>,
     deadline: Instant,
@@ -186,6 +188,7 @@ impl KeyRead {
         let is_strong = read.options.needs_strong || machine.view().is_strong(&read.key);
         let is_for_write = matches!(purpose, ReadPurpose::Write { .. });
         Self {
+            switched: machine.view().key_table().switched,
             machine,
             strong: (is_strong && !is_for_write).then(|| Box::new(read.clone())),
             log: node.router.request_log(&read.options),
@@ -382,6 +385,11 @@ impl KeyRead {
         let Some(reply) = self.reply.take() else {
             return;
         };
+        // No key changes its engine before this node has closed it.
+        let view = self.node.router.view();
+        if view.has_given_up(self.key.as_bytes()) || view.key_table().switched != self.switched {
+            answer = Err(Failure::Moved);
+        }
         let is_for_client = !matches!(self.purpose, ReadPurpose::Write { .. });
         if is_for_client || answer.is_err() {
             self.memory.release(&mut answer);

@@ -60,6 +60,8 @@ pub struct Options {
     pub patient_until: Option<tokio::time::Instant>,
     /// Whether the write belongs to a transaction that has a lock. The limit on requests in flight does not refuse it.
     pub is_admitted: bool,
+    /// Whether it is sent again since its key was moving. Its deadline then counts from its first attempt.
+    pub has_met_move: bool,
 }
 
 impl Options {
@@ -72,6 +74,7 @@ impl Options {
             monotonic: false,
             patient_until: None,
             is_admitted: false,
+            has_met_move: false,
             sites: 1,
             protocol: Protocol::Http,
             trace,
@@ -307,6 +310,7 @@ impl From<&Failure> for Outcome {
             | Failure::TimeUnknown
             | Failure::Site(_)
             | Failure::OnShard(_)
+            | Failure::Moved
             | Failure::AwaitsLevel(_) => Self::NotServing,
             Failure::StorageFull(_) | Failure::CacheFull(_) => Self::StorageFull,
             Failure::NotStrong => Self::ConditionFailed,

@@ -10,6 +10,7 @@ use actix::{Actor, Addr};
 use bytes::Bytes;
 use serde::de::DeserializeOwned;
 use tokio::sync::{oneshot, watch};
+use tokio::time::sleep;
 use tokio::time::{Instant, timeout_at};
 
 use super::calls::PendingCalls;
@@ -25,7 +26,8 @@ use crate::commands::reply::RespReply;
 use crate::dynamo::key::Key;
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::quorum::{Acks, Shortfall};
-use crate::dynamo::shard_scope::ShardScope;
+use crate::dynamo::replica_state::View;
+use crate::dynamo::ring::KeyEngineKind;
 use crate::dynamo::sites::KeyUse;
 use crate::shard::{
     NoticePage, NoticeQuery, ShardBatch, ShardKeyName, ShardRequest, VersionedReply,
@@ -38,6 +40,9 @@ const CANCEL_TIME: Duration = Duration::from_millis(50);
 
 /// A longer reply is decoded on another thread.
 const LONG_REPLY_BYTES: usize = 32 << 10;
+
+/// The pause before a request whose key is moving is sent again.
+pub const MOVE_PAUSE: Duration = Duration::from_millis(10);
 
 const UNKNOWN: Failure = Failure::DeadlineExceeded(Applied::Unknown);
 
@@ -59,6 +64,22 @@ pub struct KeyOnShard {
 /// Owns one client's request on such a key. Its only call sends the answer.
 struct ShardOperation(PendingCalls<()>);
 
+/// Repeats a read for as long as it meets a move.
+pub async fn despite_moves<T>(
+    deadline: Instant,
+    ask: impl AsyncFn() -> Result<T, Failure>,
+) -> Result<T, Failure> {
+    loop {
+        match ask().await {
+            Err(Failure::Moved) if Instant::now() + 5 * MOVE_PAUSE < deadline => {
+                sleep(MOVE_PAUSE).await;
+            }
+            Err(Failure::Moved) => return Err(Failure::DeadlineExceeded(Applied::No)),
+            answer => return answer,
+        }
+    }
+}
+
 impl ShardAccess {
     pub fn new(shard: ShardHandle, peers: PeerClient) -> Self {
         Self {
@@ -69,16 +90,17 @@ impl ShardAccess {
     }
 
     /// `None` for a key on the ring.
-    pub fn key(self: &Rc<Self>, key: &Key) -> Option<KeyOnShard> {
-        let (database, key) = ShardScope::RedisKeys.split(key)?;
-        Some(KeyOnShard {
+    pub fn key(self: &Rc<Self>, view: &View, key: &Key) -> Result<Option<KeyOnShard>, Failure> {
+        let engine = view.key_table().engine_of(key.as_bytes());
+        let is_here = engine.ok_or(Failure::Moved)? == KeyEngineKind::Shard;
+        Ok(is_here.then(|| KeyOnShard {
             access: self.clone(),
-            name: ShardKeyName { database, key },
-        })
+            name: ShardKeyName::of_record(key.as_bytes()),
+        }))
     }
 
     /// The id of the shard's generation. A node that does not know it yet waits for the first leader.
-    pub(super) async fn id(&self, deadline: Instant) -> Result<u64, Failure> {
+    pub async fn id(&self, deadline: Instant) -> Result<u64, Failure> {
         if let Some(id) = self.shard.id() {
             return Ok(id);
         }

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use actix::Addr;
 use bytes::Bytes;
+use futures_util::future::join_all;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use slog::Logger;
@@ -14,6 +15,7 @@ use tokio::time::Instant;
 use crate::actors::peers::call::{AskError, ask};
 use crate::actors::peers::client::PeerClient;
 use crate::actors::peers::client::To;
+use crate::actors::peers::prober::PING_PATH;
 use crate::actors::requests::replica_router::Quorums;
 use crate::actors::ring::ring_keeper::{CopyChanged, RingKeeper};
 use crate::actors::store::local_reader::LocalRecords;
@@ -27,10 +29,14 @@ use crate::actors::view::standing::StandingView;
 use crate::dynamo::key::{Key, Partition};
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::replica_state::ReplicaEvent;
+use crate::dynamo::ring::Departure;
 use crate::dynamo::ring::Member;
 use crate::dynamo::ring::{OwnerSet, Ring};
 use crate::dynamo::terms::{TermCall, TermReport};
 use crate::wire::strong::TERMS_PATH;
+
+/// The timeout for the ping of a former member.
+const PING_TIME: Duration = Duration::from_secs(1);
 
 /// The parts of a node that every background actor needs. Its connections belong to the thread on
 /// which it was made.
@@ -102,6 +108,23 @@ impl NodeContext {
         time: Duration,
     ) -> Result<A, AskError> {
         ask(&self.peers, to, path, question, time).await
+    }
+
+    /// The members that have left, and still answer. They may have hints.
+    pub(crate) async fn still_parting(&self) -> Vec<NodeId> {
+        let view = self.view.load();
+        let Some(ring) = view.ring.as_deref() else {
+            return Vec::new();
+        };
+        let went = [Departure::Left, Departure::Replaced];
+        let is_gone = |member: &&Member| went.iter().any(|how| ring.is_gone(&member.id, *how));
+        let asked = view.parting.iter().filter(is_gone).map(async |member| {
+            let peer = &member.addresses.peer;
+            let to = To::node(Some(ring.cluster), &member.id);
+            let answer = self.peers.post(peer, PING_PATH, Vec::new(), to, PING_TIME);
+            answer.await.is_ok().then(|| member.id.clone())
+        });
+        join_all(asked).await.into_iter().flatten().collect()
     }
 
     /// Exchanges terms with another node. `None` if it does not answer in time.

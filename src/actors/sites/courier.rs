@@ -16,14 +16,13 @@ use super::link::SiteLink;
 use crate::actors::shard::forwarder::{ShardForwarder, reply_to};
 use crate::actors::shard::handle::ShardHandle;
 use crate::dynamo::listing::KeyRange;
-use crate::dynamo::shard_scope::ShardScope;
+use crate::dynamo::ring::shares_shard_keys;
+use crate::dynamo::shard_scope::split_prefix;
 use crate::dynamo::sites::{SharedPrefixes, SiteName};
 use crate::shard::{
     ShardKeyName, ShardList, ShardPage, ShardRequest, SharingProgress, SharingRequest,
 };
 use crate::wire::site_status::SitesStatus;
-
-const SCOPE: ShardScope = ShardScope::RedisKeys;
 
 /// The pause while there is nothing to carry, or this node does not lead.
 const PAUSE: Duration = Duration::from_millis(100);
@@ -67,7 +66,7 @@ impl ShardCourier {
 
     /// Whether the sites share keys of the shard.
     pub(super) fn is_needed(&self) -> bool {
-        (self.link.node.view.load().linking()).is_some_and(|it| SCOPE.is_shared(it))
+        (self.link.node.view.load().linking()).is_some_and(shares_shard_keys)
     }
 
     /// Carries the keys of one site while this node leads.
@@ -163,10 +162,11 @@ impl ShardCourier {
         let prefixes = shared
             .all()
             .iter()
-            .flat_map(|it| SCOPE.split_prefix(it.as_bytes()));
+            .flat_map(|it| split_prefix(it.as_bytes()));
         for (database, key) in prefixes {
             let mut list = ShardList {
                 shard: 0,
+                switched: Some(self.link.node.view.load().key_table().switched),
                 range: KeyRange::default(),
                 prefixes: vec![ShardKeyName { database, key }],
                 limit: 1,
@@ -176,7 +176,7 @@ impl ShardCourier {
             };
             loop {
                 let reply = reply_to(self.own(), ShardRequest::List(list.clone().into())).await?;
-                let page = rmp_serde::from_slice::<ShardPage>(&reply).ok()??;
+                let page = rmp_serde::from_slice::<ShardPage>(&reply).ok()?.ok()?;
                 if !page.keys.is_empty() {
                     return Some(true);
                 }

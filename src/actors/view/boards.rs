@@ -14,7 +14,8 @@ use super::health::HealthBoard;
 use super::key_board::KeyBoard;
 use super::shard_figures::ShardFigures;
 use super::term_board::TermBoard;
-use crate::dynamo::shard_scope::ShardScope;
+use crate::dynamo::replica_state::View;
+use crate::dynamo::ring::KeyTable;
 
 /// A handle to all boards of one node. Cheap to clone.
 #[derive(Debug, Clone, Default)]
@@ -95,16 +96,16 @@ impl NodeBoards {
     }
 
     /// A node with a shard calls this before it serves.
-    pub fn keep_redis_keys_on_shard(&self) {
+    pub fn note_shard(&self) {
         self.0.has_shard.store(true, Relaxed);
     }
 
-    /// The keys that are not on the ring.
-    pub fn shard_scope(&self) -> ShardScope {
-        if self.0.has_shard.load(Relaxed) {
-            ShardScope::RedisKeys
-        } else {
-            ShardScope::NoKeys
-        }
+    pub fn has_shard(&self) -> bool {
+        self.0.has_shard.load(Relaxed)
+    }
+
+    /// The table that says which keys are on the shard, if the node has one.
+    pub fn key_table<'a>(&self, view: &'a View) -> Option<&'a KeyTable> {
+        self.has_shard().then(|| view.key_table())
     }
 }

@@ -10,7 +10,7 @@ use tokio::sync::{Notify, OwnedSemaphorePermit, watch};
 use tokio::time::timeout;
 
 use crate::dynamo::key::Key;
-use crate::dynamo::shard_scope::ShardScope;
+use crate::dynamo::ring::KeyTable;
 use crate::dynamo::watch::{BACKLOG_KEYS, Backlog, Interest, ResetReason, prefixes_of};
 use crate::limits::Traffic;
 use crate::metrics::counter::Counters;
@@ -152,9 +152,14 @@ impl WatchHub {
     }
 
     /// Passes on the next result of a [`ShardFollower`](super::shard_follower::ShardFollower).
-    pub(super) fn take_from_shard(&self, notices: Option<Vec<ShardNotice>>, traffic: &Traffic) {
+    pub(super) fn take_from_shard(
+        &self,
+        notices: Option<Vec<ShardNotice>>,
+        table: &KeyTable,
+        traffic: &Traffic,
+    ) {
         let Some(mut notices) = notices else {
-            self.reset(|it| ShardScope::RedisKeys.overlaps(&it.name));
+            self.reset(|it| table.overlaps_shard(&it.name));
             self.0.follows_shard.send_replace(true);
             return;
         };

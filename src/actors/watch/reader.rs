@@ -11,14 +11,14 @@ use tokio::time::{Instant, sleep};
 
 use super::shared_calls::SharedCalls;
 use crate::actors::requests::coordinator::KeyOperation;
-use crate::actors::requests::list_coordinator::ListCoordinator;
 use crate::actors::requests::read_coordinator::KeyRead;
 use crate::actors::requests::replica_router::ReplicaRouter;
 use crate::actors::requests::request::{
     Applied, Failure, List, ListAnswer, Options, Read, ReadAnswer,
 };
 use crate::actors::requests::shard_coordinator::ShardAccess;
-use crate::actors::requests::shard_list::ListOnShard;
+use crate::actors::requests::shard_coordinator::despite_moves;
+use crate::actors::requests::shard_list::EngineLists;
 use crate::dynamo::key::Key;
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::record::Wanted;
@@ -97,6 +97,11 @@ impl WatchReader {
         }
     }
 
+    /// Whether the shard may have a key with this prefix.
+    pub(super) fn overlaps_shard(&self, prefix: &[u8]) -> bool {
+        self.shard.is_some() && self.router.view().key_table().overlaps_shard(prefix)
+    }
+
     /// The bytes in flight on the node.
     pub(super) fn traffic(&self) -> &Traffic {
         &self.traffic
@@ -107,30 +112,36 @@ impl WatchReader {
     pub async fn read(&self, read: Read) -> Result<ReadAnswer, Failure> {
         let (this, question) = (self.clone(), Question::new(read.key.clone(), &read.options));
         let call = async move {
-            if let Some(key) = this.shard.as_ref().and_then(|it| it.key(&read.key)) {
-                return key
-                    .read_anywhere(&this.router, read, Instant::now() + this.deadline)
-                    .await;
-            }
-            let view = this.router.view();
-            let home = (view.ring.as_ref()).map(|it| it.route(read.key.as_bytes(), KeyUse::Read));
-            if matches!(home, Some(Ok(Some(_)))) {
-                return Box::pin(this.read_at_home(read)).await;
-            }
-            let healthy = this.healthy_owners(&read.key);
-            // A strong read asks a majority, whatever its quorum.
-            if healthy > this.router.read_quorum(read.options.quorum) && !view.is_strong(&read.key)
-            {
-                let mut wide = read.clone();
-                wide.options.quorum = Some(healthy);
-                if let Ok(found) = this.coordinate(wide, ALL_OWNERS_TIME).await {
-                    return Ok(found);
-                }
-            }
-            this.coordinate(read, this.deadline).await
+            let ask = async || this.read_once(read.clone()).await;
+            despite_moves(Instant::now() + 2 * this.deadline, ask).await
         };
         let answer = self.reads.join(question, call);
         answer.await.unwrap_or(Err(ABANDONED))
+    }
+
+    async fn read_once(&self, read: Read) -> Result<ReadAnswer, Failure> {
+        if let Some(shard) = &self.shard
+            && let Some(key) = shard.key(&self.router.view(), &read.key)?
+        {
+            return key
+                .read_anywhere(&self.router, read, Instant::now() + self.deadline)
+                .await;
+        }
+        let view = self.router.view();
+        let home = (view.ring.as_ref()).map(|it| it.route(read.key.as_bytes(), KeyUse::Read));
+        if matches!(home, Some(Ok(Some(_)))) {
+            return Box::pin(self.read_at_home(read)).await;
+        }
+        let healthy = self.healthy_owners(&read.key);
+        // A strong read asks a majority, whatever its quorum.
+        if healthy > self.router.read_quorum(read.options.quorum) && !view.is_strong(&read.key) {
+            let mut wide = read.clone();
+            wide.options.quorum = Some(healthy);
+            if let Ok(found) = self.coordinate(wide, ALL_OWNERS_TIME).await {
+                return Ok(found);
+            }
+        }
+        self.coordinate(read, self.deadline).await
     }
 
     /// Reads a strong key whose home is another site. The notice comes from this site's copy, which may arrive before
@@ -170,13 +181,13 @@ impl WatchReader {
             let values = list.limit * usize::from(list.with_values);
             let _room = this.traffic.collect_page(values).await;
             let deadline = Instant::now() + this.deadline;
-            let on_shard =
-                (this.shard.as_ref()).and_then(|it| ListOnShard::new(it, &this.router, &list));
-            let on_ring = Box::pin(ListCoordinator::new(this.router, list, deadline).run());
-            match on_shard {
-                Some(list) => Box::pin(list.run(on_ring, deadline)).await,
-                None => on_ring.await,
-            }
+            let listing = EngineLists {
+                shard: this.shard,
+                router: this.router,
+                list,
+                with_copies: false,
+            };
+            Box::pin(listing.page(deadline, deadline + this.deadline)).await
         };
         let answer = self.lists.join(question, call);
         answer.await.unwrap_or(Err(ABANDONED))

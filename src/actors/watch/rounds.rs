@@ -131,8 +131,8 @@ impl RoundReader {
         interest: Interest,
         cursor: &mut RoundCursor,
     ) -> Result<(Vec<Bytes>, RoundProgress), Failure> {
-        let scope = self.0.boards.shard_scope();
-        let is_asked = interest.prefixes().iter().any(|it| scope.overlaps(it));
+        let view = self.0.view.load();
+        let is_asked = (interest.prefixes().iter()).any(|it| view.key_table().overlaps_shard(it));
         let Some(shard) = self.2.as_ref().filter(|_| is_asked) else {
             return Ok((Vec::new(), RoundProgress::Complete));
         };
@@ -154,7 +154,13 @@ impl RoundReader {
         Ok((notices.into_iter().map(|it| it.name).collect(), progress))
     }
 
-    async fn log_page(&self, ring: &Ring, member: &NodeId, call: NoticeCall) -> Option<LogAnswer> {
+    /// The next page of a member's commit log. `None` if the member does not answer.
+    pub async fn log_page(
+        &self,
+        ring: &Ring,
+        member: &NodeId,
+        call: NoticeCall,
+    ) -> Option<LogAnswer> {
         let node = &self.0;
         if *member == call.from {
             let settle = async || node.store.send(Settle).timeout(CALL_TIME).await;

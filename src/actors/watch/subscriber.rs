@@ -19,7 +19,6 @@ use crate::actors::ring::node_context::{NodeContext, follow_members};
 use crate::actors::store::commit_feed::{NOTICES_PATH, POLL_TIME};
 use crate::actors::store::store_keeper::Settle;
 use crate::dynamo::node_id::NodeId;
-use crate::dynamo::shard_scope::ShardScope;
 use crate::dynamo::watch::{Interest, LogCursor, NoticeCall, Notices};
 use crate::limits::Traffic;
 
@@ -84,7 +83,13 @@ impl Subscriber {
         let mut interest = self.hub.interest();
         while interest.wait_for(|now| !now.is_empty()).await.is_ok() {
             let mut subscriptions = BTreeMap::new();
+            let last_switch = || self.node.view.load().key_table().switched;
+            let mut switched = last_switch();
             while !interest.borrow().is_empty() {
+                // The former engine of a key reports no more of its changes.
+                if std::mem::replace(&mut switched, last_switch()) != switched {
+                    self.hub.reset_all();
+                }
                 self.follow_ring(&mut subscriptions);
                 self.hub.cover(self.coverage(&subscriptions));
                 let _changed_or_over = timeout(CHECK_EVERY, self.changed.notified()).await;
@@ -95,16 +100,21 @@ impl Subscriber {
 
     /// Follows the shard while a watcher may want one of its keys.
     async fn follow_shard(self, access: Rc<ShardAccess>) {
-        let is_wanted =
-            |now: &Interest| (now.prefixes().iter()).any(|it| ShardScope::RedisKeys.overlaps(it));
+        let is_wanted = |now: &Interest| {
+            let view = self.node.view.load();
+            (now.prefixes().iter()).any(|it| view.key_table().overlaps_shard(it))
+        };
         let mut interest = self.hub.interest();
-        while interest.wait_for(is_wanted).await.is_ok() {
+        while interest.wait_for(|now| !now.is_empty()).await.is_ok() {
             let mut follower = ShardFollower::new(access.clone(), interest.clone());
             while is_wanted(&interest.borrow()) {
-                self.hub
-                    .take_from_shard(follower.next().await, &self.traffic);
+                let notices = follower.next().await;
+                let view = self.node.view.load();
+                (self.hub).take_from_shard(notices, view.key_table(), &self.traffic);
             }
             self.hub.leave_shard();
+            // A move may bring the keys of the same watchers to the shard.
+            let _changed_or_over = timeout(CHECK_EVERY, interest.changed()).await;
         }
     }
 

@@ -12,7 +12,6 @@ use super::prefix_watch::PrefixWatch;
 use super::reader::WatchReader;
 use crate::actors::requests::request::{Failure, List, Read, ReadAnswer};
 use crate::dynamo::record::State;
-use crate::dynamo::shard_scope::ShardScope;
 use crate::wire::state::size_hint;
 
 /// A waiting request keeps a state up to this size. It reads a larger one again when it ends.
@@ -117,7 +116,7 @@ impl WatchHandle {
     pub async fn watch(&self, list: List) -> Result<PrefixWatch, WatchEnd> {
         let notices = self.register(&list.range.prefix, Topic::Within(list.within.clone()))?;
         self.hub.await_contact().await;
-        if self.reader.shard.is_some() && ShardScope::RedisKeys.overlaps(&list.range.prefix) {
+        if self.reader.overlaps_shard(&list.range.prefix) {
             self.hub.await_shard().await;
         }
         tokio::select! {

@@ -27,6 +27,7 @@ use crate::dynamo::ring::CachedKeys;
 use crate::terminal::Progress;
 use crate::text::counted;
 use crate::wire::export::KeyName;
+use crate::wire::rounds::FollowedCluster;
 use crate::wire::rounds::{FlushRecord, MergedStates, ROUND_KEYS};
 use crate::wire::state::is_excerpt;
 
@@ -88,6 +89,10 @@ pub(super) async fn run(
             Ok(())
         }
     }
+}
+
+fn last_switch(cluster: &FollowedCluster) -> Option<u64> {
+    cluster.key_table.as_ref().map(|it| it.switched)
 }
 
 fn client(args: &Args, admins: &[String]) -> Result<RetryingClient, CliError> {
@@ -214,7 +219,7 @@ impl<'a> Follower<'a> {
             .filter(|_| !self.args.with_caches)
             .unwrap_or_default();
         self.note(&mut changed, &caches).await?;
-        if changed.cluster.has_shard
+        if changed.cluster.key_table.is_some()
             && !self.shard.begin_round(&mut self.reader, &self.last).await?
         {
             self.note_gap();
@@ -242,7 +247,8 @@ impl<'a> Follower<'a> {
             flushes: self.flushes.difference(&self.recorded).cloned().collect(),
             ..Round::default()
         };
-        self.copy(&keys, round).await?;
+        self.copy(&keys, round, last_switch(&changed.cluster))
+            .await?;
         if let Err(why) = self.bases.check_files(self.last.number, &mut self.log) {
             self.bases.note_gap();
             self.log.say(format!("the backup needs a new base: {why}"));
@@ -345,11 +351,16 @@ impl<'a> Follower<'a> {
     }
 
     /// Writes a round with the states of `keys`. On failure, discards what was written of the round.
-    async fn copy(&mut self, keys: &[Bytes], round: Round) -> Result<(), CliError> {
+    async fn copy(
+        &mut self,
+        keys: &[Bytes],
+        round: Round,
+        switched: Option<u64>,
+    ) -> Result<(), CliError> {
         let Some(mut writer) = self.writer.take() else {
             return Ok(());
         };
-        let copied = self.fill(&mut writer, keys, round).await;
+        let copied = self.fill(&mut writer, keys, round, switched).await;
         // The next round must not be appended to a partial round. If the partial round cannot be discarded, the writer
         // is dropped, so that the next round gets new files.
         if copied.is_ok() || writer.discard().is_ok() {
@@ -363,6 +374,7 @@ impl<'a> Follower<'a> {
         writer: &mut RoundWriter,
         mut keys: &[Bytes],
         mut round: Round,
+        switched: Option<u64>,
     ) -> Result<(), CliError> {
         let (on_disk, mut large) = (CliError::file(&self.args.dir), Vec::new());
         while let Some((page, read)) = self.shard.next_page(&mut self.reader).await? {
@@ -403,7 +415,14 @@ impl<'a> Follower<'a> {
             );
         }
         // The end time is read after the states and rounded up, so that no copied write is later than it.
-        let told = self.feed.time().await?;
+        let cluster = self.feed.cluster().await?;
+        let told = cluster.time_ms;
+        // The round may have read keys that their former engine had already deleted.
+        if last_switch(&cluster) != switched {
+            return Err(
+                std::io::Error::other("keys have moved between the ring and the shard").into(),
+            );
+        }
         round.ended = self.clock.read(told, Instant::now()).0.max(round.began) + 1;
         writer.seal(round.clone()).map_err(on_disk)?;
         self.bases.note_round(&round);

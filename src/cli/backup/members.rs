@@ -92,6 +92,11 @@ pub(super) async fn snapshots(
             NO_LEADER.clone_into(&mut obstacle);
             continue;
         }
+        // The rows of the shard may be later than the ring, so keys may have left them.
+        if roster.has_shard && calls.discover(without).await?.0.epoch != roster.epoch {
+            obstacle = changing_members("the ring has changed while the snapshots were taken");
+            continue;
+        }
         let Some(head) = heads.find(|head| head.epoch != roster.epoch) else {
             let may_split =
                 roster.has_strong_keys && (!were_paused || endpoints.len() < roster.members.len());

@@ -15,7 +15,7 @@ use crate::cli::pages::shown;
 use crate::cli::past_time::PastTime;
 use crate::clock::{Stamp, stamp};
 use crate::dynamo::ring::CachedKeys;
-use crate::dynamo::shard_scope::ShardScope;
+use crate::dynamo::ring::KeyTable;
 use crate::shard::entry_time;
 use crate::terminal::{printable, span};
 use crate::text::counted;
@@ -41,6 +41,8 @@ pub(in crate::cli) struct BackupSource {
     timeline: Timeline,
     /// The sets of cached keys that `rounds` have left out, each with the number of the last round that did so.
     caches: Vec<(u64, CachedKeys)>,
+    /// Which keys were on the shard, if the cluster had one. No rounds reach beyond a move.
+    key_table: Option<KeyTable>,
 }
 
 impl BackupSource {
@@ -92,7 +94,10 @@ impl BackupSource {
         let caches = rounds.chunk_by(|a, b| a.caches == b.caches);
         let caches = caches.filter_map(<[Round]>::last);
         let caches = caches.map(|it| (it.number, it.caches.clone())).collect();
+        let leader = base.manifest.nodes.iter().find(|it| it.head.has_shard);
+        let view = leader.map(|it| base.view(it)).transpose()?;
         Ok(Self {
+            key_table: view.map(|it| it.key_table().clone()),
             base,
             time,
             directory: RoundDirectory(path.to_owned()),
@@ -140,16 +145,21 @@ impl BackupSource {
 
     fn leaves_out_since(&self, round: u64, key: &[u8]) -> bool {
         (self.caches.iter()).any(|(last, caches)| *last >= round && caches.has(key))
-            && !self.on_shard().has_all(key)
+            && !self.is_on_shard(key)
     }
 
-    /// The keys that were on the shard.
-    pub(in crate::cli) fn on_shard(&self) -> ShardScope {
-        if self.base.manifest.nodes.iter().any(|it| it.head.has_shard) {
-            ShardScope::RedisKeys
-        } else {
-            ShardScope::NoKeys
-        }
+    /// Whether the shard had this key.
+    pub(in crate::cli) fn is_on_shard(&self, key: &[u8]) -> bool {
+        self.key_table.iter().any(|it| it.in_force.is_strong(key))
+    }
+
+    /// Whether it may have had a key with this prefix.
+    pub(in crate::cli) fn overlaps_shard(&self, prefix: &str) -> bool {
+        (self.key_table.iter()).any(|it| it.overlaps_shard(prefix.as_bytes()))
+    }
+
+    fn is_all_on_shard(&self, prefix: &str) -> bool {
+        (self.key_table.iter()).any(|it| it.is_all_on_shard(prefix.as_bytes()))
     }
 
     /// The large and the damaged keys that had changed since their last copy.
@@ -237,10 +247,10 @@ impl BackupSource {
     /// Prints up to which time the keys under `prefix` are complete. The selected round has `began` at that time.
     fn name_times(&self, prefix: &str, began: Stamp, stderr: &mut dyn Write) -> io::Result<()> {
         let later = self.later.last().zip(self.time);
-        let of_shard = later.filter(|_| self.on_shard().overlaps(prefix.as_bytes()));
+        let of_shard = later.filter(|_| self.overlaps_shard(prefix));
         let of_shard = of_shard.map(|(last, time)| Stamp(last.began).min(time));
         let times = match of_shard {
-            Some(exact) if self.on_shard().has_all(prefix.as_bytes()) => vec![("", exact)],
+            Some(exact) if self.is_all_on_shard(prefix) => vec![("", exact)],
             Some(exact) => vec![(" of Redis clients", exact), (" of other clients", began)],
             None => vec![("", began)],
         };
@@ -277,11 +287,11 @@ impl BackupSource {
         }
         let exact = self
             .time
-            .filter(|_| !self.later.is_empty() && self.on_shard().overlaps(prefix.as_bytes()));
+            .filter(|_| !self.later.is_empty() && self.overlaps_shard(prefix));
         self.name_flushes(prefix, exact.unwrap_or(Stamp(last.ended)), stderr)?;
         let caches = self.caches.iter().flat_map(|(_, it)| it.prefixes());
         let caches = caches.filter(|it| it.starts_with(prefix) || prefix.starts_with(it));
-        let caches = caches.filter(|it| !self.on_shard().has_all(it.as_bytes()));
+        let caches = caches.filter(|it| !self.is_all_on_shard(it));
         for cache in caches.collect::<BTreeSet<_>>() {
             let cache = printable(cache);
             writeln!(

@@ -167,9 +167,11 @@ fn write_merged(
         if keys % PROGRESS_KEYS == 0 {
             out.show_progress(None)?;
         }
-        if let Some(shard) = &mut shard
-            && shard.write(&key, time, out)?
+        if let Some(shard) = shard
+            .as_mut()
+            .filter(|_| ring.is_some_and(|it| it.key_table().in_force.is_strong(&key)))
         {
+            shard.write(&key, time, out)?;
             continue;
         }
         let name = KeyName::of(&key);

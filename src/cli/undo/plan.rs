@@ -19,7 +19,6 @@ use crate::cli::key_parts::ListedRecord;
 use crate::cli::pages::{PAGE_RECORDS, RangeArgs, shown};
 use crate::cli::records::{QuorumArgs, one_line};
 use crate::clock::Stamp;
-use crate::dynamo::shard_scope::ShardScope;
 use crate::terminal::{Progress, printable};
 use crate::text::counted;
 use crate::wire::export::{ExportLine, KeyName, LineValue};
@@ -254,10 +253,8 @@ impl UndoPlan {
         wanted: Option<&str>,
         instead: Option<UndoStep>,
     ) -> Result<(), CliError> {
-        let is_on_shard = |key: &KeyName| {
-            keys.cluster.has_shard
-                && ShardScope::RedisKeys.has_all(&key.bytes().unwrap_or_default())
-        };
+        let is_on_shard =
+            |key: &KeyName| keys.cluster.is_on_shard(&key.bytes().unwrap_or_default());
         if let ListedRecord::Huge(key, etag) = present
             && is_on_shard(key)
             && instead.is_none_or(UndoStep::writes)
@@ -363,7 +360,7 @@ impl UndoPlan {
     ) {
         if cluster.is_strong(&key) {
             self.with_queues = Some("strong keys");
-        } else if cluster.has_shard && ShardScope::RedisKeys.has_all(&key) {
+        } else if cluster.is_on_shard(&key) {
             self.with_queues.get_or_insert("keys of Redis clients");
         }
         let caches = cluster

@@ -16,6 +16,8 @@ use crate::actors::watch::hub::WatchHub;
 use crate::connections::Connections;
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::ring::Ring;
+use crate::dynamo::ring::check_sharing;
+use crate::dynamo::shard_scope::ShardRefusal;
 use crate::http::access::{Access, caller_of};
 use crate::http::api_error::{ApiError, Code, excerpt};
 use crate::http::body;
@@ -56,6 +58,21 @@ pub(in crate::http) type Api = web::Data<AdminApi>;
 pub(super) type Answer = Result<HttpResponse, ApiError>;
 
 impl AdminApi {
+    /// Whether the shard has the value of a key.
+    pub(in crate::http) fn is_on_shard(&self, key: &[u8]) -> bool {
+        self.node.boards.has_shard() && self.node.view().key_table().in_force.is_strong(key)
+    }
+
+    /// Why a change from one ring to another does not suit the shard. A fault that is there already blocks no change.
+    pub(in crate::http) fn refusal_for_shard(
+        &self,
+        ring: &Ring,
+        next: &Ring,
+    ) -> Option<ShardRefusal> {
+        let is_checked = self.node.boards.has_shard() && check_sharing(ring).is_ok();
+        check_sharing(next).err().filter(|_| is_checked)
+    }
+
     /// The ring in force, if the node belongs to one.
     pub(in crate::http) fn ring(&self) -> Result<Arc<Ring>, ApiError> {
         let ring = self.node.view().ring.clone();

@@ -12,6 +12,7 @@ use crate::clock::Stamp;
 use crate::dynamo::key::Partition;
 use crate::dynamo::record::{Body, Shape, ShownValue, State, ValueType};
 use crate::dynamo::ring::Strength;
+use crate::dynamo::shard_scope::ShardRefusal;
 use crate::dynamo::version::{Dot, WriterId};
 use crate::http::access::caller_of;
 use crate::http::answer::line;
@@ -51,7 +52,7 @@ pub(super) async fn home(request: HttpRequest, api: Api) -> Result<HttpResponse,
     // Any other caller could compare the hashes of guessed keys with those in the logs.
     let may_read = caller_of(&request).is_none_or(|it| it.may(Grant::Read, key.as_bytes()));
     let hash = may_read.then(|| shown_hash(key.hash()));
-    let is_on_shard = api.node.boards.shard_scope().split(&key).is_some();
+    let is_on_shard = api.is_on_shard(key.as_bytes());
     if let Some(own) = api.node.replica_figures().filter(|_| is_on_shard) {
         let shown = json!({"shard": 0, "hash": hash, "owners": own.voters, "leader": own.leader});
         return Ok(line(&shown));
@@ -100,7 +101,9 @@ struct SiblingAnswer {
 /// `/replica/{key}`: this node's copy of a record.
 pub(super) async fn replica(request: HttpRequest, api: Api) -> Result<HttpResponse, ApiError> {
     let key = key_below("/replica/", request.uri().path())?;
-    (api.node.boards.shard_scope()).check_key(&key, "a look at the ring's replicas")?;
+    if api.is_on_shard(key.as_bytes()) {
+        return Err(ShardRefusal("a look at the ring's replicas").into());
+    }
     let held = api.node.replica(&key).or(Err(GoingDown))?;
     let state = held.unwrap_or_default();
     let vector = state.context.vector().iter();

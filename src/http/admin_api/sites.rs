@@ -12,8 +12,9 @@ use super::api::{ActingOperator, Answer, Api, Json, resource};
 use super::cluster::plan::next_ring;
 use super::cluster::proposing::{on_latest_ring, propose_as};
 use crate::dynamo::key::{MAX_KEY_BYTES, fmix64};
+use crate::dynamo::ring::LACK_OF_HOME;
 use crate::dynamo::ring::{Change, PlanError, Ring};
-use crate::dynamo::shard_scope::ShardScope;
+use crate::dynamo::shard_scope::{ShardRefusal, split_prefix};
 use crate::dynamo::sites::{Linking, SharedPrefixes, SiteChange, SiteChangeError, SiteName};
 use crate::http::answer::line;
 use crate::http::api_error::{ApiError, Code};
@@ -217,12 +218,9 @@ async fn apply_to(
     let event = Some(site_event(&change));
     let removes_home = matches!(change, SiteChange::Home(_, None));
     let mut next = change.clone().after(before).map_err(refused)?;
-    let (wanted, scope) = (
-        next_ring(&ring, &Change::Link(next.clone().into()))?,
-        api.node.boards.shard_scope(),
-    );
-    if scope.check_ring(&ring).is_ok() && wanted.is_some_and(|it| scope.check_ring(&it).is_err()) {
-        return Err(refused(lack_of_home(&change, &next)));
+    let wanted = next_ring(&ring, &Change::Link(next.clone().into()))?;
+    if let Some(why) = wanted.and_then(|it| api.refusal_for_shard(&ring, &it)) {
+        return Err(refused(advice_on_sharing(why, &change, &next)));
     }
     // In the first generation no shared key has been strong, and a home can be removed during a cut.
     if removes_home
@@ -239,9 +237,12 @@ async fn apply_to(
 }
 
 /// Says how to avoid that shared keys of the shard have no home after a change.
-fn lack_of_home(change: &SiteChange, next: &Linking) -> String {
+fn advice_on_sharing(why: ShardRefusal, change: &SiteChange, next: &Linking) -> String {
+    if why != LACK_OF_HOME {
+        return why.to_string();
+    }
     let is_homeless = |it: &&String| {
-        ShardScope::RedisKeys.overlaps(it.as_bytes()) && next.list.home_of(it.as_bytes()).is_none()
+        split_prefix(it.as_bytes()).next().is_some() && next.list.home_of(it.as_bytes()).is_none()
     };
     let prefix = next.list.shared.all().iter().find(is_homeless);
     match (change, prefix) {
@@ -249,7 +250,7 @@ fn lack_of_home(change: &SiteChange, next: &Linking) -> String {
             "with --redis-shard, the shared keys under {prefix:?} need a home; to move it, name another site"
         ),
         (_, Some(prefix)) => format!(
-            "with --redis-shard, the shared keys under {prefix:?} need a home; first run `quorate site home {prefix:?} SITE` in each linked site"
+            "with --redis-shard, the shared keys under {prefix:?} need a home; first run `quorate site home {prefix:?} SITE` in each linked site, or make them ordinary with `quorate strong remove {prefix:?}`"
         ),
         (_, None) => "that site is the home of Redis keys; first run `quorate site home PREFIX SITE` with another site, in each remaining site".to_owned(),
     }

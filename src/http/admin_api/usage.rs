@@ -89,7 +89,9 @@ pub(super) async fn survey(api: &AdminApi, query: UsageQuery) -> Result<UsageSur
 }
 
 async fn survey_ring(api: &AdminApi, query: UsageQuery) -> Result<UsageSurvey, ApiError> {
-    if api.node.boards.shard_scope().has_all(&query.prefix) {
+    if (api.node.boards.key_table(&api.node.view()))
+        .is_some_and(|it| it.is_all_on_shard(&query.prefix))
+    {
         return Ok(UsageSurvey::default());
     }
     let answers = api.node.survey(move |it| it.usage(query));

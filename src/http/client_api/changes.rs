@@ -8,7 +8,6 @@ use super::{Api, ClientApi};
 use crate::actors::requests::request::Failure;
 use crate::actors::watch::rounds::RoundReader;
 use crate::dynamo::key::Key;
-use crate::dynamo::shard_scope::ShardScope;
 use crate::http::answer::line;
 use crate::http::api_error::{ApiError, Code};
 use crate::http::{body, listing};
@@ -92,7 +91,7 @@ async fn changes(
     let caches = ring.cached_keys();
     let evicting = caches.prefixes().filter(|it| overlaps(it.as_bytes()));
     answer.cluster.evicting = evicting.map(str::to_owned).collect();
-    answer.cluster.has_shard = api.node.shard_scope() != ShardScope::NoKeys;
+    answer.cluster.key_table = api.node.has_shard().then(|| ring.key_table().clone());
     Ok(answer)
 }
 

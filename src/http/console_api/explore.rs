@@ -43,7 +43,7 @@ pub(super) async fn explore(
     let key = key(encoded, || {
         Code::ParameterInvalid.about("key must not be empty")
     })?;
-    if api.node.boards.shard_scope().has_all(key.as_bytes()) {
+    if api.is_on_shard(key.as_bytes()) {
         let read = read(&records, &key, trace_of(&request)).await?;
         let own = api.node.replica_figures().unwrap_or_default();
         let shard = json!({"leader": own.leader, "voters": own.voters});

@@ -10,7 +10,7 @@ use serde::de::IgnoredAny;
 use crate::clock::Stamp;
 use crate::dynamo::key::Key;
 use crate::dynamo::record::{Body, Edit, Shape, ShownValue, SlotEdit, State, ValueType, list};
-use crate::dynamo::shard_scope::ShardScope;
+use crate::dynamo::ring::KeyTable;
 use crate::dynamo::version::{Clock, Context};
 use crate::http::api_error::{ApiError, Code, excerpt};
 use crate::http::request_parts::key_of;
@@ -84,7 +84,7 @@ pub(super) fn drop_expired(values: &mut Vec<NewValue>, now: u64) -> Result<(), A
 pub(super) fn record(
     line: &Bytes,
     limits: &Limits,
-    on_shard: ShardScope,
+    table: Option<&KeyTable>,
 ) -> Result<(Key, LineContent), ApiError> {
     // The line and its list of values add two levels of nesting.
     body::check_depth(line, limits.body_depth + 2)?;
@@ -98,7 +98,7 @@ pub(super) fn record(
     check_conditions(line)?;
     let key = record.key.bytes().ok_or(Code::KeyInvalid)?;
     let key = key_of(key, || invalid("the key is empty"))?;
-    let is_on_shard = on_shard.has_all(key.as_bytes());
+    let is_on_shard = table.is_some_and(|it| it.in_force.is_strong(key.as_bytes()));
     let most_bytes = if is_on_shard {
         limits.string_bytes
     } else {

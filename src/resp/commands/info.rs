@@ -110,7 +110,7 @@ async fn caches_on_shard(db: &Database) -> Option<Vec<ShardCache>> {
 }
 
 async fn count_keys(mut db: Database) -> Parsed<DatabaseLines> {
-    if db.server.has_shard {
+    if db.server.has_shard && !db.server.view.load().key_table().has_redis_exceptions() {
         return count_on_shard(&db).await;
     }
     let mut list = list_of(&db, Grant::Read, b"*")?;

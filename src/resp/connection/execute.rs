@@ -123,7 +123,7 @@ impl Database {
     }
 
     /// The version of a `watched` key is a condition for the commands on it, and gets the first answer.
-    async fn execute_in_stages(
+    pub(in crate::resp) async fn execute_in_stages(
         &self,
         commands: &[SentCommand],
         seams: &[usize],

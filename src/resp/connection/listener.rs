@@ -142,7 +142,7 @@ fn for_client(own: &Database, client: Arc<RespClient>) -> Database {
 fn shard_runner(own: Rc<Database>, client: Arc<RespClient>) -> RunOnShard {
     Rc::new(move |mut works| {
         let mut database = for_client(&own, client.clone());
-        Box::pin(async move { (database.run_on_shard(&mut works).await, works) })
+        Box::pin(async move { (database.run_works(&mut works).await, works) })
     })
 }
 

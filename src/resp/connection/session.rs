@@ -176,6 +176,7 @@ impl RespSession {
                     caller: self.caller().cloned(),
                     tracked: self.tracked(),
                     watched: None,
+                    refused_under: None,
                     commands: vec![RoutedCommand::new(
                         command,
                         self.database,

@@ -107,6 +107,7 @@ impl Database {
             Ok(replies) => replies.and_then(|mut it| it.pop().ok_or(UNKNOWN)),
 
             Err(why) if has_several => Err(not_atomic("script on several keys", why)),
+            Err(why) if self.server.has_shard => Err(not_atomic("script", why)),
             Err(why) => Box::pin(self.run_apart(call, why)).await,
         };
         if has_several && reply.as_ref().is_err_and(RespReply::is_unsupported) {

@@ -49,7 +49,7 @@ impl HttpTalk {
         answer
     }
 
-    async fn expect(&self, line: &str, wanted: Value) -> Value {
+    pub(super) async fn expect(&self, line: &str, wanted: Value) -> Value {
         self.expect_with("", line, wanted).await
     }
 }

@@ -177,10 +177,10 @@ fn a_feed_names_the_changed_keys_of_both_engines() {
 }
 
 /// A stream of events.
-struct WatchTalk(EventStream);
+pub(super) struct WatchTalk(EventStream);
 
 impl WatchTalk {
-    async fn to(node: &NodeProcess, prefix: &str) -> Self {
+    pub(super) async fn to(node: &NodeProcess, prefix: &str) -> Self {
         let path = format!("/v1/?watch=true&prefix={prefix}");
         let client = Client::new(node.client());
         let stream = EventStream::open(&client, &path, Duration::from_secs(5)).await;
@@ -188,7 +188,7 @@ impl WatchTalk {
     }
 
     /// The events until there is none for a second, each with its key and its value.
-    async fn events(&mut self) -> String {
+    pub(super) async fn events(&mut self) -> String {
         let mut events = Vec::new();
         while let Ok(event) = timeout(Duration::from_secs(1), self.0.next()).await {
             let event = event.unwrap();

@@ -5,6 +5,7 @@ use bytes::Bytes;
 use super::HyperLogLog;
 use super::text::stored_string;
 use super::text::string_of;
+use crate::dynamo::command::MovedValues;
 use crate::dynamo::command::{CommandError, HeldValue, KeyContent};
 use crate::dynamo::record::Body;
 use crate::dynamo::record::{EntrySample, FieldValue, Shape, ShownValue, State, ValueType};
@@ -85,6 +86,21 @@ pub fn content(state: &State) -> Option<KeyContent> {
         {
             all
         }
+        Shape::Plain(_) | Shape::Counter(_) | Shape::Entries(..) => held(shape)?,
+    };
+    Some(KeyContent {
+        value,
+        expires,
+        read_at: None,
+        omitted: state.entries.excerpt.as_ref().map(|it| it.omitted),
+        at_once: state.huge().map(|it| it.at_once),
+        next_page: None,
+    })
+}
+
+/// One value, with the latest value of each field.
+fn held(shape: Shape<'_>) -> Option<HeldValue> {
+    Some(match shape {
         Shape::Plain(body) => HeldValue::Plain(body.value()?.clone(), body.media().cloned()),
         Shape::Counter(_) => HeldValue::Plain(json(shape), None),
         Shape::Entries(
@@ -107,15 +123,32 @@ pub fn content(state: &State) -> Option<KeyContent> {
                 .filter_map(|(name, values)| Some((name.clone(), field_json(*values.last()?))));
             HeldValue::Map(fields.collect())
         }
-    };
-    Some(KeyContent {
-        value,
-        expires,
-        read_at: None,
-        omitted: state.entries.excerpt.as_ref().map(|it| it.omitted),
-        at_once: state.huge().map(|it| it.at_once),
-        next_page: None,
     })
+}
+
+/// All values of a state as a reader sees it.
+pub fn moved_values(state: &State) -> MovedValues {
+    let mut values = state.values();
+    values.sort_by_key(|it| (it.written, it.dot));
+    let moved = values.into_iter().filter_map(|it| {
+        let value = if let Shape::Entries(ValueType::Map, entries) = it.shape {
+            let fields = entries.fields().flat_map(|(name, values)| {
+                (values.into_iter()).map(|it| (name.clone(), field_json(it)))
+            });
+            HeldValue::Map(fields.collect())
+        } else {
+            held(it.shape)?
+        };
+        Some((value, it.expires))
+    });
+    let mut moved = Vec::from_iter(moved);
+    // Redis clients see the union of concurrent `HyperLogLog`s.
+    if let [_, .., last @ (HeldValue::Plain(..), _)] = &mut moved[..]
+        && let Some(shown) = content(state)
+    {
+        *last = (shown.value, shown.expires);
+    }
+    MovedValues(moved)
 }
 
 /// The union of the latest value and those beside it, if they are `HyperLogLog`s.

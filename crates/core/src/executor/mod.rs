@@ -24,7 +24,7 @@ pub mod text;
 mod working_set;
 
 pub use composite::{SteppedKey, run_composite};
-pub use content::{content, plain_string, string};
+pub use content::{content, moved_values, plain_string, string};
 pub use ends::{END_BYTES, run_on_ends};
 pub use hyperloglog::{HyperLogLog, RegisterUnion};
 pub use open_key::{ContentPart, OpenKey};

@@ -6,6 +6,7 @@ use std::time::Duration;
 use super::causes::COUNTING;
 use super::reports::SymptomTopic;
 use super::wording::{MOMENTARY, is_about_member, own_cause};
+use crate::dynamo::ring::KeyChange;
 use crate::dynamo::ring::{CacheRule, Change, ExpiryRule, MemberChange, Ring};
 use crate::dynamo::sites::SiteChange;
 use crate::text::{bytes, span};
@@ -49,7 +50,7 @@ pub fn change_event(change: &Change) -> Option<ClusterEvent> {
             "cache-rule",
             format!("the cache rule for \"{prefix}\" was removed"),
         ),
-        Change::Strong(prefix) => changed(
+        Change::Strong(prefix) | Change::Keys(KeyChange::Rule(prefix, Some(true))) => changed(
             "strong-rule",
             format!("the strong rule for \"{prefix}\" was set"),
         ),
@@ -57,7 +58,15 @@ pub fn change_event(change: &Change) -> Option<ClusterEvent> {
             "strong-rule",
             format!("the strong rule for \"{prefix}\" was removed"),
         ),
-        Change::SettleStrong => changed(
+        Change::Keys(KeyChange::Rule(prefix, Some(false))) => changed(
+            "strong-rule",
+            format!("an exception for \"{prefix}\" was set, which makes its keys ordinary"),
+        ),
+        Change::Keys(KeyChange::Rule(prefix, None)) => changed(
+            "strong-rule",
+            format!("the strong rule or exception for \"{prefix}\" was removed"),
+        ),
+        Change::SettleStrong | Change::Keys(KeyChange::Switch) => changed(
             "strong-rule",
             "the pending changes of strong rules are in force",
         ),
@@ -66,6 +75,7 @@ pub fn change_event(change: &Change) -> Option<ClusterEvent> {
         | Change::Join(_)
         | Change::Recover(_)
         | Change::Retire
+        | Change::Keys(_)
         | Change::Link(_) => return None,
     })
 }
@@ -144,6 +154,13 @@ pub fn ring_events(before: &Ring, after: &Ring) -> Vec<ClusterEvent> {
     changes.extend(new_in(&new.strong.prefixes, &old.strong.prefixes).map(Change::Strong));
     changes.extend(new_in(&old.strong.prefixes, &new.strong.prefixes).map(Change::Unstrong));
     changes.extend((new.strong.spans != old.strong.spans).then_some(Change::SettleStrong));
+    let (earlier, table) = (before.key_table(), after.key_table());
+    let (old_rules, rules) = (earlier.wanted.all(), table.wanted.all());
+    let set = new_in(rules, old_rules).map(|(prefix, it)| KeyChange::Rule(prefix, Some(it)));
+    let removed = (old_rules.iter()).filter(|old| rules.iter().all(|it| it.0 != old.0));
+    let removed = removed.map(|it| KeyChange::Rule(it.0.clone(), None));
+    let switch = (table.switched != earlier.switched).then_some(KeyChange::Switch);
+    changes.extend(set.chain(removed).chain(switch).map(Change::Keys));
     for CacheRule { prefix, .. } in new_in(&old.caches, &new.caches) {
         let is_removed = new.caches.iter().all(|it| it.prefix != prefix);
         changes.extend(is_removed.then_some(Change::Uncache(prefix)));

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::CLUSTER;
 use super::vitals::Vitals;
 use crate::dynamo::node_id::NodeId;
+use crate::dynamo::ring::Strength;
 use crate::text::counted;
 use crate::wire::figures::Figures;
 use crate::wire::findings::{FindingKind as Kind, Symptom};
@@ -59,6 +60,8 @@ pub(super) fn overview(asked: &Vitals, figures: &BTreeMap<&str, &Figures>) -> Op
     let shown = prefixes.iter().map(|it| {
         if it.state.is_pending() {
             format!("\"{}\" (pending: {})", it.prefix, it.state_name())
+        } else if it.state == Strength::Ordinary {
+            format!("not \"{}\"", it.prefix)
         } else {
             format!("\"{}\"", it.prefix)
         }

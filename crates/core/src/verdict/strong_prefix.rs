@@ -1,5 +1,7 @@
 //! The strong rules of a ring, as operators are shown them.
 
+use std::collections::BTreeSet;
+
 use serde::{Deserialize, Serialize};
 
 use crate::dynamo::ring::{Ring, Strength};
@@ -26,7 +28,17 @@ impl StrongPrefix {
             prefix: (*prefix).to_owned(),
             state: *state,
         });
-        shown.collect()
+        let table = ring.key_table();
+        let rules = table.wanted.all().iter().map(|it| it.0.as_str());
+        let removed = table.in_force.all().iter().map(|it| it.0.as_str());
+        let state_of = |prefix: &str| table.strength_of_rule(prefix);
+        let rules =
+            BTreeSet::from_iter(rules.chain(removed.filter(|it| state_of(it).is_pending())));
+        let of_table = rules.into_iter().map(|prefix| Self {
+            prefix: prefix.to_owned(),
+            state: state_of(prefix),
+        });
+        shown.chain(of_table).collect()
     }
 
     /// The state as JSON has it.

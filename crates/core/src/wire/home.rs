@@ -206,6 +206,7 @@ impl From<Failure> for HomeAnswer {
             Failure::NotServing
             | Failure::TimeUnknown
             | Failure::NotStrong
+            | Failure::Moved
             | Failure::OnShard(_) => Self::NotServing,
             Failure::StorageFull(applied) => Self::StorageFull(applied),
             Failure::CacheFull(_) => Self::StorageFull(Applied::No),

@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use super::export::KeyName;
 use crate::dynamo::node_id::NodeId;
+use crate::dynamo::ring::KeyTable;
 use crate::dynamo::ring::{CachedKeys, Ring, SCRIPTS_RECORD, Strength};
 use crate::dynamo::watch::{LogPage, Notices, RoundCursor, RoundProgress};
 
@@ -127,9 +128,9 @@ pub struct FollowedCluster {
     /// The prefixes of the caches that may evict some of the asked keys.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub evicting: Vec<String>,
-    /// Whether the keys of Redis clients are on a shard. A backup then reads their changes by an [`EntriesQuery`].
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub has_shard: bool,
+    /// Which keys are on the shard, if the cluster has one. A backup reads their changes by an [`EntriesQuery`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub key_table: Option<KeyTable>,
 }
 
 /// A digest of the strong rules in force and of the expiry rules. Only a base holds the rules, so a following backup
@@ -144,7 +145,16 @@ impl FollowedCluster {
     /// Whether one of the asked keys is strong, or is about to be.
     pub fn is_strong(&self, key: &[u8]) -> bool {
         let span = (self.strengths.iter()).rfind(|(prefix, _)| key.starts_with(prefix.as_bytes()));
-        span.is_some_and(|(_, it)| *it != Strength::Ordinary) && key != SCRIPTS_RECORD
+        let mut rules = self
+            .key_table
+            .iter()
+            .flat_map(|it| [&it.wanted, &it.in_force]);
+        let has_rule = rules.any(|it| it.deciding(key).is_some_and(|it| it.1));
+        (has_rule || span.is_some_and(|(_, it)| *it != Strength::Ordinary)) && key != SCRIPTS_RECORD
+    }
+
+    pub fn is_on_shard(&self, key: &[u8]) -> bool {
+        (self.key_table.iter()).any(|it| it.in_force.is_strong(key))
     }
 }
 

@@ -72,7 +72,9 @@ impl<'a> StrongClients<'a> {
         Ok(Some(Self {
             run,
             rule: rule.map_err(Error::Rule)?,
-            keys: RefCell::new(SharedKeys::new(run.options.has_shard())),
+            keys: RefCell::new(SharedKeys::new(
+                run.options.has_shard() && plan != RulePlan::Changing,
+            )),
             bank_turns: Cell::new(0),
             unread: RefCell::default(),
         }))

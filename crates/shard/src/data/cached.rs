@@ -8,7 +8,6 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 use quorate_core::dynamo::key::KeyHash;
-use quorate_core::dynamo::record::position_of;
 use quorate_core::dynamo::ring::CacheRule;
 use serde::{Deserialize, Serialize};
 
@@ -100,7 +99,7 @@ impl ShardData {
     /// Counts the next version of a key.
     pub(crate) fn count_cached(&mut self, part: CachePart, key: &LoadedKey, next: &KeyHead) {
         let (name, mut counts) = (&key.name, self.part_counts(part));
-        if (counts.uncounted_from).is_some_and(|from| from <= position_of(&name.key)) {
+        if (counts.uncounted_from).is_some_and(|from| from <= name.position()) {
             return;
         }
         let before = counts.bytes;

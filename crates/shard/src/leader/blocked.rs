@@ -84,6 +84,15 @@ impl ShardLeader {
         }
     }
 
+    /// Ends the waits for keys that the shard no longer serves. Their nodes send them again.
+    pub(crate) fn dismiss_moved_waiters(&mut self) {
+        let mut request = self.keys.0.borrow_mut();
+        let reply = request.moved_reply();
+        for to in self.lines.remove_for(|name| !request.serves(name)) {
+            (self.turns.open).reply(to.link, to.batch, reply.clone());
+        }
+    }
+
     /// Ends the waits for keys that this site no longer decides.
     pub(crate) fn dismiss_waiters(&mut self) {
         let mut request = self.keys.0.borrow_mut();

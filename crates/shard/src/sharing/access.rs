@@ -18,6 +18,9 @@ impl RunningRequest {
     /// Stops a request that may not use this key.
     #[inline]
     pub(crate) fn check_reach(&mut self, name: &ShardKeyName) {
+        if self.notes.reach == RequestReach::Own && !self.serves(name) {
+            return self.stop(RequestStop::Moved);
+        }
         match (self.role_of(name), self.notes.reach) {
             (_, RequestReach::Copies) | (Some(SpanRole::Open), _) | (None, RequestReach::Own) => {}
             (None, RequestReach::Guest) => self.stop(RequestStop::NotShared),
@@ -36,6 +39,9 @@ impl RunningRequest {
 
     /// Stops a request that may not list or count the keys of a database.
     pub(crate) fn check_database(&mut self, database: u8) {
+        if self.notes.reach == RequestReach::Own && !self.serves_all_of(database) {
+            self.stop(RequestStop::Moved);
+        }
         if self.notes.reach == RequestReach::Guest
             && !(self.state.data.span_table()).is_some_and(|it| it.shares_all_of(database))
         {
@@ -100,6 +106,7 @@ impl RunningRequest {
             }
             KeyEffect::Renew(expires) => SharedChange::Renew(*expires),
             KeyEffect::Delete => SharedChange::Delete,
+            KeyEffect::Former(_) => return None,
         })
     }
 

@@ -4,7 +4,6 @@
 //! always a part of that key's value, and the pieces add the rest. No snapshot is held.
 
 use bytes::Bytes;
-use quorate_core::dynamo::record::position_of;
 use quorate_core::dynamo::shard_scope::DATABASES;
 
 use super::messages::{CopyCursor, SharedChange, SharedEffect};
@@ -72,7 +71,7 @@ impl PulledKeys {
 impl CopyCursor {
     /// What is missing of a renamed key is now missing under its new name.
     pub(super) fn note_rename(&mut self, from: &ShardKeyName, to: ShardKeyName) {
-        let is_ahead = (from.database, position_of(&from.key)) >= self.next;
+        let is_ahead = (from.database, from.position()) >= self.next;
         if let Some(after) = (self.unfinished.remove(from)).or(is_ahead.then(Bytes::new)) {
             self.unfinished.insert(to, after);
         }

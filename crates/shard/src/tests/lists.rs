@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use quorate_core::dynamo::listing::KeyRange;
 use quorate_core::dynamo::record::ValueType;
-use quorate_core::dynamo::shard_scope::ShardScope;
+use quorate_core::dynamo::shard_scope::split_prefix;
 
 use crate::fixture::{START, TestShard, command_in};
 use crate::*;
@@ -17,12 +17,12 @@ fn list_of(prefix: &'static str, delimiter: &'static str, limit: usize) -> Shard
         delimiter: delimiter.into(),
         ..KeyRange::default()
     };
-    let parts = ShardScope::RedisKeys.parts_of(&[prefix.into()], &range);
-    let parts = parts
-        .iter()
-        .filter_map(|it| ShardScope::RedisKeys.split(it));
+    let mut parts = Vec::from_iter(split_prefix(prefix.as_bytes()));
+    parts.sort_by_key(|it| it.0.to_string());
+    let parts = parts.into_iter();
     ShardList {
         shard: 1,
+        switched: Some(0),
         prefixes: (parts.map(|(database, key)| ShardKeyName { database, key })).collect(),
         range,
         limit,
@@ -122,7 +122,7 @@ fn a_list_gives_sizes_types_and_lifetimes_and_needs_the_time_only_for_those() {
     assert_eq!(Vec::from_iter(found.iter().map(summary)), wanted);
     shard.world.is_time_unknown.set(true);
     shard.pass(20);
-    assert!(page(&mut shard, &list).is_none());
+    assert!(page(&mut shard, &list).is_err());
     list.without_time = true;
     assert_eq!(page(&mut shard, &list).unwrap().count(), 3);
     shard.world.is_time_unknown.set(false);

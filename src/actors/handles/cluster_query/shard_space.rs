@@ -32,7 +32,8 @@ impl ClusterQuery {
         let Some(shard) = &self.shard else {
             return Ok(None);
         };
-        let parts = self.node.boards.shard_scope().split_prefix(&query.prefix);
+        let view = self.node.view.load();
+        let parts = view.key_table().parts_on_shard(&query.prefix);
         let scans =
             parts.map(|(database, key)| scan(shard, ShardKeyName { database, key }, &query));
         let reports = try_join_all(scans).await?.into_iter();

@@ -11,7 +11,6 @@ use crate::cli::export::sorted_runs::SortedRuns;
 use crate::cli::failure::CliError;
 use crate::cli::restore::shard_rows::{failed, replay};
 use crate::dynamo::quorum::Fault;
-use crate::dynamo::shard_scope::ShardScope;
 use crate::shard::{ShardArchive, ShardKeyName};
 use crate::storage::ShardLoader;
 use crate::text::counted;
@@ -28,7 +27,7 @@ pub(super) struct ExportedShard {
 
 impl ShardCopy {
     pub(super) fn if_wanted(source: &BackupSource, prefix: &str) -> Result<Self, CliError> {
-        let is_wanted = source.on_shard().overlaps(prefix.as_bytes());
+        let is_wanted = source.overlaps_shard(prefix);
         let folder = is_wanted.then(tempfile::tempdir).transpose();
         let copy = |folder: TempDir| (ShardLoader::new(folder.path().join("shard")), folder);
         Ok(Self(folder.map_err(sorting_error)?.map(copy)))
@@ -62,7 +61,7 @@ impl ShardCopy {
             Ok(out.progress.update(&done, None, out.streams.stderr)?)
         })?;
         let add = |key: Bytes| {
-            if is_wanted(&key) {
+            if is_wanted(&key) && source.is_on_shard(&key) {
                 runs.push(key, &[])
             } else {
                 Ok(())
@@ -77,26 +76,18 @@ impl ShardCopy {
 }
 
 impl ExportedShard {
-    /// Writes the lines of a key. Returns false for a key of the ring.
+    /// Writes the lines of a key.
     pub(super) fn write(
         &mut self,
         record: &Bytes,
         time: u64,
         out: &mut ExportOutput<'_, '_>,
-    ) -> Result<bool, CliError> {
-        let Some((database, key)) = ShardScope::RedisKeys
-            .split_prefix(record)
-            .next()
-            .filter(|_| ShardScope::RedisKeys.has_all(record))
-        else {
-            return Ok(false);
-        };
-        let (name, shown) = (ShardKeyName { database, key }, KeyName::of(record));
+    ) -> Result<(), CliError> {
+        let (name, shown) = (ShardKeyName::of_record(record), KeyName::of(record));
         let mut part = |after| self.keys.part(name.clone(), after).ok_or(Fault::Broken);
         match part(Bytes::new()) {
-            Ok(whole) if whole.huge().is_none() => write_state(shown, &whole, out)?,
-            _ => write_parts(&shown, part, time, out)?,
+            Ok(whole) if whole.huge().is_none() => write_state(shown, &whole, out),
+            _ => write_parts(&shown, part, time, out),
         }
-        Ok(true)
     }
 }

@@ -28,7 +28,7 @@ pub(super) async fn list(api: Api) -> Answer {
     let on_shard = api.node.survey(ClusterQuery::shard_caches);
     let (answers, mut behind, on_shard) =
         tokio::try_join!(answers, api.node.members_behind(), on_shard)?;
-    let scope = api.node.boards.shard_scope();
+    let table = api.node.boards.has_shard().then(|| ring.key_table());
     let has_counted = |member: &NodeId| {
         let own = answers.iter().filter(|(node, _)| node == member);
         let mut pools = own.flat_map(|(_, pools)| pools).flatten();
@@ -46,8 +46,8 @@ pub(super) async fn list(api: Api) -> Answer {
         let (mut shown, mut all) = (json!(rule), figures.of_cluster());
         let mut is_estimated =
             all.is_some_and(|it| it.partitions != u64::from(PARTITIONS) || !behind.is_empty());
-        if scope.has_cache(&ring, rule) {
-            if scope.has_all(rule.prefix.as_bytes()) {
+        if let Some(table) = table.filter(|it| it.has_cache(&ring, rule)) {
+            if table.is_all_on_shard(rule.prefix.as_bytes()) {
                 (all, is_estimated) = (Some(CacheFigures::default()), false);
             }
             let (leader, caches) = on_shard.clone().unwrap_or_default();
@@ -161,6 +161,8 @@ pub(super) async fn cache_of(api: &Api, ring: &Ring, prefix: &str) -> Result<Val
     };
     let longer = ring.membership.caches.iter().map(|it| &it.prefix);
     let longer = longer.chain(&ring.membership.strong.prefixes);
+    let strong = ring.key_table().wanted.all().iter().filter(|it| it.1);
+    let longer = longer.chain(strong.map(|it| &it.0));
     let longer = longer.filter(|it| it.len() > rule.prefix.len());
     let shared = ring
         .membership

@@ -111,9 +111,7 @@ pub(in crate::http::admin_api) async fn propose_as(
     let Some(wanted) = next_ring(&ring, &change)? else {
         return Ok((ring, false));
     };
-    let scope = api.node.boards.shard_scope();
-    // A rule that is there already must not block other changes.
-    if let (Ok(()), Err(why)) = (scope.check_ring(&ring), scope.check_ring(&wanted)) {
+    if let Some(why) = api.refusal_for_shard(&ring, &wanted) {
         return Err(Code::ChangeRefused.about(why));
     }
     keep_huge_keys(api, &ring, &wanted).await?;

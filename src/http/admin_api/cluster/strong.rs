@@ -13,8 +13,10 @@ use super::proposing::propose_on_latest;
 use crate::actors::handles::cluster_query::Answers;
 use crate::actors::peers::client::PeerClient;
 use crate::dynamo::key::MAX_KEY_BYTES;
+use crate::dynamo::ring::KeyChange;
 use crate::dynamo::ring::{Change, Ring, SCRIPTS_RECORD, Strength};
 use crate::http::admin_api::api::{ActingOperator, Answer, Api, Json};
+use crate::http::admin_api::status::extend;
 use crate::http::answer::line;
 use crate::http::api_error::Code;
 use crate::verdict::{StrongPrefix, awaited_steps};
@@ -28,7 +30,7 @@ pub(super) async fn list(api: Api) -> Answer {
     let rules = StrongPrefix::all(&ring).into_iter().map(|it| {
         json!({"prefix": it.prefix, "state": it.state, "caches": caches_within(&ring, &it.prefix)})
     });
-    Ok(line(&json!({
+    let mut shown = json!({
         "epoch": ring.epoch,
         "rules": rules.collect::<Vec<_>>(),
         "pending": !waiting_for.is_empty(),
@@ -36,7 +38,11 @@ pub(super) async fn list(api: Api) -> Answer {
         "keys_with_siblings": figures().map(|it| it.keys_with_siblings).max(),
         "takeovers": figures().map(|it| it.takeovers).sum::<u64>(),
         "silent": answered(&answers, false),
-    })))
+    });
+    if api.node.boards.has_shard() {
+        extend(&mut shown, json!({"stage": ring.key_table().stage}));
+    }
+    Ok(line(&shown))
 }
 
 /// What must happen until the rules are known to be in force on all members. A silent member may lack the ring that has
@@ -49,7 +55,7 @@ fn awaited(ring: &Ring, answers: &Answers<Figures>) -> Vec<String> {
         Some(it) => (it.epoch < newest).then(|| format!("{id} to get the ring of epoch {newest}")),
     });
     let mut steps: Vec<_> = lagging.collect();
-    if !ring.pending_prefixes().is_empty() {
+    if !ring.pending_prefixes().is_empty() || !ring.key_table().moving_prefixes().is_empty() {
         let mut reported = awaited_steps(figures());
         reported.retain(|it| !steps.contains(it));
         steps.extend(reported);
@@ -90,18 +96,33 @@ pub(super) async fn change(
         let why = "`prefix` must not be redis/scripts, since the loaded scripts are never strong";
         return Err(Code::FieldInvalid.about(why));
     }
-    let change = if wanted.remove {
-        Change::Unstrong(prefix.clone())
-    } else {
-        Change::Strong(prefix.clone())
-    };
     let ring = api.ring()?;
+    let table = (api.node.boards.has_shard() && !ring.has_strong_rules()).then(|| ring.key_table());
+    let change = match table {
+        Some(table) => Change::Keys(table.change_for(prefix, !wanted.remove)),
+        None if wanted.remove => Change::Unstrong(prefix.clone()),
+        None => Change::Strong(prefix.clone()),
+    };
     if !wanted.dry_run {
         let (ring, changed) = propose_on_latest(&api, &by, &change).await?;
         return Ok(line(&json!({"epoch": ring.epoch, "changed": changed})));
     }
     let next = next_ring(&ring, &change)?;
     let after = next.as_ref().unwrap_or(&ring);
+    if let Some(why) = api.refusal_for_shard(&ring, after) {
+        return Err(Code::ChangeRefused.about(why));
+    }
+    let table = table.map(|_| after.key_table());
+    let strength = |key: &[u8]| table.map_or_else(|| after.strength(key), |it| it.strength(key));
+    let rule = table.map_or_else(
+        || after.strong_rule_of(prefix.as_bytes()),
+        |it| {
+            it.wanted
+                .deciding(prefix.as_bytes())
+                .filter(|it| it.1)
+                .map(|it| it.0)
+        },
+    );
     let mut queues = BTreeSet::new();
     if wanted.remove {
         let reports = api.node.all_tops(&peers, &ring).await.into_iter();
@@ -109,13 +130,13 @@ pub(super) async fn change(
             .filter_map(|it| it.1)
             .flat_map(|it| it.queues)
             .map(|it| it.key);
-        queues.extend(busy.filter(|key| after.strength(key) == Strength::Ending));
+        queues.extend(busy.filter(|key| strength(key) == Strength::Ending));
     }
     let mut shown = json!({
         "epoch": ring.epoch,
         "changed": next.is_some(),
-        "state": after.strength(prefix.as_bytes()),
-        "rule": after.strong_rule_of(prefix.as_bytes()),
+        "state": table.map_or_else(|| strength(prefix.as_bytes()), |it| it.strength_of_rule(prefix)),
+        "rule": rule,
         "replicas": ring.replicas,
         "busy_queues": queues.len(),
         "caches": caches_within(&ring, prefix),
@@ -124,6 +145,9 @@ pub(super) async fn change(
             None => serde_json::Value::Null,
         },
     });
+    if matches!(change, Change::Keys(KeyChange::Rule(_, Some(false)))) {
+        extend(&mut shown, json!({"exception": true}));
+    }
     mark_dry_run(&mut shown, true);
     Ok(line(&shown))
 }

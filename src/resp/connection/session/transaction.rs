@@ -231,6 +231,7 @@ impl RespSession {
             caller: self.caller().cloned(),
             tracked: None,
             watched: Some(watched),
+            refused_under: None,
             commands: Vec::new(),
         };
         let (mut replies, mut answered) = (Vec::new(), 0);

@@ -67,6 +67,16 @@ impl CacheTracker {
         });
     }
 
+    /// Invalidates an ordinary key right behind the reply that shows it. The node follows only the changes of the shard.
+    pub(in crate::resp) fn note_ordinary(&self, record: Bytes, commands: &TrackedCommands) {
+        if let Ok(key) = Key::new(record)
+            && commands.are_cached
+            && commands.tracking.options.covers(&name_in(&key))
+        {
+            self.change(|state| state.tell(&key, &[commands.tracking.number]));
+        }
+    }
+
     /// Follows the shard's changes until no client tracks.
     pub(super) async fn follow_shard(&self, access: Rc<ShardAccess>) {
         let mut all = Interest::default();

@@ -44,6 +44,19 @@ pub enum HeldValue {
 }
 
 impl HeldValue {
+    /// About how many bytes it takes.
+    pub fn size(&self) -> usize {
+        match self {
+            Self::Plain(value, _) => value.len(),
+            Self::Set(members) => members.iter().map(|member| 4 + member.len()).sum(),
+            Self::SortedSet(members) => members.iter().map(|(name, _)| 12 + name.len()).sum(),
+            Self::Map(fields) | Self::Ordered(_, fields) => fields
+                .iter()
+                .map(|(name, json)| 4 + name.len() + json.len())
+                .sum(),
+        }
+    }
+
     /// Its type; `None` for a plain value or a counter.
     pub fn value_type(&self) -> Option<ValueType> {
         match self {
@@ -132,14 +145,6 @@ impl KeyContent {
 
     /// About how many bytes it takes.
     pub fn size(&self) -> usize {
-        match &self.value {
-            HeldValue::Plain(value, _) => value.len(),
-            HeldValue::Set(members) => members.iter().map(|member| 4 + member.len()).sum(),
-            HeldValue::SortedSet(members) => members.iter().map(|(name, _)| 12 + name.len()).sum(),
-            HeldValue::Map(fields) | HeldValue::Ordered(_, fields) => fields
-                .iter()
-                .map(|(name, json)| 4 + name.len() + json.len())
-                .sum(),
-        }
+        self.value.size()
     }
 }

@@ -3,6 +3,7 @@
 mod bits;
 mod held;
 mod key_command;
+mod moved;
 mod queues;
 mod returned;
 
@@ -11,6 +12,7 @@ pub use held::{HeldValue, KeyContent};
 pub use key_command::{
     ExpiryCondition, KeyCommand, LuaCall, NewExpiry, RegisterChange, ScoreChange,
 };
+pub use moved::{MovedValues, RingVersion};
 pub use queues::{
     ClaimTerms, DeliveryTime, GroupCommand, IdRange, KeptEntries, ListCommand, NewId, RecordEnds,
     ReplyTree, Settlement, StreamCommand, StreamTrim, TAKEN_MS, TakenPop,

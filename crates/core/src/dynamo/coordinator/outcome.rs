@@ -117,6 +117,8 @@ pub enum Failure {
     Locked(LockRefusal),
     /// The request concerns keys on the shard, which does not support it.
     OnShard(ShardRefusal),
+    /// The key is closed for a move, or is in the other engine. Nothing was done, and the node sends the request again.
+    Moved,
 }
 
 impl From<ShardRefusal> for Failure {
@@ -152,9 +154,11 @@ impl Failure {
             Self::Site(SiteRefusal::TooFewSites(_) | SiteRefusal::NotShared) | Self::OnShard(_) => {
                 "parameter_invalid"
             }
-            Self::NotServing | Self::TimeUnknown | Self::Site(_) | Self::AwaitsLevel(_) => {
-                "not_ready"
-            }
+            Self::NotServing
+            | Self::TimeUnknown
+            | Self::Site(_)
+            | Self::AwaitsLevel(_)
+            | Self::Moved => "not_ready",
             Self::StorageFull(_) | Self::CacheFull(_) => "storage_full",
         }
     }
@@ -188,6 +192,7 @@ impl Failure {
             | Self::Locked(_)
             | Self::Huge(_)
             | Self::NotStrong
+            | Self::Moved
             | Self::OnShard(_)
             | Self::CacheFull(_)
             | Self::AwaitsLevel(_) => Applied::No,

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
+use super::sweep::RingPosition;
 use super::{KeyRange, LISTED_BYTES, Page, last_of};
 
 impl KeyRange {
@@ -25,6 +26,9 @@ impl<T> Page<T> {
         limit: usize,
         describe: impl Fn(&T) -> (Bytes, u64),
     ) -> Self {
+        if range.sweep.is_some() {
+            return self.swept_with(other, describe);
+        }
         let ends = self.next.iter().chain(&other.next);
         let mut end = ends.min_by_key(|end| range.covered_by(end)).cloned();
         let mut page = Self {
@@ -51,6 +55,19 @@ impl<T> Page<T> {
         }
         page.end(range, end.as_ref());
         page
+    }
+
+    /// Both engines sweep their keys by the same positions, so a cursor stays valid when keys move.
+    fn swept_with(mut self, other: Self, describe: impl Fn(&T) -> (Bytes, u64)) -> Self {
+        let end = self
+            .next_position
+            .into_iter()
+            .chain(other.next_position)
+            .min();
+        self.keys.extend(other.keys);
+        (self.keys).retain(|it| end.is_none_or(|end| RingPosition::of(&describe(it).0) < end));
+        self.next_position = end;
+        self
     }
 }
 

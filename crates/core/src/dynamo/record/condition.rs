@@ -35,6 +35,15 @@ impl Condition {
         Self::Exactly(self.accepts(|| tag).then_some(tag).into_iter().collect())
     }
 
+    /// Makes the tag `new` count wherever `old` does.
+    pub fn rename_tag(&mut self, old: u64, new: u64) {
+        if let Self::Exactly(tags) | Self::Except(tags) | Self::SomeValueExcept(tags) = self
+            && tags.contains(&old)
+        {
+            tags.push(new);
+        }
+    }
+
     fn accepts(&self, tag: impl FnOnce() -> u64) -> bool {
         match self {
             Self::Any | Self::SomeValue => true,

@@ -192,7 +192,13 @@ impl State {
         if let Some(version) = ShardVersion::of(&self.context) {
             return version.tag();
         }
-        let plain = tag_of(self.live().iter().map(|(sibling, _)| sibling.request));
+        let live = self.live();
+        if let ([(only, _)], true) = (&live[..], self.entries.items.is_empty())
+            && let Some(version) = ShardVersion::of_dot(only.dot)
+        {
+            return version.tag();
+        }
+        let plain = tag_of(live.iter().map(|(sibling, _)| sibling.request));
         let mut tag = FnvHasher::with_key(plain);
         // The head of a huge record lacks the entries, but each change of them adds to its context.
         if self.huge().is_some() {

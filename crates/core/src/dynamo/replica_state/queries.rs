@@ -10,6 +10,7 @@ use crate::dynamo::node_id::NodeId;
 use crate::dynamo::quorum::Fault;
 use crate::dynamo::quorum::{FLIPPED, SERVES, SERVES_NEXT};
 use crate::dynamo::ring::{Departure, Level, Member, OwnerSet, Ring};
+use crate::dynamo::ring::{FIRST_KEY_TABLE, KeyTable};
 use crate::dynamo::sites::Linking;
 
 impl View {
@@ -165,6 +166,18 @@ impl View {
     #[inline]
     pub fn is_strong(&self, key: &Key) -> bool {
         (self.ring.as_ref()).is_some_and(|ring| ring.is_strong(key.as_bytes()))
+    }
+
+    /// See [`Ring::key_table`].
+    #[inline]
+    pub fn key_table(&self) -> &KeyTable {
+        (self.ring.as_ref()).map_or(&FIRST_KEY_TABLE, |ring| ring.key_table())
+    }
+
+    /// See [`Ring::has_given_up`].
+    #[inline]
+    pub fn has_given_up(&self, key: &[u8]) -> bool {
+        (self.ring.as_ref()).is_some_and(|ring| ring.has_given_up(key))
     }
 
     /// Whether other sites have the key too.

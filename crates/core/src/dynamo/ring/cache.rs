@@ -2,6 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::KeyChange;
 use super::{PlanError, Ring};
 use super::{Strength, StrongRules};
 use crate::dynamo::sites::SharedPrefixes;
@@ -68,13 +69,23 @@ impl Ring {
     /// The rule under which a key may be evicted. The longest matching prefix decides. A key that sites
     /// share has no rule, since each site sees only its own reads.
     pub fn cache_rule_of(&self, key: &[u8]) -> Option<&CacheRule> {
-        rule_of(&self.membership.caches, &self.membership.strong, key)
-            .filter(|_| !self.is_shared(key))
+        let strong_rule = self.key_table().wanted.deciding(key).filter(|it| it.1);
+        rule_of(&self.membership.caches, &self.membership.strong, key).filter(|cache| {
+            !self.is_shared(key) && strong_rule.is_none_or(|it| it.0.len() < cache.prefix.len())
+        })
     }
 
     /// A copy of what [`Self::cache_rule_of`] depends on.
     pub fn cached_keys(&self) -> CachedKeys {
-        let rules = self.membership.caches.clone();
+        let mut rules = self.membership.caches.clone();
+        // A strong rule takes its keys out of a cache, as an exception does.
+        let is_exempt = |it: &&(String, bool)| it.1 && !self.membership.caches.is_empty();
+        let exempt = self.key_table().wanted.all().iter().filter(is_exempt);
+        rules.extend(exempt.map(|(prefix, _)| CacheRule {
+            prefix: prefix.clone(),
+            ..CacheRule::default()
+        }));
+        rules.sort_unstable();
         let linking = self
             .membership
             .linking
@@ -122,6 +133,9 @@ impl Ring {
                 .strong
                 .prefixes
                 .retain(|other| other != prefix);
+            if self.key_table().wanted.deciding(prefix.as_bytes()) == Some((prefix, true)) {
+                self.change_keys(&KeyChange::Rule(prefix.to_owned(), None))?;
+            }
         }
         let rules = &mut self.membership.caches;
         rules.retain(|other| other.prefix != prefix);

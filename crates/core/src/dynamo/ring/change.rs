@@ -2,6 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::KeyChange;
 use super::{CacheRule, ClusterId, ExpiryRule, Level, Member, at_least_one};
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::sites::Linking;
@@ -57,6 +58,8 @@ pub enum Change {
     Unstrong(String),
     /// Puts the pending changes of the strong rules in force. The members propose it when the affected replicas are equal.
     SettleStrong,
+    /// Changes which keys are wanted on the shard, or takes a step of their move.
+    Keys(KeyChange),
 }
 
 /// One change of the members, or of a member's share.

@@ -5,6 +5,7 @@ use std::hash::Hasher;
 
 use fnv::FnvHasher;
 
+use super::KeyTable;
 use super::{Member, MemberChange, MembershipState, NodeId, Ring, RingHash, fmix64};
 
 pub(super) fn of(ring: &Ring) -> RingHash {
@@ -85,6 +86,7 @@ impl Feed {
             self.text(&span.prefix);
             self.number(span.since.unwrap_or_default());
         }
+        state.keys.iter().for_each(|table| self.key_table(table));
         if state.generation > 0 {
             self.number(u64::MAX - 4);
             self.number(state.generation.into());
@@ -112,6 +114,18 @@ impl Feed {
             self.number(gone.data_id);
             self.number(gone.how as u64);
             self.number(gone.epoch);
+        }
+    }
+
+    fn key_table(&mut self, table: &KeyTable) {
+        self.number(u64::MAX - 5);
+        self.number(table.stage as u64);
+        for rules in [table.wanted.all(), table.in_force.all()] {
+            self.count(rules.len());
+            for (prefix, is_strong) in rules {
+                self.text(prefix);
+                self.number((*is_strong).into());
+            }
         }
     }
 

@@ -107,7 +107,7 @@ impl Ring {
     pub fn check_level_for(&self, change: &Change) -> Result<(), PlanError> {
         let is_newer = matches!(
             change,
-            Change::Cache(_) | Change::Strong(_) | Change::Link(_)
+            Change::Cache(_) | Change::Strong(_) | Change::Keys(_) | Change::Link(_)
         );
         if is_newer && self.awaits_level() {
             return Err(PlanError::LacksStrongLevel);

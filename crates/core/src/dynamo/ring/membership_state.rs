@@ -2,9 +2,11 @@
 //! cache and strong rules, former members, the feature level and other sites.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+use super::KeyTable;
 use super::StrongRules;
 use super::{CacheRule, Departure, ExpiryRule, Level, Member, MemberChange, Ring};
 use crate::dynamo::node_id::NodeId;
@@ -38,6 +40,9 @@ pub struct MembershipState {
     /// Which keys are strong.
     #[serde(skip_serializing_if = "StrongRules::is_empty")]
     pub strong: StrongRules,
+    /// Which keys are on the shard, once a rule has changed that.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub keys: Option<Arc<KeyTable>>,
     /// Former members, the latest last.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub departed: Vec<Departed>,

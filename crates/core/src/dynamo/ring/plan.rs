@@ -34,6 +34,7 @@ pub fn plan(previous: Option<&Ring>, change: &Change) -> Result<Ring, PlanError>
         Change::Strong(prefix) => changed(ring()?, |it| it.change_strong_rule(prefix, true)),
         Change::Unstrong(prefix) => changed(ring()?, |it| it.change_strong_rule(prefix, false)),
         Change::SettleStrong => changed(ring()?, Ring::settle_strong_rules),
+        Change::Keys(change) => changed(ring()?, |it| it.change_keys(change)),
         Change::Raise(level) => raise(ring()?, *level),
         Change::Link(linking) => changed(ring()?, |it| it.link(linking)),
     }

@@ -7,6 +7,7 @@ use crate::dynamo::command::Returned;
 use crate::dynamo::node_id::Incarnation;
 use crate::dynamo::quorum::Fault;
 use crate::dynamo::record::{Body, Item, OtherValues, Sibling, State, TimeAndLimits, sync};
+use crate::dynamo::version::ShardVersion;
 use crate::dynamo::version::{Clock, Context, Dot, Reason, Remembered, WriterId};
 
 /// A write that was applied, now or by an earlier attempt.
@@ -225,7 +226,14 @@ pub fn judge(
         let mut dots = plain.chain(shown.entries.items.iter().map(|item| item.dot));
         dots.any(|dot| !replaced.seen.covers(dot))
     };
+    // A value that has been on the shard has a new dot, so the client may have seen it although its clock covers nothing.
+    let misses_moved_value = || {
+        let mut dots = state.live_siblings().map(|it| it.dot).peekable();
+        dots.peek().is_some()
+            && dots.all(|it| ShardVersion::of_dot(it).is_some() && !replaced.seen.covers(it))
+    };
     let fails = !write.terms.condition.holds(&shown)
+        || write.op.kind() == WriteKind::Delete && misses_moved_value()
         || write.exact && has_others()
         || write.op.kind() == WriteKind::Create && shown.is_live();
     if fails {

@@ -29,6 +29,14 @@ impl ShardVersion {
             .then_some(Self { shard, writes })
     }
 
+    /// The version that a dot stands for, if its value has come from a shard.
+    pub fn of_dot(dot: Dot) -> Option<Self> {
+        (dot.writer.ordinal == SHARD_ORDINAL).then_some(Self {
+            shard: dot.writer.incarnation.0,
+            writes: dot.n,
+        })
+    }
+
     pub fn writer_of(shard: u64) -> WriterId {
         WriterId {
             incarnation: Incarnation(shard),

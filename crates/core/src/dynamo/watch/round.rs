@@ -100,7 +100,10 @@ impl RoundCursor {
                 .is_some_and(|page| page.notices.keys.is_some())
         };
         let counts = |id: &NodeId| goes_on(id) && self.mark(id).is_some_and(|mark| mark.counts);
-        let progress = if self.may_have_missed(ring, write_quorum, |id| !counts(id)) {
+        // Once keys have changed their engine, the logs of their source tell nothing more of them.
+        let has_switched = ring.key_table().switched > self.epoch;
+        let progress = if has_switched || self.may_have_missed(ring, write_quorum, |id| !counts(id))
+        {
             RoundProgress::Gap
         } else if pages.values().all(|page| page.is_last) {
             RoundProgress::Complete

@@ -90,6 +90,7 @@ fn rings(frozen: &mut Frozen) {
     ring.members = vec![member("n1"), member("n2")];
     ring.placements[0].incoming = Some(vec![id("n2")]);
     ring.membership = MembershipState {
+        keys: None,
         caches: Vec::new(),
         strong: crate::dynamo::ring::StrongRules::default(),
         staged: member_changes(),

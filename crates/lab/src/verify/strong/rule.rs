@@ -55,12 +55,14 @@ struct ShownRules {
 #[derive(Deserialize)]
 struct ShownRule {
     prefix: String,
+    state: String,
 }
 
 /// Changes the rule as an operator would.
 pub(super) struct RuleOperator<'a> {
     prefix: &'static str,
     plan: RulePlan,
+    is_strong_by_default: bool,
     endpoints: &'a Endpoints,
     recorder: &'a RefCell<Recorder>,
     record: RefCell<RuleWindows>,
@@ -77,11 +79,11 @@ impl<'a> RuleOperator<'a> {
     ) -> Result<Self, String> {
         let operator = Self {
             prefix,
-            plan: if run.options.has_shard() {
-                RulePlan::Steady
-            } else {
-                plan
+            plan: match plan {
+                RulePlan::Never if run.options.has_shard() => RulePlan::Steady,
+                RulePlan::Never | RulePlan::Steady | RulePlan::Changing => plan,
             },
+            is_strong_by_default: run.options.has_shard(),
             endpoints: run.endpoints,
             recorder: run.recorder,
             record: RefCell::default(),
@@ -171,10 +173,11 @@ impl<'a> RuleOperator<'a> {
             let Some(shown) = get_json::<ShownRules>(&admin, ROUTE).await else {
                 continue;
             };
-            let has_rule = shown.rules.iter().any(|it| it.prefix == self.prefix);
+            let rule = shown.rules.iter().find(|it| it.prefix == self.prefix);
+            let is_strong = rule.map_or(self.is_strong_by_default, |it| it.state != "ordinary");
             if shown.pending {
                 why = format!("it waits for {}", shown.waiting_for.join(", "));
-            } else if has_rule != remove {
+            } else if is_strong != remove {
                 // A request without an answer must not undo the next change.
                 sleep(ANSWER_TIME * u32::from(may_arrive_late)).await;
                 return Ok(());

@@ -85,6 +85,8 @@ impl<K: Knowledge> WriteStep<'_, K> {
         };
         if ring.is_strong(self.write.operation.key.as_bytes()) {
             return self.reroute();
+        } else if ring.has_given_up(self.write.operation.key.as_bytes()) {
+            return self.fail(Failure::Moved);
         }
         let (operation, node) = (&self.write.operation, self.node);
         let mut slots = OwnerSlots::new(ring, self.write, node);

@@ -1,0 +1,80 @@
+"""A million keys move from the shard to the ring and back, beside clients."""
+
+import random
+import time
+from concurrent.futures import ThreadPoolExecutor
+from itertools import batched
+from threading import Event
+
+from nodes import DIVISOR, Node, Redis, cluster, element, require, say, until
+
+KEYS, SIZE, MEMORY = 1_000_000 // DIVISOR, 100, 1024
+# Each client pauses this long after a request.
+PAUSE = 0.002
+CLIENTS, BATCH = 6, 500
+
+
+def call(node: Node, number: int, is_over: Event, written: dict[int, int]) -> list[float]:
+    """Reads, replaces and deletes random keys of its own, and counts. Returns the latencies. An error ends the run."""
+    redis, numbers, count = Redis(node.redis), random.Random(), 0
+    redis("DEL", f"count-{number}")
+    latencies: list[float] = []
+    while not is_over.wait(PAUSE):
+        key, began = numbers.randrange(number, KEYS, CLIENTS), time.perf_counter()
+        match len(latencies) % 4:
+            case 0:
+                written[key] = numbers.randrange(KEYS)
+                redis("SET", f"key-{key}", element(written[key], SIZE))
+            case 1:
+                written[key] = -1
+                redis("DEL", f"key-{key}")
+            case 2:
+                count += 1
+                if redis("INCR", f"count-{number}") != count:
+                    raise ValueError(f"count-{number} has lost or repeated an increment")
+            case _:
+                if redis("GET", f"key-{key}") != value_of(key, written):
+                    raise ValueError(f"key-{key} has another value")
+        latencies.append(time.perf_counter() - began)
+    return latencies
+
+
+def value_of(key: int, written: dict[int, int]) -> bytes | None:
+    """What a key must have. A deleted one is noted as -1."""
+    number = written.get(key, key)
+    return None if number < 0 else element(number, SIZE)
+
+
+def count_in(node: Node, line: str) -> int:
+    """How often its log has this text."""
+    return node.dir.with_suffix(".log").read_text().count(line)
+
+
+def rules() -> None:
+    """The keys of a database become ordinary and then strong again, on three nodes with six clients."""
+    nodes = cluster("k1 k2 k3", MEMORY, has_shard=True)
+    redis = Redis(nodes[0].redis)
+    written: dict[int, int] = {}
+    for batch in batched(range(KEYS), BATCH, strict=False):
+        redis("MSET", *(word for it in batch for word in (f"key-{it}", element(it, SIZE))))
+    for moves, (verb, target) in enumerate((("remove", "ring"), ("set", "shard")), 1):
+        is_over, began = Event(), time.monotonic()
+        with ThreadPoolExecutor(CLIENTS) as pool:
+            clients = [pool.submit(call, nodes[it % len(nodes)], it, is_over, written) for it in range(CLIENTS)]
+            try:
+                has_moved = nodes[1].run("strong", verb, "redis/0/", "--yes", "--wait", 900)
+                require(has_moved, f"the keys are on the {target} after {time.monotonic() - began:.0f} s")
+                took = until("the source is empty", lambda n=moves: count_in(nodes[0], "key-move-ended") >= n)
+                say(f"their source has deleted them {took:.0f} s later")
+            finally:
+                is_over.set()
+        latencies = [it for client in clients for it in client.result()]
+        rate = len(latencies) / (time.monotonic() - began)
+        require(max(latencies) <= 2, f"no failure at {rate:.0f} requests a second; the longest took {max(latencies):.2f} s")
+    is_whole = all(
+        redis("MGET", *(f"key-{it}" for it in batch)) == [value_of(it, written) for it in batch]
+        for batch in batched(range(KEYS), BATCH, strict=False)
+    )
+    require(is_whole, "each key has its last value")
+    for node in nodes:
+        node.remove()

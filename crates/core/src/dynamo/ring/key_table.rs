@@ -1,0 +1,307 @@
+//! The table that says which keys are strong, and so live on the shard. All other keys live on the ring.
+//!
+//! The longest prefix decides. Without a rule, the keys of the Redis databases are strong, as under a rule for `redis/`.
+//! A rule is first only *wanted*. The keys that it changes then move, and each step of that is an epoch of the ring:
+//!
+//! | step | stage after it | the moving keys are served by |
+//! |---|---|---|
+//! | [`KeyChange::Copy`] | `Copying` | their source, while the other engine takes copies |
+//! | [`KeyChange::Close`] | `Closed` | neither engine |
+//! | [`KeyChange::Switch`] | `Idle` | their target |
+//! | [`KeyChange::Reopen`], or a change of a rule | `Idle` | their source |
+
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use super::{CacheRule, MAX_STRONG_RULES, PlanError, Ring, SCRIPTS_RECORD, Strength};
+use crate::dynamo::shard_scope::{DATABASE_PREFIXES, OTHER_KEYS, all_parts_of, database_of};
+
+#[cfg(test)]
+mod tests;
+
+/// The prefix of the rule that every table begins with.
+const DEFAULT_PREFIX: &str = "redis/";
+
+/// The table of a ring whose rules have never changed.
+pub static FIRST_KEY_TABLE: KeyTable = KeyTable {
+    wanted: KeyRules(Vec::new()),
+    in_force: KeyRules(Vec::new()),
+    stage: MoveStage::Idle,
+    changed: 0,
+    switched: 0,
+    leftovers: BTreeSet::new(),
+};
+
+/// Where a key lives.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum KeyEngineKind {
+    Ring,
+    Shard,
+}
+
+/// Prefixes in their order, each with whether its keys are strong. One whose keys are not is an *exception*.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct KeyRules(Vec<(String, bool)>);
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum MoveStage {
+    #[default]
+    Idle,
+    Copying,
+    Closed,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct KeyTable {
+    pub wanted: KeyRules,
+    pub in_force: KeyRules,
+    pub stage: MoveStage,
+    /// The epoch of the table's latest change. The shard takes only copies that name it.
+    pub changed: u64,
+    /// The epoch in which keys have last changed their engine.
+    pub switched: u64,
+    /// The prefixes under which an engine may still store keys that it does not serve.
+    pub leftovers: BTreeSet<String>,
+}
+
+/// One change of the [`KeyTable`].
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum KeyChange {
+    /// Gives a prefix a rule or an exception, or takes that away.
+    Rule(String, Option<bool>),
+    Copy,
+    Close,
+    Switch,
+    Reopen,
+    /// Each engine has deleted the keys that it does not serve.
+    Cleaned,
+}
+
+impl KeyRules {
+    pub fn all(&self) -> &[(String, bool)] {
+        &self.0
+    }
+
+    /// The rule or the exception that decides for a key. `None` if the default does.
+    pub fn deciding(&self, key: &[u8]) -> Option<(&str, bool)> {
+        let (prefix, is_strong) = (self.0.iter()).rfind(|it| key.starts_with(it.0.as_bytes()))?;
+        let yields = prefix.len() < DEFAULT_PREFIX.len() && database_of(key).is_some();
+        (!yields).then_some((prefix, *is_strong))
+    }
+
+    /// Whether the keys with this prefix are strong, apart from those under a longer one.
+    pub fn covers(&self, prefix: &[u8]) -> bool {
+        (self.deciding(prefix)).map_or_else(|| database_of(prefix).is_some(), |it| it.1)
+    }
+
+    pub fn is_strong(&self, key: &[u8]) -> bool {
+        self.covers(key) && key != SCRIPTS_RECORD
+    }
+
+    fn of(&self, prefix: &str) -> Option<bool> {
+        self.0.iter().find(|it| it.0 == prefix).map(|it| it.1)
+    }
+
+    fn set(&mut self, prefix: &str, rule: Option<bool>) {
+        self.0.retain(|it| it.0 != prefix);
+        self.0.extend(rule.map(|it| (prefix.to_owned(), it)));
+        self.0.sort_unstable();
+    }
+}
+
+impl KeyTable {
+    /// The engine that serves a key; `None` while the key is closed.
+    #[inline]
+    pub fn engine_of(&self, key: &[u8]) -> Option<KeyEngineKind> {
+        (self.stage != MoveStage::Closed || !self.is_moving(key)).then(|| self.holder_of(key))
+    }
+
+    /// The engine that has a key's value, even if the key is closed.
+    #[inline]
+    pub fn holder_of(&self, key: &[u8]) -> KeyEngineKind {
+        if self.in_force.is_strong(key) {
+            KeyEngineKind::Shard
+        } else {
+            KeyEngineKind::Ring
+        }
+    }
+
+    pub fn is_moving(&self, key: &[u8]) -> bool {
+        self.in_force.is_strong(key) != self.wanted.is_strong(key)
+    }
+
+    /// The same as [`Ring::strength`].
+    pub fn strength(&self, prefix: &[u8]) -> Strength {
+        match (self.in_force.covers(prefix), self.wanted.covers(prefix)) {
+            (false, false) => Strength::Ordinary,
+            (false, true) => Strength::Starting,
+            (true, true) => Strength::Strong,
+            (true, false) => Strength::Ending,
+        }
+    }
+
+    /// The same for the prefix of a rule. That of the default rule stands for the Redis databases.
+    pub fn strength_of_rule(&self, prefix: &str) -> Strength {
+        let mut inner = self.borders_in(prefix.as_bytes());
+        let is_own = |it: &&[u8]| {
+            let mut rules = self.wanted.0.iter().chain(&self.in_force.0);
+            prefix == DEFAULT_PREFIX && rules.all(|rule| rule.0.as_bytes() != *it)
+        };
+        self.strength(inner.find(is_own).unwrap_or(prefix.as_bytes()))
+    }
+
+    /// The prefixes at which the strength of keys may change.
+    pub fn borders(&self) -> impl Iterator<Item = &str> {
+        let rules = self.wanted.0.iter().chain(&self.in_force.0);
+        rules.map(|it| it.0.as_str()).chain(DATABASE_PREFIXES)
+    }
+
+    /// This prefix and the borders within it. Together they stand for all its keys.
+    pub fn borders_in<'a>(&'a self, prefix: &'a [u8]) -> impl Iterator<Item = &'a [u8]> {
+        let inner = self.borders().map(str::as_bytes);
+        inner
+            .filter(move |it| it.starts_with(prefix))
+            .chain([prefix])
+    }
+
+    /// Whether the shard may have the value of a key with this prefix.
+    pub fn overlaps_shard(&self, prefix: &[u8]) -> bool {
+        self.borders_in(prefix).any(|it| self.in_force.covers(it))
+    }
+
+    /// Whether the shard has the values of all keys with this prefix.
+    pub fn is_all_on_shard(&self, prefix: &[u8]) -> bool {
+        self.borders_in(prefix).all(|it| self.in_force.covers(it))
+            && !SCRIPTS_RECORD.starts_with(prefix)
+    }
+
+    /// Whether the shard may not serve some key of a Redis database.
+    pub fn has_redis_exceptions(&self) -> bool {
+        let mut rules = self.wanted.0.iter().chain(&self.in_force.0);
+        rules.any(|(prefix, is_strong)| !is_strong && prefix.starts_with(DEFAULT_PREFIX))
+    }
+
+    /// Whether some key with this prefix is closed.
+    pub fn has_closed_keys(&self, prefix: &[u8]) -> bool {
+        self.stage == MoveStage::Closed
+            && (self.borders_in(prefix)).any(|it| self.strength(it).is_pending())
+    }
+
+    /// Those of [`all_parts_of`] in which the shard serves keys.
+    pub fn parts_on_shard(&self, prefix: &[u8]) -> impl Iterator<Item = (u8, Bytes)> {
+        let borders = self
+            .borders_in(prefix)
+            .filter(|it| self.in_force.covers(it));
+        let used = Vec::from_iter(borders.map(|it| database_of(it).map_or(OTHER_KEYS, |it| it.0)));
+        all_parts_of(prefix).filter(move |(database, _)| used.contains(database))
+    }
+
+    /// Whether keys of the shard may be evicted under this rule of the ring.
+    pub fn has_cache(&self, ring: &Ring, rule: &CacheRule) -> bool {
+        (self.borders_in(rule.prefix.as_bytes()))
+            .any(|it| self.in_force.covers(it) && ring.cache_rule_of(it) == Some(rule))
+    }
+
+    /// The prefixes that have all moving keys. They are sorted, and do not overlap.
+    pub fn moving_prefixes(&self) -> Vec<&str> {
+        let is_pending = |it: &&str| self.strength(it.as_bytes()).is_pending();
+        outermost(self.borders().filter(is_pending))
+    }
+
+    /// The same for the keys of which an engine may store an outdated value.
+    pub fn leftover_prefixes(&self) -> Vec<&str> {
+        outermost(self.leftovers.iter().map(String::as_str))
+    }
+
+    /// The change by which an operator makes the keys of a prefix strong, or ordinary. It takes the prefix's rule or
+    /// exception away if that suffices. A rule is also just taken away if a shorter one has its keys.
+    pub fn change_for(&self, prefix: &str, is_strong: bool) -> KeyChange {
+        let (mut without, own) = (self.wanted.clone(), self.wanted.of(prefix));
+        without.set(prefix, None);
+        let key = prefix.as_bytes();
+        let is_default = prefix == DEFAULT_PREFIX;
+        let stays_strong = without.covers(key) || is_default;
+        let rule = match (is_strong, own) {
+            (true, Some(false)) if stays_strong => None,
+            (true, _) => Some(true),
+            (false, Some(true)) if without.deciding(key).is_some() => None,
+            (false, _) if stays_strong => Some(false),
+            (false, Some(false)) => own,
+            (false, _) => None,
+        };
+        KeyChange::Rule(prefix.to_owned(), rule)
+    }
+
+    fn apply(&mut self, change: &KeyChange, epoch: u64) -> Result<(), PlanError> {
+        let is_pending = !self.moving_prefixes().is_empty();
+        self.stage = match (change, self.stage) {
+            (KeyChange::Rule(prefix, rule), _) if self.wanted.of(prefix) != *rule => {
+                self.wanted.set(prefix, *rule);
+                if rule.is_some() && self.wanted.0.len() > MAX_STRONG_RULES {
+                    return Err(PlanError::TooManyStrongRules);
+                }
+                MoveStage::Idle
+            }
+            (KeyChange::Copy, _) if is_pending => {
+                let moving = Vec::from_iter(self.moving_prefixes().into_iter().map(str::to_owned));
+                self.leftovers.extend(moving);
+                MoveStage::Copying
+            }
+            (KeyChange::Close, MoveStage::Copying) => MoveStage::Closed,
+            (KeyChange::Switch, MoveStage::Closed) => {
+                self.in_force = self.wanted.clone();
+                self.switched = epoch;
+                MoveStage::Idle
+            }
+            (KeyChange::Reopen, MoveStage::Closed) => MoveStage::Idle,
+            (KeyChange::Cleaned, MoveStage::Idle) if !self.leftovers.is_empty() => {
+                self.leftovers.clear();
+                MoveStage::Idle
+            }
+            _ => return Err(PlanError::NothingToChange),
+        };
+        if self.moving_prefixes().is_empty() {
+            self.in_force = self.wanted.clone();
+        }
+        self.changed = epoch;
+        Ok(())
+    }
+}
+
+fn outermost<'a>(prefixes: impl Iterator<Item = &'a str>) -> Vec<&'a str> {
+    let mut sorted = Vec::from_iter(prefixes);
+    sorted.sort_unstable();
+    sorted.dedup_by(|later, earlier| later.starts_with(*earlier));
+    sorted
+}
+
+impl Ring {
+    /// It counts only on nodes that have a shard.
+    #[inline]
+    pub fn key_table(&self) -> &KeyTable {
+        self.membership.keys.as_deref().unwrap_or(&FIRST_KEY_TABLE)
+    }
+
+    /// Whether a key is closed or on the shard, so that the ring must not serve it. Until a rule has changed, no such
+    /// key reaches the ring.
+    #[inline]
+    pub fn has_given_up(&self, key: &[u8]) -> bool {
+        let table = self.membership.keys.as_ref();
+        table.is_some_and(|it| it.engine_of(key) != Some(KeyEngineKind::Ring))
+    }
+
+    /// A rule replaces a cache rule of the same prefix.
+    pub(super) fn change_keys(&mut self, change: &KeyChange) -> Result<(), PlanError> {
+        let mut table = self.key_table().clone();
+        table.apply(change, self.epoch)?;
+        self.membership.keys = Some(table.into());
+        if let KeyChange::Rule(prefix, Some(true)) = change {
+            (self.membership.caches).retain(|it| it.prefix != *prefix || it.size.is_none());
+        }
+        Ok(())
+    }
+}
