@@ -32,6 +32,7 @@ use crate::dynamo::record::{
 };
 use crate::dynamo::replica_state::ReplicaEvent;
 use crate::dynamo::ring::{Addresses, Member, Ring};
+use crate::dynamo::ring::{Change, KeyChange, plan};
 use crate::dynamo::update::{Decided, WriteKind, WriteOp, decide};
 use crate::dynamo::version::{Clock, Context as Seen, Dot, RequestId, WriterId};
 use crate::wire::state::encode_state;
@@ -157,6 +158,16 @@ impl Stage {
         };
         stage.publish(owned_by(owners, incoming));
         stage
+    }
+
+    /// Begins to move all keys to the shard, and takes these further steps.
+    pub(crate) fn move_keys(&self, steps: &[KeyChange]) {
+        let mut ring = Ring::clone(self.router.view().ring.as_ref().unwrap());
+        let first = [KeyChange::Rule(String::new(), Some(true)), KeyChange::Copy];
+        for step in first.iter().chain(steps) {
+            ring = plan(Some(&ring), &Change::Keys(step.clone())).unwrap();
+        }
+        self.publish(ring);
     }
 
     /// Puts a ring in force.

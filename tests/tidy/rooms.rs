@@ -140,7 +140,7 @@ const ROOMS: &[Room] = &[
 ];
 
 /// The rooms of `actors`, each of which imports only those before it.
-const ACTOR_ROOMS: [&str; 11] = [
+const ACTOR_ROOMS: [&str; 12] = [
     "view",
     "store",
     "peers",

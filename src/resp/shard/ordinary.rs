@@ -80,11 +80,12 @@ impl ShardWork {
         }
     }
 
+    /// One command of a transaction, as a transaction of its own. So it never blocks.
     fn of(&self, command: &RoutedCommand) -> Self {
         Self {
             caller: self.caller.clone(),
             tracked: self.tracked.clone(),
-            watched: None,
+            watched: Some(WatchedKeys::new()),
             commands: vec![command.clone()],
             refused_under: None,
         }
@@ -170,14 +171,12 @@ impl Database {
         let names = work.commands.iter().map(|it| it.only_key().map(|it| it.1));
         let condition =
             watched.map(|it| only_watched(it, database.number, names).filter(|_| is_on_one_key));
-        let refusal = match (condition.as_ref(), &work.watched) {
+        let refusal = match (condition.as_ref(), work.commands.len()) {
             (Some(None), _) => "transaction after WATCH",
-            (None, None)
-                if !is_on_one_key && work.commands.iter().any(RoutedCommand::is_script) =>
-            {
+            (None, 2..) if !is_on_one_key => return self.run_key_by_key(work).await.map(Some),
+            (None, _) if !is_on_one_key && work.commands.iter().any(RoutedCommand::is_script) => {
                 "script"
             }
-            (None, Some(_)) if !is_on_one_key => return self.run_key_by_key(work).await.map(Some),
             _ => {
                 return Ok(database
                     .run_together_on_ring(work, condition.flatten())
@@ -216,12 +215,10 @@ impl Database {
         work: &ShardWork,
         condition: Option<(Bytes, i64)>,
     ) -> Option<Vec<RespReply>> {
-        // A script may have its source in the place of its hash by now. The row of the words is also that of a final pop.
+        // A script may have its source in the place of its hash by now.
         let command = |it: &RoutedCommand| {
-            (
-                find(&it.sent.words).unwrap_or(it.row),
-                it.sent.words.clone(),
-            )
+            let resolved = find(&it.sent.words).ok().filter(|_| it.is_script());
+            (resolved.unwrap_or(it.row), it.sent.words.clone())
         };
         let (commands, began) = (
             Vec::from_iter(work.commands.iter().map(command)),
@@ -257,14 +254,15 @@ impl Database {
         let mut results = vec![RespReply::OK];
         let mut bytes = 0;
         for command in &transaction.commands {
-            let replies = Box::pin(self.clone().run_to_end(transaction.of(command))).await?;
-            bytes += replies.iter().map(encoded_bytes).sum::<usize>();
-            let fits = bytes <= REDIS_REPLY_BYTES;
-            results.extend(
-                replies
-                    .into_iter()
-                    .map(|it| if fits { it } else { RespReply::too_large() }),
-            );
+            // The last result is the command's reply, or the refusal of its transaction.
+            let mut replies = Box::pin(self.clone().run_to_end(transaction.of(command))).await?;
+            let reply = replies.pop().ok_or(RespReply::HangUp)?;
+            bytes += encoded_bytes(&reply);
+            results.push(if bytes <= REDIS_REPLY_BYTES {
+                reply
+            } else {
+                RespReply::too_large()
+            });
         }
         Ok(results)
     }

@@ -56,6 +56,10 @@ fn p18_commands_on_several_keys_run_key_by_key_and_each_key_in_its_engine() {
                 "RPUSH s5 a b|LMOVE s5 o6 LEFT LEFT|LPOP o6|LPOP s5",
                 ":2|$1|a|$1|a|$1|b|",
             ),
+            (
+                "MULTI|BLPOP s5 0|INCR o2|MGET o2 s5|EXEC",
+                "+OK|+QUEUED|+QUEUED|+QUEUED|*3|*-1|:5|*2|$1|5|$-1|",
+            ),
             ("DEL o2 s4 o7|EXISTS o2 s4 o5 s3", ":2|:2|"),
             ("EVAL \"return redis.call('INCR', KEYS[1])\" 1 o5", ":5|"),
             ("WATCH o5|MULTI|INCR o5|EXEC", "+OK|+OK|+QUEUED|*1|:6|"),

@@ -229,7 +229,8 @@ pub fn judge(
     // A value that has been on the shard has a new dot, so the client may have seen it although its clock covers nothing.
     let misses_moved_value = || {
         let mut dots = state.live_siblings().map(|it| it.dot).peekable();
-        dots.peek().is_some()
+        !replaced.seen.is_empty()
+            && dots.peek().is_some()
             && dots.all(|it| ShardVersion::of_dot(it).is_some() && !replaced.seen.covers(it))
     };
     let fails = !write.terms.condition.holds(&shown)

@@ -2,6 +2,7 @@
 //! ring.
 
 use super::*;
+use crate::dynamo::ring::KeyChange;
 use crate::dynamo::ring::MemberNumber;
 
 /// A read that a node has not answered yet.
@@ -196,4 +197,18 @@ async fn p9_a_read_of_owners_that_have_left_follows_the_newer_ring() {
     assert_eq!((node.as_str(), read.context.epoch), ("c", 6));
     from_c.send(Ok(held(&[7]))).unwrap();
     assert_eq!(outcome.await.unwrap().unwrap().state, state(&[7]));
+}
+
+/// The owners may have deleted the key since.
+#[actix::test]
+async fn p20_a_read_does_not_answer_with_a_key_that_has_moved_to_the_shard() {
+    pause();
+    let mut stage = three();
+    let (_coordinator, outcome) = start(&stage);
+    let asked = [stage.read().await, stage.read().await];
+    stage.move_keys(&[KeyChange::Close, KeyChange::Switch]);
+    for (_, _, answer) in asked {
+        answer.send(Ok(held(&[7]))).unwrap();
+    }
+    assert!(matches!(outcome.await.unwrap(), Err(Failure::Moved)));
 }

@@ -4,7 +4,7 @@ use super::read_first::{read_first, reading};
 use super::*;
 use crate::clock::stamp;
 use crate::dynamo::record::Condition;
-use crate::dynamo::ring::Level;
+use crate::dynamo::ring::{KeyChange, Level};
 use crate::dynamo::update::RefusalKind;
 use crate::testing::fake::state;
 use crate::wire::state::{decode_state, encode_state};
@@ -138,4 +138,16 @@ async fn a_put_without_a_clock_that_came_too_late_for_its_siblings_goes_to_the_n
     stage.decide_write().await.2.send(Ok(refusal)).unwrap();
     settle().await;
     assert_eq!(stage.deciders(), ["a"]);
+}
+
+#[actix::test]
+async fn p2_a_write_is_not_decided_under_a_ring_that_has_closed_its_key() {
+    pause();
+    let mut stage = led_by_b();
+    let (_coordinator, outcome) = start(&stage, put());
+    let (_, _, answer) = stage.decide_write().await;
+    stage.move_keys(&[KeyChange::Close]);
+    answer.send(Err(Fault::StaleRing)).unwrap();
+    assert!(matches!(failure(outcome.await.unwrap()), Failure::Moved));
+    stage.assert_quiet();
 }
