@@ -72,7 +72,9 @@ pub(super) async fn run(verb: Verb, streams: &mut Streams<'_>) -> Result<(), Cli
             .iter()
             .find(|it| prefix_of(it) == prefix);
         let is_strong = own.map(|it| cell(it.get("state")) != "ordinary");
-        if is_strong.map_or(is_exception || needs_rule, |it| it == is_removal) {
+        if is_strong.map_or(is_exception && is_removal || needs_rule, |it| {
+            it == is_removal
+        }) {
             return Err(CliError::Reversed);
         }
         if is_starting {
@@ -168,7 +170,7 @@ fn announce_removal(
 fn outcome(wanted: &Value, answer: &Value, is_exception: bool) -> String {
     let what = match (
         flag(answer, "changed"),
-        flag(wanted, "remove") && !is_exception,
+        flag(wanted, "remove") != is_exception,
         flag(answer, "dry_run"),
     ) {
         (true, false, true) => "would be set",

@@ -17,7 +17,9 @@ use crate::commands::reply::RespReply;
 use crate::commands::row::SentCommand;
 use crate::dynamo::command::{KeyCommand, ListCommand, Returned, Settlement, TAKEN_MS};
 use crate::dynamo::key::Key;
+use crate::dynamo::ring::KeyTable;
 use crate::security::tokens::Grant;
+use crate::text::{printable, quoted};
 
 /// The pops that are confirmed within this time share one write.
 const SETTLE_PAUSE: Duration = Duration::from_millis(10);
@@ -38,7 +40,12 @@ impl Database {
         if self.is_known_as_strong(key)? {
             return Ok(());
         }
-        Err(needs_strong_key(feature, key, self.number))
+        Err(needs_strong_key(
+            feature,
+            key,
+            self.number,
+            self.server.view.load().key_table(),
+        ))
     }
 
     /// A node without a ring does not know the rules yet, and refuses the command for now.
@@ -206,9 +213,19 @@ impl Database {
 }
 
 /// The refusal of a feature for a key of this database that is not strong.
-pub(super) fn needs_strong_key(feature: &str, key: &Key, database: u8) -> RespReply {
+pub(super) fn needs_strong_key(
+    feature: &str,
+    key: &Key,
+    database: u8,
+    table: &KeyTable,
+) -> RespReply {
+    let exception = table.in_force.deciding(key.as_bytes()).filter(|it| !it.1);
+    let prefix = exception.map_or_else(
+        || format!("redis/{database}/"),
+        |it| quoted(&printable(it.0)),
+    );
     RespReply::error(format!(
-        "UNSUPPORTED {feature} need a strong key, and {} is ordinary: run `quorate strong set redis/{database}/`, or name a longer prefix that covers all keys of the queue",
+        "UNSUPPORTED {feature} need a strong key, and {} is ordinary: run `quorate strong set {prefix}`, or name a longer prefix that covers all keys of the queue",
         shown(key)
     ))
 }

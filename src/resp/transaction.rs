@@ -43,7 +43,7 @@ const CROWDED: RespReply =
 pub(super) const ON_STRONG_KEYS: &str = "transaction on strong keys";
 
 /// Why a request is no transaction in a cluster with a shard.
-pub(super) const ORDINARY_KEY: &str = "it uses an ordinary key beside other keys, or without declaring it; `quorate strong list` shows the exceptions";
+pub(super) const ORDINARY_KEY: &str = "it uses an ordinary key without declaring it, or beside other keys or a command without a key; `quorate strong list` shows the exceptions";
 
 /// What a transaction does.
 pub(super) enum TransactionBody {

@@ -2,6 +2,7 @@
 //! memory are brought into the processor's cache.
 
 use bytes::Bytes;
+use quorate_commands::grants::KEY_BYTES;
 use quorate_commands::table::find;
 
 use crate::data::ShardData;
@@ -71,6 +72,8 @@ impl ColdRows {
     /// `None` if all are in memory.
     pub(crate) fn of(batch: &ShardBatch, data: &ShardData, cache_bytes: usize) -> Option<Self> {
         let keys = declared_keys(batch.requests.iter(), usize::MAX).into_iter();
+        // A longer key is refused, and the store may not be able to look it up.
+        let keys = keys.filter(|(_, key)| key.len() <= KEY_BYTES);
         let names = keys.map(|(database, key)| data.head_name(database, key));
         let mut names = Vec::from_iter(names.filter(|name| data.rows.is_cold(name)));
         names.sort_unstable();

@@ -81,6 +81,7 @@ impl MemoryRows {
 
 impl SavedRows for MemoryRows {
     fn get(&self, name: &[u8]) -> Option<Bytes> {
+        assert!(u16::try_from(name.len()).is_ok(), "a real store panics");
         self.0.borrow().get(name).cloned()
     }
 

@@ -39,12 +39,10 @@ pub enum ListRefusal {
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct ShardListEntry {
     pub record: Bytes,
-    /// The number of its concurrent values.
-    pub siblings: usize,
+    /// The type and the expiry of each of its concurrent values.
+    pub values: Vec<(Option<ValueType>, Option<u64>)>,
     /// The size of its value as JSON, which is an estimate for a large value with entries.
     pub bytes: u64,
-    pub of: Option<ValueType>,
-    pub expires: Option<u64>,
     /// Whether it is this site's copy of a shared key, which may be outdated.
     pub is_copy: bool,
     pub(crate) value: Option<VersionedValue>,

@@ -221,14 +221,19 @@ impl RunningRequest {
         let is_copy = self
             .role_of(&key.name)
             .is_some_and(|it| it != SpanRole::Open);
-        let siblings = self.conflicts_of(&key.head).map_or(1, |it| it.0.len());
+        let values = match self.conflicts_of(&key.head) {
+            Some(all) => Vec::from_iter(
+                all.0
+                    .iter()
+                    .map(|(it, expires)| (it.value_type(), *expires)),
+            ),
+            None => vec![(key.head.root().map(|root| root.of), key.head.expires)],
+        };
         let shown = || whole.or_else(|| self.shown(&read, Some(&[])).ok());
         let listed = ShardListEntry {
-            siblings,
+            values,
             record,
             bytes: measured.or(sampled).unwrap_or(0),
-            of: key.head.root().map(|root| root.of),
-            expires: key.head.expires,
             is_copy,
             value: list.with_values.then(shown).flatten(),
         };

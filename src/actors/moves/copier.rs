@@ -33,6 +33,9 @@ const PAGE_KEYS: usize = 2000;
 pub(super) const STEP_KEYS: usize = 500;
 const STEP_BYTES: usize = 1 << 20;
 
+/// A store syncs the states of one call in small groups. Short calls at once share those syncs.
+const CALL_KEYS: usize = 64;
+
 #[derive(Debug, Clone)]
 pub(super) struct KeyCopier {
     /// It does not ask the shard.
@@ -216,7 +219,10 @@ impl KeyCopier {
                 Some((Key::new(key.record).ok()?, encode_state(&state)))
             });
             let new = Vec::from_iter(new);
-            try_join_all(self.ring.members.iter().map(|it| self.send(it, &new))).await?;
+            let calls = new
+                .chunks(CALL_KEYS)
+                .flat_map(|some| self.ring.members.iter().map(|it| self.send(it, some)));
+            try_join_all(calls).await?;
         }
         Ok(())
     }

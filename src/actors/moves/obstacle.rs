@@ -14,7 +14,8 @@ pub(super) enum MoveObstacle {
     #[error("{0} to have {size} free, which the keys may take", size = bytes(*.1))]
     Room(NodeId, u64),
     #[error(
-        "the key {key} to be deleted or shortened, since it is a stream or too large for its new place",
+        "the key {key} to be deleted or shortened, since it is a stream or too large for its new place \
+        (the ring takes strings of 1 MiB, and other keys of 100 000 entries and 8 MiB)",
         key = printable(&String::from_utf8_lossy(.0))
     )]
     Unfit(Bytes),

@@ -30,13 +30,20 @@ pub struct EngineLists {
 }
 
 fn listed(mut found: ShardListEntry) -> Option<Listed> {
+    let (mut types, mut expiries): (Vec<_>, Vec<_>) = found.values.iter().copied().unzip();
+    if types.iter().all(Option::is_none) {
+        types.clear();
+    }
+    if expiries.iter().all(Option::is_none) {
+        expiries.clear();
+    }
     Some(Listed {
         state: found.take_state(),
         key: Key::new(found.record).ok()?,
-        siblings: found.siblings,
+        siblings: found.values.len(),
         bytes: found.bytes,
-        expiries: found.expires.into_iter().map(Some).collect(),
-        types: found.of.into_iter().map(Some).collect(),
+        expiries,
+        types,
     })
 }
 

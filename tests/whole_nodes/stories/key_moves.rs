@@ -101,7 +101,8 @@ fn p3_conflicts_move_with_their_key_and_stay_until_its_next_write() {
                 .await;
             for value in [1, 2] {
                 let body = json!({"value": value, "clock": first["clock"]});
-                http.with("", &format!("PUT /v1/{key} {body}")).await;
+                let ttl = if value == 1 { "?ttl=900" } else { "" };
+                http.with("", &format!("PUT /v1/{key}{ttl} {body}")).await;
             }
         }
         let conflict = || json!([1, 2]);
@@ -113,10 +114,18 @@ fn p3_conflicts_move_with_their_key_and_stay_until_its_next_write() {
             (read["value"].take(), read["clock"].take())
         };
         assert_eq!(values("cart/a").await.0, conflict());
+        let expiries = async || {
+            let mut page = http.with("", "GET /v1/?prefix=cart/a").await;
+            let mut all = page["keys"][0]["expires"].take();
+            all.as_array_mut().unwrap().sort_by_key(Value::is_null);
+            all
+        };
+        let on_ring = expiries().await;
         let set = RunningCommand::start(&command(&cluster, "set cart/"));
         set.until_said("siblings").await;
         assert!(set.has_said("found 2 keys with siblings"));
         set.end().await.unwrap();
+        assert_eq!(expiries().await, on_ring);
         http.expect("PATCH /v1/cart/b?ttl=900 {}", json!({"status": 200}))
             .await;
         let merge = async |key: &str, (shown, clock): (Value, Value)| {

@@ -104,6 +104,36 @@ fn p18_scripts_and_watches_on_several_keys_are_refused_before_their_first_write(
 }
 
 #[test]
+fn an_ordinary_key_keeps_the_limits_of_the_ring_and_the_advice_ends_its_exception() {
+    for_seeds(1..=1, |world| async move {
+        let (cluster, mut redis) = with_exception(&world, 3).await;
+        redis.say("SETRANGE s 2000000 x").await;
+        for command in ["RENAME s o", "COPY s o"] {
+            assert!(redis.say(command).await.starts_with('-'), "{command}");
+            assert_eq!(redis.say("STRLEN s|EXISTS o").await, ":2000001|:0|");
+        }
+        let refusal = redis.say("XADD o 1-1 f v").await;
+        assert!(
+            refusal.contains("`quorate strong set redis/0/o`"),
+            "{refusal}"
+        );
+        let said = strong(&cluster, "set redis/0/o").await;
+        assert!(
+            said.contains("exception") && said.contains("was removed"),
+            "{said}"
+        );
+        assert_eq!(redis.say("XADD o 1-1 f v").await, "$3|1-1|");
+        let listed = quorate(&format!("strong list --admin {}", cluster.admin(0)))
+            .await
+            .unwrap();
+        assert_eq!(
+            Vec::from_iter(listed.split_whitespace().skip(5)),
+            ["redis/", "strong", "-"]
+        );
+    });
+}
+
+#[test]
 fn a_scan_finds_every_key_although_keys_move_between_its_pages() {
     for_seeds(1..=1, |world| async move {
         let (cluster, mut redis) = with_exception(&world, 3).await;

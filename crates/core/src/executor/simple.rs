@@ -95,6 +95,9 @@ fn restore(key: &mut impl OpenKey, content: &KeyContent) -> Outcome<()> {
     let expires = key.allowed(content.expires.unwrap_or(u64::MAX));
     let put = |name: &Bytes, json: &Bytes| (name.clone(), SlotEdit::Put(json.clone()));
     let steps = match &content.value {
+        HeldValue::Plain(value, _) if value.len() > key.string_bytes() => {
+            return Err(CommandError::TooLarge);
+        }
         HeldValue::Plain(value, media) => {
             return key.put(Body::of(Some(value.clone()), expires).with_media(media.clone()));
         }

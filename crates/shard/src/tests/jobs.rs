@@ -132,6 +132,14 @@ fn a_batch_waits_alone_for_a_cold_key_that_it_declares() {
 }
 
 #[test]
+fn a_key_beyond_the_limit_is_refused_without_a_load() {
+    let key = "k".repeat(70_000);
+    for line in [format!("GET {key}"), format!("MSET cold 2 {key} 1")] {
+        assert!(with_cold_key().run(&line).contains("the limit is"));
+    }
+}
+
+#[test]
 fn p20_a_load_that_a_write_or_a_checkpoint_has_overtaken_is_not_used() {
     for is_saved in [false, true] {
         let mut shard = with_cold_key();

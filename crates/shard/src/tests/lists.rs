@@ -113,7 +113,7 @@ fn a_list_gives_sizes_types_and_lifetimes_and_needs_the_time_only_for_those() {
     shard.run("RPUSH emptied x; LPOP emptied");
     let mut list = list_of("redis/0/", "", 10);
     let found = page(&mut shard, &list).unwrap().keys;
-    let summary = |it: &ShardListEntry| (it.bytes, it.of, it.expires);
+    let summary = |it: &ShardListEntry| (it.bytes, it.values[0].0, it.values[0].1);
     let wanted = [
         (6, None, Some(START + 22)),
         (9, Some(ValueType::Set), None),

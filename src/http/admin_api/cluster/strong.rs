@@ -13,8 +13,9 @@ use super::proposing::propose_on_latest;
 use crate::actors::handles::cluster_query::Answers;
 use crate::actors::peers::client::PeerClient;
 use crate::dynamo::key::MAX_KEY_BYTES;
-use crate::dynamo::ring::KeyChange;
-use crate::dynamo::ring::{Change, Ring, SCRIPTS_RECORD, Strength};
+use crate::dynamo::ring::{
+    Change, DEFAULT_PREFIX, KeyChange, KeyTable, Ring, SCRIPTS_RECORD, Strength,
+};
 use crate::http::admin_api::api::{ActingOperator, Answer, Api, Json};
 use crate::http::admin_api::status::extend;
 use crate::http::answer::line;
@@ -27,8 +28,22 @@ pub(super) async fn list(api: Api) -> Answer {
     let answers = api.node.surveyed_figures().await?;
     let waiting_for = awaited(&ring, &answers);
     let figures = || answers.iter().filter_map(|it| Some(&it.1.as_ref()?.strong));
-    let rules = StrongPrefix::all(&ring).into_iter().map(|it| {
-        json!({"prefix": it.prefix, "state": it.state, "caches": caches_within(&ring, &it.prefix)})
+    let (mut rules, table) = (StrongPrefix::all(&ring), table_of(&api, &ring));
+    if let (Some(table), Err(at)) = (
+        table,
+        rules.binary_search_by_key(&DEFAULT_PREFIX, |it| &it.prefix),
+    ) {
+        let (prefix, state) = (
+            DEFAULT_PREFIX.to_owned(),
+            table.strength_of_rule(DEFAULT_PREFIX),
+        );
+        rules.insert(at, StrongPrefix { prefix, state });
+    }
+    let rules = rules.into_iter().map(|it| {
+        let mut caches = caches_within(&ring, &it.prefix);
+        // The keys of a cache stay on the shard.
+        caches.retain(|_| table.is_none());
+        json!({"prefix": it.prefix, "state": it.state, "caches": caches})
     });
     let mut shown = json!({
         "epoch": ring.epoch,
@@ -43,6 +58,11 @@ pub(super) async fn list(api: Api) -> Answer {
         extend(&mut shown, json!({"stage": ring.key_table().stage}));
     }
     Ok(line(&shown))
+}
+
+/// The table of rules, if the rules move keys between the engines.
+fn table_of<'a>(api: &Api, ring: &'a Ring) -> Option<&'a KeyTable> {
+    (api.node.boards.has_shard() && !ring.has_strong_rules()).then(|| ring.key_table())
 }
 
 /// What must happen until the rules are known to be in force on all members. A silent member may lack the ring that has
@@ -97,7 +117,7 @@ pub(super) async fn change(
         return Err(Code::FieldInvalid.about(why));
     }
     let ring = api.ring()?;
-    let table = (api.node.boards.has_shard() && !ring.has_strong_rules()).then(|| ring.key_table());
+    let table = table_of(&api, &ring);
     let change = match table {
         Some(table) => Change::Keys(table.change_for(prefix, !wanted.remove)),
         None if wanted.remove => Change::Unstrong(prefix.clone()),
@@ -132,6 +152,8 @@ pub(super) async fn change(
             .map(|it| it.key);
         queues.extend(busy.filter(|key| strength(key) == Strength::Ending));
     }
+    let mut caches = caches_within(&ring, prefix);
+    caches.retain(|it| table.is_none() || it == prefix);
     let mut shown = json!({
         "epoch": ring.epoch,
         "changed": next.is_some(),
@@ -139,13 +161,14 @@ pub(super) async fn change(
         "rule": rule,
         "replicas": ring.replicas,
         "busy_queues": queues.len(),
-        "caches": caches_within(&ring, prefix),
+        "caches": caches,
         "cache": match &next {
             Some(next) => cache_of(&api, next, prefix).await?,
             None => serde_json::Value::Null,
         },
     });
-    if matches!(change, Change::Keys(KeyChange::Rule(_, Some(false)))) {
+    // A removal that leaves an entry adds an exception, and a `set` that leaves none ends one.
+    if matches!(change, Change::Keys(KeyChange::Rule(_, rule)) if rule.is_some() == wanted.remove) {
         extend(&mut shown, json!({"exception": true}));
     }
     mark_dry_run(&mut shown, true);

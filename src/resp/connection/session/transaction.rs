@@ -155,7 +155,12 @@ impl RespSession {
             .filter_map(|key| Key::new(record_of(self.database, key)).ok());
         // A node without a ring does not know the rules yet.
         match keys.find(|key| view.ring.is_some() && !view.is_strong(key)) {
-            Some(key) => Err(needs_strong_key("streams", &key, self.database)),
+            Some(key) => Err(needs_strong_key(
+                "streams",
+                &key,
+                self.database,
+                view.key_table(),
+            )),
             None => Ok(()),
         }
     }

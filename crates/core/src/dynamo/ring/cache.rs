@@ -2,7 +2,6 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::KeyChange;
 use super::{PlanError, Ring};
 use super::{Strength, StrongRules};
 use crate::dynamo::sites::SharedPrefixes;
@@ -71,15 +70,18 @@ impl Ring {
     pub fn cache_rule_of(&self, key: &[u8]) -> Option<&CacheRule> {
         let strong_rule = self.key_table().wanted.deciding(key).filter(|it| it.1);
         rule_of(&self.membership.caches, &self.membership.strong, key).filter(|cache| {
-            !self.is_shared(key) && strong_rule.is_none_or(|it| it.0.len() < cache.prefix.len())
+            !self.is_shared(key) && strong_rule.is_none_or(|it| it.0.len() <= cache.prefix.len())
         })
     }
 
     /// A copy of what [`Self::cache_rule_of`] depends on.
     pub fn cached_keys(&self) -> CachedKeys {
         let mut rules = self.membership.caches.clone();
-        // A strong rule takes its keys out of a cache, as an exception does.
-        let is_exempt = |it: &&(String, bool)| it.1 && !self.membership.caches.is_empty();
+        // A strong rule takes its keys out of the cache of a shorter prefix, as an exception does.
+        let caches = &self.membership.caches;
+        let is_exempt = |(prefix, is_strong): &&(String, bool)| {
+            *is_strong && !caches.is_empty() && caches.iter().all(|it| it.prefix != *prefix)
+        };
         let exempt = self.key_table().wanted.all().iter().filter(is_exempt);
         rules.extend(exempt.map(|(prefix, _)| CacheRule {
             prefix: prefix.clone(),
@@ -133,9 +135,6 @@ impl Ring {
                 .strong
                 .prefixes
                 .retain(|other| other != prefix);
-            if self.key_table().wanted.deciding(prefix.as_bytes()) == Some((prefix, true)) {
-                self.change_keys(&KeyChange::Rule(prefix.to_owned(), None))?;
-            }
         }
         let rules = &mut self.membership.caches;
         rules.retain(|other| other.prefix != prefix);

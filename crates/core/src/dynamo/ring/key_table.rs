@@ -22,7 +22,7 @@ use crate::dynamo::shard_scope::{DATABASE_PREFIXES, OTHER_KEYS, all_parts_of, da
 mod tests;
 
 /// The prefix of the rule that every table begins with.
-const DEFAULT_PREFIX: &str = "redis/";
+pub const DEFAULT_PREFIX: &str = "redis/";
 
 /// The table of a ring whose rules have never changed.
 pub static FIRST_KEY_TABLE: KeyTable = KeyTable {
@@ -98,6 +98,16 @@ impl KeyRules {
         (self.deciding(prefix)).map_or_else(|| database_of(prefix).is_some(), |it| it.1)
     }
 
+    /// The same for the prefix of a rule. One that ends before the keys of some databases begin stands for those.
+    fn covers_rule(&self, prefix: &str) -> bool {
+        let is_of_redis = |it: &str| it.starts_with(DEFAULT_PREFIX);
+        if is_of_redis(prefix) && DATABASE_PREFIXES.iter().any(|it| it.starts_with(prefix)) {
+            let rule = self.deciding(prefix.as_bytes());
+            return rule.is_none_or(|it| it.1 || !is_of_redis(it.0));
+        }
+        self.covers(prefix.as_bytes())
+    }
+
     pub fn is_strong(&self, key: &[u8]) -> bool {
         self.covers(key) && key != SCRIPTS_RECORD
     }
@@ -136,22 +146,21 @@ impl KeyTable {
 
     /// The same as [`Ring::strength`].
     pub fn strength(&self, prefix: &[u8]) -> Strength {
-        match (self.in_force.covers(prefix), self.wanted.covers(prefix)) {
+        self.strength_by(|rules| rules.covers(prefix))
+    }
+
+    /// The same for the prefix of a rule.
+    pub fn strength_of_rule(&self, prefix: &str) -> Strength {
+        self.strength_by(|rules| rules.covers_rule(prefix))
+    }
+
+    fn strength_by(&self, is_strong: impl Fn(&KeyRules) -> bool) -> Strength {
+        match (is_strong(&self.in_force), is_strong(&self.wanted)) {
             (false, false) => Strength::Ordinary,
             (false, true) => Strength::Starting,
             (true, true) => Strength::Strong,
             (true, false) => Strength::Ending,
         }
-    }
-
-    /// The same for the prefix of a rule. That of the default rule stands for the Redis databases.
-    pub fn strength_of_rule(&self, prefix: &str) -> Strength {
-        let mut inner = self.borders_in(prefix.as_bytes());
-        let is_own = |it: &&[u8]| {
-            let mut rules = self.wanted.0.iter().chain(&self.in_force.0);
-            prefix == DEFAULT_PREFIX && rules.all(|rule| rule.0.as_bytes() != *it)
-        };
-        self.strength(inner.find(is_own).unwrap_or(prefix.as_bytes()))
     }
 
     /// The prefixes at which the strength of keys may change.
@@ -223,8 +232,7 @@ impl KeyTable {
         let (mut without, own) = (self.wanted.clone(), self.wanted.of(prefix));
         without.set(prefix, None);
         let key = prefix.as_bytes();
-        let is_default = prefix == DEFAULT_PREFIX;
-        let stays_strong = without.covers(key) || is_default;
+        let stays_strong = without.covers_rule(prefix);
         let rule = match (is_strong, own) {
             (true, Some(false)) if stays_strong => None,
             (true, _) => Some(true),

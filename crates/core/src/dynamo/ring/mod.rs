@@ -23,7 +23,9 @@ mod tests;
 pub use cache::{CacheRule, CachedKeys, MAX_CACHE_RULES, SCRIPTS_RECORD};
 pub use change::{Change, Departure, MemberChange, PlanError};
 pub use expiry::{ExpiryRule, MAX_EXPIRY_RULES};
-pub use key_table::{FIRST_KEY_TABLE, KeyChange, KeyEngineKind, KeyRules, KeyTable, MoveStage};
+pub use key_table::{
+    DEFAULT_PREFIX, FIRST_KEY_TABLE, KeyChange, KeyEngineKind, KeyRules, KeyTable, MoveStage,
+};
 pub use level::{Level, awaiting_level};
 pub use membership_state::{Departed, MAX_DEPARTED, MAX_STAGED, MembershipState, UnderWay};
 pub use moves::Pulls;

@@ -116,6 +116,8 @@ fn an_operator_gets_the_smallest_change_that_does_what_was_asked() {
         ("ab", false, None),
         ("ac", false, Some(false)),
         ("redis/", false, Some(false)),
+        ("redis/1", false, Some(false)),
+        ("redis/x", false, None),
         ("redis/0/", true, Some(true)),
         ("redis/0/", false, Some(false)),
         ("redis/1/", true, None),
@@ -154,9 +156,8 @@ fn a_strong_rule_takes_its_keys_out_of_a_cache() {
         );
         assert_eq!(ring.cached_keys().has(key.as_bytes()), is_cached, "{key}");
     }
-    assert!(
-        cache(&ring, "redis/0/lock:")
-            .cache_rule_of(b"redis/0/lock:a")
-            .is_some()
-    );
+    let both = cache(&ring, "redis/0/lock:");
+    assert!(both.cache_rule_of(b"redis/0/lock:a").is_some());
+    assert!(both.cached_keys().has(b"redis/0/lock:a"));
+    assert_eq!(both.key_table(), ring.key_table());
 }
