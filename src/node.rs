@@ -113,12 +113,6 @@ pub enum NodeError {
         "this node belongs to a cluster whose Redis keys are on a shard, so start it with --redis-shard"
     )]
     HasShard,
-    /// The shard would hide the ring's keys of this Redis database.
-    #[error(
-        "this node has keys under redis/{0}/ on the ring, and --redis-shard would hide them. Start all nodes without \
-         the setting. To use it, first delete the keys of all Redis databases, or begin with empty data directories"
-    )]
-    KeysOnRing(usize),
 }
 
 /// Serves until SIGTERM or Ctrl-C, then drains; must run in an actix `System`.
@@ -387,7 +381,7 @@ fn begin(
 
 fn peer_identity(config: &Config, start: Boot, log: &Logger) -> PeerIdentity {
     let mut identity = PeerIdentity::new(config.trust.cluster.clone());
-    identity.has_shard = config.redis_shard;
+    identity.newest = shard::newest_level(config);
     if identity.server().is_some() {
         info!(log, "peer calls without TLS are refused"; "event.action" => "sealed");
     }
@@ -418,6 +412,7 @@ fn member(config: &Config, identity: &Identity, counts: &Counts) -> Me {
             FoundingRule::JoinOnly => Expect::IfSeed(config.seeds.len()),
         },
         replicas: config.replicas.get(),
+        newest: shard::newest_level(config),
         cluster: ClusterId(random_u64()),
         fresh: *counts == Counts::default(),
         auto_commit: config.auto_commit,

@@ -29,12 +29,13 @@ use crate::actors::handles::cluster_query::{ClusterQuery, RunQuery, USAGE_PATH};
 use crate::actors::handles::node_statistics;
 use crate::actors::handles::peer_handle::PeerHandle;
 use crate::actors::handles::watcher::{GetEvents, KeepEvents, Watcher};
+use crate::actors::moves::former::PART_PATH;
 use crate::actors::moves::key_mover::AnswerMove;
 use crate::actors::moves::members::MOVE_PATH;
 use crate::actors::peers::call::PROCESS_PATH;
 use crate::actors::peers::client::{
     CLUSTER_HEADER, LEVEL_HEADER, NO_SECRET, PROCESS_HEADER, PROOF_HEADER, RING_LEVEL_HEADER,
-    SHARD_HEADER, TO_HEADER,
+    TO_HEADER,
 };
 use crate::actors::peers::prober::{PING_PATH, pong};
 use crate::actors::replication::anti_entropy::{AnswerKeys, AnswerLeaves, AnswerRoots, AnswerSync};
@@ -153,7 +154,10 @@ async fn dispatch(node: &PeerHandle, request: &HttpRequest, body: Bytes) -> Answ
         "/peer/v1/steady" => or_fault(node.reaper.send(AnswerSteady(decoded(&body)?)).await?),
         "/peer/v1/reap" => or_fault(node.reaper.send(AnswerReap(decoded(&body)?)).await?),
         KEY_PULL_PATH => or_fault(node.puller.send(AnswerKeyPull(decoded(&body)?)).await?),
-        TERMS_PATH => reply(node.terms.send(AnswerTerms(decoded(&body)?)).await?),
+        // A node with a shard takes no part in the terms of older nodes.
+        TERMS_PATH if node.mover.is_none() => {
+            reply(node.terms.send(AnswerTerms(decoded(&body)?)).await?)
+        }
         MOVE_PATH if let Some(mover) = &node.mover => {
             reply(mover.send(AnswerMove(decoded(&body)?)).await?)
         }
@@ -178,6 +182,7 @@ async fn answer_query(node: &PeerHandle, request: &HttpRequest, body: &[u8]) -> 
     match request.path() {
         LOG_PAGE_PATH => reply(node.log_page(&decoded(body)?).await?),
         COPIES_PATH => or_fault(node.records.copies(&node.view, decoded(body)?).await),
+        PART_PATH => or_fault(node.records.stored_part(decoded(body)?).await),
         CACHES_PATH => reply(node.boards.caches().reports()),
         USAGE_PATH => {
             let wanted = decoded(body)?;
@@ -340,11 +345,7 @@ fn check(
     {
         return misdirected(format!("this node belongs to cluster {ours}"));
     }
-    check_level(request, view.level())?;
-    if header(SHARD_HEADER).is_some() != node.proof.has_shard {
-        let why = "only one of the two nodes has --redis-shard; give it to all nodes or to none";
-        return Err(CallRefusal(StatusCode::PRECONDITION_FAILED, why.to_owned()));
-    }
+    check_level(request, view.level(), node.proof.newest)?;
     let process_id =
         header(PROCESS_HEADER).and_then(|process_id| u64::from_str_radix(process_id, 16).ok());
     match header(FROM_HEADER).filter(|_| !OPEN.contains(&request.uri.path())) {
@@ -357,16 +358,18 @@ fn check(
 
 /// Each side must read the forms that the other writes, or it would drop the parts of a record that
 /// it does not know.
-fn check_level(request: &RequestHead, level: Level) -> Result<(), CallRefusal> {
+fn check_level(request: &RequestHead, level: Level, newest: Level) -> Result<(), CallRefusal> {
     let number = |name| header(request, name).and_then(|number| number.parse::<u8>().ok());
     let reads = number(LEVEL_HEADER).unwrap_or_default();
     let theirs = number(RING_LEVEL_HEADER).map_or(0, |from_one| from_one.saturating_sub(1));
-    let message = if reads < level.max(Level::OLDEST_PEER).number() {
+    let message = if reads < Level::OLDEST_PEER.number() {
         format!(
             "the caller runs a release before 0.7.0, and quorate {VERSION} cannot work beside it: {}",
             Level::WAYS_UP
         )
-    } else if theirs > Level::NEWEST.number() {
+    } else if reads < level.number() || theirs == Level::Shard.number() && newest < Level::Shard {
+        "the cluster has a shard, so each node needs this release and --redis-shard".to_owned()
+    } else if theirs > newest.number() {
         format!(
             "the caller's ring is at feature level {theirs}, whose records quorate {VERSION} \
             cannot read: upgrade the called node"

@@ -19,17 +19,13 @@ use crate::actors::shard::job_runner::ShardJobRunner;
 use crate::actors::shard::links::Dial;
 use crate::actors::shard::messages::ToReplica;
 use crate::actors::shard::saver::{ShardSaver, StoredRows};
-use crate::actors::store::key_scanner::summary;
-use crate::clock::{monotonic, wall_micros};
+use crate::clock::monotonic;
 use crate::config::Config;
-use crate::dynamo::key::Partition;
-use crate::dynamo::ring::check_sharing;
-use crate::dynamo::shard_scope::database_of;
+use crate::dynamo::ring::{Level, check_sharing};
 use crate::limits::{REDIS_BUFFER_BYTES, REDIS_COMMAND_BYTES, VALUE_BYTES};
 use crate::shard::{ShardMachine, ShardMemory};
-use crate::storage::{Engine, KeySource, META_SHARD};
+use crate::storage::{Engine, META_SHARD};
 use crate::threads::ActorThread;
-use crate::wire::record::record_parts;
 
 /// The part of the node's memory for one request, whose effects must also fit into one entry of the log.
 const REQUEST_SHARE: u64 = 8;
@@ -46,11 +42,9 @@ pub(super) fn start(
     shared: &Shared,
 ) -> Result<Option<ShardHandle>, NodeError> {
     let roster = engine.meta(META_SHARD)?;
-    match (config.redis_shard, &roster) {
-        (false, None) => return Ok(None),
-        (false, Some(_)) => return Err(NodeError::HasShard),
-        (true, None) => check_records(engine)?,
-        (true, Some(_)) => {}
+    if !config.redis_shard {
+        let has_shard = roster.is_some() || shared.view.load().level() >= Level::Shard;
+        return (!has_shard).then_some(None).ok_or(NodeError::HasShard);
     }
     shared.boards.note_shard();
     if let Some(ring) = &shared.view.load().ring {
@@ -102,24 +96,13 @@ impl Shared {
     }
 }
 
-/// Refuses a store that has a value under a Redis database, also in a hint.
-fn check_records(engine: &dyn Engine) -> Result<(), NodeError> {
-    let mut sources = Vec::from_iter(Partition::all().map(KeySource::Records));
-    for node in engine.hint_targets()? {
-        sources.extend(Partition::all().map(|it| KeySource::Hints(node.clone(), it)));
+/// The highest level that the node reads.
+pub(super) fn newest_level(config: &Config) -> Level {
+    if config.redis_shard {
+        Level::NEWEST
+    } else {
+        Level::Strong
     }
-    let (now, mut found) = (wall_micros() / 1000, None);
-    for source in sources {
-        engine.scan(&source, b"redis/", None, &mut |key, record| {
-            let has_value = |_: &usize| {
-                let state = record_parts(record).ok().map(|(_, state)| state);
-                summary(state, now).siblings > 0
-            };
-            found = found.or_else(|| database_of(key).map(|it| it.0.into()).filter(has_value));
-            found.is_none()
-        })?;
-    }
-    found.map_or(Ok(()), |database| Err(NodeError::KeysOnRing(database)))
 }
 
 fn dial(shared: Shared) -> Dial {

@@ -259,14 +259,16 @@ impl Shared {
         lifecycle: &Addr<Lifecycle>,
         sites: &Addr<SiteKeeper>,
     ) -> Addr<TermKeeper> {
-        let (shared, sites) = (self.clone(), OtherSites::of(sites));
-        self.start(background, "strong", move |node| {
-            let router = shared.router("strong");
-            router.sites().get_or_init(|| sites);
-            IntentSweeper { node, router }
-        });
-        let lifecycle = lifecycle.clone().recipient();
-        self.start(background, "strong", |node| RuleSettler { node, lifecycle });
+        if self.shard.is_none() {
+            let (shared, sites) = (self.clone(), OtherSites::of(sites));
+            self.start(background, "strong", move |node| {
+                let router = shared.router("strong");
+                router.sites().get_or_init(|| sites);
+                IntentSweeper { node, router }
+            });
+            let lifecycle = lifecycle.clone().recipient();
+            self.start(background, "strong", |node| RuleSettler { node, lifecycle });
+        }
         self.start(&ActorThread::spawn(), "strong", TermKeeper::new)
     }
 

@@ -17,7 +17,7 @@ use crate::commands::reply::RespReply;
 use crate::commands::row::SentCommand;
 use crate::dynamo::command::{KeyCommand, ListCommand, Returned, Settlement, TAKEN_MS};
 use crate::dynamo::key::Key;
-use crate::dynamo::ring::KeyTable;
+use crate::dynamo::ring::{DEFAULT_PREFIX, KeyTable};
 use crate::security::tokens::Grant;
 use crate::text::{printable, quoted};
 
@@ -219,7 +219,10 @@ pub(super) fn needs_strong_key(
     database: u8,
     table: &KeyTable,
 ) -> RespReply {
-    let exception = table.in_force.deciding(key.as_bytes()).filter(|it| !it.1);
+    let exception = table
+        .in_force
+        .deciding(key.as_bytes())
+        .filter(|it| !it.1 && it.0 != DEFAULT_PREFIX);
     let prefix = exception.map_or_else(
         || format!("redis/{database}/"),
         |it| quoted(&printable(it.0)),

@@ -175,6 +175,7 @@ impl FakeNode {
             cluster: ClusterId(1),
             fresh: false,
             auto_commit: true,
+            newest: crate::dynamo::ring::Level::NEWEST,
         };
         let own = Boot {
             number: identity.boot,

@@ -33,6 +33,7 @@ mod strong_sites;
 mod strong_transactions;
 mod tracking;
 mod transactions;
+mod upgrade;
 
 use std::rc::Rc;
 use std::time::Duration;

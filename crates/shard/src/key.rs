@@ -44,6 +44,19 @@ impl RunningRequest {
         }
     }
 
+    /// Applies the effects of a transaction that the ring has committed to a key that the shard does not serve yet.
+    pub(crate) fn run_on_copy(&mut self, name: ShardKeyName, commands: &[KeyCommand]) {
+        let mut key = ShardKey {
+            key: self.open(name),
+            request: self,
+            needs_exact_time: true,
+        };
+        for command in commands {
+            // The transaction has gone on after the same error.
+            drop(key.write(command));
+        }
+    }
+
     /// Whether a key has changed since [`KeyCommand::Version`] returned this.
     pub(crate) fn has_changed(&mut self, name: ShardKeyName, version: i64) -> bool {
         self.check_reach(&name);

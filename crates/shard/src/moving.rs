@@ -7,7 +7,7 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 use quorate_commands::grants::prefix_of;
-use quorate_core::dynamo::command::{HeldValue, MovedValues, RingVersion};
+use quorate_core::dynamo::command::{HeldValue, KeyCommand, MovedValues, RingVersion};
 use quorate_core::dynamo::key::KeyHash;
 use quorate_core::dynamo::record::ValueType;
 use quorate_core::dynamo::ring::{KeyEngineKind, KeyTable, MoveStage, Ring};
@@ -50,6 +50,10 @@ pub enum MoveStep {
     Read(Vec<Bytes>),
     /// Replaces keys that the shard does not hold.
     Write(Vec<KeyInTransit>),
+    /// Adds further entries to the copy of this record.
+    Extend(Bytes, HeldValue),
+    /// Runs commands on the copy of this record, as of a time.
+    Run(Bytes, Vec<KeyCommand>, u64),
     /// Succeeds if no request can change a closed key any more.
     Check,
 }
@@ -61,6 +65,18 @@ pub struct KeyInTransit {
     pub version: u64,
     pub on_ring: Option<RingVersion>,
     pub values: MovedValues,
+}
+
+impl KeyInTransit {
+    /// A key that keeps no version.
+    pub fn of(record: &Bytes, values: MovedValues) -> Self {
+        Self {
+            record: record.clone(),
+            version: 0,
+            on_ring: None,
+            values,
+        }
+    }
 }
 
 /// What a key keeps from the ring until its next write.
@@ -182,7 +198,7 @@ impl RunningRequest {
             self.change(key, KeyEffect::Delete);
         }
         let Some((value, expires)) = last else { return };
-        self.change(key, effect_of(value, expires));
+        self.change(key, effect_of(value, expires, true));
         if key.head.expires != expires {
             self.change(key, KeyEffect::Renew(expires));
         }
@@ -204,6 +220,23 @@ impl RunningRequest {
         let reply = match &request.step {
             MoveStep::Read(records) => self.read_moved(records),
             MoveStep::Write(keys) => self.write_moved(table, keys),
+            MoveStep::Extend(record, _) | MoveStep::Run(record, ..)
+                if table.holder_of(record) == KeyEngineKind::Shard =>
+            {
+                MoveReply::Outdated
+            }
+            MoveStep::Extend(record, part) => {
+                let mut key = self.state.data.load(ShardKeyName::of_record(record));
+                let effect = effect_of(part.clone(), None, key.head.is_absent());
+                self.notes.adds_data = true;
+                self.change(&mut key, effect);
+                MoveReply::Done(Vec::new())
+            }
+            MoveStep::Run(record, commands, at) => {
+                self.set_time(Some(*at));
+                self.run_on_copy(ShardKeyName::of_record(record), commands);
+                MoveReply::Done(Vec::new())
+            }
             MoveStep::Check if self.holds_closed_pop(table) => MoveReply::NotYet,
             MoveStep::Check => MoveReply::Done(Vec::new()),
         };
@@ -290,8 +323,8 @@ impl RunningRequest {
     }
 }
 
-/// The effect that gives an absent key this value. A value with entries still lacks its expiry.
-fn effect_of(value: HeldValue, expires: Option<u64>) -> KeyEffect {
+/// The effect that gives a key this value, or adds its entries. A value with entries still lacks its expiry.
+fn effect_of(value: HeldValue, expires: Option<u64>, is_absent: bool) -> KeyEffect {
     let (of, mut entries): (_, Vec<_>) = match value {
         HeldValue::Plain(value, media) => return KeyEffect::Put(value, media, expires, None),
         HeldValue::Set(members) => {
@@ -313,5 +346,5 @@ fn effect_of(value: HeldValue, expires: Option<u64>) -> KeyEffect {
     let changes = entries
         .into_iter()
         .map(|(name, content)| (name, Some(content)));
-    KeyEffect::Edit(of, changes.collect(), true)
+    KeyEffect::Edit(of, changes.collect(), is_absent)
 }

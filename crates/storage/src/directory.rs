@@ -409,7 +409,7 @@ mod tests {
         let dir = TempDir::new().unwrap();
         drop(open(&dir, "n1").unwrap());
         let rows = [
-            ("quorate data directory, format 7\n", "has format 7"),
+            ("quorate data directory, format 8\n", "has format 8"),
             ("quorate data directory, format x\n", "damaged"),
             ("", "damaged"),
         ];

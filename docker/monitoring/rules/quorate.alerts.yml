@@ -154,7 +154,7 @@ groups:
           description: "Run quorate shards for its progress, and stop no other voter meanwhile."
 
       - alert: QuorateStrongPending
-        expr: max by (job, prefix, state) (quorate_strong_rules{state!="strong"})
+        expr: max by (job, prefix, state) (quorate_strong_rules{state=~"starting|ending"})
         for: 10m
         labels:
           severity: warning

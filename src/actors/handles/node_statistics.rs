@@ -124,7 +124,11 @@ impl AdminHandle {
         Some(ReplicaFigures {
             keys,
             bytes: self.boards.shard().bytes(),
-            ..self.shard.as_ref()?.figures()
+            ..(self
+                .shard
+                .as_ref()
+                .filter(|_| !self.view.load().awaits_shard())?)
+            .figures()
         })
     }
 

@@ -11,6 +11,7 @@ use crate::clock::millis;
 use crate::dynamo::key::Key;
 use crate::dynamo::node_id::NodeId;
 use crate::dynamo::ring::Ring;
+use crate::dynamo::ring::UpgradeStage;
 use crate::metrics::counter::Label;
 use crate::metrics::histogram::MICROS;
 use crate::metrics::operations::{Operation, Outcome};
@@ -58,6 +59,7 @@ impl AdminHandle {
                 down: texts(&ring.membership.down),
                 under_replicated: ring.members.len() < ring.replicas,
                 strong: StrongPrefix::all(ring),
+                has_kept_keys: ring.key_table().upgrade == UpgradeStage::LackedRoom,
             }),
             level: LevelVitals {
                 name: ring.map(|ring| ring.level().to_string()),

@@ -21,9 +21,10 @@ use crate::dynamo::listing::KeyRange;
 use crate::dynamo::record::State;
 use crate::dynamo::ring::{KeyEngineKind, KeyTable, Member, Ring};
 use crate::dynamo::version::ShardVersion;
+use crate::executor::former::{final_tombstone, return_taken};
 use crate::executor::moved_values;
 use crate::shard::{KeyInTransit, MoveReply, MoveRequest, MoveStep, ShardRequest};
-use crate::wire::state::{decode_state, encode_state};
+use crate::wire::state::{decode_state_or_head, encode_state};
 use crate::wire::trace::TraceId;
 
 /// The keys of one page of a list.
@@ -106,8 +107,8 @@ impl KeyCopier {
         for (source, records) in self.by_holder(records) {
             let mut rest = &records[..];
             while !rest.is_empty() {
-                let keys = self.read(source, rest).await?;
-                rest = rest.get(keys.len()..).unwrap_or_default();
+                let (keys, count) = self.read(source, rest).await?;
+                rest = rest.get(count..).unwrap_or_default();
                 with_conflicts += keys.iter().filter(|it| it.values.has_conflicts()).count() as u64;
                 self.write_beside(source, keys).await?;
             }
@@ -117,12 +118,7 @@ impl KeyCopier {
 
     /// Deletes each key from the engine that does not hold it.
     pub(super) async fn clean(&self, records: Vec<Bytes>) -> Result<(), MoveObstacle> {
-        let absent = |record: &Bytes| KeyInTransit {
-            record: record.clone(),
-            version: 0,
-            on_ring: None,
-            values: MovedValues::default(),
-        };
+        let absent = |record: &Bytes| KeyInTransit::of(record, MovedValues::default());
         for (holder, records) in self.by_holder(records) {
             for some in records.chunks(STEP_KEYS) {
                 self.write_beside(holder, some.iter().map(absent).collect())
@@ -141,34 +137,40 @@ impl KeyCopier {
         ]
     }
 
-    /// Reads the first of these keys.
+    /// Reads the first of these keys, and says how many. It has copied those that it does not return.
     pub(super) async fn read(
         &self,
         from: KeyEngineKind,
         records: &[Bytes],
-    ) -> Result<Vec<KeyInTransit>, MoveObstacle> {
+    ) -> Result<(Vec<KeyInTransit>, usize), MoveObstacle> {
         let records = records.get(..STEP_KEYS).unwrap_or(records);
         if from == KeyEngineKind::Shard {
-            return self.ask_shard(MoveStep::Read(records.to_vec())).await;
+            let keys = self.ask_shard(MoveStep::Read(records.to_vec())).await?;
+            let count = keys.len();
+            return Ok((keys, count));
         }
         let states = self.states(records.iter()).await?;
         let now = self.node().boards.time().now().ok_or(MoveObstacle::Time)?;
-        let (mut keys, mut bytes) = (Vec::new(), 0);
-        for (record, state) in records.iter().zip(states) {
-            let shown = state.at(now);
-            let values = moved_values(&shown);
-            bytes += values.size();
-            if bytes > STEP_BYTES && !keys.is_empty() {
-                break;
+        let (mut keys, mut count, mut bytes) = (Vec::new(), 0, 0);
+        for (record, mut state) in records.iter().zip(states) {
+            return_taken(&mut state);
+            if state.huge().is_some() || state.intent().is_some() {
+                self.copy_former(record.clone(), state, now).await?;
+            } else {
+                let shown = state.at(now);
+                let values = moved_values(&shown);
+                bytes += values.size();
+                if bytes > STEP_BYTES && !keys.is_empty() {
+                    break;
+                }
+                keys.push(KeyInTransit {
+                    on_ring: Some(RingVersion::of(&shown)),
+                    ..KeyInTransit::of(record, values)
+                });
             }
-            keys.push(KeyInTransit {
-                record: record.clone(),
-                version: 0,
-                on_ring: Some(RingVersion::of(&shown)),
-                values,
-            });
+            count += 1;
         }
-        Ok(keys)
+        Ok((keys, count))
     }
 
     /// Writes keys to the engine that does not hold them.
@@ -184,14 +186,14 @@ impl KeyCopier {
     }
 
     /// The merged records of all owners, for the first of these keys.
-    async fn states(
+    pub(super) async fn states(
         &self,
         records: impl Iterator<Item = &Bytes>,
     ) -> Result<Vec<State>, MoveObstacle> {
         let key = |it: &Bytes| Key::new(it.clone()).or(Err(MoveObstacle::Unfit(it.clone())));
         let merged = self
             .rounds
-            .states(records.map(key).collect::<Result<_, _>>()?)
+            .merged_copies(records.map(key).collect::<Result<_, _>>()?)
             .await?;
         self.check_ring()?;
         if let Some(member) = merged.silent.first() {
@@ -199,7 +201,7 @@ impl KeyCopier {
         }
         let decoded = |state: Option<Bytes>| match state? {
             absent if absent.is_empty() => Some(State::default()),
-            state => decode_state(&state).ok(),
+            state => decode_state_or_head(&state).ok(),
         };
         let states: Option<_> = merged.states.into_iter().map(decoded).collect();
         states.ok_or(MoveObstacle::Damage)
@@ -215,7 +217,11 @@ impl KeyCopier {
                     shard,
                     writes: key.version,
                 };
-                let state = key.values.replacing(old, version, spare)?;
+                let state = if self.ring.is_strong(&key.record) {
+                    final_tombstone(old, self.ring.era(), spare)
+                } else {
+                    key.values.replacing(old, version, spare)
+                }?;
                 Some((Key::new(key.record).ok()?, encode_state(&state)))
             });
             let new = Vec::from_iter(new);

@@ -24,7 +24,7 @@ use crate::actors::view::background::WorkKind;
 use crate::actors::view::term_board::StrongFigures;
 use crate::actors::watch::rounds::RoundReader;
 use crate::dynamo::record::ValueType;
-use crate::dynamo::ring::{Change, KeyChange, KeyEngineKind, MoveStage};
+use crate::dynamo::ring::{Change, KeyChange, KeyEngineKind, MoveStage, UpgradeStage};
 use crate::limits::VALUE_BYTES;
 use crate::shard::MoveStep;
 
@@ -194,7 +194,12 @@ impl KeyMover {
         if let Some(record) = unfit.filter(|it| copier.table().is_moving(it)) {
             copier.copy(vec![record]).await?;
         }
-        let keys = check_room(copier).await?;
+        let keys = match check_room(copier).await {
+            Err(MoveObstacle::Room(..)) if copier.table().upgrade == UpgradeStage::OtherKeys => {
+                return self.decide(copier, KeyChange::Stay).await;
+            }
+            checked => checked?,
+        };
         self.decide(copier, KeyChange::Copy).await?;
         let log = &self.rounds.0.log;
         info!(log, "move of keys started"; "event.action" => "key-move-started", "quorate.keys.count" => keys);
@@ -261,6 +266,9 @@ impl KeyMover {
 
     async fn clean(&self, copier: &mut KeyCopier) -> Result<(), MoveObstacle> {
         await_members(copier, RETRY_PAUSE).await?;
+        self.show_wait(Some(
+            "the moved keys to be deleted at their source".to_owned(),
+        ));
         let mut stored = copier.stored_keys(&copier.table().leftover_prefixes());
         while let Some(page) = stored.next().await? {
             let bytes = KEY_OVERHEAD * page.len() as u64;

@@ -3,6 +3,7 @@
 
 mod changes;
 mod copier;
+pub mod former;
 pub mod key_mover;
 pub mod members;
 mod obstacle;

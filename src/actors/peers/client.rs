@@ -58,8 +58,6 @@ pub const RING_LEVEL_HEADER: &str = "x-quorate-protocol";
 pub const LEVEL_HEADER: &str = "x-quorate-level";
 /// Identifies the calling process, to distinguish two processes with the same node name.
 pub const PROCESS_HEADER: &str = "x-quorate-life";
-/// Present if the caller keeps the keys of Redis clients on a shard.
-pub const SHARD_HEADER: &str = "x-quorate-shard";
 /// Stands in for TLS in a cluster without a secret.
 pub const PROOF_HEADER: &str = "x-quorate-proof";
 
@@ -357,9 +355,8 @@ impl PeerClient {
         let headers = [
             ("host", Some(host.to_owned())),
             (RING_LEVEL_HEADER, Some((level.number() + 1).to_string())),
-            (LEVEL_HEADER, Some(Level::NEWEST.number().to_string())),
+            (LEVEL_HEADER, Some(self.proof.newest.number().to_string())),
             (PROOF_HEADER, proof),
-            (SHARD_HEADER, self.proof.has_shard.then(|| "1".to_owned())),
             (FROM_HEADER, self.proof.caller().map(NodeId::to_string)),
             (
                 PROCESS_HEADER,

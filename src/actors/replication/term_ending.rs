@@ -45,7 +45,8 @@ impl TermEnding {
             .promises
             .get(owner)
             .is_some_and(|it| it.of(partition) >= term);
-        !ring.has_strong_rules() || term > Term::NONE && has_promised
+        // No node holds a term at the level of the shard.
+        !ring.has_strong_rules() || ring.has_shard() || term > Term::NONE && has_promised
     }
 
     /// Has as many other owners as answer promise a new term for these partitions. The holders then take a higher one.

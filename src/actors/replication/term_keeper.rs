@@ -104,7 +104,7 @@ impl TermKeeper {
         }
     }
 
-    /// Runs a job with this node as it is now, if its ring has a strong rule.
+    /// Runs a job with this node as it is now, if its ring has a strong rule and it has no shard.
     fn as_elector<T>(&mut self, job: impl FnOnce(&mut Self, Elector) -> T) -> Option<T> {
         let (view, terms) = (
             self.node.view.load(),
@@ -116,7 +116,7 @@ impl TermKeeper {
             ring: view
                 .ring
                 .as_deref()
-                .filter(|ring| ring.has_strong_rules())?,
+                .filter(|ring| ring.has_strong_rules() && !self.node.boards.has_shard())?,
             terms: &terms,
             fitness: self.fitness(&view),
             pulling,

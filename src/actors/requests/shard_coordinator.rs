@@ -91,7 +91,7 @@ impl ShardAccess {
 
     /// `None` for a key on the ring.
     pub fn key(self: &Rc<Self>, view: &View, key: &Key) -> Result<Option<KeyOnShard>, Failure> {
-        let engine = view.key_table().engine_of(key.as_bytes());
+        let engine = view.engine_of(key.as_bytes());
         let is_here = engine.ok_or(Failure::Moved)? == KeyEngineKind::Shard;
         Ok(is_here.then(|| KeyOnShard {
             access: self.clone(),

@@ -12,6 +12,7 @@ use super::request::{Failure, List, ListAnswer, Listed, Read};
 use super::shard_coordinator::{ShardAccess, despite_moves};
 use crate::dynamo::key::Key;
 use crate::dynamo::listing::last_of;
+use crate::dynamo::replica_state::View;
 use crate::dynamo::ring::KeyTable;
 use crate::dynamo::shard_scope::{OTHER_KEYS, all_parts_of, database_of};
 use crate::dynamo::sites::SiteStage;
@@ -56,7 +57,7 @@ impl EngineLists {
         let attempt = async || {
             let view = self.router.view();
             let table = view.key_table();
-            self.check_open(table, table.switched)?;
+            self.check_open(&view, table.switched)?;
             let parts = self.parts(table);
             let page = if parts.is_empty() && Instant::now() < deadline {
                 self.on_ring(deadline).await
@@ -64,15 +65,15 @@ impl EngineLists {
                 Box::pin(self.of_both((access, table), parts, later)).await
             };
             // No keys change their engine before this node has closed them.
-            self.check_open(self.router.view().key_table(), table.switched)?;
+            self.check_open(&self.router.view(), table.switched)?;
             page
         };
         Box::pin(despite_moves(later, attempt)).await
     }
 
-    fn check_open(&self, table: &KeyTable, switched: u64) -> Result<(), Failure> {
-        let is_closed = self.list.within.iter().any(|it| table.has_closed_keys(it));
-        (self.with_copies || !is_closed && table.switched == switched)
+    fn check_open(&self, view: &View, switched: u64) -> Result<(), Failure> {
+        let is_closed = self.list.within.iter().any(|it| view.has_closed_keys(it));
+        (self.with_copies || !is_closed && view.key_table().switched == switched)
             .then_some(())
             .ok_or(Failure::Moved)
     }

@@ -315,7 +315,9 @@ impl Lifecycle {
 
     /// Until this node knows the shard, any member may have a replica.
     fn report_replicas(&mut self, ctx: &mut Context<Self>) {
-        if let Some(shard) = &self.parts.shard {
+        if let Some(shard) = &self.parts.shard
+            && self.ring.as_ref().is_none_or(|it| it.has_shard())
+        {
             let members = self.ring.iter().flat_map(|ring| &ring.members);
             let nodes = (shard.replica_nodes())
                 .unwrap_or_else(|| members.map(|it| it.id.clone()).collect());

@@ -68,7 +68,7 @@ impl ShardKeeper {
 
     /// The roster to save next.
     fn news(&mut self, ctx: &mut Context<Self>) -> Option<ShardRoster> {
-        let ring = self.view.load().ring.clone()?;
+        let ring = self.view.load().ring.clone().filter(|it| it.has_shard())?;
         self.listen(&ring, ctx);
         if self.board.own_now().epoch != ring.epoch {
             self.board.report(|own| own.epoch = ring.epoch);

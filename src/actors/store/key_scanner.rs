@@ -22,6 +22,7 @@ use crate::actors::view::ring_view::RingView;
 use crate::dynamo::key::{Key, PARTITIONS, Partition};
 use crate::dynamo::listing::{KeyFound, KeyRange, KeyReply, last_of};
 use crate::dynamo::quorum::{Fault, SERVES, SERVES_NEXT};
+use crate::dynamo::record::{State, ValueType};
 use crate::storage::KeySource;
 use crate::wire::split::{SplitState, is_head};
 use crate::wire::state::{decode_state, is_deleted};
@@ -239,9 +240,9 @@ impl Scan<'_> {
     }
 }
 
-/// The summary of a record, or of the head of a large one. The key is read if it is damaged or has an intent, or if its
-/// entries differ in type or expiry.
-pub(crate) fn summary(encoded: Option<&[u8]>, now: u64) -> KeyFound {
+/// The summary of a record, or of the head of a large one. The key is read if it is damaged, has an intent or only taken
+/// elements, or if its entries differ in type or expiry.
+fn summary(encoded: Option<&[u8]>, now: u64) -> KeyFound {
     let none = KeyFound::default();
     if encoded.is_some_and(|it| !is_head(it) && is_deleted(it)) {
         return none;
@@ -261,7 +262,10 @@ pub(crate) fn summary(encoded: Option<&[u8]>, now: u64) -> KeyFound {
     } else {
         (decode_state(&encoded).ok()).map(|state| (state, xxh3_64(&encoded), None))
     };
-    let Some((state, digest, bytes)) = found.filter(|it| it.0.intent().is_none()) else {
+    let is_plain = |it: &State| {
+        it.intent().is_none() && (it.entries.of(ValueType::List).is_empty() || it.shows_value())
+    };
+    let Some((state, digest, bytes)) = found.filter(|it| is_plain(&it.0)) else {
         return KeyFound {
             siblings: 1,
             ..none

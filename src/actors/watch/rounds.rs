@@ -173,7 +173,7 @@ impl RoundReader {
 
     /// Merges the copies of all owners that answer. A quorum is not enough: when a key was reported as changed, only
     /// one owner may have had the write, and a quorum might leave out that owner.
-    pub async fn states(&self, keys: Vec<Key>) -> Result<MergedStates, Failure> {
+    pub async fn merged_copies(&self, keys: Vec<Key>) -> Result<MergedStates, Failure> {
         let (node, ring) = (&self.0, self.ring()?);
         let ask = async |member: &NodeId| {
             let is_its = |key: &&Key| ring.placement(key.hash().partition()).involves(member);
@@ -199,17 +199,22 @@ impl RoundReader {
         if let Some(shortfall) = quorum.shortfall() {
             return Err(Failure::QuorumNotMet(shortfall, Applied::No, silent));
         }
+        let merging = (node.records).in_pool(move |_| Ok(merged(&ring, &keys, answers, needed)));
+        let states = merging.await.or(Err(Failure::NotServing))?;
+        Ok(MergedStates { states, silent })
+    }
+
+    /// The same, but with the settled states of strong keys.
+    pub async fn states(&self, keys: Vec<Key>) -> Result<MergedStates, Failure> {
+        let ring = self.ring()?;
         // Another site's strong keys are second-hand copies, as in the base. So the backup goes on while their home is away.
         let is_decided_here =
             |key: &[u8]| ring.is_strong(key) && ring.route(key, KeyUse::Write) == Ok(None);
         let strong = keys.iter().cloned().enumerate();
         let mut strong: Vec<_> = strong
-            .filter(|(_, key)| is_decided_here(key.as_bytes()))
+            .filter(|(_, key)| is_decided_here(key.as_bytes()) && !ring.has_shard())
             .collect();
-        let merging = node
-            .records
-            .in_pool(move |_| Ok(merged(&ring, &keys, answers, needed)));
-        let mut states = merging.await.or(Err(Failure::NotServing))?;
+        let MergedStates { mut states, silent } = self.merged_copies(keys).await?;
         strong.retain(|(place, _)| states.get(*place).is_some_and(Option::is_some));
         let reads = stream::iter(strong).map(async |(place, key)| (place, self.settled(key).await));
         let mut reads = reads.buffer_unordered(STRONG_READS);

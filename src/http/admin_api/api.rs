@@ -58,6 +58,11 @@ pub(in crate::http) type Api = web::Data<AdminApi>;
 pub(super) type Answer = Result<HttpResponse, ApiError>;
 
 impl AdminApi {
+    /// Whether the cluster has a shard, or is founding it.
+    pub(in crate::http) fn has_shard(&self) -> bool {
+        self.node.boards.has_shard() && !self.node.view().awaits_shard()
+    }
+
     /// Whether the shard has the value of a key.
     pub(in crate::http) fn is_on_shard(&self, key: &[u8]) -> bool {
         self.node.boards.has_shard() && self.node.view().key_table().in_force.is_strong(key)

@@ -32,8 +32,8 @@ pub(super) async fn roster(api: Api) -> Answer {
         members: members.collect(),
         parting: api.node.survey(ClusterQuery::still_parting).await?,
         time_ms: api.node.boards.time().now(),
-        has_strong_keys: ring.has_strong_rules(),
-        has_shard: api.node.shard.is_some(),
+        has_strong_keys: ring.has_strong_rules() && !ring.has_shard(),
+        has_shard: api.has_shard(),
     }))
 }
 

@@ -26,7 +26,7 @@ pub(super) struct WantedRecovery {
 }
 
 async fn replicas(api: &Api) -> Result<Answers<ReplicaFigures>, ApiError> {
-    if api.node.shard.is_none() {
+    if !api.has_shard() {
         return Err(Code::NoSuchResource.about("this cluster has no shard"));
     }
     let answers = api.node.surveyed_figures().await?.into_iter();
@@ -36,7 +36,7 @@ async fn replicas(api: &Api) -> Result<Answers<ReplicaFigures>, ApiError> {
 }
 
 pub(super) async fn list(api: Api) -> Answer {
-    if api.node.shard.is_none() {
+    if !api.has_shard() {
         return Ok(line(&json!({"shards": []})));
     }
     let replicas = replicas(&api).await?;

@@ -41,8 +41,8 @@ async fn every_call_shows_the_proof_the_level_and_the_cluster() {
     let proof = proof().proof().unwrap();
     let (ours, other) = ("0000000000000001", "0000000000000002");
     let all = |status| vec![status; PATHS.len()];
-    let (proof, level) = ((PROOF_HEADER, &*proof), (LEVEL_HEADER, "5"));
-    let later = [proof, (LEVEL_HEADER, "6"), (RING_LEVEL_HEADER, "7")];
+    let (proof, level) = ((PROOF_HEADER, &*proof), (LEVEL_HEADER, "6"));
+    let later = [proof, (LEVEL_HEADER, "7"), (RING_LEVEL_HEADER, "8")];
     let foreign = [proof, level, (CLUSTER_HEADER, other)];
     let rows: [(&str, Headers<'_>, u16); 9] = [
         ("nothing", &[], 401),
@@ -97,12 +97,14 @@ fn each_side_must_read_the_level_of_the_other_and_a_refusal_says_what_to_upgrade
         (Plain, "5", "2", None),
         (Handover, "5", "6", None),
         (Strong, "6", "6", None),
-        (Strong, "6", "7", Some("upgrade the called node")),
+        (Strong, "6", "7", None),
+        (Level::Shard, "5", "6", Some("needs this release")),
+        (Strong, "7", "8", Some("upgrade the called node")),
     ];
     for (level, reads, ring, part) in rows {
         let call = TestRequest::default().insert_header((LEVEL_HEADER, reads));
         let call = call.insert_header((RING_LEVEL_HEADER, ring));
-        let refusal = check_level(call.to_http_request().head(), level).err();
+        let refusal = check_level(call.to_http_request().head(), level, Level::NEWEST).err();
         let is_as_expected = match (&refusal, part) {
             (Some(CallRefusal(status, text)), Some(part)) => *status == 426 && text.contains(part),
             (refusal, part) => refusal.is_none() && part.is_none(),

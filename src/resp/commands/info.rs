@@ -99,7 +99,10 @@ async fn count_on_shard(db: &Database) -> Parsed<DatabaseLines> {
 }
 
 async fn caches_on_shard(db: &Database) -> Option<Vec<ShardCache>> {
-    if !db.server.has_shard || db.server.cache_rules(db.number).is_empty() {
+    if !db.server.has_shard
+        || db.server.view.load().awaits_shard()
+        || db.server.cache_rules(db.number).is_empty()
+    {
         return None;
     }
     let asked = db.forward(vec![ShardRequest::CacheFigures], false);

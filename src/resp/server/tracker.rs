@@ -365,7 +365,7 @@ impl RespServer {
                 tracker.changed.notified().await;
             }
             if let Some(shard) = &reader.shard {
-                tracker.follow_shard(shard.clone()).await;
+                tracker.follow_shard(shard.clone(), &self.view).await;
                 continue;
             }
             let notices = tracker.hub.listen_for_caches(b"redis/").await;

@@ -13,7 +13,7 @@ use tokio::time::{Instant, sleep};
 use super::{RoutedCommand, ShardWork};
 use crate::actors::requests::shard_coordinator::MOVE_PAUSE;
 use crate::clock::monotonic;
-use crate::commands::arguments::Parsed;
+use crate::commands::arguments::{Parsed, fixed};
 use crate::commands::encoder::{RespVersion, encoded_bytes};
 use crate::commands::failures::{MOVED, not_atomic};
 use crate::commands::grants::{prefix_of, record_of};
@@ -21,7 +21,8 @@ use crate::commands::reply::RespReply;
 use crate::commands::row::{CommandFlag, CommandRun};
 use crate::commands::table::find;
 use crate::dynamo::command::{KeyCommand, Returned};
-use crate::dynamo::ring::{KeyEngineKind, KeyTable, MoveStage};
+use crate::dynamo::replica_state::View;
+use crate::dynamo::ring::{DEFAULT_PREFIX, KeyEngineKind, KeyTable, MoveStage};
 use crate::limits::REDIS_KEYS_AT_ONCE;
 use crate::limits::REDIS_REPLY_BYTES;
 use crate::resp::client::{WatchedKeys, only_watched};
@@ -30,17 +31,20 @@ use crate::resp::database::{Database, PATIENCE};
 use crate::resp::transaction::ORDINARY_KEY;
 use crate::security::tokens::Grant;
 
+const UPGRADING: RespReply = fixed(
+    "LOADING this request waits until the upgrade has moved its keys to the shard, and nothing was applied; see `quorate strong list`",
+);
+
 impl RoutedCommand {
     fn records(&self) -> impl Iterator<Item = Bytes> {
         let keys = self.row.all_keys_of(&self.sent.words);
         keys.map(|key| record_of(self.sent.database, key))
     }
 
-    /// Whether it lists, counts or flushes a database of which the shard has nothing.
-    fn walks_ring(&self, table: &KeyTable) -> bool {
-        matches!(self.row.run, CommandRun::Keys(_))
-            && self.records().next().is_none()
-            && !table.overlaps_shard(&prefix_of(self.sent.database))
+    /// The prefix of the records that it lists, counts or flushes.
+    fn walked(&self) -> Option<Bytes> {
+        let walks = matches!(self.row.run, CommandRun::Keys(_)) && self.records().next().is_none();
+        walks.then(|| prefix_of(self.sent.database))
     }
 
     fn is_script(&self) -> bool {
@@ -64,12 +68,20 @@ impl RoutedCommand {
 impl ShardWork {
     /// The shard if that may serve all its keys, and `None` while it must wait for a move. Only the leader finds out which
     /// keys a request uses without naming them.
-    fn engine(&self, table: &KeyTable) -> Option<KeyEngineKind> {
+    fn engine(&self, view: &View) -> Option<KeyEngineKind> {
+        let table = view.key_table();
         let watched = self.watched.iter().flat_map(WatchedKeys::keys);
         let watched = watched.map(|(database, key)| record_of(*database, key));
-        let mut is_ordinary = self.commands.iter().any(|it| it.walks_ring(table));
+        let mut is_ordinary = view.awaits_shard();
+        for prefix in self.commands.iter().filter_map(RoutedCommand::walked) {
+            // A flush of the ring would miss the former strong keys, also those of other databases.
+            if table.upgrade.is_running() && view.has_closed_keys(DEFAULT_PREFIX.as_bytes()) {
+                return None;
+            }
+            is_ordinary |= !table.overlaps_shard(&prefix);
+        }
         for record in watched.chain(self.commands.iter().flat_map(RoutedCommand::records)) {
-            is_ordinary |= table.engine_of(&record)? == KeyEngineKind::Ring;
+            is_ordinary |= view.engine_of(&record)? == KeyEngineKind::Ring;
         }
         if is_ordinary {
             Some(KeyEngineKind::Ring)
@@ -100,23 +112,23 @@ impl Database {
         works: &mut VecDeque<ShardWork>,
     ) -> Parsed<Vec<RespReply>> {
         let view = self.server.view.load();
-        let (table, has_exceptions) = (view.key_table(), view.key_table().has_redis_exceptions());
+        let has_exceptions = view.key_table().has_redis_exceptions();
         let is_strong = |it: &&ShardWork| {
             it.refused_under.is_none()
-                && (!has_exceptions || it.engine(table) == Some(KeyEngineKind::Shard))
+                && (!has_exceptions || it.engine(&view) == Some(KeyEngineKind::Shard))
         };
         if let strong @ 1.. = works.iter().take_while(is_strong).count() {
             drop(view);
             return self.run_on_shard(works, strong).await;
         }
-        let together = works.drain(..self.count_unrelated(works, table));
+        let together = works.drain(..self.count_unrelated(works, &view));
         let results =
             Box::pin(try_join_all(together.map(|it| self.clone().run_to_end(it)))).await?;
         Ok(results.into_iter().flatten().collect())
     }
 
     /// How many of the first works may run at once. They are commands of one kind on different ordinary keys.
-    fn count_unrelated(&self, works: &VecDeque<ShardWork>, table: &KeyTable) -> usize {
+    fn count_unrelated(&self, works: &VecDeque<ShardWork>, view: &View) -> usize {
         let (mut keys, mut first) = (Vec::new(), None);
         for work in works.iter().take(REDIS_KEYS_AT_ONCE) {
             let (None, [command]) = (&work.watched, &work.commands[..]) else {
@@ -125,7 +137,7 @@ impl Database {
             let key = command.only_key().filter(|it| !keys.contains(it));
             let is_alike = *first.get_or_insert(command.kind()) == command.kind()
                 && !self.server.has_strict_order;
-            if key.is_none() || !is_alike || work.engine(table) != Some(KeyEngineKind::Ring) {
+            if key.is_none() || !is_alike || work.engine(view) != Some(KeyEngineKind::Ring) {
                 break;
             }
             keys.extend(key);
@@ -138,7 +150,7 @@ impl Database {
         let (until, mut works) = (Instant::now() + PATIENCE, VecDeque::from([work]));
         while let Some(work) = works.front().filter(|_| Instant::now() < until) {
             let view = self.server.view.load();
-            let results = match work.engine(view.key_table()) {
+            let results = match work.engine(&view) {
                 Some(KeyEngineKind::Ring) => self.run_ordinary(work, view.key_table()).await?,
                 Some(KeyEngineKind::Shard) => {
                     let results = self.run_on_shard(&mut works, 1).await?;
@@ -151,7 +163,8 @@ impl Database {
             }
             sleep(MOVE_PAUSE).await;
         }
-        Ok(vec![MOVED])
+        let is_upgrading = self.server.view.load().key_table().upgrade.is_running();
+        Ok(vec![if is_upgrading { UPGRADING } else { MOVED }])
     }
 
     /// Runs a work that has an ordinary key. `None` if it has met a move, and has had no effect.
@@ -183,7 +196,8 @@ impl Database {
                     .await);
             }
         };
-        Ok(Some(vec![not_atomic(refusal, ORDINARY_KEY)]))
+        // The upgrade is about to make its keys strong.
+        Ok((!table.upgrade.is_running()).then(|| vec![not_atomic(refusal, ORDINARY_KEY)]))
     }
 
     /// A request on one key goes to the ring alone, so that all of it runs in one engine.
@@ -277,12 +291,7 @@ impl Database {
         let record = self.key(key, if writes { Grant::Write } else { Grant::Read })?;
         let (mut results, until) = (Vec::new(), Instant::now() + PATIENCE);
         while let Some(rest @ [next, ..]) = commands.get(results.len()..) {
-            let engine = self
-                .server
-                .view
-                .load()
-                .key_table()
-                .engine_of(record.as_bytes());
+            let engine = self.server.view.load().engine_of(record.as_bytes());
             let outcome = match engine {
                 Some(KeyEngineKind::Ring) => {
                     let on_ring = Self {

@@ -3,6 +3,7 @@
 //! are only in journals, and hints for `n3`. For releases from 0.4.0 on, a second archive holds a backup of the same
 //! cluster. For releases from 0.6.0 on, a third archive holds a following backup.
 
+mod onto_shard;
 mod redis_keys;
 mod sites;
 mod strong_keys;
@@ -274,6 +275,12 @@ fn following_backup_has_each_time(release: &str) {
 
 fn backup_is_restored(release: &str) -> Cluster {
     let (mut cluster, redis) = unpacked(&format!("backup-{release}"));
+    start_from_backup(&mut cluster);
+    has_all_that_0_4_0_wrote(&cluster, &redis);
+    cluster
+}
+
+fn start_from_backup(cluster: &mut Cluster) {
     for node in &cluster.nodes[..2] {
         let mut restore = quorate();
         restore
@@ -283,15 +290,13 @@ fn backup_is_restored(release: &str) -> Cluster {
         let output = restore.arg(&node.data).output().expect("the program");
         assert!(output.status.success(), "{output:?}");
     }
-    first_node_finds_its_hints(&mut cluster);
+    first_node_finds_its_hints(cluster);
     // The backup has left `n3` out. It starts empty, once the others have found each other.
     for node in [1, 2] {
         cluster.nodes[node].spawn();
         cluster.wait_ready();
         cluster.wait_in_contact();
     }
-    has_all_that_0_4_0_wrote(&cluster, &redis);
-    cluster
 }
 
 /// The keys of the place `both` were created in tables, and changed in journals.
@@ -316,7 +321,10 @@ fn has_what_0_7_0_added(cluster: &Cluster) {
     for place in ["table", "both", "journal"] {
         strong_keys::go_on(redis, &format!("strong:{place}"));
     }
-    strong_keys::huge_list_goes_on(redis);
+    strong_keys::huge_list_goes_on(
+        redis,
+        !cluster.nodes[2].extra.contains(&"--redis-shard".to_owned()),
+    );
     // Redis counts the same for these 2000 visitors.
     redis_keys::replies(redis, "visitors", &[("PFCOUNT @", "2015")]);
 }

@@ -37,7 +37,7 @@ fn http(cluster: &Cluster, node: usize) -> HttpTalk {
 }
 
 /// Waits until the first node stores so many keys on the ring, and so many on the shard.
-async fn until_stored(cluster: &Cluster, wanted: [u64; 2]) {
+pub(super) async fn until_stored(cluster: &Cluster, wanted: [u64; 2]) {
     let node = &cluster.all_nodes()[0];
     within(
         60,

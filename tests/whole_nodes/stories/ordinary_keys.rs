@@ -2,11 +2,13 @@
 
 use std::collections::BTreeSet;
 use std::rc::Rc;
+use std::time::Duration;
 
 use quorate_lab::harness::Cluster;
 use quorate_lab::harness::sites::link;
 use quorate_lab::harness::treatment::Treatment;
 use serde_json::json;
+use tokio::time::sleep;
 
 use super::key_moves::strong;
 use super::shard_http::HttpTalk;
@@ -232,6 +234,10 @@ fn a_tracking_client_keeps_no_ordinary_key() {
         let mut client = TrackingTalk::to(&cluster.all_nodes()[1], commands).await;
         client.say("GET o").await;
         assert_eq!(client.told().await, "o");
+        let commands = "HELLO 3|CLIENT TRACKING ON BCAST|GET s";
+        let mut listener = TrackingTalk::to(&cluster.all_nodes()[1], commands).await;
+        sleep(Duration::from_millis(1100)).await;
+        assert!(listener.told().await.ends_with('*'));
         strong(&cluster, "remove redis/0/t").await;
         assert!(client.told().await.ends_with('*'));
     });

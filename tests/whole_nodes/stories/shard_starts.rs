@@ -5,24 +5,26 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use quorate::client::redis::RedisClient;
+use quorate_lab::harness::node::Wiring;
 use quorate_lab::harness::simulator::Simulator;
 use quorate_lab::harness::{Cluster, SIMULATED_LOG};
 use tokio::time::sleep;
 
+use super::upgrade::until_upgraded;
 use super::{RedisTalk, start, status, talk, within};
 use crate::network::network;
 use crate::seeds::for_seeds;
 use crate::world::World;
 
-const WITH_SHARD: &[&str] = &["--redis-shard"];
+pub(super) const WITH_SHARD: &[&str] = &["--redis-shard"];
 
-fn restart(cluster: &mut Cluster, node: usize, flags: &[&str]) {
+pub(super) fn restart(cluster: &mut Cluster, node: usize, flags: &[&str]) {
     cluster.kill(node).unwrap();
     cluster.start_node_with(node, flags, &[]).unwrap();
 }
 
 /// Requires that the node has ended, with a line of its log that has this text.
-async fn is_refused(world: &World, node: &str, text: &str) {
+pub(super) async fn is_refused(world: &World, node: &str, text: &str) {
     within(5, "the start is refused", async || !world.runs(node)).await;
     let log = fs::read_to_string(world.dir.join(SIMULATED_LOG)).unwrap();
     let line = log.lines().rfind(|it| it.contains("the node is exiting"));
@@ -33,16 +35,9 @@ async fn is_refused(world: &World, node: &str, text: &str) {
 fn a_node_does_not_start_with_a_setting_that_would_hide_its_redis_keys() {
     for_seeds(1..=1, |world| async move {
         let mut cluster = start(&world, 1, "").await;
-        let writes = talk(&cluster.all_nodes()[0], "SELECT 12|SADD a 1|SET b 1").await;
-        assert_eq!(writes, "+OK|:1|+OK|");
-        restart(&mut cluster, 0, WITH_SHARD);
-        is_refused(&world, "n1", "under redis/12/").await;
-        cluster.resume(0).await.unwrap();
-        let removals = "SELECT 12|SREM a 1|DEL b|EVAL \"return 1\" 0";
-        let removed = talk(&cluster.all_nodes()[0], removals).await;
-        assert_eq!(removed, "+OK|:1|:1|:1|");
         restart(&mut cluster, 0, WITH_SHARD);
         cluster.ready().await.unwrap();
+        until_upgraded(&cluster).await;
         assert_eq!(talk(&cluster.all_nodes()[0], "SET c 1").await, "+OK|");
         restart(&mut cluster, 0, &[]);
         is_refused(&world, "n1", "start it with --redis-shard").await;
@@ -52,25 +47,21 @@ fn a_node_does_not_start_with_a_setting_that_would_hide_its_redis_keys() {
     });
 }
 
-/// If the last member could write to the ring, the others would keep a key that the shard hides later.
-async fn members_disagree(world: Rc<World>) {
-    let mut cluster = start(&world, 3, "").await;
-    (0..2).for_each(|node| restart(&mut cluster, node, WITH_SHARD));
-    sleep(Duration::from_secs(2)).await;
-    let refused = talk(&cluster.all_nodes()[2], "GET a").await;
-    assert!(refused.starts_with('-'), "{refused}");
-    for node in cluster.all_nodes() {
+#[test]
+fn a_node_without_the_setting_cannot_join_a_cluster_with_a_shard_and_says_why() {
+    for_seeds(1..=1, |world| async move {
+        let simulator: Rc<dyn Simulator> = world.clone();
+        let starting = Cluster::start((1, 1), Wiring::Direct, &world.dir, &[], Some(&simulator));
+        let mut cluster = starting.await.unwrap();
+        restart(&mut cluster, 0, WITH_SHARD);
+        cluster.ready().await.unwrap();
+        until_upgraded(&cluster).await;
+        cluster.start_node(1).unwrap();
+        sleep(Duration::from_secs(2)).await;
+        let node = &cluster.all_nodes()[1];
         let shows_cause = async || status(node).await.to_string().contains("--redis-shard");
         within(30, "the status names the cause", shows_cause).await;
-    }
-    restart(&mut cluster, 2, WITH_SHARD);
-    cluster.ready().await.unwrap();
-    assert_eq!(talk(&cluster.all_nodes()[2], "SET a 1").await, "+OK|");
-}
-
-#[test]
-fn members_that_disagree_on_the_shard_refuse_each_other_and_say_why() {
-    for_seeds(1..=1, members_disagree);
+    });
 }
 
 #[test]

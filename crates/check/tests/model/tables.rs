@@ -376,6 +376,7 @@ fn wanted(node: u8, ring: &Arc<Ring>, done: bool, reported: Bits) -> Option<Chan
         cluster: ClusterId(1),
         fresh: true,
         auto_commit: true,
+        newest: quorate_core::dynamo::ring::Level::NEWEST,
     };
     let (mut life, mut effects) = LifecycleMachine::start(me, Some(ring.clone()), None);
     let epoch = ring.move_epoch();

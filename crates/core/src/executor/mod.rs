@@ -5,6 +5,7 @@
 mod composite;
 mod content;
 mod ends;
+pub mod former;
 pub mod glob;
 mod hyperloglog;
 #[cfg(test)]

@@ -25,13 +25,14 @@ const STUCK_MS: u64 = 300_000;
 /// The kinds of symptoms that every member derives from the ring or from the other sites. Only the asked node's
 /// symptoms of these kinds become findings, since another member may have an older ring. The symptoms of the other
 /// members only tell when such a finding began.
-const COMMON: [Kind; 11] = [
+const COMMON: [Kind; 12] = [
     Kind::MarkedDown,
     Kind::TooFewMembers,
     Kind::Changing,
     Kind::Moving,
     Kind::Staged,
     Kind::StrongPending,
+    Kind::KeptOnRing,
     Kind::LevelHeldBack,
     Kind::SiteAway,
     Kind::SiteProblem,

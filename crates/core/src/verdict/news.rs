@@ -151,9 +151,12 @@ pub fn ring_events(before: &Ring, after: &Ring) -> Vec<ClusterEvent> {
     changes.extend(new_in(&new.staged, &old.staged).map(Change::Stage));
     changes.extend(new_in(&new.caches, &old.caches).map(Change::Cache));
     changes.extend(new_in(&new.expiry, &old.expiry).map(Change::Expiry));
-    changes.extend(new_in(&new.strong.prefixes, &old.strong.prefixes).map(Change::Strong));
-    changes.extend(new_in(&old.strong.prefixes, &new.strong.prefixes).map(Change::Unstrong));
-    changes.extend((new.strong.spans != old.strong.spans).then_some(Change::SettleStrong));
+    // The table takes the former rules over.
+    if new.keys.is_none() {
+        changes.extend(new_in(&new.strong.prefixes, &old.strong.prefixes).map(Change::Strong));
+        changes.extend(new_in(&old.strong.prefixes, &new.strong.prefixes).map(Change::Unstrong));
+        changes.extend((new.strong.spans != old.strong.spans).then_some(Change::SettleStrong));
+    }
     let (earlier, table) = (before.key_table(), after.key_table());
     let (old_rules, rules) = (earlier.wanted.all(), table.wanted.all());
     let set = new_in(rules, old_rules).map(|(prefix, it)| KeyChange::Rule(prefix, Some(it)));

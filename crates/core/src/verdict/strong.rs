@@ -10,6 +10,9 @@ use crate::text::counted;
 use crate::wire::figures::Figures;
 use crate::wire::findings::{FindingKind as Kind, Symptom};
 
+pub(super) const LACK_OF_ROOM: &str = "a disk had no room for their copies, so two clients can win the same lock during a \
+    failure. Free space and run `quorate strong set redis/`, or accept that with `quorate strong remove redis/`";
+
 /// What a pending change of the rules waits for, in the words of the members that have answered.
 pub fn awaited_steps<'a>(figures: impl Iterator<Item = &'a Figures>) -> Vec<String> {
     let mut steps: Vec<_> = figures

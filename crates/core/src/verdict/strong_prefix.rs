@@ -28,7 +28,9 @@ impl StrongPrefix {
             prefix: (*prefix).to_owned(),
             state: *state,
         });
-        let table = ring.key_table();
+        let Some(table) = &ring.membership.keys else {
+            return shown.collect();
+        };
         let rules = table.wanted.all().iter().map(|it| it.0.as_str());
         let removed = table.in_force.all().iter().map(|it| it.0.as_str());
         let state_of = |prefix: &str| table.strength_of_rule(prefix);
@@ -38,7 +40,7 @@ impl StrongPrefix {
             prefix: prefix.to_owned(),
             state: state_of(prefix),
         });
-        shown.chain(of_table).collect()
+        of_table.collect()
     }
 
     /// The state as JSON has it.

@@ -138,6 +138,7 @@ fn of_ring(vitals: &Vitals, figures: &Figures) -> Vec<Symptom> {
         ring.under_replicated.then(|| common(Kind::TooFewMembers)),
         (ring.moving > 0).then(|| common(Kind::Moving).rated(Notice).counting(ring.moving)),
         (ring.moving > 0 && is_idle).then(|| common(Kind::MoveStuck).rated(Evidence)),
+        ring.has_kept_keys.then(|| common(Kind::KeptOnRing)),
         (!holders.is_empty()).then(|| common(Kind::LevelHeldBack).saying(holders)),
     ];
     let staged = (ring.staged.iter()).map(|it| common(Kind::Staged).rated(Notice).saying(it));

@@ -63,6 +63,8 @@ pub struct RingVitals {
     /// Whether the ring has fewer members than a key has replicas.
     pub under_replicated: bool,
     pub strong: Vec<StrongPrefix>,
+    /// Whether the upgrade has left keys ordinary for lack of room.
+    pub has_kept_keys: bool,
 }
 
 #[derive(Debug, Clone, Default, Deserialize)]

@@ -3,6 +3,7 @@
 use super::inquiry::Inquiry;
 use super::reports::JointSymptom;
 use super::{CLUSTER, REQUEST_WINDOW, shard, strong};
+use crate::dynamo::ring::Level;
 use crate::text::{counted, span};
 use crate::wire::findings::{Finding, FindingKind as Kind, Symptom};
 
@@ -123,6 +124,7 @@ fn cause(joint: &JointSymptom) -> String {
         Kind::NoMajority => format!("{by} reaches no majority"),
         Kind::StrongUnavailable => format!("strong keys lack a majority of their owners at {by}"),
         Kind::StrongPending => format!("the strong prefix \"{it}\" {is} still {detail}"),
+        Kind::KeptOnRing => "the upgrade has left Redis keys and caches ordinary".to_owned(),
         Kind::ShardUnavailable => format!("the shard has no leader for the clients of {by}"),
         Kind::ShardBehind => format!("the shard's replica on {it} is catching up"),
         Kind::ShardStalled => format!("a request has stalled the shard on {it}"),
@@ -299,6 +301,7 @@ fn advice(symptom: &Symptom, inquiry: &Inquiry<'_>) -> String {
         Kind::ShardUnavailable => shard::lack_of_leader(&inquiry.figures),
         Kind::ShardBehind => format!("it {detail}; stop no other voter until it is current"),
         Kind::StrongPending => strong::delay(&inquiry.figures),
+        Kind::KeptOnRing => strong::LACK_OF_ROOM.to_owned(),
         Kind::LevelHeldBack => lack_of_level(inquiry),
         Kind::RedisUnsupported => format!("{detail}; its log names the callers"),
         Kind::NotAtomic | Kind::TransactionsRefused => {
@@ -316,8 +319,13 @@ fn advice(symptom: &Symptom, inquiry: &Inquiry<'_>) -> String {
 
 fn lack_of_level(inquiry: &Inquiry<'_>) -> String {
     let level = inquiry.survey.asked.level.name.as_deref().unwrap_or("-");
+    let effect = if level == Level::OLDEST_PEER.to_string() {
+        "upgraded nodes serve no strong keys"
+    } else {
+        "the cluster takes no writes"
+    };
     format!(
-        "the feature level is {level}, so the cluster takes no writes; it rises once all members \
+        "the feature level is {level}, so {effect}; it rises once all members \
          run this release and are reachable. Start those nodes, or forget them if they are lost"
     )
 }
@@ -341,7 +349,9 @@ fn command(kind: Kind, member: Option<&str>, inquiry: &Inquiry<'_>) -> String {
         (Kind::Moving | Kind::MoveBlocked | Kind::MoveStuck | Kind::Changing, _) => {
             "quorate cluster transfers"
         }
-        (Kind::StrongUnavailable | Kind::StrongPending, _) => "quorate strong list",
+        (Kind::StrongUnavailable | Kind::StrongPending | Kind::KeptOnRing, _) => {
+            "quorate strong list"
+        }
         (Kind::ShardUnavailable | Kind::ShardBehind | Kind::ShardStalled, _) => "quorate shards",
         (Kind::Staged, _) => "quorate cluster plan",
         (Kind::SiteAway | Kind::SiteProblem | Kind::SiteLags | Kind::SiteCleanup, _) => {

@@ -51,6 +51,7 @@ kinds! {
     NoMajority "no_majority",
     StrongUnavailable "strong_unavailable",
     StrongPending "strong_pending",
+    KeptOnRing "kept_on_ring",
     ShardUnavailable "shard_unavailable",
     ShardBehind "shard_behind",
     ShardStalled "shard_stalled",

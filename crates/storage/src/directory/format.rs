@@ -80,6 +80,7 @@ mod tests {
             (Level::Transactions, true, 4),
             (Level::Handover, true, 5),
             (Level::Strong, true, 6),
+            (Level::Shard, true, 7),
         ];
         for (level, rises, format) in rows {
             let opened = DataDirectory::open(dir.path(), &id("n1"), 1).unwrap();

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use hkdf::Hkdf;
 use hmac::{Hmac, KeyInit, Mac};
 use quorate_core::dynamo::node_id::NodeId;
+use quorate_core::dynamo::ring::Level;
 use quorate_core::text::hex;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{AlwaysResolvesClientRawPublicKeys, Resumption};
@@ -69,8 +70,8 @@ pub struct PeerIdentity {
     keys: Arc<Watched<ClusterKeys>>,
     caller: Option<NodeId>,
     process_id: Option<u64>,
-    /// Nodes that differ in this refuse each other.
-    pub has_shard: bool,
+    /// The highest level that this node reads.
+    pub newest: Level,
 }
 
 /// A process number as it appears in a header.
@@ -135,7 +136,7 @@ impl PeerIdentity {
             keys,
             caller: None,
             process_id: None,
-            has_shard: false,
+            newest: Level::NEWEST,
         }
     }
 

@@ -20,7 +20,10 @@ const ANSWER_TIME: Duration = Duration::from_secs(3);
 impl ClusterQuery {
     /// The leader and its caches. `None` without a shard, or if that does not answer.
     pub async fn shard_caches(self) -> Option<(Option<NodeId>, Vec<ShardCache>)> {
-        let (shard, deadline) = (self.shard?, Instant::now() + ANSWER_TIME);
+        let shard = self
+            .shard
+            .filter(|_| !self.node.view.load().awaits_shard())?;
+        let deadline = Instant::now() + ANSWER_TIME;
         let asked = shard.ask(ShardRequest::CacheFigures, deadline, |all, _| Ok(all));
         let caches = asked.await.ok()?;
         Some((shard.leader(), caches))

@@ -48,6 +48,23 @@ impl LocalRecords {
         self.rows_or_fault(key, read)
     }
 
+    /// The part of a huge record after a cursor, for its move to the shard. `None` if this node's record is not huge.
+    pub async fn stored_part(&self, (key, after): (Bytes, Bytes)) -> Result<Option<Bytes>, Fault> {
+        let key = Key::new(key).or(Err(Fault::Broken))?;
+        let read = move |records: &Self| {
+            let part = records.engine.with_record(&key, |found, rows| match found {
+                FoundRecord::Split(split, _) if split.is_huge() => {
+                    split.stored_part(&after, rows).map(Some)
+                }
+                FoundRecord::Split(..) | FoundRecord::Plain(_) => Ok(None),
+            });
+            Ok(records
+                .rows_or_fault(&key, part)?
+                .map(|it| encode_state(&it)))
+        };
+        self.in_pool(read).await
+    }
+
     /// The stamp and the context of this node's record of a key.
     pub(crate) fn version_of(&self, key: &Key) -> Result<(WriteStamp, Context), Fault> {
         let Some(stored) = self.stored(key)? else {

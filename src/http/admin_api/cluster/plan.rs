@@ -174,7 +174,7 @@ fn effects(api: &AdminApi, (ring, next): (&Ring, &Ring), burdens: &Answers<Burde
         "silent": silent.collect::<Vec<_>>(),
         "waits_for": waits_for,
     });
-    if api.node.shard.is_some() {
+    if api.has_shard() {
         extend(&mut effects, json!({"has_shard": true}));
     }
     // A commit restarts every transfer, so all moving partitions are checked. If there is nothing to

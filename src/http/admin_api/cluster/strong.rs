@@ -26,9 +26,15 @@ use crate::wire::figures::Figures;
 pub(super) async fn list(api: Api) -> Answer {
     let ring = api.ring()?;
     let answers = api.node.surveyed_figures().await?;
-    let waiting_for = awaited(&ring, &answers);
+    let mut waiting_for = awaited(&ring, &answers);
+    if api.node.boards.has_shard() && !ring.has_shard() {
+        waiting_for.push("all members to be upgraded (see quorate status)".to_owned());
+    }
     let figures = || answers.iter().filter_map(|it| Some(&it.1.as_ref()?.strong));
-    let (mut rules, table) = (StrongPrefix::all(&ring), table_of(&api, &ring));
+    let (mut rules, table) = (
+        StrongPrefix::all(&ring),
+        api.node.boards.has_shard().then(|| ring.key_table()),
+    );
     if let (Some(table), Err(at)) = (
         table,
         rules.binary_search_by_key(&DEFAULT_PREFIX, |it| &it.prefix),
@@ -60,11 +66,6 @@ pub(super) async fn list(api: Api) -> Answer {
     Ok(line(&shown))
 }
 
-/// The table of rules, if the rules move keys between the engines.
-fn table_of<'a>(api: &Api, ring: &'a Ring) -> Option<&'a KeyTable> {
-    (api.node.boards.has_shard() && !ring.has_strong_rules()).then(|| ring.key_table())
-}
-
 /// What must happen until the rules are known to be in force on all members. A silent member may lack the ring that has
 /// settled them, and a newer ring than this node's may have changed them again.
 fn awaited(ring: &Ring, answers: &Answers<Figures>) -> Vec<String> {
@@ -75,7 +76,9 @@ fn awaited(ring: &Ring, answers: &Answers<Figures>) -> Vec<String> {
         Some(it) => (it.epoch < newest).then(|| format!("{id} to get the ring of epoch {newest}")),
     });
     let mut steps: Vec<_> = lagging.collect();
-    if !ring.pending_prefixes().is_empty() || !ring.key_table().moving_prefixes().is_empty() {
+    let is_moving = |it: &KeyTable| it.upgrade.is_running() || !it.moving_prefixes().is_empty();
+    if !ring.pending_prefixes().is_empty() || ring.membership.keys.as_deref().is_some_and(is_moving)
+    {
         let mut reported = awaited_steps(figures());
         reported.retain(|it| !steps.contains(it));
         steps.extend(reported);
@@ -117,7 +120,7 @@ pub(super) async fn change(
         return Err(Code::FieldInvalid.about(why));
     }
     let ring = api.ring()?;
-    let table = table_of(&api, &ring);
+    let table = api.node.boards.has_shard().then(|| ring.key_table());
     let change = match table {
         Some(table) => Change::Keys(table.change_for(prefix, !wanted.remove)),
         None if wanted.remove => Change::Unstrong(prefix.clone()),

@@ -2,18 +2,24 @@
 
 use std::rc::Rc;
 use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
 
 use bytes::Bytes;
 use tokio::sync::watch;
+use tokio::time::sleep;
 
 use super::CacheTracker;
 use super::state::TrackerState;
 use crate::actors::requests::shard_coordinator::ShardAccess;
+use crate::actors::view::ring_view::RingView;
 use crate::actors::watch::shard_follower::ShardFollower;
 use crate::dynamo::key::Key;
 use crate::dynamo::watch::Interest;
 use crate::resp::client::{TrackedCommands, Tracking, name_in};
 use crate::shard::{ShardNotice, TrackedReport};
+
+/// How often a client with `BCAST` forgets all keys, if some Redis keys are ordinary.
+const FORGET_EVERY: Duration = Duration::from_secs(1);
 
 impl CacheTracker {
     /// The name under which the shard knows a client. Those of different nodes differ.
@@ -78,7 +84,7 @@ impl CacheTracker {
     }
 
     /// Follows the shard's changes until no client tracks.
-    pub(super) async fn follow_shard(&self, access: Rc<ShardAccess>) {
+    pub(super) async fn follow_shard(&self, access: Rc<ShardAccess>, view: &RingView) {
         let mut all = Interest::default();
         all.widen(&Bytes::new());
         let all = watch::Sender::new(all);
@@ -93,16 +99,30 @@ impl CacheTracker {
                 }
             }
         };
+        // No notice names the changes of ordinary keys.
+        let forgetting = async {
+            loop {
+                sleep(FORGET_EVERY).await;
+                if view.load().key_table().has_redis_exceptions() {
+                    self.change(|state| {
+                        let all = state.trackings.values();
+                        all.filter(|it| it.options.prefixes.is_some())
+                            .for_each(|it| it.tell(None));
+                    });
+                }
+            }
+        };
         let wanted = async {
             while !self.stops() {
                 self.changed.notified().await;
             }
         };
         tokio::select! {
-            biased;
-            () = wanted => {}
-            () = following => {}
-        }
+                    biased;
+                    () = wanted => {}
+                    () = following => {}
+        () = forgetting => {}
+                }
     }
 }
 

@@ -33,11 +33,15 @@ pub(super) fn go_on(redis: &mut RedisConnection, prefix: &str) {
 }
 
 /// The list has the elements 6 to 150. The last ten were pushed while `n3` was down.
-pub(super) fn huge_list_goes_on(redis: &mut RedisConnection) {
+pub(super) fn huge_list_goes_on(redis: &mut RedisConnection, is_on_ring: bool) {
     let key = "strong:huge";
     until_held(redis, key);
     let copied = redis.ask(&["COPY", key, "strong:copy"]).text();
-    assert!(copied.contains("the key is too large"), "{copied}");
+    assert_eq!(
+        copied.contains("the key is too large"),
+        is_on_ring,
+        "{copied}"
+    );
     for number in 6..=150 {
         let (popped, digits) = (redis.ask(&["LPOP", key]), number.to_string());
         let element = "0".repeat(65_536 - digits.len()) + &digits;

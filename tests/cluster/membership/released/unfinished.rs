@@ -13,7 +13,7 @@ use super::strong_keys::until_held;
 use super::{stored, unpacked};
 use crate::support::advice::typed;
 use crate::support::redis::RedisConnection;
-use crate::support::{Node, eventually};
+use crate::support::{Cluster, Node, eventually};
 
 const CLIENTS: usize = 16;
 
@@ -38,25 +38,27 @@ fn the_unfinished_work_of_release_0_7_0_ends_whole() {
     cluster.spawn_all();
     cluster.wait_ready();
     cluster.wait_in_contact();
-    let redis = &mut RedisConnection::to(&redis);
+    // No command sees a taken element until a pop finds it overdue.
+    has_ended_whole(&cluster, &redis, "job-2 job-3");
+}
+
+/// `jobs` has the elements that the list shows before its first pop.
+pub(super) fn has_ended_whole(cluster: &Cluster, redis: &str, jobs: &str) {
+    let redis = &mut RedisConnection::to(redis);
     for client in 1..=CLIENTS {
         let [from, to] = ["from", "to"].map(|side| {
             let key = format!("{side}-{client}");
             until_held(redis, &key);
             redis.ask(&["INCRBY", &key, "0"]).integer().unwrap()
         });
-        let answers = stored(&cluster, &format!("answers/{client}"));
+        let answers = stored(cluster, &format!("answers/{client}"));
         let heard: i64 = answers.lines().last().unwrap().parse().unwrap();
         assert_eq!(from + to, 0, "client {client}");
         assert!((heard..=heard + 1).contains(&to), "{to} after {heard}");
     }
 
-    // No command sees a taken element until a pop finds it overdue.
     until_held(redis, "jobs");
-    let rows = [
-        ("LRANGE @ 0 -1", "job-2 job-3"),
-        ("LPOP @ 9", "job-1 job-2 job-3"),
-    ];
+    let rows = [("LRANGE @ 0 -1", jobs), ("LPOP @ 9", "job-1 job-2 job-3")];
     replies(redis, "jobs", &rows);
 
     let rows = [

@@ -10,7 +10,7 @@ use crate::dynamo::node_id::NodeId;
 use crate::dynamo::quorum::Fault;
 use crate::dynamo::quorum::{FLIPPED, SERVES, SERVES_NEXT};
 use crate::dynamo::ring::{Departure, Level, Member, OwnerSet, Ring};
-use crate::dynamo::ring::{FIRST_KEY_TABLE, KeyTable};
+use crate::dynamo::ring::{FIRST_KEY_TABLE, KeyEngineKind, KeyTable};
 use crate::dynamo::sites::Linking;
 
 impl View {
@@ -166,6 +166,23 @@ impl View {
     #[inline]
     pub fn is_strong(&self, key: &Key) -> bool {
         (self.ring.as_ref()).is_some_and(|ring| ring.is_strong(key.as_bytes()))
+    }
+
+    /// Whether the ring's level allows no shard yet.
+    #[inline]
+    pub fn awaits_shard(&self) -> bool {
+        self.ring.as_ref().is_some_and(|ring| !ring.has_shard())
+    }
+
+    /// See [`Ring::engine_of`].
+    #[inline]
+    pub fn engine_of(&self, key: &[u8]) -> Option<KeyEngineKind> {
+        (self.ring.as_ref()).map_or_else(|| FIRST_KEY_TABLE.engine_of(key), |it| it.engine_of(key))
+    }
+
+    /// See [`Ring::has_closed_keys`].
+    pub fn has_closed_keys(&self, prefix: &[u8]) -> bool {
+        (self.ring.as_ref()).is_some_and(|ring| ring.has_closed_keys(prefix))
     }
 
     /// See [`Ring::key_table`].

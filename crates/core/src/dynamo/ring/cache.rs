@@ -68,7 +68,8 @@ impl Ring {
     /// The rule under which a key may be evicted. The longest matching prefix decides. A key that sites
     /// share has no rule, since each site sees only its own reads.
     pub fn cache_rule_of(&self, key: &[u8]) -> Option<&CacheRule> {
-        let strong_rule = self.key_table().wanted.deciding(key).filter(|it| it.1);
+        let mut rules = self.key_table().wanted.all().iter();
+        let strong_rule = rules.rfind(|it| it.1 && key.starts_with(it.0.as_bytes()));
         rule_of(&self.membership.caches, &self.membership.strong, key).filter(|cache| {
             !self.is_shared(key) && strong_rule.is_none_or(|it| it.0.len() <= cache.prefix.len())
         })

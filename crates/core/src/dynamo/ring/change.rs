@@ -236,6 +236,10 @@ pub enum PlanError {
     SharesStrongKeys(String),
     /// The cache rule of this prefix would make keys ordinary that are strong in the list of the sites.
     CacheAmongStrong(String),
+    /// The strong keys of an earlier release are not on the shard yet.
+    Upgrading,
+    /// Sites share keys that the upgrade would have to move.
+    SharesFormerKeys,
 }
 
 impl std::error::Error for PlanError {}
@@ -274,6 +278,13 @@ impl std::fmt::Display for PlanError {
                 "this needs the feature level \"strong\", so all members must run this release \
                  and be reachable; `quorate status` names the missing ones",
             ),
+            Self::Upgrading => f.write_str(
+                "the strong rules cannot change until the upgrade has moved the strong keys to the \
+                 shard; `quorate strong list` says what it waits for",
+            ),
+            Self::SharesFormerKeys => {
+                f.write_str("sites share strong keys, or Redis keys that have a home")
+            }
             Self::TooManyStrongRules => {
                 f.write_str("the limit of 64 strong rules is reached; remove one first")
             }

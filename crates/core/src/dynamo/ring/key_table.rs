@@ -15,6 +15,7 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+use super::upgrade::{BEFORE_SHARD, UpgradeStage};
 use super::{CacheRule, MAX_STRONG_RULES, PlanError, Ring, SCRIPTS_RECORD, Strength};
 use crate::dynamo::shard_scope::{DATABASE_PREFIXES, OTHER_KEYS, all_parts_of, database_of};
 
@@ -32,6 +33,7 @@ pub static FIRST_KEY_TABLE: KeyTable = KeyTable {
     changed: 0,
     switched: 0,
     leftovers: BTreeSet::new(),
+    upgrade: UpgradeStage::Over,
 };
 
 /// Where a key lives.
@@ -65,6 +67,7 @@ pub struct KeyTable {
     pub switched: u64,
     /// The prefixes under which an engine may still store keys that it does not serve.
     pub leftovers: BTreeSet<String>,
+    pub upgrade: UpgradeStage,
 }
 
 /// One change of the [`KeyTable`].
@@ -79,6 +82,8 @@ pub enum KeyChange {
     Reopen,
     /// Each engine has deleted the keys that it does not serve.
     Cleaned,
+    /// The upgrade leaves the ordinary keys on the ring, since they do not fit on the shard.
+    Stay,
 }
 
 impl KeyRules {
@@ -99,7 +104,7 @@ impl KeyRules {
     }
 
     /// The same for the prefix of a rule. One that ends before the keys of some databases begin stands for those.
-    fn covers_rule(&self, prefix: &str) -> bool {
+    pub(super) fn covers_rule(&self, prefix: &str) -> bool {
         let is_of_redis = |it: &str| it.starts_with(DEFAULT_PREFIX);
         if is_of_redis(prefix) && DATABASE_PREFIXES.iter().any(|it| it.starts_with(prefix)) {
             let rule = self.deciding(prefix.as_bytes());
@@ -112,11 +117,11 @@ impl KeyRules {
         self.covers(key) && key != SCRIPTS_RECORD
     }
 
-    fn of(&self, prefix: &str) -> Option<bool> {
+    pub(super) fn of(&self, prefix: &str) -> Option<bool> {
         self.0.iter().find(|it| it.0 == prefix).map(|it| it.1)
     }
 
-    fn set(&mut self, prefix: &str, rule: Option<bool>) {
+    pub(super) fn set(&mut self, prefix: &str, rule: Option<bool>) {
         self.0.retain(|it| it.0 != prefix);
         self.0.extend(rule.map(|it| (prefix.to_owned(), it)));
         self.0.sort_unstable();
@@ -247,7 +252,10 @@ impl KeyTable {
     fn apply(&mut self, change: &KeyChange, epoch: u64) -> Result<(), PlanError> {
         let is_pending = !self.moving_prefixes().is_empty();
         self.stage = match (change, self.stage) {
-            (KeyChange::Rule(prefix, rule), _) if self.wanted.of(prefix) != *rule => {
+            (KeyChange::Rule(prefix, rule), _)
+                if self.wanted.of(prefix) != *rule || self.upgrade == UpgradeStage::LackedRoom =>
+            {
+                self.upgrade = UpgradeStage::Over;
                 self.wanted.set(prefix, *rule);
                 if rule.is_some() && self.wanted.0.len() > MAX_STRONG_RULES {
                     return Err(PlanError::TooManyStrongRules);
@@ -270,13 +278,25 @@ impl KeyTable {
                 self.leftovers.clear();
                 MoveStage::Idle
             }
+            (KeyChange::Stay, _) if self.upgrade == UpgradeStage::OtherKeys => {
+                (self.wanted, self.upgrade) = (self.in_force.clone(), UpgradeStage::LackedRoom);
+                MoveStage::Idle
+            }
             _ => return Err(PlanError::NothingToChange),
         };
+        self.settle(epoch);
+        Ok(())
+    }
+
+    /// Ends a change. Rules that move no key are in force at once.
+    pub(super) fn settle(&mut self, epoch: u64) {
         if self.moving_prefixes().is_empty() {
             self.in_force = self.wanted.clone();
+            if self.upgrade == UpgradeStage::OtherKeys {
+                self.upgrade = UpgradeStage::Over;
+            }
         }
         self.changed = epoch;
-        Ok(())
     }
 }
 
@@ -291,7 +311,11 @@ impl Ring {
     /// It counts only on nodes that have a shard.
     #[inline]
     pub fn key_table(&self) -> &KeyTable {
-        self.membership.keys.as_deref().unwrap_or(&FIRST_KEY_TABLE)
+        match &self.membership.keys {
+            Some(table) => table,
+            None if self.has_shard() => &FIRST_KEY_TABLE,
+            None => &BEFORE_SHARD,
+        }
     }
 
     /// Whether a key is closed or on the shard, so that the ring must not serve it. Until a rule has changed, no such
@@ -305,8 +329,12 @@ impl Ring {
     /// A rule replaces a cache rule of the same prefix.
     pub(super) fn change_keys(&mut self, change: &KeyChange) -> Result<(), PlanError> {
         let mut table = self.key_table().clone();
+        let has_former_keys = table.upgrade == UpgradeStage::StrongKeys;
+        if !self.has_shard() || has_former_keys && matches!(change, KeyChange::Rule(..)) {
+            return Err(PlanError::Upgrading);
+        }
         table.apply(change, self.epoch)?;
-        self.membership.keys = Some(table.into());
+        self.set_key_table(table);
         if let KeyChange::Rule(prefix, Some(true)) = change {
             (self.membership.caches).retain(|it| it.prefix != *prefix || it.size.is_none());
         }

@@ -6,7 +6,7 @@
 //! node marks its directory before it stores a ring of a higher level, and never installs a lower
 //! one.
 //!
-//! This program writes only the forms of [`Level::OLDEST_PEER`]. It refuses nodes that read less, and a cluster
+//! Below its newest level, this program writes only the forms of [`Level::OLDEST_PEER`]. It refuses nodes that read less, and a cluster
 //! whose stored ring is below that level takes no writes until the level has risen.
 
 use serde::{Deserialize, Serialize};
@@ -33,11 +33,13 @@ pub enum Level {
     Handover,
     /// Strong rules, and the terms, stamps and receipts of strong keys.
     Strong,
+    /// Strong keys are on a shard, and the table of rules says which.
+    Shard,
 }
 
 impl Level {
     /// The highest level that this program reads.
-    pub const NEWEST: Self = Self::Strong;
+    pub const NEWEST: Self = Self::Shard;
 
     /// The level that another node must read at least. Lower ones occur only in stored rings.
     pub const OLDEST_PEER: Self = Self::Strong;
@@ -59,7 +61,8 @@ impl Level {
             2 => Self::Lifetimes,
             3 => Self::Transactions,
             4 => Self::Handover,
-            _ => Self::Strong,
+            5 => Self::Strong,
+            _ => Self::Shard,
         }
     }
 
@@ -78,6 +81,7 @@ impl std::fmt::Display for Level {
             Self::Transactions => "transactions",
             Self::Handover => "handover",
             Self::Strong => "strong",
+            Self::Shard => "shard",
         })
     }
 }
@@ -94,6 +98,12 @@ impl Ring {
     /// The level that the members have agreed on.
     pub fn level(&self) -> Level {
         self.membership.level
+    }
+
+    /// Whether its members may have a shard.
+    #[inline]
+    pub fn has_shard(&self) -> bool {
+        self.level() >= Level::Shard
     }
 
     /// Whether the cluster takes no writes until its level has risen. Its data directories may not be marked yet, so

@@ -19,6 +19,7 @@ mod shard_sharing;
 mod strong;
 #[cfg(test)]
 mod tests;
+mod upgrade;
 
 pub use cache::{CacheRule, CachedKeys, MAX_CACHE_RULES, SCRIPTS_RECORD};
 pub use change::{Change, Departure, MemberChange, PlanError};
@@ -33,6 +34,7 @@ pub use outline::{Load, Outline, left_below};
 pub use plan::plan;
 pub use shard_sharing::{LACK_OF_HOME, check_sharing, shared_on_shard, shares_shard_keys};
 pub use strong::{MAX_STRONG_RULES, Strength, StrongRules, StrongSpan};
+pub use upgrade::UpgradeStage;
 
 use serde::{Deserialize, Deserializer, Serialize};
 

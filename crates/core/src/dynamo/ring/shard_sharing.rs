@@ -35,6 +35,9 @@ pub fn check_sharing(ring: &Ring) -> Result<(), ShardRefusal> {
     let Some(list) = ring.membership.linking.as_ref().map(|it| &it.list) else {
         return Ok(());
     };
+    if !ring.has_shard() {
+        return check_former_sharing(ring, list);
+    }
     let (table, is_alone) = (ring.key_table(), list.sites.len() == 1);
     let borders = shared_borders(list).chain(table.borders());
     for border in borders.map(str::as_bytes).filter(|it| list.shared.has(it)) {
@@ -55,6 +58,21 @@ pub fn check_sharing(ring: &Ring) -> Result<(), ShardRefusal> {
             _ => continue,
         };
         return Err(ShardRefusal(why));
+    }
+    Ok(())
+}
+
+/// The upgrade leaves shared keys on the ring, which serves neither strong keys nor Redis keys with a home.
+fn check_former_sharing(ring: &Ring, list: &SiteList) -> Result<(), ShardRefusal> {
+    let must_move = |key: &[u8]| {
+        let has_home = database_of(key).is_some() && list.home_of(key).is_some();
+        list.shared.has(key) && (has_home || ring.strength(key) != Strength::Ordinary)
+    };
+    let mut borders = shared_borders(list).chain(ring.strengths().into_iter().map(|it| it.0));
+    if borders.any(|it| must_move(it.as_bytes())) {
+        return Err(ShardRefusal(
+            "upgrading a site that shares strong keys, or Redis keys that have a home",
+        ));
     }
     Ok(())
 }

@@ -37,6 +37,7 @@ const SITUATIONS: &[Situation] = &[
     (Kind::NoMajority, "ManyNodesDown", |it| it.kill(0)),
     (Kind::StrongUnavailable, "StrongUnavailable", |it| it.figures[1].strong.without_majority = 7),
     (Kind::StrongPending, "StrongPending", |it| it.strong_rule(Strength::Starting)),
+    (Kind::KeptOnRing, "", |it| it.ring(|ring| ring.has_kept_keys = true)),
     (Kind::ShardUnavailable, "ShardUnavailable", |it| replica(it).leader = None),
     (Kind::ShardBehind, "ShardBehind", |it| replica(it).copied_bytes = Some(7)),
     (Kind::ShardStalled, "", |it| replica(it).stall_ms = 1000),

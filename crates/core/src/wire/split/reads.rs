@@ -37,7 +37,9 @@ impl SplitState {
             Wanted::Since(known) if self.head.context.covers_all(known) => {
                 self.change_since(known, rows)
             }
-            Wanted::Part(after) if self.is_huge() => self.read_part(after, rows).map(Some),
+            Wanted::Part(after) if self.is_huge() => {
+                self.read_part(after, rows, Self::names_of_part).map(Some)
+            }
             Wanted::Whole | Wanted::Part(_) | Wanted::Since(_) | Wanted::Context | Wanted::Base => {
                 Ok(None)
             }
@@ -104,18 +106,44 @@ impl SplitState {
         self.read_entries(names, rows).map(Some)
     }
 
-    /// See [`Wanted::Part`]. Entries may differ much in size, so a part that is too large is tried again.
-    fn read_part(&self, after: &Bytes, rows: &mut dyn RowStore) -> Result<State, Fault> {
+    /// Like [`Wanted::Part`], but the parts have each stored entry once. The record must not change between them.
+    pub fn stored_part(&self, after: &Bytes, rows: &mut dyn RowStore) -> Result<State, Fault> {
+        self.read_part(after, rows, |copy, after, take, rows| {
+            if copy.value_type().form().read_json.is_none() {
+                return copy.names_of_part(after, take, rows);
+            }
+            let skip = after[..].try_into().map_or(0, usize::from_be_bytes);
+            let all = RankQuery::all(RankSpan::Scores(Unbounded, Unbounded));
+            let found = copy.rank(&RankQuery { skip, take, ..all }, rows)?;
+            let next = Some(skip + take).filter(|it| *it < found.count);
+            let names = found.members.into_iter().map(|(name, _)| name);
+            Ok((
+                names.collect(),
+                next.map(|it| it.to_be_bytes().to_vec().into()),
+            ))
+        })
+    }
+
+    /// Entries may differ much in size, so a part that is too large is tried again.
+    fn read_part(
+        &self,
+        after: &Bytes,
+        rows: &mut dyn RowStore,
+        names_of: impl Fn(
+            &mut Self,
+            &Bytes,
+            usize,
+            &mut dyn RowStore,
+        ) -> Result<(Vec<Bytes>, Option<Bytes>), Fault>,
+    ) -> Result<State, Fault> {
         let mut count = self.huge_mark().map_or(1, |it| it.at_once.div_ceil(2));
         loop {
             let mut copy = self.without_rows();
-            let found = copy
-                .names_of_part(after, count, rows)
-                .and_then(|(names, next)| {
-                    let mut state = copy.read_entries(names, rows)?;
-                    state.huge_mut().ok_or(Fault::Broken)?.next = next;
-                    Ok(state)
-                });
+            let found = names_of(&mut copy, after, count, rows).and_then(|(names, next)| {
+                let mut state = copy.read_entries(names, rows)?;
+                state.huge_mut().ok_or(Fault::Broken)?.next = next;
+                Ok(state)
+            });
             match found {
                 Ok(state) if count == 1 || fits_a_part(&state) => return Ok(state),
                 Ok(_) | Err(Fault::Huge(_)) if count > 1 => count = count.div_ceil(SMALLER_PART),

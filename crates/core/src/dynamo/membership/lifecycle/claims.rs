@@ -191,6 +191,7 @@ mod tests {
             cluster: ClusterId(7),
             fresh: false,
             auto_commit: false,
+            newest: crate::dynamo::ring::Level::NEWEST,
         };
         LifecycleMachine::start(me, Some(Arc::new(ring(&["n1", "n2", "n3"]))), None).0
     }

@@ -80,12 +80,12 @@ impl LevelReport {
         *self == Self::default()
     }
 
-    pub(super) fn reads_newest(self) -> bool {
-        self.reads >= Level::NEWEST.number()
+    pub(super) fn reads(self, level: Level) -> bool {
+        self.reads >= level.number()
     }
 
-    pub(super) fn is_marked(self) -> bool {
-        self.marked >= Level::NEWEST.number()
+    pub(super) fn is_marked(self, level: Level) -> bool {
+        self.marked >= level.number()
     }
 }
 

@@ -8,7 +8,7 @@ use super::limits::{
 };
 use super::{Effect, LifecycleMachine, OwnVote};
 use crate::dynamo::node_id::NodeId;
-use crate::dynamo::ring::{Change, Departed, Level, MemberChange, Ring};
+use crate::dynamo::ring::{Change, Departed, MemberChange, Ring};
 
 /// The zone of a node that was given none.
 pub const NO_ZONE: &str = "default";
@@ -51,7 +51,7 @@ impl LifecycleMachine {
             Some(Change::Retire)
         } else {
             (self.may_raise(ring) || self.may_regain_vote(ring))
-                .then_some(Change::Raise(Level::NEWEST))
+                .then_some(Change::Raise(self.me.newest))
         };
         if let Some(change) = change {
             self.proposing = true;
@@ -73,7 +73,7 @@ impl LifecycleMachine {
         let mut others = ring.voters().filter(|it| it.id != self.me.member.id);
         is_due
             && self.state == NodeState::Ready
-            && ring.level() == Level::NEWEST
+            && ring.level() == self.me.newest
             && !ring.is_moving()
             && others.all(|it| self.seen.has_greeted(it, lately))
     }
@@ -212,6 +212,7 @@ mod tests {
             cluster: ClusterId(7),
             fresh: true,
             auto_commit: false,
+            newest: crate::dynamo::ring::Level::NEWEST,
         };
         LifecycleMachine::start(me, Some(ring), None).0
     }

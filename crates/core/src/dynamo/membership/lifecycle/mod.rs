@@ -63,6 +63,8 @@ pub struct Me {
     pub fresh: bool,
     /// Whether it joins at once, if its zone fits. Otherwise its join is staged, and an operator commits it.
     pub auto_commit: bool,
+    /// The highest level that it reads.
+    pub newest: Level,
 }
 
 /// The inputs of the lifecycle.

@@ -102,6 +102,7 @@ mod tests {
             cluster: ClusterId(7),
             fresh,
             auto_commit: false,
+            newest: crate::dynamo::ring::Level::NEWEST,
         };
         LifecycleMachine::start(me, Some(Arc::new(ring(&["n1", "n2", "n3"]))), None).0
     }

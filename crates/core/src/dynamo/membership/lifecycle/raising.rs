@@ -29,11 +29,11 @@ pub(super) struct Raising {
 impl LifecycleMachine {
     /// The nodes for which the next step towards the newest level waits.
     pub fn holding_level_back(&self) -> Vec<NodeId> {
-        let Some(ring) = self.ring.as_ref().filter(|r| r.level() < Level::NEWEST) else {
+        let Some(ring) = self.ring.as_ref().filter(|r| r.level() < self.me.newest) else {
             return Vec::new();
         };
         let mut nodes = self.older(ring);
-        if nodes.is_empty() && self.raising.marked < Level::NEWEST {
+        if nodes.is_empty() && self.raising.marked < self.me.newest {
             nodes = self.unconfirmed(ring);
         }
         if nodes.is_empty() {
@@ -46,7 +46,7 @@ impl LifecycleMachine {
         // The ring keeper marks the directory before it stores a ring.
         let of_ring = self.ring.as_ref().map_or(Level::Plain, |ring| ring.level());
         LevelReport {
-            reads: Level::NEWEST.number(),
+            reads: self.me.newest.number(),
             marked: self.raising.marked.max(of_ring).number(),
         }
     }
@@ -55,35 +55,35 @@ impl LifecycleMachine {
     pub(super) fn first_level(&self, founders: &[Member]) -> Level {
         let read = founders.iter().map(|member| self.report_of(member).reads);
         // A founder may not have greeted since this node's start, but it cannot promise if it reads less.
-        let least = read.min().map_or(Level::NEWEST, Level::up_to);
+        let least = read.min().map_or(self.me.newest, Level::up_to);
         least.max(Level::OLDEST_PEER)
     }
 
     /// Notes a greeting, also one that will be refused because its sender has left.
     pub(super) fn note_release(&mut self, hello: &Hello) {
-        if hello.ring.is_some() && !hello.level.reads_newest() {
+        if hello.ring.is_some() && !hello.level.reads(self.me.newest) {
             self.raising.last_older = Some((hello.from.id.clone(), self.now));
         }
     }
 
     /// Marks the data directory when it is time.
     pub(super) fn prepare_level(&mut self, ring: &Ring, out: &mut Vec<Effect>) {
-        if ring.level() >= Level::NEWEST || !self.older(ring).is_empty() {
+        if ring.level() >= self.me.newest || !self.older(ring).is_empty() {
             self.raising.all_read_since = None;
             return;
         }
         self.raising.all_read_since.get_or_insert(self.now);
         self.greet_soon();
-        let is_due = self.raising.marked < Level::NEWEST && self.now >= self.raising.next_mark;
+        let is_due = self.raising.marked < self.me.newest && self.now >= self.raising.next_mark;
         if is_due && self.unconfirmed(ring).is_empty() {
             self.raising.next_mark = self.now + MARK_AGAIN;
-            out.push(Effect::MarkDirectory(Level::NEWEST));
+            out.push(Effect::MarkDirectory(self.me.newest));
         }
     }
 
     /// Whether this node should propose the newest level.
     pub(super) fn may_raise(&self, ring: &Ring) -> bool {
-        ring.level() < Level::NEWEST
+        ring.level() < self.me.newest
             && !ring.is_leaving(&self.me.member.id)
             && self.holding_level_back().is_empty()
     }
@@ -91,7 +91,7 @@ impl LifecycleMachine {
     /// The nodes that are not known to read the newest level. A former member counts while it
     /// still greets: it could not hand over its hints at that level.
     fn older(&self, ring: &Ring) -> Vec<NodeId> {
-        let mut older = concerned(ring, |member| !self.report_of(member).reads_newest());
+        let mut older = concerned(ring, |member| !self.report_of(member).reads(self.me.newest));
         if let Some((id, at)) = &self.raising.last_older
             && self.now < *at + HELLO_LIFETIME
             && ring.member(id).is_none()
@@ -112,7 +112,9 @@ impl LifecycleMachine {
     }
 
     fn unmarked(&self, ring: &Ring) -> Vec<NodeId> {
-        concerned(ring, |member| !self.report_of(member).is_marked())
+        concerned(ring, |member| {
+            !self.report_of(member).is_marked(self.me.newest)
+        })
     }
 
     /// The last report from the member's data directory.

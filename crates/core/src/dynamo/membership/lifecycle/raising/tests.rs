@@ -11,9 +11,9 @@ use crate::dynamo::ring::{Change, ClusterId, MemberChange, plan};
 
 const NAMES: [&str; 3] = ["n1", "n2", "n3"];
 const OLD: LevelReport = report(0, 0);
-const PREVIOUS: LevelReport = report(4, 4);
-const NEW: LevelReport = report(5, 0);
-const MARKED: LevelReport = report(5, 5);
+const PREVIOUS: LevelReport = report(5, 5);
+const NEW: LevelReport = report(6, 0);
+const MARKED: LevelReport = report(6, 6);
 const MARK: Effect = Effect::MarkDirectory(Level::NEWEST);
 
 const fn report(reads: u8, marked: u8) -> LevelReport {
@@ -40,6 +40,7 @@ impl Upgraded {
             cluster: ClusterId(7),
             fresh: true,
             auto_commit: true,
+            newest: Level::NEWEST,
         };
         Self(LifecycleMachine::start(me, ring.map(Arc::new), None).0)
     }

@@ -102,6 +102,7 @@ impl Sim {
                 cluster: ClusterId(self.dice.roll()),
                 fresh: true,
                 auto_commit: true,
+                newest: crate::dynamo::ring::Level::NEWEST,
                 member: who,
             },
             seeds,
