@@ -12,13 +12,14 @@ from faults import faults
 from moves import moves
 from nodes import DIVISOR, GIB, WORK, missed, processes, say
 from rebuilds import rebuild
-from rules import rules
+from rules import rules, upgrade
 from shards import shard, uuids
 from sizes import churn, largest, speed
 
-RUNS = {it.__name__: it for it in (speed, churn, largest, faults, moves, shard, uuids, rebuild, rules)}
+RUNS = {it.__name__: it for it in (speed, churn, largest, faults, moves, shard, uuids, rebuild, rules, upgrade)}
 # The runs of one step keep one core busy each, and take each of their ratios from alternating rounds.
-STEPS = [("faults",), ("speed", "churn"), ("largest", "moves"), ("shard",), ("uuids",), ("rebuild",), ("rules",)]
+STEPS = [("faults",), ("speed", "churn"), ("largest", "moves"), ("shard",), ("uuids",), ("rebuild",)]
+STEPS += [("rules",), ("upgrade",)]
 DISK = 25 * GIB // DIVISOR
 
 

@@ -1,4 +1,4 @@
-"""A million keys move from the shard to the ring and back, beside clients."""
+"""A million keys move from the shard to the ring and back, beside clients, and to the shard in an upgrade."""
 
 import random
 import time
@@ -50,13 +50,30 @@ def count_in(node: Node, line: str) -> int:
     return node.dir.with_suffix(".log").read_text().count(line)
 
 
+def fill(redis: Redis) -> None:
+    """Gives each key its first value."""
+    for batch in batched(range(KEYS), BATCH, strict=False):
+        redis("MSET", *(word for it in batch for word in (f"key-{it}", element(it, SIZE))))
+
+
+def check_and_remove(nodes: list[Node], written: dict[int, int]) -> None:
+    """Reads all keys, and ends the nodes."""
+    redis = Redis(nodes[0].redis)
+    is_whole = all(
+        redis("MGET", *(f"key-{it}" for it in batch)) == [value_of(it, written) for it in batch]
+        for batch in batched(range(KEYS), BATCH, strict=False)
+    )
+    require(is_whole, "each key has its last value")
+    for node in nodes:
+        node.remove()
+
+
 def rules() -> None:
     """The keys of a database become ordinary and then strong again, on three nodes with six clients."""
     nodes = cluster("k1 k2 k3", MEMORY, has_shard=True)
     redis = Redis(nodes[0].redis)
     written: dict[int, int] = {}
-    for batch in batched(range(KEYS), BATCH, strict=False):
-        redis("MSET", *(word for it in batch for word in (f"key-{it}", element(it, SIZE))))
+    fill(redis)
     for moves, (verb, target) in enumerate((("remove", "ring"), ("set", "shard")), 1):
         is_over, began = Event(), time.monotonic()
         with ThreadPoolExecutor(CLIENTS) as pool:
@@ -70,11 +87,21 @@ def rules() -> None:
                 is_over.set()
         latencies = [it for client in clients for it in client.result()]
         rate = len(latencies) / (time.monotonic() - began)
-        require(max(latencies) <= 2, f"no failure at {rate:.0f} requests a second; the longest took {max(latencies):.2f} s")
-    is_whole = all(
-        redis("MGET", *(f"key-{it}" for it in batch)) == [value_of(it, written) for it in batch]
-        for batch in batched(range(KEYS), BATCH, strict=False)
-    )
-    require(is_whole, "each key has its last value")
+        longest = max(latencies)
+        require(longest <= 2, f"no failure at {rate:.0f} requests a second; the longest took {longest:.2f} s")
+    check_and_remove(nodes, written)
+
+
+def upgrade() -> None:
+    """Three nodes whose keys are strong on the ring are restarted with a shard."""
+    nodes = cluster("u1 u2 u3", MEMORY)
+    fill(Redis(nodes[0].redis))
+    require(nodes[0].run("strong", "set", "redis/0/", "--wait", 900), "the keys are strong on the ring")
     for node in nodes:
-        node.remove()
+        node.stop()
+        node.flags.append("--redis-shard")
+        node.start()
+        node.until_ready()
+    took = until("the keys are served", nodes[0].reads_keys)
+    say(f"they are served again {took:.0f} s after the last node is ready")
+    check_and_remove(nodes, {})

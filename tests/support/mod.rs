@@ -179,7 +179,8 @@ impl Cluster {
         if self.running().count() == self.nodes.len() {
             // A node with an admin token shows no level here.
             let has_risen = |node: &Node| {
-                (node.status()["level"]["name"].as_str()).is_none_or(|it| it == "strong")
+                (node.status()["level"]["name"].as_str())
+                    .is_none_or(|it| it == "strong" || it == "shard")
             };
             eventually(READY_TIME, "the level has risen", || {
                 self.running().all(has_risen)

@@ -106,6 +106,7 @@ const ROOMS: &[Room] = &[
         name: "resp",
         may: &[
             "shard",
+            "text",
             "commands",
             "dynamo",
             "wire",

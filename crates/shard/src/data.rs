@@ -1,6 +1,7 @@
 //! Applies effects to the rows. Every replica does that in the same order, and so has the same rows.
 
 pub(crate) mod cached;
+mod moved;
 pub(crate) mod outbox;
 
 use std::mem::take;
@@ -14,11 +15,11 @@ use quorate_core::dynamo::shard_scope;
 use serde::{Deserialize, Serialize};
 
 use self::cached::LoadedCaches;
+pub(crate) use self::moved::{FormerRecord, ServedKeys};
 use self::outbox::SharingTotals;
 use crate::collection::ValueEntries;
 use crate::effect::{EntryName, HeldPop, KeyEffect, ShardEffect, ShardKeyName, encoded};
 use crate::head::{HeadValue, HeldPops, KeyHead, TreeRoot};
-use crate::moving::ServedKeys;
 use crate::names::{
     ANSWER, CACHE_COUNTS, CACHE_QUEUE, CALLER, EXPIRY, GARBAGE, HEAD, HELD, PAGE, POSITION,
     row_name,

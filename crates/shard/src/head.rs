@@ -27,7 +27,7 @@ pub(crate) struct KeyHead {
     pub(crate) version: u64,
     pub(crate) expires: Option<u64>,
     pub(crate) held: Option<HeldPops>,
-    /// Its encoded [record on the ring](crate::moving::FormerRecord), until its next write.
+    /// Its encoded [record on the ring](crate::data::FormerRecord), until its next write.
     pub(crate) former: Option<Bytes>,
     pub(crate) value: Option<HeadValue>,
 }

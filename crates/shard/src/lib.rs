@@ -27,6 +27,7 @@ mod list_request;
 mod listeners;
 mod listing;
 mod machine;
+mod move_request;
 mod moving;
 mod names;
 mod notices;
@@ -63,7 +64,8 @@ pub use gathering::{FILL_TIME, GATHER_TIME};
 pub use list_request::{ListRefusal, ShardList, ShardListEntry, ShardPage};
 pub use listeners::NOTICE_WAIT;
 pub use machine::{CALLER_SILENCE, ShardJob, ShardJobOutcome, ShardMachine};
-pub use moving::{KeyInTransit, MoveReply, MoveRequest, MoveStep, refusing_table};
+pub use move_request::{KeyInTransit, MoveReply, MoveRequest, MoveStep};
+pub use moving::refusing_table;
 pub use names::TOTALS;
 pub use notices::{NoticePage, NoticeQuery, ShardNotice};
 pub use protocol::{

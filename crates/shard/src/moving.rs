@@ -3,22 +3,19 @@
 //! The leader puts the ring's [`KeyTable`] into the log, so a later leader with an older ring cannot serve a key that this
 //! one has closed. The rows of other keys are copies for a move, or are left from one. No client sees them.
 
-use std::rc::Rc;
-
 use bytes::Bytes;
 use quorate_commands::grants::prefix_of;
-use quorate_core::dynamo::command::{HeldValue, KeyCommand, MovedValues, RingVersion};
-use quorate_core::dynamo::key::KeyHash;
+use quorate_core::dynamo::command::{HeldValue, MovedValues, RingVersion};
 use quorate_core::dynamo::record::ValueType;
 use quorate_core::dynamo::ring::{KeyEngineKind, KeyTable, MoveStage, Ring};
 use quorate_core::limits::{ENTRIES_BYTES, ENTRIES_MAX, VALUE_BYTES};
-use serde::{Deserialize, Serialize};
 
 use crate::collection::{content_bytes, score_content};
-use crate::data::{LoadedKey, ShardData};
+use crate::data::{FormerRecord, LoadedKey, ServedKeys};
 use crate::effect::{HeldPop, KeyEffect, ShardEffect, ShardKeyName, encoded};
 use crate::head::{HeadValue, KeyHead};
-use crate::names::{HELD, KEY_TABLE, end_of, number_at, row_name};
+use crate::move_request::{KeyInTransit, MoveReply, MoveRequest, MoveStep};
+use crate::names::{HELD, end_of, number_at, row_name};
 use crate::request::{RequestStop, RunningRequest};
 
 /// A read ends once its values have this size.
@@ -28,114 +25,12 @@ const READ_BYTES: usize = 1 << 20;
 /// and has this length.
 const MOVED: u8 = 0xc1;
 
-/// The table as the log has it.
-#[derive(Debug, Default, Serialize, Deserialize)]
-pub(crate) struct ServedKeys {
-    /// A restored shard may have a later table than the restored ring, and must give that up.
-    generation: u64,
-    pub(crate) table: KeyTable,
-}
-
-/// Its reply is a [`MoveReply`] as MessagePack.
-#[derive(Debug, Clone, Serialize, Deserialize)]
-pub struct MoveRequest {
-    /// It runs only under the table that was changed in this epoch.
-    pub table: u64,
-    pub step: MoveStep,
-}
-
-#[derive(Debug, Clone, Serialize, Deserialize)]
-pub enum MoveStep {
-    /// Reads these records, or the first of them.
-    Read(Vec<Bytes>),
-    /// Replaces keys that the shard does not hold.
-    Write(Vec<KeyInTransit>),
-    /// Adds further entries to the copy of this record.
-    Extend(Bytes, HeldValue),
-    /// Runs commands on the copy of this record, as of a time.
-    Run(Bytes, Vec<KeyCommand>, u64),
-    /// Succeeds if no request can change a closed key any more.
-    Check,
-}
-
-#[derive(Debug, Clone, Serialize, Deserialize)]
-pub struct KeyInTransit {
-    pub record: Bytes,
-    /// The shard's count of writes at the key's latest change, if it comes from there.
-    pub version: u64,
-    pub on_ring: Option<RingVersion>,
-    pub values: MovedValues,
-}
-
-impl KeyInTransit {
-    /// A key that keeps no version.
-    pub fn of(record: &Bytes, values: MovedValues) -> Self {
-        Self {
-            record: record.clone(),
-            version: 0,
-            on_ring: None,
-            values,
-        }
-    }
-}
-
-/// What a key keeps from the ring until its next write.
-#[derive(Debug, Default, Serialize, Deserialize)]
-pub(crate) struct FormerRecord {
-    pub(crate) version: Option<RingVersion>,
-    /// Its values, if Redis clients see less than all of them.
-    conflicts: Option<MovedValues>,
-}
-
-/// Only [`Self::Done`] has changed anything.
-#[derive(Debug, Clone, Serialize, Deserialize)]
-pub enum MoveReply {
-    Done(Vec<KeyInTransit>),
-    /// The leader has an earlier table, does not know the time, or holds a pop of a closed key.
-    NotYet,
-    /// It has a later table.
-    Outdated,
-    DisksFull,
-    /// This record is a stream, or is too large for the target.
-    Unfit(Bytes),
-}
-
 /// The epoch of the table under which the leader has refused a request, if this is the reply for that.
 pub fn refusing_table(reply: &[u8]) -> Option<u64> {
     let [MOVED, epoch @ ..] = reply else {
         return None;
     };
     Some(u64::from_be_bytes(epoch.try_into().ok()?))
-}
-
-impl ShardData {
-    /// `None` while no rule has ever changed.
-    #[inline]
-    pub(crate) fn served_keys(&mut self) -> Option<Rc<ServedKeys>> {
-        let hash = self.totals.key_table?;
-        if self.served.0 != hash {
-            self.served = (hash, Rc::new(self.decoded(KEY_TABLE)));
-        }
-        Some(self.served.1.clone())
-    }
-
-    pub(crate) fn set_key_table(&mut self, table: Bytes) {
-        self.totals.key_table = Some(KeyHash::of(&table).as_u64());
-        self.rows.put(KEY_TABLE, Some(table));
-    }
-
-    pub(crate) fn former_record(&self, head: &KeyHead) -> Option<FormerRecord> {
-        let record = rmp_serde::from_slice(head.former.as_ref()?);
-        Some(record.unwrap_or_else(|_| self.rows.source.unreadable("a key")))
-    }
-
-    /// A renewal has not seen the concurrent values of a key, so it keeps them.
-    pub(crate) fn renewed_record(&self, head: &KeyHead, expires: Option<u64>) -> Option<Bytes> {
-        let mut record = self.former_record(head)?;
-        let values = record.conflicts.iter_mut().flat_map(|it| &mut it.0);
-        values.for_each(|it| it.1 = expires);
-        Some(encoded(&record))
-    }
 }
 
 impl RunningRequest {

@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 use crate::effect::ShardKeyName;
 use crate::link_format::{append_value, nested, shared, words};
 use crate::list_request::ShardList;
-use crate::moving::MoveRequest;
+use crate::move_request::MoveRequest;
 use crate::notices::NoticeQuery;
 use crate::tracked_report::TrackedReport;
 use crate::versioned::VersionedRequest;

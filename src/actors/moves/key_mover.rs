@@ -247,11 +247,7 @@ impl KeyMover {
             page.retain(|it| table.is_moving(it.key.as_bytes()));
             done += page.len();
             let bytes = page.iter().map(|it| it.bytes).sum();
-            copier
-                .node()
-                .background
-                .turn(WorkKind::Transfers, bytes)
-                .await;
+            await_turn(copier, bytes).await;
             for some in records(page).chunks(STEP_KEYS) {
                 with_conflicts += copier.copy(some.to_vec()).await?;
                 changes.read(copier).await?;
@@ -272,11 +268,7 @@ impl KeyMover {
         let mut stored = copier.stored_keys(&copier.table().leftover_prefixes());
         while let Some(page) = stored.next().await? {
             let bytes = KEY_OVERHEAD * page.len() as u64;
-            copier
-                .node()
-                .background
-                .turn(WorkKind::Transfers, bytes)
-                .await;
+            await_turn(copier, bytes).await;
             copier.clean(records(page)).await?;
         }
         self.decide(copier, KeyChange::Cleaned).await?;
@@ -312,6 +304,13 @@ async fn check_room(copier: &KeyCopier) -> Result<u64, MoveObstacle> {
     lacking.map_or(Ok(keys), |(member, _)| {
         Err(MoveObstacle::Room(member, bytes))
     })
+}
+
+/// Former strong keys are not paced, since nobody can use them until they have moved.
+async fn await_turn(copier: &KeyCopier, bytes: u64) {
+    if copier.table().upgrade != UpgradeStage::StrongKeys {
+        (copier.node().background.turn(WorkKind::Transfers, bytes)).await;
+    }
 }
 
 /// A member may take a moment to get a new ring, or to deliver a hint.

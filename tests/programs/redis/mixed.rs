@@ -1,12 +1,15 @@
-//! Large keys in a cluster that is being upgraded, and shard channels across nodes.
+//! Redis keys in a cluster that is being upgraded, and shard channels across nodes.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
+
+use serde_json::json;
 
 use crate::redis::large::{MANY_ENTRIES, fill_all, strings};
 use crate::redis::node::talk;
 use crate::support::redis::{RedisConnection, RedisServer};
 use crate::support::tools::{release, this_build};
-use crate::support::{Cluster, free_address};
+use crate::support::{Client, Cluster, eventually, free_address};
 
 /// Each round finds the keys as the nodes of the round before have stored them.
 #[test]
@@ -49,6 +52,67 @@ fn large_keys_work_in_every_mixture_with_nodes_of_0_7() {
             fill_all(&mut connection, MANY_ENTRIES);
         }
     }
+}
+
+/// Each node that runs takes requests between the steps, also while a node goes back to the release.
+#[test]
+#[ignore = "make test-full, busy"]
+fn p19_an_upgrade_from_0_7_onto_a_shard_fails_no_request_on_an_ordinary_key() {
+    let (old, mut cluster) = (release("0.7.0"), Cluster::prepare(3, &[]));
+    let addresses = [(); 3].map(|()| free_address());
+    for (node, address) in cluster.nodes.iter_mut().zip(&addresses) {
+        node.extra.extend(["--redis".to_owned(), address.clone()]);
+        node.program.clone_from(&old);
+    }
+    cluster.spawn_all();
+    cluster.wait_ready();
+    cluster.wait_in_contact();
+    assert_eq!(
+        cluster.nodes[0]
+            .command_line(&["strong", "set", "redis/0/id"])
+            .0,
+        0
+    );
+    let next_id = |node: usize| {
+        RedisConnection::to(&addresses[node])
+            .ask(&["INCR", "id"])
+            .integer()
+    };
+    let mut count = 0;
+    let mut request = |cluster: &Cluster, node: usize| {
+        count += 1;
+        let mut redis = RedisConnection::to(&addresses[node]);
+        let script = ["EVAL", "return redis.call('INCR', KEYS[1])", "1", "b"];
+        let replies = [redis.ask(&["INCR", "a"]), redis.ask(&script)];
+        assert_eq!(replies.map(|it| it.integer()), [Some(count); 2]);
+        let added = Client::new().patch(&cluster.nodes[node].url("c"), &json!({"add": 1}));
+        assert_eq!(added.values(), [json!(count)], "{added:?}");
+    };
+    assert_eq!(next_id(0), Some(1));
+    for (step, (number, is_new)) in [(0, true), (1, true), (1, false), (2, true), (1, true)]
+        .into_iter()
+        .enumerate()
+    {
+        assert!(cluster.nodes[number].stop().success());
+        (1..3).for_each(|it| request(&cluster, (number + it) % 3));
+        let node = &mut cluster.nodes[number];
+        node.program = if is_new { this_build() } else { old.clone() };
+        node.extra.retain(|it| it != "--redis-shard");
+        node.extra
+            .extend(is_new.then(|| "--redis-shard".to_owned()));
+        node.spawn();
+        cluster.wait_ready();
+        (0..30).for_each(|it| request(&cluster, it % 3));
+        if step == 0 {
+            assert_eq!(next_id(1), Some(2));
+        }
+    }
+    let rules = format!("http://{}/cluster/strong", cluster.nodes[0].admin);
+    eventually(Duration::from_mins(2), "the upgrade ends", || {
+        (0..3).for_each(|it| request(&cluster, it));
+        Client::new().get(&rules).json()["pending"] == false
+    });
+    assert_eq!(next_id(2), Some(3));
 }
 
 #[test]

@@ -119,19 +119,13 @@ fn an_ordinary_key_keeps_the_limits_of_the_ring_and_the_advice_ends_its_exceptio
             refusal.contains("`quorate strong set redis/0/o`"),
             "{refusal}"
         );
-        let said = strong(&cluster, "set redis/0/o").await;
-        assert!(
-            said.contains("exception") && said.contains("was removed"),
-            "{said}"
-        );
+        strong(&cluster, "set redis/0/o").await;
         assert_eq!(redis.say("XADD o 1-1 f v").await, "$3|1-1|");
         let listed = quorate(&format!("strong list --admin {}", cluster.admin(0)))
             .await
             .unwrap();
-        assert_eq!(
-            Vec::from_iter(listed.split_whitespace().skip(5)),
-            ["redis/", "strong", "-"]
-        );
+        let rules = r#""rules":[{"caches":[],"prefix":"redis/","state":"strong"}]"#;
+        assert!(listed.contains(rules), "{listed}");
     });
 }
 

@@ -10,6 +10,7 @@ use quorate_lab::harness::simulator::Simulator;
 use quorate_lab::harness::{Cluster, SIMULATED_LOG};
 use tokio::time::sleep;
 
+use super::shard::lines_with;
 use super::upgrade::until_upgraded;
 use super::{RedisTalk, start, status, talk, within};
 use crate::network::network;
@@ -58,9 +59,11 @@ fn a_node_without_the_setting_cannot_join_a_cluster_with_a_shard_and_says_why() 
         until_upgraded(&cluster).await;
         cluster.start_node(1).unwrap();
         sleep(Duration::from_secs(2)).await;
-        let node = &cluster.all_nodes()[1];
-        let shows_cause = async || status(node).await.to_string().contains("--redis-shard");
-        within(30, "the status names the cause", shows_cause).await;
+        assert_eq!(status(&cluster.all_nodes()[1]).await["state"], "NEW");
+        assert_ne!(
+            lines_with(&world, "this release and --redis-shard").len(),
+            0
+        );
     });
 }
 

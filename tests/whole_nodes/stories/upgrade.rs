@@ -105,7 +105,7 @@ fn p19_a_rolling_upgrade_fails_no_request_on_one_ordinary_key() {
                 }
             }
             until_upgraded(&cluster).await;
-            until_stored(&cluster, [2, 6]).await;
+            until_stored(&cluster, [1, 6]).await;
             is_over.set(true);
         };
         tokio::join!(join_all((0..4).map(client)), operator);
@@ -164,7 +164,7 @@ async fn transfer(address: String, client: usize, heard: &RefCell<[i64; 6]>) {
             format!("EVAL \"{script}\" 4 from{client} to{client} log{client} new{client}-{next}");
         match redis.call(&words(&line)).await {
             Ok(reply) if reply.raw == format!(":{next}\r\n").as_bytes() => {
-                heard.borrow_mut()[client] = next
+                heard.borrow_mut()[client] = next;
             }
             Ok(_) | Err(_) => return,
         }
@@ -251,7 +251,7 @@ fn a_lost_member_is_forgotten_during_the_upgrade_of_strong_keys() {
             .await
             .unwrap_err();
         assert!(refusal.contains("until the upgrade has moved"), "{refusal}");
-        for words in ["forget n4 --accept-data-loss", "commit --yes"] {
+        for words in ["forget n4 --accept-data-loss", "commit"] {
             quorate(&format!("cluster {words} --admin {admin}"))
                 .await
                 .unwrap();

@@ -5,13 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::CLUSTER;
 use super::vitals::Vitals;
 use crate::dynamo::node_id::NodeId;
-use crate::dynamo::ring::Strength;
+use crate::dynamo::ring::{DEFAULT_PREFIX, Strength};
 use crate::text::counted;
 use crate::wire::figures::Figures;
 use crate::wire::findings::{FindingKind as Kind, Symptom};
-
-pub(super) const LACK_OF_ROOM: &str = "a disk had no room for their copies, so two clients can win the same lock during a \
-    failure. Free space and run `quorate strong set redis/`, or accept that with `quorate strong remove redis/`";
 
 /// What a pending change of the rules waits for, in the words of the members that have answered.
 pub fn awaited_steps<'a>(figures: impl Iterator<Item = &'a Figures>) -> Vec<String> {
@@ -48,6 +45,14 @@ pub(super) fn lack_of_majority(figures: &BTreeMap<&str, &Figures>) -> String {
         "in at least {}, their reads and writes get 503 or TRYAGAIN until enough of these owners take part again: {}",
         counted(most, "partition"),
         Vec::from_iter(silent).join(", ")
+    )
+}
+
+/// The advice for keys that the upgrade has left on the ring.
+pub(super) fn lack_of_room() -> String {
+    format!(
+        "a disk had no room for their copies, so two clients can win the same lock during a failure. Free space and run \
+        `quorate strong set {DEFAULT_PREFIX}`, or accept that with `quorate strong remove {DEFAULT_PREFIX}`"
     )
 }
 

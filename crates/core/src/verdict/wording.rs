@@ -301,7 +301,7 @@ fn advice(symptom: &Symptom, inquiry: &Inquiry<'_>) -> String {
         Kind::ShardUnavailable => shard::lack_of_leader(&inquiry.figures),
         Kind::ShardBehind => format!("it {detail}; stop no other voter until it is current"),
         Kind::StrongPending => strong::delay(&inquiry.figures),
-        Kind::KeptOnRing => strong::LACK_OF_ROOM.to_owned(),
+        Kind::KeptOnRing => strong::lack_of_room(),
         Kind::LevelHeldBack => lack_of_level(inquiry),
         Kind::RedisUnsupported => format!("{detail}; its log names the callers"),
         Kind::NotAtomic | Kind::TransactionsRefused => {

@@ -30,7 +30,6 @@ fn outcome(answer: &Result<HelloReply, PeerClientError>, greeter: &Member) -> Se
         Err(PeerClientError::Refused { message, .. }) if message == NO_TLS => {
             SeedOutcome::WithoutTls
         }
-        Err(PeerClientError::Refused { status: 412, .. }) => SeedOutcome::OtherEngine,
         Err(PeerClientError::Refused { status: 426, .. }) => SeedOutcome::OtherRelease,
         Err(PeerClientError::Refused { status: ..500, .. }) => SeedOutcome::Stranger,
         // A node that is shutting down refuses too.

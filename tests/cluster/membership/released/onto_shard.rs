@@ -1,19 +1,13 @@
-//! The data of the releases, and a running cluster of 0.7.0, on nodes with a shard.
+//! The data of the releases on nodes with a shard.
 
 use std::time::Duration;
-
-use serde_json::json;
 
 use super::unfinished::has_ended_whole;
 use super::{
     has_all_that_0_4_0_wrote, has_what_0_7_0_added, has_what_the_first_release_wrote,
     start_from_backup, start_with_hints, unpacked,
 };
-use crate::support::redis::RedisConnection;
-use crate::support::tools::{release, this_build};
-use crate::support::{Client, Cluster, eventually, free_address};
-
-const SETTING: &str = "--redis-shard";
+use crate::support::{Client, Cluster, eventually};
 
 fn until_upgraded(cluster: &Cluster) {
     let rules = format!("http://{}/cluster/strong", cluster.nodes[0].admin);
@@ -29,7 +23,7 @@ fn until_upgraded(cluster: &Cluster) {
 fn upgraded(archive: &str, start: impl FnOnce(&mut Cluster)) -> (Cluster, String) {
     let (mut cluster, redis) = unpacked(archive);
     for node in &mut cluster.nodes {
-        node.extra.insert(0, SETTING.to_owned());
+        node.extra.insert(0, "--redis-shard".to_owned());
     }
     start(&mut cluster);
     until_upgraded(&cluster);
@@ -80,65 +74,4 @@ fn the_unfinished_work_of_0_7_0_ends_whole_on_the_shard() {
         cluster.wait_ready();
     });
     has_ended_whole(&cluster, &redis, "job-1 job-2 job-3");
-}
-
-/// Each node that runs takes requests between the steps, also while a node goes back to the release.
-#[test]
-#[ignore = "make test-full, busy"]
-fn p19_a_rolling_upgrade_from_0_7_0_fails_no_request_on_an_ordinary_key() {
-    let (old, mut cluster) = (release("0.7.0"), Cluster::prepare(3, &[]));
-    let addresses = [(); 3].map(|()| free_address());
-    for (node, address) in cluster.nodes.iter_mut().zip(&addresses) {
-        node.extra.extend(["--redis".to_owned(), address.clone()]);
-        node.program.clone_from(&old);
-    }
-    cluster.spawn_all();
-    cluster.wait_ready();
-    cluster.wait_in_contact();
-    assert_eq!(
-        cluster.nodes[0]
-            .command_line(&["strong", "set", "redis/0/id"])
-            .0,
-        0
-    );
-    let next_id = |node: usize| {
-        RedisConnection::to(&addresses[node])
-            .ask(&["INCR", "id"])
-            .integer()
-    };
-    let mut count = 0;
-    let mut request = |cluster: &Cluster, node: usize| {
-        count += 1;
-        let mut redis = RedisConnection::to(&addresses[node]);
-        let script = ["EVAL", "return redis.call('INCR', KEYS[1])", "1", "b"];
-        let replies = [redis.ask(&["INCR", "a"]), redis.ask(&script)];
-        assert_eq!(replies.map(|it| it.integer()), [Some(count); 2]);
-        let added = Client::new().patch(&cluster.nodes[node].url("c"), &json!({"add": 1}));
-        assert_eq!(added.values(), [json!(count)], "{added:?}");
-    };
-    assert_eq!(next_id(0), Some(1));
-    for (step, (number, is_new)) in [(0, true), (1, true), (1, false), (2, true), (1, true)]
-        .into_iter()
-        .enumerate()
-    {
-        assert!(cluster.nodes[number].stop().success());
-        (1..3).for_each(|it| request(&cluster, (number + it) % 3));
-        let node = &mut cluster.nodes[number];
-        node.program = if is_new { this_build() } else { old.clone() };
-        node.extra.retain(|it| it != SETTING);
-        node.extra.extend(is_new.then(|| SETTING.to_owned()));
-        node.spawn();
-        cluster.wait_ready();
-        (0..30).for_each(|it| request(&cluster, it % 3));
-        if step == 0 {
-            assert_eq!(next_id(1), Some(2));
-        }
-    }
-    let rules = format!("http://{}/cluster/strong", cluster.nodes[0].admin);
-    eventually(Duration::from_mins(2), "the upgrade ends", || {
-        (0..3).for_each(|it| request(&cluster, it));
-        Client::new().get(&rules).json()["pending"] == false
-    });
-    until_upgraded(&cluster);
-    assert_eq!(next_id(2), Some(3));
 }

@@ -58,10 +58,7 @@ impl LifecycleMachine {
         let is_misconfigured = |outcome: &SeedOutcome| {
             matches!(
                 outcome,
-                SeedOutcome::OtherSecret
-                    | SeedOutcome::OtherRelease
-                    | SeedOutcome::OtherEngine
-                    | SeedOutcome::WithoutTls
+                SeedOutcome::OtherSecret | SeedOutcome::OtherRelease | SeedOutcome::WithoutTls
             )
         };
         if let Some(outcome) = self.outcome_at(at).filter(is_misconfigured) {

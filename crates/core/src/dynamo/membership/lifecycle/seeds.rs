@@ -35,8 +35,6 @@ pub enum SeedOutcome {
     OtherSecret,
     /// A node of a release that cannot work with this one.
     OtherRelease,
-    /// A node that keeps the keys of Redis clients elsewhere than this one.
-    OtherEngine,
     /// A server without TLS, although this node has a secret.
     WithoutTls,
     /// A server that is not the peer listener of a node.
@@ -65,10 +63,6 @@ impl fmt::Display for SeedOutcome {
                      --version on both nodes. From a release before 0.7.0, {}",
                     Level::WAYS_UP
                 );
-            }
-            Self::OtherEngine => {
-                "refuses this node: only one of them has --redis-shard; give that setting to all \
-                 nodes or to none"
             }
             Self::WithoutTls => {
                 return write!(
