@@ -164,7 +164,7 @@ catalogue! {
     CACHE_REFUSING Gauge "quorate_cache_refusing" ["prefix"]
         "1 while a cache refuses the writes that this node decides";
     STRONG_RULES Gauge "quorate_strong_rules" ["prefix", "state"]
-        "1 for each strong prefix; its state is strong, or starting or ending while a change is pending";
+        "1 for each strong prefix; its state is strong, ordinary for an exception, or starting or ending during a change";
     STRONG_HELD Gauge "quorate_strong_partitions_held" []
         "Partitions whose strong keys this node decides as their holder";
     STRONG_TAKEOVERS Counter "quorate_strong_takeovers" []
@@ -199,7 +199,7 @@ catalogue! {
         "Epoch of the current ring; 0 before the node has a ring";
     LEVEL Gauge "quorate_ring_level" []
         "The feature level of the ring: 0 is plain, 1 is operations, 2 is lifetimes, 3 is transactions, 4 is handover, \
-         5 is strong";
+         5 is strong, 6 is shard";
     LEVEL_HELD_BACK Gauge "quorate_ring_level_held_back" ["peer"]
         "1 for a member that prevents the feature level from rising";
     PARTITIONS Gauge "quorate_partitions" ["role"]

@@ -91,7 +91,7 @@ async fn changes(
     let caches = ring.cached_keys();
     let evicting = caches.prefixes().filter(|it| overlaps(it.as_bytes()));
     answer.cluster.evicting = evicting.map(str::to_owned).collect();
-    answer.cluster.key_table = api.node.has_shard().then(|| ring.key_table().clone());
+    answer.cluster.key_table = ring.has_shard().then(|| ring.key_table().clone());
     Ok(answer)
 }
 
