@@ -3,6 +3,7 @@
 import random
 import time
 from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 from itertools import batched
 from threading import Event
 
@@ -45,9 +46,9 @@ def value_of(key: int, written: dict[int, int]) -> bytes | None:
     return None if number < 0 else element(number, SIZE)
 
 
-def count_in(node: Node, line: str) -> int:
-    """How often its log has this text."""
-    return node.dir.with_suffix(".log").read_text().count(line)
+def has_ended(node: Node, moves: int) -> bool:
+    """Whether its log has the end of so many moves."""
+    return node.dir.with_suffix(".log").read_text().count("key-move-ended") >= moves
 
 
 def fill(redis: Redis) -> None:
@@ -81,7 +82,7 @@ def rules() -> None:
             try:
                 has_moved = nodes[1].run("strong", verb, "redis/0/", "--yes", "--wait", 900)
                 require(has_moved, f"the keys are on the {target} after {time.monotonic() - began:.0f} s")
-                took = until("the source is empty", lambda n=moves: count_in(nodes[0], "key-move-ended") >= n)
+                took = until("the source is empty", partial(has_ended, nodes[0], moves))
                 say(f"their source has deleted them {took:.0f} s later")
             finally:
                 is_over.set()
