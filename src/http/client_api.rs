@@ -368,7 +368,7 @@ impl ClientApi {
                 ApiError::new(Code::DeadlineExceeded, LOCKED, locked.applied())
             }
             Failure::Moved => {
-                Code::NotReady.about("the key is moving between the ring and the shard")
+                Code::NotReady.about("a key is moving between the ring and the shard, or waits for an upgrade; see quorate strong list")
             }
             Failure::StorageFull(applied) => Code::StorageFull.after(applied),
             Failure::CacheFull(why) => Code::StorageFull

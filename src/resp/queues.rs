@@ -8,6 +8,7 @@ use bytes::Bytes;
 use tokio::time::{Instant, sleep};
 
 use super::database::Database;
+use super::shard::UPGRADING;
 use super::taken::OpenPop;
 use crate::actors::requests::request::Failure;
 use crate::commands::arguments::{Parsed, fixed};
@@ -39,6 +40,9 @@ impl Database {
     pub(super) fn require_strong(&self, key: &Key, feature: &str) -> Parsed<()> {
         if self.is_known_as_strong(key)? {
             return Ok(());
+        } else if self.server.has_shard && self.server.view.load().key_table().upgrade.is_running()
+        {
+            return Err(UPGRADING);
         }
         Err(needs_strong_key(
             feature,

@@ -12,6 +12,7 @@ use bytes::Bytes;
 use tokio::sync::oneshot;
 
 use self::homes::{HomeSearch, at_home, site_reply};
+pub(super) use self::ordinary::UPGRADING;
 use super::client::{TrackedCommands, WatchedKeys};
 use super::database::Database;
 use crate::actors::shard::forwarder::{Forward, Forwarded, ForwardedReplies};

@@ -45,8 +45,10 @@ impl TermEnding {
             .promises
             .get(owner)
             .is_some_and(|it| it.of(partition) >= term);
-        // No node holds a term at the level of the shard.
-        !ring.has_strong_rules() || ring.has_shard() || term > Term::NONE && has_promised
+        // No node holds a term once the upgrade to a shard has begun.
+        !ring.has_strong_rules()
+            || ring.membership.keys.is_some()
+            || term > Term::NONE && has_promised
     }
 
     /// Has as many other owners as answer promise a new term for these partitions. The holders then take a higher one.

@@ -380,6 +380,9 @@ impl NodeHandle {
                 Err(Failure::Moved) if read.options.protocol == Protocol::Http => {
                     await_move(&mut read.options).await;
                 }
+                Err(Failure::DeadlineExceeded(Applied::No)) if read.options.has_met_move => {
+                    return Err(Failure::Moved);
+                }
                 answer => return answer?.complete(),
             }
         }
@@ -416,6 +419,11 @@ impl NodeHandle {
                 again,
             ) {
                 (Err(Failure::Moved), Some(again)) => write = again,
+                (Err(Failure::DeadlineExceeded(Applied::No)), Some(again))
+                    if again.options.has_met_move =>
+                {
+                    break Err(Failure::Moved);
+                }
                 (outcome, _) => break outcome,
             }
             await_move(&mut write.options).await;

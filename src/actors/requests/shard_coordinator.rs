@@ -64,7 +64,7 @@ pub struct KeyOnShard {
 /// Owns one client's request on such a key. Its only call sends the answer.
 struct ShardOperation(PendingCalls<()>);
 
-/// Repeats a read for as long as it meets a move.
+/// Repeats a read while it meets a move, until the deadline.
 pub async fn despite_moves<T>(
     deadline: Instant,
     ask: impl AsyncFn() -> Result<T, Failure>,
@@ -74,7 +74,6 @@ pub async fn despite_moves<T>(
             Err(Failure::Moved) if Instant::now() + 5 * MOVE_PAUSE < deadline => {
                 sleep(MOVE_PAUSE).await;
             }
-            Err(Failure::Moved) => return Err(Failure::DeadlineExceeded(Applied::No)),
             answer => return answer,
         }
     }

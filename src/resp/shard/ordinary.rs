@@ -31,7 +31,7 @@ use crate::resp::database::{Database, PATIENCE};
 use crate::resp::transaction::ORDINARY_KEY;
 use crate::security::tokens::Grant;
 
-const UPGRADING: RespReply = fixed(
+pub(in crate::resp) const UPGRADING: RespReply = fixed(
     "LOADING this request waits until the upgrade has moved its keys to the shard, and nothing was applied; see `quorate strong list`",
 );
 
@@ -41,10 +41,9 @@ impl RoutedCommand {
         keys.map(|key| record_of(self.sent.database, key))
     }
 
-    /// The prefix of the records that it lists, counts or flushes.
-    fn walked(&self) -> Option<Bytes> {
-        let walks = matches!(self.row.run, CommandRun::Keys(_)) && self.records().next().is_none();
-        walks.then(|| prefix_of(self.sent.database))
+    /// Whether it lists, counts or flushes keys.
+    fn walks(&self) -> bool {
+        matches!(self.row.run, CommandRun::Keys(_)) && self.records().next().is_none()
     }
 
     fn is_script(&self) -> bool {
@@ -73,9 +72,15 @@ impl ShardWork {
         let watched = self.watched.iter().flat_map(WatchedKeys::keys);
         let watched = watched.map(|(database, key)| record_of(*database, key));
         let mut is_ordinary = view.awaits_shard();
-        for prefix in self.commands.iter().filter_map(RoutedCommand::walked) {
-            // A flush of the ring would miss the former strong keys, also those of other databases.
-            if table.upgrade.is_running() && view.has_closed_keys(DEFAULT_PREFIX.as_bytes()) {
+        for command in self.commands.iter().filter(|it| it.walks()) {
+            let prefix = prefix_of(command.sent.database);
+            let reached = if command.row.name == "flushall" {
+                DEFAULT_PREFIX.as_bytes()
+            } else {
+                &prefix
+            };
+            // A flush of the ring would miss the former strong keys.
+            if table.upgrade.is_running() && view.has_closed_keys(reached) {
                 return None;
             }
             is_ordinary |= !table.overlaps_shard(&prefix);

@@ -45,6 +45,25 @@ async fn upgrade_at_once(cluster: &mut Cluster) {
     until_upgraded(cluster).await;
 }
 
+/// The first node is upgraded, and the key `lock` is strong.
+async fn only_the_upgraded_node_pauses(cluster: &Cluster) {
+    assert_eq!(talk(&cluster.all_nodes()[1], "GET lock").await, "$4|mine|");
+    for waiting in ["GET lock", "FLUSHALL", "BLPOP q 1", SEVERAL_KEYS] {
+        let reply = talk(&cluster.all_nodes()[0], waiting).await;
+        assert!(reply.starts_with("-LOADING"), "{waiting}: {reply}");
+    }
+    assert_eq!(
+        talk(&cluster.all_nodes()[0], "SELECT 1|FLUSHDB|DBSIZE").await,
+        "+OK|+OK|:0|"
+    );
+    for line in ["GET ~lock", "DELETE ~lock", "GET /v1/?prefix=redis/"] {
+        let refusal = json!({"status": 503, "outcome": "not_applied"});
+        HttpTalk(cluster.all_nodes()[0].client())
+            .expect(line, refusal)
+            .await;
+    }
+}
+
 #[test]
 fn p19_a_rolling_upgrade_fails_no_request_on_one_ordinary_key() {
     for_seeds(1..=2, |world| async move {
@@ -97,11 +116,7 @@ fn p19_a_rolling_upgrade_fails_no_request_on_one_ordinary_key() {
                 cluster.start_node_with(node, flags, &[]).unwrap();
                 cluster.ready().await.unwrap();
                 if node == 0 {
-                    assert_eq!(talk(&cluster.all_nodes()[1], "GET lock").await, "$4|mine|");
-                    for waiting in ["GET lock", "FLUSHALL", SEVERAL_KEYS] {
-                        let reply = talk(&cluster.all_nodes()[0], waiting).await;
-                        assert!(reply.starts_with("-LOADING"), "{waiting}: {reply}");
-                    }
+                    only_the_upgraded_node_pauses(&cluster).await;
                 }
             }
             until_upgraded(&cluster).await;

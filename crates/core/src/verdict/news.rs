@@ -163,7 +163,14 @@ pub fn ring_events(before: &Ring, after: &Ring) -> Vec<ClusterEvent> {
     let removed = (old_rules.iter()).filter(|old| rules.iter().all(|it| it.0 != old.0));
     let removed = removed.map(|it| KeyChange::Rule(it.0.clone(), None));
     let switch = (table.switched != earlier.switched).then_some(KeyChange::Switch);
-    changes.extend(set.chain(removed).chain(switch).map(Change::Keys));
+    // No operator has asked for the rules of an upgrade.
+    let is_upgrade = earlier.upgrade.is_running();
+    changes.extend(
+        set.chain(removed)
+            .chain(switch)
+            .filter(|_| !is_upgrade)
+            .map(Change::Keys),
+    );
     for CacheRule { prefix, .. } in new_in(&old.caches, &new.caches) {
         let is_removed = new.caches.iter().all(|it| it.prefix != prefix);
         changes.extend(is_removed.then_some(Change::Uncache(prefix)));
@@ -181,6 +188,12 @@ pub fn ring_events(before: &Ring, after: &Ring) -> Vec<ClusterEvent> {
     changes.extend(up.map(|node| Change::Steer { node, down: false }));
     changes.extend((new.level > old.level).then_some(Change::Raise(new.level)));
     let mut events: Vec<ClusterEvent> = changes.iter().filter_map(change_event).collect();
+    if is_upgrade && !table.upgrade.is_running() {
+        events.push(changed(
+            "level",
+            "the upgrade has ended; quorate strong list shows which keys are strong",
+        ));
+    }
     match (before.moving(), after.moving()) {
         (0, 0) | (1.., 1..) => {}
         (0, count) => events.push(changed(

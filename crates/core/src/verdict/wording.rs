@@ -319,13 +319,12 @@ fn advice(symptom: &Symptom, inquiry: &Inquiry<'_>) -> String {
 
 fn lack_of_level(inquiry: &Inquiry<'_>) -> String {
     let level = inquiry.survey.asked.level.name.as_deref().unwrap_or("-");
-    let effect = if level == Level::OLDEST_PEER.to_string() {
-        "upgraded nodes serve no strong keys"
-    } else {
-        "the cluster takes no writes"
-    };
+    if level == Level::OLDEST_PEER.to_string() {
+        return "Redis keys stay ordinary until it rises, and upgraded nodes serve no strong key. Upgrade or start those \
+            nodes now, or forget them if they are lost".to_owned();
+    }
     format!(
-        "the feature level is {level}, so {effect}; it rises once all members \
+        "the feature level is {level}, so the cluster takes no writes; it rises once all members \
          run this release and are reachable. Start those nodes, or forget them if they are lost"
     )
 }
