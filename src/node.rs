@@ -63,7 +63,6 @@ use crate::discovery::DiscoveryHandle;
 use crate::dynamo::membership::lifecycle::{Expect, Me, Refusal};
 use crate::dynamo::membership::rollback_detection::Boot;
 use crate::dynamo::ring::{ClusterId, Member};
-use crate::dynamo::shard_scope::ShardRefusal;
 use crate::limits::{Traffic, lower_thread_priority, peer_streams};
 use crate::logging::{LogControl, hide_keys_with};
 use crate::platform;
@@ -105,14 +104,6 @@ pub enum NodeError {
     /// The other nodes refuse this one.
     #[error("this node cannot join the cluster: {0}")]
     Refused(Refusal),
-    /// The stored ring has a rule that the shard would ignore.
-    #[error("{0}. The cluster has that, so start the node without the setting")]
-    Shard(#[from] ShardRefusal),
-    /// The ring would serve the keys that the shard has.
-    #[error(
-        "this node belongs to a cluster whose Redis keys are on a shard, so start it with --redis-shard"
-    )]
-    HasShard,
 }
 
 /// Serves until SIGTERM or Ctrl-C, then drains; must run in an actix `System`.
@@ -380,8 +371,7 @@ fn begin(
 }
 
 fn peer_identity(config: &Config, start: Boot, log: &Logger) -> PeerIdentity {
-    let mut identity = PeerIdentity::new(config.trust.cluster.clone());
-    identity.newest = shard::newest_level(config);
+    let identity = PeerIdentity::new(config.trust.cluster.clone());
     if identity.server().is_some() {
         info!(log, "peer calls without TLS are refused"; "event.action" => "sealed");
     }
@@ -412,7 +402,7 @@ fn member(config: &Config, identity: &Identity, counts: &Counts) -> Me {
             FoundingRule::JoinOnly => Expect::IfSeed(config.seeds.len()),
         },
         replicas: config.replicas.get(),
-        newest: shard::newest_level(config),
+        newest: crate::dynamo::ring::Level::NEWEST,
         cluster: ClusterId(random_u64()),
         fresh: *counts == Counts::default(),
         auto_commit: config.auto_commit,

@@ -94,7 +94,7 @@ pub(super) async fn run(verb: Verb, streams: &mut Streams<'_>) -> Result<(), Cli
     let mut answer = common.try_out(PATH, &wanted, streams).await?;
     let strong = answer.get("strong").cloned();
     if let Some(strong) = strong.as_ref().filter(|_| flag(&answer, "changed")) {
-        announce_strength(&prefix, strong, &common, streams)?;
+        announce_strength(strong, &common, streams)?;
     }
     let cache = answer
         .get("cache")
@@ -135,24 +135,17 @@ pub(super) async fn run(verb: Verb, streams: &mut Streams<'_>) -> Result<(), Cli
 
 /// Says that a change of a cache rule makes keys strong or ordinary, and asks before they become ordinary.
 fn announce_strength(
-    prefix: &str,
     strong: &Value,
     common: &RuleArgs,
     streams: &mut Streams<'_>,
 ) -> Result<(), CliError> {
-    let rule = cell(strong.get("rule"));
-    let effect = match cell(strong.get("state")).as_str() {
-        "starting" | "strong" => {
-            let news = format!("the keys become strong under the rule for \"{rule}\"");
-            return Ok(writeln!(streams.stderr, "{news}")?);
-        }
-        _ if strong.get("rule").is_none_or(Value::is_null) => return Ok(()),
-        _ if rule == prefix => "replaces",
-        _ => "has a longer prefix than",
-    };
+    if cell(strong.get("state")) == "starting" {
+        let news = "the keys of a cache are strong, so these move to the shard, and then need a majority of its voters";
+        return Ok(writeln!(streams.stderr, "{news}")?);
+    }
     writeln!(
         streams.stderr,
-        "the cache {effect} the strong rule for \"{rule}\", so its keys become ordinary keys, which are not safe for locks and ids"
+        "without the cache these keys become ordinary, and move to the ring"
     )?;
     if common.asks() {
         confirm_reversible("Make these keys ordinary?", UNCHANGED, streams)?;

@@ -9,13 +9,15 @@ use std::time::Duration;
 use serde_json::{Value, json};
 
 use super::admin::AdminArgs;
-use super::cluster::node_name;
-use super::confirm::confirm;
+use super::cluster::{node_name, refused_with};
+use super::confirm::{confirm, confirm_reversible};
 use super::endpoints::seconds;
 use super::failure::CliError;
 use crate::dynamo::node_id::NodeId;
 use crate::terminal::{Streams, cell, list, printable};
-use calls::{UNCHANGED, address, change, finish, own_site, until_arrived, until_copied};
+use calls::{
+    STILL_STRONG, UNCHANGED, address, change, finish, own_site, until_arrived, until_copied,
+};
 
 /// The subcommands of `quorate site`.
 #[derive(Debug, clap::Subcommand)]
@@ -39,6 +41,9 @@ pub(super) enum Verb {
         /// Site addresses (--site-listen) of one or more of its nodes
         #[arg(value_name = "HOST:PORT", required = true, value_delimiter = ',', value_parser = address)]
         addresses: Vec<String>,
+        /// Do not ask before shared Redis keys without a home become ordinary
+        #[arg(long)]
+        yes: bool,
         #[command(flatten)]
         admin: AdminArgs,
     },
@@ -109,8 +114,9 @@ pub(super) async fn run(verb: Verb, streams: &mut Streams<'_>) -> Result<(), Cli
         Verb::Add {
             name,
             addresses,
+            yes,
             admin,
-        } => add(&admin, name.as_str(), &addresses, streams).await,
+        } => add(&admin, name.as_str(), &addresses, yes, streams).await,
         Verb::Join {
             name,
             addresses,
@@ -145,10 +151,23 @@ async fn add(
     admin: &AdminArgs,
     name: &str,
     addresses: &[String],
+    yes: bool,
     streams: &mut Streams<'_>,
 ) -> Result<(), CliError> {
-    let body = json!({"name": name, "addresses": addresses});
-    let sites = change(admin, "add", &body, streams).await?;
+    let body = |may| json!({"name": name, "addresses": addresses, "make_ordinary": may});
+    let mut sites = admin
+        .send("POST", "/sites/add", Some(&body(false)), streams)
+        .await;
+    if refused_with(&sites, &[STILL_STRONG])
+        && let Err(why) = &sites
+    {
+        writeln!(streams.stderr, "{why}")?;
+        if !yes {
+            confirm_reversible("Make these keys ordinary?", UNCHANGED, streams)?;
+        }
+        sites = change(admin, "add", &body(true), streams).await;
+    }
+    let sites = sites?;
     let own = cell(sites.get("site"));
     let next = format!(
         "{}in {name}, with the site address of a node of {own}, run: quorate site join {name} \

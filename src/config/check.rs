@@ -92,7 +92,6 @@ pub(super) fn check(settings: Settings) -> Result<Config, ConfigError> {
         log_file: settings.log_file,
         log_actions: settings.log_actions.unwrap_or(LogActions::Yes),
         log_keys: settings.log_keys.is_some_and(YesNo::is_yes),
-        redis_shard: settings.redis_shard.unwrap_or(false),
         exit_with_stdin: settings.exit_with_stdin,
         notices,
     })
@@ -154,10 +153,7 @@ fn memory(settings: &Settings, notices: &mut Vec<String>) -> Result<MemoryBudget
             available >> 20
         ));
     }
-    if settings.redis_shard == Some(true) {
-        return Ok(memory.with_shard());
-    }
-    Ok(memory)
+    Ok(memory.with_shard())
 }
 
 /// The standard library counts the cores that the affinity mask and a cgroup's CPU quota allow.

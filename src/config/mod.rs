@@ -110,8 +110,6 @@ pub struct Config {
     pub log_actions: LogActions,
     /// Whether lines show keys, and not only their hashes.
     pub log_keys: bool,
-    /// Whether the keys of Redis clients are in a shard. The setting is unlisted.
-    pub redis_shard: bool,
     /// Whether the end of standard input asks the node to shut down; `cli::server` turns it into
     /// SIGTERM.
     pub exit_with_stdin: bool,

@@ -220,9 +220,6 @@ pub struct Settings {
     /// Whether the log shows keys as well as their hashes [default: no]
     #[arg(long, env = "QUORATE_LOG_KEYS", value_enum, ignore_case = true, num_args = 0..=1, default_missing_value = "yes")]
     pub log_keys: Option<YesNo>,
-    /// Keep the keys of Redis clients in a shard
-    #[arg(long, hide = true, env = "QUORATE_REDIS_SHARD", value_name = "BOOL", value_parser = BoolishValueParser::new(), num_args = 0..=1, default_missing_value = "true")]
-    pub redis_shard: Option<bool>,
     /// Shut down gracefully when standard input closes
     #[arg(long, hide = true)]
     #[serde(skip)]
@@ -321,7 +318,6 @@ impl Settings {
             log_file: self.log_file.or(below.log_file),
             log_actions: self.log_actions.or(below.log_actions),
             log_keys: self.log_keys.or(below.log_keys),
-            redis_shard: self.redis_shard.or(below.redis_shard),
             exit_with_stdin: self.exit_with_stdin || below.exit_with_stdin,
         }
     }

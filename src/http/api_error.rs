@@ -113,6 +113,7 @@ codes! {
     NotStrong BAD_REQUEST "not_strong"
         "The key is not strong; set a rule for its prefix with `quorate strong set`"
     ChangeRefused CONFLICT "change_refused" "The ring change is not allowed"
+    StillStrong CONFLICT "still_strong" "Shared keys without a home must become ordinary first"
     RingChanged CONFLICT "ring_changed" "The ring has changed to another epoch"
     PlanChanged CONFLICT "plan_changed"
         "Members that would receive partitions do not answer: review the plan again"

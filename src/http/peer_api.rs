@@ -345,7 +345,7 @@ fn check(
     {
         return misdirected(format!("this node belongs to cluster {ours}"));
     }
-    check_level(request, view.level(), node.proof.newest)?;
+    check_level(request, view.level())?;
     let process_id =
         header(PROCESS_HEADER).and_then(|process_id| u64::from_str_radix(process_id, 16).ok());
     match header(FROM_HEADER).filter(|_| !OPEN.contains(&request.uri.path())) {
@@ -358,7 +358,7 @@ fn check(
 
 /// Each side must read the forms that the other writes, or it would drop the parts of a record that
 /// it does not know.
-fn check_level(request: &RequestHead, level: Level, newest: Level) -> Result<(), CallRefusal> {
+fn check_level(request: &RequestHead, level: Level) -> Result<(), CallRefusal> {
     let number = |name| header(request, name).and_then(|number| number.parse::<u8>().ok());
     let reads = number(LEVEL_HEADER).unwrap_or_default();
     let theirs = number(RING_LEVEL_HEADER).map_or(0, |from_one| from_one.saturating_sub(1));
@@ -367,9 +367,11 @@ fn check_level(request: &RequestHead, level: Level, newest: Level) -> Result<(),
             "the caller runs a release before 0.7.0, and quorate {VERSION} cannot work beside it: {}",
             Level::WAYS_UP
         )
-    } else if reads < level.number() || theirs == Level::Shard.number() && newest < Level::Shard {
-        "the cluster has a shard, so each node needs this release and --redis-shard".to_owned()
-    } else if theirs > newest.number() {
+    } else if reads < level.number() {
+        format!(
+            "the cluster is at the feature level {level}, so each node needs quorate {VERSION} or later"
+        )
+    } else if theirs > Level::NEWEST.number() {
         format!(
             "the caller's ring is at feature level {theirs}, whose records quorate {VERSION} \
             cannot read: upgrade the called node"

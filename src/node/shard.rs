@@ -21,8 +21,7 @@ use crate::actors::shard::messages::ToReplica;
 use crate::actors::shard::saver::{ShardSaver, StoredRows};
 use crate::clock::monotonic;
 use crate::config::Config;
-use crate::dynamo::ring::{Level, check_sharing};
-use crate::limits::{REDIS_BUFFER_BYTES, REDIS_COMMAND_BYTES, VALUE_BYTES};
+use crate::limits::REDIS_BUFFER_BYTES;
 use crate::shard::{ShardMachine, ShardMemory};
 use crate::storage::{Engine, META_SHARD};
 use crate::threads::ActorThread;
@@ -34,7 +33,6 @@ const MOST_REQUEST_BYTES: usize = 66 << 20;
 /// The part for one command. On its way into the log, a leader holds about six copies of it.
 const COMMAND_SHARE: u64 = 16;
 
-/// Returns `None` unless the settings ask for a shard.
 pub(super) fn start(
     machine: &dyn Machine,
     config: &Config,
@@ -42,14 +40,7 @@ pub(super) fn start(
     shared: &Shared,
 ) -> Result<Option<ShardHandle>, NodeError> {
     let roster = engine.meta(META_SHARD)?;
-    if !config.redis_shard {
-        let has_shard = roster.is_some() || shared.view.load().level() >= Level::Shard;
-        return (!has_shard).then_some(None).ok_or(NodeError::HasShard);
-    }
     shared.boards.note_shard();
-    if let Some(ring) = &shared.view.load().ring {
-        check_sharing(ring)?;
-    }
     let (log, folder) = (named(&shared.log, "shard"), machine.shard_folder(config));
     let disk = repair::open_or_replace(machine, config, roster.as_deref(), &log)?;
     shared.boards.shard().post_rows(Arc::downgrade(&disk.rows));
@@ -93,15 +84,6 @@ impl Shared {
     /// A way to the shard's keys for the calling thread.
     pub(super) fn shard_access(&self) -> Option<ShardAccess> {
         Some(ShardAccess::new(self.shard.clone()?, self.peers()))
-    }
-}
-
-/// The highest level that the node reads.
-pub(super) fn newest_level(config: &Config) -> Level {
-    if config.redis_shard {
-        Level::NEWEST
-    } else {
-        Level::Strong
     }
 }
 
@@ -160,20 +142,12 @@ fn start_executor(
 
 /// The limit on the size of a Redis command, or of a transaction.
 pub(super) fn command_bytes(config: &Config) -> usize {
-    if config.redis_shard {
-        in_memory(config.memory.total / COMMAND_SHARE).min(MOST_REQUEST_BYTES)
-    } else {
-        REDIS_COMMAND_BYTES
-    }
+    in_memory(config.memory.total / COMMAND_SHARE).min(MOST_REQUEST_BYTES)
 }
 
 /// The limit on the length of a Redis key's string.
 pub(super) fn string_bytes(config: &Config) -> usize {
-    if config.redis_shard {
-        command_bytes(config).min(REDIS_BUFFER_BYTES)
-    } else {
-        VALUE_BYTES
-    }
+    command_bytes(config).min(REDIS_BUFFER_BYTES)
 }
 
 fn in_memory(bytes: u64) -> usize {

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use quorate_core::dynamo::ring::{shared_on_shard, shares_shard_keys};
-use quorate_core::dynamo::shard_scope::split_prefix;
+use quorate_core::dynamo::shard_scope::all_parts_of;
 use quorate_core::dynamo::sites::{Fence, Linking, SiteName, SiteStage};
 use serde::{Deserialize, Serialize};
 
@@ -196,13 +196,14 @@ impl SpanTable {
         let Some((linking, terms)) = linking.zip(next.terms.clone()) else {
             return Some(next);
         };
-        let starts = starts_of(linking);
+        let mut starts = starts_of(linking);
         if self.goes_on_under(&terms) {
             next.spans.clone_from(&self.spans);
             next.split_at(starts.iter());
-        } else {
-            next.spans = Vec::from_iter(starts.into_iter().map(|it| first_span(it, linking, end)));
+            starts.retain(|it| next.span_of(it).is_none());
         }
+        (next.spans).extend(starts.into_iter().map(|it| first_span(it, linking, end)));
+        next.spans.sort_by(|a, b| a.start.cmp(&b.start));
         for span in &mut next.spans {
             let home = linking.list.home_of(&span.start.record());
             span.home = home.map(|(_, site)| site.clone());
@@ -220,11 +221,12 @@ impl SpanTable {
 }
 
 fn starts_of(linking: &Linking) -> BTreeSet<ShardKeyName> {
-    let starts = shared_on_shard(linking).flat_map(|it| split_prefix(it.as_bytes()));
+    let starts = shared_on_shard(linking).flat_map(|it| all_parts_of(it.as_bytes()));
     (starts.map(|(database, key)| ShardKeyName { database, key })).collect()
 }
 
-/// A site that has been alone has decided all its keys. Those of a site that joins count for nothing.
+/// A site that has been alone has decided all its keys. Those of a site that joins count for nothing, and neither do
+/// copies that have come from the ring.
 fn first_span(start: ShardKeyName, linking: &Linking, end: OutboxPlace) -> SharedSpan {
     let mut span = SharedSpan {
         start,
@@ -233,7 +235,7 @@ fn first_span(start: ShardKeyName, linking: &Linking, end: OutboxPlace) -> Share
         version: None,
         opened: None,
     };
-    if !linking.stage.is_incomplete() {
+    if !linking.stage.is_incomplete() && !linking.has_moved_a_copy(&span.start.record()) {
         span.open(end);
     }
     span

@@ -101,8 +101,6 @@ impl SiteHandle {
             .fence
             .admit(linking, &envelope);
         let answer = match admitted {
-            Ok(()) if own.has_shard && !envelope.has_shard => Err(LinkRefusal::HasShard),
-            Ok(()) if envelope.has_shard && !own.has_shard => Err(LinkRefusal::LacksShard),
             Ok(()) if !question.keys().iter().all(|key| linking.shares(key)) => {
                 Err(LinkRefusal::NotShared)
             }

@@ -191,6 +191,9 @@ impl KeyMover {
         copier: &mut KeyCopier,
         unfit: Option<Bytes>,
     ) -> Result<(), MoveObstacle> {
+        if let Some(prefix) = copier.ring.closed_home() {
+            return Err(MoveObstacle::Home(prefix.to_owned()));
+        }
         if let Some(record) = unfit.filter(|it| copier.table().is_moving(it)) {
             copier.copy(vec![record]).await?;
         }

@@ -19,6 +19,8 @@ pub(super) enum MoveObstacle {
         key = printable(&String::from_utf8_lossy(.0))
     )]
     Unfit(Bytes),
+    #[error("the home of {0:?} to open (see quorate site status)")]
+    Home(String),
     #[error("a damaged record to be repaired")]
     Damage,
     #[error("the voters of the shard to have free space")]

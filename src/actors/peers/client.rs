@@ -355,7 +355,7 @@ impl PeerClient {
         let headers = [
             ("host", Some(host.to_owned())),
             (RING_LEVEL_HEADER, Some((level.number() + 1).to_string())),
-            (LEVEL_HEADER, Some(self.proof.newest.number().to_string())),
+            (LEVEL_HEADER, Some(Level::NEWEST.number().to_string())),
             (PROOF_HEADER, proof),
             (FROM_HEADER, self.proof.caller().map(NodeId::to_string)),
             (

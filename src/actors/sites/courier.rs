@@ -17,7 +17,7 @@ use crate::actors::shard::forwarder::{ShardForwarder, reply_to};
 use crate::actors::shard::handle::ShardHandle;
 use crate::dynamo::listing::KeyRange;
 use crate::dynamo::ring::shares_shard_keys;
-use crate::dynamo::shard_scope::split_prefix;
+use crate::dynamo::shard_scope::all_parts_of;
 use crate::dynamo::sites::{SharedPrefixes, SiteName};
 use crate::shard::{
     ShardKeyName, ShardList, ShardPage, ShardRequest, SharingProgress, SharingRequest,
@@ -162,7 +162,7 @@ impl ShardCourier {
         let prefixes = shared
             .all()
             .iter()
-            .flat_map(|it| split_prefix(it.as_bytes()));
+            .flat_map(|it| all_parts_of(it.as_bytes()));
         for (database, key) in prefixes {
             let mut list = ShardList {
                 shard: 0,

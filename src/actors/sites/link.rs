@@ -13,7 +13,6 @@ use crate::actors::peers::client::{PeerClient, PeerClientError, To};
 use crate::actors::peers::duplex::Duplex;
 use crate::actors::ring::node_context::NodeContext;
 use crate::actors::view::site_board::{LinkTrouble, SiteBoard};
-use crate::dynamo::ring::shares_shard_keys;
 use crate::dynamo::sites::{
     Envelope, Invitation, LinkRefusal, Linking, SiteName, SiteRevision, SiteStage,
 };
@@ -79,7 +78,6 @@ impl SiteLink {
         Ok(Envelope {
             settled: SiteRevision::latest([knowledge.settled, Some(first)], token),
             echo: knowledge.links.get(site).and_then(|link| link.settled),
-            has_shard: self.node.boards.has_shard() && shares_shard_keys(linking),
             ..knowledge.stored.fence.envelope(linking, site)
         })
     }

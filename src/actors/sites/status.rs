@@ -37,7 +37,7 @@ pub(super) fn sites_status(
         list: Some(format!("{:016x}", linking.list.fingerprint())),
         shared: linking.list.shared.all().to_vec(),
         homes: homes.collect(),
-        strong: linking.list.strong.all().to_vec(),
+        strong: [linking.list.strong.all(), linking.list.on_shard.all()].concat(),
         copy: copy.map(|(done, total)| CopyStatus { done, total }),
         silent: survey.silent.clone(),
         problems: problems(link, survey, linking),

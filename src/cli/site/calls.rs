@@ -19,6 +19,10 @@ const PASSING_POLLS: u32 = 12;
 /// How long a join is repeated that the other site refuses.
 const RETRY_TIME: Duration = Duration::from_secs(5);
 
+/// The code of an `add` that waits for keys to become ordinary, and how long it is repeated.
+pub(super) const STILL_STRONG: &str = "still_strong";
+const MOVE_TIME: Duration = Duration::from_mins(1);
+
 pub(super) const UNCHANGED: &str = "nothing was changed";
 
 /// Parses the address of a site listener.
@@ -52,7 +56,8 @@ pub(super) async fn change(
     loop {
         let answer = admin.send("POST", &path, Some(body), streams).await;
         let may_pass = asks_others && refused_with(&answer, &["change_refused"]);
-        if !may_pass || start.elapsed() >= RETRY_TIME {
+        let is_moving = refused_with(&answer, &[STILL_STRONG]) && start.elapsed() < MOVE_TIME;
+        if !is_moving && (!may_pass || start.elapsed() >= RETRY_TIME) {
             return answer;
         }
         sleep(POLL_EVERY).await;

@@ -10,11 +10,10 @@ use tokio::time::{Instant, sleep};
 
 use super::api::{ActingOperator, Answer, Api, Json, resource};
 use super::cluster::plan::next_ring;
-use super::cluster::proposing::{on_latest_ring, propose_as};
+use super::cluster::proposing::{on_latest_ring, propose_as, propose_on_latest};
 use crate::dynamo::key::{MAX_KEY_BYTES, fmix64};
-use crate::dynamo::ring::LACK_OF_HOME;
-use crate::dynamo::ring::{Change, PlanError, Ring};
-use crate::dynamo::shard_scope::{ShardRefusal, split_prefix};
+use crate::dynamo::ring::{Change, KeyChange, LACK_OF_HOME, PlanError, Ring, Strength};
+use crate::dynamo::shard_scope::ShardRefusal;
 use crate::dynamo::sites::{Linking, SharedPrefixes, SiteChange, SiteChangeError, SiteName};
 use crate::http::answer::line;
 use crate::http::api_error::{ApiError, Code};
@@ -72,7 +71,41 @@ struct SiteAtRequest {
     addresses: Vec<String>,
 }
 
-async fn add(api: Api, by: ActingOperator, Json(wanted): Json<SiteAtRequest>) -> Answer {
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct AddSiteRequest {
+    name: SiteName,
+    addresses: Vec<String>,
+    #[serde(default)]
+    make_ordinary: bool,
+}
+
+/// Fails while shared keys without a home are strong by default, or are moving to the ring.
+async fn check_default_keys(
+    api: &Api,
+    by: &ActingOperator,
+    may_change: bool,
+) -> Result<(), ApiError> {
+    let rules = api.ring()?.rules_for_sharing();
+    if let Some(KeyChange::Rule(prefix, _)) = rules.last().filter(|_| !may_change) {
+        return Err(Code::StillStrong.saying(format!(
+            "The shared keys under {prefix:?} have no home, so they must become ordinary: each site then takes their writes by itself, and they are not safe for locks, ids, queues or scripts on several keys. To keep them strong, first run `quorate site home {prefix:?} SITE`"
+        )));
+    }
+    for rule in rules {
+        propose_on_latest(api, by, &Change::Keys(rule)).await?;
+    }
+    let ring = api.ring()?;
+    let is_ending = |it: &&str| ring.key_table().strength(it.as_bytes()) == Strength::Ending;
+    let mut ending = ring.key_table().borders().filter(is_ending);
+    if ending.any(|it| ring.is_shared(it.as_bytes())) {
+        let why = "The shared keys are still moving to the ring; `quorate strong list` says what that waits for";
+        return Err(Code::StillStrong.saying(why.to_owned()));
+    }
+    Ok(())
+}
+
+async fn add(api: Api, by: ActingOperator, Json(wanted): Json<AddSiteRequest>) -> Answer {
     check_addresses(&wanted.addresses, 1)?;
     for (node, report) in api.node.sites.survey().await?.reports {
         if let Some(own) = report.address.filter(|it| wanted.addresses.contains(it)) {
@@ -82,6 +115,7 @@ async fn add(api: Api, by: ActingOperator, Json(wanted): Json<SiteAtRequest>) ->
             )));
         }
     }
+    check_default_keys(&api, &by, wanted.make_ordinary).await?;
     // A home that has just been named opens within a moment, but afterwards only once the new site has joined.
     let is_opening = |it: &Linking| it.others().count() == 0 && !it.opening.is_empty();
     let until = Instant::now() + OPENING_TIME;
@@ -241,18 +275,16 @@ fn advice_on_sharing(why: ShardRefusal, change: &SiteChange, next: &Linking) -> 
     if why != LACK_OF_HOME {
         return why.to_string();
     }
-    let is_homeless = |it: &&String| {
-        split_prefix(it.as_bytes()).next().is_some() && next.list.home_of(it.as_bytes()).is_none()
-    };
-    let prefix = next.list.shared.all().iter().find(is_homeless);
+    let is_homeless = |it: &&String| next.list.home_of(it.as_bytes()).is_none();
+    let prefix = next.list.on_shard.all().iter().find(is_homeless);
     match (change, prefix) {
         (SiteChange::Home(prefix, None), _) => format!(
-            "with --redis-shard, the shared keys under {prefix:?} need a home; to move it, name another site"
+            "the strong keys under {prefix:?} are shared, and need a home; to move it, name another site"
         ),
         (_, Some(prefix)) => format!(
-            "with --redis-shard, the shared keys under {prefix:?} need a home; first run `quorate site home {prefix:?} SITE` in each linked site, or make them ordinary with `quorate strong remove {prefix:?}`"
+            "the strong keys under {prefix:?} are shared, and need a home; first run `quorate site home {prefix:?} SITE` in each linked site, or make them ordinary with `quorate strong remove {prefix:?}`"
         ),
-        (_, None) => "that site is the home of Redis keys; first run `quorate site home PREFIX SITE` with another site, in each remaining site".to_owned(),
+        (_, None) => "that site is the home of strong keys; first run `quorate site home PREFIX SITE` with another site, in each remaining site".to_owned(),
     }
 }
 

@@ -98,13 +98,13 @@ fn each_side_must_read_the_level_of_the_other_and_a_refusal_says_what_to_upgrade
         (Handover, "5", "6", None),
         (Strong, "6", "6", None),
         (Strong, "6", "7", None),
-        (Level::Shard, "5", "6", Some("needs this release")),
+        (Level::Shard, "5", "6", Some("each node needs")),
         (Strong, "7", "8", Some("upgrade the called node")),
     ];
     for (level, reads, ring, part) in rows {
         let call = TestRequest::default().insert_header((LEVEL_HEADER, reads));
         let call = call.insert_header((RING_LEVEL_HEADER, ring));
-        let refusal = check_level(call.to_http_request().head(), level, Level::NEWEST).err();
+        let refusal = check_level(call.to_http_request().head(), level).err();
         let is_as_expected = match (&refusal, part) {
             (Some(CallRefusal(status, text)), Some(part)) => *status == 426 && text.contains(part),
             (refusal, part) => refusal.is_none() && part.is_none(),

@@ -32,7 +32,7 @@ pub const DATABASE_PREFIXES: [&str; DATABASES as usize] = [
 
 /// The shard does not support this operation, which is named by a noun. Nothing was done.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("--redis-shard keeps strong keys on the shard, which does not support {0}")]
+#[error("strong keys do not support {0}")]
 pub struct ShardRefusal(pub &'static str);
 
 /// The Redis database that has all keys with this prefix, and what their names there begin with.

@@ -155,9 +155,9 @@ impl OperatedSite {
         self.repeat(&request, &what, |_| true).await.map(drop)
     }
 
-    /// Puts another site on this one's list.
+    /// Puts another site on this one's list. Shared Redis keys without a home become ordinary.
     pub async fn add(&self, other: &Self) -> Result<(), Error> {
-        let body = json!({"name": other.name, "addresses": other.addresses});
+        let body = json!({"name": other.name, "addresses": other.addresses, "make_ordinary": true});
         self.change("add", &body).await
     }
 }

@@ -105,11 +105,7 @@ pub(super) async fn run(
     let recorder = RefCell::new(Recorder::create(&dir.join("faults.jsonl"))?);
     let are_planned = options.faults.iter().all(|kind| kind.is_planned());
     let sessions = (options.sessions, options.seed);
-    let has_shard = options.has_shard();
-    let place = (
-        cluster.endpoints(),
-        if has_shard { CACHES_ON_SHARD } else { "" },
-    );
+    let place = (cluster.endpoints(), "");
     let mut clients = CacheClients::prepare(place, sessions, are_planned).await?;
     let (end, are_over) = (Instant::now() + options.time, Cell::new(false));
     let failing = async {

@@ -112,16 +112,6 @@ impl VerifyOptions {
         self.schedule().iter().any(|step| step.kind == kind)
     }
 
-    /// Whether the nodes keep all Redis keys in a shard, where they are strong without a rule.
-    fn has_shard(&self) -> bool {
-        self.flags.iter().any(|flag| flag == "--redis-shard")
-    }
-
-    /// The keys of a shard have no records to compare.
-    fn is_on_ring(&self, key: &str) -> bool {
-        !(self.has_shard() && key.starts_with(redis::PREFIX))
-    }
-
     fn schedule(&self) -> Vec<ScheduledFault> {
         schedule::schedule(&self.faults, self.nodes.into(), self.seed, self.time)
     }
@@ -331,7 +321,7 @@ async fn with_faults(
         writeln!(streams.stderr, "comparing the replicas")?;
         let mut keys = recorder.borrow().all_keys();
         keys.extend(moves::keys(&recorder.borrow().moved));
-        keys.retain(|key| options.is_on_ring(key));
+        keys.retain(|key| !key.starts_with(redis::PREFIX));
         let converged = final_reads::converge(&keys, &cluster.admins(), options.converge).await;
         (recorder.borrow_mut()).record(HistoryLine::Convergence(converged));
     }

@@ -33,7 +33,7 @@ const SHARED: &str = "verify/shared/";
 const HOMED: &str = "verify/shared/homed/";
 const UNSHARED: &str = "verify/unshared/";
 
-/// With `--redis-shard`, the sites also share this database, for the simulation's clients. It has the same home.
+/// The sites also share this database, for the simulation's clients. It has the same home.
 pub const SHARD_PREFIX: &str = "redis/12/";
 
 /// The prefix of the shared keys with which the run observes the clean-up.
@@ -73,7 +73,7 @@ pub(super) async fn run(
     let relay = SiteRelay::start(clusters.iter().flat_map(Cluster::all_nodes), SITE_DELAY).await?;
     let mut random = Random::new(options.seed);
     let home = random.below(count);
-    let layout = link_with_home(&clusters, home, options).await?;
+    let layout = link_with_home(&clusters, home).await?;
     recorder
         .borrow_mut()
         .record(HistoryLine::Site(SiteRecord::Layout(layout)));
@@ -163,17 +163,12 @@ async fn start(count: usize, options: &VerifyOptions, dir: &Path) -> Result<Vec<
 }
 
 /// Links the clusters, and makes one of them the home of a prefix.
-async fn link_with_home(
-    clusters: &[Cluster],
-    home: usize,
-    options: &VerifyOptions,
-) -> Result<RecordedSites, Error> {
+async fn link_with_home(clusters: &[Cluster], home: usize) -> Result<RecordedSites, Error> {
     let admins: Vec<_> = clusters
         .iter()
         .map(|it| OperatedSite::of(it.member_nodes()))
         .collect();
-    let has_shard = options.flags.iter().any(|it| it == "--redis-shard");
-    let on_shard = Vec::from_iter(has_shard.then(|| SHARD_PREFIX.to_owned()));
+    let on_shard = [SHARD_PREFIX.to_owned()];
     let shared = [&[SHARED, OBSERVED].map(str::to_owned)[..], &on_shard].concat();
     link(&admins, &shared, &on_shard).await?;
     let home = admins.get(home).map_or_default(|site| site.name);

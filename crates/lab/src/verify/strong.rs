@@ -72,9 +72,7 @@ impl<'a> StrongClients<'a> {
         Ok(Some(Self {
             run,
             rule: rule.map_err(Error::Rule)?,
-            keys: RefCell::new(SharedKeys::new(
-                run.options.has_shard() && plan != RulePlan::Changing,
-            )),
+            keys: RefCell::new(SharedKeys::new(plan == RulePlan::Steady)),
             bank_turns: Cell::new(0),
             unread: RefCell::default(),
         }))

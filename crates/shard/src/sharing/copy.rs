@@ -4,7 +4,7 @@
 //! always a part of that key's value, and the pieces add the rest. No snapshot is held.
 
 use bytes::Bytes;
-use quorate_core::dynamo::shard_scope::DATABASES;
+use quorate_core::dynamo::shard_scope::OTHER_KEYS;
 
 use super::messages::{CopyCursor, SharedChange, SharedEffect};
 use crate::effect::{ShardKeyName, append_encoded};
@@ -90,7 +90,7 @@ impl CopyCursor {
                 read += KEY_BYTES;
                 let rest = add_part(request, &name, (&after, room), effects);
                 self.unfinished.extend(rest.map(|after| (name, after)));
-            } else if self.next.0 < DATABASES {
+            } else if self.next.0 <= OTHER_KEYS {
                 let (names, count) = wanted.page(request, &mut self.next);
                 (self.unfinished).extend(names.into_iter().map(|it| (it, Bytes::new())));
                 read += count * NAME_BYTES;

@@ -4,7 +4,7 @@
 //! steps, which need no other site. So the loss of a home leaves either the earlier keys or the whole copy.
 
 use bytes::Bytes;
-use quorate_core::dynamo::shard_scope::DATABASES;
+use quorate_core::dynamo::shard_scope::OTHER_KEYS;
 use quorate_core::dynamo::sites::SiteName;
 use serde::{Deserialize, Serialize};
 
@@ -129,7 +129,7 @@ impl RunningRequest {
             InboxStep::Receiving(..) => return false,
             InboxStep::Clearing(next) => {
                 let mut read = 0;
-                while read < CLEARED_NAMES && next.0 < DATABASES {
+                while read < CLEARED_NAMES && next.0 <= OTHER_KEYS {
                     let (names, count) = inbox.wanted.page(self, next);
                     for name in names {
                         let mut key = self.state.data.load(name);
@@ -137,7 +137,7 @@ impl RunningRequest {
                     }
                     read += count;
                 }
-                if next.0 == DATABASES {
+                if next.0 > OTHER_KEYS {
                     inbox.step = InboxStep::Replaying(0);
                 }
             }

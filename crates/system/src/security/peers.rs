@@ -10,7 +10,6 @@ use std::sync::Arc;
 use hkdf::Hkdf;
 use hmac::{Hmac, KeyInit, Mac};
 use quorate_core::dynamo::node_id::NodeId;
-use quorate_core::dynamo::ring::Level;
 use quorate_core::text::hex;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{AlwaysResolvesClientRawPublicKeys, Resumption};
@@ -70,8 +69,6 @@ pub struct PeerIdentity {
     keys: Arc<Watched<ClusterKeys>>,
     caller: Option<NodeId>,
     process_id: Option<u64>,
-    /// The highest level that this node reads.
-    pub newest: Level,
 }
 
 /// A process number as it appears in a header.
@@ -136,7 +133,6 @@ impl PeerIdentity {
             keys,
             caller: None,
             process_id: None,
-            newest: Level::NEWEST,
         }
     }
 

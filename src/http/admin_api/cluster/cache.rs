@@ -138,9 +138,12 @@ pub(super) async fn change(
     let cache = cache_of(&api, after, &wanted.prefix).await?;
     let mut shown = json!({"epoch": ring.epoch, "changed": next.is_some(), "cache": cache});
     let prefix = wanted.prefix.as_bytes();
-    let state = after.strength(prefix);
-    if state.is_pending() || state != ring.strength(prefix) {
-        let rule = (after.strong_rule_of(prefix)).or(ring.strong_rule_of(prefix));
+    if let Some(why) = api.refusal_for_shard(&ring, after) {
+        return Err(Code::ChangeRefused.about(why));
+    }
+    let state = after.key_table().strength_of_rule(&wanted.prefix);
+    if state.is_pending() {
+        let rule = after.key_table().wanted.deciding(prefix).map(|it| it.0);
         extend(
             &mut shown,
             json!({"strong": {"rule": rule, "state": state}}),

@@ -49,7 +49,7 @@ pub(super) async fn apply_on_latest(
 }
 
 /// Like `propose`, for a change that fits any epoch.
-pub(super) async fn propose_on_latest(
+pub(in crate::http::admin_api) async fn propose_on_latest(
     api: &Api,
     by: &ActingOperator,
     change: &Change,

@@ -131,7 +131,14 @@ impl Ring {
         } else if rule.is_some_and(|it| it.size.is_some()) && self.is_shared(prefix.as_bytes()) {
             return Err(PlanError::CacheIsShared);
         }
-        if rule.is_some_and(|it| it.size.is_some()) {
+        let was_cache = rules
+            .iter()
+            .any(|it| it.prefix == prefix && it.size.is_some());
+        let is_cache = rule.is_some_and(|it| it.size.is_some());
+        if was_cache != is_cache {
+            self.follow_cache(prefix, is_cache)?;
+        }
+        if is_cache {
             self.membership
                 .strong
                 .prefixes

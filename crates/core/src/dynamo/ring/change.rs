@@ -238,8 +238,12 @@ pub enum PlanError {
     CacheAmongStrong(String),
     /// The strong keys of an earlier release are not on the shard yet.
     Upgrading,
-    /// Sites share keys that the upgrade would have to move.
-    SharesFormerKeys,
+    /// The sites share strong keys, and only one of them has moved those to its shard.
+    OtherRelease,
+    /// See [`super::Ring::closed_home`].
+    HomeIsClosed,
+    /// The keys with this prefix would be a cache, and ordinary.
+    CacheIsStrong(String),
 }
 
 impl std::error::Error for PlanError {}
@@ -282,9 +286,14 @@ impl std::fmt::Display for PlanError {
                 "the strong rules cannot change until the upgrade has moved the strong keys to the \
                  shard; `quorate strong list` says what it waits for",
             ),
-            Self::SharesFormerKeys => {
-                f.write_str("sites share strong keys, or Redis keys that have a home")
+            Self::OtherRelease => {
+                f.write_str("the sites share strong keys, so both must have finished their upgrade")
             }
+            Self::HomeIsClosed => f.write_str("the home of the moving keys has not opened yet"),
+            Self::CacheIsStrong(prefix) => write!(
+                f,
+                "{prefix:?} is a cache, and the keys of a cache are strong; first run `quorate cache remove {prefix:?}`"
+            ),
             Self::TooManyStrongRules => {
                 f.write_str("the limit of 64 strong rules is reached; remove one first")
             }

@@ -7,7 +7,7 @@
 //!   later generation than its own. The new stamps are therefore above all earlier ones, also those of a lost home.
 //! - **A site removes a home only when no other site has a rule for its keys** ([`SiteList::leaves_homeless`]).
 
-use super::{PlanError, Ring, Strength};
+use super::{PlanError, Ring, Strength, UpgradeStage};
 use crate::dynamo::key::fmix64;
 use crate::dynamo::sites::{KeyUse, Linking, SiteList, SiteName, SiteRefusal};
 
@@ -136,7 +136,29 @@ impl Ring {
 
     /// Sets the cluster's part in a list of sites. A cluster that joins takes the strong rules of the list.
     pub(super) fn link(&mut self, linking: &Linking) -> Result<(), PlanError> {
-        let SiteList { shared, strong, .. } = &linking.list;
+        let SiteList {
+            shared,
+            strong,
+            on_shard,
+            ..
+        } = &linking.list;
+        let is_upgraded = self.key_table().upgrade != UpgradeStage::StrongKeys;
+        let before = self.membership.linking.as_deref();
+        let is_other_list = before.is_none_or(|it| {
+            it.list.origin != linking.list.origin || it.list.on_shard != *on_shard
+        });
+        let is_entering = linking.stage.is_incomplete() && is_other_list;
+        if is_upgraded && !strong.is_empty() || !is_upgraded && is_entering && !on_shard.is_empty()
+        {
+            return Err(PlanError::OtherRelease);
+        } else if self.key_table().switched > 0 || is_upgraded {
+            if is_entering {
+                self.adopt_engines(&linking.list);
+            }
+            self.membership.linking = Some(linking.clone().into());
+            self.list_shard_keys();
+            return Ok(());
+        }
         let is_unlisted = |rule: &&String| {
             let parts = shared.within(std::slice::from_ref(rule));
             parts.all().iter().any(|it| !strong.has(it.as_bytes()))

@@ -332,11 +332,33 @@ impl Ring {
         let has_former_keys = table.upgrade == UpgradeStage::StrongKeys;
         if !self.has_shard() || has_former_keys && matches!(change, KeyChange::Rule(..)) {
             return Err(PlanError::Upgrading);
+        } else if *change == KeyChange::Switch && self.closed_home().is_some() {
+            return Err(PlanError::HomeIsClosed);
+        }
+        let caches = &mut self.membership.caches;
+        if let KeyChange::Rule(prefix, rule) = change
+            && let Some(cache) = caches
+                .iter()
+                .position(|it| it.prefix == *prefix && it.size.is_some())
+        {
+            if *rule != Some(true) {
+                return Err(PlanError::CacheIsStrong(prefix.clone()));
+            }
+            caches.remove(cache);
+            table.wanted.set(prefix, None);
         }
         table.apply(change, self.epoch)?;
         self.set_key_table(table);
-        if let KeyChange::Rule(prefix, Some(true)) = change {
-            (self.membership.caches).retain(|it| it.prefix != *prefix || it.size.is_none());
+        Ok(())
+    }
+
+    /// A cache is a strong prefix with a size, so its entry in this table comes and goes with it. The upgrade makes the entries
+    /// of earlier caches.
+    pub(super) fn follow_cache(&mut self, prefix: &str, is_cache: bool) -> Result<(), PlanError> {
+        let (mut table, rule) = (self.key_table().clone(), is_cache.then_some(true));
+        if table.upgrade != UpgradeStage::StrongKeys && table.wanted.of(prefix) != rule {
+            table.apply(&KeyChange::Rule(prefix.to_owned(), rule), self.epoch)?;
+            self.set_key_table(table);
         }
         Ok(())
     }

@@ -1,7 +1,6 @@
 //! The step from one ring to the next: a pure function, so that every member computes the same.
 
 use super::balance::rebalance;
-use super::check_sharing;
 use super::membership_state::{Departed, MAX_DEPARTED, MAX_STAGED, UnderWay};
 use super::roster::{Roster, add};
 use super::{
@@ -285,7 +284,6 @@ fn raise(ring: &Ring, level: Level) -> Result<Ring, PlanError> {
     }
     let mut next = next(ring).at_level(level);
     if next.has_shard() && !ring.has_shard() {
-        check_sharing(ring).or(Err(PlanError::SharesFormerKeys))?;
         next.begin_upgrade();
     }
     Ok(next)

@@ -1,27 +1,35 @@
-//! Which keys of the shard sites may share.
+//! The keys of the shard that sites share. They need a home, and the [list](SiteList::on_shard) names them, so that all
+//! linked sites keep a shared key in the same engine.
 
-use super::{Ring, Strength};
-use crate::dynamo::shard_scope::{DATABASE_PREFIXES, ShardRefusal, database_of};
-use crate::dynamo::sites::{Linking, SiteList};
+use std::collections::BTreeSet;
+
+use super::{DEFAULT_PREFIX, KeyChange, KeyTable, MoveStage, Ring, Strength};
+use crate::dynamo::shard_scope::ShardRefusal;
+use crate::dynamo::sites::{Linking, SharedPrefixes, SiteList};
+
+#[cfg(test)]
+mod tests;
 
 pub const LACK_OF_HOME: ShardRefusal = ShardRefusal(
     "sharing them without a home; first run `quorate site home PREFIX SITE` with a site that stays, or `quorate strong remove PREFIX`",
 );
 
-/// The prefixes at which the sharing of the keys of Redis databases may change.
-fn shared_borders(list: &SiteList) -> impl Iterator<Item = &str> {
-    let named = list.shared.all().iter().chain(list.homes.keys());
-    let borders = named.map(String::as_str).chain(DATABASE_PREFIXES);
-    borders.filter(|it| list.shared.has(it.as_bytes()))
+/// The shared prefixes at which the home or the engine of keys may change, sorted.
+fn shared_borders<'a>(list: &'a SiteList, table: &'a KeyTable) -> BTreeSet<&'a str> {
+    let named = (list.shared.all().iter()).chain(list.on_shard.all());
+    let named = named.chain(list.homes.keys()).map(String::as_str);
+    let borders = named.chain(table.borders());
+    borders
+        .filter(|it| list.shared.has(it.as_bytes()))
+        .collect()
 }
 
-/// The prefixes of the shard's keys that the sites share. Those are the shared keys of Redis databases that have a home.
+/// The prefixes at which the home of the shard's shared keys may change.
 pub fn shared_on_shard(linking: &Linking) -> impl Iterator<Item = &str> {
     let list = &linking.list;
-    shared_borders(list).filter(|it| {
-        let border = it.as_bytes();
-        list.sites.len() > 1 && database_of(border).is_some() && list.home_of(border).is_some()
-    })
+    let borders = list.on_shard.all().iter().chain(list.homes.keys());
+    (borders.map(String::as_str))
+        .filter(|it| list.sites.len() > 1 && list.on_shard.has(it.as_bytes()))
 }
 
 /// Whether the sites of this list share keys of the shard.
@@ -29,50 +37,119 @@ pub fn shares_shard_keys(linking: &Linking) -> bool {
     shared_on_shard(linking).next().is_some()
 }
 
-/// Refuses a ring under which two sites could keep a shared key in different engines. A shared key is on the shard exactly
-/// if it is in a Redis database and has a home. A site that is alone may still move its keys, and needs no home.
+/// Refuses a ring whose shared keys the engines could not keep equal. A site that is alone may share any keys.
 pub fn check_sharing(ring: &Ring) -> Result<(), ShardRefusal> {
     let Some(list) = ring.membership.linking.as_ref().map(|it| &it.list) else {
         return Ok(());
     };
-    if !ring.has_shard() {
-        return check_former_sharing(ring, list);
-    }
     let (table, is_alone) = (ring.key_table(), list.sites.len() == 1);
-    let borders = shared_borders(list).chain(table.borders());
-    for border in borders.map(str::as_bytes).filter(|it| list.shared.has(it)) {
-        let home = list.home_of(border).map(|it| list.sites.contains(it.1));
-        let why = match (table.strength(border), database_of(border), home) {
-            (Strength::Starting | Strength::Ending, ..) if !is_alone => {
-                "moving keys that other sites share"
+    let mut strong: Option<&str> = None;
+    for border in shared_borders(list, table) {
+        let has_home = (list.home_of(border.as_bytes())).map(|it| list.sites.contains(it.1));
+        strong = strong.filter(|it| border.starts_with(it));
+        match table.strength(border.as_bytes()) {
+            Strength::Starting | Strength::Strong if !has_home.unwrap_or(is_alone) => {
+                return Err(LACK_OF_HOME);
             }
-            (Strength::Starting | Strength::Strong, None, _) => {
-                "sharing strong keys outside the Redis databases"
+            Strength::Starting | Strength::Strong => strong = strong.or(Some(border)),
+            Strength::Ending if !is_alone => {
+                return Err(ShardRefusal(
+                    "becoming ordinary while other sites share them",
+                ));
             }
-            (Strength::Ordinary | Strength::Ending, Some(_), Some(_)) => {
-                "an exception for keys that have a home"
+            Strength::Ordinary if strong.is_some() && !is_alone => {
+                return Err(ShardRefusal(
+                    "an exception among those that other sites share",
+                ));
             }
-            (Strength::Starting | Strength::Strong, ..) if !home.unwrap_or(is_alone) => {
-                LACK_OF_HOME.0
-            }
-            _ => continue,
-        };
-        return Err(ShardRefusal(why));
+            Strength::Ordinary | Strength::Ending => {}
+        }
     }
     Ok(())
 }
 
-/// The upgrade leaves shared keys on the ring, which serves neither strong keys nor Redis keys with a home.
-fn check_former_sharing(ring: &Ring, list: &SiteList) -> Result<(), ShardRefusal> {
-    let must_move = |key: &[u8]| {
-        let has_home = database_of(key).is_some() && list.home_of(key).is_some();
-        list.shared.has(key) && (has_home || ring.strength(key) != Strength::Ordinary)
-    };
-    let mut borders = shared_borders(list).chain(ring.strengths().into_iter().map(|it| it.0));
-    if borders.any(|it| must_move(it.as_bytes())) {
-        return Err(ShardRefusal(
-            "upgrading a site that shares strong keys, or Redis keys that have a home",
-        ));
+impl Ring {
+    /// A home of this site that has keys which are moving, and may lack the last writes of another site.
+    pub fn closed_home(&self) -> Option<&str> {
+        let (linking, table) = (self.membership.linking.as_ref()?, self.key_table());
+        let borders = shared_borders(&linking.list, table).into_iter();
+        let moving = borders.filter(|it| table.strength(it.as_bytes()).is_pending());
+        let mut homes = moving.filter_map(|it| Some(linking.list.home_of(it.as_bytes())?.0));
+        homes
+            .find(|it| linking.opening.contains(*it))
+            .map(String::as_str)
     }
-    Ok(())
+
+    /// The rules that make the shared keys ordinary which are strong only by default, and have no home. Longer prefixes
+    /// come first, so that keys with a home stay strong throughout.
+    pub fn rules_for_sharing(&self) -> Vec<KeyChange> {
+        let Some(list) = self.membership.linking.as_ref().map(|it| &it.list) else {
+            return Vec::new();
+        };
+        let (before, mut changes) = (&self.key_table().wanted, Vec::new());
+        let (mut rules, mut borders) = (before.clone(), shared_borders(list, self.key_table()));
+        borders.extend(Some(DEFAULT_PREFIX).filter(|it| list.shared.has(it.as_bytes())));
+        for border in borders {
+            let key = border.as_bytes();
+            let is_strong = before.covers_rule(border)
+                && (before.deciding(key).is_some() || list.home_of(key).is_some());
+            if is_strong != rules.covers_rule(border) {
+                rules.set(border, Some(is_strong));
+                changes.push(KeyChange::Rule(border.to_owned(), Some(is_strong)));
+            }
+        }
+        changes.reverse();
+        changes
+    }
+
+    /// Brings the list of the sites up to date with the table of rules.
+    pub(super) fn list_shard_keys(&mut self) {
+        let Some(mut linking) = self.membership.linking.take() else {
+            return;
+        };
+        let (
+            table,
+            Linking {
+                name, list, moved, ..
+            },
+        ) = (self.key_table(), &mut *linking);
+        let mut borders = shared_borders(list, table);
+        borders.retain(|it| table.in_force.covers(it.as_bytes()));
+        for border in borders.iter().filter(|_| list.sites.len() > 1) {
+            if !list.on_shard.has(border.as_bytes()) {
+                let home = list.home_of(border.as_bytes()).map(|it| it.1);
+                moved.insert((*border).to_owned(), home == Some(name));
+            }
+        }
+        list.on_shard = SharedPrefixes::new(borders.into_iter().map(str::to_owned).collect());
+        if table.switched > 0 || !self.has_strong_rules() {
+            list.strong = SharedPrefixes::default();
+        }
+        self.membership.linking = Some(linking);
+    }
+
+    /// Gives the shared keys the engines that they have in the list. No key moves, since a site that joins has none that count.
+    pub(super) fn adopt_engines(&mut self, list: &SiteList) {
+        let (before, mut table) = (self.key_table(), self.key_table().clone());
+        let mut borders = shared_borders(list, before);
+        let default = Some(DEFAULT_PREFIX).filter(|it| list.shared.has(it.as_bytes()));
+        borders.extend(default);
+        for rules in [&mut table.wanted, &mut table.in_force] {
+            for border in &borders {
+                let is_strong = list.on_shard.has(border.as_bytes());
+                let is_ordinary = !list.on_shard.overlaps(border.as_bytes());
+                if is_strong != rules.covers(border.as_bytes())
+                    || is_ordinary && rules.covers_rule(border)
+                {
+                    rules.set(border, Some(is_strong));
+                    table.leftovers.insert((*border).to_owned());
+                }
+            }
+        }
+        if table != *before {
+            (table.stage, table.switched) = (MoveStage::Idle, self.epoch);
+            table.settle(self.epoch);
+            self.membership.keys = Some(table.into());
+        }
+    }
 }

@@ -80,9 +80,11 @@ impl Ring {
             self.membership.strong = StrongRules::default();
         }
         self.membership.keys = Some(table.into());
+        self.list_shard_keys();
     }
 
-    /// Each former rule keeps its prefix. Caches and Redis keys become strong too, unless sites share them.
+    /// Each former rule keeps its prefix. Caches and Redis keys become strong too, unless sites share them. Shared keys
+    /// that are strong stay so.
     fn upgraded_rules(&self) -> KeyRules {
         let shared = (self.membership.linking.iter()).flat_map(|it| it.list.shared.all());
         let mut borders = BTreeSet::from_iter(shared.map(String::as_str).chain([DEFAULT_PREFIX]));
@@ -94,11 +96,16 @@ impl Ring {
                 self.strong_rule_of(key),
                 caches.rfind(|it| border.starts_with(&it.prefix)),
             );
-            let is_strong = !self.is_shared(key)
-                && (rule.is_some()
+            let is_strong = if self.is_shared(key) {
+                rule.is_some() || self.is_strong(key)
+            } else {
+                rule.is_some()
                     || cache.is_some_and(|it| it.size.is_some())
-                    || KeyRules::default().covers_rule(border));
-            if rule == Some(border) || is_strong != rules.covers_rule(border) {
+                    || KeyRules::default().covers_rule(border)
+            };
+            let is_cache =
+                is_strong && cache.is_some_and(|it| it.prefix == border && it.size.is_some());
+            if rule == Some(border) || is_cache || is_strong != rules.covers_rule(border) {
                 rules.set(border, Some(is_strong));
             }
         }

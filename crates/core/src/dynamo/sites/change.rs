@@ -207,6 +207,7 @@ fn create(
         start: before.map_or_default(|it| it.start.clone()),
         token: before.map_or(0, |it| it.token),
         generation: before.map_or(0, |it| it.generation),
+        moved: BTreeMap::new(),
     })
 }
 
@@ -227,6 +228,7 @@ fn enter(name: SiteName, stage: SiteStage, to: Invitation) -> Result<Linking, Si
         seeds,
         token: 0,
         generation: 0,
+        moved: BTreeMap::new(),
     })
 }
 

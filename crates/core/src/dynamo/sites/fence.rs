@@ -58,9 +58,6 @@ pub struct Envelope {
     /// See [`Linking::generation`].
     #[serde(default, skip_serializing_if = "is_first_generation")]
     pub generation: u32,
-    /// Whether the sender keeps some shared keys on a shard.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub has_shard: bool,
 }
 
 /// A number that rises while a site's shared keys change, and that all its members have stored. A site that
@@ -93,7 +90,7 @@ pub enum LinkRefusal {
     )]
     Unlisted,
     #[error(
-        "it has another list of sites, homes or strong prefixes; compare `quorate site status` in both, and repeat the missing command"
+        "it has another list of sites, homes or strong prefixes; compare `quorate site status` in both, and repeat the missing command, or finish the upgrade of both"
     )]
     OtherList(ForgottenSites),
     #[error("it has forgotten this site, which must run `quorate site rejoin --save FILE`")]
@@ -114,10 +111,6 @@ pub enum LinkRefusal {
     Outdated,
     #[error("it refused a key outside the shared prefixes")]
     NotShared,
-    #[error("it has --redis-shard, and this site has not; linked sites need the same setting")]
-    HasShard,
-    #[error("it lacks --redis-shard, which this site has; linked sites need the same setting")]
-    LacksShard,
     #[error("its nodes cannot answer at the moment")]
     Unavailable,
 }
@@ -198,7 +191,6 @@ impl Fence {
             settled: None,
             echo: None,
             generation: linking.generation,
-            has_shard: false,
         }
     }
 

@@ -45,9 +45,13 @@ pub struct SiteList {
     pub shared: SharedPrefixes,
     /// The site that decides all writes under a prefix. The longest prefix applies.
     pub homes: BTreeMap<String, SiteName>,
-    /// The shared keys that are strong, or about to be. It follows from the strong rules of the ring.
+    /// The shared keys that a release without a shard has made strong, until the upgrade has moved them.
     #[serde(default, skip_serializing_if = "SharedPrefixes::is_empty")]
     pub strong: SharedPrefixes,
+    /// The shared keys that the shard holds. A site that has moved keys there exchanges nothing with one that has not, so
+    /// the tombstones that it leaves on its ring reach no site that still serves those keys from there.
+    #[serde(default, skip_serializing_if = "SharedPrefixes::is_empty")]
+    pub on_shard: SharedPrefixes,
 }
 
 /// How often each name was forgotten. A site that is added again is then in another list than the one
@@ -78,6 +82,10 @@ pub struct Linking {
     /// sites follow.
     #[serde(default, skip_serializing_if = "is_first_generation")]
     pub generation: u32,
+    /// The prefixes whose keys have moved to the shard while other sites shared them, each with whether this site was their
+    /// home. If it was not, it has moved only copies, which may lag.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub moved: BTreeMap<String, bool>,
 }
 
 /// Whether a generation is left out of messages.
@@ -197,6 +205,7 @@ impl SiteList {
         words.extend(self.shared.all().iter().map(|it| format!("p{it}")));
         words.extend(self.homes.iter().map(|(it, at)| format!("h{at} {it}")));
         words.extend(self.strong.all().iter().map(|it| format!("o{it}")));
+        words.extend(self.on_shard.all().iter().map(|it| format!("r{it}")));
         let mut hasher = FnvHasher::with_key(self.origin);
         for word in words {
             // No text has this byte.
@@ -236,6 +245,7 @@ impl Linking {
         self.token = random;
         if self.list.sites.len() == 1 {
             self.list.origin = random;
+            self.moved.clear();
             self.start = Fence {
                 origin: random,
                 ..Fence::default()
@@ -262,6 +272,12 @@ impl Linking {
     /// Whether the stores drop every state of the key, so that no replica refills another.
     pub fn discards(&self, key: &[u8]) -> bool {
         self.stage == SiteStage::Clearing && self.list.shared.has(key)
+    }
+
+    /// Whether the shard may have got an outdated value of the key from the ring.
+    pub fn has_moved_a_copy(&self, key: &[u8]) -> bool {
+        let mut moved = self.moved.iter();
+        (moved.rfind(|it| key.starts_with(it.0.as_bytes()))).is_some_and(|it| !it.1)
     }
 
     /// Has those homes of this site wait that decide keys with this prefix.

@@ -66,10 +66,11 @@ pub(super) fn linking() -> Linking {
             forgotten: serde_json::from_str(r#"{"north":4}"#).unwrap(),
             shared: SharedPrefixes::new(vec!["a/".into()]),
             homes: [("a/b".into(), id("west"))].into(),
-            strong: SharedPrefixes::default(),
+            ..SiteList::default()
         },
         seeds: [(id("west"), vec!["w:8083".into()])].into(),
         opening: ["a/c".into()].into(),
+        moved: [].into(),
         start: fence(),
         token: 5,
         generation: 0,

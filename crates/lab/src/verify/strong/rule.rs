@@ -35,11 +35,11 @@ const LAST_WINDOW: Duration = Duration::from_secs(2);
 /// What happens to the rule during a run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum RulePlan {
-    /// The rule is set before the clients begin, and stays
+    /// The keys stay strong, as they are by default
     Steady,
-    /// The rule is set under load, and is removed and set again during the faults
+    /// The keys become ordinary and strong again under load, during the faults
     Changing,
-    /// The keys stay ordinary, so that faults cause violations
+    /// The keys are made ordinary, so that faults cause violations
     Never,
 }
 
@@ -62,7 +62,6 @@ struct ShownRule {
 pub(super) struct RuleOperator<'a> {
     prefix: &'static str,
     plan: RulePlan,
-    is_strong_by_default: bool,
     endpoints: &'a Endpoints,
     recorder: &'a RefCell<Recorder>,
     record: RefCell<RuleWindows>,
@@ -79,22 +78,18 @@ impl<'a> RuleOperator<'a> {
     ) -> Result<Self, String> {
         let operator = Self {
             prefix,
-            plan: match plan {
-                RulePlan::Never if run.options.has_shard() => RulePlan::Steady,
-                RulePlan::Never | RulePlan::Steady | RulePlan::Changing => plan,
-            },
-            is_strong_by_default: run.options.has_shard(),
+            plan,
             endpoints: run.endpoints,
             recorder: run.recorder,
             record: RefCell::default(),
             turn: Cell::new(0),
         };
-        match operator.plan {
-            RulePlan::Steady if run.options.has_shard() => operator.open_window(),
-            RulePlan::Steady => operator.set(&|| true).await?,
-            RulePlan::Changing => {}
-            // The checker then holds ordinary keys to P20.
-            RulePlan::Never => operator.open_window(),
+        if plan == RulePlan::Never {
+            operator.change(true, &|| true).await?;
+        }
+        // Under the plan `Never`, the checker then holds ordinary keys to P20.
+        if plan != RulePlan::Changing {
+            operator.open_window();
         }
         Ok(operator)
     }
@@ -174,7 +169,7 @@ impl<'a> RuleOperator<'a> {
                 continue;
             };
             let rule = shown.rules.iter().find(|it| it.prefix == self.prefix);
-            let is_strong = rule.map_or(self.is_strong_by_default, |it| it.state != "ordinary");
+            let is_strong = rule.is_none_or(|it| it.state != "ordinary");
             if shown.pending {
                 why = format!("it waits for {}", shown.waiting_for.join(", "));
             } else if is_strong != remove {
