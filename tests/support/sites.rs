@@ -135,10 +135,11 @@ impl TestSite {
         self.change("create", &json!({"name": self.name, "share": share}));
     }
 
+    /// Puts another site on the list. Shared Redis keys without a home become ordinary.
     pub fn add(&self, other: &Self) {
         self.change(
             "add",
-            &json!({"name": other.name, "addresses": [other.addresses[0]]}),
+            &json!({"name": other.name, "addresses": [other.addresses[0]], "make_ordinary": true}),
         );
     }
 
