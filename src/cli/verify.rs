@@ -39,8 +39,8 @@ pub(super) struct Args {
         conflicts_with_all = ["check", "increments", "sites", "endpoints", "workloads", "settle", "history"]
     )]
     cache: bool,
-    /// Instead of the workloads, use registers, counters, hashes, locks and transactions under a
-    /// strong rule, and check that they behave as on one server
+    /// Instead of the workloads, use registers, counters, hashes, locks and transactions on strong
+    /// keys, and check that they behave as on one server
     #[arg(
         long,
         value_enum,
@@ -50,8 +50,8 @@ pub(super) struct Args {
         conflicts_with_all = ["check", "increments", "cache", "sites", "endpoints", "workloads"]
     )]
     strong: Option<RulePlan>,
-    /// Instead of the workloads, pass unique jobs through two lists and a consumer group under a
-    /// strong rule, and check that none is lost or doubled
+    /// Instead of the workloads, pass unique jobs through two lists and a consumer group, and check
+    /// that none is lost or doubled
     #[arg(
         long,
         conflicts_with_all = ["check", "increments", "cache", "sites", "endpoints", "workloads"]

@@ -18,7 +18,6 @@ mod sites;
 mod strong;
 #[cfg(test)]
 mod tests;
-mod transactions;
 mod validity;
 mod violation;
 
@@ -90,7 +89,6 @@ pub fn check(history: &History) -> Result<CheckReport, InvalidHistory> {
     if sites.is_none() {
         during::check_served(history, &mut findings);
     }
-    counts.exact_audits = transactions::check(history, &mut findings);
     finals::check_whole(history, &mut findings);
     let mut void = validity::check(history, &counts);
     counts.strong = strong::check(history, &mut findings, &mut void);

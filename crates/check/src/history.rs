@@ -65,13 +65,14 @@ pub enum HistoryLine {
     AllUp(AllUp),
     Mirror(MirrorResult),
     Site(SiteRecord),
-    LockProbe(LockProbe),
-    Moves(MovesAudit),
     Skipped(SkippedCheck),
     Strong(CheckedRequest),
     Transaction(CheckedTransaction),
     Rule(RuleWindows),
     Queue(QueueRequest),
+    /// A line of release 0.7.0 or earlier about transactions on ordinary keys. It is ignored.
+    #[serde(alias = "lock_probe", alias = "moves")]
+    Obsolete {},
 }
 
 /// A check that the run could not make.
@@ -120,9 +121,6 @@ pub struct Operation {
     /// Whether it was sent as commands of Redis.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub redis: bool,
-    /// A transaction has one operation for each key. This is the id of the first.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub transaction: Option<u64>,
     /// The name of the written value, unique within the key.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub value: Option<String>,
@@ -235,7 +233,7 @@ pub struct RecordedFault {
     /// Whether the fault had an effect.
     #[serde(rename = "bit")]
     pub had_effect: bool,
-    /// Whether this is a planned step in a run without other faults. P14 and P18 then hold during the step (P19).
+    /// Whether this is a planned step in a run without other faults. It then excuses no failure of a request (P19).
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub planned: bool,
     /// The role of the node that was killed during a membership change.
@@ -294,28 +292,6 @@ pub struct MirrorDifference {
     pub key: String,
     pub mirrored: BTreeSet<String>,
     pub read: BTreeSet<String>,
-}
-
-/// A plain write, after a transaction has ended, of a key that no other transaction locks.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct LockProbe {
-    pub transaction: u64,
-    pub key: String,
-    pub endpoint: String,
-    pub invoked: u64,
-    pub completed: u64,
-    /// Whether it was refused because the key was locked.
-    pub locked: bool,
-    /// The longest time during the probe without a successful write of another key, in microseconds.
-    pub stall: u64,
-}
-
-/// The number of moves between the set at `key` and a second set, and the members that ended in neither set.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct MovesAudit {
-    pub key: String,
-    pub moves: usize,
-    pub missing: Vec<String>,
 }
 
 /// What only a run with several sites records. Times are in microseconds.
@@ -380,8 +356,6 @@ pub struct History {
     pub all_up: Vec<AllUp>,
     pub mirrors: Vec<MirrorResult>,
     pub sites: Vec<SiteRecord>,
-    pub lock_probes: Vec<LockProbe>,
-    pub moves: Option<MovesAudit>,
     pub skipped: Vec<SkippedCheck>,
     pub strong: Vec<CheckedRequest>,
     pub transactions: Vec<CheckedTransaction>,
@@ -400,13 +374,12 @@ impl History {
             HistoryLine::AllUp(period) => self.all_up.push(period),
             HistoryLine::Mirror(mirror) => self.mirrors.push(mirror),
             HistoryLine::Site(record) => self.sites.push(record),
-            HistoryLine::LockProbe(probe) => self.lock_probes.push(probe),
-            HistoryLine::Moves(audit) => self.moves = Some(audit),
             HistoryLine::Skipped(check) => self.skipped.push(check),
             HistoryLine::Strong(request) => self.strong.push(request),
             HistoryLine::Transaction(it) => self.transactions.push(it),
             HistoryLine::Rule(rule) => self.rule = Some(rule),
             HistoryLine::Queue(request) => self.queues.push(request),
+            HistoryLine::Obsolete {} => {}
         }
     }
 

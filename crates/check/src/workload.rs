@@ -36,7 +36,7 @@ pub enum Workload {
     W10,
     /// Sessions as maps that expire, are renewed, and end with a delete
     W11,
-    /// Counters, sets and hashes that Redis clients change and delete
+    /// Ordinary counters, sets and hashes that Redis clients change and delete
     W12,
     /// Sessions that expire, and whose changes mostly name no lifetime
     W13,
@@ -44,9 +44,9 @@ pub enum Workload {
     W14,
     /// The keys of W12, changed by Lua scripts
     W15,
-    /// Sorted sets whose members Redis clients add, increment and remove
+    /// Ordinary sorted sets whose members Redis clients add, increment and remove
     W16,
-    /// Transfers between accounts, and audits, by Lua scripts on several keys; and moves between two sets
+    /// Transfers between accounts, and audits, on strong keys; it adds all clients of --strong
     W17,
 }
 
@@ -100,7 +100,7 @@ impl Workload {
             | (Self::W4, 0..10)
             | (Self::W5, 50..)
             | (Self::W6, 0..50)
-            | (Self::W17, 0..35) => NextOperation::Read,
+            | (Self::W17, _) => NextOperation::Read,
             (Self::W1, 25..55)
             | (Self::W2, 20..)
             | (Self::W3, 20..35)
@@ -125,9 +125,7 @@ impl Workload {
             (Self::W8 | Self::W9 | Self::W10 | Self::W11 | Self::W13 | Self::W14, _) => {
                 return self.changing_turn(roll, has_seen);
             }
-            (Self::W12 | Self::W15 | Self::W16, 20..92) | (Self::W17, 35..) => {
-                NextOperation::Change
-            }
+            (Self::W12 | Self::W15 | Self::W16, 20..92) => NextOperation::Change,
         };
         let needs_clock = matches!(turn, NextOperation::Write | NextOperation::DeleteSeen);
         if needs_clock && !has_seen {

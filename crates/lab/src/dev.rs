@@ -65,8 +65,8 @@ pub struct DevOptions {
     /// Route the traffic between nodes through this process, so that `quorate dev cut` can block it
     #[arg(long, conflicts_with = "secure")]
     relay: bool,
-    /// Start with a strong rule for this key prefix, such as redis/0/ for job queues; may be repeated. The rule stays
-    /// in the cluster's data
+    /// Start with a strong rule for this key prefix, such as locks/; may be repeated. Redis keys need none. The
+    /// rule stays in the cluster's data
     #[arg(long, value_name = "PREFIX", conflicts_with = "sites")]
     strong: Vec<String>,
     #[command(flatten)]

@@ -36,7 +36,7 @@ pub enum Error {
     /// A step of an operator of sites has failed.
     #[error("{0}")]
     Site(String),
-    /// The rule for the clients of strong keys did not come into force.
+    /// A strong rule, an exception or a cache rule did not come into force.
     #[error("cannot set the strong rule: {0}")]
     Rule(String),
     /// The clients of queues have no consumer group.

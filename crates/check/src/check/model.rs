@@ -48,7 +48,6 @@ impl Script {
             strict: true,
             listed: false,
             redis: false,
-            transaction: None,
             value: None,
             adds: Vec::new(),
             removes: Vec::new(),

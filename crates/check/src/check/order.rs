@@ -105,14 +105,11 @@ fn is_promised(history: &History, operation: &Operation) -> bool {
 
 /// Whether the key's deciding owner has certainly answered this operation in time. A final read always counts as calm.
 pub(super) fn is_calm(history: &History, operation: &Operation) -> bool {
-    let faults = history.faults.iter();
-    let mut faults =
-        faults.filter(|f| f.from <= operation.completed && operation.invoked <= f.until);
-    let has_no_fault = history.were_all_up(operation) && faults.clone().all(|f| f.planned);
-    // A fallback replaces an owner that did not answer in time. During a planned step, one fallback is expected for the
-    // owner that restarts.
-    let restarting = u32::from(faults.next().is_some());
-    let used_fallback = operation.op != ClientAction::Get && operation.hinted > Some(restarting);
+    let mut faults = history.faults.iter();
+    let has_no_fault = history.were_all_up(operation)
+        && !faults.any(|f| f.from <= operation.completed && operation.invoked <= f.until);
+    // A fallback replaces an owner that did not answer in time.
+    let used_fallback = operation.op != ClientAction::Get && operation.hinted > Some(0);
     let is_known = operation.result != ClientOutcome::Info;
     operation.is_final() || has_no_fault && is_known && !used_fallback
 }

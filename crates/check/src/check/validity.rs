@@ -45,12 +45,6 @@ pub struct RunCounts {
     pub changed_keys: usize,
     /// Keys that were compared with a watcher's mirror.
     pub mirrored_keys: usize,
-    /// Audits on a healthy cluster, which had to be exact.
-    pub exact_audits: usize,
-    /// Keys that were probed for a leftover lock.
-    pub probed_keys: usize,
-    /// The number of acknowledged moves between sets whose members were audited at the end of the run.
-    pub moves: usize,
     /// Faults that had an effect, by kind.
     pub faults: BTreeMap<String, usize>,
     /// How often the sites were seen to forget a tombstone; absent without sites.
@@ -72,8 +66,6 @@ impl RunCounts {
         let mut out = Self {
             clean_ups: (!history.sites.is_empty()).then_some(clean_ups),
             keys: keys.len(),
-            probed_keys: history.lock_probes.len(),
-            moves: history.moves.as_ref().map_or(0, |it| it.moves),
             mirrored_keys: history.mirrors.iter().map(|one| one.keys).sum(),
             ..Self::default()
         };

@@ -48,10 +48,6 @@ pub enum Breach {
     Missed,
     /// A value of a key that is not shared, in another site.
     Leaked,
-    /// A transaction on a healthy cluster that sees only a part of another.
-    Torn,
-    /// A key that stays locked after its transaction.
-    Locked,
     /// Requests on a strong key that no single server could have answered so.
     StrongUnordered,
     /// A counter that lacks an acknowledged increment, or has more than were sent.
@@ -103,8 +99,6 @@ impl Breach {
             Self::TwoWinners => ("TWO WINNERS", "P14"),
             Self::Missed => ("MISSED", "watch"),
             Self::Leaked => ("LEAKED", "P17"),
-            Self::Torn => ("TORN", "P18"),
-            Self::Locked => ("LOCKED", "P18"),
             Self::StrongUnordered => ("UNORDERED", "P20"),
             Self::Miscounted => ("MISCOUNTED", "P20"),
             Self::StrongUnavailable => ("UNAVAILABLE", "P20"),

@@ -39,3 +39,15 @@ fn a_line_that_is_none_is_named_by_its_number() {
     let refused = history.add_text(3, "{\"line\":\"op\"}").unwrap_err();
     assert!(refused.to_string().starts_with("line 3 "), "{refused}");
 }
+
+#[test]
+fn the_lines_of_earlier_releases_about_transactions_on_ordinary_keys_are_ignored() {
+    let mut history = History::default();
+    for text in [
+        r#"{"line":"lock_probe","transaction":1,"key":"k","locked":false}"#,
+        r#"{"line":"moves","key":"k","moves":3,"missing":[]}"#,
+    ] {
+        history.add_text(1, text).unwrap();
+    }
+    assert_eq!(history, History::default());
+}

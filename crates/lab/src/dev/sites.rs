@@ -31,7 +31,8 @@ pub(super) struct DevSiteOptions {
         requires = "sites"
     )]
     site_delay: u64,
-    /// The key prefixes that the sites share; the first start in a directory sets them
+    /// The key prefixes that the sites share; the first start in a directory sets them. Shared Redis keys
+    /// become ordinary
     #[arg(
         long,
         default_value = "shared/,redis/0/",

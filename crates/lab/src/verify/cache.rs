@@ -30,15 +30,12 @@ use crate::client::connection::segment;
 use crate::client::{Client, Request};
 use crate::harness::Endpoints;
 use crate::harness::node::admin_beside;
-use crate::terminal::{Format, Streams, line, list, number};
+use crate::terminal::{Format, Streams, flag, line, list, number};
 
 /// The size of both caches.
 const SIZE: u64 = 32 * 1024;
 /// The cache whose size is checked at the end.
 const CACHE: &str = "cache/";
-
-/// What all keys and rules begin with if the cluster has a shard.
-pub const CACHES_ON_SHARD: &str = "redis/9/";
 
 /// The groups of keys. Each has a prefix, the number of keys per client, the query parameter that sets their lifetime,
 /// and whether they may be evicted.
@@ -53,8 +50,8 @@ const GROUPS: [(&str, usize, &str, bool); 6] = [
 
 /// The pause after a failed request, and between two questions to the cluster.
 const PAUSE: Duration = Duration::from_millis(100);
-/// How long the cluster may take to accept a rule, or to answer a final read.
-const PATIENCE: Duration = Duration::from_secs(30);
+/// How long the cluster may take to accept a rule, to move the caches, or to answer a final read.
+const PATIENCE: Duration = Duration::from_mins(1);
 /// The maximum number of violations that the report lists.
 const SHOWN_VIOLATIONS: usize = 20;
 
@@ -103,10 +100,9 @@ pub(super) async fn run(
     let (mut cluster, steps) = start_for_faults(options, dir, streams).await?;
     until_all_up(&cluster).await;
     let recorder = RefCell::new(Recorder::create(&dir.join("faults.jsonl"))?);
-    let are_planned = options.faults.iter().all(|kind| kind.is_planned());
-    let sessions = (options.sessions, options.seed);
-    let place = (cluster.endpoints(), "");
-    let mut clients = CacheClients::prepare(place, sessions, are_planned).await?;
+    let endpoints = cluster.endpoints();
+    let mut clients = CacheClients::prepare(&endpoints, "", options.sessions, options.seed).await?;
+    until_moved(&endpoints).await?;
     let (end, are_over) = (Instant::now() + options.time, Cell::new(false));
     let failing = async {
         let faults = Faults {
@@ -114,7 +110,7 @@ pub(super) async fn run(
             recorder: &recorder,
             streams,
             disks_lost_by: &mut Vec::new(),
-            are_planned,
+            are_planned: options.faults.iter().all(|kind| kind.is_planned()),
         };
         let stuck = faults.run(&steps, Instant::now()).await;
         are_over.set(true);
@@ -139,17 +135,17 @@ pub(super) async fn run(
 }
 
 impl CacheClients {
-    /// Sets the rules, and makes so many clients from a seed. All keys begin with `root`. `is_ordered` says that all
-    /// faults will be planned steps.
+    /// Sets the rules, and makes so many clients from a seed. All keys begin with `root`.
     pub async fn prepare(
-        (endpoints, root): (Endpoints, &'static str),
-        (sessions, seed): (u32, u64),
-        is_ordered: bool,
+        endpoints: &Endpoints,
+        root: &'static str,
+        sessions: u32,
+        seed: u64,
     ) -> Result<Self, Error> {
-        set_rules(&endpoints, root).await?;
+        set_rules(endpoints, root).await?;
         let report = Rc::<RefCell<CacheReport>>::default();
         let client = |session| CacheClient {
-            keys: keys_of(root, session, is_ordered),
+            keys: keys_of(root, session),
             random: Random::new(seed ^ u64::from(session) << 32),
             endpoints: endpoints.clone(),
             connections: BTreeMap::new(),
@@ -158,7 +154,7 @@ impl CacheClients {
         Ok(Self {
             all: (0..sessions).map(client).collect(),
             root,
-            endpoints,
+            endpoints: endpoints.clone(),
             report,
         })
     }
@@ -206,12 +202,12 @@ fn first_admin(endpoints: &Endpoints) -> String {
     admin.unwrap_or_default()
 }
 
-fn keys_of(root: &str, session: u32, is_ordered: bool) -> Vec<CachedKey> {
+fn keys_of(root: &str, session: u32) -> Vec<CachedKey> {
     let kinds = [CachedKind::Value, CachedKind::Counter, CachedKind::Set];
     let group = |(prefix, count, lifetime, is_evictable): (&'static str, _, _, _)| {
         let key = move |(number, kind)| {
             let name = format!("{root}{prefix}{session}-{number}");
-            CachedKey::new((name, lifetime), kind, is_evictable, is_ordered)
+            CachedKey::new((name, lifetime), kind, is_evictable)
         };
         (0..count).zip(kinds.into_iter().cycle()).map(key)
     };
@@ -233,6 +229,20 @@ async fn set_rules(endpoints: &Endpoints, root: &str) -> Result<(), Error> {
         }
     }
     Ok(())
+}
+
+/// Waits until the caches are on the shard. A fault would delay that move, and with it the first eviction.
+async fn until_moved(endpoints: &Endpoints) -> Result<(), Error> {
+    let until = Instant::now() + PATIENCE;
+    while Instant::now() < until {
+        let rules: Option<Value> = get_json(&first_admin(endpoints), "/cluster/strong").await;
+        if rules.is_some_and(|it| !flag(&it, "pending")) {
+            return Ok(());
+        }
+        sleep(PAUSE).await;
+    }
+    let why = "the caches have not moved to the shard";
+    Err(Error::Rule(why.to_owned()))
 }
 
 /// The bytes under the rule, once they fit the cache's size or `limit` has passed. The figure comes from a usage scan,

@@ -39,6 +39,9 @@ const SLOW_RATE: u64 = 100_000;
 /// No fault begins later than this after the planned end of the last one.
 const OVERTIME: Duration = Duration::from_mins(5);
 
+/// How long after a planned step the nodes may still differ on the first owner of a key.
+const AFTER_STEP: Duration = Duration::from_secs(1);
+
 /// The fault injector of a run.
 pub(super) struct Faults<'a, 'b> {
     pub(super) cluster: &'a mut Cluster,
@@ -149,6 +152,9 @@ impl Faults<'_, '_> {
             stuck = operator.until_over(self.cluster).await?;
         }
         active.record.had_effect &= stuck.is_none() && active.repair(self.cluster).await?;
+        if active.fault.is_harmless() {
+            sleep(AFTER_STEP).await;
+        }
         self.recorder.borrow_mut().fault_ends(active.record);
         Ok(stuck)
     }

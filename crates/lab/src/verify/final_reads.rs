@@ -143,9 +143,8 @@ pub(super) async fn read_all(
             let why = format!("{endpoint} did not answer it");
             return recorder.borrow_mut().skip("a final list", why);
         };
-        let aside = [redis::PREFIX, redis::ASIDE].concat();
         let is_further = |key: &str| options.simulator.iter().any(|it| it.is_further_key(key));
-        let aside = [&aside, STRONG_PREFIX, QUEUE_PREFIX];
+        let aside = [STRONG_PREFIX, QUEUE_PREFIX];
         let is_aside = |key: &str| aside.iter().any(|it| key.starts_with(it));
         listed.retain(|key, _| !is_further(key) && !is_aside(key) && !is_of_group(key));
         for key in keys {

@@ -2,7 +2,7 @@
 //! Afterwards every node must have counted each acknowledged INCR, and none twice.
 
 use std::cell::Cell;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::io::{self, Write};
 use std::path::Path;
 use std::time::Duration;
@@ -14,9 +14,9 @@ use quorate_core::dynamo::record::ValueType;
 use serde::Serialize;
 use tokio::time::sleep;
 
+use super::VerifyOptions;
 use super::operator::until_all_up;
-use super::redis::{PREFIX, RedisCaller, json};
-use super::{VerifyOptions, final_reads};
+use super::redis::{RedisCaller, json};
 use crate::Error;
 use crate::harness::Cluster;
 use crate::harness::node::Wiring;
@@ -82,8 +82,6 @@ pub(super) async fn run(
     let clients = async { Ok(join_all(clients).await) };
     tokio::try_join!(clients, shared.kill_each(count, &mut cluster, streams))?;
 
-    let key = BTreeSet::from([[PREFIX, KEY].concat()]);
-    final_reads::converge(&key, &cluster.admins(), options.converge).await;
     let mut totals = BTreeMap::new();
     for (place, node) in nodes.iter().enumerate() {
         let results = RedisCaller::default().ask(node, command("GET")).await;

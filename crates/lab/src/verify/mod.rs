@@ -11,7 +11,6 @@ mod increments;
 mod members;
 mod mirrors;
 mod move_fault;
-mod moves;
 mod operator;
 mod recorder;
 mod redis;
@@ -20,7 +19,6 @@ mod schedule;
 mod session;
 mod sites;
 mod strong;
-mod transfers;
 
 use std::cell::{Cell, RefCell};
 use std::fs;
@@ -29,7 +27,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 pub use self::sites::SHARD_PREFIX;
-pub use cache::{CACHES_ON_SHARD, CacheClients};
+pub use cache::CacheClients;
 pub use fault_kind::FaultKind;
 use faults::Faults;
 use futures_util::future::{OptionFuture, join};
@@ -45,7 +43,7 @@ use recorder::Recorder;
 use schedule::ScheduledFault;
 use session::Sessions;
 pub use strong::RulePlan;
-use strong::{ClientSetting, QueueClients, StrongClients};
+use strong::{ClientSetting, QueueClients, RuleOperator, StrongClients};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::{Instant, sleep};
 
@@ -89,7 +87,7 @@ pub struct VerifyOptions {
     pub cache: bool,
     /// If clients of strong keys run beside the workloads: what happens to their rule.
     pub strong: Option<RulePlan>,
-    /// The same for the clients of queues. Their rule never changes.
+    /// The same for the clients of queues, whose rule cannot change during the run.
     pub queues: Option<RulePlan>,
     /// The command that repeats the run.
     pub command: String,
@@ -162,7 +160,7 @@ pub async fn run(
 
 /// Runs the test and checks its history, without handlers for signals.
 pub async fn run_and_check(
-    options: VerifyOptions,
+    mut options: VerifyOptions,
     format: Format,
     streams: &mut Streams<'_>,
 ) -> Result<(), Error> {
@@ -171,6 +169,10 @@ pub async fn run_and_check(
             "these workloads require the Redis listeners of a cluster that verify starts: omit W12, \
              W15, W16 and W17, or --endpoints",
         ));
+    }
+    if options.workloads.contains(&Workload::W17) {
+        options.workloads.retain(|it| *it != Workload::W17);
+        options.strong.get_or_insert(RulePlan::Steady);
     }
     let options = &options;
     let (seed, kinds) = (options.seed, &options.faults);
@@ -284,6 +286,9 @@ async fn with_faults(
         endpoints: &endpoints,
         recorder,
     };
+    if options.workloads.iter().any(|it| it.uses_redis()) {
+        RuleOperator::begin(redis::ORDINARY_PREFIX, RulePlan::Never, setting).await?;
+    }
     let queues = QueueClients::prepare(setting).await?;
     let strong = StrongClients::prepare(setting).await?;
     recorder.borrow_mut().set_all_up(are_up);
@@ -319,9 +324,7 @@ async fn with_faults(
     cluster.ready().await?;
     if compares {
         writeln!(streams.stderr, "comparing the replicas")?;
-        let mut keys = recorder.borrow().all_keys();
-        keys.extend(moves::keys(&recorder.borrow().moved));
-        keys.retain(|key| !key.starts_with(redis::PREFIX));
+        let keys = recorder.borrow().keys.clone();
         let converged = final_reads::converge(&keys, &cluster.admins(), options.converge).await;
         (recorder.borrow_mut()).record(HistoryLine::Convergence(converged));
     }
@@ -334,9 +337,6 @@ async fn with_faults(
     read_finally(options, &endpoints, Some(mirrors), recorder, streams).await?;
     // A simulation has removed all tombstones by now, so this round shows a deleted value that has returned.
     OptionFuture::from(strong.map(StrongClients::finish)).await;
-    if let Some(endpoint) = endpoints.first().filter(|_| compares) {
-        moves::audit(endpoint, recorder).await;
-    }
     cluster.check()
 }
 

@@ -30,7 +30,6 @@ pub(super) struct Recorder {
     pub(super) history: History,
     /// The keys of all attempted writes.
     pub(super) keys: BTreeSet<String>,
-    pub(super) moved: MovedMembers,
     path: PathBuf,
     out: BufWriter<File>,
     failed: Option<io::Error>,
@@ -43,10 +42,6 @@ pub(super) struct Recorder {
     /// The hash of each written value, by name. Answers must match it.
     written: HashMap<String, u64>,
 }
-
-/// The members whose addition to a set of W17 was acknowledged, and the number of acknowledged moves.
-#[derive(Default)]
-pub(super) struct MovedMembers(pub(super) BTreeSet<String>, pub(super) usize);
 
 /// The name in a value.
 #[derive(Deserialize)]
@@ -120,7 +115,6 @@ impl Recorder {
         Ok(Self {
             history: History::default(),
             keys: BTreeSet::new(),
-            moved: MovedMembers::default(),
             out: BufWriter::new(file),
             path: path.to_owned(),
             failed: None,

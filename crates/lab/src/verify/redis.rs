@@ -25,8 +25,8 @@ use crate::harness::node::redis_beside;
 /// The records of database 0 begin with this.
 pub(super) const PREFIX: &str = "redis/0/";
 
-/// The start of the names of W17's keys that have checks of their own. A list of the run's keys leaves them out.
-pub(super) const ASIDE: &str = "aside-";
+/// The prefix of the workloads' keys. The run gives it an exception, since they check how ordinary keys merge.
+pub(super) const ORDINARY_PREFIX: &str = "redis/0/verify-";
 
 /// The padding of a name in a large key. Three such entries are stored in rows.
 const PADDING_BYTES: usize = 1500;
@@ -36,9 +36,6 @@ const SCRIPTED: &str = "-w15-";
 
 /// The keys with this part are sorted sets.
 const SORTED: &str = "-w16-";
-
-/// The keys with this part are accounts, which are hashes.
-const ACCOUNT: &str = "-w17-";
 
 const SCRIPT: &str = "local results = {} \
     for at, words in ipairs(cjson.decode(ARGV[1])) do results[at] = redis.call(unpack(words)) end \
@@ -121,7 +118,7 @@ impl RedisCaller {
             .and_then(|words| words.get(1))
             .is_some_and(|key| key.contains(SCRIPTED));
         if is_script {
-            commands = vec![script("EVAL", &commands, true)];
+            commands = vec![script(&commands)];
         }
         let is_block = commands.len() > 1;
         if is_block {
@@ -170,16 +167,13 @@ impl RedisCaller {
     }
 }
 
-/// The call of a script that runs these commands and returns their results.
-pub(super) fn script(verb: &str, commands: &[Words], declares_keys: bool) -> Words {
-    let mut keys = Vec::new();
-    for key in commands.iter().filter_map(|words| words.get(1)) {
-        if declares_keys && !keys.contains(key) {
-            keys.push(key.clone());
-        }
-    }
-    let start = vec![verb.to_owned(), SCRIPT.to_owned(), keys.len().to_string()];
-    [start, keys, vec![serde_json::json!(commands).to_string()]].concat()
+/// The call of a script that runs these commands on one key, and returns their results.
+fn script(commands: &[Words]) -> Words {
+    let key = commands.first().and_then(|words| words.get(1));
+    let mut words = Vec::from(["EVAL", SCRIPT, "1"].map(str::to_owned));
+    words.extend(key.cloned());
+    words.push(serde_json::json!(commands).to_string());
+    words
 }
 
 /// Whether an error says that its command was not applied. On the ring, some replicas may have stored a write that got `OOM`.
@@ -214,8 +208,6 @@ pub(super) fn type_of(key: &str) -> Option<ValueType> {
     let (_, number) = key.strip_prefix(PREFIX)?.rsplit_once('-')?;
     if key.contains(SORTED) {
         return Some(ValueType::SortedSet);
-    } else if key.contains(ACCOUNT) {
-        return Some(ValueType::Map);
     }
     let types = [ValueType::Counter, ValueType::Set, ValueType::Map];
     types.into_iter().cycle().nth(number.parse().ok()?)

@@ -66,18 +66,10 @@ pub(super) fn text(out: &mut dyn Write, report: &CheckReport, history: &History)
         (n.ordered_keys, "compared with a single server"),
         (n.changed_keys, "changed with PATCH"),
         (n.mirrored_keys, "compared with watchers"),
-        (n.probed_keys, "probed for leftover locks"),
     ] {
         if keys > 0 {
             writeln!(out, "{} {how}", counted(keys, "key"))?;
         }
-    }
-    if n.exact_audits > 0 {
-        let audits = counted(n.exact_audits, "audit");
-        writeln!(out, "{audits} on a healthy cluster")?;
-    }
-    if n.moves > 0 {
-        writeln!(out, "{} between two sets", counted(n.moves, "move"))?;
     }
     if n.fallback_writes > 0 {
         let writes = counted(n.fallback_writes, "write");

@@ -15,16 +15,14 @@ use serde_json::Value;
 use tokio::time::{Instant, sleep};
 
 use super::VerifyOptions;
-use super::moves::{MovingMember, move_member};
 use super::recorder::{Payload, Recorder, perform};
 use super::redis::{self, RedisCaller};
-use super::transfers::BankTurn;
 use crate::client::{Client, write_body};
 
 /// The range of a client's pause between operations, in milliseconds.
 const PAUSE_MS: (usize, usize) = (5, 60);
 
-/// The clients of W7 and W17 begin their turns together, at multiples of this many microseconds. So
+/// The clients of W7 begin their turns together, at multiples of this many microseconds. So
 /// even a few of them race, without more load than other clients cause.
 const BEAT_MICROS: u64 = 40_000;
 
@@ -110,7 +108,6 @@ struct Session<'a> {
     strict: bool,
     client: Client,
     redis: RedisCaller,
-    moving: MovingMember,
     random: Random,
     seen: HashMap<String, LastRead>,
     writes: u64,
@@ -151,7 +148,6 @@ impl<'a> Sessions<'a> {
             strict: number as usize / workloads.len() % 2 == 1,
             client: Client::new(""),
             redis: RedisCaller::default(),
-            moving: None,
             random: Random::new(seed ^ (u64::from(number) + 1).wrapping_mul(0x9e37_79b9_7f4a_7c15)),
             seen: HashMap::new(),
             writes: 0,
@@ -186,7 +182,7 @@ impl Session<'_> {
 
     fn pause(&mut self) -> Duration {
         let factor = self.shared.options.pause_factor;
-        if !matches!(self.workload, Workload::W7 | Workload::W17) {
+        if self.workload != Workload::W7 {
             let is_slow = self.workload.outlasts_lifetimes();
             return self.random.millis(PAUSE_MS) * (1 + u32::from(is_slow)) * factor;
         }
@@ -216,9 +212,6 @@ impl Session<'_> {
     async fn turn(&mut self) {
         let (turn, key) = self.choose();
         self.turn = turn;
-        if self.workload == Workload::W17 {
-            return self.bank_turn(&key).await;
-        }
         // A strict read is possible only by REST.
         let is_strict_read = self.strict && turn == NextOperation::Read;
         if let Some(of) = redis::type_of(&key).filter(|_| !is_strict_read) {
@@ -275,30 +268,6 @@ impl Session<'_> {
                 ..LastRead::default()
             },
         );
-    }
-
-    async fn bank_turn(&mut self, bank: &str) {
-        let endpoint = &self.client.endpoint;
-        if self.random.below(2) == 0 {
-            let through = (&mut self.redis, endpoint.as_str());
-            move_member(&mut self.moving, self.number, through, self.shared.recorder).await;
-        }
-        let mut others = self.shared.endpoints.borrow().clone();
-        others.retain(|other| other != endpoint);
-        let witness = others.get(self.random.below(others.len()));
-        let turn = BankTurn {
-            recorder: self.shared.recorder,
-            caller: &mut self.redis,
-            random: &mut self.random,
-            session: self.number,
-            endpoint,
-            witness: witness.unwrap_or(endpoint),
-        };
-        let amount = WriteMark::new(String::new(), self.key_uses).amount;
-        let amount = (self.turn == NextOperation::Change).then_some(amount);
-        if !turn.run(bank, amount).await {
-            self.after_failure().await;
-        }
     }
 
     async fn after_failure(&mut self) {

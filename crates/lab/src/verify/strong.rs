@@ -1,4 +1,4 @@
-//! `verify --strong`: clients on all nodes share a few keys under a strong rule, through Redis and HTTP. Further
+//! `verify --strong`: clients on all nodes share a few strong keys, through Redis and HTTP. Further
 //! clients send transactions. Each client stays with its node, so that the other clients go on while one node hangs. No
 //! request is repeated.
 
@@ -21,7 +21,7 @@ pub(super) use groups::is_of_group;
 pub(super) use queues::{QUEUE_PREFIX, QueueClients};
 use quorate_check::history::{ClientOutcome, HistoryLine};
 use quorate_check::random::Random;
-use rule::RuleOperator;
+pub(super) use rule::RuleOperator;
 pub use rule::RulePlan;
 pub(super) use setting::ClientSetting;
 use tokio::time::{Instant, sleep};
@@ -63,15 +63,14 @@ pub(super) struct StrongClients<'a> {
 }
 
 impl<'a> StrongClients<'a> {
-    /// Sets the rule if it must be in force from the start. Returns `None` for a run without these clients.
+    /// Makes the keys ordinary if the plan says so. Returns `None` for a run without these clients.
     pub(super) async fn prepare(run: ClientSetting<'a>) -> Result<Option<Self>, Error> {
         let Some(plan) = run.options.strong else {
             return Ok(None);
         };
-        let rule = RuleOperator::begin(STRONG_PREFIX, plan, run).await;
         Ok(Some(Self {
             run,
-            rule: rule.map_err(Error::Rule)?,
+            rule: RuleOperator::begin(STRONG_PREFIX, plan, run).await?,
             keys: RefCell::new(SharedKeys::new(plan == RulePlan::Steady)),
             bank_turns: Cell::new(0),
             unread: RefCell::default(),

@@ -22,7 +22,7 @@ pub(super) const P20: ServicePromise = ServicePromise {
     slow: Breach::Slow,
 };
 
-/// A transaction may also wait for the keys of one whose coordinator has failed.
+/// A transaction has larger requests and replies.
 pub(super) const P21: ServicePromise = ServicePromise {
     max_p99: 3_000_000,
     unavailable: Breach::BankUnavailable,

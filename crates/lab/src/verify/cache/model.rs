@@ -25,9 +25,6 @@ pub(super) struct CachedKey {
     /// The parameter of its writes that sets a lifetime, if any.
     lifetime: &'static str,
     kind: CachedKind,
-    /// Whether all writes of the key had a single order. If not, an eviction may leave a part of the
-    /// value behind, as a delete may.
-    is_ordered: bool,
     /// The number of its writes, which is also the version of the last one.
     attempted: u64,
     /// The writes with an unknown outcome. They may appear at any time.
@@ -45,14 +42,12 @@ impl CachedKey {
         (name, lifetime): (String, &'static str),
         kind: CachedKind,
         is_evictable: bool,
-        is_ordered: bool,
     ) -> Self {
         Self {
             name,
             is_evictable,
             lifetime,
             kind,
-            is_ordered,
             attempted: 0,
             unknown: BTreeSet::new(),
             level: 0,
@@ -129,7 +124,7 @@ impl CachedKey {
         } else {
             // After an eviction the key has only the writes that followed it.
             let is_whole = level == self.level || level <= self.recent;
-            (self.is_ordered && self.unknown.is_empty() && !is_whole).then_some("TORN")
+            (self.unknown.is_empty() && !is_whole).then_some("TORN")
         }
     }
 }
@@ -143,7 +138,7 @@ mod tests {
     /// In the history, `+` is an acknowledged write, and `?` is a write with an unknown outcome. `-` is a read that
     /// finds nothing, and a digit is a read that finds that level.
     fn first_violation(kind: CachedKind, is_evictable: bool, history: &str) -> Option<String> {
-        let mut key = CachedKey::new(("k".into(), ""), kind, is_evictable, true);
+        let mut key = CachedKey::new(("k".into(), ""), kind, is_evictable);
         history.chars().find_map(|step| {
             if "+?".contains(step) {
                 key.next_write();

@@ -25,7 +25,7 @@ const FIXED: usize = 4;
 /// The end of the second name of the moving account.
 const MOVED: &str = "-moved";
 
-/// The field that makes an account too large to be sent with its lock, and its size.
+/// The field that makes an account large, and its size.
 const PADDING: (&str, usize) = ("padding", 9000);
 
 /// Runs the commands in its argument. A write goes to the second name of its account if that is among the keys read,
@@ -102,12 +102,12 @@ impl BankPlan {
         }
     }
 
-    /// An audit of each bank that so many turns have used.
+    /// An audit of each bank that so many turns have used. Unlike a script, it also runs on ordinary keys.
     pub(super) fn audits(turns: usize, period: usize) -> impl Iterator<Item = Self> {
         (0..turns.div_ceil(TURNS_PER_BANK)).map(move |bank| Self {
             bank,
             period,
-            call: BankCall::Script(usize::MAX),
+            call: BankCall::Multi,
             reads: (0..=FIXED).collect(),
             writes: Vec::new(),
             pads: false,

@@ -1,5 +1,5 @@
-//! `verify --queues`: producers and workers on all nodes pass unique elements through three queues under a strong rule
-//! of their own (P22). No request is repeated.
+//! `verify --queues`: producers and workers on all nodes pass unique elements through three queues (P22).
+//! No request is repeated.
 
 mod commands;
 
@@ -14,7 +14,6 @@ use quorate_check::history::strong::{
 };
 use quorate_check::history::{ClientOutcome, HistoryLine};
 use quorate_check::random::Random;
-use quorate_core::dynamo::command::TAKEN_MS;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::rule::{RuleOperator, RulePlan};
@@ -36,11 +35,11 @@ const FINAL_READER: u32 = 2999;
 /// A worker closes its connection after one turn in so many, and leaves one delivery in so many unacknowledged.
 const LAPSE_EVERY: usize = 12;
 
-/// The elements of a large push. Moves then find a list of which only the ends come with its lock.
+/// The elements of a large push.
 const BURST: usize = 12;
 
-/// By this time after the last pop, every unconfirmed element has returned.
-const RETURN_TIME: Duration = Duration::from_millis(TAKEN_MS + 2000);
+/// By this time after the last pop, every unconfirmed element has returned. P22 allows 15 s.
+const RETURN_TIME: Duration = Duration::from_secs(17);
 
 /// The elements that a request takes at the end of the run.
 const DRAINED_AT_ONCE: usize = 100;
@@ -64,7 +63,7 @@ struct QueueCaller<'a> {
 }
 
 impl<'a> QueueClients<'a> {
-    /// Sets the rule, and creates the consumer group. Returns `None` for a run without these clients.
+    /// Creates the consumer group, or makes the keys ordinary. Returns `None` for a run without these clients.
     pub(in crate::verify) async fn prepare(run: ClientSetting<'a>) -> Result<Option<Self>, Error> {
         let Some(plan) = run.options.queues else {
             return Ok(None);
@@ -74,9 +73,8 @@ impl<'a> QueueClients<'a> {
             is_strong: plan != RulePlan::Never,
             ended: Cell::new(Instant::now()),
         };
+        RuleOperator::begin(QUEUE_PREFIX, plan, run).await?;
         if clients.is_strong {
-            let rule = RuleOperator::begin(QUEUE_PREFIX, RulePlan::Steady, run).await;
-            rule.map_err(Error::Rule)?;
             let mut caller = clients.caller(FINAL_READER);
             let created = caller.redis.ask(&caller.endpoint, commands::create_group());
             created.await.map_err(|why| Error::Group(why.text))?;

@@ -1,4 +1,4 @@
-//! Sets and removes the strong rule through the admin API, and notes when P20 must hold.
+//! Makes the keys of a prefix ordinary and strong again through the admin API, and notes when P20 must hold.
 
 use std::cell::{Cell, RefCell};
 use std::time::Duration;
@@ -11,6 +11,7 @@ use serde_json::json;
 use tokio::time::{Instant, sleep};
 
 use super::setting::ClientSetting;
+use crate::Error;
 use crate::client::connection::Broken;
 use crate::client::{Client, Request};
 use crate::harness::Endpoints;
@@ -25,7 +26,7 @@ const ASK_EVERY: Duration = Duration::from_millis(100);
 /// How long a change of the rule may take without faults.
 const SETTLED_WITHIN: Duration = Duration::from_mins(2);
 
-/// How long a changing rule is absent, and how long it is in force, in milliseconds.
+/// How long the keys of a changing rule are ordinary, and how long they are strong, in milliseconds.
 const ORDINARY_MS: (usize, usize) = (500, 2_500);
 const STRONG_MS: (usize, usize) = (2_000, 7_000);
 
@@ -59,7 +60,7 @@ struct ShownRule {
 }
 
 /// Changes the rule as an operator would.
-pub(super) struct RuleOperator<'a> {
+pub(in crate::verify) struct RuleOperator<'a> {
     prefix: &'static str,
     plan: RulePlan,
     endpoints: &'a Endpoints,
@@ -71,11 +72,11 @@ pub(super) struct RuleOperator<'a> {
 
 impl<'a> RuleOperator<'a> {
     /// Does what the plan requires before the clients begin. The error says what the rule waits for.
-    pub(super) async fn begin(
+    pub(in crate::verify) async fn begin(
         prefix: &'static str,
         plan: RulePlan,
         run: ClientSetting<'a>,
-    ) -> Result<Self, String> {
+    ) -> Result<Self, Error> {
         let operator = Self {
             prefix,
             plan,
@@ -85,7 +86,7 @@ impl<'a> RuleOperator<'a> {
             turn: Cell::new(0),
         };
         if plan == RulePlan::Never {
-            operator.change(true, &|| true).await?;
+            operator.change(true, &|| true).await.map_err(Error::Rule)?;
         }
         // Under the plan `Never`, the checker then holds ordinary keys to P20.
         if plan != RulePlan::Changing {

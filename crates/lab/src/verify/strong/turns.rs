@@ -26,7 +26,7 @@ pub(super) enum KeyKind {
     Counter,
     /// A counter that is never deleted, so that its total can be checked across changes of the rule.
     Total,
-    /// A hash of about 6 KiB, whose changes travel as excerpts.
+    /// A hash of about 6 KiB.
     Hash,
     /// Redis and HTTP show the expired siblings of an ordinary key differently, so each has its own locks.
     RedisLock,

@@ -7,13 +7,13 @@ use quorate_check::history::strong::QueueStep;
 use crate::client::redis::RedisValue;
 use crate::verify::redis::{PREFIX, Words};
 
-/// The prefix of the rule, and of all keys of the queues.
+/// The prefix of all keys of the queues.
 pub(in crate::verify) const QUEUE_PREFIX: &str = "redis/0/queue-";
 
 /// The start of an element's text. Its number follows.
 const JOB: &str = "job-";
 
-/// One element in so many has so many bytes of padding. A few of those make a key too large to be sent with its lock.
+/// One element in so many has so many bytes of padding. A few of those make a key large.
 const PADDING: (u64, usize) = (4, 3000);
 
 /// One acknowledged entry in so many stays in its stream.
