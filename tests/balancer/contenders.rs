@@ -1,20 +1,23 @@
-//! Clients that compete for a few keys, to detect any violation of the single order of each key's writes.
+//! Clients that compete for a few keys, to detect a lost update or a second winner.
 //!
 //! Each successful operation takes the next number of a series. After a lost update, or with two holders of a lock, a
 //! number is taken twice. A command that is applied but not answered leaves a gap in the series.
+//!
+//! The Redis clients use strong keys, and get no error. The HTTP clients race each other's conditions on ordinary keys,
+//! so their writes may end as unknown (P19), but at most one of them wins each number (P14).
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{BufReader, Write};
 use std::net::TcpStream;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
 
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::SOON;
 use crate::support::load::{Stop, paced};
 use crate::support::redis::{Frame, RedisConnection, encode};
-use crate::support::{Client, eventually};
+use crate::support::{Answer, Client, eventually};
 
 const NEXT: &str = "local n = (redis.call('get', KEYS[1]) or 0) + 1 \
     redis.call('set', KEYS[1], n) return n";
@@ -25,8 +28,14 @@ const TRANSFER: &str = "local sum = 0 for i, key in ipairs(KEYS) do \
     if i == tonumber(ARGV[1]) then redis.call('set', key, n - 7) end \
     if i == tonumber(ARGV[2]) then redis.call('set', key, n + 7) end end return sum";
 
-/// The name of a series and the number that a round has taken from it, if the round took one.
-type Drawn = Result<Option<(String, i64)>, String>;
+/// What a round has taken. A number comes with the name of its series.
+enum Draw {
+    Nothing,
+    Taken(String, i64),
+    Unknown(String, i64),
+}
+
+type Drawn = Result<Draw, String>;
 
 /// A function that runs one round of a client. Its second argument is the number of the round.
 type Contest = fn(&mut Contender, usize) -> Drawn;
@@ -44,6 +53,7 @@ const CONTESTS: [(Contest, usize); 6] = [
 #[derive(Default)]
 pub(super) struct Contenders {
     series: Mutex<BTreeMap<String, Vec<i64>>>,
+    unknown: Mutex<BTreeSet<(String, i64)>>,
     errors: Mutex<Vec<String>>,
     rounds: [AtomicUsize; CONTESTS.len()],
 }
@@ -73,7 +83,11 @@ impl Contenders {
         });
         let series = all.series.into_inner().unwrap();
         assert_eq!(series.len(), 10, "{:?}", series.keys());
+        let unknown = all.unknown.into_inner().unwrap();
         for (name, mut numbers) in series {
+            let possible = unknown.iter().filter(|it| it.0 == name).map(|it| it.1);
+            let unclaimed = Vec::from_iter(possible.filter(|it| !numbers.contains(it)));
+            numbers.extend(unclaimed);
             numbers.sort_unstable();
             let wrong = (1..).zip(&numbers).find(|(due, drawn)| due != *drawn);
             assert_eq!(wrong, None, "{name}, of {}", numbers.len());
@@ -82,8 +96,11 @@ impl Contenders {
 
     fn note(&self, drawn: Drawn) {
         match drawn {
-            Ok(None) => {}
-            Ok(Some((name, n))) => self.series.lock().unwrap().entry(name).or_default().push(n),
+            Ok(Draw::Nothing) => {}
+            Ok(Draw::Taken(name, n)) => {
+                self.series.lock().unwrap().entry(name).or_default().push(n);
+            }
+            Ok(Draw::Unknown(name, n)) => self.unknown.lock().unwrap().extend([(name, n)]),
             Err(error) => self.errors.lock().unwrap().push(error),
         }
     }
@@ -136,7 +153,7 @@ impl Contender {
 
     fn draw(&mut self, series: &str, command: &[&str]) -> Drawn {
         let number = self.ask(command)?.integer();
-        Ok(number.map(|number| (series.to_owned(), number)))
+        Ok(number.map_or(Draw::Nothing, |it| Draw::Taken(series.to_owned(), it)))
     }
 
     fn run_script(&mut self, round: usize) -> Drawn {
@@ -149,7 +166,7 @@ impl Contender {
         let keys = ["a", "b", "c", "d", "e", "f", "g", "h"];
         let command = [&["EVAL", TRANSFER, "8"], &keys[..], &[&from, &to]].concat();
         match self.ask(&command)?.integer() {
-            Some(0) => Ok(None),
+            Some(0) => Ok(Draw::Nothing),
             sum => Err(format!("the sum has become {sum:?}")),
         }
     }
@@ -160,14 +177,14 @@ impl Contender {
 
     fn hold_lock(&mut self, _: usize) -> Drawn {
         if self.ask(&["SET", "lock", "mine", "NX"])?.text() != "+OK\r\n" {
-            return Ok(None);
+            return Ok(Draw::Nothing);
         }
         let read = self.ask(&["GET", "guarded"])?;
         let digits = String::from_utf8_lossy(read.string().unwrap_or(b"0"));
         let next = digits.parse::<i64>().unwrap() + 1;
         self.ask(&["SET", "guarded", &next.to_string()])?;
         match self.ask(&["DEL", "lock"])?.integer() {
-            Some(1) => Ok(Some(("guarded".to_owned(), next))),
+            Some(1) => Ok(Draw::Taken("guarded".to_owned(), next)),
             other => Err(format!("the release of the lock has returned {other:?}")),
         }
     }
@@ -175,15 +192,17 @@ impl Contender {
     fn put_if_unchanged(&mut self, _: usize) -> Drawn {
         let url = format!("{}/version", self.prefix);
         let read = self.http.get(&url);
-        let [version] = &read.values()[..] else {
+        // A write with an unknown outcome may have left a sibling.
+        let Some(version) = read.values().iter().filter_map(Value::as_i64).max() else {
             return Err(format!("GET: {read:?}"));
         };
-        let next = version.as_i64().unwrap() + 1;
+        let next = version + 1;
         let condition = [("if-match", read.header("etag"))];
         let put = self.http.put_with(&url, &json!(next), "latest", &condition);
         match put.status {
-            200 => Ok(Some(("version".to_owned(), next))),
-            412 => Ok(None),
+            200 => Ok(Draw::Taken("version".to_owned(), next)),
+            412 => Ok(Draw::Nothing),
+            _ if is_unknown(&put) => Ok(Draw::Unknown("version".to_owned(), next)),
             _ => Err(format!("PUT: {put:?}")),
         }
     }
@@ -193,11 +212,16 @@ impl Contender {
         let url = format!("{}/seat-{seat}", self.prefix);
         let created = self.http.post(&url, &json!("taken"));
         match created.status {
-            201 => Ok(Some(("seat".to_owned(), seat))),
-            409 => Ok(None),
+            201 => Ok(Draw::Taken("seat".to_owned(), seat)),
+            409 => Ok(Draw::Nothing),
+            _ if is_unknown(&created) => Ok(Draw::Unknown("seat".to_owned(), seat)),
             _ => Err(format!("POST: {created:?}")),
         }
     }
+}
+
+fn is_unknown(answer: &Answer) -> bool {
+    answer.body.contains(r#""outcome":"unknown""#)
 }
 
 fn connect(address: &str) -> Option<RedisConnection> {

@@ -1,9 +1,5 @@
 //! Planned steps under clients that compete for their keys (P19).
 
-use std::time::Duration;
-
-use serde_json::Value;
-
 use super::await_rotation;
 use super::contenders::Contenders;
 use crate::support::balancer::Balancer;
@@ -20,7 +16,7 @@ struct Deployment {
 
 impl Deployment {
     /// Starts `nodes` nodes, and runs `act` under load. `spare` additional nodes are prepared, but not started.
-    fn under_load(nodes: usize, spare: usize, act: impl FnOnce(&mut Self, &Contenders)) -> Self {
+    fn under_load(nodes: usize, spare: usize, act: impl FnOnce(&mut Self, &Contenders)) {
         let consul = Consul::start();
         let mut cluster = Cluster::prepare_in(&consul, nodes);
         for _ in 0..spare {
@@ -42,7 +38,6 @@ impl Deployment {
             _consul: consul,
         };
         Contenders::during(&address, &sentinels, |load| act(&mut deployment, load));
-        deployment
     }
 
     /// Restarts a node as the manual says.
@@ -68,33 +63,12 @@ impl Deployment {
         await_rotation(&self.balancer, &self.cluster);
         load.after_rounds(step);
     }
-
-    /// Asserts that no node has missed a handover, and returns for how long each one has paused writes.
-    fn pauses(&self) -> Vec<Duration> {
-        let mut pauses = Vec::new();
-        for node in &self.cluster.nodes {
-            for line in node.log_text().lines() {
-                let fields: Value = serde_json::from_str(line).unwrap();
-                match fields["event.action"].as_str() {
-                    Some("handover") => pauses.extend(fields["event.duration"].as_u64()),
-                    Some("handover-incomplete" | "no-handover") => panic!("{line}"),
-                    _ => {}
-                }
-            }
-        }
-        pauses.sort_unstable();
-        pauses.into_iter().map(Duration::from_nanos).collect()
-    }
 }
 
 fn restart_in_turn(nodes: usize, restarts: usize) {
-    let deployment = Deployment::under_load(nodes, 0, |deployment, load| {
+    Deployment::under_load(nodes, 0, |deployment, load| {
         (0..restarts).for_each(|turn| deployment.restart(turn % nodes, load));
     });
-    let pauses = deployment.pauses();
-    assert!(pauses.len() >= 2 * restarts, "{pauses:?}");
-    let (median, longest) = (pauses[pauses.len() / 2], pauses[pauses.len() - 1]);
-    eprintln!("{nodes} nodes: writes paused for {median:?} in the median, and {longest:?} at most");
 }
 
 #[test]
@@ -118,7 +92,7 @@ fn p19_fifty_restarts_of_five_nodes_lose_no_update_and_fail_no_request() {
 #[test]
 #[ignore = "make test-full, alone"]
 fn p19_changes_of_the_ring_lose_no_update_and_fail_no_request() {
-    let deployment = Deployment::under_load(3, 2, |deployment, load| {
+    Deployment::under_load(3, 2, |deployment, load| {
         for verb in ["down", "up"] {
             operator(&deployment.cluster, &[verb, "n1"]);
             load.after_rounds(verb);
@@ -144,5 +118,4 @@ fn p19_changes_of_the_ring_lose_no_update_and_fail_no_request() {
             deployment.settle(load, words[0]);
         }
     });
-    assert!(deployment.pauses().len() > 5);
 }

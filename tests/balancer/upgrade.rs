@@ -25,6 +25,7 @@ fn nodes_with_a_secret_are_upgraded_one_by_one_under_load_and_nobody_notices() {
         for (n, program) in [(0, &new), (1, &new), (1, &old), (1, &new), (2, &new)] {
             upgrade.switch(n, program, &load);
         }
+        upgrade.finish(&load);
     });
     for node in &upgrade.cluster.nodes {
         load.check(&node.client);
@@ -48,6 +49,7 @@ fn an_upgrade_from_0_7_by_plain_restarts_under_verify_fails_no_request() {
         });
         load.during(1, || {
             (0..3).for_each(|n| upgrade.switch(n, &new, &load));
+            upgrade.finish(&load);
         });
     });
     load.check(&address);
@@ -101,6 +103,13 @@ impl Upgrade {
             cluster,
             _consul: consul,
         }
+    }
+
+    /// Waits until the level has risen, and the keys have moved to the shard.
+    fn finish(&self, load: &Load) {
+        self.cluster.nodes[0].wait_for_rules();
+        load.after_requests(100);
+        assert_unnoticed(load, "the upgrade has ended");
     }
 
     /// Restarts a node with another program.

@@ -194,7 +194,7 @@ fn rejoin(cluster: &mut Cluster, log: &str) {
 #[test]
 #[ignore = "make test"]
 fn a_node_that_has_run_alone_joins_a_cluster_unless_its_shard_has_had_a_key() {
-    let mut cluster = Cluster::start_with(1, &["--redis-shard"]);
+    let mut cluster = Cluster::start(1);
     let node = add_alone(&mut cluster);
     assert_eq!(Client::new().get(&node.url("redis/0/none")).status, 404);
     node.stop();

@@ -27,7 +27,6 @@ fn has_metric(node: &Node, line: &str) -> bool {
 fn lists_and_streams_are_read_watched_and_measured() {
     let (cluster, redis) = start_cluster(1, &[]);
     let (commands, mut client) = (FollowedBackup::of(&cluster), RedisConnection::to(&redis[0]));
-    commands.run(0, "strong set redis/0/");
     ask(&mut client, "RPUSH jobs a b");
     ask(&mut client, "XADD events 1-1 job mail");
     let (shown, said) = commands.run(0, "get redis/0/jobs -o table");
@@ -61,7 +60,6 @@ fn lists_and_streams_are_read_watched_and_measured() {
 fn the_busiest_queues_have_their_length_their_age_and_their_waiting_clients() {
     let (cluster, redis) = start_cluster(3, &[]);
     let (commands, mut client) = (FollowedBackup::of(&cluster), RedisConnection::to(&redis[0]));
-    commands.run(0, "strong set redis/0/");
     for command in [
         "LPUSH jobs a",
         "LPUSH jobs b",
@@ -69,6 +67,11 @@ fn the_busiest_queues_have_their_length_their_age_and_their_waiting_clients() {
         "XADD chosen 1-1 a 1",
     ] {
         ask(&mut client, command);
+    }
+    // Only one command in 16 is counted.
+    for command in ["LLEN jobs", "XLEN events", "XLEN chosen"] {
+        client.send_raw(format!("{command}\r\n").repeat(400).as_bytes());
+        assert!((0..400).all(|_| !client.receive().is_error()));
     }
     let _workers = [1, 1, 2].map(|node| {
         let mut worker = RedisConnection::to(&redis[node]);
@@ -86,8 +89,8 @@ fn the_busiest_queues_have_their_length_their_age_and_their_waiting_clients() {
         found.unwrap_or_default()
     };
     eventually(TIME, "three clients wait", || {
-        queue("idle")["waiting"] == 3
-            && has_metric(&cluster.nodes[1], "quorate_redis_blocked_clients 2")
+        has_metric(&cluster.nodes[1], "quorate_redis_blocked_clients 2")
+            && has_metric(&cluster.nodes[2], "quorate_redis_blocked_clients 1")
     });
     let facts = |name| {
         let it = queue(name);
@@ -101,7 +104,8 @@ fn the_busiest_queues_have_their_length_their_age_and_their_waiting_clients() {
         json!(["jobs", "events", "chosen", "idle"].map(facts)),
         expected
     );
-    assert_eq!(queue("jobs")["commands"], 2);
+    assert_eq!(queue("idle")["waiting"], 3);
+    assert!((100..900).contains(&queue("jobs")["commands"].as_u64().unwrap()));
     let table = commands.run(0, "top -o table").0;
     assert!(
         table.contains("COMMANDS  LENGTH  OLDEST  WAITING"),
@@ -113,7 +117,6 @@ fn the_busiest_queues_have_their_length_their_age_and_their_waiting_clients() {
         "have used 4 queues under this rule",
     );
     commands.refuses(2, "strong remove redis/0/", "the rules were not changed");
-    commands.run(0, "strong remove redis/0/ --yes");
 }
 
 #[test]
@@ -121,6 +124,7 @@ fn the_busiest_queues_have_their_length_their_age_and_their_waiting_clients() {
 fn the_status_names_popped_lists_large_keys_and_refused_transactions() {
     let (cluster, redis) = start_cluster(1, &[]);
     let (commands, mut client) = (FollowedBackup::of(&cluster), RedisConnection::to(&redis[0]));
+    cluster.nodes[0].make_ordinary("redis/0/");
     let status = || commands.run(0, "status -o table").0;
     ask(&mut client, &format!("RPUSH jobs{}", " x".repeat(50_001)));
     ask(&mut client, "LPOP jobs");
@@ -133,15 +137,7 @@ fn the_status_names_popped_lists_large_keys_and_refused_transactions() {
     ask(&mut client, "LPOP jobs");
     commands.run(0, "strong set redis/0/jobs");
     let mixed = "EVAL redis.call('del',KEYS[1])redis.call('set',KEYS[2],1) 2 jobs other";
-    assert!(ask(&mut client, mixed).starts_with("-UNSUPPORTED this transaction cannot be atomic"));
-    let apart = ask(
-        &mut client,
-        "EVAL redis.call('dbsize')redis.call('llen','jobs') 0",
-    );
-    assert!(
-        apart.contains("stopped at a strong key. Its earlier writes stay."),
-        "{apart}"
-    );
+    assert!(ask(&mut client, mixed).starts_with("-UNSUPPORTED this script cannot be atomic"));
     let shown = status();
     assert!(
         shown.contains("refused transactions that cannot be atomic"),
@@ -193,15 +189,15 @@ fn the_list_of_clients_has_the_named_ones_of_all_nodes_that_answer() {
 #[ignore = "make test"]
 fn p22_a_queue_and_its_waiting_worker_outlast_the_kill_of_another_node() {
     let (cluster, redis) = start_cluster(3, &[]);
-    FollowedBackup::of(&cluster).run(0, "strong set redis/0/");
-    let [mut lost, mut worker, mut other] = [0, 1, 2].map(|node| RedisConnection::to(&redis[node]));
-    // The killed node holds some of so many keys.
+    let leader = cluster.wait_for_three_voters();
+    let [mut lost, mut worker, mut other] =
+        [0, 1, 2].map(|step| RedisConnection::to(&redis[(leader + step) % 3]));
     let keys = || (0..12).map(|number| format!("jobs:{number}"));
     for key in keys() {
         ask(&mut lost, &format!("RPUSH {key} a b"));
     }
     worker.send_raw(b"BLPOP done 0\r\n");
-    cluster.nodes[0].signal(rustix::process::Signal::KILL);
+    cluster.nodes[leader].signal(rustix::process::Signal::KILL);
     for key in keys() {
         assert_eq!(ask(&mut other, &format!("LPOP {key}")), "$1\r\na\r\n");
         assert_eq!(
@@ -218,6 +214,7 @@ fn p22_a_queue_and_its_waiting_worker_outlast_the_kill_of_another_node() {
 fn the_status_says_when_large_sorted_sets_displace_each_others_orders() {
     let (cluster, redis) = start_cluster(1, &["--memory", "256MiB"]);
     let (commands, mut client) = (FollowedBackup::of(&cluster), RedisConnection::to(&redis[0]));
+    cluster.nodes[0].make_ordinary("redis/0/");
     for (set, first) in (0..5).flat_map(|set| (0..8).map(move |part| (set, 1000 * part))) {
         let members = (first..first + 1000).map(|n| format!("{n} {n:0500}"));
         let members = members.collect::<Vec<_>>().join(" ");

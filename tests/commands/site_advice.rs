@@ -225,9 +225,12 @@ fn a_lost_home_saves_its_unsent_strong_writes_and_then_follows_the_new_home() {
             Client::new().put(&url, &json!(value), "latest").status == 200
         });
     };
-    for line in ["quorate site home id us", "quorate strong set id"] {
-        typed(eu.node(), line);
-        typed(us.node(), line);
+    for site in [&eu, &us] {
+        typed(site.node(), "quorate site home id us");
+    }
+    put(&eu, 0);
+    for site in [&eu, &us] {
+        typed(site.node(), "quorate strong set id");
     }
     put(&eu, 1);
     us.wait_for(&eu);
@@ -253,4 +256,25 @@ fn a_lost_home_saves_its_unsent_strong_writes_and_then_follows_the_new_home() {
     ends_with(&us, 3);
     put(&us, 4);
     ends_with(&eu, 4);
+}
+
+#[test]
+#[ignore = "make test"]
+fn shared_keys_become_strong_although_the_rule_was_set_before_their_home_had_opened() {
+    let [eu, us] = two_sites(1, &[], &["key"]);
+    eu.cut();
+    us.cut();
+    for site in [&eu, &us] {
+        typed(site.node(), "quorate site home key us");
+    }
+    // This rule may stay pending during the cut.
+    try_typed(eu.node(), "quorate strong set key --wait 5");
+    eu.heal();
+    us.heal();
+    typed(us.node(), "quorate strong set key");
+    eu.node().wait_for_rules();
+    eventually(LINK_TIME, "the home serves the other site", || {
+        Client::new().get(&eu.node().url("key?mode=strong")).status == 404
+    });
+    assert_linked(&eu, &us, "strong");
 }

@@ -36,7 +36,7 @@ fn a_change_stays_pending_without_a_member_and_can_be_repeated_or_reversed() {
     assert!(hint.contains("quorate strong set redis/0/job:"), "{hint}");
     commands.refuses(1, "strong set other: --wait 0.1", "still pending");
     commands.refuses(1, "strong remove other: --wait 0.1", "still pending");
-    assert_eq!(rules(&commands), "lock: starting");
+    assert_eq!(rules(&commands), "lock: starting, redis/ strong");
     let status = commands.run(0, "status -o table").0;
     assert!(status.contains("\"lock:\" (pending: starting)"), "{status}");
 
@@ -53,17 +53,13 @@ fn a_change_stays_pending_without_a_member_and_can_be_repeated_or_reversed() {
         page.body
             .contains(r#"quorate_strong_rules{prefix="lock:",state="strong"} 1"#)
     );
-    assert_eq!(report(&commands, "ring other").get("strength"), None);
-    commands.run(0, "create lock:b 1");
-    eventually(TIME, "the first owner is named as the holder", || {
-        let home = report(&commands, "ring lock:b");
-        home["strength"] == "strong" && home["holder"] == home["owners"][0]
-    });
+    assert_eq!(report(&commands, "ring other").get("shard"), None);
+    assert_eq!(report(&commands, "ring lock:a")["shard"], 0);
 
     cluster.nodes[1].kill();
     cluster.nodes[2].kill();
     eventually(TIME, "the verdict names the strong keys", || {
-        commands.run(0, "status").0.contains("strong_unavailable")
+        commands.run(0, "status").0.contains("shard_unavailable")
     });
     let rescue = format!(
         "export --quorum 1 --timeout 2 --endpoints {}",
@@ -78,7 +74,7 @@ fn a_change_stays_pending_without_a_member_and_can_be_repeated_or_reversed() {
     cluster.spawn_dead();
     cluster.wait_ready();
     commands.run(0, "strong remove lock:");
-    assert_eq!(rules(&commands), "");
+    assert_eq!(rules(&commands), "redis/ strong");
     let events = commands.run(0, "events -o table").0;
     for text in [
         "for \"lock:\" was set",
@@ -91,10 +87,10 @@ fn a_change_stays_pending_without_a_member_and_can_be_repeated_or_reversed() {
 
 #[test]
 #[ignore = "make test"]
-fn caches_and_strong_rules_that_meet_are_named_and_confirmed() {
+fn a_cache_is_a_strong_prefix_and_no_key_becomes_ordinary_without_consent() {
     let cluster = Cluster::start_with(1, &["--replicas", "2"]);
     let commands = FollowedBackup::of(&cluster);
-    for key in ["a/lock:1", "a/page:1", "a/page:2", "ab"] {
+    for key in ["a/lock:1", "a/page:1", "a/page:2", "redis/0/seen:1"] {
         commands.run(0, &format!("create {key} 1"));
     }
     let said = commands.run(0, "strong set redis/1 --dry-run").1;
@@ -102,31 +98,38 @@ fn caches_and_strong_rules_that_meet_are_named_and_confirmed() {
         said.contains("10 to 15") && said.contains("2 replicas"),
         "{said}"
     );
-    commands.run(0, "cache set a/page: --size 1MiB");
-    commands.refuses(2, "strong set a/", "its keys stay ordinary");
-    commands.refuses(2, "strong set a/page:", "is replaced by the strong rule");
-    assert_eq!(rules(&commands), "");
-    let said = commands.run(0, "strong set a/ --yes").1;
-    assert!(said.contains("no key with siblings"), "{said}");
-
-    let strength = |key| report(&commands, &format!("ring {key}"))["strength"].clone();
-    assert_eq!(strength("a/page:1"), Value::Null);
-    commands.refuses(0, "cache remove a/page:", "the keys become strong");
-    assert_eq!(strength("a/page:1"), "strong");
-    commands.refuses(2, "cache set a/ --size 1MiB", "replaces the strong rule");
-    commands.refuses(2, "cache set a/page: --size 1MiB", "become ordinary");
-    commands.refuses(0, "cache set a/page: --size 1MiB --yes", "covers 2 keys");
-    assert_eq!(strength("a/page:1"), Value::Null);
-
-    let counts = |keys: u64| {
-        eventually(TIME, "the cache has counted its keys", || {
-            report(&commands, "cache list")["rules"][0]["keys"] == keys
-        });
+    let is_strong = |key: &str| {
+        assert_eq!(Client::new().get(&cluster.nodes[0].url(key)).values(), [1]);
+        report(&commands, &format!("ring {key}"))["shard"] == 0
     };
-    commands.refuses(0, "cache set a --size 1MiB", "covers 1 key");
-    counts(1);
-    commands.refuses(0, "strong remove a/", "covers 2 keys");
-    counts(2);
+    let said = commands.run(0, "cache set a/page: --size 1MiB").1;
+    assert!(
+        said.contains("move to the shard") && said.contains("covers 2 keys"),
+        "{said}"
+    );
+    assert_eq!(["a/page:1", "a/lock:1"].map(is_strong), [true, false]);
+    assert_eq!(rules(&commands), "a/page: strong, redis/ strong");
+    eventually(TIME, "the cache has counted its keys", || {
+        report(&commands, "cache list")["rules"][0]["keys"] == 2
+    });
+    commands.refuses(1, "strong remove a/page: --yes", "quorate cache remove");
+    commands.refuses(2, "strong set a/page:", "is replaced by the strong rule");
+    commands.refuses(2, "cache remove a/page:", "become ordinary");
+    commands.run(0, "cache remove a/page: --yes");
+    assert!(!is_strong("a/page:1"));
+
+    // Within a strong prefix, a cache comes and goes without a question.
+    commands.refuses(0, "strong set a/", "no key with siblings");
+    for words in ["cache set a/page: --size 1MiB", "cache remove a/page:"] {
+        commands.run(0, words);
+        assert!(is_strong("a/page:1"));
+    }
+
+    commands.run(0, "strong set redis/0/");
+    commands.refuses(2, "strong remove redis/0/seen:", "sets an exception");
+    assert!(is_strong("redis/0/seen:1"));
+    commands.run(0, "strong remove redis/0/seen: --yes");
+    assert!(!is_strong("redis/0/seen:1"));
 }
 
 #[test]

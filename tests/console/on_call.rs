@@ -54,9 +54,6 @@ fn the_findings_come_first_and_the_browser_filters_and_marks() {
     browser.screen(1440, 900, "light");
     browser.click(".names button");
     lists(&browser, ".sibling pre", "\"a\"");
-    browser.wait(
-        "Math.abs(Date.parse(document.querySelector('.sibling .written time').innerText) - Date.now()) < 600000",
-    );
     browser.wait(&format!(
         "{} >= {}",
         edge("found", "left"),
@@ -76,6 +73,9 @@ fn the_findings_come_first_and_the_browser_filters_and_marks() {
     );
     shows(&browser, "[data-member=n3] .own", "n3 does not answer n1");
     show_key(&browser, "cart");
+    browser.wait(
+        "Math.abs(Date.parse(document.querySelector('.sibling .written time').innerText) - Date.now()) < 600000",
+    );
     lists(
         &browser,
         ".replicas .silent th, .replicas .differs th",

@@ -6,7 +6,6 @@ use super::editing::{create, fill, lists, page_of, shows, write};
 use super::explorer::look_for;
 use super::{open, told};
 use crate::support::browser::Browser;
-use crate::support::following::FollowedBackup;
 use crate::support::redis::{RedisConnection, start_cluster};
 use crate::support::{Client, Cluster};
 
@@ -138,7 +137,6 @@ fn a_sorted_set_is_shown_by_its_scores_and_changed() {
 #[ignore = "make test-full, busy"]
 fn lists_and_streams_are_shown_and_are_among_the_busiest_queues() {
     let (cluster, redis) = start_cluster(1, &[]);
-    FollowedBackup::of(&cluster).run(0, "strong set redis/0/");
     let commands = [
         "RPUSH jobs mail <b>",
         "LPUSH jobs first",
@@ -146,7 +144,11 @@ fn lists_and_streams_are_shown_and_are_among_the_busiest_queues() {
         "XGROUP CREATE events <i> 0",
         "XREADGROUP GROUP <i> ada STREAMS events >",
     ];
-    send(&mut RedisConnection::to(&redis[0]), &commands);
+    let mut client = RedisConnection::to(&redis[0]);
+    send(&mut client, &commands);
+    // Only one command in 16 is counted.
+    send(&mut client, &["LLEN jobs"; 400]);
+    send(&mut client, &["XLEN events"; 1000]);
     let browser = page_of(&cluster);
     look_for(&browser, "jobs");
     lists(&browser, "#found h3", "redis/0/jobs list");
@@ -177,7 +179,7 @@ fn hot_keys_and_slow_requests_are_shown_as_text_and_open_their_keys() {
     lists(&browser, "#slowest tr:first-child th", &key);
     shows(&browser, "#slowest", "redis change\tn3");
     browser.click("#hottest button");
-    lists(&browser, ".sum", "400");
+    lists(&browser, ".sibling pre", "400");
     browser.wait("document.activeElement.matches('#found h3')");
 
     let (client, long) = (Client::new(), "k".repeat(1024));
@@ -214,7 +216,7 @@ fn the_unsupported_commands_of_all_nodes_are_shown() {
 #[test]
 #[ignore = "make test-full, busy"]
 fn the_console_shows_the_leader_of_the_shard_and_its_election_and_opens_its_keys() {
-    let (mut cluster, redis) = start_cluster(3, &["--redis-shard"]);
+    let (mut cluster, redis) = start_cluster(3, &[]);
     let leader = cluster.wait_for_three_voters();
     send(&mut RedisConnection::to(&redis[0]), &["SET user:1 ada"]);
     cluster.nodes[leader].kill();

@@ -46,22 +46,12 @@ pub(crate) fn docker_folder(into: &Path) {
     );
 }
 
-/// Whether the nodes of this run keep their Redis keys on a shard.
-pub(super) fn has_shard() -> bool {
-    std::env::var("QUORATE_REDIS_SHARD").is_ok_and(|it| it == "true")
-}
-
 fn build() -> PathBuf {
     let network = Network::enter(1);
     let engine = Engine::start(&network, 0);
     let project = engine.scratch("project");
     context(&project);
     program(&project);
-    if has_shard() {
-        let file = project.join("docker/Dockerfile");
-        let text = fs::read_to_string(&file).expect("a file") + "ENV QUORATE_REDIS_SHARD=true\n";
-        fs::write(file, text).expect("a file");
-    }
     base_images(&engine);
     let compose = project.join("docker/compose.yaml");
     let mut command = engine.client("docker-compose");

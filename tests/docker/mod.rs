@@ -130,10 +130,8 @@ fn p1_three_nodes_behind_the_balancer_are_killed_and_upgraded_and_lose_no_acknow
     serves(&base, "key");
     answers_what_the_readme_says(&host);
     counts_on_loopback_only(&host, "1");
-    if images::has_shard() {
-        let shown = host.compose(ONE_HOST, &["exec", "-T", "n1", "quorate", "shards"]);
-        assert!(shown.contains(r#""role":"leader""#), "{shown}");
-    }
+    let shown = host.compose(ONE_HOST, &["exec", "-T", "n1", "quorate", "shards"]);
+    assert!(shown.contains(r#""role":"leader""#), "{shown}");
     is_locked_down(&host);
     the_admin_page_wants_the_token(&host);
 

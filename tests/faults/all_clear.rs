@@ -40,7 +40,7 @@ fn limit_hints(node: &Node, limit: Option<u64>) {
 fn every_node_names_a_member_that_has_returned_until_it_has_caught_up() {
     const KEYS: usize = 700;
     let (mut cluster, redis) = start_cluster(3, &[]);
-    typed(&cluster.nodes[0], "quorate cache set redis/0/ --size 1GiB");
+    cluster.nodes[0].make_ordinary("redis/0/");
     cluster.nodes[2].kill();
     cluster
         .running()
@@ -56,11 +56,9 @@ fn every_node_names_a_member_that_has_returned_until_it_has_caught_up() {
             status.contains("- n3 is behind: it has yet to receive")
         });
     }
-    for command in ["cache list", "usage redis/0/"] {
-        eventually(SOON, "the figures name n3", || {
-            said(&cluster.nodes[0], command).contains("members that are behind: n3.")
-        });
-    }
+    eventually(SOON, "the figures name n3", || {
+        said(&cluster.nodes[0], "usage redis/0/").contains("members that are behind: n3.")
+    });
     cluster.running().for_each(|node| limit_hints(node, None));
     eventually(SOON, "n3 has caught up", || {
         said(&cluster.nodes[0], "status").starts_with("All well: 3 of 3")

@@ -162,6 +162,7 @@ fn p13_a_backup_without_a_dead_member_keeps_its_hints_and_is_restored_at_new_add
     refusals::fails(&cluster, "restore taken --node n4 --to .", &said);
     succeeds(&cluster, "restore taken --to .");
     let mut restored = started_from(cluster.dir.path(), 3);
+    succeeds(&restored, "shards recover --yes --timeout 60");
     let again = succeeds(&restored, "backup again --without n4 --timeout 60");
     assert!(hints(&again["nodes"]) > 0, "{again}");
     restored.add().spawn();

@@ -63,8 +63,9 @@ fn write(address: &str, writer: u64, stop: &AtomicBool) -> KeyHistories {
 /// any later time.
 fn check(backup: &FollowedBackup, histories: &KeyHistories, time: Stamp) -> Exported {
     let (keys, said) = backup.export(&format!("--backup DIR --at {time}"));
-    let claimed = said.split(' ').nth(4).unwrap().trim_end_matches(',');
-    let claimed: Stamp = claimed.parse().unwrap();
+    // The last time is that of the ring.
+    let (_, claimed) = said.rsplit_once(" as of ").unwrap();
+    let claimed: Stamp = claimed.split(',').next().unwrap().parse().unwrap();
     assert!(claimed < time, "{said}");
     for (key, writes) in histories {
         let last = writes
@@ -114,6 +115,7 @@ fn faults(cluster: &mut Cluster, backup: &FollowedBackup) -> (Vec<Stamp>, impl S
 fn a_flush_under_load_is_undone_after_faults_and_every_key_fits_the_history() {
     let (mut cluster, redis) = start_cluster(3, &[]);
     cluster.wait_in_contact();
+    cluster.nodes[0].make_ordinary("redis/0/");
     let (backup, mut client) = (FollowedBackup::of(&cluster), RedisConnection::to(&redis[2]));
     for n in 0..1500 {
         client.send(&["SET", &format!("old{n}"), "before the base"]);
@@ -167,6 +169,7 @@ fn every_key_fits_the_history_over_slow_links_while_nodes_are_cut_off() {
     let peers: Vec<_> = peers.collect();
     let redis = start_behind(&mut cluster, &peers);
     cluster.wait_in_contact();
+    cluster.nodes[0].make_ordinary("redis/0/");
     let (backup, stop) = (FollowedBackup::of(&cluster), AtomicBool::new(false));
     let _follower = backup.follow("");
     let (histories, times) = thread::scope(|scope| {

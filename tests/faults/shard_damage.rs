@@ -28,7 +28,7 @@ fn has_last_key(address: &str) -> bool {
 #[test]
 #[ignore = "make test, busy"]
 fn p11_a_replica_with_damaged_rows_or_a_damaged_log_is_rebuilt_at_its_next_start() {
-    let (mut cluster, redis) = start_cluster(3, &["--redis-shard"]);
+    let (mut cluster, redis) = start_cluster(3, &[]);
     let leader = cluster.wait_for_three_voters();
     let other = (leader + 1) % 3;
     assert!(
@@ -66,7 +66,7 @@ fn p11_a_replica_with_damaged_rows_or_a_damaged_log_is_rebuilt_at_its_next_start
 #[test]
 #[ignore = "make test"]
 fn the_only_replica_keeps_its_damaged_files() {
-    let (mut cluster, redis) = start_cluster(1, &["--redis-shard"]);
+    let (mut cluster, redis) = start_cluster(1, &[]);
     assert!(
         !RedisConnection::to(&redis[0])
             .ask(&["EVAL", FILL, "0", "100"])

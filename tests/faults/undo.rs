@@ -248,22 +248,12 @@ fn keys_that_change_after_the_preview_stay_as_they_are() {
 
 #[test]
 #[ignore = "make test"]
-fn lifetimes_are_judged_at_the_time_and_caches_are_left_alone() {
+fn lifetimes_are_judged_at_the_time_of_the_undo() {
     let cluster = Cluster::start(1);
     let (backup, client) = (FollowedBackup::of(&cluster), Client::new());
     let is_gone = |key| client.get(&cluster.nodes[0].url(key)).status == 404;
-    let rule = json!({"prefix": "page:", "size": 1 << 30});
-    let rules = format!("http://{}/cluster/cache", cluster.nodes[0].admin);
-    eventually(PATIENCE, "the rule", || {
-        client.try_post(&rules, &rule).unwrap().status < 300
-    });
-    backup.run(0, "create page:old 1");
-    let mut follower = backup.follow("");
-    for words in [
-        "create brief 1 --ttl 10",
-        "create again 1 --ttl 10",
-        "create page:new 1",
-    ] {
+    let _follower = backup.follow("");
+    for words in ["create brief 1 --ttl 10", "create again 1 --ttl 10"] {
         backup.run(0, words);
     }
     let time = backup.caught_up();
@@ -271,26 +261,14 @@ fn lifetimes_are_judged_at_the_time_and_caches_are_left_alone() {
         is_gone("brief") && is_gone("again")
     });
     backup.run(0, "create again 2");
-    let (keys, said) = backup.export(&format!("--backup DIR --at {time}"));
+    let (keys, _) = backup.export(&format!("--backup DIR --at {time}"));
     assert_eq!(keys.keys().collect::<Vec<_>>(), ["again", "brief"]);
-    assert!(
-        said.contains("the cache \"page:\" was not followed"),
-        "{said}"
-    );
     let (preview, _) = backup.run(0, &format!("undo DIR --at {time} --all -y"));
     assert!(
         preview.contains("expired, and written again: again"),
         "{preview}"
     );
-    assert_eq!(
-        backup.export("").0.keys().collect::<Vec<_>>(),
-        ["page:new", "page:old"]
-    );
-
-    backup.run(0, "cache remove page:");
-    follower.has_said("is complete", 2);
-    backup.caught_up();
-    assert_eq!(backup.export("--backup DIR").0, backup.export("").0);
+    assert!(backup.export("").0.is_empty());
 }
 
 #[test]

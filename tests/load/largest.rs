@@ -1,4 +1,4 @@
-//! A hash at both of its limits, on nodes with the least memory.
+//! An ordinary hash at both of its limits, on nodes with the least memory.
 
 use std::process::Command;
 
@@ -67,6 +67,7 @@ fn fill(address: &str) {
 #[ignore = "make test-largest"]
 fn the_largest_hash_is_read_watched_repaired_moved_and_copied_within_the_least_memory() {
     let (mut cluster, addresses) = start_cluster(3, &MEMORY);
+    cluster.nodes[0].make_ordinary("redis/0/");
     fill(&addresses[0]);
     let is_refused =
         |field, value: &str| ask(&addresses[1], &["HSET", "h", field, value]).is_error();

@@ -313,8 +313,9 @@ fn status_and_doctor_show_the_division() {
     let cluster = Cluster::start_with(1, &["--memory", "0.5 gb"]);
     let node = &cluster.nodes[0];
     let parts = json!({
-        "total": 512 * MIB, "block_cache": 79 * MIB, "row_cache": 13 * MIB,
-        "memtables": 156 * MIB, "in_flight": 104 * MIB, "other": 160 * MIB,
+        "total": 512 * MIB, "block_cache": 79 * MIB / 3, "row_cache": 13 * MIB / 3,
+        "memtables": 52 * MIB, "in_flight": 104 * MIB, "other": 160 * MIB,
+        "shard": (2 * 248 * MIB).div_ceil(3),
     });
     assert_eq!(node.status()["memory"], parts);
     let (_, table, _) = node.command_line(&["status", "-o", "table"]);
@@ -323,6 +324,7 @@ fn status_and_doctor_show_the_division() {
     doctor.args(["doctor", "--client", &node.client, "--data-dir"]);
     let doctor = doctor.arg(&node.data).env("QUORATE_MEMORY", "512Mi");
     let report = String::from_utf8(doctor.output().unwrap().stdout).unwrap();
-    let division = "512 MiB of memory: 79 for the block cache, 13 for the row cache, 156 for";
+    let division = "512 MiB of memory: 26 for the block cache, 4 for the row cache, 52 for";
     assert!(report.contains(division), "{report}");
+    assert!(report.contains("165 for the shard"), "{report}");
 }

@@ -131,8 +131,8 @@ fn create(client: &Client, cluster: &Cluster, node: usize, key: &str) -> Answer 
 #[test]
 #[ignore = "make test, busy"]
 fn p6_a_full_disk_refuses_writes_honestly_and_is_well_again_with_space() {
-    // More than the 32 MiB that a node keeps free at least.
-    let disks = [(); 3].map(|()| Disk::new("80m"));
+    // More than the 88 MiB that a node keeps free at least.
+    let disks = [(); 3].map(|()| Disk::new("140m"));
     let mut cluster = cluster_on(&disks);
     let client = Client::new();
     assert_eq!(create(&client, &cluster, 0, "before").status, 201);
@@ -379,7 +379,7 @@ fn p13_a_disk_that_somebody_fills_in_an_instant_ends_no_node_and_loses_nothing()
 #[test]
 #[ignore = "make test"]
 fn p13_a_node_starts_although_another_program_has_taken_the_space_of_its_journal() {
-    let (disk, client) = (Disk::new("80m"), Client::new());
+    let (disk, client) = (Disk::new("140m"), Client::new());
     let mut cluster = Cluster::prepare(1, &[]);
     cluster.nodes[0].data = disk.data();
     cluster.spawn_all();
@@ -406,14 +406,14 @@ fn p13_a_node_starts_although_another_program_has_taken_the_space_of_its_journal
 #[test]
 #[ignore = "make test-full, alone"]
 fn p13_clients_that_fill_all_disks_end_no_node_and_are_warned() {
-    let disks = [(); 3].map(|()| Disk::new("62m"));
+    let disks = [(); 3].map(|()| Disk::new("118m"));
     let mut cluster = cluster_on(&disks);
     eventually(Duration::from_secs(10), "all nodes warn", || {
         let warns = |node: &Node| node.log_text().contains("disk-low");
         cluster.nodes.iter().all(warns)
     });
     for disk in &disks {
-        disk.resize("140m");
+        disk.resize("200m");
     }
     let writers = Writers::start(&cluster, 0);
     eventually(LOAD_TIME, "the disks are full", || writers.have_ended());
@@ -435,7 +435,7 @@ fn p13_clients_that_fill_all_disks_end_no_node_and_are_warned() {
     }
 
     for disk in &disks {
-        disk.resize("400m");
+        disk.resize("460m");
     }
     await_writes(&cluster, "after");
     let more = Writers::start(&cluster, 1_000_000);

@@ -6,7 +6,6 @@ use serde_json::json;
 
 use super::disk_full::{Disk, noise};
 use super::disk_short::start_on;
-use crate::redis::cache::{ask, bytes_under, report, run, set};
 use crate::support::redis::{Frame, RedisConnection, encode};
 use crate::support::{Client, Cluster, Node, eventually};
 
@@ -23,7 +22,7 @@ struct FullCluster {
 impl FullCluster {
     /// Runs the commands, and then fills the disks of the last `full` nodes.
     fn after(nodes: usize, full: usize, commands: &[&str]) -> Self {
-        let disks: Vec<_> = (0..nodes).map(|_| Disk::new("80m")).collect();
+        let disks: Vec<_> = (0..nodes).map(|_| Disk::new("140m")).collect();
         let (cluster, address) = start_on(&disks);
         let mut client = RedisConnection::to(&address);
         for command in commands {
@@ -65,12 +64,19 @@ impl FullCluster {
 
 #[test]
 #[ignore = "make test"]
-fn p13_a_refused_script_fails_no_other_on_the_same_keys() {
-    let mut full = FullCluster::after(1, 1, &["MSET a 1 b 2"]);
+fn p13_a_refused_script_on_strong_keys_applies_nothing_and_fails_no_other() {
+    let mut full = FullCluster::after(1, 1, &["SELECT 1", "MSET a 1 b 2"]);
+    // The replica measures its disk after a commit.
+    eventually(Duration::from_mins(1), "the shard refuses writes", || {
+        full.pipeline(&["APPEND filler LONG"]) == [OOM]
+    });
     let read = ("EVAL return(redis.call('get',KEYS[2])) 2 a b", "$1 2");
-    let write = ("EVAL redis.call('set',KEYS[1],'LONG') 2 a b", OOM);
+    let write = (
+        "EVAL redis.call('expire',KEYS[2],100);redis.call('append',KEYS[1],'LONG') 2 a b",
+        OOM,
+    );
     let delete = ("EVAL return(redis.call('del',KEYS[2])) 2 a b", ":1");
-    full.expect(&[read, read, write, read, write, delete]);
+    full.expect(&[read, write, read, write, ("TTL b", ":-1"), delete]);
 }
 
 #[test]
@@ -83,66 +89,17 @@ fn p13_full_disks_load_scripts_and_rename_keys_and_apply_no_part_of_a_script_tha
     let stored = full.cluster.nodes[1].url("redis%2Fscripts");
     assert!(Client::new().get(&stored).body.contains(hash));
     full.expect(&[("SET new 1", OOM)]);
-    let renews_and_adds = "redis.call('expire',KEYS[1],100);redis.call('set',KEYS[2],'LONG')";
+    let renews_and_adds = "redis.call('expire',KEYS[1],100);redis.call('append',KEYS[1],'LONG')";
     for row in [
         (&*format!("EVALSHA {hash} 1 lock"), ":1"),
         ("RENAME a c", "+OK"),
         ("MGET a c", "*2 $-1 $1 1"),
         ("SMOVE from to x", ":1"),
         ("COPY b d", OOM),
-        (&format!("EVAL {renews_and_adds} 2 b c"), OOM),
+        (&format!("EVAL {renews_and_adds} 1 b"), OOM),
         ("TTL b", ":-1"),
     ] {
         full.expect(&[row]);
-    }
-}
-
-#[test]
-#[ignore = "make test-full, busy"]
-fn p13_a_cache_keeps_its_size_while_one_disk_of_three_is_full() {
-    let disks = [(); 3].map(|()| Disk::new("200m"));
-    let (cluster, address) = start_on(&disks);
-    let (node, mut client) = (&cluster.nodes[0], RedisConnection::to(&address));
-    run(node, "cache set redis/0/ --size 300KiB");
-    disks[2].leave(20 << 20);
-    set(&mut client, "page:", 0..1500, "p");
-    eventually(
-        Duration::from_mins(1),
-        "the figures are those of a cache that fits",
-        || {
-            let keys = ask(&mut client, "DBSIZE").integer().unwrap();
-            let [listed, used] = ["cache list", "usage redis/0/"].map(|it| report(node, it));
-            (250..=304).contains(&keys)
-                && listed["rules"][0]["keys"] == keys
-                && (&used["total"]["keys"], &used["behind"]) == (&json!(keys), &json!([]))
-        },
-    );
-}
-
-#[test]
-#[ignore = "make test"]
-fn p13_the_tombstones_of_a_cache_may_take_a_quarter_of_the_free_space() {
-    let disks = [Disk::new("200m")];
-    let (cluster, address) = start_on(&disks);
-    let (node, mut client) = (&cluster.nodes[0], RedisConnection::to(&address));
-    // The tombstones of these keys take 5.5 MiB. With 18 MiB free, that is over a quarter of the free
-    // space beyond the reserve.
-    set(&mut client, &"k".repeat(1000), 0..5000, "v");
-    run(node, "cache set redis/0/ --size 100KiB");
-    eventually(Duration::from_mins(1), "the cache fits", || {
-        bytes_under(node, "redis/0/") <= 100 << 10
-    });
-    for (free, is_refused) in [(18, true), (36, false)] {
-        eventually(
-            Duration::from_mins(1),
-            "the cache follows the free space",
-            || {
-                // A compaction may free space at any moment.
-                disks[0].leave(free << 20);
-                (report(node, "cache list")["rules"][0]["refusing"] != json!([])) == is_refused
-            },
-        );
-        disks[0].free();
     }
 }
 

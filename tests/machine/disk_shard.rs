@@ -15,7 +15,7 @@ const PATIENCE: Duration = Duration::from_mins(2);
 fn p22_a_queue_that_has_filled_a_real_disk_can_be_drained_and_its_space_returns() {
     for (smallest, job_bytes) in [(0, 20_000), (1, 200), (2, 20_000)] {
         let disks = [0, 1, 2].map(|it| Disk::new(if it == smallest { "250m" } else { "900m" }));
-        let mut cluster = Cluster::prepare(3, &["--memory", "4GiB", "--redis-shard"]);
+        let mut cluster = Cluster::prepare(3, &["--memory", "4GiB"]);
         let address = free_address();
         (cluster.nodes[0].extra).extend(["--redis".to_owned(), address.clone()]);
         for (node, disk) in cluster.nodes.iter_mut().zip(&disks) {

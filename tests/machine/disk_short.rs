@@ -10,7 +10,8 @@ const MIB: u64 = 1 << 20;
 const FILLING_TIME: Duration = Duration::from_mins(4);
 const START_TIME: Duration = Duration::from_mins(1);
 
-/// Starts a node on each disk, and returns the address of the first one's Redis listener.
+/// Starts a node on each disk, and returns the address of the first one's Redis listener. The keys of the first
+/// database are ordinary.
 pub(super) fn start_on(disks: &[Disk]) -> (Cluster, String) {
     let mut cluster = Cluster::prepare(disks.len(), &["--memory", "256MiB"]);
     let address = free_address();
@@ -20,6 +21,7 @@ pub(super) fn start_on(disks: &[Disk]) -> (Cluster, String) {
         node.spawn();
     }
     cluster.wait_ready();
+    cluster.nodes[0].make_ordinary("redis/0/");
     (cluster, address)
 }
 
@@ -35,14 +37,14 @@ fn set_all(client: &mut RedisConnection, keys: std::ops::Range<usize>, value: &s
 #[test]
 #[ignore = "make test-full, busy"]
 fn p13_a_node_starts_with_any_free_space_and_its_deletes_free_the_disk() {
-    let disks = [Disk::new("100m")];
+    let disks = [Disk::new("156m")];
     let (mut cluster, address) = start_on(&disks);
     let (node, disk) = (&mut cluster.nodes[0], &disks[0]);
     let (mut client, value, mut keys) = (RedisConnection::to(&address), noise(1, 200_000), 0);
     eventually(FILLING_TIME, "the disk is full", || {
         keys += 5;
         set_all(&mut client, keys - 5..keys, &value);
-        free_bytes(&disk.data()) < 34 * MIB
+        free_bytes(&disk.data()) < 90 * MIB
     });
     for (key, free) in [30, 20, 12, 9, 6, 16].into_iter().enumerate() {
         node.kill();
@@ -70,6 +72,7 @@ fn p13_a_node_starts_with_any_free_space_and_its_deletes_free_the_disk() {
 #[ignore = "make test-full, busy"]
 fn p13_journals_stay_bounded_after_hints_are_handed_over() {
     let (mut cluster, addresses) = start_cluster(3, &["--memory", "256MiB"]);
+    cluster.nodes[0].make_ordinary("redis/0/");
     let (mut client, value) = (RedisConnection::to(&addresses[0]), noise(1, 100_000));
     // The hints fill four memtables. The table with their removals therefore starts a merge of tables,
     // whose result is empty.
@@ -100,7 +103,7 @@ fn p13_journals_stay_bounded_after_hints_are_handed_over() {
 #[test]
 #[ignore = "make test-full, busy"]
 fn p13_the_merges_of_an_unpaced_load_stay_within_the_reserve() {
-    let disks = [Disk::new("500m")];
+    let disks = [Disk::new("556m")];
     let (cluster, address) = start_on(&disks);
     let (mut client, text) = (RedisConnection::to(&address), noise(1, 1 << 20));
     let (mut keys, mut least, mut refused) = (0, u64::MAX, 0);

@@ -50,11 +50,7 @@ fn acts_name_their_token_and_outlast_their_node_a_flood_of_flushes_and_a_restart
     let by = |name, words| format!("quorate {words} --token-file {}", path(name));
     let events = by("anna", "events -o table --limit 1000");
     let node = &cluster.nodes[1];
-    let said = typed(node, &by("anna", "cache set redis/1/ --size 3MiB"));
-    assert!(
-        said.contains("a following backup stops recording"),
-        "{said}"
-    );
+    typed(node, &by("anna", "cache set redis/1/ --size 3MiB"));
     typed(node, &by("anna", "expiry set cart/ --max 1h"));
     typed(node, &by("anna", "cluster down n3"));
     typed(node, &by("anna", "cluster up n3"));
@@ -89,7 +85,7 @@ fn acts_name_their_token_and_outlast_their_node_a_flood_of_flushes_and_a_restart
     let acts = acts.each_ref().map(String::as_str);
     let shown = printed_with(&cluster.nodes[0], &events, "n1,n3  n2 does not answer");
     assert_in_order(&shown, &acts);
-    assert_eq!(shown.matches("redis/1/").count(), 1, "{shown}");
+    assert_eq!(shown.matches("cache rule for").count(), 1, "{shown}");
     assert!(shown.contains("the events of n2 are missing"), "{shown}");
     let hidden = typed(&cluster.nodes[0], &by("bert", "events"));
     assert!(hidden.contains("(hash ") && !hidden.contains("secret/"));

@@ -144,7 +144,7 @@ fn until_all_serve(cluster: &Cluster) {
 
 fn costs_at_most(limit: Duration, fault: LeaderFault) {
     let network = Network::enter(NODES);
-    let mut cluster = Cluster::prepare(NODES, &["--redis-shard", "--redis-without-tokens"]);
+    let mut cluster = Cluster::prepare(NODES, &["--redis-without-tokens"]);
     network.host(&mut cluster);
     for (place, node) in cluster.nodes.iter_mut().enumerate() {
         (node.extra).extend(["--redis".to_owned(), redis_address(place)]);

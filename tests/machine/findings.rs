@@ -16,7 +16,7 @@ use super::disk_short::start_on;
 use crate::redis::cache::{ask, run, set};
 use crate::support::advice::{advised, printed_with, status_with, try_typed, typed};
 use crate::support::certificates::Authority;
-use crate::support::redis::{RedisConnection, start_cluster};
+use crate::support::redis::RedisConnection;
 use crate::support::tools::quorate;
 use crate::support::{Client, Cluster, Node, eventually, free_address};
 
@@ -59,7 +59,7 @@ fn doctor(node: &Node) -> (Option<i32>, String) {
 #[test]
 #[ignore = "make test"]
 fn a_killed_node_is_dated_and_shown_alike_by_status_doctor_and_the_metrics() {
-    let (mut cluster, redis) = start_cluster(3, &[]);
+    let mut cluster = Cluster::start(3);
     status_with(&cluster.nodes[0], "All well");
     run(&cluster.nodes[1], "cluster down n3");
     printed_with(&cluster.nodes[0], "quorate status", r#""advice":"it runs"#);
@@ -70,14 +70,15 @@ fn a_killed_node_is_dated_and_shown_alike_by_status_doctor_and_the_metrics() {
 
     let killed = stamp().0;
     cluster.nodes[2].kill();
-    set(&mut RedisConnection::to(&redis[1]), "lock:", 0..30, "v");
+    typed(&cluster.nodes[1], "quorate put missed 1");
     let node = &cluster.nodes[0];
-    let first = found(node, Kind::Unreachable, "n3", &[Kind::WithoutHandover]);
+    let first = found(node, Kind::Unreachable, "n3", &[Kind::Behind]);
     assert!(
         (killed - 500..=stamp().0).contains(&first.since_ms.unwrap()),
         "{first:?}"
     );
-    let line = r#"quorate_findings{kind="without_handover",subject="n3",severity="notice",cause="unreachable"} 1"#;
+    let line =
+        r#"quorate_findings{kind="behind",subject="n3",severity="problem",cause="unreachable"} 1"#;
     eventually(SOON, "the metrics have the finding", || {
         let page = Client::new()
             .get(&format!("http://{}/metrics", node.admin))
@@ -88,7 +89,7 @@ fn a_killed_node_is_dated_and_shown_alike_by_status_doctor_and_the_metrics() {
         "- n3 does not answer n1 and n2",
         "\n  since 2",
         "\n  run: quorate events",
-        "clients of n2",
+        "n3 is behind",
     ];
     // On a busy machine, n2 may be too late for one survey.
     let has_all = |shown: String| parts.iter().all(|it| shown.contains(it));
@@ -101,10 +102,9 @@ fn a_killed_node_is_dated_and_shown_alike_by_status_doctor_and_the_metrics() {
 #[test]
 #[ignore = "make test"]
 fn p13_a_disk_that_another_program_has_filled_is_named_as_the_one_cause() {
-    let disks = [(); 3].map(|()| Disk::new("200m"));
+    let disks = [(); 3].map(|()| Disk::new("300m"));
     let (cluster, address) = start_on(&disks);
     let node = &cluster.nodes[0];
-    run(node, "cache set redis/0/ --size 30KiB");
     disks[2].leave(20 << 20);
     set(&mut RedisConnection::to(&address), "page:", 0..100, "p");
     let full = found(node, Kind::DiskFull, "n3", &[Kind::Behind]);
@@ -113,7 +113,7 @@ fn p13_a_disk_that_another_program_has_filled_is_named_as_the_one_cause() {
         "{full:?}"
     );
     let status = status_with(node, "the disk of n3 is full");
-    for wrong in ["\n- n3 is behind", "was away", "tombstones of"] {
+    for wrong in ["\n- n3 is behind", "was away"] {
         assert!(!status.contains(wrong), "{status}");
     }
     printed_with(node, "quorate events --member n3", "the disk of n3 is full");

@@ -20,7 +20,7 @@ fn start_as(node: &mut Node, program: &Path) {
 
 fn is_marked(node: &Node) -> bool {
     let format = std::fs::read_to_string(node.data.join("format")).unwrap();
-    format.ends_with("format 6\n")
+    format.ends_with("format 7\n")
 }
 
 fn comes_to(node: &Node, level: &str, held_back_by: &[&str]) {
@@ -86,7 +86,7 @@ fn a_node_before_0_7_is_refused_until_all_nodes_are_stopped_and_upgraded() {
     cluster.spawn_all();
     cluster.wait_ready();
     for node in &cluster.nodes {
-        comes_to(node, "strong", &[]);
+        comes_to(node, "shard", &[]);
         assert!(is_marked(node));
     }
     are_there(&cluster, &told);
@@ -104,7 +104,7 @@ fn a_new_cluster_begins_at_the_level_and_takes_writes_once_it_is_ready() {
         let added = Client::new().patch(&node.url(&node.name), &json!({"add": 1}));
         assert_eq!(added.status, 200, "{added:?}");
         let status = node.status();
-        assert_eq!(status["level"]["name"], "strong");
+        assert_eq!(status["level"]["name"], "shard");
         assert_eq!(status["ring"]["epoch"], 1);
         assert!(is_marked(node));
     }

@@ -13,7 +13,7 @@ fn verify_with_power_failures(words: &str) {
     let mut verify = Command::new("unshare");
     verify.arg("--mount").arg(this_build());
     verify.env("LD_PRELOAD", libraries.join(" "));
-    let words = format!("{words} --nodes 3 --settle 0.1 -- --redis-shard");
+    let words = format!("{words} --nodes 3 --settle 0.1");
     run_as(verify, &words, &dir.path().join("run"));
     assert!(dir.path().join("run/n1.img").exists());
 }

@@ -9,7 +9,7 @@ use std::time::Duration;
 use crate::support::distance::{RelayLink, relay_over};
 use crate::support::load::{Stop, paced};
 use crate::support::redis::{RedisConnection, start_behind};
-use crate::support::tools::{quorate, release};
+use crate::support::tools::{quorate, release, this_build};
 use crate::support::verify::run_as;
 use crate::support::{Cluster, Node, eventually};
 
@@ -35,14 +35,28 @@ struct ClientLedger {
     acknowledged: u64,
 }
 
+/// Half of the clients use ordinary keys.
+fn prefix_of(client: usize) -> &'static str {
+    ["ordinary:", "strong:"][client % 2]
+}
+
+/// Beside an earlier release, all keys are ordinary already.
+fn add_exception(cluster: &Cluster) {
+    if cluster.running().all(|it| it.program == this_build()) {
+        cluster.nodes[0].make_ordinary("redis/0/ordinary:");
+    }
+}
+
+fn counter_of(client: usize) -> String {
+    format!("{}counter{}", prefix_of(client), client % 4)
+}
+
 /// Writes new keys, and increments a counter that a quarter of the clients share, until the node is gone.
 fn write(client: usize, address: &str, done: &AtomicU64, stop: &AtomicBool) -> ClientLedger {
     let (mut node, mut ledger) = (RedisConnection::to(address), ClientLedger::default());
     for round in paced(stop) {
-        let (key, counter) = (
-            format!("{client}:{round}"),
-            format!("counter{}", client % 4),
-        );
+        let key = format!("{}{client}:{round}", prefix_of(client));
+        let counter = counter_of(client);
         let is_set = round % 2 == 0;
         if is_set {
             node.send(&["SET", &key, &key]);
@@ -78,7 +92,7 @@ fn check(ledgers: &[ClientLedger], address: &str) {
     for counter in 0..4 {
         let its = || ledgers.iter().skip(counter).step_by(4);
         let range = its().map(|it| it.acknowledged).sum()..=its().map(|it| it.increments).sum();
-        let value = node.ask(&["GET", &format!("counter{counter}")]);
+        let value = node.ask(&["GET", &counter_of(counter)]);
         let value: u64 = str::from_utf8(value.string().unwrap())
             .unwrap()
             .parse()
@@ -109,6 +123,7 @@ fn nothing_acknowledged_is_lost(prepare: impl Fn(&mut Cluster)) {
         ));
     }
     let addresses = start_behind(&mut cluster, &peers);
+    add_exception(&cluster);
     let (done, stop) = (AtomicU64::new(0), AtomicBool::new(false));
     let go_on = || {
         let more = done.load(Ordering::Relaxed) + 400;

@@ -3,7 +3,7 @@
 use super::{TIME, members, owned_by};
 use crate::support::advice::{advised, obey, status_with, try_typed, typed};
 use crate::support::keys::{are_there, store};
-use crate::support::{Cluster, eventually};
+use crate::support::{Cluster, Node, eventually};
 
 #[test]
 #[ignore = "make test, busy"]
@@ -53,6 +53,14 @@ fn p9_two_lost_members_of_five_are_replaced_as_advised() {
     are_there(&cluster, &told);
 }
 
+/// Continues the shard and exports the keys, as the status advises when most members are lost.
+fn rescue(node: &Node) -> String {
+    let recover = "quorate shards recover";
+    let status = status_with(node, &format!("{recover}, then"));
+    typed(node, &format!("{recover} --yes"));
+    obey(node, &status, "quorate export", &[])
+}
+
 #[test]
 #[ignore = "make test"]
 fn a_replacement_that_has_joined_by_itself_and_a_lost_majority_have_a_way_out() {
@@ -90,7 +98,7 @@ fn a_replacement_that_has_joined_by_itself_and_a_lost_majority_have_a_way_out() 
     cluster.nodes[3].kill();
     let status = status_with(&cluster.nodes[1], "reaches no majority");
     assert!(!status.contains("cluster forget"), "{status}");
-    let saved = obey(&cluster.nodes[1], &status, "quorate export", &[]);
+    let saved = rescue(&cluster.nodes[1]);
     let records = |text: &str| text.matches("{\"key\"").count();
     assert_eq!((records(&whole), records(&saved)), (50, 50), "{saved}");
 }

@@ -132,6 +132,7 @@ fn p12_the_last_node_exports_everything_although_it_does_not_know_the_time() {
         let words = ["get", "set", "--quorum", "1", "--endpoints", &node.client];
         node.command_line(&words).0 == 0
     });
+    succeeds(&cluster, "shards recover --yes --timeout 60");
     let (after, said) = export(&cluster, "--quorum 1");
     assert_eq!(after, before);
     assert!(said.contains("does not know the cluster time"), "{said}");

@@ -30,14 +30,14 @@ fn p7_each_kind_of_restore_gives_the_keys_of_the_last_round() {
     let (mut cluster, redis) = start_cluster(4, &[]);
     cluster.wait_in_contact();
     let backup = FollowedBackup::of(&cluster);
-    typed(&backup, "strong set redis/0/s:");
+    cluster.nodes[0].make_ordinary("redis/0/o:");
     for kind in ["s", "o"] {
         let old = "SET @:same 1|SET @:gone 1|SET @:lease 1|INCR @:id|HSET @:hash a 1 b 1";
         ask(&redis[0], &old.replace('@', kind));
     }
     ask(&redis[0], "RPUSH s:jobs a b");
     let follower = backup.follow("");
-    // The later stamps are then of a ring that the base does not know.
+    // The later writes are then made under a ring that the base does not know.
     typed(&backup, "cluster down n4|cluster up n4|add visits 5");
     for kind in ["s", "o"] {
         let new = "SET @:new 2|DEL @:gone|EXPIRE @:lease 9000|INCRBY @:id 6|HDEL @:hash a";
@@ -130,24 +130,18 @@ fn a_restore_fails_if_later_rounds_are_lost_until_it_is_given_a_time() {
 fn a_restore_names_the_large_keys_whose_last_changes_it_lacks() {
     let (cluster, redis) = start_cluster(1, &[]);
     let backup = FollowedBackup::of(&cluster);
-    typed(&backup, "strong set redis/0/");
+    cluster.nodes[0].make_ordinary("redis/0/");
     let text = "x".repeat(300_000);
-    for key in ["huge", "gone"] {
-        for _ in 0..30 {
-            ask(&redis[0], &format!("RPUSH {key} {text}"));
-        }
-    }
+    ask(&redis[0], &format!("RPUSH gone {text}"));
     let follower = backup.follow("");
     ask(&redis[0], &format!("DEL gone|RPUSH large {text}"));
     backup.caught_up();
     backup.run(0, "restore DIR --check");
     let wanted = keys(&cluster);
-    ask(&redis[0], "RPUSH huge more|RPUSH large more");
+    ask(&redis[0], "RPUSH large more");
     backup.caught_up();
     drop(follower);
-    for key in ["huge", "large"] {
-        backup.refuses(1, "restore DIR --check", &format!("1 key (redis/0/{key})"));
-    }
+    backup.refuses(1, "restore DIR --check", "1 key (redis/0/large)");
     assert!(restored_despite(&cluster, &backup, "the last changes of") == wanted);
     let (other, _) = backup.export("--backup DIR redis/0/gone");
     assert!(other.is_empty());

@@ -1,4 +1,4 @@
-//! Backups of clusters whose Redis keys are on the shard.
+//! Backups of the shard.
 
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering::SeqCst};
 use std::thread;
@@ -50,7 +50,7 @@ pub(super) fn transferred(keys: &Exported) -> [i64; 2] {
 #[test]
 #[ignore = "make test"]
 fn p13_a_restore_of_all_members_has_the_acknowledged_transactions_of_the_shard_whole() {
-    let (mut cluster, addresses) = start_cluster(3, &["--redis-shard"]);
+    let (mut cluster, addresses) = start_cluster(3, &[]);
     let (http, large) = (Client::new(), "x".repeat(3 << 20));
     let on_ring = cluster.nodes[0].url("cart");
     assert_eq!(http.post(&on_ring, &json!(1)).status, 201);
@@ -90,7 +90,7 @@ fn p13_a_restore_of_all_members_has_the_acknowledged_transactions_of_the_shard_w
 #[test]
 #[ignore = "make test"]
 fn p13_a_restored_leader_waits_for_the_other_replicas_and_takes_their_later_writes() {
-    let (mut cluster, addresses) = start_cluster(3, &["--redis-shard"]);
+    let (mut cluster, addresses) = start_cluster(3, &[]);
     add(&addresses[0], "counter", "1");
     let leader = back_up(&cluster);
     add(&addresses[0], "counter", "1");
@@ -110,7 +110,7 @@ fn p13_a_restored_leader_waits_for_the_other_replicas_and_takes_their_later_writ
 #[test]
 #[ignore = "make test"]
 fn a_restored_shard_goes_on_without_a_member_only_when_an_operator_says_so() {
-    let (mut cluster, addresses) = start_cluster(3, &["--redis-shard"]);
+    let (mut cluster, addresses) = start_cluster(3, &[]);
     add(&addresses[0], "counter", "1");
     let leader = back_up(&cluster);
     destroy(&mut cluster.nodes);
@@ -130,7 +130,7 @@ fn a_restored_shard_goes_on_without_a_member_only_when_an_operator_says_so() {
 #[test]
 #[ignore = "make test"]
 fn a_recovery_on_the_last_of_three_nodes_advises_an_export_that_has_the_keys() {
-    let (mut cluster, addresses) = start_cluster(3, &["--redis-shard"]);
+    let (mut cluster, addresses) = start_cluster(3, &[]);
     let leader = cluster.wait_for_three_voters();
     add(&addresses[leader], "counter", "7");
     let plan = "quorate cluster weight n1 2 --dry-run -o table";

@@ -54,7 +54,7 @@ fn lines(backup: &FollowedBackup, flags: &str) -> String {
 #[test]
 #[ignore = "make test, busy"]
 fn an_undo_of_a_flush_brings_back_every_write_before_it_in_keys_of_any_size() {
-    let (cluster, redis) = start_cluster(3, &["--redis-shard", "--memory", "512MiB"]);
+    let (cluster, redis) = start_cluster(3, &["--memory", "512MiB"]);
     let backup = FollowedBackup::of(&cluster);
     backup.run(0, "cache set redis/0/page: --size 1MiB --yes");
     add_huge_keys(&redis[0]);
@@ -102,7 +102,7 @@ fn an_undo_of_a_flush_brings_back_every_write_before_it_in_keys_of_any_size() {
 #[test]
 #[ignore = "make test, busy"]
 fn p13_a_following_backup_has_each_moment_of_the_shard_through_the_loss_of_its_leader() {
-    let (mut cluster, redis) = start_cluster(3, &["--redis-shard", "--memory", "256MiB"]);
+    let (mut cluster, redis) = start_cluster(3, &["--memory", "256MiB"]);
     let (backup, leader) = (
         FollowedBackup::of(&cluster),
         cluster.wait_for_three_voters(),
@@ -149,7 +149,7 @@ fn p13_a_following_backup_has_each_moment_of_the_shard_through_the_loss_of_its_l
 #[test]
 #[ignore = "make test, busy"]
 fn an_import_writes_each_type_to_the_shard_and_respects_existing_keys() {
-    let (cluster, redis) = start_cluster(1, &["--redis-shard", "--memory", "512MiB"]);
+    let (cluster, redis) = start_cluster(1, &["--memory", "512MiB"]);
     let commands = FollowedBackup::of(&cluster);
     add_huge_keys(&redis[0]);
     ask(&redis[0], EACH_TYPE);

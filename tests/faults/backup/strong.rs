@@ -58,7 +58,7 @@ fn p13_strong_keys_go_on_after_a_restore_and_are_in_the_exports() {
 
 const ACCOUNTS: usize = 48;
 
-/// Pays random amounts from one account into three others, without a pause, so that each backup meets open transactions.
+/// Pays random amounts from one account into three others, without a pause, so that each backup meets running transactions.
 fn keep_transferring(address: &str, stop: &AtomicBool, done: &AtomicUsize) {
     const PAY: &str = "for at = 2, 4 do redis.call('INCRBY', KEYS[at], ARGV[1]) end \
         return redis.call('DECRBY', KEYS[1], 3 * ARGV[1])";
@@ -86,7 +86,6 @@ fn assert_balanced(accounts: impl Iterator<Item = Value>, what: &str) {
 fn p21_a_backup_during_transfers_is_restored_and_exported_with_the_right_sum() {
     let (cluster, addresses) = start_cluster(4, &[]);
     let commands = FollowedBackup::of(&cluster);
-    commands.run(0, "strong set redis/0/bank:");
     let backups = ["first", "second", "third"];
     let (stop, done) = (AtomicBool::new(false), AtomicUsize::new(0));
     thread::scope(|scope| {
@@ -134,7 +133,6 @@ fn p22_lists_and_streams_outlast_a_restore_and_an_import_of_their_export() {
     };
     let shown =
         || ask("LRANGE long 0 -1|LRANGE short 0 -1|XRANGE s - +|XINFO GROUPS s|XPENDING s g");
-    commands.run(0, "strong set redis/0/");
     let filled = ask(&format!(
         "RPUSH long{}|LPUSH short b a|XADD s 1 n 1|XADD s 2 n 2|XGROUP CREATE s g 0|XREADGROUP GROUP g c COUNT 1 STREAMS s >",
         " a b".repeat(500)

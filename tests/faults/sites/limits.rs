@@ -9,7 +9,7 @@ use crate::support::eventually;
 use crate::support::process::pace;
 use crate::support::sites::{LINK_TIME, TestSite, two_sites};
 
-/// Two sites in which eu is the home of `lock:`.
+/// Two sites that share ordinary keys, of which those under `lock:` have their home in eu.
 fn with_home(nodes_of_eu: usize, extra: &[&str]) -> [TestSite; 2] {
     let [eu, us] =
         [("eu", nodes_of_eu), ("us", 1)].map(|(name, nodes)| TestSite::start(name, nodes, extra));
@@ -24,7 +24,7 @@ fn with_home(nodes_of_eu: usize, extra: &[&str]) -> [TestSite; 2] {
     [eu, us]
 }
 
-/// Only the home can lock the key. Elsewhere a long script runs on a copy, and again if the key has changed.
+/// Away from the home, a long script runs on a copy, and again if the key has changed.
 /// After 5 s of that it is refused, which happens on a busy machine.
 #[test]
 #[ignore = "make test"]
@@ -44,21 +44,6 @@ fn p17_long_scripts_of_two_sites_on_a_key_with_a_home_lose_no_update() {
     let refused = replies.iter().filter(is_contended).count();
     assert!(added + refused == 24 && refused < 8, "{replies:?}");
     assert_eq!(redis(&us, "INCR lock:n"), format!(":{}", added + 1));
-}
-
-#[test]
-#[ignore = "make test"]
-fn p18_a_script_on_several_keys_runs_in_their_home_and_is_refused_elsewhere() {
-    const BOTH: &str =
-        "EVAL return(redis.call('incr',KEYS[1])+redis.call('incr',KEYS[2])) 2 own lock:n";
-    let [eu, us] = with_home(1, &[]);
-    let refused = redis(&us, BOTH);
-    assert!(
-        refused.starts_with("-UNSUPPORTED") && refused.contains("home"),
-        "{refused}"
-    );
-    us.wait_for(&eu);
-    assert_eq!(redis(&eu, BOTH), ":2");
 }
 
 #[test]

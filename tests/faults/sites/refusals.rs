@@ -164,7 +164,6 @@ fn envelope(from: &TestSite, to: &TestSite) -> Envelope {
         settled: None,
         echo: None,
         generation: 0,
-        has_shard: false,
     }
 }
 

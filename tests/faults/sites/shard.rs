@@ -17,7 +17,7 @@ const CLIENTS: usize = 200;
 
 /// `eu` has three nodes, and is the home of the first database. `us` has one.
 fn linked() -> [TestSite; 2] {
-    let start = |(name, nodes)| TestSite::start(name, nodes, &["--redis-shard"]);
+    let start = |(name, nodes)| TestSite::start(name, nodes, &[]);
     let [eu, us] = [("eu", 3), ("us", 1)].map(start);
     eu.cluster.wait_for_three_voters();
     eu.create(&["redis/0/"]);

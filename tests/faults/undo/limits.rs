@@ -9,6 +9,7 @@ use super::{every_kind, names, set, undo_after};
 use crate::support::Cluster;
 use crate::support::following::FollowedBackup;
 use crate::support::sites::two_sites;
+use crate::support::tools::{release, this_build};
 
 /// The records of `every_kind`, plus a sorted set, a counter that expires, and records whose values are equal or of
 /// different types.
@@ -138,11 +139,16 @@ fn keys_go_back_with_their_own_lifetimes_under_expiry_rules() {
     assert_eq!(backup.export("").0, before);
 }
 
+/// The rounds of 0.7.0 leave out the keys of caches.
 #[test]
-#[ignore = "make test"]
+#[ignore = "make test-full"]
 fn a_restore_brings_back_no_outdated_key_of_a_cache() {
-    let mut cluster = Cluster::start(1);
-    let backup = FollowedBackup::of(&cluster);
+    let mut cluster = Cluster::prepare(1, &[]);
+    let mut backup = FollowedBackup::of(&cluster);
+    backup.program = release("0.7.0");
+    cluster.nodes[0].program = release("0.7.0");
+    cluster.spawn_all();
+    cluster.wait_ready();
     typed(
         &backup,
         "cache set page: --size 1GiB|cache set was: --size 1GiB",
@@ -169,6 +175,8 @@ fn a_restore_brings_back_no_outdated_key_of_a_cache() {
     std::fs::remove_dir_all(newer).unwrap();
 
     cluster.kill_all();
+    backup.program = this_build();
+    cluster.nodes[0].program = this_build();
     let data = cluster.nodes[0].data.clone();
     std::fs::remove_dir_all(&data).unwrap();
     let restore = format!("restore DIR --data-dir {}", data.display());
