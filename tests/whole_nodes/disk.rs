@@ -4,23 +4,19 @@
 mod restored;
 mod shard;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate::decision::OpenRecord;
 use quorate::dynamo::key::{Key, Partition};
 use quorate::dynamo::node_id::NodeId;
-use quorate::dynamo::version::WriteStamp;
 use quorate::node::OpenedStore;
 use quorate::storage::{
-    Disk, Engine, EngineError, EngineSnapshot, Entry, GENERATIONS, KeySource, MemoryEngine,
-    MomentJob, Mutation, Place, RowShelf, Space, Sync, Visitor,
+    Disk, Engine, EngineError, EngineSnapshot, Entry, KeySource, MemoryEngine, MomentJob, Mutation,
+    Place, Space, Sync, Visitor,
 };
-use quorate::wire::record::decode_record;
-use quorate::wire::split::{CopyCheck, LOG_ROWS, RowSizes};
-use quorate::wire::state::decode_stamp;
+use quorate::wire::split::RowSizes;
 
 use self::shard::ShardCommit;
 pub use self::shard::ShardDamage;
@@ -54,7 +50,6 @@ pub struct DiskState {
     /// Whether the next sync of a shard's log fails.
     pub fails_log_sync: bool,
     pub is_slow: bool,
-    pub sizes: RowSizes,
     /// The free bytes while another program fills the disk.
     pub left: Option<u64>,
 }
@@ -111,33 +106,9 @@ impl SimulatedDisk {
         OpenedStore {
             engine: Arc::new(engine),
             directory: None,
-            sizes: state.sizes,
+            sizes: RowSizes::DEFAULT,
             place: Place::without_files(state.place.0, state.place.1),
         }
-    }
-
-    /// Names a paged record whose rows do not match its head, or else rows that no record needs.
-    pub fn faulty_rows(&self) -> Option<String> {
-        let engine = self.open().engine;
-        let heads = engine.paged_heads().unwrap();
-        let mut unnamed = self.state().generations();
-        for (key, head) in heads {
-            let (generation, mut check) = (head.generation().unwrap(), CopyCheck::default());
-            let rows = engine
-                .rows_from(generation, 0, (usize::MAX, usize::MAX))
-                .unwrap();
-            let mut rows = rows
-                .into_iter()
-                .take_while(|(number, _)| *number < LOG_ROWS);
-            let checked = rows.try_for_each(|(number, row)| check.add(&head, number, row));
-            if checked.and_then(|()| check.finish(&head)).is_err() {
-                return Some(format!("rows of {key:?} that do not match its head"));
-            }
-            unnamed.remove(&generation);
-        }
-        unnamed
-            .first()
-            .map(|it| format!("rows of the generation {it}, which no record names"))
     }
 
     /// Syncs the commits that one part has so far.
@@ -186,54 +157,6 @@ impl DiskState {
     /// The number of commits so far.
     pub fn age(&self) -> usize {
         self.commits.len()
-    }
-
-    /// The keys whose records have the intent or the verdict of a transaction.
-    pub fn open_keys(&self) -> Vec<Key> {
-        let mut records = BTreeMap::new();
-        for change in self.batches().flatten() {
-            if let Mutation::Put(_, key, record) = change {
-                records.insert(key, record);
-            } else if let Mutation::Remove(_, key) = change {
-                records.remove(key);
-            }
-        }
-        records.retain(|_, record| {
-            let state = decode_record(Bytes::clone(record)).unwrap().state;
-            let record = OpenRecord::decode(&state).unwrap();
-            record.head().ledger.as_ref().is_some_and(|it| it.is_open())
-        });
-        records.into_keys().cloned().collect()
-    }
-
-    /// The stamps of all records that were stored, in that order.
-    pub fn stamps(&self) -> impl Iterator<Item = WriteStamp> {
-        self.batches().flatten().filter_map(|change| {
-            let Mutation::Put(_, _, record) = change else {
-                return None;
-            };
-            Some(decode_stamp(&decode_record(record.clone()).unwrap().state))
-        })
-    }
-
-    /// The generations that have rows, or are listed.
-    pub fn generations(&self) -> BTreeSet<u64> {
-        let mut rows = BTreeMap::new();
-        for change in self.batches().flatten() {
-            if let Mutation::Row(RowShelf::Generation(generation), number, row) = change {
-                rows.insert((*generation, *number), row.is_some());
-            }
-        }
-        let stored = rows.into_iter().filter(|(_, is_stored)| *is_stored);
-        stored
-            .map(|((generation, number), _)| {
-                if generation == GENERATIONS {
-                    number
-                } else {
-                    generation
-                }
-            })
-            .collect()
     }
 
     /// Keeps the synced commits, and any number of the next ones of each part.

@@ -4,16 +4,16 @@ use std::fs;
 use std::time::Duration;
 
 use quorate_lab::verify::FaultKind::{
-    Cut, Forget, Join, Kill, KillDuringWrite, Leave, Lossy, PowerLoss, Rejoin, Replace, Reshape,
-    Restart, Split, Steer,
+    Cut, Forget, Join, Kill, Leave, Lossy, PowerLoss, Rejoin, Replace, Reshape, Restart, Split,
+    Steer,
 };
 use quorate_lab::verify::VerifyOptions;
-use quorate_lab::verify::Workload::{W1, W2, W3, W5, W7, W10, W12, W13, W14, W15, W16, W17};
+use quorate_lab::verify::Workload::{W1, W2, W3, W5, W7, W10, W12, W13, W14, W15, W16};
 use serde_json::Value;
 
 use crate::mixed::{choose, focus, run};
 use crate::seeds::{by_tier, for_seeds};
-use crate::workloads::{caches, hyperloglogs, tracking, transactions};
+use crate::workloads::{caches, hyperloglogs, tracking};
 use crate::world::World;
 
 /// The number of such acknowledged changes in the run's history.
@@ -28,12 +28,12 @@ fn changes(world: &World, is_such: fn(&Value) -> bool) -> usize {
 }
 
 #[test]
-fn p14_p18_without_faults_all_writes_take_effect_as_on_a_single_server() {
+fn p14_without_faults_all_writes_take_effect_as_on_a_single_server() {
     for_seeds(by_tier(1..=1, 1..=2), |world| async move {
         let options = VerifyOptions {
             time: Duration::from_secs(6),
             pause_factor: 1,
-            ..focus(&world, 4, &[], &[W7, W12, W17])
+            ..focus(&world, 4, &[], &[W7, W12])
         };
         run(&world, options).await
     });
@@ -93,23 +93,10 @@ fn p17_holds_while_sites_are_cut_off_and_rejoin() {
 }
 
 #[test]
-#[ignore = "make test-full"]
-fn p18_transfers_count_once_and_leave_no_lock_while_nodes_are_killed_and_cut_off() {
-    for_seeds(1..=3, |world| async move {
-        let fault = [KillDuringWrite, Split, Lossy][world.seed as usize % 3];
-        let options = focus(&world, 5, &[fault], &[W17]);
-        world.workloads.replace(vec![transactions::WORKLOAD]);
-        let outcome = run(&world, options).await;
-        assert!(changes(&world, |_| true) > 200);
-        outcome
-    });
-}
-
-#[test]
 fn p2_p7_p19_conditions_hold_and_evicted_values_are_whole_through_planned_steps() {
     for_seeds(by_tier(1..=1, 1..=2), |world| async move {
         let faults = [Restart, [Join, Steer][world.seed as usize % 2]];
-        let options = focus(&world, 3, &faults, &[W7, W10]);
+        let options = focus(&world, 3, &faults, &[W7, W10, W12]);
         world.workloads.replace(vec![caches::WORKLOAD]);
         run(&world, options).await
     });

@@ -20,7 +20,6 @@ use quorate::logging;
 use quorate::node::{NodeError, run_on};
 use quorate::platform::{EventLoop, Job, Platform};
 use quorate::socket::Socket;
-use quorate::wire::split::RowSizes;
 use quorate_lab::harness::simulator::MachineFault;
 use rustix::process::Signal;
 use tokio::sync::{Notify, mpsc};
@@ -60,8 +59,6 @@ pub struct Hosts {
     pub sync_time: Cell<Duration>,
     /// The same for the space of an entry of a shard's log.
     pub entry_bytes: Cell<u64>,
-    /// The sizes of paged records on further machines.
-    pub sizes: Cell<RowSizes>,
     computed: Cell<Duration>,
 }
 
@@ -122,7 +119,6 @@ impl Hosts {
             entry_bytes: Cell::new(0),
             fails_syncs: Cell::new(false),
             sync_time: Cell::new(Duration::from_micros(100)),
-            sizes: Cell::default(),
             computed: Cell::default(),
         }
     }
@@ -146,7 +142,6 @@ impl Hosts {
                 };
                 host.disk.state().sync_time = self.sync_time.get();
                 host.disk.state().entry_bytes = self.entry_bytes.get();
-                host.disk.state().sizes = self.sizes.get();
                 all.push(host);
                 all.len() - 1
             })
@@ -155,26 +150,6 @@ impl Hosts {
     pub fn of(&self, node: &str) -> RefMut<'_, SimulatedHost> {
         let id = self.id(node);
         RefMut::map(self.all.borrow_mut(), |all| &mut all[id])
-    }
-
-    /// What the first running node with an intent or a verdict on its disk has.
-    pub fn open_transactions(&self) -> Option<String> {
-        let all = self.all.borrow();
-        all.iter().filter(|it| it.runs()).find_map(|host| {
-            let keys = host.disk.state().open_keys();
-            let (name, count, first) = (&host.name, keys.len(), keys.first()?);
-            Some(format!(
-                "{name} has {count} intents or verdicts, the first in {first:?}"
-            ))
-        })
-    }
-
-    /// What is wrong with the paged records on the disk of the first running node that has such a fault.
-    pub fn faulty_rows(&self) -> Option<String> {
-        let all = self.all.borrow();
-        all.iter()
-            .filter(|it| it.runs())
-            .find_map(|host| Some(format!("{} has {}", host.name, host.disk.faulty_rows()?)))
     }
 
     /// The machine of the calling thread.

@@ -80,11 +80,10 @@ async fn start(world: &Rc<World>, place: usize, of: usize) -> (VerifyOptions, Cl
         _ => (3, faults_of_shard(2)),
     };
     println!("site {place} has {nodes} nodes and the faults {faults:?}");
-    let mut options = lengthened(VerifyOptions {
+    let options = lengthened(VerifyOptions {
         seed: fastrand::u64(..),
         ..focus(world, nodes, &faults, &[])
     });
-    options.flags.push("--redis-shard".to_owned());
     let cluster = options.start_cluster(Wiring::Site { place, of }, &world.dir, &options.flags);
     let cluster = cluster.await.unwrap();
     (options, cluster)

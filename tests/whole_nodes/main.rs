@@ -20,7 +20,6 @@ mod disasters;
 mod disk;
 mod focused;
 mod hosts;
-mod huge;
 mod ledger;
 mod lost_homes;
 mod machine;
@@ -32,7 +31,6 @@ mod scheduler;
 mod seeds;
 mod shard;
 mod stories;
-mod strong;
 mod system_calls;
 mod workloads;
 mod world;
@@ -53,21 +51,15 @@ static ALLOCATOR: SizedAllocator = SizedAllocator;
 
 #[test]
 fn the_promises_hold_under_any_features_and_faults() {
-    for_seeds(by_tier(1..=10, 1..=20), mixed::anything);
+    for_seeds(by_tier(1..=8, 1..=20), mixed::anything);
 }
 
-#[test]
-fn p22_queues_keep_their_jobs_beside_any_features_and_faults() {
-    for_seeds(by_tier(1..=1, 1..=3), mixed::anything_with_queues);
-}
-
-/// Every fifth seed has queues under a strong rule, and another fifth has a shard.
+/// Every fifth seed has all clients of the shard.
 #[test]
 #[ignore = "make simulate"]
 fn new_seeds() {
     for_seeds(further_seeds(), |world| async move {
         match world.seed % 5 {
-            0 => mixed::anything_with_queues(world).await,
             1 => shard::beside_anything(world).await,
             _ => mixed::anything(world).await,
         }
@@ -115,13 +107,6 @@ fn new_seeds_of_disasters() {
 #[ignore = "make simulate"]
 fn new_seeds_of_lost_homes() {
     for_seeds(further_seeds(), lost_homes::through_a_lost_home);
-}
-
-/// Keys are huge from 160 entries on.
-#[test]
-#[ignore = "make simulate"]
-fn new_seeds_of_huge_keys() {
-    for_seeds(further_seeds(), huge::under_any_faults);
 }
 
 /// New seeds for `MINUTES`, from `FIRST_SEED` or from a random one.

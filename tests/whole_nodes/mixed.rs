@@ -57,7 +57,7 @@ pub const CHANGES: [FaultKind; 7] = {
     ]
 };
 
-/// So many kinds of faults for a cluster with a shard.
+/// So many kinds of faults, among which all nodes may lose power at once.
 pub fn faults_of_shard(count: usize) -> Vec<FaultKind> {
     some_of(
         &[&FAULTS[..], &CHANGES, &[FaultKind::Blackout]].concat(),
@@ -80,7 +80,7 @@ fn one_in(count: u8) -> bool {
     fastrand::u8(..count) == 0
 }
 
-/// The options of a run with one cluster, or with two sites.
+/// The options of a run with one cluster, or with two sites. Its workloads use ordinary keys, by HTTP and by Redis.
 pub fn choose(world: &Rc<World>, has_sites: bool) -> VerifyOptions {
     let mut faults = some_of(&[&FAULTS[..], &CHANGES].concat(), fastrand::usize(2..=3));
     if has_sites {
@@ -90,7 +90,10 @@ pub fn choose(world: &Rc<World>, has_sites: bool) -> VerifyOptions {
             FaultKind::Cut
         };
     }
-    let workloads = some_of(Workload::value_variants(), fastrand::usize(1..=3));
+    let mut of_http = Workload::value_variants().to_vec();
+    of_http.retain(|it| !it.uses_redis());
+    let mut workloads = some_of(&of_http, fastrand::usize(1..=2));
+    workloads.extend(some_of(&[Workload::W12, Workload::W15, Workload::W16], 1));
     let further: Vec<_> = FURTHER.into_iter().filter(|_| one_in(3)).collect();
     world.workloads.replace(further);
     let (delay, sync) = (
@@ -197,9 +200,8 @@ pub async fn report_of(world: &World, options: VerifyOptions) -> (Result<(), Err
         options.flags.join(" ")
     );
     world.conditions.set(StageConditions {
-        is_ordered: options.faults.iter().all(|it| it.is_planned()),
+        is_planned: options.faults.iter().all(|it| it.is_planned()),
         pause_factor: options.pause_factor,
-        has_strong_keys: options.strong.or(options.queues).is_some(),
     });
     let mut report = Vec::new();
     let mut streams = Streams {
@@ -232,22 +234,13 @@ pub fn focus(
     options
 }
 
-/// One seed in eight has two sites. One in three of the others has strong keys, and half of those change the rule.
+/// One seed in eight has two sites. The others have the clients of strong keys beside those of ordinary keys. Half of them
+/// change the rule, and one in three has queues.
 pub async fn anything(world: Rc<World>) -> SeedOutcome {
     let mut options = choose(&world, one_in(8));
-    if options.sites.is_none() && one_in(3) {
+    if options.sites.is_none() {
         options.strong = fastrand::choice([RulePlan::Steady, RulePlan::Changing]);
+        options.queues = one_in(3).then_some(RulePlan::Steady);
     }
-    run(&world, options).await
-}
-
-/// One cluster with queues beside its other features. One seed in three also has the clients of strong keys.
-pub async fn anything_with_queues(world: Rc<World>) -> SeedOutcome {
-    let plan = fastrand::choice([RulePlan::Steady, RulePlan::Changing]);
-    let options = VerifyOptions {
-        strong: plan.filter(|_| one_in(3)),
-        queues: Some(RulePlan::Steady),
-        ..choose(&world, false)
-    };
     run(&world, options).await
 }

@@ -1,4 +1,4 @@
-//! Runs in which a shard has all Redis keys. The clients of strong keys, banks and queues check P20 to P22 there.
+//! Runs in which the clients of strong keys, banks and queues check P20 to P22 on the shard.
 
 use std::fs;
 use std::path::Path;
@@ -14,14 +14,14 @@ use quorate_lab::verify::FaultKind::{
 };
 use quorate_lab::verify::{FaultKind, RulePlan, VerifyOptions, Workload};
 
-use crate::mixed::{choose, faults_of_shard, focus, run, run_and_count, some_of};
+use crate::mixed::{choose, faults_of_shard, focus, report_of, run, run_and_count, some_of};
 use crate::network::network;
 use crate::seeds::{
     SeedOutcome, assert_repeats, by_tier, directory, for_seeds, run_apart, run_if_chosen,
 };
 use crate::workloads::{
-    caches, homes, hyperloglogs, key_moves, ledger, lists, pipelines, redis_moves, rounds,
-    shard_backups, shard_log, tracking, transactions,
+    FurtherWorkload, caches, collections, homes, hyperloglogs, key_moves, ledger, lists, pipelines,
+    redis_moves, rounds, shard_backups, shard_log, tracking, transactions,
 };
 use crate::world::World;
 
@@ -33,7 +33,6 @@ pub fn harden_disks(world: &World) {
 }
 
 fn with_shard(world: &World, mut options: VerifyOptions) -> VerifyOptions {
-    options.flags.push("--redis-shard".to_owned());
     if world.seed % 4 == 3 {
         options.flags.push("--sentinel-name=m".to_owned());
     }
@@ -46,7 +45,7 @@ fn with_shard(world: &World, mut options: VerifyOptions) -> VerifyOptions {
         rounds::ON_SHARD,
         shard_log::WORKLOAD,
         tracking::WORKLOAD,
-        caches::ON_SHARD,
+        caches::OF_REDIS,
     ];
     world.workloads.borrow_mut().extend(own);
     options
@@ -61,6 +60,7 @@ pub async fn beside_anything(world: Rc<World>) -> SeedOutcome {
     let further = [
         hyperloglogs::WORKLOAD,
         rounds::WORKLOAD,
+        collections::WORKLOAD,
         transactions::WORKLOAD,
     ];
     world.workloads.replace(some_of(&further, 1));
@@ -95,12 +95,11 @@ fn a_seed_with_commands_and_a_real_redis_repeats_byte_for_byte() {
 /// Keys move both ways among any faults. The clients of single strong keys meet moves too, and check P20 between them.
 pub async fn under_moves_of_keys(world: Rc<World>) -> SeedOutcome {
     let faults = faults_of_shard(fastrand::usize(2..=3));
-    let mut options = VerifyOptions {
+    let options = VerifyOptions {
         sessions: 4,
         strong: Some(RulePlan::Changing),
         ..focus(&world, some_of(&[3, 3, 4, 5], 1)[0], &faults, &[])
     };
-    options.flags.push("--redis-shard".to_owned());
     harden_disks(&world);
     world.workloads.replace(vec![key_moves::WORKLOAD]);
     run(&world, options).await
@@ -117,13 +116,12 @@ pub async fn through_disasters(world: Rc<World>) -> SeedOutcome {
     let mut faults = faults_of_shard(2);
     faults.push(disaster);
     let of_ring = Workload::value_variants().iter().copied();
-    let of_ring = of_ring.filter(|it| disaster == LostMajority && !it.uses_redis());
+    let of_ring = of_ring.filter(|it| disaster == LostMajority && *it != Workload::W17);
     let workloads = Vec::from_iter(fastrand::choice(Vec::from_iter(of_ring)));
-    let mut options = VerifyOptions {
+    let options = VerifyOptions {
         sessions: 5,
         ..focus(&world, some_of(&[3, 3, 4, 5], 1)[0], &faults, &workloads)
     };
-    options.flags.push("--redis-shard".to_owned());
     harden_disks(&world);
     world.workloads.replace(vec![ledger::WORKLOAD]);
     let (outcome, counts) = run_and_count(&world, options).await;
@@ -149,8 +147,7 @@ fn p13_a_cluster_with_a_shard_is_restored_to_its_moment_beside_any_faults() {
 
 /// Two sites share keys of the shard, beside the features and faults of any run with sites.
 pub async fn across_sites(world: Rc<World>) -> SeedOutcome {
-    let mut options = choose(&world, true);
-    options.flags.push("--redis-shard".to_owned());
+    let options = choose(&world, true);
     world.workloads.replace(vec![homes::WORKLOAD]);
     run(&world, options).await
 }
@@ -180,17 +177,28 @@ async fn under_chosen_faults(world: Rc<World>) -> SeedOutcome {
     run(&world, with_shard(&world, options)).await
 }
 
+/// The keys of the workload move to the shard once its clients have begun. They then have no replicas to compare.
 #[test]
 #[ignore = "make test-full"]
 fn watchers_of_a_shard_end_with_what_a_read_shows() {
     for_seeds(1..=2, |world| async move {
         let faults = [[Partition, OneLink], [Kill, Pause]][world.seed as usize % 2];
-        let mut options = VerifyOptions {
+        let options = VerifyOptions {
             watches: true,
+            converge: Duration::ZERO,
             sessions: 3,
             ..focus(&world, 4, &faults, &[Workload::W12])
         };
-        options.flags.push("--redis-shard".to_owned());
+        world.workloads.replace(vec![FurtherWorkload {
+            name: "the end of the exception",
+            prefixes: &[],
+            run: |stage| {
+                Box::pin(async move {
+                    stage.ask_for_rule("redis/0/verify-", true).await;
+                    Vec::new()
+                })
+            },
+        }]);
         run(&world, options).await
     });
 }
@@ -222,4 +230,22 @@ fn p20_to_p22_hold_on_a_shard_under_each_kind_of_fault_also_for_porcupine() {
         assert!(is_accepted && has_all == [true; 4], "seed {seed}: {said}");
         fs::remove_dir_all(directory(seed)).unwrap();
     }
+}
+
+/// Both sides of a split have a write quorum, so ordinary keys get two orders.
+#[test]
+fn the_same_clients_find_no_order_on_an_ordinary_prefix() {
+    for_seeds(by_tier(1..=1, 1..=2), |world| async move {
+        let options = VerifyOptions {
+            strong: Some(RulePlan::Never),
+            pause_factor: 2,
+            ..focus(&world, 5, &[Split], &[])
+        };
+        let (_, report) = report_of(&world, options).await;
+        let violations = report["violations"].as_array().unwrap();
+        let unordered = violations.iter().filter(|it| it["kind"] == "UNORDERED");
+        let (banks, keys): (Vec<_>, Vec<_>) =
+            unordered.partition(|it| it["key"].to_string().contains("bank"));
+        assert!(!banks.is_empty() && !keys.is_empty(), "{report}");
+    });
 }

@@ -2,14 +2,12 @@
 //! fail them. This file has what they share.
 
 mod disks;
-mod handovers;
-mod huge;
 mod key_moves;
 mod members;
-mod multi;
 mod order;
 mod ordinary_keys;
 mod outages;
+mod planned_steps;
 mod queue_reports;
 mod queues;
 mod races;
@@ -26,14 +24,11 @@ mod shard_notices;
 mod shard_pipelines;
 pub mod shard_sites;
 mod shard_starts;
-mod shared_keys;
+mod site_rules;
 mod sites;
 mod strong;
-mod strong_sites;
-mod strong_transactions;
 mod tracking;
 mod transactions;
-mod upgrade;
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -45,7 +40,7 @@ use quorate_lab::harness::simulator::Simulator;
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
-use crate::workloads::{self, StageConditions, ask, of_admin, words};
+use crate::workloads::{ask, of_admin, words};
 use crate::world::World;
 
 /// Starts a cluster, and waits until its nodes know each other and the time. Spaces separate the flags.
@@ -61,11 +56,64 @@ async fn start_wired(world: &Rc<World>, nodes: u16, flags: &str, wiring: Wiring)
     cluster.unwrap()
 }
 
+/// The same, and makes all Redis keys ordinary.
+async fn start_ordinary(world: &Rc<World>, nodes: u16, flags: &str) -> Cluster {
+    let cluster = start(world, nodes, flags).await;
+    set_rule(&cluster, "redis/", false).await;
+    cluster
+}
+
+/// The Redis keys are ordinary with an odd seed, and strong with an even one.
+async fn start_either(world: &Rc<World>, nodes: u16) -> Cluster {
+    if world.seed.is_multiple_of(2) {
+        start(world, nodes, "").await
+    } else {
+        start_ordinary(world, nodes, "").await
+    }
+}
+
+/// Asks for the keys of a prefix to become strong, or ordinary.
+async fn ask_for_rule(cluster: &Cluster, prefix: &str, is_strong: bool) {
+    let rule = json!({"prefix": prefix, "remove": !is_strong});
+    let answer = ask(&cluster.admin(0), "POST", "/cluster/strong", Some(&rule)).await;
+    let (status, answer) = answer.unwrap();
+    assert_eq!(status, 200, "{answer}");
+}
+
+async fn rules(cluster: &Cluster) -> Value {
+    of_admin(&cluster.all_nodes()[0].client(), "/cluster/strong").await
+}
+
+async fn until_in_force(cluster: &Cluster) {
+    let is_done = async || rules(cluster).await["pending"] == false;
+    within(30, "the rule is in force", is_done).await;
+}
+
+/// Makes the keys of a prefix strong, or ordinary. The further second lets their former engine delete them.
+async fn set_rule(cluster: &Cluster, prefix: &str, is_strong: bool) {
+    ask_for_rule(cluster, prefix, is_strong).await;
+    until_in_force(cluster).await;
+    sleep(Duration::from_secs(1)).await;
+}
+
+fn both_ways(links: &[(usize, usize)]) -> Vec<(usize, usize)> {
+    links.iter().flat_map(|&(a, b)| [(a, b), (b, a)]).collect()
+}
+
+/// The index of the node that leads the shard, once it has served a request.
+async fn leader(cluster: &Cluster) -> usize {
+    let nodes = cluster.all_nodes();
+    assert_eq!(talk(&nodes[0], "EXISTS none").await, ":0|");
+    let place = of_admin(&nodes[0].client(), "/ring/redis%2F0%2Fnone").await;
+    let leader = nodes.iter().position(|it| place["leader"] == it.name);
+    leader.unwrap()
+}
+
 async fn status(node: &NodeProcess) -> Value {
     ask(&node.admin(), "GET", "/status", None).await.unwrap().1
 }
 
-/// The index of the node that decides the writes to this key of Redis database 0.
+/// The index of the node that decides the writes to this ordinary key of Redis database 0.
 async fn first_owner(cluster: &Cluster, key: &str) -> usize {
     let nodes = cluster.all_nodes();
     let ring = of_admin(&nodes[0].client(), &format!("/ring/redis%2F0%2F{key}")).await;
@@ -82,29 +130,6 @@ async fn mark(cluster: &Cluster, node: &str, how: &str) {
         .await
         .unwrap();
     assert_eq!(answer.0, 200, "{}", answer.1);
-}
-
-/// Takes the steps while the clients of the workload for transactions work without a pause, and then judges the run.
-async fn under_transactions(
-    world: &World,
-    cluster: &mut Cluster,
-    is_ordered: bool,
-    steps: impl AsyncFnOnce(&mut Cluster),
-) {
-    world
-        .workloads
-        .replace(vec![workloads::transactions::WORKLOAD]);
-    world.conditions.set(StageConditions {
-        is_ordered,
-        pause_factor: 0,
-        has_strong_keys: false,
-    });
-    world.clients_begin(cluster.endpoints());
-    steps(cluster).await;
-    world.clients_end();
-    let endpoints = cluster.endpoints().borrow().clone();
-    world.conclude(endpoints).await;
-    assert_eq!(world.complaints.take(), [""; 0]);
 }
 
 /// So many words, each made from its number.

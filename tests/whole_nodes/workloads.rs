@@ -3,9 +3,9 @@
 //! A feature joins the simulation with one file here, and one entry in [`FURTHER`].
 
 pub mod caches;
+pub mod collections;
 mod flushes;
 pub mod homes;
-pub mod huge;
 pub mod hyperloglogs;
 pub mod key_moves;
 pub mod ledger;
@@ -30,7 +30,7 @@ use quorate::client::redis::{RedisClient, RedisValue};
 use quorate::client::{Client, Request};
 use quorate_lab::harness::Endpoints;
 use quorate_lab::harness::node::{admin_beside, redis_beside};
-use serde_json::Value;
+use serde_json::{Value, json};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -45,8 +45,9 @@ pub struct FurtherWorkload {
     pub run: fn(Stage) -> LocalBoxFuture<'static, Vec<String>>,
 }
 
-pub const FURTHER: [FurtherWorkload; 6] = [
+pub const FURTHER: [FurtherWorkload; 7] = [
     caches::WORKLOAD,
+    collections::WORKLOAD,
     flushes::WORKLOAD,
     rounds::WORKLOAD,
     transactions::WORKLOAD,
@@ -72,12 +73,10 @@ pub enum StagePhase {
 /// How the clients of a run behave, and what they may expect.
 #[derive(Clone, Copy, Default)]
 pub struct StageConditions {
-    /// Whether all faults are planned steps, so that no request may fail and each key keeps one order (P19).
-    pub is_ordered: bool,
+    /// Whether all faults are planned steps, so that no request may fail (P19).
+    pub is_planned: bool,
     /// The clients' pauses are this many times as long as usual.
     pub pause_factor: u32,
-    /// Whether the run has strong keys, whose tombstones stay longer.
-    pub has_strong_keys: bool,
 }
 
 /// What a workload knows of its run.
@@ -112,6 +111,17 @@ impl Stage {
         let endpoints = self.endpoints.borrow().clone();
         let problems = async || progress::problems(&endpoints).await;
         assert_eq!(until_right(REPAIR_TIME, problems).await, None);
+    }
+
+    /// Asks for the keys of a prefix to become strong, or ordinary. They move as soon as the faults allow it.
+    pub async fn ask_for_rule(&self, prefix: &str, is_strong: bool) {
+        let rule = json!({"prefix": prefix, "remove": !is_strong});
+        eventually("the rule is accepted", async || {
+            let admin = admin_beside(&self.any_endpoint())?;
+            let answer = ask(&admin, "POST", "/cluster/strong", Some(&rule)).await;
+            answer.filter(|it| it.0 == 200)
+        })
+        .await;
     }
 
     pub fn any_endpoint(&self) -> String {

@@ -20,9 +20,7 @@ use crate::disasters::DisasterDrill;
 use crate::hosts::Hosts;
 use crate::ledger::Ledger;
 use crate::network::network;
-use crate::workloads::{
-    FurtherWorkload, REPAIR_TIME, Stage, StageConditions, StagePhase, ledger, progress, until_right,
-};
+use crate::workloads::{FurtherWorkload, Stage, StageConditions, StagePhase, ledger, progress};
 
 pub struct World {
     pub seed: u64,
@@ -157,13 +155,7 @@ impl Simulator for World {
                 self.complaints.borrow_mut().extend(complaints);
             }
 
-            let mut complaints = progress::check(&endpoints, self.conditions.get()).await;
-            if self.conditions.get().has_strong_keys {
-                let open = async || self.hosts.open_transactions();
-                complaints.extend(until_right(REPAIR_TIME, open).await);
-                complaints
-                    .extend(until_right(REPAIR_TIME, async || self.hosts.faulty_rows()).await);
-            }
+            let complaints = progress::check(&endpoints).await;
             self.complaints.borrow_mut().extend(complaints);
         })
     }

@@ -10,10 +10,10 @@ use quorate_lab::harness::treatment::Treatment;
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
+use super::both_ways;
 use super::shard::lines_with;
 use super::shard_http::HttpTalk;
 use super::shard_notices::WatchTalk;
-use super::strong::both_ways;
 use super::{RedisTalk, numbered, start, status, talk, within};
 use crate::commands::{RunningCommand, new_path, quorate};
 use crate::network::network;
@@ -21,7 +21,7 @@ use crate::seeds::for_seeds;
 use crate::workloads::of_admin;
 use crate::workloads::shard_backups::FollowingBackup;
 
-const FLAGS: &str = "--redis-shard --tombstone-grace 1";
+const FLAGS: &str = "--tombstone-grace 1";
 
 fn command(cluster: &Cluster, words: &str) -> String {
     format!("strong {words} --yes --admin {}", cluster.admin(1))

@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use quorate_lab::harness::simulator::MachineFault::{ClockJump, FullDisk};
+use quorate_lab::harness::simulator::MachineFault::ClockJump;
 use rustix::process::Signal;
 use serde_json::json;
 use tokio::time::{Instant, sleep};
 
-use super::{mark, start, status, talk, within};
+use super::{mark, start, start_ordinary, status, talk, within};
 use crate::network::network;
 use crate::seeds::for_seeds;
 use crate::workloads::ask;
@@ -43,7 +43,7 @@ fn p19_a_member_that_is_marked_down_lets_no_fallback_answer_for_a_reachable_owne
 #[test]
 fn a_member_that_is_marked_down_is_asked_when_no_other_owner_is_left() {
     for_seeds(1..=1, |world| async move {
-        let mut cluster = start(&world, 5, "").await;
+        let mut cluster = start_ordinary(&world, 5, "").await;
         let writes: Vec<String> = (0..60).map(|key| format!("SET {key} v")).collect();
         talk(&cluster.all_nodes()[0], &writes.join("|")).await;
         mark(&cluster, "n1", "down").await;
@@ -60,7 +60,7 @@ fn a_member_that_is_marked_down_is_asked_when_no_other_owner_is_left() {
 #[test]
 fn a_list_waits_for_a_slow_member_that_is_marked_down_if_its_quorum_needs_it() {
     for_seeds(1..=1, |world| async move {
-        let mut cluster = start(&world, 3, "").await;
+        let mut cluster = start_ordinary(&world, 3, "").await;
         assert_eq!(talk(&cluster.all_nodes()[0], "SET key v").await, "+OK|");
         mark(&cluster, "n1", "down").await;
         cluster.kill(1).unwrap();
@@ -87,7 +87,7 @@ fn p12_a_change_shows_its_value_just_after_the_clock_of_its_node_has_jumped() {
 #[test]
 fn p10_one_paused_or_killed_node_of_five_is_passed_by_and_comes_back() {
     for_seeds(1..=4, |world| async move {
-        let mut cluster = start(&world, 5, "").await;
+        let mut cluster = start_ordinary(&world, 5, "").await;
         let (others, is_paused) = (&cluster.all_nodes()[..4], world.seed <= 2);
         world.hosts.signal(
             "n5",
@@ -124,7 +124,7 @@ fn p10_one_paused_or_killed_node_of_five_is_passed_by_and_comes_back() {
 fn p8_hints_come_home_within_two_seconds_of_their_owners_return() {
     const KEYS: u64 = 1000;
     for_seeds(1..=1, |world| async move {
-        let mut cluster = start(&world, 3, "").await;
+        let mut cluster = start_ordinary(&world, 3, "").await;
         cluster.kill(2).unwrap();
         let writes: Vec<String> = (0..KEYS).map(|key| format!("SET {key} v")).collect();
         let replies = talk(&cluster.all_nodes()[0], &writes.join("|")).await;
@@ -152,8 +152,9 @@ fn p8_hints_come_home_within_two_seconds_of_their_owners_return() {
 #[test]
 fn p13_a_member_that_was_restored_regains_its_vote_before_another_loses_its_disk() {
     for_seeds(1..=2, |world| async move {
-        let mut cluster = start(&world, 3, "").await;
+        let mut cluster = start_ordinary(&world, 3, "").await;
         assert_eq!(talk(&cluster.all_nodes()[0], "SET key v").await, "+OK|");
+        let epoch = status(&cluster.all_nodes()[0]).await["ring"]["epoch"].as_u64();
         let (nodes, seconds): (&[usize], _) = if world.seed == 1 {
             (&[2], 20)
         } else {
@@ -177,30 +178,9 @@ fn p13_a_member_that_was_restored_regains_its_vote_before_another_loses_its_disk
         cluster.resume(0).await.unwrap();
         assert_eq!(talk(&cluster.all_nodes()[0], "GET key").await, "$1|v|");
         assert_eq!(
-            restored["ring"]["epoch"], 3,
+            restored["ring"]["epoch"],
+            epoch.unwrap() + 2,
             "it makes no more rings than it needs"
         );
-    });
-}
-
-/// The marked member has space, but it is no fallback. So a script could store one of its keys and not the other.
-#[test]
-fn p13_a_script_that_needs_space_counts_on_no_marked_member_as_a_fallback() {
-    for_seeds(1..=1, |world| async move {
-        let mut cluster = start(&world, 4, "").await;
-        mark(&cluster, "n2", "down").await;
-        cluster.harm(2, FullDisk, true);
-        cluster.harm(3, FullDisk, true);
-        sleep(Duration::from_secs(3)).await;
-        for n in 0..20 {
-            let script = format!(
-                "EVAL \"redis.call('mset', KEYS[1], 1, KEYS[2], 1)\" 2 a{n} b{n}|EXISTS a{n} b{n}"
-            );
-            let replies = talk(&cluster.all_nodes()[0], &script).await;
-            assert!(
-                replies.starts_with("-OOM") && replies.ends_with("|:0|"),
-                "{replies}"
-            );
-        }
     });
 }

@@ -1,4 +1,4 @@
-//! Redis keys under an exception, in a cluster with a shard.
+//! Redis keys under an exception, beside strong ones.
 
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -10,10 +10,10 @@ use quorate_lab::harness::treatment::Treatment;
 use serde_json::json;
 use tokio::time::sleep;
 
+use super::both_ways;
 use super::key_moves::strong;
 use super::shard_http::HttpTalk;
 use super::sites::unlinked_sites;
-use super::strong::both_ways;
 use super::tracking::TrackingTalk;
 use super::{RedisTalk, numbered, start, talk, within};
 use crate::commands::quorate;
@@ -22,7 +22,7 @@ use crate::world::World;
 
 /// The keys of database 0 that begin with `o` are ordinary.
 async fn with_exception(world: &Rc<World>, nodes: u16) -> (Cluster, RedisTalk) {
-    let cluster = start(world, nodes, "--redis-shard").await;
+    let cluster = start(world, nodes, "").await;
     strong(&cluster, "remove redis/0/o").await;
     let redis = RedisTalk::to(&cluster.all_nodes()[0]).await;
     (cluster, redis)
@@ -240,7 +240,7 @@ fn a_tracking_client_keeps_no_ordinary_key() {
 #[test]
 fn p17_sites_share_ordinary_redis_keys_without_a_home() {
     for_seeds(1..=1, |world| async move {
-        let sites: [_; 2] = unlinked_sites(&world, 3, "--redis-shard").await;
+        let sites: [_; 2] = unlinked_sites(&world, 3, "").await;
         let operated = sites.each_ref().map(|it| it.operated.clone());
         let shared = ["redis/0/".to_owned(), "redis/1/".to_owned()];
         for site in &sites {
@@ -261,10 +261,16 @@ fn p17_sites_share_ordinary_redis_keys_without_a_home() {
             })
             .await;
         }
-        for words in ["set redis/0/", "remove redis/1/a"] {
+        for (words, reason) in [
+            ("set redis/0/", "without a home"),
+            (
+                "remove redis/1/a",
+                "becoming ordinary while other sites share them",
+            ),
+        ] {
             let line = format!("strong {words} --yes --admin {}", sites[0].cluster.admin(0));
             let why = quorate(&line).await.unwrap_err();
-            assert!(why.contains("moving keys that other sites share"), "{why}");
+            assert!(why.contains(reason), "{why}");
         }
     });
 }

@@ -10,21 +10,20 @@ use quorate_lab::harness::Cluster;
 use rustix::process::Signal;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::strong::start_strong;
-use super::{RedisTalk, first_owner, numbered, talk};
+use super::{RedisTalk, leader, numbered, start, talk};
 use crate::network::network;
 use crate::seeds::for_seeds;
 use crate::workloads::words;
 use crate::world::World;
 
-/// A line also tries its key every second. A reply within this time shows that a notice has woken it.
+/// A reply within this time shows that no timer has caused it.
 const AT_ONCE: Duration = Duration::from_millis(100);
 
 /// By then every element that was not confirmed has returned.
 const RETURN_TIME: Duration = Duration::from_secs(17);
 
 async fn three_nodes(world: &Rc<World>) -> Cluster {
-    start_strong(world, 3, "", "redis/0/").await
+    start(world, 3, "").await
 }
 
 async fn client_of(cluster: &Cluster, node: usize) -> RedisTalk {
@@ -90,11 +89,11 @@ fn p22_eighty_workers_run_each_of_a_hundred_thousand_jobs_once() {
 
 /// sidekiq/sidekiq#4495. The seed moves the kill through the request.
 #[test]
-fn p22_an_acknowledgement_takes_effect_although_the_owner_of_its_list_is_killed() {
+fn p22_an_acknowledgement_takes_effect_although_the_leader_is_killed() {
     for_seeds(0..=5, |world| async move {
         let mut cluster = three_nodes(&world).await;
-        let owner = first_owner(&cluster, "working").await;
-        let mut worker = client_of(&cluster, owner + 1).await;
+        let leader = leader(&cluster).await;
+        let mut worker = client_of(&cluster, leader + 1).await;
         assert_eq!(worker.say("LPUSH jobs a a").await, ":2|");
         for _ in 0..2 {
             assert_eq!(worker.say("BRPOPLPUSH jobs working 1").await, "$1|a|");
@@ -103,12 +102,12 @@ fn p22_an_acknowledgement_takes_effect_although_the_owner_of_its_list_is_killed(
         network(|it| [it.delay, it.jitter] = [Duration::from_millis(2), Duration::ZERO]);
         let kill = async {
             sleep(Duration::from_millis(1 + 2 * world.seed)).await;
-            cluster.kill(owner).unwrap();
+            cluster.kill(leader).unwrap();
         };
         assert_eq!(tokio::join!(worker.say("LREM working -1 a"), kill).0, ":1|");
         assert_eq!(worker.number("LLEN working").await, 1);
-        cluster.resume(owner).await.unwrap();
-        let mut other = client_of(&cluster, owner).await;
+        cluster.resume(leader).await.unwrap();
+        let mut other = client_of(&cluster, leader).await;
         assert_eq!(other.number("LLEN working").await, 1);
     });
 }
@@ -147,30 +146,30 @@ fn p22_full_disks_refuse_a_push_and_let_the_workers_drain_the_queue() {
     });
 }
 
-/// taskforcesh/bullmq#2466 and #4585. The second round begins while the key's owner hangs.
+/// taskforcesh/bullmq#2466 and #4585. The second round begins while the leader hangs, and may also wait for an election.
 #[test]
-fn p22_the_shortest_timeout_ends_and_none_ends_a_second_late() {
+fn p22_the_shortest_timeout_ends_and_only_an_election_delays_one() {
     for_seeds(1..=1, |world| async move {
         let mut cluster = three_nodes(&world).await;
-        let owner = first_owner(&cluster, "marker").await;
-        let waits = async |cluster: &Cluster, command: &str, seconds: f64| {
-            let mut client = client_of(cluster, owner + 1).await;
+        let leader = leader(&cluster).await;
+        let waits = async |cluster: &Cluster, command: &str, seconds: f64, most: f64| {
+            let mut client = client_of(cluster, leader + 1).await;
             let began = Instant::now();
             let reply = client.say(&format!("{command} {seconds}")).await;
             assert!(["*-1|", "$-1|"].contains(&&*reply), "{command}: {reply}");
             let late = began.elapsed().as_secs_f64() - seconds;
             assert!(
-                (0.0..1.0).contains(&late),
+                (0.0..most).contains(&late),
                 "{command} {seconds}: {late} s late"
             );
         };
         for seconds in [0.001, 0.01, 0.5, 1.001, 5.0] {
             for command in ["BZPOPMIN marker", "BLPOP marker", "BRPOPLPUSH marker b"] {
-                waits(&cluster, command, seconds).await;
+                waits(&cluster, command, seconds, 0.1).await;
             }
         }
-        cluster.process(owner).signal(Signal::STOP).unwrap();
-        join_all([0.001, 0.5, 2.0].map(|it| waits(&cluster, "BLPOP marker", it))).await;
+        cluster.process(leader).signal(Signal::STOP).unwrap();
+        join_all([0.001, 0.5, 2.0].map(|it| waits(&cluster, "BLPOP marker", it, 2.0))).await;
     });
 }
 
@@ -234,7 +233,7 @@ fn p22_two_pipelined_pops_get_two_racing_pushes_in_ten_thousand_tries() {
 fn p22_a_client_that_has_closed_takes_no_element() {
     for_seeds(1..=4, |world| async move {
         let mut cluster = three_nodes(&world).await;
-        let node = (first_owner(&cluster, "jobs").await + 1) % 3;
+        let node = (leader(&cluster).await + 1) % 3;
         let mut producer = client_of(&cluster, node + 1).await;
         for signal in [Signal::CONT, Signal::STOP] {
             let mut worker = client_of(&cluster, node).await;

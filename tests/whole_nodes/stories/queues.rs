@@ -6,10 +6,9 @@ use std::time::Duration;
 use quorate_lab::harness::Cluster;
 
 use rustix::process::Signal;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{sleep, timeout};
 
-use super::strong::{ask_for_rule, start_strong};
-use super::{RedisTalk, first_owner, numbered, talk};
+use super::{RedisTalk, ask_for_rule, leader, numbered, set_rule, start, talk, within};
 use crate::seeds::for_seeds;
 use crate::workloads::words;
 use crate::world::World;
@@ -20,10 +19,10 @@ const OVERDUE: Duration = Duration::from_secs(16);
 /// Long enough for a write, and far shorter than any timer of a queue.
 const MOMENT: Duration = Duration::from_millis(200);
 
-/// Three nodes with the strong list `q`, and a worker whose node is not the list's holder.
+/// Three nodes with the strong list `q`, and a worker whose node does not lead the shard.
 struct WorkedList {
     cluster: Cluster,
-    holder: usize,
+    leader: usize,
     own: usize,
     third: usize,
     worker: RedisTalk,
@@ -31,14 +30,14 @@ struct WorkedList {
 
 impl WorkedList {
     async fn with(world: &Rc<World>, elements: &str) -> Self {
-        let cluster = start_strong(world, 3, "", "redis/0/").await;
-        let holder = first_owner(&cluster, "q").await;
-        let (own, third) = ((holder + 1) % 3, (holder + 2) % 3);
+        let cluster = start(world, 3, "").await;
+        let leader = leader(&cluster).await;
+        let (own, third) = ((leader + 1) % 3, (leader + 2) % 3);
         let mut worker = RedisTalk::to(&cluster.all_nodes()[own]).await;
         worker.say(&format!("RPUSH q {elements}")).await;
         Self {
             cluster,
-            holder,
+            leader,
             own,
             third,
             worker,
@@ -50,26 +49,14 @@ impl WorkedList {
         talk(&self.cluster.all_nodes()[self.third], commands).await
     }
 
-    fn slow_down_disks(&self, world: &World, sync_time: Duration) {
-        for node in self.cluster.all_nodes() {
-            world.hosts.of(&node.name).disk.state().sync_time = sync_time;
-        }
+    /// Waits until the list has an element again. A hanging node first keeps its link to the leader for some seconds.
+    async fn until_returned(&self, node: usize) {
+        let node = &self.cluster.all_nodes()[node];
+        within(25, "the element returns", async || {
+            talk(node, "LLEN q").await == ":1|"
+        })
+        .await;
     }
-}
-
-#[test]
-fn p22_an_element_returns_to_its_place_after_15_s_if_the_node_of_its_client_dies() {
-    for_seeds(1..=1, |world| async move {
-        let mut list = WorkedList::with(&world, "a b c d").await;
-        // The second pop was sent before the first reply, so it confirms nothing.
-        assert_eq!(list.worker.say("LPOP q|LPOP q").await, "$1|a|$1|b|");
-        sleep(MOMENT).await;
-        list.cluster.kill(list.own).unwrap();
-        sleep(Duration::from_secs(13)).await;
-        assert_eq!(list.seen("LPOP q|LLEN q").await, "$1|c|:1|");
-        sleep(Duration::from_secs(3)).await;
-        assert_eq!(list.seen("LPOP q 9").await, "*3|$1|a|$1|b|$1|d|");
-    });
 }
 
 #[test]
@@ -114,32 +101,19 @@ fn p22_a_node_that_stops_in_good_order_doubles_no_element() {
     });
 }
 
-#[test]
-fn p22_an_element_returns_at_once_if_its_client_has_left_before_the_reply() {
-    for_seeds(1..=2, |world| async move {
-        let mut list = WorkedList::with(&world, "a b").await;
-        list.slow_down_disks(&world, MOMENT / 2);
-        let pop = ["LPOP q", "BLPOP q 0"][usize::from(world.seed == 1)];
-        timeout(MOMENT / 8, list.worker.say(pop)).await.unwrap_err();
-        list.worker = RedisTalk::to(&list.cluster.all_nodes()[list.own]).await;
-        sleep(Duration::from_secs(2)).await;
-        assert_eq!(list.seen("LRANGE q 0 -1").await, "*2|$1|a|$1|b|");
-    });
-}
-
 /// The node has no majority for some seconds, so it is closing the connection when the client leaves.
 #[test]
 fn p22_an_element_returns_if_its_client_has_left_a_connection_that_was_closing() {
     for_seeds(1..=1, |world| async move {
         let mut list = WorkedList::with(&world, "a").await;
-        for node in [list.holder, list.third] {
+        for node in [list.leader, list.third] {
             list.cluster.process(node).signal(Signal::STOP).unwrap();
         }
         timeout(Duration::from_secs(7), list.worker.say("LPOP q"))
             .await
             .unwrap_err();
         list.worker = RedisTalk::to(&list.cluster.all_nodes()[list.own]).await;
-        for node in [list.holder, list.third] {
+        for node in [list.leader, list.third] {
             list.cluster.process(node).signal(Signal::CONT).unwrap();
         }
         sleep(OVERDUE).await;
@@ -154,18 +128,18 @@ fn p22_a_late_confirmation_leaves_the_mark_of_a_later_pop_alone() {
         let mut list = WorkedList::with(&world, "a").await;
         assert_eq!(list.worker.say("LPOP q").await, "$1|a|");
         list.cluster.process(list.own).signal(Signal::STOP).unwrap();
-        sleep(OVERDUE).await;
+        list.until_returned(list.leader).await;
         let mut second = RedisTalk::to(&list.cluster.all_nodes()[list.third]).await;
         assert_eq!(second.say("LPOP q").await, "$1|a|");
         list.cluster.kill(list.third).unwrap();
         list.cluster.process(list.own).signal(Signal::CONT).unwrap();
-        sleep(OVERDUE).await;
-        let holder = &list.cluster.all_nodes()[list.holder];
-        assert_eq!(talk(holder, "LPOP q").await, "$1|a|");
+        list.until_returned(list.leader).await;
+        let leader = &list.cluster.all_nodes()[list.leader];
+        assert_eq!(talk(leader, "LPOP q").await, "$1|a|");
     });
 }
 
-/// The long list is stored in rows, of which a command reads only some.
+/// The second seed has a short list.
 #[test]
 fn p22_no_command_sees_a_taken_element() {
     for_seeds(1..=2, |world| async move {
@@ -239,37 +213,9 @@ fn p22_a_blocked_client_gets_an_overdue_element_without_any_push() {
         assert_eq!(list.worker.say("LPOP q").await, "$1|a|");
         list.cluster.kill(list.own).unwrap();
         let mut second = RedisTalk::to(&list.cluster.all_nodes()[list.third]).await;
-        // A takeover or another write must not be what wakes it.
+        // An election or another write must not be what wakes it.
         sleep(Duration::from_secs(12)).await;
         assert_eq!(second.say("BLPOP q 5").await, "*2|$1|q|$1|a|");
-    });
-}
-
-#[test]
-fn p22_a_blocked_client_that_has_left_moves_nothing() {
-    for_seeds(1..=1, |world| async move {
-        let mut list = WorkedList::with(&world, "a").await;
-        let wait = list.worker.say("BRPOPLPUSH empty done 0");
-        timeout(MOMENT, wait).await.unwrap_err();
-        list.worker = RedisTalk::to(&list.cluster.all_nodes()[list.own]).await;
-        sleep(MOMENT).await;
-        assert_eq!(list.seen("RPUSH empty job").await, ":1|");
-        sleep(OVERDUE).await;
-        assert_eq!(list.seen("LLEN empty|LLEN done").await, ":1|:0|");
-    });
-}
-
-#[test]
-fn p22_a_timeout_ends_in_time_and_what_is_taken_too_late_returns() {
-    for_seeds(1..=1, |world| async move {
-        let mut list = WorkedList::with(&world, "a").await;
-        list.slow_down_disks(&world, Duration::from_millis(700));
-        let began = Instant::now();
-        assert_eq!(list.worker.say("BLPOP q 0.001").await, "*-1|");
-        assert!(began.elapsed() < Duration::from_millis(500));
-        list.slow_down_disks(&world, Duration::from_millis(1));
-        sleep(Duration::from_secs(4)).await;
-        assert_eq!(list.seen("LRANGE q 0 -1").await, "*1|$1|a|");
     });
 }
 
@@ -281,7 +227,7 @@ fn p22_without_a_majority_a_worker_waits_and_is_then_closed_without_an_error() {
         // Celery notes its task over a second connection.
         let mut second = RedisTalk::to(&list.cluster.all_nodes()[list.own]).await;
         let signal_others = |cluster: &mut Cluster, signal| {
-            for node in [list.holder, list.third] {
+            for node in [list.leader, list.third] {
                 cluster.process(node).signal(signal).unwrap();
             }
         };
@@ -296,8 +242,9 @@ fn p22_without_a_majority_a_worker_waits_and_is_then_closed_without_an_error() {
     });
 }
 
+/// Workers know that error from a Redis that restarts.
 #[test]
-fn p22_a_worker_gets_no_error_from_a_node_that_has_no_ring_yet() {
+fn p22_a_worker_gets_only_loading_from_a_node_that_has_no_ring_yet() {
     for_seeds(1..=1, |world| async move {
         let mut list = WorkedList::with(&world, "a").await;
         for node in 0..3 {
@@ -308,44 +255,9 @@ fn p22_a_worker_gets_no_error_from_a_node_that_has_no_ring_yet() {
         sleep(MOMENT).await;
         for pop in ["LPOP q", "BLPOP q 0", "XREADGROUP GROUP g c STREAMS s >"] {
             let mut worker = RedisTalk::to(&list.cluster.all_nodes()[list.own]).await;
-            let reply = worker.0.call(&words(pop)).await;
-            assert!(reply.is_err(), "{pop}: {:?}", reply.map(|it| it.value));
+            let reply = worker.say(pop).await;
+            assert!(reply.starts_with("-LOADING"), "{pop}: {reply}");
         }
-    });
-}
-
-#[test]
-fn p22_on_full_disks_a_push_is_refused_and_the_queue_drains() {
-    for_seeds(1..=1, |world| async move {
-        let mut list = WorkedList::with(&world, "a b c").await;
-        list.seen("XADD s 1 f v|XGROUP CREATE s g 0").await;
-        // A move to so large a list is tried at the list's owner.
-        list.seen(&format!("RPUSH busy {}", "x".repeat(100_000)))
-            .await;
-        for node in list.cluster.all_nodes() {
-            // This is within the reserve.
-            world.hosts.of(&node.name).disk.state().left = Some(24 << 20);
-        }
-        sleep(Duration::from_secs(3)).await;
-        for push in ["RPUSH q d", "XADD s 2 f v"] {
-            assert!(list.seen(push).await.starts_with("-OOM"), "{push}");
-        }
-        for (command, reply) in [
-            ("LPOP q", "$1|a|"),
-            ("BLMOVE q busy LEFT LEFT 1", "$1|b|"),
-            ("LREM busy 1 b", ":1|"),
-            ("LTRIM q 1 0", "+OK|"),
-            (
-                "XREADGROUP GROUP g c STREAMS s >",
-                "*1|*2|$1|s|*1|*2|$3|1-0|*2|$1|f|$1|v|",
-            ),
-            ("XACK s g 1", ":1|"),
-            ("XTRIM s MAXLEN 0", ":1|"),
-        ] {
-            assert_eq!(list.worker.say(command).await, reply, "{command}");
-        }
-        sleep(OVERDUE).await;
-        assert_eq!(list.seen("LPOP q").await, "$-1|");
     });
 }
 
@@ -353,6 +265,7 @@ fn p22_on_full_disks_a_push_is_refused_and_the_queue_drains() {
 fn p22_streams_and_waits_outside_a_strong_prefix_are_refused_with_the_rule_to_set() {
     for_seeds(1..=1, |world| async move {
         let mut list = WorkedList::with(&world, "a").await;
+        set_rule(&list.cluster, "redis/1/", false).await;
         let plain = "SELECT 1|RPUSH l a b|LPOP l|LMOVE l m LEFT LEFT";
         assert_eq!(list.worker.say(plain).await, "+OK|:2|$1|a|$1|b|");
         for command in [
@@ -370,7 +283,7 @@ fn p22_streams_and_waits_outside_a_strong_prefix_are_refused_with_the_rule_to_se
         assert!(copied.starts_with("$3|1-1|-UNSUPPORTED"), "{copied}");
         let removal = async {
             sleep(MOMENT).await;
-            ask_for_rule(&list.cluster, "redis/0/", true).await;
+            ask_for_rule(&list.cluster, "redis/0/idle", false).await;
         };
         let ended = tokio::join!(list.seen("BLPOP idle 30"), removal).0;
         assert!(ended.starts_with("-UNSUPPORTED"), "{ended}");

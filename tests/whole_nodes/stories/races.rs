@@ -11,7 +11,7 @@ use rustix::process::Signal;
 use serde_json::{Value, json};
 use tokio::time::sleep;
 
-use super::{start, talk, within};
+use super::{start, start_ordinary, talk, within};
 use crate::seeds::for_seeds;
 use crate::workloads::{ask, of_admin};
 
@@ -73,7 +73,7 @@ fn p14_through_stalls_and_a_cut_link_one_client_at_most_hears_that_it_created_a_
 #[test]
 fn p5_without_an_owner_no_answer_calls_a_key_absent_and_writes_go_on() {
     for_seeds(1..=1, |world| async move {
-        let cluster = start(&world, 5, "").await;
+        let cluster = start_ordinary(&world, 5, "").await;
         let node = &cluster.all_nodes()[0];
         let at = node.client();
         let mut name = 0;
@@ -118,7 +118,6 @@ fn p5_without_an_owner_no_answer_calls_a_key_absent_and_writes_go_on() {
             "KEYS *",
             "DBSIZE",
             "EVAL return(redis.call('GET',KEYS[1])) 1 #",
-            "EVAL return(redis.call('GET',KEYS[1])) 2 # other",
         ] {
             let reply = talk(node, &command.replace('#', &name.to_string())).await;
             assert!(reply.starts_with("-TRYAGAIN"), "{command}: {reply}");
@@ -155,7 +154,7 @@ fn p14_without_a_majority_only_a_change_may_require_that_its_key_exists() {
 #[test]
 fn a_flush_fails_where_a_single_owner_may_lack_a_key() {
     for_seeds(1..=1, |world| async move {
-        let cluster = start(&world, 4, "").await;
+        let cluster = start_ordinary(&world, 4, "").await;
         let node = &cluster.all_nodes()[0];
         let links = [0, 1].map(|a| [2, 3].map(|b| [(a, b), (b, a)]));
         cluster.treat(links.as_flattened().as_flattened(), Treatment::Cut);

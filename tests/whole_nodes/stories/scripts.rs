@@ -1,20 +1,17 @@
 //! Scripts, transactions and large values, with clients on all nodes.
 
-use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use quorate_lab::harness::simulator::Simulator;
-use quorate_lab::harness::treatment::Treatment;
 use tokio::time::sleep;
 
-use super::{RedisTalk, in_parallel, numbered, start, talk};
+use super::{RedisTalk, in_parallel, numbered, start_either, start_ordinary, talk};
 use crate::seeds::for_seeds;
 
 #[test]
 fn a_watched_transaction_loses_no_update() {
     for_seeds(1..=2, |world| async move {
-        let cluster = start(&world, 3, "").await;
+        let cluster = start_either(&world, 3).await;
         let node = &cluster.all_nodes()[0];
         let committed = in_parallel(&cluster, async |_, mut client| {
             let mut committed = 0;
@@ -55,7 +52,7 @@ fn a_watched_transaction_loses_no_update() {
 fn p14_the_release_of_a_lock_never_overtakes_the_write_before_it() {
     const UNLOCK: &str = "EVAL \"return redis.call('del', KEYS[1])\" 1";
     for_seeds(1..=3, |world| async move {
-        let cluster = start(&world, 5, "").await;
+        let cluster = start_ordinary(&world, 5, "").await;
         let slow = format!("n{}", world.seed);
         world.hosts.of(&slow).disk.state().sync_time = Duration::from_millis(10);
         for pair in 0..4 {
@@ -86,60 +83,9 @@ fn p14_the_release_of_a_lock_never_overtakes_the_write_before_it() {
 }
 
 #[test]
-fn p18_a_script_that_runs_command_by_command_keeps_its_declared_key_locked() {
-    const SLOW_ADD: &str = "EVAL \"local n = redis.call('get', KEYS[1]) or 0 redis.call('dbsize') \
-        redis.call('set', KEYS[1], n + 1) return 1\" 1 n";
-    for_seeds(1..=1, |world| async move {
-        let cluster = start(&world, 3, "").await;
-        in_parallel(&cluster, async |number, mut client| {
-            for _ in 0..10 {
-                client.number([SLOW_ADD, "INCR n"][number % 2]).await;
-            }
-            0
-        })
-        .await;
-        assert_eq!(talk(&cluster.all_nodes()[0], "INCRBY n 0").await, ":60|");
-    });
-}
-
-#[test]
-fn p18_a_script_that_runs_command_by_command_reads_the_last_write_before_its_lock() {
-    const REWRITE: &str = "local n = redis.call('hget', KEYS[1], 'n') redis.call('dbsize') \
-        redis.call('hset', KEYS[1], 'n', n) \
-        return {redis.call('hrandfield', KEYS[1]), #redis.call('hgetall', KEYS[1])}";
-    for_seeds(1..=1, |world| async move {
-        let cluster = start(&world, 3, "--read-quorum 1").await;
-        // The copy of n3 misses the latest writes, since those of n1 reach it late.
-        world.treat("n1", vec![["n1", "n3"].map(str::to_owned)], Treatment::Slow);
-        let mut client = RedisTalk::to(&cluster.all_nodes()[0]).await;
-        for key in ["a", "b", "c", "d", "e", "f"] {
-            let (add, has_ended) = (format!("HINCRBY {key} n 1"), Cell::new(false));
-            assert_eq!(client.number(&add).await, 1);
-            let script = async {
-                sleep(Duration::from_secs(1)).await;
-                let command = format!("EVAL \"{REWRITE}\" 1 {key}");
-                assert_eq!(talk(&cluster.all_nodes()[2], &command).await, "*2|$1|n|:2|");
-                has_ended.set(true);
-            };
-            let adding = async {
-                for sum in 2.. {
-                    let is_last = has_ended.get();
-                    assert_eq!(client.number(&add).await, sum);
-                    if is_last {
-                        break;
-                    }
-                    sleep(Duration::from_millis(30)).await;
-                }
-            };
-            tokio::join!(script, adding);
-        }
-    });
-}
-
-#[test]
 fn p18_a_script_that_reaches_an_unsupported_command_applies_nothing() {
     for_seeds(1..=1, |world| async move {
-        let cluster = start(&world, 3, "").await;
+        let cluster = start_ordinary(&world, 3, "").await;
         talk(&cluster.all_nodes()[0], "ZADD due 1 job").await;
         for end in [
             "redis.call('geoadd', 'q', 1)",
@@ -147,45 +93,12 @@ fn p18_a_script_that_reaches_an_unsupported_command_applies_nothing() {
             "coroutine.yield()",
             "redis.pcall('select', 1)",
         ] {
-            for keys in ["0", "1 due", "2 due q"] {
-                let script =
-                    format!("EVAL \"redis.call('zpopmin', 'due') {end}\" {keys}|ZCARD due");
-                let replies = talk(&cluster.all_nodes()[1], &script).await;
-                assert!(
-                    replies.starts_with("-UNSUPPORTED") && replies.ends_with("|:1|"),
-                    "{script}: {replies}"
-                );
-            }
-        }
-    });
-}
-
-#[test]
-fn p18_a_script_that_runs_again_draws_the_same() {
-    for_seeds(1..=1, |world| async move {
-        let cluster = start(&world, 1, "").await;
-        let mut client = RedisTalk::to(&cluster.all_nodes()[0]).await;
-        client
-            .say(&format!(
-                "SADD coin 0 1|SADD pool {}",
-                numbered(200, |n| n.to_string())
-            ))
-            .await;
-        for draw in ["math.random(2)", "redis.call('srandmember', KEYS[1])"] {
-            let script = format!(
-                "if {draw} % 2 == 0 then return 0 end return 1 + redis.call('exists', 'other')"
+            let script = format!("EVAL \"redis.call('zpopmin', 'due') {end}\" 1 due|ZCARD due");
+            let replies = talk(&cluster.all_nodes()[1], &script).await;
+            assert!(
+                replies.starts_with("-UNSUPPORTED") && replies.ends_with("|:1|"),
+                "{script}: {replies}"
             );
-            for key in ["coin", "pool"] {
-                let mut wins = 0;
-                for _ in 0..200 {
-                    wins += client.number(&format!("EVAL \"{script}\" 1 {key}")).await;
-                }
-                assert!((72..=128).contains(&wins), "{draw}, {key}: {wins}");
-            }
-        }
-        let claim = "EVAL \"return redis.call('incr', redis.call('spop', KEYS[1]))\" 2 pool other";
-        for _ in 0..20 {
-            assert_eq!(client.number(claim).await, 1);
         }
     });
 }
@@ -193,8 +106,8 @@ fn p18_a_script_that_runs_again_draws_the_same() {
 #[test]
 fn a_scan_through_all_nodes_meets_every_entry_while_its_pages_are_removed() {
     const ENTRIES: usize = 9000;
-    for_seeds(1..=1, |world| async move {
-        let cluster = start(&world, 3, "").await;
+    for_seeds(1..=2, |world| async move {
+        let cluster = start_either(&world, 3).await;
         let names: BTreeSet<String> = (0..ENTRIES).map(|n| n.to_string()).collect();
         for (add, scan, remove, step) in [
             ("SADD s", "SSCAN s", "SREM s", 1),
@@ -236,7 +149,7 @@ fn the_order_of_a_large_set_follows_changes_from_all_nodes() {
     const READ: &str = "ZCARD z|ZRANK z m90|ZRANK z m190|ZREVRANGE z 0 0 WITHSCORES";
     const ORDER: &str = ":1910|:0|:10|*2|$4|m189|$4|5189|";
     for_seeds(1..=1, |world| async move {
-        let mut cluster = start(&world, 3, "").await;
+        let mut cluster = start_ordinary(&world, 3, "").await;
         let nodes = cluster.all_nodes();
         talk(
             &nodes[0],

@@ -56,7 +56,7 @@ impl Elections<'_> {
 
 /// A returning node causes no election: [`Elections::next`] would find two.
 async fn leaders_fail_in_turn(world: Rc<World>) {
-    let mut cluster = start(&world, 4, "--redis-shard").await;
+    let mut cluster = start(&world, 4, "").await;
     let settle = || sleep(Duration::from_secs(3));
     let mut elections = Elections(&world, 0);
     let (_, first) = elections.next().await;

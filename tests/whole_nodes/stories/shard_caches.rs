@@ -2,13 +2,18 @@
 
 use std::ops::Range;
 use std::rc::Rc;
+use std::time::Duration;
 
 use quorate::client::{Client, Request};
 use quorate_lab::harness::Cluster;
 use serde_json::{Value, json};
+use tokio::time::sleep;
 
+use super::key_moves::until_stored;
 use super::shard::lines_with;
+use super::shard_http::HttpTalk;
 use super::{RedisTalk, start, status, talk, within};
+use crate::commands::quorate;
 use crate::seeds::for_seeds;
 use crate::workloads::caches::miscount;
 use crate::workloads::{REPAIR_TIME, ask, of_admin};
@@ -67,7 +72,7 @@ async fn kept(at: &str, prefix: &str) -> u64 {
 }
 
 async fn evictions_through_elections(world: Rc<World>) {
-    let mut cluster = start(&world, 4, "--redis-shard").await;
+    let mut cluster = start(&world, 4, "").await;
     let leader = || {
         lines_with(&world, "this node leads the shard")
             .last()
@@ -110,7 +115,7 @@ async fn evictions_through_elections(world: Rc<World>) {
 }
 
 async fn puts_and_refusals(world: Rc<World>) {
-    let cluster = start(&world, 3, "--redis-shard").await;
+    let cluster = start(&world, 3, "").await;
     let at = cluster.all_nodes()[1].client();
     let mut redis = RedisTalk::to(&cluster.all_nodes()[2]).await;
     let rule = json!({"prefix": "redis/0/c", "size": 2000, "only_expiring": true});
@@ -150,7 +155,7 @@ async fn puts_and_refusals(world: Rc<World>) {
 }
 
 async fn reports_of_commands(world: Rc<World>) {
-    let cluster = start(&world, 3, "--redis-shard --log-actions yes --log-keys yes").await;
+    let cluster = start(&world, 3, "--log-actions yes --log-keys yes").await;
     let nodes = cluster.all_nodes();
     let mut redis = RedisTalk::to(&nodes[1]).await;
     redis
@@ -209,4 +214,52 @@ fn p13_a_cache_on_a_shard_takes_a_put_with_an_old_clock_and_says_when_it_is_full
 #[test]
 fn the_commands_on_a_shard_show_in_top_the_log_the_metrics_and_the_status() {
     for_seeds(1..=1, reports_of_commands);
+}
+
+#[test]
+fn p2_an_http_prefix_moves_to_the_shard_as_a_cache_and_back_to_the_ring_afterwards() {
+    for_seeds(1..=1, |world| async move {
+        let cluster = start(&world, 3, "").await;
+        let at = cluster.all_nodes()[2].client();
+        let http = HttpTalk(at.clone());
+        let run = async |words: &str| {
+            quorate(&format!("{words} --yes --admin {}", cluster.admin(1))).await
+        };
+        let write = async |prefix: &str, numbers: Range<u32>| {
+            for number in numbers {
+                let put = format!(r#"POST /v1/{prefix}{number} {{"value":"{number:01000}"}}"#);
+                http.expect(&put, json!({"status": 201})).await;
+            }
+        };
+        let pages = async || {
+            let mut page = http
+                .with("", "GET /v1/?prefix=pages/&values=true&limit=1000")
+                .await;
+            let keys = page["keys"].as_array_mut().unwrap().iter_mut();
+            Vec::from_iter(keys.map(|it| [it["key"].take(), it["value"].take()]))
+        };
+        write("carts/", 0..5).await;
+        write("pages/", 0..30).await;
+        let on_ring = pages().await;
+
+        run(&format!("cache set pages/ --size {SIZE}"))
+            .await
+            .unwrap();
+        until_stored(&cluster, [5, 30]).await;
+        assert_eq!(pages().await, on_ring);
+        let why = run("strong remove pages/").await.unwrap_err();
+        assert!(why.contains("quorate cache remove"), "{why}");
+        write("pages/", 30..130).await;
+        within(10, "the cache fits", async || pages().await.len() < 60).await;
+        assert_eq!(miscount(&at).await, None);
+        let cached = pages().await;
+        assert!(cached.len() > 45, "{}", cached.len());
+
+        run("cache remove pages/").await.unwrap();
+        until_stored(&cluster, [5 + cached.len() as u64, 0]).await;
+        assert_eq!(pages().await, cached);
+        write("pages/", 130..230).await;
+        sleep(Duration::from_secs(10)).await;
+        assert_eq!(pages().await.len(), cached.len() + 100);
+    });
 }

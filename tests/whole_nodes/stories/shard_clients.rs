@@ -42,12 +42,7 @@ enum LeaderFault {
 
 impl ShardStory {
     async fn with(world: Rc<World>, nodes: u16) -> Self {
-        let cluster = start(
-            &world,
-            nodes,
-            "--redis-shard --tombstone-grace 2 --quarantine 2",
-        )
-        .await;
+        let cluster = start(&world, nodes, "--tombstone-grace 2 --quarantine 2").await;
         assert_eq!(talk(&cluster.all_nodes()[0], "GET a").await, "$-1|");
         Self { world, cluster }
     }

@@ -188,7 +188,7 @@ async fn work_that_would_miss_the_keys_is_refused(cluster: &Cluster) {
     let refusal = json!({"outcome": "not_applied"});
     let answer = (admin.expect_with("", "GET /replica/redis/0/text", refusal)).await;
     let message = answer["message"].as_str().unwrap();
-    assert!(message.contains("--redis-shard"), "{answer}");
+    assert!(message.contains("the ring's replicas"), "{answer}");
 
     let (other, listed) = ("redis/16/a", "GET /v1/?prefix=redis/16");
     let create = format!(r#"POST /v1/{other} {{"value":1}}"#);
@@ -217,7 +217,7 @@ async fn writes_without_a_majority_end_in_time(cluster: &mut Cluster, nodes: &[H
 }
 
 async fn both_protocols(world: Rc<World>) {
-    let mut cluster = start(&world, 3, "--redis-shard").await;
+    let mut cluster = start(&world, 3, "").await;
     let nodes = Vec::from_iter(cluster.all_nodes().iter().map(|it| HttpTalk(it.client())));
     let mut redis = RedisTalk::to(&cluster.all_nodes()[1]).await;
     http_sees_what_redis_writes(&nodes[0], &mut redis).await;

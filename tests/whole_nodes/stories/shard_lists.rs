@@ -101,7 +101,7 @@ async fn a_page_shows_values_as_a_read_does(at: &str, redis: &mut RedisTalk) {
 }
 
 async fn lists(world: Rc<World>) {
-    let cluster = start(&world, 3, "--redis-shard").await;
+    let cluster = start(&world, 3, "").await;
     let nodes = cluster.all_nodes();
     for (number, key) in KEYS.into_iter().enumerate() {
         // A checkpoint takes the first half.
@@ -125,7 +125,7 @@ fn a_list_has_the_keys_of_the_ring_and_of_the_shard_in_one_order() {
 /// After a restart, all keys are only on the disk.
 async fn slow_reads(world: Rc<World>) {
     const READ_TIME: Duration = Duration::from_millis(100);
-    let mut cluster = start(&world, 1, "--redis-shard").await;
+    let mut cluster = start(&world, 1, "").await;
     let fill = format!("MSET {}", numbered(20, |it| format!("key{it} {it}")));
     assert_eq!(talk(&cluster.all_nodes()[0], &fill).await, "+OK|");
     sleep(Duration::from_secs(11)).await;

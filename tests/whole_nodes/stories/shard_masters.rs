@@ -11,7 +11,7 @@ use super::{RedisTalk, start, talk};
 use crate::seeds::for_seeds;
 use crate::world::World;
 
-const FLAGS: &str = "--redis-shard --sentinel-name m";
+const FLAGS: &str = "--sentinel-name m";
 const SETTLING: Duration = Duration::from_secs(5);
 
 /// The master that a node names, and the node that has last begun to lead.

@@ -42,10 +42,9 @@ fn value_of(key: usize, round: usize) -> String {
 
 impl MemberStory {
     async fn with(world: Rc<World>, founders: u16, spares: u16) -> Self {
-        let flags = ["--redis-shard".to_owned()];
         let simulator: Rc<dyn Simulator> = world.clone();
         let nodes = (founders, spares);
-        let cluster = Cluster::start(nodes, Wiring::Direct, &world.dir, &flags, Some(&simulator));
+        let cluster = Cluster::start(nodes, Wiring::Direct, &world.dir, &[], Some(&simulator));
         let cluster = cluster.await.unwrap();
         let story = Self { world, cluster };
         story

@@ -18,7 +18,7 @@ const PAUSE: Duration = Duration::from_millis(50);
 #[test]
 fn p13_a_moment_has_the_writes_that_were_made_while_the_leader_did_not_know_the_time() {
     for_seeds(1..=1, |world| async move {
-        let cluster = start(&world, 3, "--redis-shard").await;
+        let cluster = start(&world, 3, "").await;
         sleep(20 * PAUSE).await;
         let backup = FollowingBackup::start(&world.dir, &cluster.admin(0));
         backup.until_complete().await;

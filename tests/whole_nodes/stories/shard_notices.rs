@@ -11,9 +11,9 @@ use rustix::process::Signal;
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep, timeout};
 
+use super::both_ways;
 use super::shard::lines_with;
 use super::shard_http::HttpTalk;
-use super::strong::both_ways;
 use super::tracking::TrackingTalk;
 use super::{RedisTalk, start, talk};
 use crate::network::network;
@@ -41,7 +41,7 @@ async fn write_unheard(world: &World, cluster: &mut Cluster, commands: &str) {
 #[test]
 fn a_cache_is_emptied_when_its_node_may_have_missed_a_notice() {
     for_seeds(1..=1, |world| async move {
-        let mut cluster = start(&world, 5, "--redis-shard").await;
+        let mut cluster = start(&world, 5, "").await;
         let commands = "HELLO 3|CLIENT TRACKING ON|GET k|GET other";
         let mut client = TrackingTalk::to(&cluster.all_nodes()[3], commands).await;
         assert_eq!(client.told_within(10_000).await, "");
@@ -62,7 +62,7 @@ fn a_cache_is_emptied_when_its_node_may_have_missed_a_notice() {
 #[test]
 fn no_invalidation_is_lost_by_overtaking_its_read() {
     for_seeds(1..=1, |world| async move {
-        let cluster = start(&world, 4, "--redis-shard").await;
+        let cluster = start(&world, 4, "").await;
         let nodes = cluster.all_nodes();
         let mut client = TrackingTalk::to(&nodes[3], "HELLO 3|CLIENT TRACKING ON|GET k").await;
         let mut writer = RedisTalk::to(&nodes[3]).await;
@@ -86,7 +86,7 @@ fn no_invalidation_is_lost_by_overtaking_its_read() {
 #[test]
 fn a_wait_ends_with_each_kind_of_change_on_any_node() {
     for_seeds(1..=1, |world| async move {
-        let mut cluster = start(&world, 4, "--redis-shard").await;
+        let mut cluster = start(&world, 4, "").await;
         let nodes = Vec::from_iter(cluster.all_nodes().iter().map(|it| HttpTalk(it.client())));
         let mut redis = RedisTalk::to(&cluster.all_nodes()[1]).await;
         let rows = [
@@ -151,7 +151,7 @@ async fn changes(node: &NodeProcess, cursor: &mut Value) -> String {
 #[test]
 fn a_feed_names_the_changed_keys_of_both_engines() {
     for_seeds(1..=1, |world| async move {
-        let mut cluster = start(&world, 4, "--redis-shard").await;
+        let mut cluster = start(&world, 4, "").await;
         let (nodes, cursor) = (cluster.all_nodes(), &mut Value::Null);
         assert_eq!(changes(&nodes[0], cursor).await, "gap");
         talk(&nodes[1], "SET a 1|SELECT 3|RPUSH b x").await;
@@ -205,7 +205,7 @@ impl WatchTalk {
 #[test]
 fn a_watch_follows_the_keys_of_both_engines() {
     for_seeds(1..=1, |world| async move {
-        let mut cluster = start(&world, 4, "--redis-shard").await;
+        let mut cluster = start(&world, 4, "").await;
         let nodes = cluster.all_nodes();
         let mut redis = RedisTalk::to(&nodes[0]).await;
         let http = HttpTalk(nodes[1].client());

@@ -9,7 +9,7 @@ use crate::seeds::for_seeds;
 use crate::world::World;
 
 async fn long_pipeline(world: Rc<World>) {
-    let cluster = start(&world, 3, "--redis-shard").await;
+    let cluster = start(&world, 3, "").await;
     let mut client = RedisTalk::to(&cluster.all_nodes()[0]).await;
     let pipeline = ["SET a 1"; 1000].join("|");
     // A new node expects large answers at first.

@@ -14,7 +14,7 @@ use super::shard::lines_with;
 use super::shard_http::HttpTalk;
 use super::sites::{StorySite, unlinked_sites};
 use super::tracking::TrackingTalk;
-use super::{RedisTalk, numbered, within};
+use super::{RedisTalk, numbered, set_rule, within};
 use crate::scheduler::up_to;
 use crate::seeds::{SeedOutcome, by_tier, for_seeds};
 use crate::workloads::{self, ask};
@@ -29,21 +29,20 @@ async fn linked<const SITES: usize>(
     nodes: u16,
     prefix: &str,
 ) -> [StorySite; SITES] {
-    with_home(world, nodes, prefix, "--redis-shard --tombstone-grace 1").await
+    with_home(world, nodes, prefix, true).await
 }
 
-/// The flags of a test whose odd seeds keep the Redis keys on the ring.
-fn ring_or_shard(world: &World) -> &'static str {
-    ["--redis-shard", ""][world.seed as usize % 2]
-}
-
-async fn with_home<const SITES: usize>(
+/// The same. With `keeps_default`, Redis keys are strong and others ordinary; without it, all are ordinary.
+pub(super) async fn with_home<const SITES: usize>(
     world: &Rc<World>,
     nodes: u16,
     prefix: &str,
-    flags: &str,
+    keeps_default: bool,
 ) -> [StorySite; SITES] {
-    let sites = unlinked_sites(world, nodes, flags).await;
+    let sites = unlinked_sites(world, nodes, "--tombstone-grace 1").await;
+    if !keeps_default {
+        set_rule(&sites[0].cluster, prefix, false).await;
+    }
     let prefixes = [prefix.to_owned()];
     link(
         &sites.each_ref().map(|it| it.operated.clone()),
@@ -56,26 +55,26 @@ async fn with_home<const SITES: usize>(
 }
 
 impl StorySite {
-    async fn name_home(&self, prefix: &str, site: &str) {
+    pub(super) async fn name_home(&self, prefix: &str, site: &str) {
         self.change("home", json!({"prefix": prefix, "site": site}))
             .await;
     }
 
-    async fn until_reply(&self, commands: &str, wanted: &str) {
+    pub(super) async fn until_reply(&self, commands: &str, wanted: &str) {
         within(30, &format!("{commands} gets {wanted}"), async || {
             self.say(commands).await == wanted
         })
         .await;
     }
 
-    async fn shown(&self) -> Value {
+    pub(super) async fn shown(&self) -> Value {
         ask(&self.cluster.admin(0), "GET", "/sites", None)
             .await
             .unwrap()
             .1
     }
 
-    async fn http(&self, header: &str, line: &str) -> Value {
+    pub(super) async fn http(&self, header: &str, line: &str) -> Value {
         HttpTalk(self.cluster.all_nodes()[0].client())
             .with(header, line)
             .await
@@ -87,7 +86,7 @@ impl StorySite {
 }
 
 /// Cuts the links between the nodes of two sites. Without two, it heals them.
-fn cut(world: &World, pair: &[&StorySite]) {
+pub(super) fn cut(world: &World, pair: &[&StorySite]) {
     let names =
         |site: &StorySite| Vec::from_iter(site.cluster.member_nodes().map(|it| it.name.clone()));
     let mut links = Vec::new();
@@ -229,7 +228,7 @@ fn p17_a_forgotten_home_shows_its_own_keys_until_its_rejoin_replaces_them() {
 #[test]
 fn p17_the_late_answer_of_a_forgotten_home_acknowledges_nothing() {
     for_seeds(1..=2, |world| async move {
-        let [eu, us] = &with_home::<2>(&world, 1, ALL, ring_or_shard(&world)).await;
+        let [eu, us] = &with_home::<2>(&world, 1, ALL, world.seed == 2).await;
         us.until_reply("INCR id|WAIT 1 0", ":1|:1|").await;
         let mut client = us.client().await;
         assert_eq!(client.say("GET id").await, "$1|1|");
@@ -247,16 +246,16 @@ fn p17_the_late_answer_of_a_forgotten_home_acknowledges_nothing() {
     });
 }
 
-/// One client writes in the home, on the ring or on the shard. With a shard, another one writes through a third site.
+/// One client writes in the home, on the ring or on the shard. On the shard, another one writes through a third site.
 #[test]
 fn p17_a_wait_never_confirms_a_write_that_a_rejoin_has_discarded() {
     for_seeds(1..=2, |world| async move {
-        let flags = ring_or_shard(&world);
-        let sites: [_; 3] = with_home(&world, 1, ALL, flags).await;
+        let is_strong = world.seed == 2;
+        let sites: [_; 3] = with_home(&world, 1, ALL, is_strong).await;
         let operated = sites.each_ref().map(|it| it.operated.clone());
         let [eu, us, ap] = &sites;
         let mut clients = vec![eu.client().await, ap.client().await];
-        clients.truncate(2 - usize::from(flags.is_empty()));
+        clients.truncate(1 + usize::from(is_strong));
         us.until_reply("SET sent 1|WAIT 2 0", "+OK|:2|").await;
         cut(&world, &[eu, us]);
         // With a full disk, the third site still forwards requests, and takes no copies.
@@ -291,13 +290,11 @@ fn p17_a_wait_never_confirms_a_write_that_a_rejoin_has_discarded() {
 #[test]
 fn a_site_joins_only_without_such_keys_and_serves_once_it_has_all_of_them() {
     for_seeds(1..=1, |world| async move {
-        let [mut eu, us] = unlinked_sites(&world, 1, "--redis-shard").await;
+        let [mut eu, us] = unlinked_sites(&world, 1, "").await;
         let pairs = numbered(20_000, |n| format!("key{n} {n}"));
         eu.say(&format!("MSET {pairs}|HSET huge {pairs}")).await;
         eu.change("create", json!({"name": "eu", "share": [ALL]}))
             .await;
-        let other = json!({"name": "us", "addresses": us.operated.addresses});
-        eu.refuses("/sites/add", other, "quorate site home").await;
         eu.name_home(ALL, "eu").await;
         eu.operated.add(&us.operated).await.unwrap();
         assert_eq!(eu.say("GET key1").await, "$1|1|");
@@ -322,29 +319,6 @@ fn a_site_joins_only_without_such_keys_and_serves_once_it_has_all_of_them() {
         us.name_home(ALL, "us").await;
         us.change("forget", json!({"name": "eu"})).await;
         us.until_reply("DBSIZE|HLEN huge", ":20001|:20000|").await;
-    });
-}
-
-#[test]
-fn sites_refuse_each_other_if_only_one_has_a_shard() {
-    for_seeds(1..=1, |world| async move {
-        let eu = StorySite::start(&world, (0, 2), 1, "--redis-shard").await;
-        let us = StorySite::start(&world, (1, 2), 1, "").await;
-        eu.change("create", json!({"name": "eu", "share": [ALL]}))
-            .await;
-        eu.name_home(ALL, "eu").await;
-        eu.operated.add(&us.operated).await.unwrap();
-        us.change(
-            "join",
-            json!({"name": "us", "addresses": eu.operated.addresses}),
-        )
-        .await;
-        sleep(10 * SECOND).await;
-        let shown = us.shown().await;
-        assert!(
-            shown["stage"] == "copying" && shown.to_string().contains("it has --redis-shard"),
-            "{shown}"
-        );
     });
 }
 

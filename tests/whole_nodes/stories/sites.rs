@@ -7,7 +7,7 @@ use quorate_lab::harness::node::Wiring;
 use quorate_lab::harness::sites::{OperatedSite, link, prepare_secret};
 use serde_json::{Value, json};
 
-use super::{RedisTalk, start_wired, status, talk, within};
+use super::{RedisTalk, in_parallel, set_rule, start_wired, status, talk, within};
 use crate::network::network;
 use crate::seeds::for_seeds;
 use crate::workloads::ask;
@@ -32,7 +32,7 @@ pub(super) async fn unlinked_sites<const SITES: usize>(
     sites.try_into().ok().unwrap()
 }
 
-/// The sites eu and us, which share database 0.
+/// The sites eu and us, which share database 0. Its keys are ordinary.
 pub(super) async fn two_sites(world: &Rc<World>, nodes: u16) -> [StorySite; 2] {
     let sites = unlinked_sites(world, nodes, "--tombstone-grace 1").await;
     let operated = sites.each_ref().map(|it| it.operated.clone());
@@ -64,6 +64,14 @@ impl StorySite {
 
     pub(super) async fn change(&self, verb: &str, body: Value) {
         self.operated.change(verb, &body).await.unwrap();
+    }
+
+    /// Checks that a change is refused, and that the message has this text.
+    pub(super) async fn refuses(&self, path: &str, body: Value, text: &str) {
+        let answer = ask(&self.cluster.admin(0), "POST", path, Some(&body)).await;
+        let answer = answer.unwrap().1;
+        assert_eq!(answer["code"], "change_refused", "{path}: {answer}");
+        assert!(answer.to_string().contains(text), "{path}: {answer}");
     }
 
     /// Refuses the calls of the other site, or takes them again. Its own calls still leave.
@@ -122,6 +130,7 @@ fn p17_nothing_is_cleaned_up_while_a_site_is_away_and_a_renewed_session_stays() 
                 async || eu.stored("tombstones").await + us.stored("tombstones").await == 0;
             within(60, "the tombstones are forgotten", are_gone).await;
         };
+        set_rule(&eu.cluster, "redis/1/", false).await;
         eu.say("SELECT 1|SET private 1").await;
         let written = eu
             .say("SET shared 1|SET renewed 1 EX 10|SET ended 1 EX 10|WAIT 1 0")
@@ -175,5 +184,24 @@ fn p17_nothing_is_cleaned_up_while_a_site_is_away_and_a_renewed_session_stays() 
             [eu.say("GET shared").await, us.say("GET shared").await],
             ["$-1|"; 2]
         );
+    });
+}
+
+#[test]
+fn p18_a_script_on_one_key_runs_in_its_distant_home_and_a_multi_key_by_key() {
+    const COUNT: &str =
+        "EVAL \"return redis.call('set', KEYS[1], redis.call('get', KEYS[1]) + 1) and 1\" 1 far";
+    for_seeds(1..=1, |world| async move {
+        let [eu, us] = &two_sites(&world, 1).await;
+        for site in [eu, us] {
+            site.name_home("redis/0/far", "eu").await;
+        }
+        us.until_reply("INCRBY far 0", ":0|").await;
+        in_parallel(&us.cluster, async |_, mut client| {
+            client.number(COUNT).await
+        })
+        .await;
+        let replies = us.say("MULTI|INCR near|INCR far|EXEC").await;
+        assert_eq!(replies, "+OK|+QUEUED|+QUEUED|*2|:1|:7|");
     });
 }

@@ -3,28 +3,17 @@
 use std::time::Duration;
 
 use quorate_lab::harness::node::NodeProcess;
-use quorate_lab::harness::treatment::Treatment;
 use rustix::process::Signal;
 use serde_json::json;
 use tokio::time::{Instant, sleep};
 
-use super::strong::{ask_for_rule, both_ways, until_in_force};
 use super::{RedisTalk, numbered, start, talk, within};
 use crate::network::network;
 use crate::seeds::for_seeds;
-use crate::workloads::{ask, of_admin, words};
+use crate::workloads::{ask, words};
 
 /// The invalidation of all keys.
 const ALL: &str = "*";
-
-/// The flags of a cluster, and how many milliseconds later it may tell an expiry. A shard looks for those at intervals.
-fn engine(has_shard: bool) -> (&'static str, u64) {
-    if has_shard {
-        ("--redis-shard", 100)
-    } else {
-        ("", 0)
-    }
-}
 
 /// A connection that keeps the invalidations which arrive between its replies.
 pub(super) struct TrackingTalk(RedisTalk, pub(super) Vec<String>);
@@ -78,18 +67,12 @@ impl TrackingTalk {
 
 #[test]
 fn a_client_is_told_once_of_each_change_of_a_key_that_it_has_read() {
-    for_seeds(1..=3, |world| async move {
+    for_seeds(1..=1, |world| async move {
         network(|it| it.jitter = Duration::from_millis(4));
-        let has_shard = world.seed == 3;
-        let (flags, late) = engine(has_shard);
-        let cluster = start(&world, 3, flags).await;
+        let cluster = start(&world, 3, "").await;
         let [here, there, _] = cluster.all_nodes() else {
             panic!()
         };
-        if world.seed == 2 {
-            ask_for_rule(&cluster, "redis/0/", false).await;
-            until_in_force(&cluster).await;
-        }
         let mut client = TrackingTalk::to(here, "HELLO 3|CLIENT TRACKING ON").await;
         for (write, read) in [
             ("SET k 1", "GET k"),
@@ -103,7 +86,6 @@ fn a_client_is_told_once_of_each_change_of_a_key_that_it_has_read() {
             ("HSET k b 2", "HGETALL k"),
         ] {
             talk(there, write).await;
-            // The last replica reports the write after this read.
             client.say(read).await;
             assert_eq!(client.told().await, "", "{read}");
             talk(there, "SET unread 1|EXPIRE k 1000|SET k 5").await;
@@ -115,31 +97,22 @@ fn a_client_is_told_once_of_each_change_of_a_key_that_it_has_read() {
         assert_eq!(client.told().await, "k");
         client.say("GET k").await;
         assert_eq!(client.told_within(700).await, "");
-        assert_eq!(client.told_within(150 + late).await, "k");
+        assert_eq!(client.told_within(250).await, "k");
         client.say("SET k 8|GET k").await;
         talk(there, "FLUSHDB").await;
         let of_other_node = client.told().await;
         talk(here, "FLUSHALL").await;
         let told = format!("{of_other_node}, {}", client.told().await);
+        assert_eq!(told, "k other *, *");
+        client.say("GET k").await;
+        client.0.0.send(b"BLPOP none 1\r\n").await.unwrap();
+        talk(there, "SET k 9").await;
         assert_eq!(
-            told,
-            if has_shard {
-                "k other *, *"
-            } else {
-                "k, other *"
-            }
+            client.0.0.receive().await.unwrap().raw[0],
+            b'>',
+            "a blocked client is told at once"
         );
-        if world.seed > 1 {
-            client.say("GET k").await;
-            client.0.0.send(b"BLPOP none 1\r\n").await.unwrap();
-            talk(there, "SET k 9").await;
-            assert_eq!(
-                client.0.0.receive().await.unwrap().raw[0],
-                b'>',
-                "a blocked client is told at once"
-            );
-            client.0.0.receive().await.unwrap();
-        }
+        client.0.0.receive().await.unwrap();
         client.say("GET k|CLIENT TRACKING OFF").await;
         talk(there, "SET k 9").await;
         assert_eq!(client.told().await, "");
@@ -151,10 +124,9 @@ fn a_client_is_told_once_of_each_change_of_a_key_that_it_has_read() {
 
 #[test]
 fn the_options_choose_the_keys_of_which_a_client_is_told() {
-    for_seeds(1..=2, |world| async move {
+    for_seeds(1..=1, |world| async move {
         network(|it| it.jitter = Duration::from_millis(4));
-        let (flags, late) = engine(world.seed == 2);
-        let cluster = start(&world, 3, flags).await;
+        let cluster = start(&world, 3, "").await;
         let [here, there, _] = cluster.all_nodes() else {
             panic!()
         };
@@ -193,15 +165,14 @@ fn the_options_choose_the_keys_of_which_a_client_is_told() {
         let mut client = TrackingTalk::to(here, "HELLO 3|CLIENT TRACKING ON BCAST").await;
         talk(there, "SET a 1 PX 1000").await;
         assert_eq!(client.told_within(900).await, "a");
-        assert_eq!(client.told_within(150 + late).await, "a");
+        assert_eq!(client.told_within(250).await, "a");
     });
 }
 
 #[test]
 fn a_client_is_told_of_an_eviction_and_of_keys_that_leave_the_full_table() {
-    for_seeds(1..=2, |world| async move {
-        let flags = format!("--memory 256MiB {}", engine(world.seed == 2).0);
-        let cluster = start(&world, 3, &flags).await;
+    for_seeds(1..=1, |world| async move {
+        let cluster = start(&world, 3, "--memory 256MiB").await;
         let [here, there, _] = cluster.all_nodes() else {
             panic!()
         };
@@ -248,60 +219,10 @@ fn a_client_is_told_of_an_eviction_and_of_keys_that_leave_the_full_table() {
 }
 
 #[test]
-fn a_node_that_may_have_missed_a_change_invalidates_everything() {
-    for_seeds(1..=1, |world| async move {
-        let cluster = start(&world, 3, "").await;
-        let [here, there, _] = cluster.all_nodes() else {
-            panic!()
-        };
-        let mut client = TrackingTalk::to(here, "HELLO 3|CLIENT TRACKING ON|GET k").await;
-        world.hosts.signal(&there.name, Signal::STOP);
-        assert_eq!(client.told_within(8500).await, "k *");
-        client.say("GET k").await;
-        assert_eq!(
-            client.told_within(20_000).await,
-            "",
-            "caching goes on while a member is down"
-        );
-        world.hosts.signal(&there.name, Signal::CONT);
-        assert!(client.told_within(10_000).await.starts_with("k *"));
-    });
-}
-
-/// One owner and a fallback answer. The cut is too short to fail a poll for notices.
-#[test]
-fn what_fallbacks_have_answered_is_not_cached_for_long() {
-    for_seeds(1..=2, |world| async move {
-        let cluster = start(&world, 6, "").await;
-        let nodes = cluster.all_nodes();
-        let ring = of_admin(&nodes[0].client(), "/ring/redis%2F0%2Fk").await;
-        let is_owner = |node: &usize| {
-            ring["owners"]
-                .as_array()
-                .unwrap()
-                .contains(&json!(nodes[*node].name))
-        };
-        let (owners, others): (Vec<usize>, Vec<usize>) = (0..nodes.len()).partition(is_owner);
-        let here = &nodes[others[0]];
-        talk(here, "SET k 1").await;
-        let mut client = TrackingTalk::to(here, "HELLO 3|CLIENT TRACKING ON|GET other").await;
-        assert_eq!(client.told_within(1000).await, "");
-        let links: Vec<_> = owners[1..].iter().map(|it| (others[0], *it)).collect();
-        cluster.treat(&both_ways(&links), Treatment::Cut);
-        assert_eq!(client.say("GET k").await.unwrap(), "$1|1|");
-        cluster.treat(&[], Treatment::Cut);
-        assert_eq!(client.told_within(2500).await, "k");
-        assert_eq!(client.say("GET k").await.unwrap(), "$1|1|");
-        assert_eq!(client.told_within(10_000).await, "");
-    });
-}
-
-#[test]
 fn invalidations_are_redirected_to_a_client_of_any_node_which_learns_when_they_end() {
-    for_seeds(1..=6, |world| async move {
-        let case = (world.seed - 1) % 3 + 1;
-        let flags = format!("--drain-delay 0 {}", engine(world.seed > 3).0);
-        let cluster = start(&world, 3, &flags).await;
+    for_seeds(1..=3, |world| async move {
+        let case = world.seed;
+        let cluster = start(&world, 3, "--drain-delay 0").await;
         let [here, there, third] = cluster.all_nodes() else {
             panic!()
         };

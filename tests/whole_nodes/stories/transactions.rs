@@ -1,31 +1,18 @@
-//! Transactions on several keys that race each other (P18).
+//! Transactions on several strong keys that race each other (P21).
 
 use std::cell::Cell;
 use std::time::Duration;
 
-use futures_util::future::join_all;
-use quorate_lab::harness::Cluster;
 use tokio::time::sleep;
 
-use super::{RedisTalk, in_parallel, numbered, start, talk, under_transactions};
+use super::{in_parallel, numbered, start, talk};
 use crate::network::network;
 use crate::scheduler::up_to;
 use crate::seeds::for_seeds;
-use crate::workloads::ask_redis;
-
-#[test]
-fn p18_without_faults_each_transaction_runs_as_if_alone() {
-    for_seeds(1..=4, |world| async move {
-        network(|it| it.jitter = Duration::from_millis(5));
-        let mut cluster = start(&world, 4, "--tombstone-grace 2").await;
-        let wait = async |_: &mut Cluster| sleep(Duration::from_secs(3)).await;
-        under_transactions(&world, &mut cluster, true, wait).await;
-    });
-}
 
 /// Each script counts in both keys, and gives them a lifetime that often ends during the next one.
 #[test]
-fn p18_keys_with_one_lifetime_end_together() {
+fn p21_keys_with_one_lifetime_end_together() {
     const COUNT: &str = "EVAL \"local a, b = redis.call('incr', 'a'), redis.call('incr', 'b') \
         redis.call('pexpire', 'a', 80) redis.call('pexpire', 'b', 80) return a == b and a or -1\" 2 a b";
     for_seeds(1..=2, |world| async move {
@@ -45,44 +32,9 @@ fn p18_keys_with_one_lifetime_end_together() {
     });
 }
 
-/// The moves wait at one node and go in both directions, so they would share a commit if that were allowed.
 #[test]
-fn p18_a_member_that_moves_while_its_node_is_killed_never_ends_in_neither_set() {
-    for_seeds(1..=2, |world| async move {
-        network(|it| it.jitter = Duration::from_millis(10));
-        let mut cluster = start(&world, 3, "").await;
-        for round in 0..16 {
-            let sets = ["a", "b"].map(|it| format!("{it}{round}"));
-            let fill = (0..12).map(|n| format!("SADD {} {n}", sets[n % 2]));
-            talk(&cluster.all_nodes()[1], &fill.collect::<Vec<_>>().join("|")).await;
-            let at = cluster.all_nodes()[0].client();
-            let to_and_fro = async |n: usize| {
-                let moves = (n..n + 40)
-                    .map(|turn| format!("SMOVE {} {} {n}", sets[turn % 2], sets[1 - turn % 2]));
-                let moves: Vec<String> = moves.collect();
-                ask_redis(&at, &moves.iter().map(String::as_str).collect::<Vec<_>>()).await
-            };
-            let kill = async {
-                sleep(up_to(Duration::from_millis(300))).await;
-                cluster.kill(0).unwrap();
-            };
-            let (replies, ()) = tokio::join!(join_all((0..12).map(to_and_fro)), kill);
-            assert!(
-                replies.iter().any(Option::is_none),
-                "the kill came too late"
-            );
-            sleep(Duration::from_millis(100)).await;
-            let mut client = RedisTalk::to(&cluster.all_nodes()[1]).await;
-            let union = client.strings(&format!("SUNION {}", sets.join(" "))).await;
-            assert_eq!(union.len(), 12, "{union:?}");
-            cluster.resume(0).await.unwrap();
-        }
-    });
-}
-
-#[test]
-fn p18_a_rename_loses_no_write_and_a_member_moves_once() {
-    for_seeds(1..=2, |world| async move {
+fn p21_a_rename_loses_no_write_and_a_member_moves_once() {
+    for_seeds(1..=1, |world| async move {
         let (cluster, writers) = (start(&world, 3, "").await, Cell::new(5));
         let counted = in_parallel(&cluster, async |n, mut client| {
             if n > 0 {
@@ -119,7 +71,7 @@ fn p18_a_rename_loses_no_write_and_a_member_moves_once() {
 
 /// Each client moves members between two sets in its own way, or counts them. So each pair of ways races.
 #[test]
-fn p18_every_kind_of_transaction_keeps_a_sum_beside_every_other() {
+fn p21_every_kind_of_transaction_keeps_a_sum_beside_every_other() {
     const MOVE: &str = "EVAL \"local one = redis.call('spop', ARGV[1]) \
         return one and redis.call('sadd', ARGV[2], one) or 0\" 0";
     const SWAP: &str = "EVAL \"redis.call('sunionstore', 'c', KEYS[1]) redis.call('sunionstore', KEYS[1], KEYS[2]) \
@@ -128,7 +80,6 @@ fn p18_every_kind_of_transaction_keeps_a_sum_beside_every_other() {
         "EVAL_RO \"return redis.call('scard', ARGV[1]) + redis.call('scard', ARGV[2])\" 0";
     for_seeds(1..=2, |world| async move {
         let cluster = start(&world, 3, "").await;
-        // The larger sets stay at their owners.
         let size = [20, 600][world.seed as usize % 2];
         let members = numbered(size as usize, |n| n.to_string());
         talk(&cluster.all_nodes()[0], &format!("SADD a {members}")).await;
@@ -158,5 +109,22 @@ fn p18_every_kind_of_transaction_keeps_a_sum_beside_every_other() {
             0
         })
         .await;
+    });
+}
+
+/// The tags overlap, and most of their entries are gone.
+#[test]
+fn p21_a_script_on_two_tags_deletes_more_than_ten_thousand_entries() {
+    const CLEAN: &str = "EVAL \"local n = 0 for _, tag in ipairs(KEYS) do \
+        for _, entry in ipairs(redis.call('smembers', tag)) do n = n + redis.call('del', entry) end \
+        redis.call('del', tag) end return n\" 2 first second";
+    for_seeds(1..=1, |world| async move {
+        let cluster = start(&world, 1, "").await;
+        let node = &cluster.all_nodes()[0];
+        let (value, all) = ("v".repeat(1000), numbered(10_500, |n| n.to_string()));
+        let entries = numbered(100, |n| format!("{n} {value}"));
+        let fill = format!("SADD first {all}|SADD second 1 2|MSET {entries}");
+        assert_eq!(talk(node, &fill).await, ":10500|:2|+OK|");
+        assert_eq!(talk(node, &format!("{CLEAN}|DBSIZE")).await, ":100|:0|");
     });
 }

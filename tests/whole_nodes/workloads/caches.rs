@@ -1,29 +1,29 @@
-//! The clients of `quorate verify --cache`. In the end, the evictors' own counts must also equal those of a scan.
+//! The clients of `quorate verify --cache`. In the end, the shard's own counts must also equal those of a scan.
 
 use std::time::Duration;
 
-use quorate_lab::verify::{CACHES_ON_SHARD, CacheClients};
+use quorate_lab::verify::CacheClients;
 
 use super::{FurtherWorkload, REPAIR_TIME, Stage, of_admin, until_right};
 
+/// What the keys and rules of the caches in a Redis database begin with.
+const REDIS_ROOT: &str = "redis/15/";
+
+/// The rules move these HTTP keys to the shard while the clients work.
 pub const WORKLOAD: FurtherWorkload = FurtherWorkload {
     name: "caches",
     prefixes: &["cache/", "mixed/", "session/"],
     run: |stage| Box::pin(run(stage, "")),
 };
 
-pub const ON_SHARD: FurtherWorkload = FurtherWorkload {
-    name: "caches on the shard",
-    prefixes: &[CACHES_ON_SHARD],
-    run: |stage| Box::pin(run(stage, CACHES_ON_SHARD)),
+pub const OF_REDIS: FurtherWorkload = FurtherWorkload {
+    name: "caches of Redis keys",
+    prefixes: &[REDIS_ROOT],
+    run: |stage| Box::pin(run(stage, REDIS_ROOT)),
 };
 
 async fn run(stage: Stage, root: &'static str) -> Vec<String> {
-    let prepared = CacheClients::prepare(
-        (stage.endpoints.clone(), root),
-        (2, stage.seed),
-        stage.conditions.is_ordered,
-    );
+    let prepared = CacheClients::prepare(&stage.endpoints, root, 2, stage.seed);
     let mut clients = match prepared.await {
         Ok(clients) => clients,
         Err(why) => return vec![why.to_string()],

@@ -1,4 +1,4 @@
-//! One client writes to two Redis databases, and flushes one of them again and again. No write that was acknowledged
+//! One client writes to two Redis databases, and flushes the ordinary one again and again. No write that was acknowledged
 //! before an acknowledged flush may be seen after it (P7), and a flush must take no other write (P1). A flush may miss
 //! writes if its node cannot reach several members, since fallbacks then answer in place of the owners.
 
@@ -36,6 +36,7 @@ pub const WORKLOAD: FurtherWorkload = FurtherWorkload {
 };
 
 async fn run(stage: Stage) -> Vec<String> {
+    stage.ask_for_rule("redis/5/", false).await;
     let (mut keys, mut wrong) = (BTreeMap::<String, FlushedKey>::new(), Vec::new());
     let batched_at = fastrand::u64(20..150);
     for version in (1..).take_while(|_| !stage.is_over()) {

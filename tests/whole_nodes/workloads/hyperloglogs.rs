@@ -1,5 +1,5 @@
-//! Clients add elements to a few `HyperLogLog`s through any node. In the end each has every element that was acknowledged,
-//! on whichever side of a cut, and none that was never sent.
+//! Clients add elements to a few ordinary `HyperLogLog`s through any node. In the end each has every element that was
+//! acknowledged, on whichever side of a cut, and none that was never sent.
 
 use std::time::Duration;
 
@@ -21,6 +21,7 @@ pub const WORKLOAD: FurtherWorkload = FurtherWorkload {
 type Addition = (u8, Vec<String>, bool);
 
 async fn run(stage: Stage) -> Vec<String> {
+    stage.ask_for_rule("redis/9/", false).await;
     let added: Vec<Addition> = join_all((0..3).map(|client| add(&stage, client)))
         .await
         .concat();

@@ -1,24 +1,17 @@
 //! What must come true after the last fault, beside equal replicas and caches that fit their size.
 
-use std::time::Duration;
-
 use serde_json::json;
 
-use super::{REPAIR_TIME, StageConditions, ask, of_admin, until_right};
-
-/// How much longer the tombstones of strong keys may stay. The reaper spares them for two minutes, and a value must
-/// expire before it has one.
-const STRONG_GRACE: Duration = Duration::from_mins(4);
+use super::{REPAIR_TIME, ask, of_admin, until_right};
 
 /// Returns what has not come true.
-pub async fn check(endpoints: &[String], conditions: StageConditions) -> Vec<String> {
+pub async fn check(endpoints: &[String]) -> Vec<String> {
     let mut wrong = Vec::new();
     wrong.extend(until_right(REPAIR_TIME, async || problems(endpoints).await).await);
     for endpoint in endpoints {
         wrong.extend(failed_request(endpoint).await);
     }
-    let within = REPAIR_TIME + STRONG_GRACE * u32::from(conditions.has_strong_keys);
-    wrong.extend(until_right(within, async || leftovers(endpoints).await).await);
+    wrong.extend(until_right(REPAIR_TIME, async || leftovers(endpoints).await).await);
     wrong
 }
 

@@ -1,5 +1,5 @@
-//! Scripts on two hashes, beside ordinary writes to them (P18). Under any fault, a reply must tell what was applied, and
-//! no key may stay locked. If all faults are planned steps, each script runs as if alone and no id is drawn twice (P19).
+//! Scripts on two strong hashes, beside plain writes to them (P21). Under any fault, a reply must tell what was applied.
+//! If all faults are planned steps, no request may fail (P19).
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -28,7 +28,7 @@ const GET: &str =
 /// Overwrites what it has read, and returns the sum of both accounts.
 const TRANSFER: &str = "local a, b = get('a', 'n'), get('b', 'n') \
     redis.call('hset', 'a', 'n', a - 1) redis.call('hset', 'b', 'n', b + 1) return a + b";
-/// Moves what the ordinary writes have added.
+/// Moves what the plain writes have added.
 const DRAIN: &str = "redis.call('hincrby', 'b', 'hits', get('a', 'hits')) return redis.call('hset', 'a', 'hits', 0)";
 /// Adds 1 to a field of its own in both keys.
 const MARK: &str =
@@ -36,7 +36,7 @@ const MARK: &str =
 
 /// What the replies have told the clients.
 #[derive(Default)]
-struct Receipts {
+struct Replies {
     transfers: i64,
     hits: i64,
     ids: BTreeSet<(&'static str, i64)>,
@@ -47,24 +47,16 @@ struct Receipts {
 }
 
 async fn run(stage: Stage) -> Vec<String> {
-    if fastrand::u8(..3) == 0 {
-        // Such a key is too large to be sent with its lock.
-        call(
-            &stage.any_endpoint(),
-            &format!("HSET a padding {:x<9000}", ""),
-        )
-        .await;
-    }
-    let receipts = RefCell::new(Receipts::default());
+    let replies = RefCell::new(Replies::default());
     let client = async |_| {
         while !stage.is_over() {
-            take_turn(&stage.any_endpoint(), &receipts).await;
+            take_turn(&stage.any_endpoint(), &replies).await;
             sleep(up_to(LONGEST_PAUSE * stage.conditions.pause_factor)).await;
         }
     };
     join_all((0..CLIENTS).map(client)).await;
     stage.until_repaired().await;
-    receipts.into_inner().judge(&stage).await
+    replies.into_inner().judge(&stage).await
 }
 
 async fn call(at: &str, command: &str) -> Option<RedisValue> {
@@ -77,7 +69,7 @@ fn script(body: &str) -> String {
     format!("EVAL \"{GET} {body}\" {keys}")
 }
 
-async fn take_turn(at: &str, receipts: &RefCell<Receipts>) {
+async fn take_turn(at: &str, replies: &RefCell<Replies>) {
     let turn = fastrand::choice([
         "transfer", "drain", "mark", "hit", "a", "b", "c", "c", "d", "d",
     ])
@@ -91,28 +83,28 @@ async fn take_turn(at: &str, receipts: &RefCell<Receipts>) {
         key => format!("HINCRBY {key} id 1"),
     };
     let reply = call(at, &command).await;
-    let mut receipts = receipts.borrow_mut();
+    let mut replies = replies.borrow_mut();
     if turn == "mark" {
         let keys = match &reply {
             Some(RedisValue::Integer(_)) => 2..=2,
-            Some(RedisValue::Error(why)) if why.starts_with("TRYAGAIN") => 0..=0,
+            Some(RedisValue::Error(why)) if why.starts_with("LOADING") => 0..=0,
             Some(_) | None => 0..=2,
         };
-        receipts.marks.push((field, keys));
+        replies.marks.push((field, keys));
     }
     match (turn, &reply) {
-        ("transfer", Some(RedisValue::Integer(0))) => receipts.transfers += 1,
-        ("hit", Some(RedisValue::Integer(_))) => receipts.hits += 1,
+        ("transfer", Some(RedisValue::Integer(0))) => replies.transfers += 1,
+        ("hit", Some(RedisValue::Integer(_))) => replies.hits += 1,
         ("drain" | "mark", Some(RedisValue::Integer(_))) => {}
         ("a" | "b" | "c" | "d", Some(RedisValue::Integer(id)))
-            if receipts.ids.insert((turn, *id)) => {}
-        _ => receipts
+            if replies.ids.insert((turn, *id)) => {}
+        _ => replies
             .disorder
             .push(format!("{command} at {at} has given {reply:?}")),
     }
 }
 
-impl Receipts {
+impl Replies {
     async fn judge(self, stage: &Stage) -> Vec<String> {
         let (endpoints, mut wrong) = (stage.endpoints.borrow().clone(), Vec::new());
         let number = async |at: &str, command: &str| match call(at, command).await {
@@ -134,13 +126,13 @@ impl Receipts {
         };
         for (field, keys) in self.marks {
             let [a, b] = both(&field.to_string()).await;
-            if a.max(b) > 1 || !keys.contains(&(a + b)) {
+            if a != b || a > 1 || !keys.contains(&(a + b)) {
                 wrong.push(format!(
                     "the mark {field} counts {a} and {b} times, and its reply allows {keys:?} keys"
                 ));
             }
         }
-        if stage.conditions.is_ordered {
+        if stage.conditions.is_planned {
             wrong.extend(self.disorder);
             let ([a, b], hits) = (both("n").await, both("hits").await);
             let (found, told) = (

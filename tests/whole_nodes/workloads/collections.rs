@@ -1,4 +1,4 @@
-//! Clients of huge keys. They need tiny limits, and the strong rule of the queues.
+//! Clients of strong hashes, sets, sorted sets and lists with hundreds of entries.
 //!
 //! Several clients share one key of each type. Each changes only its own entries, so it knows which of them the key must
 //! have. One more client fills a key of its own and deletes it, again and again.
@@ -13,8 +13,8 @@ use tokio::time::sleep;
 use super::{FurtherWorkload, Stage, ask, ask_redis};
 
 pub const WORKLOAD: FurtherWorkload = FurtherWorkload {
-    name: "huge",
-    prefixes: &["redis/0/queue-huge-"],
+    name: "collections",
+    prefixes: &["redis/0/collection-"],
     run: |stage| Box::pin(run(stage)),
 };
 
@@ -78,7 +78,7 @@ struct EntryClient<'a> {
 
 impl<'a> EntryClient<'a> {
     fn new(stage: &'a Stage, commands: &'a EntryCommands, key: &str, number: usize) -> Self {
-        let (key, known, wrong) = (format!("queue-huge-{key}"), BTreeMap::new(), Vec::new());
+        let (key, known, wrong) = (format!("collection-{key}"), BTreeMap::new(), Vec::new());
         Self {
             stage,
             commands,
@@ -109,7 +109,7 @@ impl<'a> EntryClient<'a> {
         let RedisValue::Error(why) = &reply else {
             return Some(reply);
         };
-        if self.stage.conditions.is_ordered || why.contains("too large") {
+        if self.stage.conditions.is_planned {
             self.wrong.push(format!("{command:.60} fails: {why}"));
         }
         None
@@ -158,7 +158,7 @@ impl<'a> EntryClient<'a> {
         } else {
             RedisValue::Null
         };
-        // A write that is repeated after a takeover has its first reply, so this also holds for removals.
+        // A write that is repeated after an election has its first reply, so this also holds for removals.
         if reply
             .as_ref()
             .is_some_and(|it| (*it == absent) == was_present)
