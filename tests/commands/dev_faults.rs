@@ -69,7 +69,10 @@ fn a_directory_too_long_for_a_socket_still_gets_its_cluster() {
 fn a_cluster_starts_with_its_strong_rules_in_force() {
     let terminals = &mut Terminals::open("--nodes 2 --strong redis/0/ --strong lock/");
     let listed = terminals.run("quorate strong list -o json").stdout;
-    assert_eq!(listed.matches(r#""state":"strong""#).count(), 2, "{listed}");
+    for prefix in ["lock/", "redis/0/"] {
+        let rule = format!(r#""prefix":"{prefix}","state":"strong""#);
+        assert!(listed.contains(&rule), "{listed}");
+    }
     assert!(listed.contains(r#""pending":false"#), "{listed}");
     terminals.restart("--nodes 2 --secure --dir other --strong a/ --strong a/");
     assert_prints(terminals, "quorate dev kill n2 --dir other", "n2 is down");

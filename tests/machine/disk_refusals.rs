@@ -12,6 +12,8 @@ use crate::support::{Client, Cluster, Node, eventually};
 /// Longer than any value that it replaces.
 const LONG: &str = "a-value-that-needs-more-space-than-the-bookkeeping-of-a-replaced-one-returns";
 const OOM: &str = "-OOM the disks of too many replicas are full";
+const SHARD_OOM: &str = "-OOM a node that stores the shard has a full disk, and nothing was applied; \
+    delete keys, or free space on the node that `quorate status` names";
 
 struct FullCluster {
     cluster: Cluster,
@@ -68,12 +70,12 @@ fn p13_a_refused_script_on_strong_keys_applies_nothing_and_fails_no_other() {
     let mut full = FullCluster::after(1, 1, &["SELECT 1", "MSET a 1 b 2"]);
     // The replica measures its disk after a commit.
     eventually(Duration::from_mins(1), "the shard refuses writes", || {
-        full.pipeline(&["APPEND filler LONG"]) == [OOM]
+        full.pipeline(&["APPEND filler LONG"]) == [SHARD_OOM]
     });
     let read = ("EVAL return(redis.call('get',KEYS[2])) 2 a b", "$1 2");
     let write = (
         "EVAL redis.call('expire',KEYS[2],100);redis.call('append',KEYS[1],'LONG') 2 a b",
-        OOM,
+        SHARD_OOM,
     );
     let delete = ("EVAL return(redis.call('del',KEYS[2])) 2 a b", ":1");
     full.expect(&[read, write, read, write, ("TTL b", ":-1"), delete]);
@@ -89,7 +91,8 @@ fn p13_full_disks_load_scripts_and_rename_keys_and_apply_no_part_of_a_script_tha
     let stored = full.cluster.nodes[1].url("redis%2Fscripts");
     assert!(Client::new().get(&stored).body.contains(hash));
     full.expect(&[("SET new 1", OOM)]);
-    let renews_and_adds = "redis.call('expire',KEYS[1],100);redis.call('append',KEYS[1],'LONG')";
+    let renews_and_adds =
+        "redis.call('expire',KEYS[1],100);redis.call('append',KEYS[1],string.rep('x',2000))";
     for row in [
         (&*format!("EVALSHA {hash} 1 lock"), ":1"),
         ("RENAME a c", "+OK"),

@@ -70,15 +70,13 @@ fn a_killed_node_is_dated_and_shown_alike_by_status_doctor_and_the_metrics() {
 
     let killed = stamp().0;
     cluster.nodes[2].kill();
-    typed(&cluster.nodes[1], "quorate put missed 1");
     let node = &cluster.nodes[0];
-    let first = found(node, Kind::Unreachable, "n3", &[Kind::Behind]);
+    let first = found(node, Kind::Unreachable, "n3", &[Kind::TombstonesKept]);
     assert!(
         (killed - 500..=stamp().0).contains(&first.since_ms.unwrap()),
         "{first:?}"
     );
-    let line =
-        r#"quorate_findings{kind="behind",subject="n3",severity="problem",cause="unreachable"} 1"#;
+    let line = r#"quorate_findings{kind="tombstones_kept",subject="cluster",severity="notice",cause="unreachable"} 1"#;
     eventually(SOON, "the metrics have the finding", || {
         let page = Client::new()
             .get(&format!("http://{}/metrics", node.admin))
@@ -89,7 +87,7 @@ fn a_killed_node_is_dated_and_shown_alike_by_status_doctor_and_the_metrics() {
         "- n3 does not answer n1 and n2",
         "\n  since 2",
         "\n  run: quorate events",
-        "n3 is behind",
+        "no tombstone can be removed",
     ];
     // On a busy machine, n2 may be too late for one survey.
     let has_all = |shown: String| parts.iter().all(|it| shown.contains(it));

@@ -4,7 +4,7 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use crate::support::{Client, Cluster};
+use crate::support::{Client, Cluster, eventually};
 use serde_json::json;
 
 const WRITES: usize = 20;
@@ -127,16 +127,23 @@ fn p1_a_sync_that_fails_ends_its_node_with_a_clear_message_and_loses_nothing() {
     }
 }
 
-/// A node works without this thread, so no other test would notice that it cannot watch its folders.
+/// A node works without these threads, so no other test would notice that it cannot watch its folders. The ring and the
+/// shard have one each.
 #[test]
 #[ignore = "make test"]
 fn a_new_and_a_restarted_node_send_their_files_to_the_disk_early() {
     let mut cluster = Cluster::start(1);
-    assert_eq!(writeback_threads(&cluster), 1);
+    await_both_threads(&cluster);
     cluster.kill_all();
     cluster.spawn_all();
     cluster.wait_ready();
-    assert_eq!(writeback_threads(&cluster), 1);
+    await_both_threads(&cluster);
+}
+
+fn await_both_threads(cluster: &Cluster) {
+    eventually(Duration::from_mins(1), "both threads run", || {
+        writeback_threads(cluster) == 2
+    });
 }
 
 fn writeback_threads(cluster: &Cluster) -> usize {
