@@ -29,7 +29,7 @@ test-components:
 	@tests/gate.sh test-full tools waiting busy alone
 
 test-clients:
-	@tests/gate.sh test-full tools clients redis shard
+	@tests/gate.sh test-full tools clients redis
 
 test-packages:
 	@tests/gate.sh test-full tools packages
@@ -38,7 +38,6 @@ test-packages:
 test-redis-more: tools
 	@tests/gate.sh test program
 	tests/redis_programs/test.sh target/gate/quorate $(TOOLS)/clients more.py
-	QUORATE_REDIS_SHARD=true tests/redis_programs/test.sh target/gate/quorate $(TOOLS)/clients more.py
 
 # Gitea, n8n and Airflow, against Redis and against three nodes, with kills. Needs micromamba, and says how to get it.
 test-applications: rust
@@ -83,13 +82,14 @@ bench-large: drivers
 	benches/growth.sh target/release/quorate
 	benches/everyday.sh target/release/quorate
 	benches/expiring.sh target/release/quorate
-	for bench in large commands overload cores instructions entries channels watch many changes transactions locks queues sites cache; do \
+	for bench in large commands overload cores instructions entries channels watch many changes transactions scripts queues sites cache; do \
 		benches/$$bench.sh target/release/quorate || failed=1; done; \
 		[ -z "$$failed" ]
 
 # Keys of ten million entries and of 8 GiB: speed, faults, and the ways in and out. Needs 25 GiB of disk in
-# target/huge, or in WORK. RUNS="faults speed churn largest moves shard uuids rebuild rules" names some of them.
+# target/huge, or in WORK. RUNS="faults speed churn largest moves shard uuids rebuild rules upgrade" names some of them.
 bench-huge: release
+	tests/tools.sh quorate-0.7.0
 	command -v redis-server >/dev/null || tests/packages.sh redis-server
 	python3 -B benches/huge/main.py $(RUNS)
 

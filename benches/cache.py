@@ -117,10 +117,9 @@ def churn() -> None:
     with peak_bytes() as samples:
         for step in range(1, 7):
             rate = write(f"page:{step}:", 10 * size // 1000, 1000, capacity / 2, 3)
-            tombstones = admin()["rules"][0]["tombstone_bytes"] / MIB
             print(
                 f"{10 * step} times the size, at {rate:.0f} a second: at most {max(samples) / size:.2f} times the size,"
-                f" {tombstones:.0f} MiB of tombstones, {table_bytes() / 3 / MIB:.0f} MiB of tables on each node",
+                f" {table_bytes() / 3 / MIB:.0f} MiB of tables on each node",
                 flush=True,
             )
 

@@ -14,7 +14,7 @@ for part in ${parts/churn/capacity churn}; do
 			--admin "127.0.0.1:$((port + 1))" --peer "127.0.0.1:$((port + 2))" --redis "127.0.0.1:$((port + 3))" >/dev/null &
 		dev=$!
 	else
-		start -- --tombstone-grace "${GRACE:-10}"
+		start
 	fi
 	redis-server --bind 127.0.0.1 --port $((port + 33)) --dir "$work" --save '' >/dev/null &
 	redis=$!

@@ -24,7 +24,6 @@ SIZES = (100, LARGE)
 BOUND = 3
 ADD = {"hash": "HSET", "set": "SADD", "board": "ZADD", "delayed": "ZADD", "list": "RPUSH", "stream": "XADD"}
 COUNT = {"hash": "HLEN", "set": "SCARD", "board": "ZCARD", "delayed": "ZCARD", "list": "LLEN", "stream": "XLEN"}
-STRONG = ("delayed", "list", "stream")
 FILL_STREAM = "for n = ARGV[1] + 1, ARGV[2] do redis.call('XADD', KEYS[1], n, 'n', n) end"
 # Errors that a line of commands.txt is meant to get.
 EXPECTED = ("WRONGTYPE", "ERR AUTH", "ERR unknown command 'SENTINEL'")
@@ -165,8 +164,6 @@ def time_line(prepare: Callable[[int], Callable[[], object]], size: int) -> floa
 def commands() -> bool:
     """Each line of commands.txt, alone and, if it stays on one key, in a script."""
     nodes, other, group, met = {size: Redis(1 + SIZES.index(size)) for size in SIZES}, Redis(), "", True
-    for database, prefix in itertools.product((1, 2), STRONG):
-        quorate("strong", "set", f"redis/{database}/{prefix}", "--admin", f"127.0.0.1:{PORT + 1}")
     for line in Path(__file__).with_suffix(".txt").read_text().splitlines():
         if line.startswith("["):
             group = line[1 : line.index("]")]

@@ -6,7 +6,7 @@
 #   benches/instructions.sh PROGRAM [COMMANDS [PORT]]
 #
 # BASELINE=PROGRAM compares with another program of Quorate instead of redis-server, and prints the ratios.
-# STRONG=1 makes the keys strong.
+# ORDINARY=1 makes the keys ordinary.
 # ROUNDS=N counts each command N times, and prints the median with the least and the greatest count.
 # PROFILES=FOLDER keeps the profiles, for `callgrind_annotate`.
 set -- "$1" "${2:-8000}" "${@:3}"
@@ -26,7 +26,7 @@ profile() {
 	done
 	# A new node raises its feature level within this time.
 	sleep 5
-	[ -z "${STRONG:-}" ] || [ "$1" = redis ] || "$2" strong set redis/0/ --admin "127.0.0.1:$((port + 2))" >/dev/null
+	[ -z "${ORDINARY:-}" ] || [ "$1" = redis ] || "$2" strong remove redis/0/ --yes --admin "127.0.0.1:$((port + 2))" >/dev/null
 	control -i on
 	for command in set incr get; do
 		for _ in $(seq "${ROUNDS:-1}"); do

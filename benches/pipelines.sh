@@ -1,8 +1,7 @@
 #!/usr/bin/env bash
 # What the order of a connection costs: pipelines of SET, DEL and one-key scripts, and one in which each DEL
-# waits for a SET. One connection to three local nodes. Also what it costs that a MULTI of 100 SETs is a
-# transaction, beside a second cluster with --redis-multi-per-key. About two minutes. Needs redis-tools.
-# Fails if a MULTI keeps less than half of its rate.
+# waits for a SET. One connection to three local nodes. Also a MULTI of 100 SETs. About a minute.
+# Needs redis-tools. Fails if a command fails.
 #
 #   benches/pipelines.sh PROGRAM [KEYS [PORT]]
 set -- "$1" "${2:-6000}" "${@:3}"
@@ -16,28 +15,26 @@ piped() {
 	awk "END { print NR / ($EPOCHREALTIME - $began) }" "$work/in" >>"$work/$1"
 }
 
-# in_multis NAME PORT CLIENTS: each client sets its keys, 100 in a MULTI as redis-py does. Notes the SETs a second.
+# in_multis NAME CLIENTS: each client sets its keys, 100 in a MULTI as redis-py does. Notes the SETs a second.
 in_multis() {
 	local client began clients=()
-	for client in $(seq "$3"); do
+	for client in $(seq "$2"); do
 		awk -v keys="$records" -v client="$client" 'BEGIN { for (n = 0; n < keys; n++)
 			printf "%sSET multi:%d:%d v\r\n%s", n % 100 ? "" : "MULTI\r\n", client, n, n % 100 < 99 && n < keys - 1 ? "" : "EXEC\r\n" }' >"$work/in-$client"
 	done
 	began=$EPOCHREALTIME
-	for client in $(seq "$3"); do
-		redis-cli -p $(($2 + client % 3 * 10 + 3)) --pipe <"$work/in-$client" >/dev/null &
+	for client in $(seq "$2"); do
+		redis-cli -p $((port + client % 3 * 10 + 3)) --pipe <"$work/in-$client" >/dev/null &
 		clients+=($!)
 	done
 	for client in "${clients[@]}"; do wait "$client"; done
-	awk "BEGIN { print $3 * $records / ($EPOCHREALTIME - $began) }" >>"$work/$1"
+	awk "BEGIN { print $2 * $records / ($EPOCHREALTIME - $began) }" >>"$work/$1"
 }
 
-port=$((port + 100)) QUORATE_REDIS_MULTI_PER_KEY=true start
 start
 for _ in 1 2 3; do
 	for count in 1 12; do
-		in_multis "per-key-$count" $((port + 100)) "$count"
-		in_multis "multi-$count" "$port" "$count"
+		in_multis "multi-$count" "$count"
 	done
 	piped set "SET key:%d v"
 	piped del "DEL key:%d"
@@ -51,7 +48,5 @@ ratios del set | spread "DEL, of that"
 ratios script set | spread "a script on one key, of that"
 ratios mixed set | spread "SET and DEL in turn, of that"
 for count in 1 12; do
-	spread "SET in a MULTI per key, clients: $count, ops/s" <"$work/per-key-$count"
-	judge "multi-$count" "per-key-$count" 0.5 "in a MULTI that is a transaction, of that"
+	spread "SET in a MULTI, clients: $count, ops/s" <"$work/multi-$count"
 done
-exit "$missed"

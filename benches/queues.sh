@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# What a job costs under a strong prefix, how soon an idle worker gets one, and what blocked clients cost an idle node.
+# What a job costs, how soon an idle worker gets one, and what blocked clients cost an idle node.
 # About two minutes. Fails if a target is missed or a request fails.
 #
 #   benches/queues.sh PROGRAM [BACKLOG [PORT]]
@@ -16,7 +16,6 @@ at_most() {
 }
 
 start
-"$quorate" strong set redis/0/ --admin "127.0.0.1:$((port + 1))" >/dev/null
 load fill
 for _ in 1 2 3; do
 	for job in set empty backlog scripts; do

@@ -28,12 +28,13 @@ build() {
 		cargo build --release --locked --bin quorate --target-dir "$folder"
 }
 
-# A node writes its counts when it stops, which it does at the end of this subshell.
+# Trains with ordinary keys. A node writes its counts when it stops, which it does at the end of this subshell.
 train() (
 	. benches/clusters.sh "$folder/release/quorate" 10000 "$base_port"
 	start
 	# A new node raises its feature level within this time.
 	sleep 5
+	"$quorate" strong remove redis/0/ --yes --admin "127.0.0.1:$((port + 1))" >/dev/null
 	for op in kv put get; do
 		"$quorate" bench --op "$op" --keys 1000 --seconds 3 >/dev/null
 	done
@@ -45,10 +46,10 @@ train() (
 	redis-cli -p $((port + 3)) flushdb >/dev/null
 )
 
-# The same for Redis keys on a shard. All nodes have clients, since most commands are forwarded to the leader.
+# The same for Redis keys on the shard. All nodes have clients, since most commands are forwarded to the leader.
 train_shard() (
 	. benches/clusters.sh "$folder/release/quorate" 10000 "$base_port"
-	QUORATE_REDIS_SHARD=true start
+	start
 	# at_all_nodes COMMAND...: runs it with the Redis port of each node at once.
 	at_all_nodes() { printf '%s\n' $((port + 3)) $((port + 13)) $((port + 23)) | xargs -P 3 -I PORT "$@" >/dev/null; }
 	load() { at_all_nodes redis-benchmark -q -p PORT -r 100000 -d 100 -n "$records" -c 20 "$@"; }

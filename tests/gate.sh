@@ -12,7 +12,7 @@ test-full) tier='make test(-full)?' is_full=true && export ALL_SEEDS=1 ;;
 *) echo "usage: $0 test|test-full [STAGE...]" >&2 && exit 2 ;;
 esac
 shift
-stages=(program tools models lint libraries release nodes units waiting busy clients redis shard packages alone)
+stages=(program tools models lint libraries release nodes units waiting busy clients redis packages alone)
 # These only compute, and most later ones wait. So these run beside them, with the time that they leave.
 background=' models lint libraries release nodes '
 [ $# -gt 0 ] || set -- "${stages[@]}"
@@ -108,18 +108,6 @@ stage_clients() { stage_program && with_libraries clients/test.sh "$program" "$t
 stage_redis() {
 	$is_full || set -- --without-redis
 	stage_program && with_libraries tests/redis_programs/test.sh "$program" "$tools/clients" --durations 3 "$@"
-}
-
-# The comparisons with Redis, the Redis programs, the containers and the packages again, on nodes whose Redis keys are on the shard.
-stage_shard() {
-	$is_full || { echo 'the Redis programs on the shard ... ignored, make test-full' && return; }
-	local modules='programs::redis::(conversations|lua_libraries|shard|compared::[a-z_]*shard)' status=0
-	export QUORATE_REDIS_SHARD=true
-	BESIDE_OTHER_TESTS=1 processes 2 '(, busy)?' || status=1
-	modules='docker::p1_' processes 1 ', alone' || status=1
-	modules='docker::(access|hosts)' BESIDE_OTHER_TESTS=1 processes 2 ', busy' || status=1
-	stage_packages || status=1
-	stage_redis && return $status
 }
 
 stage_packages() {

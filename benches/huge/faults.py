@@ -1,6 +1,5 @@
 """A list is pushed and popped through faults, beside a client of ordinary keys."""
 
-import json
 import shutil
 import signal
 import statistics
@@ -8,7 +7,7 @@ import threading
 import time
 from collections.abc import Callable
 
-from nodes import DIVISOR, GIB, MIB, Node, Redis, cluster, element, require, say, until
+from nodes import DIVISOR, GIB, Node, Redis, cluster, element, require, say, until
 
 SIZE, MEMORY = 16 << 10, 256
 
@@ -19,6 +18,7 @@ class Story:
     def __init__(self, length: int) -> None:
         self.nodes = cluster("n1 n2 n3", MEMORY)
         self.serving = list(self.nodes)
+        until("the other keys are ordinary", lambda: self.nodes[0].run("strong", "remove", "redis/0/other-", "--yes"))
         Redis(self.nodes[0].redis).fill("big", range(length), SIZE)
         self.pushed, self.next_number = set(range(length)), length
         self.popped: list[int] = []
@@ -69,35 +69,35 @@ class Story:
         finally:
             self.latencies.append(time.perf_counter() - began)
 
-    def owners(self) -> list[Node]:
-        """The owners of the list. The first is its holder."""
-        names = json.loads(self.serving[0].get(self.serving[0].admin, "/ring/redis%2F0%2Fbig"))["owners"]
-        return [node for name in names for node in self.nodes if node.name == name]
+    def voters(self) -> list[Node]:
+        """The voters of the shard. The first is its leader."""
+        shard = self.serving[0].shard()
+        voters = [it for it in self.nodes if it.name in shard["voters"]]
+        return sorted(voters, key=lambda it: it.name != shard["leader"])
 
     def settle(self, step: str) -> None:
         """Waits until every node has caught up."""
         time.sleep(5)
         for node in self.serving:
             node.until_ready()
-        until(step, lambda: self.serving[0].is_well() and all(it.metric("pulls") == 0 for it in self.serving))
-        copies = sum(it.metric("copies_total") for it in self.serving)
+        until(step, lambda: self.serving[0].is_well() and self.serving[0].shard()["settled"])
         (began, writes), self.settled = self.settled, (time.monotonic(), len(self.latencies))
         p99 = 1000 * statistics.quantiles([0, 0, *self.latencies[writes:]], n=100)[-1]
-        say(f"{step}: {time.monotonic() - began:.0f} s, {p99:.1f} ms as p99; copies of the running nodes: {copies}")
+        say(f"{step}: {time.monotonic() - began:.0f} s, {p99:.1f} ms as p99")
 
     def take_faults(self) -> None:
         """One fault after the other."""
-        for place in (0, 1):
-            node = self.owners()[place]
+        for place, role in enumerate(("the leader", "a follower")):
+            node = self.voters()[place]
             node.stop(signal.SIGKILL)
             time.sleep(5)
             node.start()
-            self.settle(f"kill of owner {place + 1}")
-        node = self.owners()[0]
+            self.settle(f"kill of {role}")
+        node = self.voters()[0]
         node.process.send_signal(signal.SIGSTOP)
         time.sleep(10)
         node.process.send_signal(signal.SIGCONT)
-        self.settle("hung holder")
+        self.settle("hung leader")
         node.stop(signal.SIGKILL)
         shutil.rmtree(node.dir)
         node.start()
@@ -108,7 +108,7 @@ class Story:
         new.until_ready()
         self.serving.append(new)
         self.settle("join")
-        node = next(it for it in self.owners() if it is not new)
+        node = next(it for it in self.voters() if it is not new)
         self.serving.remove(node)
         until("the leave is staged", lambda: new.run("cluster", "leave", node.name))
         until("the leave is committed", lambda: new.run("cluster", "commit"))
@@ -120,23 +120,15 @@ class Story:
             self.restart(node)
 
     def restart(self, node: Node) -> None:
-        """Stops a node in good order, and compares what it then fetches with what it has missed."""
+        """Stops a node in good order, and starts it again."""
         until(
             "it is safe to stop", lambda: node.run("health", "--safe-to-stop", "--client", f"127.0.0.1:{node.client}")
         )
-        before = self.next_number
         node.stop()
         time.sleep(5)
         node.start()
         node.until_ready()
-        lacked = (self.next_number - before) * SIZE
         self.settle(f"restart of {node.name}")
-        fetched = sum(node.metric(f'pulled_bytes_total{{way="{way}"}}') for way in ("replay", "copy"))
-        # The last element of each reply may be a popped one, which stays until its pop is confirmed.
-        require(
-            fetched <= 1.5 * lacked + MIB,
-            f"  it has missed pushes of {lacked / MIB:.1f} MiB and as many pops, and fetched {fetched / MIB:.1f} MiB",
-        )
 
     def run(self) -> float:
         """Returns the 99th percentile of the other keys, in milliseconds."""

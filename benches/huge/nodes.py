@@ -119,6 +119,7 @@ class Node:
     def __init__(self, name: str, memory: int) -> None:
         self.name, self.memory, self.dir = name, memory, WORK / name
         self.client, self.admin, self.peer, self.redis = (free_port() for _ in range(4))
+        self.program = PROGRAM
         self.flags: list[str] = []
         self.peak = 0
 
@@ -138,7 +139,7 @@ class Node:
             flags += [f"--{name}", f"127.0.0.1:{getattr(self, name)}"]
         slow_disk = {"LD_PRELOAD": str(WORK / "slow_disk.so"), "SLOW_DISK": str(WORK / f"{self.name}.slow")}
         with (WORK / f"{self.name}.log").open("ab") as log:
-            command = [PROGRAM, "server", "--drain-delay", "0", *flags, *self.flags]
+            command = [self.program, "server", "--drain-delay", "0", *flags, *self.flags]
             self.process = subprocess.Popen(command, stdout=log, stderr=log, env={**os.environ, **slow_disk})
         processes.append(self.process)
 
@@ -163,19 +164,18 @@ class Node:
         except OSError:
             return False
 
+    def shard(self) -> dict[str, Any]:
+        """What `quorate shards` shows."""
+        return dict(json.loads(self.get(self.admin, "/shards"))["shards"][0])
+
     def is_well(self) -> bool:
         """Whether the verdict on its cluster has no finding."""
         return bool(json.loads(self.get(self.admin, "/figures") or "{}").get("verdict", {}).get("well"))
 
-    def metric(self, name: str) -> int:
-        """One of the metrics of huge keys."""
-        found = re.search(f"^quorate_huge_{re.escape(name)} (.*)", self.get(self.admin, "/metrics"), re.MULTILINE)
-        return int(found[1]) if found else -1
-
     def command(self, *words: object) -> list[str]:
         """The command line of a command that this node answers."""
         addresses = [f"QUORATE_ENDPOINTS=127.0.0.1:{self.client}", f"QUORATE_ADMIN_ENDPOINTS=127.0.0.1:{self.admin}"]
-        return ["env", *addresses, PROGRAM, *map(str, words)]
+        return ["env", *addresses, self.program, *map(str, words)]
 
     def run(self, *words: object) -> bool:
         """Runs such a command, and returns whether it has succeeded."""
@@ -206,17 +206,14 @@ class Node:
         shutil.rmtree(self.dir)
 
 
-def cluster(names: str, memory: int = 512, has_shard: bool = False) -> list[Node]:
-    """New nodes, on which the Redis keys that begin with `big` are strong, or all are on a shard."""
+def cluster(names: str, memory: int = 512, program: str = PROGRAM) -> list[Node]:
+    """New nodes that serve Redis keys."""
     nodes = [Node(name, memory) for name in names.split()]
     for node in nodes:
         node.flags = ["--seeds", ",".join(f"127.0.0.1:{it.peer}" for it in nodes), "--quarantine", "1"]
-        node.flags += ["--redis-shard"] if has_shard else []
+        node.program = program
         node.start()
     for node in nodes:
         node.until_ready()
-    if has_shard:
-        until("the shard has a leader", nodes[0].reads_keys)
-    else:
-        until("the rule is set", lambda: nodes[0].run("strong", "set", "redis/0/big"))
+    until("the keys are served", nodes[0].reads_keys)
     return nodes

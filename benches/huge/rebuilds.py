@@ -1,6 +1,5 @@
 """A replica of a large shard is rebuilt beside clients."""
 
-import json
 import random
 import shutil
 import signal
@@ -17,11 +16,6 @@ KEYS = 5 * GIB // 2 // SIZE // DIVISOR
 # Each client pauses this long after a request, and the latency without a rebuild is measured for so long.
 PAUSE, CALM_SECONDS = 0.005, 40 / DIVISOR
 CLIENTS, BATCH = 4, 64
-
-
-def shard_of(node: Node) -> dict[str, object]:
-    """What `quorate shards` shows."""
-    return dict(json.loads(node.get(node.admin, "/shards"))["shards"][0])
 
 
 def call(node: Node, seed: int, is_over: Event) -> list[float]:
@@ -49,7 +43,7 @@ def under_load(serving: list[Node], lost: Node | None) -> tuple[float, int]:
             if lost:
                 lost.start()
                 lost.until_ready()
-                took = until("the replica is rebuilt", lambda: all(shard_of(it)["settled"] for it in (lost, *serving)))
+                took = until("the replica is rebuilt", lambda: all(it.shard()["settled"] for it in (lost, *serving)))
                 say(f"rebuilt in {took:.0f} s, which is {KEYS * SIZE / MIB / took:.0f} MiB a second")
             else:
                 time.sleep(CALM_SECONDS)
@@ -62,14 +56,14 @@ def under_load(serving: list[Node], lost: Node | None) -> tuple[float, int]:
 
 def rebuild() -> None:
     """A follower with 256 MiB loses its replica of 2.5 GiB, while clients use the two other nodes."""
-    nodes = cluster("r1 r2 r3", MEMORY, has_shard=True)
-    until("three nodes vote", lambda: shard_of(nodes[0])["settled"])
+    nodes = cluster("r1 r2 r3", MEMORY)
+    until("three nodes vote", lambda: nodes[0].shard()["settled"])
     redis = Redis(nodes[0].redis)
     for batch in batched(range(KEYS), BATCH, strict=False):
         redis("MSET", *(word for it in batch for word in (f"big-{it}", element(it, SIZE))))
     # The last checkpoint and the merges of its tables end within this time.
     time.sleep(30 / DIVISOR)
-    lost = next(it for it in nodes if it.name != shard_of(nodes[0])["leader"])
+    lost = next(it for it in nodes if it.name != nodes[0].shard()["leader"])
     serving = [it for it in nodes if it is not lost]
     calm, before = under_load(serving, None)
     lost.stop(signal.SIGKILL)
@@ -77,12 +71,12 @@ def rebuild() -> None:
     busy, during = under_load(serving, lost)
     require(busy <= 2 * calm, f"p99: {busy:.1f} ms, {busy / calm:.2f} of that without a rebuild, at most 2")
     # Only a replica with the longest log can be elected, and the reads then show that replica.
-    leader, third = sorted(serving, key=lambda it: it.name != shard_of(lost)["leader"])
+    leader, third = sorted(serving, key=lambda it: it.name != lost.shard()["leader"])
     third.stop(signal.SIGKILL)
     Redis(lost.redis)("SET", "longest", "log")
     leader.stop(signal.SIGKILL)
     third.start()
-    until("the rebuilt replica leads", lambda: shard_of(lost)["leader"] == lost.name)
+    until("the rebuilt replica leads", lambda: lost.shard()["leader"] == lost.name)
     redis = Redis(lost.redis)
     is_whole = all(
         redis("MGET", *(f"big-{it}" for it in batch)) == [element(it, SIZE) for it in batch]

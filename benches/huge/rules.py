@@ -1,5 +1,6 @@
 """A million keys move from the shard to the ring and back, beside clients, and to the shard in an upgrade."""
 
+import os
 import random
 import time
 from concurrent.futures import ThreadPoolExecutor
@@ -7,12 +8,14 @@ from functools import partial
 from itertools import batched
 from threading import Event
 
-from nodes import DIVISOR, Node, Redis, cluster, element, require, say, until
+from nodes import DIVISOR, PROGRAM, Node, Redis, cluster, element, require, say, until
 
 KEYS, SIZE, MEMORY = 1_000_000 // DIVISOR, 100, 1024
 # Each client pauses this long after a request.
 PAUSE = 0.002
 CLIENTS, BATCH = 6, 500
+# `tests/tools.sh quorate-0.7.0` installs it. It is not optimised, which slows only the filling.
+RELEASE = os.environ.get("RELEASE", "target/tools/bin/quorate-0.7.0")
 
 
 def call(node: Node, number: int, is_over: Event, written: dict[int, int]) -> list[float]:
@@ -71,7 +74,7 @@ def check_and_remove(nodes: list[Node], written: dict[int, int]) -> None:
 
 def rules() -> None:
     """The keys of a database become ordinary and then strong again, on three nodes with six clients."""
-    nodes = cluster("k1 k2 k3", MEMORY, has_shard=True)
+    nodes = cluster("k1 k2 k3", MEMORY)
     redis = Redis(nodes[0].redis)
     written: dict[int, int] = {}
     fill(redis)
@@ -94,13 +97,13 @@ def rules() -> None:
 
 
 def upgrade() -> None:
-    """Three nodes whose keys are strong on the ring are restarted with a shard."""
-    nodes = cluster("u1 u2 u3", MEMORY)
+    """Three nodes of release 0.7.0, whose keys are strong on the ring, are restarted with this build."""
+    nodes = cluster("u1 u2 u3", MEMORY, RELEASE)
     fill(Redis(nodes[0].redis))
     require(nodes[0].run("strong", "set", "redis/0/", "--wait", 900), "the keys are strong on the ring")
     for node in nodes:
         node.stop()
-        node.flags.append("--redis-shard")
+        node.program = PROGRAM
         node.start()
         node.until_ready()
     took = until("the keys are served", nodes[0].reads_keys)

@@ -1,4 +1,4 @@
-"""The runs on a shard. It has one node, as in `sizes.py`, or as many as NODES says."""
+"""The runs that fill the shard. It has one node, as in `sizes.py`, or as many as NODES says."""
 
 import os
 import random
@@ -18,8 +18,8 @@ RANDOM_SECONDS = 120 / DIVISOR
 
 
 def start(name: str) -> list[Node]:
-    """New nodes with a shard."""
-    return cluster(" ".join(f"{name}{it}" for it in range(NODES)), has_shard=True)
+    """New nodes."""
+    return cluster(" ".join(f"{name}{it}" for it in range(NODES)))
 
 
 def restart(nodes: list[Node]) -> None:

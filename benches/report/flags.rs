@@ -22,13 +22,13 @@ pub(crate) struct ReportFlags {
     pub(crate) program: PathBuf,
     /// Another program of Quorate, which also runs as the first of the stores
     pub(crate) second: Option<PathBuf>,
-    /// The stores to run (for waits: quorate,strong,etcd)
+    /// The stores to run (for waits: quorate,ordinary,etcd)
     #[arg(
         long,
         value_delimiter = ',',
-        default_value = "quorate,strong,etcd,etcd-go,valkey,redis"
+        default_value = "quorate,ordinary,etcd,etcd-go,valkey,redis"
     )]
-    #[arg(default_value_if("report", "waits", "quorate,strong,etcd"))]
+    #[arg(default_value_if("report", "waits", "quorate,ordinary,etcd"))]
     pub(crate) stores: Vec<StoreKind>,
     /// Where the nodes run (for waits: zones)
     #[arg(long, value_delimiter = ',', default_value = "loopback,zones")]

@@ -115,7 +115,7 @@ fn introduction(flags: &ReportFlags, programs: &[StoreProgram]) -> Outcome<Strin
     let legend = match flags.report {
         ReportKind::Stores => {
             "CPU is the time of all nodes for one operation. The last two columns are the throughput \
-             of ordinary and of strong keys, divided by the store's:\nthe median of the rounds, with the minimum and the maximum."
+             of Quorate and of its ordinary Redis keys, divided by the store's:\nthe median of the rounds, with the minimum and the maximum."
         }
         ReportKind::Waits => {
             "The figures are mean latencies, with their multiples of the limit in parentheses.\n\

@@ -21,15 +21,14 @@ const READY_WITHIN: Duration = Duration::from_mins(1);
 const ASK_EVERY: Duration = Duration::from_millis(200);
 const ZONES: usize = 3;
 /// The prefix of the keys that the Redis operations use.
-const STRONG_PREFIX: &str = "redis/0/";
+const REDIS_PREFIX: &str = "redis/0/";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
 pub(crate) enum StoreKind {
+    /// Quorate with its defaults, so its Redis keys are strong
     Quorate,
-    /// Another cluster of Quorate, whose keys are strong
-    Strong,
-    /// Another cluster of Quorate, whose Redis keys are on a shard
-    Shard,
+    /// Another cluster of Quorate, whose Redis keys are ordinary
+    Ordinary,
     Etcd,
     /// Another cluster of etcd, with etcd's own Go client
     EtcdGo,
@@ -67,14 +66,13 @@ impl StoreKind {
     }
 
     fn is_quorate(self) -> bool {
-        matches!(self, Self::Quorate | Self::Strong | Self::Shard)
+        matches!(self, Self::Quorate | Self::Ordinary)
     }
 
     pub(crate) fn name(self) -> &'static str {
         match self {
             Self::Quorate => "Quorate",
-            Self::Strong => "strong keys",
-            Self::Shard => "shard",
+            Self::Ordinary => "ordinary keys",
             Self::Etcd => "etcd",
             Self::EtcdGo => "etcd, Go client",
             Self::Valkey => "Valkey",
@@ -85,21 +83,17 @@ impl StoreKind {
     pub(crate) fn offers(self, op: Op) -> bool {
         match self {
             Self::Quorate => true,
-            Self::Strong => matches!(op, Op::Set | Op::Incr | Op::Get | Op::Job),
             Self::Etcd | Self::EtcdGo => matches!(op, Op::Set | Op::Get),
-            Self::Shard | Self::Valkey | Self::Redis => !op.is_http(),
+            Self::Ordinary | Self::Valkey | Self::Redis => !op.is_http(),
         }
     }
 
     fn setup(self) -> &'static str {
         match self {
             Self::Quorate => {
-                "N = 3 and R = W = 2. A write is synced on two nodes. Clients use all nodes"
+                "Redis keys are on the shard, and HTTP keys have N = 3 and R = W = 2. A write is synced on two nodes. Clients use all nodes"
             }
-            Self::Strong => {
-                "Another cluster like that of Quorate, with its keys under a strong rule"
-            }
-            Self::Shard => "Another cluster like that of Quorate, with its Redis keys on a shard",
+            Self::Ordinary => "Another such cluster, with its Redis keys under an exception",
             Self::Etcd => {
                 "Three members. `Put` and linearizable `Range` over gRPC. Clients use all members"
             }
@@ -119,7 +113,7 @@ impl StoreProgram {
     /// Finds the program of a store. For Quorate, it uses the path `quorate`.
     pub(crate) fn find(kind: StoreKind, quorate: &Path) -> Outcome<Self> {
         let (path, advice) = match kind {
-            StoreKind::Quorate | StoreKind::Strong | StoreKind::Shard => {
+            StoreKind::Quorate | StoreKind::Ordinary => {
                 (quorate.to_owned(), "cargo build --release")
             }
             StoreKind::Etcd | StoreKind::EtcdGo => (installed("etcd"), INSTALL),
@@ -155,19 +149,17 @@ impl StoreProgram {
         keys: usize,
     ) -> Outcome<RunningStore> {
         let mut cluster = place.reserve(match self.kind {
-            StoreKind::Quorate | StoreKind::Strong | StoreKind::Shard => nodes,
+            StoreKind::Quorate | StoreKind::Ordinary => nodes,
             StoreKind::Etcd | StoreKind::EtcdGo | StoreKind::Valkey => 3,
             StoreKind::Redis => 1,
         })?;
         for index in cluster.members() {
             let mut command = place.command(&self.path);
             match self.kind {
-                StoreKind::Quorate | StoreKind::Strong | StoreKind::Shard => {
+                StoreKind::Quorate | StoreKind::Ordinary => {
                     cluster.process(index).program = place.launch(&self.path);
                     let zone = format!("z{}", index % ZONES);
-                    let mut flags = vec!["--zone", &zone];
-                    flags.extend((self.kind == StoreKind::Shard).then_some("--redis-shard"));
-                    cluster.start_node_with(index, &flags, &[])?;
+                    cluster.start_node_with(index, &["--zone", &zone], &[])?;
                     continue;
                 }
                 StoreKind::Etcd | StoreKind::EtcdGo => etcd(&mut command, &mut cluster, index),
@@ -224,14 +216,12 @@ impl RunningStore {
     pub(crate) fn addresses(&self, op: Op) -> Vec<String> {
         let nodes = self.cluster.member_nodes();
         match self.program.kind {
-            StoreKind::Quorate | StoreKind::Strong | StoreKind::Shard if !op.is_http() => {
+            StoreKind::Quorate | StoreKind::Ordinary if !op.is_http() => {
                 nodes.filter_map(NodeProcess::redis).collect()
             }
-            StoreKind::Quorate
-            | StoreKind::Strong
-            | StoreKind::Shard
-            | StoreKind::Etcd
-            | StoreKind::EtcdGo => nodes.map(NodeProcess::client).collect(),
+            StoreKind::Quorate | StoreKind::Ordinary | StoreKind::Etcd | StoreKind::EtcdGo => {
+                nodes.map(NodeProcess::client).collect()
+            }
             StoreKind::Valkey | StoreKind::Redis => {
                 let address = |node: &NodeProcess| format!("{LOOPBACK}:{}", node.peer_port());
                 nodes.take(1).map(address).collect()
@@ -257,12 +247,12 @@ impl RunningStore {
         Ok(())
     }
 
-    /// Sets the rule of the store with strong keys, and waits until it is in force. The cluster must have raised its
+    /// Sets the exception of the store with ordinary keys, and waits until it is in force. The cluster must have raised its
     /// feature level.
     pub(crate) fn set_rule(&self) -> Outcome<()> {
-        if self.program.kind == StoreKind::Strong {
+        if self.program.kind == StoreKind::Ordinary {
             let mut command = Command::new(&self.program.path);
-            command.args(["strong", "set", STRONG_PREFIX]);
+            command.args(["strong", "remove", REDIS_PREFIX, "--yes"]);
             output(command.args(["--admin", &self.cluster.admin(0)]))?;
         }
         Ok(())

@@ -20,11 +20,6 @@ impl Comparison {
         self.results.iter().position(|it| it.0 == kind.name())
     }
 
-    /// The place of the strong keys among the results. Those of the shard count if it runs.
-    fn strong(&self) -> Option<usize> {
-        (self.place(StoreKind::Shard)).or_else(|| self.place(StoreKind::Strong))
-    }
-
     /// The rate of the store at the place `ours`, divided by that at `theirs`. It is empty for the same store.
     fn relative(&self, ours: Option<usize>, theirs: usize) -> String {
         let ours = ours.filter(|ours| *ours != theirs);
@@ -72,7 +67,8 @@ fn ratio(ours: &[f64], theirs: &[f64]) -> String {
 
 /// Throughput and latency, with a row for each load and store.
 pub(crate) fn stores(comparisons: &[Comparison]) -> String {
-    let head = "operation|clients|store|ops/s|p50 ms|p99 ms|CPU µs|Quorate ÷ store|strong ÷ store";
+    let head =
+        "operation|clients|store|ops/s|p50 ms|p99 ms|CPU µs|Quorate ÷ store|ordinary ÷ store";
     let mut rows = vec![head.split('|').map(str::to_owned).collect()];
     for comparison in comparisons {
         let Comparison { load, results } = comparison;
@@ -91,7 +87,7 @@ pub(crate) fn stores(comparisons: &[Comparison]) -> String {
                 latency(99),
                 format!("{:.0}", 1000.0 * ms(result.cpu) / result.operations),
                 comparison.relative(comparison.place(StoreKind::Quorate), store),
-                comparison.relative(comparison.strong(), store),
+                comparison.relative(comparison.place(StoreKind::Ordinary), store),
             ]);
         }
     }
@@ -124,7 +120,10 @@ pub(crate) fn waits(comparisons: &[Comparison], clients: &[usize], delays: Delay
         for (store, (name, _)) in first.results.iter().enumerate() {
             let start = [op.name().to_owned(), name.clone(), limit.to_string()];
             rows.push(start.into_iter().chain(means(store).map(shown)).collect());
-            for (label, ours) in [("Quorate", Some(0)), ("strong", first.strong())] {
+            for (label, ours) in [
+                ("Quorate", Some(0)),
+                ("ordinary", first.place(StoreKind::Ordinary)),
+            ] {
                 let Some(ours) = ours.filter(|ours| *ours < store) else {
                     continue;
                 };

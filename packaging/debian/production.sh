@@ -31,8 +31,6 @@ boot() {
 	copy_machine "$work/$1"
 	rm -rf "$root"/{etc,lib}/systemd/system/*.wants "$root"/usr/sbin/policy-rc.d "$root"/etc/apt/sources.list*
 	echo "node$1" >"$root/etc/hostname"
-	printf '[Service]\nEnvironment=QUORATE_REDIS_SHARD=%s\n' "${QUORATE_REDIS_SHARD:-false}" |
-		install -Dm644 /dev/stdin "$root/etc/systemd/system/quorate.service.d/shard.conf"
 	ip netns add "$address"
 	ip link add "to$1" master lan up type veth peer eth0 netns "$address"
 	ip -n "$address" -batch - <<<"address add $address/24 dev eth0"$'\nlink set eth0 up\nlink set lo up'
@@ -200,7 +198,7 @@ ssh 10.0.0.3 systemctl stop quorate
 follow 'Replace a machine'
 check "the new machine serves the counter" eventually prints "$visits" redis 10.0.0.4 get visits
 check "it has taken the old one's place" grep -F 'All well: 3 of 3' <(quorate status)
-[ "${QUORATE_REDIS_SHARD:-}" != true ] || check "it votes in the shard" grep -E '^node4 +(voter|leader) +runs' <(quorate shards -o table)
+check "it votes in the shard" grep -E '^node4 +(voter|leader) +runs' <(quorate shards -o table)
 
 cp "$work/next.deb" quorate.deb
 before=$(ssh 10.0.0.4 systemctl show --property MainPID quorate)

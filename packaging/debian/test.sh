@@ -5,12 +5,11 @@
 #   packaging/debian/test.sh BINARY
 #
 # All of that happens in a copy of this machine that is gone afterwards: an overlay over its files, with
-# its own processes and its own network. With QUORATE_REDIS_SHARD=true, the node has that setting.
+# its own processes and its own network.
 set -eu
 
 . "$(dirname "$0")/common.sh"
 said=/tmp/said
-setting=QUORATE_REDIS_SHARD=${QUORATE_REDIS_SHARD:-false}
 
 outside() {
 	cd "$(dirname "$0")"
@@ -33,7 +32,7 @@ machine() {
 	mount --rbind /dev "$root/dev"
 	mkdir "$root/packages"
 	cp "$1"/packages/* "$root/packages"
-	env -i PATH=/usr/sbin:/usr/bin:/sbin:/bin LC_ALL=C.UTF-8 DEBIAN_FRONTEND=noninteractive "$setting" \
+	env -i PATH=/usr/sbin:/usr/bin:/sbin:/bin LC_ALL=C.UTF-8 DEBIAN_FRONTEND=noninteractive \
 		chroot "$root" /packages/test.sh --inside
 }
 
@@ -49,7 +48,7 @@ set_in_unit() {
 exec_of_unit() {
 	# shellcheck disable=SC2046
 	exec setpriv --reuid "$(set_in_unit User)" --regid "$(set_in_unit Group)" --init-groups \
-		--no-new-privs --bounding-set=-all env -i "$setting" $(set_in_unit "$1")
+		--no-new-privs --bounding-set=-all env -i $(set_in_unit "$1")
 }
 
 start() {
@@ -158,7 +157,7 @@ inside() {
 	check "PUT" curl -sSf -X PUT -d hello http://127.0.0.1:8080/kv/greeting
 	check "PUT of a Redis key" curl -sSf -X PUT -d hello http://127.0.0.1:8080/kv/redis/0/greeting
 	check "GET" holds_value
-	[ "$QUORATE_REDIS_SHARD" != true ] || check "the node leads the shard" sh -c 'quorate shards -o table | grep " leader  *runs "'
+	check "the node leads the shard" sh -c 'quorate shards -o table | grep " leader  *runs "'
 
 	echo 'zone = "here"' >>$config
 	check "upgrades while the node runs" dpkg --force-confold -i /packages/next.deb

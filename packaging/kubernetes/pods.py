@@ -132,7 +132,6 @@ class Pod:
             else:
                 value = fields[var["valueFrom"]["fieldRef"]["fieldPath"]]
             env[var["name"]] = value.replace("0.0.0.0", self.address)
-        env["QUORATE_REDIS_SHARD"] = os.environ.get("QUORATE_REDIS_SHARD", "false")
         # The commands in a container ask 127.0.0.1, which all pods share here.
         return env | {"QUORATE_ADMIN_ENDPOINTS": f"{self.address}:8081"}
 
@@ -408,21 +407,18 @@ def check_grace_period() -> None:
     container = spec["containers"][0]
     hook = container["lifecycle"]["preStop"]["exec"]["command"]
     flags = dict(word.split("=") for word in hook if "=" in word)
-    handover = "crates/core/src/dynamo/handover"
-    one_round = time_limit(f"{handover}/round.rs", "CLAIM_TIME") + time_limit(f"{handover}/pauses.rs", "LONGEST_PAUSE")
     closing = [
         ("src/node/machine.rs", "ACCEPT_TIME"),
         ("src/actors/channels/hub.rs", "CLOSING_TIME"),
         ("src/node/stopping.rs", "CLIENTS_TIME"),
-        ("src/actors/replication/evictor/uses.rs", "LEAVING_TIME"),
+        ("src/actors/replication/last_uses.rs", "LEAVING_TIME"),
         ("src/node/machine.rs", "DRAIN_TIME"),
     ]
     steps = [
         # The last request may begin one pause after the end of the wait.
         float(flags["--wait"]) + time_limit("src/cli/health.rs", "ASK_EVERY") + float(flags["--timeout"]),
         next(float(var["value"]) for var in container["env"] if var["name"] == "QUORATE_DRAIN_DELAY"),
-        # The round of the stop may have to wait for the round of a start or of a new ring.
-        2 * one_round,
+        time_limit("src/actors/shard/handle.rs", "HAND_OVER_TIME"),
         sum(time_limit(file, name) for file, name in closing),
     ]
     grace = spec["terminationGracePeriodSeconds"]
@@ -446,7 +442,7 @@ def check_redis(kubernetes: Kubernetes) -> None:
             answer = subprocess.run(command, text=True, capture_output=True).stdout
             if answer.split()[:1] != [expected]:
                 fail(f"{pod.name} answers a Redis client {answer!r}, not {expected}")
-    if os.environ.get("QUORATE_REDIS_SHARD") == "true" and shell("kubectl exec quorate-0 -- quorate shards"):
+    if shell("kubectl exec quorate-0 -- quorate shards"):
         fail("the pods have no shard")
     ok("Redis clients count at every pod, with a token only")
 

@@ -24,24 +24,14 @@ fn judged(dir: &Path) -> [Vec<String>; 2] {
     })
 }
 
-#[test]
-#[ignore = "make test-full, alone"]
-fn p20_porcupine_accepts_the_histories_of_strong_keys() {
-    for nodes in [3, 5] {
-        let dir = tempfile::tempdir().unwrap();
-        let report = run(&format!("--strong --nodes {nodes} {FAULTS}"), dir.path());
-        assert_accepts_all(&report, dir.path(), 0);
-    }
-}
-
-/// Porcupine has models for all keys and banks, and for the queues whose elements never return.
-fn assert_accepts_all(report: &Value, dir: &Path, queues: u64) {
+/// Porcupine has models for all keys and banks, and for the two queues whose elements never return.
+fn assert_accepts_all(report: &Value, dir: &Path) {
     let [accepted, rejected] = judged(dir);
     assert_eq!(rejected, [""; 0]);
     let strong = &report["counts"]["strong"];
     let counts = [&strong["keys"], &strong["transactions"]["banks"]];
     let expected: u64 = counts.iter().map(|it| it.as_u64().unwrap()).sum();
-    assert_eq!(accepted.len() as u64, expected + queues);
+    assert_eq!(accepted.len() as u64, expected + 2);
 }
 
 #[test]
@@ -49,10 +39,10 @@ fn assert_accepts_all(report: &Value, dir: &Path, queues: u64) {
 fn p20_p21_p22_hold_on_a_shard_with_no_error_and_short_waits_and_porcupine_agrees() {
     for nodes in [3, 5] {
         let dir = tempfile::tempdir().unwrap();
-        let words = format!("--strong --queues --nodes {nodes} {FAULTS} -- --redis-shard");
+        let words = format!("--strong --queues --nodes {nodes} {FAULTS}");
         let report = run(&words, dir.path());
         assert_eq!(report["counts"]["strong"]["majority"]["promised"], true);
-        assert_accepts_all(&report, dir.path(), 2);
+        assert_accepts_all(&report, dir.path());
     }
 }
 
@@ -61,8 +51,8 @@ fn p20_p21_p22_hold_on_a_shard_with_no_error_and_short_waits_and_porcupine_agree
 fn p20_p21_p22_hold_on_a_shard_through_restarts_bad_links_and_wrong_clocks_and_porcupine_agrees() {
     let dir = tempfile::tempdir().unwrap();
     let words = "--strong --queues --nodes 4 --sessions 8 --seconds 60 --settle 1 --seed 3 \
-        --nemesis restart,restart-storm,lossy,slow,clock,steer -- --redis-shard";
-    assert_accepts_all(&run(words, dir.path()), dir.path(), 2);
+        --nemesis restart,restart-storm,lossy,slow,clock,steer";
+    assert_accepts_all(&run(words, dir.path()), dir.path());
 }
 
 /// Each spoiled history has an answer that one server could not give.
@@ -70,7 +60,7 @@ fn p20_p21_p22_hold_on_a_shard_through_restarts_bad_links_and_wrong_clocks_and_p
 #[ignore = "make test-full, busy"]
 fn porcupine_and_verify_both_reject_spoiled_histories_of_a_shard() {
     let dir = tempfile::tempdir().unwrap();
-    let words = "--strong --queues --nodes 3 --nemesis none --seconds 8 --settle 0.1 --seed 3 -- --redis-shard";
+    let words = "--strong --queues --nodes 3 --nemesis none --seconds 8 --settle 0.1 --seed 3";
     run(words, dir.path());
     let path = dir.path().join("history-3.jsonl");
     let text = std::fs::read_to_string(&path).unwrap();

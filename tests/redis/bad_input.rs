@@ -9,9 +9,9 @@ use super::node::{RedisNode, SOON, talk, until_closed};
 use crate::support::process::pace;
 use crate::support::redis::{RedisConnection, encode};
 
-/// Runs a case while another client counts, on the node's only worker thread.
+/// Runs a case while another client counts, on the node's only worker thread. With its memory, a command has up to 16 MiB.
 fn beside_another_client(case: impl FnOnce(&RedisNode) + Send) {
-    let node = RedisNode::start(&[]);
+    let node = RedisNode::start(&["--memory", "256MiB"]);
     let (mut other, mut count) = (node.connect(), 0);
     let mut is_served = || {
         count += 1;
@@ -52,7 +52,7 @@ fn a_length_of_two_gigabytes_is_refused_before_its_data() {
         let mut client = node.connect();
         assert!(
             client
-                .ask(&["SET", "k", &"x".repeat(2 * VALUE_BYTES)])
+                .ask(&["SETRANGE", "k", &REDIS_BUFFER_BYTES.to_string(), "x"])
                 .is_error()
         );
         assert_eq!(client.ask(&["EXISTS", "k"]).integer(), Some(0));

@@ -127,10 +127,4 @@ fn a_subscriber_that_never_reads_or_wants_too_much_harms_no_other() {
             .for_each(|_| assert!(greedy.ask(&["PUBLISH", "c", &payload]).integer() >= Some(1)));
     });
     node.has_closed_one("unread");
-    assert!(
-        greedy
-            .ask(&["PUBLISH", "c", &payload.repeat(3)])
-            .text()
-            .contains("the limit is 1048576")
-    );
 }

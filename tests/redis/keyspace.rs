@@ -5,7 +5,8 @@ use sha2::{Digest, Sha256};
 use quorate::dynamo::key::KeyHash;
 use quorate::dynamo::listing::sweep::MAX_SWEPT;
 
-use crate::support::redis::{Frame, RedisConnection, start_cluster};
+use super::node::KeyEngine;
+use crate::support::redis::{Frame, RedisConnection};
 
 fn ask(connection: &mut RedisConnection, command: &str) -> Frame {
     connection.ask(&command.split(' ').collect::<Vec<_>>())
@@ -50,7 +51,7 @@ fn sorted(mut keys: Vec<String>) -> Vec<String> {
 #[test]
 #[ignore = "make test"]
 fn p1_p7_a_flush_in_batches_reaches_a_quorum_and_also_works_without_an_owner() {
-    let (mut cluster, addresses) = start_cluster(4, &[]);
+    let (mut cluster, addresses) = KeyEngine::Ring.cluster(4, &[]);
     let mut client = RedisConnection::to(&addresses[0]);
     let keys = (0..6000).map(|n| format!("k{n}")).collect::<Vec<_>>();
     let fields = (0..3000)
@@ -98,7 +99,7 @@ fn p1_p7_a_flush_in_batches_reaches_a_quorum_and_also_works_without_an_owner() {
 #[test]
 #[ignore = "make test"]
 fn a_scan_goes_on_at_any_node_while_keys_change_and_a_node_dies() {
-    let (mut cluster, addresses) = start_cluster(4, &[]);
+    let (mut cluster, addresses) = KeyEngine::Ring.cluster(4, &[]);
     let mut nodes: Vec<_> = addresses[..3]
         .iter()
         .map(|address| RedisConnection::to(address))
@@ -130,7 +131,7 @@ fn a_scan_goes_on_at_any_node_while_keys_change_and_a_node_dies() {
 #[test]
 #[ignore = "make test, busy"]
 fn a_large_partition_is_scanned_in_parts_and_counted_and_flushed_in_pages() {
-    let (_cluster, addresses) = start_cluster(1, &[]);
+    let (_cluster, addresses) = KeyEngine::Ring.cluster(1, &[]);
     let mut node = RedisConnection::to(&addresses[0]);
     let is_first = |key: &String| KeyHash::of(key.as_bytes()).partition().number() == 0;
     let records = (0..u32::MAX)
@@ -168,33 +169,43 @@ fn a_token_lists_and_flushes_only_the_keys_that_it_grants() {
         format!("{name} sha256:{} {grants}\n", digits.concat())
     };
     std::fs::write(&file, tokens.map(line).concat()).unwrap();
-    let (_cluster, addresses) = start_cluster(1, &["--client-tokens-file", file.to_str().unwrap()]);
-    let [mut all, mut some, mut reader, mut writer] = tokens.map(|(token, _)| {
-        let mut connection = RedisConnection::to(&addresses[0]);
-        assert_eq!(connection.ask(&["AUTH", token]).text(), "+OK\r\n");
-        connection
-    });
-    let is_refused = |answer: Frame| answer.text().starts_with("-NOPERM ");
-    ask(&mut all, "MSET a1 1 a2 1 b1 1 c1 1 d1 1");
-    assert_eq!(names(&ask(&mut some, "KEYS *")), ["a1", "a2", "c1"]);
-    assert_eq!(
-        scan("MATCH *1", |command| ask(&mut some, command)),
-        [["a1", "c1"]]
-    );
-    assert!(
-        scan("MATCH b*", |command| ask(&mut some, command))
-            .concat()
-            .is_empty()
-    );
-    assert_eq!(ask(&mut some, "DBSIZE").integer(), Some(3));
-    for command in ["SCAN 0", "KEYS *", "DBSIZE"] {
-        assert!(is_refused(ask(&mut writer, command)), "{command}");
+    for engine in KeyEngine::BOTH {
+        let (mut cluster, addresses) = engine.cluster(1, &[]);
+        let node = &mut cluster.nodes[0];
+        node.kill();
+        node.extra
+            .push(format!("--client-tokens-file={}", file.display()));
+        node.spawn();
+        cluster.wait_ready();
+        let [mut all, mut some, mut reader, mut writer] = tokens.map(|(token, _)| {
+            let mut connection = RedisConnection::to(&addresses[0]);
+            assert_eq!(connection.ask(&["AUTH", token]).text(), "+OK\r\n");
+            connection
+        });
+        let is_refused = |answer: Frame| answer.text().starts_with("-NOPERM ");
+        ask(&mut all, "MSET a1 1 a2 1 b1 1 c1 1 d1 1");
+        assert_eq!(names(&ask(&mut some, "KEYS *")), ["a1", "a2", "c1"]);
+        assert_eq!(
+            scan("MATCH *1", |command| ask(&mut some, command)),
+            [["a1", "c1"]]
+        );
+        assert!(
+            scan("MATCH b*", |command| ask(&mut some, command))
+                .concat()
+                .is_empty()
+        );
+        assert_eq!(ask(&mut some, "DBSIZE").integer(), Some(3));
+        for command in ["SCAN 0", "KEYS *", "DBSIZE"] {
+            assert!(is_refused(ask(&mut writer, command)), "{command}");
+        }
+        assert!(
+            is_refused(ask(&mut reader, "FLUSHDB")) && is_refused(ask(&mut reader, "FLUSHALL"))
+        );
+        ask(&mut some, "SELECT 1");
+        assert!(is_refused(ask(&mut some, "FLUSHDB")) && is_refused(ask(&mut some, "SCAN 0")));
+        assert_eq!(ask(&mut some, "FLUSHALL").text(), "+OK\r\n");
+        assert_eq!(names(&ask(&mut all, "KEYS *")), ["b1", "d1"]);
+        assert_eq!(ask(&mut writer, "FLUSHDB").text(), "+OK\r\n");
+        assert_eq!(names(&ask(&mut all, "KEYS *")), ["d1"]);
     }
-    assert!(is_refused(ask(&mut reader, "FLUSHDB")) && is_refused(ask(&mut reader, "FLUSHALL")));
-    ask(&mut some, "SELECT 1");
-    assert!(is_refused(ask(&mut some, "FLUSHDB")) && is_refused(ask(&mut some, "SCAN 0")));
-    assert_eq!(ask(&mut some, "FLUSHALL").text(), "+OK\r\n");
-    assert_eq!(names(&ask(&mut all, "KEYS *")), ["b1", "d1"]);
-    assert_eq!(ask(&mut writer, "FLUSHDB").text(), "+OK\r\n");
-    assert_eq!(names(&ask(&mut all, "KEYS *")), ["d1"]);
 }

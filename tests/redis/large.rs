@@ -1,4 +1,4 @@
-//! Large hashes on real nodes, of which only the changes travel and are stored.
+//! Large hashes on real nodes. Of an ordinary one, only the changes travel and are stored.
 
 mod faults;
 
@@ -7,10 +7,10 @@ use std::thread;
 
 use serde_json::{Value, json};
 
-use super::node::{SOON, talk};
+use super::node::{KeyEngine, SOON, talk};
 use crate::support::connection::Connection;
 use crate::support::eventually;
-use crate::support::redis::{RedisConnection, start_cluster};
+use crate::support::redis::RedisConnection;
 
 /// A write of so many entries is long.
 pub(crate) const MANY_ENTRIES: usize = 1200;
@@ -26,7 +26,7 @@ fn fill(address: &str, fields: usize) {
 #[test]
 #[ignore = "make test"]
 fn clients_of_all_nodes_change_one_large_hash_and_see_their_own_writes() {
-    let (_cluster, addresses) = start_cluster(3, &[]);
+    let (_cluster, addresses) = KeyEngine::Ring.cluster(3, &[]);
     fill(&addresses[0], 2000);
     thread::scope(|scope| {
         for client in 0..6 {
@@ -50,7 +50,7 @@ fn clients_of_all_nodes_change_one_large_hash_and_see_their_own_writes() {
 #[test]
 #[ignore = "make test"]
 fn a_large_hash_shrinks_to_nothing_and_begins_anew() {
-    let (_cluster, addresses) = start_cluster(3, &[]);
+    let (_cluster, addresses) = KeyEngine::Ring.cluster(3, &[]);
     fill(&addresses[0], 500);
     let names: Vec<_> = (1..500).map(|n| format!("f{n}")).collect();
     let remove = format!("hdel h {}\r\n", names.join(" "));
@@ -68,7 +68,7 @@ fn a_large_hash_shrinks_to_nothing_and_begins_anew() {
 #[test]
 #[ignore = "make test"]
 fn a_node_that_has_missed_changes_of_a_large_hash_loses_none() {
-    let (mut cluster, addresses) = start_cluster(3, &[]);
+    let (mut cluster, addresses) = KeyEngine::Ring.cluster(3, &[]);
     fill(&addresses[0], 2000);
     // A node that has just been killed may still be asked to decide.
     let is_served = |address| talk(address, "hset h probe 1\r\n").starts_with(':');
@@ -99,45 +99,47 @@ fn a_node_that_has_missed_changes_of_a_large_hash_loses_none() {
 #[test]
 #[ignore = "make test"]
 fn rest_reads_and_changes_single_entries_of_a_small_and_of_a_large_hash() {
-    let (cluster, addresses) = start_cluster(3, &[]);
-    let mut rest = Connection::to(&cluster.nodes[1].client);
-    let mut call = |head: &str, lines: &str, body: &str| {
-        let lines = format!("content-type: application/json\r\n{lines}");
-        let answer = rest.call(head, &lines, body).unwrap();
-        (
-            answer.status,
-            serde_json::from_str::<Value>(&answer.body).unwrap(),
-        )
-    };
-    for fields in [3, 2000] {
-        fill(&addresses[0], fields);
-        let part = |value| {
+    for engine in KeyEngine::BOTH {
+        let (cluster, addresses) = engine.cluster(3, &[]);
+        let mut rest = Connection::to(&cluster.nodes[1].client);
+        let mut call = |head: &str, lines: &str, body: &str| {
+            let lines = format!("content-type: application/json\r\n{lines}");
+            let answer = rest.call(head, &lines, body).unwrap();
             (
-                200,
-                json!({"value": [value], "type": "map", "entries": fields}),
+                answer.status,
+                serde_json::from_str::<Value>(&answer.body).unwrap(),
             )
         };
-        let add = r#"{"fields":{"f1":{"add":4}}}"#;
-        let changed = call(
-            "PATCH /v1/redis%2F0%2Fh",
-            "Prefer: wait=1, Return=minimal\r\n",
-            add,
-        );
-        assert_eq!(changed, part(json!({"f1": 5})));
-        let read = call("GET /v1/redis%2F0%2Fh?entry=f2&entry=f1&entry=none", "", "");
-        assert_eq!(read, part(json!({"f1": 5, "f2": 2})));
-        assert_eq!(
-            call("GET /v1/redis%2F0%2Fh?entry=none", "", ""),
-            part(json!({}))
-        );
-        let (_, whole) = call("PATCH /v1/redis%2F0%2Fh", "", add);
-        assert_eq!(whole["value"][0].as_object().unwrap().len(), fields);
-        assert_eq!(talk(&addresses[0], "hset h 'a b+' 1"), ":1|");
-        let spaced = call("GET /v1/redis%2F0%2Fh?entry=a+b%2B", "", "");
-        assert_eq!(spaced.1["value"], json!([{"a b+": 1}]));
-        assert_eq!(call("GET /kv/redis%2F0%2Fh?entry=f1", "", "").0, 400);
-        assert_eq!(talk(&addresses[2], "del h\r\n"), ":1|");
-        assert_eq!(call("GET /v1/redis%2F0%2Fh?entry=f1", "", "").0, 404);
+        for fields in [3, 2000] {
+            fill(&addresses[0], fields);
+            let part = |value| {
+                (
+                    200,
+                    json!({"value": [value], "type": "map", "entries": fields}),
+                )
+            };
+            let add = r#"{"fields":{"f1":{"add":4}}}"#;
+            let changed = call(
+                "PATCH /v1/redis%2F0%2Fh",
+                "Prefer: wait=1, Return=minimal\r\n",
+                add,
+            );
+            assert_eq!(changed, part(json!({"f1": 5})));
+            let read = call("GET /v1/redis%2F0%2Fh?entry=f2&entry=f1&entry=none", "", "");
+            assert_eq!(read, part(json!({"f1": 5, "f2": 2})));
+            assert_eq!(
+                call("GET /v1/redis%2F0%2Fh?entry=none", "", ""),
+                part(json!({}))
+            );
+            let (_, whole) = call("PATCH /v1/redis%2F0%2Fh", "", add);
+            assert_eq!(whole["value"][0].as_object().unwrap().len(), fields);
+            assert_eq!(talk(&addresses[0], "hset h 'a b+' 1"), ":1|");
+            let spaced = call("GET /v1/redis%2F0%2Fh?entry=a+b%2B", "", "");
+            assert_eq!(spaced.1["value"], json!([{"a b+": 1}]));
+            assert_eq!(call("GET /kv/redis%2F0%2Fh?entry=f1", "", "").0, 400);
+            assert_eq!(talk(&addresses[2], "del h\r\n"), ":1|");
+            assert_eq!(call("GET /v1/redis%2F0%2Fh?entry=f1", "", "").0, 404);
+        }
     }
 }
 
@@ -168,21 +170,23 @@ fn a_script_unpacks_the_pages_of_a_large_set() {
         local page = redis.call('SSCAN', KEYS[1], cursor, 'COUNT', 1000) cursor = tonumber(page[1]) \
         if #page[2] > 0 then removed = removed + redis.call('SREM', KEYS[1], unpack(page[2])) end \
         until cursor == 0 return removed";
-    let (_cluster, addresses) = start_cluster(3, &[]);
-    let mut connection = RedisConnection::to(&addresses[0]);
-    fill_all(&mut connection, 9000);
-    assert_eq!(
-        strings(&mut connection, &["EVAL", EMPTY, "1", "s"]),
-        [":9000"]
-    );
-    assert_eq!(talk(&addresses[1], "exists s"), ":0|");
+    for engine in KeyEngine::BOTH {
+        let (_cluster, addresses) = engine.cluster(3, &[]);
+        let mut connection = RedisConnection::to(&addresses[0]);
+        fill_all(&mut connection, 9000);
+        assert_eq!(
+            strings(&mut connection, &["EVAL", EMPTY, "1", "s"]),
+            [":9000"]
+        );
+        assert_eq!(talk(&addresses[1], "exists s"), ":0|");
+    }
 }
 
 #[test]
 #[ignore = "make test"]
 fn p14_draws_from_a_large_key_are_its_entries_and_each_member_is_popped_once() {
     const POP: &str = "return redis.call('SPOP', KEYS[1], 9)";
-    let (cluster, addresses) = start_cluster(3, &[]);
+    let (cluster, addresses) = KeyEngine::Ring.cluster(3, &[]);
     let mut connection = RedisConnection::to(&addresses[0]);
     let names = fill_all(&mut connection, 1500);
     for (draw, key) in [

@@ -1,9 +1,9 @@
-//! Lifetimes of Redis keys while their owners are away (P16).
+//! Lifetimes of ordinary Redis keys while their owners are away (P16).
 
 use serde_json::json;
 
-use super::node::{SOON, talk};
-use crate::support::redis::{RedisConnection, start_cluster};
+use super::node::{KeyEngine, SOON, talk};
+use crate::support::redis::RedisConnection;
 use crate::support::{Client, Cluster, Node, eventually};
 
 /// Keys whose owners, in their order, are accepted.
@@ -30,7 +30,7 @@ fn comes_to(address: &str, lines: &str, expected: &str) {
 #[test]
 #[ignore = "make test"]
 fn p16_writes_that_only_fallbacks_took_bring_nothing_back_and_remove_no_lifetime() {
-    let (mut cluster, addresses) = start_cluster(5, &[]);
+    let (mut cluster, addresses) = KeyEngine::Ring.cluster(5, &[]);
     let (owner, fallback) = (&addresses[0], &addresses[4]);
     let mut keys = keys(&cluster, |owners| owners.iter().all(|name| *name < "n4"));
     let [expired, counter, lasting, string, logout, new] = [(); 6].map(|()| keys.next().unwrap());

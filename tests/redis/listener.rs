@@ -74,8 +74,9 @@ fn operators_see_commands_and_connections() {
         let shown = node.metric(&format!("quorate_redis_commands_total{{{labels}}}"));
         assert_eq!(shown.to_string(), count.to_string(), "{labels}");
     }
-    let shown = json!({"address": node.address, "connections": 1, "unsupported": {"geoadd": 1}, "not_atomic": {}});
-    assert_eq!(node.process().status()["redis"], shown);
+    let shown = node.process().status()["redis"].take();
+    let shown = ["address", "connections", "unsupported"].map(|field| &shown[field]);
+    assert_eq!(json!(shown), json!([node.address, 1, {"geoadd": 1}]));
     drop(client);
     node.has_closed_one("client");
     assert!(node.metric("quorate_redis_connections") < 1.0);

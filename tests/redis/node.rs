@@ -4,10 +4,41 @@ use std::io::Read;
 use std::net::Shutdown;
 use std::time::Duration;
 
-use crate::support::redis::RedisConnection;
+use crate::support::redis::{RedisConnection, start_cluster};
 use crate::support::{Client, Cluster, Node, eventually, free_address};
 
 pub(crate) const SOON: Duration = Duration::from_secs(30);
+
+/// The engine that has the Redis keys of a test.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum KeyEngine {
+    Shard,
+    /// An exception makes the keys ordinary.
+    Ring,
+}
+
+impl KeyEngine {
+    pub(crate) const BOTH: [Self; 2] = [Self::Shard, Self::Ring];
+
+    /// Gives it the Redis keys of a new cluster.
+    pub(crate) fn choose(self, cluster: &Cluster) {
+        if self == Self::Ring {
+            cluster.nodes[0].make_ordinary("redis/");
+        }
+    }
+
+    pub(crate) fn cluster(self, nodes: usize, extra: &[&str]) -> (Cluster, Vec<String>) {
+        let started = start_cluster(nodes, extra);
+        self.choose(&started.0);
+        started
+    }
+
+    pub(crate) fn node(self, extra: &[&str]) -> RedisNode {
+        let node = RedisNode::start(extra);
+        self.choose(&node.cluster);
+        node
+    }
+}
 
 pub(crate) struct RedisNode {
     pub(crate) cluster: Cluster,

@@ -1,8 +1,8 @@
 //! What an operator sees of Redis clients, and what grants hide of it.
 
-use super::node::{RedisNode, SOON, talk, until_closed};
+use super::node::{KeyEngine, RedisNode, SOON, talk, until_closed};
 use crate::support::eventually;
-use crate::support::redis::{RedisConnection, start_cluster};
+use crate::support::redis::RedisConnection;
 
 /// Their tokens are `pw` and `a`.
 const TOKENS: &str = "\
@@ -14,24 +14,28 @@ const SLOW: &str = "eval 'for _ = 1, 3e6 do end' 0";
 #[test]
 #[ignore = "make test"]
 fn info_counts_the_keys_of_the_whole_cluster() {
-    let (_cluster, addresses) = start_cluster(3, &[]);
-    let pairs: Vec<_> = (0..3000).map(|n| format!("k{n} 1")).collect();
-    talk(
-        &addresses[0],
-        &format!("mset {}|select 3|set a 1|set b 1 ex 900", pairs.join(" ")),
-    );
-    let mut info = String::new();
-    eventually(SOON, "the keys are counted", || {
-        info = talk(&addresses[1], "info");
-        info.contains("db3:keys=2,expires=1,avg_ttl=8")
-    });
-    let figure = |name| {
-        let digits = info.split_once(name).unwrap().1.split([',', '|']).next();
-        digits.unwrap().parse::<u64>().unwrap()
-    };
-    assert!((2400..3600).contains(&figure("db0:keys=")), "{info}");
-    assert!(figure("used_memory:") > 1 << 20);
-    assert!(talk(&addresses[0], "info commandstats").contains("cmdstat_set:calls=2,"));
+    for engine in KeyEngine::BOTH {
+        let (_cluster, addresses) = engine.cluster(3, &[]);
+        let pairs: Vec<_> = (0..3000).map(|n| format!("k{n} 1")).collect();
+        talk(
+            &addresses[0],
+            &format!("mset {}|select 3|set a 1|set b 1 ex 900", pairs.join(" ")),
+        );
+        let mut info = String::new();
+        eventually(SOON, "the keys are counted", || {
+            info = talk(&addresses[1], "info");
+            // Only the ring estimates the mean lifetime.
+            let mean = if engine == KeyEngine::Ring { 8 } else { 0 };
+            info.contains(&format!("db3:keys=2,expires=1,avg_ttl={mean}"))
+        });
+        let figure = |name| {
+            let digits = info.split_once(name).unwrap().1.split([',', '|']).next();
+            digits.unwrap().parse::<u64>().unwrap()
+        };
+        assert!((2400..3600).contains(&figure("db0:keys=")), "{info}");
+        assert!(figure("used_memory:") > 1 << 20);
+        assert!(talk(&addresses[0], "info commandstats").contains("cmdstat_set:calls=2,"));
+    }
 }
 
 #[test]
@@ -64,6 +68,7 @@ fn the_status_and_the_log_name_what_clients_have_missed() {
 #[ignore = "make test"]
 fn a_write_that_only_redis_would_apply_is_refused_loudly_and_other_errors_stay() {
     let node = RedisNode::start(&[]);
+    node.cluster.nodes[0].make_ordinary("redis/0/o:");
     let oversized = "k".repeat(1025);
     let last_code = |lines: &str| {
         let answers = talk(&node.address, lines);
@@ -72,20 +77,20 @@ fn a_write_that_only_redis_would_apply_is_refused_loudly_and_other_errors_stay()
     };
     let refused = [
         "sort q 1",
-        "bzpopmin z 1",
+        "bzpopmin o:z 1",
+        "xadd o:s * a 1",
         "function load x",
-        "eval \"redis.call('scan', 0)\" 2 a b",
+        "eval \"redis.call('incr', KEYS[1])\" 2 o:a b",
         "eval \"redis.call('sort', KEYS[1], 1)\" 1 q",
         "eval \"redis.call('dump', 'q')\" 0",
         "eval 'return coroutine.running()' 1 q",
         "multi|set a 1|sort q 1|exec",
         "multi|set a 1|dump q|exec",
-        "watch a|multi|set b 1|dbsize|exec",
-        "setrange a 2000000 x",
-        "watch a|multi|select 1",
+        "setrange o:a 2000000 x",
+        "setrange a 70000000 x",
         "multi|set a 1|dump q",
         "eval \"error(select(2, pcall(redis.call, 'geoadd', KEYS[1], 1)))\" 1 a",
-        "eval \"redis.call('setrange', KEYS[1], 2000000, 'x')\" 1 a",
+        "eval \"redis.call('setrange', KEYS[1], 70000000, 'x')\" 1 a",
         &format!("mset a 1 {oversized} 1"),
         &format!("eval 'return 1' 1 {oversized}"),
         &format!("publish {oversized} 1"),

@@ -2,7 +2,7 @@
 
 use std::thread;
 
-use super::node::{RedisNode, SOON, talk};
+use super::node::{KeyEngine, RedisNode, SOON, talk};
 use crate::support::eventually;
 use crate::support::redis::{RedisConnection, start_cluster};
 
@@ -29,7 +29,7 @@ pub(super) fn in_parallel(
 #[test]
 #[ignore = "make test"]
 fn short_and_long_scripts_on_one_key_take_effect_one_after_the_other() {
-    let (_cluster, addresses) = start_cluster(3, &[]);
+    let (_cluster, addresses) = KeyEngine::Ring.cluster(3, &[]);
     let admitted = in_parallel(&addresses, |client, mut connection| {
         let (steps, attempts) = if client < 2 {
             ("1000000", 8)
@@ -51,7 +51,7 @@ fn short_and_long_scripts_on_one_key_take_effect_one_after_the_other() {
 #[test]
 #[ignore = "make test"]
 fn adds_of_a_present_member_through_any_node_fail_no_watched_transaction() {
-    let (_cluster, addresses) = start_cluster(3, &[]);
+    let (_cluster, addresses) = KeyEngine::Ring.cluster(3, &[]);
     talk(&addresses[0], "sadd s present");
     let committed = in_parallel(&addresses, |client, mut connection| {
         let attempt = |n: usize| {
@@ -91,39 +91,42 @@ fn a_loaded_script_is_known_at_every_node_and_after_a_restart() {
 #[test]
 #[ignore = "make test"]
 fn a_script_beyond_a_limit_applies_nothing_and_stops_no_other_command() {
-    let node = RedisNode::start(&["--memory", "256MiB"]);
-    let rows = [
-        ("while true do end", "1 s"),
-        (
-            "local t = {} while true do t[#t + 1] = string.rep('a', 99999 + #t) end",
-            "16 MiB",
-        ),
-        ("local t = {} t[1] = t return t", "contains itself"),
-    ];
-    for (end, limit) in rows {
-        let script = format!("eval \"redis.call('incrby', KEYS[1], 100) {end}\" 1 k");
-        let answers = talk(
-            &node.address,
-            &format!("multi|set k 1|{script}|incr k|exec"),
-        );
+    for engine in KeyEngine::BOTH {
+        let node = engine.node(&["--memory", "256MiB"]);
+        let rows = [
+            ("while true do end", "1 s"),
+            (
+                "local t = {} while true do t[#t + 1] = string.rep('a', 99999 + #t) end",
+                if engine == KeyEngine::Ring {
+                    "16 MiB"
+                } else {
+                    "32 MiB"
+                },
+            ),
+            ("local t = {} t[1] = t return t", "contains itself"),
+        ];
+        for (end, limit) in rows {
+            let script = format!("eval \"redis.call('incrby', KEYS[1], 100) {end}\" 1 k");
+            let answers = talk(&node.address, &format!("set k 1|{script}|incr k"));
+            assert!(
+                answers.contains(limit) && answers.ends_with("|:2|"),
+                "{answers}"
+            );
+        }
+        let long = format!("return 1 --{}", "x".repeat(70_000));
         assert!(
-            answers.contains(limit) && answers.ends_with("|:2|"),
-            "{answers}"
+            node.connect()
+                .ask(&["EVAL", &long, "0"])
+                .text()
+                .contains("the limit is 65536")
         );
     }
-    let long = format!("return 1 --{}", "x".repeat(70_000));
-    assert!(
-        node.connect()
-            .ask(&["EVAL", &long, "0"])
-            .text()
-            .contains("the limit is 65536")
-    );
 }
 
 #[test]
 #[ignore = "make test"]
 fn a_script_changes_single_entries_of_a_large_hash() {
-    let (_cluster, addresses) = start_cluster(3, &[]);
+    let (_cluster, addresses) = KeyEngine::Ring.cluster(3, &[]);
     let pairs: Vec<_> = (0..2000).map(|n| format!("f{n} f{}", n + 1)).collect();
     talk(&addresses[0], &format!("hset h {}", pairs.join(" ")));
     // Each field names the next, so the excerpt is too small several times.
@@ -138,11 +141,12 @@ fn a_script_changes_single_entries_of_a_large_hash() {
     }
 }
 
-/// Each of these recurses through functions in C, on the store's thread or on one of its own.
+/// Each of these recurses through functions in C, on the shard's thread, on the store's, or on one of its own.
 #[test]
 #[ignore = "make test"]
 fn the_deepest_recursion_fits_the_stack_of_every_thread_that_runs_scripts() {
     let node = RedisNode::start(&[]);
+    node.cluster.nodes[0].make_ordinary("redis/0/k");
     let nested = format!("return {}1{}", "(".repeat(5000), ")".repeat(5000));
     let scripts = [
         "local function f() return (string.gsub('a', 'a', f)) end f()",
@@ -180,15 +184,13 @@ fn many_long_strings_that_differ_in_few_bytes_stay_within_the_time_limit() {
 /// A limiter names each request by its time, so two requests with the same time would count as one.
 #[test]
 #[ignore = "make test"]
-fn p18_scripts_on_a_common_key_get_increasing_times_on_whichever_node_they_run() {
+fn p21_scripts_on_a_common_key_get_increasing_times_through_any_node() {
     const STAMP: &str = "local time = redis.call('time') \
         local now = time[1] * 1000000 + time[2] \
         local last = tonumber(redis.call('getset', KEYS[1], string.format('%d', now)) or 0) \
         return now > last and 0 or 1";
     let (_cluster, addresses) = start_cluster(3, &[]);
     let repeated = in_parallel(&addresses, |n, mut connection| {
-        // Scripts with a second key run as transactions at their client's node. The other scripts run
-        // at the key's owner.
         let own = n.to_string();
         let keys: &[&str] = if n < 4 {
             &["2", "common", &own]

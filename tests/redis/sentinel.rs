@@ -56,6 +56,8 @@ fn the_loss_of_the_master_is_announced_on_subscriptions_that_survive_it() {
 fn a_sentinel_knows_one_name_and_takes_no_orders() {
     let node = RedisNode::start(&["--sentinel-name", "m"]);
     agreed_master(std::slice::from_ref(&node.address));
+    let mut events = node.connect();
+    events.ask(&["SUBSCRIBE", "+sdown"]);
     let rows = [
         ("sentinel masters", "*1|*16|$4|name|$1|m|$2|ip|"),
         ("SENTINEL MASTER m", "*16|$4|name|$1|m|$2|ip|"),
@@ -65,13 +67,17 @@ fn a_sentinel_knows_one_name_and_takes_no_orders() {
         ("sentinel master", "-ERR wrong number of arguments"),
         ("sentinel failover m", "-ERR unknown subcommand"),
         ("publish +switch-master x", "-NOPERM"),
-        ("eval \"redis.call('publish', '+sdown', 1)\" 0", "-NOPERM"),
+        (
+            "eval \"return redis.call('publish', '+sdown', 1)\" 0",
+            ":0|",
+        ),
         ("publish +4912345 x", ":0|"),
     ];
     for (lines, expected) in rows {
         let reply = talk(&node.address, lines);
         assert!(reply.starts_with(expected), "{lines}: {reply}");
     }
+    assert_eq!(events.ask(&["PING"]).items[0].string(), Some(&b"pong"[..]));
     let plain = RedisNode::start(&[]);
     let reply = talk(&plain.address, "publish +switch-master x|SENTINEL masters");
     assert!(reply.starts_with(":0|-ERR unknown command 'SENTINEL'"));

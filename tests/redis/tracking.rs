@@ -3,18 +3,13 @@
 use std::collections::BTreeSet;
 
 use super::node::{RedisNode, talk};
-use crate::support::redis::{RedisConnection, start_cluster};
+use crate::support::redis::RedisConnection;
 
 /// More keys than a connection announces to a slow client with `BCAST`.
 const KEYS: usize = 3000;
 
 fn names() -> BTreeSet<String> {
     (0..KEYS).map(|n| format!("k{n}")).collect()
-}
-
-fn on_both_engines(test: fn(&RedisNode)) {
-    test(&RedisNode::start(&[]));
-    test(&RedisNode::start(&["--redis-shard"]));
 }
 
 /// A connection that has turned tracking on with these options, and has read all keys.
@@ -52,25 +47,8 @@ fn assert_all_are_named_first(connection: &mut RedisConnection, case: &str) {
 
 #[test]
 #[ignore = "make test"]
-fn each_cached_key_is_named_when_another_node_stops() {
-    let (mut cluster, addresses) = start_cluster(3, &[]);
-    let [mut near, mut far] = [0, 1].map(|node| target(&addresses[node]));
-    let [mut plain, mut broadcast, _to_near, _to_far] =
-        ["", "BCAST", &near.1, &far.1].map(|options| caching(&addresses[0], options));
-    assert_eq!(cluster.nodes[2].stop().code(), Some(0));
-    assert_all_are_named_first(&mut plain, "no option");
-    assert_all_are_named_first(&mut broadcast, "BCAST");
-    assert_all_are_named_first(&mut near.0, "a target on the same node");
-    assert_all_are_named_first(&mut far.0, "a target on another node");
-}
-
-#[test]
-#[ignore = "make test"]
 fn each_cached_key_is_named_at_a_flush_and_at_the_end_of_a_redirection() {
-    on_both_engines(flush_and_end_a_redirection);
-}
-
-fn flush_and_end_a_redirection(node: &RedisNode) {
+    let node = RedisNode::start(&[]);
     let (mut subscriber, redirect) = target(&node.address);
     drop(caching(&node.address, &redirect));
     assert_all_are_named_first(&mut subscriber, "the end of a redirection");
@@ -85,10 +63,7 @@ fn flush_and_end_a_redirection(node: &RedisNode) {
 #[test]
 #[ignore = "make test"]
 fn each_cached_key_is_named_to_a_client_that_reads_late() {
-    on_both_engines(read_late);
-}
-
-fn read_late(node: &RedisNode) {
+    let node = RedisNode::start(&[]);
     let large = "x".repeat(1_000_000);
     let mut all = ["", "BCAST PREFIX k"].map(|options| caching(&node.address, options));
     for connection in &mut all {

@@ -59,27 +59,9 @@ fn p1_p14_changes_of_redis_clients_count_once_while_nodes_are_killed() {
     assert!(found.contains(&json!("RESURRECTED")), "{found:?}");
 }
 
-#[test]
-#[ignore = "make test, busy"]
-fn p18_every_audit_of_transfers_is_exact_on_a_healthy_cluster() {
-    let words = "--nodes 3 --nemesis none --workloads w17 --sessions 8 --settle 1 --seed 68";
-    let (_, dir) = run_until(words, 4, |report, _| {
-        count(report, "exact_audits").min(count(report, "moves")) > 50
-    });
-
-    // The checker must notice a member that is in neither set.
-    let path = dir.path().join("history-68.jsonl");
-    let history = std::fs::read_to_string(&path).unwrap();
-    std::fs::write(
-        &path,
-        history.replace(r#""missing":[]"#, r#""missing":["s1.7"]"#),
-    )
-    .unwrap();
-    let (is_ok, report, _) = verify("-o table --check", &path);
-    assert!(
-        !is_ok && report.contains("in neither set: s1.7"),
-        "{report}"
-    );
+fn transfers(report: &Value) -> u64 {
+    let transactions = &report["counts"]["strong"]["transactions"];
+    transactions["transfers"].as_u64().unwrap()
 }
 
 #[test]
@@ -114,8 +96,8 @@ fn redis_clients_are_refused_for_a_cluster_that_is_given_by_its_rest_addresses()
 
 #[test]
 #[ignore = "make test-full, alone"]
-fn p19_verify_finds_one_order_and_no_failed_request_through_planned_steps() {
+fn p19_verify_finds_no_failed_request_through_planned_steps() {
     let words = "--nodes 4 --nemesis restart,steer,join,leave,replace --sessions 14 --settle 1 \
         --workloads w1,w10,w11,w12,w15,w16,w17 --seed 81";
-    run_until(words, 90, |report, _| count(report, "exact_audits") > 50);
+    run_until(words, 90, |report, _| transfers(report) > 50);
 }

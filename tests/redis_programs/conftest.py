@@ -7,7 +7,7 @@ import pytest
 import redis
 from django.conf import settings
 
-from servers import ENGINE, HERE, HOST, cluster, redis_server, run
+from servers import HERE, HOST, cluster, redis_server, run
 
 settings.configure(SECRET_KEY="for tests")
 django.setup()
@@ -20,12 +20,9 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 def pytest_runtest_setup(item: pytest.Item) -> None:
     if item.get_closest_marker("full") and item.config.getoption("--without-redis"):
         pytest.skip("make test-full")
-    if item.get_closest_marker("only_redis") and ENGINE == "shard":
-        pytest.skip("the run with the ring has it")
 
 
-# The run with the shard does not repeat the runs against Redis.
-@pytest.fixture(scope="session", params=["redis", "ring"] if ENGINE == "ring" else ["shard"])
+@pytest.fixture(scope="session", params=["redis", "quorate"])
 def server(request: pytest.FixtureRequest) -> str:
     if request.param == "redis" and request.config.getoption("--without-redis"):
         pytest.skip("make test-full")

@@ -1,6 +1,7 @@
 """Redis, and clusters of real nodes, on this machine."""
 
 import contextlib
+import json
 import os
 import random
 import signal
@@ -20,8 +21,6 @@ TOOLS = ROOT / "target/tools/bin"
 # Where a node of `quorate dev` listens for Redis clients, above its base port.
 REDIS_OFFSET = 3
 CACHE_BYTES = 256 * 1024
-# The nodes inherit this variable. It chooses the engine that has their Redis keys.
-ENGINE = "shard" if os.environ.get("QUORATE_REDIS_SHARD") == "true" else "ring"
 # Below the ports of clusters, and below those that the system gives to other programs. Each is used once.
 SINGLE_PORTS = iter(random.sample(range(20_000, 29_000), 9000))
 
@@ -110,6 +109,20 @@ def small_cache(server: str, ports: list[int], *, only_expiring: bool) -> Iterat
 def make_strong(ports: list[int], prefix: str) -> None:
     command = [os.environ["QUORATE"], "strong", "set", prefix, "--admin", admin_address(ports)]
     subprocess.run(command, check=True, timeout=120)
+
+
+def leader(ports: list[int]) -> int:
+    """The number of the node that leads the shard, counted from 0."""
+    command = [os.environ["QUORATE"], "shards", "--admin", admin_address(ports)]
+    names: list[Any] = []
+
+    def is_known() -> bool:
+        report = subprocess.run(command, stdout=subprocess.PIPE, check=False, timeout=60).stdout
+        names.append(report and json.loads(report)["shards"][0]["leader"])
+        return bool(names[-1])
+
+    wait_until(is_known, "the shard has a leader", pause=0.2)
+    return int(names[-1].removeprefix("n")) - 1
 
 
 def admin_address(ports: list[int]) -> str:

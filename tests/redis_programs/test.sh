@@ -6,7 +6,6 @@
 # BINARY is the program quorate. The folder CACHE keeps the Python environment and a newer PHP for the next run.
 # The argument --without-redis skips the runs against Redis, and the slow tests, which are marked `full`.
 # The argument more.py chooses go-redis and the sessions of Spring and PHP instead.
-# With QUORATE_REDIS_SHARD=true, the nodes keep the keys on the shard, and the runs against Redis are left out.
 # With --prepare in place of BINARY, it only installs the packages and checks the types.
 set -eu
 [ $# -ge 2 ] || { echo "Usage: $0 BINARY CACHE [ARGUMENTS OF PYTEST]" >&2; exit 2; }

@@ -1,4 +1,4 @@
-"""Queue programs with very many jobs, or with large ones. The ring refuses these, so Redis and the shard run them."""
+"""Queue programs with very many jobs, or with large ones."""
 
 import itertools
 import json
@@ -23,9 +23,7 @@ PIPELINE = 5000
 
 
 @pytest.fixture
-def store(server: str, ports: list[int]) -> Iterator[Any]:
-    if server == "ring":
-        pytest.skip("only the shard takes such keys")
+def store(ports: list[int]) -> Iterator[Any]:
     with redis.Redis.from_url(f"redis://{HOST}:{ports[0]}", socket_timeout=120) as client:
         yield client
         client.flushdb()

@@ -51,7 +51,7 @@ def test_haproxy_prefers_the_first_node_that_runs(tmp_path: Path) -> None:
 
 def test_haproxy_keeps_the_connections_of_a_node_that_drains(tmp_path: Path) -> None:
     with (
-        cluster(tmp_path, "--strong", "redis/0/", "--", "--drain-delay", "8") as ports,
+        cluster(tmp_path, "--", "--drain-delay", "8") as ports,
         haproxy(ports, tmp_path) as port,
         socket.create_connection((HOST, port), timeout=60) as client,
         client.makefile("rb") as replies,
@@ -72,7 +72,7 @@ def work(port: int, is_over: threading.Event) -> None:
 @pytest.mark.parametrize("kind", ["pause", "cut"])
 def test_a_worker_leaves_a_frozen_or_cut_off_node_within_20_seconds(tmp_path: Path, kind: str) -> None:
     with (
-        cluster(tmp_path, "--relay", "--strong", "redis/0/") as ports,
+        cluster(tmp_path, "--relay") as ports,
         haproxy(ports, tmp_path) as port,
         redis.Redis(HOST, ports[2]) as producer,
     ):

@@ -5,13 +5,11 @@ import signal
 import subprocess
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
-from typing import Any
 
 import pytest
-import redis
 
 from limiters import visit
-from servers import ENGINE, HOST, cluster, free_port, is_open, process_id, run, running, wait_until
+from servers import HOST, cluster, free_port, is_open, process_id, run, running, wait_until
 
 pytestmark = pytest.mark.full
 
@@ -37,17 +35,12 @@ def test_the_listeners_of_redissons_map_cache_get_their_events(ports: list[int],
 
 def test_lettuces_cache_sees_the_changes_after_another_node_has_stopped(tmp_path: Path, java: list[str]) -> None:
     with cluster(tmp_path) as ports:
-        near: Any = redis.Redis(HOST, ports[0])
         environment = os.environ | {"SERVERS": ",".join(f"{HOST}:{port}" for port in ports)}
         command = [*java, "example.NearCache"]
-        with near, subprocess.Popen(command, env=environment, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as program:
+        with subprocess.Popen(command, env=environment, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as program:
             assert program.stdout
             assert b"cached\n" in program.stdout
             os.kill(process_id(ports[2]), signal.SIGTERM)
-            if ENGINE == "ring":
-                wait_until(lambda: near.info("stats")["tracking_total_keys"] == 0, "the node has noticed the stop")
-            else:
-                # A shard loses no notice by this stop, so the keys stay tracked.
-                wait_until(lambda: not is_open(ports[2]), "the node has stopped")
+            wait_until(lambda: not is_open(ports[2]), "the node has stopped")
             program.communicate(timeout=120)
             assert program.returncode == 0

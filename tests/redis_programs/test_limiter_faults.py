@@ -72,7 +72,6 @@ def assert_every_key_expires(port: int) -> None:
         assert sum(name in key and lifetimes[key] > 0 for key in keys) >= ATTEMPTS, name
 
 
-@pytest.mark.only_redis
 def test_redis_is_killed(tmp_path: Path) -> None:
     port = free_port()
     command = [*redis_command(tmp_path, port), "--appendonly", "yes"]

@@ -1,10 +1,9 @@
-"""Strong locks of redis-py and Redisson protect a counter through kills, pauses and cut links (P20, P21)."""
+"""The locks of redis-py and Redisson protect a counter through kills, pauses and cut links (P20, P21)."""
 
 import contextlib
 import itertools
 import os
 import random
-import re
 import subprocess
 import threading
 from collections.abc import Callable, Iterator
@@ -17,11 +16,11 @@ import redis
 from redis.backoff import NoBackoff
 from redis.retry import Retry
 
-from servers import HOST, cluster, fault, make_strong, redis_server, wait_until
+from servers import HOST, cluster, fault, wait_until
 
 NODES = range(3)
 CLIENTS_PER_NODE = 3
-# With several locks, a fault is likely to hit the holder of one.
+# With several locks, a fault is likely to hit a client that holds one.
 COUNTERS = [f"safe:{n}" for n in range(4)]
 # Before, during and after a fault, each working node increments each counter at least this often.
 INCREMENTS = 5
@@ -153,7 +152,6 @@ LONG = pytest.param([*itertools.product(KINDS, NODES)], id="each fault at each n
 @pytest.mark.parametrize("faults", [SHORT, LONG])
 def test_no_increment_is_lost(tmp_path: Path, faults: list[tuple[str, int]]) -> None:
     with cluster(tmp_path, "--relay") as ports:
-        make_strong(ports, "redis/0/safe:")
         load = Load(ports)
         suffer(faults, tmp_path, load)
         for counter in COUNTERS:
@@ -162,26 +160,10 @@ def test_no_increment_is_lost(tmp_path: Path, faults: list[tuple[str, int]]) -> 
             assert [int(client.get(counter)) for client in load.at] == [len(numbers)] * len(NODES)
 
 
-def rules_of_the_doctor(directory: Path, java: list[str]) -> list[str]:
-    """The prefixes that `quorate doctor` advises while Redisson's clients use a Redis."""
-    with redis_server(directory) as ports:
-        load = RedissonLoad(ports, java)
-        with load.running():
-            load.wait_for_progress(*NODES)
-            command = [os.environ["QUORATE"], "doctor", "--from", f"redis://{HOST}:{ports[0]}", "--watch", "2"]
-            report = subprocess.run(command, stdout=subprocess.PIPE, text=True, check=False, timeout=120).stdout
-    return re.findall(r"quorate strong set (redis/[\w/:]+)", report)
-
-
 @pytest.mark.full
-def test_redisson_loses_no_increment_under_the_rules_that_the_doctor_prints(tmp_path: Path, java: list[str]) -> None:
-    rules = rules_of_the_doctor(tmp_path, java)
-    assert rules == ["redis/0/redisson_unlock_latch:", "redis/0/safe:"]
-    directory = tmp_path / "cluster"
-    with cluster(directory, "--relay") as ports:
-        for rule in rules:
-            make_strong(ports, rule)
+def test_redisson_loses_no_increment(tmp_path: Path, java: list[str]) -> None:
+    with cluster(tmp_path, "--relay") as ports:
         load = RedissonLoad(ports, java)
-        suffer([*zip(KINDS, NODES, strict=True)], directory, load)
+        suffer([*zip(KINDS, NODES, strict=True)], tmp_path, load)
     for numbers in load.numbers.values():
         assert len(set(numbers)) == len(numbers)

@@ -3,7 +3,6 @@
 import json
 import os
 import subprocess
-from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from pathlib import Path
@@ -12,7 +11,7 @@ from typing import Any
 import pytest
 import redis
 
-from servers import HERE, HOST, cluster, small_cache, wait_until
+from servers import HERE, HOST, small_cache, wait_until
 
 pytestmark = pytest.mark.full
 
@@ -65,7 +64,7 @@ def test_laravels_funnel_limits_parallel_clients(ports: list[int]) -> None:
         assert max(map(max, inside)) == 2
 
 
-def test_laravels_queue_needs_no_strong_rule_unless_it_blocks(ports: list[int]) -> None:
+def test_laravels_queue_delivers_a_job_once(ports: list[int]) -> None:
     assert laravel(ports[0], "push", "welcome")
     assert [laravel(port, "pop") for port in ports[1:]] == ["welcome", None]
 
@@ -109,19 +108,9 @@ def test_symfony_refuses_a_cache_that_could_evict_its_tags(server: str, ports: l
         symfony(ports[0], "save", "books", 0, 1)
 
 
-@pytest.fixture
-def strict_ports(server: str, ports: list[int], tmp_path: Path) -> Iterator[list[int]]:
-    """The ports of three nodes that apply a pipeline in its order."""
-    if server == "redis":
-        yield ports
-    else:
-        with cluster(tmp_path, "--", "--redis-strict-order") as strict:
-            yield strict
-
-
-def test_symfony_keeps_the_tag_of_items_saved_during_an_invalidation(strict_ports: list[int]) -> None:
+def test_symfony_keeps_the_tag_of_items_saved_during_an_invalidation(ports: list[int]) -> None:
     """Symfony pipelines SETEX and SADD. In the reverse order, an invalidation between them leaves an untagged item."""
-    ports, share = strict_ports, ITEMS // 3
+    share = ITEMS // 3
     with ThreadPoolExecutor(3) as pool:
         saves = [pool.submit(symfony, port, "save", "books", n * share, share) for n, port in enumerate(ports)]
         while not all(save.done() for save in saves):

@@ -1,11 +1,10 @@
-"""Unchanged queue programs keep their jobs under a strong rule, through restarts, kills, pauses and cut links (P22).
+"""Unchanged queue programs keep their jobs through restarts, kills, pauses and cut links (P22).
 
 The variable JOBS sets the least number of jobs of the slow tests. pytest shows the counts with -s.
 """
 
 import contextlib
 import dataclasses
-import json
 import os
 import re
 import signal
@@ -19,23 +18,20 @@ import redis
 
 from queue_load import IDLE_SECONDS, JobLoad, Program
 from servers import (
-    ENGINE,
     HERE,
     HOST,
     REDIS_OFFSET,
-    admin_address,
     cluster,
     dev,
     fault,
     free_port,
     haproxy,
-    make_strong,
+    leader,
     process_id,
     redis_command,
     redis_server,
     run,
     running,
-    wait_until,
 )
 
 JOBS = int(os.environ.get("JOBS", "5000"))
@@ -115,7 +111,6 @@ def program(request: pytest.FixtureRequest) -> Program:
 def under_load(program: Program, jobs: int, directory: Path) -> Iterator[tuple[JobLoad, list[int]]]:
     """Run three nodes. The two workers and the producer each have an HAProxy, which prefer n1, n2 and n3."""
     with cluster(directory, "--relay", "--", "--drain-delay", "0") as ports, contextlib.ExitStack() as stack:
-        make_strong(ports, "redis/0/")
         orders = [ports[first:] + ports[:first] for first in range(3)]
         balancers = [stack.enter_context(haproxy(it, directory)) for it in orders]
         load = JobLoad(program, balancers, directory / "jobs")
@@ -152,7 +147,6 @@ def test_a_kill_loses_no_job(program: Program, tmp_path: Path) -> None:
 
 
 @pytest.mark.full
-@pytest.mark.only_redis
 def test_redis_runs_each_job_once(program: Program, tmp_path: Path) -> None:
     with redis_server(tmp_path) as ports, redis.Redis(HOST, ports[0]) as store:
         load = JobLoad(program, ports, tmp_path / "jobs")
@@ -162,7 +156,6 @@ def test_redis_runs_each_job_once(program: Program, tmp_path: Path) -> None:
 
 
 @pytest.mark.full
-@pytest.mark.only_redis
 @pytest.mark.parametrize(
     "program", [name for name, it in PROGRAMS.items() if it.strands_jobs or not it.reconnects], indirect=True
 )
@@ -226,7 +219,7 @@ def test_a_rolling_restart_in_sentinel_mode_sends_no_error(
 ) -> None:
     """sidekiq/sidekiq#4940 and taskforcesh/bullmq#648."""
     # The nodes name another master within the drain delay.
-    with cluster(tmp_path, "--strong", "redis/0/", "--", "--drain-delay", "2", "--sentinel-name", "mymaster") as ports:
+    with cluster(tmp_path, "--", "--drain-delay", "2", "--sentinel-name", "mymaster") as ports:
         monkeypatch.setenv("SENTINEL_PORTS", " ".join(map(str, ports)))
         load = JobLoad(program, ports, tmp_path / "jobs")
         with load.running(500):
@@ -242,29 +235,18 @@ def test_celery_consumes_again_after_two_kills_within_seconds(tmp_path: Path) ->
     suffer(PROGRAMS["celery"], 60, [("kill", 0), ("kill", 1)], tmp_path)
 
 
-def holder_of_rq(directory: Path, ports: list[int]) -> str:
-    """The name of the node that orders the commands on RQ's queue, or nothing. On the shard, that is the leader."""
-    if ENGINE == "shard":
-        taken = r"leadership-taken, quorate\.shard\.term: (\d+)"
-        terms = {int(term): log.stem for log in directory.glob("n?.log") for term in re.findall(taken, log.read_text())}
-        return terms[max(terms)] if terms else ""
-    ring = [os.environ["QUORATE"], "ring", "redis/0/rq:queue:default", "--admin", admin_address(ports)]
-    return json.loads(subprocess.check_output(ring, timeout=60))["holder"] or ""
-
-
 @pytest.mark.full
-def test_fifty_workers_of_rq_lose_none_of_few_jobs_when_the_holder_is_killed(tmp_path: Path) -> None:
+def test_fifty_workers_of_rq_lose_none_of_few_jobs_when_the_leader_is_killed(tmp_path: Path) -> None:
     """rq/rq#580 and #2061. The clients use the two other nodes."""
     pool = dataclasses.replace(PROGRAMS["rq"], worker=python("rq.cli worker-pool --num-workers 25"), most_waiting=3)
-    with cluster(tmp_path, "--strong", "redis/0/") as ports:
-        wait_until(lambda: holder_of_rq(tmp_path, ports), "the queue has a holder")
-        holder = int(holder_of_rq(tmp_path, ports).removeprefix("n")) - 1
-        others = [port for port in ports if port != ports[holder]]
+    with cluster(tmp_path) as ports:
+        leading = leader(ports)
+        others = [port for port in ports if port != ports[leading]]
         load = JobLoad(pool, others * 2, tmp_path / "jobs")
         with load.running(90), redis.Redis(HOST, others[0]) as store:
             load.supervise(lambda: store.scard("rq:workers") == 50, "all workers have started")
             load.wait_for_runs(len(load.runs()) + 20)
-            with fault("kill", holder, tmp_path, ports):
+            with fault("kill", leading, tmp_path, ports):
                 load.wait_for_runs(len(load.runs()) + 20)
             load.finish(store)
             assert store.zcard("rq:failed:default") == 0

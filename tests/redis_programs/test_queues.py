@@ -1,7 +1,6 @@
-"""On the ring, a program that blocks or uses streams without a strong rule gets an error that names the rule."""
+"""Queue programs run with no rule, and a write that Quorate refuses is not silent."""
 
 import os
-import re
 import subprocess
 import sys
 from typing import Any
@@ -11,10 +10,8 @@ import redis
 
 from servers import HERE, HOST
 
-ADVICE = "UNSUPPORTED .*quorate strong set redis/0/"
 
-
-def test_celery(server: str, ports: list[int]) -> None:
+def test_celery(ports: list[int]) -> None:
     celery = [sys.executable, "-m", "celery", "--broker", f"redis://{HOST}:{ports[0]}"]
     command = ["timeout", "60", *celery, "worker", "--pool", "solo", "--loglevel", "info"]
     log = ""
@@ -22,26 +19,15 @@ def test_celery(server: str, ports: list[int]) -> None:
         assert worker.stdout
         for line in worker.stdout:
             log += line
-            if line.endswith(" ready.\n") and server != "ring":
+            if line.endswith(" ready.\n"):
                 worker.terminate()
-    if server != "ring":
-        assert " ready.\n" in log, log
-    else:
-        assert worker.returncode == 1, log
-        assert re.search(f"ResponseError.*{ADVICE}", log), log
+    assert " ready.\n" in log, log
 
 
-def test_bullmq(server: str, ports: list[int]) -> None:
+def test_bullmq(ports: list[int]) -> None:
     command = ["node", str(HERE / "node/queue.js"), f"redis://{HOST}:{ports[0]}"]
     result = subprocess.run(command, capture_output=True, text=True, check=False, timeout=60)
-    if server != "ring":
-        assert (result.returncode, result.stdout) == (0, "welcome\n"), result.stderr
-    else:
-        assert (result.returncode, result.stdout) == (1, ""), result.stderr
-        assert re.search(ADVICE, result.stderr), result.stderr
-        # The script stores the job before it reaches that command. Only the queue's settings are written apart from it.
-        with redis.Redis(HOST, ports[1]) as client:
-            assert set(client.scan_iter()) <= {b"bull:mail:meta"}
+    assert (result.returncode, result.stdout) == (0, "welcome\n"), result.stderr
 
 
 @pytest.mark.parametrize(
@@ -63,22 +49,19 @@ def test_phpredis_raises_for_a_write_that_is_not_stored(server: str, ports: list
     code = f"$redis = new Redis(); $redis->connect('{HOST}', {ports[0]}); try {{ echo {call} ? 'done' : 'false'; }}"
     code += " catch (RedisException $error) { echo $error->getMessage(); }"
     result = subprocess.run(["php", "-r", code], capture_output=True, text=True, check=True, timeout=60)
-    is_stored = server == "redis" or (server == "shard" and "geo" not in call)
+    is_stored = server == "redis" or "geo" not in call
     assert result.stdout.split()[0] == ("done" if is_stored else "UNSUPPORTED"), result.stdout
     with redis.Redis(HOST, ports[1]) as client:
         assert bool(client.keys()) == is_stored
 
 
-def test_sidekiq(server: str, ports: list[int]) -> None:
-    """A worker sends only INFO before it starts, so no reply can stop it and spare other clients."""
+def test_sidekiq(ports: list[int]) -> None:
     jobs, env = str(HERE / "jobs.rb"), os.environ | {"REDIS_URL": f"redis://{HOST}:{ports[0]}"}
     for time in ("now", "later"):
         subprocess.run(["ruby", jobs, time], env=env, check=True, timeout=60)
 
     def is_done(log: str) -> bool:
-        if server != "ring":
-            return "welcome now" in log and "welcome later" in log
-        return bool(re.search(f"Error fetching job: {ADVICE}", log))
+        return "welcome now" in log and "welcome later" in log
 
     command, log = ["timeout", "60", "sidekiq", "--require", jobs, "--concurrency", "1"], ""
     with subprocess.Popen(command, env=env, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True) as worker:
@@ -90,8 +73,6 @@ def test_sidekiq(server: str, ports: list[int]) -> None:
         worker.terminate()
         log += worker.stdout.read()
     assert is_done(log), log
-    assert ("welcome" in log) == (server != "ring"), log
-    # The jobs wait for the rule.
     client: Any = redis.Redis(HOST, ports[0])
     with client:
-        assert client.llen("queue:default") + client.zcard("schedule") == (0 if server != "ring" else 2)
+        assert client.llen("queue:default") + client.zcard("schedule") == 0

@@ -67,7 +67,7 @@ def test_one_of_three_parallel_scripts_deletes_all_1000_declared_keys(at: list[A
     ("enqueue", "refusal"),
     [
         ("'rpush', KEYS[2]", None),
-        ("'xadd', KEYS[2], '*', 'job'", "quorate strong set redis/0/"),
+        ("'xadd', KEYS[2], '*', 'job'", None),
         ("'geoadd', KEYS[2], 1, 2", "geoadd"),
     ],
     ids=["list", "stream", "unknown"],
@@ -81,7 +81,7 @@ def test_a_script_that_enqueues_a_delayed_job_does_not_lose_it(
         return redis.call({enqueue}, job)
     """
     at[0].zadd("delayed", {"welcome": 1})
-    if server == "redis" or refusal is None or (server == "shard" and "xadd" in enqueue):
+    if server == "redis" or refusal is None:
         assert at[1].eval(script, 2, "delayed", "ready")
         assert at[2].keys() == ["ready"]
     else:

@@ -126,15 +126,6 @@ groups:
           summary: "{{ $labels.instance }} refuses writes to the cache {{ $labels.prefix }}"
           description: "Run quorate cache list for the reason. Writes under other prefixes still work."
 
-      - alert: QuorateStrongUnavailable
-        expr: quorate_strong_partitions_without_majority > 0
-        for: 1m
-        labels:
-          severity: critical
-        annotations:
-          summary: "{{ $labels.instance }} reaches no majority for the strong keys of {{ $value }} partitions"
-          description: "Their reads and writes get 503 or TRYAGAIN. Run quorate status for the missing owners."
-
       - alert: QuorateShardUnavailable
         expr: quorate_shard_without_leader > 0
         for: 1m
@@ -142,7 +133,7 @@ groups:
           severity: critical
         annotations:
           summary: "{{ $labels.instance }} hears no leader of the shard"
-          description: "Commands on Redis keys get LOADING or 503. Run quorate shards for the missing voters."
+          description: "Requests on strong keys get LOADING or 503. Run quorate shards for the missing voters."
 
       - alert: QuorateShardBehind
         expr: quorate_shard_catching_up > 0

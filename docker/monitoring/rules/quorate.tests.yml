@@ -112,7 +112,7 @@ tests:
               job: quorate
             exp_annotations:
               summary: "a:1 hears no leader of the shard"
-              description: "Commands on Redis keys get LOADING or 503. Run quorate shards for the missing voters."
+              description: "Requests on strong keys get LOADING or 503. Run quorate shards for the missing voters."
       - eval_time: 30m
         alertname: QuorateShardBehind
       - eval_time: 36m
@@ -125,25 +125,6 @@ tests:
             exp_annotations:
               summary: "The shard's replica on a:1 has been catching up for half an hour"
               description: "Run quorate shards for its progress, and stop no other voter meanwhile."
-
-  - name: strong keys lack a majority for a moment, and then for minutes
-    interval: 15s
-    input_series:
-      - series: 'quorate_strong_partitions_without_majority{job="quorate",instance="a:1"}'
-        values: '0x7 70 70 0x10 70x20'
-    alert_rule_test:
-      - eval_time: 2m15s
-        alertname: QuorateStrongUnavailable
-      - eval_time: 7m
-        alertname: QuorateStrongUnavailable
-        exp_alerts:
-          - exp_labels:
-              severity: critical
-              instance: a:1
-              job: quorate
-            exp_annotations:
-              summary: "a:1 reaches no majority for the strong keys of 70 partitions"
-              description: "Their reads and writes get 503 or TRYAGAIN. Run quorate status for the missing owners."
 
   - name: one strong rule is in force, and another stays pending
     interval: 15s

@@ -3,11 +3,11 @@
 //! are only in journals, and hints for `n3`. For releases from 0.4.0 on, a second archive holds a backup of the same
 //! cluster. For releases from 0.6.0 on, a third archive holds a following backup.
 
-mod onto_shard;
 mod redis_keys;
 mod sites;
 mod strong_keys;
 mod unfinished;
+mod upgrade;
 
 use std::collections::BTreeSet;
 use std::process::Command;
@@ -22,6 +22,7 @@ use crate::support::keys::{Told, are_there};
 use crate::support::redis::RedisConnection;
 use crate::support::tools::quorate;
 use crate::support::{Client, Cluster, Node, eventually, free_address};
+use upgrade::until_upgraded;
 
 /// The number of keys in an archive.
 const KEYS: usize = 120;
@@ -82,6 +83,7 @@ fn start_with_hints(cluster: &mut Cluster) {
     cluster.spawn_dead();
     cluster.wait_ready();
     cluster.wait_in_contact();
+    until_upgraded(cluster);
 }
 
 /// Starts `n1` alone, so that it cannot deliver its hints yet.
@@ -196,7 +198,7 @@ fn old_data_takes_no_writes_until_its_lost_member_is_forgotten() {
     eventually(Duration::from_mins(1), "a write succeeds", || {
         write().status == 200
     });
-    assert!(format().ends_with("format 6\n"), "{}", format());
+    until_upgraded(&cluster);
 }
 
 fn killed_cluster_goes_on(release: &str) -> Cluster {
@@ -297,6 +299,7 @@ fn start_from_backup(cluster: &mut Cluster) {
         cluster.wait_ready();
         cluster.wait_in_contact();
     }
+    until_upgraded(cluster);
 }
 
 /// The keys of the place `both` were created in tables, and changed in journals.
@@ -321,10 +324,7 @@ fn has_what_0_7_0_added(cluster: &Cluster) {
     for place in ["table", "both", "journal"] {
         strong_keys::go_on(redis, &format!("strong:{place}"));
     }
-    strong_keys::huge_list_goes_on(
-        redis,
-        !cluster.nodes[2].extra.contains(&"--redis-shard".to_owned()),
-    );
+    strong_keys::huge_list_goes_on(redis);
     // Redis counts the same for these 2000 visitors.
     redis_keys::replies(redis, "visitors", &[("PFCOUNT @", "2015")]);
 }

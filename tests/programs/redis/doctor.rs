@@ -57,7 +57,7 @@ fn the_doctor_names_what_programs_would_miss_and_changes_nothing() {
         &said,
         &[
             "ok     keys looked at: 3 of 3",
-            "note   EVAL: a script is atomic on a healthy cluster",
+            "note   EVAL: a script that computes for over 1 s",
             "note   not seen: the options",
             "note   CONFIG SET: Quorate has its own",
         ],
@@ -68,8 +68,8 @@ fn the_doctor_names_what_programs_would_miss_and_changes_nothing() {
     run(
         &mut source,
         &format!(
-            "GEOADD \x1b[2Jseen 1 1 a|GEOADD \x1b[2Jseen 1 1 b|CLIENT UNPAUSE|SADD wide {members}|SADD full {members}|SREM full 0|\
-         SET long {heavy}|CONFIG SET notify-keyspace-events Ex maxmemory 1gb maxmemory-policy allkeys-lru|\
+            "GEOADD \x1b[2Jseen 1 1 a|GEOADD \x1b[2Jseen 1 1 b|CLIENT UNPAUSE|SADD wide {members}|\
+         SET heavy {heavy}|SETRANGE long 67108864 x|SETRANGE half 33554431 x|CONFIG SET notify-keyspace-events Ex maxmemory 1gb maxmemory-policy allkeys-lru|\
          SELECT 3|HSET heavy a {heavy} b {heavy}|SELECT 17|SET a 1"
         ),
     );
@@ -89,74 +89,12 @@ fn the_doctor_names_what_programs_would_miss_and_changes_nothing() {
             "change Quorate lacks CLIENT UNPAUSE",
             "change the server publishes keyspace events",
             "note   the server may evict keys. Quorate evicts only under a cache rule: quorate cache set redis/ --size 1GiB",
-            "change an import would skip at least 1: strings over 1 MiB",
-            "change an import would skip at least 1: sets over 8 MiB or 100000 members, such as \"wide\"",
-            "change an import would skip at least 1: hashes over 8 MiB or 100000 fields, such as \"heavy\" in database 3",
+            "change an import would skip at least 1: strings over 64 MiB, such as \"long\"",
+            "note   warning: at least 1 key at half of a limit or more, beyond which Quorate refuses writes: strings may have 64 MiB, such as \"half\"",
             "change an import would skip at least 1: in a database above 15",
         ],
     );
-}
-
-#[test]
-#[ignore = "make test"]
-fn the_doctor_warns_from_half_of_a_limit_on() {
-    let redis = RedisServer::start(&[]);
-    let mut source = RedisConnection::to(&redis.address);
-    let numbers = |count: u32| {
-        (0..count)
-            .map(|n| n.to_string())
-            .collect::<Vec<_>>()
-            .join(" ")
-    };
-    let (half, less, text) = (numbers(50_000), numbers(49_999), "x".repeat(1 << 19));
-    let fields = (0..9)
-        .map(|n| format!("{n} {text}"))
-        .collect::<Vec<_>>()
-        .join(" ");
-    run(
-        &mut source,
-        &format!("SADD half {half}|SADD less {less}|SET text {text}|HSET heavy {fields}"),
-    );
-    let (code, said) = doctor(&format!("redis://{}", redis.address));
-    assert_eq!(code, 0, "{said}");
-    let start = "note   warning: at least 1 key at half of a limit or more, beyond which Quorate refuses writes:";
-    let limits = [
-        "sets may have 8 MiB or 100000 members, such as \"half\"",
-        "strings may have 1 MiB, such as \"text\"",
-        "hashes may have 8 MiB or 100000 fields, such as \"heavy\"",
-    ];
-    for limit in limits {
-        assert_lines(&said, &[&format!("{start} {limit}")]);
-    }
-}
-
-/// Reading one such key from a distant or busy server would use up the time of the sample.
-#[test]
-#[ignore = "make test"]
-fn the_doctor_finds_keys_with_too_many_entries_without_reading_them() {
-    let redis = RedisServer::start(&[]);
-    let mut source = RedisConnection::to(&redis.address);
-    let pairs: Vec<_> = (0..100_001).map(|n| format!("{n} {n}")).collect();
-    let pairs = pairs.join(" ");
-    run(
-        &mut source,
-        &format!("SADD s {pairs}|HSET h {pairs}|ZADD z {pairs}"),
-    );
-    let (code, said) = doctor(&format!("redis://{}", redis.address));
-    assert_eq!(code, 1, "{said}");
-    assert_lines(
-        &said,
-        &[
-            "ok     keys looked at: 3 of 3",
-            "change an import would skip at least 1: sets over",
-            "change an import would skip at least 1: hashes over",
-            "change an import would skip at least 1: sorted sets over",
-        ],
-    );
-    let calls = source.ask(&["INFO", "commandstats"]).text();
-    for read in ["sscan", "hscan", "zscan"] {
-        assert!(!calls.contains(read), "{calls}");
-    }
+    assert!(!said.contains("wide") && !said.contains("heavy"), "{said}");
 }
 
 #[test]
@@ -256,61 +194,22 @@ fn the_doctor_watches_what_scripts_do() {
     let reads = "for\ti=1,ARGV[1]\ndo\tredis.call(\"get\",'ä'..i)end";
     let hash = RedisConnection::to(&redis.address).ask(&["SCRIPT", "LOAD", reads]);
     let hash = String::from_utf8_lossy(hash.string().unwrap());
-    watching(
-        &redis,
-        &format!("EVALSHA {hash} 2 ä1 ä2 130|SELECT 2|SET lock:a 1 NX"),
-    )
-    .ends(
-        0,
-        &[
-            "SET with NX",
-            "quorate strong set redis/2/lock:",
-            "not seen: the source of 1 script",
-        ],
-    );
-    let deletes = "for\ti=1,100001\tdo\tredis.call('del',i)end";
-    let commands = format!(
-        "EVAL {reads} 0 10001|EVAL redis.call('scan',0) 0|EVAL redis.call('sort','q') 0|\
-         EVAL coroutine.running() 0|EVAL {deletes} 2 a b"
-    );
-    watching(&redis, &commands).ends(
-        1,
-        &[
-            &format!("script {hash} names more than 10000 keys"),
-            "calls SCAN, so",
-            "calls SORT, which",
-            "names coroutine",
-            "deletes more than 100000 keys",
-        ],
-    );
+    let commands = format!("EVALSHA {hash} 2 ä1 ä2 10001|EVAL redis.call('scan',0) 2 a b");
+    watching(&redis, &commands).ends(0, &["not seen: the source of 1 script"]);
+    let commands = "EVAL redis.call('sort','q') 0|EVAL coroutine.running() 0";
+    watching(&redis, commands).ends(1, &["calls SORT, which", "names coroutine"]);
 }
 
 #[test]
 #[ignore = "make test"]
-fn the_doctor_prints_the_rules_of_queues_and_warns_of_caches_within_them() {
-    let redis = RedisServer::start(&["--maxmemory", "1gb", "--maxmemory-policy", "allkeys-lru"]);
-    let (url, mut client) = (
-        format!("redis://{}", redis.address),
-        RedisConnection::to(&redis.address),
-    );
-    run(&mut client, "RPUSH log a b|LPOP log");
-    says(&url, 0, "LPOP: during a failure");
-    run(&mut client, "BLPOP log 1|XADD orders * a 1");
-    says(&url, 1, "BLPOP: Quorate refuses these commands");
-    let rule = "for blocking pops: quorate strong set redis/0/work:";
-    watching(&redis, "RPUSH work:7 a|BRPOP work:7 1").ends(1, &[rule]);
+fn the_doctor_asks_for_no_rule_for_queues_and_locks() {
+    let redis = RedisServer::start(&[]);
     run(
-        &mut client,
-        "SADD _kombu.binding.celery a|SELECT 1|HSET bull:mail:meta a 1|XADD feed:7 * a 1",
+        &mut RedisConnection::to(&redis.address),
+        "RPUSH log a b|LPOP log|BLPOP log 1|XADD orders * a 1|SADD _kombu.binding.celery a|HSET bull:mail:meta a 1",
     );
-    let start = "change a strong rule is required for";
-    assert_lines(
-        &doctor(&url).1,
-        &[
-            &format!("{start} Celery: quorate strong set redis/0/"),
-            &format!("{start} BullMQ: quorate strong set redis/1/bull:"),
-            &format!("{start} streams: quorate strong set redis/1/feed:"),
-            "note   set no cache rule within the prefix of a queue",
-        ],
-    );
+    let (code, said) = doctor(&format!("redis://{}", redis.address));
+    assert!(code == 0 && !said.contains("strong"), "{said}");
+    watching(&redis, "RPUSH work:7 a|BRPOP work:7 1|SET lock:a 1 NX")
+        .ends(0, &["watched 3 commands"]);
 }

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use rustix::process::Signal;
 
+use crate::redis::node::KeyEngine;
 use crate::support::certificates::Authority;
 use crate::support::redis::{RedisConnection, RedisServer, start_cluster};
 use crate::support::running::Running;
@@ -97,8 +98,6 @@ pub(super) fn assert_equal(redis: &str, node: &str) {
 #[ignore = "make test, busy"]
 fn an_import_and_an_export_copy_any_bytes_with_their_lifetimes() {
     let (redis, (cluster, nodes)) = (RedisServer::start(&[]), start_cluster(3, &[]));
-    let admin = &cluster.nodes[0].admin;
-    Running::start(&format!("strong set redis/0/events --admin {admin}")).ends(0, &[]);
     let mut source = RedisConnection::to(&redis.address);
     let wrapped = br#"{"type":"a/b","base64":"AA=="}"#;
     let texts: [&[u8]; 9] = [
@@ -157,7 +156,7 @@ fn an_import_and_an_export_copy_any_bytes_with_their_lifetimes() {
     copy("270 unchanged, 0 merged, 5 replaced");
 }
 
-/// It runs alone, because a set of 100 000 members must be written within the deadline of a request.
+/// The keys are ordinary, so they have low limits. It runs alone, because a set of 100 000 members must be written within the deadline of a request.
 #[test]
 #[ignore = "make test, alone"]
 fn an_import_fails_and_names_what_it_leaves_out() {
@@ -165,6 +164,7 @@ fn an_import_fails_and_names_what_it_leaves_out() {
         RedisServer::start(&["--databases", "20"]),
         Cluster::start(1),
     );
+    KeyEngine::Ring.choose(&cluster);
     let mut source = RedisConnection::to(&redis.address);
     let (half, members) = ("x".repeat(600_000), (0..100_001).map(|n| n.to_string()));
     let (key, members) = ("k".repeat(1025), members.collect::<Vec<_>>().join(" "));
@@ -172,7 +172,7 @@ fn an_import_fails_and_names_what_it_leaves_out() {
     run(
         &mut source,
         &format!(
-            "SET kept 1|RPUSH l1 a|RPUSH l2 a|ZADD z 1 a|XADD x * a b|SET {key} 1|SET long {half}{half}|\
+            "SET kept 1|RPUSH l1 a|RPUSH l2 a|ZADD z 1 a|SET {key} 1|SET long {half}{half}|\
          HSET heavy a {heavy} b {heavy}|SADD wide {members}|SADD full {members}|SREM full 0|\
          RPUSH backlog {members}|SET far 1 PXAT 9000000000000000|SELECT 17|MSET a 1 b 1"
         ),
@@ -184,7 +184,7 @@ fn an_import_fails_and_names_what_it_leaves_out() {
     );
     assert_eq!(code, 1, "{said}");
     for line in [
-        "7 created",
+        "6 created",
         "key \"long\" in database 0: skipped: strings over 1 MiB",
         "key \"backlog\" in database 0: skipped: lists over 8 MiB",
         "quorate: 7 keys skipped or different",

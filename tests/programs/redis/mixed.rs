@@ -5,24 +5,20 @@ use std::time::Duration;
 
 use serde_json::json;
 
+use super::upgrade::{is_upgraded, start_0_7_0};
 use crate::redis::large::{MANY_ENTRIES, fill_all, strings};
 use crate::redis::node::talk;
-use crate::support::redis::{RedisConnection, RedisServer};
+use crate::support::advice::typed;
+use crate::support::redis::{RedisConnection, RedisServer, start_cluster};
 use crate::support::tools::{release, this_build};
-use crate::support::{Client, Cluster, eventually, free_address};
+use crate::support::{Client, Cluster, eventually};
 
 /// Each round finds the keys as the nodes of the round before have stored them.
 #[test]
 #[ignore = "make test-full, busy"]
 fn large_keys_work_in_every_mixture_with_nodes_of_0_7() {
-    let (old, new, mut cluster) = (release("0.7.0"), this_build(), Cluster::prepare(3, &[]));
-    let addresses = [(); 3].map(|()| free_address());
-    for (node, address) in cluster.nodes.iter_mut().zip(&addresses) {
-        node.extra.extend(["--redis".to_owned(), address.clone()]);
-        node.program.clone_from(&old);
-    }
-    cluster.spawn_all();
-    cluster.wait_ready();
+    let (old, new) = (release("0.7.0"), this_build());
+    let (mut cluster, addresses) = start_0_7_0(3);
     let names = fill_all(&mut RedisConnection::to(&addresses[0]), MANY_ENTRIES);
     for (number, program) in [(0, &new), (1, &new), (1, &old), (1, &new), (2, &new)] {
         let node = &mut cluster.nodes[number];
@@ -44,7 +40,7 @@ fn large_keys_work_in_every_mixture_with_nodes_of_0_7() {
             assert!(met == names, "{} members", met.len());
             let asked = "hincrby h 7 1|zincrby z 5000 7|zrevrank z 7";
             assert_eq!(talk(there, asked), ":8|$4|5007|:0|");
-            let asked = r#"set a 1|rename a b|eval "return redis.call('del', 'b')" 0"#;
+            let asked = r#"set a 1|rename a b|eval "return redis.call('del', KEYS[1])" 1 b"#;
             assert_eq!(talk(here, asked), "+OK|+OK|:1|");
             assert_eq!(talk(here, "del s h z"), ":3|");
             let asked = "exists s h z|hincrby h 7 1|del h";
@@ -58,20 +54,10 @@ fn large_keys_work_in_every_mixture_with_nodes_of_0_7() {
 #[test]
 #[ignore = "make test-full, busy"]
 fn p19_an_upgrade_from_0_7_onto_a_shard_fails_no_request_on_an_ordinary_key() {
-    let (old, mut cluster) = (release("0.7.0"), Cluster::prepare(3, &[]));
-    let addresses = [(); 3].map(|()| free_address());
-    for (node, address) in cluster.nodes.iter_mut().zip(&addresses) {
-        node.extra.extend(["--redis".to_owned(), address.clone()]);
-        node.program.clone_from(&old);
-    }
-    cluster.spawn_all();
-    cluster.wait_ready();
-    cluster.wait_in_contact();
-    assert_eq!(
-        cluster.nodes[0]
-            .command_line(&["strong", "set", "redis/0/id"])
-            .0,
-        0
+    let (mut cluster, addresses) = start_0_7_0(3);
+    typed(
+        &cluster.nodes[0],
+        "quorate strong set redis/0/id && quorate cache set pages/ --size 1GiB --yes",
     );
     let next_id = |node: usize| {
         RedisConnection::to(&addresses[node])
@@ -85,8 +71,11 @@ fn p19_an_upgrade_from_0_7_onto_a_shard_fails_no_request_on_an_ordinary_key() {
         let script = ["EVAL", "return redis.call('INCR', KEYS[1])", "1", "b"];
         let replies = [redis.ask(&["INCR", "a"]), redis.ask(&script)];
         assert_eq!(replies.map(|it| it.integer()), [Some(count); 2]);
-        let added = Client::new().patch(&cluster.nodes[node].url("c"), &json!({"add": 1}));
-        assert_eq!(added.values(), [json!(count)], "{added:?}");
+        assert_eq!(redis.ask(&["PUBLISH", "news", "1"]).integer(), Some(0));
+        for key in ["cart", "pages%2Fhome"] {
+            let added = Client::new().patch(&cluster.nodes[node].url(key), &json!({"add": 1}));
+            assert_eq!(added.values(), [json!(count)], "{key}: {added:?}");
+        }
     };
     assert_eq!(next_id(0), Some(1));
     for (step, (number, is_new)) in [(0, true), (1, true), (1, false), (2, true), (1, true)]
@@ -96,10 +85,11 @@ fn p19_an_upgrade_from_0_7_onto_a_shard_fails_no_request_on_an_ordinary_key() {
         assert!(cluster.nodes[number].stop().success());
         (1..3).for_each(|it| request(&cluster, (number + it) % 3));
         let node = &mut cluster.nodes[number];
-        node.program = if is_new { this_build() } else { old.clone() };
-        node.extra.retain(|it| it != "--redis-shard");
-        node.extra
-            .extend(is_new.then(|| "--redis-shard".to_owned()));
+        node.program = if is_new {
+            this_build()
+        } else {
+            release("0.7.0")
+        };
         node.spawn();
         cluster.wait_ready();
         (0..30).for_each(|it| request(&cluster, it % 3));
@@ -107,10 +97,9 @@ fn p19_an_upgrade_from_0_7_onto_a_shard_fails_no_request_on_an_ordinary_key() {
             assert_eq!(next_id(1), Some(2));
         }
     }
-    let rules = format!("http://{}/cluster/strong", cluster.nodes[0].admin);
     eventually(Duration::from_mins(2), "the upgrade ends", || {
         (0..3).for_each(|it| request(&cluster, it));
-        Client::new().get(&rules).json()["pending"] == false
+        is_upgraded(&cluster)
     });
     assert_eq!(next_id(2), Some(3));
 }
@@ -118,13 +107,7 @@ fn p19_an_upgrade_from_0_7_onto_a_shard_fails_no_request_on_an_ordinary_key() {
 #[test]
 #[ignore = "make test-full"]
 fn shard_channels_work_as_in_redis_across_nodes() {
-    let (redis, mut cluster) = (RedisServer::start(&[]), Cluster::prepare(3, &[]));
-    let addresses = [(); 3].map(|()| free_address());
-    for (node, address) in cluster.nodes.iter_mut().zip(&addresses) {
-        node.extra.extend(["--redis".to_owned(), address.clone()]);
-    }
-    cluster.spawn_all();
-    cluster.wait_ready();
+    let (redis, (cluster, addresses)) = (RedisServer::start(&[]), start_cluster(3, &[]));
     cluster.wait_in_contact();
     let transcript = |[plain, here, there]: [&String; 3]| {
         let [mut at_plain, mut at_shard] = [plain, here].map(|it| RedisConnection::to(it));
@@ -145,7 +128,7 @@ fn shard_channels_work_as_in_redis_across_nodes() {
         seen
     };
     assert_eq!(
-        transcript(addresses.each_ref()),
+        transcript([0, 1, 2].map(|node| &addresses[node])),
         transcript([&redis.address; 3])
     );
 }

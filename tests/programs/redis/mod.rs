@@ -9,3 +9,4 @@ mod lua_libraries;
 mod mixed;
 mod moving;
 mod shard;
+mod upgrade;

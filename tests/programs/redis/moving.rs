@@ -9,6 +9,7 @@ use std::time::Duration;
 use rustix::process::Signal;
 
 use super::import::{assert_equal, run};
+use crate::redis::node::KeyEngine;
 use crate::support::certificates::Authority;
 use crate::support::redis::{RedisConnection, RedisServer, start_cluster};
 use crate::support::running::{Running, SAFE};
@@ -58,14 +59,10 @@ impl BothStores {
     fn start_with(redis_flags: &[&str], node_flags: &[&str]) -> Self {
         let server = RedisServer::start(redis_flags);
         let (cluster, mut nodes) = start_cluster(1, node_flags);
-        let (redis, mut node) = (
+        let (redis, node) = (
             RedisConnection::to(&server.address),
             RedisConnection::to(&nodes[0]),
         );
-        eventually(PATIENCE, "the node has sorted sets", || {
-            !node.ask(&["ZADD", "z", "1", "a"]).is_error()
-        });
-        run(&mut node, "DEL z");
         Self {
             server,
             cluster,
@@ -73,6 +70,12 @@ impl BothStores {
             redis,
             node,
         }
+    }
+
+    fn start_ordinary(redis_flags: &[&str]) -> Self {
+        let both = Self::start(redis_flags);
+        KeyEngine::Ring.choose(&both.cluster);
+        both
     }
 
     fn command(&self, args: &str) -> Running {
@@ -156,7 +159,7 @@ fn an_import_compares_again_when_it_may_have_missed_changes() {
 #[test]
 #[ignore = "make test-full"]
 fn an_import_names_every_key_that_is_skipped_or_differs() {
-    let mut both = BothStores::start(&["--databases", "20"]);
+    let mut both = BothStores::start_ordinary(&["--databases", "20"]);
     Running::start(&format!(
         "expiry set redis/0/short --max 1h --admin {}",
         both.cluster.nodes[0].admin
@@ -212,6 +215,7 @@ fn an_export_overwrites_only_when_told_to_and_follows_every_change() {
 #[ignore = "make test"]
 fn an_export_lists_again_only_when_a_node_fails() {
     let (server, (mut cluster, nodes)) = (RedisServer::start(&[]), start_cluster(3, &[]));
+    KeyEngine::Ring.choose(&cluster);
     cluster.wait_in_contact();
     let (mut redis, mut node) = (
         RedisConnection::to(&server.address),
@@ -256,7 +260,7 @@ fn an_export_lists_again_only_when_a_node_fails() {
 #[test]
 #[ignore = "make test-full"]
 fn an_export_fails_if_redis_does_not_get_every_key() {
-    let mut both = BothStores::start(&["--databases", "4"]);
+    let mut both = BothStores::start_ordinary(&["--databases", "4"]);
     run(
         &mut both.node,
         "SET two 1|SELECT 1|SET a 1|SELECT 9|SET a 1",
@@ -365,8 +369,6 @@ fn every_command_presents_a_client_certificate_and_takes_the_urls_of_valkey() {
 #[ignore = "make test"]
 fn an_export_follows_a_stream_with_its_group() {
     let mut both = BothStores::start(&[]);
-    let admin = &both.cluster.nodes[0].admin;
-    Running::start(&format!("strong set redis/0/ --admin {admin}")).ends(0, &[]);
     run(
         &mut both.node,
         "XADD s 1 n 1|XADD s 2 n 2|XGROUP CREATE s g 0",
@@ -386,7 +388,7 @@ fn an_export_follows_a_stream_with_its_group() {
 #[test]
 #[ignore = "make test"]
 fn hyperloglogs_move_from_redis_and_back_with_the_elements_of_concurrent_writes() {
-    let mut both = BothStores::start(&[]);
+    let mut both = BothStores::start_ordinary(&[]);
     let many: Vec<_> = (0..5000).map(|it| it.to_string()).collect();
     run(
         &mut both.redis,
@@ -398,9 +400,7 @@ fn hyperloglogs_move_from_redis_and_back_with_the_elements_of_concurrent_writes(
     both.command("import --from redis://HOST").ends(0, &[]);
     let count =
         |of: &mut RedisConnection, keys: &[&str]| of.ask(&[&["PFCOUNT"], keys].concat()).integer();
-    eventually(PATIENCE, "the node has PFADD", || {
-        !both.node.ask(&["PFADD", "sparse", "c"]).is_error()
-    });
+    run(&mut both.node, "PFADD sparse c");
     run(&mut both.redis, "PFADD sparse c");
     let wanted = count(&mut both.redis, &["sparse", "dense"]);
     assert_eq!(count(&mut both.node, &["sparse", "dense"]), wanted);

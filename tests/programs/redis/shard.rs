@@ -6,16 +6,12 @@ use std::time::Duration;
 
 use crate::redis::node::{RedisNode, talk};
 use crate::support::redis::{Frame, RedisConnection, RedisServer, encode, start_cluster};
-use crate::support::{Cluster, Node, eventually};
+use crate::support::{Node, eventually};
 
 const PATIENCE: Duration = Duration::from_secs(30);
 
 /// Returns what its three clients have seen.
 type ShardScenario = fn(&mut [RedisConnection; 3]) -> Vec<String>;
-
-pub(super) fn start_shard(extra: &[&str]) -> (Cluster, Vec<String>) {
-    start_cluster(3, &[&["--redis-shard"], extra].concat())
-}
 
 fn ask(connection: &mut RedisConnection, line: &str) -> Frame {
     connection.ask(&Vec::from_iter(line.split(' ')))
@@ -29,7 +25,7 @@ fn script(connection: &mut RedisConnection, source: &str) -> String {
 fn compare(scenarios: &[ShardScenario]) {
     let (redis, (_cluster, nodes)) = (
         RedisServer::start(&["--client-output-buffer-limit", "pubsub 0 0 0"]),
-        start_shard(&["--memory", "2GiB"]),
+        start_cluster(3, &["--memory", "2GiB"]),
     );
     for (number, scenario) in scenarios.iter().enumerate() {
         let [expected, got] = [&vec![redis.address.clone(); 3], &nodes].map(|addresses| {
@@ -295,7 +291,7 @@ fn a_string_a_message_and_a_transaction_may_have_64_mib() {
 #[test]
 #[ignore = "make test"]
 fn a_command_beyond_a_sixteenth_of_the_memory_is_refused_before_its_data() {
-    let node = RedisNode::start(&["--redis-shard", "--memory", "512MiB"]);
+    let node = RedisNode::start(&["--memory", "512MiB"]);
     let refusal = talk(&node.address, "*3|$3|SET|$1|k|$33554432");
     assert!(
         refusal.ends_with("a command has at most 33554432 bytes|"),
@@ -306,7 +302,7 @@ fn a_command_beyond_a_sixteenth_of_the_memory_is_refused_before_its_data() {
 #[test]
 #[ignore = "make test"]
 fn p20_each_increment_counts_once_and_none_fails_while_each_other_node_is_killed_in_turn() {
-    let (mut cluster, nodes) = start_shard(&[]);
+    let (mut cluster, nodes) = start_cluster(3, &[]);
     let (mut count, mut dismissed) = (0, 0);
     for victim in [0, 1, 2, 0] {
         let mut client = RedisConnection::to(&nodes[(victim + 1) % 3]);
@@ -343,7 +339,7 @@ fn p20_each_increment_counts_once_and_none_fails_while_each_other_node_is_killed
 #[test]
 #[ignore = "make test-full"]
 fn p20_without_a_majority_a_command_is_refused_with_the_names_of_the_silent_nodes() {
-    let (mut cluster, nodes) = start_shard(&[]);
+    let (mut cluster, nodes) = start_cluster(3, &[]);
     let mut client = RedisConnection::to(&nodes[0]);
     assert_eq!(ask(&mut client, "INCR n").integer(), Some(1));
     cluster.nodes[1..].iter_mut().for_each(Node::kill);

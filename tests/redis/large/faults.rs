@@ -1,4 +1,4 @@
-//! Scans, draws, ranks and deletes of large keys while a node is silent.
+//! Scans, draws, ranks and deletes of large ordinary keys while a node is silent.
 
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::thread;
@@ -6,10 +6,10 @@ use std::thread;
 use rustix::process::Signal;
 
 use super::{MANY_ENTRIES, fill_all};
-use crate::redis::node::{SOON, talk};
+use crate::redis::node::{KeyEngine, SOON, talk};
 use crate::support::eventually;
 use crate::support::load::Stop;
-use crate::support::redis::{RedisConnection, start_cluster};
+use crate::support::redis::RedisConnection;
 
 /// No answer has one of the first entries, whose names are numbers, once its key has ended.
 #[test]
@@ -20,7 +20,7 @@ fn p7_p16_no_command_brings_back_entries_of_a_large_key_that_ends_while_a_node_i
         "hincrby h n 1|hrandfield h 3|hscan h 0 match [0-9]*",
         "zincrby z -1 new|zrange z 0 2|zrandmember z 3|zscan z 0 match [0-9]*",
     ];
-    let (cluster, addresses) = start_cluster(3, &[]);
+    let (cluster, addresses) = KeyEngine::Ring.cluster(3, &[]);
     let has_old = |reply: &str| {
         // The first string of a scan is its cursor.
         let lines = reply.lines().filter(|it| !it.starts_with(['*', '$', ':']));

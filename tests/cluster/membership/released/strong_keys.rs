@@ -1,16 +1,10 @@
 //! The contents of the keys that `tests/golden/strong.sh` writes. The commands here write their prefix as `@`.
 
-use std::time::Duration;
-
 use super::redis_keys::replies;
-use crate::support::eventually;
 use crate::support::redis::RedisConnection;
 
 /// Checks the keys of a prefix, and that they take further commands. Only strong keys can be streams.
 pub(super) fn go_on(redis: &mut RedisConnection, prefix: &str) {
-    for name in ["lock", "id", "jobs", "active", "events", "delayed"] {
-        until_held(redis, &format!("{prefix}-{name}"));
-    }
     let rows = [
         ("SET @-lock other NX", "nil"),
         ("GET @-lock", "owner"),
@@ -33,15 +27,8 @@ pub(super) fn go_on(redis: &mut RedisConnection, prefix: &str) {
 }
 
 /// The list has the elements 6 to 150. The last ten were pushed while `n3` was down.
-pub(super) fn huge_list_goes_on(redis: &mut RedisConnection, is_on_ring: bool) {
+pub(super) fn huge_list_goes_on(redis: &mut RedisConnection) {
     let key = "strong:huge";
-    until_held(redis, key);
-    let copied = redis.ask(&["COPY", key, "strong:copy"]).text();
-    assert_eq!(
-        copied.contains("the key is too large"),
-        is_on_ring,
-        "{copied}"
-    );
     for number in 6..=150 {
         let (popped, digits) = (redis.ask(&["LPOP", key]), number.to_string());
         let element = "0".repeat(65_536 - digits.len()) + &digits;
@@ -51,11 +38,4 @@ pub(super) fn huge_list_goes_on(redis: &mut RedisConnection, is_on_ring: bool) {
         );
     }
     replies(redis, key, &[("LLEN @", "0")]);
-}
-
-/// After a start, the owners must first choose a holder.
-pub(super) fn until_held(redis: &mut RedisConnection, key: &str) {
-    eventually(Duration::from_mins(1), "the key has a holder", || {
-        !redis.ask(&["EXISTS", key]).is_error()
-    });
 }

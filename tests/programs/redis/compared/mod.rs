@@ -7,9 +7,9 @@ mod likeness;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
+use crate::redis::node::KeyEngine;
 use crate::support::eventually;
 use crate::support::redis::{Frame, RedisConnection, RedisServer, encode, start_cluster};
-use crate::support::running::Running;
 use grammar::{Args, Step, Steps};
 use likeness::{has_same_shape, is_alike, is_choice, is_rounded, name, sorted};
 
@@ -165,7 +165,7 @@ impl Sequence<'_> {
         }
         let check = |holds| require(holds, args, redis, node);
         match name.as_str() {
-            "exec" if is_refused_whole(&pair.queued, redis, node) => self.has_diverged = true,
+            "exec" if is_refused_whole(redis, node) => self.has_diverged = true,
             // Redis 7.0 lets a stream give the id of a deleted entry out again.
             "xsetid" if !redis.is_error() && node.text().contains("current max_deleted") => {
                 self.has_diverged = true;
@@ -253,13 +253,10 @@ impl Sequence<'_> {
     }
 }
 
-/// Whether a node has refused a transaction for a reason that the manual names, while Redis has applied some of it.
-fn is_refused_whole(queued: &[Args], redis: &Frame, node: &Frame) -> bool {
-    let changes_connection = |args: &Args| matches!(&*name(args), "select" | "hello" | "auth");
+/// Whether a node has refused a whole transaction for a value that is too large, while Redis has applied some of it.
+fn is_refused_whole(redis: &Frame, node: &Frame) -> bool {
     let is_too_large = |it: &Frame| it.text().starts_with("-ERR string exceeds");
-    let said = node.text();
-    said.contains("on strong keys cannot be atomic") && queued.iter().any(changes_connection)
-        || said.starts_with("-UNSUPPORTED value too large") && redis.items.iter().any(is_too_large)
+    node.text().starts_with("-UNSUPPORTED value too large") && redis.items.iter().any(is_too_large)
 }
 
 fn has_past_date(sent: &[String]) -> bool {
@@ -327,13 +324,8 @@ fn compare(redis: &RedisServer, nodes: &[String], phrase: &'static str) -> BTree
 #[ignore = "make test, busy"]
 fn random_commands_get_the_answers_of_redis() {
     let redis = RedisServer::start(&[]);
-    let (cluster, nodes) = start_cluster(3, &["--durability", "os"]);
+    let (_cluster, nodes) = start_cluster(3, &["--durability", "os"]);
     let mut exercised = compare(&redis, &nodes, "anywhere");
-    Running::start(&format!(
-        "strong set redis/ --admin {}",
-        cluster.nodes[0].admin
-    ))
-    .ends(0, &[]);
     exercised.extend(compare(&redis, &nodes, "queued"));
     let mut table = commands(&mut Pair::open(&redis.address, &nodes[0]));
     table.retain(|name| !super::conversations::covers(name) || exercised.contains(name));
@@ -344,9 +336,7 @@ fn random_commands_get_the_answers_of_redis() {
 
 #[test]
 #[ignore = "make test-full, busy"]
-fn random_commands_get_the_answers_of_redis_from_the_shard() {
-    let (redis, (_cluster, nodes)) = (RedisServer::start(&[]), super::shard::start_shard(&[]));
-    for phrase in ["anywhere", "queued"] {
-        compare(&redis, &nodes, phrase);
-    }
+fn random_commands_on_ordinary_keys_get_the_answers_of_redis() {
+    let (_cluster, nodes) = KeyEngine::Ring.cluster(3, &["--durability", "os"]);
+    compare(&RedisServer::start(&[]), &nodes, "anywhere");
 }

@@ -65,8 +65,8 @@ fn assert_has(redis: &mut RedisConnection, expected: &[String]) {
 
 #[test]
 #[ignore = "make test-full, busy"]
-fn huge_keys_move_in_parts_from_redis_and_back_once_they_have_a_rule() {
-    let mut both = BothStores::start(&[]);
+fn huge_keys_move_in_parts_from_redis_and_back_once_they_are_strong() {
+    let mut both = BothStores::start_ordinary(&[]);
     fill(&mut both.redis);
     let expected = contents(&mut both.redis);
     let skipped = [
@@ -75,7 +75,7 @@ fn huge_keys_move_in_parts_from_redis_and_back_once_they_have_a_rule() {
         "1 created",
     ];
     both.command("import --from redis://HOST").ends(1, &skipped);
-    FollowedBackup::of(&both.cluster).run(0, "strong set redis/0/");
+    FollowedBackup::of(&both.cluster).run(0, "strong set redis/");
     both.command("import --from redis://HOST")
         .ends(0, &["3 created, 1 unchanged"]);
     assert_has(&mut both.node, &expected);
@@ -95,7 +95,7 @@ fn huge_keys_move_in_parts_from_redis_and_back_once_they_have_a_rule() {
 #[test]
 #[ignore = "make test, busy"]
 fn long_strings_move_to_the_shard_and_back_up_to_its_limit() {
-    let mut both = BothStores::start_with(&[], &["--redis-shard", "--memory", "256MiB"]);
+    let mut both = BothStores::start_with(&[], &["--memory", "256MiB"]);
     let bytes = |length: usize| Vec::from_iter((0..=255).cycle().take(length));
     let (text, binary) = ("é".repeat(1 << 20), bytes(10 << 20));
     let assert_has_both = |redis: &mut RedisConnection, text: &str| {
@@ -128,7 +128,6 @@ fn long_strings_move_to_the_shard_and_back_up_to_its_limit() {
 fn an_export_fails_if_it_has_only_the_beginning_of_a_huge_key() {
     let mut both = BothStores::start(&[]);
     let commands = FollowedBackup::of(&both.cluster);
-    commands.run(0, "strong set redis/0/");
     fill(&mut both.node);
     let mut export = quorate();
     export.args(["export", "--endpoints", &both.cluster.nodes[0].client]);
@@ -155,10 +154,9 @@ fn an_export_fails_if_it_has_only_the_beginning_of_a_huge_key() {
 
 #[test]
 #[ignore = "make test, busy"]
-fn huge_keys_are_exported_in_parts_from_a_cluster_and_from_a_backup_and_an_undo_leaves_them() {
+fn huge_keys_are_exported_in_parts_from_a_cluster_and_from_a_backup() {
     let mut both = BothStores::start(&[]);
     let commands = FollowedBackup::of(&both.cluster);
-    commands.run(0, "strong set redis/0/");
     fill(&mut both.node);
     let (expected, file) = (
         contents(&mut both.node),
@@ -177,14 +175,9 @@ fn huge_keys_are_exported_in_parts_from_a_cluster_and_from_a_backup_and_an_undo_
     assert!(fs::read_to_string(&file).unwrap() == lines);
 
     run(&mut both.node, "LPOP list|DEL hash small");
-    let (plan, _) = commands.run(1, "undo DIR --all --with-strong --yes");
-    assert!(
-        plan.contains("now or then: redis/0/hash, redis/0/list, redis/0/stream"),
-        "{plan}"
-    );
     let (_, said) = commands.run(0, "import lines --existing keep");
     assert!(
-        said.contains("1 created, 1 unchanged, 0 merged, 0 replaced, 2 kept"),
+        said.contains("2 created, 0 unchanged, 0 merged, 0 replaced, 2 kept"),
         "{said}"
     );
     assert_eq!(both.node.ask(&["LLEN", "list"]).integer(), Some(299));
@@ -202,24 +195,15 @@ fn huge_keys_are_exported_in_parts_from_a_cluster_and_from_a_backup_and_an_undo_
 fn the_other_commands_name_a_huge_key_and_go_on() {
     let mut both = BothStores::start(&[]);
     let commands = FollowedBackup::of(&both.cluster);
-    commands.run(0, "strong set redis/0/");
     fill(&mut both.node);
-    let (mut follower, mut watch) = (commands.follow(""), both.command("watch redis/0/ -o table"));
+    let (_follower, mut watch) = (commands.follow(""), both.command("watch redis/0/ -o table"));
     watch.has_said("redis/0/list\t(300 entries, too many to show)", 1);
     commands.run(0, "field set redis/0/hash new 1");
     commands.run(0, "renew redis/0/list --ttl 1h");
     watch.has_said("(301 entries", 1);
-    follower.has_said(
-        "redis/0/hash: a key of over 100 000 entries or 8 MiB is only in the bases",
-        1,
-    );
     commands.caught_up();
-    assert!(
-        commands
-            .run(1, "export --backup DIR --at now redis/0/hash")
-            .1
-            .contains("exported as the base has it")
-    );
+    let (exported, _) = commands.run(0, "export --backup DIR --at now redis/0/hash");
+    assert!(exported.contains("\"new\""));
     assert!(
         commands
             .run(0, "get redis/0/hash --entry new")

@@ -42,17 +42,6 @@ impl OtherRedis {
     }
 }
 
-fn make_strong(cluster: &Cluster) {
-    let admin = &cluster.nodes[0].admin;
-    Running::start(&format!("strong set redis/0/ --admin {admin}")).ends(0, &[]);
-}
-
-fn with_rule(flags: &[&str]) -> BothStores {
-    let both = BothStores::start(flags);
-    make_strong(&both.cluster);
-    both
-}
-
 fn answers(connection: &mut RedisConnection, commands: &str) -> Vec<String> {
     let answer = |command: &str| {
         connection
@@ -65,7 +54,7 @@ fn answers(connection: &mut RedisConnection, commands: &str) -> Vec<String> {
 #[test]
 #[ignore = "make test"]
 fn acknowledged_jobs_are_not_delivered_again_after_a_switch() {
-    let mut both = with_rule(&[]);
+    let mut both = BothStores::start(&[]);
     // Redis tracks none of these changes, so each has its own stream.
     let changes = [
         "XREADGROUP GROUP g ada STREAMS KEY >",
@@ -126,7 +115,7 @@ fn an_import_ends_although_a_stream_stays_different() {
 #[test]
 #[ignore = "make test"]
 fn an_export_names_a_key_that_redis_refuses_and_copies_the_others() {
-    let mut both = with_rule(&["--rename-command", "XCLAIM", ""]);
+    let mut both = BothStores::start(&["--rename-command", "XCLAIM", ""]);
     run(&mut both.node, &format!("{STREAMS}|SELECT 1|SET later 1"));
     let refusal =
         "key \"s\" in database 0: skipped: Redis refuses it (ERR unknown command 'XCLAIM'";
@@ -138,7 +127,7 @@ fn an_export_names_a_key_that_redis_refuses_and_copies_the_others() {
 
 /// Moves the streams of one Redis into Quorate, and from there to each version. Their workers must find the same jobs.
 fn streams_move_from(name: &str) {
-    let (mut both, mut source) = (with_rule(&[]), OtherRedis::start(name));
+    let (mut both, mut source) = (BothStores::start(&[]), OtherRedis::start(name));
     run(&mut source.client, STREAMS);
     let import = both.following(&format!("import --from {}", source.url));
     let work = "XACK s g 4|XCLAIM s g bob 0 6";
@@ -175,7 +164,7 @@ fn streams_move_from_redis_8_8_to_every_version() {
 #[test]
 #[ignore = "make test-full"]
 fn a_group_keeps_its_count_of_read_entries_where_redis_has_one() {
-    let mut both = with_rule(&[]);
+    let mut both = BothStores::start(&[]);
     run(&mut both.node, STREAMS);
     run(&mut both.node, "XGROUP CREATE empty ahead 0 ENTRIESREAD 50");
     let [old, mut new] = ["redis-6.2", "redis-8.8"].map(OtherRedis::start);
@@ -191,7 +180,7 @@ fn a_group_keeps_its_count_of_read_entries_where_redis_has_one() {
 #[test]
 #[ignore = "make test-full"]
 fn a_released_entry_can_be_claimed_at_once_after_every_move() {
-    let (mut both, mut new) = (with_rule(&[]), OtherRedis::start("redis-8.8"));
+    let (mut both, mut new) = (BothStores::start(&[]), OtherRedis::start("redis-8.8"));
     run(&mut new.client, STREAMS);
     run(
         &mut new.client,
@@ -215,7 +204,7 @@ fn a_released_entry_can_be_claimed_at_once_after_every_move() {
 #[test]
 #[ignore = "make test-full, busy"]
 fn a_huge_stream_moves_from_redis_8_8_to_6_2_and_back() {
-    let both = with_rule(&[]);
+    let both = BothStores::start(&[]);
     let [mut old, mut new] = ["redis-6.2", "redis-8.8"].map(OtherRedis::start);
     fill(&mut new.client);
     run(
