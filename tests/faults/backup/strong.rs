@@ -28,7 +28,7 @@ fn p13_strong_keys_go_on_after_a_restore_and_are_in_the_exports() {
     let mut cluster = Cluster::start(3);
     let commands = FollowedBackup::of(&cluster);
     let exported = |from: &str| commands.export(from).0["id:next"]["value"].clone();
-    commands.run(0, "strong set id:");
+    cluster.nodes[0].make_strong("id:");
     assert_eq!(next_id(&cluster), 1);
     commands.run(0, "backup taken --timeout 60");
     let follower = commands.follow("");
