@@ -43,7 +43,7 @@ use quorate::limits::SizedAllocator;
 use quorate_lab::harness::SIMULATED_LOG;
 use quorate_lab::verify::{FaultKind, VerifyOptions, Workload};
 
-use crate::seeds::{OUTPUT, by_tier, directory, for_seeds, run_apart, run_if_chosen};
+use crate::seeds::{OUTPUT, by_tier, directory, file_of, for_seeds, run_apart, run_if_chosen};
 use crate::workloads::FURTHER;
 
 #[global_allocator]
@@ -140,8 +140,7 @@ fn a_seed_repeats_its_history_byte_for_byte() {
     });
     let files = |seed| {
         run_apart(seed).unwrap_or_else(|failure| panic!("{failure}"));
-        let read = |name| fs::read_to_string(directory(seed).join(name)).unwrap();
-        ["history.jsonl", SIMULATED_LOG, OUTPUT].map(read)
+        ["history.jsonl", SIMULATED_LOG, OUTPUT].map(|it| file_of(seed, it))
     };
     let first = [1, 2].map(files);
     for (seed, first) in (1..).zip(&first) {

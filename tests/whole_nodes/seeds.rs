@@ -62,6 +62,15 @@ pub fn directory(seed: u64) -> PathBuf {
         .join(name)
 }
 
+/// A file of a seed, without the line that the test harness prints after a minute of real time.
+pub fn file_of(seed: u64, name: &str) -> String {
+    let text = fs::read_to_string(directory(seed).join(name)).unwrap();
+    let lines = text.split_inclusive('\n');
+    lines
+        .filter(|it| !it.contains("has been running for over"))
+        .collect()
+}
+
 /// Runs the seed that `SIMULATED_SEED` names, if it is set, and then ends the process.
 pub fn run_if_chosen<F>(run: fn(Rc<World>) -> F)
 where
@@ -208,8 +217,7 @@ where
     run_if_chosen(run);
     let [first, again] = [(); 2].map(|()| {
         run_apart(seed).unwrap_or_else(|failure| panic!("{failure}"));
-        let read = |name| fs::read_to_string(directory(seed).join(name)).unwrap();
-        [SIMULATED_LOG, OUTPUT].map(read).concat()
+        [SIMULATED_LOG, OUTPUT].map(|it| file_of(seed, it)).concat()
     });
     let differing = first.lines().zip(again.lines()).find(|(a, b)| a != b);
     assert_eq!((differing, first.len()), (None, again.len()));
