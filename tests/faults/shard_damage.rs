@@ -9,8 +9,14 @@ use crate::support::redis::{RedisConnection, start_cluster};
 use crate::support::{Node, eventually};
 
 const PATIENCE: Duration = Duration::from_mins(1);
-const KEYS: &str = "20000";
-const FILL: &str = "for i = 1, ARGV[1] do redis.call('SET', i, i) end";
+const KEYS: usize = 20_000;
+
+/// Sets the keys from 1 on to their names. A script could miss its time limit on a busy machine.
+fn fill(address: &str, keys: usize) {
+    let pairs = (1..=keys).flat_map(|it| [it.to_string(), it.to_string()]);
+    let command = Vec::from_iter(["MSET".to_owned()].into_iter().chain(pairs));
+    assert_eq!(RedisConnection::to(address).ask(&command).text(), "+OK\r\n");
+}
 
 /// The first of the largest files in a folder below the node's shard.
 fn file_in(node: &Node, folder: &str) -> Option<PathBuf> {
@@ -31,11 +37,7 @@ fn p11_a_replica_with_damaged_rows_or_a_damaged_log_is_rebuilt_at_its_next_start
     let (mut cluster, redis) = start_cluster(3, &[]);
     let leader = cluster.wait_for_three_voters();
     let other = (leader + 1) % 3;
-    assert!(
-        !RedisConnection::to(&redis[other])
-            .ask(&["EVAL", FILL, "0", KEYS])
-            .is_error()
-    );
+    fill(&redis[other], KEYS);
     eventually(PATIENCE, "the leader saves its rows", || {
         cluster.shard()["members"][leader]["replica"]["bytes"].as_u64() > Some(100_000)
     });
@@ -67,11 +69,7 @@ fn p11_a_replica_with_damaged_rows_or_a_damaged_log_is_rebuilt_at_its_next_start
 #[ignore = "make test"]
 fn the_only_replica_keeps_its_damaged_files() {
     let (mut cluster, redis) = start_cluster(1, &[]);
-    assert!(
-        !RedisConnection::to(&redis[0])
-            .ask(&["EVAL", FILL, "0", "100"])
-            .is_error()
-    );
+    fill(&redis[0], 100);
     let node = &mut cluster.nodes[0];
     node.kill();
     let log = file_in(node, "log").unwrap();
