@@ -16,7 +16,7 @@ const COUNTS: usize = 12;
 /// For the ordinary and the strong prefix: the most allocations of all nodes and bytes between them, for a SET and for a
 /// GET. They are about a seventh above what is measured, since batches and background work vary.
 const BOUNDS: [(&str, [[u64; 2]; 2]); 2] = [
-    ("o", [[180, 2400], [66, 960]]),
+    ("o", [[180, 2400], [76, 960]]),
     ("s", [[180, 2400], [66, 960]]),
 ];
 

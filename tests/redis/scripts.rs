@@ -96,7 +96,7 @@ fn a_script_beyond_a_limit_applies_nothing_and_stops_no_other_command() {
         let rows = [
             ("while true do end", "1 s"),
             (
-                "local t = {} while true do t[#t + 1] = string.rep('a', 99999 + #t) end",
+                "local t = {} while true do t[#t + 1] = ('a'):rep(999):rep(100) .. #t end",
                 if engine == KeyEngine::Ring {
                     "16 MiB"
                 } else {
